@@ -10,7 +10,7 @@ import { observedHealth, type NodeHealth } from './node-health.ts'
 export interface RouteInput {
   readonly view: ClusterView
   readonly self: NodeId
-  /** Must increase with every table. */
+  /** The version that the derived table gets. It must increase with every table. */
   readonly version: number
   /** The damped health of other nodes. The default is their currently observed health. */
   readonly health?: {
@@ -32,11 +32,11 @@ export const isUnreachable = ({ view, self }: RouteInput, node: NodeId): boolean
 
 /** The ids of everything in a `RouteInput` that may have changed. */
 export interface InputChanges {
-  /** Their object or one of their records. */
+  /** The tasks whose catalog object or one of whose records has changed. */
   readonly tasks: Set<string>
   readonly services: Set<string>
   readonly networks: Set<string>
-  /** Their object, record, membership, data path or health. */
+  /** The nodes whose catalog object, record, membership, data path or health has changed. */
   readonly nodes: Set<string>
   hasContainers: boolean
   hasEdge: boolean
@@ -57,6 +57,7 @@ export class ChangeTracker {
     this.#observed = observed.revision
     this.#health = health?.revision
     if (refs === null || keys === null || damped === null) return null
+
     const changes: InputChanges = {
       tasks: new Set(),
       services: new Set(),
@@ -72,6 +73,7 @@ export class ChangeTracker {
       else if (kind === 'node') changes.nodes.add(id)
       else if (kind === 'edge') changes.hasEdge = true
     }
+
     for (const key of keys) {
       if (key.map === 'tasks') changes.tasks.add(key.id)
       else if (key.map === 'volumes') continue
@@ -82,6 +84,9 @@ export class ChangeTracker {
   }
 }
 
-/** Returns `previous` if it is equal, so that later comparisons end at its identity. */
+/**
+ * Returns `previous` if it equals `next`, or else `next`, so that later comparisons can end at the
+ * identity.
+ */
 export const reuse = <Value>(previous: Value | undefined, next: Value): Value =>
   previous !== undefined && jsonEqual(previous, next) ? previous : next

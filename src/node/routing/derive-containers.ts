@@ -18,7 +18,10 @@ import { isDown, type NodeHealth } from './node-health.ts'
 /** Returns the endpoint of a member that is a container, if it may get traffic. */
 export type ServingContainers = (member: UpstreamMember) => Endpoint | undefined
 
-/** A container gets traffic while it is ready, and its node is not down. */
+/**
+ * Returns the lookup of the endpoints of stand-alone containers. A container gets traffic while it
+ * is ready, and its node is not down.
+ */
 export const servingContainersOf =
   (view: ClusterView, healthOf: (node: NodeId) => NodeHealth): ServingContainers =>
   ({ serviceId: task, port: targetPort, container }) => {
@@ -31,12 +34,19 @@ export const servingContainersOf =
     return { task, node, generation: 0, targetPort, preferred, network: record.address }
   }
 
-/** Keeps the containers of this node current. On a node that is not chosen, it does nothing. */
+/**
+ * Keeps this node's stand-alone containers current among the local tasks of its route table. It
+ * does nothing unless the edge routes to this node's containers.
+ */
 export class LocalContainers {
   #inputs: readonly unknown[] = []
   #all: readonly LocalTask[] = []
 
-  /** @param hasAttachments - Whether a container may have joined or left an overlay network. */
+  /**
+   * Returns `tasks` with this node's routed containers appended.
+   *
+   * @param hasAttachments - Whether a container may have joined or left an overlay network.
+   */
   addTo(
     tasks: readonly LocalTask[],
     { view, self }: RouteInput,
@@ -74,7 +84,10 @@ function localContainersOf(view: ClusterView, node: NodeView): LocalTask[] {
   })
 }
 
-/** By short container id and address. The host reaches an overlay address only from its gateway. */
+/**
+ * Returns the gateway of each overlay attachment of this node's containers, by short container id
+ * and address. The host reaches an overlay address only from its gateway.
+ */
 const overlayGatewaysOf = ({ catalog, observed }: ClusterView, self: NodeId) =>
   new Map(
     [...(observed.containers.get(self) ?? [])].flatMap(([id, { attachments }]) =>

@@ -27,7 +27,9 @@ import type {
 } from '#wire/tables/route-table.ts'
 import { controlOf, targetState, type ServingTasks } from './serving-tasks.ts'
 
-/** As many as fit into a DNS response of 512 bytes. */
+/**
+ * Most addresses of edge nodes in a network table: as many as fit into a DNS response of 512 bytes.
+ */
 const maxEdgeAddresses = 16
 
 /** Returns one listener for each entry point, or none unless the node serves the edge. */
@@ -39,7 +41,10 @@ export function entryPointListeners(
   return settings === null || !servesEdge(catalog, node) ? [] : listenersOf(settings)
 }
 
-/** Returns `NetworkTable.edgeAddresses`: those of the healthiest nodes that serve the edge. */
+/**
+ * Returns the IPv4 addresses of the healthiest nodes that serve the edge, for
+ * `NetworkTable.edgeAddresses`. Undefined if there is no edge, or this node serves it.
+ */
 export function edgeAddressesOf(input: RouteInput): string[] | undefined {
   const { catalog, observed } = input.view
   const settings = edgeSettingsOf(catalog)
@@ -56,7 +61,10 @@ export function edgeAddressesOf(input: RouteInput): string[] | undefined {
     .slice(0, maxEdgeAddresses)
 }
 
-/** The options that follow from the settings. Most upstreams share them, which makes comparisons cheap. */
+/**
+ * Returns the ingress options that follow from the edge's limits. Most upstreams share these
+ * objects, which makes comparisons cheap.
+ */
 const optionsFor = memoize(({ Limits }: EdgeSettings) => {
   const limited = limitedOptions(Limits)
   return {
@@ -92,7 +100,7 @@ const listenersOf = memoize((settings: EdgeSettings) => {
   }))
 })
 
-/** Stands for all containers where a service has its id. */
+/** The key that stands for all stand-alone containers in place of a service id. */
 const anyContainer = '@docker'
 
 type EdgePart = Pick<RouteTable, 'edge' | 'edgeUpstreams'>
@@ -107,7 +115,11 @@ export class EdgeDeriver {
   /** What the endpoints of containers depend on: the listing and the health of each chosen node. */
   #containerStates: readonly unknown[] = []
 
-  /** @param services - Those whose serving tasks may have changed since the last call. */
+  /**
+   * Returns the edge's routes and upstreams for the route table.
+   *
+   * @param services - The services whose serving tasks may have changed since the last call.
+   */
   derive(input: RouteInput, services: ReadonlySet<string>, serving: ServingTasks): EdgePart {
     const { view, self } = input
     const { catalog } = view
@@ -119,6 +131,8 @@ export class EdgeDeriver {
     })
     if (compiled !== this.#compiled) this.#adopt(compiled, build)
     if (compiled === null) return this.#part
+
+    // Rebuild only the upstreams that have a changed member.
     const before = this.#part.edgeUpstreams ?? []
     let configs: EdgeUpstreamConfig[] | undefined
     const states = containerNodesOf(catalog).flatMap(({ id }) => [
@@ -129,6 +143,7 @@ export class EdgeDeriver {
       ? services
       : [...services, anyContainer]
     this.#containerStates = states
+
     for (const at of new Set([...changed].flatMap((id) => this.#positions.get(id) ?? []))) {
       const upstream = compiled.upstreams[at]
       const config = upstream && reuse(before[at], build(upstream, compiled))
@@ -150,6 +165,7 @@ export class EdgeDeriver {
     this.#positions = new Map()
     this.#part = {}
     if (compiled === null) return
+
     const edgeUpstreams = compiled.upstreams.map((upstream, at) => {
       for (const { serviceId, container } of upstream.members) {
         this.#positions.getOrInsert(container ? anyContainer : serviceId, []).push(at)
@@ -162,7 +178,10 @@ export class EdgeDeriver {
   }
 }
 
-/** Of several services behind one upstream, the first with a control has it, but any may have the canary. */
+/**
+ * Returns the traffic control (canary, sleep, scaling) of an upstream. Of several services behind
+ * one upstream, the first with a control has it, but any may have the canary.
+ */
 function controlOfMembers(
   catalog: CatalogReader,
   { members }: EdgeUpstream,
@@ -213,6 +232,7 @@ function configOf(
   const { serviceId = name.slice(-128), serviceName = name, port = backend.port } = members[0] ?? {}
   const { skipsVerification, serverName, caPem } = transport
   const verification = { ...(serverName && { serverName }), ...(caPem && { caPem }) }
+
   const tasks = members.flatMap((member) => serving(member.serviceId))
   const prefersLocal = tasks.length > 0 && tasks.every((task) => task.prefersLocal)
   return {
@@ -231,7 +251,7 @@ function configOf(
   }
 }
 
-/** Identifies a server outside the cluster where a task has its id. */
+/** Returns the id that a server outside the cluster has in an endpoint, in place of a task id. */
 export const serverId = ({ key }: EdgeUpstream, server: HostPort): string =>
   `${formatHostPort(server)} of ${key}`
 

@@ -79,8 +79,11 @@ export class NetworkDeriver {
   #hasOverlays = false
 
   /**
-   * @param previous - The last table, which stands in for missing records. After a restart of either
-   *   daemon they arrive late or, from a daemon that is down, not at all, while containers keep running.
+   * Creates a deriver that continues from an earlier table.
+   *
+   * @param previous - The last table, which stands in for missing records. After a restart of
+   *   either daemon they arrive late or, from a daemon that is down, not at all, while containers
+   *   keep running.
    */
   constructor(previous: NetworkTable | null = null) {
     this.#derived = new Map(previous?.networks.map((network) => [network.id, network]))
@@ -93,6 +96,7 @@ export class NetworkDeriver {
     const hasOverlays = nodeById(view.catalog, self)?.runtime !== 'process'
     const changes = hasOverlays === this.#hasOverlays ? tracked : null
     this.#hasOverlays = hasOverlays
+
     let hasChanged = changes === null
     for (const id of changes === null ? this.#reset(view) : this.#affected(view, changes)) {
       const before = this.#derived.get(id)
@@ -102,13 +106,17 @@ export class NetworkDeriver {
       if (after === undefined) this.#derived.delete(id)
       else this.#derived.set(id, after)
     }
+
     if (hasChanged) {
       this.#networks = [...this.#derived.values()].sort((a, b) => compareText(a.name, b.name))
     }
     return { version, catalogIndex: view.catalog.index, self, networks: this.#networks }
   }
 
-  /** Returns the ids of all networks. */
+  /**
+   * Rebuilds the index of which tasks and services are on which network, and returns the ids of all
+   * networks.
+   */
   #reset({ catalog }: ClusterView): Set<string> {
     this.#tasks.clear()
     this.#services.clear()
@@ -143,7 +151,10 @@ export class NetworkDeriver {
     return ids
   }
 
-  /** Returns undefined unless this node needs the network. */
+  /**
+   * Derives one overlay network with its services and endpoints. Returns undefined unless this node
+   * needs the network.
+   */
   #deriveNetwork(
     input: RouteInput,
     id: string,
@@ -156,6 +167,7 @@ export class NetworkDeriver {
     const taskIds = this.#tasks.on(id)
     const isLocal = (task: TaskView): boolean => !task.hasEnded && taskIds.has(task.id)
     if (!network.isAttachable && !tasksOfNode(catalog, input.self).some(isLocal)) return undefined
+
     const tasks = [...taskIds].flatMap((task) => taskById(catalog, task) ?? []).sort(byCreation)
     const services = [...this.#services.on(id)].flatMap((one) => serviceById(catalog, one) ?? [])
     const context = contextOf(input, this.#derived.get(id))
@@ -311,6 +323,7 @@ function deriveServices(
     const config = networksOfVersions(service).find(({ Target }) => Target === networkId)
     const vip = addressOn(body.Endpoint.VirtualIPs, networkId)
     if (config === undefined && vip === undefined) return []
+
     const state = trafficStateOf(catalog, id)
     const { Canary } = state
     const withdrawnTask = withdrawnTaskOf(state)
@@ -340,11 +353,13 @@ function taskEndpoint({ task, node, address }: Attachment, context: Context): Ne
   const previous = context.previous.get(task.id)
   const state = context.onNode(node, taskState(task, record, context))
   const containerId = record?.containerId || task.body.Status.ContainerStatus?.ContainerID
+
   const names = [
     containerName(task),
     taskHostname(catalog, task),
     ...(containerId ? [containerId.slice(0, shortIdLength)] : (previous?.names ?? [])),
   ]
+
   const isLocal = node === context.self
   const { Spec, Addresses = [] } = task.body
   return {
@@ -373,7 +388,7 @@ const withWait = (
 
 type ResolverSettings = Pick<NetworkEndpoint, 'dnsServers' | 'hasOtherNetworks' | 'resolverPid'>
 
-/** Omits the defaults, to keep the table small. */
+/** Returns an endpoint's DNS resolver settings without the defaults, to keep the table small. */
 const resolverSettings = ({
   dnsServers = [],
   hasOtherNetworks,
@@ -384,7 +399,10 @@ const resolverSettings = ({
   ...(resolverPid !== undefined && { resolverPid }),
 })
 
-/** The catalog decides whether a task should run, and its record whether it does. */
+/**
+ * Returns the state of a task's endpoint. The catalog decides whether a task should run, and its
+ * record whether it does.
+ */
 function taskState(
   task: TaskView,
   record: TaskRecord | undefined,
@@ -420,9 +438,12 @@ function reportedState(
 function containerEndpoints(network: OverlayNetwork, context: Context): NetworkEndpoint[] {
   const { view, self, onNode } = context
   const { containers, nodes } = view.observed
+
+  // The containers of a node whose records have not arrived stay as they were in the last table.
   const endpoints = [...context.previous.values()].filter(
     (endpoint) => !isTask(endpoint) && !nodes.has(endpoint.node) && !containers.has(endpoint.node),
   )
+
   const subnet = parseIpv4Block(network.subnet)
   const ranges = network.ranges.flatMap(({ node, range }) =>
     parseIpv4Blocks([range]).map((block) => ({ node, block })),
@@ -432,6 +453,7 @@ function containerEndpoints(network: OverlayNetwork, context: Context): NetworkE
     subnet !== null &&
     blockContains(subnet, address) &&
     !ranges.some((range) => range.node !== node && blockContains(range.block, address))
+
   for (const [node, records] of containers) {
     for (const [id, record] of records) {
       const { name, hostname, attachments } = record
@@ -451,6 +473,7 @@ function containerEndpoints(network: OverlayNetwork, context: Context): NetworkE
     }
   }
   if (endpoints.length === 0) return []
+
   const isReserved = reservedNames(network)
   return endpoints
     .filter(({ node }) => nodeById(view.catalog, node) !== undefined)
@@ -462,7 +485,10 @@ function containerEndpoints(network: OverlayNetwork, context: Context): NetworkE
     .sort((left, right) => (rankOf(left, context) < rankOf(right, context) ? -1 : 1))
 }
 
-/** A sort key. A static address stays with its container, unless that one's node is lost. */
+/**
+ * Returns the sort key that decides which container gets a contested address; the lowest wins. A
+ * static address stays with its container, unless that container's node is lost.
+ */
 function rankOf({ state, id, node, address }: NetworkEndpoint, { previous }: Context): string {
   const last = previous.get(id)
   const isHolder = last?.node === node && last.address === address && state !== 'down'

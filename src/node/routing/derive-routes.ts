@@ -62,7 +62,7 @@ export class RouteDeriver {
   readonly #tracker = new ChangeTracker()
   readonly #edge = new EdgeDeriver()
   readonly #containers = new LocalContainers()
-  /** By service id. */
+  /** The current listeners of each service, by service id. */
   readonly #listenersOf = new Map<string, readonly ListenerConfig[]>()
   /** The service of each task that was found serving, for when the task is deleted. */
   readonly #serviceOf = new Map<string, string>()
@@ -70,21 +70,33 @@ export class RouteDeriver {
   readonly #nodeStates = new Map<string, string>()
   /** The ids of the services that have a listener with trusted proxies. */
   readonly #trusting = new Set<string>()
-  /** Read when a listener first needs them. */
+  /**
+   * The source addresses of containers, which are taken out of the trusted proxies. They are read
+   * when a listener first needs them.
+   */
   #sources: ContainerSources | undefined
   #localNode: NodeView | undefined
-  /** The restore of a snapshot can change it. */
+  /**
+   * Whether the cluster had the former defaults for HTTP ports at the last call. The restore of a
+   * snapshot can change that.
+   */
   #hasFormerDefaults: boolean | undefined
   #listeners: readonly ListenerConfig[] = []
   #peers: readonly Peer[] = []
   #localTasks: readonly LocalTask[] = []
 
-  /** @param rechecked - Services to recompute although nothing is known to have changed. */
+  /**
+   * Returns the route table for the current input.
+   *
+   * @param rechecked - Services to recompute although nothing is known to have changed.
+   */
   derive(input: RouteInput, rechecked: Iterable<string> = []): RouteTable {
     const { view, self, version } = input
     const { catalog } = view
     const healthOf = (node: NodeId): NodeHealth => healthIn(input, node)
     const localNode = nodeById(catalog, self)
+
+    // Find the services to recompute. Null changes mean that anything may have changed.
     const tracked = this.#tracker.read(input)
     const hasSameDefaults = this.#hasFormerDefaults === hasFormerDefaults(catalog)
     const changes = hasSameDefaults && hasSameSettings(this.#localNode, localNode) ? tracked : null
@@ -109,6 +121,7 @@ export class RouteDeriver {
     if (changes === null || this.#affectsLocalTasks(input, changes)) {
       this.#localTasks = reuse(this.#localTasks, deriveLocalTasks(view, self))
     }
+
     return {
       version,
       self,
@@ -136,6 +149,7 @@ export class RouteDeriver {
     const services = new Set(changes.services)
     // The labels of this node decide whether it serves the edge.
     if (changes.hasEdge || changes.nodes.has(this.#localNode?.id ?? '')) services.add(edgeOwner)
+
     for (const id of changes.tasks) {
       const served = this.#serviceOf.get(id)
       if (served !== undefined) services.add(served)
@@ -143,6 +157,7 @@ export class RouteDeriver {
       const task = taskById(catalog, id)
       if (task !== undefined && taskRecordOf(observed, task)?.serving) services.add(task.serviceId)
     }
+
     for (const id of changes.nodes) {
       const node = nodeId(id)
       const state = JSON.stringify([
@@ -158,7 +173,10 @@ export class RouteDeriver {
     return services
   }
 
-  /** Returns the services whose trusted proxies may have changed. */
+  /**
+   * Reads the source addresses of containers again, and returns the services whose trusted proxies
+   * may have changed.
+   */
   #refreshSources({ view, self }: RouteInput): Iterable<string> {
     const before = this.#sources
     this.#sources =
@@ -237,7 +255,9 @@ function listenersOf(
   return deriveListeners(catalog, service, serving(id), node).map((one) => ({ ...one, ...control }))
 }
 
-/** Every published port gets a listener, even if no task accepts connections. */
+/**
+ * Returns a listener for every published port of a service, even if no task accepts connections.
+ */
 function deriveListeners(
   catalog: CatalogReader,
   service: ServiceView,
@@ -264,9 +284,10 @@ function optionsOfPort(
 }
 
 /**
- * A task is dialled at the target port of its own spec, and only once that port has accepted a
- * connection. If no task's port has, running tasks are tried anyway: some programs, such as passive
- * FTP, listen too briefly for a probe to notice.
+ * Builds the listener of one published port, with its endpoints. A task is dialled at the target
+ * port of its own spec, and only once that port has accepted a connection. If no task's port has,
+ * running tasks are tried anyway: some programs, such as passive FTP, listen too briefly for a
+ * probe to notice.
  */
 function deriveListener(
   service: ServiceView,
@@ -280,6 +301,7 @@ function deriveListener(
     : ofPort
   const key = portKey(protocol, port.publishedPort)
   const current = { targetPort: port.targetPort, proxyProtocol: options.proxyProtocol }
+
   const open: Endpoint[] = []
   const closed: Endpoint[] = []
   let transparentTasks = 0
@@ -296,6 +318,7 @@ function deriveListener(
     if (state === 'open') open.push(endpoint)
     else if (state === 'closed') closed.push(endpoint)
   }
+
   const isFallback = open.length === 0
   return {
     protocol,
@@ -328,8 +351,9 @@ function clientAddressMode(
 const maxLabelTextLength = 300
 
 /**
- * A port with a malformed label stays closed: without its `listen` label, for example, it would open
- * on addresses that it must not listen on.
+ * Returns the listener's `error` if a label of its port is malformed. A port with a malformed label
+ * stays closed: without its `listen` label, for example, it would open on addresses that it must
+ * not listen on.
  */
 function labelError(
   service: ServiceView,
@@ -340,7 +364,10 @@ function labelError(
   return { error: withRemedy(`invalid label ${text}`, hostRemedies.correctLabel) }
 }
 
-/** A port that the node needs for the cluster stays closed. */
+/**
+ * Returns the listener's `error` if the node needs this port for the cluster. Such a port stays
+ * closed.
+ */
 function reservedPortError(
   node: NodeView | undefined,
   port: number,
@@ -356,13 +383,17 @@ const isPublished = (port: PortView): boolean => port.publishedPort > 0
 
 const isSilent = ({ isDead, isLost }: Peer): boolean => isDead === true && isLost !== true
 
-/** Includes dead nodes, because the ingress checks whether their data path still responds. */
+/**
+ * Lists the other nodes with their data path addresses. It includes dead nodes, because the ingress
+ * checks whether their data path still responds.
+ */
 function derivePeers(input: RouteInput): Peer[] {
   const { catalog, observed } = input.view
   const nodes = nodesOf(catalog)
   const self = nodeById(catalog, input.self)
   // Only this node can notice that its router has forgotten the tunnels on which it answers calls.
   const isBehindRouter = self?.mesh.OutboundOnly === true
+
   return nodes
     .filter((node) => node.id !== input.self)
     .map((node) => {
@@ -374,6 +405,7 @@ function derivePeers(input: RouteInput): Peer[] {
       const replacedTasks = tasks.flatMap(({ id, body, isRunnable, state }) =>
         body.IsLost === true && !isRunnable && !hasEnded(state) ? id : [],
       )
+
       return {
         node: node.id,
         hostname: node.hostname,
@@ -390,7 +422,8 @@ function derivePeers(input: RouteInput): Peer[] {
 }
 
 /**
- * Uses only the local agent's records: the node that runs a task decides on a peer's OPEN frame.
+ * Lists this node's serving and draining tasks, with their targets. It uses only the local agent's
+ * records: the node that runs a task decides on a peer's OPEN frame.
  */
 function deriveLocalTasks({ catalog, observed }: ClusterView, self: NodeId): LocalTask[] {
   const local: LocalTask[] = []

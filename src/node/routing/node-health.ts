@@ -4,8 +4,8 @@ import { Revision } from '#mesh/base/revision.ts'
 import type { Observed, ObservedKey } from '#model/observed.ts'
 
 /**
- * Tasks on a `degraded` node are a last resort. Those on a `silent` one get no new connections, and
- * those on a `lost` one lose their open connections too.
+ * How usable a node is for traffic. Tasks on a `degraded` node are a last resort. Tasks on a
+ * `silent` node get no new connections, and on a `lost` node they lose their open connections too.
  */
 export type NodeHealth = 'healthy' | 'degraded' | 'silent' | 'lost'
 
@@ -39,7 +39,10 @@ const initialHoldMs = 2000
 const maxHoldMs = 30_000
 /** A node's flap count is reset after it has been healthy for this long. */
 const flapResetMs = 60_000
-/** Keeps the delay within the range of a timer, whatever the heartbeat period. */
+/**
+ * Longest delay until a silent node is looked at again. It keeps the delay within the range of a
+ * timer, whatever the heartbeat period.
+ */
 const maxWaitMs = 3_600_000
 
 interface NodeHistory {
@@ -84,6 +87,7 @@ export class FlapDamper {
       ...observed.members.keys(),
       ...observed.dataPath.keys(),
     ]
+
     const changed: NodeId[] = []
     for (const node of new Set([...this.#pending, ...nodes])) {
       const before = this.healthOf(node)
@@ -97,6 +101,7 @@ export class FlapDamper {
       if (waitMs !== null || (health === 'healthy' && flaps > 0)) this.#pending.add(node)
       else this.#pending.delete(node)
     }
+
     this.#revision = this.#revision.after(changed)
     return nextMs
   }
@@ -118,12 +123,14 @@ export class FlapDamper {
       history.observed = observed
       history.observedSinceMs = nowMs
     }
+
     if (observed === 'silent') {
       if (history.health === 'healthy') history.flaps++
       const untilLostMs = history.observedSinceMs + lostAfterMs - nowMs
       history.health = untilLostMs > 0 ? 'silent' : 'lost'
       return untilLostMs > 0 ? Math.min(untilLostMs, maxWaitMs) : null
     }
+
     const waitMs = history.observedSinceMs + transitionDelayMs(history) - nowMs
     if (history.health === observed) {
       if (observed === 'healthy' && nowMs - history.observedSinceMs >= flapResetMs) {
@@ -136,6 +143,7 @@ export class FlapDamper {
       if (isDown(history.health)) history.health = 'degraded'
       return waitMs
     }
+
     if (history.health === 'healthy') history.flaps++
     history.health = observed
     return null

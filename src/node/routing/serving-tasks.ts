@@ -75,6 +75,7 @@ export function servingTasksOf(
   const site = siteAt(caller)
   const state = trafficStateOf(catalog, serviceId)
   const withdrawn = withdrawnTaskOf(state)
+
   // A record may be stale. The catalog decides the task's service, node and generation, and
   // whether it should still run.
   for (const task of tasksOfService(catalog, serviceId)) {
@@ -84,6 +85,7 @@ export function servingTasksOf(
     if (!record.serving || record.draining || !hasTargets(record) || id === withdrawn) continue
     const health = nodeHealth(node)
     if (isDown(health) || record.isUnconfirmed === true) continue
+
     const preferred = health === 'healthy'
     serving.push({
       endpoint: {
@@ -105,7 +107,10 @@ export function servingTasksOf(
   return serving.sort((left, right) => (left.endpoint.task < right.endpoint.task ? -1 : 1))
 }
 
-/** Returns the field `control` for the upstreams of a service, if it needs one. */
+/**
+ * Returns the field `control` for the upstreams of a service: its canary split, its sleep settings,
+ * and whether it is measured. Empty if it needs none.
+ */
 export function controlOf(
   catalog: CatalogReader,
   serviceId: string,
@@ -115,6 +120,7 @@ export function controlOf(
   const { Canary } = state
   const { sleep, scale } = service?.mesh.traffic ?? {}
   if (service === undefined || !(Canary || sleep || scale)) return {}
+
   const control: UpstreamControl = {
     serviceId,
     ...(Canary && {
@@ -139,7 +145,10 @@ export function controlOf(
   return { control }
 }
 
-/** Whether clients wait for a service that has no task. One that was stopped does not wake. */
+/**
+ * Whether a service can sleep, so that clients wait for it while it has no task. A stopped service
+ * does not wake.
+ */
 export const maySleep = ({ mesh, mode }: ServiceView): boolean =>
   mesh.traffic.sleep !== null && mode.kind === 'replicated' && mode.replicas > 0
 
