@@ -22,7 +22,10 @@ export interface AgentFeedDeps {
 /** Minimum time between two updates of the agent. */
 const coalesceMs = 10
 const barrierRetryMs = 500
-/** A reachable manager has responded within this time. */
+/**
+ * How long to wait for a current catalog before the agent resumes the tasks known from disk. A
+ * reachable manager has responded by then.
+ */
 const managerTimeoutMs = 4000
 
 /**

@@ -22,6 +22,7 @@ export function feedAutolock({ node, store, disk, log }: AutolockFeedDeps): Asyn
   let appliedCluster: object | undefined
   let appliedRole = ''
   let pending: Promise<void> = Promise.resolve()
+
   const check = (): void => {
     const cluster = store.view.catalog.list('cluster')[0]
     if (cluster === undefined || (cluster === appliedCluster && node.role === appliedRole)) return
@@ -33,6 +34,7 @@ export function feedAutolock({ node, store, disk, log }: AutolockFeedDeps): Asyn
       log.error({ err: error }, "cannot apply the autolock setting to this node's keys")
     })
   }
+
   const applyLockState = async (): Promise<void> => {
     const lockState = node.role === 'manager' ? unlockKeyOf(store.view.catalog) : null
     if (lockState === null && node.role !== 'worker') return
@@ -44,6 +46,7 @@ export function feedAutolock({ node, store, disk, log }: AutolockFeedDeps): Asyn
     if (result === 'unchanged') return
     log.info({}, `this node's keys are now ${unlockKey === null ? 'unlocked' : 'locked'}`)
   }
+
   check()
   const unsubscribe = store.onChange(check)
   return {

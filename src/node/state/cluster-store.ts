@@ -42,7 +42,10 @@ const volumePrefix = 'volume/'
 const transferPrefix = 'transfer/'
 const addressPrefix = 'address/'
 const containerPrefix = 'container/'
-/** A container id is longer than a task id, so that a record cannot pass for a task. */
+/**
+ * Matches the key of a container's record. A container id is longer than a task id, so that a
+ * record cannot pass for a task.
+ */
 const containerKey = /^container\/[0-9a-f]{64}$/
 const edgeContainerKey = /^edge\/container\/[0-9a-f]{12}$/
 
@@ -56,7 +59,10 @@ const edgeContainerKey = /^edge\/container\/[0-9a-f]{12}$/
 export class ClusterStore implements Disposable {
   readonly #catalog = new CatalogView()
   readonly #members = new Map<NodeId, Member>()
-  /** By publishing node, then by task id, so that no node can overwrite another node's record. */
+  /**
+   * The gossiped task records, by publishing node and then by task id, so that no node can
+   * overwrite another node's record.
+   */
   readonly #tasks = new Map<NodeId, Map<string, TaskRecord>>()
   readonly #containers = new Map<NodeId, Map<string, ContainerRecord>>()
   readonly #edgeContainers = new Map<NodeId, Map<string, EdgeContainerRecord>>()
@@ -93,7 +99,10 @@ export class ClusterStore implements Disposable {
     ]
   }
 
-  /** A live view, not a snapshot: its maps change with the store. */
+  /**
+   * The catalog and the observed state. It is a live view, not a snapshot: its maps change with the
+   * store.
+   */
   get view(): ClusterView {
     return {
       catalog: this.#catalog,
@@ -162,6 +171,7 @@ export class ClusterStore implements Disposable {
     const { node, key } = record
     if (key === 'node/status') return this.#applyNodeRecord(record)
     if (key === restoringKey) this.#restoring[record.value === null ? 'delete' : 'add'](node)
+
     if (key.startsWith(taskPrefix)) {
       const decode = (json: Json): TaskRecord | null => {
         const decoded = decodeTaskRecord(json)
@@ -183,6 +193,7 @@ export class ClusterStore implements Disposable {
       const id = applyKeyed(this.#volumes, record, volumePrefix, decodeVolumeRecord)
       return { map: 'volumes', node, id }
     }
+
     if (key === listedRecordKey || edgeContainerKey.test(key)) this.#applyListing(record)
     if (!containerKey.test(key)) return null
     const id = applyKeyed(this.#containers, record, containerPrefix, decodeContainerRecord)

@@ -19,7 +19,10 @@ export interface CredentialsFeedDeps {
 }
 
 const minIntervalMs = 200
-/** The choice among certificates depends on the time, because they expire. */
+/**
+ * Interval at which the credentials are derived again without a change of the catalog. The choice
+ * among certificates depends on the time, because they expire.
+ */
 const resyncPeriodMs = 60_000
 const inputKinds = new Set([certificateKind, orderKind, edgeKeysKind, 'edge', 'node'])
 
@@ -31,6 +34,7 @@ const inputKinds = new Set([certificateKind, orderKind, edgeKeysKind, 'edge', 'n
 export function feedCredentials({ node, store, clock, apply }: CredentialsFeedDeps): Disposable {
   let current: EdgeCredentials | null | undefined
   let isStopped = false
+
   const update = async (): Promise<void> => {
     const { catalog } = store.view
     const isLeftOut = isLeftOutOfEdge(catalog, node.self)
@@ -38,6 +42,7 @@ export function feedCredentials({ node, store, clock, apply }: CredentialsFeedDe
     if (isStopped || jsonEqual(credentials, current)) return
     // An adopted ingress keeps what it has, while the catalog may be incomplete.
     if (credentials === null && !(isLeftOut && node.isCurrent)) return
+
     current = credentials
     const tokens = ordersOf(catalog).flatMap(({ body: { Challenge } }) =>
       Challenge === undefined || Challenge.Type === 'dns-01' ? [] : [Challenge.Token],
@@ -46,6 +51,7 @@ export function feedCredentials({ node, store, clock, apply }: CredentialsFeedDe
     if (isStopped || current !== credentials) return
     node.publish(challengesRecordKey, isLeftOut || tokens.length === 0 ? null : tokens)
   }
+
   const schedule = coalesce(clock, minIntervalMs, () => void update())
   const stops = [
     clock.every(resyncPeriodMs, schedule),

@@ -2,7 +2,10 @@ import { setImmediate } from 'node:timers/promises'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { edgeSettingsOf, storedEdgeServiceOf } from '#model/cluster/edge.ts'
 
-/** The labels of one service take about 0.1 ms. */
+/**
+ * How many services are read between two turns of the event loop. The labels of one service take
+ * about 0.1 ms.
+ */
 const servicesPerIteration = 100
 
 /**

@@ -35,7 +35,10 @@ export interface TableFeedDeps {
  * After this time without a manager, routes are derived from the catalog that was read from disk.
  */
 const managerTimeoutMs = 3000
-/** A confirmed catalog that stays behind for this long was restored from an earlier state. */
+/**
+ * How long a confirmed catalog may stay behind the last network table. After that, it counts as
+ * restored from an earlier state.
+ */
 const catchUpTimeoutMs = 3000
 /** Minimum time between two tables. */
 const coalesceMs = 20
@@ -55,11 +58,17 @@ export class TableFeed implements Disposable {
   #startAtMs = Infinity
   #managerDeadlineMs = Infinity
   #recordsDeadlineMs = 0
-  /** Starts at the wall-clock time, so that it exceeds the versions that an earlier daemon sent. */
+  /**
+   * The version of the last table. It starts at the wall-clock time, so that it exceeds the
+   * versions that an earlier daemon sent.
+   */
   #version: number
   readonly #health = new FlapDamper()
   readonly #routeDeriver = new RouteDeriver()
-  /** Null until the catalog has caught up with the last network table. */
+  /**
+   * Derives the network table from the catalog. Null until the catalog has caught up with the last
+   * network table.
+   */
   #networkDeriver: NetworkDeriver | null = null
   /** The services that the next update recomputes in any case. */
   #rechecked: readonly string[] = []
@@ -153,11 +162,13 @@ export class TableFeed implements Disposable {
     const nowMs = clock.monotonicMs()
     if (view.catalog.index === 0 || nowMs < this.#startAtMs) return
     if (!isCurrent() && nowMs < this.#managerDeadlineMs) return
+
     this.#cancelRecheck()
     // The damper may hold a change of health back, which then needs another update.
     const waitMs = this.#health.update(view.observed, nowMs, lostAfterMs(view.catalog))
     if (waitMs !== null) this.#cancelRecheck = clock.after(waitMs, this.#scheduleUpdate)
     const input = { view, self, version: 0, health: this.#health }
+
     // Networks come first: a route may lead to a task on a network that is new to this node.
     const { nameServers: _servers, edgeAddresses: _edge, ...derived } = this.#deriveNetworks(input)
     const edgeAddresses = edgeAddressesOf(input)
@@ -171,6 +182,7 @@ export class TableFeed implements Disposable {
       this.#networks = networks
       for (const listener of this.#networkListeners) listener(networks)
     }
+
     if (nowMs < this.#recordsDeadlineMs && awaitsRecords(view, self)) return
     this.#recordsDeadlineMs = 0
     const routes = this.#ifChanged('routes', this.#routeDeriver.derive(input, this.#rechecked))
@@ -179,8 +191,9 @@ export class TableFeed implements Disposable {
   }
 
   /**
-   * The catalog on disk lacks the last changes before a crash, and without a quorum it stays so. The
-   * previous table then knows more, and only its states are updated.
+   * Derives the network table, or only updates the states in the previous table while that is newer
+   * than the catalog. The catalog on disk lacks the last changes before a crash, and without a
+   * quorum it stays so.
    */
   #deriveNetworks(input: RouteInput): NetworkTable {
     const { self, clock, isConfirmed, inheritedNetworks: inherited } = this.#deps

@@ -13,12 +13,18 @@ export interface TaskConfirmationDeps {
   readonly clock: Clock
 }
 
-/** Its value is the node's own SWIM incarnation. */
+/** The key of the gossiped record in which a node publishes its own SWIM incarnation. */
 const recordKey = 'node/incarnation'
 
-/** A node that answers for this long without a new record has no daemon, or its gossip is blocked. */
+/**
+ * How long a node that answers again stays distrusted without a new incarnation record. After that,
+ * it has no daemon, or its gossip is blocked.
+ */
 const confirmTimeoutMs = 10_000
-/** Each refuted suspicion raises the incarnation, and every node verifies each record. */
+/**
+ * The rate limit on publishing this node's incarnation. Each refuted suspicion raises the
+ * incarnation, and every node verifies each record.
+ */
 const announcements = { burst: 4, periodMs: 10_000 }
 
 /**

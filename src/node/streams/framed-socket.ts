@@ -34,25 +34,35 @@ export class FramedSocket extends Duplex {
   /** The sizes of the frames that the peer's reader has not taken. */
   readonly #untaken = new Fifo<number>()
   #untakenBytes = 0
-  /** `data` is null for the end. */
+  /**
+   * The write that is being sent, with its remaining bytes. `data` is null for the end of the
+   * stream.
+   */
   #write: { data: Buffer | null; readonly done: (error?: Error) => void } | null = null
   #onFinished: (() => void) | null = null
 
   readonly #header = Buffer.alloc(headerBytes)
   #filledBytes = 0
-  /** Of the frame that is being received. */
+  /** The bytes that are still to come of the frame that is being received. */
   #missingBytes = 0
-  /** The pieces in which the frames have arrived. */
+  /** The received pieces of frames that the reader has not taken yet. */
   readonly #unread = new Fifo<{ readonly data: Buffer; readonly isLast: boolean }>()
   #unreadBytes = 0
   #isReading = false
   #hasPeerEnded = false
-  /** The counts of the next acknowledgement. */
+  /**
+   * The frames that have arrived since the last acknowledgement. `#taken` counts the frames read
+   * since then.
+   */
   #arrived = 0
   #taken = 0
   #ackTimer: NodeJS.Immediate | null = null
 
-  /** @param idleTimeoutMs - It ends after this long without data in either direction. */
+  /**
+   * Takes over an upgraded socket.
+   *
+   * @param idleTimeoutMs - The stream ends after this long without data in either direction.
+   */
   constructor(socket: Socket, clock: Clock, idleTimeoutMs: number) {
     super()
     this.#socket = socket
@@ -73,7 +83,10 @@ export class FramedSocket extends Duplex {
     this.#send()
   }
 
-  /** A socket that closes with unread acknowledgements drops its unsent data, so this waits for the last. */
+  /**
+   * Sends the frame that ends this direction, and waits for the last acknowledgement. A socket that
+   * closes with unread acknowledgements drops its unsent data.
+   */
   override _final(done: () => void): void {
     this.#write = { data: null, done }
     this.#send()
@@ -101,20 +114,25 @@ export class FramedSocket extends Duplex {
         this.#write = null
         return done()
       }
+
+      // The frame must fit both the congestion window and what the peer may hold unread.
       const available = Math.min(maxFrameBytes, this.#window.available(this.#clock.nowMs()))
       const bytes = Math.min(available, data?.length ?? 0)
       const cost = bytes + frameOverheadBytes
       if (data !== null && (bytes === 0 || this.#untakenBytes + cost > maxUnreadBytes)) return
+
       const header = Buffer.allocUnsafe(headerBytes)
       header.writeUInt32BE(bytes, header.writeUInt8(dataType))
       this.#inFlight.push(this.#window.onSent(bytes, this.#clock.monotonicMs()))
       this.#untaken.push(cost)
       this.#untakenBytes += cost
       this.#idle.feed()
+
       const isLast = data === null || bytes === data.length
       if (isLast) this.#write = null
       else this.#write.data = data.subarray(bytes)
       if (data === null) this.#onFinished = done
+
       this.#socket.cork()
       this.#transmit(header)
       // The writer may reuse its buffer after `done`. A failure closes the socket.
@@ -220,7 +238,10 @@ export class FramedSocket extends Duplex {
     done?.()
   }
 
-  /** After the peer's end, the reader still gets all data. */
+  /**
+   * Handles the close of the socket. Before the peer's end it fails the stream; after it, the
+   * reader still gets all data.
+   */
   #onClose(): void {
     this.#idle[Symbol.dispose]()
     if (!this.#hasPeerEnded) {

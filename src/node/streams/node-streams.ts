@@ -40,14 +40,14 @@ interface NodeStreamsDeps {
     path: `${typeof pathPrefix}${string}`,
     options: RequestOptions,
   ) => ClientRequest
-  /** Undefined if the catalog does not have this node. */
+  /** Returns a node's role, or undefined if the catalog does not have the node. */
   readonly roleOf: (node: NodeId) => keyof typeof maxStreamsByRole | undefined
   /** Whether membership lists the node as dead or left. */
   readonly isDown: (node: NodeId) => boolean
   /** How long a node must be down to count as lost. */
   readonly lostAfterMs: () => number
   readonly clock: Clock
-  /** Default: `defaultIdleTimeoutMs`. */
+  /** How long a stream may carry no data before it ends. The default is `defaultIdleTimeoutMs`. */
   readonly idleTimeoutMs?: number | undefined
 }
 
@@ -58,7 +58,10 @@ const switchingProtocols = `HTTP/1.1 101 Switching Protocols\r\nconnection: Upgr
 const framingHeader = 'meshd-framing'
 /** The heartbeat of a request whose handler is still at work. */
 const processing = 'HTTP/1.1 102 Processing\r\n\r\n'
-/** After an outage, TCP's back-off can double the silence. */
+/**
+ * How much longer than `lostAfterMs` a connection may be silent. After an outage, TCP's back-off
+ * can double the silence.
+ */
 const retransmitMs = 7000
 const maxStreams = 128
 /**
@@ -66,10 +69,16 @@ const maxStreams = 128
  * A manager also opens one to a backup store for each that it accepts from any worker.
  */
 const maxStreamsByRole = { worker: 16, manager: 64 } as const
-/** Longer than any run of restic, which sends nothing while it verifies a restore. */
+/**
+ * Default for how long a stream may carry no data. It is longer than any run of restic, which sends
+ * nothing while it verifies a restore.
+ */
 const defaultIdleTimeoutMs = 25 * 3_600_000
 const maxErrorBytes = 16 * 1024
-/** Without framing, only TCP keep-alive notices a dead connection. */
+/**
+ * The idle time after which TCP keep-alive probes begin. Without framing, only TCP keep-alive
+ * notices a dead connection.
+ */
 const keepAliveDelayMs = 10_000
 
 /** The other node has declined to serve a stream. Its message gives the reason. */
@@ -121,6 +130,7 @@ export class NodeStreams implements Disposable {
   ): Promise<Duplex> {
     const path = `${pathPrefix}${service}?${new URLSearchParams(params).toString()}` as const
     const headers = { connection: 'Upgrade', upgrade: protocol, [framingHeader]: '1' }
+
     return new Promise((resolve, reject) => {
       const request = this.#deps.request(node, path, { method: 'POST', headers, signal })
       let hasHeartbeats = false
@@ -128,6 +138,7 @@ export class NodeStreams implements Disposable {
       const bytesRead = (): number | null =>
         hasHeartbeats ? (request.socket?.bytesRead ?? 0) : request.writableFinished ? null : 0
       const unwatch = this.#watch(node, bytesRead, request)
+
       request
         .once('socket', (socket) => socket.setKeepAlive(true, keepAliveDelayMs))
         .once('information', () => (hasHeartbeats = true))
@@ -158,6 +169,7 @@ export class NodeStreams implements Disposable {
       this.#accepted.delete(socket)
       closed.abort()
     })
+
     try {
       const url = new URL(req.url ?? '', 'https://node')
       const handler = this.#handlers.get(url.pathname.slice(pathPrefix.length))
@@ -169,9 +181,12 @@ export class NodeStreams implements Disposable {
       if (handler === undefined) {
         throw new StreamInterruptedError('the node does not serve this kind of stream')
       }
+
       this.#accepted.set(configure(socket), peer)
       const isFramed = framingHeader in req.headers
       const params = Object.fromEntries(url.searchParams)
+
+      // While the handler authorises the request, heartbeats keep the peer waiting.
       using waiting = new DisposableStack()
       // The peer sends nothing before the response.
       waiting.defer(this.#watch(peer, () => null, socket))
@@ -183,6 +198,7 @@ export class NodeStreams implements Disposable {
         socket.setTimeout(this.#deps.idleTimeoutMs ?? defaultIdleTimeoutMs, () => socket.destroy())
       }
       const receive = await handler({ peer, params, signal: closed.signal })
+
       socket.write(`${switchingProtocols}${isFramed ? `${framingHeader}: 1\r\n` : ''}\r\n`)
       if (socket.destroyed) return receive(socket)
       this.#watchSocket(peer, socket, isFramed)

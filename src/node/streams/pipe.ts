@@ -42,6 +42,7 @@ export async function openPipe(
   const clients = new Set<Socket>()
   let error: unknown = null
   const cut = new AbortController()
+
   const server = createServer({ allowHalfOpen: true }, (client) => {
     clients.add(client.once('close', () => clients.delete(client)))
     client.on('error', () => client.destroy())
@@ -57,6 +58,7 @@ export async function openPipe(
   })
   server.maxConnections = maxConnections
   await once(server.listen(path), 'listening')
+
   const words = [process.execPath, '--no-warnings', entryScripts.pipe, path]
   return {
     command: words.map((word) => (/\s/.test(word) ? `"${word}"` : word)).join(' '),
@@ -73,7 +75,10 @@ export async function openPipe(
   }
 }
 
-/** The pipe program sends one line of JSON, and more only after it has received one byte. */
+/**
+ * Reads the arguments with which the pipe program was started. The pipe program sends one line of
+ * JSON, and more only after it has received one byte.
+ */
 function readArguments(client: Socket): Promise<string[]> {
   const line = new Promise<string>((resolve, reject) => {
     const chunks: Buffer[] = []

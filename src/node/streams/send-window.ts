@@ -2,7 +2,10 @@
 // behind the seconds of a modem's queue, a node's probes are late and the node looks dead.
 
 const minWindowBytes = 32 * 1024
-/** A stream may add as much delay as its path has without it, within these bounds. */
+/**
+ * The least queueing delay that a stream may add. It may add as much as its path has without it,
+ * between this and `maxQueueMs`.
+ */
 const minQueueMs = 100
 const maxQueueMs = 250
 /**
@@ -16,9 +19,9 @@ const probeBytes = 1024
 /** What the sender notes about a frame, until the peer acknowledges it. */
 export interface InFlightFrame {
   readonly bytes: number
-  /** Monotonic. */
+  /** When the frame was sent, by the monotonic clock. */
   readonly sentAtMs: number
-  /** Including this frame. */
+  /** The unacknowledged bytes when the frame was sent, including this frame. */
   readonly inFlightBytes: number
 }
 
@@ -29,7 +32,10 @@ export class SendWindow {
   #minRttMs = Infinity
   #period: number | null = null
   #lastRttMs = 0
-  /** Until then, one small frame is sent at a time. Wall-clock time. */
+  /**
+   * The wall-clock time at which the measurement of the path without a queue ends. Until then, one
+   * small frame is sent at a time.
+   */
   #probeEndMs = -Infinity
   #isDraining = false
 

@@ -18,7 +18,10 @@ import {
 import type { IngressCounts } from '#wire/ingress-counts.ts'
 import { othersId } from '#wire/ingress-series.ts'
 
-/** An ingress reports every second. */
+/**
+ * How old the ingress's last report may be for the totals to count as complete. An ingress reports
+ * every second.
+ */
 const maxReportAgeMs = 5000
 
 /**
@@ -38,7 +41,10 @@ export class TrafficMeter {
     this.#epoch = generateId(random)
   }
 
-  /** Takes a report of the process that `source` identifies, as `TrafficRecorder.record` does. */
+  /**
+   * Adds what the counters of the ingress process `source` have gained since its last report. Null
+   * counts mean that the process has gone.
+   */
   record(source: object, counts: IngressCounts | null): void {
     const last = this.#reports.get(source)
     if (counts === null) return void this.#reports.delete(source)
@@ -81,7 +87,10 @@ export class TrafficMeter {
   }
 }
 
-/** A series whose counters fell has begun again, and is skipped once. The totals hold no gauges. */
+/**
+ * Adds to `totals` what each series has gained between two reports. A series whose counters fell
+ * has begun again, and is skipped once. The totals hold no gauges.
+ */
 function addIncreases<Count extends Series>(
   totals: Map<string, Count>,
   before: readonly Count[] = [],

@@ -96,6 +96,7 @@ export class TrafficRecorder {
     this.#lastReportMs = atMs
     this.#expire(atMs)
     if (last === undefined) return
+
     const fromMs = Math.min(atMs - 1, Math.max(last.atMs, atMs - maxReportSpanMs))
     const add = (serviceId: string | undefined, task: string | null | undefined, load: Load) => {
       if (task) this.#tasks.add(task, load, fromMs, atMs)
@@ -123,6 +124,7 @@ export class TrafficRecorder {
       const loads = history.keys().map((id) => [id, history.perSecond(id, fromMs, endMs)] as const)
       return new Map(loads.filter(([, load]) => load.length > 0))
     }
+
     const services = read(this.#services)
     const tasks = read(this.#tasks)
     for (const { counts } of this.#reports.values()) {
@@ -161,7 +163,10 @@ export class TrafficRecorder {
     return endMs
   }
 
-  /** The history holds open connections multiplied by seconds, so their rate is their mean. */
+  /**
+   * Adds the open connections of a report to the services' history, up to `toMs`. The history holds
+   * open connections multiplied by seconds, so their rate is their mean.
+   */
   #recordOpen(report: LastReport, toMs: number): void {
     const fromMs = report.openUntilMs
     if (toMs - fromMs < 1) return
@@ -197,7 +202,7 @@ interface Totals<Count> {
   load(count: Count): Load
 }
 
-/** The failures that a client causes are not errors of the service. */
+/** The kinds of failure that a client causes, which are not errors of the service. */
 const clientFailures: readonly FailureKind[] = ['bad-request', 'client-timeout', 'client-gone']
 const isServerFailure = failureKinds.map((kind) => !clientFailures.includes(kind))
 

@@ -40,7 +40,10 @@ export const trafficReportSchema: z.ZodType<TrafficReport> = z.object({
   virtualIps: z.array(z.object({ id, idleMs: amount })),
 })
 
-/** The kernel walks all its sockets for each task, so a service that is far from sleep is read less often. */
+/**
+ * How long a count of a task's sockets is reused while its service is far from sleep. Counting is
+ * costly, because the kernel walks all its sockets for each task.
+ */
 const maxSocketAgeMs = 10_000
 
 type SocketCounts = Map<string, { readonly open: number | null; readonly atMs: number }>
@@ -60,14 +63,19 @@ export class TrafficReporter {
   /** The id of the local task that each open task session reaches, by the session's socket. */
   readonly sessionTasks = new Map<object, string>()
   readonly #deps: TrafficReporterDeps
-  /** By task id: the counts of the last report. */
+  /** The counts of open overlay connections in the last report, by task id. */
   #lastCounts: SocketCounts = new Map()
 
   constructor(deps: TrafficReporterDeps) {
     this.#deps = deps
   }
 
-  /** @param isFresh - A service is about to sleep, so nothing may be older than this request. */
+  /**
+   * Returns this node's traffic totals, with the load of its tasks and the idle time of virtual
+   * IPs.
+   *
+   * @param isFresh - A service is about to sleep, so nothing may be older than this request.
+   */
   async report(isFresh: boolean): Promise<TrafficReport> {
     const networks = this.#deps.networks()
     const [tasks, virtualIps] = await Promise.all([
@@ -89,6 +97,7 @@ export class TrafficReporter {
       const maxAgeMs = isUrgent ? 0 : sleep ? maxSocketAgeMs : null
       return { id: task.id, pid: record.pid, maxAgeMs, needsCpu: scale?.targets.cpu !== undefined }
     })
+
     const atMs = clock.monotonicMs()
     const counts: SocketCounts = new Map()
     const countSockets = async ({ id, pid, maxAgeMs }: (typeof wanted)[number]): Promise<void> => {
@@ -102,6 +111,7 @@ export class TrafficReporter {
       Promise.all(wanted.map(countSockets)),
     ])
     this.#lastCounts = counts
+
     return wanted.map(({ id }) => ({
       id,
       overlayConnections: counts.get(id)?.open ?? null,

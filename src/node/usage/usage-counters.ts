@@ -20,11 +20,17 @@ export interface MachineCounters {
   readonly totalMemoryBytes: number
 }
 
-/** `USER_HZ` is 100 on every architecture that meshd supports. */
+/**
+ * The length of a clock tick in proc(5). `USER_HZ` is 100 on every architecture that meshd
+ * supports.
+ */
 const tickMs = 10
 /** How many processes or containers are read between two turns of the event loop. */
 const batchSize = 16
-/** Bounds the time for one container without the memory controller. */
+/**
+ * Most processes whose memory is summed for a container without the memory controller. It bounds
+ * the time of one read.
+ */
 const maxSummedProcesses = 128
 
 /** Calls `visit` for each item, without holding up the event loop. */
@@ -36,7 +42,7 @@ export async function visitInBatches<T>(items: Iterable<T>, visit: (item: T) => 
   }
 }
 
-/** Returns null if proc(5) is not available. */
+/** Reads the machine's CPU ticks and memory. Returns null if proc(5) is not available. */
 export function readMachine(root = ''): MachineCounters | null {
   const stat = read(`${root}/proc/stat`)
   const meminfo = read(`${root}/proc/meminfo`)
@@ -60,7 +66,10 @@ export function readMachine(root = ''): MachineCounters | null {
  */
 export function readContainer(pid: number, containerId: string, root = ''): UsageCounters | null {
   const lines = read(`${root}/proc/${pid}/cgroup`).split('\n')
-  /** The process may be in a cgroup below that of its container, as systemd in a container is. */
+  /**
+   * Returns the container's cgroup directory for a controller, or null. The process may be in a
+   * cgroup below that of its container, as systemd in a container is.
+   */
   const directoryOf = (controller: string): string | null => {
     const [, controllers, path = ''] =
       lines
@@ -73,12 +82,15 @@ export function readContainer(pid: number, containerId: string, root = ''): Usag
       : `${root}/sys/fs/cgroup/${controllers}${segments.slice(0, depth + 1).join('/')}`
   }
   const [cpu, memory, unified] = ['cpuacct', 'memory', ''].map(directoryOf)
+
   const memoryOf = (folder: string, usageFile: string, inactiveField: string): number =>
     parseInt(read(`${folder}/${usageFile}`)) - fieldOf(read(`${folder}/memory.stat`), inactiveField)
   const residentIn = (folder: string): number =>
     (read(`${folder}/cgroup.procs`).match(/\d+/g) ?? [])
       .slice(0, maxSummedProcesses)
       .reduce((sum, each) => sum + residentBytesOf(each, root), 0)
+
+  // Only version 1 has the controller `cpuacct`.
   if (cpu) {
     return checked(
       parseInt(read(`${cpu}/cpuacct.usage`)) / 1e6,

@@ -31,10 +31,16 @@ interface UsageSample {
 
 /** A measurement is reused for this long, however many managers ask. */
 const freshMs = 1500
-/** An older sample says little about the present, so a new pair is taken. */
+/**
+ * How old the last sample may be to serve as the start of a CPU mean. An older sample says little
+ * about the present, so a new pair is taken.
+ */
 const maxSampleAgeMs = 30_000
 const firstIntervalMs = 500
-/** A slower measurement serves the next request. A manager waits 3 s for the whole report. */
+/**
+ * Longest wait of a request for a measurement. A slower measurement serves the next request. A
+ * manager waits 3 s for the whole report.
+ */
 const maxWaitMs = 2000
 const maxEngineRequests = 16
 /** After this time, a sample asks the engine about no further containers. */
@@ -59,13 +65,20 @@ export class UsageSampler {
   #usage = noUsage
   #measuring: Promise<void> | null = null
 
-  /** @param engine - Null with the `process` runtime. */
+  /**
+   * Creates a sampler, which measures nothing before the first `read`.
+   *
+   * @param engine - Null with the `process` runtime.
+   */
   constructor(deps: SamplerDeps, engine: EngineStats | null) {
     this.#deps = deps
     this.#engine = engine
   }
 
-  /** Resolves within 2 s, and never rejects. CPU is the mean since the previous measurement. */
+  /**
+   * Returns the CPU and memory of the machine and its tasks. It resolves within 2 s, and never
+   * rejects. CPU is the mean since the previous measurement.
+   */
   async read(): Promise<NodeUsage> {
     const { clock, log } = this.#deps
     const ageMs = clock.monotonicMs() - (this.#last?.atMs ?? -Infinity)
@@ -96,6 +109,7 @@ export class UsageSampler {
     const add = (task: string, counters: UsageCounters | null | undefined): void => {
       if (counters) tasks.set(task, { ...counters, atMs: clock.monotonicMs() })
     }
+
     if (this.#engine === null) {
       const sessions = await readSessions(new Set(records.map(([, { pid }]) => pid)))
       for (const [task, { pid }] of records) add(task, sessions.get(pid))
@@ -108,6 +122,7 @@ export class UsageSampler {
         add,
       )
     }
+
     const sample = { atMs: clock.monotonicMs(), machine: readMachine(), tasks }
     this.#usage = usageBetween(this.#last, sample)
     this.#last = sample
