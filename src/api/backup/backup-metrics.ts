@@ -9,7 +9,10 @@ const is =
   ({ Status }: BackupReport) =>
     Number(statuses.includes(Status))
 
-/** The state of the repositories that get backups, as this manager sees it. */
+/**
+ * Returns gauges for the age, size and failures of each repository that gets backups, as this
+ * manager sees them.
+ */
 export function backupMetrics(catalog: CatalogReader, nowMs: number): Metric[] {
   const reports = backupReportsOf(catalog, nowMs).filter(
     ({ Status }) => Status !== 'off' && Status !== 'removed',
@@ -22,6 +25,7 @@ export function backupMetrics(catalog: CatalogReader, nowMs: number): Metric[] {
   )
   const ageOf = (backup?: Backup): number | undefined =>
     backup && Math.max(0, Math.round((nowMs - backup.AtMs) / 1000))
+
   return [
     gauge('meshd_backup_age_seconds', 'Age of the newest good backup.', (it) =>
       ageOf(lastBackupOf([it])),

@@ -32,7 +32,8 @@ export const listGaps: ApiHandler<'GET /mesh/backups/gaps'> = async (context, re
 }
 
 /**
- * Applies the parameters `target` and `name`. A name is that of a service, a volume, an included mount or the state.
+ * Filters the reports by the query parameters `target` and `name`. The name is that of a service, a
+ * volume, an included mount or the cluster's state.
  *
  * @throws ApiError 404 for a name that nothing has.
  */
@@ -61,9 +62,10 @@ export function selectReports(
 }
 
 /**
- * `POST /mesh/backups/run` and `/verify`, with the parameters of `listBackups`. It responds with the
- * affected repositories as they were before the request. A backup includes the cluster's state.
- * With `accept-size`, a trial restore first makes a shrunken backup a good one.
+ * `POST /mesh/backups/run` and `/verify`: requests a backup or a trial restore of the repositories
+ * that `name` and `target` select. It responds with the affected repositories as they were before
+ * the request. A backup includes the cluster's state. With `accept-size`, a trial restore first
+ * makes a shrunken backup a good one.
  */
 export async function requestRun(
   action: BackupAction,
@@ -75,6 +77,7 @@ export async function requestRun(
   if (acceptsSize && !query.has('name')) {
     throw badRequest('--accept-size needs a name', undefined, 'name a service, a volume or cluster')
   }
+
   const reports = await retryOnContention(context, async ({ catalog }) => {
     if (backupTargetsOf(catalog).length === 0) {
       throw conflict(
@@ -83,6 +86,7 @@ export async function requestRun(
         'add one with `meshctl backup target add`',
       )
     }
+
     const all = backupSubjectsOf(catalog).map((subject) => {
       return { subject, report: reportOf(subject, catalog, context.deps.clock.nowMs()) }
     })
@@ -97,6 +101,7 @@ export async function requestRun(
     const chosen = choose(matching, action, query.get('name') ?? 'the cluster')
     // Without a name, one volume that cannot be backed up must not prevent the others.
     if (query.has('name')) for (const subject of chosen) requireReady(subject, catalog)
+
     const isState = ({ volume, target }: BackupSubject): boolean =>
       action === 'backup' && volume === null && chosen.some((it) => it.target === target)
     const affected = all.filter(({ subject }) => chosen.includes(subject) || isState(subject))

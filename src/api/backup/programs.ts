@@ -38,6 +38,7 @@ export async function checkPrograms(context: ApiContext, target: BackupTarget): 
   const outcomes = await context.fanOut.queryAll({ ...query, local: probePrograms })
   const reports = new Map<NodeId, ProgramProblems>()
   for (const [{ id }, outcome] of outcomes) if ('value' in outcome) reports.set(id, outcome.value)
+
   const { catalog } = context.localView()
   const hasWorker = backupSubjectsOf(catalog, [target]).some(
     ({ volume, isCovered }) =>
@@ -52,6 +53,7 @@ export async function checkPrograms(context: ApiContext, target: BackupTarget): 
       `on every manager, ${hint}`,
     )
   }
+
   return relevantProblems(catalog, [target], reports).map(
     ({ node, text }) => `on ${nodeById(catalog, node)?.name}, ${formatCause(readDataError(text))}`,
   )

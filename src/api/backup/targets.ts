@@ -30,7 +30,10 @@ import { sendJson } from '../server/request-context.ts'
 import { checkPrograms } from './programs.ts'
 
 const maxTargets = 8
-/** restic repeats a failed request for minutes. */
+/**
+ * Time limit for opening a target's repository as a check. Without it, restic repeats a failed
+ * request for minutes.
+ */
 const checkTimeoutMs = 60_000
 
 const likeLabel = (parser: ValueParser<string>) =>
@@ -48,7 +51,10 @@ const requestSchema = z.object({
   Password: z.string().min(1).max(1024).optional(),
 })
 
-/** An empty value gives the default of a new target, and an absent one stays absent. */
+/**
+ * Wraps the schema of a field for an update: an empty value gives the default of a new target, and
+ * an absent value stays absent.
+ */
 const orDefault = (field: z.ZodType<string, string | undefined>) =>
   z
     .string()
@@ -104,10 +110,12 @@ async function checkAndStore(
     ...(secret && { Secret: secret.name, SharedSecretID: '' }),
     Password: Password ?? newTargetPassword(),
   }
+
   const programWarnings = await checkPrograms(context, target)
   const hadBackups = await openState(context, catalog, target)
   const object = { kind: targetKind, id: target.Name, claims: [], body: toJson(target) }
   await context.write([{ kind: 'create', object }, ...(secret ? [touchName(secret)] : [])])
+
   const subjects = backupSubjectsOf(catalog, [target])
   const atRisk = subjects.flatMap(({ volume, isCovered, body }) =>
     volume && isCovered && volume.home === target.StoreNode ? (body.Volume?.Name ?? []) : [],
@@ -118,6 +126,7 @@ async function checkAndStore(
     atRisk.length > 0 &&
       `the target is also the home of ${atRisk.join(', ')}, so it does not protect from the loss of that node`,
   ].filter((warning) => warning !== false)
+
   return {
     ...(Password === undefined && { Password: target.Password }),
     Repositories: subjects
@@ -140,7 +149,12 @@ export const updateTarget: ApiHandler<'POST /mesh/backup-targets/{}/update'> = a
   sendJson(request, 200, { Warnings })
 }
 
-/** @returns The warnings. */
+/**
+ * Applies a change to a backup target, after it has checked a new address or secret. Returns the
+ * warnings.
+ *
+ * @returns The warnings.
+ */
 async function checkAndUpdate(
   context: ApiContext,
   name: string,
@@ -149,6 +163,7 @@ async function checkAndUpdate(
   const { catalog } = await context.linearizableView()
   const former = backupTargetByName(catalog, name)
   if (former === undefined) throw notFound('backup target', name)
+
   const {
     Address = former.Address,
     Schedule = former.Schedule,
@@ -168,9 +183,12 @@ async function checkAndUpdate(
     TimeZone,
     ...(secret && { Secret: secret.name, SharedSecretID }),
   }
+
+  // Try a new address or secret before it is stored.
   const isChecked = isMoved || wanted.Secret !== undefined
   const warnings = isMoved ? await checkPrograms(context, target) : []
   const hadBackups = !isChecked || (await openState(context, catalog, target))
+
   const object = { kind: targetKind, id: name, claims: [], body: toJson(target) }
   const ifVersion = catalog.get(targetKind, name)?.version ?? null
   await context.write([
@@ -178,6 +196,8 @@ async function checkAndUpdate(
     ...(secret ? [touchName(secret)] : []),
   ])
   if (hadBackups) return warnings
+
+  // The new address is empty, so request a backup of everything.
   for (const { id } of backupSubjectsOf(catalog, [target])) {
     await retryOnContention(context, async (view) => {
       const subject = backupSubjectsOf(view.catalog).find((it) => it.id === id && it.isCovered)

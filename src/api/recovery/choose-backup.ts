@@ -28,7 +28,10 @@ import { repositoryPassword } from '#node/backup/repository.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { conflict, missing, notFound, unavailable } from '../server/api-error.ts'
 
-/** A volume, which may have been removed. */
+/**
+ * The volume whose backups are searched. `id` is null if the catalog has no such volume, as after
+ * its removal.
+ */
 export interface BackupOwner {
   readonly id: string | null
   readonly name: string
@@ -46,10 +49,16 @@ export const timeOrId = z
   )
 
 const listTimeoutMs = 45_000
-/** The state is saved on the same schedule as most volumes, so it lacks few of their backups. */
+/**
+ * Maximum number of unlisted backups of a recovered folder whose size is measured. The state is
+ * saved on the same schedule as most volumes, so it lacks few of their backups.
+ */
 const maxMeasuredBackups = 3
 
-/** Listings show whole seconds, so a time includes the backups of its second. */
+/**
+ * Whether a backup fits `--at`: it has that id, or was taken no later than that time. Listings show
+ * whole seconds, so a time includes the backups of its second.
+ */
 export function matchesAt({ ID, AtMs }: Backup, at: string | undefined): boolean {
   if (at === undefined) return true
   const limitMs = parseRfc3339(at)
@@ -78,6 +87,7 @@ async function list(
   const onUnreadable = (id: string, reason: string): void => void unreadable.set(id, reason)
   const target = backupTargetByName(catalog, repository.Target)
   if (target === undefined) return { repository, backups: [], unlisted: [], errors, unreadable }
+
   const isDown = target.StoreNode && !isPresent(presenceOf(observed, target.StoreNode))
   const epoch = volumeById(catalog, repository.Volume?.ID ?? '')?.epoch ?? 1
   const used = foldersOf(repository)
@@ -85,6 +95,7 @@ async function list(
   const snapshots: TargetSnapshot[] = []
   const sizes = new Map<string, number>()
   using limit = deadline(context.deps.clock, listTimeoutMs)
+
   for (const folder of new Set([...used, ...recovered, epochFolder(repository.Name, epoch)])) {
     const access = accessTo(catalog, target, folder, repositoryPassword)
     try {
@@ -102,6 +113,7 @@ async function list(
       if (!isUnused) errors.set(folder, describeFault(error))
     }
   }
+
   const backups = repository.Backups.filter(
     (it) => errors.has(folderOf(repository, it)) || snapshotOf(repository, it, snapshots),
   )
@@ -138,7 +150,10 @@ function pick(
 const firstGood = (backups: readonly Backup[]): Backup | undefined =>
   backups.find((it) => !isShrunken(it)) ?? backups[0]
 
-/** Names the newest backup that is newer than the chosen one and was not chosen, for each reason. */
+/**
+ * Returns warnings about the backups that are newer than the chosen backup. For each reason to pass
+ * a backup over, it names the newest.
+ */
 function explainNewer(
   chosen: Backup,
   listings: readonly Listing[],
@@ -164,6 +179,7 @@ function explainNewer(
         return { it, reason: isShrunken(it) ? 'shrunken' : null, text }
       }),
   )
+
   const sorted = newer
     .filter(({ reason }) => reason !== null)
     .toSorted((a, b) => b.it.AtMs - a.it.AtMs)
@@ -184,15 +200,19 @@ function doubtAbout(backup: Backup, { repository, backups }: Listing): string | 
   return `${subject} of ${repository.Volume?.Name} failed its trial restore: ${why}${remedy ?? ''}`
 }
 
-/** After a recovery, a snapshot that is not listed may be the newest backup. Returns why the first cannot be read. */
+/**
+ * Returns why a snapshot that the catalog does not list cannot be read, for the first such
+ * snapshot. It applies only after a recovery, when that snapshot may be the newest backup.
+ */
 const unreadableRecoveredOf = ({ repository, unreadable }: Listing): string[] =>
   [...(repository.RecoveredFolders ? unreadable : [])]
     .flatMap(([id, reason]) => (repository.Backups.some(({ ID }) => ID === id) ? [] : reason))
     .slice(0, 1)
 
 /**
- * A volume that was removed and created again soon has a backup of its own, which no size check has compared with
- * those of the earlier one. Returns a warning if such a comparison would mark it.
+ * Returns a warning if the chosen backup is much smaller than a backup of an earlier volume of the
+ * same name. A volume that was removed and created again soon has a backup of its own, which no
+ * size check has compared with the earlier volume's backups.
  *
  * @throws ApiError 409 if the request names no time, and the later volume has only empty backups.
  */
@@ -234,6 +254,7 @@ export async function chooseBackup(
   if (Target !== undefined && !backupTargetByName(view.catalog, Target)) {
     throw notFound('backup target', Target)
   }
+
   const repositories = repositoriesFor(view, owner).filter(
     (it) => (Target ?? it.Target) === it.Target,
   )
@@ -242,6 +263,7 @@ export async function chooseBackup(
   const matches = (it: Backup): boolean => matchesAt(it, At) && (!isDump || it.IsDump === true)
   const isById = At !== undefined && parseRfc3339(At) === null
   const picks = listings.map((listing) => ({ ...listing, ...pick(listing, matches, isById) }))
+
   const [best] = picks
     .flatMap(({ backup, ...listing }) => {
       if (backup === undefined) return []
@@ -256,6 +278,7 @@ export async function chooseBackup(
       return { repository, backup, doubt, rank, errors }
     })
     .toSorted((a, b) => a.rank - b.rank || b.backup.AtMs - a.backup.AtMs)
+
   const warnings = picks.flatMap(({ repository: { Target: on }, errors, passedOver }) => [
     ...new Set([...errors.values()].map((error) => `cannot read the backups on ${on}: ${error}`)),
     ...(passedOver
@@ -268,6 +291,8 @@ export async function chooseBackup(
   warnings.push(
     ...unknown.map((reason) => `a snapshot that may be newer cannot be read: ${reason}`),
   )
+
+  // Without a match, tell a target that cannot be read from a backup that does not exist.
   if (best === undefined) {
     const [unread] = listings
       .flatMap(({ repository, errors, unreadable }) => [
@@ -291,6 +316,7 @@ export async function chooseBackup(
       `\`meshctl volume inspect ${owner.name}\` lists its copies, for --from; if it has none, \`meshctl volume restore ${owner.name} --empty\` starts without data`,
     )
   }
+
   const { repository, backup, doubt } = best
   // After a recovery, only the folder itself tells whether it has a newer backup. A silence must not decide that.
   const firstEpoch = epochOfFolder(folderOf(repository, backup))
@@ -305,6 +331,7 @@ export async function chooseBackup(
       `repeat the command; \`meshctl volume restore ${owner.name} --at ${backup.ID}\` takes the backup of ${formatRfc3339(backup.AtMs)}`,
     )
   }
+
   if (!isById) warnings.push(...compareWithEarlierVolume(best, picks, At))
   if (doubt !== undefined) warnings.push(doubt)
   if (isShrunken(backup)) warnings.push(`backup ${backup.ID} has only ${describeShrinkage(backup)}`)
@@ -317,6 +344,7 @@ export async function chooseBackup(
   if (owner.id !== null && repository.Volume?.ID !== owner.id) {
     warnings.push(`the backup is that of an earlier volume ${owner.name}, which was removed`)
   }
+
   return {
     backup: {
       Volume: owner.name,

@@ -16,7 +16,10 @@ import { chooseBackup, timeOrId, type BackupOwner } from './choose-backup.ts'
 
 const querySchema = z.object({ at: timeOrId.optional(), target: z.string().optional() })
 
-/** Keep the header within the 16 KiB that Node accepts. */
+/**
+ * Maximum number of warnings in the header of a dump's response. With `maxWarningLength`, it keeps
+ * the header within the 16 KiB that Node accepts.
+ */
 const maxWarnings = 10
 const maxWarningLength = 500
 
@@ -38,6 +41,7 @@ export const sendDump: ApiHandler<'GET /mesh/volumes/{}/dump'> = async (context,
     Target,
     isDump: true,
   })
+
   const target = backupTargetByName(view.catalog, backup.Target)
   if (target === undefined) throw notFound('backup target', backup.Target)
   if (res.destroyed) return
@@ -45,6 +49,7 @@ export const sendDump: ApiHandler<'GET /mesh/volumes/{}/dump'> = async (context,
   const restic = context.deps.openRepository(access, closingSignal(request.req, res))
   // This repairs an unreadable index before the response begins.
   await restic.sizeOf(backup.Snapshot)
+
   const origin: DumpOrigin = {
     Backup: backup,
     Warnings: warnings.slice(-maxWarnings).map((it) => it.slice(0, maxWarningLength)),

@@ -8,7 +8,10 @@ import { selectReports } from '../backup/backups.ts'
 import type { ApiHandler } from '../server/api-context.ts'
 import { sendJson } from '../server/request-context.ts'
 
-/** Lists the folders that have backups, the newest first. It takes the parameters of `GET /mesh/backups`, and needs no quorum. */
+/**
+ * Lists the restic address and password of each folder that has backups, the newest first. It takes
+ * the parameters of `GET /mesh/backups`, and needs no quorum.
+ */
 export const listPasswords: ApiHandler<'GET /mesh/backups/passwords'> = (context, request) => {
   context.requireManager()
   const { catalog } = context.localView()

@@ -50,12 +50,14 @@ const requestSchema = z.strictObject({
 const readTimeoutMs = 600_000
 
 /**
- * Restores the state. The volumes keep their former homes, so their tasks wait until the client has
+ * Restores a lost cluster's state from a backup target, or only responds with the plan until the
+ * client confirms it. The volumes keep their former homes, so their tasks wait until the client has
  * failed each over. A repeated request does only what is missing.
  */
 export const recoverCluster: ApiHandler<'POST /mesh/recovery'> = async (context, request) => {
   context.requireManager()
   const wanted = await decodeBody(request, requestSchema, 'request')
+
   const { reached, backup, file, Warnings } = await readState(
     context,
     await context.linearizableView(),
@@ -66,6 +68,8 @@ export const recoverCluster: ApiHandler<'POST /mesh/recovery'> = async (context,
   const saved = decodeSnapshot(file, (version) => requireManagersOf(version, view.catalog))
   const target = savedTargetOf(saved, reached)
   const IsResumed = hasState(view.catalog, saved, target)
+
+  // The targets may have backups that are newer than the saved state.
   const isLimited = wanted.At !== undefined
   const survey = await surveyTargets(context, {
     view,
@@ -76,12 +80,14 @@ export const recoverCluster: ApiHandler<'POST /mesh/recovery'> = async (context,
   })
   const snapshot = withAwaitedMounts(survey.snapshot)
   Warnings.push(...survey.warnings)
+
   const isWritten = IsResumed && backupTargetByName(view.catalog, target.Name) !== undefined
   const formerNodes = formerNodesOf(view.catalog, snapshot)
   // One that was removed after the first attempt stays removed.
   let Volumes = lostVolumesOf(view, snapshot, formerNodes).filter(
     ({ ID }) => !isWritten || view.catalog.get('volume', ID) !== undefined,
   )
+
   let Mounts: RecoveryPlan['Mounts']
   if (wanted.Confirmed !== undefined) {
     const write = (plan: (view: ClusterView) => Parameters<typeof splitIntoBatches>[0]) =>
@@ -102,11 +108,13 @@ export const recoverCluster: ApiHandler<'POST /mesh/recovery'> = async (context,
         wantedBatches.filter(({ length }) => length > 0),
       )
     }
+
     await write(({ catalog }) => planEpochs(catalog, snapshot))
     await write(({ catalog }) =>
       planTargets(catalog, snapshot, target, { ...reached, isDrill: wanted.IsDrill }),
     )
     await write(planSurvivors)
+
     // The constraints are known only now that the services are restored.
     const written = await context.linearizableView()
     const waiting = lostVolumesOf(written, snapshot, formerNodes)
@@ -115,6 +123,7 @@ export const recoverCluster: ApiHandler<'POST /mesh/recovery'> = async (context,
     if (!wanted.IsDrill) await write(({ catalog }) => planReceivers(catalog, node.clusterId))
     log.warn({ backup: backup.ID, from: snapshot.clusterId }, 'recovered the state of a cluster')
   }
+
   const count = (kind: string): number => snapshot.objects.filter((it) => it.kind === kind).length
   sendJson(request, 200, {
     Snapshot: backup.ID,
@@ -139,6 +148,7 @@ async function readState(context: ApiContext, view: ClusterView, wanted: Recover
   const { Address, Password, Credentials: credentials, Confirmed, At } = wanted
   const address = parseTargetAddress(Address)
   if ('problem' in address) throw badRequest('invalid backup target', address.problem)
+
   try {
     const place = {
       Address,
@@ -155,6 +165,7 @@ async function readState(context: ApiContext, view: ClusterView, wanted: Recover
         Credentials: Buffer.from(credentials).toString('base64'),
       }),
     }
+
     using limit = deadline(context.deps.clock, readTimeoutMs)
     const restic = context.deps.openRepository(access, limit.signal)
     const Warnings: string[] = []
@@ -169,6 +180,7 @@ async function readState(context: ApiContext, view: ClusterView, wanted: Recover
       { Name: access.Repository, Backups: [], Outcomes: {} },
       snapshots,
     )
+
     const backup = backups.find((it) => matchesAt(it, Confirmed ?? At))
     if (backup === undefined) {
       throw noState(Address, backups.length > 0 ? `none matches ${Confirmed ?? At}` : undefined)

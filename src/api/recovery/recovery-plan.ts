@@ -99,7 +99,10 @@ export function hasState(
   )
 }
 
-/** Equal for secrets that differ only in their format. */
+/**
+ * Reduces the text of a target's secret to a value for comparison. It is equal for secrets that
+ * differ only in their format.
+ */
 function meaningOf(text: string): unknown {
   const parsed = parseS3Credentials(text)
   return 'variables' in parsed ? [parsed.variables, certificatesIn(text)] : text.trim()
@@ -124,7 +127,10 @@ export function stateToRestore(
   return { ...snapshot, objects }
 }
 
-/** Adds the targets, and then their repositories. The leader starts to back up after the first. */
+/**
+ * Returns the changes that add the saved backup targets, and then their repositories. The leader
+ * starts to back up once it has a target.
+ */
 export function planTargets(
   catalog: CatalogReader,
   snapshot: ClusterSnapshot,
@@ -135,6 +141,7 @@ export function planTargets(
   const duplicates = backupTargetsOf(catalog)
     .filter(({ Name, Address }) => Address === reached.Address && Name !== saved.Name)
     .map(({ Name }) => deleteChange(targetKind, Name, null))
+
   const targets = objectsOf(snapshot, targetKind).map((stored): Change => {
     const existing = catalog.get(targetKind, stored.id)
     const {
@@ -150,6 +157,7 @@ export function planTargets(
     const object = { kind: targetKind, id: stored.id, claims: [], body }
     return existing ? { kind: 'update', object, ifVersion: null } : { kind: 'create', object }
   })
+
   const repositories = objectsOf(snapshot, repositoryKind).flatMap((stored): Change[] => {
     const existing = catalog.get(repositoryKind, stored.id)
     const {
@@ -163,6 +171,7 @@ export function planTargets(
     const isReadOnly = backupTargetByName(catalog, saved.Target)?.IsReadOnly
     const hasBackups = current !== undefined && current.Backups.length > 0
     if (hasBackups && !isReadOnly && current.RecoveredFolders === undefined) return []
+
     const volume = objectsOf(snapshot, 'volume').find(({ id }) => id === saved.Volume?.ID)
     const last = epochFolder(saved.Name, volume ? typedBody('volume', volume).Epoch : 1)
     const RecoveredFolders = [
@@ -176,6 +185,7 @@ export function planTargets(
     const body = toJson({ ...(hasBackups ? current : saved), RecoveredFolders })
     return [putChange({ ...stored, body }, existing?.version)]
   })
+
   return [...duplicates, ...targets, ...repositories]
 }
 
@@ -190,7 +200,10 @@ export const planEpochs = (catalog: CatalogReader, snapshot: ClusterSnapshot): C
       : []
   })
 
-/** Lets this cluster send to the receivers of the lost one. */
+/**
+ * Returns the changes that assign the lost cluster's notification receivers to this cluster, so
+ * that it may send to them.
+ */
 export function planReceivers(catalog: CatalogReader, ClusterID: string): Change[] {
   return catalog.list(receiverKind).flatMap((stored): Change[] => {
     const receiver = typedBody(receiverKind, stored)

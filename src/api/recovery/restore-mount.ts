@@ -36,7 +36,10 @@ const requestSchema = z.strictObject({
 
 type MountRequest = z.infer<typeof requestSchema>
 
-/** Responds with the plan, and starts it if the request confirms it. */
+/**
+ * Plans the restore of an included mount from a backup, and responds with the plan. It starts the
+ * restore if the request confirms it.
+ */
 export const restoreMount: ApiHandler<'POST /mesh/backups/restore'> = async (context, request) => {
   context.requireManager()
   const wanted = await decodeBody(request, requestSchema, 'request')
@@ -47,6 +50,7 @@ export const restoreMount: ApiHandler<'POST /mesh/backups/restore'> = async (con
     )
     const source = named[0]?.Mount?.Source
     if (source === undefined) throw notFound('included mount', wanted.Name)
+
     const owner = { id: null, name: wanted.Name }
     const { backup: Backup, warnings } = await chooseBackup(context, view, owner, wanted)
     const repository = named.find(
@@ -60,6 +64,7 @@ export const restoreMount: ApiHandler<'POST /mesh/backups/restore'> = async (con
         `save it with \`meshctl backup dump ${wanted.Name} > FILE\`, and load that file`,
       )
     }
+
     const node = destinationOf(context, view, wanted.Node ?? wanted.Name.slice(source.length + 1))
     const Into = wanted.As ?? source
     if (wanted.As === undefined) requireOwnPlace(view, repository, source, node)
@@ -74,6 +79,7 @@ export const restoreMount: ApiHandler<'POST /mesh/backups/restore'> = async (con
       Now: formatRfc3339(clock.nowMs()),
     }
     if (!wanted.IsConfirmed) return planned
+
     if (repository.Run ?? repository.Restore) {
       throw conflict(
         `a run is using the backups of ${wanted.Name}`,
@@ -106,8 +112,9 @@ function destinationOf(context: ApiContext, view: ClusterView, reference: string
 }
 
 /**
- * A template can put a worker's own host name into a path, so another node takes a path only if a spec
- * gives it the same one. No task may use it meanwhile.
+ * Checks that `source` may be restored in place on `node`, and that no task uses it there. A
+ * template can put a worker's own host name into a path, so another node takes a path only if a
+ * spec gives it the same path.
  */
 function requireOwnPlace(
   { catalog }: ClusterView,
@@ -136,7 +143,10 @@ function requireOwnPlace(
   )
 }
 
-/** A kept volume changes its data only in a transfer, and `--as` replaces nothing. */
+/**
+ * Refuses to restore a mount over a kept volume, or with `--as` over any volume that exists. A kept
+ * volume changes its data only in a transfer, and `--as` replaces nothing.
+ */
 function requireUnkept(
   view: ClusterView,
   name: string,
@@ -151,7 +161,11 @@ function requireUnkept(
   throw conflict(`a volume ${name} already exists`, undefined, 'choose another name with --as')
 }
 
-/** A machine that has replaced a lost one soon has backups of its own, which are newer and nearly empty. */
+/**
+ * Returns a warning for each other machine of the same name that has backups of this mount. A
+ * machine that has replaced a lost one soon has backups of its own, which are newer and nearly
+ * empty.
+ */
 const predecessorWarnings = (
   named: readonly BackupRepository[],
   chosen: BackupRepository,

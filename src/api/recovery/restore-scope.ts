@@ -27,7 +27,10 @@ export type RestoreSource = { readonly owner: VolumeView } & (
 export interface RestoreScope {
   /** The volumes that receive data. A new one has version 0. */
   readonly group: VolumeGroup
-  /** Whose copies they receive, in the same order. The first is the one that the request names. */
+  /**
+   * The volumes whose copies are restored, in the order of `group`. The first is the volume that
+   * the request names.
+   */
   readonly owners: readonly [VolumeView, ...VolumeView[]]
   /** The data goes into a volume of another name. */
   readonly isRenamed: boolean
@@ -35,7 +38,12 @@ export interface RestoreScope {
   readonly leftOut: readonly string[]
 }
 
-/** @throws ApiError 404 if nothing is known under that name, or 409 if a volume cannot be replaced now. */
+/**
+ * Determines which volumes a restore replaces, and whose copies they receive.
+ *
+ * @throws ApiError 404 if nothing is known under that name, or 409 if a volume cannot be replaced
+ *   now.
+ */
 export function scopeOf(
   context: ApiContext,
   view: ClusterView,
@@ -53,11 +61,13 @@ export function scopeOf(
   if (!stored && (selection.node !== null || !(isKnown || usesByName(catalog).has(name)))) {
     throw notFound('volume', reference)
   }
+
   if (As !== undefined) {
     if (Empty) throw badRequest('an empty volume needs no restore', undefined, 'leave out --as')
     const group = groupOf(catalog, newVolume(context, view, As))
     return { group, owners: [owner], isRenamed: true, leftOut: [] }
   }
+
   const all = groupOf(catalog, owner)
   const [, ...others] = all.volumes
   // To start one volume empty says nothing about the data of the others.
@@ -70,7 +80,10 @@ export function scopeOf(
   return { group: all, owners: [owner, ...others], isRenamed: false, leftOut: [] }
 }
 
-/** An object without a home has no data. A restore that failed leaves one. */
+/**
+ * Returns the volume that `--as` restores into, and refuses a name that has data. It reuses an
+ * object without a home, which has no data: a failed restore leaves such an object.
+ */
 function newVolume(context: ApiContext, view: ClusterView, name: string): VolumeView {
   const named = volumesNamed(view.catalog, name)
   const volume = named[0] ?? unstoredVolume(generateId(context.deps.random), name)
@@ -81,7 +94,10 @@ function newVolume(context: ApiContext, view: ClusterView, name: string): Volume
   return requireIdle(view, volume)
 }
 
-/** A transfer that waits for a node that is down gives way to the new one. */
+/**
+ * Returns the volume, or throws 409 if a transfer of it is under way. A transfer that waits for a
+ * node that is down gives way to the new transfer.
+ */
 function requireIdle(view: ClusterView, volume: VolumeView): VolumeView {
   const { name, body, home } = volume
   if (body.Transfer === undefined || isNodeLost(view, body.Transfer.To)) return volume
@@ -117,6 +133,7 @@ export function destinationOf(
     const node = nodeById(view.catalog, id ?? '')
     return node && !isNodeLost(view, node.id) ? node : undefined
   }
+
   const isRenamed = source?.owner.id !== group.volumes[0]?.id
   const partners = isRenamed ? [] : partnersOf(view, group).filter(({ home }) => upNode(home))
   if (reference !== undefined) {
@@ -126,6 +143,8 @@ export function destinationOf(
   }
   const beside = partners.find(({ home }) => home === source?.owner.home) ?? partners[0]
   if (beside?.home) return requireUsable(view, group, beside.home)
+
+  // Prefer a node that has the data, or the present home.
   const copy = source?.kind === 'copy' ? source.copy : undefined
   const holder = upNode(copy?.NodeID)
   const fitting = holder && findMisfit(view, group, holder) === null ? holder : undefined
@@ -136,6 +155,8 @@ export function destinationOf(
     fitting
   if (preferred !== undefined) return preferred
   if (source?.kind === 'empty') return null
+
+  // Otherwise choose as for a move.
   const unusable = nodesOf(view.catalog).filter(
     (it) => it.availability === 'drain' || isNodeLost(view, it.id),
   )
@@ -155,7 +176,10 @@ export function destinationOf(
   )
 }
 
-/** A task whose other volume has another home can run only there. */
+/**
+ * Returns the volumes outside the group that its tasks also use. A task can run only on the home of
+ * such a volume.
+ */
 const partnersOf = ({ catalog }: ClusterView, { users, volumes }: VolumeGroup): VolumeView[] =>
   users.flatMap(({ service, slot }) =>
     classifyMounts(service.body.Spec, slot, service.id)

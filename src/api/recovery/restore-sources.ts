@@ -28,12 +28,15 @@ import { chooseBackup, snapshotId } from './choose-backup.ts'
 import type { RestoreScope, RestoreSource } from './restore-scope.ts'
 
 interface ChosenSources {
-  /** In the order of the scope's volumes. */
+  /** The copy that each volume receives, in the order of the scope's volumes. */
   readonly sources: readonly RestoreSource[]
   readonly warnings: string[]
 }
 
-/** A node sets the volumes of a task aside one after the other, and may have to copy each. */
+/**
+ * Largest gap between two set-aside copies that still count as being of the same time. A node sets
+ * the volumes of a task aside one after the other, and may have to copy each.
+ */
 const sameSetAsideMs = 3_600_000
 
 /**
@@ -56,6 +59,7 @@ export async function chooseSources(
   if (!isBackupWanted && !isRenamed && !Empty && (At ?? Target ?? Confirmed) === undefined) {
     for (const owner of owners) rejectNewerCopy(view, owner)
   }
+
   const { sources, warnings }: ChosenSources = Empty
     ? { sources: [{ kind: 'empty', owner: named }], warnings: [] }
     : copy !== undefined
@@ -63,6 +67,7 @@ export async function chooseSources(
       : Confirmed !== undefined
         ? { sources: owners.map((it) => confirmedSource(view, it, Confirmed)), warnings: [] }
         : await chooseBackups(context, view, owners, { At, Target })
+
   if (!isRenamed) {
     for (const source of sources) rejectDump(view, source)
     warnings.push(...sources.flatMap((source) => warnOfNewerCopy(view, source)))
@@ -76,7 +81,10 @@ export async function chooseSources(
   return { sources, warnings: [...new Set(warnings)] }
 }
 
-/** Returns undefined for the id of a backup, which a target may have even if the catalog does not list it. */
+/**
+ * Finds the copy on a node's disk that `--from` names. Returns undefined for the id of a backup,
+ * which a target may have even if the catalog does not list it.
+ */
 function findDiskCopy(view: ClusterView, volume: VolumeView, from: string): VolumeCopy | undefined {
   const copies = listCopies(view, volume).filter(({ Kind }) => Kind !== 'backup')
   const copy = copies.find(
@@ -145,7 +153,10 @@ const withoutPartner = (named: VolumeView, other: VolumeView, lack: string): Api
     `choose another copy, or add --only if ${other.name} may stay as it is`,
   )
 
-/** Version 0.6 did not note that a volume had data, and stored no key either. */
+/**
+ * Whether a volume is known never to have held data. Version 0.6 did not note that a volume had
+ * data, and stored no key either.
+ */
 function hasNeverHadData(view: ClusterView, volume: VolumeView): boolean {
   const { HasHadData, MarkerKey } = volume.body
   const copies = listCopies(view, volume).filter(({ Kind }) => Kind !== 'stray')
@@ -162,7 +173,13 @@ async function chooseBackups(
   const [named, ...others] = owners
   const isById = snapshotId.safeParse(filter.At).success
   const backupsOf = (owner: VolumeView) => readableBackups(view, owner, filter.Target)
-  /** @param runMs - A shrunken backup of that run is chosen by its id, because a time passes over it. */
+
+  /**
+   * Chooses a backup for each of `volumes`.
+   *
+   * @param runMs - A shrunken backup of that run is chosen by its id, because a time passes over
+   *   it.
+   */
   const choose = async (volumes: readonly VolumeView[], At: string | undefined, runMs?: number) => {
     const run = runMs === undefined ? undefined : backupsOf(named).find((it) => isOfRun(it, runMs))
     const chosen: ChosenSources[] = []
@@ -175,6 +192,7 @@ async function chooseBackups(
     }
     return merge(chosen)
   }
+
   const first = await choose([named], filter.At)
   const [namedAtMs = 0] = timesOf(first)
   const othersAt = isById ? endOfRun(namedAtMs) : filter.At
@@ -182,6 +200,8 @@ async function chooseBackups(
   const times = timesOf(newest)
   const oldestMs = Math.min(...times)
   if (times.every((atMs) => atMs - oldestMs <= sameRunMs)) return newest
+
+  // The newest backups are of different runs. Go back to the last run that has all the volumes.
   const names = listOf(owners.map(({ name }) => name))
   const [leading = [], ...partners] = newest.sources.flatMap(({ kind, owner }) =>
     kind === 'backup' ? [backupsOf(owner)] : [],
@@ -196,6 +216,7 @@ async function chooseBackups(
     )
     throw withoutPartner(named, late?.owner ?? named, 'has no backup of the same time')
   }
+
   const common = await choose(owners, endOfRun(commonMs), commonMs)
   common.warnings.push(
     `these are the last backups that were taken of ${names} together; --only takes a later one of a single volume`,
@@ -237,7 +258,10 @@ async function chooseOne(
   }
 }
 
-/** The destination is given the repository's password, so the client cannot name just any. */
+/**
+ * Finds the volume's backup among the backups that the client confirmed. It must be in a repository
+ * of that volume, because the destination is given the repository's password.
+ */
 function confirmedSource(
   view: ClusterView,
   owner: VolumeView,
@@ -251,7 +275,10 @@ function confirmedSource(
   throw conflict(`no backup of volume ${owner.name} was confirmed`, undefined, 'repeat the command')
 }
 
-/** While the live copy is lost, a request without a choice must not pass over a newer one on a disk. */
+/**
+ * Refuses to restore a backup by default while the live copy is lost and a disk has a newer copy.
+ * The operator must then choose.
+ */
 function rejectNewerCopy(view: ClusterView, volume: VolumeView): void {
   const copies = listCopies(view, volume)
   const [first] = copies

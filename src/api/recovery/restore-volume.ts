@@ -71,11 +71,15 @@ const requestSchema = z
     'takes only one of From, Empty and At',
   )
 
-/** A worker can report any epoch, and a volume's own must stay far from the largest integer. */
+/**
+ * Largest step by which adopting a copy may raise a volume's epoch to catch up with the copy's
+ * epoch. A worker can report any epoch, and a volume's own must stay far from the largest integer.
+ */
 const maxEpochGap = 1000
 
 /**
- * Responds with the plan, and starts it if the request confirms that.
+ * Plans the restore of a volume from a backup or a copy, and responds with the plan. It starts the
+ * restore if the request confirms it.
  *
  * @param route - `failover` is the earlier form. It needs a home that is down, and takes a backup
  *   even if a disk has a newer copy.
@@ -88,12 +92,14 @@ export async function restoreVolume(
   context.requireManager()
   const wanted = await decodeBody(request, requestSchema, 'request')
   const { clock, random } = context.deps
+
   const plan = await retryOnContention(context, async (view): Promise<VolumeRestorePlan> => {
     const scope = scopeOf(context, view, request.reference, wanted)
     const { group } = scope
     const home = group.volumes[0]?.home ?? null
     const IsHomeDown = home !== null && isNodeLost(view, home)
     if (route === 'failover' && !IsHomeDown) rejectFailover(view, scope)
+
     const chosen = await chooseSources(context, view, scope, wanted, route === 'failover')
     const { sources, warnings } = chosen
     const node = destinationOf(context, view, group, sources, wanted.Node)
@@ -102,9 +108,11 @@ export async function restoreVolume(
       ? isEmptiedByTransfer(view, scope.owners[0], node)
       : !isInPlace(scope, sources, node)
     if (IsCopied && node !== null) requireCopyable(view, scope, sources, node)
+
     const misfit = node && findMisfit(view, group, node)
     if (misfit) warnings.push(`${node.name} cannot run ${misfit}, so that service will wait`)
     if (node !== null) warnings.push(...folderWarnings(view, scope, node, IsCopied, wanted.Empty))
+
     const Now = formatRfc3339(clock.nowMs())
     const planned = {
       Backups: sources.flatMap((it) => (it.kind === 'backup' ? it.backup : [])),
@@ -123,6 +131,8 @@ export async function restoreVolume(
       Now,
     }
     if (wanted.Confirmed === undefined) return planned
+
+    // Start a transfer, or adopt what the node already has.
     const sourceOf = (volume: VolumeView): RestoreSource =>
       sources[group.volumes.indexOf(volume)] as RestoreSource
     const Id = generateId(random)
@@ -163,7 +173,10 @@ function isInPlace(
   return !isRenamed && sources.every((source) => source.kind === 'empty' || isThere(source))
 }
 
-/** meshd empties only a folder of its own, of a volume that has a home or gets one. */
+/**
+ * Refuses `--empty` for a volume that meshd cannot empty. meshd empties only a folder of its own,
+ * of a volume that has a home or gets one.
+ */
 function requireEmptiable(view: ClusterView, volume: VolumeView, node: NodeView | null): void {
   const { name, home, body } = volume
   const refuse = (why: string): never => {
@@ -183,7 +196,10 @@ function requireEmptiable(view: ClusterView, volume: VolumeView, node: NodeView 
   }
 }
 
-/** A transfer has a time limit, and undoes itself. It needs a live copy in a folder that meshd can replace. */
+/**
+ * Whether `--empty` is carried out by a transfer. A transfer has a time limit, and undoes itself.
+ * It needs a live copy in a folder that meshd can replace.
+ */
 function isEmptiedByTransfer(
   view: ClusterView,
   volume: VolumeView,
@@ -251,7 +267,10 @@ const findWriter = ({ catalog }: ClusterView, name: string, node: string): strin
         ),
     )?.service.name
 
-/** Names the folders that the destination fills: those of a spec, or of its own engine's volumes. */
+/**
+ * Returns warnings about volumes that are bound to a host folder on the destination, by a spec or
+ * by its engine, or that lose such a binding.
+ */
 function folderWarnings(
   { observed }: ClusterView,
   { group }: RestoreScope,

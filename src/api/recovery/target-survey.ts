@@ -79,9 +79,11 @@ export async function surveyTargets(
     withDeadline(context.deps.clock, listTimeoutMs, run)
   const owners = ownersOf(snapshot)
   const warnings: string[] = []
+
   for (const target of bodiesOf(snapshot, targetKind)) {
     const Target = target.Name
     const accessOf = accessToSaved(target, input)
+
     // A silence must not decide which backup is taken, and a lasting fault must not prevent the recovery.
     const read = async <T>(what: string, call: (signal: AbortSignal) => Promise<T>) => {
       if (Target === input.name) {
@@ -101,6 +103,7 @@ export async function surveyTargets(
         return undefined
       })
     }
+
     const found = await read(`the folders of ${Target}`, (signal) =>
       context.deps.listFolders(accessOf(''), signal),
     )
@@ -117,11 +120,13 @@ export async function surveyTargets(
         )
         continue
       }
+
       const { ID, Name: title } = owner.Volume
       const known = objects.get(`volume ${ID}`)
       const Epoch = epochOfFolder(folders[0] ?? '')
       const volume = known && typedBody('volume', known)
       if (volume && volume.Epoch < Epoch) put('volume', ID, { ...volume, Epoch })
+
       const [listed] = saved?.Backups ?? []
       // The list is complete for the folders before that of its newest backup.
       const firstEpoch = listed ? epochOfFolder(folderOf({ Name }, listed)) : 0
@@ -131,6 +136,7 @@ export async function surveyTargets(
         put(repositoryKind, id, body)
         continue
       }
+
       // The leader removes a repository that has neither a volume nor a listed backup.
       const newest = await read(`the folder ${Name} on ${Target}`, (signal) =>
         findNewest(
@@ -146,6 +152,8 @@ export async function surveyTargets(
         ...(owner.Mount && { NextAtMs: newest.AtMs }),
       })
       if (owner.Mount) continue
+
+      // The state lacks this volume. Add it, unless that could replace other data.
       const isTaken = [...objects.values()].some(
         (it) => it.kind === 'volume' && typedBody('volume', it).Name === title,
       )
@@ -163,6 +171,7 @@ export async function surveyTargets(
         )
         continue
       }
+
       const Services = savedServicesOf(snapshot)
         .filter(({ body: { Spec } }) => classifyMounts(Spec).some(({ source }) => source === title))
         .map(({ name }) => name)
@@ -198,7 +207,10 @@ function accessToSaved(
   })
 }
 
-/** By the name that its repository would have: each saved volume, and each included mount on each saved node. */
+/**
+ * Returns the possible owners of backups, by the name that their repository would have: each saved
+ * volume, and each included mount on each saved node.
+ */
 function ownersOf(snapshot: ClusterSnapshot): Map<string, Owner> {
   const owners = new Map<string, Owner>()
   for (const object of objectsOf(snapshot, 'volume')) {
@@ -221,13 +233,20 @@ function ownersOf(snapshot: ClusterSnapshot): Map<string, Owner> {
   return owners
 }
 
-/** Reverses `volumeRepositoryName`. The rest of the id is lost, and no folder depends on it. */
+/**
+ * Derives a volume's name and id from the name of its repository, reversing `volumeRepositoryName`.
+ * The name holds only a prefix of the id, and no folder depends on the rest.
+ */
 function ownerByName(repository: string): Owner | undefined {
   const [, Name, prefix] = /^volume-([a-zA-Z\d][\w.-]*)-([a-z\d]{8})$/.exec(repository) ?? []
   return Name && prefix ? { Volume: { ID: prefix.padEnd(25, '0'), Name } } : undefined
 }
 
-/** @param folders - The highest first. */
+/**
+ * Returns the newest backup of the first folder that has any.
+ *
+ * @param folders - The folders of one repository, the highest epoch first.
+ */
 async function findNewest(
   open: (folder: string) => Restic,
   Name: string,

@@ -19,11 +19,20 @@ import { formatFilters, matchesPruneLabels, parseFilters } from '../server/filte
 import type { LocalEngine } from '../server/local-engine.ts'
 import { writeJson, type RequestContext } from '../server/request-context.ts'
 
-/** The engine responds only when it has deleted every file. */
+/**
+ * Time limit for the engine to remove a volume or a container. The engine responds only when it has
+ * deleted every file.
+ */
 export const removalTimeoutMs = 600_000
-/** Covers a drain and the default grace period of 10 s each. */
+/**
+ * Longest wait for stopping tasks to release a volume. It covers a drain and the default grace
+ * period of 10 s each.
+ */
 const stoppingTasksTimeoutMs = 30_000
-/** The tasks of a service that was just removed stay runnable until this node hears from the leader. */
+/**
+ * Longest wait for tasks that are still runnable to release a volume. The tasks of a service that
+ * was just removed stay runnable until this node hears from the leader.
+ */
 const runnableTasksTimeoutMs = 10_000
 const retryDelayMs = 250
 
@@ -95,9 +104,10 @@ export async function removeSetAside(
 }
 
 /**
- * The engine cannot remove an unused volume whose `_data` is a link or a mount point. A link goes, and
- * the folder outside the engine's root stays. A mount point stays as an empty volume without a marker.
- * If the volume's directory is a mount point, the engine deletes the files and fails only at the directory.
+ * Clears a volume that the engine has failed to remove. The engine cannot remove an unused volume
+ * whose `_data` is a link or a mount point. A link goes, and the folder outside the engine's root
+ * stays. A mount point stays as an empty volume without a marker. If the volume's directory is a
+ * mount point, the engine deletes the files and fails only at the directory.
  *
  * @returns Null if it is neither, so that the engine's error has another cause.
  */
@@ -130,7 +140,10 @@ async function detachFolder(
   return 'emptied'
 }
 
-/** Returns the containers that will not release the volume by themselves. */
+/**
+ * Returns the containers that will not release the volume by themselves. If there are none, it
+ * removes the containers of the ended tasks that use it.
+ */
 async function releaseVolume(
   context: ApiContext,
   engine: LocalEngine,
@@ -171,6 +184,7 @@ export async function pruneVolumes(
   const { req, res, query } = request
   // A follower may not have applied a new home yet. Without a quorum, there is no new one.
   if (context.isManager) await context.linearizableView().catch(() => {})
+
   const ofSleepers = volumesOfSleepers(context.localView().catalog, context.deps.node.self)
   const isKept = (name: string): boolean => {
     const view = context.localView()
@@ -184,6 +198,7 @@ export async function pruneVolumes(
   if (!hasKept || !(await engine.prunesNamedVolumes(req.url ?? '/'))) {
     return engine.forward(req, res)
   }
+
   const filters = parseFilters(query, ['label', 'label!', 'all'])
   const dangling = formatFilters(new Map([['dangling', ['true']]]))
   const { Volumes } = volumesSchema.parse(await engine.json(`/volumes?filters=${dangling}`))
@@ -194,6 +209,7 @@ export async function pruneVolumes(
       matchesPruneLabels(filters, Labels ?? {}),
   )
   const sizes = unused.some(({ Name }) => !isKept(Name)) ? await readSizes(engine) : null
+
   const VolumesDeleted: string[] = []
   for (const { Name } of unused) {
     if (res.destroyed) return
@@ -209,7 +225,10 @@ const usageSchema = z.object({
   Volumes: z.array(z.object({ Name: z.string(), UsageData: z.object({ Size: z.number() }) })),
 })
 
-/** The sizes in bytes by name. They are only reported, so a failure gives none. */
+/**
+ * Returns the size in bytes of each volume of the engine, by name. The sizes are only reported, so
+ * a failure gives an empty map.
+ */
 async function readSizes(engine: LocalEngine): Promise<Map<string, number>> {
   const response = await engine.json('/system/df?type=volume').catch(() => null)
   const { Volumes = [] } = usageSchema.safeParse(response).data ?? {}

@@ -15,7 +15,8 @@ const text = z.string().min(1).max(256)
 const requestSchema = z.strictObject({ Hostname: text, Service: text })
 
 /**
- * The leader makes that machine the home once it has joined and shows the volume.
+ * Records on which machine of a Swarm a service had this volume. The leader makes that machine the
+ * home once it has joined and shows the volume.
  *
  * @throws ApiError 409 if an earlier import recorded another machine, which is the home by now.
  */
@@ -26,6 +27,7 @@ export const importVolume: ApiHandler<'POST /mesh/volumes/{}/import'> = async (
   context.requireManager()
   const { Hostname, Service } = await decodeBody(request, requestSchema, 'request')
   const FormerHost = Hostname.toLowerCase()
+
   await retryOnContention(context, async (view) => {
     const { name, homes } = selectVolumes(view, request.reference)
     const hostOf = ({ home, body }: VolumeView): string | undefined =>
@@ -40,6 +42,7 @@ export const importVolume: ApiHandler<'POST /mesh/volumes/{}/import'> = async (
         `if the data on ${Hostname} is newer, run \`meshctl volume restore ${name} --from ${Hostname}\``,
       )
     }
+
     const changes: Change[] = []
     if (own !== undefined) {
       const Services = own.body.Services.filter((other) => other !== Service)

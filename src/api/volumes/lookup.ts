@@ -8,7 +8,10 @@ import { nodeNameOf } from '../cluster/node-role.ts'
 import { badRequest, missing, notFound } from '../server/api-error.ts'
 import { findObject } from '../server/lookup.ts'
 
-/** What a reference selects. A name without a home selects no catalog object. */
+/**
+ * The volumes that an operator's reference selects. A name without a home selects no catalog
+ * object.
+ */
 export interface VolumeSelection {
   readonly name: string
   /** The node after the `@`. */
@@ -16,7 +19,11 @@ export interface VolumeSelection {
   readonly homes: readonly VolumeView[]
 }
 
-/** @throws ApiError 400 if the name is malformed, or 404 if the node is unknown. */
+/**
+ * Resolves `NAME`, `NAME@NODE` or an id to the matching volumes of the catalog.
+ *
+ * @throws ApiError 400 if the name is malformed, or 404 if the node is unknown.
+ */
 export function selectVolumes(view: ClusterView, reference: string): VolumeSelection {
   const { catalog } = view
   const [, name, place] = /^(\w[\w.-]*)(?:@(.+))?$/.exec(reference) ?? []
@@ -51,7 +58,11 @@ export function findPlace(view: ClusterView, reference: string, self?: NodeId): 
   return nodeId(findObject(view.catalog, 'node', reference, nodeNameOf).id)
 }
 
-/** @throws ApiError 400 if several homes are selected. */
+/**
+ * Returns the single selected volume, or undefined if there is none.
+ *
+ * @throws ApiError 400 if several homes are selected.
+ */
 export function onlyHome(view: ClusterView, selection: VolumeSelection): VolumeView | undefined {
   const { name, homes } = selection
   if (homes.length < 2) return homes[0]

@@ -61,7 +61,10 @@ const cancelChanges = ({ catalog }: ClusterView, id: string, now: string): Chang
     .flatMap(({ transfer, volumes }) => (transfer.Id === id ? volumes : []))
     .map((volume) => updateVolume(volume, failTransfer(volume.body, cancelledError, now)))
 
-/** Whether the tasks fit the node is left to the leader, which ends the move at once if not. */
+/**
+ * Throws 409 unless the volume can move to the node `to` now. Whether the tasks fit the node is
+ * left to the leader, which ends the move at once if not.
+ */
 function requireMovable(view: ClusterView, volume: VolumeView, to: NodeView['id']): void {
   const { name, home, body } = volume
   const target = nameOfNode(view, to)
@@ -70,6 +73,7 @@ function requireMovable(view: ClusterView, volume: VolumeView, to: NodeView['id'
   }
   const isDown = (id: string): boolean =>
     nodeById(view.catalog, id) === undefined || nodeState(findNode(view, id, id), view) === 'down'
+
   const immovable = findImmovable(view.observed, volume)
   if (immovable !== null) refuse(immovable)
   if (body.Transfer !== undefined) {
@@ -83,6 +87,7 @@ function requireMovable(view: ClusterView, volume: VolumeView, to: NodeView['id'
     const hint = `start that node again; if it is lost, ${adviseRestore(view, volume)}`
     refuse(`its home ${nameOfNode(view, home)} is down`, hint)
   }
+
   const node = nodeById(view.catalog, to)
   if (isDown(to)) refuse(`${target} is down`, 'see meshctl node ls')
   if (node?.availability === 'drain') {

@@ -44,6 +44,7 @@ export const removeVolume: ApiHandler<'DELETE /mesh/volumes/{}'> = async (contex
   const volume = onlyHome(view, selection)
   const isForced = queryFlag(request.query, 'force')
   const copies = copiesOf(view, name).filter((copy) => node === null || copy.node.id === node)
+
   let Warnings: string[] = []
   if (folder !== undefined) {
     if (node === null || !copies[0]?.record.folders?.includes(folder)) {
@@ -80,6 +81,7 @@ export const removeVolume: ApiHandler<'DELETE /mesh/volumes/{}'> = async (contex
     const nodes = copies.map((copy) => copy.node.id)
     await removeCopies(context, view, name, nodes)
   }
+
   sendJson(request, 200, { Warnings })
 }
 
@@ -120,8 +122,9 @@ function requireNoRisk(
 }
 
 /**
- * `DELETE /volumes/{name}`. On its home, it ends a kept volume. Any other node refuses it: what the
- * engine lists there may hold a copy that was set aside, and a response of 204 could not say what remains.
+ * `DELETE /volumes/{name}`: Docker's removal of a volume. On its home, it removes a kept volume
+ * from the cluster. Any other node refuses that: what the engine lists there may hold a copy that
+ * was set aside, and a response of 204 could not say what remains.
  */
 export async function removeDockerVolume(
   context: ApiContext,
@@ -136,6 +139,7 @@ export async function removeDockerVolume(
   const named = volumesNamed(view.catalog, name)
   const exists = view.observed.volumes.get(self)?.get(name)?.exists === true
   const isLocal = ({ NodeID }: VolumeCopy): boolean => NodeID === self
+
   if (named.every(({ home }) => home === null)) {
     requireNoSleeper(view, name, self)
     if (fresh === null || !exists || named.length === 0) return engine.forward(req, res)
@@ -143,6 +147,7 @@ export async function removeDockerVolume(
     await removeCopies(context, view, name, [self])
     return void res.writeHead(204).end()
   }
+
   const what = `volume ${name} was not removed`
   const whole = `\`meshctl volume rm ${name}\` on a manager removes the volume with its data`
   const current = context.isManager ? (fresh ?? (await context.linearizableView())) : view
@@ -156,6 +161,7 @@ export async function removeDockerVolume(
     const local = `\`meshctl volume rm ${name}@${nameOfNode(current, self)}\` removes only what this node has; `
     throw conflict(what, why, `${exists ? local : ''}${whole}`)
   }
+
   if (!context.isManager) {
     throw unavailable(what, 'it has a home in the cluster, which only a manager can end', whole)
   }
@@ -184,7 +190,10 @@ function requireUnused(view: ClusterView, name: string, volume?: VolumeView): vo
   )
 }
 
-/** Protects a volume without a home, as the running task of an awake service does. */
+/**
+ * Refuses to remove a volume that a sleeping service mounts on `node`. That protects a volume
+ * without a home, as the running task of an awake service does.
+ */
 function requireNoSleeper({ catalog }: ClusterView, name: string, node: NodeId): void {
   const service = volumesOfSleepers(catalog, node).get(name)
   if (service === undefined) return
@@ -201,7 +210,10 @@ function requireNoRollbackUse({ catalog }: ClusterView, name: string): void {
   if (user !== undefined) throw conflict(`volume ${name} is in use`, ...explainRollbackUse(user))
 }
 
-/** A restore with `--as` reads the copy of a volume of another name. */
+/**
+ * Throws 409 while a move or a restore involves the volume. It may be only the source, because a
+ * restore with `--as` reads the copy of a volume of another name.
+ */
 function requireNoTransfer({ catalog }: ClusterView, name: string): void {
   const moving = volumesOf(catalog).find(
     ({ body: { Name, Transfer } }) =>
@@ -214,7 +226,8 @@ function requireNoTransfer({ catalog }: ClusterView, name: string): void {
 }
 
 /**
- * Removes the data first and the object last, so that a failure leaves a home and can be repeated.
+ * Removes a volume that has a home. The data goes first and the catalog object last, so that a
+ * failure leaves a home and can be repeated.
  *
  * @returns Warnings about data that remains.
  */
@@ -238,6 +251,7 @@ async function removeHome(
       hint,
     )
   }
+
   const staying = new Set(copiesThatStay(view, volume, isHomeRemoved).map(({ NodeID }) => NodeID))
   if (isHomeRemoved) await removeCopy(context, name, home)
   const remaining: NodeId[] = isListed && !isHomeRemoved ? [home] : []
@@ -249,11 +263,13 @@ async function removeHome(
     const isRemoved = !isKept && (await removeCopy(context, name, node.id).catch(() => false))
     if (isKept || (!isRemoved && hasCopy(record))) remaining.push(node.id)
   }
+
   const copies = listCopies(view, volume)
   await retryOnContention(context, async (current) => {
     const changes = endHome(context, current, volume, remaining.length > 0)
     if (changes.length > 0) await context.write(changes)
   })
+
   return [
     ...(device === undefined ? [] : [`the data in ${device} was not removed`]),
     ...remaining.map((node) => {

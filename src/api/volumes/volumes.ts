@@ -31,7 +31,10 @@ export const listVolumes: ApiHandler<'GET /mesh/volumes'> = async (context, requ
   sendJson(request, 200, volumes.map(withNewestBackup))
 }
 
-/** A volume can have a thousand backups on each target, and the dashboard polls the listing. */
+/**
+ * Drops all backups but the newest from a volume's report. A volume can have a thousand backups on
+ * each target, and the dashboard polls the listing.
+ */
 function withNewestBackup(volume: VolumeReport): VolumeReport {
   const newest = volume.Copies.find(({ Kind }) => Kind === 'backup')
   return { ...volume, Copies: volume.Copies.filter((it) => it.Kind !== 'backup' || it === newest) }
