@@ -22,12 +22,21 @@ import { decodeLeniently, unsupported, type Accepted } from '../server/decode.ts
 import { ignored } from '../server/go-input.ts'
 import { dataNameError } from '../server/swarm-errors.ts'
 
-/** With the largest data, a version still fits into one Raft entry. */
+/**
+ * Limit on the total size of the labels of a secret or config. With the largest data, a version
+ * still fits into one Raft entry.
+ */
 const maxLabelBytes = 256 * 1024
-/** Every manager holds all data in memory and writes it to each Raft snapshot. */
+/**
+ * Limit on the data of all secrets and configs together. Every manager holds all data in memory and
+ * writes it to each Raft snapshot.
+ */
 const maxTotalBytes = 64 * 1024 * 1024
 
-/** Like Go's decoder, this skips line breaks. The result is canonical, so it can be compared. */
+/**
+ * Validates Base64 text. Like Go's decoder, it skips line breaks. The result is canonical, so it
+ * can be compared.
+ */
 const base64 = z.string().transform((text, context) => {
   const compact = text.replace(/[\r\n]/g, '')
   const canonical = Buffer.from(compact, 'base64').toString('base64')
@@ -73,7 +82,10 @@ export function decodeDataSpec(kind: DataKind, input: unknown): Accepted<DataSpe
   return { value: spec, warnings }
 }
 
-/** A version that has not been written yet. */
+/**
+ * A version of a secret or config that has not been written yet, with the changes that would store
+ * it.
+ */
 export interface DataDraft {
   readonly id: string
   readonly revision: number
@@ -89,8 +101,8 @@ interface DataDraftContext {
 }
 
 /**
- * Builds the first or the next version of a name. The claim on its number rejects the second of two
- * concurrent rotations.
+ * Builds the first or the next version of a secret or config. The claim on its number rejects the
+ * second of two concurrent rotations.
  *
  * @throws ApiError 400 for an invalid name or size, or 413 if the cluster holds too much data.
  */

@@ -77,13 +77,13 @@ function findData(catalog: CatalogReader, kind: DataKind, reference: string): Da
   throw ambiguous(kind, reference, others.length + 1)
 }
 
-/** `GET /secrets/{id}`. */
+/** `GET /secrets/{id}` and `GET /configs/{id}`: one object. A secret's data is left out. */
 export const inspectData: DataHandler<`GET /${DataKind}s/{}`> = async (kind, context, request) => {
   const { catalog } = await context.linearizableView()
   sendJson(request, 200, renderData(findData(catalog, kind, request.reference)))
 }
 
-/** `POST /secrets/create`. */
+/** `POST /secrets/create` and `POST /configs/create`: stores the first version under a new name. */
 export const createData: DataHandler<`POST /${DataKind}s/create`> = async (
   kind,
   context,
@@ -118,6 +118,7 @@ export const updateData: DataHandler<`POST /${DataKind}s/{}/update`> = async (
   const { value: spec, warnings } = decodeDataSpec(kind, await readJson(request.req))
   const { catalog } = await context.linearizableView()
   const old = findData(catalog, kind, request.reference)
+
   const refusal = 'only updates to Labels are allowed'
   if (spec.Name.toLowerCase() !== old.name.toLowerCase()) throw invalid(refusal)
   if (spec.Data === undefined || spec.Data === old.body.Spec.Data) {
@@ -166,6 +167,7 @@ function planRemoval(catalog: CatalogReader, found: DataView): Change[] {
       'to remove all versions, give the name',
     )
   }
+
   const users = servicesUsing(catalog, versions).map((service) => service.name)
   if (users.length > 0) {
     const noun = users.length === 1 ? 'service' : 'services'
@@ -176,6 +178,7 @@ function planRemoval(catalog: CatalogReader, found: DataView): Change[] {
     const what = `${kind} '${name}' is in use by the following service: ${user.name}`
     throw invalid(what, ...explainRollbackUse(user))
   }
+
   const dnsSecret = storedEdgeSettings(catalog).Acme?.Dns?.Secret
   if (kind === 'secret' && dnsSecret?.toLowerCase() === name.toLowerCase()) {
     const hint = 'replace it with meshctl secret rotate, or run meshctl edge update --acme-dns none'
@@ -186,6 +189,7 @@ function planRemoval(catalog: CatalogReader, found: DataView): Change[] {
     const hint = `replace it with meshctl secret rotate, or run meshctl backup target rm ${target.Name}`
     throw badRequest(`secret '${name}' is in use by backup target ${target.Name}`, undefined, hint)
   }
+
   return [
     deleteChange(
       dataNameKind,

@@ -35,7 +35,7 @@ const putSchema = z.strictObject({
 
 interface PutPlan extends DataDraft {
   readonly outcome: PutDataResult['Outcome']
-  /** As it was first spelled. */
+  /** The name of the secret or config, in the case in which it was first spelled. */
   readonly name: string
   /** The versions that are not current once the changes are written. */
   readonly former: readonly DataView[]
@@ -55,8 +55,10 @@ export const putData: DataHandler<`POST /mesh/${DataKind}s/put`> = async (
   const body = await decodeBody(request, putSchema, 'request')
   const { DryRun: isDryRun = false, SkipServices: skipped = [] } = body
   const spec = decodeDataSpec(kind, body.Spec).value
+
   const { outcome, id, name, revision, changes, former } = await planPut(context, kind, spec)
   if (!isDryRun && changes.length > 0) await context.write(changes)
+
   const { catalog } = context.localView()
   const users = servicesUsing(catalog, former).filter((user) => !skipped.includes(user.name))
   const Services: string[] = []
@@ -69,6 +71,7 @@ export const putData: DataHandler<`POST /mesh/${DataKind}s/put`> = async (
       Errors.push(`service ${service.name} was not updated: ${describeFault(error)}`)
     }
   }
+
   const isStored = !isDryRun || outcome === 'relabelled' || outcome === 'unchanged'
   const version = { ID: isStored ? id : '', Name: name, Revision: revision }
   const Warnings = servicesKeeping(catalog, former, users)

@@ -15,7 +15,10 @@ const textMap = z.record(z.string().min(1, 'needs a name'), text)
 const durationNs = int64(0)
 const count = durationNs
 
-/** An absolute path of Linux or Windows, or a template that may expand to one. */
+/**
+ * Whether a text is an absolute path of Linux or Windows, or a template that may expand to such a
+ * path.
+ */
 const isPath = (value: string): boolean => /^(?:\/|\{\{|[a-z]:[\\/]|\\\\)/i.test(value)
 
 const bindOptions = z.strictObject({
@@ -65,7 +68,10 @@ const mount = z
     if (problem !== null) context.addIssue({ code: 'custom', message: problem })
   })
 
-/** The engine compares targets after normalising them, and cannot mount over the root. */
+/**
+ * Validates a container's mounts, whose targets must differ. The engine compares targets after
+ * normalising them, and cannot mount over the root.
+ */
 const mounts = z
   .array(mount)
   .max(1000)
@@ -176,7 +182,10 @@ const ulimit = z.strictObject({
   Hard: int64(-1).exactOptional(),
 })
 
-/** As in Swarm, a line without names is ignored. The engine resolves `host-gateway`. */
+/**
+ * Whether a line is a valid `/etc/hosts` entry. As in Swarm, a line without names is ignored. The
+ * engine resolves `host-gateway`.
+ */
 const isHostLine = (line: string): boolean => {
   const [address = '', ...names] = line.trim().split(/\s+/)
   return isIP(address) !== 0 || address === 'host-gateway' || names.length === 0

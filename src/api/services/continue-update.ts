@@ -35,7 +35,8 @@ import { isEdgeLabel } from '#model/cluster/edge.ts'
 import { routeLabel } from '#model/edge/mesh-route.ts'
 
 /**
- * Returns the service to store after a write.
+ * Returns the service to store after a write, with the status and rollback target of any update
+ * that goes on across the write.
  *
  * A paused update stays paused if the write changes replicas, labels or ports, because each
  * resumption costs another task. Any other write resumes it, as `docker service update NAME` does in
@@ -52,6 +53,7 @@ export function continueUpdate(
 ): Service {
   const before = serviceById(catalog, id)
   if (before === undefined || isJob(next.Spec.Mode)) return next
+
   const after = viewWith(before, next)
   const tasks = tasksOfService(catalog, id).filter(({ isRunnable }) => isRunnable)
   const isDirty = (task: TaskView, service: ServiceView): boolean =>
@@ -60,11 +62,13 @@ export function continueUpdate(
     !isSameContainer(before.body.Spec.TaskTemplate, next.Spec.TaskTemplate) ||
     !hasSameContainerLabels(before.labels, after.labels) ||
     tasks.some((task) => isDirty(task, after) && !isDirty(task, before))
+
   const hasDirtyTasks = tasks.some((task) => isDirty(task, before))
   const state = before.updateStatus?.State
   const isStuck =
     state?.endsWith('paused') === true &&
     (hasDirtyTasks || !tasks.every((task) => isStable(task, before, nowMs)))
+
   if (replacesTasks) {
     const hasFailed = state === 'paused' && (isStuck || hasGivenUp(before, tasks))
     const isOvertaken = after.mesh.traffic.canary !== null && runsOnlyTarget(before, tasks)
@@ -74,12 +78,14 @@ export function continueUpdate(
     const started = isEarly && !keepsTarget ? startWithoutTasks(next, nowMs) : targeted
     return beginsCanary(catalog, after, isEarly) ? withStable(catalog, before, started) : started
   }
+
   // The leader sets the status shortly after the write that begins an update.
   if (isUpdating(before) || (state === undefined && hasDirtyTasks)) {
     const amended = amend(before, next)
     if (before.stable === null) return amended
     return withStable(catalog, before, amended, before.body.Stable?.IsSuperseded)
   }
+
   if (!isStuck) return next
   const wantsTasks = after.mode.kind !== 'replicated' || after.mode.replicas > 0
   const isAmended = !jsonEqual(amendableOf(before.body.Spec), amendableOf(next.Spec))
@@ -102,7 +108,9 @@ function beginsCanary(catalog: CatalogReader, service: ServiceView, isEarly: boo
   return stableTasksOf(service, tasksOfService(catalog, service.id), Canary).length > 0
 }
 
-/** Keeps the rollback target in service, with its ports. */
+/**
+ * Sets `Stable` on the next service, so that the rollback target stays in service with its ports.
+ */
 function withStable(
   catalog: CatalogReader,
   { id, body }: ServiceView,
@@ -137,7 +145,10 @@ function runsOnlyTarget(service: ServiceView, tasks: TaskView[]): boolean {
   return running.some((task) => hasContainerOf(task, target))
 }
 
-/** The next update is tried against the same stable version, and is rolled back to it. */
+/**
+ * Gives the next service the current rollback target. The next update is then tried against the
+ * same stable version, and is rolled back to it.
+ */
 function withSameTarget({ body }: ServiceView, next: Service): Service {
   const PreviousSpec = rollbackSpecOf(body)
   return PreviousSpec ? { ...next, PreviousSpec } : next
@@ -151,8 +162,9 @@ function awaitsFirstTasks(catalog: CatalogReader, service: ServiceView): boolean
 }
 
 /**
- * An update at once after `create` finds no task to replace, so the leader would never report it. It
- * is stored like a suspended update, which goes on with the first tasks.
+ * Marks the update of a service without tasks as in progress. An update at once after `create`
+ * finds no task to replace, so the leader would never report it. It is stored like a suspended
+ * update, which goes on with the first tasks.
  */
 const startWithoutTasks = (next: Service, nowMs: number): Service => ({
   ...next,
@@ -164,7 +176,10 @@ const startWithoutTasks = (next: Service, nowMs: number): Service => ({
   Amendment: { SinceVersion: next.SpecVersion.Index },
 })
 
-/** A task that follows no quick failure, or has run long enough, shows that the cause has gone. */
+/**
+ * Whether a task runs, and either follows no quick failure or has run long enough. That shows that
+ * the cause of a paused update has gone.
+ */
 function isStable(task: TaskView, { rollout }: ServiceView, nowMs: number): boolean {
   if (task.state !== 'running') return false
   const ageMs = nowMs - (runningAtMs(task) ?? nowMs)
@@ -189,8 +204,8 @@ function amend(before: ServiceView, { PreviousSpec: _replaced, ...next }: Servic
 }
 
 /**
- * The update begins again, so that its earlier failures do not count. The leader sets its status,
- * unless there are no tasks from which it could tell.
+ * Resumes a paused update. It begins again, so that its earlier failures do not count. The leader
+ * sets its status, unless there are no tasks from which it could tell.
  */
 const resume = ({ UpdateStatus: paused, ...service }: Service, wantsTasks: boolean): Service => ({
   ...service,
@@ -217,7 +232,10 @@ const amendableOf = (spec: ServiceSpec): object => ({
 
 const portListOf = (spec: Amendable): string[] => portsOf(spec).map(describePort).sort()
 
-/** Clients differ in whether they send the defaults. */
+/**
+ * Formats a port with its defaults filled in, for comparison. Clients differ in whether they send
+ * the defaults.
+ */
 const describePort = (port: PortConfig): string =>
   `${keyOfPort(port)} ${port.TargetPort} ${port.PublishMode || 'ingress'}`
 
@@ -244,15 +262,19 @@ function withChanges(target: Amendable, from: ServiceSpec, to: ServiceSpec): Ame
   }
 }
 
-/** Labels that refer to each other, and so change together: all routes, and all ports' options. */
+/**
+ * Returns the key of a label's group. Labels that refer to each other change together: all routes,
+ * and all ports' options. Any other label is a group of its own.
+ */
 const groupOf = (label: string): string =>
   isEdgeLabel(label) ? routeLabel : label.startsWith(portsGroup) ? portsGroup : label
 
 const portsGroup = 'mesh.ingress.'
 
 /**
- * Like `withChanges`, for a stable version that is in service. Where the canary differs from it, a
- * further change is a correction of the canary, and waits for the promotion too.
+ * Applies the changes between `from` and `to` to a stable version that is in service. Where the
+ * canary already differs from it, a further change is a correction of the canary, and waits for the
+ * promotion too.
  */
 function withChangesOfBothVersions(
   stable: Amendable,

@@ -13,7 +13,10 @@ import { badRequest, invalid } from '../server/api-error.ts'
 const maxReferences = 1000
 const required = z.string().min(1, 'is required').max(256)
 
-/** As in Swarm, an owner that is not a number is accepted, and fails the task. */
+/**
+ * Validates the file as which a secret or config is mounted. As in Swarm, an owner that is not a
+ * number is accepted, and fails the task.
+ */
 const fileTarget = z.strictObject({
   Name: z.string().min(1, 'is required').max(4096),
   UID: z.string().max(256).exactOptional(),
@@ -72,7 +75,8 @@ export function checkReferences(service: NewObject, view: ClusterView): Change[]
 }
 
 /**
- * The part of `checkReferences` that needs no stored version.
+ * Checks the target paths of a container's secrets and configs. It is the part of `checkReferences`
+ * that needs no stored version.
  *
  * @throws ApiError 400 if a target is `/` or is used twice.
  */

@@ -28,10 +28,12 @@ export function renderService(
     IsSlotNodeId: _d,
     ...body
   } = withoutServiceAuth(stored.body)
+
   const service = serviceById(view.catalog, stored.id)
   // These are the ports that are open, which during a canary are those of the stable version.
   const serving = service?.stable ? { ...stored, body: servingOf(service).body } : stored
   const Traffic = service && renderTraffic(view.catalog, service)
+
   return {
     ...renderMeta(stored),
     ...body,
@@ -50,7 +52,10 @@ export function renderService(
 const renderSpec = (spec: ServiceSpec, view: ClusterView): ServiceSpec =>
   inSwarmForm('service', { ...spec, TaskTemplate: withNetworkIds(spec.TaskTemplate, view) })
 
-/** A stored spec has the name of a swarm-scoped node-local network, by which the engines know it. */
+/**
+ * Replaces the names of swarm-scoped node-local networks in a task spec by their ids. A stored spec
+ * has the names, by which the engines know them.
+ */
 function withNetworkIds(task: TaskSpec, { catalog }: ClusterView): TaskSpec {
   const scoped = scopedNetworksOf(catalog, task)
   if (scoped.length === 0) return task

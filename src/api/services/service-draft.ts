@@ -91,8 +91,9 @@ export function draftUpdate(
 }
 
 /**
- * The API shows an unset order as `stop-first`, but only an explicit one makes a drain stop first. So
- * it stays unset if a client writes it back while it changes something else, as in a scale.
+ * Keeps `UpdateConfig.Order` unset if a client only writes back the shown default while it changes
+ * something else, as in a scale. The API shows an unset order as `stop-first`, but only an explicit
+ * `stop-first` makes a drain stop first.
  */
 function withUnsetOrder(spec: ServiceSpec, current: ServiceSpec): ServiceSpec {
   const { UpdateConfig } = current
@@ -145,9 +146,11 @@ function draft(
   checkJob(spec)
   if (current?.Spec.Labels?.[pidLabel] === undefined) checkHostPids(spec, context.view)
   if (context.deps.hostCommands === 'deny') checkHostCommand(spec)
+
   const ports = allocatePorts(spec, current, context)
   checkPortRanges(ports)
   checkLabels(spec, ports)
+
   const endpoint: EndpointSpec = { Mode: 'vip', ...spec.EndpointSpec }
   const { VirtualIPs } = current?.Endpoint ?? {}
   const nowMs = context.deps.clock.nowMs()
@@ -169,6 +172,7 @@ function draft(
       JobStatus: jobStatusAfterChange(spec, current, { nowMs }),
     }),
   }
+
   checkTrafficLabels(body)
   const amended = old === null ? body : continueUpdate(context.view.catalog, old.id, body, nowMs)
   checkCanaryKeepsLabel(amended)
@@ -214,7 +218,10 @@ function portError({ Name, EndpointSpec }: ServiceSpec, view: ClusterView): Swar
   return null
 }
 
-/** A task record of 16 KiB holds two lists of target ports. This allows 1,000 separate ones. */
+/**
+ * Maximum number of characters in the formatted list of a service's target ports. A task record of
+ * 16 KiB holds two such lists. The limit allows 1,000 separate ports.
+ */
 const maxPortListLength = 6000
 
 function checkPortRanges(ports: readonly PortConfig[]): void {
@@ -255,7 +262,10 @@ function checkPlacement({ TaskTemplate: { Placement: placement } }: ServiceSpec)
   if (problem !== undefined) throw badRequest(`invalid service spec: ${problem}`)
 }
 
-/** A monitor that saw only its own processes would report a healthy node, so a warning is not enough. */
+/**
+ * Refuses the label for the host's PID namespace unless the cluster allows privileged services. A
+ * monitor that saw only its own processes would report a healthy node, so a warning is not enough.
+ */
 function checkHostPids({ Labels }: ServiceSpec, { catalog }: ClusterView): void {
   if (Labels?.[pidLabel] !== 'host') return
   requireVersion(catalog, `label ${pidLabel}`, { version: '0.8' })
@@ -306,7 +316,7 @@ const immutable = (what: string): ApiError =>
     rpcError('Unimplemented', what),
   )
 
-/** Swarm does not allow these changes either. */
+/** Refuses a change of a service's name or mode, as Swarm does. */
 function checkImmutableFields(current: ServiceSpec, wanted: ServiceSpec): void {
   if (modeView(wanted.Mode).kind !== modeView(current.Mode).kind) {
     throw immutable('service mode change is not allowed')
@@ -316,7 +326,10 @@ function checkImmutableFields(current: ServiceSpec, wanted: ServiceSpec): void {
 
 const maxSpecBytes = 512 * 1024
 
-/** Every manager keeps the spec in memory and in its Raft log. */
+/**
+ * Refuses a spec above `maxSpecBytes`, because every manager keeps the spec in memory and in its
+ * Raft log.
+ */
 function checkSize(spec: ServiceSpec): void {
   const bytes = Buffer.byteLength(JSON.stringify(spec))
   if (bytes <= maxSpecBytes) return
@@ -345,14 +358,20 @@ const asStored = (spec: ServiceSpec): ServiceSpec =>
     ...(spec.RollbackConfig && { RollbackConfig: asStoredRollout(spec.RollbackConfig) }),
   })
 
-/** In Go, an absent parallelism is 0, which means all, and a monitor period of 0 is an absent one. */
+/**
+ * Normalises an update or rollback config as Go reads it. An absent parallelism is 0, which means
+ * all, and a monitor period of 0 counts as absent.
+ */
 const asStoredRollout = ({ Monitor, ...config }: UpdateConfig): UpdateConfig => ({
   Parallelism: 0,
   ...config,
   ...(Monitor && { Monitor }),
 })
 
-/** The default mode is one replica. It is stored explicitly, because Docker's CLI reads it back. */
+/**
+ * Fills in the defaults of a spec's mode. The default mode is one replica. It is stored explicitly,
+ * because Docker's CLI reads it back.
+ */
 function withDefaultMode(spec: ServiceSpec): ServiceSpec {
   if (spec.Mode?.Global !== undefined || spec.Mode?.GlobalJob !== undefined) return spec
   if (spec.Mode?.ReplicatedJob !== undefined) {

@@ -38,6 +38,7 @@ export async function resolveServiceNetworks<Spec extends SubmittedSpec>(
 ): Promise<Omit<Spec, 'Networks'>> {
   const { Networks: own = [], ...template } = spec.TaskTemplate
   const attachments = own.length > 0 ? own : legacy
+
   const known = [...predefinedNetworks, ...(current?.TaskTemplate.Networks ?? []).map(targetOf)]
   const isKnown = (target: string): boolean =>
     planned.includes(target) || (known.includes(target) && !isId(target))
@@ -45,6 +46,7 @@ export async function resolveServiceNetworks<Spec extends SubmittedSpec>(
     ({ Target }) => !isKnown(Target) && !findNetwork(view, Target),
   )
   const local = needsEngine ? await listEngineNetworks(context) : []
+
   const resolve = (target: string): string => {
     if (isKnown(target)) return target
     const isLocal = local?.some(({ Name }) => Name === target)
@@ -59,6 +61,7 @@ export async function resolveServiceNetworks<Spec extends SubmittedSpec>(
     if (resolved === undefined) throw notFound('network', target)
     return resolved
   }
+
   const Networks = attachments.map((one) => ({ ...one, Target: resolve(one.Target) }))
   checkCombination(Networks, attachments)
   checkEndpointMode(spec.EndpointSpec)
@@ -122,7 +125,10 @@ export function attachService(service: ServiceView, view: ClusterView): Attached
   }
 }
 
-/** A change that needs no more addresses than before is always accepted. */
+/**
+ * Throws 409 if a network has too few addresses for a service, and returns a warning if it is
+ * nearly full. A change that needs no more addresses than before is always accepted.
+ */
 function checkCapacity(
   service: ServiceView,
   networkId: string,

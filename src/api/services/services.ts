@@ -133,6 +133,7 @@ export async function writeService(
   const service = viewOfDraft(id, { ...draft, body: toJson({ ...drafted.body, Routing }) })
   const attached = attachService(service, view)
   const object = { kind: 'service', id, ...attached.draft }
+
   const warnings = [
     ignored,
     startFirstWarning(view, service) ?? [],
@@ -149,6 +150,7 @@ export async function writeService(
     ]),
     attached.warnings,
   ].flat()
+
   await context.write([
     ifVersion === null ? { kind: 'create', object } : { kind: 'update', object, ifVersion },
     ...attached.changes,
@@ -162,7 +164,10 @@ const maxPortAttempts = 3
 const isConflict = (error: unknown): boolean =>
   error instanceof ApiError && error.body.code === 'api/conflict'
 
-/** Concurrent requests can pick the same dynamic port, and only the commit detects that. */
+/**
+ * Repeats `write` after a conflict, if the spec has a dynamically assigned port. Concurrent
+ * requests can pick the same dynamic port, and only the commit detects that.
+ */
 function retryOnPortConflict<T>(spec: ServiceSpec, write: () => Promise<T>): Promise<T> {
   const hasDynamicPort = (spec.EndpointSpec?.Ports ?? []).some((port) => !port.PublishedPort)
   return retryWhile((error) => hasDynamicPort && isConflict(error), maxPortAttempts, write)
@@ -179,6 +184,7 @@ export const updateService: ApiHandler<'POST /services/{}/update'> = async (cont
   const { value: submitted, warnings } = isRollback
     ? { value: null, warnings: [] }
     : decodeLeniently(serviceSpecSchema, body, 'service spec')
+
   const find = (view: ClusterView) => findService(view, request.reference)
   const update = async (old: Stored<Service>, view: ClusterView): Promise<string[] | null> => {
     const draftContext = { view, deps: context.deps }
@@ -190,6 +196,7 @@ export const updateService: ApiHandler<'POST /services/{}/update'> = async (cont
       resolved &&
       before &&
       withStoredCount(view.catalog, before, resolved, context.deps.clock.nowMs())
+
     const next = counted && withAuthOfUpdate(counted.spec, request.req, from, old.body)
     const draft = next
       ? draftUpdate(old, next.spec, draftContext)
@@ -201,6 +208,7 @@ export const updateService: ApiHandler<'POST /services/{}/update'> = async (cont
       warnings: [...warnings, ...(counted?.warnings ?? []), ...(next?.warnings ?? [])],
     })
   }
+
   const Warnings = await updateFromVersion(context, { version, find }, update)
   sendJson(request, 200, { Warnings })
 }
@@ -226,7 +234,10 @@ export const renewRegistryAuth: ApiHandler<'POST /services/{}/registry-auth'> = 
   sendJson(request, 200, { Warnings: isCleared ? [warning] : null })
 }
 
-/** The body of a rollback request is ignored, since clients send the current spec in it. */
+/**
+ * Whether the query has `rollback=previous`. The body of a rollback request is ignored, since
+ * clients send the current spec in it.
+ */
 function isRollbackRequest(query: URLSearchParams): boolean {
   const value = query.get('rollback') ?? ''
   if (value === '' || value === 'previous') return value === 'previous'

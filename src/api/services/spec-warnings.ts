@@ -35,7 +35,10 @@ export function specWarnings({ catalog }: ClusterView, service: ServiceView): st
   ]
 }
 
-/** A pushed image hides the registry's, and may be older than the operator thinks. */
+/**
+ * Returns a notice if the service uses an image that was pushed to the cluster. A pushed image
+ * hides the registry's, and may be older than the operator thinks.
+ */
 export function imageWarnings(
   { catalog }: ClusterView,
   { template: { image } }: ServiceView,
@@ -64,7 +67,10 @@ function taskWarnings({ body, template }: ServiceView): string[] {
   return warnings
 }
 
-/** The labels of swarm-cronjob, a service that starts other services on a schedule. */
+/**
+ * Returns a warning if a service has the labels of swarm-cronjob, a program that starts other
+ * services on a schedule.
+ */
 function cronjobWarnings({ labels }: ServiceView): string[] {
   const hasLabels = Object.keys(labels).some((label) => label.startsWith('swarm.cronjob.'))
   if (!hasLabels || labels['swarm.cronjob.enable'] === 'false' || scheduleLabel in labels) return []
@@ -74,7 +80,10 @@ function cronjobWarnings({ labels }: ServiceView): string[] {
   ]
 }
 
-/** `docker stack deploy` drops the host address of a port, which `meshctl` has stored as a label. */
+/**
+ * Returns a warning for each port that an update stops restricting to certain host addresses.
+ * `docker stack deploy` drops the host address of a port, which `meshctl` has stored as a label.
+ */
 function listenWarnings({ body, labels }: ServiceView, before: ServiceView | undefined): string[] {
   const routed = (body.Endpoint.Ports ?? []).filter(({ PublishMode }) => PublishMode !== 'host')
   return [...new Set(routed.map(({ PublishedPort }) => PublishedPort))].flatMap((port) => {

@@ -66,7 +66,7 @@ export function findTask(view: ClusterView, reference: string): Stored<Task> {
   return findObject(view.catalog, 'task', reference, taskName)
 }
 
-/** `service.slot.id`, or `service.node.id` for a global service. */
+/** Returns a task's name: `service.slot.id`, or `service.node.id` for a global service. */
 const taskName = ({ id, body }: Stored<Task>): string =>
   `${body.ServiceName}.${visibleSlot(body) ?? body.NodeID ?? ''}.${id}`
 
@@ -106,7 +106,10 @@ function matchesFilters(task: Stored<Task>, filters: Filters, view: ClusterView)
 
 const isTrue = (text: string): boolean => ['1', 'true'].includes(text.toLowerCase())
 
-/** Docker's CLI uses the `_up-to-date` filter to follow the progress of an update. */
+/**
+ * Whether a task matches its service's current spec, or belongs to its job's latest run. Docker's
+ * CLI uses the `_up-to-date` filter to follow the progress of an update.
+ */
 function isUpToDate({ id, body }: Stored<Task>, view: ClusterView): boolean {
   const task = taskById(view.catalog, id)
   const service = serviceById(view.catalog, body.ServiceID)

@@ -67,8 +67,9 @@ function wasUpdatedInPlace(service: ServiceView, { catalog }: ClusterView, nowMs
 }
 
 /**
- * A client may write back the defaults that the API showed it, which is no change. Swarm also keeps a
- * task whose node fits a new placement (SwarmKit's `IsTaskDirtyPlacementConstraintsOnly`).
+ * Returns the parts of a spec whose change makes Swarm replace tasks. A client may write back the
+ * defaults that the API showed it, which is no change. Swarm also keeps a task whose node fits a
+ * new placement (SwarmKit's `IsTaskDirtyPlacementConstraintsOnly`).
  */
 function comparedBySwarm(spec: ServiceSpec): object {
   const { TaskTemplate, EndpointSpec } = inSwarmForm('service', spec)
@@ -76,8 +77,9 @@ function comparedBySwarm(spec: ServiceSpec): object {
 }
 
 /**
- * Docker's CLI follows a job until all of its tasks are complete, or until `UpdateStatus` is
- * `paused` or `completed`. This returns that status if the tasks alone would never end the wait.
+ * Returns an `UpdateStatus` that ends a client's wait for a job, or null if the tasks alone will
+ * end it. Docker's CLI follows a job until all of its tasks are complete, or until the status is
+ * `paused` or `completed`.
  */
 function jobUpdateStatus({ JobStatus: job }: Service, updatedAt: string): UpdateStatus | null {
   if (job === undefined) return null

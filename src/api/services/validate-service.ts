@@ -54,7 +54,10 @@ export const validateService: ApiHandler<'POST /mesh/services/validate'> = async
   sendJson(request, 200, {})
 }
 
-/** For a write, the catalog makes this check. */
+/**
+ * Refuses a published port that is claimed by anything other than the `changed` services. For a
+ * real write, the catalog makes this check.
+ */
 function checkPortClaims(
   { body }: ServiceView,
   changed: ReadonlySet<string>,

@@ -13,12 +13,18 @@ import { volumesNamed } from '#model/volumes/volume.ts'
 import { findWriterConflict, otherWritersOf } from '#model/volumes/writers.ts'
 import { findUnsatisfied } from '#model/cluster/constraint.ts'
 
-/** @param service - The service as it will be stored. */
+/**
+ * Returns warnings about a service's volumes, such as concurrent writers or a home that a
+ * constraint excludes.
+ *
+ * @param service - The service as it will be stored.
+ */
 export function volumeWarnings(view: ClusterView, service: ServiceView): string[] {
   const mounts = namedMountsOf(service)
   const { Mode, UpdateConfig, RollbackConfig } = service.body.Spec
   const mode = modeView(Mode)
   const isSingle = mode.kind === 'replicated' && mode.replicas <= 1
+
   const overlapping = mounts.filter(
     (it) => it.isWritable && (it.class === 'kept' || (it.class === 'shared' && isSingle)),
   )
@@ -31,11 +37,13 @@ export function volumeWarnings(view: ClusterView, service: ServiceView): string[
       ...(home === undefined ? [] : constraintWarnings(service, name, home)),
     ]
   })
+
   if (isStartFirst && overlapping.length > 0 && mode.kind === 'replicated') {
     warnings.push(
       `with start-first, the old and the new task write to volume ${listOf(overlapping.map(({ source }) => source))} at the same time, which corrupts a database. Use the order stop-first unless the program allows that`,
     )
   }
+
   const dumped = new Set(
     mounts
       .filter((it) => it.isWritable && it.class === 'kept' && isDumped({ service, mount: it }))

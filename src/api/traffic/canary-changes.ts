@@ -38,7 +38,10 @@ function withNetworkNames(catalog: CatalogReader, spec: ServiceSpec): ServiceSpe
   return { ...spec, TaskTemplate: { ...spec.TaskTemplate, Networks } }
 }
 
-/** Without the edge, Traefik's labels are for a proxy that reads them from the API. */
+/**
+ * Whether a label is a Traefik label while the edge is disabled. It is then meant for a proxy that
+ * reads it from the API.
+ */
 const isReadByOthers = (catalog: CatalogReader, label: string): boolean =>
   isTraefikLabel(label) && edgeSettingsOf(catalog) === null
 
@@ -74,6 +77,7 @@ export function stableVersionWarnings(catalog: CatalogReader, service: ServiceVi
   )
   const unserved = unservedPortsOf(catalog, service, stable)
   const obstacle = findRollbackObstacle(catalog, stable.body.Spec)
+
   return [
     deferred === null
       ? []
@@ -121,7 +125,10 @@ function unservedPortsOf(
     .filter((port) => closedPorts.includes(port))
 }
 
-/** Says that a rotation leaves the earlier content in use. */
+/**
+ * Returns the warning that the stable tasks of a canary keep the old content of a rotated secret or
+ * config.
+ */
 export const keptDataWarning = (
   { name }: ServiceView,
   data: { readonly kind: DataKind; readonly name: string },

@@ -58,7 +58,10 @@ export async function collectTraffic(
   return reports
 }
 
-/** `POST /mesh/traffic/wake/{service id}`. It is the only request that a worker may send. */
+/**
+ * `POST /mesh/traffic/wake/{service id}`: wakes a sleeping service for another node. It is the only
+ * request that a worker may send.
+ */
 export const wakeService: ApiHandler<'POST /mesh/traffic/wake/{}'> = async (context, request) => {
   context.requireManager()
   const { caller, reference } = request
@@ -163,7 +166,11 @@ export const createPreview: ApiHandler<'POST /services/{}/preview'> = async (con
   sendJson(request, 200, { Name: previewName, Token })
 }
 
-/** @throws ApiError 409 if the service has no canary on trial. */
+/**
+ * Applies `change` to the traffic state of a service's canary, and stores the result.
+ *
+ * @throws ApiError 409 if the service has no canary on trial.
+ */
 async function changeCanary(
   context: ApiContext,
   { reference }: RequestContext,

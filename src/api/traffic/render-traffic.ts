@@ -8,7 +8,10 @@ import { describeCanary, stepOf } from '#model/traffic/canary.ts'
 import { describeCoverage } from '#model/traffic/coverage.ts'
 import { hasOwnCount } from './replicas.ts'
 
-/** Returns undefined for a service that has neither such a label nor a decision. */
+/**
+ * Renders a service's canary, sleep and rebalancing state, with its decisions. Returns undefined
+ * for a service that has neither a traffic label nor a decision.
+ */
 export function renderTraffic(
   catalog: CatalogReader,
   service: ServiceView,

@@ -20,7 +20,9 @@ import {
 export const hasOwnCount = ({ mesh }: ServiceView): boolean =>
   !mesh.isStopped && (mesh.traffic.sleep ?? mesh.traffic.scale) !== null
 
-/** Returns the spec to show. */
+/**
+ * Returns the spec to show, with the current number of replicas if the service sleeps or scales.
+ */
 export function withCurrentCount(
   catalog: CatalogReader,
   service: ServiceView,
@@ -47,6 +49,7 @@ export function withStoredCount<Spec extends Omit<ServiceSpec, 'Name'>>(
   const state = trafficStateOf(catalog, before.id)
   const submitted = spec.Mode?.Replicated?.Replicas
   const { name } = before
+
   if (submitted === 0) {
     const isOnlyChange = jsonEqual(settingsOf(spec), settingsOf(before.body.Spec))
     const wasAsleep = !isOnlyChange && mayHaveReadZero(state, before, nowMs)
@@ -54,13 +57,17 @@ export function withStoredCount<Spec extends Omit<ServiceSpec, 'Name'>>(
     const warning = `the count 0 is ignored, because ${name} wakes for its next client; \`meshctl service stop ${name}\` stops it`
     return { spec: kept, warnings: isOnlyChange || wasAsleep ? [warning] : [] }
   }
+
   if (scale === null || trafficSettingsOf(spec.Labels ?? {}).scale === null) return asSubmitted
   const current = before.mesh.isStopped ? stored : replicasOfSpec(state, before)
   const warning = `the count ${submitted} is ignored, because ${scaleLabel} has chosen ${current}; change the range of that label instead`
   return { spec: kept, warnings: submitted === undefined || submitted === current ? [] : [warning] }
 }
 
-/** A wake keeps the version of a service, so a form or a saved plan may still have the 0 of its sleep. */
+/**
+ * Whether a client may have read a service that is now awake while it slept. A wake keeps the
+ * version of a service, so a form or a saved plan may still have the 0 of its sleep.
+ */
 function mayHaveReadZero({ Sleep }: TrafficState, service: ServiceView, nowMs: number): boolean {
   if (Sleep?.IsAsleep !== false) return false
   return hasJustWoken(Sleep, nowMs) || (parseRfc3339(Sleep.At) ?? 0) > service.updatedAtMs

@@ -4,13 +4,16 @@ import { isAsleep, replicasOf, trafficKind, trafficStateOf } from '#model/traffi
 import type { TrafficReport, VersionCount } from '#model/traffic/figures.ts'
 import { gaugeOver, type Metric } from '../server/exposition.ts'
 
-/** What was decided about services from their traffic, as this manager sees it. */
+/**
+ * Returns metrics of what was decided about services from their traffic, as this manager sees it.
+ */
 export function decisionMetrics(catalog: CatalogReader): Metric[] {
   const services = catalog.list(trafficKind).flatMap(({ id }) => {
     const view = serviceById(catalog, id)
     return view ? { labels: { service: view.name }, view, state: trafficStateOf(catalog, id) } : []
   })
   const gauge = gaugeOver(services)
+
   return [
     {
       name: 'meshd_traffic_decisions_total',
@@ -37,7 +40,7 @@ export function decisionMetrics(catalog: CatalogReader): Metric[] {
   ]
 }
 
-/** The requests of both versions of each canary, on this node's ingress. */
+/** Returns counters for the requests to both versions of each canary, on this node's ingress. */
 export function versionMetrics(
   catalog: CatalogReader,
   { versions }: Pick<TrafficReport, 'versions'>,
@@ -51,6 +54,7 @@ export function versionMetrics(
     })
     return { name, help, type: 'counter', samples }
   }
+
   return [
     counter(
       'meshd_canary_requests_total',

@@ -9,7 +9,10 @@ import type { ApiDeps } from '../server/deps.ts'
 
 type WakerDeps = Pick<ApiDeps, 'node' | 'view' | 'fanOut' | 'clock' | 'log'>
 
-/** `container-lost`: the last container of the sleeping service on the requesting node was removed. */
+/**
+ * Why a service is woken. `client`: a client waits for it. `container-lost`: its last container on
+ * the requesting node was removed.
+ */
 type WakeCause = 'client' | 'container-lost'
 
 const timeoutMs = 2000
@@ -38,7 +41,10 @@ export async function storeWake(
   if (changes.length > 0) await node.propose(changes, { isEssential: true })
 }
 
-/** Passes on the requests of this node's ingress, which repeats them while a client waits. */
+/**
+ * Sends the wake requests of this node's ingress to a manager. The ingress repeats them while a
+ * client waits.
+ */
 export class Waker {
   readonly #deps: WakerDeps
   /** The ids of the services with a request in flight. */
