@@ -67,6 +67,7 @@ async function authorizeUser(
       'ask an admin for a new one (`meshctl user add`)',
     )
   }
+
   if (includesRole(user.Role, needed)) {
     return { User: user.Name, Address: address }
   }
@@ -77,7 +78,10 @@ async function authorizeUser(
   )
 }
 
-/** The ingress of a worker holds clients too. Any of them could cause this request. */
+/**
+ * Matches the request that wakes a sleeping service. Workers may send it, because their ingress
+ * holds clients too, and any client could cause this request.
+ */
 const wakePath = /^\/mesh\/traffic\/wake\/\w+$/
 
 function requirePeer(context: ApiContext, id: string, admitsWorkers: boolean): void {

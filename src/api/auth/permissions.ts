@@ -9,7 +9,10 @@ export interface Permission {
   readonly isAudited: boolean
 }
 
-/** A name or id. It cannot hide a slash, a dot segment or a query from these patterns. */
+/**
+ * Pattern of a name or id in a path. It cannot hide a slash, a dot segment or a query from the
+ * patterns below.
+ */
 const name = String.raw`\w(?:[\w.:@-]|%3[Aa]|%40)*`
 const anyOf = (...patterns: string[]): RegExp => new RegExp(`^/(?:${patterns.join('|')})/?$`)
 
@@ -25,12 +28,15 @@ const deployerPaths = anyOf(
   'auth|commit|session|grpc|build(?:/prune|/cancel)?',
 )
 
-/** These return the files of a container, among them its secrets, or those of an image. */
+/**
+ * Matches the GET requests that go to the audit log. They return the files of a container, among
+ * them its secrets, or the files of an image.
+ */
 const auditedReads = anyOf('containers/.*/(?:archive|export)', 'images/(?:.*/)?get')
 
 /**
- * Decides on a request that has no route. The patterns are allow-lists, so an unknown path is for
- * admins.
+ * Returns the permission for a request that has no route and goes to the engine. The patterns are
+ * allow-lists, so an unknown path is for admins.
  *
  * @param method - `GET` also for HEAD, and `UPGRADE` for a request that takes over its connection.
  * @param path - Without the version prefix and the query, and still percent-encoded.

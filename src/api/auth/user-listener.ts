@@ -16,9 +16,12 @@ const dayMs = 24 * 3600 * 1000
 /** After this time the server certificate is issued again, with the current addresses. */
 const maxCertificateAgeMs = 600_000
 const maxConnectionsPerUser = 128
-/** Of all users together. The nodes have limits of their own. */
+/** Limit on the connections of all users together. The nodes have limits of their own. */
 const maxConnections = 512
-/** Lets a response that is being sent arrive, such as that of an admin's own removal. */
+/**
+ * Delay before a revoked user's connection is closed. It lets a response in flight arrive, such as
+ * the response to an admin's own removal.
+ */
 const closeDelayMs = 100
 const renewalHint = 'an admin renews it by repeating `meshctl user add` with the same name and role'
 
@@ -39,7 +42,10 @@ export class UserListener implements ExternalClients, Disposable {
   readonly #rejections: RejectionLog
   /** The user id of each connection. */
   readonly #connections = new Map<TLSSocket, string>()
-  /** By remote address and port, for connections that are in their handshake. */
+  /**
+   * For each connection in its handshake, the callback that reports its authentication. The key is
+   * the remote address and port.
+   */
   readonly #onAuthenticated = new Map<string, () => void>()
   readonly #cancellers: readonly (() => void)[]
   #current: { readonly ca: UserCa; readonly atMs: number; readonly server: Server } | null = null
@@ -82,6 +88,7 @@ export class UserListener implements ExternalClients, Disposable {
     if (current?.ca === ca && Math.abs(atMs - current.atMs) < maxCertificateAgeMs) {
       return current.server
     }
+
     const { publicKey, privateKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' })
     const subject = {
       clusterId: node.clusterId,
@@ -105,11 +112,13 @@ export class UserListener implements ExternalClients, Disposable {
       secureOptions: constants.SSL_OP_NO_TICKET,
       handshakeTimeout: 10_000,
     })
+
     server.on('secureConnection', (socket) => this.#admit(socket))
     server.on('tlsClientError', (error, socket) => {
       this.#log(socket, `no handshake: ${handshakeErrorReason(error)}`)
       socket.destroy()
     })
+
     this.#current = { ca, atMs, server }
     return server
   }
@@ -133,6 +142,7 @@ export class UserListener implements ExternalClients, Disposable {
       const hint = error === 'CERT_HAS_EXPIRED' ? `; ${renewalHint}` : ''
       return this.#refuse(socket, `invalid certificate: ${error}${hint}`)
     }
+
     void this.#findUser(fingerprint).then((id) => {
       if (socket.destroyed) return
       if (id === undefined) {
@@ -145,6 +155,7 @@ export class UserListener implements ExternalClients, Disposable {
       if (own >= maxConnectionsPerUser || this.#connections.size >= maxConnections) {
         return this.#refuse(socket, 'too many connections of users')
       }
+
       this.#onAuthenticated.get(remoteKeyOf(socket))?.()
       this.#connections.set(socket, id)
       socket.once('close', () => this.#connections.delete(socket))

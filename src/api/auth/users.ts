@@ -73,6 +73,7 @@ export const createUser: ApiHandler<'POST /mesh/users/create'> = async (context,
   const wanted = await decodeBody(request, requestSchema, 'user')
   const { Role } = wanted
   const publicKey = parsePublicKey(wanted.PublicKeyPem)
+
   const result = await retryOnContention(context, async ({ catalog }) => {
     const nowMs = clock.nowMs()
     const existing = findUsers(catalog, wanted.Name)
@@ -83,6 +84,7 @@ export const createUser: ApiHandler<'POST /mesh/users/create'> = async (context,
     if (catalog.list('user').length - expired.length >= maxUsers) {
       throw conflict(`a cluster can have at most ${maxUsers} certificates of users`)
     }
+
     const ca = withHosts(usableCa(catalog, clusterId, nowMs), wanted.Hosts)
     const notAfterMs = nowMs + wanted.ValiditySeconds * 1000
     const CertificatePem = issueTlsCertificate(
@@ -93,6 +95,7 @@ export const createUser: ApiHandler<'POST /mesh/users/create'> = async (context,
     const { fingerprint256: Fingerprint, validToDate } = new X509Certificate(CertificatePem)
     const CreatedAt = new Date(nowMs).toISOString()
     const user: User = { Name, Role, Fingerprint, CreatedAt, ExpiresAt: validToDate.toISOString() }
+
     const object = {
       kind: 'user',
       id: generateId(random),
@@ -102,6 +105,7 @@ export const createUser: ApiHandler<'POST /mesh/users/create'> = async (context,
     }
     const putCa = createOrUpdate(catalog, { ...userCaRef, claims: [], body: toJson(ca) })
     await context.write([...expired.map(deletionOf), { kind: 'create', object }, putCa])
+
     const Managers = managersOf(catalog).map(({ body }) => apiAddress(body))
     const Earlier = valid.map(({ ID, ExpiresAt }) => ({ ID, ExpiresAt }))
     const pems = { CertificatePem, CaCertificatePem: ca.CertificatePem }
@@ -110,7 +114,11 @@ export const createUser: ApiHandler<'POST /mesh/users/create'> = async (context,
   sendJson(request, 201, result)
 }
 
-/** @throws ApiError 409 if the user exists and cannot get a further certificate. */
+/**
+ * Checks that a further certificate of an existing user has that user's role.
+ *
+ * @throws ApiError 409 if the user exists with another role.
+ */
 function checkRenewal([user]: readonly ApiUser[], role: UserRole): void {
   if (user === undefined || user.Role === role) return
   throw conflict(

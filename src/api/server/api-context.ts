@@ -28,7 +28,7 @@ import { engineError, portInUseError, rpcError, type SwarmError } from './swarm-
 export class ApiContext {
   readonly deps: ApiDeps
   readonly streams = new StreamLimiter()
-  /** Null with the `process` runtime. */
+  /** The client of this node's Docker engine. Null with the `process` runtime. */
   readonly engine: LocalEngine | null
   /** Logs the requests that users may not send, at a limited rate. */
   readonly denials: RejectionLog
@@ -109,7 +109,11 @@ export class ApiContext {
     this.engine?.close()
   }
 
-  /** @throws ApiError 503 `api/not-a-manager` on a worker. The hint lists the managers. */
+  /**
+   * Checks that this node is a manager.
+   *
+   * @throws ApiError 503 `api/not-a-manager` on a worker. The hint lists the managers.
+   */
   requireManager(): void {
     if (this.isManager) return
     const managers = managersOf(this.localView().catalog).map(({ body }) => apiAddress(body))
@@ -143,7 +147,11 @@ export class ApiContext {
     }
   }
 
-  /** It adds no time limit, because only the mesh can tell a slow leader from a lost one. */
+  /**
+   * Awaits a Raft read or write, and reports a failure as "not a manager" if the node has been
+   * demoted meanwhile. It adds no time limit, because only the mesh can tell a slow leader from a
+   * lost one.
+   */
   async #awaitConsensus<T>(work: Promise<T>): Promise<T> {
     try {
       return await work

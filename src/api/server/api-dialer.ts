@@ -57,14 +57,15 @@ export class ApiDialer implements Disposable {
   }
 
   /**
-   * Call after this node's certificate changed. Requests in flight finish on their old connections.
+   * Drops all connection pools, so that new requests use this node's new certificate. Requests in
+   * flight finish on their old connections.
    */
   renew(): void {
     for (const { agent } of this.#endpoints.values()) agent.retire()
     this.#endpoints.clear()
   }
 
-  /** Like `renew`, for one node. Call it when its idle connections may be dead. */
+  /** Drops the connection pool of one node. Call it when its idle connections may be dead. */
   renewNode(node: NodeId): void {
     this.#endpoints.get(node)?.agent.retire()
     this.#endpoints.delete(node)
@@ -77,7 +78,10 @@ export class ApiDialer implements Disposable {
 }
 
 interface DialerDeps {
-  /** `identity` is read for each new connection, because certificates are renewed. */
+  /**
+   * This node, for its TLS identity. `identity` is read for each new connection, because
+   * certificates are renewed.
+   */
   readonly node: { readonly identity: NodeIdentity }
   readonly clock: Clock
   readonly detours: Detours
@@ -85,7 +89,10 @@ interface DialerDeps {
 
 type MemberAgentOptions = DialerDeps & { readonly expectedNode: NodeId }
 
-/** Below `responseTimeoutMs`, after which most callers close the connection. */
+/**
+ * Time after which an unfinished TLS handshake is reported as stalled. It is below
+ * `responseTimeoutMs`, after which most callers close the connection.
+ */
 const stalledHandshakeMs = 2500
 
 /** An HTTPS agent that destroys a connection unless the peer's certificate names `expectedNode`. */
@@ -105,7 +112,10 @@ class MemberAgent extends Agent {
     }
   }
 
-  /** A detour needs a ticket first, so its socket is passed to `callback` instead of being returned. */
+  /**
+   * Opens a TLS connection to the node, directly or by a detour. A detour needs a ticket first, so
+   * its socket is passed to `callback` instead of being returned.
+   */
   override createConnection(
     { host = '', port = 0 }: Partial<HostPort>,
     callback?: (error: Error | null, socket: TLSSocket) => void,
@@ -123,6 +133,8 @@ class MemberAgent extends Agent {
       })
       return undefined
     }
+
+    // Dial directly, and report an attempt that fails or stalls.
     const socket = this.#connect({ host, port })
     socket.once('close', detours.watch(expectedNode))
     let isReached = false

@@ -37,7 +37,10 @@ export function renderError(error: ErrorBody): ErrorResponse {
   return { message: formatErrorMessage(error), ...parts }
 }
 
-/** Leaves a first word such as `n1`, `shop_db` or `meshd` as it is, because that is a name. */
+/**
+ * Capitalises the first word of a sentence. It leaves a word such as `n1`, `shop_db` or `meshd` as
+ * it is, because that is a name.
+ */
 const capitalize = (text = ''): string =>
   text.replace(/^(?!mesh(?:d|ctl)\b)[a-z](?=[a-z']*(?:[ ,;]|$))/, (first) => first.toUpperCase())
 
@@ -104,13 +107,16 @@ export function toErrorBody(error: unknown): ErrorBody | null {
   return knownErrorBody(error) ?? { status: 500, code, what, ...(hint && { hint }) }
 }
 
-/** Swarm's answer on a worker. */
+/** Swarm's error for a request that needs a manager and was sent to a worker. */
 export const notManagerError: SwarmError = engineError(
   "This node is not a swarm manager. Worker nodes can't be used to view or modify cluster state. Please run this command on a manager node or promote the current node to a manager.",
   503,
 )
 
-/** Swarm sends it with 500. The status stays 503, which tells a client to try again. */
+/**
+ * Swarm's message for a cluster without a leader. Swarm sends it with 500, and meshd with 503,
+ * which tells a client to try again.
+ */
 const noLeaderText =
   "The swarm does not have a leader. It's possible that too few managers are online. Make sure more than half of the managers are online."
 
@@ -127,6 +133,7 @@ function knownErrorBody(error: MeshError): ErrorBody | null {
         why: describeUnreachable(error.fault['unreachable']),
         hint: 'restore a majority of the managers; running services are not affected',
       }
+
     case 'raft/stopped':
       return {
         status: 503,
@@ -134,6 +141,7 @@ function knownErrorBody(error: MeshError): ErrorBody | null {
         what: 'this manager is stopping, so nothing was read or written',
         hint: 'run the command on another manager',
       }
+
     case 'raft/outcome-unknown':
       return {
         status: 503,
@@ -142,6 +150,7 @@ function knownErrorBody(error: MeshError): ErrorBody | null {
         why: error.fault.reason ?? 'the leader was lost before it confirmed the commit',
         hint: 'inspect the object, and repeat the request if the change is missing',
       }
+
     case 'raft/overloaded':
       return {
         status: 503,
@@ -150,6 +159,7 @@ function knownErrorBody(error: MeshError): ErrorBody | null {
         why: error.fault.reason ?? 'this manager has too many pending requests',
         hint: 'try again in a moment; running services are not affected',
       }
+
     case 'storage/full':
       return {
         status: 507,
@@ -158,6 +168,7 @@ function knownErrorBody(error: MeshError): ErrorBody | null {
         why: describeFreeSpace(error.fault),
         hint: 'free some disk space; writes resume within seconds, and running tasks stay',
       }
+
     case 'storage/hanging':
       return {
         status: 503,
@@ -166,6 +177,7 @@ function knownErrorBody(error: MeshError): ErrorBody | null {
         why: `a write to ${String(error.fault['where'])} has not completed for more than 5 s`,
         hint: 'read `dmesg` there, or run the command on another manager',
       }
+
     case 'raft/too-large':
       return {
         status: 413,
@@ -173,8 +185,10 @@ function knownErrorBody(error: MeshError): ErrorBody | null {
         what: 'the change is too large for one Raft log entry',
         why: `it has ${String(error.fault['bytes'])} bytes, and the limit is ${String(error.fault['limitBytes'])}`,
       }
+
     case 'raft/not-a-manager':
       return { ...notManagerError, code, what: 'This node is not a swarm manager' }
+
     default:
       return null
   }

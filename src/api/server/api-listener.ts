@@ -7,10 +7,16 @@ import type { HostPort } from '#mesh/base/host-port.ts'
 import { notifyReady } from '#platform/runtime/service-manager.ts'
 import { listenOnPath } from '#platform/runtime/unix-socket.ts'
 
-/** Owner and group only, because access to the socket gives full control of the cluster. */
+/**
+ * File mode of the API's unix socket: owner and group only, because access to the socket gives full
+ * control of the cluster.
+ */
 const socketMode = 0o660
 
-/** The same limit as dockerd's: `docker build` sends all registry logins as headers. */
+/**
+ * Limit on the size of the request headers from an operator's client. It is the same as dockerd's,
+ * because `docker build` sends all registry logins as headers.
+ */
 export const maxOperatorHeaderBytes = 1 << 20
 
 /**

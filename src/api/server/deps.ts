@@ -70,14 +70,21 @@ export interface ApiDeps extends UsageSources {
     readonly relay?: StandaloneRelay | null
   }
   /**
-   * `deny` restricts services to the built-in image, because tasks would run directly on the host.
+   * Whether services may run arbitrary commands. `deny` restricts them to the built-in image,
+   * because tasks would run directly on the host.
    */
   readonly hostCommands: 'allow' | 'deny'
   /** Reads the log of a task that runs or ran on this node. */
   readonly taskLogs: (task: string, query: LogQuery, signal: AbortSignal) => AsyncIterable<LogLine>
-  /** Returns the way into a task that runs on this node. It rejects with an `EngineFault`. */
+  /**
+   * Returns the means to open a session, such as an exec, in a task that runs on this node. It
+   * rejects with an `EngineFault`.
+   */
   readonly taskAccess: (task: string) => Promise<TaskAccess>
-  /** Reads an image on this node's engine. With the `process` runtime, no image has ports. */
+  /**
+   * Reads the ports that an image exposes, on this node's engine. With the `process` runtime, no
+   * image has ports.
+   */
   readonly exposedPorts: NonNullable<ContainerEngine['exposedPorts']>
   /** Publishes the record of a volume of this node again, after a change that the engine does not report. */
   readonly refreshVolume: (name: string) => void
@@ -100,7 +107,7 @@ export interface ApiDeps extends UsageSources {
   readonly routeCounts: () => readonly KeyedHttpCount[]
   /** Why servers of the dynamic file fail this node's health checks, by their ids. */
   readonly failingServers: () => ReadonlyMap<string, string>
-  /** Returns what decides about traffic in this term. Null unless this node leads. */
+  /** Returns the traffic controller of the current Raft term. Null unless this node leads. */
   readonly trafficController: () => TrafficController | null
   /** The route table of this node's ingress. Null until it has one. */
   readonly routeTable: () => RouteTable | null

@@ -10,7 +10,9 @@ export interface Metric {
 
 /** One time series of a metric, with its current value. */
 export interface Sample {
-  /** For a histogram: `_bucket`, `_sum` or `_count`. */
+  /**
+   * What is appended to the metric's name. For a histogram, it is `_bucket`, `_sum` or `_count`.
+   */
   readonly suffix?: string
   readonly labels?: MetricLabels
   readonly value: number

@@ -45,21 +45,27 @@ interface RemoteCall {
 
 /** A request without a body for a JSON document from another node. */
 interface RemoteQuery<Report> {
-  /** The default is GET. */
+  /** The HTTP method. The default is GET. */
   readonly method?: 'POST'
   readonly path: NodePath
   readonly schema: z.ZodType<Report>
   readonly signal?: AbortSignal
-  /** Covers one whole request, including the response body. The default is 4 s. */
+  /** Time limit for one whole request, including the response body. The default is 4 s. */
   readonly timeoutMs?: number
   /** If set, a request that fails within this time is sent once more. */
   readonly retryWithinMs?: number
 }
 
-/** `local` gives this node's own report. */
+/**
+ * A query for all nodes: the request to the other nodes, and `local`, which gives this node's own
+ * report.
+ */
 type NodeQuery<Report> = RemoteQuery<Report> & { readonly local: () => Report | Promise<Report> }
 
-/** The times are this node's wall clock. An `error` completes a sentence about the node. `isSlow` means that the node is alive, and the time ran out. */
+/**
+ * A node's report, or why there is none. The times are this node's wall clock. An `error` completes
+ * a sentence about the node. `isSlow` means that the node is alive, and the time ran out.
+ */
 export type QueryOutcome<Report> =
   | { readonly value: Report; readonly sentAtMs: number; readonly receivedAtMs: number }
   | { readonly error: string; readonly isSlow?: true }
@@ -160,7 +166,10 @@ export class FanOut {
     )
   }
 
-  /** Returns the reports of one round. Like `queryShared`, it waits for a silent node only once. */
+  /**
+   * Queries all nodes once, and returns their reports and the nodes that gave none. Like
+   * `queryShared`, it waits for a silent node only once.
+   */
   async collect<Report>(query: NodeQuery<Report>): Promise<NodeReports<Report>> {
     const nowMs = this.#deps.clock.monotonicMs()
     for (const [id, { atMs }] of this.#failures) {
@@ -195,7 +204,11 @@ export class FanOut {
   }
 }
 
-/** @throws Error if the body is too large, or does not match `schema`. */
+/**
+ * Reads another node's JSON report, or the message of its error response.
+ *
+ * @throws Error if the body is too large, or does not match `schema`.
+ */
 async function readReport<Report>(
   response: IncomingMessage,
   schema: z.ZodType<Report>,

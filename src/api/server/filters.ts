@@ -80,7 +80,10 @@ export const matchesPruneLabels = (
   matchesLabelFilter(filters, 'label', labels) &&
   !(filters.has('label!') && matchesLabelFilter(filters, 'label!', labels))
 
-/** Reads the filter `until`: a duration before now, Unix seconds, or a date that is local without a zone. */
+/**
+ * Returns the filter `until` as Unix milliseconds, or Infinity without it. Its value is a duration
+ * before now, Unix seconds, or a date, which is local if it has no zone.
+ */
 export function untilMsOf(filters: Filters, nowMs: number): number {
   const [text, ...others] = filters.get('until') ?? []
   if (text === undefined) return Infinity

@@ -79,6 +79,7 @@ export class Gateway {
     const body = await readBody(req)
     const path = await destination.path()
     if (socket.destroyed) return
+
     stripRequest(req, true)
     // BuildKit lists a session's methods in a repeated field, which `req.headers` joins by commas.
     const repeated = Object.entries(req.headersDistinct).filter(
@@ -89,9 +90,11 @@ export class Gateway {
       ...Object.fromEntries(repeated),
     }
     const headers = { ...forwarded, host: 'docker', 'content-length': body.length }
+
     const outgoing = request({ agent: destination.agent, method: req.method, path, headers })
     socket.once('close', () => outgoing.destroy())
     outgoing.on('error', (error) => rejectUpgrade(socket, engineUnreachable(error.message)))
+
     outgoing.once('upgrade', (response, upstream, upstreamHead) => {
       socket.write(Buffer.concat([serializeHead(response), upstreamHead]))
       upstream.write(destination.head)
@@ -101,6 +104,7 @@ export class Gateway {
       socket.pipe(upstream)
       pipeToClient(upstream, socket)
     })
+
     // Not upgraded: the connection ends, or its next request would bypass the API's checks.
     outgoing.once('response', (response) => {
       stripResponse(response)
@@ -137,7 +141,7 @@ export const forwardedHeader = 'x-mesh-forwarded-by'
 
 interface EngineTarget {
   readonly agent: Agent
-  /** With the version prefix and the query. */
+  /** The request target to send to the engine, with the version prefix and the query. */
   readonly path: string
   /** The request body, if it was already read. */
   readonly body?: Buffer | undefined

@@ -28,8 +28,9 @@ export function isZeroValue(value: unknown): boolean {
 }
 
 /**
- * Renames keys to the schema's capitalisation. A field that is null, or an empty choice, is absent;
- * null in a list or a map is the zero value of its items.
+ * Rewrites a JSON value as Go's `encoding/json` would read it into the schema's types. Keys get the
+ * schema's capitalisation. A field that is null, or an empty choice, is absent; null in a list or a
+ * map is the zero value of its items.
  *
  * @param warn - Is told of each value without effect. If it is null, unknown fields are kept.
  */
@@ -50,6 +51,7 @@ export function readAsGo(
   ) {
     warn?.(`${path} is read as ${choices[0]}, because it is not one of ${choices.join(', ')}`)
   }
+
   if (typeof input !== 'object') return input
   if (Array.isArray(input)) {
     if (!(inner instanceof z.ZodArray)) return input
@@ -59,6 +61,7 @@ export function readAsGo(
     const zero = zeroValueOf(inner.valueType)
     return Object.fromEntries(Object.entries(input).map(([key, value]) => [key, value ?? zero]))
   }
+
   if (!(inner instanceof z.ZodObject)) return input
   const shape = inner.shape as Readonly<Record<string, z.core.$ZodType>>
   const fields = new Map<string, unknown>()
@@ -82,7 +85,10 @@ export function readAsGo(
 
 const printable = (key: string): string => key.slice(0, 64).replace(/[^ -~]/g, '?')
 
-/** Go reads `Labels` and `labels` into the same map or struct. */
+/**
+ * Combines two values of one field: objects are merged, and otherwise the second wins. Go reads
+ * `Labels` and `labels` into the same map or struct.
+ */
 const merge = (first: unknown, second: unknown): unknown =>
   isJsonObject(first) && isJsonObject(second) ? { ...first, ...second } : second
 
@@ -96,7 +102,10 @@ const namesByLowerCase = memoize(
   (shape: object) => new Map(Object.keys(shape).map((name) => [name.toLowerCase(), name])),
 )
 
-/** Go clients send an empty string for a choice that is not set, such as `UpdateConfig.Order`. */
+/**
+ * Whether an empty string means "not set" for this field. Go clients send an empty string for a
+ * choice that is not set, such as `UpdateConfig.Order`.
+ */
 function isUnsetChoice(field: z.core.$ZodType): boolean {
   const inner = unwrap(field)
   return inner !== field && inner instanceof z.ZodEnum && !inner.options.includes('')

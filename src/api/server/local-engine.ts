@@ -61,7 +61,10 @@ export const isEnginePath = (path: string): boolean =>
 /** This node's Docker engine, called at the client's API version clamped to the engine's range. */
 export class LocalEngine {
   readonly dockerd: DockerdSettingsReader
-  /** Without it, a container that mounts the Docker socket gets the engine's. */
+  /**
+   * The relay that leads the mounted Docker socket of stand-alone containers to meshd. Without it,
+   * a container that mounts the Docker socket gets the engine's.
+   */
   readonly relay: StandaloneRelay | null
   readonly #agent: EngineAgent
   readonly #clock: Clock
@@ -203,8 +206,9 @@ export class LocalEngine {
   }
 
   /**
-   * Runs before every call, because the engine may have been upgraded since the last one and an
-   * upload cannot be repeated. A ping is cheap; `/version` is not, and is read only after a change.
+   * Pings the engine, and returns its range of API versions. It runs before every call, because the
+   * engine may have been upgraded since the last call and an upload cannot be repeated. A ping is
+   * cheap; `/version` is not, and is read only after a change.
    */
   async #probe(signal: AbortSignal): Promise<EngineStatus> {
     const { headers } = (await this.#call('/_ping', signal)).resume()
@@ -229,7 +233,7 @@ export class LocalEngine {
   }
 }
 
-/** Before this version, `/volumes/prune` also deletes named volumes. */
+/** The first minor API version in which `/volumes/prune` spares named volumes. */
 const anonymousPruneMinor = 42
 
 /**

@@ -9,7 +9,11 @@ import { ambiguous, notFound } from './api-error.ts'
 /** A catalog object with a typed body. */
 export type Stored<Body> = Omit<StoredObject, 'body'> & { readonly body: Body }
 
-/** @throws InvariantError if the object is of another kind. */
+/**
+ * Gives a catalog object the body type of its kind.
+ *
+ * @throws InvariantError if the object is of another kind.
+ */
 export function asStored<Kind extends CatalogKind>(
   kind: Kind,
   object: StoredObject,

@@ -67,7 +67,10 @@ export function renderNode(
   }
 }
 
-/** Adds what is not in the catalog: a disk's state, the data path's, an unfinished handover, and a refused name. */
+/**
+ * Returns a node's status with what is not in the catalog: the state of its disk and its data path,
+ * an unfinished handover, and a refused name.
+ */
 export function nodeStatus(stored: Stored<Node>, view: ClusterView): Node['Status'] {
   const { Status } = stored.body
   const fault = diskFaultOf(view.observed, nodeId(stored.id))
@@ -140,7 +143,9 @@ function unstoredEnd(id: string, task: Task, { observed }: ClusterView): TaskRec
   return record?.generation === task.Generation && hasEnded(record.state) ? record : undefined
 }
 
-/** A task is not replaced while the home of its volume is down. */
+/**
+ * Returns the error to show for a task whose volume's home is down. Such a task is not replaced.
+ */
 function homeReason(
   { KeptVolumes, DesiredState, NodeID }: Task,
   view: ClusterView,
@@ -156,14 +161,18 @@ const lostReason = ({ IsLost, DesiredState }: Task): Partial<TaskStatus> =>
     ? { Err: 'its node is lost; the task is kept unless a successor runs before the node returns' }
     : {}
 
-/** Docker's progress display shows only the newest task of a slot, so that one carries the error. */
+/**
+ * Returns the previous task's error for a task that waits to restart. Docker's progress display
+ * shows only the newest task of a slot, so that task carries the error.
+ */
 function restartReason({ PreviousErr, DesiredState, Status }: Task): Partial<TaskStatus> {
   const isWaiting = DesiredState === 'ready' && Status.Err === undefined
   return isWaiting && PreviousErr !== undefined ? { Err: `restarting: ${PreviousErr}` } : {}
 }
 
 /**
- * Progress within a state, such as an image pull, is only gossiped and never stored in the catalog.
+ * Returns the message and error that a task's node reports now. Progress within a state, such as an
+ * image pull, is only gossiped and never stored in the catalog.
  */
 function liveStatus({ id, body }: Stored<Task>, { observed }: ClusterView): Partial<TaskStatus> {
   const record = observed.tasks.get(nodeId(body.NodeID ?? ''))?.get(id)
@@ -190,6 +199,7 @@ export function countServiceTasks(
     desired++
     if (isTaskRunning({ id: object.id, body: task }, view) && isNodeUp(task.NodeID, view)) running++
   }
+
   const { Mode } = body.Spec
   const service = serviceById(view.catalog, id)
   const fixed =

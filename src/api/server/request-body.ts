@@ -11,7 +11,10 @@ const maxBodyBytes = 10 * 1024 * 1024
 const maxDiscardedBytes = 64 * 1024 * 1024
 const tooManyPortsHint = `a service can publish at most ${maxPortsPerService} ports: use a smaller range`
 const maxJsonDepth = 64
-/** Above any spec that fits the catalog. A million entries would delay the leader's heartbeats. */
+/**
+ * Maximum number of array items and object fields in a request body. It is above any spec that fits
+ * the catalog. A million entries would delay the leader's heartbeats.
+ */
 const maxJsonEntries = 30_000
 
 /**
@@ -33,7 +36,10 @@ export function parseJsonBody(body: Buffer): unknown {
   return value
 }
 
-/** Runs before parsing, which could take seconds. Deep nesting would overflow the stack later. */
+/**
+ * Refuses a JSON body that is nested too deeply or has too many entries. It runs before parsing,
+ * which could take seconds. Deep nesting would overflow the stack later.
+ */
 function checkJsonLimits(body: Buffer): void {
   const { entries, depth, largest } = measureJson(body, maxJsonDepth)
   if (depth > maxJsonDepth) {
@@ -92,7 +98,10 @@ const bodyTooLarge = (maxBytes: number): ApiError =>
     'send large data to a volume or a registry, not through the API',
   )
 
-/** Libraries silently drop this key, and meshd rejects input that it would ignore. */
+/**
+ * Whether a JSON value has the key `__proto__` at any depth. Libraries silently drop this key, and
+ * meshd rejects input that it would ignore.
+ */
 function hasProtoKey(value: unknown): boolean {
   if (typeof value !== 'object' || value === null) return false
   return Object.hasOwn(value, '__proto__') || Object.values(value).some(hasProtoKey)

@@ -15,7 +15,7 @@ export interface RequestContext {
   readonly req: IncomingMessage
   readonly res: ServerResponse
   readonly method: string
-  /** Without the version prefix, and still percent-encoded. */
+  /** The request's path, without the version prefix, and still percent-encoded. */
   readonly path: string
   readonly query: URLSearchParams
   /** The route's decoded path parameter, usually a name or an id. Empty if the route has none. */

@@ -1,7 +1,7 @@
 // Swarm's statuses and messages, which scripts and clients match. The sources are SwarmKit's
 // manager/controlapi and moby's daemon/cluster.
 
-/** How Swarm answers the same mistake. */
+/** The HTTP status and message with which Swarm answers the same mistake. */
 export interface SwarmError {
   readonly status: number
   readonly message: string
@@ -21,7 +21,7 @@ export const rpcError = (code: keyof typeof statusOfCode, description: string): 
   message: `rpc error: code = ${code} desc = ${description}`,
 })
 
-/** SwarmKit's most common error. */
+/** SwarmKit's error `InvalidArgument`, with status 400. It is the most common error. */
 export const invalidArgument = (description: string): SwarmError =>
   rpcError('InvalidArgument', description)
 
@@ -60,7 +60,10 @@ export const portInUseError = (
     `port '${port}' is already in use by service '${holder.name}' (${holder.id}) as ${mode === 'host' ? 'a host-published' : 'an ingress'} port`,
   )
 
-/** Returns null for a value that Swarm accepts, or refuses only in the words of Go's parser. */
+/**
+ * Gives Swarm's error for a field's value. It returns null for a value that Swarm accepts, or
+ * refuses only in the words of Go's parser.
+ */
 type FieldRule = (value: unknown, field: string) => SwarmError | null
 
 const ifNumber =
@@ -96,7 +99,7 @@ const ifObject =
 
 const quote = (text: string): string => JSON.stringify(text)
 
-/** Go's `%g`, for a number below 1. */
+/** Formats a number of CPUs below 1 as Go's `%g` does. */
 const formatCpus = (cpus: number): string =>
   Math.abs(cpus) >= 1e-4 ? String(cpus) : cpus.toExponential().replace(/e-(\d)$/, 'e-0$1')
 

@@ -6,11 +6,15 @@ import { conflict } from './api-error.ts'
 interface Requirement {
   /** The first minor release with the feature, such as `0.8`. */
   readonly version: string
-  /** Without it, every node must have the version. */
+  /** Limits the requirement to managers. Without it, every node must have the version. */
   readonly role?: 'manager'
 }
 
-/** @throws ApiError 409 that names `feature`, and the first node that is too old for it. */
+/**
+ * Checks that the nodes run a version of meshd that has `feature`.
+ *
+ * @throws ApiError 409 that names `feature`, and the first node that is too old for it.
+ */
 export function requireVersion(
   catalog: CatalogReader,
   feature: string,
