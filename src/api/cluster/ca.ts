@@ -68,6 +68,7 @@ export async function initialCa(
     }
     supplied = { certificatesPem: found, keyPem: '' }
   }
+
   if (supplied === null) return { spec, root: null }
   const parsed = parseExternalRoot(supplied, clock.nowMs())
   if ('refused' in parsed) throw badRequest(`invalid CA: ${parsed.refused}`)
@@ -98,6 +99,7 @@ export async function updateCa(
   if (supplied !== null || (ForceRotate !== 0 && ForceRotate !== current.ForceRotate)) {
     return rotate(cluster, config, supplied, context)
   }
+
   const { CaCertificatePem: rootPem, CaIntermediatePem } = cluster.CaRotation ?? cluster
   const keyPem = cluster.Secrets.NextCaKeyPem ?? cluster.Secrets.CaKeyPem
   const ExternalCAs = toSettings(config, rootPem)
@@ -124,6 +126,7 @@ async function rotate(
       'wait until RootRotationInProgress in GET /swarm is false',
     )
   }
+
   const { view, deps } = context
   const nowMs = deps.clock.nowMs()
   const next = prepareNextRoot(supplied, view.catalog, { id: generateId(deps.random), nowMs })
@@ -155,6 +158,7 @@ async function checkServers(
       ({ URL }) => `the external CA at ${URL} is not used: it is for another root CA`,
     )
   }
+
   const problem = await checkCaServers(
     { servers, signerPem, trustedPem: [rootPem] },
     { clock: deps.clock, identity: deps.node.identity },
@@ -164,7 +168,10 @@ async function checkServers(
   throw badRequest('there must be at least one valid, reachable external CA', problem)
 }
 
-/** The certificate and key of a request are never stored in the spec. */
+/**
+ * Returns the signing certificate and key that a request supplies, or null. They are never stored
+ * in the spec.
+ */
 function suppliedCaOf(config: SubmittedCaConfig): ExternalCa | null {
   const { SigningCACert: certificatesPem = '', SigningCAKey: keyPem = '' } = config
   if (certificatesPem !== '') return { certificatesPem, keyPem }
@@ -172,7 +179,10 @@ function suppliedCaOf(config: SubmittedCaConfig): ExternalCa | null {
   return null
 }
 
-/** An entry without a certificate is for `defaultPem`. Only certificates are kept of its text. */
+/**
+ * Converts the submitted external CAs to their stored form. An entry without a `CACert` gets
+ * `defaultPem`. Any text other than certificates is dropped from a `CACert`.
+ */
 function toSettings(
   { ExternalCAs = [] }: SubmittedCaConfig,
   defaultPem: string,

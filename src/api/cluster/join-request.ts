@@ -55,11 +55,19 @@ export type InitRequest = z.infer<typeof initSchema>
 /** Docker's `JoinRequest`, with at least one manager and a well-formed token. */
 export type JoinSwarmRequest = z.infer<typeof joinSchema>
 
-/** @throws ApiError 400 */
+/**
+ * Validates the body of `POST /swarm/init`.
+ *
+ * @throws ApiError 400 if it is invalid.
+ */
 export const parseInitRequest = (body: unknown): InitRequest =>
   decode(initSchema, body, 'init request')
 
-/** @throws ApiError 400 */
+/**
+ * Validates the body of `POST /swarm/join`, and normalises the managers' addresses.
+ *
+ * @throws ApiError 400 if it is invalid.
+ */
 export function parseJoinRequest(body: unknown): JoinSwarmRequest {
   const request = decode(joinSchema, body, 'join request')
   if (request.RemoteAddrs.length === 0) {
@@ -76,7 +84,10 @@ export function parseJoinRequest(body: unknown): JoinSwarmRequest {
   ).asInSwarm(engineError('invalid join token'))
 }
 
-/** Like Swarm, it accepts the scheme `tcp://`, and a missing port. */
+/**
+ * Validates a manager's address and returns it as HOST or HOST:PORT. Like Swarm, it accepts the
+ * scheme `tcp://`, and a missing port.
+ */
 function remoteAddressOf(text: string): string {
   const bare = text.replace(/^tcp:\/\//, '')
   const target = isIPv6(bare) ? `[${bare}]` : bare
@@ -108,11 +119,14 @@ export async function newClusterOf(request: InitRequest, clock: Clock): Promise<
   }
 }
 
-/** Swarm's default and its upper limit. */
+/** Swarm's default prefix length of an overlay subnet. `maxSubnetSize` is Swarm's upper limit. */
 const swarmSubnetSize = 24
 const maxSubnetSize = 29
 
-/** Docker's CLI always sends a subnet size of 24, so a size counts only together with a pool. */
+/**
+ * Validates and returns the requested pools of overlay subnets, or undefined if there are none.
+ * Docker's CLI always sends a subnet size of 24, so a size counts only together with a pool.
+ */
 function addressPoolsOf({
   DefaultAddrPool = [],
   SubnetSize,
@@ -133,7 +147,7 @@ function addressPoolsOf({
   return { Pools, SubnetSize: size }
 }
 
-/** 503, in Swarm's words. */
+/** The 503 error for `init` or `join` on a node that is already in a cluster, in Swarm's words. */
 export const alreadyMemberError = (): ApiError =>
   unavailable(
     'This node is already part of a swarm',
@@ -146,7 +160,7 @@ export const alreadyMemberError = (): ApiError =>
     ),
   )
 
-/** `POST /swarm/join` on a member. */
+/** Rejects `POST /swarm/join` on a node that is already a member. */
 export function rejectJoin(): never {
   throw alreadyMemberError()
 }

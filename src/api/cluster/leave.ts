@@ -42,7 +42,11 @@ function volumeWarnings(context: ApiContext): string[] {
   ]
 }
 
-/** @throws ApiError 403 unless the request came through this node's unix socket. */
+/**
+ * Checks that the request came through this node's unix socket.
+ *
+ * @throws ApiError 403 otherwise.
+ */
 export function requireLocalCaller({ caller }: RequestContext, action: string): void {
   if (caller.kind === 'local') return
   throw new ApiError({

@@ -44,8 +44,9 @@ export async function updateNodeSpec(
 }
 
 /**
- * A manager must accept connections: joins, renewals and relayed connections all arrive at it. The
- * ports of an outbound-only node may have been opened since its join, so they are probed again.
+ * Checks that a worker can be dialled before it is promoted. A manager must accept connections:
+ * joins, renewals and relayed connections all arrive at it. The ports of an outbound-only node may
+ * have been opened since its join, so they are probed again.
  *
  * @throws ApiError 409 if a worker is reached only by call-backs, or has a closed port.
  */
@@ -77,7 +78,8 @@ function serializeDemotion({ catalog }: ClusterView): Change[] {
 }
 
 /**
- * A removed node is locked out, but Raft would keep counting it towards the quorum.
+ * Refuses the removal of a node that is a manager or still a Raft member. A removed node is locked
+ * out, but Raft would keep counting it towards the quorum.
  *
  * @throws ApiError 400 if the node is a manager or still a Raft member.
  */
@@ -121,7 +123,7 @@ function withSpec(node: Stored<Node>, spec: NodeSpec, view: ClusterView): Node {
   )
 }
 
-/** The remaining managers must have a quorum without the node. */
+/** Refuses a demotion unless the remaining managers have a quorum without the node. */
 function checkDemotion(node: Stored<Node>, view: ClusterView): void {
   const remaining = remainingManagers(node.id, view)
   if (remaining.total === 0) {
@@ -144,9 +146,9 @@ function checkDemotion(node: Stored<Node>, view: ClusterView): void {
 /** The managers that remain after one is demoted or leaves. */
 export interface RemainingManagers {
   readonly total: number
-  /** The number that must agree on a change. */
+  /** How many of the remaining managers must agree on a change. */
   readonly quorum: number
-  /** Node names, sorted. */
+  /** The sorted names of the remaining managers whose daemon is up. */
   readonly reachable: readonly string[]
   readonly unreachable: readonly string[]
 }

@@ -57,8 +57,9 @@ export const listNodes: ApiHandler<'GET /nodes'> = async (context, request) => {
 }
 
 /**
- * `docker node ls` prints `Status.State` and no message, so the state names a disk fault there:
- * `Ready (disk full)`. Other clients compare the state, and get it unchanged.
+ * Adds a disk fault or critical disk pressure to the state of a ready node, as in
+ * `Ready (disk full)`. It is only for `docker node ls`, which prints `Status.State` and no message.
+ * Other clients compare the state, and get it unchanged.
  */
 function withDiskState(node: ApiNode, { observed }: ClusterView): object {
   const fault = diskFaultOf(observed, nodeId(node.ID))
@@ -110,7 +111,10 @@ export const updateNode: ApiHandler<'POST /nodes/{}/update'> = async (context, r
   sendUpdated(request, [...warnings, ...vacancies])
 }
 
-/** Docker's clients ignore the warnings of a node, so they are also logged. */
+/**
+ * Runs `write`, and returns a warning for each floating address that no node can hold afterwards.
+ * Docker's clients ignore the warnings of a node, so they are also logged.
+ */
 async function warnOfVacancies(
   context: ApiContext,
   write: () => Promise<unknown>,
@@ -133,7 +137,10 @@ function rejectTakenName(id: string, name: string, { catalog }: ClusterView): vo
   )
 }
 
-/** `DELETE /nodes/{id}`. The node must be a worker. Without `force` it must be down, and no home. */
+/**
+ * `DELETE /nodes/{id}`: removes a worker. Without `force`, it must be down, and must not be the
+ * home of a volume.
+ */
 export const removeNode: ApiHandler<'DELETE /nodes/{}'> = async (context, request) => {
   const isForced = queryFlag(request.query, 'force')
   const Warnings = await retryOnContention(context, async (view) => {
@@ -166,7 +173,10 @@ function rejectRunningNode(node: Stored<Node>): never {
   ).asInSwarm(failedPrecondition(`node ${node.id} is not down and can't be removed`))
 }
 
-/** The copies of a removed node are no longer listed, so it must not have the newest one of a volume. */
+/**
+ * Refuses to remove a node that is the home of a volume or has its newest copy. The copies on a
+ * removed node are no longer listed.
+ */
 function rejectHomeRemoval(node: Stored<Node>, view: ClusterView): void {
   const volumes = volumesOf(view.catalog).filter((volume) => {
     const copies = listCopies(view, volume)

@@ -18,7 +18,10 @@ const cleanupSchema: z.ZodType<NodeCleanup> = z.object({
   Error: text.exactOptional(),
 })
 
-/** `POST /mesh/prune?dry-run=1`. It needs no quorum, which full disks may have cost. */
+/**
+ * `POST /mesh/prune?dry-run=1`: removes unused images and containers on all nodes, or only lists
+ * them. It needs no quorum, which full disks may have cost.
+ */
 export const pruneNodes: ApiHandler<'POST /mesh/prune'> = async (context, request) => {
   context.requireManager()
   const isDryRun = queryFlag(request.query, 'dry-run')

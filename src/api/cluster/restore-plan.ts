@@ -22,7 +22,7 @@ const maxBatchBytes = 512 * 1024
 
 /** The writes of a restore, and the counts that are reported to the operator. */
 export interface RestorePlan {
-  /** One transaction each, to be written in this order. */
+  /** The changes, grouped into transactions that must be written in this order. */
   readonly batches: readonly (readonly Change[])[]
   readonly created: number
   readonly updated: number
@@ -46,6 +46,7 @@ export function planRestore(
   const additions = snapshot.objects.flatMap((object) =>
     additionOf(isSameCluster ? object : withoutWrites(object), catalog),
   )
+
   const creations: Change[] = []
   const updates: Change[] = []
   const releases: Change[] = []
@@ -60,6 +61,8 @@ export function planRestore(
       }
     }
   }
+
+  // The cluster and its nodes stay, and get only their saved settings.
   for (const object of snapshot.objects) {
     const existing = catalog.get(object.kind, object.kind === 'cluster' ? clusterId : object.id)
     if (existing === undefined) continue
@@ -68,6 +71,7 @@ export function planRestore(
     if (jsonEqual(body, existing.body)) continue
     updates.push(update({ kind, id, claims, body: toJson(withNewSpec(body as SpecVersioned)) }))
   }
+
   const nodes = snapshot.objects.filter(({ kind }) => kind === 'node')
   return {
     batches: [additions, removals, releases, updates, creations].flatMap(splitIntoBatches),
@@ -82,7 +86,11 @@ const countVisible = (changes: readonly Change[]): number =>
   changes.filter((one) => !isInternalKind((one.kind === 'delete' ? one.ref : one.object).kind))
     .length
 
-/** These are written first, so that no restored service starts before its volumes have their homes. */
+/**
+ * Returns the creation of a saved object that a restore only adds, such as a volume, unless the
+ * cluster has the object or a successor. Additions are written first, so that no restored service
+ * starts before its volumes have their homes.
+ */
 function additionOf(saved: NewObject, catalog: CatalogReader): Change[] {
   if (!addedKinds.includes(saved.kind) || catalog.get(saved.kind, saved.id) !== undefined) return []
   if (saved.claims.some((claim) => catalog.holder(claim) !== undefined)) return []
@@ -98,7 +106,10 @@ function additionOf(saved: NewObject, catalog: CatalogReader): Change[] {
     : [{ kind: 'create', object: { ...saved, body: toJson({ ...volume, IsRestored: true }) } }]
 }
 
-/** A copy of a cluster, such as one for staging, must not add its backups to the original's. */
+/**
+ * Marks a saved backup target as read-only, and returns any other object unchanged. A copy of a
+ * cluster, such as one for staging, must not add its backups to the original's.
+ */
 function withoutWrites(saved: NewObject): NewObject {
   if (saved.kind !== targetKind) return saved
   return { ...saved, body: toJson({ ...typedBody(targetKind, saved), IsReadOnly: true }) }
@@ -107,8 +118,9 @@ function withoutWrites(saved: NewObject): NewObject {
 const isRestored = ({ kind }: NewObject): boolean => restoredKinds.includes(kind)
 
 /**
- * The virtual IPs and node ranges in a snapshot may have gone to others since. An object that still
- * exists keeps its current ones, and the leader allocates the rest.
+ * Drops the virtual IPs of a saved service and the node ranges of a saved network, because they may
+ * have been reassigned since. An object that still exists keeps its current addresses, and the
+ * leader allocates the rest.
  */
 function withCurrentAddresses(saved: NewObject, catalog: CatalogReader): NewObject {
   if (saved.kind === 'network') {
@@ -155,7 +167,10 @@ function withNewVersion(object: NewObject, catalog: CatalogReader, nowMs: number
   return { ...object, claims: serviceClaims(body), body: toJson(body) }
 }
 
-/** A canary that was on trial is not promoted by a restore. It becomes the previous spec. */
+/**
+ * Returns the stable version of a saved service. A restore does not promote a canary that was on
+ * trial: its spec becomes the previous spec.
+ */
 function servingBodyOf(object: NewObject): Service {
   const service = serviceView({ ...object, version: 0, createdAtMs: 0, updatedAtMs: 0 })
   const serving = servingOf(service)
@@ -163,8 +178,9 @@ function servingBodyOf(object: NewObject): Service {
 }
 
 /**
- * A job that still exists keeps its current runs, so that a restore repeats none of them. A schedule
- * continues from now: a backup job must not run at once, before the operator has restored its data.
+ * Returns the job status for a restored service. A job that still exists keeps its current runs, so
+ * that a restore repeats none of them. A schedule continues from now: a backup job must not run at
+ * once, before the operator has restored its data.
  */
 function jobStatusOf(
   saved: Service,

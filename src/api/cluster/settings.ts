@@ -36,7 +36,10 @@ const givenSchema = z
 const ownSettingsOf = ({ deps }: ApiContext): readonly GivenSetting[] =>
   deps.diagnostics.settings.given ?? []
 
-/** `GET /mesh/settings/self`. Managers call it on every node. */
+/**
+ * `GET /mesh/settings/self`: the settings that this node's daemon was given. Managers call it on
+ * every node.
+ */
 export const reportSettings: ApiHandler<'GET /mesh/settings/self'> = (context, request) => {
   sendJson(request, 200, ownSettingsOf(context))
 }
@@ -77,7 +80,9 @@ const flagRows = (Scope: string, command: string, flags: readonly FlagValue[]): 
     Place: `meshctl ${command} --${Name}`,
   }))
 
-/** A URL may hold credentials in these parts. */
+/**
+ * Strips the user information, query and fragment from a URL, because they may hold credentials.
+ */
 const withoutCredentials = (url: string): string =>
   url.replace(/(?<=:\/\/)[^/]*@/, '').replace(/[?#].*/, '')
 
@@ -89,6 +94,7 @@ function clusterRows(cluster: ClusterSettings): ApiSetting[] {
   const moveLimit = sectionOf(Spec, 'Labels')[volumeMoveLimitLabel] as string | undefined
   const pools = addressPoolsOf(cluster.body)
   const defaultPools = addressPoolsOf(undefined)
+
   return [
     ...flagRows('swarm', 'swarm update', [
       ['autolock', cluster.isAutolocked, false],
@@ -130,11 +136,13 @@ function edgeRows(edge: EdgeSettings): ApiSetting[] {
   const { AccessLogEvery: every, AccessLogFormat, Limits = {} } = edge
   const share = every ? (every === 1 ? 'all' : `1/${every}`) : ''
   const builtIn = formatEntryPoints(defaultEdgeSettings)
+
   return [
     edgeRow('enabled', String(edge.Enabled), edge.Enabled, edge.Enabled ? 'disable' : 'enable'),
     ...formatEntryPoints(edge).map((text) =>
       edgeRow('entrypoint', text, !builtIn.includes(text), 'update --entrypoint-add'),
     ),
+
     ...flagRows('edge', 'edge update', [
       ['constraint', edge.Constraints?.join(' && ') ?? '', ''],
       ['redirect-https', edge.RedirectHttps, false],
@@ -155,9 +163,11 @@ function edgeRows(edge: EdgeSettings): ApiSetting[] {
       ['acme', edge.Acme !== undefined, false],
       ...(edge.Acme === undefined ? [] : acmeValues(edge.Acme)),
     ]),
+
     ...[...limitRows].map(([name, { defaultValue }]) =>
       edgeRow(name, Limits[name] ?? defaultValue, name in Limits, 'update --limit'),
     ),
+
     ...(edge.Fallback
       ? [edgeRow('fallback', "the Swarm's Traefik", true, 'update --fallback-rm')]
       : []),
@@ -168,6 +178,7 @@ function edgeRows(edge: EdgeSettings): ApiSetting[] {
     ...(edge.Containers ?? []).map((one) =>
       edgeRow('containers', JSON.stringify(one), true, 'update --containers-add'),
     ),
+
     // Only the names, because the definitions may hold hashes and tokens.
     ...entriesOf(edge.Dynamic).flatMap(([root, sections]) =>
       entriesOf(sections).flatMap(([section, objects]) =>
@@ -202,7 +213,10 @@ function acmeValues(acme: AcmeSettings): FlagValue[] {
   ]
 }
 
-/** The limits of an HTTP port that has no label for them. */
+/**
+ * Returns a row for each default limit of HTTP ports, which applies where a port has no label for
+ * it.
+ */
 function portRows(catalog: CatalogReader): ApiSetting[] {
   const isFormer = hasFormerDefaults(catalog)
   return [...limitRows].map(([Name, { defaultValue, formerDefault }]) => ({
@@ -214,10 +228,16 @@ function portRows(catalog: CatalogReader): ApiSetting[] {
   }))
 }
 
-/** These are shell commands, which may hold a password. */
+/**
+ * Matches the labels whose values are not listed. They are shell commands, which may hold a
+ * password.
+ */
 const withheldLabel = /^mesh\.backup\.(?:dump|verify)$/
 
-/** During a canary, the labels of the stable version come first, and then those that differ. */
+/**
+ * Returns a row for each `mesh.*` label of a service. During a canary, the labels of the stable
+ * version come first, and then the canary's labels that differ.
+ */
 function serviceRows(service: ServiceView): ApiSetting[] {
   const stack = service.labels[namespaceLabel]
   const stable = servingOf(service).labels

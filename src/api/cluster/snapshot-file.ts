@@ -15,7 +15,7 @@ const chunkLength = 256 * 1024
 /** The name of the snapshot file in the repository of the cluster's state. */
 export const stateFileName = 'cluster.snapshot'
 
-/** Secrets and configs can take 86 MB of this as Base64. */
+/** Largest snapshot file that is accepted. Secrets and configs can take 86 MB of it as Base64. */
 export const maxSnapshotBytes = 160 * 1024 * 1024
 
 const snapshotKinds = kindsWhere(({ snapshot }) => snapshot !== 'omitted')
@@ -122,6 +122,7 @@ export function decodeSnapshot(
       'use the version of meshd that took it, or a newer one',
     )
   }
+
   const payload = file.subarray(end + 1)
   if (digest(payload) !== sha256) {
     throw badRequest(
@@ -130,6 +131,7 @@ export function decodeSnapshot(
       'use another copy of it; nothing was changed',
     )
   }
+
   const json: unknown = JSON.parse(payload.toString('utf8'))
   const version = versionedSnapshot.safeParse(json).data?.objects[0].body.MeshVersion
   if (version !== undefined) checkVersion?.(version)

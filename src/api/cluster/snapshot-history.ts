@@ -19,7 +19,10 @@ export interface KeptSnapshot {
   readonly takenAtMs: number
   readonly bytes: number
   readonly services: number
-  /** Equal for snapshots that would restore the same. */
+  /**
+   * A hash over the revisions of the saved objects. It is equal for snapshots that would restore
+   * the same state.
+   */
   readonly digest: string
 }
 
@@ -31,10 +34,13 @@ export interface SnapshotHistoryDeps extends Pick<ApiDeps, 'view' | 'clock' | 'l
 
 const directory = 'history'
 const checkIntervalMs = 10_000
-/** A large state is saved less often, so that the history writes at most this on average. */
+/** Highest average rate at which the history writes to disk. A large state is saved less often. */
 const maxBytesPerMs = 50
 const maxTotalBytes = 512 << 20
-/** Four times the reserve below which a manager rejects changes. */
+/**
+ * Disk space that must stay free after a snapshot is saved. It is four times the reserve below
+ * which a manager rejects changes.
+ */
 const minFreeBytes = 64 << 20
 
 const hourMs = 3600_000
@@ -152,6 +158,7 @@ export class SnapshotHistory implements AsyncDisposable {
     const digest = digestOf(catalog)
     // After a restart, the catalog is behind until the log has been applied.
     if (digest === kept[0]?.digest || catalog.index <= (kept[0]?.index ?? 0)) return
+
     const takenAtMs = Math.floor(clock.nowMs())
     const snapshot = takeSnapshot(catalog, { clusterId: node.clusterId, takenAtMs }, version)
     const index = snapshot.index
@@ -159,6 +166,7 @@ export class SnapshotHistory implements AsyncDisposable {
     const chunks = await encodeSnapshot(snapshot)
     const bytes = chunks.reduce((sum, chunk) => sum + chunk.length, 0)
     work.bytes = bytes
+
     const { freeBytes, where } = await disk.freeSpace()
     if (freeBytes - bytes < minFreeBytes) throw new Error(`the disk of ${where} is nearly full`)
     const file = [node.clusterId, index, takenAtMs, bytes, services, digest].join('-')
@@ -186,13 +194,20 @@ export async function listSnapshotFiles(disk: Disk): Promise<KeptSnapshot[]> {
   return kept.toSorted((a, b) => b.index - a.index)
 }
 
-/** @param file - As in `KeptSnapshot`. */
+/**
+ * Opens the encrypted file of a kept snapshot.
+ *
+ * @param file - Its name, as in `KeptSnapshot`.
+ */
 export function openSnapshotFile(disk: Disk, file: string): EncryptedFile {
   const path = `${directory}/${file}`
   return new EncryptedFile({ disk, path, purpose: 'snapshot history', maxBytes: Infinity })
 }
 
-/** Ignores the status of services and nodes, so that a scheduled job does not displace snapshots. */
+/**
+ * Returns a text that changes when the object changes. It ignores the status of services and nodes,
+ * so that a scheduled job does not displace snapshots.
+ */
 function revisionOf(object: StoredObject): string {
   const { kind, id, version } = object
   if (kind === 'service') return `${id} ${typedBody(kind, object).SpecVersion?.Index}`

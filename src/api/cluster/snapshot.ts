@@ -37,7 +37,10 @@ export const listKeptSnapshots: ApiHandler<'GET /mesh/snapshots'> = async (conte
   sendJson(request, 200, { Snapshots, Error: snapshots.error })
 }
 
-/** `GET /mesh/snapshots/{id}`: one of them, as a file that `POST /mesh/snapshot` takes. */
+/**
+ * `GET /mesh/snapshots/{id}`: a snapshot that this manager keeps, as a file that
+ * `POST /mesh/snapshot` takes.
+ */
 export const readKeptSnapshot: ApiHandler<'GET /mesh/snapshots/{}'> = async (context, request) => {
   context.requireManager()
   const file = await context.deps.snapshots.read(request.reference)
@@ -67,12 +70,14 @@ export const restoreSnapshot: ApiHandler<'POST /mesh/snapshot'> = async (context
   const file = await readBody(request.req, maxSnapshotBytes)
   // The restore itself may be the mistake.
   await context.deps.snapshots.capture()
+
   const { catalog } = await context.linearizableView()
   const snapshot = decodeSnapshot(file, (version) => requireManagersOf(version, catalog))
   const { node, clock, log } = context.deps
   if (snapshot.clusterId !== node.clusterId) {
     checkForeignSnapshot(snapshot.clusterId, catalog, queryFlag(request.query, 'force'))
   }
+
   const plan = planRestore(catalog, snapshot, { clusterId: node.clusterId, nowMs: clock.nowMs() })
   await writeBatches(context, plan.batches)
   if (snapshot.clusterId !== node.clusterId) {
@@ -80,6 +85,7 @@ export const restoreSnapshot: ApiHandler<'POST /mesh/snapshot'> = async (context
       writeBatches(context, splitIntoBatches(planSurvivors(view))),
     )
   }
+
   const { batches, created, updated, removed, missingNodes } = plan
   const fields = { created, updated, removed, takenFromIndex: snapshot.index }
   log.warn({ ...fields, transactions: batches.length }, 'restored the cluster from a snapshot')
@@ -93,7 +99,10 @@ export const restoreSnapshot: ApiHandler<'POST /mesh/snapshot'> = async (context
   })
 }
 
-/** An older manager would mishandle the objects that its version does not know. */
+/**
+ * Refuses a snapshot taken by meshd `version` if any manager is older. An older manager would
+ * mishandle the objects that its version does not know.
+ */
 export function requireManagersOf(version: string, catalog: CatalogReader): void {
   const older = nodesOlderThan(catalog, version, 'manager')
   if (older.length === 0) return
@@ -118,7 +127,10 @@ function checkForeignSnapshot(origin: string, catalog: CatalogReader, isForced: 
   )
 }
 
-/** Each batch is atomic. Repeating an interrupted restore applies only the missing changes. */
+/**
+ * Writes the transactions of a restore, one after the other. Each batch is atomic. Repeating an
+ * interrupted restore applies only the missing changes.
+ */
 export async function writeBatches(
   context: ApiContext,
   batches: RestorePlan['batches'],

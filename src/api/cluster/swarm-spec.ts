@@ -21,7 +21,7 @@ const externalCaSchema = z.object({
   CACert: z.string().max(16_384).optional(),
 })
 
-/** As in Swarm, unknown fields are dropped. */
+/** Validates a submitted swarm spec. As in Swarm, unknown fields are dropped. */
 export const swarmSpecSchema = z.object({
   Name: z.literal(['', 'default'], 'swarm spec must be named "default"').optional(),
   Labels: z
@@ -79,7 +79,10 @@ export const swarmSpecSchema = z.object({
 /** A swarm spec as a client submitted it. */
 export type SubmittedSwarmSpec = z.infer<typeof swarmSpecSchema>
 
-/** Go clients send zero for a field that they did not set, except for these pointer fields. */
+/**
+ * The spec fields for which zero is a real value, because they are pointers in Go. For other
+ * fields, Go clients send zero to mean "not set".
+ */
 const zeroIsValue = new Set(['TaskHistoryRetentionLimit', 'KeepOldSnapshots', 'LogDriver'])
 
 /** Returns one section of a stored spec, such as `Raft`. */

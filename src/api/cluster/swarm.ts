@@ -49,7 +49,8 @@ export function renderCluster(stored: Stored<Cluster>, deps: ApiDeps): ApiCluste
 }
 
 /**
- * During a CA rotation the issuer is already the new CA, while the trust root is still the old one.
+ * Renders the cluster's trust root and certificate issuer as Docker's `TLSInfo`. During a CA
+ * rotation the issuer is already the new CA, while the trust root is still the old one.
  */
 function renderTlsInfo({ CaCertificatePem, CaIntermediatePem, CaRotation }: Cluster): TlsInfo {
   const current = CaIntermediatePem ?? CaCertificatePem
@@ -114,6 +115,7 @@ export async function changeSwarm(
     Worker: queryFlag(query, 'rotateWorkerToken') ? generateSecret() : Worker,
     Manager: queryFlag(query, 'rotateManagerToken') ? generateSecret() : Manager,
   }
+
   const Spec = mergeSwarmSpec(cluster.body.Spec, submitted)
   const changed = withAutolock(
     { ...cluster.body, Spec, Secrets: { ...Secrets, JoinSecrets } },
@@ -123,6 +125,7 @@ export async function changeSwarm(
   const { deps } = context
   const updated = await updateCa(changed, submitted, { view, deps })
   await context.write([updateChange(cluster, withNewSpec(updated.cluster))])
+
   const known = specWarnings(cluster.body.Spec)
   const Warnings = [
     ...specWarnings(Spec).filter((text) => !known.includes(text)),
