@@ -50,14 +50,17 @@ export function createApi(deps: ApiDeps): Api {
   const context = new ApiContext(deps)
   const sessions = new TaskSessions(context)
   const log = deps.log.child('api')
+
   const describeError = (error: unknown, { method, url: path }: IncomingMessage): ErrorBody => {
     const expected = toErrorBody(error)
     if (expected !== null) return expected
     log.error({ method, path, err: error }, 'API request failed unexpectedly')
     return { ...internalError, why: String(error) }
   }
+
   return {
     applyInitSettings: (request) => applyInitSettings(context, request),
+
     request(caller, req, res) {
       res.setHeader('Api-Version', apiVersion)
       res.setHeader('Server', `meshd/${deps.version} (linux)`)
@@ -74,6 +77,7 @@ export function createApi(deps: ApiDeps): Api {
         sendError({ res }, describeError(error, req))
       })
     },
+
     upgrade(caller, req, socket, head) {
       socket.on('error', () => socket.destroy())
       const proxy = async (): Promise<void> => {
@@ -88,6 +92,7 @@ export function createApi(deps: ApiDeps): Api {
       }
       proxy().catch((error) => rejectUpgrade(socket, new ApiError(describeError(error, req))))
     },
+
     close() {
       sessions.close()
       context.close()
@@ -108,12 +113,14 @@ async function handleRequest(
     return engine.forward(req, res)
   }
   if (engineRoots.has(rootOf(path))) throw noEngineError()
+
   // Paths that involve the engine accept any version, which is clamped to the engine's range.
   if (engine === null || isClusterPath(path)) {
     const url = req.url ?? '/'
     const isNewer = (requestedMinor(url) ?? 0) > maxApiMinor
     checkVersion(url, isNewer ? (await engine?.status())?.maxMinor : undefined)
   }
+
   switch (matched.kind) {
     case 'found':
       return matched.handle(context, { ...request, reference: matched.reference })

@@ -45,12 +45,15 @@ export interface InactiveNode {
   readonly name: string
   readonly version: string
   readonly runtime: 'docker' | 'process'
-  /** Stays usable, as on an engine that is in no swarm. Absent with the `process` runtime. */
+  /**
+   * The local Docker engine, which stays usable although the node is in no swarm. Absent with the
+   * `process` runtime.
+   */
   readonly engine?: LocalEngine | null
   readonly state: () => InactiveState
   /** Tries an unlock key. Resolves with false if it is wrong, else once the node runs. */
   readonly unlock: (key: string) => Promise<boolean>
-  /** Like `join`, resolves with the node's id once it runs. */
+  /** Creates a cluster. Like `join`, it resolves with the node's id once the node runs. */
   readonly init: (request: InitRequest) => Promise<string>
   readonly join: (request: JoinSwarmRequest) => Promise<string>
   /** Deletes the state of a node that is locked, or was removed from its cluster. */
@@ -135,6 +138,7 @@ async function handleRequest(
 ): Promise<void> {
   const method = req.method === 'HEAD' ? 'GET' : (req.method ?? 'GET')
   const { engine = null } = node
+
   if (engine === null) checkVersion(req.url ?? '/')
   else if (isEnginePath(path) || path === '/events') {
     // A member that cannot read its catalog does not know which volumes are kept, and which services sleep.
@@ -143,12 +147,14 @@ async function handleRequest(
         path === '/volumes/prune' && (await engine.prunesNamedVolumes(req.url ?? '/'))
       if (prunesVolumes || path === '/containers/prune') throw stateErrors[node.state()]()
     }
+
     if (await serveMountRequest(engine, { req, res, path })) return
     const body = method === 'POST' && path === '/networks/create' ? await readBody(req) : undefined
     if (body === undefined || !isClusterNetwork(body)) return engine.forward(req, res, body)
     const refusal = stateErrors[node.state()]()
     throw node.state() === 'inactive' ? new ApiError({ ...refusal.body, status: 403 }) : refusal
   }
+
   switch (`${method} ${path}`) {
     case 'GET /_ping':
       return sendPing(res, engine, node.state())
@@ -181,6 +187,7 @@ async function handleRequest(
     default:
       throw stateErrors[node.state()]()
   }
+
   res.writeHead(200, { 'content-length': 0 }).end()
 }
 

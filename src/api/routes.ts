@@ -102,12 +102,15 @@ type Row<Name extends EndpointName> = readonly [
   handle: ApiHandler<Name>,
 ]
 
-/** `serveContainerRequest` and the node's engine serve these endpoints. */
+/**
+ * The endpoints that have no row in the routing table, because `serveContainerRequest` and the
+ * node's engine serve them.
+ */
 type EngineEndpoint = `POST /networks/{}/${'connect' | 'disconnect'}`
 
 type Serve = (context: ApiContext, request: RequestContext) => Promise<void> | void
 
-/** The name of a certificate can have a wildcard. */
+/** The role for inspecting a certificate. Here a reader may also use a name with a wildcard. */
 const certificateReader = readerOr('deployer', /^[\w*%.-]+$/)
 
 /** The role, the audit rule and the handler of each of the `Endpoints`. */

@@ -24,7 +24,10 @@ import { asStored, type Stored } from '../server/lookup.ts'
 import { sendJson } from '../server/request-context.ts'
 
 const maxAddresses = 16
-/** Enough for the first few candidates to probe the segment, one after the other. */
+/**
+ * Longest wait for a node to claim a new address. It lets the first few candidates probe the
+ * segment, one after the other.
+ */
 const claimTimeoutMs = 12_000
 const pollMs = 100
 
@@ -49,6 +52,7 @@ export const addAddress: ApiHandler<'POST /mesh/addresses'> = async (context, re
   const wanted = await decodeBody(request, additionSchema, 'floating address')
   const address = { ...wanted, Address: parseAddress(wanted.Address) }
   checkNew((await context.linearizableView()).catalog, address)
+
   await context.write([{ kind: 'create', object: addressObject(address) }])
   const election = await awaitElection(context, address, claimTimeoutMs, isDecided)
   const report = reportAddress(context.localView(), address, context.deps.clock.nowMs())
@@ -60,6 +64,7 @@ export const addAddress: ApiHandler<'POST /mesh/addresses'> = async (context, re
       "choose an unused address in the nodes' subnet, outside the range of its DHCP server",
     )
   }
+
   const Warnings = warningsOf(context.localView().catalog, address, report)
   sendJson(request, 201, { ...report, Warnings })
 }
@@ -97,7 +102,10 @@ function checkNew(catalog: CatalogReader, address: FloatingAddress): void {
   throw conflict(`no node meets ${unmet}`, undefined, 'see `meshctl node update --label-add`')
 }
 
-/** Resolves with the first election that `isFinal` accepts, or with the last one. */
+/**
+ * Polls the election of the address's holder until `isFinal` accepts it. After `timeoutMs`, it
+ * returns the election as it then is.
+ */
 async function awaitElection(
   context: ApiContext,
   address: FloatingAddress,
@@ -118,7 +126,11 @@ function isDecided({ nodes, holders, candidates }: Election): boolean {
   return !isAwaited && (holders.length > 0 || candidates.length === 0)
 }
 
-/** A node that is drained or down may hold the address later, if nothing shows that it is wrong. */
+/**
+ * Whether the nodes report that the address is unusable: it is in use, or in no node's subnet. The
+ * lack of a holder is not enough, because a node that is drained or down may hold the address
+ * later.
+ */
 function isRefused({ nodes, holders }: Election): boolean {
   if (holders.length > 0) return false
   const selected = nodes.filter(({ exclusion }) => exclusion !== 'constraint')
@@ -167,6 +179,8 @@ export const moveAddress: ApiHandler<'POST /mesh/addresses/{}/move'> = async (co
   context.requireManager()
   const { node, clock } = context.deps
   const { Node } = await decodeBody(request, moveSchema, 'move')
+
+  // Record the move, if the node can take the address and keep it.
   const { address, target } = await retryOnContention(context, async (view) => {
     const { body, version } = findAddress(view.catalog, request.reference)
     const { id } = findNode(view, Node, node.self)
@@ -175,16 +189,20 @@ export const moveAddress: ApiHandler<'POST /mesh/addresses/{}/move'> = async (co
     if (target === undefined || !candidates.includes(target)) {
       throw conflict(`${Node} cannot hold ${body.Address}`, target && explainExclusion(target))
     }
+
     const better = candidates.find((each) => servesMore(each, target))
     if (better !== undefined) {
       const why = `${explainExclusion(target)}, so ${better.name} would take the address from it`
       const hint = `see \`meshctl ingress ls\` on ${target.name}`
       throw conflict(`${Node} cannot hold ${body.Address}`, why, hint)
     }
+
     const address = { ...body, Move: { To: target.id, AtMs: clock.nowMs() } }
     await context.write([{ kind: 'update', object: addressObject(address), ifVersion: version }])
     return { address, target }
   })
+
+  // Wait until the nodes have carried it out.
   const hasMoved = (election: Election): boolean =>
     activeHolders(election)
       .map(({ id }) => id)
@@ -195,6 +213,7 @@ export const moveAddress: ApiHandler<'POST /mesh/addresses/{}/move'> = async (co
     const what = `${target.name} has not taken ${address.Address} over`
     throw unavailable(what, now && explainExclusion(now), 'see `meshctl address ls`')
   }
+
   const view = context.localView()
   const current = getBody(view.catalog, addressKind, address.Address) ?? address
   const report = reportAddress(view, current, clock.nowMs())

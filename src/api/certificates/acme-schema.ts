@@ -91,16 +91,19 @@ function checkDns({ Provider, Secret, Endpoint }: AcmeDnsSettings, catalog: Cata
     // The value is not quoted, in case it is the credential itself.
     throw badRequest(`the secret for ${subject} does not exist`, undefined, hint)
   }
+
   if (Endpoint === undefined) {
     if (Provider === 'cloudflare') return
     const hint = `add --acme-dns-opt endpoint=${Provider === 'webhook' ? 'URL' : 'HOST[:PORT]'}`
     throw badRequest(`${subject} needs an endpoint`, undefined, hint)
   }
+
   if (Provider === 'rfc2136') {
     if (/^[\w.-]+$/.test(parseHostPort(Endpoint)?.host ?? Endpoint)) return
     if (canonicalIp(parseHostPort(Endpoint)?.host ?? Endpoint) !== null) return
     throw badRequest(`the endpoint of ${subject} must be HOST[:PORT]`)
   }
+
   const url = URL.parse(Endpoint)
   if (url === null || !/^https?:$/.test(url.protocol) || url.search + url.hash !== '') {
     throw badRequest(`the endpoint of ${subject} must be an HTTP or HTTPS URL without a query`)

@@ -74,12 +74,16 @@ export const inspectCertificate: ApiHandler<'GET /mesh/certificates/{}'> = async
   sendJson(request, 200, ChainPem === undefined ? found : { ...found, ChainPem })
 }
 
-/** `POST /mesh/certificates`. It replaces a certificate with the same source and names. */
+/**
+ * `POST /mesh/certificates`: stores a certificate with its key. It replaces a certificate with the
+ * same source and names.
+ */
 export const addCertificate: ApiHandler<'POST /mesh/certificates'> = async (context, request) => {
   context.requireManager()
   const { clock, random } = context.deps
   const input = await decodeBody(request, newCertificate, 'certificate')
   const { Source, IsDefault } = input
+
   const pair = readKeyPair(input.ChainPem, input.KeyPem)
   const what = 'the certificate cannot be used'
   if ('refused' in pair) throw badRequest(what, pair.refused)
@@ -89,6 +93,7 @@ export const addCertificate: ApiHandler<'POST /mesh/certificates'> = async (cont
   if (pair.NotAfterMs <= clock.nowMs()) {
     throw badRequest(what, `it expired at ${formatRfc3339(pair.NotAfterMs)}`)
   }
+
   const ID = await retryOnContention(context, async ({ catalog }) => {
     const certificate = { ...pair, Source, ...(IsDefault && { IsDefault }) }
     const { id, change } = putCertificate(catalog, certificate, generateId(random))
@@ -130,6 +135,7 @@ export const renewCertificate: ApiHandler<'POST /mesh/certificates/{}/renew'> = 
       throw conflict(what, 'it was not ordered by ACME', 'replace it with meshctl cert add')
     }
     if (OrderedNames.length === 0) throw conflict(what, LastError ?? 'no route requests it')
+
     const nowMs = context.deps.clock.nowMs()
     const Warnings: string[] = []
     const changes = OrderedNames.flatMap((name) => {
@@ -145,6 +151,7 @@ export const renewCertificate: ApiHandler<'POST /mesh/certificates/{}/renew'> = 
       const id = order?.id ?? generateId(context.deps.random)
       return [putOrder(id, order?.version ?? null, forceOrder(name, order?.body))]
     })
+
     if (changes.length > 0) await context.write(changes)
     return { Names: OrderedNames, Warnings }
   })

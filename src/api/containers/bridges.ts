@@ -28,7 +28,10 @@ export interface JoinableNetwork {
 
 /** The values of `NetworkMode` that never name an overlay. */
 const builtInMode = /^(?:|default|bridge|host|none|container:.*)$/
-/** The length of the ids that `network ls` prints. A shorter prefix could be another network's name. */
+/**
+ * Shortest id prefix that can name an overlay, which is the length that `network ls` prints. A
+ * shorter prefix could be another network's name.
+ */
 const minPrefixLength = 12
 const pollMs = 100
 /** Time for a network that was just created through another node to reach this one. */
@@ -65,6 +68,7 @@ export async function resolveForJoin(
   reference: string,
 ): Promise<JoinableNetwork | null> {
   if (builtInMode.test(reference)) return null
+
   const { clock, node } = context.deps
   const startedMs = clock.monotonicMs()
   for (; ; await sleep(clock, pollMs)) {
@@ -74,6 +78,7 @@ export async function resolveForJoin(
     // As in Swarm, a local network hides an overlay of the same name.
     const isLocal = named !== undefined && overlayIdOf(named) === undefined
     if (isLocal && named.Name === reference) return null
+
     const overlay =
       findOverlay(context, reference) ?? (named && findOverlay(context, overlayIdOf(named) ?? ''))
     if (overlay === undefined) {
@@ -82,6 +87,7 @@ export async function resolveForJoin(
       // The bridge of a removed overlay stays for as long as a container is on it.
       throw notFound('network', reference)
     }
+
     requireJoinable(context, overlay, networks)
     const range = overlay.body.NodeRanges?.[node.self]
     const bridge = networks.find((each) => overlayIdOf(each) === overlay.id)
@@ -110,11 +116,13 @@ function requireJoinable(
       ),
     )
   }
+
   const { networkError, usableNetworks = [] } =
     context.localView().observed.nodes.get(context.deps.node.self) ?? {}
   if (networkError !== undefined && !usableNetworks.includes(id)) {
     throw unavailable(`this node cannot provide network ${name}`, networkError)
   }
+
   if (networks.some((each) => each.Name === name && overlayIdOf(each) === undefined)) {
     throw conflict(
       `this node cannot provide network ${name}`,
@@ -158,6 +166,7 @@ export function checkStaticAddress(
       `choose an address in that range, or one of ${overlay.subnet} that is outside the network's --ip-range`,
     )
   }
+
   const { catalog, observed } = context.localView()
   for (const [id, containers] of observed.containers) {
     const holder = [...containers.values()].find(({ attachments }) =>

@@ -52,7 +52,10 @@ export async function serveContainerRequest(
   return true
 }
 
-/** A reader gets the names of programs. Their arguments and environment can hold a secret. */
+/**
+ * Forwards `GET /containers/{id}/top` to the engine. A reader gets only the names of programs,
+ * because their arguments and environment can hold a secret.
+ */
 function top(
   context: ApiContext,
   engine: LocalEngine,
@@ -94,6 +97,7 @@ async function createContainer(
   const body = createSchema.safeParse(parseLossless(original)).data
   const mode = body?.HostConfig?.NetworkMode ?? ''
   const endpoints = Object.entries(body?.NetworkingConfig?.EndpointsConfig ?? {})
+
   const joined = new Map<string, JoinableNetwork>()
   for (const reference of new Set([mode, ...endpoints.map(([name]) => name)])) {
     const network = await resolveForJoin(context, engine, reference)
@@ -110,6 +114,7 @@ async function createContainer(
         : [network.bridgeName, onBridge(context, network, settings)]
     }),
   )
+
   const { Dns, DnsOptions } = body.HostConfig ?? {}
   const { servers = [], options = [] } = (await engine.dockerd.read())?.dns ?? {}
   const fallback = servers.length > 0 ? servers : remoteResolvers()
@@ -145,7 +150,11 @@ async function connect(
   return engine.forward(req, res, toBody({ ...body, EndpointConfig }))
 }
 
-/** @throws ApiError 409 with Swarm's text, which clients match, if the container runs on the network. */
+/**
+ * Checks that a container is not on the network yet.
+ *
+ * @throws ApiError 409 with Swarm's text, which clients match, if it runs on the network.
+ */
 async function requireDetached(
   engine: LocalEngine,
   container: string,
@@ -210,6 +219,7 @@ async function read(
   const { catalog } = context.localView()
   const isReader = !hasRole(catalog, caller, 'deployer')
   if (!isReader && networksOf(catalog).length === 0) return serveMountRequest(engine, request)
+
   const networks = await listAllEngineNetworks(engine)
   const overlayIds = new Map(networks.map((each) => [each.Id, overlayIdOf(each)]))
   const overlayNames = new Map(
@@ -218,6 +228,7 @@ async function read(
   const url = withNetworkFilter(req.url ?? '/', query, (value) =>
     engineNameOf(context, networks, String(value)),
   )
+
   // Inside a JSON string the quotes would be escaped, so this matches only fields.
   await sendContainers(engine, url, res, (body) =>
     (isReader ? withoutHealthOutput(body) : body)
@@ -228,7 +239,10 @@ async function read(
   return true
 }
 
-/** The value of `NetworkMode`, and the keys of objects, such as those in `NetworkSettings.Networks`. */
+/**
+ * Matches the places in JSON text that may hold a network's name: the value of `NetworkMode`, and
+ * the keys of objects, as in `NetworkSettings.Networks`.
+ */
 const networkNames = /(?<="NetworkMode":")[\w.-]+(?=")|(?<=[{,]")[\w.-]+(?=":\{)/g
 
 const healthSchema = z.object({

@@ -3,7 +3,10 @@ import * as z from 'zod'
 import { isJsonObject } from '#mesh/base/json.ts'
 import { orNull } from '#mesh/base/mesh-error.ts'
 
-/** Node has these, and TypeScript does not declare them yet. */
+/**
+ * The global `JSON`, typed with `rawJSON` and the reviver's source text. Node has both, but
+ * TypeScript does not declare them yet.
+ */
 const losslessJson = JSON as unknown as {
   parse(
     text: string,

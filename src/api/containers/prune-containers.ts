@@ -11,7 +11,7 @@ const containersSchema = z.array(
   z.object({
     Id: z.string(),
     State: z.string(),
-    /** In Unix seconds. */
+    /** When the container was created, in Unix seconds. */
     Created: z.number(),
     Labels: z.record(z.string(), z.string()).nullish(),
     SizeRw: z.number().nullish(),
@@ -24,8 +24,9 @@ interface PrunedContainers {
 }
 
 /**
- * The engine cannot exclude a list of containers, so on a node with such a service this applies the
- * engine's rule itself. A container that stays keeps its image and its volumes from their prunes.
+ * Removes stopped containers, except the last containers of sleeping services. The engine cannot
+ * exclude a list of containers, so on a node with such a service this applies the engine's rule
+ * itself. A container that stays keeps its image and its volumes from their prunes.
  *
  * @throws ApiError 400 for a malformed filter, or 503 if the engine does not respond.
  */
@@ -37,12 +38,14 @@ export async function pruneContainers(
   const { req, res, query } = request
   const spared = () => lastTasksOfSleepers(context.localView().catalog, context.deps.node.self)
   if (spared().length === 0) return engine.forward(req, res)
+
   const filters = parseFilters(query, ['label', 'label!', 'until'])
   const untilMs = untilMsOf(filters, context.deps.clock.nowMs())
   // The sizes are only reported, and measuring them may take too long.
   const listing = await engine
     .json('/containers/json?all=1&size=1')
     .catch(() => engine.json('/containers/json?all=1'))
+
   const ContainersDeleted: string[] = []
   let SpaceReclaimed = 0
   for (const { Id, State, Created, Labels, SizeRw } of containersSchema.parse(listing)) {

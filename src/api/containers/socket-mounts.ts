@@ -54,6 +54,7 @@ export async function redirectSockets({ relay }: LocalEngine, original: Buffer):
   if (keepsEngineSocket === undefined) {
     throw badRequest(`${socketLabel}=${choice}: must be meshd or engine`)
   }
+
   let isChanged = false
   const redirect = async (source: string): Promise<string> => {
     const path = await relay.sourceFor(source, keepsEngineSocket).catch((error: unknown) => {
@@ -63,6 +64,7 @@ export async function redirectSockets({ relay }: LocalEngine, original: Buffer):
     isChanged ||= path !== source
     return path
   }
+
   const { Binds, Mounts } = body.HostConfig
   for (const [at, bind] of Binds?.entries() ?? []) {
     // Without a colon, the text is the target of an anonymous volume.

@@ -14,7 +14,10 @@ import { observedPartsOf, slowQueryLimits } from './node-access.ts'
 
 const bundledKinds = kindsWhere(({ debug }) => debug === 'bundled')
 
-/** File names become paths in an archive, so those of another node are checked. */
+/**
+ * Validates another node's files for the debug bundle. Their names are checked, because they become
+ * paths in an archive.
+ */
 const filesSchema = z.object({ Files: z.record(z.string().regex(/^\w[\w.-]{0,63}$/), z.string()) })
 
 export const sendState: ApiHandler<'GET /mesh/debug/state'> = (context, request) => {
@@ -23,7 +26,11 @@ export const sendState: ApiHandler<'GET /mesh/debug/state'> = (context, request)
   return sendList(request, objects, redactObject)
 }
 
-/** @throws ApiError 404 for an unknown node. */
+/**
+ * Sends one node's files for the debug bundle, and fetches them first if it is another node.
+ *
+ * @throws ApiError 404 for an unknown node.
+ */
 export const sendNodeFiles: ApiHandler<'GET /mesh/debug/nodes/{}'> = async (context, request) => {
   const node = nodeById(context.localView().catalog, request.reference)
   if (node === undefined) throw notFound('node', request.reference)

@@ -40,12 +40,18 @@ import { sendJson, sendSlowJson } from '../server/request-context.ts'
 import { doctorChecks } from './checks.ts'
 import { observedPartsOf, slowQueryLimits } from './node-access.ts'
 
-/** An error that may select a remedy; see `readHostError`. */
+/**
+ * Validates an error text and leaves it unchanged, because it may select a remedy; see
+ * `readHostError`.
+ */
 const record = z.string().max(4096)
 const text = record.overwrite((value) => asData(printable(value)))
 const error = text.nullable()
 
-/** These become part of a command that the operator runs, so they have no syntax of the shell. */
+/**
+ * Validates the name of a firewall zone or entry. It becomes part of a command that the operator
+ * runs, so it must have no shell syntax.
+ */
 const firewallName = z.string().regex(/^[\w+./-]{1,128}$/)
 const word = (placeholder: string) =>
   z
@@ -187,7 +193,10 @@ export const observationSchema: z.ZodType<NodeObservation> = z.object({
     .exactOptional(),
 })
 
-/** The times are the node's wall clock when it received the request, and when it responded. */
+/**
+ * Validates a node's observation with its timestamps: the node's wall clock when it received the
+ * request, and when it responded.
+ */
 const responseSchema = z.object({
   startedAtMs: figureSchema,
   endedAtMs: figureSchema,
@@ -212,10 +221,16 @@ const probe = shared(async (context) => {
   return { ...observed, backupProblems, programProblems }
 })
 
-/** The other nodes may begin their probes this much earlier, as when the request waited out a pause. */
+/**
+ * How long before the request a pause of this daemon is still reported. The other nodes may begin
+ * their probes this much earlier, as when the request waited out a pause.
+ */
 const probeLeadMs = 1000
 
-/** Observes this node. The Raft index is not shared, because an earlier request waits for a lower one. */
+/**
+ * Runs the doctor's probes on this node. Concurrent requests share the probes, but not the wait for
+ * the Raft index, because an earlier request waits for a lower index.
+ */
 async function observe(context: ApiContext, appliedIndex: number): Promise<TimedObservation> {
   const parts = observedPartsOf(context)
   const startedAtMs = parts.clock.nowMs()
@@ -243,12 +258,18 @@ export const sendReport: ApiHandler<'GET /mesh/doctor'> = async (context, reques
   sendJson(request, 200, await report(context))
 }
 
-/** `GET /mesh/doctor/self?index=N`. A manager first tries to reach the Raft index N. */
+/**
+ * `GET /mesh/doctor/self?index=N`: the results of the doctor's probes on this node. A manager first
+ * tries to reach the Raft index N.
+ */
 export const sendObservation: ApiHandler<'GET /mesh/doctor/self'> = (context, request) => {
   return sendSlowJson(request, observe(context, Number(request.query.get('index')) || 0))
 }
 
-/** A node that refuses the request may just have restarted. Its gossip says so within this time. */
+/**
+ * Wait before the doctor judges a node that refused its request. The node may just have restarted,
+ * and its gossip says so within this time.
+ */
 const gossipDelayMs = 1500
 
 async function examine(context: ApiContext): Promise<Examination> {
@@ -260,6 +281,8 @@ async function examine(context: ApiContext): Promise<Examination> {
   const transitions = new Map(
     nodesOf(catalog).map(({ id }) => [id, transitionOf(observed, id, beganAtMs)]),
   )
+
+  // The three queries run at the same time.
   const { isManager } = context
   const outcomes = context.fanOut.queryAll({
     ...slowQueryLimits,
@@ -269,11 +292,13 @@ async function examine(context: ApiContext): Promise<Examination> {
   })
   const images = isManager ? examineImages(context) : undefined
   const quorum = isManager ? hasQuorum(context) : null
+
   const isUndecided = ([{ id }, outcome]: Awaited<typeof outcomes>[number]): boolean =>
     'error' in outcome && !outcome.isSlow && isPresent(presenceOf(observed, id))
   if (isManager && (await outcomes).some(isUndecided)) {
     await sleep(context.deps.clock, gossipDelayMs)
   }
+
   const examined = (await outcomes).map(([{ id, name, role }, outcome]) => {
     const isSelf = id === context.deps.node.self
     const result: NodeResult = isSelf || isManager ? resultOf(outcome, isSelf) : { kind: 'skipped' }
@@ -286,6 +311,7 @@ async function examine(context: ApiContext): Promise<Examination> {
       (isPresent(presenceOf(observed, id)) ? transitions.get(id) : undefined)
     return { id, name, role, isFollowing, diskFault, diskPressure, refusedName, transition, result }
   })
+
   const nowMs = context.deps.clock.nowMs()
   const cluster = clusterOf(catalog)?.body
   // A worker's projection has only parts of services and certificates.

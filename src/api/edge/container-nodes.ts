@@ -23,7 +23,10 @@ const maxNodes = 100
 
 /** The fields of `POST /mesh/edge` for containers. A node is given by its name or id. */
 export const containerFields = {
-  /** Added, or replacing those of the same nodes. */
+  /**
+   * The nodes whose containers are to get routes. An entry replaces the current entry of the same
+   * node.
+   */
   Containers: z
     .array(
       z.strictObject({
@@ -95,6 +98,7 @@ export function listingProblemsOf({ catalog, observed }: ClusterView): ListingPr
     const problem = `${omitted} of them have no routes, because a node reports at most 512 containers and 192 KB`
     return omitted === 0 ? [] : { subject, problem, hint }
   })
+
   const ofOthers = [...observed.containers].flatMap(([node, records]) =>
     [...records.values()]
       .filter(({ hasRouteLabels }) => hasRouteLabels && providerOf(catalog, node) === undefined)
@@ -107,7 +111,10 @@ export function listingProblemsOf({ catalog, observed }: ClusterView): ListingPr
   return [...ofChosen, ...ofOthers, ...oldNodeProblemsOf(catalog)]
 }
 
-/** A worker of 0.7 may join after the settings were made. It then gets no edge, or no containers. */
+/**
+ * Returns a problem for each edge node that is too old for the edge's settings. A worker of 0.7 may
+ * join after the settings were made. It then gets no edge, or no containers.
+ */
 function oldNodeProblemsOf(catalog: CatalogReader): ListingProblem[] {
   const settings = edgeSettingsOf(catalog)
   const feature = settings && findSettingOf08(settings)

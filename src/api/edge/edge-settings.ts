@@ -49,7 +49,7 @@ const ranges = z
 
 const changeSchema = z.strictObject({
   Enabled: z.boolean().exactOptional(),
-  /** Added, or replacing those with the same names. */
+  /** The entry points to add. Each replaces a current entry point of the same name. */
   EntryPoints: z
     .array(
       z.strictObject({
@@ -69,17 +69,25 @@ const changeSchema = z.strictObject({
   Trust: ranges.exactOptional(),
   ProxyProtocolTrust: ranges.exactOptional(),
   AccessLogEvery: z.int().min(0).max(10_000_000).exactOptional(),
-  /** It replaces `AccessLogEvery`, and that replaces it. */
+  /**
+   * The format of the access log. Setting it turns `AccessLogEvery` off, and the other way round.
+   */
   AccessLogFormat: z.enum(['common', 'json']).exactOptional(),
-  /** Merged into the current limits. The value `default` removes one. */
+  /**
+   * The limits to change, by name. They are merged into the current limits, and the value `default`
+   * removes a limit.
+   */
   Limits: z.record(z.string(), z.string().max(64)).exactOptional(),
   Network: z.string().max(255).exactOptional(),
   PingEntryPoint: z.union([z.literal(''), entryPointName]).exactOptional(),
   ...containerFields,
-  /** Merged into the current ACME settings. */
+  /** A change that is merged into the current ACME settings. */
   Acme: acmeChangeSchema.exactOptional(),
   Dynamic: z.custom<JsonObject>(isJsonObject, 'must be an object').exactOptional(),
-  /** Merged into the current defaults, field by field. An empty or false value removes a field. */
+  /**
+   * Changes to the defaults of entry points, by name. They are merged field by field, and an empty
+   * or false value removes a field.
+   */
   EntryPointDefaults: z.record(z.string(), defaultsSchema).exactOptional(),
   DefaultRule: z.string().max(1024).exactOptional(),
   ServiceConstraints: z
@@ -108,8 +116,9 @@ const changeSchema = z.strictObject({
 type SettingsChange = z.infer<typeof changeSchema>
 
 /**
- * `GET /mesh/edge`. The dynamic file holds hashes and tokens, so a response with it is audited. A
- * reader does not get it, and `brief` leaves it out for clients that poll.
+ * `GET /mesh/edge`: the edge's settings. The dynamic file holds hashes and tokens, so a response
+ * with it is audited. A reader does not get the file, and `brief` leaves it out for clients that
+ * poll.
  */
 export const inspectEdge: ApiHandler<'GET /mesh/edge'> = async (context, request) => {
   const { catalog } = await context.requestedView(request)
@@ -139,6 +148,7 @@ export const updateEdge: ApiHandler<'POST /mesh/edge'> = async (context, request
   if (JSON.stringify(change.TraefikLabels ?? {}).length > maxDynamicFileBytes) {
     throw badRequest(`Traefik's labels are larger than ${maxDynamicFileBytes / 1024} KB`)
   }
+
   let liftWarnings: readonly string[] = []
   const write = async ({ catalog }: ClusterView): Promise<EdgeSettings> => {
     const current = storedEdgeSettings(catalog)
@@ -150,10 +160,12 @@ export const updateEdge: ApiHandler<'POST /mesh/edge'> = async (context, request
         'root on such a node can then add routes',
       )
     }
+
     checkEntryPoints(settings, catalog)
     if (change.Constraints !== undefined) checkConstraints(settings, catalog)
     const defaultsError = findDefaultsError(settings)
     if (defaultsError !== null) throw badRequest('the edge was not changed', defaultsError)
+
     // A node of 0.7 that has joined since must not keep an admin from changing other settings.
     const isSet =
       change.EntryPointDefaults ??
@@ -165,6 +177,7 @@ export const updateEdge: ApiHandler<'POST /mesh/edge'> = async (context, request
       change.TraefikLabels
     const feature = isSet === undefined ? null : findSettingOf08(settings)
     if (feature !== null) requireVersion(catalog, feature, { version: '0.8' })
+
     liftWarnings = [
       ...checkLiftedRequirements(current, change.Dynamic),
       ...findLiftedDefaults(current, settings),
@@ -172,9 +185,11 @@ export const updateEdge: ApiHandler<'POST /mesh/edge'> = async (context, request
     await context.write([createOrUpdate(catalog, edgeObject(settings))])
     return settings
   }
+
   const vacancies = watchVacancies(context.localView())
   const Settings = await retryOnContention(context, write)
   if (change.Enabled || change.Containers.length > 0) await awaitListings(context)
+
   const routeWarnings = Settings.Enabled ? allRouteWarnings(context.localView(), Settings) : []
   const Nodes = selectedNodes(context.localView().catalog, Settings).map(({ name }) => name)
   const constraintWarnings = (change.Constraints ?? [])
@@ -238,6 +253,7 @@ function applyChange(
   } = current
   const Containers = changeProviders(catalog, old ?? [], chosen, RemovedContainers)
   const Acme = applyAcmeChange(currentAcme, acmeChange, catalog)
+
   const entryPoints = new Map(current.EntryPoints.map((one) => [one.Name, one]))
   for (const name of removed) {
     if (isBuiltInEntryPoint(name)) throw badRequest(`the entry point ${name} cannot be removed`)
@@ -247,6 +263,7 @@ function applyChange(
   for (const name of Object.keys(defaults ?? {}).map(canonicalEntryPoint)) {
     if (!entryPoints.has(name)) throw badRequest(`there is no entry point ${name}`)
   }
+
   return {
     ...kept,
     ...(AccessLogFormat && others.AccessLogEvery === undefined && { AccessLogFormat }),
@@ -271,7 +288,9 @@ function mergeLimits(current: EdgeLimits | undefined, change: EdgeLimits): EdgeL
   return Object.fromEntries(merged.filter(([, value]) => value !== defaultLimit))
 }
 
-/** Every node keeps the file in memory. */
+/**
+ * Largest size of the dynamic file as JSON. Bounded, because every node keeps the file in memory.
+ */
 const maxDynamicFileBytes = 256 * 1024
 
 /** Rejects a file with errors, because it would close the routes that use it. Returns its warnings. */
@@ -338,6 +357,7 @@ function checkEntryPoints(
   if (EntryPoints.length > maxEntryPoints) {
     throw badRequest(`the edge can have at most ${maxEntryPoints} entry points`)
   }
+
   const names = new Map<string, string>()
   for (const entryPoint of EntryPoints) {
     const { Name, Protocol, Port } = entryPoint
@@ -352,7 +372,10 @@ function checkEntryPoints(
   }
 }
 
-/** The catalog would detect an ingress port too, but ports in host mode have no claim. */
+/**
+ * Refuses an entry point whose port is reserved, or published by a service. The catalog would
+ * detect an ingress port too, but ports in host mode have no claim.
+ */
 function checkPortIsFree(
   { Name, Protocol, Port }: EntryPointSettings,
   catalog: CatalogReader,

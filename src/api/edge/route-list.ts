@@ -34,7 +34,10 @@ import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import { sendList } from '../server/streaming.ts'
 import { listingProblemsOf } from './container-nodes.ts'
 
-/** A label can be long, and a service can have thousands of routers. */
+/**
+ * Length at which the text of a problem is cut. A label can be long, and a service can have
+ * thousands of routers.
+ */
 const maxProblemLength = 400
 const maxWarnings = 20
 
@@ -56,7 +59,10 @@ const targetsOf = (
   containers: servingContainersOf(view, (node) => observedHealth(view.observed, node)),
 })
 
-/** The entries are rendered on demand, because there may be thousands. */
+/**
+ * Returns a render function for each entry of the route list. The entries are rendered on demand,
+ * because there may be thousands.
+ */
 function routeEntries(view: ClusterView, failures: ServerFailures): (() => ApiRouter)[] {
   const compiled = servedEdgeOf(view)
   if (compiled === null) return []
@@ -80,7 +86,10 @@ function routeEntries(view: ClusterView, failures: ServerFailures): (() => ApiRo
   ]
 }
 
-/** A container has no id that a client could look up as that of a service. */
+/**
+ * Returns the id and name of a route's owner. For a container the id is empty, because a client
+ * could not look it up as a service.
+ */
 const serviceFields = (owner: EdgeService): Pick<ApiRouter, 'ServiceID' | 'ServiceName'> =>
   owner.container
     ? { ServiceID: '', ServiceName: describeOwner(owner) }
@@ -99,11 +108,13 @@ export function examineRoutes(
 ): RouteExamination | null {
   const compiled = servedEdgeOf(view)
   if (compiled === null) return null
+
   const broken = compiled.routers.filter((linked) => stateOf(linked) !== 'active')
   const { Constraints: constraints = [] } = compiled.settings
   const nodes = selectedNodes(view.catalog, compiled.settings).map(({ id, name }) => {
     return { name, isDown: observedHealth(view.observed, id) === 'silent' }
   })
+
   return {
     count: compiled.routers.length,
     ...(constraints.length > 0 && { selection: { constraints, nodes } }),
@@ -148,7 +159,9 @@ function unservedRoutes(view: ClusterView, { routers }: CompiledEdge): UnservedR
 const ownerOf = ({ service }: LinkedRouter): string =>
   service === fileOwner ? service.name : describeOwner(service)
 
-/** By service id: the problems that concern no single router. */
+/**
+ * Returns the routing problems that concern a whole service and no single router, by service id.
+ */
 function serviceProblems(
   catalog: CatalogReader,
   { problems, routers }: CompiledEdge,
@@ -166,7 +179,10 @@ function serviceProblems(
   return all
 }
 
-/** `docker stack deploy` puts the key `labels` on the containers, where the edge does not read it. */
+/**
+ * Returns a warning if a service has route labels only on its containers. `docker stack deploy`
+ * puts the key `labels` on the containers, where the edge does not read it.
+ */
 function findContainerLabels({ labels, template: { containerLabels } }: ServiceView): string[] {
   if (!declaresRoutes({ ...containerLabels, ...labels })) return []
   const own = new Set(Object.keys(labels).map((label) => label.toLowerCase()))
@@ -191,6 +207,7 @@ function renderRouter(
   const upstream = target.kind === 'forward' ? target.upstream : null
   const { open = [], closed = [] } =
     upstream === null ? {} : endpointsOf(upstream, serving, containers)
+
   const problems = linked.problems.map(shorten)
   if (closed[0] !== undefined) {
     problems.push(
@@ -202,6 +219,7 @@ function renderRouter(
     const reason = upstream && failures.get(routeKey(serverId(upstream, server)))
     return reason ? `the server ${formatHostPort(server)} fails its health check: ${reason}` : []
   })
+
   const members =
     upstream?.members.map((one) => `${one.container?.name ?? one.serviceName}:${one.port}`) ?? []
   const isTlsDefault =
@@ -245,6 +263,7 @@ export function routeWarnings(view: ClusterView, service: ServiceView): string[]
     if (service.labels[routeLabel] === undefined) return []
     return [`${routeLabel} has no effect until you run \`meshctl edge enable\``]
   }
+
   const hasRoutes = Object.keys(service.labels).some(
     (key) => key === routeLabel || isTraefikLabel(key),
   )
@@ -253,6 +272,7 @@ export function routeWarnings(view: ClusterView, service: ServiceView): string[]
   if (!hasRoutes && !mayBeProtected && !settings.ExposedByDefault) {
     return findContainerLabels(service)
   }
+
   const services = servicesOf(catalog).map(servingOf)
   const at = services.findIndex(({ id }) => id === service.id)
   const before = servedEdgeOf(view)
@@ -282,7 +302,10 @@ function effectsOnOtherStacks(
   return [...problemsIn(after), ...exposures].filter((text) => !known.has(text))
 }
 
-/** Says which containers the ranges of trusted proxies leave out, as this node sees them. */
+/**
+ * Returns warnings about the containers that are not trusted although they lie in the ranges of
+ * trusted proxies, as this node sees them.
+ */
 export const trustWarningsOf = (context: ApiContext, trust: readonly string[] = []): string[] =>
   trust.length === 0
     ? []

@@ -14,7 +14,10 @@ export interface EventLine {
 export interface EngineEventQuery {
   /** The client's request target, for its API version and filters. */
   readonly url: string
-  /** Both inclusive; null is unbounded. */
+  /**
+   * Start of the time range that `untilNs` ends, in nanoseconds since 1970. Both bounds are
+   * inclusive, and null is unbounded.
+   */
   readonly sinceNs: bigint | null
   readonly untilNs: bigint | null
 }

@@ -31,6 +31,7 @@ export const streamEvents: ApiHandler<'GET /events'> = async (context, request) 
   if (engine !== null && !isReader && !(context.isManager && canMatchCluster(filters))) {
     return engine.forward(req, res)
   }
+
   const range = { sinceNs: parseTime(query, 'since'), untilNs: parseTime(query, 'until') }
   const { events, clock } = context.deps
   const signal = closingSignal(req, res)
@@ -53,6 +54,7 @@ export const streamEvents: ApiHandler<'GET /events'> = async (context, request) 
   }
   const send = ({ text }: EventLine): Promise<boolean> =>
     writeChunk(res, `${isReader ? withoutExecCommand(text) : text}\n`)
+
   const follower = new EventFollower(events, signal)
   const pastCount = sinceNs === null && untilNs === null ? 0 : events.next - events.first
   const past = Array.from({ length: pastCount }, (_, at) => events.at(events.first + at))
@@ -72,11 +74,17 @@ export const streamEvents: ApiHandler<'GET /events'> = async (context, request) 
   res.end()
 }
 
-/** The engine appends the command of an exec to its action. Quotes inside a string are escaped. */
+/**
+ * Removes the command that the engine appends to the action of an exec event. The pattern relies on
+ * quotes inside a string being escaped.
+ */
 const withoutExecCommand = (line: string): string =>
   line.replaceAll(/(?<="(?:Action|status)":"exec_\w+):(?:[^"\\]|\\.)*/g, '')
 
-/** The engine does not know the filters `task` and `address`, and would ignore them. */
+/**
+ * Whether the filters can match an event of the engine. The engine does not know the filters `task`
+ * and `address`, and would ignore them.
+ */
 const canMatchEngine = (filters: Filters): boolean =>
   !filters.has('task') &&
   !filters.has('address') &&
@@ -150,11 +158,14 @@ function matchesFilters({ Type, Action, Actor, scope }: ClusterEvent, filters: F
   )
 }
 
-/** A task also matches `service.slot`. */
+/** Whether an event's object has the name `reference`. A task also matches `service.slot`. */
 const matchesName = (kind: string, { name = '' }: Attributes, reference: string): boolean =>
   name === reference || (kind === 'task' && name.startsWith(`${reference}.`))
 
-/** The filter `service` also selects the events of the service's tasks. */
+/**
+ * Whether a task's event is of the service with this name or id prefix. The filter `service` also
+ * selects such events.
+ */
 const belongsToService = (attributes: Attributes, reference: string): boolean =>
   attributes['service.name'] === reference ||
   attributes['service.id']?.startsWith(reference) === true

@@ -15,7 +15,10 @@ import { queryFlag, sendJson } from '../server/request-context.ts'
 import { closingSignal, sendList } from '../server/streaming.ts'
 import { registryAuthOf } from '../services/registry-auth.ts'
 
-/** `GET /mesh/images`. With `copies`, it also queries the other managers. */
+/**
+ * `GET /mesh/images`: the pushed images. With `copies`, it also asks the other managers what they
+ * store.
+ */
 export const listImages: ApiHandler<'GET /mesh/images'> = async (context, request) => {
   const { catalog } = await context.requestedView(request)
   const hasCopies = queryFlag(request.query, 'copies') && catalog.list('image').length > 0
@@ -23,7 +26,10 @@ export const listImages: ApiHandler<'GET /mesh/images'> = async (context, reques
   await sendList(request, describeImages(catalog, managers), (image) => image)
 }
 
-/** `POST /mesh/images/{reference}/ports`. The engine pulls the image as it would for a task. */
+/**
+ * `POST /mesh/images/{reference}/ports`: the ports that an image exposes. With `pull`, the engine
+ * pulls the image as it would for a task.
+ */
 export const readExposedPorts: ApiHandler<'POST /mesh/images/{*}/ports'> = async (
   context,
   request,
@@ -68,7 +74,10 @@ export const removeImage: ApiHandler<'DELETE /mesh/images/{*}'> = async (context
   sendJson(request, 200, removal)
 }
 
-/** A spec without a digest finds a pushed image only through its tag. */
+/**
+ * Returns warnings about the services that the removal of these tags affects. A spec without a
+ * digest finds a pushed image only through its tag.
+ */
 function warningsOf(
   catalog: CatalogReader,
   tags: readonly StoredObject[],

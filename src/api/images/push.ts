@@ -30,11 +30,16 @@ import { decode, decodeBody } from '../server/decode.ts'
 import { sendJson } from '../server/request-context.ts'
 import { closingSignal } from '../server/streaming.ts'
 
-/** The longest id of an object in a snapshot. */
+/**
+ * Longest name of a pushed image. The name is an object's id, and a snapshot allows no longer ids.
+ */
 const maxNameLength = 200
 const maxConfigBytes = 2 * 1024 * 1024
 const maxUploads = 16
-/** Of each kind. Every manager keeps these objects in memory. */
+/**
+ * Limit on the pushed images, and separately on their tags. Every manager keeps these objects in
+ * memory.
+ */
 const maxImages = 5000
 
 const digest = z.string().regex(blobDigestPattern, 'must be a SHA-256 digest')
@@ -69,7 +74,10 @@ export const validatePush: ApiHandler<'POST /mesh/images/validate'> = async (con
   sendJson(request, 200, { Missing, Offsets })
 }
 
-/** `POST /mesh/image-blobs/{digest}`. The body is the blob, compressed with Zstandard, from the byte `offset` on. */
+/**
+ * `POST /mesh/image-blobs/{digest}`: stores a layer or a config. The body is the blob, compressed
+ * with Zstandard, from the byte `offset` on.
+ */
 export const uploadBlob: ApiHandler<'POST /mesh/image-blobs/{}'> = async (context, request) => {
   context.requireManager()
   const { blobs, clock } = context.deps
@@ -134,7 +142,9 @@ async function assemble(context: ApiContext, name: string, config: string, signa
   }
 }
 
-/** Returns whether the name has changed its image. */
+/**
+ * Stores an image and its tag in the catalog. Returns false if the tag already named this image.
+ */
 async function writeImage(
   context: ApiContext,
   { catalog }: ClusterView,

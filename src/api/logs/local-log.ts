@@ -70,7 +70,10 @@ export class LocalLog {
   }
 }
 
-/** Uses the node's task record, which is more recent than the catalog. */
+/**
+ * Whether a task has ended or is gone. It also reads the node's task record, which is more recent
+ * than the catalog.
+ */
 function hasTaskEnded({ catalog, observed }: ClusterView, id: string): boolean {
   const task = taskById(catalog, id)
   if (task === undefined || task.hasEnded) return true

@@ -48,12 +48,15 @@ export class LogCursor {
     this.#toSkip = position?.count ?? 0
   }
 
-  /** Null before the first message. */
+  /** The position after the last message that was read, or null before the first message. */
   get position(): LogPosition | null {
     return this.#position
   }
 
-  /** Call before reading the log again from the position's timestamp. */
+  /**
+   * Prepares to skip the messages that were already read. Call it before reading the log again from
+   * the position's timestamp.
+   */
   rewind(): void {
     this.#toSkip = this.#position?.count ?? 0
   }

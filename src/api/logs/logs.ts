@@ -53,7 +53,10 @@ const hasTerminal = ({ ContainerSpec }: TaskSpec): boolean => ContainerSpec.TTY 
 
 interface LogSelection {
   readonly query: LogQuery
-  /** A task with a TTY has a single stream, which Docker sends without frames. */
+  /**
+   * Whether the output is sent without stream frames. A task with a TTY has a single stream, which
+   * Docker sends without frames.
+   */
   readonly isRaw: boolean
   readonly tasks: (view: ClusterView) => readonly TaskView[]
   /** Whether more tasks can still appear. */
@@ -71,6 +74,7 @@ async function streamLogs(
   const hasTimestamps = queryFlag(query, 'timestamps')
   const hasDetails = queryFlag(query, 'details')
   const kind = selection.isRaw ? 'raw' : 'multiplexed'
+
   res.writeHead(200, { 'content-type': `application/vnd.docker.${kind}-stream` })
   res.flushHeaders()
   for await (const line of reader.lines()) {
@@ -171,7 +175,7 @@ class LogReader {
   }
 }
 
-/** A task has no output before it reaches `starting`. */
+/** Whether a task has reached the state `starting`, before which it has no output. */
 function mayHaveOutput(task: TaskView, { observed }: ClusterView): boolean {
   const reported = taskRecordOf(observed, task)?.state ?? task.state
   const state = compareTaskStates(reported, task.state) > 0 ? reported : task.state

@@ -14,9 +14,15 @@ import { LocalLog } from './local-log.ts'
 import { LogMerge } from './log-merge.ts'
 import { parseLogQuery } from './log-query.ts'
 
-/** Bounds the length of the URL, which lists the tasks. */
+/**
+ * Maximum number of tasks whose logs one request may ask a node for. It bounds the length of the
+ * URL, which lists the tasks.
+ */
 export const maxTasksPerRequest = 64
-/** Short, because all lines come from the same engine. */
+/**
+ * Time that a line waits for older lines of other tasks. It is short, because all lines come from
+ * the same engine.
+ */
 const reorderWindowMs = 100
 const heartbeatMs = 5_000
 
@@ -32,6 +38,7 @@ export const nodeLogs: ApiHandler<'GET /mesh/logs'> = async (context, { req, res
   if (tasks.length > maxTasksPerRequest) {
     throw badRequest(`more than ${maxTasksPerRequest} tasks in one request`)
   }
+
   context.streams.acquire(res)
   const { clock } = context.deps
   const signal = closingSignal(req, res)
@@ -51,7 +58,7 @@ export const nodeLogs: ApiHandler<'GET /mesh/logs'> = async (context, { req, res
   }
 }
 
-/** Skipped while earlier output is still unsent. */
+/** Writes an empty line as a heartbeat, unless earlier output is still unsent. */
 function sendHeartbeat(res: ServerResponse): void {
   if (!res.writableNeedDrain && !res.destroyed) res.write(heartbeatLine)
 }

@@ -21,7 +21,10 @@ export interface RemoteLogOptions {
 
 type Deps = Pick<ApiDeps, 'dialStream' | 'clock' | 'view'>
 
-/** Three heartbeat periods of the sending node. */
+/**
+ * Time without data after which the other node counts as lost. It is three of that node's heartbeat
+ * periods.
+ */
 const idleTimeoutMs = 15_000
 const initialRetryMs = 500
 const maxRetryMs = 5_000
@@ -60,7 +63,7 @@ export class RemoteLog {
     }
   }
 
-  /** A log can exist only while its task does. */
+  /** Whether any of the tasks is still in the catalog. A log can exist only while its task does. */
   #hasTasks(): boolean {
     const { catalog } = this.#deps.view()
     return this.#options.tasks.some((task) => catalog.get('task', task) !== undefined)

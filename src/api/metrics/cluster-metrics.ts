@@ -8,7 +8,10 @@ import { listObjects } from '../server/lookup.ts'
 import { countServiceTasks, isDaemonUp } from '../server/render.ts'
 import { gaugeOver, type Metric } from '../server/exposition.ts'
 
-/** The state of all nodes and services, as this manager sees it. Workers lack the data. */
+/**
+ * Returns gauges for the state of all nodes and services, as this manager sees it. Workers lack the
+ * data.
+ */
 export function clusterMetrics(view: ClusterView): Metric[] {
   const services = listObjects(view.catalog, 'service')
     .filter(({ body }) => !isJob(body.Spec.Mode))
@@ -21,6 +24,7 @@ export function clusterMetrics(view: ClusterView): Metric[] {
       labels: { node: nodeNameOf(node), node_id: node.id, role: node.body.Spec.Role },
     })),
   )
+
   return [
     byNode('meshd_node_up', 'Whether the daemon of a node is reachable.', (it) => Number(it.isUp)),
     byNode(

@@ -190,7 +190,10 @@ const httpSpecs: readonly MetricSpec<HttpCount>[] = [
   },
 ]
 
-/** A route also counts the requests that the edge itself answers. It has no tasks to eject. */
+/**
+ * Help texts of the route metrics that differ from the HTTP metrics. A route also counts the
+ * requests that the edge itself answers, and has no tasks to eject.
+ */
 const routeHelp: Readonly<Record<string, string>> = {
   requests_total: 'HTTP requests that matched a route of the edge.',
   responses_total: 'HTTP responses of tasks and of the edge itself, by status class.',

@@ -3,7 +3,10 @@ import { problemsOfJob, type JobProblems } from '#model/jobs/job-problems.ts'
 import { servicesOf } from '#model/service.ts'
 import { gaugeOver, type Metric } from '../server/exposition.ts'
 
-/** The state of the jobs that are not stopped, as this manager sees it. */
+/**
+ * Returns metrics for the failed, overdue and skipped runs of the jobs that are not stopped, as
+ * this manager sees them.
+ */
 export function jobMetrics(catalog: CatalogReader, nowMs: number): Metric[] {
   const jobs = servicesOf(catalog).flatMap((service) => {
     const problems = problemsOfJob(catalog, service, nowMs)

@@ -53,6 +53,7 @@ function daemonGauges(context: ApiContext): Metric[] {
   const { isSelf, term, leader } = deps.node.leader()
   const alive = [...observed.members.values()].filter(({ state }) => state === 'alive')
   const delayHelp = 'Largest event loop delay in the last minute.'
+
   return [
     gauge('meshd_event_loop_delay_seconds', delayHelp, deps.eventLoopDelayMs() / 1000),
     gauge('meshd_raft_term', 'Current Raft term known to this node.', term),

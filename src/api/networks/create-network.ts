@@ -27,6 +27,7 @@ export const createNetwork: ApiHandler<'POST /networks/create'> = async (context
       'add --driver overlay',
     )
   }
+
   context.requireManager()
   const { spec, warnings } = parseNetworkRequest(parseJsonBody(body))
   const local = await listEngineNetworks(context)
@@ -60,7 +61,10 @@ export function isClusterNetwork(body: Buffer): boolean {
   return field('driver') === 'overlay' || field('scope') === 'swarm'
 }
 
-/** Keys match in any case, as in Go. The engine reports a malformed body itself. */
+/**
+ * Returns a function that reads a top-level field of a JSON body by its lower-case name. Keys match
+ * in any case, as in Go. The engine reports a malformed body itself.
+ */
 function fieldReader(body: Buffer): (name: string) => unknown {
   const fields = Object.entries(parseJsonObject(body.toString()) ?? {})
   return (name) => fields.findLast(([key]) => key.toLowerCase() === name)?.[1]
@@ -85,8 +89,9 @@ function checkUnique({ Name, Ingress }: NetworkSpec, { catalog }: ClusterView): 
 }
 
 /**
- * Every create writes the same object, conditional on the version that it read. Of two concurrent
- * ones, the second is refused and checks its subnet again. Claims cannot express an overlap.
+ * Returns a write that makes concurrent creations of networks conflict, because claims cannot
+ * express an overlap of subnets. Each creation writes the same object, conditional on the version
+ * that it read, so the second is refused and checks its subnet again.
  */
 const fenceSubnets = (catalog: CatalogReader): Change =>
   createOrUpdate(catalog, { kind: 'fence', id: 'subnets', claims: [], body: {} })

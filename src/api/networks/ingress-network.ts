@@ -31,7 +31,10 @@ export function builtInIngressOf(catalog: CatalogReader): Stored<Network> | unde
 
 const isIngress = (object: StoredObject): boolean => networkView(object).isIngress
 
-/** Its id is the cluster's id reversed, so all nodes agree on it. */
+/**
+ * Derives the built-in ingress network from the cluster object. Its id is the cluster's id
+ * reversed, so all nodes agree on it.
+ */
 const builtInOf = memoize(({ id, createdAtMs }: StoredObject): Stored<Network> => ({
   kind: 'network',
   id: id.split('').toReversed().join(''),
@@ -68,6 +71,7 @@ export function ingressAddressesOf(catalog: CatalogReader): ReadonlyMap<string, 
   const tasks = tasksOf(catalog).filter(
     ({ serviceId, node, hasEnded }) => services.has(serviceId) && node !== null && !hasEnded,
   )
+
   const taken = new Set<number>()
   for (const id of [...services, ...tasks.map(idOf)]) {
     let offset = hash32(id) % (size - 3)

@@ -76,6 +76,7 @@ const maxSpecBytes = 64 * 1024
 export function parseNetworkRequest(body: unknown): NetworkRequest {
   const { value: request, warnings: dropped } = decodeLeniently(requestSchema, body, 'network')
   const { Name, Labels = {}, Options = {}, Internal, Attachable, Ingress } = request
+
   const problem = validateServiceName(Name)
   if (problem !== null) {
     throw badRequest(`invalid network: ${problem}`).asInSwarm(
@@ -93,11 +94,14 @@ export function parseNetworkRequest(body: unknown): NetworkRequest {
   if (Buffer.byteLength(JSON.stringify(request)) > maxSpecBytes) {
     throw badRequest(`invalid network: its labels and options exceed ${maxSpecBytes / 1024} KB`)
   }
+
+  // A network of another driver is stored as it was submitted.
   const { CheckDuplicate: _always, Scope: _swarm, ConfigOnly: _never, ...submitted } = request
   if ((request.Driver || 'overlay') !== 'overlay') {
     if (Ingress) throw badRequest('only an overlay network can be the ingress network')
     return { spec: submitted, warnings: dropped }
   }
+
   if (request.ConfigFrom?.Network || (request.IPAM?.Driver || 'default') !== 'default') {
     const what = 'an overlay network cannot have --config-from or an IPAM driver'
     throw notImplemented(what, 'remove the option: the managers allocate its addresses')
@@ -106,6 +110,7 @@ export function parseNetworkRequest(body: unknown): NetworkRequest {
     throw notImplemented('overlay networks without IPv4 are not supported', 'remove --ipv4=false')
   }
   if (Ingress && Attachable) throw invalid('ingress network cannot be attachable')
+
   const configs = (request.IPAM?.Config ?? []).map(withoutEmptyFields)
   const [config, ...unused] = configs.filter((one) => !isIpv6(one) && Object.keys(one).length > 0)
   const IPAM = {
@@ -123,6 +128,7 @@ export function parseNetworkRequest(body: unknown): NetworkRequest {
     ...(Ingress && { Ingress }),
     ...(Object.keys(IPAM).length > 0 && { IPAM }),
   }
+
   const warnings = unused.map(({ Subnet }) => `subnet ${Subnet} is not used: only the first one is`)
   warnings.push(...dropped, ...optionWarnings(request))
   if (request.EnableIPv6 || configs.some(isIpv6)) {
@@ -131,7 +137,10 @@ export function parseNetworkRequest(body: unknown): NetworkRequest {
   return { spec, warnings }
 }
 
-/** All traffic between nodes is encrypted, so the option `encrypted` is met. */
+/**
+ * Returns warnings about the options that have no effect on an overlay network. All traffic between
+ * nodes is encrypted, so the option `encrypted` is met.
+ */
 function optionWarnings({ Options = {}, IPAM, Scope }: z.infer<typeof requestSchema>): string[] {
   const names = Object.keys(Options).filter((name) => name !== 'encrypted')
   return [
@@ -146,11 +155,17 @@ function optionWarnings({ Options = {}, IPAM, Scope }: z.infer<typeof requestSch
 const isIpv6 = ({ Subnet = '' }: IpamConfig): boolean =>
   parseIpRange(Subnet)?.address.kind() === 'ipv6'
 
-/** Go's clients send unset fields as empty strings. */
+/**
+ * Drops the empty fields of an IPAM config, because Go's clients send unset fields as empty
+ * strings.
+ */
 const withoutEmptyFields = (config: IpamConfig): IpamConfig =>
   Object.fromEntries(Object.entries(config).filter(([, value]) => Object.keys(value).length > 0))
 
-/** "This network", loopback, link-local, multicast and reserved addresses (RFC 6890). */
+/**
+ * The IPv4 blocks that no subnet may overlap: "this network", loopback, link-local, multicast and
+ * reserved addresses (RFC 6890).
+ */
 const unusable = parseIpv4Blocks(['0.0.0.0/8', '127.0.0.0/8', '169.254.0.0/16', '224.0.0.0/3'])
 
 const ipamError = (text: string): SwarmError => engineError(`invalid network config:\n${text}`)
@@ -172,7 +187,7 @@ function outsideError(name: string, value: string, subnet: string): SwarmError |
   return ipamError(`invalid ip-range ${value}: ${problem}`)
 }
 
-/** Returns the config with its blocks in canonical form. */
+/** Validates an IPAM config, and returns it with its blocks in canonical form. */
 function checkConfig(config: IpamConfig): IpamConfig {
   const { Subnet = '', IPRange, Gateway, AuxiliaryAddresses = {} } = config
   const subnet = parseIpv4Block(Subnet)
@@ -187,6 +202,7 @@ function checkConfig(config: IpamConfig): IpamConfig {
   if (unusable.some((block) => blocksOverlap(block, subnet))) {
     throw badRequest(`invalid subnet ${Subnet}`, 'its addresses cannot be given to containers')
   }
+
   const inside = (name: string, value: string): Ipv4Block => {
     const block = parseIpv4Block(value)
     if (block !== null && block.size <= subnet.size && blocksOverlap(subnet, block)) return block
@@ -198,6 +214,7 @@ function checkConfig(config: IpamConfig): IpamConfig {
     if (first > subnet.first && first < subnet.first + subnet.size - 1) return formatIpv4(first)
     throw badRequest(`invalid ${name} ${value}`, 'it is the network or the broadcast address')
   }
+
   for (const value of Object.values(AuxiliaryAddresses)) host('auxiliary address', value)
   return {
     ...config,
@@ -223,6 +240,7 @@ export function draftNetwork(spec: NetworkSpec, view: ClusterView): Network {
       'choose one with --subnet, or remove unused networks with `docker network prune`',
     )
   }
+
   const Subnet = formatIpv4Block(subnet)
   const overlap = findOverlap(view, subnet)
   if (overlap !== undefined) {

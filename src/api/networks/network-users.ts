@@ -45,6 +45,7 @@ export function inUseError({ id, body }: Stored<Network>, view: ClusterView): Ap
     badRequest(`network ${Name} is in use by ${kind} ${user.name ?? user.id}`, why, hint).asInSwarm(
       failedPrecondition(`network ${id} is in use by ${kind} ${user.id}`),
     )
+
   const services = servicesOf(catalog)
   const service = services.find((one) =>
     Ingress === true
@@ -63,6 +64,7 @@ export function inUseError({ id, body }: Stored<Network>, view: ClusterView): Ap
     const hint = `remove the service, or run \`docker service update --network-rm ${Name} ${service.name}\``
     return usedBy('service', service, undefined, hint)
   }
+
   const task = tasksOf(catalog).find(
     (one) => one.isRunnable && isAttached(one, id) && serviceById(catalog, one.serviceId),
   )
@@ -70,10 +72,12 @@ export function inUseError({ id, body }: Stored<Network>, view: ClusterView): Ap
     const why = `the update of service ${task.serviceName} has not replaced it yet`
     return usedBy('task', { id: task.id }, why)
   }
+
   const user = services.find((one) =>
     neededRollbackSpecOf(one)?.TaskTemplate.Networks?.some(({ Target }) => Target === target),
   )
   if (user !== undefined) return usedBy('service', user, ...explainRollbackUse(user))
+
   const [container] = containersOn(view, id)
   if (container === undefined) return null
   const node = nodeById(catalog, container.node)?.name ?? container.node

@@ -45,6 +45,7 @@ export const listNetworks: ApiHandler<'GET /networks'> = async (context, request
     canMatchEngine ? listEngineNetworks(context, request.req.url) : [],
   ])
   if (local === null && !context.isManager) return context.engine?.forward(request.req, request.res)
+
   const ownTasks = tasksOfNode(view.catalog, context.deps.node.self)
   const cluster = clusterNetworksOf(view.catalog)
     .filter((network) => context.isManager || isUsable(network, ownTasks))
@@ -56,13 +57,17 @@ export const listNetworks: ApiHandler<'GET /networks'> = async (context, request
 }
 
 /**
- * Without a label, Traefik dials a task on any one of the listed networks that the task is on. Nothing
- * responds at an address of the ingress network, so that network is not listed for it.
+ * Whether the request comes from Traefik. Without a label, Traefik dials a task on any one of the
+ * listed networks that the task is on. Nothing responds at an address of the ingress network, so
+ * that network is not listed for it.
  */
 const isTraefik = ({ req }: RequestContext): boolean =>
   req.headers['user-agent']?.startsWith('Traefik ') === true
 
-/** As in Swarm, networks can be read on a worker and without a quorum. */
+/**
+ * Returns a linearizable view if possible, and otherwise the local view. As in Swarm, networks can
+ * be read on a worker and without a quorum.
+ */
 async function readView(context: ApiContext): Promise<ClusterView> {
   if (!context.isManager) return context.localView()
   try {
@@ -103,8 +108,9 @@ function matchesFilters(network: Stored<Network>, filters: Filters, view: Cluste
 }
 
 /**
- * Docker matches these filters as regular expressions. JavaScript's can backtrack for minutes, so
- * only what clients use is supported: a substring, anchors, `.*` and alternatives.
+ * Whether `text` matches the value of a `name` or `id` filter. Docker matches these filters as
+ * regular expressions. JavaScript's can backtrack for minutes, so only what clients use is
+ * supported: a substring, anchors, `.*` and alternatives.
  */
 function matchesPattern(text: string, pattern: string): boolean {
   return pattern.split('|').some((alternative) => {
@@ -120,7 +126,7 @@ function matchesPattern(text: string, pattern: string): boolean {
 /** A network of the cluster, or a reference that the engine must resolve. */
 export type ResolvedNetwork =
   | { readonly kind: 'cluster'; readonly network: Stored<Network>; readonly view: ClusterView }
-  /** Without `network`, the engine did not list it. */
+  /** A reference that goes to the engine. `network` is undefined if the engine did not list it. */
   | { readonly kind: 'engine'; readonly network: ApiNetwork | undefined }
 
 /**
@@ -163,6 +169,7 @@ export const inspectNetwork: ApiHandler<'GET /networks/{}'> = async (context, re
       Labels: {},
       Options: {},
     })
+
   if (scope === 'swarm' && predefinedNetworks.includes(reference)) {
     return sendNodeLocal(reference, reference)
   }
@@ -171,12 +178,14 @@ export const inspectNetwork: ApiHandler<'GET /networks/{}'> = async (context, re
     if (local === undefined) throw notFound('network', reference)
     return context.engine?.forward(req, res)
   }
+
   const found = await resolveNetwork(context, reference)
   if (found.kind === 'engine') {
     if (scope !== 'swarm') return context.engine?.forward(req, res)
     if (found.network === undefined) throw notFound('network', reference)
     return sendNodeLocal(found.network.Name, found.network.Driver)
   }
+
   const { network, view } = found
   writeJson<ApiNetwork & JsonFields>(request, 200, {
     ...renderNetwork(network),
@@ -185,7 +194,10 @@ export const inspectNetwork: ApiHandler<'GET /networks/{}'> = async (context, re
   })
 }
 
-/** As in Swarm, `Containers` has only those of this node. */
+/**
+ * Returns the `Containers` field of a network. As in Swarm, it has only the containers of this
+ * node.
+ */
 async function localContainers({ engine }: ApiContext, { id }: Stored<Network>): Promise<object> {
   const filters = formatFilters(new Map([['label', [`${overlayLabel}=${id}`]]]))
   const bridges: unknown = await engine?.optionalJson(`/networks?filters=${filters}`)

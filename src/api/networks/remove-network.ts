@@ -16,9 +16,15 @@ import { findNetwork, listAllEngineNetworks } from './lookup.ts'
 import { containersOn, inUseError, isAttached } from './network-users.ts'
 import { resolveNetwork } from './networks.ts'
 
-/** Covers the default grace period of 10 s and a drain. */
+/**
+ * Longest wait for stopping tasks to leave a network before it is removed. It covers the default
+ * grace period of 10 s and a drain.
+ */
 const stoppingTasksTimeoutMs = 15_000
-/** The record of a container that was just removed may still be on its way. */
+/**
+ * Longest wait for stand-alone containers to disappear from a network before its removal. The
+ * record of a container that was just removed may still be on its way.
+ */
 const containerRecordTimeoutMs = 3_000
 const engineRemovalTimeoutMs = 30_000
 
@@ -50,9 +56,10 @@ async function waitFor(
 }
 
 /**
- * `docker stack rm` removes networks right after their services, so this first waits for the tasks.
- * They keep the network while they shut down, and its name and subnet are free when this returns.
- * Attaching a service changes the network's version, so the check and the removal are atomic.
+ * Removes a network of the cluster unless it is in use. `docker stack rm` removes networks right
+ * after their services, so this first waits for the tasks. They keep the network while they shut
+ * down, and its name and subnet are free when this returns. Attaching a service changes the
+ * network's version, so the check and the removal are atomic.
  *
  * @throws ApiError 400 if the network is in use, or 404 if it is gone.
  */
@@ -99,8 +106,9 @@ export const pruneNetworks: ApiHandler<'POST /networks/prune'> = async (context,
 }
 
 /**
- * Applies the engine's rule to its local networks. The engine's own prune would also remove the bridges
- * of overlays, and the unused networks of a Swarm. It refuses to remove a network that is in use.
+ * Removes the engine's unused local networks one by one, and returns their names. The engine's own
+ * prune would also remove the bridges of overlays, and the unused networks of a Swarm. The engine
+ * refuses to remove a network that is in use.
  */
 async function pruneEngine(
   context: ApiContext,

@@ -41,7 +41,10 @@ export function renderNetwork({ id, createdAtMs, body }: Stored<Network>): ApiNe
   }
 }
 
-/** Swarm's maps come from Protocol Buffers, which have no empty ones. */
+/**
+ * Returns null in place of an empty map, as Swarm does. Its maps come from Protocol Buffers, which
+ * have no empty maps.
+ */
 export const nullIfEmpty = <Map extends object>(map: Map): Map | null =>
   Object.keys(map).length === 0 ? null : map
 
@@ -154,7 +157,10 @@ export function renderAttachments(
   return attachments.length === 0 ? undefined : attachments
 }
 
-/** A task embeds its networks in SwarmKit's form, which differs from that of `/networks`. */
+/**
+ * Renders a network in SwarmKit's form, which a task embeds. It differs from the form of
+ * `/networks`.
+ */
 function renderSwarmNetwork(stored: Stored<Network>) {
   const { body } = stored
   const { Options = {}, IPAM, Labels = {}, ...spec } = body.Spec

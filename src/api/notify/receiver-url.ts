@@ -5,7 +5,11 @@ import { isLoopbackHost, isMailUrl, parseMailUrl } from '#model/notify/mail-url.
 import type { MessageFormat } from '#model/notify/receiver.ts'
 import { badRequest } from '../server/api-error.ts'
 
-/** @throws ApiError 400, which does not quote the text, unless it is a URL of HTTP or of SMTP. */
+/**
+ * Parses and validates the URL of a notification receiver.
+ *
+ * @throws ApiError 400, which does not quote the text, unless it is a URL of HTTP or of SMTP.
+ */
 export function parseReceiverUrl(text: string): URL {
   const url = URL.parse(text)
   if (url === null || !/^(?:http|smtp)s?:$/.test(url.protocol)) {
@@ -53,7 +57,10 @@ export function formatOf(url: URL, requested: MessageFormat | undefined): Messag
   return isMailUrl(url) ? 'email' : (requested ?? known ?? 'json')
 }
 
-/** Omits the user, the path, the query and the subdomains, each of which can be the secret. */
+/**
+ * Returns the part of a receiver's URL that is safe to show. It omits the user, the path, the query
+ * and the subdomains, each of which can be the secret.
+ */
 export function publicAddressOf({ protocol, hostname, port }: URL): string {
   const labels = hostname.split('.')
   const isShort = labels.length <= 2 || isIP(hostname) !== 0

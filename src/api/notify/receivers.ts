@@ -46,8 +46,8 @@ export const listNotifications: ApiHandler<'GET /mesh/notifications'> = async (
 }
 
 /**
- * `POST /mesh/notifications/receivers`. It sends nothing, so the receiver need not run yet. With the URL of
- * an existing receiver and another CA, it changes only that receiver's CA.
+ * `POST /mesh/notifications/receivers`: adds a receiver. It sends nothing, so the receiver need not
+ * run yet. With the URL of an existing receiver and another CA, it changes only that receiver's CA.
  */
 export const addReceiver: ApiHandler<'POST /mesh/notifications/receivers'> = async (
   context,
@@ -61,6 +61,7 @@ export const addReceiver: ApiHandler<'POST /mesh/notifications/receivers'> = asy
   if (Format === 'email' && url.searchParams.has('helo')) {
     requireVersion(catalog, 'the parameter helo', { version: '0.8', role: 'manager' })
   }
+
   const renewed = withOtherCa(catalog, { ...wanted, Url: url.href })
   if (renewed !== null) {
     const { Name, Address } = renewed
@@ -68,6 +69,7 @@ export const addReceiver: ApiHandler<'POST /mesh/notifications/receivers'> = asy
     const result = { Name, Format: renewed.Format, Address, SigningKey: undefined, Warnings: [] }
     return sendJson(request, 200, { ...result, HasExisted: true })
   }
+
   const { Name = freeName(catalog, Format), CaPem } = wanted
   const receiver: NotifyReceiver = {
     ID: generateId(context.deps.random),
@@ -79,6 +81,7 @@ export const addReceiver: ApiHandler<'POST /mesh/notifications/receivers'> = asy
     ...(CaPem !== undefined && { CaPem }),
     ClusterID: context.deps.node.clusterId,
   }
+
   requireNew(catalog, receiver)
   const { Address, SigningKey } = receiver
   await context.write([{ kind: 'create', object: objectOf(receiver) }])
@@ -93,7 +96,10 @@ const objectOf = (receiver: NotifyReceiver) => ({
   body: toJson(receiver),
 })
 
-/** Returns the receiver that a request repeats but for its CA, with the new CA. */
+/**
+ * If a request differs from an existing receiver only in its CA, returns that receiver with the new
+ * CA. Otherwise it returns null.
+ */
 function withOtherCa(
   catalog: CatalogReader,
   { Url, Name, Format, CaPem }: z.infer<typeof requestSchema>,
@@ -155,12 +161,14 @@ export const testReceiver: ApiHandler<'POST /mesh/notifications/receivers/{}/tes
 ) => {
   context.requireManager()
   if (context.forwardToLeader(request)) return
+
   const { node, clock, random } = context.deps
   const { catalog } = context.localView()
   const receiver = findReceiver(catalog, request.reference)
   const sender = nodeById(catalog, node.self)?.name ?? node.self
   const events = [sampleEvent(generateId(random), receiver.Name, clock.nowMs())]
   const error = await sendMessage(receiver, { cluster: node.clusterId, sender, events }, { clock })
+
   const outcome = { receiver: receiver.ID, seq: null, error, atMs: clock.nowMs() }
   if (node.leader().leader !== null) {
     await retryOnContention(context, ({ catalog: now }) =>
@@ -170,6 +178,7 @@ export const testReceiver: ApiHandler<'POST /mesh/notifications/receivers/{}/tes
       if (toErrorBody(failure) === null) throw failure
     })
   }
+
   if (error === null) return void request.res.writeHead(204).end()
   throw new ApiError({
     status: 502,

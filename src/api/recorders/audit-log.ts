@@ -14,10 +14,13 @@ import { JsonLinesFile } from './json-lines-file.ts'
 /** The sender of a request. */
 export type AuditActor = Pick<AuditEntry, 'User' | 'Address'>
 
-/** Two files of this size hold about 100,000 requests. */
+/** Size at which the audit log is rotated. Two files of this size hold about 100,000 requests. */
 const maxFileBytes = 16 * 1024 * 1024
 const maxChanges = 10
-/** A hanging disk delays a request for this long. Its entry is written when the disk returns. */
+/**
+ * Longest time that a request waits for its audit entry to be written. If the disk hangs, the entry
+ * is written when the disk returns.
+ */
 const writeTimeoutMs = 2000
 /** Carries a request's changes from the leader to the node that forwarded and logs it. */
 const changesHeader = 'x-mesh-changes'
@@ -137,7 +140,7 @@ interface Named {
 const refOf = (change: Change): { readonly kind: string; readonly id: string } =>
   change.kind === 'delete' ? change.ref : change.object
 
-/** Such as `create service web`. */
+/** Describes a catalog change for the audit log, such as `create service web`. */
 function describeChange(change: Change, before: CatalogReader): string {
   const { kind, id } = refOf(change)
   const body = change.kind === 'delete' ? before.get(kind, id)?.body : change.object.body

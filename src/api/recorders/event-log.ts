@@ -27,9 +27,15 @@ export interface EventLogDeps {
 }
 
 const maxEvents = 10_000
-/** Leadership is polled, because the mesh has no notification for it. */
+/**
+ * Interval at which the state of the managers is polled, because the mesh has no notification for a
+ * change of leader.
+ */
 const managerPollMs = 1_000
-/** At each poll. The events of a burst are then evicted before they cost any time. */
+/**
+ * Maximum number of blocks of events that are compressed at each poll. The events of a burst are
+ * then evicted before they cost any time.
+ */
 const maxPackedBlocks = 4
 
 /**
@@ -105,7 +111,10 @@ export class EventLog implements Disposable {
     this.#add(this.#journal.readManagers(new Map(managers), clock.nowMs()), this.#index)
   }
 
-  /** Workers record nothing, because they see only a part of the catalog. */
+  /**
+   * Records events in memory and on disk, and notifies the listeners. Workers record nothing,
+   * because they see only a part of the catalog.
+   */
   #add(events: readonly ClusterEvent[], index: number): void {
     this.#index = index
     if (events.length === 0 || this.#deps.node.role !== 'manager') return

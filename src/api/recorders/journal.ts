@@ -20,7 +20,10 @@ export interface ManagerState {
 
 /** Turns catalog deltas into events, by comparing each object with its previous version. */
 export class EventJournal {
-  /** By kind, then by id. The catalog holds the same objects, so they cost no memory here. */
+  /**
+   * The last seen version of each object, by kind and then by id. The catalog holds the same
+   * objects, so they cost no memory here.
+   */
   readonly #objects = new Map<ObjectKind, Map<string, StoredObject>>()
   #managers: ReadonlyMap<string, ManagerState> | null = null
   /** By service id: the index of its latest decision. */
@@ -63,7 +66,9 @@ export class EventJournal {
     })
   }
 
-  /** A decision that followed from the traffic of a service is an update of that service. */
+  /**
+   * Returns an `update` event of a service for each new decision that followed from its traffic.
+   */
   #readDecisions({ upserts, removals }: CatalogDelta): ClusterEvent[] {
     for (const { kind, id } of removals) if (kind === trafficKind) this.#decisions.delete(id)
     return upserts.flatMap((object) => {

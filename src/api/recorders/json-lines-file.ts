@@ -3,7 +3,10 @@ import { join } from 'node:path'
 import type * as z from 'zod'
 import { parseJsonObject } from '#mesh/base/json.ts'
 
-/** Bounds memory while the disk is slow. Further lines are not saved. */
+/**
+ * Maximum number of lines that may wait to be written. It bounds memory while the disk is slow, and
+ * further lines are not saved.
+ */
 const maxPendingLines = 10_000
 
 /**
@@ -29,7 +32,9 @@ export class JsonLinesFile {
   }
 
   /**
-   * @param maxBytes - Of each of the two files.
+   * Opens the log in `directory`, and creates the directory if necessary.
+   *
+   * @param maxBytes - The size limit of each of the two files.
    * @param onError - Called for the first of consecutive write errors.
    */
   static async open(

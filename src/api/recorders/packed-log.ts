@@ -1,6 +1,9 @@
 import { deflateRawSync, inflateRawSync } from 'node:zlib'
 
-/** Packing or unpacking this many events takes about a millisecond. */
+/**
+ * Number of values that are compressed together. Packing or unpacking this many events takes about
+ * a millisecond.
+ */
 const blockLength = 200
 
 /**
@@ -9,7 +12,9 @@ const blockLength = 200
  */
 export class PackedLog<Value> {
   readonly #maxLength: number
-  /** By block number. Every block but the last is full. */
+  /**
+   * The blocks of values, plain or compressed, by block number. Every block but the last is full.
+   */
   readonly #blocks = new Map<number, Value[] | Uint8Array>()
   /** The packed block that was read last, because readers go through the values in order. */
   #unpacked: { readonly block: Uint8Array; readonly values: readonly Value[] } | null = null

@@ -50,6 +50,7 @@ export function mergeStats(
     Traffic: trafficOf(taskLoads.get(task.id), kinds.get(task.serviceId), hasAllTasks),
     Usage: (task.node && usages.get(task.node)?.get(task.id)) ?? null,
   })
+
   const services = servicesOf(view.catalog).map(({ id, name }) => {
     const tasks = tasksOfService(view.catalog, id)
       .filter(
@@ -67,6 +68,7 @@ export function mergeStats(
     }
     return { service, tasks }
   })
+
   return {
     Services: services.map(({ service }) => service),
     Tasks: services.flatMap(({ tasks }) => tasks),
@@ -114,7 +116,11 @@ function sumById(loads: readonly (readonly [string, Load])[]): Map<string, Load>
   return sums
 }
 
-/** @param isComplete - If false, the absence of requests may only mean that they were not counted. */
+/**
+ * Converts a load to traffic rates. Returns null if the ingress carries nothing for the service.
+ *
+ * @param isComplete - If false, the absence of requests may only mean that they were not counted.
+ */
 function trafficOf(
   load: Load = [],
   kind: TrafficKind | undefined,

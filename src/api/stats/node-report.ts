@@ -6,7 +6,7 @@ import type { TrafficRecorder } from '#node/usage/traffic-recorder.ts'
 import type { NodeUsage } from '#node/usage/usage-sampler.ts'
 import { figureSchema as amount } from '#wire/ingress-counts.ts'
 
-/** The steps of the history that `ServiceStats.Trend` has. */
+/** How many steps of the traffic history `ServiceStats.Trend` has. */
 const trendSteps = 30
 
 const amounts = z.array(amount).max(64).readonly()

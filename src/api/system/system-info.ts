@@ -12,7 +12,10 @@ import type { LocalEngine } from '../server/local-engine.ts'
 const advertisedVersion = (engineMinor: number | null): string =>
   `1.${Math.min(engineMinor ?? maxApiMinor, maxApiMinor)}`
 
-/** `Builder-Version` makes the CLI choose BuildKit or the classic builder. */
+/**
+ * The headers of the engine's `/_ping` that are passed on to the client. `Builder-Version` makes
+ * the CLI choose BuildKit or the classic builder.
+ */
 const enginePingHeaders = ['builder-version', 'docker-experimental', 'ostype']
 
 /** Responds to `/_ping` with the engine's headers and this node's `Swarm` state. */

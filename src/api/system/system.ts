@@ -55,6 +55,7 @@ export const getInfo: ApiHandler<'GET /info'> = async (context, request) => {
   const tasks = tasksOfNode(view.catalog, deps.node.self)
   const running = tasks.filter((task) => isTaskRunning(task, view)).length
   const { leader } = deps.node.leader()
+
   const meshdFields = {
     ID: deps.node.self,
     Name: description.Hostname,
@@ -128,7 +129,10 @@ const clockWarning = (name: string, aheadMs: number): string =>
   `WARNING: the clock of ${name} is ${Math.abs(aheadMs) / 1000} s ` +
   `${aheadMs > 0 ? 'ahead of' : 'behind'} this node's: synchronise the clocks, for example with NTP`
 
-/** Docker's CLI prints a warning for each of these fields that is missing. */
+/**
+ * Stand-in values for the engine's part of `/info`. Docker's CLI prints a warning for each of these
+ * fields that is missing.
+ */
 const engineCapabilities = {
   MemoryLimit: true,
   SwapLimit: true,
@@ -172,7 +176,10 @@ function descriptionOf(context: ApiContext, view: ClusterView): NodeDescription 
   return view.observed.nodes.get(self)?.description ?? placeholderDescription(context)
 }
 
-/** Used just after a worker starts, until its first catalog projection arrives. */
+/**
+ * An empty description of this node. It is used just after a worker starts, until its first catalog
+ * projection arrives.
+ */
 const placeholderDescription = (context: ApiContext): NodeDescription => ({
   Hostname: '',
   Platform: { Architecture: '', OS: 'linux' },

@@ -26,7 +26,7 @@ interface SessionTarget {
   readonly access: TaskAccess
   /** The task's full name. */
   readonly name: string
-  /** Null for a session that runs a command. */
+  /** The task's port that the session forwards. Null for a session that runs a command. */
   readonly port: number | null
 }
 
@@ -86,7 +86,7 @@ export function serveSession(
   })
 }
 
-/** Converts the failure of a `TaskAccess`. */
+/** Converts a failure to reach a task, or to run a command in it, to an API error. */
 export function toApiError(error: unknown, what: string): ApiError {
   if (error instanceof ApiError) return error
   if (isEngineFault(error) && error.fault.code === 'engine/no-such-container') {

@@ -28,9 +28,15 @@ interface UpgradeRequest {
 }
 
 const sessionPath = /^\/tasks\/([\w.-]+)\/(?:exec|ports\/([1-9]\d{0,4}))$/
-/** Longer than a call to the engine may take, so that the node's more specific error comes first. */
+/**
+ * Time limit for the task's node to accept a relayed session. It is longer than a call to the
+ * engine may take, so that the node's more specific error comes first.
+ */
 const relayTimeoutMs = 20_000
-/** A node that is down is still tried, because only its gossip port may be blocked. */
+/**
+ * Time limit for relaying a session to a node that counts as down. Such a node is still tried,
+ * because only its gossip port may be blocked.
+ */
 const downNodeTimeoutMs = 3000
 const maxSessions = 128
 const switchingProtocols = `HTTP/1.1 101 Switching Protocols\r\nconnection: Upgrade\r\nupgrade: ${sessionProtocol}\r\n\r\n`
@@ -63,16 +69,19 @@ export class TaskSessions {
       throw badRequest(`${path} needs an upgrade to ${sessionProtocol}, without a body`)
     }
     if (port !== null && port > 65_535) throw badRequest(`invalid port ${port}`)
+
     if (caller.kind !== 'peer') this.#context.requireManager()
     const task = taskById(deps.view().catalog, name.slice(name.lastIndexOf('.') + 1))
     const isLocal = task?.node === deps.node.self
     if (!task?.node || containerName(task) !== name || (caller.kind === 'peer' && !isLocal)) {
       throw notRunning(`task ${name} is not running`)
     }
+
     this.#track(socket)
     if (!isLocal) {
       return this.#relay(socket, await this.#upgradeOn(task.node, task, path as `/tasks/${string}`))
     }
+
     const { serveSession, toApiError } = await import('./session-server.ts')
     const access = await deps.taskAccess(task.id).catch((error: unknown) => {
       throw toApiError(error, `cannot reach task ${name}`)
@@ -112,6 +121,7 @@ export class TaskSessions {
       upgrade: sessionProtocol,
       [forwardedHeader]: deps.node.self,
     }
+
     const send = (signal: AbortSignal): Promise<Socket> =>
       new Promise((resolve, reject) => {
         requestTo(deps.dialStream(node), path, { method: 'POST', headers, signal })
@@ -127,6 +137,7 @@ export class TaskSessions {
           .on('error', reject)
           .end()
       })
+
     const isUp = isPresent(presenceOf(deps.view().observed, node))
     return withDeadline(deps.clock, isUp ? relayTimeoutMs : downNodeTimeoutMs, send).catch(
       (error: Error) => {

@@ -56,6 +56,7 @@ export function summarizeNode(
   const { publishAddr = '::', portConflicts = {}, networkError, secretsError } = record ?? {}
   const reachability = isDaemonUp(stored, view) ? 'reachable' : 'unreachable'
   const managerStatus = node.id === leader ? 'leader' : reachability
+
   return {
     ID: node.id,
     Name: node.name,
@@ -95,12 +96,14 @@ export function* summarizeService(
   const service = serviceView(object)
   const { body, template } = service
   const serving = servingOf(service)
+
   let UpToDateTasks = 0
   for (const [index, task] of tasksOfService(catalog, service.id).entries()) {
     if (index % tasksPerSlice === 0) yield
     if (!task.isRunnable || !isTaskRunning(task, view) || task.body.IsLost === true) continue
     if (!needsNewTask(catalog, task, service, nodeById(catalog, task.node ?? ''))) UpToDateTasks++
   }
+
   return {
     ID: service.id,
     Name: service.name,

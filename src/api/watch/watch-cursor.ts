@@ -18,7 +18,10 @@ export interface WatchInput {
 /** One event, whose objects are rendered as they are read. */
 export interface PendingEvent {
   readonly name: 'snapshot' | 'delta'
-  /** A field and the JSON of one of its values, grouped by field. Null: work without a value. */
+  /**
+   * The event's content, as pairs of a field and the JSON of one of its values, grouped by field. A
+   * null in place of JSON only gives the reader a chance to yield.
+   */
   readonly items: Iterable<readonly [field: keyof WatchEvent, json: string | null]>
 }
 
@@ -31,7 +34,7 @@ interface Candidates {
   hasNetworks: boolean
 }
 
-/** What one client of `GET /mesh/watch` has received. */
+/** Remembers what one client of `GET /mesh/watch` has received, and computes its next event. */
 export class WatchCursor {
   /** Id → the JSON that was sent, for all objects but tasks. */
   readonly #sent = new Map<string, string>()
@@ -70,6 +73,7 @@ export class WatchCursor {
     const { catalog } = view
     const { services, tasks, removed } = candidates
     yield ['Cluster', this.#ifChanged(cluster)]
+
     let hasChangedNode = false
     for (const node of candidates.hasNodes ? [...catalog.list('node')] : []) {
       const json = this.#ifChanged(summarizeNode(node, view, leader))
@@ -78,9 +82,11 @@ export class WatchCursor {
     }
     // The tasks of a node that is down do not count as running.
     if (hasChangedNode) for (const { id } of catalog.list('service')) services.add(id)
+
     for (const network of candidates.hasNetworks ? networksOf(catalog) : []) {
       if (!network.isIngress) yield ['Networks', this.#ifChanged(summarizeNetwork(network, view))]
     }
+
     for (const id of tasks) {
       const object = catalog.get('task', id)
       if (object === undefined) continue
@@ -89,12 +95,14 @@ export class WatchCursor {
       services.add(task.ServiceID)
       yield ['Tasks', JSON.stringify(task)]
     }
+
     for (const id of removed) {
       const service = this.#serviceOfTask.get(id)
       if (service !== undefined) services.add(service)
       const wasSent = this.#serviceOfTask.delete(id) || this.#sent.delete(id)
       if (wasSent) yield ['Removed', JSON.stringify(id)]
     }
+
     for (const id of services) {
       const object = catalog.get('service', id)
       if (object === undefined) continue

@@ -60,6 +60,7 @@ async function writeEvent(res: ServerResponse, event: PendingEvent, clock: Clock
   let chunk = ''
   let closing = ''
   let sliceStartMs = clock.monotonicMs()
+
   for (const [field, json] of event.items) {
     if (json !== null && written.has(field)) chunk += `,${json}`
     else if (json !== null) {
@@ -74,6 +75,7 @@ async function writeEvent(res: ServerResponse, event: PendingEvent, clock: Clock
     chunk = ''
     sliceStartMs = clock.monotonicMs()
   }
+
   if (written.size === 0) return false
   const empty = event.name === 'snapshot' ? listFields.filter((field) => !written.has(field)) : []
   return writeChunk(
