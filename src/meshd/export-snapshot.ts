@@ -26,6 +26,7 @@ export async function exportSnapshot(
 ): Promise<string> {
   const kept = await listSnapshotFiles(new FsDisk(dataDir))
   if (kept.length === 0) throw failure(`${dataDir} has none`)
+
   await using scope = new AsyncDisposableStack()
   scope.use(await lockDataDir(dataDir))
   const disk = await AutolockDisk.open(new FsDisk(dataDir), protectedFiles)
@@ -39,6 +40,7 @@ export async function exportSnapshot(
       throw failure('--unlock-key-file must have the unlock key')
     }
   }
+
   for (const { file, takenAtMs } of kept) {
     const content = await openSnapshotFile(disk, file)
       .load()

@@ -63,7 +63,10 @@ import { startTransfers } from './start-transfers.ts'
 interface StopRequest {
   /** Leave the ingress process running, for the next daemon to adopt. */
   readonly leaveRunning: boolean
-  /** A node that left or was removed stops its tasks. One that left also deletes its state. */
+  /**
+   * What becomes of the node's membership. A node that left or was removed stops its tasks. One
+   * that left also deletes its state.
+   */
   readonly membership: 'kept' | 'left' | 'removed'
 }
 
@@ -104,16 +107,19 @@ export async function runDaemon(config: Config, sources: ConfigSources): Promise
   const log = createLog({ format: config.logFormat, level: config.logLevel, name, nameOf, tail })
   const flags = inheritedFlags(config)
   if (flags.length > 0) log.info({ flags }, 'using saved settings')
+
   await using scope = new AsyncDisposableStack()
   scope.use(await lockDataDir(config.dataDir))
   scope.use(await writePidFile(join(config.dataDir, 'meshd.pid')))
   await checkDataDirVersion(new FsDisk(config.dataDir), productVersion)
+
   const runtime = await chooseRuntime(config)
   const ingressUser = await chooseIngressUser(config)
   const disk = await AutolockDisk.open(new FsDisk(config.dataDir), protectedFiles)
   // A daemon that is locked or in no cluster has not adopted what an earlier one left running.
   const stopIngress = () => stopIngresses({ dataDir: config.dataDir, clock, log })
   const audit = scope.use(await AuditLog.open(config.dataDir, { clock, random, log }))
+
   const daemon = {
     name,
     names,
@@ -135,6 +141,7 @@ export async function runDaemon(config: Config, sources: ConfigSources): Promise
       runNode: (run) => runNode(run, daemon),
     }),
   )
+
   await lifecycle.run()
   // Null if the node stopped for a reason of its own.
   const request = await Promise.race([stopped.promise, Promise.resolve(null)])
@@ -261,11 +268,13 @@ async function startMesh(context: NodeContext) {
       },
     },
   )
+
   scope.defer(() => shutdown.run('mesh', node.stop()))
   scope.defer(address.watch(node, clock, () => node.advertise(describeNode())))
   void node.removed.then(() => stopped.resolve({ leaveRunning: false, membership: 'removed' }))
   scope.defer(node.watchCatalog((delta) => names.apply(delta)))
   warnOnDemotion(node, name, log)
+
   const store = scope.use(new ClusterStore(node))
   scope.use(new TaskConfirmation({ node, store, clock }))
   scope.defer(node.watchProbeResults((contacts) => store.setContacts(contacts)))
@@ -324,6 +333,7 @@ async function startDataPlane(context: AfterControlPlane) {
     clock,
   })
   scope.defer(() => ingress.stop(context.stopRequest()))
+
   ingress.setIdentity(node.identity)
   node.onIdentity((identity) => ingress.setIdentity(identity))
   scope.use(feedCredentials({ node, store, clock, apply: (it) => ingress.setEdgeCredentials(it) }))
@@ -334,8 +344,10 @@ async function startDataPlane(context: AfterControlPlane) {
       for (const { id, state } of members) if (state === 'suspect') detours.probe(id)
     }),
   )
+
   void stopped.promise.then(() => ingress.expectStop())
   ingress.onStopRequested(() => stopped.resolve(normalStop))
+
   usage.follow(ingress)
   floating.follow(ingress)
   const waker = new Waker({ ...shared, ...peers })
@@ -382,6 +394,7 @@ async function startTasks(context: AfterDataPlane) {
   scope.use(shutdown.withDeadline('images', images))
   const parts = { config, runtime, node, store, ingress, streams, images, pausedForBackup, log }
   scope.use(serveBackupStore({ ...shared, streams, dataDir: config.dataDir }))
+
   const agent = await startAgent({
     ...parts,
     docker,
@@ -398,6 +411,7 @@ async function startTasks(context: AfterDataPlane) {
     shutdown.run('agent', agent[Symbol.asyncDispose](), agent.stopMs() + closeTimeoutMs),
   )
   tables.start()
+
   const backups = startBackups({ ...parts, docker, agent })
   scope.use(shutdown.withDeadline('backups', backups))
   scope.use(
@@ -446,6 +460,7 @@ async function announceStart(context: StartedNode): Promise<void> {
   const startup = { config, saved, name, runtime, address: address.current, isLocalAddress }
   // Saved last, so that a flag that prevents the start is not inherited by the next one.
   await saveSettings(disk, { ...startup, nodeId: node.self }, log)
+
   const warnings = settingWarnings(startup, {
     isResumed: mode === 'resumed',
     wasLocked,
@@ -453,6 +468,7 @@ async function announceStart(context: StartedNode): Promise<void> {
     hasPublishAddr: config.publishAddr === '0.0.0.0' || (await hostNetwork.has(config.publishAddr)),
   })
   for (const warning of warnings) log.warn({}, warning)
+
   const summary = { mode, name, nodeId: node.self, role: node.role, runtime }
   log.info({ version: productVersion, ...summary, cluster: node.clusterId }, 'meshd is up')
   const { socketPath } = config

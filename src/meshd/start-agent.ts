@@ -70,9 +70,11 @@ export interface RunningAgent extends AsyncDisposable {
   readonly taskLogs: ContainerEngine['logs']
   readonly taskAccess: NonNullable<ContainerEngine['access']>
   readonly exposedPorts: NonNullable<ContainerEngine['exposedPorts']>
-  /** Undefined with the `process` runtime. */
+  /** The engine's volumes. Undefined with the `process` runtime. */
   readonly volumes: ContainerEngine['volumes']
-  /** Every pull of an image must pass through it. */
+  /**
+   * The record of the images that meshd has pulled. Every pull of an image must pass through it.
+   */
   readonly pulls: PulledImages
   readonly cleanup: Pick<DiskKeeper, 'prune' | 'error'>
   /** Makes the node report a volume again, because its data or its marker has changed. */
@@ -98,6 +100,7 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
   const catalog = () => store.view.catalog
   const where = { parent: options.config.secretsDir, node: node.self }
   const secrets = new SecretsDir({ ...where, engine, catalog, log: options.log })
+
   const sizes = new VolumeSizes({
     ...diskMeasures(async () => (await engine.volumes?.dataRoot()) ?? ''),
     publish: (key, value) => node.publish(key, value),
@@ -114,6 +117,7 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
       clock,
       log: options.log.child('volumes'),
     })
+
   const sharesPids = () => sharesPidsWithEngine(options.config.dockerSocket, options.dockerd)
   const findProcess = (pid: number, id: string) => findContainerProcess(pid, id, sharesPids)
   const agent = new Agent(
@@ -143,6 +147,8 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
   )
   await agent.start()
   if (volumes !== undefined) sizes.start()
+
+  // Keep the node's reported status up to date.
   const diskMonitor = new DiskMonitor({
     disk: dataDisk(options.config.dataDir),
     clock,
@@ -170,11 +176,13 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
     needsForwarding: () => ingress.overlayContainerCount > 0,
     onFaults: (faults) => agent.status.setHostFaults(faults),
   })
+
   const stopped = new AbortController()
   let hasCatalog = false
   void feedAgent(agent, { node, store, clock, signal: stopped.signal }).then(
     () => (hasCatalog = true),
   )
+
   const diskKeeper = startDiskKeeper({
     node: node.self,
     dataDir: options.config.dataDir,
@@ -188,6 +196,7 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
     clock,
     log: options.log.child('disk'),
   })
+
   return {
     volumes: engine.volumes,
     pulls: pulled,
@@ -230,6 +239,7 @@ function createEngine(
     const { hostCommands } = config
     return new ProcessEngine({ clock, log, environment: process.env, hostAddress, hostCommands })
   }
+
   const clusterAddresses = (): string[] => [
     ...nodesOf(store.view.catalog).map(({ address }) => address),
     ...networksOf(store.view.catalog).map(({ subnet }) => subnet),

@@ -71,6 +71,7 @@ export async function startApi(
   const eventFile = scope.use(await EventFile.open(config.dataDir, log.child('events')))
   const shared = { node, view, watchView, clock }
   const events = scope.use(new EventLog(await eventFile.read(), { ...shared, store: eventFile }))
+
   const api = createApi({
     ...options,
     ...shared,
@@ -119,6 +120,7 @@ export async function startApi(
       } else api.upgrade(caller, req, socket, head)
     })
   }
+
   // An unauthenticated socket gets the empty node id, which is never authorised.
   const callerOfRemote = (socket: object): Caller =>
     callers.get(socket) ?? { kind: 'peer', node: nodeId('') }
@@ -129,6 +131,7 @@ export async function startApi(
     callers.set(socket, caller)
     handOver(userServer, socket)
   })
+
   const control = await ControlListener.open(
     {
       identity: node.identity,
@@ -146,6 +149,7 @@ export async function startApi(
   )
   scope.defer(() => control.close())
   node.onIdentity((identity) => control.useIdentity(identity))
+
   if (config.metricsAddr !== null) {
     const metricsServer = createHttpServer(() => ({ kind: 'scraper' }))
     scope.use(await listenOnAddress(metricsServer, config.metricsAddr))

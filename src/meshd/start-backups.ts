@@ -56,12 +56,14 @@ export function startBackups(options: StartBackupsOptions): RunningBackups {
   const { clusterId, self } = node
   const catalog = () => store.view.catalog
   const shared = { node, catalog, clock, log: options.log.child('backup') }
+
   const scope = new AsyncDisposableStack()
   const locks = scope.use(new RepositoryLocks({ ...shared, streams, removeLocks }))
   const open = (repository: Repository, signal: AbortSignal): Restic =>
     new Restic(repository, { cacheDir: join(dataDir, 'restic-cache'), signal, locks })
   const openFolder: RunningBackups['openFolder'] = (target, folder, signal) =>
     open(reachFolder(options, target, folder), signal)
+
   const docker = { client, dataDir, cluster: clusterId, node: self, clock, paused, pulls }
   scope.use(serveBackupProxy({ ...shared, streams, locks }))
   const runner = new BackupRunner({
@@ -82,6 +84,7 @@ export function startBackups(options: StartBackupsOptions): RunningBackups {
     },
   })
   scope.use(runner)
+
   return {
     openFolder,
     openRepository: (access, signal) => open(toRepository(access, streams), signal),
@@ -92,7 +95,8 @@ export function startBackups(options: StartBackupsOptions): RunningBackups {
 }
 
 /**
- * Returns the way to a folder. Only a manager's catalog has the target; a worker goes through a manager.
+ * Returns the restic repository for a folder of a backup target. Only a manager's catalog has the
+ * target, so a worker goes through a manager.
  *
  * @throws MeshError if a worker has not been granted the folder.
  */

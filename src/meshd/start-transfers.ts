@@ -62,7 +62,10 @@ export function startTransfers(options: StartTransfersOptions): AsyncDisposable 
 
 const grantTimeoutMs = 120_000
 
-/** The leader grants access to the repository only after it has seen the transfer. */
+/**
+ * Restores a backup into the destination of a transfer. It first waits for access to the
+ * repository, which the leader grants only after it has seen the transfer.
+ */
 async function fillFromBackup(
   context: TransferContext,
   { openFolder }: StartTransfersOptions['backups'],

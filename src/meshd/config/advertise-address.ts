@@ -41,7 +41,7 @@ export const hostNetwork: HostNetwork = {
 
 /** The inputs of `chooseAdvertiseAddress`. All addresses are IP addresses without a port. */
 export interface AddressInputs {
-  /** From `--advertise-addr` or a specific `--listen-addr`. */
+  /** The address that the operator set with `--advertise-addr` or a specific `--listen-addr`. */
   readonly configured: string | null
   /** The address that the node was given or chose at its first start. */
   readonly preferred: string | null
@@ -51,7 +51,10 @@ export interface AddressInputs {
   readonly peers: readonly string[]
 }
 
-/** Documentation addresses (RFC 5737, RFC 3849), which only a default route matches. */
+/**
+ * The targets by which the default route is found. They are documentation addresses (RFC 5737, RFC
+ * 3849), which only a default route matches.
+ */
 const internetHosts = { ipv4: '192.0.2.1', ipv6: '2001:db8::1' }
 const maxPeersTried = 5
 const checkPeriodMs = 2000
@@ -128,14 +131,15 @@ export async function chooseSecondaryAddress(
 export interface AddressWatchDeps extends DriverDeps {
   readonly inputs: () => AddressInputs
   readonly onChange: (address: string) => void
-  /** Is awaited at the start of each check. */
+  /** A hook that is called and awaited at the start of each check of the address. */
   readonly onCheck?: (inputs: AddressInputs) => Promise<void>
   readonly network: HostNetwork
 }
 
 /**
- * Repeats the choice after each change of the host's network, and reports another address once two checks in a row
- * agree on it. A configured address never changes; its loss is logged.
+ * Chooses the advertise address again after each change of the host's network, and reports another
+ * address once two checks in a row agree on it. A configured address never changes; its loss is
+ * logged.
  *
  * @returns The function that stops the checks.
  */
@@ -144,6 +148,7 @@ export function watchAdvertiseAddress(deps: AddressWatchDeps): () => void {
   let candidate: string | null = null
   let wasLocal = false
   let isStopped = false
+
   const check = async (): Promise<void> => {
     const inputs = deps.inputs()
     await deps.onCheck?.(inputs)
@@ -156,11 +161,13 @@ export function watchAdvertiseAddress(deps: AddressWatchDeps): () => void {
       wasLocal = isLocal
       return
     }
+
     const chosen = await chooseAdvertiseAddress(inputs, network)
     if (chosen === candidate && chosen !== inputs.current && !isStopped) deps.onChange(chosen)
     candidate = chosen
     if (chosen !== inputs.current) watch.request()
   }
+
   const watch = new HostWatch(deps.clock, network.events, checkPeriodMs, () => {
     check().catch((error: unknown) =>
       log.warn({ err: error }, 'cannot check the advertise address'),
@@ -175,7 +182,10 @@ export function watchAdvertiseAddress(deps: AddressWatchDeps): () => void {
 
 /** Tracks the address that a daemon advertises: chosen at start, then checked after each change. */
 export class AdvertiseAddress {
-  /** See `chooseSecondaryAddress`. Null also if a setting binds the node to one address. */
+  /**
+   * This node's address in the IP family that it does not advertise; see `chooseSecondaryAddress`.
+   * Null if it has none, or if a setting binds the node to one address.
+   */
   secondary: string | null = null
   #listensOnAll = false
   readonly #configured: string | null
@@ -192,7 +202,7 @@ export class AdvertiseAddress {
   }
 
   /**
-   * Makes the choice at start.
+   * Chooses the advertise address when the daemon starts.
    *
    * @param membership - The members that the data directory lists. Null on a node's first start.
    * @param savedPreference - The preferred address of the saved settings, if there is one.

@@ -25,7 +25,11 @@ export async function chooseRuntime(config: Config): Promise<'docker' | 'process
   return 'docker'
 }
 
-/** @throws MeshError `daemon/engine-missing` if the engine does not respond. */
+/**
+ * Checks that the Docker engine responds at `socket`.
+ *
+ * @throws MeshError `daemon/engine-missing` if it does not.
+ */
 export async function requireEngine(socket: string): Promise<void> {
   const reason = await pingEngine(socket)
   if (reason !== null) throw new MeshError({ code: 'daemon/engine-missing', socket, reason })

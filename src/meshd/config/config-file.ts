@@ -12,7 +12,10 @@ import {
   type ConfigSources,
 } from './config.ts'
 
-/** These would act again at every start, so they are accepted only as flags or variables. */
+/**
+ * The settings that the configuration file may not have. They would act again at every start, so
+ * they are accepted only as flags or variables.
+ */
 const flagOnlyNames: readonly string[] = ['config', 'forceNewCluster', 'resetSettings']
 
 const namesByKey = new Map(settingNames.map((name) => [flagName(name).slice('--'.length), name]))
@@ -62,7 +65,12 @@ export async function addConfigFile(sources: ConfigSources): Promise<ConfigSourc
   return { ...sources, file, exposedTokenFile: isExposed ? path : null }
 }
 
-/** @throws Error with a message that quotes no value, because one may be a join token. */
+/**
+ * Parses and validates the YAML of the configuration file, and returns its values by camelCase
+ * name.
+ *
+ * @throws Error with a message that quotes no value, because a value may be a join token.
+ */
 async function parseConfigFile(text: string): Promise<Record<string, unknown>> {
   const { parseDocument } = await import('yaml')
   // In the failsafe schema every scalar is a string, as on a command line.
@@ -75,6 +83,7 @@ async function parseConfigFile(text: string): Promise<Record<string, unknown>> {
   if (typeof content !== 'object' || Array.isArray(content)) {
     throw new Error('it must have lines such as "log-level: debug"')
   }
+
   const values: Record<string, unknown> = {}
   for (const [key, value] of Object.entries(content as Record<string, unknown>)) {
     const name = namesByKey.get(key)

@@ -60,7 +60,10 @@ export interface JoinSetting extends HostPort {
   readonly token: string
 }
 
-/** Accepts decimal digits only: `0x10` and `1e3` are more likely typing errors than numbers. */
+/**
+ * The schema of an integer setting. It accepts decimal digits only: `0x10` and `1e3` are more
+ * likely typing errors than numbers.
+ */
 const integer = (min: number, max: number) =>
   z
     .string()
@@ -74,7 +77,10 @@ const raftBytes = integer(16 << 20, 999_999_999)
 const ip = z.union([z.ipv4(), z.ipv6()], { error: 'must be an IP address' })
 const ownIp = ip.refine((address) => !isWildcard(address), 'must be an address of this machine')
 
-/** A flag without a value is `true`; its environment variable is text. */
+/**
+ * The schema of a boolean setting, which is off by default. A flag without a value is `true`; its
+ * environment variable is text.
+ */
 const toggle = z
   .union([z.boolean(), z.stringbool()], { error: 'must be true or false' })
   .default(false)
@@ -124,9 +130,14 @@ const settings = z.strictObject({
     .refine(isBindableIp, 'must be a unicast address, and not IPv6 link-local')
     .nullable()
     .default(null),
-  /** Null: chosen from the machine's routes; see `chooseAdvertiseAddress`. */
+  /**
+   * The address at which other nodes reach this node. Null: chosen from the machine's routes; see
+   * `chooseAdvertiseAddress`.
+   */
   advertiseAddr: ownIp.nullable().default(null),
-  /** Null: `port`. */
+  /**
+   * The port at which other nodes reach the control port, as behind NAT. Null: the same as `port`.
+   */
   advertisePort: port.nullable().default(null),
   /** The address that other nodes use for the data path. Null: the advertise address. */
   dataPathAddr: ownIp.nullable().default(null),
@@ -135,9 +146,15 @@ const settings = z.strictObject({
   dataPathPort: port.default(4789),
   /** Where `/metrics` is served without TLS or authentication. Null: only through the API. */
   metricsAddr: z.string().transform(parseMetricsAddr).nullable().default(null),
-  /** Null: `docker` if the engine responds, otherwise the start fails. */
+  /**
+   * Whether tasks run as containers or as plain processes. Null: `docker` if the engine responds,
+   * otherwise the start fails.
+   */
   runtime: z.enum(['docker', 'process']).nullable().default(null),
-  /** `deny`: the `process` runtime runs only the built-in image. */
+  /**
+   * Whether the `process` runtime may run any command. With `deny`, it runs only the built-in
+   * image.
+   */
   hostCommands: z.enum(['allow', 'deny']).default('allow'),
   dockerSocket: z.string().min(1).default('/var/run/docker.sock'),
   /** A tmpfs for the secrets and configs of tasks. Null: `/run`, or else `/dev/shm`. */
@@ -145,10 +162,13 @@ const settings = z.strictObject({
   /** How long a pulled image stays after its last use, in milliseconds. May be infinite. */
   imageKeep: retention.default(7 * 24 * 3_600_000),
   label: z.array(keyValue).max(100).default([]),
-  /** Null: one per core. */
+  /** The largest number of ingress threads. Null: one per core. */
   ingressWorkers: integer(1, 256).nullable().default(null),
   ingressEngine: ingressEngine.default('auto'),
-  /** A name or a uid. Null: the account `meshd-ingress`, or else an id without an account. */
+  /**
+   * The user that the ingress runs as, by name or uid. Null: the account `meshd-ingress`, or else
+   * an id without an account.
+   */
   ingressUser: z
     .string()
     .regex(/^(?:\d{1,9}|[a-z_][\w.-]{0,63})$/i, 'must be the name or the id of a user')
@@ -159,7 +179,7 @@ const settings = z.strictObject({
   availability: z.enum(['active', 'pause', 'drain']).default('active'),
   logFormat: z.enum(['json', 'pretty']).nullable().default(null),
   logLevel: z.enum(['debug', 'info', 'warn', 'error']).default('info'),
-  /** Null: the machine's host name. */
+  /** The node's name. Null: the machine's host name. */
   name: nodeName.nullable().default(null),
 })
 
@@ -176,13 +196,16 @@ export const findSettingProblem = (name: string, value: unknown): string | null 
 export interface ConfigSources {
   /** The flags that were given, by camelCase name, as commander returns them. */
   readonly flags: RawSettings
-  /** `MESHD_DATA_DIR=…` and so on; unknown `MESHD_` names are errors. */
+  /** The environment, for variables such as `MESHD_DATA_DIR`. Unknown `MESHD_` names are errors. */
   readonly env: Readonly<Record<string, string | undefined>>
   /** Whether standard error is a terminal or the journal, which selects the default log format. */
   readonly prefersTextLog: boolean
-  /** The result of `readConfigFile`. */
+  /** The settings of the configuration file, from `readConfigFile`. */
   readonly file?: RawSettings
-  /** See `addConfigFile`. */
+  /**
+   * The path of the configuration file, if other users can read a join token in it; see
+   * `addConfigFile`.
+   */
   readonly exposedTokenFile?: string | null
   /** Flags of earlier starts; see `saved-settings.ts`. */
   readonly saved?: RawSettings
@@ -206,7 +229,10 @@ export const explicitSettings = ({ env, flags }: ConfigSources): RawSettings => 
   ...flags,
 })
 
-/** An empty value is an error for these, because their default would start another node or cluster. */
+/**
+ * The settings for which an empty value is an error, because their default would start another node
+ * or cluster.
+ */
 const neverEmptyNames: ReadonlySet<string> = new Set(['config', 'dataDir', 'join'])
 
 /**
@@ -228,6 +254,7 @@ export function parseConfig(sources: ConfigSources): Config {
   const inherited = Object.fromEntries(saved.filter(([key]) => !(key in typed || key in file)))
   const result = settings.safeParse({ ...inherited, ...file, ...explicit })
   if (!result.success) throw invalid(result.error.issues.map(describeIssue).join('; '))
+
   const {
     socket,
     port: controlPort,
@@ -250,6 +277,7 @@ export function parseConfig(sources: ConfigSources): Config {
       '--autolock cannot be combined with --join: a joining node follows the setting of its cluster',
     )
   }
+
   const { advertiseAddr, listenAddr } = values
   return {
     ...values,
@@ -270,10 +298,13 @@ export function parseConfig(sources: ConfigSources): Config {
   }
 }
 
-/** The file that the Debian package installs. */
+/** The default path of the configuration file, which the Debian package installs. */
 export const defaultConfigFile = '/etc/meshd/config.yaml'
 
-/** These act once, and are then no longer in effect. The value of `join` is a secret. */
+/**
+ * The settings that are not listed as being in effect, because they act only once. Besides, the
+ * value of `join` is a secret.
+ */
 const oneTimeNames: ReadonlySet<string> = new Set([
   'join',
   'forceNewCluster',
@@ -316,7 +347,10 @@ export function dataPathHostOf(config: Config, advertised: string): string {
 export const isSettingGiven = ({ explicit, file, inherited }: Config, name: string): boolean =>
   name in explicit || name in file || name in inherited
 
-/** A node on loopback is for local use and may share its machine, so its ports stay on that address. */
+/**
+ * Returns the address to which published ports are bound. A node on loopback is for local use and
+ * may share its machine, so its ports stay on that address.
+ */
 function publishAddrOf({ publishAddr, listenAddr }: Settings): string {
   const address = canonicalIp(publishAddr ?? (isLoopbackIp(listenAddr) ? listenAddr : '::'))
   return address === null || isWildcard(address) ? '0.0.0.0' : address

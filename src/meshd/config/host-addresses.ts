@@ -10,7 +10,10 @@ type InterfaceAddresses = NodeJS.Dict<
   readonly { address: string; family: string; internal: boolean }[]
 >
 
-/** `IFA_F_TEMPORARY` and `IFA_F_DEPRECATED`. */
+/**
+ * The kernel's flags of an IPv6 address that will not last: `IFA_F_TEMPORARY` and
+ * `IFA_F_DEPRECATED`.
+ */
 const shortLivedFlags = 0x01 | 0x20
 
 /**

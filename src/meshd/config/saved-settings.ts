@@ -15,7 +15,10 @@ import { withCurrentSpellings } from './former-settings.ts'
 
 const path = 'settings.json'
 
-/** These apply to one start. Every other setting is saved, and is the default of later starts. */
+/**
+ * The settings that apply to one start only. Every other setting is saved, and is the default of
+ * later starts.
+ */
 const unsavedNames: ReadonlySet<string> = new Set([
   'config',
   'dataDir',
@@ -33,7 +36,7 @@ const savedSettings = z.object({
   flags: z.record(z.string(), z.unknown()),
   /** An address that this machine once had. It is advertised whenever the machine has it. */
   preferredAddress: z.string().nullable(),
-  /** It identifies the node's containers while autolock hides its identity. */
+  /** The node's id. It identifies the node's containers while autolock hides its identity. */
   nodeId: z.string().optional(),
   /**
    * Values that the last start used but that are not inherited. They are kept to warn of changes.
@@ -149,6 +152,7 @@ export function settingWarnings(startup: Startup, state: StartState): string[] {
   const { config, saved, name, runtime, address, isLocalAddress } = startup
   const warnings = [...config.deprecations]
   const warnIf = (applies: boolean, text: string): void => void (applies && warnings.push(text))
+
   warnIf(
     runtime === 'process' && 'dockerSocket' in config.explicit,
     '--docker-socket is ignored: the runtime is process',
@@ -157,6 +161,7 @@ export function settingWarnings(startup: Startup, state: StartState): string[] {
     !state.hasPublishAddr,
     `this machine does not have the address ${config.publishAddr} of --publish-addr: published ports stay closed and host-mode tasks fail until it does; --publish-addr :: selects all addresses`,
   )
+
   if (!state.isResumed) return warnings
   warnIf(
     config.join !== null,
@@ -174,6 +179,7 @@ export function settingWarnings(startup: Startup, state: StartState): string[] {
     config.advertiseAddr !== null && !isLocalAddress && saved?.flags['advertiseAddr'] !== address,
     `this machine does not have the advertised address ${address}: unless NAT forwards it, the other nodes cannot reach this one`,
   )
+
   if (saved === null) return warnings
   warnIf(
     config.name === null && name !== saved.last.name,
@@ -184,6 +190,7 @@ export function settingWarnings(startup: Startup, state: StartState): string[] {
       (config.logLevel !== saved.last.logLevel || config.logFormat !== saved.last.logFormat),
     'the running ingress process keeps its --log-level and --log-format until meshd is stopped with SIGTERM',
   )
+
   // The configuration file replaces a saved value, which is then no longer saved.
   const replaced = Object.entries(config.file).filter(([key]) => key in saved.flags)
   const current = { ...Object.fromEntries(replaced), ...settingsToSave(startup).flags }

@@ -11,7 +11,7 @@ import { createSite, isSiteUp } from './demo-sites.ts'
 const pauseMs = 150
 const maxDurationMs = 180_000
 
-/** Creates the two sites. */
+/** Creates the demo sites `release`, which has a canary, and `sleepy`, which sleeps when idle. */
 export async function createControlledSites(client: MeshClient): Promise<void> {
   await createSite(client, 'release', { [canaryLabel]: '50%:1m' })
   await createSite(client, 'sleepy', { [sleepLabel]: '15s' })

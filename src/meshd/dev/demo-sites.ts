@@ -10,7 +10,10 @@ export const demoEdgePorts = { web: 8000, websecure: 8443 } as const
 
 const names = ['blog', 'shop']
 
-/** curl and browsers resolve names under `localhost` to this machine (RFC 6761 §6.3). */
+/**
+ * The host names of the demo sites. curl and browsers resolve names under `localhost` to this
+ * machine (RFC 6761 §6.3).
+ */
 export const demoHosts = names.map((name) => `${name}.localhost`)
 
 /** Enables the edge, and creates a service with one route for each site that has none. */

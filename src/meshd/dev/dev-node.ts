@@ -15,7 +15,9 @@ export interface DevFlags {
 
 /** Settings of one node of a `meshd dev` cluster. */
 export interface DevNodeOptions extends DevFlags {
-  /** From 1. It selects the name `node<index>` and the address `127.0.0.<index>`. */
+  /**
+   * The node's number, from 1. It selects the name `node<index>` and the address `127.0.0.<index>`.
+   */
   readonly index: number
   readonly baseDir: string
   /** The value of `--join`, or null for the first node. */

@@ -32,6 +32,7 @@ export async function runDev(flags: DevFlags): Promise<void> {
     throw new MeshError({ code: 'config/invalid', reason: '--nodes must be 1 to 9' })
   }
   await checkPorts(requiredPorts(count))
+
   const signal = waitForSignal(['SIGINT', 'SIGTERM', 'SIGHUP'])
   await using scope = new AsyncDisposableStack()
   const baseDir = mkdtempSync(join(tmpdir(), 'meshd-dev-'))
@@ -40,6 +41,7 @@ export async function runDev(flags: DevFlags): Promise<void> {
   scope.defer(async () => {
     await Promise.all(nodes.map((node) => node.stop(stopGraceMs)))
   })
+
   const started = startCluster(count, flags, baseDir, nodes)
   const isStarted = await Promise.race([started.then(() => true), signal.then(() => false)])
   // A signal during the start stops the nodes. The error that this causes is of no interest.
@@ -91,7 +93,10 @@ const requiredPorts = (count: number): RequiredPort[] =>
     ...Object.values(demoEdgePorts).map((port) => ({ host, port, purpose: 'the demo sites' })),
   ])
 
-/** Adds each node to `nodes` as soon as it is spawned, so that a failed start can stop them all. */
+/**
+ * Starts the nodes and the demo services, and waits until they respond. It adds each node to
+ * `nodes` as soon as it is spawned, so that a failed start can stop them all.
+ */
 async function startCluster(
   count: number,
   flags: DevFlags,
@@ -105,6 +110,7 @@ async function startCluster(
     await waitUntil(node, 'it to become a member', isMember)
     return node
   }
+
   const first = await startNode(1, null)
   using client = clientOf(first)
   await waitUntil(
@@ -112,6 +118,7 @@ async function startCluster(
     'a leader to be elected',
     async (api) => (await api.call('GET /nodes')).length > 0,
   )
+
   const { JoinTokens } = await client.call('GET /swarm')
   const others = Array.from({ length: count - 1 }, (_, at) => at + 2)
   await Promise.all(
@@ -122,6 +129,7 @@ async function startCluster(
     'all nodes to be ready',
     async (api) => (await countReadyNodes(api)) === count,
   )
+
   // A busy machine may still be electing a leader.
   await retryWhile(isTransient, maxCreateAttempts, async () => {
     await createDemo(client, count)
@@ -154,7 +162,10 @@ const clientOf = (...nodes: DevNode[]): MeshClient =>
 const isMember = async (client: MeshClient): Promise<boolean> =>
   (await client.call('GET /info')).Swarm.LocalNodeState === 'active'
 
-/** The first three nodes are managers. More managers would only slow down writes. */
+/**
+ * Returns the role of the node with this number. The first three are managers, because more would
+ * only slow down writes.
+ */
 const roleOf = (index: number): 'Manager' | 'Worker' => (index <= 3 ? 'Manager' : 'Worker')
 
 async function countReadyNodes(client: MeshClient): Promise<number> {

@@ -12,7 +12,10 @@ import { ApiError } from '#api/server/api-error.ts'
 import { invalidArgument } from '#api/server/swarm-errors.ts'
 import { explainBindError } from '#model/bind-error.ts'
 
-/** The default of `why` is the fault's `reason`. */
+/**
+ * The text for a fault: what failed, why, and what to try. The default of `why` is the fault's
+ * `reason`.
+ */
 type Explanation = Problem & { readonly hint: string }
 
 /** Returns a field of the fault as text. */

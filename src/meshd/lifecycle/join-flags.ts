@@ -26,6 +26,7 @@ export function joinFlags(
 ): Record<string, string> {
   const flags: Record<string, string> = {}
   const { ListenAddr, AdvertiseAddr, DataPathAddr, Availability } = request
+
   if (ListenAddr) {
     const { host, port = swarmPort } = splitAddress(ListenAddr)
     const address = host === '' ? '0.0.0.0' : resolveHost(host, interfaces)
@@ -37,6 +38,7 @@ export function joinFlags(
     if (address !== '0.0.0.0') flags['listenAddr'] = address
     if (port !== swarmPort) flags['port'] = port
   }
+
   if (AdvertiseAddr) {
     const { host, port } = splitAddress(AdvertiseAddr)
     const address = resolveHost(host, interfaces)
@@ -48,6 +50,7 @@ export function joinFlags(
     flags['advertiseAddr'] = address
     if (port !== undefined) flags['advertisePort'] = port
   }
+
   if (DataPathAddr) {
     const address = resolveHost(DataPathAddr, interfaces)
     if (address === null || isWildcard(address)) {
@@ -57,12 +60,14 @@ export function joinFlags(
     }
     flags['dataPathAddr'] = address
   }
+
   if (Availability !== undefined) flags['availability'] = Availability
   return flags
 }
 
 /**
- * A new cluster has no peer whose route would show the right address, so the operator must choose.
+ * Checks that the machine has only one address that it could advertise. A new cluster has no peer
+ * whose route would show the right address, so the operator must choose.
  *
  * @throws ApiError 400 if the machine has several addresses.
  */

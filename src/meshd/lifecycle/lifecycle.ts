@@ -91,7 +91,10 @@ interface Entry {
   readonly started: PromiseWithResolvers<StartedMember>
 }
 
-/** These flags of `meshd up` describe its first start only. */
+/**
+ * Overrides that turn off, for later runs of the node, the flags of `meshd up` that apply only to
+ * its first start.
+ */
 const laterFlags: Flags = { join: null, forceNewCluster: false, resetSettings: false }
 
 /** `swarm init` and `swarm join` wait this long for a ready node, and then succeed anyway. */
@@ -102,7 +105,10 @@ const readyPollMs = 50
 export class Lifecycle implements AsyncDisposable {
   readonly #deps: LifecycleDeps
   readonly #engine: LocalEngine | null = null
-  /** Stand-alone containers keep it while the node enters and leaves clusters. */
+  /**
+   * The relay for stand-alone containers that mount the Docker socket. They keep it while the node
+   * enters and leaves clusters.
+   */
   readonly #relay: StandaloneRelay | null = null
   readonly #socket: OperatorSocket
   #state: InactiveState = 'pending'
@@ -112,7 +118,10 @@ export class Lifecycle implements AsyncDisposable {
   #left: PromiseWithResolvers<void> | null = null
   /** Ends the current wait or run. */
   #interrupt = Promise.withResolvers<'leave' | 'restart'>()
-  /** Concurrent requests share a check of the machine, because it binds the cluster ports. */
+  /**
+   * The running check of the machine for `meshctl doctor`. Concurrent requests share it, because it
+   * binds the cluster ports.
+   */
   #report: Promise<DoctorReport> | null = null
   #isEntering = false
   #wasLocked = false
@@ -144,7 +153,7 @@ export class Lifecycle implements AsyncDisposable {
   }
 
   /**
-   * Returns when the daemon is to exit.
+   * Runs the node, or waits for a command that starts it, until the daemon is to exit.
    *
    * @throws MeshError if the node cannot start, unless a request started it and gets the error.
    */
@@ -209,6 +218,7 @@ export class Lifecycle implements AsyncDisposable {
     const given = await this.#configure(entry?.flags ?? {})
     const ports = isMember || runtime !== 'docker' ? {} : await avoidSwarmPorts(given.config)
     const { config, saved } = await this.#configure({ ...entry?.flags, ...ports })
+
     let member: StartedMember | undefined
     this.#interrupt = Promise.withResolvers()
     try {
@@ -231,6 +241,8 @@ export class Lifecycle implements AsyncDisposable {
       throw new MeshError({ code: 'daemon/removed', node: member?.id ?? '' })
     } catch (error) {
       if (member !== undefined) throw error
+
+      // The cluster uses another data path port. Start again with that port.
       const { port } = isFault(error, 'join/data-path-port') ? error.fault : { port: undefined }
       if (typeof port === 'number' && port !== config.dataPathPort) {
         const flags = { ...entry?.flags, dataPathPort: String(port) }
@@ -238,6 +250,7 @@ export class Lifecycle implements AsyncDisposable {
         else this.#entry = { ...entry, flags }
         return await this.#runNode(isMember)
       }
+
       // Only a failed recovery is followed by another start; the same start would fail again.
       if (entry === null || (isMember && !config.forceNewCluster)) throw error
       log.warn({ err: error }, 'cannot enter the cluster')
@@ -248,7 +261,11 @@ export class Lifecycle implements AsyncDisposable {
     }
   }
 
-  /** @throws MeshError `config/invalid` */
+  /**
+   * Loads the saved settings, and parses the configuration with `flags` added.
+   *
+   * @throws MeshError `config/invalid`
+   */
   async #configure(flags: Flags): Promise<Pick<NodeRun, 'config' | 'saved'>> {
     const { sources, disk } = this.#deps
     const saved = await loadSettings(disk)
@@ -293,7 +310,7 @@ export class Lifecycle implements AsyncDisposable {
     return this.#start({ flags, newCluster: await newClusterOf(request, clock) })
   }
 
-  /** Tries the managers in order, until one responds. */
+  /** Joins a cluster. It tries the managers in order, until one responds. */
   async #join(request: JoinSwarmRequest): Promise<StartedMember> {
     const [address, ...others] = request.RemoteAddrs
     const target = `${request.JoinToken}@${address}`
@@ -359,7 +376,10 @@ export class Lifecycle implements AsyncDisposable {
     await this.#left.promise
   }
 
-  /** For a manager whose unlock key is lost. Its tasks cannot drain, because no agent runs. */
+  /**
+   * Removes the containers of a locked manager whose unlock key is lost, and leaves the cluster.
+   * Its tasks cannot drain, because no agent runs.
+   */
   async #leaveLocked(): Promise<void> {
     this.#state = 'pending'
     try {
@@ -372,7 +392,11 @@ export class Lifecycle implements AsyncDisposable {
     await this.#leave()
   }
 
-  /** The settings go first: after a crash in between, the daemon must not create a cluster. */
+  /**
+   * Completes `swarm leave`: saves standby settings, deletes the cluster state and stops the
+   * ingress. The settings go first, because after a crash in between the daemon must not create a
+   * cluster.
+   */
   async #finishLeaving(left: PromiseWithResolvers<void>): Promise<void> {
     await saveStandbySettings(this.#deps.disk)
     await this.#clearState()

@@ -73,7 +73,10 @@ export class OperatorSocket implements AsyncDisposable {
   }
 }
 
-/** Node cannot look up a group by name, and the group may come from a directory service. */
+/**
+ * Changes the group of a file by running `chgrp`. Node cannot look up a group by name, and the
+ * group may come from a directory service.
+ */
 async function setGroup(path: string, group: string): Promise<void> {
   const { code, errors, ending } = await runProgram('chgrp', ['--', group, path], { isBrief: true })
   if (code === 0) return
