@@ -2,7 +2,10 @@
 //
 // marker (1 byte) | token (16)
 
-/** The first byte of a TLS handshake is 22, so the two cannot be confused. */
+/**
+ * The first byte of a detour connection. The first byte of a TLS handshake is 22, so the two cannot
+ * be confused.
+ */
 export const detourMarker = 0xd7
 /** The size of a token. Outside a frame or a preface, tokens are in hexadecimal. */
 export const detourTokenBytes = 16

@@ -18,7 +18,10 @@ import {
 
 const maxErrorTextLength = 256
 
-/** A client chooses host names and subjects, and a worker can report any text. */
+/**
+ * Makes a text of an error row printable, and cuts it to the limit. A client chooses host names and
+ * subjects, and a worker can report any text.
+ */
 const errorText = z
   .string()
   .overwrite((value) => asData(printable(value)).slice(0, maxErrorTextLength))
@@ -46,7 +49,7 @@ const counts = (length: number) => z.array(count).length(length).readonly()
 
 const trafficCount = z.object({
   opened: count,
-  /** Gauge: open now. */
+  /** Gauge: the connections or flows that are open now. */
   open: count,
   /** Connections that never reached a task. */
   failed: count,
@@ -66,16 +69,19 @@ const httpCount = z.object({
   latencySumMs: count,
   /** Responses, indexed by the first digit of the status code. */
   statusClasses: counts(6),
-  /** One bucket for each of `latencyBoundsMs`, plus one for the rest. Not cumulative. */
+  /**
+   * A histogram of response times, with one bucket for each of `latencyBoundsMs` and one for the
+   * rest. It is not cumulative.
+   */
   latencies: counts(latencyBoundsMs.length + 1),
-  /** In the order of `failureKinds`. */
+  /** Failed requests by cause, in the order of `failureKinds`. */
   failures: counts(failureKinds.length),
 })
 
 const peerCount = z.object({
   /** Streams and UDP flows that either side opened. */
   opened: count,
-  /** Gauge: open now. */
+  /** Gauge: the streams and flows that are open now. */
   open: count,
   /** Streams that were refused with a GONE frame. */
   gone: count,
@@ -87,13 +93,16 @@ const peerCount = z.object({
 })
 
 const networkCount = z.object({
-  /** From and to other nodes. A TCP packet of up to 64 KiB that the kernel segments counts once. */
+  /**
+   * Packets from other nodes; `packetsOut` counts the packets to them. A TCP packet of up to 64 KiB
+   * that the kernel segments counts once.
+   */
   packetsIn: count,
   packetsOut: count,
-  /** The size of the IP packets. */
+  /** The total size of the IP packets received; `bytesOut` counts the packets sent. */
   bytesIn: count,
   bytesOut: count,
-  /** In the order of `dropReasons`. */
+  /** Dropped packets by cause, in the order of `dropReasons`. */
   drops: counts(dropReasons.length),
 })
 
@@ -109,14 +118,20 @@ export type PeerCount = Readonly<z.infer<typeof peerCount>>
 export type KeyedHttpCount = HttpCount & { readonly id: string }
 
 const id = z.string().max(256)
-/** More than `dnsResults`, which another release may extend. */
+/**
+ * Maximum number of keys in the counts of DNS queries. It exceeds the length of `dnsResults`, which
+ * another release may extend.
+ */
 const maxDnsResults = 64
 
 const refusalCount = z.object({
   /** A `RefusalReason`. Another build may have others. */
   reason: id,
   count,
-  /** The wall-clock time of the last one, and its client's address or its peer's node id. */
+  /**
+   * The wall-clock time of the last refusal. `lastSource` is its client's address or its peer's
+   * node id.
+   */
   lastAtMs: count,
   lastSource: id,
 })
@@ -129,7 +144,7 @@ export const loadCountsSchema = z.object({
   bound: z.enum(capacityBounds),
   /** Gauge: the memory that large request heads count as. */
   headBytes: count,
-  /** Only the reasons that have occurred. */
+  /** What the limits have refused, with an entry only for each reason that has occurred. */
   refusals: z.array(refusalCount).max(64).readonly(),
 })
 
@@ -138,7 +153,9 @@ export type RefusalCount = Readonly<z.infer<typeof refusalCount>>
 /** How full the ingress is, and what its limits have refused. */
 export type LoadCounts = Readonly<z.infer<typeof loadCountsSchema>>
 
-/** A list has room for `limit` series and the one named `othersId`. */
+/**
+ * Returns the schema of a list with room for `limit` series, and for the series named `othersId`.
+ */
 const seriesList = <Series extends z.ZodType>(series: Series, limit: number) =>
   z
     .array(series)
@@ -206,9 +223,14 @@ export const ingressCountsSchema = z.object({
   versions: versionCountsSchema.exactOptional(),
   /** The traffic of services that sleep or scale, by their ids. Absent if there is none. */
   loads: serviceLoadsSchema.exactOptional(),
-  /** Absent until a worker has reported. */
+  /**
+   * How full the ingress is, and what its limits have refused. Absent until a worker has reported.
+   */
   load: loadCountsSchema.exactOptional(),
-  /** Only the errors since the previous report, so that a quiet ingress sends none. */
+  /**
+   * The requests and handshakes that have failed since the previous report, so that a quiet ingress
+   * sends none.
+   */
   errors: ingressErrorsSchema.exactOptional(),
   /** The servers outside the cluster that fail their health checks. Absent if there is none. */
   failingServers: z

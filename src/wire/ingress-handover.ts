@@ -37,7 +37,8 @@ export type Activation = z.infer<typeof activation>
 export const encodeActivation = (content: Activation): string => `serve\n${JSON.stringify(content)}`
 
 /**
- * The inverse of `encodeActivation`. The first line alone stands for no descriptors.
+ * Parses the text of `encodeActivation`, and assigns the received descriptors to the control socket
+ * and the inherited addresses. The first line alone stands for no descriptors.
  *
  * @param receive - Returns the descriptors. It is called only if some are expected.
  * @throws Error if the text is malformed.

@@ -22,8 +22,9 @@ import { networkDeltaSchema, networkTableSchema, validItems } from './network-ta
 import { maxAccessTextLength } from './access-text.ts'
 
 /**
- * Increases when the daemon gains a message that older ingresses reject. The daemon replaces an
- * ingress of another revision, even of the same version.
+ * The revision of the control protocol between the daemon and the ingress. It increases when the
+ * daemon gains a message that older ingresses reject. The daemon replaces an ingress of another
+ * revision, even of the same version.
  */
 export const controlRevision = 10
 
@@ -40,7 +41,7 @@ export const defaultShutdownTimeoutMs = 10_000
 export interface ResolverQuery {
   readonly pid: number
   readonly host: string
-  /** In Base64. */
+  /** The DNS message, in Base64. */
   readonly message: string
 }
 
@@ -215,7 +216,9 @@ const edgeUpstream: z.ZodType<EdgeUpstreamConfig> = listenerIdentity.extend({
   control: control.exactOptional(),
 })
 
-/** An invalid upstream is left out, so that only its routes fail. */
+/**
+ * Validates the edge's upstreams. An invalid upstream is left out, so that only its routes fail.
+ */
 const edgeUpstreams = validItems(edgeUpstream)
 
 const routes = z.array(z.looseObject({ name: z.string(), entryPoints: z.array(z.string()) }))
@@ -226,7 +229,10 @@ const edgeOutline = z.object({
   udp: routes,
 })
 
-/** The compiler has validated rules and middlewares, and a worker builds each route on its own. */
+/**
+ * Validates only the outline of the edge's routes. The compiler has validated rules and
+ * middlewares, and a worker builds each route on its own.
+ */
 const edge = z.custom<EdgeRoutes>((value) => edgeOutline.safeParse(value).success)
 
 const tableFields = z.object({
@@ -285,7 +291,10 @@ export const toIngressSchema = z.discriminatedUnion('kind', [
   z.object({ kind: z.literal('networks-changed'), change: networkDeltaSchema }),
   /** Certificates that precede those of the next `edge-credentials`, as all may not fit a message. */
   z.object({ kind: z.literal('edge-certificates'), certificates: z.array(edgeCertificateSchema) }),
-  /** It holds private keys, and is never saved or logged. Null while the edge is disabled. */
+  /**
+   * Sets the edge's certificates and keys, which are null while the edge is disabled. The message
+   * holds private keys, and is never saved or logged.
+   */
   z.object({
     kind: z.literal('edge-credentials'),
     version: count,
@@ -296,8 +305,9 @@ export const toIngressSchema = z.discriminatedUnion('kind', [
   /** The daemon has added an address to the machine, which needs sockets before it is announced. */
   z.object({ kind: z.literal('address-added') }),
   /**
-   * The daemon uses the way to a peer, or doubts it. An idle tunnel to the peer gets a PING now.
-   * `hasTimedOut`: a handshake of the daemon has timed out, so the path may lose large packets.
+   * Asks the ingress to send a PING now on an idle tunnel to a peer, because the daemon uses the
+   * path to that peer or doubts it. `hasTimedOut`: a handshake of the daemon has timed out, so the
+   * path may lose large packets.
    */
   z.object({ kind: z.literal('probe-peer'), node, hasTimedOut: z.boolean().exactOptional() }),
   /** For the next minute, the timeouts and retries of tunnels take `factor` times as long. */
@@ -324,7 +334,10 @@ export const toIngressSchema = z.discriminatedUnion('kind', [
   }),
   /** Leave the sockets to the successor, and exit after the last connection or `limitMs`. */
   z.object({ kind: z.literal('retire'), limitMs: z.number().nonnegative() }),
-  /** `limitMs` is the time for open connections to drain. Default: `defaultShutdownTimeoutMs`. */
+  /**
+   * Tells the ingress to exit. `limitMs` is the time for open connections to drain. Default:
+   * `defaultShutdownTimeoutMs`.
+   */
   z.object({
     kind: z.literal('shutdown'),
     graceful: z.boolean(),
@@ -332,11 +345,14 @@ export const toIngressSchema = z.discriminatedUnion('kind', [
   }),
 ])
 
-/** Text from the ingress reaches this node's record, the log and terminals. */
+/**
+ * Shortens a text from the ingress and replaces its control characters, because it reaches this
+ * node's record, the log and terminals.
+ */
 const reportedText = z
   .string()
   .transform((text) => truncateProblem(text, 512).replace(/\p{Cc}/gu, ' '))
-/** TCP and UDP on every port. */
+/** Maximum number of ports in a `port-conflicts` message: TCP and UDP on every port. */
 const maxReportedPorts = 2 * 65_535
 
 const bindState = z.object({
@@ -366,7 +382,10 @@ export const fromIngressSchema = z.discriminatedUnion('kind', [
     /** The sockets that a successor can take over. */
     sockets: z.array(heldAddressSchema).readonly(),
     isRetired: z.boolean(),
-    /** Absent if no launcher has started it. */
+    /**
+     * The restrictions that the launcher applied to the ingress. Absent if no launcher has started
+     * it.
+     */
     confinement: z
       .object({
         landlock: count,
@@ -387,10 +406,13 @@ export const fromIngressSchema = z.discriminatedUnion('kind', [
     id: count,
     query: z.object({ pid: z.int(), host: reportedText, message: z.string().max(90_000) }),
   }),
-  /** An `AccessText`. One that the daemon has not taken is sent again after the next `hello`. */
+  /**
+   * Lines for the access log; see `AccessText`. Lines that the daemon has not taken are sent again
+   * after the next `hello`.
+   */
   z.object({
     kind: z.literal('access-text'),
-    /** In UTF-8 and Base64, because escaping the quotes of the lines costs more. */
+    /** The lines, as UTF-8 in Base64, because escaping their quotes costs more. */
     encoded: z.string().max(4 * maxAccessTextLength),
     dropped: count,
   }),
@@ -425,7 +447,10 @@ export const fromIngressSchema = z.discriminatedUnion('kind', [
   }),
   /** The open connections of a draining task. First sent once no node routes to it any more. */
   z.object({ kind: z.literal('open-connections'), task: z.string(), open: count }),
-  /** `log` has the JSON lines that the ingress logged since the last message, if any. */
+  /**
+   * The periodic report of the ingress's counters. `log` has the JSON lines that the ingress logged
+   * since the last message, if any.
+   */
   z.object({
     kind: z.literal('counters'),
     counts: ingressCountsSchema,
@@ -435,7 +460,7 @@ export const fromIngressSchema = z.discriminatedUnion('kind', [
   z.object({ kind: z.literal('wake'), serviceId: z.string().max(64) }),
   /** The ingress has stopped accepting and exits soon. Unless the daemon asked, a signal did. */
   z.object({ kind: z.literal('stopping') }),
-  /** The ingress has already logged the warning, with `facts` as its fields. */
+  /** A warning that the ingress has already logged, with `facts` as its fields. */
   z.object({
     kind: z.literal('warning'),
     message: z.string(),

@@ -109,7 +109,7 @@ export const refusalReasons = [
 
 export type RefusalReason = (typeof refusalReasons)[number]
 
-/** The values of `CapacityBound`. */
+/** The resources that can limit the capacity of an ingress. */
 export const capacityBounds = ['descriptors', 'memory', 'threads'] as const
 
 /** What determines the capacity of an ingress. */
@@ -159,7 +159,10 @@ export function parseListenerKey(id: string): SeriesKey | null {
   return { serviceId, protocol, port: Number(port), task }
 }
 
-/** Fits reasons, by the ids of their servers, into `IngressCounts`. */
+/**
+ * Converts a map from server ids to health check failures to the field `failingServers` of
+ * `IngressCounts`, within its limits.
+ */
 export function failingServersOf(failures: ReadonlyMap<string, string>): {
   readonly failingServers?: readonly (readonly [server: string, why: string])[]
 } {

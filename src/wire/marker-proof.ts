@@ -27,7 +27,10 @@ export function proveMarker(node: NodeId, marker: VolumeMarker, secret: string):
   }
 }
 
-/** Each pass of the leader asks again, and a verification takes about 0.2 ms. */
+/**
+ * Caches the result of verifying each record's proof. Each pass of the leader asks again, and a
+ * verification takes about 0.2 ms.
+ */
 const verdicts = new WeakMap<VolumeRecord, { readonly node: NodeId; readonly isValid: boolean }>()
 
 /** Whether the proof in a record was made for `node`, with the secret of its key. It never throws. */

@@ -36,7 +36,10 @@ const maxSubnets = 256
 const maxNames = 256
 
 const text = z.string().max(maxTextLength)
-/** A text that operators read. A line break in it could pass for a line of meshd's own. */
+/**
+ * Validates a text that operators read, and makes it printable. A line break in it could pass for a
+ * line of meshd's own.
+ */
 const line = text.overwrite(printable)
 const idText = z.string().regex(/^[0-9a-z]{1,64}$/)
 const count = z.int().nonnegative()
@@ -112,7 +115,7 @@ const edgeContainerRecord: z.ZodType<EdgeContainerRecord> = z.object({
   obstacle: z.enum(containerObstacles).exactOptional(),
 })
 
-/** Decodes the value of an `edge/container/<id>` record, like `decodeTaskRecord`. */
+/** Decodes the value of an `edge/container/<id>` record. Returns null if it is invalid. */
 export const decodeEdgeContainerRecord = (json: Json): EdgeContainerRecord | null =>
   edgeContainerRecord.safeParse(json).data ?? null
 
@@ -125,7 +128,7 @@ const transferRecord: z.ZodType<TransferRecord> = z.object({
   isInterrupted: z.boolean().exactOptional(),
 })
 
-/** Decodes the value of a `transfer/<id>` record, like `decodeTaskRecord`. */
+/** Decodes the value of a `transfer/<id>` record. Returns null if it is invalid. */
 export const decodeTransferRecord = (json: Json): TransferRecord | null =>
   transferRecord.safeParse(json).data ?? null
 
@@ -151,7 +154,7 @@ const addressRecord: z.ZodType<AddressRecord> = z.object({
   isIngressSilent: z.literal(true).exactOptional(),
 })
 
-/** Decodes the value of an `address/<IP address>` record, like `decodeTaskRecord`. */
+/** Decodes the value of an `address/<IP address>` record. Returns null if it is invalid. */
 export const decodeAddressRecord = (json: Json): AddressRecord | null =>
   addressRecord.safeParse(json).data ?? null
 
@@ -209,7 +212,10 @@ const nodeDescription: z.ZodType<NodeDescription> = z.object({
   MeshVersion: text.exactOptional(),
 })
 
-/** Up to the year 9999, which is the last that a certificate can name. */
+/**
+ * Validates a Unix time in milliseconds, up to the year 9999, which is the last that a certificate
+ * can name.
+ */
 const timeMs = count.max(253_402_300_799_000)
 
 const nodeRecord: z.ZodType<NodeRecord> = z.object({
@@ -264,7 +270,7 @@ export const decodeNodeRecord = (json: Json): NodeRecord | null =>
 export const decodeContainerRecord = (json: Json): ContainerRecord | null =>
   containerRecord.safeParse(json).data ?? null
 
-/** Decodes the value of a `volume/<name>` record, like `decodeTaskRecord`. */
+/** Decodes the value of a `volume/<name>` record. Returns null if it is invalid. */
 export const decodeVolumeRecord = (json: Json): VolumeRecord | null =>
   volumeRecord.safeParse(json).data ?? null
 

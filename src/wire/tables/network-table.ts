@@ -14,20 +14,32 @@ export interface NetworkTable {
   /** The index of the catalog that its networks, services and tasks come from. */
   readonly catalogIndex?: number
   readonly self: NodeId
-  /** Only on the way through the ingress: it shows the next daemon that the table is genuine. */
+  /**
+   * The daemon's signature, present only in the copy that the ingress holds. It shows the next
+   * daemon that the table is genuine.
+   */
   readonly signature?: string
   /** The engine's `dns`: the servers for endpoints without their own. Default: those of the host. */
   readonly nameServers?: readonly string[]
-  /** Only while the edge runs on other nodes than this one: their IPv4 addresses. */
+  /**
+   * The IPv4 addresses of the edge's nodes. Present only while the edge runs on other nodes than
+   * this one.
+   */
   readonly edgeAddresses?: readonly string[]
-  /** The networks that this node needs: those of its tasks, and all attachable ones. By name. */
+  /**
+   * The networks that this node needs, sorted by name: the networks of its tasks, and all
+   * attachable networks.
+   */
   readonly networks: readonly OverlayNetwork[]
 }
 
 /** One overlay network with all its members, on any node. */
 export interface OverlayNetwork extends OverlayIdentity {
   readonly isAttachable: boolean
-  /** Every address in a node's range belongs to that node, even before it is in `endpoints`. */
+  /**
+   * Each node's block of addresses for stand-alone containers. Every address in a node's range
+   * belongs to that node, even before it is in `endpoints`.
+   */
   readonly ranges: readonly NodeRange[]
   readonly endpoints: readonly NetworkEndpoint[]
   readonly services: readonly NetworkService[]
@@ -36,13 +48,14 @@ export interface OverlayNetwork extends OverlayIdentity {
 /** The block from which a node's engine gives addresses to stand-alone containers. */
 export interface NodeRange {
   readonly node: NodeId
-  /** CIDR. */
+  /** The block of addresses, as CIDR. */
   readonly range: string
 }
 
 /**
- * Packets are forwarded to and from an endpoint in every state but `down`. Only a `ready` one is
- * behind a virtual IP. DNS also has those that `awaits` selects.
+ * The state of a task or container on an overlay network. Packets are forwarded to and from an
+ * endpoint in every state but `down`. Only a `ready` one is behind a virtual IP. DNS also has those
+ * that `awaits` selects.
  *
  * - `starting`: the task is assigned, but does not run yet, is not healthy or does not listen.
  * - `draining`: the task is about to stop. Its open connections continue.
@@ -56,14 +69,14 @@ export interface NetworkEndpoint {
   /** The task id, or the container id of a stand-alone container. The same on all its networks. */
   readonly id: string
   readonly node: NodeId
-  /** IPv4, without a prefix length. */
+  /** Its IPv4 address on the network, without a prefix length. */
   readonly address: string
   readonly state: EndpointState
   /** This node has no working tunnel to its node, although other nodes may. Only for a task. */
   readonly isUnreachable?: boolean
   /** Only in the state `starting`, once its container runs: why it is not ready yet. */
   readonly awaits?: StartCondition
-  /** Absent for a stand-alone container. */
+  /** The id of the task's service. Absent for a stand-alone container. */
   readonly serviceId?: string
   /** Its DNS names. The first is the container's name, which PTR queries return. */
   readonly names: readonly string[]
@@ -92,7 +105,10 @@ export interface NetworkService {
   readonly canary?: { readonly percent: number; readonly tasks: readonly string[] }
   /** The virtual IP leads no new connection to this task, which is about to move. */
   readonly withdrawnTask?: string
-  /** `mesh.sleep`. The name resolves without tasks, and a connection to the virtual IP wakes it. */
+  /**
+   * The idle time after which the service sleeps (`mesh.sleep`). Its name then resolves without
+   * tasks, and a connection to the virtual IP wakes it.
+   */
   readonly sleepsAfterMs?: number
 }
 

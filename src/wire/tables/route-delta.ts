@@ -71,5 +71,8 @@ export function applyRouteDelta(
   return { ...table, edge, edgeUpstreams: [...unchanged, ...changed] }
 }
 
-/** A port has at most one listener for each protocol. */
+/**
+ * Returns a number that identifies a listener: its port, negated for UDP. A port has at most one
+ * listener for each protocol.
+ */
 const portKeyOf = ({ protocol, port }: ListenerPort): number => (protocol === 'udp' ? -port : port)

@@ -23,7 +23,10 @@ export interface RouteTable {
   readonly localTasks: readonly LocalTask[]
   /** The availability of this node is `drain`, so the edge's `/ping` fails. */
   readonly isDraining?: boolean
-  /** Absent while the edge is disabled. Each entry point also has an entry in `listeners`. */
+  /**
+   * The edge's entry points and routes. Absent while the edge is disabled. Each entry point also
+   * has an entry in `listeners`.
+   */
   readonly edge?: EdgeRoutes
   /** The upstreams that the edge's routes name. */
   readonly edgeUpstreams?: readonly EdgeUpstreamConfig[]
@@ -34,20 +37,29 @@ export interface EdgeUpstreamConfig {
   /** Identifies it across tables. It differs from the key of every published port. */
   readonly key: string
   readonly protocol: 'tcp' | 'udp'
-  /** If several services share a Traefik service name, the oldest of them. */
+  /**
+   * The id of the tasks' service. If several services share a Traefik service name, it is the
+   * oldest of them.
+   */
   readonly serviceId: string
   readonly serviceName: string
   /** The target port of the current spec. Each endpoint has its own. */
   readonly port: number
   /** How HTTP requests are sent to the tasks. */
   readonly scheme: 'http' | 'https' | 'h2c'
-  /** For `https`. Absent if the task's certificate is not verified. */
+  /**
+   * For `https`: the name and the CA against which the task's certificate is verified. Absent if it
+   * is not verified.
+   */
   readonly verification?: { readonly serverName?: string; readonly caPem?: string }
   /** For `https`: replaces the name of the service or server as SNI, also without verification. */
   readonly serverName?: string
-  /** For the endpoints that have a `server`. */
+  /**
+   * The active health check of the servers outside the cluster, which are the endpoints with a
+   * `server`.
+   */
   readonly healthCheck?: ServerHealthCheck
-  /** Only the route and upstream options apply. */
+  /** Load balancing, timeouts and limits. Only the `RouteOptions` and `UpstreamOptions` apply. */
   readonly options: IngressOptions
   /** The tasks, and after them the servers outside the cluster. */
   readonly endpoints: readonly Endpoint[]
@@ -94,9 +106,12 @@ export interface ListenerConfig {
   readonly entryPoint?: string
   /** Why the port must stay closed, for operators. Other listeners are not affected. */
   readonly error?: string
-  /** For diagnosis. Absent if every running task has accepted a connection. */
+  /**
+   * The running tasks whose target port has accepted no connection yet, for diagnosis. Absent if
+   * there is none.
+   */
   readonly closedTargets?: ClosedTargets
-  /** For diagnosis. Where the tasks find the client's address. */
+  /** Where the tasks find the client's address. It is only for diagnosis. */
   readonly clientAddress?: ClientAddressMode
 }
 
@@ -136,15 +151,18 @@ export interface Endpoint {
   /** Identifies the task's assignment. The task's node rejects a dial for another generation. */
   readonly generation: number
   readonly targetPort: number
-  /** Overrides the listener's option for a task of an older spec. */
+  /** The PROXY protocol version for a task of an older spec. It overrides the listener's option. */
   readonly proxyProtocol?: UpstreamOptions['proxyProtocol']
-  /** False while its node is degraded: suspect, or dead with a data path that still responds. */
+  /**
+   * Whether the load balancer favours this task. False while its node is degraded: suspect, or dead
+   * with a data path that still responds.
+   */
   readonly preferred: boolean
-  /** Its service prefers a site, and it is on a node of another one than this node's. */
+  /** Whether the task is on another site than this node, and its service prefers the local site. */
   readonly isOffSite?: boolean
   /** It has the new version of a `TrafficSplit`. */
   readonly isCanary?: boolean
-  /** For its name in logs; absent for a task of a global service. */
+  /** The task's slot, for its name in logs. Absent for a task of a global service. */
   readonly slot?: number
   /** The id of the network that the edge dials from, if one is chosen. A change ends pooling. */
   readonly network?: string
@@ -160,7 +178,7 @@ export interface Endpoint {
 /** Another node, to which the ingress keeps tunnels. */
 export interface Peer {
   readonly node: NodeId
-  /** For logs. */
+  /** The node's name, for logs. */
   readonly hostname?: string
   /** `host:port` of its data path. */
   readonly address: string
@@ -197,13 +215,16 @@ export interface LocalTask {
   readonly edgeHost?: string
   /** Its addresses on overlay networks → their gateways, from which alone the host reaches them. */
   readonly gateways?: Readonly<Record<string, string>>
-  /** Absent if the task is always dialled from the address of its gateway. */
+  /**
+   * Where the task may be dialled from the client's own address. Absent if it is always dialled
+   * from the address of its gateway.
+   */
   readonly transparent?: TransparentTargets
 }
 
 /** Where a task may be dialled from the client's own address. */
 export interface TransparentTargets {
-  /** Target ports. */
+  /** The target ports on which the task sees the client's own address. */
   readonly ports: readonly number[]
   /** The CIDRs of the task's networks. A client in one of them cannot keep its address. */
   readonly subnets: readonly string[]

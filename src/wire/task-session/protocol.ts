@@ -8,7 +8,10 @@ export const sessionProtocol = 'mesh-task/1'
 /** The trailer of `POST /start` with the command's exit code. */
 export const exitCodeTrailer = 'exit-code'
 
-/** The trailer in its place if the exit code is unknown: the reason, percent-encoded. */
+/**
+ * The trailer that replaces `exitCodeTrailer` if the exit code is unknown. It holds the reason,
+ * percent-encoded.
+ */
 export const errorTrailer = 'error'
 
 /** The error code for a task that does not run, so that a client can look for its successor. */
@@ -35,12 +38,15 @@ export interface TerminalSize {
 /** The body of `POST /start`. The fields are those of Docker's `ExecConfig`. */
 export interface ExecSpec {
   readonly Cmd: readonly string[]
-  /** `NAME=value`, or `NAME` to unset it. */
+  /** Changes to the task's environment: `NAME=value`, or `NAME` to unset a variable. */
   readonly Env: readonly string[]
-  /** Empty for that of the task, as is `WorkingDir`. */
+  /**
+   * The user who runs the command. Empty selects the task's user, and an empty `WorkingDir` the
+   * task's directory.
+   */
   readonly User: string
   readonly WorkingDir: string
   readonly AttachStdin: boolean
-  /** Null for a command without a terminal. */
+  /** The initial size of the command's terminal, or null for no terminal. */
   readonly Terminal: TerminalSize | null
 }
