@@ -16,9 +16,9 @@ import type { EngineVolumes } from './engine-volumes.ts'
  */
 export interface ContainerEngine {
   readonly kind: 'docker' | 'process'
-  /** Absent if the engine ignores networks. */
+  /** The operations on the engine's networks. Absent if the engine ignores networks. */
   readonly networks?: EngineNetworks
-  /** Absent if the engine has no mounts. */
+  /** The operations on the engine's volumes. Absent if the engine has no mounts. */
   readonly volumes?: EngineVolumes
   /** Returns the engine's version and resources. The agent also uses it as a health check. */
   describe(): Promise<EngineDescription>
@@ -44,7 +44,7 @@ export interface ContainerEngine {
   ): Promise<void>
   /** Removes a container. Succeeds if it does not exist. */
   remove(id: string): Promise<void>
-  /** Returns null if there is no such container. */
+  /** Returns a container's current state, or null if there is no such container. */
   inspect(id: string): Promise<ContainerState | null>
   /**
    * Lists the containers of this node's tasks, running or not. It is one request, and a container
@@ -94,7 +94,7 @@ export interface CreateObserver {
 
 /** The images that were pushed to the cluster, which an engine gets from this node's daemon. */
 export interface PushedImages {
-  /** Returns null if a spec's image was not pushed. */
+  /** Returns from where the engine can pull a spec's image, or null if the image was not pushed. */
   locate(reference: string): Promise<PushedImageSource | null>
 }
 
@@ -102,7 +102,7 @@ export interface PushedImages {
 export interface PushedImageSource {
   /** The reference to pull and to run, with a digest. */
   readonly local: string
-  /** It must not be logged. */
+  /** The credentials for the pull, as the value of `X-Registry-Auth`. They must not be logged. */
   readonly registryAuth: string
   /** Why the daemon could not serve a blob, which the engine's error does not tell; or null. */
   readonly failure: () => string | null
@@ -126,7 +126,7 @@ export interface EngineDescription {
 /** Everything that an engine needs to create the container of one task. */
 export interface ContainerRequest {
   readonly taskId: string
-  /** `service.slot.taskid`, Swarm's naming. */
+  /** The container's name, which is `service.slot.taskid` as in Swarm. */
   readonly name: string
   readonly image: string
   /** A tag that the engine already has is not pulled again. */
@@ -167,13 +167,16 @@ export interface ContainerRequest {
   }[]
   /** Those of `localNetworks` that the engine must create if it lacks them. */
   readonly scopedNetworks?: Task['LocalNetworks']
-  /** Passed to the task as environment variables; see `identityEnv`. */
+  /**
+   * The task's id, slot, node and service, which it gets as environment variables; see
+   * `identityEnv`.
+   */
   readonly identity: Readonly<Record<'task' | 'slot' | 'node' | 'service', string>>
 }
 
 /** A task's place on an overlay network, whose bridge network the engine already has. */
 export interface OverlayAttachment extends OverlayIdentity {
-  /** IPv4, without a prefix length. */
+  /** The task's IPv4 address on the network, without a prefix length. */
   readonly address: string
 }
 

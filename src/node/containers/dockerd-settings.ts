@@ -18,7 +18,7 @@ export interface EngineDns {
 /** What a running dockerd was started with. */
 export interface DockerdSettings {
   readonly dns: EngineDns
-  /** False with `iptables: false`. */
+  /** Whether dockerd manages firewall rules. False with `iptables: false`. */
   readonly hasFirewallRules: boolean
   /** The paths of the unix sockets that it was told to open. */
   readonly sockets: readonly string[]
@@ -72,12 +72,15 @@ export function parseDockerdSettings(args: readonly string[], file: string): Doc
 
 interface DockerdProcess {
   readonly pid: string
-  /** It tells the process from a later one with the same pid. */
+  /** The start time of the process, which tells it from a later process with the same pid. */
   readonly startTime: string
   readonly settings: DockerdSettings
 }
 
-/** Leaves threads of the pool to the disk writes of the daemon. */
+/**
+ * How many entries of `/proc` are read at a time. It leaves threads of the pool to the disk writes
+ * of the daemon.
+ */
 const maxConcurrentReads = 2
 
 /**
@@ -96,7 +99,10 @@ export class DockerdSettingsReader {
     this.#onRead = onRead
   }
 
-  /** Returns null if no dockerd runs, or if it is in another PID or network namespace. Never rejects. */
+  /**
+   * Returns the settings of the running dockerd, or null if none runs, or if it is in another PID
+   * or network namespace. It never rejects.
+   */
   read(): Promise<DockerdSettings | null> {
     this.#reading ??= this.#read().finally(() => (this.#reading = null))
     return this.#reading
@@ -122,7 +128,10 @@ const plain = (path: string): string => path.replace(/^\/var\/run\//, '/run/')
 
 const readText = (path: string): Promise<string> => readFile(path, 'utf8').catch(() => '')
 
-/** Returns field 22 of proc_pid_stat(5), or null unless the process is a live dockerd. */
+/**
+ * Returns the start time of a process (field 22 of proc_pid_stat(5)), or null unless it is a live
+ * dockerd.
+ */
 async function startTimeOf(pid: string): Promise<string | null> {
   const fields = /^\d+ \(dockerd[\w-]*\) ([^Z].*)/.exec(await readText(`/proc/${pid}/stat`))?.[1]
   return fields?.split(' ')[19] ?? null
@@ -149,7 +158,10 @@ const namespacesOf = async (of: string): Promise<string> => {
   return (await Promise.all(links)).join()
 }
 
-/** Any user or container can run a dockerd, and must not choose the name servers of all tasks. */
+/**
+ * Whether a process runs as root in this daemon's network and PID namespaces. Any user or container
+ * can run a dockerd, and must not choose the name servers of all tasks.
+ */
 async function isHostProcess(pid: string): Promise<boolean> {
   const isRoot = /^Uid:\s+0\s+0\s/m.test(await readText(`/proc/${pid}/status`))
   return isRoot && (await namespacesOf(pid)) === (await namespacesOf('self'))

@@ -2,7 +2,7 @@
 export interface BridgeNetwork {
   readonly overlayId: string
   readonly name: string
-  /** CIDR. */
+  /** The overlay's subnet, as CIDR. */
   readonly subnet: string
   readonly gateway: string
   /** The CIDR from which the engine gives addresses to containers that do not bring their own. */
@@ -14,7 +14,7 @@ export interface BridgeNetwork {
 export interface EngineNetwork {
   readonly id: string
   readonly name: string
-  /** CIDRs of either address family. */
+  /** Its subnets, as CIDRs of either address family. */
   readonly subnets: readonly string[]
   /** The name of its Linux bridge. Null for other drivers. */
   readonly device: string | null

@@ -17,7 +17,7 @@ export interface NewVolumeSettings {
 export interface VolumeUser {
   readonly id: string
   readonly name: string
-  /** Empty if it is no task. */
+  /** The id of the container's task. Empty if the container is not a task. */
   readonly taskId: string
   /** It is a task of this node. */
   readonly isOwnTask: boolean
@@ -33,11 +33,14 @@ export interface EngineVolumes {
   dataRoot(): Promise<string>
   /** The names of the local driver's volumes, without the anonymous ones. */
   list(): Promise<readonly string[]>
-  /** Returns null if there is no such volume. */
+  /** Returns a volume's driver, options and labels, or null if there is no such volume. */
   inspect(name: string): Promise<EngineVolume | null>
   /** Creates a volume of the local driver. An existing one is left as it is. */
   create(name: string, settings: NewVolumeSettings): Promise<void>
-  /** The engine refuses while any container refers to the volume. A missing one is no error. */
+  /**
+   * Removes a volume. The engine refuses while any container refers to it. A missing volume is no
+   * error.
+   */
   remove(name: string): Promise<void>
   /** Lists the users of any of the volumes, also those that are not tasks. A path selects the bind mounts in, at or above it. */
   usersOf(names: readonly string[]): Promise<readonly VolumeUser[]>

@@ -19,12 +19,21 @@ export class EngineStoppedError extends Error {
 }
 
 const systemctlTimeoutMs = 3000
-/** The engine inherits its listener, so that is among its first descriptors. */
+/**
+ * How many of the engine's file descriptors are searched for its listener. The engine inherits the
+ * listener, so it is among the first.
+ */
 const maxDescriptors = 64
-/** `__SO_ACCEPTCON` in the column `Flags` of /proc/net/unix. */
+/**
+ * The value that marks a listening socket in the column `Flags` of /proc/net/unix
+ * (`__SO_ACCEPTCON`).
+ */
 const listeningFlags = '00010000'
 
-/** Only root may read the engine's descriptors. */
+/**
+ * Whether connections to the engine are checked at all. That needs systemd and root, because only
+ * root may read the engine's descriptors.
+ */
 const isGuarded = process.getuid?.() === 0 && existsSync('/run/systemd/system')
 const guards = new Map<string, ActivationGuard>()
 
@@ -60,7 +69,10 @@ interface Activation {
 
 class ActivationGuard {
   readonly #socketPath: string
-  /** Valid as long as the socket's file is the same. `activation` is null if systemd lacks it. */
+  /**
+   * The cached lookup of the unit that the socket starts. It is valid as long as the socket's file
+   * is the same. `activation` is null if systemd lacks the socket.
+   */
   #known: { readonly file: string; readonly activation: Activation | null } | null = null
   /** The engine's copy of the listening socket, as a link in /proc and its target. */
   #listener: { readonly link: string; readonly target: string } | null = null
@@ -70,13 +82,19 @@ class ActivationGuard {
     this.#socketPath = socketPath
   }
 
-  /** An engine closes its copy of the listener as the first step of a shutdown. */
+  /**
+   * Whether the engine still holds its copy of the listening socket. It closes that copy as the
+   * first step of a shutdown.
+   */
   isAccepting(): boolean {
     const listener = this.#listener
     return listener !== null && orNull(() => readlinkSync(listener.link)) === listener.target
   }
 
-  /** Callers at the same time share one answer. */
+  /**
+   * Asks systemd about the engine's unit, and throws `EngineStoppedError` if it is stopped. Callers
+   * at the same time share one answer.
+   */
   querySystemd(): Promise<void> {
     this.#pendingQuery ??= this.#query().finally(() => (this.#pendingQuery = null))
     return this.#pendingQuery

@@ -4,8 +4,8 @@ import type { LogFrame } from '#model/formats/log-frames.ts'
 import type { ExecSpec, TerminalSize } from '#wire/task-session/protocol.ts'
 
 /**
- * A running task. Its methods fail with an `EngineFault`, which is `engine/no-such-container` once
- * the task has ended.
+ * Runs commands in a running task, and connects to its ports. The methods fail with an
+ * `EngineFault`, which is `engine/no-such-container` once the task has ended.
  */
 export interface TaskAccess {
   /** Starts a command beside the task's own. It is ended when `signal` aborts. */
@@ -16,11 +16,20 @@ export interface TaskAccess {
 
 /** A command that runs in a task. */
 export interface TaskCommand {
-  /** Its end is the end of the command's input. It discards what the command no longer reads. */
+  /**
+   * The command's standard input. Ending the stream ends that input. It discards what the command
+   * no longer reads.
+   */
   readonly stdin: Writable
-  /** With a terminal, everything is on `stdout`. */
+  /**
+   * The command's output, as frames of `stdout` and `stderr`. With a terminal, everything is on
+   * `stdout`.
+   */
   readonly output: AsyncIterable<LogFrame>
   resize(size: TerminalSize): Promise<void>
-  /** Call after the output has ended. 126: the command cannot be run; 127: it was not found. */
+  /**
+   * Returns the command's exit code. Call it after the output has ended. 126 means that the command
+   * cannot be run, and 127 that it was not found.
+   */
   exitCode(): Promise<number>
 }

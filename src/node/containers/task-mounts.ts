@@ -8,9 +8,12 @@ import { parseMountInfo } from '#model/formats/mount-info.ts'
 export interface TaskMount {
   /** A process of the container, in this daemon's PID namespace. */
   readonly pid: number
-  /** Where the container has it. */
+  /** The path of the mount in the container. */
   readonly target: string
-  /** Those of all volumes and bind mounts of its spec. Their files belong to those. */
+  /**
+   * The container paths of all volumes and bind mounts of its spec. Files below another of these
+   * paths belong to that other mount.
+   */
   readonly targets: readonly string[]
 }
 
@@ -40,8 +43,9 @@ const mountsOf = async (process: number | 'self') =>
   parseMountInfo(await readFile(`/proc/${process}/mountinfo`, 'utf8').catch(() => ''))
 
 /**
- * Returns a folder in which the task has files, and which is another one on the host. It compares the
- * device and inode of the top folder, and of every mount point below it on either side.
+ * Finds a folder in which the task has files, but which is not the same folder as at that place on
+ * the host. It compares the device and inode of the top folder, and of every mount point below it
+ * on either side.
  *
  * @returns Null if there is none, or if the process has ended.
  */
@@ -51,6 +55,7 @@ export async function findHiddenFolder(
 ): Promise<{ readonly inTask: string; readonly onHost: string } | null> {
   const root = `/proc/${pid}/root`
   const mounts = await mountsOf(pid)
+
   // Only a mount point is free of links, which would resolve against the root of the host.
   const isPoint = (path: string): boolean => mounts.some(({ point }) => point === path)
   if (!isPoint(target)) {
@@ -61,6 +66,7 @@ export async function findHiddenFolder(
       ? null
       : { inTask: target, onHost: folder }
   }
+
   const real = await realpath(folder).catch(() => folder)
   const ofTask = targets.every(isPoint) ? mounts.filter(({ type }) => !virtualTypes.test(type)) : []
   const below = [
@@ -69,6 +75,7 @@ export async function findHiddenFolder(
       isBelow(point, real) ? relative(real, point) : [],
     ),
   ]
+
   const nested = targets.filter((it) => isBelow(it, target))
   for (const path of ['', ...new Set(below)].slice(0, maxComparedMounts)) {
     const inTask = join(target, path)

@@ -8,7 +8,7 @@ import type { ContainerRequest } from '../container-engine.ts'
 export interface NetworkAttachment {
   /** The network's name on the engine. */
   readonly network: string
-  /** IPv4. Absent if the engine chooses it. */
+  /** The container's IPv4 address on the network. Absent if the engine chooses it. */
   readonly address?: string
   readonly aliases?: readonly string[]
   readonly driverOpts?: Readonly<Record<string, string>>
@@ -18,7 +18,10 @@ export interface NetworkAttachment {
 
 /** The networks of a container. */
 export interface AttachmentPlan {
-  /** The first is its `NetworkMode`, and is where the ingress dials it. */
+  /**
+   * The networks to join, in order. The first is the container's `NetworkMode`, and is where the
+   * ingress dials it.
+   */
   readonly attachments: readonly [NetworkAttachment, ...NetworkAttachment[]]
   /** Its address on the task bridge, if it has one. */
   readonly bridgeAddress?: string
@@ -26,7 +29,10 @@ export interface AttachmentPlan {
 }
 
 const attachmentsLabel = 'mesh.attachments'
-/** Engine 28 and later order interfaces at random without it. Older ones ignore it. */
+/**
+ * The driver option that names a container's interface, such as `eth0`. Engine 28 and later order
+ * interfaces at random without it. Older engines ignore it.
+ */
 const interfaceOption = 'com.docker.network.endpoint.ifname'
 
 /**
@@ -68,6 +74,7 @@ export function planAttachments(
       ...(!predefinedNetworks.includes(name) && settings),
     })),
   ]
+
   const named = all.map((attachment, at) => {
     if (all.length === 1) return attachment
     return {
@@ -75,6 +82,7 @@ export function planAttachments(
       driverOpts: { [interfaceOption]: `eth${at}`, ...attachment.driverOpts },
     }
   })
+
   const [first = { network: 'none' }, ...others] = named
   return {
     attachments: [first, ...others],
@@ -100,11 +108,14 @@ export const attachmentsIn = (
 ): readonly NetworkAttachment[] =>
   JSON.parse(labels[attachmentsLabel] ?? '[]') as NetworkAttachment[]
 
-/** Like `attachmentsIn`, for an inspected container. */
+/** Reads the network attachments from the labels of an inspected container. */
 export const attachmentsOf = ({ Config }: ContainerInspectInfo): readonly NetworkAttachment[] =>
   attachmentsIn(Config.Labels)
 
-/** Returns `ContainerStatus.subnets` of a running container. */
+/**
+ * Returns the subnets of a running container's networks, for `ContainerStatus.subnets`. It is
+ * `0.0.0.0/0` if a network that the ingress does not dial may hold the default route.
+ */
 export function subnetsOf(info: ContainerInspectInfo): string[] {
   const cidrs = Object.values(info.NetworkSettings.Networks ?? {}).map(
     ({ IPAddress, IPPrefixLen }) => `${IPAddress}/${IPPrefixLen}`,

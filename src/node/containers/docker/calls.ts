@@ -9,9 +9,15 @@ import { engineFault, isEngineFault } from '../engine-fault.ts'
 
 /** Timeout of a request that does not wait for a container. */
 const callTimeoutMs = 15_000
-/** Short, because it bounds the time to detect a hung engine. */
+/**
+ * Timeout of a health check of the engine. It is short, because it bounds the time to detect a hung
+ * engine.
+ */
 const healthTimeoutMs = 5_000
-/** Ends, with the first timeout, before the 30 s after which the tasks of the node are replaced. */
+/**
+ * Timeout of a health check that follows a slow check. Together with the first timeout, it ends
+ * before the 30 s after which the tasks of the node are replaced.
+ */
 const slowHealthTimeoutMs = 20_000
 const maxJsonLineLength = 1024 * 1024
 
@@ -84,7 +90,7 @@ export class DockerCalls {
     return this.run((abortSignal) => this.docker.listNetworks({ ...options, abortSignal }))
   }
 
-  /** Returns null if the engine has no such container. */
+  /** Inspects a container. Returns null if the engine has no such container. */
   inspectContainer(idOrName: string): Promise<Docker.ContainerInspectInfo | null> {
     return this.find((abortSignal) => this.docker.getContainer(idOrName).inspect({ abortSignal }))
   }
@@ -96,7 +102,10 @@ export class DockerCalls {
   }
 }
 
-/** For a streaming request, dockerode keeps the engine's message only behind this prefix. */
+/**
+ * Matches the prefix that dockerode puts before the engine's error message. For a streaming
+ * request, it keeps the message nowhere else.
+ */
 const modemPrefix = /^\(HTTP code \d+\) .*? - /
 
 /**

@@ -135,7 +135,10 @@ export function summaryOf(info: ContainerInfo): ContainerSummary {
   }
 }
 
-/** Endpoint ids are new at every start and every `network connect`, so they reveal both. */
+/**
+ * Returns a text that changes with a container's run state, health and network endpoints. Endpoint
+ * ids are new at every start and every `network connect`, so they reveal those two events.
+ */
 function revisionOf(
   status: string,
   health: string | undefined,
@@ -153,9 +156,9 @@ function healthOf(status: string | undefined): ContainerState['health'] {
 const defaultHealthRetries = 3
 
 /**
- * Docker marks a container unhealthy when it is paused, and leaves that until a check passes. Only
- * failed checks count here. The revision then differs from a listing's, so the agent keeps inspecting:
- * no event follows if the checks do fail.
+ * Returns a container's health according to its checks. Docker marks a container unhealthy when it
+ * is paused, and leaves that until a check passes. Only failed checks count here. The revision then
+ * differs from a listing's, so the agent keeps inspecting: no event follows if the checks do fail.
  */
 function checkedHealthOf({ State, Config }: ContainerInspectInfo): ContainerState['health'] {
   if (State.Health?.Status !== 'unhealthy' || !State.Running) return healthOf(State.Health?.Status)
@@ -171,7 +174,10 @@ function lastHealthOutput(
   return line === null ? {} : { healthOutput: line }
 }
 
-/** Docker lists a binding once for IPv4 and once for IPv6, so duplicates are merged. */
+/**
+ * Returns the ports that the engine publishes on the host for a container. Docker lists a binding
+ * once for IPv4 and once for IPv6, so duplicates are merged.
+ */
 function hostPortsOf(info: ContainerInspectInfo): Pick<ContainerState, 'hostPorts'> {
   const found = new Map<string, HostModePort>()
   for (const [key, bindings] of Object.entries(info.NetworkSettings.Ports ?? {})) {
@@ -199,7 +205,10 @@ export function addressOf(info: ContainerInspectInfo): string | null {
   return first.network === 'host' ? '127.0.0.1' : (first.address ?? '')
 }
 
-/** Docker publishes nothing for these ports: the ingress dials the container directly. */
+/**
+ * Maps each target port of a container to its `address:port`. Docker publishes nothing for these
+ * ports: the ingress dials the container directly.
+ */
 function targetsOf(info: ContainerInspectInfo): Record<string, string> {
   const address = addressOf(info)
   const ports = info.Config.Labels?.[portsLabel] ?? ''

@@ -3,7 +3,9 @@
 import { connect } from 'node:net'
 import { withTimeout, type Clock } from '#mesh/base/clock.ts'
 
-/** A miss costs only a `GET /info`, so it can be short. */
+/**
+ * Longest wait for containerd's first bytes. A miss costs only a `GET /info`, so it can be short.
+ */
 const handshakeTimeoutMs = 500
 
 /**

@@ -30,6 +30,7 @@ export function createOptions(
   const identity = Object.entries(identityEnv(request)).map(([name, value]) => `${name}=${value}`)
   const relabelled = hasSelinux ? request.ownFiles : []
   const ports = request.hostPorts.map(portKey)
+
   return {
     name: request.name,
     Image: request.image,
@@ -122,7 +123,10 @@ function labelSettings(options: ContainerOptions): object {
   }
 }
 
-/** The engine does not know `systempaths=unconfined`. Docker's CLI also sends empty path lists. */
+/**
+ * Returns the security part of a `HostConfig`. The engine does not know `systempaths=unconfined`,
+ * so that option becomes empty path lists, as in Docker's CLI.
+ */
 function security(privileges: Privileges = {}, added: readonly string[] = []): object {
   const known = added.filter((option) => !/^systempaths[=:]unconfined$/.test(option))
   const SecurityOpt = [...securityOptions(privileges), ...known]
@@ -132,7 +136,10 @@ function security(privileges: Privileges = {}, added: readonly string[] = []): o
   }
 }
 
-/** Docker takes absent or zero values from the image, and also the test if it is omitted. */
+/**
+ * Converts a spec's health check to the engine's form. Docker takes absent or zero values from the
+ * image, and also the test if it is omitted.
+ */
 const toHealthcheck = ({ Test, ...timings }: Healthcheck): object => ({
   ...timings,
   ...(Test !== undefined && Test.length > 0 && { Test: [...Test] }),
@@ -162,7 +169,10 @@ function securityOptions(privileges: Privileges): string[] {
 
 const portKey = ({ targetPort, protocol }: HostModePort): string => `${targetPort}/${protocol}`
 
-/** A target port may be published more than once. For published port 0, Docker picks a free one. */
+/**
+ * Returns Docker's `PortBindings` for the host-mode ports. A target port may be published more than
+ * once. For published port 0, Docker picks a free one.
+ */
 function portBindings(
   ports: readonly HostModePort[],
   address: string,

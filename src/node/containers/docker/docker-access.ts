@@ -28,7 +28,7 @@ interface DockerAccessDeps {
 
 const maxExitPolls = 30
 
-/** A task in a Docker container. */
+/** Runs commands in a task's Docker container, and connects to its ports. */
 export class DockerAccess implements TaskAccess {
   readonly #info: ContainerInspectInfo
   readonly #deps: DockerAccessDeps
@@ -55,6 +55,7 @@ export class DockerAccess implements TaskAccess {
       // Engines before API 1.42 ignore it, and need the resize below.
       ...(Terminal && { ConsoleSize: [Terminal.Height, Terminal.Width] as [number, number] }),
     }
+
     const exec = await calls.run((abortSignal) =>
       client.docker.getContainer(this.#info.Id).exec({ ...options, abortSignal }),
     )
@@ -62,6 +63,7 @@ export class DockerAccess implements TaskAccess {
     const hangUp = (): void => void this.#hangUp(exec, socket).catch(() => {})
     if (signal.aborted) hangUp()
     else signal.addEventListener('abort', hangUp)
+
     // The engine may apply concurrent calls in any order. A call fails if the command has ended.
     let resizing = Promise.resolve()
     const resize = ({ Height: h, Width: w }: TerminalSize): Promise<void> =>
@@ -69,6 +71,7 @@ export class DockerAccess implements TaskAccess {
         await calls.run((abortSignal) => exec.resize({ h, w, abortSignal })).catch(() => {})
       }))
     if (Terminal !== null) void resize(Terminal)
+
     let firstOutput: string | undefined
     async function* output(): AsyncGenerator<LogFrame> {
       const decoder = new LogFrameDecoder()
@@ -77,6 +80,7 @@ export class DockerAccess implements TaskAccess {
         yield* Tty ? [{ stream: 'stdout' as const, message: chunk }] : decoder.decode(chunk)
       }
     }
+
     const exitCode = async (): Promise<number> => {
       const { ExitCode, Pid } = await this.#waitForExit(exec)
       signal.removeEventListener('abort', hangUp)
@@ -84,6 +88,7 @@ export class DockerAccess implements TaskAccess {
       const isMissing = Pid === 0 && /exec: ".*(?:not found|no such file)/.test(firstOutput ?? '')
       return isMissing ? 127 : ExitCode
     }
+
     return { stdin: socket, output: output(), resize, exitCode }
   }
 
@@ -92,11 +97,13 @@ export class DockerAccess implements TaskAccess {
     const isVisible = await this.#contains(State.Pid)
     const isOnHost = HostConfig.NetworkMode === 'host'
     if (isVisible && isOnHost) return dialTask(await this.#processes.findHosts(port), port)
+
     // A sandbox such as gVisor has its own network stack, so proc(5) shows no listener.
     const hosts = isVisible ? (await listenersOn(State.Pid, port)).map(({ host }) => host) : []
     if (hosts.length > 0 && canEnter(State.Pid)) {
       return dialTask(hosts, port, (host) => socketInNamespace(State.Pid, host))
     }
+
     const { calls, client } = this.#deps
     const current = await calls.run((abortSignal) =>
       client.docker.getContainer(Id).inspect({ abortSignal }),
@@ -110,12 +117,18 @@ export class DockerAccess implements TaskAccess {
     throw engineFault('engine/refused', reason)
   }
 
-  /** False for every pid if the daemon does not see the engine's processes. */
+  /**
+   * Whether a process belongs to the container. False for every pid if the daemon does not see the
+   * engine's processes.
+   */
   async #contains(pid: number): Promise<boolean> {
     return (await readFile(`/proc/${pid}/cgroup`, 'latin1').catch(() => '')).includes(this.#info.Id)
   }
 
-  /** Not dockerode's `start`: its socket loses the last output if the command leaves input unread. */
+  /**
+   * Starts an exec, and returns its raw connection. It avoids dockerode's `start`, whose socket
+   * loses the last output if the command leaves input unread.
+   */
   async #start({ id }: Exec, Tty: boolean, signal: AbortSignal): Promise<Socket> {
     const { minor } = await this.#deps.client.api(signal)
     const agent = new EngineAgent(this.#deps.socketPath)
@@ -135,7 +148,10 @@ export class DockerAccess implements TaskAccess {
     })
   }
 
-  /** The engine may close the output shortly before it records the exit. */
+  /**
+   * Polls an exec until it has an exit code. The engine may close the output shortly before it
+   * records the exit.
+   */
   async #waitForExit(exec: Exec): Promise<{ readonly ExitCode: number; readonly Pid: number }> {
     const { calls, clock } = this.#deps
     for (let poll = 0; poll < maxExitPolls; poll++) {
@@ -148,7 +164,10 @@ export class DockerAccess implements TaskAccess {
     throw engineFault('engine/refused', 'the engine closed the output of a command that still runs')
   }
 
-  /** The engine has no call that ends a command, and would leave a shell running for ever. */
+  /**
+   * Closes an exec's connection, and sends SIGHUP to its process group. The engine has no call that
+   * ends a command, and would leave a shell running for ever.
+   */
   async #hangUp(exec: Exec, socket: Socket): Promise<void> {
     socket.destroy()
     const { calls, clock } = this.#deps
@@ -162,7 +181,10 @@ export class DockerAccess implements TaskAccess {
   }
 }
 
-/** The engine resets the connection if input is left unread. What it sent before that still counts. */
+/**
+ * Yields all data of an exec's socket, also after a reset. The engine resets the connection if
+ * input is left unread. What it sent before that still counts.
+ */
 async function* readToEnd(socket: Socket): AsyncGenerator<Buffer> {
   try {
     yield* socket
@@ -171,7 +193,10 @@ async function* readToEnd(socket: Socket): AsyncGenerator<Buffer> {
   }
 }
 
-/** False for a daemon without CAP_SYS_ADMIN. */
+/**
+ * Whether this daemon can enter the network namespace of a process. False for a daemon without
+ * CAP_SYS_ADMIN.
+ */
 function canEnter(pid: number): boolean {
   try {
     inNetworkNamespace(pid, () => {})
@@ -185,7 +210,10 @@ function canEnter(pid: number): boolean {
 const socketInNamespace = (pid: number, host: string): BoundSocket =>
   inNetworkNamespace(pid, () => new BoundSocket({ host: isIPv6(host) ? '::' : '0.0.0.0' }))
 
-/** The host reaches a container on an overlay network only from the address of its bridge. */
+/**
+ * Creates a socket for dialling `host`, bound to the overlay bridge of its subnet if there is one.
+ * The host reaches a container on an overlay network only from the address of its bridge.
+ */
 function socketOnBridge(host: string): BoundSocket {
   const gateway = Object.entries(networkInterfaces())
     .flatMap(([device, addresses = []]) => (device.startsWith('mb-') ? addresses : []))

@@ -74,11 +74,20 @@ export interface DockerEngineOptions extends ContainerOwner {
 }
 
 export type DockerEngineDeps = Omit<TaskBridgeDeps, 'calls'> & {
-  /** Without it, a task that mounts the Docker socket gets the engine's. */
+  /**
+   * The relay that leads a task's mounted Docker socket to meshd. Without it, a task that mounts
+   * the Docker socket gets the engine's.
+   */
   readonly relay?: SocketRelay
-  /** These containers are not reported as paused. Their kernel queues connections meanwhile. */
+  /**
+   * The ids of the containers that a backup has paused. They are not reported as paused, and their
+   * kernel queues connections meanwhile.
+   */
   readonly pausedForBackup?: ReadonlySet<string>
-  /** Without it, the engine's DNS settings do not apply to tasks on overlay networks. */
+  /**
+   * Reads dockerd's own configuration. Without it, the engine's DNS settings do not apply to tasks
+   * on overlay networks.
+   */
   readonly dockerd?: DockerdSettingsReader
   readonly pulls?: PullTracker
   readonly pushed?: PushedImages
@@ -86,11 +95,17 @@ export type DockerEngineDeps = Omit<TaskBridgeDeps, 'calls'> & {
 
 /** Time that Docker gets to stop a container, in addition to the grace period. */
 const stopMarginMs = 15_000
-/** Create and start mount volumes, which can take minutes. Aborting a start can make it fail. */
+/**
+ * Timeout for creating or starting a container. Both mount volumes, which can take minutes, and
+ * aborting a start can make it fail.
+ */
 const mountTimeoutMs = 600_000
-/** The last log line is only a diagnosis: a blocked log driver must not hold back the exit. */
+/**
+ * Timeout for reading the last log line of a failed container. The line is only a diagnosis, so a
+ * blocked log driver must not hold back the exit.
+ */
 const lastLineTimeoutMs = 3_000
-/** The wait for the removal of a container that has never run. */
+/** Interval of the polls that wait for the removal of a container that has never run. */
 const removalPollMs = 50
 const maxRemovalPolls = 200
 
@@ -121,7 +136,7 @@ export class DockerEngine implements ContainerEngine {
   readonly #watchers = new Set<Watcher>()
   #isRootless = false
   #hasListed = false
-  /** Null until the first `ping` after a `describe`. */
+  /** The paths at which containerd may listen. Null until the first `ping` after a `describe`. */
   #containerdSockets: readonly string[] | null = null
   #hasLiveRestore = false
   #hasSelinux = false
@@ -143,6 +158,7 @@ export class DockerEngine implements ContainerEngine {
     this.#scoped = new ScopedNetworks(this.#calls)
     this.#resolvConfs = dataDir === undefined ? null : new ResolvConfFiles(dataDir)
     this.#deps = { ...deps, calls: this.#calls, socketPath: client.socketPath }
+
     this.#logRotation = new LogRotation(node, this.#calls, log)
     const bridgeOf = (onlyReplies: boolean): TaskBridge =>
       new TaskBridge(this.#owner, this.#deps, onlyReplies)
@@ -153,6 +169,7 @@ export class DockerEngine implements ContainerEngine {
       access: (info) => this.#accessOf(info),
       onPassed: (id) => this.#report(id),
     })
+
     const follow = (filters: Record<string, string[]>): DockerEvents =>
       new DockerEvents({
         client: this.#client,
@@ -202,6 +219,7 @@ export class DockerEngine implements ContainerEngine {
     if (isRootless(info) && !this.#isRootless) this.#deps.log.warn({}, rootlessWarning)
     this.#isRootless = isRootless(info)
     this.#idOffsets = idOffsetsOf(info).idOffsets
+
     return {
       version: info.ServerVersion,
       architecture: info.Architecture,
@@ -215,7 +233,10 @@ export class DockerEngine implements ContainerEngine {
     }
   }
 
-  /** `GET /info` starts `runc` and `docker-init`, so it is sent only if containerd is silent or not found. */
+  /**
+   * Checks cheaply that the engine and its containerd respond. `GET /info` starts `runc` and
+   * `docker-init`, so it is sent only if containerd is silent or not found.
+   */
   async ping(): Promise<void> {
     await this.#calls.checkHealth(async (signal) => {
       const [isResponding] = await Promise.all([
@@ -233,6 +254,7 @@ export class DockerEngine implements ContainerEngine {
   async create(request: ContainerRequest, observer = noObserver): Promise<ContainerHandle> {
     const existing = await this.#findByTask(request)
     if (existing !== null) return existing
+
     await this.#requireApiSupport(request)
     request = { ...request, image: await this.#images.ensure(request, observer) }
     request = { ...request, logDriver: await this.#logRotation.driverFor(request) }
@@ -240,6 +262,7 @@ export class DockerEngine implements ContainerEngine {
     const dockerd = request.overlays?.length ? await this.#deps.dockerd?.read() : null
     if (dockerd) request = withEngineDns(request, dockerd.dns)
     await this.#scoped.ensure(request.scopedNetworks ?? [])
+
     // The listing shows which addresses are in use.
     if (!this.#hasListed) await this.list()
     try {
@@ -270,6 +293,7 @@ export class DockerEngine implements ContainerEngine {
     if (info === null) throw engineFault('engine/no-such-container', `no such container: ${id}`)
     if (stateOf(info, null).started) return
     await this.#calls.run((signal) => this.#requireAccepting(signal))
+
     // A network is pruned even if containers wait to start on it.
     const network = attachmentsOf(info)[0]?.network ?? info.HostConfig.NetworkMode
     await this.#bridges.find(({ name }) => name === network)?.ensure()
@@ -395,6 +419,7 @@ export class DockerEngine implements ContainerEngine {
     const [attachment] = plan.attachments
     const hasSelinux = this.#hasSelinux
     const context = { labels, hostAddress: this.#hostAddress, attachment, apiMinor, hasSelinux }
+
     const create = async (resolvConf: string | null): Promise<ContainerHandle> => {
       // For an entry of `Binds` that the engine does not see, it would mount a new folder.
       if (hasSelinux && resolvConf !== null && !(await this.canMount(resolvConf))) resolvConf = null
@@ -406,6 +431,7 @@ export class DockerEngine implements ContainerEngine {
       this.#startChecks.add(id, request.settings.Healthcheck?.StartInterval, apiMinor)
       return { id }
     }
+
     if (this.#resolvConfs === null) return create(null)
     return this.#resolvConfs.withFile(request, this.#idOffsets, (path) =>
       create(path).catch((error: unknown) => {
@@ -421,7 +447,10 @@ export class DockerEngine implements ContainerEngine {
     return isContainerdResponding(this.#containerdSockets, this.#deps.clock)
   }
 
-  /** Without containerd the engine still responds and its containers run, but none can start or stop. */
+  /**
+   * Throws `engine/unreachable` if the engine has lost its containerd. Without containerd the
+   * engine still responds and its containers run, but none can start or stop.
+   */
   async #requireContainerd(info: EngineInfo): Promise<void> {
     if (await hasLostContainerd(info, () => this.#probeContainerd())) {
       throw engineFault('engine/unreachable', containerdLostReason)

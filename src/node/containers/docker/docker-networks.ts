@@ -19,7 +19,10 @@ export class DockerNetworks implements EngineNetworks {
   readonly #owner: ContainerOwner
   readonly #calls: DockerCalls
   readonly #listeners = new Set<(isUrgent: boolean) => void>()
-  /** The engine's `--ip` applies only to its default bridge; tasks keep it. */
+  /**
+   * The default host address of published ports, from the engine's `--ip`. The engine applies it
+   * only to its default bridge, so it is copied to the bridges of tasks.
+   */
   #hostBinding: string | undefined
 
   constructor(owner: ContainerOwner, calls: DockerCalls) {

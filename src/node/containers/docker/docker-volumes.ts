@@ -96,6 +96,7 @@ export class DockerVolumes implements EngineVolumes {
       const pid = info?.State.Pid ?? 0
       const cgroups = await readFile(`/proc/${pid}/cgroup`, 'latin1').catch(() => '')
       if (!info || !cgroups.includes(user.id)) continue
+
       // No backup and no move has the files of an image's volume, so they count as those of the folder around it.
       const ofImage = imageVolumesOf(info)
       const targets = info.Mounts.map((it) => it.Destination).filter((it) => !ofImage.includes(it))
@@ -107,6 +108,7 @@ export class DockerVolumes implements EngineVolumes {
         const { Subpath = '' } = (spec?.VolumeOptions ?? {}) as { Subpath?: string }
         const hidden = await findHiddenFolder({ pid, target, targets }, join(folder, Subpath))
         if (hidden === null) continue
+
         if (ofImage.includes(hidden.inTask)) {
           return {
             what: `task ${user.name} has files in ${hidden.inTask} that are not in ${name}, because its image declares a VOLUME there`,

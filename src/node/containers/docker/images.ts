@@ -17,16 +17,17 @@ const stallCheckMs = 5_000
 
 /** How long a transfer may go without progress. */
 interface StallTimeouts {
-  /** Until the registry has sent the manifest. */
+  /** Longest wait until the registry has sent the manifest. */
   readonly responseMs: number
-  /** Afterwards, while layers are downloaded and extracted. */
+  /** Longest time without progress while layers are downloaded and extracted. */
   readonly progressMs: number
 }
 
 const withoutLocalImage: StallTimeouts = { responseMs: 3 * 60_000, progressMs: 3 * 60_000 }
 /**
- * Shorter, because the task could start at once. The engine's own timeouts are too long for that:
- * 25 s for a silent registry with the classic image store, over a minute with the containerd store.
+ * The stall timeouts of a pull when the engine already has the image. They are shorter, because the
+ * task could start at once. The engine's own timeouts are too long for that: 25 s for a silent
+ * registry with the classic image store, over a minute with the containerd store.
  */
 const withLocalImage: StallTimeouts = { responseMs: 10_000, progressMs: 60_000 }
 
@@ -42,7 +43,7 @@ export interface PullTracker {
   /** Resolves when the removal of an image that is in progress has ended. */
   afterRemoval(): Promise<void>
   /**
-   * Runs `pull`, and settles as it does.
+   * Runs `pull`, records the image that it brought, and settles as `pull` does.
    *
    * @param localId - The image that `reference` named on the engine before, if any.
    */
@@ -50,7 +51,7 @@ export interface PullTracker {
 }
 
 export interface DockerImagesDeps extends DriverDeps {
-  /** Without it, no pulled image is ever removed. */
+  /** Records the images that are pulled. Without it, no pulled image is ever removed. */
   readonly pulls?: PullTracker | undefined
   readonly pushed?: PushedImages | undefined
 }
@@ -73,7 +74,10 @@ export class DockerImages {
   readonly #docker: Docker
   readonly #calls: DockerCalls
   readonly #deps: DockerImagesDeps
-  /** Keyed by image and credentials: tasks share a transfer only if both are equal. */
+  /**
+   * The pulls and builds in progress, by image and credentials. Tasks share a transfer only if both
+   * are equal.
+   */
   readonly #transfers = new Map<string, Transfer>()
 
   constructor(calls: DockerCalls, deps: DockerImagesDeps) {
@@ -109,7 +113,12 @@ export class DockerImages {
     }
   }
 
-  /** See `ContainerEngine.exposedPorts`. @throws MeshError as `ensure` does. */
+  /**
+   * Returns the ports that an image exposes, or null if the engine lacks the image. With `pull`, it
+   * pulls the image first.
+   *
+   * @throws MeshError as `ensure` does.
+   */
   async exposedPorts(
     image: string,
     pull?: Pick<ImagePullOptions, 'registryAuth'> & Pick<CreateObserver, 'signal'>,
@@ -236,6 +245,7 @@ export class DockerImages {
     const cancelTransferTimer = this.#deps.clock.after(transferTimeoutMs, () =>
       timeOut(`not done after ${transferTimeoutMs / 60_000} minutes`),
     )
+
     try {
       await this.#calls.runUntil(deadline.signal, async (signal) => {
         const stream = await request(AbortSignal.any([signal, cancelled]))

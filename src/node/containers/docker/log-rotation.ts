@@ -29,7 +29,10 @@ export class LogRotation {
   readonly #calls: DockerCalls
   readonly #log: Log
   readonly #name: string
-  /** A read that began before a `reset` may still use the name. */
+  /**
+   * Runs the reads of the engine's defaults one at a time. A read that began before a `reset` may
+   * still use the container's name.
+   */
   readonly #reads = new SerialQueue()
   #defaults: Promise<Driver> | null = null
 
@@ -39,7 +42,10 @@ export class LogRotation {
     this.#name = `meshd-${node.slice(0, 12)}-log-defaults`
   }
 
-  /** Call it when the engine may have restarted with other settings. */
+  /**
+   * Forgets the engine's log defaults. Call it when the engine may have restarted with other
+   * settings.
+   */
   reset(): void {
     this.#defaults = null
   }

@@ -41,7 +41,8 @@ interface RawMessage {
 }
 
 /**
- * A frame is `stream(1) zero(3) length(4, big-endian) message`. Returns null if it is incomplete.
+ * Parses the first frame of a multiplexed log. A frame is `stream(1) zero(3) length(4, big-endian)
+ * message`. Returns null if it is incomplete.
  */
 function nextFrame(bytes: Buffer): RawMessage | null {
   if (bytes.length < headerBytes) return null
@@ -77,9 +78,9 @@ function terminalSplitter(): (bytes: Buffer) => RawMessage | null {
 }
 
 /**
- * The `local` driver of Engine 20.10 drops the newline after the last message of a long line, so the
- * next prefix follows the terminal's CR directly. Returns the length of the text up to there, or
- * `textLength` if the text does not end that way.
+ * Returns the length of a message's text if it ends without a newline, and otherwise `textLength`.
+ * The `local` driver of Engine 20.10 drops the newline after the last message of a long line, so
+ * the next prefix follows the terminal's CR directly.
  */
 function unterminatedEnd(line: Buffer, prefix: Buffer, textLength: number): number {
   const attributes = prefix.toString('latin1', prefix.indexOf(space))

@@ -95,7 +95,10 @@ async function* withChunkTimeout(
   }
 }
 
-/** Replaces dockerode's `logs`, which buffers the entire log unless it is followed. */
+/**
+ * Requests a container's log as a stream. It replaces dockerode's `logs`, which buffers the entire
+ * log unless it is followed.
+ */
 function openStream(
   container: Docker.Container,
   options: object,
@@ -116,7 +119,7 @@ function openStream(
 const dockerTime = (at: string): string =>
   `${Date.parse(`${at.slice(0, 19)}Z`) / 1000}.${at.slice(20, 29)}`
 
-/** Docker may store the lines of stdout and stderr out of timestamp order, by at most this many. */
+/** Maximum number of lines by which Docker may store stdout and stderr out of timestamp order. */
 const maxDisorder = 32
 
 /**
@@ -124,7 +127,10 @@ const maxDisorder = 32
  * without duplicates.
  */
 export class LogDeduplicator {
-  /** The messages of one long line share a timestamp, and one entry. */
+  /**
+   * The most recently delivered lines. The messages of one long line share a timestamp, and one
+   * entry.
+   */
   #lines: { readonly at: string; readonly stream: LogLine['stream']; messages: number }[] = []
   #count = 0
 
@@ -157,7 +163,10 @@ export class LogDeduplicator {
     return same !== undefined && same.messages-- > 0
   }
 
-  /** If entries were dropped, resumes late enough that no dropped line is read again. */
+  /**
+   * Returns the timestamp from which to resume the log. If entries were dropped, it is late enough
+   * that no dropped line is read again.
+   */
   #since(): string | null {
     const times = this.#lines.map(({ at }) => at).toSorted()
     const isComplete = this.#count === times.length

@@ -70,8 +70,8 @@ export function mountSettings(
 }
 
 /**
- * A container's mount has the shape of a service's mount, but a `Type` and no empty `Source`. The
- * engine refuses the options of another type even if they are empty.
+ * Converts a service's mount to a container's mount, which always has a `Type` and no empty
+ * `Source`. The engine refuses the options of another type even if they are empty.
  */
 function toMount({ Source, BindOptions, VolumeOptions, TmpfsOptions, ...rest }: Mount): object {
   const Type = rest.Type || 'bind'
@@ -86,8 +86,9 @@ function toMount({ Source, BindOptions, VolumeOptions, TmpfsOptions, ...rest }: 
 }
 
 /**
- * The API shows the default propagation beside `NonRecursive`, and clients write it back. The engine
- * would refuse it for a source that contains its own data, such as `/`.
+ * Drops the default propagation from the options of a non-recursive bind mount. The API shows the
+ * default propagation beside `NonRecursive`, and clients write it back. The engine would refuse it
+ * for a source that contains its own data, such as `/`.
  */
 function toBindOptions(options: NonNullable<Mount['BindOptions']>): object {
   const { Propagation, ...others } = options

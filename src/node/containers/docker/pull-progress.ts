@@ -28,7 +28,7 @@ export class PullProgress {
     return true
   }
 
-  /** For example `pulling app:1: 1 of 2 layers, 1.5 of 3.0 MB`. */
+  /** The progress as one line, such as `pulling app:1: 1 of 2 layers, 1.5 of 3.0 MB`. */
   get text(): string {
     const layers = [...this.#layers.values()]
     const total = sum(layers.map((layer) => layer.total))

@@ -18,8 +18,8 @@ const target = '/etc/resolv.conf'
 export const engineResolver = '127.0.0.11'
 
 /**
- * Returns a gateway of the task, and then those of its own name servers that meshd cannot forward
- * to, because only the container reaches them. The list is empty without overlay networks.
+ * Returns the name servers for a task: a gateway, and then the task's own servers that meshd cannot
+ * forward to, because only the container reaches them. The list is empty without overlay networks.
  */
 function serversOf({ overlays = [], settings }: ContainerRequest): string[] {
   const first = overlays.find(({ isInternal }) => !isInternal) ?? overlays[0]
@@ -97,9 +97,14 @@ export function resolvConfOf(request: ContainerRequest, hostFile: string): strin
 export class ResolvConfFiles {
   readonly #dir: string
   readonly #reserve: DiskReserve
-  /** One at a time, so that a hanging disk holds only one thread of the pool. */
+  /**
+   * Runs the file operations one at a time, so that a hanging disk holds only one thread of the
+   * pool.
+   */
   readonly #writes = new SerialQueue()
-  /** By name. A file is replaced by a new entry whenever a container is about to get it. */
+  /**
+   * The known files, by name. A file gets a new entry whenever a container is about to mount it.
+   */
   readonly #files = new Map<string, { isPending: boolean }>()
 
   constructor(dataDir: string) {
@@ -126,6 +131,7 @@ export class ResolvConfFiles {
     if (serversOf(request).length === 0) return create(null)
     const text = resolvConfOf(request, await readFile(target, 'utf8').catch(() => ''))
     if (text === null) return create(null)
+
     const path = join(this.#dir, basename(request.taskId))
     const file = { isPending: true }
     this.#files.set(basename(path), file)
@@ -136,6 +142,7 @@ export class ResolvConfFiles {
       await chmod(path, 0o644)
       if (owner !== undefined) await chown(path, owner.uid, owner.gid)
     }
+
     try {
       const isWritten = await this.#writes
         .run(() => this.#reserve.use(write))

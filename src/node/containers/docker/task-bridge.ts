@@ -33,10 +33,16 @@ const stateSchema = z.object({
   last: z.string().nullable(),
   held: z.array(z.string()),
 })
-/** Other daemons on the same engine may take the chosen subnet first. */
+/**
+ * Maximum number of attempts to create the bridge network. Other daemons on the same engine may
+ * take the chosen subnet first.
+ */
 const maxCreateAttempts = 8
 const mtuOption = 'com.docker.network.driver.mtu'
-/** The engine's `--mtu`, `--ip` and `--ip-masq` apply only to its default bridge; tasks keep them. */
+/**
+ * The options that the task bridge copies from the default bridge. The engine applies `--mtu`,
+ * `--ip` and `--ip-masq` only there.
+ */
 const inheritedOptions = new Set([
   mtuOption,
   'com.docker.network.bridge.host_binding_ipv4',
@@ -60,7 +66,10 @@ export class TaskBridge {
   #allocator = new AddressAllocator()
   #subnet: string | null = null
   #ensuring: Promise<string> | null = null
-  /** Allocations that arrive during a write share the next one. */
+  /**
+   * Writes the allocated addresses to disk. Allocations that arrive during a write share the next
+   * write.
+   */
   readonly #saves: SerialLoop
 
   /** @param isReplyOnly - Whether it is the bridge of the tasks that have only internal networks. */
@@ -75,7 +84,7 @@ export class TaskBridge {
     this.#loaded = this.#load()
   }
 
-  /** Reports the addresses of the containers that run or have yet to start. */
+  /** Tells the allocator the addresses of the containers that run or have yet to start. */
   async observe(inUse: readonly string[]): Promise<void> {
     await this.#loaded
     this.#allocator.observe(inUse, this.#deps.clock.monotonicMs())
@@ -161,6 +170,7 @@ export class TaskBridge {
     const info = (await calls.run(() => calls.docker.info())) as {
       DefaultAddressPools?: readonly { Base: string }[]
     }
+
     const subnets = networks
       .flatMap(({ IPAM }) => IPAM?.Config ?? [])
       .flatMap(({ Subnet }) => Subnet ?? [])
@@ -174,6 +184,7 @@ export class TaskBridge {
       const reason = `no free subnet for network ${this.name}`
       throw new MeshError({ code: 'engine/refused', reason, hint })
     }
+
     const defaults = Object.entries(networks.find(({ Name }) => Name === 'bridge')?.Options ?? {})
     const options = Object.fromEntries(defaults.filter(([name]) => inheritedOptions.has(name)))
     // With a larger MTU than the node's own link, downloads hang wherever ICMP is filtered.
@@ -217,7 +228,10 @@ export class TaskBridge {
     }
   }
 
-  /** A full disk does not stop tasks. */
+  /**
+   * Writes the subnet and the allocated addresses to disk. A failure is only logged, so that a full
+   * disk does not stop tasks.
+   */
   async #save(): Promise<void> {
     const { disk, log } = this.#deps
     const state = JSON.stringify({ subnet: this.#subnet, ...this.#allocator.saved })

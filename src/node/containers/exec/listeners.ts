@@ -15,7 +15,10 @@ interface ListeningSocket {
   readonly inode: string
 }
 
-/** About 1,700 rows. Listening sockets come first. */
+/**
+ * How much of a socket table in `/proc` is read. That is about 1,700 rows, and listening sockets
+ * come first.
+ */
 const maxTableBytes = 256 * 1024
 const connectTimeoutMs = 10_000
 
@@ -32,7 +35,11 @@ export async function listenersOn(pid: number, port: number): Promise<ListeningS
   )
 }
 
-/** A socket on `::` may be IPv6-only, or in a container that has no `::1`. proc(5) shows neither. */
+/**
+ * Converts a local address from a socket table to the hosts to dial. `::` gives both loopback
+ * addresses, because the socket may be IPv6-only, or in a container that has no `::1`, and proc(5)
+ * shows neither.
+ */
 function hostsOf(hexadecimal: string): string[] {
   const bytes = Buffer.from(hexadecimal, 'hex')
   if (endianness() === 'LE') bytes.swap32()
@@ -45,7 +52,10 @@ function hostsOf(hexadecimal: string): string[] {
 export class TaskProcesses {
   readonly #mainPid: number
   readonly #isMember: (pid: number) => Promise<boolean>
-  /** The inodes that the last search found, so that a further connection needs none. */
+  /**
+   * The inodes of the task's listening sockets from the last search, so that a further connection
+   * needs no search.
+   */
   #owned: ReadonlySet<string> = new Set()
 
   constructor(mainPid: number, isMember: (pid: number) => Promise<boolean>) {
@@ -62,6 +72,7 @@ export class TaskProcesses {
         .filter((host) => listeners.every((other) => other.host !== host || owned.has(other.inode)))
     const known = hostsFor(this.#owned)
     if (known.length > 0 || listeners.length === 0) return known
+
     const owned = new Set<string>()
     const pids = (await readdir('/proc')).map(Number).filter(Number.isInteger)
     for (const pid of [this.#mainPid, ...pids.reverse()]) {

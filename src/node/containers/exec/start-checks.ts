@@ -10,7 +10,7 @@ import type { TaskAccess } from '../task-access.ts'
 
 /** The first API version with `StartInterval` is 1.44. */
 const startIntervalMinor = 44
-/** Docker's default. */
+/** Docker's default timeout of one health check. */
 const defaultTimeoutNs = 30e9
 
 interface StartChecksDeps {
@@ -27,7 +27,10 @@ interface StartChecksDeps {
  */
 export class StartChecks {
   readonly #deps: StartChecksDeps
-  /** By container id. */
+  /**
+   * The start interval of each container that needs these checks, and whether a check has passed,
+   * by container id.
+   */
   readonly #checks = new Map<string, { readonly intervalMs: number; hasPassed: boolean }>()
 
   constructor(deps: StartChecksDeps) {

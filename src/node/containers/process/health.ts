@@ -92,7 +92,10 @@ export class ProcessHealth {
     )
   }
 
-  /** Also closes the pipes, which a child of the check may still hold open. */
+  /**
+   * Kills the running check. It also closes the pipes, which a child of the check may still hold
+   * open.
+   */
   #kill(): void {
     this.#child?.stdout?.destroy()
     this.#child?.stderr?.destroy()

@@ -2,7 +2,10 @@ import { EventEmitter, once } from 'node:events'
 import type { LogLine, LogQuery } from '#model/container-status.ts'
 import { lastLineOf } from '../container-engine.ts'
 
-/** As in Docker, a longer line is split into several messages. Only the last has the newline. */
+/**
+ * Largest size of one log message. As in Docker, a longer line is split into several messages. Only
+ * the last has the newline.
+ */
 const maxMessageBytes = 16 * 1024
 const defaultCapacityBytes = 256 * 1024
 /** Estimated memory per message, in addition to its text. */
@@ -104,7 +107,10 @@ export class ProcessLog {
     this.#first += surplus
   }
 
-  /** Timestamps are unique, so that a reader can resume: the nanoseconds hold a sequence number. */
+  /**
+   * Returns the timestamp for the next message. It is unique, so that a reader can resume: the
+   * nanoseconds hold a sequence number.
+   */
   #nextTimestamp(): string {
     const nowMs = Math.max(Math.floor(this.#nowMs()), this.#lastMs)
     this.#sequence = nowMs === this.#lastMs ? Math.min(this.#sequence + 1, 999_999) : 0

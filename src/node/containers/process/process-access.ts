@@ -20,14 +20,14 @@ interface StartedProcess {
   readonly pid: number
   /** The task's `PORT`. */
   readonly port: number
-  /** The variables that the spec's own are merged over. */
+  /** The task's default environment, which the variables of its spec override. */
   readonly baseEnv: Readonly<Record<string, string>>
   /** Aborts when the task ends. */
   readonly ended: AbortSignal
   readonly allowsCommands: boolean
 }
 
-/** A task that is a process on the host. */
+/** Runs commands beside a task that is a process on the host, and connects to its ports. */
 export class ProcessAccess implements TaskAccess {
   readonly #task: StartedProcess
   readonly #processes: TaskProcesses
@@ -49,9 +49,12 @@ export class ProcessAccess implements TaskAccess {
       throw engineFault('engine/refused', `no such directory: ${cwd}`)
     }
     if (ended.aborted || signal.aborted) throw taskNotRunning()
+
     const env = taskEnvironment({ ...request, env: [...request.env, ...spec.Env] }, baseEnv)
     // The shell that runs the command gives the exit codes 126 and 127.
     const child = spawnGroup(spec.Cmd, { env, cwd, stdin: spec.AttachStdin ? 'pipe' : 'ignore' })
+
+    // Merge both outputs into one stream of frames.
     const output = new PassThrough({ objectMode: true, highWaterMark: 1 })
     const copies = (['stdout', 'stderr'] as const).map((stream) => {
       const frames = new Transform({
@@ -66,6 +69,8 @@ export class ProcessAccess implements TaskAccess {
       return once(frames, 'end')
     })
     void Promise.all(copies).then(() => output.end())
+
+    // The command ends with its task or its session.
     const kill = (): void => killGroup(child.pid)
     const causes = [ended, signal]
     for (const cause of causes) cause.addEventListener('abort', kill)
@@ -80,6 +85,7 @@ export class ProcessAccess implements TaskAccess {
       }
       child.once('exit', finish).once('error', () => finish(126, null))
     })
+
     const pipe = child.stdin?.on('error', () => {})
     const stdin = new Writable({
       write: (chunk: Buffer, _encoding, done) => (pipe ? pipe.write(chunk, () => done()) : done()),
@@ -87,7 +93,10 @@ export class ProcessAccess implements TaskAccess {
     return { stdin, output, resize: () => Promise.resolve(), exitCode: () => exitCode }
   }
 
-  /** As for the ingress, the ports of the service stand for the task's `PORT`. */
+  /**
+   * Opens a TCP connection to a port of the task. As for the ingress, the ports of the service
+   * stand for the task's `PORT`.
+   */
   async connect(port: number): Promise<Socket> {
     const { request, ended, port: ownPort } = this.#task
     const { targetPorts } = request
@@ -115,7 +124,10 @@ export class ProcessAccess implements TaskAccess {
   }
 }
 
-/** The session id is the fourth field after the command name (proc_pid_stat(5)). */
+/**
+ * Returns the session id of a process, which is the fourth field after the command name
+ * (proc_pid_stat(5)).
+ */
 async function sessionOf(pid: number): Promise<number> {
   const text = await readFile(`/proc/${pid}/stat`, 'latin1').catch(() => '')
   return Number(text.slice(text.lastIndexOf(')') + 2).split(' ')[3])

@@ -26,7 +26,7 @@ export interface ProcessEngineDeps extends DriverDeps {
   readonly environment: Readonly<Record<string, string | undefined>>
   /** Where tasks with host-mode ports listen. The default is all addresses. */
   readonly hostAddress?: string
-  /** `deny`: only the built-in image runs. */
+  /** Whether tasks may run any command. With `deny`, only the built-in image runs. */
   readonly hostCommands?: 'allow' | 'deny'
 }
 
@@ -45,7 +45,10 @@ interface ProcessContainer {
   exitCode: number | null
 }
 
-/** Tasks without host-mode ports listen on loopback, because only the local ingress dials them. */
+/**
+ * The address on which tasks without host-mode ports listen. It is loopback, because only the local
+ * ingress dials them.
+ */
 const taskHost = '127.0.0.1'
 const anyAddress = '0.0.0.0'
 
@@ -55,7 +58,10 @@ function dialAddress(host: string, port: number): string {
   return formatHostPort({ host: loopback ?? host, port })
 }
 
-/** A process gets only one `PORT`, so only its first host-mode port is used. */
+/**
+ * Returns a task's first host-mode port. The others are not used, because a process gets only one
+ * `PORT`.
+ */
 const hostPortOf = ({ hostPorts }: ContainerRequest): HostModePort | undefined => hostPorts[0]
 
 /**
@@ -121,12 +127,14 @@ export class ProcessEngine implements ContainerEngine {
       if (cwd !== undefined && !existsSync(cwd)) {
         throw engineFault('engine/start-failed', `no such directory: ${cwd}`)
       }
+
       await this.#spawnThrottle.wait()
       // Throws if the container was removed during the wait: nothing would stop the process.
       this.#get(id)
       const onExit = (exitCode: number): void => this.#onExit(container, exitCode)
       container.child = await SupervisedChild.spawn({ argv, env, cwd, output, clock, onExit })
       container.startedAt = String(clock.nowMs())
+
       const check = request.settings.Healthcheck
       if (hasHealthCheck(check)) {
         const onChange = (): void => this.#notify(id)

@@ -9,7 +9,7 @@ import type { ProcessLog } from './log.ts'
 export interface SpawnOptions {
   readonly argv: readonly string[]
   readonly env: Readonly<Record<string, string>>
-  /** Defaults to the daemon's working directory. */
+  /** The task's working directory. The default is the daemon's. */
   readonly cwd: string | undefined
   readonly output: ProcessLog
   readonly clock: Clock
@@ -58,7 +58,11 @@ export class SupervisedChild {
     this.pid = pid
   }
 
-  /** @throws MeshError `engine/start-failed` if the process cannot be spawned. */
+  /**
+   * Starts a task's process in a group of its own, and collects its output.
+   *
+   * @throws MeshError `engine/start-failed` if the process cannot be spawned.
+   */
   static spawn({ argv, env, cwd, output, clock, onExit }: SpawnOptions): Promise<SupervisedChild> {
     const child = spawnGroup(argv, { env, cwd, stdin: 'ignore' })
     for (const name of ['stdout', 'stderr'] as const) {

@@ -23,7 +23,8 @@ export class EngineFallback {
   }
 
   /**
-   * Also makes SIGTERM, as at a shutdown, leave the engine's socket to the containers that start later.
+   * Creates the fallback for a relay. It also makes SIGTERM, as at a shutdown, leave the engine's
+   * socket to the containers that start later.
    *
    * @returns Null in the relay for tasks, whose folder has no link to the engine.
    */
@@ -43,7 +44,10 @@ export class EngineFallback {
     return this.#isActive
   }
 
-  /** Resolves with null if the engine does not listen either. */
+  /**
+   * Opens a connection to the engine in place of the daemon. Resolves with null if the engine does
+   * not listen either.
+   */
   async connect(): Promise<Socket | null> {
     this.#isActive = true
     const engine = connect({ path: this.#enginePath, allowHalfOpen: true })
@@ -61,7 +65,10 @@ export class EngineFallback {
     )
   }
 
-  /** The daemon is back. A client that kept its connection to the engine would never see the cluster. */
+  /**
+   * Closes all connections to the engine, because the daemon is back. A client that kept its
+   * connection would never see the cluster.
+   */
   end(): void {
     this.#isActive = false
     for (const engine of this.#connections) engine.destroy(new Error('the daemon is back'))

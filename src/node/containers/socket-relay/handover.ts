@@ -11,7 +11,7 @@ export const inheritedFd = 3
 export const drainTimeoutMs = 3_600_000
 
 const idleCheckMs = 1000
-/** A stop signal has taken effect within this time. */
+/** Wait after SIGSTOP, within which the signal has taken effect. */
 const stopDelayMs = 50
 /** SIGUSR2, signal 12, in a mask of `/proc/PID/status`. */
 const retireSignalBit = 1n << 11n

@@ -12,7 +12,10 @@ import { drainTimeoutMs, inheritedFd, predecessorVariable, retirePredecessor } f
 
 const maxConnections = 4096
 const retryMs = 200
-/** A request waits 10 s for the daemon, which covers a restart. */
+/**
+ * Maximum number of attempts to connect a client to the daemon. They take 10 s, which covers a
+ * restart.
+ */
 const maxAttempts = 50
 /** How often the socket's file is checked: with inotify, and without. */
 const fileCheckPeriodMs = { watched: 300_000, polled: 1000 }

@@ -28,9 +28,15 @@ export interface SocketRelayOptions {
 
 type Labels = Readonly<Record<string, string>>
 
-/** The identity of the relay's socket when the container was created. */
+/**
+ * The container label that records the identity of the relay's socket when the container was
+ * created.
+ */
 const identityLabel = 'mesh.relay'
-/** The same for the engine's socket, if the container mounts that file. */
+/**
+ * The container label that records the identity of the engine's socket, if the container mounts
+ * that file.
+ */
 const engineIdentityLabel = 'mesh.engine-socket'
 const defaultEngineSockets = ['/var/run/docker.sock', '/run/docker.sock']
 const socketName = 'relay.sock'
@@ -38,7 +44,10 @@ const startTimeoutMs = 15_000
 /** An unused relay stays this long, since a listing does not show a container that is being created. */
 const lingerMs = 60_000
 
-/** Holds the socket if the engine does not see `dataDir`. Ubuntu's snap has its own `/var/lib`, but shares `/run`. */
+/**
+ * Returns the folder in `/run` that holds the relay's socket if the engine does not see `dataDir`.
+ * Ubuntu's snap has its own `/var/lib`, but shares `/run`.
+ */
 const runFolderOf = (dataDir: string): string =>
   `/run/meshd-relay-${hash('sha256', resolve(dataDir)).slice(0, 12)}`
 
@@ -177,7 +186,10 @@ export class SocketRelay {
     return { ...request, labels: { ...request.labels, [engineIdentityLabel]: identity } }
   }
 
-  /** With `live-restore` a container outlives the socket. It counts only once there is a new one to mount. */
+  /**
+   * Whether a container mounts an engine socket that has been replaced since. With `live-restore` a
+   * container outlives the socket. That counts only once there is a new socket to mount.
+   */
   async #hasOldEngineSocket(labels: Labels): Promise<boolean> {
     const mounted = labels[engineIdentityLabel]
     if (mounted === undefined) return false
@@ -197,7 +209,10 @@ export class SocketRelay {
     return identity
   }
 
-  /** Once in a daemon's life, replaces a running relay that maps a replaced file. After a failure, that one stays. */
+  /**
+   * Replaces a running relay whose program or libraries have been replaced on disk, as by an
+   * upgrade. It tries once in a daemon's life, and after a failure the old relay stays.
+   */
   async #adopt(): Promise<void> {
     if (this.#isAdopted) return
     this.#isAdopted = true
@@ -209,7 +224,11 @@ export class SocketRelay {
     closeSync(fd)
   }
 
-  /** @param predecessor - The relay to replace, and a copy of its listening socket. */
+  /**
+   * Spawns the relay process, and returns the identity of its socket once it listens.
+   *
+   * @param predecessor - The relay to replace, and a copy of its listening socket.
+   */
   async #start(predecessor?: { readonly pid: number; readonly fd: number }): Promise<string> {
     // In a session of its own, so that a signal to the daemon's process group does not reach it.
     const args = [entryScripts.socketRelay, this.#path, this.#daemonLink]
@@ -231,7 +250,7 @@ export class SocketRelay {
     return identity
   }
 
-  /** Null if nothing listens. */
+  /** Returns the identity of the relay's socket file, or null if nothing listens on it. */
   async #identity(): Promise<string | null> {
     const socket = connect(this.#path)
     const code = await once(socket, 'connect').then(
@@ -257,11 +276,17 @@ export class SocketRelay {
   }
 }
 
-/** Null for a missing file. The time is part of it, because file systems reuse inode numbers. */
+/**
+ * Returns a file's inode and modification time as text, or null if it is missing. The time is
+ * included because file systems reuse inode numbers.
+ */
 async function identityOf(path: string): Promise<string | null> {
   const file = await stat(path, { bigint: true }).catch(() => null)
   return file && `${file.ino}-${file.mtimeNs}`
 }
 
-/** `/var/run` is a link to `/run` on every supported system. */
+/**
+ * Normalises a socket's path for comparison. `/var/run` is a link to `/run` on every supported
+ * system.
+ */
 const canonicalPath = (path: string): string => resolve(path).replace(/^\/var\/run\//, '/run/')

@@ -9,10 +9,13 @@ import { closeSync, fsyncSync, lstatSync, openSync, readlinkSync } from 'node:fs
 import { renameSync, rmdirSync, rmSync, symlinkSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 
-/** Returns the folder. It is beside the data directory, because the containers outlive that. */
+/**
+ * Returns the folder of the relay for stand-alone containers. It is beside the data directory,
+ * because the containers outlive that directory.
+ */
 export const relayFolderOf = (dataDir: string): string => `${resolve(dataDir)}-relay`
 
-/** The names in the folder. */
+/** The names of the entries in the relay's folder. */
 export const linkNames = {
   mounts: 'mounts',
   current: 'docker.sock',

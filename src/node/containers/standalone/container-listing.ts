@@ -15,10 +15,16 @@ import { besideSwarmSuffix } from '#model/network.ts'
 import { hasTaskName } from '../docker/container-state.ts'
 import { isSwarmTask } from '../swarm-mode.ts'
 
-/** Gossip takes 16 KiB for a record, and 512 KiB for a node, whose tasks need most of that. */
+/**
+ * Size limit of one container's record. Gossip takes 16 KiB for a record, and 512 KiB for a node,
+ * whose tasks need most of that.
+ */
 const maxRecordBytes = 15_500
 const maxListingBytes = 192 * 1024
-/** Compose's own rule for a name. Other nodes accept no other text in its place. */
+/**
+ * Matches a valid container, project or service name, by Compose's own rule. Other nodes accept no
+ * other text as a name.
+ */
 const namePattern = /^[\w.-]{1,255}$/
 
 /**
@@ -38,6 +44,7 @@ export function listingOf(
   const all = containers.flatMap((container) => {
     const { Id, Labels, Names } = container
     if (('mesh.task' in Labels || isSwarmTask(Labels)) && hasTaskName(Labels, Names)) return []
+
     const way = wayTo(networkOwnerOf(container, containers), container, bridges, provider)
     // Traefik could not reach a container outside its networks, so only a label exposes that container.
     const isPrivate = way.isElsewhere && !Object.keys(Labels).some(isEdgeLabel)
@@ -50,12 +57,14 @@ export function listingOf(
       ...recordOf(container),
       ...(isExposed && { labels: Object.fromEntries(labels) }),
     }
+
     // As in Docker's DNS, a container outside the proxy's network has no name there.
     if (!isExposed && (way.address === undefined || way.isElsewhere)) return []
     const { address, obstacle } = way
     const reached = obstacle === undefined || !isExposed ? address && { address } : { obstacle }
     return [[Id.slice(0, 12), withinLimit({ ...record, ...reached })] as const]
   })
+
   all.sort(([, a], [, b]) => rankOf(a) - rankOf(b) || a.createdAt - b.createdAt)
   let bytes = 0
   const fitting = all
@@ -64,7 +73,10 @@ export function listingOf(
   return { records: new Map(fitting), omitted: all.length - fitting.length }
 }
 
-/** The containers that ask for routes are the last to be left out. */
+/**
+ * Returns a record's sort key, where lower comes first. The containers that ask for routes are the
+ * last to be left out.
+ */
 const rankOf = ({ labels, obstacle }: EdgeContainerRecord): number => (labels || obstacle ? 0 : 1)
 
 const labelOf = ({ Labels }: ContainerInfo, name: string): string | undefined =>
@@ -72,7 +84,10 @@ const labelOf = ({ Labels }: ContainerInfo, name: string): string | undefined =>
     .find(([label]) => label.toLowerCase() === name)?.[1]
     .trim()
 
-/** A malformed `traefik.enable` is reported with the labels, and leaves the container without routes. */
+/**
+ * Whether a container asks for routes, by its labels or by `ExposedByDefault`. A malformed
+ * `traefik.enable` is reported with the labels, and leaves the container without routes.
+ */
 function isEnabled(container: ContainerInfo, { ExposedByDefault }: ContainerProvider): boolean {
   const enable = labelOf(container, 'traefik.enable')
   if (routeLabel in container.Labels) return true
@@ -107,7 +122,10 @@ function withinLimit(record: EdgeContainerRecord): EdgeContainerRecord {
   return { ...rest, obstacle: 'too-large' }
 }
 
-/** Follows `network_mode: service:X`, which the engine knows as `container:ID`. */
+/**
+ * Returns the container whose network stack a container uses, which is usually itself. It follows
+ * `network_mode: service:X`, which the engine knows as `container:ID`.
+ */
 function networkOwnerOf(container: ContainerInfo, all: readonly ContainerInfo[]): ContainerInfo {
   const [, owner] = /^container:(.+)$/.exec(container.HostConfig.NetworkMode) ?? []
   if (owner === undefined) return container
@@ -115,7 +133,10 @@ function networkOwnerOf(container: ContainerInfo, all: readonly ContainerInfo[])
   return named ?? all.find(({ Id }) => Id.startsWith(owner)) ?? container
 }
 
-/** Chooses the network of the label, else one of the provider's, else the only one. Traefik picks at random instead. */
+/**
+ * Returns the address at which the edge dials a container, or why it cannot. It chooses the network
+ * of the label, else one of the provider's, else the only one. Traefik picks at random instead.
+ */
 function wayTo(
   owner: ContainerInfo,
   container: ContainerInfo,
@@ -129,6 +150,7 @@ function wayTo(
       IPAddress && bridges.has(name) ? [[name, IPAddress] as const] : [],
     ),
   )
+
   const label =
     labelOf(owner, 'traefik.docker.network') ?? labelOf(container, 'traefik.docker.network')
   const project = owner.Labels['com.docker.compose.project']
@@ -136,6 +158,7 @@ function wayTo(
     (name = '') => addresses.get(name) ?? addresses.get(name + besideSwarmSuffix) ?? [],
   )
   const [address] = [...chosen, ...addresses.values()]
+
   // A container has no address between two restarts.
   if (address === undefined) {
     return container.State === 'restarting' ? {} : { obstacle: 'no-network' }

@@ -28,7 +28,10 @@ export interface ContainerReporterDeps extends DriverDeps {
 
 /** Minimum time between two listings, because every task causes events too. */
 const minIntervalMs = 50
-/** The engine emits some events before its listing shows them, so it is listed again. */
+/**
+ * Delay of a second listing after an event. The engine emits some events before its listing shows
+ * them.
+ */
 const recheckDelayMs = 500
 const maxRetryMs = 60_000
 const event = 'start die destroy rename pause unpause health_status connect disconnect'.split(' ')
@@ -127,7 +130,10 @@ export class ContainerReporter implements Disposable {
     this.#publish(listedRecordKey, omitted + refused.length)
   }
 
-  /** Returns whether the record is now as given. A refused record is deleted, because its address may be stale. */
+  /**
+   * Publishes a gossip record, or deletes it for null. Returns whether the record is now as given.
+   * A refused record is deleted, because its address may be stale.
+   */
   #publish(key: RecordKey, value: unknown): boolean {
     if (jsonEqual(this.#published.get(key) ?? null, value)) return true
     const { node } = this.#deps

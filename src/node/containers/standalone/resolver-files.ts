@@ -13,7 +13,7 @@ import type { Log } from '#mesh/base/log.ts'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
 import { engineResolver } from '../docker/resolv-conf.ts'
 
-/** What decides about the `resolv.conf` of one container. */
+/** The inputs that determine the `resolv.conf` of one container. */
 export interface ResolverSettings {
   /** The gateways of its overlay networks. */
   readonly gateways: readonly string[]
@@ -86,7 +86,10 @@ export class ResolverFile {
     return upstreams?.includes(true) ?? true
   }
 
-  /** Changes the file in place, because the container has its inode mounted. Never rejects. */
+  /**
+   * Adds the gateway to the file or removes it, as `settings` require. It writes in place, because
+   * the container has the inode mounted. It never rejects.
+   */
   async apply(settings: ResolverSettings): Promise<void> {
     await this.#use(async (file, text) => {
       const changed = withGateway(text, settings)
@@ -136,7 +139,10 @@ export class ResolverFile {
     return result
   }
 
-  /** The file does not exist before the first start, or if the engine has other mounts than meshd. */
+  /**
+   * Logs a failed access to the file at debug level. The file does not exist before the first
+   * start, or if the engine has other mounts than meshd.
+   */
   #report(error: unknown): null {
     this.#log.debug({ reason: errorMessage(error) }, "cannot change a container's resolv.conf")
     return null

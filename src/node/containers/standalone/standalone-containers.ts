@@ -47,15 +47,27 @@ interface Tracked {
 const listPeriodMs = 10_000
 /** Minimum time between two listings, because every task causes events too. */
 const minIntervalMs = 25
-/** The engine emits `die` and `disconnect` before its listing shows them, so it is listed again. */
+/**
+ * Delay of a second listing after an event. The engine emits `die` and `disconnect` before its
+ * listing shows them.
+ */
 const recheckDelayMs = 500
-/** A node has 2,048 records, and its tasks need the rest. */
+/**
+ * Maximum number of stand-alone containers that a node reports. A node has 2,048 records, and its
+ * tasks need the rest.
+ */
 const maxContainers = 512
-/** These keep a record small, and within what other nodes accept. */
+/**
+ * Maximum number of aliases of a container on one network. With `maxNameLength`, it keeps a record
+ * small, and within what other nodes accept.
+ */
 const maxAliases = 32
 const maxNameLength = 255
 const maxConcurrentInspections = 16
-/** A container that is blocked in the engine must not delay the records of the others for long. */
+/**
+ * Timeout for inspecting one container. A container that is blocked in the engine must not delay
+ * the records of the others for long.
+ */
 const inspectTimeoutMs = 3000
 /** Time for a new record to reach this node's DNS server. */
 const tableDelayMs = 100
@@ -85,11 +97,13 @@ export class StandaloneContainers implements Disposable {
     this.#deps = deps
     this.#client = client
     this.#calls = new DockerCalls(client.docker, clock)
+
     const loop = new SerialLoop(clock, minIntervalMs, () => this.#sync())
     const syncIfNeeded = (): void => {
       const hasAttachable = networksOf(view().catalog).some(({ isAttachable }) => isAttachable)
       if (hasAttachable || this.#tracked.size > 0) void loop.run()
     }
+
     this.#events = new DockerEvents({
       client: this.#client,
       filters: {
@@ -170,7 +184,10 @@ export class StandaloneContainers implements Disposable {
     }))
   }
 
-  /** Above the limit, running containers are preferred, and then older ones. */
+  /**
+   * Lists the stand-alone containers on the bridges of overlay networks. Above the limit, running
+   * containers are preferred, and then older ones.
+   */
   async #listAttached(bridges: readonly OverlayBridge[]): Promise<ContainerInfo[]> {
     if (bridges.length === 0) return []
     // A container that has never run knows its networks by name only.
@@ -192,6 +209,7 @@ export class StandaloneContainers implements Disposable {
       hasRecord: false,
     }))
     const { resolverFile } = tracked
+
     const gateways = bridgesOf(container, bridges).map(({ gateway }) => gateway)
     const hasOtherNetworks =
       Object.keys(container.NetworkSettings.Networks).length > gateways.length
@@ -202,12 +220,14 @@ export class StandaloneContainers implements Disposable {
       if (hasOtherNetworks || this.#isClosed) resolverFile.unfollow()
       else resolverFile.follow({ gateways, dns, hostServers })
     }
+
     // An inspection waits for a start that is in progress, which would be too late.
     if (!isRunning(container)) {
       follow([])
       if (this.#setRecord(Id, tracked, null)) tracked.revision = revisionOf(container)
       return
     }
+
     const info = await this.#calls.run(
       (abortSignal) => this.#client.docker.getContainer(Id).inspect({ abortSignal }),
       inspectTimeoutMs,
@@ -220,6 +240,7 @@ export class StandaloneContainers implements Disposable {
     const canForward = defersToEngine && !(await resolverFile.mayReachMeshd(settings))
     const servers = defersToEngine ? [engineResolver] : dns
     const record = recordOf(info, bridges, servers, canForward ? info.State.Pid : 0)
+
     if (!this.#setRecord(Id, tracked, record)) return
     follow(dns)
     if (defersToEngine) await sleep(this.#deps.clock, tableDelayMs)
@@ -227,7 +248,10 @@ export class StandaloneContainers implements Disposable {
     tracked.revision = revisionOf(container)
   }
 
-  /** Returns whether the record is now as given. */
+  /**
+   * Publishes a container's gossip record, or deletes it for null. Returns whether the record is
+   * now as given.
+   */
   #setRecord(id: string, tracked: Tracked, record: ContainerRecord | null): boolean {
     if (this.#isClosed) return false
     if (record === null && !tracked.hasRecord) return true
@@ -257,14 +281,20 @@ function bridgesOf(container: ContainerInfo, bridges: readonly OverlayBridge[]):
   )
 }
 
-/** Changes with a rename, a start and a `network connect`, since endpoint ids are never reused. */
+/**
+ * Returns a text by which a changed container is recognised. It changes with a rename, a start and
+ * a `network connect`, since endpoint ids are never reused.
+ */
 function revisionOf(container: ContainerInfo): string {
   const networks = Object.entries(container.NetworkSettings.Networks)
   const endpoints = networks.map(([name, { EndpointID }]) => `${name}=${EndpointID}`)
   return [isRunning(container), ...container.Names, ...endpoints.sort()].join(' ')
 }
 
-/** Returns null if the container has stopped or was disconnected since the listing. */
+/**
+ * Builds a container's gossip record. Returns null if the container has stopped or was disconnected
+ * since the listing.
+ */
 function recordOf(
   info: ContainerInspectInfo,
   bridges: readonly OverlayBridge[],

@@ -32,7 +32,7 @@ const retryMs = 10_000
 const lingerMs = 60_000
 /** The daemon's start waits this long for the relay, so that the API starts no container without it. */
 const startTimeoutMs = 3000
-/** It includes the container's own time to stop. */
+/** Timeout for restarting a container. It includes the container's own time to stop. */
 const restartTimeoutMs = 600_000
 const maxReportedContainers = 32
 
@@ -51,7 +51,10 @@ export class StandaloneRelay implements Disposable {
   readonly #loop: SerialLoop
   /** Changes of the links and of the relay run one at a time. */
   readonly #queue = new SerialQueue()
-  /** By container id. A container is restarted at most once for each socket of the relay. */
+  /**
+   * The restarts that meshd has requested, by container id. A container is restarted at most once
+   * for each socket of the relay.
+   */
   readonly #restarts = new Map<string, { readonly identity: string; isPending: boolean }>()
   #events: DockerEvents | null = null
   /** A connection that sends nothing. It closes when the relay ends. */
@@ -79,7 +82,9 @@ export class StandaloneRelay implements Disposable {
     return this.#events !== null
   }
 
-  /** What the doctor reports. */
+  /**
+   * The relay's last error and the containers whose socket does not lead to meshd, for the doctor.
+   */
   get observation(): StandaloneObservation {
     const detached = this.#detached.slice(0, maxReportedContainers)
     return { error: this.#error?.slice(0, 1024) ?? null, detached }
@@ -206,6 +211,7 @@ export class StandaloneRelay implements Disposable {
       this.#detached = []
       return this.#queue.run(() => this.#stopUnused())
     }
+
     const identity = await this.#queue.run(() => this.#provide(users.flatMap(linksOf)))
     const detached: string[] = []
     for (const { Id, Names, State } of users) {
@@ -236,6 +242,7 @@ export class StandaloneRelay implements Disposable {
   async #reattach(id: string, name: string, identity: string): Promise<boolean> {
     const earlier = this.#restarts.get(id)
     if (earlier?.isPending === true) return true
+
     const container = this.#client.docker.getContainer(id)
     const info = await this.#calls.inspectContainer(id)
     if (info?.State.Status !== 'running') return true
@@ -243,6 +250,7 @@ export class StandaloneRelay implements Disposable {
     if (!hasOtherSocket(mountInfo, basename(await realpath(this.#dockerSocket)))) return true
     const policy = info.HostConfig.RestartPolicy?.Name || 'no'
     if (policy === 'no' || earlier?.identity === identity || this.#isClosed) return false
+
     const { log } = this.#deps
     log.info(
       { container: name },

@@ -10,7 +10,7 @@ import { formatEndpoint, maxProxyHeaderBytes, parseProxyHeader } from './proxy-p
 /** Where the server listens, and the task that it reports. */
 export interface WhoamiOptions {
   readonly port: number
-  /** Null for all addresses. */
+  /** The address to listen on, or null for all addresses. */
   readonly host: string | null
   /** The status of all responses. Default: 200. */
   readonly status?: number
