@@ -13,7 +13,10 @@ export const candidateHandlers: Handlers = {
   'pre-vote-response': (raft, message) => countVote(raft, message, 'pre-candidate'),
 }
 
-/** A message from a leader of the current term ends the campaign (Raft paper §5.2). */
+/**
+ * Wraps a handler so that the candidate first becomes the sender's follower. A message from a
+ * leader of the current term ends the campaign (Raft paper §5.2).
+ */
 function asFollower(handle: Handler): Handler {
   return (raft, message) => {
     raft.becomeFollower(message.term, message.from)

@@ -6,7 +6,8 @@ import type { VoteCount } from './tracker/tracker.ts'
 import type { Message, MessageKind } from './types.ts'
 
 /**
- * A `transfer` is requested by the leader, so it skips the pre-vote and overrides leader leases.
+ * The kinds of campaign. A `transfer` is requested by the leader, so it skips the pre-vote and
+ * overrides leader leases.
  */
 export type CampaignKind = 'pre-election' | 'election' | 'transfer'
 
@@ -30,6 +31,7 @@ export function campaign(raft: Raft, kind: CampaignKind): void {
   const isPreElection = kind === 'pre-election'
   if (isPreElection) raft.becomePreCandidate()
   else raft.becomeCandidate()
+
   const term = isPreElection ? raft.term + 1 : raft.term
   const request: MessageKind = isPreElection ? 'pre-vote' : 'vote'
   const last = raft.log.last

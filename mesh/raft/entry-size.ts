@@ -17,7 +17,10 @@ export function entriesSize(entries: readonly Entry[]): number {
   return entries.reduce((size, entry) => size + entrySize(entry), 0)
 }
 
-/** Counts only the data bytes. An empty entry has size 0, so no size limit can drop it. */
+/**
+ * Returns the total size of the entries' data. An empty entry has size 0, so no size limit can drop
+ * it.
+ */
 export function payloadSize(entries: readonly Entry[]): number {
   return entries.reduce((size, entry) => size + entry.data.length, 0)
 }

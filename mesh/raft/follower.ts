@@ -20,7 +20,9 @@ export const followerHandlers: Handlers = {
   },
 }
 
-/** A message from the leader resets the election timer. */
+/**
+ * Wraps a handler so that it first resets the election timer and records the sender as the leader.
+ */
 function fromLeader(handle: Handler): Handler {
   return (raft, message) => {
     raft.electionElapsed = 0

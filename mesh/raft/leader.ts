@@ -56,7 +56,10 @@ function handleSnapshotStatus(_raft: Raft, peer: Progress, message: Message): vo
   peer.isFlowPaused = true
 }
 
-/** The pipelined appends are probably lost, so fall back to probing. */
+/**
+ * Falls back to probing a follower that was reported unreachable, because its pipelined appends are
+ * probably lost.
+ */
 function handleUnreachable(raft: Raft, peer: Progress, { from }: Message): void {
   if (peer.state === 'replicate') peer.becomeProbe()
   raft.trace('debug', `cannot reach ${from}`)

@@ -53,7 +53,10 @@ export const isResponseKind = (kind: MessageKind): boolean => responseKinds.has(
 export const requiresPersistence = (kind: MessageKind): boolean =>
   kind === 'append-response' || kind === 'vote-response' || kind === 'pre-vote-response'
 
-/** Election messages carry the term of the campaign, which may differ from the sender's term. */
+/**
+ * Whether a message of this kind brings its own term, which `Raft.send` must not replace. Election
+ * messages carry the term of the campaign, which may differ from the sender's term.
+ */
 export const hasExplicitTerm = (kind: MessageKind): boolean =>
   kind === 'vote' || kind === 'vote-response' || kind === 'pre-vote' || kind === 'pre-vote-response'
 

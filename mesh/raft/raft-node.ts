@@ -21,7 +21,8 @@ import type {
 } from './types.ts'
 
 /**
- * `local-message`: the kind is internal to a node. `unknown-peer`: a response from a non-member.
+ * Why `RaftNode.step` did not accept a message. `local-message`: the kind is internal to a node.
+ * `unknown-peer`: a response from a non-member.
  */
 export type StepRefusal = 'local-message' | 'unknown-peer'
 
@@ -177,6 +178,7 @@ export class RaftNode {
     assert(this.#accepted !== null, 'there is no Ready to advance')
     const { toSelf, stable, snapshotIndex, applied } = this.#accepted
     this.#accepted = null
+
     const raft = this.#raft
     for (const message of toSelf) step(raft, message)
     // If the term has changed, a new leader may have replaced those entries, so they stay unstable.
@@ -187,6 +189,7 @@ export class RaftNode {
       raft.log.unstable.stableSnapshotTo(snapshotIndex)
       this.#appliedTo(snapshotIndex, 0)
     }
+
     const last = applied.at(-1)
     if (last === undefined) return
     this.#appliedTo(last.index, entriesSize(applied))

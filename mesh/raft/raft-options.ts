@@ -3,7 +3,7 @@ import type { RaftId } from './types.ts'
 
 /** The settings of one Raft node (etcd's `Config`). A size of `Infinity` means no limit. */
 export interface RaftOptions {
-  /** Must be positive, and must never be reused by another node. */
+  /** This node's Raft id. It must be positive, and must never be reused by another node. */
   readonly id: RaftId
   /**
    * The election timeout. Each timeout is chosen at random from [electionTicks, 2 × electionTicks).
@@ -21,7 +21,10 @@ export interface RaftOptions {
   readonly isCheckQuorumOn: boolean
   /** A leader that is removed or demoted becomes a follower at once. */
   readonly stepDownOnRemoval: boolean
-  /** For tests only. Applying an invalid change ends the process. */
+  /**
+   * Lets the leader append conf changes without checking them. For tests only, because applying an
+   * invalid change ends the process.
+   */
   readonly disableConfChangeValidation: boolean
   readonly disableProposalForwarding: boolean
   /**
@@ -29,7 +32,10 @@ export interface RaftOptions {
    * snapshot from before it was added; the entries that follow add it.
    */
   readonly acceptsSnapshotWithoutSelf: boolean
-  /** `lease-based` is unsafe if the process is paused, so meshd always uses `safe`. */
+  /**
+   * How the leader confirms a read: by a round of heartbeats (`safe`), or by its lease.
+   * `lease-based` is unsafe if the process is paused, so meshd always uses `safe`.
+   */
   readonly readOnly: 'safe' | 'lease-based'
   /** The last index that the caller has applied. Set it when restarting. */
   readonly applied?: number

@@ -25,7 +25,10 @@ export interface RaftStatus extends HardState {
   readonly firstIndex: number
   readonly lastIndex: number
   readonly configuration: Configuration
-  /** In ascending id order. Empty unless this node is the leader. */
+  /**
+   * The replication state of each member, in ascending id order. Empty unless this node is the
+   * leader.
+   */
   readonly peers: readonly PeerStatus[]
 }
 

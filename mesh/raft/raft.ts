@@ -57,7 +57,10 @@ export class Raft {
   heartbeatElapsed = 0
   /** The election timeout in use. It starts as that of the options. */
   electionTicks: number
-  /** In [electionTicks, 2 × electionTicks), so that followers do not all campaign at once. */
+  /**
+   * The ticks after which this node campaigns. Drawn at random from [electionTicks, 2 ×
+   * electionTicks), so that followers do not all campaign at once.
+   */
   randomizedElectionTicks = 0
 
   /** An upper bound on the index of the latest conf change, which may not be applied yet. */
@@ -85,11 +88,13 @@ export class Raft {
     this.log = new RaftLog(deps.storage, options.maxCommittedBytesPerReady)
     const limits = { maxMessages: options.maxInflightMessages, maxBytes: options.maxInflightBytes }
     this.tracker = new ProgressTracker(limits)
+
     const { hardState, confState } = deps.storage.initialState()
     this.tracker.setMembership(restoreMembership(confState, limits, this.log.lastIndex))
     this.#load(hardState)
     if (options.applied !== undefined && options.applied > 0) this.log.appliedTo(options.applied, 0)
     this.becomeFollower(this.term, 0)
+
     const { last } = this.log
     this.trace(
       'info',
@@ -122,7 +127,10 @@ export class Raft {
     return self !== undefined && !self.isLearner && this.log.unstable.snapshot === null
   }
 
-  /** Until this is true, a leader may not know the latest commit index and must not serve reads. */
+  /**
+   * Whether an entry of the current term is committed. Until then, a leader may not know the latest
+   * commit index and must not serve reads.
+   */
   get hasCommittedInTerm(): boolean {
     return this.log.term(this.log.committed) === this.term
   }
@@ -231,7 +239,11 @@ export class Raft {
     return true
   }
 
-  /** A proposal is always accepted if it is empty, or if nothing is uncommitted. */
+  /**
+   * Counts a proposal's bytes as uncommitted, or returns false if that would exceed
+   * `maxUncommittedBytes`. A proposal is always accepted if it is empty, or if nothing is
+   * uncommitted.
+   */
   #increaseUncommitted(bytes: number): boolean {
     const after = this.uncommittedBytes + bytes
     const isOver = after > this.options.maxUncommittedBytes
@@ -243,7 +255,10 @@ export class Raft {
     return true
   }
 
-  /** Clamps at zero, because entries appended by earlier leaders were never counted. */
+  /**
+   * Subtracts applied entries' bytes from the uncommitted total. It stops at zero, because entries
+   * appended by earlier leaders were never counted.
+   */
   reduceUncommitted(bytes: number): void {
     this.uncommittedBytes = Math.max(0, this.uncommittedBytes - bytes)
   }

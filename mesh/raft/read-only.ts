@@ -2,7 +2,10 @@ import { noBytes } from './message.ts'
 import { jointCommitted, type JointVoters } from './tracker/quorum.ts'
 import type { Message, RaftId } from './types.ts'
 
-/** Further reads are dropped, and their callers retry. */
+/**
+ * Most reads that may wait for a quorum to confirm the leader. Further reads are dropped, and their
+ * callers retry.
+ */
 const maxPendingReads = 4096
 
 /** A read request that waits for a quorum to confirm the leader. */

@@ -67,6 +67,9 @@ export function restoreSnapshot(raft: Raft, snapshot: Snapshot): boolean {
   return true
 }
 
-/** `learnersNext` needs no check, because its members are also in `votersOutgoing`. */
+/**
+ * Whether `id` is a voter or learner of the configuration. `learnersNext` needs no check, because
+ * its members are also in `votersOutgoing`.
+ */
 const isNamedIn = ({ voters, votersOutgoing, learners }: ConfState, id: RaftId): boolean =>
   [voters, votersOutgoing, learners].some((ids) => ids.includes(id))

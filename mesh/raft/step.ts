@@ -10,7 +10,7 @@ import { broadcastAppend } from './replication.ts'
 import { isJoint } from './tracker/configuration.ts'
 import type { ConfChange, Message, Role } from './types.ts'
 
-/** Only a proposal can have a result other than `ok`. */
+/** The outcome of handling a message. Only a proposal can have a result other than `ok`. */
 export type StepResult = 'ok' | 'no-leader' | 'proposal-dropped'
 
 /** Handles one message: compares terms first, then dispatches to the handler of the role. */

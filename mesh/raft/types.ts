@@ -3,7 +3,10 @@
 /** Identifies a voter or learner. It is a positive integer; 0 means none. */
 export type RaftId = number
 
-/** `conf-change` is etcd's version 1 format, which meshd reads but does not write. */
+/**
+ * The type of a log entry. `conf-change` is etcd's version 1 format, which meshd reads but does not
+ * write.
+ */
 export type EntryKind = 'normal' | 'conf-change' | 'conf-change-v2'
 
 /** A log entry. The core does not interpret the data of a `normal` entry. */
@@ -43,7 +46,10 @@ export interface Snapshot {
   readonly data: Uint8Array
 }
 
-/** `add-node` adds a voter or promotes a learner. `update-node` has no effect in the core. */
+/**
+ * What a conf change does to one member. `add-node` adds a voter or promotes a learner.
+ * `update-node` has no effect in the core.
+ */
 export type ConfChangeKind = 'add-node' | 'remove-node' | 'update-node' | 'add-learner'
 
 /** A change to one member. */

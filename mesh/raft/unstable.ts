@@ -12,7 +12,10 @@ export class Unstable {
   #entries: readonly Entry[] = []
   /** The index of the first unstable entry. */
   #offset: number
-  /** Entries before this index are in progress. */
+  /**
+   * The index of the first entry that no Ready has returned yet. The entries before it are being
+   * written.
+   */
   #offsetInProgress: number
 
   constructor(offset: number) {
@@ -44,18 +47,23 @@ export class Unstable {
     return this.#isSnapshotInProgress ? null : this.#snapshot
   }
 
-  /** Returns undefined if there is no unstable snapshot. */
+  /**
+   * Returns the first index after the unstable snapshot, or undefined if there is no such snapshot.
+   */
   firstIndex(): number | undefined {
     return this.#snapshot === null ? undefined : this.#snapshot.meta.index + 1
   }
 
-  /** Returns undefined if there are no unstable entries and no unstable snapshot. */
+  /**
+   * Returns the index of the last unstable entry or of the unstable snapshot, or undefined if there
+   * is neither.
+   */
   lastIndex(): number | undefined {
     if (this.#entries.length > 0) return this.#offset + this.#entries.length - 1
     return this.#snapshot?.meta.index
   }
 
-  /** Returns undefined if the entry is not unstable. */
+  /** Returns the term of the entry at `index`, or undefined if that entry is not unstable. */
   term(index: number): number | undefined {
     if (index >= this.#offset) return this.#entries[index - this.#offset]?.term
     return this.#snapshot?.meta.index === index ? this.#snapshot.meta.term : undefined

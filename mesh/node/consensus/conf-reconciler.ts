@@ -27,7 +27,8 @@ export class ConfReconciler {
   }
 
   /**
-   * Call this on every tick while this node is the leader and has applied an entry of its term.
+   * Takes the next step towards the catalog's managers, unless a change is pending. Call this on
+   * every tick while this node is the leader and has applied an entry of its term.
    *
    * @returns Whether the voters are the catalog's managers, so that only a new entry can give it work.
    */
@@ -120,6 +121,7 @@ function nextRemoval(view: MembershipView): MembershipStep | null {
   const isSurplus = (id: RaftId): boolean => !view.managers.has(id) && id !== view.self
   const learner = [...view.learners].find(isSurplus)
   if (learner !== undefined) return changeStep('remove-node', learner)
+
   const [voter] = view.progress
     .filter(({ id }) => view.voters.has(id) && isSurplus(id))
     .toSorted(
@@ -129,13 +131,17 @@ function nextRemoval(view: MembershipView): MembershipStep | null {
   if (voter !== undefined && hasQuorumWithout(voter.id, view)) {
     return changeStep('remove-node', voter.id)
   }
+
   if (view.managers.has(view.self)) return null
   // A demoted leader transfers leadership, and its successor then removes it.
   const successor = pickSuccessor(view)
   return successor === null ? null : { kind: 'transfer', to: successor }
 }
 
-/** Without an active majority the group would lose its leader, and could not undo the change. */
+/**
+ * Whether a majority of the remaining voters would be active after `voter` is removed. Otherwise
+ * the group would lose its leader, and could not undo the change.
+ */
 function hasQuorumWithout(voter: RaftId, { self, voters, progress }: MembershipView): boolean {
   const active = progress.filter(
     ({ id, isRecentlyActive }) =>

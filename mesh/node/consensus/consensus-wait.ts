@@ -1,9 +1,15 @@
 import type { Clock } from '../../base/clock.ts'
 import type { Fault, MeshError } from '../../base/mesh-error.ts'
 
-/** The limit while the cluster is only slow. Swarm's engine waits 20 s for a request. */
+/**
+ * Longest time that a read or write waits for Raft while the cluster is only slow. Swarm's engine
+ * waits 20 s for a request.
+ */
 export const maxConsensusWaitMs = 25_000
-/** The limit while nothing shows that the request can succeed. It allows for a few elections. */
+/**
+ * Longest time that a read or write waits while nothing shows that it can succeed. It allows for a
+ * few elections.
+ */
 const maxBlockedMs = 4000
 
 /** What a read or a write that waits for Raft needs to know of this manager. */
@@ -42,7 +48,11 @@ export class ConsensusWait {
     return this.#blockedMs >= maxBlockedMs || this.#waitedMs >= maxConsensusWaitMs
   }
 
-  /** @param isBlocked - Nothing shows at this moment that the request can succeed. */
+  /**
+   * Adds `elapsedMs` to the time waited.
+   *
+   * @param isBlocked - Nothing shows at this moment that the request can succeed.
+   */
   advance(elapsedMs: number, isBlocked: boolean): void {
     this.#waitedMs += elapsedMs
     this.#blockedMs = isBlocked ? this.#blockedMs + elapsedMs : 0
@@ -57,6 +67,7 @@ export class ConsensusWait {
     if (this.#blockedMs >= maxBlockedMs || (!mayHaveLeader() && missing.length > 0)) {
       return { code: 'raft/no-leader', unreachable: missing }
     }
+
     const elapsedMs = clock.monotonicMs() - this.#startedAtMs
     const seconds = Math.round(elapsedMs / 1000)
     const ofOthers = mayHaveLeader()

@@ -36,17 +36,17 @@ export interface ConsensusOptions extends DriverDeps {
   /** This node's Raft id. Defaults to that of its first incarnation. */
   readonly raftId?: RaftId
   readonly policy: MeshPolicy
-  /** Must be open. `stop` closes it. */
+  /** The Raft log and snapshots, already opened. `stop` closes the storage. */
   readonly storage: RaftStorage
   readonly transport: Transport
-  /** See `RaftGroupDeps`. */
+  /** Whether gossip has found the node dead. See `RaftGroupDeps`. */
   readonly isDead?: (node: NodeId) => boolean
   readonly random: Random
   /** Called at most once, when the disk or the state is unusable. The process must end. */
   readonly fatal: (error: Error) => void
   /** The disk budget of the log, excluding snapshots. */
   readonly maxLogBytes: number
-  /** Defaults to 10,000. */
+  /** How many log entries lie between two snapshots at most. Defaults to 10,000. */
   readonly snapshotEveryEntries?: number
 }
 
@@ -102,6 +102,8 @@ export class Consensus {
     this.#options = options
     this.#timer = new TickTimer(clock, (count) => this.#tick(count))
     this.#backoffAtMs = clock.monotonicMs()
+
+    // Restore the state from the last snapshot. The core then replays the log after it.
     this.#raftId = options.raftId ?? raftIdOf(options.self)
     this.#group = new RaftGroup(
       { ...options, raftId: this.#raftId, catalog: () => this.#state.catalog },
@@ -110,6 +112,8 @@ export class Consensus {
     const snapshot = storage.snapshot()
     if (snapshot !== null) this.#onRestored(snapshot, this.#state.restore(snapshot.data))
     this.#raft = createRaftNode(options, this.#raftId, this.#applied.index)
+
+    // The parts that deal with the other managers.
     this.#leaderDiscovery = new LeaderDiscovery(options)
     this.#removedCheck = new RemovedCheck({
       ...options,
@@ -133,6 +137,8 @@ export class Consensus {
       policy: options.policy,
       catalog: () => this.#state.catalog,
     })
+
+    // The parts that deal with the disk.
     const onFailed = (error: unknown): void => this.#fail(error)
     this.#quota = new DiskQuota({
       ...options,
@@ -157,8 +163,10 @@ export class Consensus {
       onWritten: () => this.#wake(),
       onFailed,
     })
+
     this.#proposals = this.#createProposals()
     this.#reads = this.#createReadBarrier()
+
     transport.onConnection((node, event) => this.#onConnectionChange(node, event))
     this.#timer.set('active')
     this.#wake()
@@ -309,7 +317,8 @@ export class Consensus {
   }
 
   /**
-   * The core gets no tick while the messages of the last one wait for the disk. A leader would
+   * Advances the Raft core and the waiting requests by `count` ticks, and sets the timer's pace.
+   * The core gets no tick while the messages of the last tick wait for the disk. A leader would
    * otherwise step down because no peer has answered heartbeats that it has not sent.
    */
   #tick(count: number): void {
@@ -335,13 +344,19 @@ export class Consensus {
     }
   }
 
-  /** A sole voter has applied all that was acknowledged, so it serves reads without its disk. */
+  /**
+   * Resolves the read barriers of a sole voter that is waiting for its disk. A sole voter has
+   * applied all that was acknowledged, so it serves reads without its disk.
+   */
   #releaseLocalReads(): void {
     const mayRelease = this.#group.isAlone || this.stallError() !== null
     if (mayRelease && this.#leaderView.isSelf) this.#reads.releaseAll()
   }
 
-  /** The back-off follows the time, because an idle manager has few ticks or none. */
+  /**
+   * Advances the election back-off to now, and gives the core the resulting timeout. It follows the
+   * clock, because an idle manager has few ticks or none.
+   */
   #advanceBackoff(): void {
     const count = Math.floor((this.#options.clock.monotonicMs() - this.#backoffAtMs) / tickMs)
     this.#backoffAtMs += count * tickMs
@@ -354,7 +369,10 @@ export class Consensus {
     return this.#ticksSinceWork >= idleAfterTicks && !isWaiting && this.stallError() === null
   }
 
-  /** A running timer keeps its phase, so that steady work cannot put off the next tick. */
+  /**
+   * Marks this manager as not idle, and starts the tick timer if it is off. A running timer keeps
+   * its phase, so that steady work cannot put off the next tick.
+   */
   #recordWork(): void {
     this.#ticksSinceWork = 0
     this.#isConfSettled = false
@@ -369,7 +387,10 @@ export class Consensus {
     return leader !== null && this.#options.transport.connected().includes(leader)
   }
 
-  /** A sole voter need not wait for the election timeout. */
+  /**
+   * Starts an election at once if this node is the only voter, which need not wait for the election
+   * timeout.
+   */
   #campaignIfSoleVoter(): void {
     if (this.#group.isSoleVoter && this.#soft.role === 'follower') this.#raft.campaign()
   }
@@ -449,22 +470,27 @@ export class Consensus {
     this.#proposals.appendWaiting()
     this.#reads.sendIfNeeded()
     this.#isTickPending = false
+
     if (!this.#raft.hasReady()) {
       await this.#idleCheckpoint.checkpointIfIdle()
       return false
     }
+
     const ready = this.#raft.ready()
     if (!this.#removedCheck.isRemoved) this.#setSoftState(ready.softState)
     if (ready.messages.some(({ kind }) => kind === 'pre-vote')) this.#backoff.recordElection()
+
     // These do not depend on the local disk, so followers can write in parallel with the leader.
     this.#sendAll(ready.messages.filter(({ kind }) => !requiresPersistence(kind)))
     await this.#persist(ready)
     if (this.#isStopped) return false
     this.#sendAll(ready.messages.filter(({ kind }) => requiresPersistence(kind)))
+
     if (ready.snapshot !== null) await this.#install(ready.snapshot)
     if (this.#isStopped) return false
     for (const entry of ready.committed) this.#apply(entry)
     this.#reads.onReadStates(ready.readStates)
+
     this.#raft.advance()
     this.#reads.release()
     this.#publishLeader()
@@ -530,8 +556,9 @@ export class Consensus {
   }
 
   /**
-   * A new leader reports itself only after it has applied all entries of earlier terms. A stalled
-   * manager hears no other, so it knows no leader unless it is the only voter.
+   * Recomputes who leads, and tells the watchers if that has changed. A new leader reports itself
+   * only after it has applied all entries of earlier terms. A stalled manager hears no other
+   * manager, so it knows no leader unless it is the only voter.
    */
   #publishLeader(): void {
     const { term } = this.#raft
@@ -542,6 +569,7 @@ export class Consensus {
     const leader = isSelf ? this.#options.self : other
     const last = this.#leaderView
     if (leader === last.leader && isSelf === last.isSelf && term === last.term) return
+
     this.#leaderView = { leader, isSelf, term }
     this.#backoff.recordElection()
     this.#leaderWatchers.emit([this.#leaderView])
@@ -569,7 +597,10 @@ const hasWork = ({ softState, hardState, entries, committed, messages }: Ready):
   entries.length + committed.length > 0 ||
   messages.some(({ kind }) => kind !== 'heartbeat' && kind !== 'heartbeat-response')
 
-/** Raft's proposal forwarding is off because it gives no reply. `Proposals` forwards instead. */
+/**
+ * Creates the Raft core with meshd's options. Raft's proposal forwarding is off because it gives no
+ * reply. `Proposals` forwards instead.
+ */
 function createRaftNode(deps: ConsensusOptions, id: RaftId, applied: number): RaftNode {
   const { storage, random, log } = deps
   const options = { ...lanRaftOptions, id, disableProposalForwarding: true, applied }

@@ -9,12 +9,18 @@ export const reserveBytes = 16 * 1024 * 1024
 /** Below this much free space the log is compacted early, so that it does not fill the disk. */
 const scarceThresholdBytes = 2 * reserveBytes
 const checkIntervalMs = 2000
-/** Another program can fill the disk between checks, so admission requires a result this fresh. */
+/**
+ * Maximum age of the free space reading by which a proposal is admitted. Short, because another
+ * program can fill the disk between checks.
+ */
 const maxCheckAgeMs = 50
 /** Limits how long a hanging `statfs` can delay a proposal. */
 const checkTimeoutMs = 200
 const retryDelayMs = 500
-/** A write hangs after this time. A pause of the process, or its lack of CPU, does not count. */
+/**
+ * Time after which an unfinished write counts as hanging. A pause of the process, or its lack of
+ * CPU, does not count.
+ */
 const hangTimeoutMs = 5000
 
 export interface DiskQuotaDeps extends DriverDeps {
@@ -127,7 +133,7 @@ export class DiskQuota {
     return new MeshError({ code: 'storage/full', ...this.#space, reserveBytes })
   }
 
-  /** Concurrent callers share one check. */
+  /** Reads the free disk space. Concurrent callers share one check. */
   #check(): Promise<void> {
     this.#pendingCheck ??= this.#readFreeSpace().finally(() => {
       this.#pendingCheck = null

@@ -1,7 +1,10 @@
-/** A lost leader and one split vote are ordinary, and leave the timeout as it is. */
+/**
+ * How many recent elections leave the election timeout as it is. A lost leader and one split vote
+ * are ordinary.
+ */
 const ordinaryElections = 2
 const maxDoublings = 3
-/** One election is forgotten after this many ticks without another. */
+/** Ticks without an election after which the count of recent elections falls by one. */
 const decayTicks = 600
 
 /**

@@ -26,17 +26,21 @@ export async function forceNewCluster(identity: NodeIdentity, deps: MeshNodeDeps
   const { disk, log, policy } = deps
   const self = identity.nodeId
   if (identity.role !== 'manager') throw new MeshError({ code: 'recovery/not-a-manager' })
+
   await using cleanup = new AsyncDisposableStack()
   const storage = await RaftStorage.open({ disk, log: log.child('raft'), mustExist: true })
   cleanup.defer(() => storage.close())
   const state = replayLog(storage)
   const former = policy.members(state.catalog).find(({ node }) => node === self)
   if (former === undefined) throw new MeshError({ code: 'recovery/no-state' })
+
   // Take the current id from the catalog, because the id file may be lost.
   const raftId = nextRaftId(self, former.raftId ?? raftIdOf(self))
   if (raftId === null) throw new MeshError({ code: 'recovery/too-often' })
   // Save the id first. With the new id and the old log, this node is not a member of any group.
   await saveRaftIncarnation(disk, { raftId, hasLog: true })
+
+  // Apply the transaction that makes this node the only manager.
   const index = storage.lastIndex() + recoveryIndexGap
   const term = storage.initialState().hardState.term + 1
   const request = generateId(deps.random)
@@ -44,6 +48,8 @@ export async function forceNewCluster(identity: NodeIdentity, deps: MeshNodeDeps
   const data = encodeTransaction({ request, atMs: deps.clock.nowMs(), changes })
   const { outcome } = state.apply({ term, index, kind: 'normal', data })
   if (outcome?.result.kind !== 'applied') throw new MeshError({ code: 'recovery/refused' })
+
+  // Replace the log with a snapshot of the result, in which this node is the only voter.
   const confState = { ...emptyConfState, voters: [raftId] }
   const peers = policy.members(state.catalog).map(({ node }) => node)
   await storage.save({

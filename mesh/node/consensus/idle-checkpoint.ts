@@ -31,7 +31,10 @@ export class IdleCheckpoint {
     this.#isCheckpointed = false
   }
 
-  /** Call this periodically, between writes. The next write must wait for it. */
+  /**
+   * Saves the commit index and checkpoints the WAL if nothing was written for `idleMs`. Call it
+   * periodically, between writes. The next write must wait for it.
+   */
   async checkpointIfIdle(): Promise<void> {
     const { storage, clock, onFailed, write } = this.#deps
     if (this.#isCheckpointed || clock.monotonicMs() - this.#writtenAtMs < idleMs) return

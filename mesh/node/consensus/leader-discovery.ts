@@ -2,7 +2,10 @@ import type { Clock } from '../../base/clock.ts'
 import type { NodeId } from '../../base/ids.ts'
 import type { Transport } from '../../transport/transport.ts'
 
-/** Longer than an election, so that the known managers can elect a leader first. */
+/**
+ * Time without contact with a leader after which Raft messages of unknown managers are accepted.
+ * Longer than an election, so that the known managers can elect a leader first.
+ */
 const leaderTimeoutMs = 1500
 
 export interface LeaderDiscoveryDeps {
@@ -26,7 +29,10 @@ export class LeaderDiscovery {
     this.#lastContact = { leader: null, atMs: deps.clock.monotonicMs() }
   }
 
-  /** Call this for each message from the leader, whether or not the catalog lists it. */
+  /**
+   * Records that the leader was heard just now. Call it for each message from the leader, whether
+   * or not the catalog lists that node.
+   */
   recordContact(leader: NodeId): void {
     this.#lastContact = { leader, atMs: this.#deps.clock.monotonicMs() }
   }

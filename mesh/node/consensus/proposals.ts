@@ -53,7 +53,7 @@ export interface ProposalsDeps extends ConsensusWaitDeps {
 interface PendingProposal {
   readonly request: string
   readonly data: Uint8Array
-  /** Another manager forwarded it, so it is not forwarded again. */
+  /** Whether another manager forwarded the proposal. It is then not forwarded again. */
   readonly isForwarded: boolean
   readonly wait: ConsensusWait
   readonly deferred: PromiseWithResolvers<ApplyResult>
@@ -63,7 +63,9 @@ interface PendingProposal {
   inFlight: { readonly to: NodeId } | null
   /** The last reply was a refusal, as from a leader whose disk is full. */
   isRefused: boolean
-  /** It may be in some leader's log, so a timeout leaves its outcome unknown. */
+  /**
+   * Whether the proposal may be in some leader's log, so that a timeout leaves its outcome unknown.
+   */
   isSent: boolean
   /** The leader's result, withheld until this node has applied that index. */
   leaderResult: ApplyResult | null
@@ -112,11 +114,13 @@ export class Proposals {
       this.#pending.get(transaction.request)?.deferred.promise ??
       this.#deps.resultOf(transaction.request)
     if (existing !== undefined) return existing
+
     if (this.#isStopped) throw new MeshError({ code: 'raft/stopped' })
     const data = encodeTransaction(transaction)
     this.#checkLimits(data.length)
     if (admissionError !== null) throw admissionError
     if (!isForwarded) this.#deps.validate(data)
+
     const pending: PendingProposal = {
       request: transaction.request,
       data,
@@ -169,7 +173,8 @@ export class Proposals {
   }
 
   /**
-   * A proposal that may be in a log waits as long as a leader is possible. To give up earlier would
+   * Adds the elapsed time to each proposal's wait, and then retries or expires the proposal. A
+   * proposal that may be in a log waits as long as a leader is possible. To give up earlier would
    * report a failure for a write that then takes effect.
    */
   tick(elapsedMs: number): void {
@@ -226,16 +231,21 @@ export class Proposals {
     this.#deps.onWaiting()
   }
 
-  /** A new leader gets the proposal at once, because the old one may never reply. */
+  /**
+   * Sends a proposal to the leader, unless a request to that leader is in flight. A new leader gets
+   * the proposal at once, because the old leader may never reply.
+   */
   #forward(pending: PendingProposal, leader: NodeId): void {
     const { transport } = this.#deps
     if (pending.isForwarded) return this.#rejectForwarded(pending)
     if (pending.inFlight?.to === leader || !transport.connected().includes(leader)) return
+
     const inFlight = { to: leader }
     pending.inFlight = inFlight
     const wasSent = pending.isSent
     // The reply to an earlier request is ignored from now on, so that one counts as sent for good.
     pending.isSent = true
+
     const onReply = (reply: ProposeReply | null): void => {
       if (pending.inFlight !== inFlight) return
       pending.isRefused = reply?.kind === 'not-leader'
@@ -265,7 +275,10 @@ export class Proposals {
     else if (this.#isStopped) this.#expire(pending)
   }
 
-  /** Withholds the result until local reads see the write. A stopped node has no readers. */
+  /**
+   * Returns the leader's result once local reads see the write, and undefined until then. A stopped
+   * node has no readers, so it need not wait.
+   */
   #visibleResult({ leaderResult }: PendingProposal): ApplyResult | undefined {
     if (leaderResult === null) return undefined
     const isVisible = this.#isStopped || this.#deps.appliedIndex() >= leaderResult.index

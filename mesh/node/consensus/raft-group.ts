@@ -60,7 +60,10 @@ export class RaftGroup {
     return this.#isQuorumWith(this.#deps.transport.connected())
   }
 
-  /** The same without the nodes that gossip has found dead, which may only be paused. */
+  /**
+   * Like `isQuorumConnected`, but without the nodes that gossip has found dead, which may only be
+   * paused.
+   */
   isQuorumAlive(): boolean {
     return this.#isQuorumWith(this.#alive())
   }
@@ -135,7 +138,10 @@ export class RaftPeers {
     return this.#nodes.get(id) === node
   }
 
-  /** Returns several ids while an earlier incarnation of the node is still in the configuration. */
+  /**
+   * Returns the node's Raft ids in a configuration. There are several while an earlier incarnation
+   * of the node is still in the configuration.
+   */
   idsIn(members: ConfState, node: NodeId): readonly RaftId[] {
     const { voters, votersOutgoing, learners, learnersNext } = members
     const ids = new Set([...voters, ...votersOutgoing, ...learners, ...learnersNext])

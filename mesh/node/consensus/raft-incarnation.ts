@@ -12,7 +12,10 @@ import { RaftStorage, type RaftStorageOptions } from '../../storage/raft-storage
 import { decodeJson, encodeJson, isRefused } from '../../wire/frames.ts'
 
 const idChars = 10
-/** Each rotation of the 25 characters of a node id gives one Raft id. */
+/**
+ * How many Raft ids a node can use. Each rotation of the 25 characters of a node id gives one Raft
+ * id.
+ */
 const maxIncarnations = 25
 
 /** Returns the Raft id of the node's first incarnation. */
@@ -28,7 +31,10 @@ export function nextRaftId(node: NodeId, current: RaftId): RaftId | null {
   return ids[ids.indexOf(current) + 1] ?? null
 }
 
-/** Reads ten base-36 characters of the random node id. The result is below 2^52, and never 0. */
+/**
+ * Returns the Raft id of one incarnation, made from ten base-36 characters of the random node id.
+ * The result is below 2^52, and never 0.
+ */
 function idAt(node: NodeId, incarnation: number): RaftId {
   const doubled = node + node
   return Number.parseInt(doubled.slice(incarnation, incarnation + idChars), 36) + 1

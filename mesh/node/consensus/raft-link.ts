@@ -13,10 +13,13 @@ import {
 /** The protocol id of Raft messages. */
 export const raftProtocol = '/mesh/raft/2'
 
-/** Multi-part messages, such as snapshots, are paced so that heartbeats can pass between bursts. */
+/**
+ * Pause between two bursts of a multi-part message, such as a snapshot. Heartbeats can pass between
+ * the bursts.
+ */
 const burstIntervalMs = 20
 const partsPerBurst = 4
-/** About 30 s of bursts that the transport did not accept. */
+/** How many bursts the transport may refuse before a multi-part message is given up: about 30 s. */
 const maxFailedSends = 1500
 
 export interface RaftLinkDeps extends DriverDeps {
@@ -40,7 +43,7 @@ interface OutgoingMessage {
 export class RaftLink {
   readonly #deps: RaftLinkDeps
   readonly #assemblers = new Map<NodeId, RaftAssembler>()
-  /** At most one multi-part message is in flight per peer. */
+  /** The multi-part message that is in flight to each peer. A peer has at most one at a time. */
   readonly #outgoing = new Map<NodeId, OutgoingMessage>()
   #nextId = 0
   #stopBursts: (() => void) | null = null
@@ -103,6 +106,7 @@ export class RaftLink {
       this.#assemblers.delete(from)
       return
     }
+
     const assembler = this.#assemblers.getOrInsertComputed(from, () => new RaftAssembler())
     const bytes = assembler.push(frame)
     if (bytes === null) return
@@ -111,6 +115,7 @@ export class RaftLink {
       log.warn({ from, reason: message.refused }, 'ignored a raft message: malformed')
       return
     }
+
     // The transport authenticated the peer, so drop messages with another node's Raft id.
     if (!this.#deps.isIdOf(from, message.from) || message.to !== raftId) {
       log.warn(

@@ -2,7 +2,10 @@ import { MeshError } from '../../base/mesh-error.ts'
 import type { RaftId, ReadState } from '../../raft/types.ts'
 import { ConsensusWait, isLeaderPossible, type ConsensusWaitDeps } from './consensus-wait.ts'
 
-/** A ReadIndex request or its response may be lost, with or without a change of leader. */
+/**
+ * Time after which an unanswered ReadIndex request is repeated. The request or its response may be
+ * lost, with or without a change of leader.
+ */
 const retryIntervalMs = 200
 const maxWaiters = 10_000
 const maxRequests = 64

@@ -15,7 +15,11 @@ const retryIntervalMs = 3000
  * daemon, which refuses connections until it is ready.
  */
 const maxCampaignDelayMs = 4000
-/** A forced recovery takes longer than this. A shorter isolation is treated as a restart. */
+/**
+ * Time without a leader after which a manager that is connected to no other manager counts as
+ * isolated, and delays its next campaign. A forced recovery takes longer than this. A shorter
+ * isolation is treated as a restart.
+ */
 const minIsolationMs = 15_000
 
 export interface RemovedCheckDeps extends DriverDeps {
@@ -78,7 +82,10 @@ export class RemovedCheck {
     return managers().every((node) => node === self || this.#responded.has(node))
   }
 
-  /** Call it when a leader is in contact and no tick follows. */
+  /**
+   * Records contact with a leader, which ends the delay of campaigns. Call it when a leader is in
+   * contact and no tick follows.
+   */
   recordLeader(): void {
     this.#leaderSeenAtMs = this.#deps.clock.monotonicMs()
     this.#delayUntilMs = this.#leaderSeenAtMs
@@ -94,7 +101,10 @@ export class RemovedCheck {
     this.#retries.stop()
   }
 
-  /** Returns whether a manager has yet to respond. */
+  /**
+   * Asks each connected manager that has not yet responded. Returns whether there was such a
+   * manager.
+   */
   #checkAll(): boolean {
     const silent = this.#deps.transport.managers().filter((node) => !this.#responded.has(node))
     for (const node of silent) this.#check(node)
@@ -117,7 +127,11 @@ export class RemovedCheck {
     )
   }
 
-  /** Only a recovery puts the peer this far ahead. A demoted manager is informed by the log. */
+  /**
+   * Handles a peer's answer that this node is not a manager: leaves Raft if the peer's index is so
+   * far ahead that only a forced recovery explains it. A manager that was merely demoted learns
+   * that from the log.
+   */
   #handleNotManager(by: NodeId, index: number): void {
     const { lastIndex, log, onRemoved } = this.#deps
     const isAhead = lastIndex() > 0 && index - lastIndex() > recoveryIndexGap / 2

@@ -15,12 +15,16 @@ export const defaultMaxLogBytes = 64 * 1024 * 1024
 const intervalShare = 1 / 4
 const fullShare = 3 / 4
 /**
- * The log is also in memory, so a small state gets a shorter interval: this multiple of the last
- * snapshot's size (Raft thesis §5.1.2), but at least `minIntervalBytes`.
+ * The log bytes between two snapshots, as a multiple of the last snapshot's size (Raft thesis
+ * §5.1.2), but at least `minIntervalBytes`. The log is also in memory, so a small state gets a
+ * shorter interval.
  */
 const expansionFactor = 2
 const minIntervalBytes = 1024 * 1024
-/** A segment can only be removed entirely, so segments stay small even with a large budget. */
+/**
+ * Size of a WAL segment as a share of the log's disk budget, up to `maxSegmentBytes`. A segment can
+ * only be removed entirely, so segments stay small even with a large budget.
+ */
 const segmentShare = 1 / 16
 const maxSegmentBytes = 4 * 1024 * 1024
 /** The delay after a snapshot failed on a full disk. Each attempt may use up all free space. */
@@ -127,7 +131,10 @@ export class Snapshotter {
     return this.#deps.storage.logBytes >= this.#fullBytes
   }
 
-  /** Intervals are offset by the Raft id, so that managers do not all snapshot at the same time. */
+  /**
+   * Returns the number of the snapshot interval that holds a log index. Intervals are offset by the
+   * Raft id, so that managers do not all snapshot at the same time.
+   */
   #intervalOf(index: number): number {
     return Math.floor((index + (this.#deps.raftId % this.#everyEntries)) / this.#everyEntries)
   }

@@ -14,7 +14,9 @@ import { catalogSnapshot, decodeTransaction, storedObject } from '../../wire/tra
 /** The effect of applying one Raft entry. */
 export interface AppliedEntry {
   readonly delta: CatalogDelta
-  /** Null for an entry without a transaction. */
+  /**
+   * The request id and result of the entry's transaction. Null for an entry without a transaction.
+   */
   readonly outcome: { readonly request: string; readonly result: ApplyResult } | null
 }
 
@@ -26,11 +28,20 @@ const snapshotData = z.object({
   peers: z.array(nodeIdText),
 })
 
-/** Serialising this many characters takes a millisecond or two. */
+/**
+ * Characters of a snapshot that are serialised before yielding to the event loop. They take a
+ * millisecond or two.
+ */
 const chunkLength = 64 * 1024
-/** Bounds the steps of the serialiser that produce no text. */
+/**
+ * Most steps of the serialiser before yielding to the event loop. Needed because some steps produce
+ * no text.
+ */
 const maxChunkParts = 10_000
-/** Decoding this many bytes takes a few milliseconds. */
+/**
+ * Bytes of a snapshot that are decoded before yielding to the event loop. They take a few
+ * milliseconds.
+ */
 const sliceBytes = 256 * 1024
 const lineFeed = 0x0a
 const comma = 0x2c

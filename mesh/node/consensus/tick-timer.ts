@@ -34,7 +34,10 @@ export class TickTimer {
     return this.#pace
   }
 
-  /** A new pace restarts the timer, and so does `following` each time. */
+  /**
+   * Sets how often the timer runs. A new pace restarts the timer, and so does each call with
+   * `following`.
+   */
   set(pace: TickPace): void {
     if (this.#isStopped || (pace === this.#pace && pace !== 'following')) return
     this.#pace = pace

@@ -6,7 +6,9 @@
 import { noBytes } from '../message.ts'
 import type { ConfChange, ConfChangeKind, ConfChangeSingle, Entry } from '../types.ts'
 
-/** The positions in these lists are etcd's enum values. */
+/**
+ * The kinds and transitions of a conf change. The positions in these lists are etcd's enum values.
+ */
 const kinds: readonly ConfChangeKind[] = ['add-node', 'remove-node', 'update-node', 'add-learner']
 const transitions: readonly ConfChange['transition'][] = [
   'auto',
@@ -124,7 +126,10 @@ function readFields(bytes: Uint8Array): Field[] | null {
   return fields
 }
 
-/** Returns 0 if the field is absent or has another wire type. */
+/**
+ * Returns the value of the varint field with this tag, or 0 if the field is absent or has another
+ * wire type.
+ */
 function numberOf(fields: readonly Field[], tag: number): number {
   const value = fields.findLast((field) => field.tag === tag)?.value
   return typeof value === 'number' ? value : 0
@@ -135,7 +140,10 @@ function bytesOf(fields: readonly Field[], tag: number): Uint8Array {
   return value instanceof Uint8Array ? value : noBytes
 }
 
-/** Varints hold numbers up to 2^53, so the code uses arithmetic and not 32-bit operators. */
+/**
+ * Longest varint that is read. Varints hold numbers up to 2^53, so the code uses arithmetic and not
+ * 32-bit operators.
+ */
 const maxVarintBytes = 8
 
 function writeVarint(into: number[], value: number): void {

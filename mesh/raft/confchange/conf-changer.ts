@@ -207,6 +207,7 @@ export function restoreMembership(
     assert(change.kind === 'changed', 'a stored configuration cannot be restored')
     membership = change.membership
   }
+
   const incoming: ConfChangeSingle[] = [
     ...changesOf('remove-node', confState.votersOutgoing),
     ...changesOf('add-node', confState.voters),
@@ -221,6 +222,7 @@ export function restoreMembership(
     }
     applyStep((changer) => changer.enterJoint(confState.autoLeave, incoming))
   }
+
   assert(
     areConfStatesEquivalent(confState, toConfState(membership.configuration)),
     'the restored configuration differs from the stored one',

@@ -26,7 +26,10 @@ export class Inflights {
     return this.#messages.length
   }
 
-  /** The last message may exceed `maxBytes`. Otherwise a large entry could never be sent. */
+  /**
+   * Whether the window has reached its limit of messages or bytes. The last message may take it
+   * above `maxBytes`, because otherwise a large entry could never be sent.
+   */
   get isFull(): boolean {
     return this.#messages.length >= this.#limits.maxMessages || this.#bytes >= this.#limits.maxBytes
   }

@@ -9,7 +9,10 @@ export interface JointVoters {
   readonly outgoing: ReadonlySet<RaftId>
 }
 
-/** `pending` means that the missing votes can still decide the election. */
+/**
+ * The outcome of an election so far. `pending` means that the missing votes can still decide the
+ * election.
+ */
 export type VoteResult = 'pending' | 'lost' | 'won'
 
 /** Returns the highest index that a voter has acknowledged, or undefined if it is unknown. */
@@ -49,7 +52,10 @@ export function jointCommitted(voters: JointVoters, ackedIndex: AckedIndex): num
   )
 }
 
-/** The election is won when both majorities grant, and lost as soon as one cannot. */
+/**
+ * Decides an election in a joint configuration. It is won when both majorities grant, and lost as
+ * soon as one cannot.
+ */
 export function jointVote(voters: JointVoters, votes: ReadonlyMap<RaftId, boolean>): VoteResult {
   const incoming = majorityVote(voters.incoming, votes)
   const outgoing = majorityVote(voters.outgoing, votes)

@@ -32,7 +32,10 @@ export class ProgressTracker implements RaftMembership {
     return this.#configuration
   }
 
-  /** In ascending id order, so that messages are sent in a deterministic order. */
+  /**
+   * The progress of each member, in ascending id order, so that messages are sent in a
+   * deterministic order.
+   */
   get progress(): ReadonlyMap<RaftId, Progress> {
     return this.#progress
   }
