@@ -6,7 +6,9 @@ export interface DiscoveryOptions {
   readonly maxKeyBytes: number
   /** The maximum size of a value as JSON. */
   readonly maxValueBytes: number
-  /** Chosen so that all records of a writer fit into one sync response. */
+  /**
+   * The maximum size of all records of one writer. Chosen so that they fit into one sync response.
+   */
   readonly maxBytesPerNode: number
   /**
    * How long a tombstone is kept. A peer that was away for longer receives the writer's full state.
@@ -17,7 +19,10 @@ export interface DiscoveryOptions {
    * that it adopts would briefly leave the routes.
    */
   readonly restartGraceMs: number
-  /** The grace begins when the writer deletes `restoringKey`, but no later than this after its restart. */
+  /**
+   * Longest time after a writer's restart for which its `restoringKey` record can postpone
+   * `restartGraceMs`. The grace normally begins when the writer deletes that record.
+   */
   readonly maxRestoreMs: number
   /** How many out-of-order version intervals are tracked for each writer. */
   readonly maxGaps: number
@@ -35,7 +40,10 @@ export const discoveryDefaults: DiscoveryOptions = {
   maxGaps: 32,
 }
 
-/** A writer has this record while it still finds out which of its earlier records hold. */
+/**
+ * Key of the record that a restarted writer publishes while it finds out which of its earlier
+ * records are still true. Peers keep the earlier records meanwhile.
+ */
 export const restoringKey = 'node/restoring'
 
 const beyondAscii = /[^\0-\x7f]/

@@ -19,7 +19,7 @@ export interface RecordSetOptions {
   /** The wall-clock time at which this process started, in milliseconds. */
   readonly epoch: number
   readonly options: DiscoveryOptions
-  /** Records are kept only for writers that pass this check. */
+  /** Whether a node is a member of the cluster. Only the records of members are kept. */
   readonly isMember: (node: NodeId) => boolean
 }
 
@@ -32,22 +32,24 @@ export type PublishResult =
 /** Restricts what one anti-entropy response contains. */
 export interface SyncScope {
   readonly maxBytes: number
-  /** Only writers in these groups. The default is all groups. */
+  /** The groups of writers whose records the response may contain. The default is all groups. */
   readonly groups?: ReadonlySet<number>
-  /** Only this node's own records. */
+  /** Whether the response contains only this node's own records. */
   readonly isLocalOnly?: boolean
 }
 
 /** The records that a peer lacks. */
 export interface SyncDelta {
   readonly ranges: VersionRange[]
-  /** False if the byte limit left some writers out. */
+  /**
+   * Whether `ranges` has all that the peer lacks. False if the byte limit left some writers out.
+   */
   readonly isComplete: boolean
 }
 
 /** The outcome of `RecordSet.merge`. */
 export type MergeResult =
-  /** A null value in `changed` means that the key was deleted. */
+  /** The range was applied. A null value in `changed` means that the key was deleted. */
   | { readonly kind: 'merged'; readonly changed: readonly DiscoveryRecord[] }
   | { readonly kind: 'not-a-member' }
 

@@ -24,10 +24,10 @@ export interface RecordKinds {
   readonly 'node/restoring': true
 }
 
-/** A key, or the prefix of several. */
+/** A kind of record, named by its key or by the prefix that its keys share. */
 export type RecordKind = keyof RecordKinds
 
-/** The keys of a kind, by default of all. */
+/** The type of the record keys of one kind, or by default of all kinds. */
 export type RecordKey<Kind = RecordKind> = Kind extends `${string}/` ? `${Kind}${string}` : Kind
 
 /**
@@ -40,9 +40,10 @@ export type PublishRefusal = 'key-too-long' | 'value-too-long' | 'full'
 export interface VersionRange extends HighWaterMark {
   readonly since: number
   /**
-   * True for an anti-entropy delta, which also lists the records beyond `through`. A key of the
-   * interval that it omits was therefore deleted. False for a broadcast, where an omitted key may
-   * only have been overwritten by a later version.
+   * Whether the range lists every current record of its interval. True for an anti-entropy delta,
+   * which also lists the records beyond `through`. A key of the interval that it omits was
+   * therefore deleted. False for a broadcast, where an omitted key may only have been overwritten
+   * by a later version.
    */
   readonly isComplete: boolean
   readonly records: readonly VersionedValue[]

@@ -28,7 +28,10 @@ export class WriterLog {
   #epoch: number
   #bytes = 0
   #tombstones = 0
-  /** Tombstones up to this version may be missing here. A peer behind it needs the full state. */
+  /**
+   * The highest version whose tombstone may have been purged here. A peer behind this version needs
+   * the full state.
+   */
   #purgedThrough = 0
   /** When the records of earlier epochs are dropped. Null if there are none. */
   #dropOlderAtMs: number | null = null
@@ -83,6 +86,7 @@ export class WriterLog {
   merge(range: VersionRange, nowMs: number): DiscoveryRecord[] {
     if (range.epoch < this.#epoch) return []
     if (range.epoch > this.#epoch) this.startEpoch(range.epoch, nowMs)
+
     const changed = range.isComplete ? this.#dropUnlisted(range) : []
     for (const record of range.records) {
       // Any node can replay a signed broadcast. It must not undo a deletion whose tombstone is gone.
@@ -93,6 +97,7 @@ export class WriterLog {
       if (!this.#isWithinLimits(record.key, bytes)) continue
       changed.push(this.#toRecord(record.key, this.#put(record, bytes, nowMs)))
     }
+
     this.#coverage.cover(range.since, range.through)
     // A full state lacks the tombstones that its sender has purged.
     if (range.isComplete && range.since === 0) {
@@ -163,6 +168,7 @@ export class WriterLog {
     const isGraceExpired = this.#dropOlderAtMs !== null && nowMs >= this.#dropOlderAtMs
     if (isGraceExpired) this.#dropOlderAtMs = null
     if (!isGraceExpired && this.#tombstones === 0) return []
+
     const deleted: DiscoveryRecord[] = []
     for (const [key, entry] of this.#entries) {
       if (isGraceExpired && entry.epoch < this.#epoch) deleted.push(this.#dropAndReport(key, entry))
@@ -182,7 +188,10 @@ export class WriterLog {
     return entry?.epoch === this.#epoch && entry.value !== null && isInTime
   }
 
-  /** A key that a complete range omits was deleted, and its tombstone has been purged. */
+  /**
+   * Drops the keys in a complete range's interval that the range omits, and returns those that were
+   * live. Such a key was deleted, and the sender has purged its tombstone.
+   */
   #dropUnlisted({ since, through, records }: VersionRange): DiscoveryRecord[] {
     const listed = new Set(records.map(({ key }) => key))
     const deleted: DiscoveryRecord[] = []
@@ -203,8 +212,8 @@ export class WriterLog {
   }
 
   /**
-   * Bounds a misbehaving writer. The totals are doubled to allow for records that are about to
-   * expire.
+   * Whether a received record may be stored, which bounds a misbehaving writer. The totals are
+   * doubled to allow for records that are about to expire.
    */
   #isWithinLimits(key: string, bytes: number): boolean {
     const { maxKeyBytes, maxValueBytes, maxRecordsPerNode, maxBytesPerNode } = this.#options

@@ -42,7 +42,11 @@ export class EffectQueue {
     this.#deps = deps
   }
 
-  /** @param priority - Updates that this recipient needs now. They go before the queued ones. */
+  /**
+   * Queues a message for sending, with as many piggybacked updates as fit.
+   *
+   * @param priority - Updates that this recipient needs now. They go before the queued updates.
+   */
   send(to: Recipient, body: MessageBody, priority: readonly MemberUpdate[] = []): void {
     const { sender, broadcasts, sizes, maxPayloadBytes, retransmitLimit } = this.#deps
     const bare: SwimMessage = { ...body, sender: sender(), updates: [] }

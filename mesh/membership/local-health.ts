@@ -1,10 +1,19 @@
 import type { NodeId } from '../base/ids.ts'
 
-/** How long a late ack counts. A quick return to full speed would overload the cluster again. */
+/**
+ * How long a late ack counts towards the health score. A quick return to full speed would overload
+ * the cluster again.
+ */
 const lateAckMs = 60_000
-/** For each probe timeout. The next pause may be longer than those that were seen. */
+/**
+ * Points of health score for each whole probe timeout that an ack took. More than one, because the
+ * next pause may be longer than the pauses seen so far.
+ */
 const lateAckPoints = 2
-/** Fewer members may be slow for reasons of their own, or hostile. */
+/**
+ * How many members must ack late before the cluster counts as slow. Fewer members may be slow for
+ * reasons of their own, or hostile.
+ */
 const minLateMembers = 3
 
 interface LateAck {
@@ -37,7 +46,7 @@ export class LocalHealth {
     this.#stallStepMs = stallStepMs
   }
 
-  /** From 0 (healthy) to `levels - 1`. */
+  /** The local health score, from 0 (healthy) to `levels - 1`. */
   get score(): number {
     return Math.min(
       this.#maxScore,
@@ -45,12 +54,18 @@ export class LocalHealth {
     )
   }
 
-  /** 1, unless several members ack late. A member that is gone sends no ack, and so cannot raise it. */
+  /**
+   * The factor by which waits are lengthened because the cluster is slow. It is 1 unless several
+   * members ack late. A member that is gone sends no ack, and so cannot raise it.
+   */
   get latencyFactor(): number {
     return this.#latencyScore + 1
   }
 
-  /** Like `latencyFactor`, or more while this process is late itself. Lost acks do not raise it. */
+  /**
+   * The factor by which waits are lengthened because of late acks or this process's own event loop
+   * delay. It is at least `latencyFactor`. Lost acks do not raise it.
+   */
   get slowdown(): number {
     return Math.max(this.#latencyScore, this.#stallScore) + 1
   }

@@ -9,12 +9,15 @@ export interface MemberEntry {
   state: MemberState
   incarnation: number
   meta: MemberMeta
-  /** Of the member's last statement, which `toStatement` rebuilds. */
+  /** The signature of the member's last statement, which `toStatement` rebuilds. */
   signature: string
   sinceMs: number
   /** Monotonic time of the last proof that messages travel in both directions. */
   lastAckMs: number
-  /** `lastAckMs` is the time of a ping from the member, and not of an ack. */
+  /**
+   * Whether a ping from the member has counted in place of a probe. `lastAckMs` is then the time of
+   * that ping, and not of an ack.
+   */
   isProbeWaived: boolean
   /**
    * How far this node has checked a suspicion of other nodes. Until it is `done`, the member is
@@ -27,7 +30,10 @@ export interface MemberEntry {
   readonly suspectedBy: Set<NodeId>
   /** Monotonic time at which a suspect is probed again. */
   nextProbeMs: number
-  /** Monotonic time before which it gets no message that only corrects it. */
+  /**
+   * Earliest monotonic time at which the member may get another message that only corrects its
+   * outdated state.
+   */
   nextCorrectionMs: number
   /** Whether the last probe failed. Cleared by the next ack, like `isRedialRefused`. */
   isPingLost: boolean

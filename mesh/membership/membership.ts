@@ -27,11 +27,20 @@ import { StateMerge } from './state-merge.ts'
 import { suspicionMinMs, suspicionTimeoutMs } from './suspicion.ts'
 import type { Member, MemberMeta } from './types.ts'
 
-/** Ticks are this frequent during a suspicion, so that a late one is not mistaken for a pause. */
+/**
+ * Longest interval between ticks while a member is suspect. Short, so that a late tick is not
+ * mistaken for a pause of the process.
+ */
 const suspicionTickMs = 100
-/** The same while a probe waits for its ack. */
+/**
+ * Longest interval between ticks while a probe waits for its ack, for the same reason as
+ * `suspicionTickMs`.
+ */
 const probeTickMs = 200
-/** In a larger cluster, the probes of the successors find a lost member, and the round robin only checks paths. */
+/**
+ * Largest cluster in which the round robin always probes once per period. In a larger cluster, each
+ * node's probe of its successor finds a lost member, and the round robin only checks paths.
+ */
 const maxMembersOfFullRate = 8
 const periodsPerCalmProbe = 10
 
@@ -39,13 +48,13 @@ export interface MembershipDeps {
   readonly self: NodeId
   readonly meta: MemberMeta
   /**
-   * Must be higher than in any earlier run, such as the wall clock at start, so that it refutes
-   * this node's previous death.
+   * This node's initial incarnation number. It must be higher than in any earlier run, such as the
+   * wall clock at start, so that it refutes this node's previous death.
    */
   readonly incarnation: number
   /**
-   * Updates with a higher incarnation are ignored. The limit rises with time, so a member can
-   * always refute an accepted update a moment later.
+   * Returns the highest incarnation that is accepted in an update. The limit rises with time, so a
+   * member can always refute an accepted update a moment later.
    */
   readonly maxIncarnation: () => number
   readonly random: Random
@@ -92,6 +101,7 @@ export class Membership {
     this.#self = self
     this.#random = random
     this.#options = options
+
     this.#table = new MemberTable(options.maxMembers)
     this.#broadcasts = new BroadcastQueue(options.maxBroadcasts, (update) =>
       sizes.updateBytes(update),
@@ -105,6 +115,7 @@ export class Membership {
       maxPayloadBytes: options.maxPayloadBytes,
       retransmitLimit: () => retransmitLimit(options.retransmitMult, this.#table.activeCount),
     })
+
     const shared = { self, table: this.#table, effects: this.#effects, random, signer, options }
     this.#prober = new Prober({ ...shared, health: this.#health, relayFor: deps.relayFor })
     this.#merge = new StateMerge({
@@ -122,6 +133,7 @@ export class Membership {
       prober: this.#prober,
       merge: this.#merge,
     })
+
     this.#merge.announce(meta, incarnation)
     // There are no watchers yet. A new watcher starts from `members()`.
     this.#effects.drain()
@@ -158,7 +170,10 @@ export class Membership {
     return this.#health.score
   }
 
-  /** See `LocalHealth.slowdown`. */
+  /**
+   * The factor, at least 1, by which waits are lengthened while acks or this process are late. See
+   * `LocalHealth.slowdown`.
+   */
   get slowdown(): number {
     return this.#health.slowdown
   }
@@ -171,6 +186,7 @@ export class Membership {
     if (this.#isLeaving) return broadcastMs
     const hasInactive = this.#table.inState('dead', 'left').length > 0
     if (this.#table.activeCount <= 1 && !hasInactive && !this.#isWaiting) return Infinity
+
     const suspects = this.#table.inState('suspect').map((suspect) => {
       if (suspect.check === 'due') return 0
       const checkMs = suspect.check === 'done' ? Infinity : this.#checkMs
@@ -179,6 +195,7 @@ export class Membership {
         ? expiresAtMs
         : Math.min(expiresAtMs, suspect.nextProbeMs)
     })
+
     const timers = [this.#nextProbeMs, hasInactive ? this.#nextReconnectMs : Infinity]
     if (this.#successorToProbe() !== null) timers.push(this.#nextSuccessorProbeMs)
     if (this.#isWaiting) {
@@ -194,6 +211,7 @@ export class Membership {
    */
   step(input: MembershipInput, nowMs: number): MembershipEffect[] {
     if (!this.#isWaiting) this.#lastTickMs = nowMs
+
     switch (input.kind) {
       case 'tick':
         this.#tick(nowMs)
@@ -229,6 +247,7 @@ export class Membership {
       default:
         return unreachable(input)
     }
+
     return this.#effects.drain()
   }
 
@@ -266,7 +285,10 @@ export class Membership {
     for (const suspect of this.#table.inState('suspect')) suspect.sinceMs += stallMs
   }
 
-  /** A suspect may have been the only prober of its successor, so the round robin then runs at its full rate. */
+  /**
+   * Whether the round robin may probe at a reduced rate: the cluster is large and has no suspect. A
+   * suspect may have been the only prober of its successor, so a suspicion restores the full rate.
+   */
   get #isCalm(): boolean {
     const isLarge = this.#table.activeCount > maxMembersOfFullRate
     return isLarge && this.#table.inState('suspect').length === 0
@@ -373,7 +395,10 @@ export class Membership {
     })
   }
 
-  /** In a slow cluster, a new update waits for the next round, and shares its packets with others. */
+  /**
+   * Whether a new update should be gossiped at once. In a slow cluster, a new update waits for the
+   * next round, and shares its packets with others.
+   */
   get #hasUrgentGossip(): boolean {
     return this.#broadcasts.hasUnsent && this.#health.latencyFactor === 1
   }

@@ -40,7 +40,11 @@ export class MessageHandler {
     this.#deps = deps
   }
 
-  /** @param replyTo - The path on which the message arrived. */
+  /**
+   * Merges a message's updates, answers it, and corrects the sender if its state is outdated.
+   *
+   * @param replyTo - The path on which the message arrived.
+   */
   receive(message: SwimMessage, replyTo: Recipient, nowMs: number): void {
     const { sender } = message
     if (sender.id === this.#deps.self) return this.#receiveFromDuplicate(message, replyTo)
@@ -58,7 +62,11 @@ export class MessageHandler {
     }
   }
 
-  /** A slow member reads a backlog of outdated messages, and each correction can cause another. */
+  /**
+   * Whether a correction may be sent to the member now. In a slow cluster, each member gets one per
+   * probe period: a slow member reads a backlog of outdated messages, and each correction can cause
+   * another.
+   */
   #mayCorrect(member: NodeId, nowMs: number): boolean {
     const { table, health, options } = this.#deps
     const entry = table.get(member)

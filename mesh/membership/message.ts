@@ -38,7 +38,10 @@ export const isStatement = (update: MemberUpdate): update is MemberStatement =>
 /** The header of every message. It is not signed, so it changes no member's state. */
 export interface MessageSender {
   readonly id: NodeId
-  /** If the receiver knows another one, it replies with that, and gets the current statement. */
+  /**
+   * The sender's incarnation. A receiver that knows a different incarnation replies with what it
+   * knows, and then gets the sender's current statement.
+   */
   readonly incarnation: number
   /** Lifeguard's local health score. 0 means that the sender's own pings are acked. */
   readonly health: number
@@ -49,7 +52,10 @@ export type MessageBody =
   | {
       readonly kind: 'ping'
       readonly seq: number
-      /** It lets a node that took over another node's address ignore the ping. */
+      /**
+       * The member that the ping is meant for. It lets a node that took over another node's address
+       * ignore the ping.
+       */
       readonly target: NodeId
       /** Set by a relay: the ping request, which the target signs. */
       readonly request?: { readonly requester: NodeId; readonly seq: number }

@@ -28,7 +28,10 @@ export interface MembershipOptions {
   readonly udpBlockedAfter: number
   /** How often a random dead or left member is pinged. This heals partitions. */
   readonly reconnectPeriodMs: number
-  /** A longer gap between two ticks means that this process was paused. */
+  /**
+   * Longest gap between two ticks that counts as normal. A longer gap means that this process was
+   * paused.
+   */
   readonly stallToleranceMs: number
   /** The maximum local health score plus one. Probe times are multiplied by `score + 1`. */
   readonly healthLevels: number
@@ -41,7 +44,10 @@ export interface MembershipOptions {
   readonly maxPayloadBytes: number
 }
 
-/** For round trips of a few milliseconds. A silent member is declared dead within 2.5 s. */
+/**
+ * The default tunables, for round trips of a few milliseconds. A silent member is declared dead
+ * within 2.5 s.
+ */
 export const lanDefaults: MembershipOptions = {
   probePeriodMs: 400,
   probeTimeoutMs: 200,

@@ -21,12 +21,18 @@ export interface ProberDeps {
   readonly random: Random
   readonly signer: MemberSigner
   readonly options: MembershipOptions
-  /** See `MembershipDeps.relayFor`. */
+  /**
+   * Returns a member that can ping `target` over TCP if this node cannot. See
+   * `MembershipDeps.relayFor`.
+   */
   readonly relayFor?: ((target: NodeId) => NodeId | null) | undefined
 }
 
 interface Probe {
-  /** Only the target learns it, so no other member can ack in its name. */
+  /**
+   * The sequence number of the direct ping. Only the target learns it, so no other member can ack
+   * in the target's name.
+   */
   readonly seq: number
   /** The sequence number of the ping requests. An ack with it needs the target's signature. */
   readonly relaySeq: number
@@ -99,6 +105,7 @@ export class Prober {
       relayCount: 0,
       nacks: 0,
     })
+
     this.#startTiming(seq, entry, nowMs)
     // UDP is tried even while it is blocked, to detect when it works again.
     this.#ping(entry, seq, byDatagram(entry))
@@ -170,13 +177,18 @@ export class Prober {
   ): MemberEntry | null {
     const entry = this.#deps.table.get(subject)
     if (entry === undefined) return null
+
     const ping = this.#unacked.get(seq)
     if (ping?.target === subject && over === 'datagram') {
       this.#unacked.delete(seq)
       this.#deps.health.recordAck(subject, nowMs - ping.sentMs, nowMs)
     }
+
+    // The ack may answer a ping that this node sent for another member.
     const relay = this.#relays.get(seq)
     if (relay?.target === subject) return this.#forwardAck(relay, entry, proof)
+
+    // It may have come through a relay, and then needs the target's signature.
     const probe = this.#probes.get(subject)
     if (probe?.relaySeq === seq) {
       const { signer, self } = this.#deps
@@ -185,6 +197,8 @@ export class Prober {
       this.#succeed(probe, entry)
       return entry
     }
+
+    // Otherwise it must answer this node's direct ping.
     if (probe?.seq !== seq) return null
     if (over === 'stream') {
       // The probe stays open, to find out whether a UDP ack arrives too.
@@ -219,6 +233,7 @@ export class Prober {
       endsAtMs: nowMs + options.probePeriodMs * options.healthLevels,
       isNacked: false,
     })
+
     const entry = table.get(request.target)
     if (entry === undefined) return
     const signed = { requester: request.requester, seq: request.seq }
@@ -278,6 +293,7 @@ export class Prober {
       this.#succeed(probe, entry)
       return false
     }
+
     this.#probes.delete(probe.target)
     // It has refuted a suspicion meanwhile. To accuse it again would keep a slow member busy for ever.
     if (entry.incarnation > probe.incarnation && probe.incarnation > 0) return false
@@ -293,9 +309,10 @@ export class Prober {
   }
 
   /**
-   * Also pings over TCP, which is not affected by a UDP firewall or by packet loss. The relays are asked
-   * over TCP if UDP to them is blocked. That takes several probes to find out, so after a failed probe
-   * they are asked both ways.
+   * Continues a probe whose direct ping timed out: sends ping requests to relays, and pings over
+   * TCP, which is not affected by a UDP firewall or by packet loss. The relays are asked over TCP
+   * if UDP to them is blocked. That takes several probes to find out, so after a failed probe they
+   * are asked both ways.
    */
   #probeIndirectly(probe: Probe, entry: MemberEntry): void {
     const { table, options, effects, random, self, health, relayFor } = this.#deps
@@ -303,12 +320,14 @@ export class Prober {
     // Several members miss it, so the fault is not this node's link. If it is only slow, the pings
     // and signatures for all of their relays would keep it from refuting.
     if (entry.suspectedBy.size > options.expectedConfirmations && entry.missedUdpAcks === 0) return
+
     if (!entry.isUdpBlocked) this.#ping(entry, probe.seq, byStream(entry))
     const body = { kind: 'ping-request', seq: probe.relaySeq, target: probe.target } as const
     // While acks are only late, UDP works, and the few relays for TCP would be overrun.
     const member = health.latencyFactor > 1 ? null : (relayFor?.(entry.id) ?? null)
     probe.hasStreamRelay = member !== null
     if (member !== null) effects.send({ over: 'stream', member }, body, this.#suspicions(entry))
+
     for (const relay of table.pickRandom(options.indirectProbes, [self, probe.target], random)) {
       effects.send(byBestPath(relay), body, this.#suspicions(entry))
       if (entry.isPingLost && !relay.isUdpBlocked) {
@@ -337,7 +356,8 @@ export class Prober {
   }
 
   /**
-   * Lifeguard's Buddy System: a ping carries the suspicion, so the suspect can refute in its ack.
+   * Returns the updates that say that a member is suspect, dead or has left. A ping carries them,
+   * so that the member can refute in its ack (Lifeguard's Buddy System).
    */
   #suspicions(entry: MemberEntry): MemberUpdate[] {
     return entry.state === 'left' ? [toStatement(entry)] : toAccusations(entry, this.#deps.self)

@@ -21,7 +21,7 @@ export interface DigestDiff {
   readonly wanted: readonly NodeId[]
 }
 
-/** Within one incarnation, the state with the higher rank wins. */
+/** The precedence of member states. Within one incarnation, the state with the higher rank wins. */
 const stateRank: { readonly [State in MemberState]: number } = {
   alive: 0,
   suspect: 1,
@@ -29,7 +29,10 @@ const stateRank: { readonly [State in MemberState]: number } = {
   left: 3,
 }
 
-/** Excludes seeds (incarnation 0), which come from the catalog and not from the member itself. */
+/**
+ * Returns the members whose state is gossiped. That excludes seeds (incarnation 0), which come from
+ * the catalog and not from the member itself.
+ */
 const gossipedEntries = (table: MemberTable): MemberEntry[] =>
   table.all().filter(({ incarnation }) => incarnation > 0)
 
@@ -64,7 +67,10 @@ export function diffDigest(
 
 type Version = Pick<MemberVersion, 'incarnation' | 'state'>
 
-/** A dead or left member is not sent to a node that does not know it. */
+/**
+ * Whether `version` supersedes `other`, and so must be sent to the node that has `other`. A dead or
+ * left member is not sent to a node that does not know it.
+ */
 function isNewer(version: Version, other: Version | undefined): boolean {
   if (other === undefined) return version.state === 'alive' || version.state === 'suspect'
   if (version.incarnation !== other.incarnation) return version.incarnation > other.incarnation
@@ -73,6 +79,8 @@ function isNewer(version: Version, other: Version | undefined): boolean {
 
 const secondBasis = 0x050c5d1f
 
-/** With 52 bits, a collision that hides a difference is negligible. */
+/**
+ * Hashes text to a 52-bit integer. With 52 bits, a collision that hides a difference is negligible.
+ */
 const hash52 = (text: string): number =>
   (hash32(text, secondBasis) % 2 ** 20) * 2 ** 32 + hash32(text)

@@ -5,7 +5,10 @@ import type { MemberStatement } from './message.ts'
 /** Signs and verifies text with the keys of nodes. Signatures are base64url. */
 export interface MemberSigner {
   sign(text: string): string
-  /** False if the key of `node` is not known. */
+  /**
+   * Whether `signature` is the signature of `text` by `node`. False if the key of `node` is not
+   * known.
+   */
   isSignedBy(node: NodeId, text: string, signature: string): boolean
 }
 

@@ -30,7 +30,10 @@ export interface StateMergeDeps {
   readonly random: Random
   readonly signer: MemberSigner
   readonly options: MembershipOptions
-  /** See `MembershipDeps.maxIncarnation`. */
+  /**
+   * Returns the highest incarnation that is accepted in an update. See
+   * `MembershipDeps.maxIncarnation`.
+   */
   readonly maxIncarnation: () => number
   /** Called when another member considers this node suspect or dead. This node may be slow. */
   readonly onSuspected: () => void
@@ -38,7 +41,10 @@ export interface StateMergeDeps {
   readonly onAddressConflict: (address: string) => void
 }
 
-/** Bounds how far false accusations can slow down this node's own probes. */
+/**
+ * Least time between two local health penalties for being accused. It bounds how far false
+ * accusations can slow down this node's own probes.
+ */
 const minPenaltyIntervalMs = 1000
 
 /**
@@ -128,7 +134,10 @@ export class StateMerge {
     this.finishCheck(entry)
   }
 
-  /** Reports a suspect as such, because it has not answered this node either. */
+  /**
+   * Ends this node's check of a suspect, which has not answered it either, and reports the member
+   * as suspect to watchers.
+   */
   finishCheck(entry: MemberEntry): void {
     if (entry.check === 'done') return
     entry.check = 'done'
@@ -180,7 +189,11 @@ export class StateMerge {
     return true
   }
 
-  /** @param batch - All updates of the same message. */
+  /**
+   * Stores a member's verified statement in the table, and queues it for gossip.
+   *
+   * @param batch - All updates of the same message.
+   */
   #applyStatement(
     statement: MemberStatement,
     known: MemberEntry | undefined,

@@ -1,7 +1,10 @@
 // The view of cluster membership that code outside this folder sees.
 import type { NodeId } from '../base/ids.ts'
 
-/** `left` is announced by the node itself. `dead` is detected by other members. */
+/**
+ * A member's state in SWIM. `left` is announced by the node itself. `dead` is detected by other
+ * members.
+ */
 export type MemberState = 'alive' | 'suspect' | 'dead' | 'left'
 
 /**

@@ -4,12 +4,22 @@ import { Poller } from '../../base/poller.ts'
 import type { Random } from '../../base/random.ts'
 import type { MemberAddress } from '../../catalog/policy.ts'
 
-/** Up to this many workers, a partial view would save almost nothing. */
+/**
+ * Largest number of workers at which every worker connects to all members. Up to this size, a
+ * partial view would save almost nothing.
+ */
 const maxWorkersOfFullView = 6
-/** With two random choices for each node, a graph is almost always connected (Fenner and Frieze 1982). */
+/**
+ * How many other workers a worker dials. With two random choices for each node, a graph is almost
+ * always connected (Fenner and Frieze 1982).
+ */
 const neighbourCount = 2
 const checkMs = 1000
-/** Longer than a manager's restart, and shorter than the time that a restarted node waits for records. */
+/**
+ * Checks, one a second, without a connection to a manager after which a worker connects to all
+ * members. Longer than a manager's restart, and shorter than the time that a restarted node waits
+ * for records.
+ */
 const maxChecksWithoutManager = 10
 
 export interface ActiveViewDeps extends Pick<DriverDeps, 'clock'> {
@@ -18,7 +28,7 @@ export interface ActiveViewDeps extends Pick<DriverDeps, 'clock'> {
   readonly hasManagerConnection: () => boolean
   /** Whether this node or its peers respond late. More handshakes would then make that worse. */
   readonly isSlow: () => boolean
-  /** `select` would now return other members. */
+  /** Called when `select` would now return other members. */
   readonly onChange: () => void
 }
 
@@ -50,10 +60,12 @@ export class ActiveView {
     for (const known of [this.#neighbours, this.#withoutUdp, this.#dead]) {
       for (const node of known) if (!all.has(node)) known.delete(node)
     }
+
     const needed = new Set(members.filter(isNeededByAll).map(({ node }) => node))
     const workers = all.difference(needed)
     const isAlone = this.#checksWithoutManager >= maxChecksWithoutManager
     if (!workers.has(self) || workers.size <= maxWorkersOfFullView || isAlone) return all
+
     const candidates = [...workers.difference(this.#neighbours).difference(this.#dead)].filter(
       (node) => node !== self,
     )
@@ -73,14 +85,19 @@ export class ActiveView {
     if (isReplaced || this.#neighbours.size < neighbourCount) this.#deps.onChange()
   }
 
-  /** The member has acked a probe only through a relay. */
+  /**
+   * Adds a member that UDP does not reach to the members to dial. Call it when the member has acked
+   * a probe only through a relay.
+   */
   addWithoutUdp(node: NodeId): void {
     if (this.#withoutUdp.has(node)) return
     this.#withoutUdp.add(node)
     this.#deps.onChange()
   }
 
-  /** Call it when a connection opens or closes. */
+  /**
+   * Schedules a check of whether a manager is connected. Call it when a connection opens or closes.
+   */
   checkSoon(): void {
     this.#checks.wake()
   }
@@ -101,6 +118,9 @@ export class ActiveView {
   }
 }
 
-/** An outbound-only member gets no UDP, so SWIM needs a connection to it. */
+/**
+ * Whether every node must connect to this member: a manager, or an outbound-only member. An
+ * outbound-only member gets no UDP, so SWIM needs a connection to it.
+ */
 const isNeededByAll = ({ role, isOutboundOnly }: MemberAddress): boolean =>
   role === 'manager' || isOutboundOnly === true

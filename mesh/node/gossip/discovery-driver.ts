@@ -37,8 +37,8 @@ import type { RecordSigner } from './record-signer.ts'
 export interface DiscoveryDriverDeps extends Pick<MeshNodeDeps, 'clock' | 'random' | 'log'> {
   readonly transport: ClusterTransport
   /**
-   * Records are kept only for members. It is checked every 10 s, which drops a removed node's
-   * records.
+   * Whether a node is a member of the cluster. Only the records of members are kept. It is checked
+   * every 10 s, which drops a removed node's records.
    */
   readonly isMember: (node: NodeId) => boolean
   readonly signer: RecordSigner
@@ -59,7 +59,10 @@ const syncPeriodMs = 10_000
 const syncTimeoutMs = 5000
 /** The delay between noticing a gap and repairing it. A reordered broadcast arrives meanwhile. */
 const initialRepairMs = 300
-/** Reached when no connected peer has the missing records. */
+/**
+ * Upper bound of the back-off between repairs of a gap. It is reached when no connected peer has
+ * the missing records.
+ */
 const maxRepairMs = 10_000
 /** The time that gossipsub needs to graft a new peer. Its heartbeat is one second. */
 const meshJoinMs = 2000
@@ -70,10 +73,14 @@ const maxResponseBytes = 512 * 1024
 /** Limits each exchange to a few groups, so that messages stay small in a large cluster. */
 const groupsPerRequest = 8
 /**
- * The loss of a writer's last broadcast leaves no visible gap, so its high-water mark is repeated.
+ * Delays after a writer's last broadcast at which it repeats its high-water mark. The loss of a
+ * last broadcast would otherwise leave no visible gap.
  */
 const markDelaysMs = [400, 1200]
-/** With more nodes, gossipsub delivers each broadcast on several ways, and a mark costs them all. */
+/**
+ * Largest cluster in which the high-water mark is repeated twice and not once. With more nodes,
+ * gossipsub delivers each broadcast on several paths, and every node pays for each mark.
+ */
 const maxWritersForTwoMarks = 9
 
 /**
@@ -110,12 +117,14 @@ export class DiscoveryDriver<Key extends string = RecordKey> {
     this.#self = self
     const options = { ...discoveryDefaults, ...discovery }
     this.#records = new RecordSet({ self, epoch, options, isMember })
+
     transport.onPublished(recordsTopic, (bytes) => this.#onBroadcast(bytes))
     transport.onRequest(recordSumsProtocol, (from, frame) => this.#handleSummary(from, frame))
     transport.onRequest(recordsProtocol, (from, frame) => this.#handleSync(from, frame))
     transport.onConnection((node, event) => {
       if (event === 'up') this.#onPeerUp(node)
     })
+
     const check = (): boolean => {
       this.#watchers.emit(this.#records.tick(clock.monotonicMs()))
       return this.#records.isExpiring
@@ -125,6 +134,7 @@ export class DiscoveryDriver<Key extends string = RecordKey> {
       () => this.#expiry.stop(),
       clock.every(syncPeriodMs, () => this.#syncWithAny()),
     ]
+
     // Even an empty broadcast announces the new epoch, which expires the previous run's records.
     this.#publishSoon()
   }
@@ -278,7 +288,10 @@ export class DiscoveryDriver<Key extends string = RecordKey> {
     if (!isComplete && !this.#isStopped) this.#repairSoon()
   }
 
-  /** Prefers a manager, because it can supply the records of all writers. */
+  /**
+   * Starts a sync with a random connected peer. It prefers a manager, because a manager can supply
+   * the records of all writers.
+   */
   #syncWithAny(): void {
     const all = this.#deps.transport.connected()
     const managers = all.filter((node) => this.#deps.signer.isManager(node))
@@ -304,7 +317,10 @@ export class DiscoveryDriver<Key extends string = RecordKey> {
       })
   }
 
-  /** Compares summaries first. Usually they match, and one round trip is enough. */
+  /**
+   * Runs one anti-entropy exchange with a peer. It compares summaries first. Usually they match,
+   * and one round trip is enough.
+   */
   async #sync(peer: NodeId): Promise<void> {
     const { transport, random } = this.#deps
     const request = summaryCodec.encode(this.#records.summary(random.below(2 ** 32)))
@@ -317,7 +333,10 @@ export class DiscoveryDriver<Key extends string = RecordKey> {
     }
   }
 
-  /** Two workers can exchange only their own records. */
+  /**
+   * Whether this node and `peer` can exchange any records of a group of writers. Two workers can
+   * exchange only their own records.
+   */
   #isExchangeable(group: number, peer: NodeId): boolean {
     const hasManager = [this.#self, peer].some((node) => this.#deps.signer.isManager(node))
     return hasManager || group === groupOf(peer) || group === groupOf(this.#self)
@@ -376,8 +395,9 @@ export class DiscoveryDriver<Key extends string = RecordKey> {
   }
 
   /**
-   * A peer may know this node under a later epoch. See `RecordSet.bumpEpoch`. A worker is believed
-   * only once, and not near the limit, where nodes with a slower clock would refuse the new epoch.
+   * Raises this node's epoch if a peer's digest knows it under a later epoch (see
+   * `RecordSet.bumpEpoch`). A worker is believed only once, and not near the limit, where nodes
+   * with a slower clock would refuse the new epoch.
    */
   #bumpEpochIfBehind(digest: Digest, peer: NodeId): void {
     const mark = digest.find(({ node }) => node === this.#self)

@@ -37,17 +37,23 @@ export const maxClockAheadMs: number = 90 * 24 * 3600 * 1000
 
 export interface MembershipDriverDeps extends Pick<MeshNodeDeps, 'clock' | 'random' | 'log'> {
   readonly datagrams: Datagrams
-  /** UDP is not expected to reach such a member, so its absence is not logged. */
+  /**
+   * Whether a member cannot be dialled. UDP is not expected to reach such a member, so blocked UDP
+   * is not logged.
+   */
   readonly isOutboundOnly?: (node: NodeId) => boolean
   /** Returns where to send a datagram for the advertised address of a member, or null to send none. */
   readonly datagramAddressOf?: (node: NodeId, address: string) => string | null
   readonly detours?: Pick<Detours, 'reportSource'>
   readonly signer: Pick<RecordSigner, 'sign' | 'isSignedBy'>
-  /** For push-pull, and for probes when UDP is blocked. */
+  /** The TCP transport, for push-pull, and for probes when UDP is blocked. */
   readonly transport: Omit<Transport, 'openStream' | 'onStream' | 'onConnection'>
   /** Returns the maximum event loop delay since the last call. Null disables the sampling. */
   readonly eventLoopDelayMs: (() => number) | null
-  /** The driver sets its factor. SWIM itself runs on `clock`, because it measures the delays. */
+  /**
+   * The clock for waits on peers, which the driver slows down while the cluster responds late. SWIM
+   * itself runs on `clock`, because it measures the delays.
+   */
   readonly peerClock?: DilatedClock
 }
 
@@ -55,17 +61,24 @@ export interface MembershipDriverDeps extends Pick<MeshNodeDeps, 'clock' | 'rand
 export interface MembershipDriverOptions {
   readonly self: NodeId
   /**
-   * If it leaves too little space in a packet, the constructor throws `membership/meta-too-long`.
+   * The name and addresses that this node gossips. If they leave too little space in a packet, the
+   * constructor throws `membership/meta-too-long`.
    */
   readonly meta: MemberMeta
   /** Overrides of `lanDefaults`. */
   readonly membership?: Partial<MembershipOptions>
 }
 
-/** Ticks happen when due, but the minimum interval batches updates that arrive close together. */
+/**
+ * Least time between two ticks. Ticks happen when due, but this interval batches updates that
+ * arrive close together.
+ */
 const minTickMs = 25
 const samplePeriodMs = 1000
-/** Three gossip rounds, for the members whose own notice of the leave was lost. */
+/**
+ * How long `leave` waits for the news to spread: three gossip rounds, for the members whose own
+ * notice of the leave was lost.
+ */
 const leaveDelayMs = 300
 
 /**
@@ -96,6 +109,7 @@ export class MembershipDriver {
     this.#deps = deps
     this.#log = log.child('membership')
     this.#logThrottle = new LogThrottle(clock)
+
     this.#membership = new Membership({
       self,
       meta,
@@ -111,6 +125,7 @@ export class MembershipDriver {
         return managers.length === 0 ? null : (managers[random.below(managers.length)] ?? null)
       },
     })
+
     this.#pushPull = new PushPullDriver({
       ...deps,
       clock: deps.peerClock ?? clock,
@@ -118,6 +133,7 @@ export class MembershipDriver {
       membership: this.#membership,
       merge: (from, updates) => this.#step({ kind: 'merge', updates }, from),
     })
+
     datagrams.onPacket((from, packet) => this.#receive(from, packet))
     transport.onFrame(swimProtocol, (from, frame) => this.#receiveFrame(from, frame))
     this.#tickedMs = clock.monotonicMs()
@@ -210,14 +226,21 @@ export class MembershipDriver {
     this.#step({ kind: 'packet', from, message }, from)
   }
 
-  /** A message must name the stream's authenticated peer as its sender. */
+  /**
+   * Handles a SWIM message that arrived over TCP. It is dropped unless it names the stream's
+   * authenticated peer as its sender.
+   */
   #receiveFrame(from: NodeId, frame: Uint8Array): void {
     const message = decodeSwimMessage(frame)
     if (isRefused(message)) this.#log.debug({ node: from, ...message }, 'dropped a malformed frame')
     else if (message.sender.id === from) this.#step({ kind: 'frame', message }, from)
   }
 
-  /** @param from - The address or the node that sent the input. */
+  /**
+   * Feeds one input to the state machine, performs its effects and schedules the next tick.
+   *
+   * @param from - The address or the node that sent the input.
+   */
   #step(input: MembershipInput, from = ''): void {
     if (this.#isStopped) return
     this.#sampleDelay(input.kind !== 'tick' && this.#nextTick === null)
@@ -240,7 +263,11 @@ export class MembershipDriver {
     }
   }
 
-  /** @param wasAlone - No tick was due, so the sample covers a long time and says nothing about now. */
+  /**
+   * Reports the event loop delay to the state machine, at most once per `samplePeriodMs`.
+   *
+   * @param wasAlone - No tick was due, so the sample covers a long time and says nothing about now.
+   */
   #sampleDelay(wasAlone: boolean): void {
     const { eventLoopDelayMs, clock } = this.#deps
     if (eventLoopDelayMs === null) return
@@ -257,7 +284,10 @@ export class MembershipDriver {
     this.#step({ kind: 'tick' })
   }
 
-  /** Also puts the next tick off, as when an ack has ended the wait for it. */
+  /**
+   * Sets the timer to when the state machine next has work. That can also postpone a tick, as when
+   * an ack has ended the wait for it.
+   */
   #scheduleTick(): void {
     const atMs = Math.max(this.#tickedMs + minTickMs, this.#membership.dueMs)
     if (this.#nextTick?.atMs === atMs) return
@@ -280,16 +310,20 @@ export class MembershipDriver {
         const to = isMapped ? datagramAddressOf(member, effect.to) : effect.to
         return to === null ? undefined : datagrams.send(to, encodeSwimMessage(message))
       }
+
       case 'send-by-stream':
         // A dropped frame is treated like a lost packet.
         this.#deps.transport.send(effect.to, swimProtocol, encodeSwimMessage(effect.message))
         return
+
       case 'relayed-ack':
         return this.#relayedAckListener(effect.node)
+
       case 'member-changed':
         this.#logChange(effect.member)
         changed.push(effect.member)
         return
+
       case 'forged-update':
         // One key for all senders, because a source address is easy to vary.
         if (!this.#logThrottle.shouldLog('forged')) return
@@ -297,8 +331,10 @@ export class MembershipDriver {
           { from, about: effect.node },
           'ignored a forged update about a node; a member of the cluster may be compromised',
         )
+
       case 'duplicate-identity':
         return this.#duplicateListener(effect.address)
+
       default:
         return unreachable(effect)
     }
@@ -317,7 +353,10 @@ export class MembershipDriver {
   }
 }
 
-/** Adapts the signer of records. Their payloads are JSON, so neither can pass for the other. */
+/**
+ * Adapts the signer of records to sign SWIM's texts. A record's payload is JSON and a SWIM text is
+ * not, so a signature of one cannot pass for the other.
+ */
 export const textSigner = (signer: MembershipDriverDeps['signer']): MemberSigner => ({
   sign: (text) => Buffer.from(signer.sign(Buffer.from(text))).toString('base64url'),
   isSignedBy: (node, text, signature) =>

@@ -22,7 +22,10 @@ const periodMs = 15_000
  * load.
  */
 const scaleThreshold = 32
-/** Many connections open at once when a node starts, and one exchange is enough. */
+/**
+ * Least time after an exchange before a new connection starts another. Many connections open at
+ * once when a node starts, and one exchange is enough.
+ */
 const minIntervalMs = 1000
 const timeoutMs = 5000
 

@@ -5,9 +5,10 @@ import { privatePeerKey, publicPeerKey } from '../../identity/keys.ts'
 import type { NodeIdentity } from '../../identity/node-identity.ts'
 
 /**
- * Enforces that a record has a single writer. A broadcast carries the writer's signature, and in a
- * direct sync a worker may send only its own records. Only managers may relay those of other nodes,
- * because they control the cluster anyway.
+ * Signs and verifies gossiped records, which enforces that a record has a single writer. A
+ * broadcast carries the writer's signature, and in a direct sync a worker may send only its own
+ * records. Only managers may relay the records of other nodes, because they control the cluster
+ * anyway.
  */
 export interface RecordSigner {
   /** Signs with this node's Ed25519 key. */

@@ -35,6 +35,7 @@ export async function probeGossipPorts(
 ): Promise<ReadonlySet<NodeId>> {
   const acked = new Set<NodeId>()
   if (targets.length === 0) return acked
+
   const socket = await EncryptedUdp.open({ listen: { host, port: 0 }, keys }, { log })
   const complete = Promise.withResolvers<void>()
   socket.onPacket((_from, packet) => {
@@ -42,6 +43,7 @@ export async function probeGossipPorts(
     if (!isRefused(message) && message.kind === 'ack') acked.add(message.sender.id)
     if (targets.every(({ node }) => acked.has(node))) complete.resolve()
   })
+
   // With the oldest incarnation and a poor health score, a ping changes nothing at its receiver.
   const sender = { id: self, incarnation: 0, health: 1 }
   const send = (): void => {
@@ -49,6 +51,7 @@ export async function probeGossipPorts(
       socket.send(address, encodeSwimMessage({ kind: 'ping', seq: 0, target, sender, updates: [] }))
     }
   }
+
   send()
   const stopResending = clock.every(resendMs, send)
   await withTimeout(clock, timeoutMs, complete.promise, () => {})
