@@ -21,7 +21,7 @@ import { certificatePem } from './pem.ts'
 const dayMs = 24 * 3600 * 1000
 const rootDays = 20 * 365
 const leafDays = 90
-/** `notBefore` is backdated, so that a node with a slow clock accepts a new certificate. */
+/** How far `notBefore` is backdated, so that a node with a slow clock accepts a new certificate. */
 const backdatedMs = 3600 * 1000
 
 /**
@@ -120,9 +120,11 @@ export function issueCertificate(
 ): string {
   const { node, clusterId, role, peerId } = subject
   assert(isId(node) && isId(clusterId), 'node and cluster ids are 25 base-36 characters')
+
   const issuer = new X509Certificate(ca.caCertificatePem)
   const names = [`spiffe://${clusterId}/node/${node}`, `meshd:peer:${peerId}`, `meshd:role:${role}`]
   const uriTag = 6
+
   return signCertificate({
     signer: createPrivateKey(ca.caKeyPem),
     issuer: readCertificateParts(issuer).subject,
@@ -166,6 +168,7 @@ export function issueTlsCertificate(ca: SigningCa, subject: TlsSubject, nowMs: n
   const altNames =
     hosts &&
     der.nonCriticalExtension(der.oids.subjectAltName, der.sequence(...hosts.map(generalName)))
+
   return signCertificate({
     signer: createPrivateKey(ca.caKeyPem),
     issuer: readCertificateParts(issuer).subject,
@@ -184,7 +187,9 @@ export function issueTlsCertificate(ca: SigningCa, subject: TlsSubject, nowMs: n
   })
 }
 
-/** An `iPAddress` or a `dNSName` (RFC 5280 §4.2.1.6). */
+/**
+ * Encodes a host as a subject alternative name: an `iPAddress` or a `dNSName` (RFC 5280 §4.2.1.6).
+ */
 const generalName = (host: string): der.Der =>
   isIP(host) === 0
     ? der.taggedBytes(2, Buffer.from(host))
@@ -214,7 +219,7 @@ export function issueChain(
 export interface SelfSignedContent {
   readonly commonName: string
   readonly names: readonly string[]
-  /** In addition to the names and the extended key usage. */
+  /** Further X.509 extensions, in addition to the names and the extended key usage. */
   readonly extensions?: readonly der.Der[]
 }
 
@@ -260,6 +265,7 @@ function signCertificate(template: CertificateTemplate): string {
   const algorithm = isRsa
     ? der.sequence(der.oid(der.oids.sha256WithRsa), der.nullValue())
     : der.sequence(der.oid(der.oids.ecdsaWithSha256))
+
   const body = der.sequence(
     der.tagged(0, smallInteger(version3)),
     der.integer(generateSerial()),
@@ -270,11 +276,15 @@ function signCertificate(template: CertificateTemplate): string {
     der.fromBytes(template.spki),
     der.tagged(3, der.sequence(...template.extensions)),
   )
+
   const signature = sign('sha256', der.toBytes(body), template.signer)
   return certificatePem(der.toBytes(der.sequence(body, algorithm, der.bits(signature))))
 }
 
-/** `CA:TRUE, pathlen:0`, with the key usages `keyCertSign` and `cRLSign`. */
+/**
+ * The extensions of a CA certificate: `CA:TRUE, pathlen:0`, with the key usages `keyCertSign` and
+ * `cRLSign`.
+ */
 const caExtensions: readonly der.Der[] = [
   der.criticalExtension(
     der.oids.basicConstraints,
@@ -287,7 +297,8 @@ const subjectKeyIdentifier = (identifier: Uint8Array): der.Der =>
   der.nonCriticalExtension(der.oids.subjectKeyIdentifier, der.octets(identifier))
 
 /**
- * Copies the identifier from the issuer's certificate, because an external CA may derive it
+ * Returns the authority key identifier extension, or nothing if the issuer has no identifier. The
+ * identifier is copied from the issuer's certificate, because an external CA may derive it
  * differently.
  */
 function issuerKeyIdentifier(issuer: X509Certificate): der.Der[] {
@@ -297,7 +308,10 @@ function issuerKeyIdentifier(issuer: X509Certificate): der.Der[] {
   return [der.nonCriticalExtension(der.oids.authorityKeyIdentifier, value)]
 }
 
-/** The serial is positive and has no leading zero byte, so DER always encodes it in 16 bytes. */
+/**
+ * Generates a random serial number. It is positive and has no leading zero byte, so DER always
+ * encodes it in 16 bytes.
+ */
 function generateSerial(): Uint8Array {
   const serial = Uint8Array.from(randomBytes(16))
   serial[0] = ((serial[0] ?? 0) & 0x3f) | 0x40

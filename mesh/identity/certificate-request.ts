@@ -49,11 +49,13 @@ export function verifyCertificateRequest(
     if (!verify('sha256', signed, tlsKey, bytes(request.tlsProof))) {
       return { refused: 'the request is not signed by its TLS key' }
     }
+
     const peerKey = publicPeerKey(peerId)
     if (peerKey === null) return { refused: 'the peer id is not of an Ed25519 key' }
     if (!verify(null, signed, peerKey, bytes(request.peerProof))) {
       return { refused: 'the request is not signed by the key of its peer id' }
     }
+
     const spki = tlsKey.export({ type: 'spki', format: 'der' })
     return { peerId, publicKey: Uint8Array.from(spki), pkcs10Proof: request.pkcs10Proof }
   } catch {
@@ -74,7 +76,10 @@ function requestInfo(spki: Uint8Array): der.Der {
   return der.sequence(der.integer(Uint8Array.of(0)), name, der.fromBytes(spki), der.tagged(0))
 }
 
-/** Covers both keys, so that neither signature can be reused with another key. */
+/**
+ * Returns the bytes that a CSR's two proofs sign. They name both keys, so that neither signature
+ * can be reused with another key.
+ */
 const signedContent = (peerId: string, publicKey: string): Uint8Array =>
   Buffer.from(`meshd certificate request 1\n${peerId}\n${publicKey}`)
 

@@ -15,7 +15,10 @@ interface KeyPair {
   readonly tlsKeyPem: string
 }
 
-/** It names one leaf, so that it ends with that leaf although a renewal keeps the node's key. */
+/**
+ * Returns the common name of a data path certificate. It contains the fingerprint of the node's
+ * leaf, so that the certificate ends with that leaf although a renewal keeps the node's key.
+ */
 const commonNameFor = (leaf: X509Certificate): string =>
   `data path ${leaf.fingerprint256.replaceAll(':', '').slice(0, 48)}`
 

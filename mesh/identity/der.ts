@@ -75,7 +75,9 @@ function inContext(tag: number, isConstructed: boolean, value: Der[] | string): 
   return asn1.create(Class.CONTEXT_SPECIFIC, tag, isConstructed, value)
 }
 
-/** UTCTime before 2050, and GeneralizedTime from then on (RFC 5280 §4.1.2.5). */
+/**
+ * Encodes a time as UTCTime before 2050, and as GeneralizedTime from then on (RFC 5280 §4.1.2.5).
+ */
 export function time(atMs: number): Der {
   const date = new Date(atMs)
   const isGeneralized = date.getUTCFullYear() >= 2050

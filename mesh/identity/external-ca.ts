@@ -24,7 +24,10 @@ import { generateNodeKeys } from './keys.ts'
 import { keyDigest } from './pem.ts'
 import { isIssuedBy, verifyPeer } from './verify-peer.ts'
 
-/** For all servers together. A node waits 6 s for a renewal. */
+/**
+ * Time limit for getting a certificate signed, shared among all CA servers. It is below the 6 s
+ * that a node waits for a renewal.
+ */
 const timeoutMs = 5000
 const maxResponseBytes = 64 * 1024
 const maxReasonLength = 900
@@ -70,7 +73,10 @@ export async function signNodeCertificate(
   throw new MeshError({ code: 'ca/unavailable', reason: leaf.refused })
 }
 
-/** Requests a certificate for a node of no cluster. Returns why that fails, or null. */
+/**
+ * Tests the external CA by requesting a certificate for a made-up node and cluster. Returns why
+ * that fails, or null.
+ */
 export async function checkCaServers(ca: ServedCa, deps: SigningDeps): Promise<string | null> {
   const keys = verifyCertificateRequest(createCertificateRequest(await generateNodeKeys()))
   assert('peerId' in keys, 'a freshly created CSR is valid')
@@ -113,6 +119,7 @@ async function signOnServers(
   if (servers.length === 0) {
     return { refused: 'the cluster has no CA key, and no external CA for it' }
   }
+
   // `verifyPeer` and `issuedAtMs` read these names. RFC 2606 reserves the domain.
   const issued = Math.floor(sinceMs / 1000)
   const names = [`${node}.${clusterId}.node`, `${peerId}.peer`, `${role}.role`, `${issued}.issued`]
@@ -127,6 +134,8 @@ async function signOnServers(
     timeoutMs: timeoutMs / servers.length,
     clock,
   }
+
+  // Try the servers in order, until one returns a valid certificate.
   const problems: string[] = []
   for (const { url, profile, label } of servers) {
     try {
@@ -139,6 +148,7 @@ async function signOnServers(
       problems.push(`${url} (${errorMessage(error)})`)
     }
   }
+
   const reason = `the external CA did not sign the certificate: ${problems.join(', ')}`
   return { refused: reason.slice(0, maxReasonLength) }
 }
@@ -152,10 +162,12 @@ function checkLeaf(
   if (!isIssuedBy(leaf, new X509Certificate(signerPem))) {
     return "it signs with another CA than the cluster's; change that with swarm ca --rotate --ca-cert"
   }
+
   const peer = verifyPeer(leaf.raw, { caCertificatesPem: [signerPem], clusterId, nowMs })
   if ('refused' in peer) return peer.refused
   const isSameNode = peer.nodeId === node && peer.role === role && peer.peerId === peerId
   if (!isSameNode || peer.keyDigest !== keyDigest(publicKey)) return 'it signed other names or keys'
+
   const usages = (leaf.keyUsage as readonly string[] | undefined) ?? null
   const isUsable = [der.oids.serverAuth, der.oids.clientAuth].every(
     (id) => usages?.includes(id) ?? true,
@@ -180,6 +192,7 @@ async function callServer(
   const cancel = afterRunning(clock, limitMs, () =>
     request.destroy(new Error('no response in time')),
   )
+
   try {
     // After the response has begun, its stream reports an error.
     request.on('error', () => {}).end(JSON.stringify(body))
@@ -189,6 +202,7 @@ async function callServer(
       text += String(chunk)
       if (text.length > maxResponseBytes) throw new Error('the response is too large')
     }
+
     const { result, errors } = responseSchema.safeParse(tryParseJson(text)).data ?? {}
     if (result) return result.certificate
     throw new Error(errors?.[0]?.message ?? `status ${response.statusCode}, and no certificate`)

@@ -20,7 +20,10 @@ export interface ExternalRootError {
 }
 
 const maxTextLength = 64 * 1024
-/** A leaf expires with its CA, so a CA with less time left could issue no useful certificate. */
+/**
+ * Least time for which an external CA must still be valid. A leaf expires with its CA, so a CA with
+ * less time left could issue no useful certificate.
+ */
 const minRemainingMs = 24 * 3600 * 1000
 const minRsaBits = 2048
 const curves = ['prime256v1', 'secp384r1', 'secp521r1']
@@ -51,6 +54,7 @@ export function parseExternalRoot(
   if ('refused' in chain) return chain
   const key = input.keyPem === '' ? undefined : orNull(() => createPrivateKey(input.keyPem))
   if (key === null) return { refused: 'the key cannot be read; it must be PEM and not encrypted' }
+
   for (const certificate of chain.certificates) {
     const problem = checkCaCertificate(certificate, nowMs)
     if (problem !== null) return { refused: `${nameOf(certificate)} ${problem}` }
@@ -61,6 +65,7 @@ export function parseExternalRoot(
   }
   const chainProblem = checkChain(signer, root)
   if (chainProblem !== null) return { refused: chainProblem }
+
   const caKeyPem = key?.export({ type: 'pkcs8', format: 'pem' }) ?? ''
   return { signer: { caCertificatePem: signer.toString(), caKeyPem }, rootPem: root.toString() }
 }

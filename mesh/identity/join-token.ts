@@ -9,13 +9,13 @@ const secretLength = 25
  * authenticates the cluster to a joining node, and the secret authorises the join.
  */
 export interface JoinToken {
-  /** 50 base-36 characters. It pins the root CA. */
+  /** The digest of the root CA's certificate, in 50 base-36 characters. It pins the root CA. */
   readonly caDigest: string
-  /** 25 base-36 characters. Each role has its own secret. */
+  /** The secret that authorises a join, in 25 base-36 characters. Each role has its own secret. */
   readonly secret: string
 }
 
-/** The inverse of `parseJoinToken`. */
+/** Formats a token as `SWMTKN-1-<CA digest>-<secret>`. The inverse of `parseJoinToken`. */
 export function formatJoinToken(token: JoinToken): string {
   return `SWMTKN-1-${token.caDigest}-${token.secret}`
 }
@@ -54,7 +54,9 @@ export function generateJoinSecret(): string {
   return secret
 }
 
-/** Compares in constant time. Hashing first also hides the lengths. */
+/**
+ * Whether two secrets are equal, compared in constant time. Hashing first also hides the lengths.
+ */
 export function isSameSecret(one: string, other: string): boolean {
   return timingSafeEqual(sha256(one), sha256(other))
 }

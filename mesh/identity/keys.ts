@@ -14,9 +14,9 @@ import { assert } from '../base/assert.ts'
 /** A node's two private keys: one for its libp2p peer id and signed records, and one for TLS. */
 export interface NodeKeys {
   readonly peerId: string
-  /** Ed25519, in libp2p's protobuf form. */
+  /** The Ed25519 private key behind the peer id, in libp2p's protobuf form. */
   readonly libp2pPrivateKey: Uint8Array
-  /** P-256, PKCS#8. */
+  /** The P-256 private key for TLS, as PKCS#8 PEM. */
   readonly tlsKeyPem: string
 }
 

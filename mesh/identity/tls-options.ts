@@ -11,12 +11,16 @@ import {
 import type { NodeIdentity } from './node-identity.ts'
 import { verifyPeer, type PeerIdentity, type PeerRefused, type PeerTrust } from './verify-peer.ts'
 
-/** The suites of RFC 8446 §9.1, fastest first. OpenSSL's default prefers AES-256. */
+/**
+ * The TLS 1.3 cipher suites between members: those of RFC 8446 §9.1, fastest first. OpenSSL's
+ * default prefers AES-256.
+ */
 export const memberCipherSuites =
   'TLS_AES_128_GCM_SHA256:TLS_AES_256_GCM_SHA384:TLS_CHACHA20_POLY1305_SHA256'
 
 /**
- * Shared by client and server. Both must call `authenticatePeer` before they use the connection.
+ * Returns the TLS options that client and server share. Both must call `authenticatePeer` before
+ * they use the connection.
  */
 const memberOptions = (identity: NodeIdentity): SecureContextOptions => ({
   cert: certificateChain(identity),
@@ -98,7 +102,10 @@ export function authenticatePeer(socket: TLSSocket, trust: PeerTrust): PeerIdent
   return verifyPeer(certificate?.raw, trust, chain)
 }
 
-/** More than any node sends. It bounds the work that a peer can cause. */
+/**
+ * Most certificates that are read from a peer's chain. It is more than any node sends, and bounds
+ * the work that a peer can cause.
+ */
 const maxPeerCertificates = 16
 
 /** Returns the unverified certificates that the peer sent, leaf first. */

@@ -11,11 +11,11 @@ export interface PeerIdentity {
   readonly role: NodeRole
   /** The libp2p peer id, which embeds the node's Ed25519 public key. */
   readonly peerId: string
-  /** Hexadecimal, lower case. */
+  /** The certificate's serial number, in lower-case hexadecimal. */
   readonly serial: string
   /** SHA-256 of the SubjectPublicKeyInfo, hexadecimal. */
   readonly keyDigest: string
-  /** By the issuer's clock, with a resolution of one second. */
+  /** When the certificate was issued, by the issuer's clock, with a resolution of one second. */
   readonly issuedAtMs: number
   readonly notAfterMs: number
 }
@@ -34,7 +34,10 @@ export interface PeerRefused {
 }
 
 const maxCertificateBytes = 8192
-/** Enough for an intermediate, some cross certificates and the roots. The rest is ignored. */
+/**
+ * Most certificates of a peer's chain that are searched for a path to a root. Enough for an
+ * intermediate, some cross certificates and the roots. The rest is ignored.
+ */
 const maxChainLength = 8
 const peerIdPattern = /^[A-Za-z0-9]{40,70}$/
 
@@ -94,7 +97,10 @@ function isUsableCa(certificate: X509Certificate, nowMs: number): boolean {
   return isSmall && certificate.ca && checkDates(certificate, nowMs) === null
 }
 
-/** Checks names, key identifiers and the signature, but not the validity period. */
+/**
+ * Whether `ca` issued the certificate. Checks names, key identifiers and the signature, but not the
+ * validity period.
+ */
 export function isIssuedBy(certificate: X509Certificate, ca: X509Certificate): boolean {
   return certificate.checkIssued(ca) && certificate.verify(ca.publicKey)
 }
@@ -136,7 +142,10 @@ interface AltNames {
   readonly role: NodeRole
 }
 
-/** Null unless there is exactly one node, one peer id and one role among the alternative names. */
+/**
+ * Parses a node's identity from a certificate's alternative names. Returns null unless they have
+ * exactly one node, one peer id and one role.
+ */
 function readNames(subjectAltName: string): AltNames | null {
   // Node quotes a name that contains a separator. None of our names does.
   if (subjectAltName.includes('"')) return null
@@ -152,7 +161,10 @@ function readNames(subjectAltName: string): AltNames | null {
   return { cluster, node, peer, role }
 }
 
-/** Translates a name of `external-ca.ts`: cfssl 1.2 can put only DNS names into a certificate. */
+/**
+ * Translates a DNS name of `external-ca.ts` into the URI name that it stands for, and leaves other
+ * names unchanged. cfssl 1.2 can put only DNS names into a certificate.
+ */
 const asUriName = (entry: string): string =>
   entry
     .replace(/^DNS:(\w+)\.(\w+)\.node\.meshd\.invalid$/, 'URI:spiffe://$2/node/$1')

@@ -21,8 +21,9 @@ import { raftIdOf } from '../consensus/raft-incarnation.ts'
 import type { MeshNodeDeps } from '../mesh-node-options.ts'
 
 /**
- * Certificates are backdated by an hour, so nodes whose clocks differ by more would reject each
- * other's new certificates. Each node may differ from this one by half of that.
+ * Largest difference between the clocks of a joining node and this manager. Certificates are
+ * backdated by an hour, so nodes whose clocks differ by more would reject each other's new
+ * certificates. Each node may differ from this manager by half of that.
  */
 const maxClockSkewMs = 1800 * 1000
 
@@ -36,7 +37,7 @@ export interface AdmitDeps extends Pick<MeshNodeDeps, 'policy' | 'clock' | 'rand
   readonly barrier: () => Promise<void>
   /** This manager's name, for messages. */
   readonly selfName: () => string
-  /** Presented to an external CA that asks for a client certificate. */
+  /** This manager's certificate and key, for an external CA that asks for a client certificate. */
   readonly identity?: CaClientIdentity
   readonly propose: (changes: readonly Change[]) => Promise<ApplyResult>
 }
@@ -62,7 +63,10 @@ export async function admitNode(
   return reply
 }
 
-/** Names the unreachable managers only if the client has a valid token, by the local catalog. */
+/**
+ * Words a fault that interrupted a join for the joining node. It names the unreachable managers
+ * only if the client has a valid token, by the local catalog.
+ */
 function explainTemporaryFailure(
   { fault }: MeshError,
   { secret }: JoinRequest,
@@ -89,6 +93,8 @@ async function admit(
   await deps.barrier()
   const ca = deps.policy.clusterCa(deps.catalog())
   if (ca === null) return refuse(explainNotManager(deps))
+
+  // Check the token first, and then the rest of the request.
   const role = roleOfSecret(request.secret, ca)
   if (role === null) return refuse('the token is not valid (wrong, or rotated since)')
   const refusal = deps.policy.explainRefusal?.(deps.catalog(), role, request.description) ?? null
@@ -97,12 +103,15 @@ async function admit(
   if (skew !== null) return { ...refuse(skew), isClockSkew: true }
   const keys = verifyCertificateRequest(request.certificateRequest)
   if ('refused' in keys) return refuse(keys.refused)
+
   const loopback = checkLoopback(request, deps)
   if (loopback !== null) return refuse(loopback)
   const dataPathPort = request.adoptsDataPathPort && deps.policy.dataPathPort?.(deps.catalog())
   if (dataPathPort && dataPathPort !== parseHostPort(request.dataPathAddress)?.port) {
     return { ...refuse(`the cluster's data path port is ${dataPathPort}`), dataPathPort }
   }
+
+  // Dial the node's ports. A worker may join even if they are closed.
   const unreachable = await findUnreachablePorts(request)
   const isOutboundOnly = unreachable.some(({ protocol }) => protocol === 'tcp')
   const finding = `the manager ${deps.selfName()} cannot reach ${unreachable.map(({ text }) => text).join(', ')}`
@@ -130,12 +139,14 @@ async function admit(
     ...(isOutboundOnly && { isOutboundOnly }),
   }
   const { clusterId, trustedPem, gossipKeys } = ca
+
   // Signed first, so that a failure of an external CA leaves no node in the catalog.
   const certificatePem = await signNodeCertificate(ca, { node, clusterId, role, ...keys }, deps)
   const result = await deps.propose(deps.policy.admit(joining, deps.clock.nowMs(), deps.catalog()))
   if (result.kind === 'refused') {
     return refuse(`the catalog rejected the node: ${result.refusal.code}`)
   }
+
   deps.log.info({ node, name: request.name, role, remote: remoteHost }, 'node admitted')
   if (warning !== null) deps.log.warn({ node, name: request.name }, warning)
   return {
@@ -160,7 +171,10 @@ function checkClockSkew({ nowMs }: JoinRequest, { clock, selfName }: AdmitDeps):
   return `its clock is ${minutes} minutes ${aheadMs > 0 ? 'ahead of' : 'behind'} that of ${selfName()}`
 }
 
-/** A node on another machine could never reach a cluster whose managers all advertise loopback. */
+/**
+ * Returns why the node cannot join because the managers advertise loopback addresses, or null. A
+ * node on another machine could never reach a cluster whose managers all advertise loopback.
+ */
 function checkLoopback(request: JoinRequest, { policy, catalog }: AdmitDeps): string | null {
   const managers = policy.members(catalog()).filter(({ role }) => role === 'manager')
   const [first] = managers

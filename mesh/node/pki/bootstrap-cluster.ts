@@ -44,6 +44,7 @@ export async function bootstrapCluster(
   const ca = root ?? generateRoot(clusterId, nowMs)
   const chainPem = ca.signerPem === ca.rootPem ? [] : [ca.signerPem]
   const issuer = { ...ca, chainPem, trustedPem: [ca.rootPem] }
+
   const verified = verifyCertificateRequest(createCertificateRequest(keys))
   assert('peerId' in verified, 'a freshly created CSR is valid')
   const subject = { node, clusterId, role: 'manager', ...verified } as const
@@ -55,6 +56,7 @@ export async function bootstrapCluster(
     gossipKeys: [randomBytes(32).toString('base64')],
     ...(autolock && { unlockKey: generateUnlockKey() }),
   }
+
   const identity = {
     ...keys,
     nodeId: node,
@@ -71,6 +73,7 @@ export async function bootstrapCluster(
     keyDigest: keyDigest(verified.publicKey),
     raftId: raftIdOf(node),
   }
+
   return {
     state: { identity, knownPeers: { gossipKeys: clusterCa.gossipKeys, members: [] } },
     changes: deps.policy.bootstrap(clusterCa, firstNode, nowMs),

@@ -53,7 +53,10 @@ export class CaRotationDriver {
     for (const cancel of this.#cancels) cancel()
   }
 
-  /** Returns false if only a change of the catalog or of the identity can give it work. */
+  /**
+   * Does this node's part in the current step of a rotation. Returns whether to keep polling: false
+   * if only a change of the catalog or of the identity can bring more work.
+   */
   #check(): boolean {
     const { roles, policy } = this.#deps
     const trust = policy.trustBundle(roles.source.catalog())
@@ -81,7 +84,10 @@ export class CaRotationDriver {
       })
   }
 
-  /** Reports a step as complete only after the new roots or the new certificate are on disk. */
+  /**
+   * Gossips the rotation step that this node has completed. A step is complete only after the new
+   * roots or the new certificate are on disk.
+   */
   #publishProgress({ trustedPem, signerPem, rotation }: TrustBundle): void {
     const { roles, discovery } = this.#deps
     const { identity } = roles
@@ -95,7 +101,10 @@ export class CaRotationDriver {
     discovery.publish(recordKey, mark)
   }
 
-  /** The catalog records the progress, so a new leader continues the rotation. */
+  /**
+   * On the leader, proposes the next step of the rotation if it is due. The catalog records the
+   * progress, so a new leader continues the rotation.
+   */
   #advance({ rotation }: TrustBundle): void {
     const { roles, policy, clock, log, propose } = this.#deps
     const { source } = roles

@@ -5,18 +5,33 @@ import { Poller } from '../../base/poller.ts'
 import type { RenewalIssued, RenewalReply } from '../../wire/renewal-message.ts'
 import type { MeshNodeDeps } from '../mesh-node-options.ts'
 
-/** A check follows a change with this delay, because a log replay passes through outdated states. */
+/**
+ * Delay from a change to the check of whether a renewal is needed. The check is not immediate,
+ * because a log replay passes through outdated states.
+ */
 const checkMs = 500
-/** No event shows that the wall clock has reached the renewal time, or that a feed has ended. */
+/**
+ * Interval of the renewal check while nothing changes. It is needed because no event shows that the
+ * wall clock has reached the renewal time, or that a feed has ended.
+ */
 const idleCheckMs = 5000
 const initialRetryMs = 1000
 const maxRetryMs = 60_000
-/** Longer than an election or a manager restart. */
+/**
+ * How long a node must be disconnected before it requests a certificate. Longer than an election or
+ * a manager restart.
+ */
 const disconnectedMs = 5000
-/** After this many, a disconnected node takes the certificate anyway, in case peers refuse its own. */
+/**
+ * How many issued certificates that change nothing a disconnected node discards. After that it
+ * takes the new certificate anyway, in case peers refuse its current certificate.
+ */
 const maxRedundantReplies = 5
 
-/** All nodes learn of a new issuer at once. A random delay spreads their requests. */
+/**
+ * Longest random delay before a node renews under a new issuer. All nodes learn of the issuer at
+ * once, and the delay spreads their requests.
+ */
 const maxIssuerDelayMs = 3000
 
 /** Why a node requests a new certificate. */
@@ -58,7 +73,7 @@ export class CertRenewer {
   readonly #deps: CertRenewerDeps
   readonly #checks: Poller
   #failures = 0
-  /** Since the node was last connected. */
+  /** How many replies with nothing new have arrived since the node was last connected. */
   #redundantReplies = 0
   #notBeforeMs = 0
   #issuerNotBeforeMs: number | null = null
@@ -76,7 +91,10 @@ export class CertRenewer {
     })
   }
 
-  /** Call it when the catalog, the leader or a connection has changed. */
+  /**
+   * Schedules a check of whether a renewal is needed. Call it when the catalog, the leader or a
+   * connection has changed.
+   */
   checkSoon(): void {
     this.#checks.wake()
   }
@@ -86,7 +104,10 @@ export class CertRenewer {
     this.#checks.stop()
   }
 
-  /** Returns whether a renewal is in progress or may soon be needed. */
+  /**
+   * Requests a certificate if there is a reason to. Returns whether a renewal is in progress or may
+   * soon be needed.
+   */
   #check(): boolean {
     const { clock, isConnected } = this.#deps
     const nowMs = clock.monotonicMs()

@@ -15,7 +15,10 @@ export interface DuplicateIdentityDeps extends Pick<MeshNodeDeps, 'clock' | 'log
   readonly address: () => string
   /** The gossip address that the cluster has recorded for this node. */
   readonly knownAddress: () => string | undefined
-  /** Probes over TCP, because UDP may be blocked where the duplicate runs. */
+  /**
+   * Returns the node that listens at an address, or null. It probes over TCP, because UDP may be
+   * blocked where the duplicate runs.
+   */
   readonly probeIdentity: (address: string) => Promise<NodeId | null>
 }
 
@@ -34,7 +37,8 @@ export class DuplicateIdentityDetector {
   }
 
   /**
-   * Call this before the node acts in the cluster.
+   * Checks that no other process runs with this node's identity at its recorded address. Call it
+   * before the node acts in the cluster.
    *
    * @throws MeshError `membership/identity-in-use` if this node responds at its recorded address.
    */
@@ -44,6 +48,7 @@ export class DuplicateIdentityDetector {
     const { self, clock } = this.#deps
     const known = this.#otherKnownAddress()
     if (known === null) return
+
     const isTakenOverTcp = this.#isTaken(known)
     let isFound = false
     membership.onDuplicateIdentity(() => {

@@ -44,10 +44,12 @@ export async function joinCluster(
       ...(target.adoptsDataPathPort === true && { adoptsDataPathPort: true }),
     },
   })
+
   if (joined.clockWarning !== undefined) {
     deps.log.warn(joined.clockWarning, "this machine's clock differs from the manager's")
   }
   if (joined.accepted.warning !== undefined) deps.log.warn({}, joined.accepted.warning)
+
   const { nodeId, clusterId, role, certificatePem, caCertificatesPem } = joined.accepted
   const { gossipKeys, members } = joined.accepted
   for (const { node, role } of members) {
@@ -88,7 +90,11 @@ async function probeManager(manager: MemberAddress, advertised: string): Promise
   return { name, address, reason: await probeTcpConnect(address) }
 }
 
-/** A node that cannot be dialled gets its catalog and all traffic on connections that it opens. */
+/**
+ * Throws `join/no-path` unless this node can dial the gossip port and the data path of some
+ * manager. A node that cannot be dialled gets its catalog and all traffic on connections that it
+ * opens.
+ */
 async function checkManagers(managers: readonly MemberAddress[], finding: string): Promise<void> {
   const closed = (await probeManagers(managers))
     .filter((probes) => probes.every(({ reason }) => reason !== null))
@@ -99,7 +105,10 @@ async function checkManagers(managers: readonly MemberAddress[], finding: string
   throw new MeshError({ code: 'join/no-path', reason })
 }
 
-/** Checks the direction from this node to the managers. The manager has checked the other one. */
+/**
+ * Logs a warning for each port of a manager that this node cannot dial. The manager has checked the
+ * opposite direction.
+ */
 async function warnOfUnreachableManagers(
   members: readonly MemberAddress[],
   log: Log,

@@ -11,7 +11,7 @@ import type { MeshNodeDeps } from '../mesh-node-options.ts'
 
 export interface RenewalHandlerDeps extends Pick<MeshNodeDeps, 'policy' | 'clock' | 'log'> {
   readonly self: NodeId
-  /** Presented to an external CA that asks for a client certificate. */
+  /** This manager's certificate and key, for an external CA that asks for a client certificate. */
   readonly identity?: CaClientIdentity
   readonly catalog: () => CatalogReader
   /** A linearizable read of the catalog. */
@@ -69,6 +69,7 @@ async function issueFromCatalog(
   if (ca === null || policy.roleOf(catalog, self) !== 'manager') {
     return refuse('this node is not a manager')
   }
+
   const keys = verifyCertificateRequest(request.certificateRequest)
   if ('refused' in keys) return refuse(keys.refused)
   const { node } = request
@@ -80,6 +81,7 @@ async function issueFromCatalog(
   if (role === 'worker' && deps.isRaftMember(node)) {
     return { kind: 'wait', reason: 'this node is still a Raft member' }
   }
+
   const { clusterId, trustedPem } = ca
   const subject = { node, clusterId, role, ...keys }
   try {

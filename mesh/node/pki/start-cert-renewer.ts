@@ -11,7 +11,10 @@ import type { MeshNodeDeps } from '../mesh-node-options.ts'
 import type { RoleManager } from '../role-manager.ts'
 import { CertRenewer, type RenewalReason } from './cert-renewer.ts'
 
-/** A manager without a leader replies after 4 s. One that takes longer is overloaded; the next is asked. */
+/**
+ * Longest wait for a manager's reply to a renewal request. A manager without a leader replies after
+ * 4 s. A manager that takes longer is overloaded, and the next is asked.
+ */
 const requestTimeoutMs = 6000
 
 export interface RenewalClientDeps extends Pick<
@@ -35,6 +38,7 @@ export function startCertRenewer(deps: RenewalClientDeps): CertRenewer {
     renewAtMs = pickTime()
     validFrom = validFromOf(roles.identity)
   })
+
   const nextManager = managerRoundRobin(deps)
   return new CertRenewer({
     ...deps,
@@ -61,7 +65,10 @@ function validFromOf(identity: RoleManager['identity']): { ownMs: number; caMs: 
   return { ownMs: startOf(identity.certificatePem), caMs }
 }
 
-/** For these reasons a manager issues its own certificate. It may be the only manager. */
+/**
+ * The renewal reasons for which a manager issues its own certificate, because it may be the only
+ * manager.
+ */
 const localReasons: ReadonlySet<RenewalReason> = new Set(['due', 'not-yet-valid', 'issuer-changed'])
 
 function hasOtherRole({ roles, policy }: RenewalClientDeps): boolean {
@@ -73,8 +80,9 @@ function hasOtherRole({ roles, policy }: RenewalClientDeps): boolean {
 }
 
 /**
- * The check runs often, so it verifies the signature only when the certificate or the CA
- * changes.
+ * Returns a check of whether the catalog's signing CA differs from the issuer of this node's
+ * certificate. The check runs often, so it verifies the signature only when the certificate or the
+ * CA changes.
  */
 function createIssuerCheck({ roles, policy }: RenewalClientDeps): () => boolean {
   let verified = { certificatePem: '', signerPem: '', isIssued: false }
@@ -100,11 +108,13 @@ async function sendRequest(
   const certificateRequest = createCertificateRequest(identity)
   const request: RenewalRequest = { version: 1, node: identity.nodeId, certificateRequest }
   if (localReasons.has(reason) && roles.role === 'manager') return renewLocally(request)
+
   const manager = nextManager()
   if (manager === undefined) return null
   const { node, keyDigest = null } = manager
   const controlAddress = registry.addressFrom(identity.nodeId, node, manager.controlAddress)
   const target = { node, port: 'control' } as const
+
   try {
     return await requestRenewal({
       detour: await detours?.request(target),

@@ -35,24 +35,27 @@ export async function resumeJoinOrBootstrap(
     return { state: saved, mode: 'resumed', initialChanges: [] }
   }
   if (options.forceNewCluster === true) throw new MeshError({ code: 'recovery/no-state' })
+
   // Binding the ports now detects conflicts before the node bootstraps or joins.
   const nonce = randomBytes(16).toString('hex')
   await using scope = new AsyncDisposableStack()
   scope.use(await startReachabilityResponder({ ...portsOf(options), nonce }))
+
   if (options.join !== null) {
     const state = await joinCluster(options.join, { ...options.registration, nonce }, deps)
     await initRaftFiles(state, deps)
     await saveNodeState(deps.disk, state)
     return { state, mode: 'joined', initialChanges: [] }
   }
+
   // The caller saves this state after it has written the log.
   const { state, changes } = await bootstrapCluster(options, deps)
   return { state, mode: 'bootstrapped', initialChanges: changes }
 }
 
 /**
- * Runs before the identity is saved, because a manager with an identity but no Raft id counts as
- * damaged.
+ * Deletes old Raft files after a join, and saves a manager's first Raft id. It runs before the
+ * identity is saved, because a manager with an identity but no Raft id counts as damaged.
  */
 async function initRaftFiles({ identity }: NodeState, { disk }: MeshNodeDeps): Promise<void> {
   // There is no identity yet, so any existing log was never part of a cluster.
@@ -72,7 +75,8 @@ function portsOf(options: MeshNodeOptions) {
 const portOf = (address: string): number => parseHostPort(address)?.port ?? 0
 
 /**
- * `--join` may stay in a service unit's command line, as long as its token is for the same cluster.
+ * Throws unless the join token names the cluster that this node already belongs to. `--join` may
+ * stay in a service unit's command line, as long as its token is for the same cluster.
  */
 function checkSameCluster(state: NodeState, join: JoinParams): void {
   const token = parseJoinToken(join.token)
