@@ -22,7 +22,7 @@ const lockFile = z.strictObject({
 /** The cluster's autolock setting. Of two states, the one with the higher serial wins. */
 export interface LockState {
   readonly serial: number
-  /** Null if autolock is off. */
+  /** The cluster's unlock key, or null if autolock is off. */
   readonly unlockKey: Uint8Array | null
 }
 
@@ -78,12 +78,18 @@ export class AutolockDisk implements Disk {
     return autolock
   }
 
-  /** While locked, reading or writing a protected file throws `storage/locked`. */
+  /**
+   * Whether the disk still waits for its unlock key. While locked, reading or writing a protected
+   * file throws `storage/locked`.
+   */
   get isLocked(): boolean {
     return this.#encryptedKey !== null
   }
 
-  /** Returns false if the unlock key is wrong. */
+  /**
+   * Decrypts the node-local key, which makes the protected files accessible. Returns false if the
+   * unlock key is wrong.
+   */
   unlock(unlockKey: Uint8Array): boolean {
     if (this.#encryptedKey === null) return true
     const key = decrypt(unlockKey, this.#encryptedKey)

@@ -2,9 +2,15 @@ import { randomBytes } from 'node:crypto'
 import { open, stat, truncate } from 'node:fs/promises'
 import { join } from 'node:path'
 
-/** Enough for several hundred writes, even if another program takes the rest of each release. */
+/**
+ * Size of the reserve file. Enough for several hundred writes, even if another program takes the
+ * rest of each release.
+ */
 const fileBytes = 8 * 1024 * 1024
-/** A few blocks, for the write and the metadata that it needs. It doubles with each attempt. */
+/**
+ * Space that is released for the first retry of a write: a few blocks, for the write and the
+ * metadata that it needs. It doubles with each attempt.
+ */
 const firstReleaseBytes = 16 * 1024
 const maxAttempts = 8
 const chunkBytes = 256 * 1024

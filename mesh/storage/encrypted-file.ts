@@ -93,6 +93,7 @@ export async function encryptFile(
     if (bytes > maxBytes) return null
     if (part.length >= minYieldBytes) await setImmediate()
   }
+
   const header = Buffer.alloc(headerBytes)
   magic.copy(header)
   header.writeUInt32BE(key.id, 8)

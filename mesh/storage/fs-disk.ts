@@ -18,7 +18,10 @@ import { DiskReserve, noSpaceCodes } from './disk-reserve.ts'
 
 const fileMode = 0o600
 const directoryMode = 0o700
-/** Larger files, such as snapshots, would use up the reserve, and a node works without them. */
+/**
+ * Largest file whose write may take space from the disk reserve. Larger files, such as snapshots,
+ * would use up the reserve, and a node works without them.
+ */
 const maxReservedFileBytes = 64 * 1024
 
 /**
@@ -41,7 +44,10 @@ export class FsDisk implements Disk {
     return this.#run('read', path, (file) => ifExists(readFile(file)))
   }
 
-  /** Calls for one path run in order, because they share its temporary file. */
+  /**
+   * Replaces a file atomically and durably. Calls for one path run in order, because they share its
+   * temporary file.
+   */
   async replace(path: string, data: Uint8Array): Promise<void> {
     const write = (): Promise<void> => this.#replace(path, data)
     const done = this.#replacing.get(path)?.then(write, write) ?? write()
@@ -113,7 +119,10 @@ export class FsDisk implements Disk {
     })
   }
 
-  /** A write(2) that fails has written nothing, so it can be repeated. */
+  /**
+   * Writes all of `data`, with space from the reserve if the disk is full. A write(2) that fails
+   * has written nothing, so it can be repeated.
+   */
   async #append(handle: FileHandle, data: Uint8Array): Promise<void> {
     for (let rest = data; rest.length > 0;) {
       const part = rest
@@ -122,7 +131,10 @@ export class FsDisk implements Disk {
     }
   }
 
-  /** Syncs the parent of each new directory. Otherwise a crash could lose it and its contents. */
+  /**
+   * Creates a directory and its missing parents durably. The parent of each new directory is
+   * synced, because a crash could otherwise lose the directory and its contents.
+   */
   async #makeDirectory(directory: string): Promise<void> {
     const firstCreated = await mkdir(directory, { recursive: true, mode: directoryMode })
     if (firstCreated === undefined) return
@@ -161,7 +173,10 @@ async function openAndSync(
   }
 }
 
-/** A failed fsync must never be retried, because the kernel may have dropped the dirty pages. */
+/**
+ * Runs an fsync, and turns its failure into the fatal `storage/sync-failed`. A failed fsync must
+ * never be retried, because the kernel may have dropped the dirty pages.
+ */
 async function syncOrFail(path: string, sync: () => Promise<void>): Promise<void> {
   try {
     await sync()

@@ -55,7 +55,10 @@ export class RaftStorage implements LogStorage {
   readonly #wal: Wal
   readonly #snapshots: SnapshotStore
   #bytesSinceSnapshot = 0
-  /** A change of only the commit index need not be durable, so it waits for the next write. */
+  /**
+   * A hard state that is not in the WAL yet. A change of only the commit index need not be durable,
+   * so it waits for the next write.
+   */
   #unwrittenHardState: HardState | null = null
 
   private constructor(disk: Disk, wal: Wal, snapshots: SnapshotStore) {
@@ -226,7 +229,10 @@ export class RaftStorage implements LogStorage {
     }
   }
 
-  /** Every write ends with the hard state, even if unchanged. See `groupIntoFrames` in `wal.ts`. */
+  /**
+   * Appends records to the WAL, followed by the hard state even if that is unchanged. See
+   * `groupIntoFrames` in `wal.ts`.
+   */
   async #write(records: readonly WalRecord[], mustSync: boolean): Promise<void> {
     const unwritten = this.#unwrittenHardState
     const hardState = unwritten ?? this.#mirror.initialState().hardState

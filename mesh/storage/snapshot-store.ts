@@ -43,7 +43,7 @@ export class SnapshotStore {
   readonly #options: SnapshotStoreOptions
   /** The paths of the snapshots that have a marker, oldest first. */
   #marked: readonly string[] = []
-  /** Writes run one at a time. */
+  /** Runs the writes of snapshot files one at a time. */
   readonly #writes = new SerialQueue()
 
   constructor(options: SnapshotStoreOptions) {
@@ -71,7 +71,10 @@ export class SnapshotStore {
     await disk.replace(path, file)
   }
 
-  /** Returns null and logs a warning if the file is missing, damaged or holds another snapshot. */
+  /**
+   * Reads the snapshot that a marker names. Returns null and logs a warning if the file is missing,
+   * damaged or holds another snapshot.
+   */
   async load(expected: SnapshotMarker): Promise<Snapshot | null> {
     const path = this.#pathOf(expected)
     const file = await this.#options.disk.read(path)

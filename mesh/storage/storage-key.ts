@@ -35,7 +35,7 @@ export class StorageKey {
   }
 }
 
-/** Nonces are generated in batches, because each call to `randomBytes` has a high fixed cost. */
+/** How many nonces are generated at once. Each call to `randomBytes` has a high fixed cost. */
 const nonceBatchSize = 256
 let nonces = Buffer.alloc(0)
 
@@ -69,7 +69,7 @@ export class FileCipher {
     yield cipher.getAuthTag()
   }
 
-  /** Returns null if authentication fails: the key, the data or `aad` differs. */
+  /** Returns the plaintext, or null if authentication fails: the key, the data or `aad` differs. */
   decrypt(encrypted: Uint8Array, aad: Uint8Array): Uint8Array | null {
     if (encrypted.length < cipherOverheadBytes) return null
     const decipher = createDecipheriv('aes-256-gcm', this.#key, encrypted.subarray(0, nonceBytes))
@@ -84,7 +84,10 @@ export class FileCipher {
 export const decryptionError = (path: string): MeshError =>
   new MeshError({ code: 'storage/corrupt', path, what: 'damaged, or encrypted with another key' })
 
-/** Concurrent first uses of a disk would each generate a key, and only one of them would be kept. */
+/**
+ * Serialises `openStorageKey` for each disk. Concurrent first uses of a disk would each generate a
+ * key, and only one of them would be kept.
+ */
 const openQueues = new WeakMap<Disk, SerialQueue>()
 
 /**

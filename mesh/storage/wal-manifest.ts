@@ -42,7 +42,7 @@ export class WalManifest {
   readonly #key: StorageKey
   #isPresent = false
   #state: ManifestState | null = null
-  /** Writes run one at a time. */
+  /** Runs the writes of the manifest one at a time. */
   readonly #writes = new SerialQueue()
 
   constructor({ disk, directory, key }: { disk: Disk; directory: string; key: StorageKey }) {
@@ -69,7 +69,7 @@ export class WalManifest {
     if (!isCurrent) await this.#enqueueWrite(segment, hardState)
   }
 
-  /** Call this before reading the WAL. The file is absent if the WAL is new. */
+  /** Reads the manifest file, which is absent if the WAL is new. Call it before reading the WAL. */
   async load(): Promise<void> {
     const file = await this.#disk.read(this.#path)
     this.#isPresent = file !== null

@@ -21,7 +21,7 @@ export interface RawRecord {
 const currentVersion = 1
 const recordTypes = { entry: 1, hardState: 2, snapshotMarker: 3 } as const
 
-/** Each record in a batch starts with payload length(4) type(1) version(1). */
+/** Size of the head of each record in a batch: payload length(4) type(1) version(1). */
 const recordHeadBytes = 6
 
 const entryKinds: readonly EntryKind[] = ['normal', 'conf-change', 'conf-change-v2']
@@ -46,7 +46,10 @@ export function encodeRecord(record: WalRecord): RawRecord {
   }
 }
 
-/** Returns null for an unknown type or version, which means that a later release wrote it. */
+/**
+ * Decodes a record. Returns null for an unknown type or version, which means that a later release
+ * wrote it.
+ */
 export function decodeRecord({ type, version, payload }: RawRecord): WalRecord | null {
   if (version !== currentVersion) return null
   switch (type) {
@@ -82,7 +85,10 @@ export function joinRecords(records: readonly RawRecord[]): Uint8Array {
   return Buffer.concat(parts)
 }
 
-/** The inverse of `joinRecords`. Returns null if the data is malformed. */
+/**
+ * Splits the payload of a batch frame into its records, the inverse of `joinRecords`. Returns null
+ * if the data is malformed.
+ */
 export function splitRecords(joined: Uint8Array): readonly RawRecord[] | null {
   const bytes = bufferOf(joined)
   const records: RawRecord[] = []

@@ -24,7 +24,7 @@ export class WalReplay {
   #entries: Entry[] = []
   readonly #markers: SnapshotMarker[] = []
 
-  /** Returns false if the record would leave a gap in the log. */
+  /** Replays the next record. Returns false if the record would leave a gap in the log. */
   add(record: WalRecord): boolean {
     switch (record.kind) {
       case 'entry':
@@ -53,8 +53,9 @@ export class WalReplay {
   }
 
   /**
-   * A snapshot that does not match the entries came from a leader, and replaces them all. A
-   * snapshot before the oldest entry is a local one, whose entry was removed with an older segment.
+   * Records a snapshot marker, and drops the entries if the snapshot replaces them. A snapshot that
+   * does not match the entries came from a leader, and replaces them all. A snapshot before the
+   * oldest entry is a local one, whose entry was removed with an older segment.
    */
   #addMarker(marker: SnapshotMarker): void {
     const first = this.#entries[0]?.index ?? 0

@@ -81,7 +81,7 @@ export function startSegment(
   return { header, state: { sequence, cipher, keyId: key.id, ...position } }
 }
 
-/** Returns null if the header is damaged or truncated. */
+/** Parses the header of a segment file. Returns null if the header is damaged or truncated. */
 export function readHeader(file: Uint8Array): SegmentHeader | null {
   if (file.length < segmentHeaderBytes) return null
   const bytes = Buffer.from(file.buffer, file.byteOffset, segmentHeaderBytes)
@@ -130,6 +130,7 @@ export function readSegment(
     chain: bytes.readUInt32BE(40),
     synced: 0,
   }
+
   const records: RawRecord[] = []
   while (state.offset < bytes.length) {
     const frame = readFrameAt(bytes, state.offset, state)
@@ -145,14 +146,20 @@ export function readSegment(
   return { records, state, damage: null }
 }
 
-/** Frames of an unknown type or version are returned as they are, for the caller to reject. */
+/**
+ * Returns the records of a decrypted frame. Frames of an unknown type or version are returned as
+ * they are, for the caller to reject.
+ */
 function recordsIn(content: RawRecord): readonly RawRecord[] {
   const { type, version, payload } = content
   if (type !== batch.type || version > batch.version) return [content]
   return splitRecords(version === 1 ? payload : payload.subarray(syncedBytes)) ?? [content]
 }
 
-/** Older formats do not record the synced length. Assume that all earlier bytes were synced. */
+/**
+ * Returns how many bytes of the segment were synced when the frame was written. Older formats do
+ * not record that, so all bytes before the frame count as synced.
+ */
 function syncedBefore({ offset, content: { type, version, payload } }: DecodedFrame): number {
   const hasSyncedLength =
     type === batch.type && version === batch.version && payload.length >= syncedBytes
@@ -166,7 +173,10 @@ interface DecodedFrame {
   readonly body: Uint8Array
 }
 
-/** Returns null unless an authentic frame was written for exactly this offset. */
+/**
+ * Reads and decrypts the frame at `offset`. Returns null unless an authentic frame was written for
+ * exactly this offset.
+ */
 function readFrameAt(bytes: Buffer, offset: number, state: SegmentState): DecodedFrame | null {
   if (offset + frameHeaderBytes > bytes.length) return null
   const length = bytes.readUInt32BE(offset)

@@ -62,7 +62,10 @@ export class Wal {
   #lastIndex = 0
   #nextSequence = 1
   #chain = 0
-  /** Repeated at the start of each segment, so that older segments can be removed. */
+  /**
+   * The latest hard state and snapshot marker. They are repeated at the start of each segment, so
+   * that older segments can be removed.
+   */
   #hardState: HardState | null = null
   #marker: SnapshotMarker | null = null
 
@@ -211,12 +214,14 @@ export class Wal {
     const names = (await disk.list(directory)).filter((name) => name.endsWith('.wal'))
     const replay = new WalReplay()
     await this.#manifest.load()
+
     let repair: Repair | null = null
     for (const [at, name] of names.entries()) {
       const path = `${directory}/${name}`
       const isLast = at === names.length - 1
       repair = await this.#recoverSegment({ path, isFirst: at === 0, isLast }, replay)
     }
+
     const recovered = replay.result()
     const endOffset = this.#segment?.offset ?? this.#closed.at(-1)?.bytes ?? 0
     this.#manifest.verify(this.#nextSequence - 1, endOffset, recovered.hardState)
@@ -236,6 +241,8 @@ export class Wal {
       if (!isLast || !isUnfinished) throw corruptionError(path, 0, 'segment header')
       return () => this.#removeUnfinished(path)
     }
+
+    // The segment must belong to this log, at this position.
     if (header.keyId !== this.#options.key.id) {
       throw new MeshError({ code: 'storage/wrong-key', path })
     }
@@ -245,10 +252,13 @@ export class Wal {
     if (!isFirst && !isContiguous) {
       throw corruptionError(path, 0, 'a segment before this one is missing')
     }
+
+    // Only the end of the newest segment may be damaged, and only by a torn write.
     const { records, state, damage } = readSegment(file, header, this.#options.key)
     if (damage !== null && !(isLast && damage.isTorn)) {
       throw corruptionError(path, damage.offset, 'record')
     }
+
     this.#path = path
     this.#lastIndex = 0
     for (const raw of records) {
@@ -259,6 +269,7 @@ export class Wal {
       }
       this.#track(record)
     }
+
     this.#nextSequence = header.sequence + 1
     this.#chain = state.chain
     if (isLast) {
@@ -276,7 +287,10 @@ export class Wal {
     this.#lastIndex = 0
   }
 
-  /** Syncs even an intact segment, because a killed process may have left it in the page cache. */
+  /**
+   * Cuts the newest segment after its last intact frame, and syncs it. Even an intact segment is
+   * synced, because a killed process may have left it in the page cache.
+   */
   async #truncateAndSync(path: string, state: SegmentState, length: number): Promise<void> {
     const { offset } = state
     const bytesCut = length - offset
