@@ -15,7 +15,9 @@ export type SocketFactory = (host: string) => BoundSocket | undefined
 export interface DetourTicket {
   readonly relay: HostPort
   readonly preface: Uint8Array
-  /** Set if the path to the relay needs small segments. */
+  /**
+   * Creates the socket to the relay. Set only if the path to the relay needs small TCP segments.
+   */
   readonly createSocket?: SocketFactory | undefined
 }
 
@@ -27,17 +29,29 @@ export interface Detours {
   readonly createSmallSegmentSocket: SocketFactory
   /** Returns `createSmallSegmentSocket` if the direct path to `node` needs it. */
   socketFactoryFor(node: NodeId): SocketFactory | undefined
-  /** A direct dial has connected, and its handshake has timed out. Further dials use small segments. */
+  /**
+   * Reports that a direct dial has connected, but its handshake has timed out. Further dials use
+   * small TCP segments.
+   */
   reportHandshakeTimeout(node: NodeId): void
   /** Whether the node's data path responds to a direct dial. */
   isDirect(node: NodeId): boolean
   /** Whether a detour is known to exist, and a direct dial is likely to fail. */
   isNeeded(target: DaemonPort): boolean
-  /** Resolves with null if no detour is needed, or no relay grants one. It never rejects. */
+  /**
+   * Asks for a ticket to reach `target` through a relay. Resolves with null if no detour is needed,
+   * or no relay grants one. It never rejects.
+   */
   request(target: DaemonPort): Promise<DetourTicket | null>
-  /** A direct dial of `address` has failed without a refusal. Detours are then used until it works. */
+  /**
+   * Reports that a direct dial of `address` has failed without a refusal. Detours are then used
+   * until a direct dial works.
+   */
   reportFailure(target: DaemonPort, address: string): void
-  /** A detour has failed, or has ended by itself. For a while, `request` then tries `address` first. */
+  /**
+   * Reports that a detour has failed, or has ended by itself. For a while, `request` then tries
+   * `address` first.
+   */
   reportEnded(target: DaemonPort, address: string): void
   /**
    * Calls `listener` when a node becomes reachable, and when its way has changed. In that case
@@ -50,15 +64,21 @@ export interface Detours {
    * @returns A function that ends the checks.
    */
   watch(node: NodeId): () => void
-  /** A new gossip connection to `node` is open. A router may have forgotten the earlier ones. */
+  /**
+   * Reports that a new gossip connection to `node` is open. A router may have forgotten the earlier
+   * connections.
+   */
   reportConnection(node: NodeId): void
-  /** A connection or a packet of `node` has come from the IP address `host`. */
+  /** Reports that a connection or a packet of `node` has come from the IP address `host`. */
   reportSource(node: NodeId, protocol: 'tcp' | 'udp', host: string): void
   /** Calls `listener` when idle connections to a node may be dead, although they were not closed. */
   onStale(listener: (node: NodeId) => void): void
 }
 
-/** Starts to connect. `tls.connect` can take the socket at once. */
+/**
+ * Starts a TCP connection, and returns the socket without waiting. `tls.connect` can take the
+ * socket at once.
+ */
 export const connectTcp = ({ host, port }: HostPort, createSocket?: SocketFactory): Socket =>
   connect({ host, port, noDelay: true, handle: createSocket?.(host) })
 

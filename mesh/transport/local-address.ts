@@ -11,7 +11,7 @@ const discardPort = 9
 /** Whether `host` is the IPv4 or IPv6 address that binds to all interfaces. */
 export const isWildcard = (host: string): boolean => host === '0.0.0.0' || host === '::'
 
-/** False on a kernel that was booted with `ipv6.disable=1`. */
+/** Whether an IPv6 socket can be bound. False on a kernel that was booted with `ipv6.disable=1`. */
 function hasIpv6(): boolean {
   try {
     new BoundSocket({ host: '::' }).close()

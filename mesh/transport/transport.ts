@@ -6,14 +6,17 @@ export interface DialTarget {
   readonly peerId: string
   /** `host:port` of its libp2p listener. */
   readonly address: string
-  /** `address` may belong to another machine, so a refusal says nothing about the member. */
+  /**
+   * Whether the member accepts no connections. `address` may then belong to another machine, so a
+   * refusal says nothing about the member.
+   */
   readonly isOutboundOnly?: boolean
   /** The member is dialled only to replace a connection that exists. */
   readonly isPassive?: boolean
 }
 /**
- * `up`: the first connection to a node opened. `down`: the last one closed. `refused`: a redial got
- * `ECONNREFUSED`.
+ * A change in this node's connection to another node. `up`: the first connection to a node opened.
+ * `down`: the last one closed. `refused`: a redial got `ECONNREFUSED`.
  */
 export type ConnectionEvent = 'up' | 'down' | 'refused'
 
@@ -29,7 +32,10 @@ export type RequestHandler = (from: NodeId, frame: Uint8Array) => Promise<Uint8A
 /** An ordered, bidirectional stream of frames between two nodes. There is no half-close. */
 export interface FrameStream {
   readonly peer: NodeId
-  /** Returns false if the frame was dropped, because the stream is closed or its queue is full. */
+  /**
+   * Sends a frame. Returns false if the frame was dropped, because the stream is closed or its
+   * queue is full.
+   */
   send(frame: Uint8Array): boolean
   onFrame(listener: (frame: Uint8Array) => void): void
   onClose(listener: () => void): void

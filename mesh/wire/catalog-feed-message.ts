@@ -7,10 +7,16 @@ import { objectRef, storedObject } from './transaction.ts'
 /** The protocol over which a manager streams a worker's projection of the catalog. */
 export const feedProtocol = '/mesh/feed/1'
 
-/** The same feed with the whole catalog, for a manager that cannot write its Raft log. */
+/**
+ * The protocol over which a manager streams the whole catalog to another manager that cannot write
+ * its Raft log.
+ */
 export const fullFeedProtocol = '/mesh/full-feed/1'
 
-/** Such a manager's request for a read barrier. The request is empty. */
+/**
+ * The protocol over which a manager that cannot write its Raft log asks another for a read barrier.
+ * The request is empty.
+ */
 export const barrierProtocol = '/mesh/barrier/1'
 
 /** A message from a manager to a worker on the catalog feed. */

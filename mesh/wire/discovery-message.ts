@@ -19,9 +19,14 @@ import { counter, nodeIdText } from './member-address.ts'
 
 /** The gossipsub topic for new records. Each message is one version range, signed by its writer. */
 export const recordsTopic = 'mesh/records/2'
-/** Finds where two nodes differ. The request is a summary; the response lists differing groups. */
+/**
+ * The protocol that finds where the records of two nodes differ. The request is a summary; the
+ * response lists the differing groups.
+ */
 export const recordSumsProtocol = '/mesh/record-sums/1'
-/** Exchanges the missing records of some groups, in one request and one response. */
+/**
+ * The protocol that exchanges the missing records of some groups, in one request and one response.
+ */
 export const recordsProtocol = '/mesh/records/2'
 /** The size budget for the records of one publication. */
 export const maxPublishedRecordsBytes: number = 48 * 1024
@@ -49,7 +54,7 @@ const maxRecords = 8192
 const maxGroups = 256
 const maxValueDepth = 32
 
-/** Parsed from JSON, so only its depth needs checking. */
+/** The schema of a record's value. It was parsed from JSON, so only its depth needs checking. */
 const value = z
   .unknown()
   .refine(

@@ -66,7 +66,8 @@ export class FrameSplitter {
   }
 
   /**
-   * Copies the bytes, because the socket owns the chunk and a small view would pin a large slab.
+   * Adds bytes of `chunk` to the current payload, and returns how many it took. It copies them,
+   * because the socket owns the chunk and a small view would pin a large slab.
    */
   #readPayload(chunk: Uint8Array): number {
     const part = chunk.subarray(0, this.#length - this.#filled)

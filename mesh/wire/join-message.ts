@@ -5,11 +5,14 @@ import { isJsonObject, type JsonObject } from '../base/json.ts'
 import { hostPortText, memberAddress, nodeIdText } from './member-address.ts'
 import { encodeJson, isNestedWithin } from './frames.ts'
 
-/** Small, because the sender is not authenticated yet. */
+/** Largest join request. Small, because the sender is not authenticated yet. */
 export const maxJoinRequestBytes = 64 * 1024
-/** Larger, because the reply comes from an authenticated manager and lists every member. */
+/**
+ * Largest join reply. It may be large, because the reply comes from an authenticated manager and
+ * lists every member.
+ */
 export const maxJoinReplyBytes = 1024 * 1024
-/** The managers that a joining node dials, all at once. */
+/** Most managers that a joining node dials to check its path to them. It dials them all at once. */
 export const maxManagersProbed = 9
 const maxDescriptionBytes = 16 * 1024
 const maxDescriptionLevels = 32
@@ -111,7 +114,10 @@ export const joinReply = z.discriminatedUnion('kind', [
     isTemporary: z.boolean().exactOptional(),
     /** The cluster's data path port, with which the node should ask again. */
     dataPathPort: z.int().min(1).max(65_535).exactOptional(),
-    /** The node cannot be dialled. It should ask again if it can dial one of these. */
+    /**
+     * The cluster's managers, given if the node cannot be dialled. The node should ask again if it
+     * can dial one of them.
+     */
     managers: z.array(memberAddress).max(maxManagersProbed).readonly().exactOptional(),
   }),
 ])

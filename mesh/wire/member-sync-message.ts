@@ -7,7 +7,7 @@ import { decodeBounded, encodeJson, type FrameRefused } from './frames.ts'
 import { counter, nodeIdText } from './member-address.ts'
 import { updateLists, wireUpdates } from './swim-message.ts'
 
-/** Carries SWIM messages over a stream where UDP does not get through. */
+/** The protocol that carries SWIM messages over a stream where UDP does not get through. */
 export const swimProtocol = '/mesh/swim/2'
 /** The push-pull protocol. Each stream carries one request and one response. */
 export const memberSyncProtocol = '/mesh/members/2'
@@ -21,7 +21,10 @@ export type MemberSyncRequest =
   /** Sends the updates that the peer asked for. */
   | { readonly kind: 'updates'; readonly updates: readonly MemberUpdate[] }
 
-/** `updates` holds the updates that the client lacks. `wanted` lists those that the server lacks. */
+/**
+ * The response in a push-pull exchange. `updates` holds the updates that the client lacks. `wanted`
+ * lists the members whose updates the server lacks.
+ */
 export interface MemberSyncResponse {
   readonly isSame: boolean
   readonly updates: readonly MemberUpdate[]

@@ -5,9 +5,9 @@ import { nodeIdText } from './member-address.ts'
 import type { Json } from '../base/json.ts'
 import type { RotationMark } from '../catalog/policy.ts'
 
-/** Small, because the connection need not be authenticated. */
+/** Largest renewal request. Small, because the connection need not be authenticated. */
 export const maxRenewalRequestBytes = 4096
-/** Enough for a certificate chain and the trusted roots. */
+/** Largest renewal reply. Enough for a certificate chain and the trusted roots. */
 export const maxRenewalReplyBytes = 128 * 1024
 
 /** The schema of `RenewalRequest`. */

@@ -16,7 +16,10 @@ import { decodeBounded, encodeJson, type FrameRefused } from './frames.ts'
 import { counter, hostPortText, nodeIdText } from './member-address.ts'
 
 const version = 2
-/** Above the size of any packet that a member sends, and small enough to parse cheaply. */
+/**
+ * Largest SWIM packet that is decoded. It is above the size of any packet that a member sends, and
+ * small enough to parse cheaply.
+ */
 const maxPacketBytes = 2048
 const maxUpdates = 64
 
@@ -32,7 +35,7 @@ const meta = z
     return { name, gossipAddress, controlAddress, dataPathAddress }
   })
 
-/** Ed25519 in base64url. */
+/** The schema of an Ed25519 signature in base64url. */
 const signature = z.string().regex(/^[\w-]{0,86}$/)
 
 const body = z.union([
@@ -82,7 +85,10 @@ export function updateLists(max: number) {
   ] as const
 }
 
-/** Compiled, because even an idle member decodes about eight packets a second. */
+/**
+ * The schema of a whole SWIM packet. Compiled, because even an idle member decodes about eight
+ * packets a second.
+ */
 const packet: z.ZodType<SwimMessage> = z.compile(
   z
     .tuple([z.literal(version), body, sender, ...updateLists(maxUpdates)])

@@ -19,12 +19,21 @@ import { decodeJson, encodeJson, isNestedWithin, jsonCodec, type FrameRefused } 
 export const maxTransactionBytes: number = 2 * 1024 * 1024
 
 const maxChanges = 10_000
-/** A service has one claim for its name and one per published port. The API allows 4,000 ports. */
+/**
+ * Most claims of one object. A service has one claim for its name and one per published port. The
+ * API allows 4,000 ports.
+ */
 const maxClaims = 4096
 const shortText = z.string().max(1024)
-/** Above the API's limit. Bodies are serialised and compared recursively. */
+/**
+ * Deepest nesting of an object's body, which is above the API's limit. Bounded, because bodies are
+ * serialised and compared recursively.
+ */
 const maxBodyLevels = 96
-/** Parsed from JSON, so only its presence and depth need checking. */
+/**
+ * The schema of an object's body. It was parsed from JSON, so only its presence and depth need
+ * checking.
+ */
 const body = z
   .custom<Json>((value) => value !== undefined)
   .refine(

@@ -41,7 +41,7 @@ const nodeAlpn = [joinAlpn, renewAlpn, memberApiAlpn[0]]
 
 /** Serves the clients that are not nodes, with a certificate and a trust store of its own. */
 export interface ExternalClients {
-  /** While it is false, every client is treated as a node. */
+  /** Whether external clients are served. While it is false, every client is treated as a node. */
   readonly isEnabled: boolean
   /** Takes a connection before its handshake. `onAuthenticated` exempts it from the limits. */
   accept(socket: Socket, onAuthenticated: () => void): void
@@ -49,7 +49,7 @@ export interface ExternalClients {
 
 export interface ControlListenerOptions {
   readonly identity: NodeIdentity
-  /** Port 0 selects a free port. */
+  /** The address to listen on. Port 0 selects a free port. */
   readonly listen: HostPort
   readonly isMember: (peer: PeerIdentity) => boolean
   /** Handles a join. Empty hosts in the request have been replaced by `remoteAddress`. */
@@ -111,7 +111,11 @@ export class ControlListener {
     })
   }
 
-  /** @throws MeshError `transport/cannot-listen`. */
+  /**
+   * Creates the listener, and binds its port.
+   *
+   * @throws MeshError `transport/cannot-listen`.
+   */
   static async open(
     options: ControlListenerOptions,
     deps: UnaryServerDeps,
@@ -150,13 +154,17 @@ export class ControlListener {
     await closed
   }
 
-  /** Applies the limits before the handshake, which is the most expensive step for the server. */
+  /**
+   * Admits a new TCP connection, and hands it to the TLS server of nodes or of external clients.
+   * The limits apply before the handshake, which is the most expensive step for the server.
+   */
   #onTcpConnection(socket: Socket): void {
     const release = this.#unauthenticated.enter(plainHost(socket.remoteAddress), () => {
       this.#refuse(socket, 'evicted by a newer unauthenticated connection')
       return true
     })
     if (release === null) return this.#refuse(socket, 'too many unauthenticated connections')
+
     const key = remoteKeyOf(socket)
     this.#releaseByAddress.set(key, release)
     this.#sockets.add(socket)
@@ -166,6 +174,7 @@ export class ControlListener {
       this.#releaseByAddress.delete(key)
       this.#sockets.delete(socket)
     })
+
     const { externalClients, handshakeTimeoutMs = 10_000 } = this.#options
     if (externalClients?.isEnabled !== true) return void this.#tls.emit('connection', socket)
     // This only selects the server certificate. Both sides authenticate their clients.
@@ -238,7 +247,10 @@ const createRenewalServer = (options: ControlListenerOptions, deps: UnaryServerD
     deps,
   )
 
-/** A joining node has no certificate, so TLS only requests one. `#admitMember` requires it. */
+/**
+ * Returns the options of the control port's TLS server. A joining node has no certificate, so TLS
+ * only requests one. `#admitMember` requires it.
+ */
 const tlsOptions = (identity: NodeIdentity) => ({
   ...serverTlsOptions(identity, {
     alpn: [joinAlpn, renewAlpn, ...memberApiAlpn],

@@ -44,6 +44,7 @@ export function readControlMessage<T>(
       release()
       reject(new MeshError({ code: 'control/bad-message', reason }))
     }
+
     const onData = (chunk: Uint8Array): void => {
       const payloads = splitter.push(chunk)
       if ('refused' in payloads) return fail(payloads.refused)
@@ -55,6 +56,7 @@ export function readControlMessage<T>(
       resolve(message)
     }
     const onEnd = (): void => fail('the connection ended before a complete message arrived')
+
     const cancelTimer = afterRunning(options.clock, options.timeoutMs, () =>
       fail(`no complete message within ${options.timeoutMs} ms`),
     )
@@ -69,9 +71,11 @@ export function readControlMessage<T>(
 export interface ControlDialOptions {
   readonly host: string
   readonly port: number
-  /** Replaces the direct dial of `host` and `port`. */
+  /**
+   * A ticket for a connection through a relay, which replaces the direct dial of `host` and `port`.
+   */
   readonly detour?: DetourTicket | null | undefined
-  /** For the direct dial. */
+  /** Creates the socket of a direct dial, if it needs small TCP segments. */
   readonly createSocket?: SocketFactory | undefined
   readonly alpn: readonly string[]
   readonly timeoutMs: number
@@ -94,6 +98,7 @@ export function dialControl(options: ControlDialOptions): Promise<TLSSocket> {
       minVersion: 'TLSv1.3',
       rejectUnauthorized: false,
     })
+
     const fail = (reason: string, isStalled = false): void => {
       release()
       socket.on('error', () => {}).destroy()
@@ -106,6 +111,7 @@ export function dialControl(options: ControlDialOptions): Promise<TLSSocket> {
       socket.on('error', () => socket.destroy())
       resolve(socket)
     }
+
     const cancelTimer = afterRunning(clock, timeoutMs, () =>
       fail(`no response within ${timeoutMs} ms`, !tcp.connecting),
     )

@@ -23,11 +23,12 @@ import {
 } from './control-protocol.ts'
 
 /**
- * A larger difference is reported, because timestamps in certificates and logs would be misleading.
+ * Largest difference from the manager's clock that a join accepts without a warning. Beyond it,
+ * timestamps in certificates and logs would be misleading.
  */
 const maxClockDifferenceMs = 5000
 
-/** The time for the first dial, if one with small segments can follow. */
+/** Time limit of the first dial, if a second dial with small TCP segments can follow. */
 const firstDialTimeoutMs = 5000
 
 /** The manager to contact, and what to send it. */
@@ -37,17 +38,24 @@ export interface JoinOptions {
   readonly host: string
   readonly port: number
   readonly request: Omit<JoinRequest, 'version' | 'secret' | 'nowMs'>
-  /** Covers the whole exchange, including the manager's Raft write. */
+  /**
+   * Time limit for connecting, and by default for the reply, which includes the manager's Raft
+   * write.
+   */
   readonly timeoutMs: number
   /** How long to wait for the reply once connected. The default is `timeoutMs`. */
   readonly replyTimeoutMs?: number
   readonly clock: Clock
-  /** For a second dial after a handshake that has timed out, because large packets may be lost. */
+  /**
+   * Creates a socket with small TCP segments, for a second dial after a handshake has timed out.
+   * The path may be losing large packets.
+   */
   readonly createSmallSegmentSocket?: SocketFactory | undefined
-  /** For the first dial. */
+  /** Creates the socket of the first dial. The default is an ordinary socket. */
   readonly createSocket?: SocketFactory | undefined
   /**
-   * Is called before a node that cannot be dialled is admitted, and rejects to end the join.
+   * Checks that this node can dial the managers, and rejects to end the join. It is called before a
+   * node that cannot itself be dialled is admitted.
    *
    * @param finding - The ports that the manager could not reach.
    */
@@ -81,6 +89,7 @@ export async function requestJoin(options: JoinOptions): Promise<JoinResult> {
   if ('refused' in token) {
     throw new MeshError({ code: 'join/token-malformed', reason: token.refused })
   }
+
   // No root is trusted yet. `checkServer` verifies the server before anything is sent.
   const { createSmallSegmentSocket: createSocket, ...lastDial } = options
   const dialTimeoutMs = Math.min(options.timeoutMs, createSocket ? firstDialTimeoutMs : Infinity)
@@ -97,6 +106,7 @@ export async function requestJoin(options: JoinOptions): Promise<JoinResult> {
     const joined = await requestJoin({ ...lastDial, host: address, createSocket })
     return { ...joined, hasSmallSegments: true }
   }
+
   try {
     const nowMs = clock.nowMs()
     const clusterId = checkServer(socket, token, nowMs)
@@ -108,17 +118,21 @@ export async function requestJoin(options: JoinOptions): Promise<JoinResult> {
       nowMs,
     }
     socket.write(encodeControlMessage(request))
+
     const timeoutMs = options.replyTimeoutMs ?? options.timeoutMs
     const read = { schema: joinReply, maxBytes: maxJoinReplyBytes, timeoutMs, clock }
     const reply = await readControlMessage(socket, read).catch(
       rethrowAs({ code: 'join/bad-reply' }),
     )
+
+    // The manager cannot dial this node. Ask again, once it is clear that this node can dial out.
     if (reply.kind === 'refused' && reply.managers !== undefined && checkManagers !== undefined) {
       socket.destroy()
       await checkManagers(reply.managers, reply.reason)
       return await requestJoin(unchecked)
     }
     if (reply.kind === 'refused') throw toJoinError(reply)
+
     checkReply(reply, token, clusterId, options)
     const differenceMs = Math.round(reply.nowMs - clock.nowMs())
     return Math.abs(differenceMs) > maxClockDifferenceMs
@@ -144,6 +158,7 @@ function checkServer(socket: TLSSocket, token: JoinToken, nowMs: number): string
   if (socket.alpnProtocol !== joinAlpn || clusterId === null || chain.length === 0) {
     throw new MeshError({ code: 'join/server-not-trusted', reason: 'not a node of a cluster' })
   }
+
   const root = chain.map(String).find((pem) => caDigest(pem) === token.caDigest)
   if (root === undefined) {
     throw new MeshError({
@@ -151,6 +166,7 @@ function checkServer(socket: TLSSocket, token: JoinToken, nowMs: number): string
       reason: 'the server belongs to another cluster than the token, or the token is out of date',
     })
   }
+
   const server = verifyPeer(leaf?.raw, { caCertificatesPem: [root], clusterId, nowMs }, chain)
   if (!('refused' in server)) return clusterId
   const reason = server.refused

@@ -9,14 +9,15 @@ import { AuthenticatedPeer } from '../authenticated-peer.ts'
 
 const checkMs = 1000
 /**
- * After a CA rotation, lets a request in flight finish. The client then reconnects with its new
- * certificate.
+ * How long an API connection stays open after its CA is no longer trusted, so that a request in
+ * flight can finish. The client then reconnects with its new certificate.
  */
 const graceMs = 20_000
 
 /**
- * The connections of all members of a role, and of each member. A worker has 16 streams and a pool of 32 for
- * requests. A manager has 64 streams, the same pool, and 256 connections for logs and sessions.
+ * Limits on API connections by role: for all members of the role together, and for each member. A
+ * worker has 16 streams and a pool of 32 for requests. A manager has 64 streams, the same pool, and
+ * 256 connections for logs and sessions.
  */
 export const memberLimits = {
   worker: { total: 1024, perAddress: 64 },
@@ -40,7 +41,10 @@ interface Tracked {
 export class MemberConnections {
   readonly #deps: MemberConnectionsDeps
   readonly #tracked = new Map<TLSSocket, Tracked>()
-  /** Keyed by node id. The roles count apart, so that no worker displaces a manager. */
+  /**
+   * The connection limiter of each role, which counts by node id. The roles count apart, so that no
+   * worker displaces a manager.
+   */
   readonly #limiters = {
     worker: new ConcurrencyLimiter(memberLimits.worker),
     manager: new ConcurrencyLimiter(memberLimits.manager),
@@ -56,7 +60,10 @@ export class MemberConnections {
     this.#checks = new Poller(this.#deps.clock, { periodMs: checkMs, check: () => this.#check() })
   }
 
-  /** Returns false if the member has its share. At the total, the member with the most loses its oldest connection. */
+  /**
+   * Starts tracking a member's connection. Returns false if the member is at its limit. When the
+   * role's total is reached, the member with the most connections loses its oldest.
+   */
   add(socket: TLSSocket, peer: PeerIdentity): boolean {
     const release = this.#limiters[peer.role].enter(peer.nodeId, () => socket.destroy().destroyed)
     if (release === null) return false

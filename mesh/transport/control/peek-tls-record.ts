@@ -2,7 +2,7 @@ import type { Socket } from 'node:net'
 import { afterRunning, type Clock } from '../../base/clock.ts'
 
 const headerBytes = 5
-/** RFC 8446 §5.1. */
+/** Largest payload of a TLS record (RFC 8446 §5.1). */
 const maxPayloadBytes = 2 ** 14
 
 /**

@@ -7,7 +7,10 @@ import { connect, createServer, isIP, type Server, type Socket } from 'node:net'
 import { parseHostPort, type HostPort } from '../../base/host-port.ts'
 import { bindUdp, dualStackHost, listenOrThrow } from '../local-address.ts'
 
-/** Allows for two lost SYNs, which are retransmitted after 1 s and 3 s (RFC 6298). */
+/**
+ * Time limit for probing one port. It allows for two lost SYNs, which are retransmitted after 1 s
+ * and 3 s (RFC 6298).
+ */
 const probeTimeoutMs = 4000
 const udpResendMs = 250
 
@@ -27,7 +30,10 @@ export function probePort(port: PortAddress, nonce: string): Promise<string | nu
 export const probeTcpConnect = (address: string, localAddress?: string): Promise<string | null> =>
   probeTcp(address, '', localAddress)
 
-/** After a pause of this process, timers run before sockets are read. So it reads them once more. */
+/**
+ * Starts the timer that fails a probe with `no response`. After a pause of this process, timers run
+ * before sockets are read, so the failure waits for one more read.
+ */
 const startProbeTimeout = (resolve: (reason: string) => void): NodeJS.Timeout =>
   setTimeout(() => setImmediate(resolve, 'no response'), probeTimeoutMs)
 
@@ -87,7 +93,10 @@ export interface ResponderOptions {
   readonly nonce: string
 }
 
-/** The responder runs for a few seconds and expects one manager. */
+/**
+ * Most concurrent connections on each TCP port of the responder. The responder runs for a few
+ * seconds and expects one manager.
+ */
 const maxConnections = 64
 
 /**

@@ -29,14 +29,17 @@ export interface RenewalOptions {
    * with.
    */
   readonly manager: { readonly node: NodeId; readonly keyDigest: string | null }
-  /** `host:port` of its control port. */
+  /** `host:port` of the manager's control port. */
   readonly address: string
-  /** Replaces the direct dial of `address`. */
+  /** A ticket for a connection through a relay, which replaces the direct dial of `address`. */
   readonly detour?: DetourTicket | null | undefined
   readonly createSocket?: SocketFactory | undefined
   readonly identity: NodeIdentity
   readonly request: RenewalRequest
-  /** The manager performs a linearizable read before it responds. */
+  /**
+   * Time limit for connecting, and again for the reply. It must allow for the linearizable read
+   * that the manager performs before it responds.
+   */
   readonly timeoutMs: number
   readonly clock: Clock
 }

@@ -8,9 +8,15 @@ import type * as z from 'zod'
 
 const defaultRequestTimeoutMs = 10_000
 const closeTimeoutMs = 5000
-/** One address may use half, because a whole cluster may be behind one NAT. */
+/**
+ * Most concurrent requests, in total and from one address. One address may use half, because a
+ * whole cluster may be behind one NAT.
+ */
 const concurrencyLimits = { total: 128, perAddress: 64 }
-/** A request costs signature checks and a Raft round trip. A join also probes four ports. */
+/**
+ * Limits on the rate of requests, in total and from one address. A request costs signature checks
+ * and a Raft round trip. A join also probes four ports.
+ */
 const rates = {
   burst: { total: 400, perAddress: 100 },
   perSecond: { total: 20, perAddress: 2 },
@@ -18,11 +24,14 @@ const rates = {
 
 /** A protocol of one request and one reply. */
 export interface UnaryProtocol<Request, Reply> {
-  /** Used in log messages, for example `join`. */
+  /** The protocol's name in log messages, for example `join`. */
   readonly name: string
   readonly schema: z.ZodType<Request>
   readonly maxBytes: number
-  /** If it rejects with a `MeshError`, the client receives the error's code as a refusal. */
+  /**
+   * Computes the reply to a request. If it rejects with a `MeshError`, the client receives the
+   * error's code as a refusal.
+   */
   readonly handle: (request: Request, remoteAddress: string) => Promise<Reply>
   readonly refuse: (reason: string) => Reply
   /** The time limit for receiving the request. The default is 10 s. */

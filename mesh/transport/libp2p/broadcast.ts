@@ -8,9 +8,15 @@ import { maxPublishedBytes, messageIdBytes, type Libp2pHost } from './libp2p-hos
 import type { PeerConnections } from './peer-connections.ts'
 
 const checkMs = 1000
-/** A stream can also end while its connection stays. */
+/**
+ * Interval of the check for missing gossipsub streams while none is missing. It is needed because a
+ * stream can end while its connection stays.
+ */
 const idleCheckMs = 10_000
-/** Long enough for a new peer to get its stream, even on a busy machine. */
+/**
+ * Checks in a row without a gossipsub stream after which identify is repeated. Long enough for a
+ * new peer to get its stream, even on a busy machine.
+ */
 const reidentifyAfterChecks = 5
 
 export interface BroadcastDeps extends DriverDeps {
@@ -93,7 +99,10 @@ export class Broadcast {
     }
   }
 
-  /** Returns whether a stream is missing. */
+  /**
+   * Checks that each peer has a gossipsub stream, and repairs those that have long been missing.
+   * Returns whether a stream is missing.
+   */
   #check(): boolean {
     const nodes = this.#deps.peers.nodes()
     for (const node of this.#missed.keys()) if (!nodes.includes(node)) this.#missed.delete(node)
@@ -118,7 +127,10 @@ export class Broadcast {
       .some(({ direction, protocol }) => direction === 'outbound' && protocols.includes(protocol))
   }
 
-  /** Gossipsub treats a completed identify like a new connection. */
+  /**
+   * Runs libp2p's identify with the node again, so that gossipsub reopens its stream. Gossipsub
+   * treats a completed identify like a new connection.
+   */
   #reidentify(node: NodeId): void {
     const { host, peers, log } = this.#deps
     const connection = peers.pick(node)

@@ -26,13 +26,19 @@ import type { CertState } from './connection-renewal.ts'
 import { SecureMessageStream } from './secure-message-stream.ts'
 import { linkDestroy, takeSocket } from './take-socket.ts'
 
-/** A member renews long before this, so a new connection will present a newer certificate. */
+/**
+ * Remaining validity below which a connection's certificate counts as expiring. A member renews
+ * long before this, so a new connection will present a newer certificate.
+ */
 const expiringWithinMs = 3_600_000
 
 export interface ClusterTlsOptions {
   /** The version of this software. Without one, any peer is accepted. */
   readonly version?: string | undefined
-  /** Called for every handshake, because certificates are renewed at run time. */
+  /**
+   * Returns this node's current identity. It is called for every handshake, because certificates
+   * are renewed at run time.
+   */
   readonly identity: () => NodeIdentity
   readonly isMember: (peer: PeerIdentity) => boolean
   readonly clock: Clock
@@ -51,8 +57,8 @@ export class ClusterTls implements ConnectionEncrypter {
   readonly [serviceCapabilities] = ['@libp2p/connection-encryption']
   readonly #options: ClusterTlsOptions
   /**
-   * Keyed by `timeline`, the only object that libp2p shares between a raw and an upgraded
-   * connection.
+   * The verified peer of each secured connection. Keyed by `timeline`, the only object that libp2p
+   * shares between a raw and an upgraded connection.
    */
   readonly #peers = new WeakMap<object, AuthenticatedPeer>()
   readonly #started = new WeakSet<object>()
@@ -94,6 +100,7 @@ export class ClusterTls implements ConnectionEncrypter {
     this.#started.add(connection.timeline)
     const identity = this.#options.identity()
     const { ALPNProtocols: _, ...tlsOptions } = serverTlsOptions(identity, { alpn: [] })
+
     // The cast stops TypeScript from narrowing it, as the callback assigns it.
     let distantRelease = null as string | null
     const ALPNCallback = ({ protocols }: { readonly protocols: string[] }): string | undefined => {
@@ -102,6 +109,7 @@ export class ClusterTls implements ConnectionEncrypter {
       if (isTooFarApart(release, this.#options.version ?? '')) distantRelease = release
       return (distantRelease && stated) ?? protocols.find((id) => id === securedAlpn)
     }
+
     const raw = takeSocket(connection)
     const secureContext = memberContext(identity)
     const socket = new TLSSocket(raw, {
@@ -111,6 +119,7 @@ export class ClusterTls implements ConnectionEncrypter {
       isServer: true,
     })
     linkDestroy(raw, socket)
+
     try {
       await handshake(socket, connection, 'secure', options?.signal)
     } catch (error) {
@@ -142,7 +151,13 @@ export class ClusterTls implements ConnectionEncrypter {
     return `${peer} runs ${version}, and this node ${this.#options.version}; ${skewRule}`
   }
 
-  /** @param distantRelease - The peer's release if it is refused for that; empty if unknown. */
+  /**
+   * Verifies the peer after the handshake, and returns the secured connection. It throws unless the
+   * peer
+   * is the expected member.
+   *
+   * @param distantRelease - The peer's release if it is refused for that; empty if unknown.
+   */
   #admit(
     connection: MessageStream,
     socket: TLSSocket,
@@ -155,6 +170,7 @@ export class ClusterTls implements ConnectionEncrypter {
       socket.destroy()
       return new UnexpectedPeerError(reason)
     }
+
     const peer = authenticatePeer(socket, trustOf(identity(), clock.nowMs()))
     if ('refused' in peer) throw refuse(peer.refused)
     if (distantRelease !== null) {
@@ -166,6 +182,7 @@ export class ClusterTls implements ConnectionEncrypter {
       throw refuse(`expected peer ${options.remotePeer.toString()}, got ${peer.peerId}`)
     }
     if (!isMember(peer)) throw refuse(`node ${peer.nodeId} is not a member`)
+
     this.#peers.set(connection.timeline, new AuthenticatedPeer(socket, peer, identity()))
     return { connection: new SecureMessageStream(connection, socket), remotePeer }
   }
@@ -195,6 +212,7 @@ function handshake(
       signal?.removeEventListener('abort', onAbort)
       socket.off('error', fail).off('close', onClose).off(event, onSecure)
     }
+
     // Permanent: an error after the handshake needs a listener, whatever the muxer does.
     socket.on('error', () => {})
     socket.once('error', fail).once('close', onClose).once(event, onSecure)

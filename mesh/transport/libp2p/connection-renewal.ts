@@ -4,9 +4,15 @@ import type { NodeId } from '../../base/ids.ts'
 import { Poller } from '../../base/poller.ts'
 
 const checkMs = 1000
-/** A certificate counts as expiring long before it ends. */
+/**
+ * Interval of the certificate check while no connection waits for a replacement. It can be long,
+ * because a certificate counts as expiring long before it ends.
+ */
 const idleCheckMs = 10_000
-/** The node with the smaller id dials first. The other one dials after this many checks. */
+/**
+ * Checks after which the node with the larger id also dials a replacement. The node with the
+ * smaller id dials at once.
+ */
 const fallbackDialAfterChecks = 3
 /** After this many checks without a replacement, invalid connections are closed. */
 const closeAfterChecks = 20
@@ -14,7 +20,8 @@ const closeAfterChecks = 20
 const drainMs = 3000
 
 /**
- * `expiring`: still accepted, but due for replacement. `invalid`: a new handshake would reject it.
+ * The state of the certificates of an open connection. `expiring`: still accepted, but due for
+ * replacement. `invalid`: a new handshake would reject it.
  */
 export type CertState = 'valid' | 'expiring' | 'invalid'
 
@@ -56,7 +63,10 @@ export class ConnectionRenewal<Connection extends object> {
     })
   }
 
-  /** Call it when this node's certificate or its trusted roots have changed, or a `certState` has. */
+  /**
+   * Schedules a check of all connections. Call it when this node's certificate or its trusted roots
+   * have changed, or a `certState` has.
+   */
   checkSoon(): void {
     this.#checks?.wake()
   }
@@ -65,7 +75,9 @@ export class ConnectionRenewal<Connection extends object> {
     this.#checks?.stop()
   }
 
-  /** Returns whether a node waits for a replacement. */
+  /**
+   * Starts replacing the connections that need it. Returns whether a node waits for a replacement.
+   */
   #check(): boolean {
     const connections = this.#deps.connections()
     for (const node of this.#waited.keys()) if (!connections.has(node)) this.#waited.delete(node)

@@ -7,7 +7,7 @@ import { encodeFrame, FrameSplitter } from '../../wire/frames.ts'
 import type { FrameStream } from '../transport.ts'
 import { batchWindowUpdates } from './window-update.ts'
 
-/** A longer incoming frame aborts the stream. */
+/** Largest frame on a stream. A longer incoming frame aborts the stream. */
 export const maxFrameBytes = 4 * 1024 * 1024
 /** The send queue limit for a slow peer. Beyond it, `send` returns false. */
 export const maxQueuedBytes = 8 * 1024 * 1024
@@ -64,7 +64,10 @@ export class FramedStream implements FrameStream {
     this.#stream.resume()
   }
 
-  /** The listener runs once. If the stream is already closed, it runs in a microtask. */
+  /**
+   * Calls `listener` once when the stream closes. If it is already closed, the listener runs in a
+   * microtask.
+   */
   onClose(listener: () => void): void {
     if (this.#isClosed) queueMicrotask(listener)
     else this.#closeListeners.push(listener)
@@ -112,7 +115,7 @@ export class FramedStream implements FrameStream {
 
 interface LongLivedStreamEvents {
   readonly onFrame: (frame: Uint8Array) => void
-  /** Called once. The stream cannot be reopened. */
+  /** Called once, when the stream has closed or failed to open. It cannot be reopened. */
   readonly onClose: () => void
 }
 

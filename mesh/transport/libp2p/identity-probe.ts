@@ -16,7 +16,10 @@ export const securedAlpn = 'mesh-libp2p/2'
  * work with that release selects the id, so that both sides know why the connection ends.
  */
 export const releaseAlpnPrefix = 'mesh-release/'
-/** Allows for one lost SYN, which is retransmitted after 1 s (RFC 6298). */
+/**
+ * Time limit of an identity probe. It allows for one lost SYN, which is retransmitted after 1 s
+ * (RFC 6298).
+ */
 const probeTimeoutMs = 1500
 
 /** Returns the ALPN ids that a dialer offers. */

@@ -4,7 +4,10 @@ import type { Clock } from '../../base/clock.ts'
 import { plainHost } from '../../base/host-port.ts'
 import type { RejectionLog } from '../rejection-log.ts'
 
-/** On the transport's clock, so a node that is slow gives its peers more time. */
+/**
+ * Time that an inbound connection has to authenticate. It runs on the transport's clock, so a node
+ * that is slow gives its peers more time.
+ */
 const upgradeTimeoutMs = 40_000
 
 /**
@@ -16,6 +19,7 @@ export class InboundGuard {
   readonly #clock: Clock
   readonly #unauthenticated = new ConcurrencyLimiter(handshakeLimits)
   /**
+   * For each connection, the function that frees its slot among the unauthenticated connections.
    * Keyed by `timeline`, the only object that libp2p shares between a raw and an upgraded
    * connection.
    */
@@ -36,6 +40,7 @@ export class InboundGuard {
       this.refuse(connection, 'too many unauthenticated connections')
       return false
     }
+
     const cancelTimeout = this.#clock.after(upgradeTimeoutMs, () =>
       connection.abort(new Error('timed out')),
     )
@@ -65,7 +70,10 @@ export class InboundGuard {
   }
 }
 
-/** A raw connection has a `remoteAddr`, although the `MessageStream` type does not declare it. */
+/**
+ * Returns the IP address of a connection's peer, or an empty string. A raw connection has a
+ * `remoteAddr`, although the `MessageStream` type does not declare it.
+ */
 export function remoteHost(connection: MessageStream | Connection): string {
   if (!('remoteAddr' in connection)) return ''
   const [, , host] = String(connection.remoteAddr).split('/')

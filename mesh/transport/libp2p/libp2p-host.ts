@@ -32,9 +32,15 @@ const protocolPrefix = 'mesh'
 export const messageIdBytes = 16
 /** The size limit of a published message, without its id. */
 export const maxPublishedBytes = 512 * 1024
-/** libp2p's own limits are fixed, so they must allow for an overload. A dial and `InboundGuard` have shorter ones. */
+/**
+ * The timeout that libp2p itself applies to dials and handshakes. It is fixed, so it must allow for
+ * an overload. A dial and `InboundGuard` have shorter timeouts.
+ */
 const maxHandshakeMs = 120_000
-/** The kernel accepts at once, however busy the process is. The timeout allows for one lost SYN. */
+/**
+ * Socket options of a TCP dial. The timeout allows for one lost SYN, and no more, because the
+ * peer's kernel accepts at once, however busy its process is.
+ */
 const dialOpts = { noDelay: true, timeout: 2000 }
 
 /** A libp2p node with the services that the mesh uses. */
@@ -54,10 +60,10 @@ export interface Libp2pHostOptions {
 
 /** A dial that is starting. */
 export interface PendingDial {
-  /** Replaces the peer's address. */
+  /** The relay to dial in place of the peer's address, or null for a direct dial. */
   readonly ticket: DetourTicket | null
   readonly createSocket: SocketFactory | undefined
-  /** Is set once it has its TCP connection. */
+  /** Whether the dial's TCP connection is established. */
   isConnected: boolean
 }
 
@@ -69,9 +75,11 @@ export function createHost(options: Libp2pHostOptions): Promise<Libp2pHost> {
     privateKey: privateKeyFromProtobuf(options.libp2pPrivateKey),
     addresses: { listen: hostsByFamily(host).map((each) => tcpMultiaddr({ host: each, port })) },
     logger: silentLogger,
+
     transports: [(components) => withDetours(tcp({ dialOpts })(components), options)],
     connectionEncrypters: [() => options.encrypter],
     streamMuxers: [() => withReadTimeouts(yamux({ enableKeepAlive: false })(), options.clock)],
+
     connectionManager: {
       maxConnections: 2000,
       // libp2p counts per address, but a whole cluster may be behind one NAT or on one machine.
@@ -91,6 +99,7 @@ export function createHost(options: Libp2pHostOptions): Promise<Libp2pHost> {
       denyDialMultiaddr: () => false,
       denyInboundConnection: (connection) => !options.onInbound(connection),
     },
+
     services: {
       identify: identify({ protocolPrefix }),
       ping: ping({ protocolPrefix }),
@@ -99,7 +108,10 @@ export function createHost(options: Libp2pHostOptions): Promise<Libp2pHost> {
   })
 }
 
-/** Replaces the keep-alive of yamux, which pings every connection at a fixed period. */
+/**
+ * Makes each connection of the muxer use `ReadTimeouts`. That replaces the keep-alive of yamux,
+ * which pings every connection at a fixed period.
+ */
 function withReadTimeouts(factory: StreamMuxerFactory, clock: Clock): StreamMuxerFactory {
   const timeouts = new ReadTimeouts(clock)
   const create = factory.createStreamMuxer.bind(factory)

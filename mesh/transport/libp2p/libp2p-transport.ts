@@ -39,20 +39,29 @@ import { RequestClient, serveRequests } from './requests.ts'
 
 const openTimeoutMs = 2000
 const maxStreamsPerProtocol = 256
-/** Two from simultaneous dials, and their replacements. libp2p limits only the total, which one member could fill. */
+/**
+ * Most libp2p connections to one member. It allows for two from simultaneous dials, and their
+ * replacements. libp2p limits only the total, which one member could fill.
+ */
 export const maxConnectionsPerPeer = 8
-/** Two nodes that dial each other at the same time get their connections within this time. */
+/**
+ * Connections to one peer that open within this time count as simultaneous dials, so the newer does
+ * not replace the older.
+ */
 const simultaneousMs = 5000
 
 export interface Libp2pTransportOptions {
   readonly identity: NodeIdentity
-  /** The version of this software. Peers of a distant one are refused. */
+  /** The version of this software. Peers that are more than one minor release away are refused. */
   readonly version?: string | undefined
-  /** Port 0 selects a free port. */
+  /** The address to listen on. Port 0 selects a free port. */
   readonly listen: HostPort
   /** Every topic that will be used. Peers cannot subscribe or publish to others. */
   readonly topics: readonly string[]
-  /** Checked when a connection or a stream opens, and by `recheckPeers`. */
+  /**
+   * Whether a peer belongs to the cluster. It is checked when a connection or a stream opens, and
+   * by `recheckPeers`.
+   */
   readonly isMember: (peer: PeerIdentity) => boolean
   /** Whether a manager certificate issued at that time still reflects the node's role. */
   readonly mayLead?: (node: NodeId, issuedAtMs: number) => boolean
@@ -91,7 +100,10 @@ export class Libp2pTransport implements ClusterTransport {
   readonly #dials: Map<string, PendingDial>
   /** Connections whose way may not work any more. They are replaced like those with old certificates. */
   readonly #outdated = new WeakSet<Connection>()
-  /** For opening streams. A new connection starts with the usual limit. */
+  /**
+   * The back-off of each connection's time limit for opening streams. A new connection starts with
+   * the usual limit.
+   */
   readonly #timeouts = new WeakMap<Connection, TimeoutBackoff>()
   #isStopped = false
 
@@ -107,6 +119,7 @@ export class Libp2pTransport implements ClusterTransport {
     this.#tls = components.tls
     this.#guard = components.guard
     this.#dials = components.dials
+
     const { host } = components
     this.#broadcast = new Broadcast({ ...deps, host, peers: this.#peers }, options.topics)
     this.#redialer = new Redialer({
@@ -128,6 +141,7 @@ export class Libp2pTransport implements ClusterTransport {
       retire: (connection, node) => this.#retire(connection, node),
       close: (connection) => connection.abort(new Error('the certificate is no longer valid')),
     })
+
     deps.detours?.onChange((node, movedAtMs) => {
       if (movedAtMs !== null) this.#markOutdated(node, movedAtMs)
       this.#redialer.retry(node)
@@ -149,6 +163,7 @@ export class Libp2pTransport implements ClusterTransport {
       clock: deps.clock,
       onRefused: (connection, reason) => guard.refuse(connection, reason),
     })
+
     const { libp2pPrivateKey } = options.identity
     const { listen, topics } = options
     const onInbound = (connection: MultiaddrConnection): boolean =>
@@ -350,12 +365,14 @@ export class Libp2pTransport implements ClusterTransport {
       return
     }
     this.#guard.markAuthenticated(connection)
+
     // A connected peer dials again only if it has lost its connection, or wants to replace it.
     this.#markOutdated(peer.nodeId, connection.timeline.open - simultaneousMs)
     this.#deps.detours?.reportConnection(peer.nodeId)
     if (connection.direction === 'inbound') {
       this.#deps.detours?.reportSource(peer.nodeId, 'tcp', remoteHost(connection))
     }
+
     const isFirst = this.#peers.add(connection, peer)
     for (const oldest of this.#peers.of(peer.nodeId).slice(0, -maxConnectionsPerPeer)) {
       oldest.abort(new Error('the member has too many connections'))
@@ -414,11 +431,13 @@ export class Libp2pTransport implements ClusterTransport {
     const ticket = (await detours?.request(port)) ?? null
     // Such a dial would time out, and meanwhile hold up those of other members.
     if (ticket === null && isOutboundOnly && detours?.isDirect(node) === false) return 'failed'
+
     const createSocket = ticket === null ? detours?.socketFactoryFor(node) : ticket.createSocket
     const dial = { ticket, createSocket, isConnected: false }
     using deadline = this.#startDeadline(timeoutMs)
     const { signal } = deadline
     const onEnded = (): void => void (ticket && detours?.reportEnded(port, target.address))
+
     try {
       this.#dials.set(peerId, dial)
       const address = await resolveAddress(target.address)
@@ -433,6 +452,8 @@ export class Libp2pTransport implements ClusterTransport {
       onEnded()
       const reason = errorMessage(error)
       this.#deps.log.debug({ node: target.node, address: target.address, reason }, 'dial failed')
+
+      // Tell the detours what the failure shows about the direct path.
       if (ticket === null && dial.isConnected && signal.aborted) {
         detours?.reportHandshakeTimeout(node)
       }
@@ -447,7 +468,10 @@ export class Libp2pTransport implements ClusterTransport {
   }
 }
 
-/** Shared by the encrypter and the transport, so that both see a renewed certificate. */
+/**
+ * Holds this node's current identity. The encrypter and the transport share it, so that both see a
+ * renewed certificate.
+ */
 interface IdentityRef {
   identity: NodeIdentity
 }

@@ -10,7 +10,7 @@ export class PeerConnections {
   readonly #byNode = new Map<NodeId, Map<Connection, PeerIdentity>>()
   readonly #retired = new WeakSet<Connection>()
 
-  /** Returns true if it is the first connection to the node. */
+  /** Records an open connection. Returns true if it is the first connection to the node. */
   add(connection: Connection, peer: PeerIdentity): boolean {
     const connections = this.#byNode.get(peer.nodeId)
     if (connections !== undefined) {
@@ -21,7 +21,7 @@ export class PeerConnections {
     return true
   }
 
-  /** Returns true if it was the last connection to the node. */
+  /** Forgets a closed connection. Returns true if it was the last connection to the node. */
   remove(connection: Connection, node: NodeId): boolean {
     const connections = this.#byNode.get(node)
     if (connections === undefined || !connections.delete(connection) || connections.size > 0) {
@@ -31,7 +31,10 @@ export class PeerConnections {
     return true
   }
 
-  /** From now on, `pick` returns the connection only if there is no other. */
+  /**
+   * Marks a connection as being replaced. From now on, `pick` returns the connection only if there
+   * is no other.
+   */
   retire(connection: Connection): void {
     this.#retired.add(connection)
   }

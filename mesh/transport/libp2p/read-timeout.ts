@@ -7,15 +7,21 @@ import type { Clock } from '../../base/clock.ts'
 const checkMs = 1000
 /** A connection that has sent something gets a ping after this long without a byte from the peer. */
 const pingAfterMs = 5000
-/** The same for an idle connection. It also keeps the mapping of a NAT router alive. */
+/**
+ * Silence after which a connection that has sent nothing gets a ping. The ping also keeps the
+ * mapping of a NAT router alive.
+ */
 const idlePingAfterMs = 60_000
-/** The time for an answer. Any byte counts, so a busy peer that is slow to reply keeps its connection. */
+/**
+ * How long the peer has to answer a ping. Any byte counts, so a busy peer that is slow to reply
+ * keeps its connection.
+ */
 const pingTimeoutMs = 7000
 
 interface WatchedConnection {
   readonly ping: () => void
   bytesRead: number
-  /** The socket's count when the peer was last heard. */
+  /** How many bytes the socket had written when the peer was last heard. */
   bytesWritten: number
   silentMs: number
   /** The time since the first write, or else the first ping, that no byte from the peer has followed. */
@@ -67,6 +73,7 @@ function check(socket: Socket, watched: WatchedConnection): void {
     })
     return
   }
+
   watched.silentMs += checkMs
   if (watched.isPinged || bytesWritten !== watched.bytesWritten) watched.unansweredMs += checkMs
   if (watched.unansweredMs >= pingAfterMs + pingTimeoutMs) {

@@ -5,28 +5,37 @@ import type { Random } from '../../base/random.ts'
 import type { DialTarget } from '../transport.ts'
 
 /**
- * Generous, because a peer that accepted the TCP connection may be handshaking with a whole
- * cluster.
+ * Initial time limit of a dial, including its handshake. Generous, because a peer that accepted the
+ * TCP connection may be handshaking with a whole cluster.
  */
 export const dialTimeoutMs = 10_000
-/** The limit doubles with each dial that has used it up, so that a slow handshake can finish. */
+/**
+ * Upper bound of a dial's time limit. The limit doubles with each dial that has used it up, so that
+ * a slow handshake can finish.
+ */
 const maxDialTimeoutMs = 40_000
 const initialDelayMs = 200
 const maxDelayMs = 5000
 /**
- * The node with the smaller id dials at once. The other waits this long, to avoid a second
- * connection.
+ * How long the node with the larger id waits before it dials, to avoid a second connection. The
+ * node with the smaller id dials at once.
  */
 const yieldMs = 1000
-/** Shorter after a lost connection, because failure detection depends on the redial. */
+/**
+ * How long the node with the larger id waits before it redials a lost connection. Shorter than
+ * `yieldMs`, because failure detection depends on the redial.
+ */
 const yieldAfterLossMs = 300
 /**
- * Prevents congestion collapse when a cluster starts on slow machines. With more concurrent
- * handshakes, all of them time out and restart, and none completes.
+ * Most dials in progress at once. It prevents congestion collapse when a cluster starts on slow
+ * machines. With more concurrent handshakes, all of them time out and restart, and none completes.
  */
 const maxConcurrentDials = 2
 
-/** `refused` is `ECONNREFUSED`: the machine is up, but nothing listens on the port. */
+/**
+ * How a dial ended. `refused` is `ECONNREFUSED`: the machine is up, but nothing listens on the
+ * port.
+ */
 export type DialOutcome = 'connected' | 'refused' | 'failed'
 
 export interface RedialerDeps {
@@ -116,7 +125,8 @@ export class Redialer {
   }
 
   /**
-   * After the first connection of an isolated node, other targets are probably reachable again too.
+   * Redials all failed targets at once if `connected` is the only connected target. After the first
+   * connection of an isolated node, the others are probably reachable again too.
    */
   #retryAllIfIsolated(connected: Entry): void {
     const others = [...this.#entries.values()].filter((entry) => entry !== connected)
@@ -138,6 +148,7 @@ export class Redialer {
       }
       return
     }
+
     const entry = {
       target,
       failures: 0,
@@ -177,6 +188,7 @@ export class Redialer {
     entry.isDialing = true
     entry.isLost = false
     this.#dials++
+
     const { clock } = this.#deps
     const timeoutMs = backoffMs(entry.timeouts, dialTimeoutMs, maxDialTimeoutMs)
     const dueMs = clock.monotonicMs() + timeoutMs
@@ -185,6 +197,7 @@ export class Redialer {
     await (entry.timeouts === 0 ? dial : withTimeout(clock, dialTimeoutMs, dial, () => {}))
     this.#dials--
     this.#dialNext()
+
     const outcome = await dial
     entry.isDialing = false
     // Timers may fire a little early.

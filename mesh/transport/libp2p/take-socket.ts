@@ -45,7 +45,10 @@ export function linkDestroy(raw: Socket, socket: TLSSocket): void {
   raw.destroySoon = () => socket.destroySoon()
 }
 
-/** Relies on a paused connection emitting its buffer synchronously on `resume`. */
+/**
+ * Takes the bytes that libp2p has buffered for a connection. It relies on a paused connection
+ * emitting its buffer synchronously on `resume`.
+ */
 function drainReadBuffer(connection: MessageStream): readonly Uint8Array[] {
   const unread: Uint8Array[] = []
   const collect = ({ data }: StreamMessageEvent): void => {

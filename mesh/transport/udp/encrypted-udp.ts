@@ -8,7 +8,7 @@ import { bindUdp } from '../local-address.ts'
 import { maxPayloadBytes, PacketCipher } from './packet-cipher.ts'
 
 export interface EncryptedUdpOptions {
-  /** Port 0 selects a free port. */
+  /** The address to listen on. Port 0 selects a free port. */
   readonly listen: HostPort
   /** AES-256 keys. The first one encrypts, and any of them decrypts. */
   readonly keys: readonly Uint8Array[]
@@ -28,9 +28,12 @@ export interface DatagramCounters {
  * but not logged.
  */
 export class EncryptedUdp implements Datagrams {
-  /** A longer payload is dropped and counted as a send error. */
+  /** Largest payload that `send` takes. A longer payload is dropped and counted as a send error. */
   readonly maxPayloadBytes = maxPayloadBytes
-  /** With a wildcard address, one for IPv4 and one for IPv6. Otherwise they are the same. */
+  /**
+   * The socket for each address family. They are the same socket unless the listen address is a
+   * wildcard.
+   */
   readonly #sockets: Readonly<Record<'ipv4' | 'ipv6', Socket>>
   readonly #cipher: PacketCipher
   readonly #counters = { sent: 0, received: 0, refused: 0, sendErrors: 0 }
@@ -48,7 +51,11 @@ export class EncryptedUdp implements Datagrams {
     }
   }
 
-  /** @throws MeshError `transport/cannot-listen`. */
+  /**
+   * Binds the UDP port.
+   *
+   * @throws MeshError `transport/cannot-listen`.
+   */
   static async open(options: EncryptedUdpOptions, deps: { log: Log }): Promise<EncryptedUdp> {
     return new EncryptedUdp(await bindUdp(options.listen), options.keys, deps.log)
   }

@@ -22,7 +22,10 @@ const counterAt = saltAt + saltBytes
 const headerBytes = counterAt + counterBytes
 const maxSenders = 4096
 
-/** Includes header and tag. It fits IPv6's minimum MTU of 1,280 bytes, so it is not fragmented. */
+/**
+ * Largest gossip packet, including header and tag. It fits IPv6's minimum MTU of 1,280 bytes, so it
+ * is not fragmented.
+ */
 export const maxPacketBytes = 1200
 /** The plaintext that one packet can carry. */
 export const maxPayloadBytes = maxPacketBytes - headerBytes - tagBytes
@@ -86,21 +89,27 @@ export class PacketCipher {
     return packet
   }
 
-  /** Returns null if the packet has an unknown key, fails authentication or is a replay. */
+  /**
+   * Returns a packet's plaintext, or null if the packet has an unknown key, fails authentication or
+   * is a replay.
+   */
   decrypt(packet: Uint8Array): Uint8Array | null {
     if (packet.length < headerBytes + tagBytes || packet.length > maxPacketBytes) return null
     if (packet[0] !== version) return null
     const ringKey = this.#ring.find(({ id }) => isEqual(id, packet.subarray(1, saltAt)))
     if (ringKey === undefined) return null
+
     const header = packet.subarray(0, headerBytes)
     const sender = Buffer.from(packet.subarray(1, counterAt)).toString('latin1')
     const counter = new DataView(packet.buffer, packet.byteOffset).getBigUint64(counterAt)
     if (!this.#windows.isFresh(sender, counter)) return null
+
     const key =
       this.#senderKeys.peek(sender) ??
       deriveSenderKey(ringKey.key, header.subarray(saltAt, counterAt))
     const payload = decryptPayload(key, header, packet.subarray(headerBytes))
     if (payload === null) return null
+
     // State changes only after authentication, so a forgery cannot use up a counter or evict a
     // sender.
     this.#windows.accept(sender, counter)
@@ -138,7 +147,10 @@ function nonceOf(header: Uint8Array): Uint8Array {
 const keyIdOf = (key: Uint8Array): Uint8Array =>
   Uint8Array.from(createHash('sha256').update(key).digest().subarray(0, keyIdBytes))
 
-/** A `KeyObject` spares each packet the validation of raw key bytes. */
+/**
+ * Derives one sender's AES key from the gossip key and the sender's salt. A `KeyObject` spares each
+ * packet the validation of raw key bytes.
+ */
 const deriveSenderKey = (key: Uint8Array, salt: Uint8Array): KeyObject =>
   createSecretKey(new Uint8Array(hkdfSync('sha256', key, salt, 'meshd datagram 1', 32)))
 

@@ -21,7 +21,10 @@ export class ReplayWindows {
     this.#windows = new QuickLRU({ maxSize: capacity })
   }
 
-  /** It only peeks, so that an unauthenticated packet cannot affect eviction. */
+  /**
+   * Whether a packet with this counter is neither a replay nor too old. It changes nothing, so that
+   * an unauthenticated packet cannot affect eviction.
+   */
   isFresh(sender: string, counter: bigint): boolean {
     const window = this.#windows.peek(sender)
     if (window === undefined || counter > window.highest) return true
