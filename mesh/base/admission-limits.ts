@@ -6,7 +6,10 @@ import { TokenBucket } from './rate-limit.ts'
 /** A limit on unauthenticated peers, for all of them together and for each source address. */
 export interface AdmissionLimits {
   readonly total: number
-  /** Lower than `total`, so that one address cannot exclude the others. */
+  /**
+   * The limit for one source address. It is lower than `total`, so that one address cannot exclude
+   * the others.
+   */
   readonly perAddress: number
 }
 
@@ -86,7 +89,8 @@ export interface AdmissionRates {
 }
 
 /**
- * An address that is dropped from the cache gets a full bucket again, but the total still applies.
+ * Most source addresses whose token buckets are cached. An address that is dropped from the cache
+ * gets a full bucket again, but the total still applies.
  */
 const maxAddresses = 1024
 

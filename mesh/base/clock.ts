@@ -39,7 +39,10 @@ export function sleep(clock: Clock, delayMs: number, signal?: CancelSignal): Pro
 
 const minStepMs = 100
 const maxSteps = 25
-/** A timer that is later than this was held up by a pause of the process. */
+/**
+ * Most lateness of a timer that counts towards a timeout. A timer that is later than this was held
+ * up by a pause of the process.
+ */
 const maxTimerDelayMs = 20
 
 /**

@@ -1,6 +1,6 @@
 import type { Clock } from './clock.ts'
 
-/** A timer is at most this late if the factor falls while it waits. */
+/** Longest time by which a timer can be late if the clock's factor falls while the timer waits. */
 const maxLateMs = 2000
 
 /**
@@ -20,7 +20,10 @@ export class DilatedClock implements Clock {
     this.#clock = clock
   }
 
-  /** At least 1. A change also applies to the rest of each timer that is running. */
+  /**
+   * How many times longer durations are than on the underlying clock, at least 1. A change also
+   * applies to the rest of each timer that is running.
+   */
   get factor(): number {
     return this.#factor
   }

@@ -3,7 +3,7 @@
  * Every failure rejects with a `MeshError`.
  */
 export interface Disk {
-  /** Resolves with null if the file does not exist. */
+  /** Reads a whole file. Resolves with null if the file does not exist. */
   read(path: string): Promise<Uint8Array | null>
   /**
    * Replaces a file atomically and durably: temporary file, fsync, rename, fsync of the directory.
@@ -24,7 +24,10 @@ export interface Disk {
 /** The free space of a file system. */
 export interface DiskSpace {
   readonly freeBytes: number
-  /** The directory. The `storage/full` fault carries it under this name. */
+  /**
+   * The directory whose file system was measured. The `storage/full` fault carries it under this
+   * name.
+   */
   readonly where: string
 }
 

@@ -44,7 +44,10 @@ export class Fifo<Item> {
 export class SerialQueue {
   #last: Promise<unknown> = Promise.resolve()
 
-  /** Settles as `operation` does. A failure does not affect later operations. */
+  /**
+   * Runs `operation` after all earlier operations have settled, and returns its result. A failure
+   * does not affect later operations.
+   */
   run<T>(operation: () => Promise<T>): Promise<T> {
     const result = this.#last.then(operation)
     this.#last = result.catch(() => {})

@@ -17,7 +17,7 @@ export function parseHostPort(text: string): HostPort | null {
   return host !== undefined && port <= 65_535 ? { host, port } : null
 }
 
-/** The inverse of `parseHostPort`. */
+/** Formats an address as `host:port` or `[ipv6]:port`. The inverse of `parseHostPort`. */
 export const formatHostPort = ({ host, port }: HostPort): string =>
   host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`
 

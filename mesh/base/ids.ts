@@ -3,11 +3,17 @@ import type { Random } from './random.ts'
 /** The id of a node: 25 lower-case base-36 characters, generated once and never reused. */
 export type NodeId = string & { readonly __brand: 'NodeId' }
 
-/** Managers replicate the catalog through Raft. Workers only run tasks. */
+/**
+ * The role of a node in the cluster. Managers replicate the catalog through Raft. Workers only run
+ * tasks.
+ */
 export type NodeRole = 'manager' | 'worker'
 
 const idLength = 25
-/** A call to `Random` is expensive, so each one yields several characters. */
+/**
+ * How many characters of an id are made from one call to `Random`. Several, because a call is
+ * expensive.
+ */
 const charsPerCall = 5
 const digits = '0123456789abcdefghijklmnopqrstuvwxyz'
 const idPattern = /^[0-9a-z]{25}$/

@@ -15,7 +15,9 @@ export interface IpRange {
   readonly prefixLength: number
 }
 
-/** `ffff:ffff:ffff:ffff:ffff:ffff:255.255.255.255` */
+/**
+ * Length of the longest IP address in text form: `ffff:ffff:ffff:ffff:ffff:ffff:255.255.255.255`.
+ */
 const maxAddressLength = 45
 /** Prefix length of `::ffff:0:0/96` (RFC 4291 §2.5.5.2). */
 const mappedPrefixLength = 96

@@ -10,8 +10,8 @@ export interface Ipv4Block {
 const dottedQuad = /^(\d{1,3})\.(\d{1,3})\.(\d{1,3})\.(\d{1,3})$/
 
 /**
- * Converts an address that a socket reported or that was validated before. For other input, use
- * `parseIpv4Block`, which is stricter.
+ * Converts a dotted quad to an unsigned 32-bit number. It is for an address that a socket reported
+ * or that was validated before. For other input, use `parseIpv4Block`, which is stricter.
  *
  * @returns Null if the text is not a dotted quad.
  */
@@ -27,7 +27,7 @@ export function ipv4ToNumber(text: string): number | null {
   return value
 }
 
-/** The inverse of `ipv4ToNumber`. */
+/** Formats an unsigned 32-bit number as a dotted quad. The inverse of `ipv4ToNumber`. */
 export const formatIpv4 = (value: number): string =>
   `${value >>> 24}.${(value >>> 16) & 255}.${(value >>> 8) & 255}.${value & 255}`
 
@@ -65,5 +65,8 @@ export function isInCidr(address: string, cidr: string): boolean {
   return value !== null && block !== null && blockContains(block, value)
 }
 
-/** A route wider than /8, such as a VPN's 0.0.0.0/1, is a default route and names no network. */
+/**
+ * Whether a route is wider than /8, such as a VPN's 0.0.0.0/1. Such a route acts as a default route
+ * and names no network.
+ */
 export const isDefaultRoute = ({ size }: Ipv4Block): boolean => size > 2 ** 24

@@ -10,7 +10,10 @@ export interface JsonObject {
 export const isJsonObject = (value: unknown): value is JsonObject =>
   typeof value === 'object' && value !== null && !Array.isArray(value)
 
-/** Returns `undefined` for malformed text, because the parser's error would quote it. */
+/**
+ * Parses JSON. Returns `undefined` for malformed text, because the parser's error would quote the
+ * text.
+ */
 export function tryParseJson(text: string): unknown {
   try {
     return JSON.parse(text)

@@ -53,7 +53,7 @@ export interface FaultAreas {
     | 'unreachable'
 }
 
-/** `area/what`, such as `raft/no-leader`. */
+/** The stable code of a fault, in the form `area/what`, such as `raft/no-leader`. */
 export type FaultCode = {
   [Area in keyof FaultAreas]: `${Area}/${FaultAreas[Area]}`
 }[keyof FaultAreas]
@@ -87,7 +87,10 @@ export type Cause = { readonly why: string; readonly hint?: string }
 
 /** The exception that carries a `Fault`. Its message is the code, followed by the details. */
 export class MeshError<F extends Fault = Fault> extends Error {
-  /** Without this, `instanceof` narrows to `MeshError<any>`, whose code is not checked. */
+  /**
+   * Makes `instanceof` narrow to `MeshError<Fault>`. By default it narrows to `MeshError<any>`,
+   * whose code is not checked.
+   */
   declare static [Symbol.hasInstance]: (value: unknown) => value is MeshError
   override readonly name = 'MeshError'
   readonly fault: F

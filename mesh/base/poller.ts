@@ -3,7 +3,9 @@ import type { Clock } from './clock.ts'
 export interface PollerOptions {
   /** The period while there is something to wait for. */
   readonly periodMs: number
-  /** The period otherwise, as a safety net. By default no timer runs then. */
+  /**
+   * The period while there is nothing to wait for, as a safety net. By default no timer runs then.
+   */
   readonly idlePeriodMs?: number
   /** Returns whether there is still something to wait for. */
   readonly check: () => boolean

@@ -1,6 +1,7 @@
 /**
- * A log is cut to as many of its latest keys as its collection has entries, within these bounds, when
- * it has twice as many. A reader that is further behind reads the collection faster than the log.
+ * Lower and upper bound on the keys that a change log keeps when it is cut. Within these bounds, a
+ * log keeps as many of its latest keys as its collection has entries, and is cut when it has twice
+ * as many. A reader that is further behind reads the collection faster than the log.
  */
 const minRetainedKeys = 1024
 const maxRetainedKeys = 16_384
@@ -9,7 +10,7 @@ interface KeyLog<Key> {
   /** The position of `keys[0]`. */
   first: number
   keys: Key[]
-  /** The length above which it may have to be cut. */
+  /** The length of `keys` above which the log may have to be cut. */
   maxLength: number
 }
 

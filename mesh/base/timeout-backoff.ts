@@ -2,7 +2,9 @@ import { backoffMs } from './backoff.ts'
 import type { Clock } from './clock.ts'
 
 const maxFactor = 8
-/** Without a further sign of slowness for this long, the time limits are the usual ones again. */
+/**
+ * Time without a further sign of slowness after which the time limits return to their usual length.
+ */
 const resetAfterMs = 60_000
 
 /**

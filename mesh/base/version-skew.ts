@@ -24,7 +24,7 @@ export function isTooFarApart(left: string, right: string): boolean {
   return major === oldMajor ? minor > oldMinor + 1 : major > oldMajor + 1 || minor > 0
 }
 
-/** The rule, for error messages. */
+/** The version skew policy in words, for error messages. */
 export const skewRule = 'versions in one cluster may differ by one minor release at most'
 
 function numbersOf(version: string): [major: number, minor: number] {

@@ -17,7 +17,10 @@ import type {
 export interface TransactionOutcome {
   readonly catalog: Catalog
   readonly result: ApplyResult
-  /** Empty if the transaction was refused, or if the request had been applied before. */
+  /**
+   * The objects that the transaction wrote or removed. Empty if the transaction was refused, or if
+   * the request had been applied before.
+   */
   readonly delta: CatalogDelta
 }
 
@@ -33,12 +36,14 @@ export function applyTransaction(
 ): TransactionOutcome {
   const earlier = catalog.parts.requests.resultOf(transaction.request)
   if (earlier !== undefined) return unchanged(advanceTo(catalog, index), earlier)
+
   const draft = new Draft(catalog, { index, atMs: transaction.atMs })
   const refusal = draft.applyChanges(transaction.changes) ?? draft.applyClaims()
   if (refusal !== null) {
     const result: ApplyResult = { kind: 'refused', index, refusal }
     return unchanged(recordResult(advanceTo(catalog, index), transaction.request, result), result)
   }
+
   const result: ApplyResult = { kind: 'applied', index }
   const changed = recordResult(draft.toCatalog(), transaction.request, result)
   return { catalog: changed, result, delta: draft.toDelta() }
@@ -73,7 +78,7 @@ interface TouchedObject {
 class Draft {
   readonly #catalog: Catalog
   readonly #stamp: { readonly index: number; readonly atMs: number }
-  /** In order of the first change. */
+  /** The objects that the transaction changes, in order of their first change. */
   readonly #touched: TouchedObject[] = []
   readonly #byKind = new Map<ObjectKind, Map<string, TouchedObject>>()
   #claims: ImmutableMap<string, ObjectRef>
@@ -120,6 +125,7 @@ class Draft {
       })
       tables.set(kind, new KindTable(changed))
     }
+
     const { requests } = this.#catalog.parts
     const revision = this.#catalog.revision.after(
       this.#touched.map(({ ref }) => ref),

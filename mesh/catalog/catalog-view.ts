@@ -77,7 +77,10 @@ export class CatalogView implements CatalogReader {
     this.#indexes.clear()
   }
 
-  /** An updated object keeps its place in the map, which so stays nearly sorted. */
+  /**
+   * Stores an object, or deletes it if `after` is undefined, and updates the claims and indexes. An
+   * updated object keeps its place in the map, so the map stays nearly sorted.
+   */
   #replace({ kind, id }: ObjectRef, after: StoredObject | undefined): void {
     const objects = this.#objects.getOrInsertComputed(kind, () => new Map())
     const before = objects.get(id)
@@ -85,12 +88,14 @@ export class CatalogView implements CatalogReader {
     if (after === undefined) objects.delete(id)
     else objects.set(id, after)
     this.#sorted.delete(kind)
+
     for (const claim of before?.claims ?? []) {
       // The same delta may already have moved the claim to another object.
       const holder = this.#claims.get(claim)
       if (holder?.id === id && holder.kind === kind) this.#claims.delete(claim)
     }
     for (const claim of after?.claims ?? []) this.#claims.set(claim, { kind, id })
+
     for (const [index, groups] of this.#indexes) {
       if (index.kind === kind) groups.replace(before, after)
     }

@@ -38,7 +38,10 @@ export class Catalog implements CatalogReader {
     return this.parts.tables.get(kind)?.sorted() ?? []
   }
 
-  /** The index is rebuilt after each change of its kind. `CatalogView` updates it instead. */
+  /**
+   * Returns the objects that have `key` in a secondary index. The index is rebuilt after each
+   * change of its kind. `CatalogView` updates it instead.
+   */
   lookup(index: CatalogIndex, key: string): readonly StoredObject[] {
     return this.parts.tables.get(index.kind)?.groups(index).get(key) ?? []
   }
@@ -126,6 +129,7 @@ export function* serializeSnapshot(catalog: Catalog): Generator<string> {
       }
     }
   }
+
   yield '\n],"requests":['
   separator = ''
   for (const request of catalog.parts.requests.entries()) {

@@ -9,13 +9,17 @@ const maxFields = 20_000
  * A pool serves one transaction or snapshot, so it keeps nothing alive that was deleted.
  */
 export class FieldPool {
-  /** By JSON text. */
+  /** The pooled field values, by their JSON text. */
   readonly #fields = new Map<string, Json>()
-  /** By field name. Successive objects are often alike, and comparing is cheaper than serialising. */
+  /**
+   * The last pooled value of each field name. Successive objects are often alike, and comparing is
+   * cheaper than serialising.
+   */
   readonly #latest = new Map<string, Json>()
 
   /**
-   * Returns an object that has the same JSON text.
+   * Returns an equal object whose body uses the pool's instances of its fields. The JSON text stays
+   * the same.
    *
    * @param earlier - The stored version, whose fields are preferred.
    */

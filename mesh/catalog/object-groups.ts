@@ -11,7 +11,10 @@ export class ObjectGroups {
     for (const object of objects) this.replace(undefined, object)
   }
 
-  /** The list keeps its identity until an object with that key changes. */
+  /**
+   * Returns the objects with `key`, oldest first. The list keeps its identity until an object with
+   * that key changes.
+   */
   get(key: string): readonly StoredObject[] {
     const group = this.#groups.get(key)
     if (group === undefined) return noObjects

@@ -11,13 +11,16 @@ export interface ClusterSecrets {
   readonly joinSecrets: { readonly manager: string; readonly worker: string }
   /** AES-256 keys in base64. The first one encrypts. */
   readonly gossipKeys: readonly string[]
-  /** Set if the cluster is bootstrapped with autolock. */
+  /**
+   * The key that unlocks a manager's stored state. Set if the cluster is bootstrapped with
+   * autolock.
+   */
   readonly unlockKey?: string
 }
 
 /** A cfssl server that signs node certificates. */
 export interface CaServer {
-  /** Its `sign` endpoint. */
+  /** The URL of the server's `sign` endpoint. */
   readonly url: string
   /** cfssl's signing profile and signer label, if the defaults do not apply. */
   readonly profile?: string | undefined
@@ -27,9 +30,12 @@ export interface CaServer {
 /** The CA that an operator supplies for a new cluster. */
 export interface InitialRoot {
   readonly rootPem: string
-  /** The root itself, or an intermediate that the root issued. */
+  /**
+   * The certificate that signs node certificates: the root itself, or an intermediate that the root
+   * issued.
+   */
   readonly signerPem: string
-  /** Empty if only the servers have the key. */
+  /** The private key of `signerPem`. Empty if only the external CA servers have the key. */
   readonly caKeyPem: string
   readonly servers: readonly CaServer[]
 }
@@ -42,7 +48,10 @@ export interface ClusterCa extends ClusterSecrets {
   readonly chainPem: readonly string[]
   /** The roots that are currently trusted. */
   readonly trustedPem: readonly string[]
-  /** If there are any, they sign in place of `caKeyPem`, which may then be empty. */
+  /**
+   * External CA servers. If there are any, they sign in place of `caKeyPem`, which may then be
+   * empty.
+   */
   readonly servers?: readonly CaServer[]
   /** The validity period of a certificate that `caKeyPem` signs. */
   readonly lifetimeMs?: number | undefined
@@ -92,13 +101,16 @@ export interface MemberAddress {
   readonly gossipAddress: string
   readonly controlAddress: string
   readonly dataPathAddress: string
-  /** Its IP address in the family that it does not advertise. The ports are the same. */
+  /** The node's IP address in the family that it does not advertise. The ports are the same. */
   readonly secondaryHost?: string
   /** The node's Raft id as a manager. If absent, it is that of its first incarnation. */
   readonly raftId?: number
   /** The digest of the node's TLS key at joining. It authenticates the node after a CA rotation. */
   readonly keyDigest?: string
-  /** It could not be dialled when it joined. Its addresses may belong to other machines. */
+  /**
+   * Whether the node could not be dialled when it joined, as behind a NAT. Its addresses may then
+   * belong to other machines.
+   */
   readonly isOutboundOnly?: boolean
 }
 
@@ -115,7 +127,7 @@ export interface Viewer {
  * `src/model` implements it.
  */
 export interface MeshPolicy {
-  /** Returns null if the node was removed or never admitted. */
+  /** Returns the node's role, or null if the node was removed or never admitted. */
   roleOf(catalog: CatalogReader, node: NodeId): NodeRole | null
   members(catalog: CatalogReader): readonly MemberAddress[]
   /**
@@ -124,9 +136,14 @@ export interface MeshPolicy {
   wasWorkerSince(catalog: CatalogReader, node: NodeId, atMs: number): boolean
   /** Whether the node is absent from a catalog newer than `atMs`, which rules out a recent join. */
   wasRemovedSince(catalog: CatalogReader, node: NodeId, atMs: number): boolean
-  /** Returns null for a worker's projection. */
+  /**
+   * Returns the state of the CA with its secrets, or null if the catalog is a worker's projection.
+   */
   clusterCa(catalog: CatalogReader): ClusterCa | null
-  /** Also available on workers. Returns null until the catalog has been received. */
+  /**
+   * Returns the public part of the CA state, which workers have too. Null until the catalog has
+   * been received.
+   */
   trustBundle(catalog: CatalogReader): TrustBundle | null
   /** Returns the changes for the next step of a root rotation, if due. The leader polls this. */
   nextRotationStep(catalog: CatalogReader, context: RotationContext): readonly Change[]

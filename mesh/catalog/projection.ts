@@ -22,7 +22,10 @@ export class Projection {
   readonly #worker: NodeId
   #catalog: Catalog | null = null
   #scope: string | undefined
-  /** By the key of an object: how many others grant it to the worker. */
+  /**
+   * For each object that is granted to the worker, the number of objects that grant it, by
+   * `kind/id`.
+   */
   readonly #grants = new Map<string, number>()
 
   constructor(rules: ProjectionRules, worker: NodeId) {
@@ -44,6 +47,8 @@ export class Projection {
     if (before === null || refs === null || this.#scope !== formerScope) {
       return { reset: true, upserts: this.#projectAll(catalog), removals: [] }
     }
+
+    // Count the grants of the written objects. An object that gains or loses a grant changes too.
     const changed = new Map(refs.map((ref) => [keyOf(ref), ref]))
     const wasGranted = new Map<string, boolean>()
     // The loop adds to `changed`, so it reads a copy.
@@ -60,6 +65,8 @@ export class Projection {
         }
       }
     }
+
+    // Compare what the worker saw of each changed object with what it sees now.
     const upserts: StoredObject[] = []
     const removals: ObjectRef[] = []
     for (const [key, { kind, id }] of changed) {

@@ -1,8 +1,9 @@
 import type { ApplyResult } from './types.ts'
 
 /**
- * A result is retained for at least this many log entries, and fewer than twice as many. That is
- * far more than can be in flight, so a retry always finds the original result.
+ * Length of one window of the request history, in log entries. A result is retained for at least
+ * this many log entries, and fewer than twice as many. That is far more than can be in flight, so a
+ * retry always finds the original result.
  */
 export const requestWindowEntries = 10_000
 
@@ -15,7 +16,7 @@ export interface RecordedRequest {
 /** Results by request id, in log order. */
 type Results = Map<string, ApplyResult>
 
-/** The log is divided into windows of equal length. */
+/** Returns the number of the window that holds a log index. All windows have the same length. */
 const windowOf = (index: number): number => Math.floor(index / requestWindowEntries)
 
 /**

@@ -20,7 +20,7 @@ export interface NewObject extends ObjectRef {
 
 /** When an object was written. */
 export interface ObjectVersion {
-  /** The index of its last change. */
+  /** The Raft index of the object's last change. */
   readonly version: number
   /** The `atMs` of the transactions that created it and last changed it. */
   readonly createdAtMs: number
@@ -33,7 +33,10 @@ export interface StoredObject extends NewObject, ObjectVersion {}
 /** One operation of a transaction. */
 export type Change =
   | { readonly kind: 'create'; readonly object: NewObject }
-  /** The change is refused unless `ifVersion` is null or equals the object's version. */
+  /**
+   * Replaces an object. The change is refused unless `ifVersion` is null or equals the object's
+   * version.
+   */
   | { readonly kind: 'update'; readonly object: NewObject; readonly ifVersion: number | null }
   | { readonly kind: 'delete'; readonly ref: ObjectRef; readonly ifVersion: number | null }
 
@@ -73,7 +76,7 @@ export interface CatalogDelta {
 /** Defines a secondary index. A catalog builds it on first use, and knows it by its identity. */
 export interface CatalogIndex {
   readonly kind: ObjectKind
-  /** Returns undefined to leave the object out. */
+  /** Returns the key under which an object is indexed, or undefined to leave the object out. */
   readonly keyOf: (object: StoredObject) => string | undefined
 }
 

@@ -38,10 +38,15 @@ import type { ActiveSource } from './replica/catalog-source.ts'
 import type { RoleManager } from './role-manager.ts'
 
 const keyCheckMs = 1000
-/** Outside a rotation, only the age of the key is checked. */
+/**
+ * Interval of the gossip key check while no rotation runs. Only the age of the key is checked then.
+ */
 const idleKeyCheckMs = 60_000
 const saveRetryMs = 10_000
-/** A round trip between continents can raise the factor of the peer clock this far, without an overload. */
+/**
+ * Highest factor of the peer clock that does not yet count as an overload. A round trip between
+ * continents can raise the factor this far.
+ */
 const maxFactorOfDistance = 3
 
 /** The started components of one node. */
@@ -50,7 +55,7 @@ export interface MeshComponents {
   readonly registry: MemberRegistry
   /** The mesh address of the machine that `--join` names, if this start has that flag. */
   readonly seedAddress: string | null
-  /** The clock of all that waits for another node. */
+  /** The clock for all waits on another node. It runs slower while the cluster responds late. */
   readonly peerClock: DilatedClock
   readonly transport: Libp2pTransport
   readonly datagrams: EncryptedUdp
@@ -86,6 +91,8 @@ export class LocalMeshNode implements MeshNode {
     this.#gossipKeys = components.knownPeers.gossipKeys
     const { roles, transport, membership, peerClock, seedAddress } = components
     transport.onConnection((node, event) => membership.connectionEvent(node, event))
+
+    // Choose the members to connect to, and dial them.
     this.#view = new ActiveView({
       ...deps,
       clock: peerClock,
@@ -105,6 +112,7 @@ export class LocalMeshNode implements MeshNode {
             onChange: () => this.#dialMembers(),
           })
     this.#connectToMembers()
+
     this.#renewer = startCertRenewer({
       ...components,
       ...deps,
@@ -119,6 +127,7 @@ export class LocalMeshNode implements MeshNode {
       log: deps.log.child('ca'),
       propose: (changes) => this.propose(changes),
     })
+
     this.#managerProbe = new ManagerProbe({
       ...components,
       ...deps,
@@ -127,6 +136,8 @@ export class LocalMeshNode implements MeshNode {
       isManager: () => roles.role === 'manager',
       isConnected: () => roles.isConnected,
     })
+
+    // The periodic checks run early when the catalog, the leader or a connection changes.
     const { source } = roles
     const keyChecks = new Poller(deps.clock, {
       periodMs: keyCheckMs,
@@ -139,6 +150,7 @@ export class LocalMeshNode implements MeshNode {
       this.#renewer.checkSoon()
     }
     transport.onConnection(checkSoon)
+
     const cancels = [
       source.watchCatalog(checkSoon),
       source.watchLeader(checkSoon),
@@ -154,6 +166,7 @@ export class LocalMeshNode implements MeshNode {
       source.watchCatalog(() => this.#onCatalogChange()),
       source.watchLeader(() => this.#followLeader()),
     ]
+
     this.#stopWatching = () => {
       for (const cancel of cancels) cancel()
       this.#renewer.stop()

@@ -10,19 +10,29 @@ const protocol = '/mesh/roll-call/1'
 const periodMs = 5000
 const timeoutMs = 3000
 /**
- * 20 s, which is longer than an election, a manager restart or a certificate change. It counts probes
- * and not time, so that a pause of this process is not held against the other nodes.
+ * Failed probes in a row after which a node counts as not following the cluster. That is 20 s,
+ * which is longer than an election, a manager restart or a certificate change. It counts probes and
+ * not time, so that a pause of this process is not held against the other nodes.
  */
 const maxFailedProbes = 4
-/** After a longer round trip, one side may have been paused, and the time in the response is old. */
+/**
+ * Longest round trip of a probe from which clock skew is measured. After a longer round trip, one
+ * side may have been paused, and the time in the response is old.
+ */
 const maxRoundTripMs = 2000
-/** The same limit as for a join. Beyond it, timestamps in certificates and logs are misleading. */
+/**
+ * Largest clock difference to another node that is not reported. A join warns at the same limit.
+ * Beyond it, timestamps in certificates and logs are misleading.
+ */
 const maxClockSkewMs = 5000
 
 /** What a manager's probes show about another node, beyond SWIM's liveness. */
 export interface ProbeResult {
   readonly node: NodeId
-  /** False after 20 s in which the node did not respond, or reported no leader or catalog feed. */
+  /**
+   * Whether the node receives the cluster's state. False after 20 s in which the node did not
+   * respond, or reported no leader or catalog feed.
+   */
   readonly isFollowing: boolean
   /** How far its wall clock is ahead, rounded to seconds. It is 0 for a skew of up to 5 s. */
   readonly clockAheadMs: number
@@ -33,7 +43,7 @@ export interface ManagerProbeDeps {
   readonly transport: Pick<Transport, 'request' | 'onRequest'>
   readonly membership: { watch(listener: (members: readonly Member[]) => void): () => void }
   readonly clock: Clock
-  /** For the period of the probes. Default: `clock`. */
+  /** The clock that times the period of the probes. Default: `clock`. */
   readonly peerClock?: Clock
   readonly isManager: () => boolean
   readonly isConnected: () => boolean
@@ -77,7 +87,10 @@ export class ManagerProbe {
     return probeResponseCodec.encode({ nowMs: clock.nowMs(), isFollowing: isConnected() })
   }
 
-  /** Resets the result of a dead or left node, so that it starts clean when it returns. */
+  /**
+   * Updates the set of nodes to probe. The result of a dead or left node is reset, so that the node
+   * starts clean when it returns.
+   */
   #onMembers(members: readonly Member[]): void {
     for (const { id: node, state } of members) {
       if (node === this.#deps.self) continue
@@ -132,7 +145,10 @@ export class ManagerProbe {
   }
 }
 
-/** Keeps the previous value for changes under 2 s, so that network jitter causes no updates. */
+/**
+ * Returns the clock skew to report: 0 if it is tolerable, or else rounded to seconds. Keeps the
+ * previous value for changes under 2 s, so that network jitter causes no updates.
+ */
 function stabilizeSkew(previous: number, aheadMs: number): number {
   if (Math.abs(aheadMs) <= maxClockSkewMs) return 0
   return Math.abs(aheadMs - previous) < 2000 ? previous : Math.round(aheadMs / 1000) * 1000

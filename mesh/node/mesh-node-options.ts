@@ -8,7 +8,7 @@ import type { Detours } from '../transport/detours.ts'
 
 export interface MeshNodeOptions {
   readonly registration: NodeRegistration
-  /** The version of this software. Peers of a distant one are refused. */
+  /** The version of this software. Peers that are more than one minor release away are refused. */
   readonly version?: string
   /** The address that all mesh sockets bind to. */
   readonly listenHost: string
@@ -20,8 +20,8 @@ export interface MeshNodeOptions {
   /** The CA of a new cluster. The default is a generated one. */
   readonly root?: InitialRoot | undefined
   /**
-   * Null bootstraps a new cluster. If the node has saved state, the token must only name the same
-   * cluster.
+   * The cluster to join, or null to bootstrap a new cluster. If the node has saved state, the token
+   * must only name the same cluster.
    */
   readonly join: JoinParams | null
   /** Enables autolock from the start. It applies only when bootstrapping. */
@@ -57,11 +57,14 @@ export interface MeshNodeDeps extends DriverDeps {
   readonly disk: Disk
   readonly policy: MeshPolicy
   readonly random: Random
-  /** Without it, every node is dialled directly. */
+  /**
+   * Provides other paths to nodes that cannot be dialled directly. Without it, every node is
+   * dialled directly.
+   */
   readonly detours?: Detours
   /** Returns the maximum event loop delay since the last call. */
   readonly eventLoopDelayMs: () => number
-  /** Must end the process. It is called when the disk or the state is no longer reliable. */
+  /** Called when the disk or the state is no longer reliable. It must end the process. */
   readonly fatal: (error: Error) => void
 }
 

@@ -16,7 +16,7 @@ export type { NodeRole } from '../base/ids.ts'
 
 /** The Raft leader, as this node currently knows it. */
 export interface LeaderView {
-  /** Null when no leader is known. */
+  /** The leader's node id, or null when no leader is known. */
   readonly leader: NodeId | null
   readonly isSelf: boolean
   readonly term: number
@@ -46,7 +46,10 @@ export interface MeshNode {
    * disk.
    */
   readonly isCurrent: boolean
-  /** 1, or up to 8 while this node or its peers respond late. Waits for other nodes take that many times as long. */
+  /**
+   * The factor by which waits for other nodes are lengthened: 1, or up to 8 while this node or its
+   * peers respond late.
+   */
   readonly slowdown: number
   /** The current keys, certificate and trusted roots. */
   readonly identity: NodeIdentity

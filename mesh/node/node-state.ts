@@ -19,7 +19,8 @@ export interface NodeState {
 const identityPath = 'identity.json'
 const knownPeersPath = 'members.json'
 /**
- * Exists while a node joins or leaves. A missing file then means an interruption, not data loss.
+ * A marker file that exists while a node joins or leaves. A missing state file then means an
+ * interruption, not data loss.
  */
 const transitionMarkerPath = 'unsettled'
 

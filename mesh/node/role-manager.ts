@@ -134,8 +134,8 @@ export class RoleManager {
   }
 
   /**
-   * Saves the new Raft id first, so that the state of the log is never attributed to the previous
-   * id.
+   * Starts a promotion: opens a manager runtime, which takes over once it has caught up. The new
+   * Raft id is saved first, so that the state of the log is never attributed to the previous id.
    */
   async #becomeManager(identity: NodeIdentity, raftId: RaftId): Promise<void> {
     const { disk, log, clock } = this.#deps
@@ -179,7 +179,8 @@ export class RoleManager {
   }
 
   /**
-   * Watchers must never go back to an older catalog, or to one in which this node is not a manager.
+   * Whether the manager runtime of a promotion may take over. Watchers must never go back to an
+   * older catalog, or to one in which this node is not a manager.
    */
   #hasCaughtUp(pending: RoleRuntime): boolean {
     const { policy, self } = this.#deps

@@ -21,7 +21,7 @@ import type { RoleTransport } from './role-transport.ts'
 export interface RoleRuntime {
   readonly role: NodeRole
   readonly source: CatalogSource
-  /** Zero for a worker. */
+  /** This node's Raft id as a manager, or zero on a worker. */
   readonly raftId: RaftId
   /** Whether a manager is in contact with a leader, or a worker has a catalog feed. */
   isConnected(): boolean
@@ -30,7 +30,10 @@ export interface RoleRuntime {
    */
   isCurrent(): boolean
   isRaftMember(node: NodeId): boolean
-  /** See `MeshNode`. */
+  /**
+   * Returns `storage/full` or `storage/hanging` while this manager cannot write its Raft log, or
+   * null.
+   */
   stallError(): MeshError | null
   /** Whether this node counts towards the quorum. A new manager starts as a learner. */
   isVoter(): boolean
@@ -38,14 +41,20 @@ export interface RoleRuntime {
 }
 
 export interface RoleRuntimeDeps extends MeshNodeDeps {
-  /** For a worker's waits for its manager. Raft adapts its own timeouts. */
+  /**
+   * The clock for a worker's waits for its manager, which runs slower while the cluster responds
+   * late. Raft adapts its own timeouts.
+   */
   readonly peerClock: Clock
   readonly self: NodeId
-  /** Required, because it reaches `Consensus` through a spread, where a missing field is silent. */
+  /**
+   * The disk budget of the Raft log. Required, because it reaches `Consensus` through a spread,
+   * where a missing field would go unnoticed.
+   */
   readonly maxLogBytes: number
   readonly transport: RoleTransport
   readonly registry: MemberRegistry
-  /** See `RaftGroupDeps`. */
+  /** Whether gossip has found the node dead. See `RaftGroupDeps`. */
   readonly isDead: (node: NodeId) => boolean
 }
 
@@ -75,6 +84,7 @@ export async function openManagerRuntime(
   const segmentBytes = segmentBytesOf(deps.maxLogBytes)
   const storage = await openRaftLog(incarnation, { disk: deps.disk, log, segmentBytes })
   const consensus = new Consensus({ ...deps, raftId, storage, log })
+
   const source = new ManagerSource(consensus, {
     ...deps,
     log,
@@ -88,6 +98,7 @@ export async function openManagerRuntime(
     isCurrent: () => consensus.isConnected(),
     barrier: () => consensus.barrier().then(() => consensus.leader()),
   })
+
   return {
     role: 'manager',
     source,

@@ -62,6 +62,7 @@ async function start(
   const { identity, knownPeers } = state
   const self = identity.nodeId
   const registry = new MemberRegistry(deps.policy, knownPeers.members)
+
   const listen = { host: options.listenHost, port: options.gossipPort }
   const peerClock = new DilatedClock(deps.clock)
   const transport = await Libp2pTransport.create(
@@ -79,6 +80,7 @@ async function start(
   const keys = knownPeers.gossipKeys.map((key) => Buffer.from(key, 'base64'))
   const datagrams = await EncryptedUdp.open({ listen, keys }, { log: deps.log.child('swim') })
   resources.defer(() => datagrams.close())
+
   const meta = toMemberMeta(options.registration)
   const signer = createRecordSigner(identity, registry)
   const isOutboundOnly = (id: NodeId): boolean =>
@@ -93,6 +95,8 @@ async function start(
     { self, meta },
   )
   resources.defer(() => membership.stop())
+
+  // Before this node acts in the cluster, make sure that no other process has its identity.
   const duplicates = new DuplicateIdentityDetector({
     ...deps,
     self,
@@ -104,6 +108,8 @@ async function start(
   await duplicates.checkAtStart(membership)
   membership.onDuplicateIdentity((at) => duplicates.onDuplicate(at))
   resources.defer(duplicates.watch())
+
+  // Open the catalog: Raft on a manager, or a replica on a worker.
   const maxLogBytes = options.maxLogBytes ?? defaultMaxLogBytes
   const isDead = (node: string): boolean =>
     membership.members().some(({ id, state }) => id === node && state === 'dead')
@@ -121,12 +127,14 @@ async function start(
   const roles = await RoleManager.open(roleDeps, identity)
   resources.defer(() => roles.stop())
   roles.onIdentity((renewed) => transport.useIdentity(renewed))
+
   const discovery = new DiscoveryDriver(
     { ...deps, clock: peerClock, transport, signer, isMember: (node) => registry.has(node) },
     { self, epoch: deps.clock.nowMs() },
   )
   resources.defer(() => discovery.stop())
   if (options.isRestoring === true) discovery.publish(restoringKey, true)
+
   const components = { knownPeers, registry, transport, datagrams, membership, discovery, roles }
   const seedAddress = seedAddressOf(options, registry.members)
   const node = new LocalMeshNode({ ...components, peerClock, seedAddress, resources }, deps)
@@ -135,7 +143,10 @@ async function start(
   return { node, mode }
 }
 
-/** `--join` names a control port. The mesh port is that of a member with this control port. */
+/**
+ * Returns the gossip address of the machine that `--join` names, or null without that flag.
+ * `--join` names a control port, so the gossip port is taken from a member with that control port.
+ */
 function seedAddressOf(options: MeshNodeOptions, members: readonly MemberAddress[]): string | null {
   const { join } = options
   if (join === null) return null
@@ -148,8 +159,9 @@ const voterPollMs = 50
 const maxVoterWaitMs = 10_000
 
 /**
- * An operator may stop another manager as soon as a join has returned, so the new one should count
- * towards the quorum by then. A node that needs longer for a large catalog becomes a voter later.
+ * Waits until this new manager is a Raft voter, for at most `maxVoterWaitMs`. An operator may stop
+ * another manager as soon as a join has returned, so the new manager should count towards the
+ * quorum by then. A node that needs longer for a large catalog becomes a voter later.
  */
 async function waitUntilVoter(roles: RoleManager, clock: Clock): Promise<void> {
   for (let waitedMs = 0; !roles.isVoter && waitedMs < maxVoterWaitMs; waitedMs += voterPollMs) {
@@ -157,7 +169,10 @@ async function waitUntilVoter(roles: RoleManager, clock: Clock): Promise<void> {
   }
 }
 
-/** A node that moved to another address of the same machine may still listen on the old one. */
+/**
+ * Whether `address` leads to this process's own gossip port. A node that moved to another address
+ * of the same machine may still listen on the old address.
+ */
 async function isOwnSocket(address: string, options: MeshNodeOptions): Promise<boolean> {
   const target = parseHostPort(address)
   if (target?.port !== options.gossipPort) return false

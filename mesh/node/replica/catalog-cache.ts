@@ -8,7 +8,10 @@ import { decodeJson, encodeJson, isRefused } from '../../wire/frames.ts'
 import { storedObject } from '../../wire/transaction.ts'
 import type { MeshNodeDeps } from '../mesh-node-options.ts'
 
-/** All changes within this time are saved in one write. */
+/**
+ * Delay from a change of the catalog to its save. All changes within this time are saved in one
+ * write.
+ */
 const saveDelayMs = 2000
 const retryDelayMs = 10_000
 const maxBytes = 128 * 1024 * 1024
@@ -20,7 +23,10 @@ const cacheFile = z.object({
   objects: z.array(storedObject),
 })
 
-/** The path and the purpose are part of the disk format. */
+/**
+ * Returns the encrypted file that holds the saved catalog. The path and the purpose are part of the
+ * disk format.
+ */
 const fileOf = (disk: Disk): EncryptedFile =>
   new EncryptedFile({ disk, path: 'table.sealed', purpose: 'service table', maxBytes })
 

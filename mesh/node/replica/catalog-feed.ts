@@ -18,7 +18,8 @@ import type { LeaderView } from '../mesh-node.ts'
 const batchMs = 50
 const heartbeatMs = 2000
 /**
- * A worker that reads nothing for this long is disconnected. It reconnects and receives a reset.
+ * Time after which a worker that reads nothing of its feed is disconnected. It then reconnects and
+ * receives a reset.
  */
 const stallTimeoutMs = 10_000
 const maxPartObjects = 200
@@ -99,7 +100,10 @@ export class CatalogFeed {
   }
 }
 
-/** The whole catalog has every key, so it needs both a manager's role and its certificate. */
+/**
+ * Whether the peer may follow the feed. Any member may follow its projection. The whole catalog has
+ * every key, so it needs both a manager's role and a manager's certificate.
+ */
 function isAdmitted(deps: CatalogFeedDeps, peer: NodeId, isFull: boolean): boolean {
   const role = deps.policy.roleOf(deps.catalog(), peer)
   return isFull ? role === 'manager' && deps.transport.managers().includes(peer) : role !== null

@@ -12,7 +12,10 @@ import type { MeshNodeDeps } from '../mesh-node-options.ts'
 import { Watchers } from '../watchers.ts'
 
 const feedTimeoutMs = 5000
-/** Each switch costs a snapshot, so the limit grows up to this if the managers are only slow. */
+/**
+ * Upper bound of the silence after which a worker switches to another manager's feed. Each switch
+ * costs a snapshot, so the timeout grows up to this if the managers are only slow.
+ */
 const maxFeedTimeoutMs = 15_000
 /**
  * After this long without a feed, managers that the catalog does not list are tried too. All listed
@@ -21,14 +24,17 @@ const maxFeedTimeoutMs = 15_000
 const unlistedManagersAfterMs = 3000
 const initialRetryMs = 100
 const maxRetryMs = 3000
-/** Larger than any catalog. It stops a faulty manager from sending parts without end. */
+/**
+ * Most bytes of one delta that a follower collects. It is larger than any catalog, and stops a
+ * faulty manager from sending parts without end.
+ */
 const maxDeltaBytes = 256 * 1024 * 1024
 
 export interface CatalogFollowerDeps extends Pick<MeshNodeDeps, 'clock' | 'random' | 'log'> {
   readonly transport: Transport
   /** Returns the known managers, from the catalog or the saved member list. */
   readonly managers: () => readonly NodeId[]
-  /** Defaults to the feed of a worker's projection. */
+  /** The protocol id of the feed to open. Defaults to the feed of a worker's projection. */
   readonly protocol?: string
 }
 
@@ -129,7 +135,10 @@ export class CatalogFollower {
     }
   }
 
-  /** Picks at random, so that the workers of a lost manager spread over the others. */
+  /**
+   * Picks a connected manager to follow, if possible not the last one. The choice is random, so
+   * that the workers of a lost manager spread over the others.
+   */
   #pickManager(): NodeId | null {
     const { transport, random } = this.#deps
     const connected = transport.connected()
@@ -139,7 +148,10 @@ export class CatalogFollower {
     return candidates.length === 0 ? null : (candidates[random.below(candidates.length)] ?? null)
   }
 
-  /** If no listed manager provides a feed, any peer with a manager certificate qualifies. */
+  /**
+   * Returns the managers whose feed may be opened. If no listed manager provides a feed, any peer
+   * with a manager certificate qualifies.
+   */
   #managers(): readonly NodeId[] {
     const { transport, clock, managers } = this.#deps
     const isDisconnected = clock.monotonicMs() - this.#lastMessageMs >= unlistedManagersAfterMs
@@ -190,6 +202,7 @@ export class CatalogFollower {
     if (isRefused(message)) return this.#abandon(stream, 'a message was malformed')
     // Another manager has already sent a later index, so this one is lagging or partitioned.
     if (message.index < this.#view.index) return this.#abandon(stream, 'the manager is behind')
+
     this.#restartTimeout(stream)
     this.#lastMessageMs = this.#deps.clock.monotonicMs()
     switch (message.kind) {

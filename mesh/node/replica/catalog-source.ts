@@ -32,7 +32,10 @@ export class ActiveSource {
     this.#source = source
   }
 
-  /** Resubscribes all watchers. Each receives a reset from the new source. */
+  /**
+   * Makes `source` the current source, and resubscribes all watchers. Each receives a reset from
+   * the new source.
+   */
   switchTo(source: CatalogSource): void {
     this.#source = source
     for (const subscription of this.#subscriptions) {
@@ -41,7 +44,7 @@ export class ActiveSource {
     }
   }
 
-  /** Do not keep it, because it is replaced when the role changes. */
+  /** The source in use now. Do not keep it, because it is replaced when the role changes. */
   get current(): CatalogSource {
     return this.#source
   }

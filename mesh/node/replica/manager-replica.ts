@@ -30,7 +30,7 @@ export class ManagerReplica implements CatalogSource {
   readonly #deps: ManagerReplicaDeps
   readonly #leaderWatchers = new Watchers<LeaderView>()
   readonly #stopPolls: () => void
-  /** Each ends a wait for the feed. */
+  /** For each read that waits for the feed to catch up, the function that ends the wait. */
   readonly #catchUps = new Set<(isDone: boolean) => void>()
   #leader: LeaderView = { leader: null, isSelf: false, term: 0 }
 
@@ -85,7 +85,10 @@ export class ManagerReplica implements CatalogSource {
     return Promise.resolve()
   }
 
-  /** Returns whether the catalog now has every write that was acknowledged before the call. */
+  /**
+   * Waits until the catalog has every write that was acknowledged before the call. Returns false if
+   * that fails or times out.
+   */
   async #catchUp(): Promise<boolean> {
     const index = await this.#readIndex(maxConsensusWaitMs)
     if (index === null) return false
@@ -99,7 +102,10 @@ export class ManagerReplica implements CatalogSource {
     })
   }
 
-  /** Has the manager of the feed pass a read barrier, and notes the leader that it names. */
+  /**
+   * Has the manager of the feed pass a read barrier, and returns that manager's catalog index, or
+   * null on a failure. It also notes the leader that the manager names.
+   */
   async #readIndex(timeoutMs: number): Promise<number | null> {
     const { transport, self } = this.#deps
     const manager = this.follower.manager()

@@ -16,7 +16,7 @@ export class ManagerSource extends ActiveSource implements CatalogSource {
   readonly #consensus: Consensus
   readonly #deps: Omit<ManagerReplicaDeps, 'stallError'>
   readonly #checks: Poller
-  /** Each starts a waiting request again, on the current source. */
+  /** For each waiting request, the function that starts it again on the current source. */
   readonly #attempts = new Set<() => void>()
   #replica: ManagerReplica | null = null
 
@@ -90,6 +90,7 @@ export class ManagerSource extends ActiveSource implements CatalogSource {
     if (stallError() !== null) this.#replica ??= new ManagerReplica({ ...this.#deps, stallError })
     const replica = this.#replica
     if (replica === null) return
+
     const aheadBy = replica.catalog().index - consensus.catalog().index
     const isInUse = this.current === replica
     if (stallError() === null && (!isInUse || aheadBy <= 0)) {
