@@ -3,11 +3,14 @@ import type { CloseCause, Slab } from './loop.ts'
 
 /** Is notified when a `BidirectionalCopy` ends. */
 export interface CopyObserver {
-  /** Both streams are closed or reset. */
+  /** Called when both streams are closed or reset. */
   onFinished(cause: CloseCause): void
 }
 
-/** A read this large nearly fills a slab, which indicates a bulk transfer. */
+/**
+ * Size of a read from which the copy switches to splice(2). Such a read nearly fills a slab, which
+ * indicates a bulk transfer.
+ */
 const spliceThresholdBytes = 60 * 1024
 
 /**
@@ -38,7 +41,10 @@ export class BidirectionalCopy implements StreamHandler {
     this.#right.resume()
   }
 
-  /** See `IdleTracked.countIdleTicks`. */
+  /**
+   * Counts one tick of the idle timeout, and returns how many ticks in a row had no activity. See
+   * `IdleTracked`.
+   */
   countIdleTicks(): number {
     this.#idleTicks = this.#hasActivity ? 0 : this.#idleTicks + 1
     this.#hasActivity = false

@@ -15,7 +15,9 @@ export function copyFilled({ bytes, length }: ByteBuffer, into: Uint8Array, at: 
 export const copyOf = ({ bytes, length }: ByteBuffer): Uint8Array =>
   new Uint8Array(bytes.subarray(0, length))
 
-/** For fewer bytes, a loop is faster than the call of `Buffer.prototype.copy`. */
+/**
+ * Smallest copy that uses `Buffer.prototype.copy`. For fewer bytes, a loop is faster than the call.
+ */
 const minNativeCopyBytes = 32
 
 // oxlint-disable-next-line typescript/unbound-method -- `copy` accepts any Uint8Array as `this`

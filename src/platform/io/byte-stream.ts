@@ -7,16 +7,20 @@ import type { Address, CloseCause, Slab } from './loop.ts'
 export interface ByteStream {
   setHandler(handler: StreamHandler): void
   /**
-   * Takes ownership of the slab, as `Loop.send` does. False: pause the source until `onDrained`.
+   * Sends a slice of a slab, and takes ownership of the slab, as `Loop.send` does. Returns false if
+   * the source should pause until `onDrained`.
    */
   send(slab: Slab, offset: number, length: number): boolean
   /** Moves a bulk transfer to `other` into the kernel, if both are sockets. See `Loop.splice`. */
   spliceTo?(other: ByteStream, onSpliced: () => void): void
   /** On a TLS stream, the protocol that ALPN selected. */
   readonly alpnProtocol?: string | null
-  /** Grows as the peer accepts sent bytes. See `Loop.ackedBytes`. */
+  /** A counter that grows as the peer accepts sent bytes. See `Loop.ackedBytes`. */
   readonly ackedBytes: number
-  /** Its tunnel is being replaced, so a pool must not keep it for further requests. */
+  /**
+   * Whether the stream's tunnel is being replaced. A pool must then not keep the stream for further
+   * requests.
+   */
   readonly isRetiring?: boolean
   pause(): void
   resume(): void
@@ -32,11 +36,11 @@ export interface ByteStream {
 
 /** Receives the events of a `ByteStream`. They mean the same as those of `ConnectionHandler`. */
 export interface StreamHandler {
-  /** The handler now owns the slab. */
+  /** Delivers received bytes. The handler now owns the slab. */
   onReceive(stream: ByteStream, slab: Slab, offset: number, length: number): void
   onEnd(stream: ByteStream): void
   onDrained(stream: ByteStream): void
-  /** The last event. */
+  /** Reports that the stream has closed, and why. It is the last event. */
   onClosed(stream: ByteStream, cause: CloseCause): void
 }
 
@@ -60,17 +64,17 @@ export type Scheme = 'http' | 'https'
 
 /** The result of a TLS handshake. */
 export interface NegotiatedTls {
-  /** Such as `TLSv1.3`. */
+  /** The protocol version, such as `TLSv1.3`. */
   readonly version: string
   /** The name of the cipher suite in the IANA registry. */
   readonly cipher: string
-  /** What the peer has presented, in DER and with the leaf first. */
+  /** The certificates that the peer has presented, in DER and with the leaf first. */
   readonly certificates: readonly Uint8Array[]
 }
 
 /** How a client's TLS connection began. It holds for all of its requests. */
 export interface ClientTls extends NegotiatedTls {
-  /** From the ClientHello: in lower case, and empty if the client sent none. */
+  /** The server name (SNI) of the ClientHello, in lower case. Empty if the client sent none. */
   readonly serverName: string
   /** The ALPN protocols that the client has offered. */
   readonly protocols: readonly string[]
@@ -84,7 +88,9 @@ export interface ClientStream extends ByteStream {
   /** The address that the client connected to. The first read may cost a system call. */
   readonly localAddress: Address
   readonly scheme: Scheme
-  /** Set once the edge has completed a handshake on it. */
+  /**
+   * The details of the connection's TLS handshake. Set once the edge has completed that handshake.
+   */
   readonly tls?: ClientTls | null
   /** Whether data waits in the kernel for the client to read. It costs a system call. */
   readonly isBacklogged?: boolean

@@ -3,7 +3,10 @@ import type { Clock } from '#mesh/base/clock.ts'
 const portCount = 2 ** 16
 /** The time constant for counting recent closes. A shorter connection is not worth a hand-off. */
 const churnDecayMs = 100
-/** Up to this many recent closes may be one client renewing its pool, so hand-offs continue. */
+/**
+ * Number of recent closes on a port that never stops hand-offs. So few may be one client renewing
+ * its pool.
+ */
 const minChurn = 64
 
 /**
@@ -18,7 +21,7 @@ export class ConnectionBalancer {
   readonly #ringFds: Int32Array
   /** Connection counts, indexed by port and then by thread. */
   readonly #clients: Int32Array
-  /** Whether the thread accepts on the port, indexed in the same way. */
+  /** Whether each thread accepts on each port, indexed like `#clients`. */
   readonly #isOpen: Uint8Array
   readonly #clock: Clock
   /** For each port, this thread's decayed count of closes at the time of the last one. */
@@ -105,7 +108,10 @@ export class ConnectionBalancer {
     this.#add(port, this.#thread, -1)
   }
 
-  /** Each close decays exponentially. */
+  /**
+   * Returns this thread's count of recent closes on a port, in which each close decays
+   * exponentially.
+   */
   #countRecentCloses(port: number, nowMs: number): number {
     const closes = this.#recentCloses.get(port)
     return closes === undefined ? 0 : closes.count * Math.exp((closes.atMs - nowMs) / churnDecayMs)
@@ -116,5 +122,8 @@ export class ConnectionBalancer {
   }
 }
 
-/** Per thread: a ring descriptor, and for each port a 4-byte count and a 1-byte flag. */
+/**
+ * Returns the size of the balancer's shared memory. Each thread needs a ring descriptor, and for
+ * each port a 4-byte count and a 1-byte flag.
+ */
 const memoryBytes = (threads: number): number => threads * (4 + portCount * 5)

@@ -65,7 +65,10 @@ export function abortWhenFlushed(
   }
 }
 
-/** Added to a queue at its high-water mark and one more read, this stays below `maxQueuedBytes`. */
+/**
+ * Bytes that are delivered even to a paused reader after a peer reset. Added to a queue at its
+ * high-water mark and one more read, this stays below `maxQueuedBytes`.
+ */
 const maxBytesPastPause = 128 * 1024
 /**
  * How much a source may still send to a reset peer before it is paused. This exceeds the kernel's

@@ -61,7 +61,9 @@ export class ConnectionTable<Connection extends TableEntry> {
     this.#balancer?.countOpened(port)
   }
 
-  /** Returns null if the id is stale or the connection is detached. */
+  /**
+   * Returns the connection with this id, or null if the id is stale or the connection is detached.
+   */
   find(conn: Conn): Connection | null {
     const connection = this.#slots[slotOf(conn)] ?? null
     return connection?.conn === conn && !connection.isDetached ? connection : null
@@ -93,11 +95,15 @@ export class ConnectionTable<Connection extends TableEntry> {
 }
 
 /**
- * A connection id holds the slot in its low 20 bits and the slot's generation above them. The slot
- * is extracted with a mask, because `%` on numbers this large is many times slower.
+ * The number of slots that connection ids can address. A connection id holds the slot in its low 20
+ * bits and the slot's generation above them. The slot is extracted with a mask, because `%` on
+ * numbers this large is many times slower.
  */
 const slotSpan = 2 ** 20
-/** A generation returns from the kernel in a signed 32-bit word. A busy slot wraps after days. */
+/**
+ * The generation at which a slot's count wraps, because a generation returns from the kernel in a
+ * signed 32-bit word. A busy slot wraps after days.
+ */
 const maxGenerations = 2 ** 31
 
 /** Returns the table slot of a connection. */

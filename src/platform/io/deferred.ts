@@ -22,7 +22,7 @@ export class DeferredKeepalive {
   readonly #clock: Clock
   readonly #enable: (conn: Conn, probes: KeepAlive) => void
   readonly #conns: Conn[] = []
-  /** Those of the connection at the same index. */
+  /** The keepalive settings for the connection at the same index of `#conns`. */
   readonly #probes: KeepAlive[] = []
 
   constructor(clock: Clock, enable: (conn: Conn, probes: KeepAlive) => void) {
@@ -30,7 +30,10 @@ export class DeferredKeepalive {
     this.#enable = enable
   }
 
-  /** A later call for a connection overrides an earlier one. */
+  /**
+   * Schedules keepalive to be enabled on a connection. A later call for the same connection
+   * overrides the earlier settings.
+   */
   add(conn: Conn, probes: KeepAlive = clusterKeepAlive): void {
     this.#probes.push(probes)
     if (this.#conns.push(conn) === 1) this.#clock.after(keepaliveDelayMs, () => this.#enableAll())

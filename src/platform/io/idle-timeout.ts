@@ -7,7 +7,10 @@ export interface IdleTracked extends Indexed {
   countIdleTicks(): number
 }
 
-/** More ticks would detect an idle member sooner after its timeout. */
+/**
+ * How many times the members are checked during one idle timeout. More ticks would detect an idle
+ * member sooner after its timeout.
+ */
 const ticksPerTimeout = 4
 
 /**

@@ -22,7 +22,10 @@ export class IndexedSet<Member extends Indexed> {
     this.#members.push(member)
   }
 
-  /** Moves the last member into the gap. Does nothing if `member` is not in the set. */
+  /**
+   * Removes `member`, and moves the last member into its place. Does nothing if `member` is not in
+   * the set.
+   */
   delete(member: Member): void {
     const { setIndex } = member
     if (this.#members[setIndex] !== member) return

@@ -24,7 +24,7 @@ export type { CongestionState, DialAddress, KeepAlive, ListenSpec, TransparentSo
  * - No method calls a handler before it returns. Events are delivered from loop iterations.
  */
 export interface Loop {
-  /** The connections that are open, connecting, or still sending after their close. */
+  /** The number of connections that are open, connecting, or still sending after their close. */
   readonly openSockets: number
   listen(spec: ListenSpec, handler: ListenerHandler): ListenerId
   /** Closes the listening socket. Connections that it accepted stay open. */
@@ -108,7 +108,10 @@ export interface Loop {
   ackedBytes(conn: Conn): number
   /** Returns the bytes that wait in the kernel to be sent. It costs a system call. */
   unsentBytes(conn: Conn): number
-  /** Null if the connection is closed, or without native calls. It costs a system call. */
+  /**
+   * Returns the kernel's TCP congestion state of a connection. Null if the connection is closed, or
+   * without native calls. It costs a system call.
+   */
   congestionState(conn: Conn): CongestionState | null
   /** Lets about `bytes` wait unsent in the kernel. Further data stays in the send queue. */
   limitUnsent(conn: Conn, bytes: number): void
@@ -116,7 +119,10 @@ export interface Loop {
   limitReceiveBuffer(conn: Conn, bytes: number): void
   /** Like `limitReceiveBuffer` on any link, in one system call. The window may stay smaller than the buffer. */
   setReceiveBuffer(conn: Conn, bytes: number): void
-  /** Replaces `clusterKeepAlive`, within a second. A connection that ends sooner costs no system call. */
+  /**
+   * Sets a connection's TCP keepalive in place of `clusterKeepAlive`, within a second. A connection
+   * that ends sooner costs no system call.
+   */
   setKeepAlive(conn: Conn, probes: KeepAlive): void
   /** Whether any peer would lose sent data if this thread ended now. It checks every connection. */
   hasUnsent(): boolean
@@ -146,7 +152,10 @@ export type ListenerId = number & { readonly __brand: 'ListenerId' }
 export interface SlabOwner {
   /** True if the owner is blocked until `onFreed`. The loop then reports the send without delay. */
   readonly isWaiting?: boolean
-  /** May be called by `send` or `release`, before they return. */
+  /**
+   * Reports that the loop has finished with the slab's bytes. `send` or `release` may call it
+   * before they return.
+   */
   onFreed(bytes: number): void
 }
 
@@ -157,7 +166,10 @@ export type Address = HostPort
 export interface ListenerHandler {
   onListening(at: Address): void
   onListenFailed(code: string): void
-  /** The connection starts paused. Returning null rejects it with a reset. */
+  /**
+   * Takes a new connection, which starts paused, and returns its handler. Returning null rejects it
+   * with a reset.
+   */
   onAccept(conn: Conn): ConnectionHandler | null
   /**
    * `accept` failed for lack of a resource. With io_uring clients wait; with Node they are reset.
@@ -179,13 +191,16 @@ export type CloseCause =
 /** Receives the events of a connection. */
 export interface ConnectionHandler {
   onConnected(conn: Conn): void
-  /** The handler now owns the whole slab, and may write to it. */
+  /** Delivers received bytes. The handler now owns the whole slab, and may write to it. */
   onReceive(conn: Conn, slab: Slab, offset: number, length: number): void
   /** The peer has half-closed. */
   onEnd(conn: Conn): void
   /** The send queue has space again after `send` returned false. */
   onDrained(conn: Conn): void
-  /** The last event. It follows all data that the peer sent, and `conn` is invalid afterwards. */
+  /**
+   * Reports that the connection has closed, and why. It is the last event, and follows all data
+   * that the peer sent. `conn` is invalid afterwards.
+   */
   onClosed(conn: Conn, cause: CloseCause): void
 }
 
@@ -216,8 +231,8 @@ export const loopLimits = {
 }
 
 /**
- * Above this many connections reads are smaller: memory per connection then matters more than
- * speed.
+ * Number of connections above which a loop counts as under high load. Reads are then smaller,
+ * because memory per connection matters more than speed.
  */
 export const highLoadConnections = 256
 /** The size of a read under high load. */

@@ -54,7 +54,10 @@ export function readDescriptorLimit(): number {
 export class DescriptorReserve {
   readonly #first = readDescriptorLimit() - reservedDescriptors
 
-  /** The kernel assigns the lowest free number, so a high one means that few are left. */
+  /**
+   * Whether `fd` is one of the reserved descriptors. The kernel assigns the lowest free number, so
+   * a high one means that few are left.
+   */
   has(fd: number): boolean {
     return fd >= this.#first
   }

@@ -14,7 +14,10 @@ export class SlabEntry {
   /** Notified of `ownedBytes` when the slab is released. */
   owner: SlabOwner | undefined = undefined
   ownedBytes = 0
-  /** This field and the next two are used only by the io_uring engine. */
+  /**
+   * The number of the arena slab that holds the memory, or `notInArena`. This field and the next
+   * two are used only by the io_uring engine.
+   */
   arenaSlab = notInArena
   usedBytes = 0
   createdInIteration = 0
@@ -26,7 +29,7 @@ export class SlabEntry {
 
 /** The slabs of a loop, by id. Using a slab after its release fails an assertion. */
 export class SlabTable {
-  /** Indexed by slot. */
+  /** The record of each slab, indexed by slot. */
   readonly #entries: SlabEntry[] = []
   readonly #free: SlabEntry[] = []
 

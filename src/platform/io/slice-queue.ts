@@ -2,11 +2,11 @@ import { assert } from '#mesh/base/assert.ts'
 import { copyBytes } from './byte-buffer.ts'
 import type { Loop, Slab } from './loop.ts'
 
-/** A slice is stored as three numbers: slab, offset and length. */
+/** How many numbers a slice takes in the array: slab, offset and length. */
 const fields = 3
 /** The array is compacted once this many numbers at its start are consumed. */
 const maxConsumedNumbers = 256 * fields
-/** Shared by all queues that were never used. */
+/** The empty array that all queues share until their first use. */
 const noNumbers: number[] = []
 
 /** A FIFO of slab slices that allocates no object per slice. Index 0 is the oldest slice. */

@@ -20,7 +20,10 @@ export interface SocketCounters {
   bytesOut: number
 }
 
-/** The receive buffer of a socket, after each further amount of input. A short connection never reaches a step. */
+/**
+ * The sizes to which a socket's receive buffer is set, each after a further amount of input. A
+ * short connection never reaches a step.
+ */
 export const receiveBufferSteps = [
   // The buffer is the most that the `net.core.rmem_max` of older kernels allows.
   { afterBytes: 48 * 1024, bufferBytes: 416 * 1024 },
@@ -36,7 +39,9 @@ abstract class SocketStream implements ByteStream, ConnectionHandler {
   protected handler: StreamHandler | null = null
   #isOpen = true
   #nextStep = 0
-  /** The input until the next of `receiveBufferSteps`. 0 after the last. */
+  /**
+   * The bytes of input that remain until the next of `receiveBufferSteps`. 0 after the last step.
+   */
   #bytesUntilStep: number = receiveBufferSteps[0].afterBytes
 
   constructor(loop: Loop, traffic: SocketCounters) {
@@ -69,7 +74,7 @@ abstract class SocketStream implements ByteStream, ConnectionHandler {
     return this.loop.ackedBytes(this.conn)
   }
 
-  /** See `Loop.setKeepAlive`. */
+  /** Sets the socket's TCP keepalive. See `Loop.setKeepAlive`. */
   setKeepAlive(probes: KeepAlive): void {
     this.loop.setKeepAlive(this.conn, probes)
   }
@@ -142,7 +147,10 @@ abstract class SocketStream implements ByteStream, ConnectionHandler {
 
 /** The addresses from a trusted proxy's PROXY protocol header, and the bytes read after it. */
 export interface ProxyHeaderResult {
-  /** Null if the connection is the proxy's own (`LOCAL` or `UNKNOWN`). */
+  /**
+   * The addresses of the original connection. Null if the connection is the proxy's own (`LOCAL` or
+   * `UNKNOWN`).
+   */
   readonly header: { readonly source: Address; readonly destination: Address } | null
   readonly rest: Uint8Array | null
 }
@@ -233,7 +241,9 @@ export class UpstreamSocket extends SocketStream {
   readonly #preface: Uint8Array | null
   readonly #isLocal: boolean
   readonly #onExhausted: (resource: ResourceExhaustion) => void
-  /** Null once the dial has succeeded, failed or been cancelled. */
+  /**
+   * Receives the result of the dial. Null once the dial has succeeded, failed or been cancelled.
+   */
   #dialHandler: DialHandler | null
 
   constructor(loop: Loop, options: UpstreamDialOptions, dialHandler: DialHandler) {

@@ -4,7 +4,10 @@ import type { TapQueue } from '../kernel/tap.ts'
 /** The largest frame of a TAP: a virtio header, an Ethernet header and a full IPv4 packet. */
 export const maxTapFrameBytes = 10 + 14 + 65_535
 
-/** One iteration reads this much from one queue, so that it cannot starve the connections. */
+/**
+ * The most that one iteration reads from one TAP queue, so that the queue cannot starve the
+ * connections.
+ */
 const maxBatch = { frames: 128, bytes: 192 * 1024 } as const
 
 /** Holds the frame during `onFrame`, for all queues of the thread. */
@@ -12,7 +15,10 @@ export const tapBuffer = new Uint8Array(maxTapFrameBytes)
 
 /** Receives the events of a TAP queue. */
 export interface TapHandler {
-  /** The frame is the first `length` bytes. They may be changed, and are valid during the call. */
+  /**
+   * Delivers one frame, in the first `length` bytes. They may be changed, and are valid only during
+   * the call.
+   */
   onFrame(bytes: Uint8Array, length: number): void
   /** The last event: reading failed with this errno name, and the queue is closed. */
   onClosed(code: string): void

@@ -5,13 +5,19 @@ import { getSyscalls, readProcFile } from '../kernel/syscalls.ts'
 /** The use of TCP memory. */
 export interface TcpMemory {
   readonly usedBytes: number
-  /** From here on, the kernel shrinks the buffers of all connections. */
+  /**
+   * The use from which the kernel is under memory pressure, and shrinks the buffers of all
+   * connections.
+   */
   readonly pressureBytes: number
 }
 
 let pageBytes: number | undefined
 
-/** Returns null if the use or the limit is unknown. */
+/**
+ * Reads how much memory the kernel uses for TCP, and its pressure threshold. Returns null if the
+ * use or the limit is unknown.
+ */
 export function readTcpMemory(): TcpMemory | null {
   const used = /^TCP:.* mem (\d+)/m.exec(readProcFile('/proc/self/net/sockstat') ?? '')?.[1]
   if (used === undefined) return null
@@ -33,7 +39,10 @@ function machineBytes(): number {
   return getSyscalls()?.sysinfo(info) === 0 ? Number(info[4]) : Infinity
 }
 
-/** Compares the resident size in bytes and in pages. Kernels for arm64 have pages of 4 to 64 KiB. */
+/**
+ * Returns the kernel's page size, from the ratio of this process's resident size in bytes and in
+ * pages. Kernels for arm64 have pages of 4 to 64 KiB.
+ */
 function measurePageBytes(): number {
   const pages = Number(readProcFile('/proc/self/statm')?.split(' ')[1])
   return 2 ** Math.round(Math.log2(process.memoryUsage.rss() / pages)) || 4096

@@ -49,7 +49,9 @@ export class NodeConnection implements HandleReader {
   handler: ConnectionHandler
   /** The port of the listener that accepted it. 0 for an outbound connection. */
   listenPort = 0
-  /** Negative before the connection is established and after it is closed. */
+  /**
+   * The socket's descriptor. Negative before the connection is established and after it is closed.
+   */
   fd = -1
   /** No more events are delivered: the connection is closed, reset, or only flushing. */
   isDetached = false
@@ -71,7 +73,7 @@ export class NodeConnection implements HandleReader {
   #resetsOnClose = false
   /** The peer reset the connection without a FIN, so EOF must not be reported as a clean end. */
   #isTruncated = false
-  /** Null while the handle is open. */
+  /** Why the connection was closed. Null while the handle is open. */
   #cause: CloseCause | null = null
   #cancelTimeout = noTimeout
 
@@ -94,7 +96,10 @@ export class NodeConnection implements HandleReader {
     return this.#sender.queuedBytes
   }
 
-  /** A detached connection stays open only while it has data to deliver. */
+  /**
+   * Whether the peer still lacks data that was sent. A detached connection stays open only while it
+   * has data to deliver.
+   */
   get hasUnsent(): boolean {
     return this.#cause === null && (this.isDetached || this.queuedBytes > 0)
   }
@@ -153,7 +158,10 @@ export class NodeConnection implements HandleReader {
     return length
   }
 
-  /** See `NodeSender.queue`. Returns false if the source should pause. */
+  /**
+   * Queues a chunk for the next write, as `NodeSender.queue` does. Returns false if the source
+   * should pause.
+   */
   queue(chunk: Uint8Array, slab: Slab | null): boolean {
     this.#sender.queue(chunk, slab)
     this.#schedule()
@@ -201,7 +209,10 @@ export class NodeConnection implements HandleReader {
     )
   }
 
-  /** Sends RST. libuv refuses that during a shutdown, but then a plain close loses no data. */
+  /**
+   * Closes the connection with RST, for the reason `cause`. libuv refuses a reset during a
+   * shutdown, but then a plain close loses no data.
+   */
   fail(cause: CloseCause): void {
     if (this.#cause !== null) return
     if (this.#fin === 'sending' || this.#handle.fd < 0) this.#handle.close()
@@ -265,8 +276,8 @@ export class NodeConnection implements HandleReader {
   }
 
   /**
-   * Data that the peer sent before its reset may still be unread. EPIPE means that it sent a FIN
-   * too.
+   * Handles a failed write. After a peer reset the connection keeps reading, because data that the
+   * peer sent before may still be unread. EPIPE means that the peer sent a FIN too.
    */
   #onSendFailed(code: string): void {
     if (this.#cause !== null) return
@@ -282,7 +293,10 @@ export class NodeConnection implements HandleReader {
     this.#sender.drop()
   }
 
-  /** Without `node:ffi`, data counts as delivered once the kernel has accepted it. */
+  /**
+   * Whether the peer has acknowledged everything that was sent. Without `node:ffi`, data counts as
+   * delivered once the kernel has accepted it.
+   */
   #isFlushed(): boolean {
     if (this.queuedBytes > 0 || this.#fin === 'requested' || this.#fin === 'sending') return false
     return nativeSockets()?.isFullyAcked(this.fd) ?? true

@@ -19,9 +19,12 @@ interface Listener extends AcceptTarget {
 /** The listening sockets of a `NodeLoop`. Listener ids are never reused. */
 export class NodeListeners {
   readonly #listeners = new Map<ListenerId, Listener>()
-  /** Only the listeners that are bound. */
+  /** The listeners that are bound, by port. */
   readonly #byPort = new Map<number, readonly Listener[]>()
-  /** Null if this thread does not balance connections with others. */
+  /**
+   * Passes accepted sockets to less loaded threads. Null if this thread does not balance
+   * connections with others.
+   */
   readonly #handoff: ConnectionHandoff | null
   readonly #host: NodeListenersHost
   #nextId = 1

@@ -40,7 +40,7 @@ import {
   type TcpHandle,
 } from './tcp-handle.ts'
 
-/** `node:tls` delivers each TLS record, of at most this size, in a separate event. */
+/** Largest payload of a TLS record. `node:tls` delivers each record in a separate event. */
 const tlsRecordBytes = 16 * 1024
 
 /**
@@ -55,7 +55,7 @@ export class NodeLoop implements Loop {
   readonly #taps = new Set<TapReader>()
   readonly #keepalive: DeferredKeepalive
   readonly #readBuffers = new ReadBufferPool()
-  /** For `allocate`, 4 MiB at most. */
+  /** The pooled buffers behind `allocate`, 4 MiB at most. */
   readonly #slabBuffers = new BufferPool(slabBytes, 64)
   /** The slab that refers to the shared read buffer, which the next read overwrites. */
   #sharedSlab: Slab | null = null
@@ -83,7 +83,7 @@ export class NodeLoop implements Loop {
     )
   }
 
-  /** Zero once every received slab has been sent or released. For leak tests. */
+  /** The number of slabs that have not been sent or released yet. For leak tests. */
   get slabsInUse(): number {
     return this.#slabs.size
   }
@@ -130,7 +130,10 @@ export class NodeLoop implements Loop {
     return connection.conn
   }
 
-  /** libuv reads any descriptor as a stream, one frame at a time. The rest of a batch skips it. */
+  /**
+   * Starts delivering the frames of a TAP queue. libuv reads the descriptor as a stream, one frame
+   * at a time, so after each such frame the rest of a batch is read directly.
+   */
   readTap(queue: TapQueue, handler: TapHandler): TapReader {
     const handle = openHandle(queue.fd)
     const reader = new TapReader(queue, handler, () => {
@@ -181,6 +184,7 @@ export class NodeLoop implements Loop {
       this.release(slab)
       return connection?.readAfterReset?.discard(length) ?? true
     }
+
     const { memory, owner } = this.#slabs.get(slab)
     // More records of a bulk tunnel stream follow in this iteration and share one write.
     const isRecord = owner !== undefined && length >= tlsRecordBytes / 2 && length <= tlsRecordBytes
@@ -189,6 +193,7 @@ export class NodeLoop implements Loop {
       this.release(slab)
       return true
     }
+
     if (slab === this.#sharedSlab) this.#copyOutOfShared(slab, offset + length)
     const rest = this.bytesOf(slab).subarray(offset + written, offset + length)
     // The slab is kept only if its owner needs to know when the bytes are written.
@@ -283,7 +288,10 @@ export class NodeLoop implements Loop {
     for (const connection of this.#connections.all()) connection.reset()
   }
 
-  /** For an adopted socket `acceptedBy` is null, and the listener is found by the local port. */
+  /**
+   * Adds an accepted socket to the loop and offers it to its listener, or resets it. For an adopted
+   * socket `acceptedBy` is null, and the listener is found by the local port.
+   */
   #accept(handle: TcpHandle, acceptedBy: AcceptTarget | null): void {
     if (this.#connections.isFull) return void handle.reset()
     const connection = this.#add(handle, noopHandler)

@@ -3,7 +3,8 @@ import type { Loop, Slab } from '../loop.ts'
 import { writeHandle, type RequestCallback, type TcpHandle } from './tcp-handle.ts'
 
 /**
- * More chunks than this are concatenated, because tiny chunks cost far more memory than they hold.
+ * Most chunks in a pending write. Beyond that they are concatenated, because tiny chunks cost far
+ * more memory than they hold.
  */
 const maxChunks = 1024
 

@@ -15,7 +15,7 @@ import { handleOf, type TcpHandle } from './tcp-handle.ts'
 
 // Helpers for listening with `node:net`, and for the socket calls that it lacks.
 
-/** Undefined until the first call of `nativeSockets`. */
+/** The cached result of `nativeSockets`. Undefined until the first call. */
 let cachedSockets: Sockets | null | undefined
 
 /** Makes `server` listen at the address of `spec`, on a duplicate of `spec.boundFd` if there is one. */

@@ -13,13 +13,13 @@ import type { Address } from '../loop.ts'
  * it.
  */
 export interface TcpHandle {
-  /** Negative while the handle has no descriptor. */
+  /** The socket's descriptor. Negative while the handle has none. */
   readonly fd: number
   /** The number of written bytes that the kernel has not accepted yet. */
   readonly writeQueueSize: number
   reader: HandleReader
   onread: (this: TcpHandle) => Uint8Array | undefined
-  /** Only on a server's handle. */
+  /** Called for each accepted connection. Only a server's handle has it. */
   onconnection: (errno: number | undefined, client: TcpHandle) => void
   open(fd: number): number
   connect(request: UvRequest, host: string, port: number): number
@@ -45,13 +45,19 @@ export interface TcpHandle {
 
 /** Receives the reads of a handle. */
 export interface HandleReader {
-  /** Returns the buffer for the next read if that changes. The reader must keep it alive. */
+  /**
+   * Handles `length` bytes that were read into the current buffer. Returns the buffer for the next
+   * read if that changes. The reader must keep it alive.
+   */
   onRead(length: number): Uint8Array | undefined
   /** Reading has ended, with `EOF` or an errno name. */
   onReadEnd(code: string): void
 }
 
-/** Receives null on success, or an errno name. That is `ECANCELED` if the handle was closed. */
+/**
+ * Called when a libuv request completes. Receives null on success, or an errno name. That is
+ * `ECANCELED` if the handle was closed.
+ */
 export type RequestCallback = (code: string | null) => void
 
 interface UvRequest {
@@ -84,8 +90,9 @@ interface Bindings {
 let cachedBindings: ReturnType<typeof loadBindings> | null = null
 
 /**
- * `process.binding` is deprecated (DEP0111) and throws under `--permission`. So it is called only
- * when the first connection needs it, and never in a process that uses io_uring or only listens.
+ * Returns Node's internal TCP and stream bindings, and loads them on first use. `process.binding`
+ * is deprecated (DEP0111) and throws under `--permission`. So it is called only when the first
+ * connection needs it, and never in a process that uses io_uring or only listens.
  */
 const bindings = () => (cachedBindings ??= loadBindings())
 

@@ -12,9 +12,11 @@ const ECANCELED = 125
 /** The other parts of the `RingLoop` that a `Receiver` uses. */
 export interface ReceiverDeps extends RingContext {
   readonly splicer: Splicer
-  /** `result` is a negative errno. */
+  /** Called when a receive fails. `result` is a negative errno. */
   readonly onFailed: (connection: RingConnection, result: number) => void
-  /** Nothing more will be received. If the peer sent a FIN, the handler has had `onEnd`. */
+  /**
+   * Called when nothing more will be received. If the peer sent a FIN, the handler has had `onEnd`.
+   */
   readonly onEnded: (connection: RingConnection) => void
 }
 

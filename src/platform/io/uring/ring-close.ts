@@ -73,7 +73,10 @@ export class RingCloser {
     }
   }
 
-  /** After a reset, data that the peer sent before may still be unread in the kernel. */
+  /**
+   * Handles a failed send. After a peer reset the connection is first drained, because data that
+   * the peer sent before may still be unread in the kernel.
+   */
   onSendFailed(connection: RingConnection, errno: number): void {
     if (connection.errno !== 0) return
     const isPeerReset = errno === -EPIPE || errno === -ECONNRESET
@@ -141,7 +144,10 @@ export class RingCloser {
     connection.handler.onDrained(connection.conn)
   }
 
-  /** The remaining data moves only as fast as its destination reads, which may be never. */
+  /**
+   * Fails a reset connection if the delivery of its remaining data stalls. The remaining data moves
+   * only as fast as its destination reads, which may be never.
+   */
   #startDrainTimeout(connection: RingConnection, errno: number): void {
     const { clock, sockets } = this.#deps
     connection.clearTimeout()

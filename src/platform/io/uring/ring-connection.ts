@@ -14,7 +14,10 @@ interface PendingSlab {
 export interface SpliceState {
   readonly target: RingConnection
   readonly onSpliced: (bytes: number) => void
-  /** Held only while it contains data or is about to be filled. */
+  /**
+   * The pipe that carries the spliced data. It is held only while it contains data or is about to
+   * be filled.
+   */
   pipe: Pipe | null
   /** Splicing ends once the pipe is empty. */
   isLast: boolean
@@ -49,7 +52,7 @@ export class RingConnection implements OpTarget {
   /** TCP_NODELAY has not been set yet. */
   isNagleOn = false
   hasSent = false
-  /** See `Loop.limitUnsent`. */
+  /** Whether the unsent data in the kernel is limited for this socket. See `Loop.limitUnsent`. */
   isUnsentLimited = false
   /** A poll for POLLOUT is pending, after a connect or a full socket buffer. */
   isAwaitingWritable = false
@@ -79,7 +82,7 @@ export class RingConnection implements OpTarget {
   remote: Address | null = null
   splice: SpliceState | null = null
   wasSpliceTarget = false
-  /** What was spliced from it. The count stops at a few megabytes. */
+  /** How many bytes were spliced from this connection. The count stops at a few megabytes. */
   splicedBytes = 0
   /** A connection that waits to splice into this one until the send queue is empty. */
   waitingSource: RingConnection | null = null
@@ -122,7 +125,10 @@ export class RingConnection implements OpTarget {
     return this.hasEof && this.pending.length === 0
   }
 
-  /** A detached connection stays open only while it has data to deliver. */
+  /**
+   * Whether the peer still lacks data that was sent. A detached connection stays open only while it
+   * has data to deliver.
+   */
   get hasUnsent(): boolean {
     return !this.isClosed && (this.isDetached || !this.sendQueue.isEmpty)
   }
@@ -132,6 +138,6 @@ export class RingConnection implements OpTarget {
   }
 }
 
-/** Shared by all connections without pending slabs. */
+/** The empty list that all connections without pending slabs share. */
 const noSlabs: readonly PendingSlab[] = []
 const noop = (): void => {}

@@ -18,10 +18,13 @@ const acceptRetryMs = 50
 const maxFinalAccepts = 64
 
 export interface RingListenersDeps extends RingContext {
-  /** Null if this thread does not balance connections with others. */
+  /**
+   * Spreads accepted connections over the threads. Null if this thread does not balance connections
+   * with others.
+   */
   readonly balancer: ConnectionBalancer | null
   readonly closeFd: (fd: number) => void
-  /** Returns false if the connection table is full. */
+  /** Takes an accepted socket. Returns false if the connection table is full. */
   readonly onClient: (fd: number, target: AcceptTarget) => boolean
 }
 
@@ -32,7 +35,10 @@ interface Listener extends AcceptTarget {
   readonly address: string
   /** `fd` duplicates a socket that its owner keeps listening on, so it must not be shut down. */
   readonly isDuplicate: boolean
-  /** `stopping`: the accept is being cancelled. `stopped`: `fd` is closed. */
+  /**
+   * The state of the listener's accept operation. `stopping`: the accept is being cancelled.
+   * `stopped`: `fd` is closed.
+   */
   state: 'idle' | 'accepting' | 'stopping' | 'stopped'
 }
 
@@ -57,6 +63,7 @@ export class RingListeners {
       scheduler.nextIteration(() => handler.onListenFailed(opened.code))
       return id
     }
+
     const { fd } = opened
     const at = sockets.localAddress(fd) ?? { host: spec.host, port: spec.port }
     const address = addressKey(at.host, at.port)
@@ -66,6 +73,7 @@ export class RingListeners {
     this.#listeners.set(id, listener)
     this.#countByPort.set(at.port, (this.#countByPort.get(at.port) ?? 0) + 1)
     this.#byAddress.set(address, listener)
+
     scheduler.nextIteration(() => {
       if (!this.#listeners.has(id)) return
       this.#arm(listener)
@@ -119,8 +127,10 @@ export class RingListeners {
       if (!hasMore) this.#release(listener)
       return
     }
+
     if (!hasMore) this.#rearm(listener, result < 0 ? acceptRetryMs : 0)
     if (result < 0) return this.#onAcceptFailed(listener, errorName(-result))
+
     const { balancer, ring, scheduler } = this.#deps
     const to = balancer?.pickThread(listener.port) ?? null
     if (balancer === null || to === null) return this.#admit(result, listener)
@@ -141,8 +151,9 @@ export class RingListeners {
   }
 
   /**
-   * The kernel wakes only one waiter for a client. If that was the cancelled accept, no other
-   * process would notice the client, so it is accepted here.
+   * Accepts the clients that still wait, and closes the listener's descriptor. The kernel wakes
+   * only one waiter for a client. If that was the cancelled accept, no other process would notice
+   * the client.
    */
   #release(listener: Listener): void {
     const { sockets, ring, closeFd } = this.#deps
@@ -197,7 +208,10 @@ export class RingListeners {
   }
 }
 
-/** The CQEs of a listener's accept carry its id in place of a generation. */
+/**
+ * Returns the target of a listener's ring operations. The CQEs of its accept carry the listener's
+ * id in place of a generation.
+ */
 const opTargetOf = ({ fd, id }: Listener): OpTarget => ({ fd, slot: 0, generation: id })
 
 const addressKey = (host: string, port: number): string => `${plainHost(host)} ${port}`

@@ -89,6 +89,8 @@ export class RingLoop implements Loop, RingEvents {
       scheduler: this.#scheduler,
       bufferWaiters: this.#bufferWaiters,
     }
+
+    // The parts call each other only through these callbacks.
     const onSendFailed = (connection: RingConnection, result: number): void =>
       this.#closer.onSendFailed(connection, result)
     const onReceiveFailed = (connection: RingConnection, result: number): void =>
@@ -121,6 +123,7 @@ export class RingLoop implements Loop, RingEvents {
       resumeReceiving: (connection) => this.#receiver.resume(connection),
       stopSplice: (connection) => this.#splicer.stop(connection),
     })
+
     this.#taps = new RingTaps(context)
     this.#listeners = new RingListeners({
       ...context,
@@ -130,7 +133,7 @@ export class RingLoop implements Loop, RingEvents {
     })
   }
 
-  /** Zero once every received slab has been sent or released. For leak tests. */
+  /** The number of slabs that have not been sent or released yet. For leak tests. */
   get slabsInUse(): number {
     return this.#ring.slabsInUse
   }
@@ -184,6 +187,7 @@ export class RingLoop implements Loop, RingEvents {
       )
       return connection.conn
     }
+
     // A local task has usually accepted by then, which saves the timer.
     this.#scheduler.nextIteration(() =>
       this.#scheduler.defer(() => this.#closer.startConnectTimeout(connection, timeoutMs)),
@@ -222,12 +226,14 @@ export class RingLoop implements Loop, RingEvents {
       this.release(slab)
       return connection?.readAfterReset?.discard(length) ?? true
     }
+
     const { sendQueue } = connection
     if (sendQueue.bytes + length > loopLimits.maxQueuedBytes) {
       this.release(slab)
       this.#scheduler.nextIteration(() => this.#closer.fail(connection, 'overflow'))
       return true
     }
+
     this.#batcher.push(sendQueue, slab, offset, length)
     if (!connection.isAwaitingWritable) this.#sender.flushLater(connection)
     if (sendQueue.bytes < loopLimits.highWaterBytes) return true

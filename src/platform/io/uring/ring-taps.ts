@@ -9,7 +9,10 @@ import type { RingContext } from './ring-context.ts'
  */
 export class RingTaps {
   readonly #context: RingContext
-  /** By id, which the CQE of a poll carries in place of a generation. Ids are never reused. */
+  /**
+   * The open queues by id, which the CQE of a poll carries in place of a generation. Ids are never
+   * reused.
+   */
   readonly #taps = new Map<number, { readonly target: OpTarget; readonly reader: TapReader }>()
   #nextId = 1
 

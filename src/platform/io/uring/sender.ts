@@ -11,20 +11,23 @@ import type { SlabAllocator } from './slab-allocator.ts'
 
 /** `onDrained` is called when the send queue falls to this size. */
 const lowWaterBytes = 64 * 1024
-/** Fits one TCP segment on any path. */
+/** A payload size that fits one TCP segment on any path. */
 const singleSegmentBytes = 1200
 
 /** The other parts of the `RingLoop` that a `Sender` uses. */
 export interface SenderDeps extends RingContext {
   readonly batcher: SendBatcher
-  /** `result` is a negative errno. */
+  /** Called when a send fails. `result` is a negative errno. */
   readonly onFailed: (connection: RingConnection, result: number) => void
-  /** A send completed without a CQE. */
+  /** Called when a send has completed without a CQE. */
   readonly onSendDone: (connection: RingConnection) => void
   readonly onFinSent: (connection: RingConnection) => void
-  /** The send queue of a closing connection is empty. */
+  /** Called when the send queue of a closing connection is empty. */
   readonly onFlushed: (connection: RingConnection) => void
-  /** The send queue that `source` waited for is empty, so it can start to splice. */
+  /**
+   * Called when the send queue that `source` waited for is empty, so that `source` can start to
+   * splice.
+   */
   readonly onSpliceReady: (source: RingConnection) => void
 }
 
@@ -72,7 +75,10 @@ export class Sender {
     while (this.#toFlush.length > 0) this.#flushOne(this.#toFlush.shift())
   }
 
-  /** Call when all SQEs are submitted. A send that has posted no CQE by then succeeded in full. */
+  /**
+   * Completes the sends that posted no CQE. Call it when all SQEs are submitted: a send without a
+   * CQE by then has succeeded in full.
+   */
   completeSubmitted(): void {
     const count = this.#sendingCount
     this.#sendingCount = 0
@@ -103,6 +109,7 @@ export class Sender {
     if (!sendQueue.isEmpty || connection.isFinRequested || connection.isCloseRequested) {
       this.flushLater(connection)
     }
+
     const source = connection.waitingSource
     if (sendQueue.isEmpty && source !== null) {
       connection.waitingSource = null
@@ -119,6 +126,7 @@ export class Sender {
     if (!connection.isConnected) return
     if (connection.sendQueue.isEmpty) return this.#sendFin(connection)
     if (!this.#deps.batcher.prepare(connection)) return this.#deps.bufferWaiters.add(connection)
+
     connection.isSending = true
     // Nagle's algorithm never delays a short first send, so most connections skip the `setsockopt`.
     const mayBeDelayed = connection.hasSent || connection.sendingBytes > singleSegmentBytes
@@ -127,6 +135,7 @@ export class Sender {
       this.#deps.sockets.setNoDelay(connection.fd)
     }
     connection.hasSent = true
+
     this.#sending[this.#sendingCount] = connection
     this.#sendingCount += 1
     const isLast = connection.sendingBytes === connection.sendQueue.bytes
@@ -152,7 +161,9 @@ export class Sender {
   }
 }
 
-/** Below this size a copy is cheaper than a separate slab or send. */
+/**
+ * Size below which data is copied together, because a copy is cheaper than a separate slab or send.
+ */
 const copyThresholdBytes = 16 * 1024
 
 /** Turns a connection's send queue into sends. The kernel is given only memory in the arena. */

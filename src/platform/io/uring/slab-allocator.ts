@@ -49,7 +49,10 @@ export class SlabAllocator {
     return this.#table.add(bytes, owner, bytes.length).slab
   }
 
-  /** Allocates in the arena unless that is running low. */
+  /**
+   * Allocates a slab for `length` bytes: in the arena, or on the heap if it is too large or the
+   * arena is running low.
+   */
   allocate(length: number, owner?: SlabOwner): Slab {
     const fits = headroom + length <= slabBytes && !this.#isScarce()
     const arenaSlab = fits ? this.arena.acquire() : null

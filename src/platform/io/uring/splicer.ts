@@ -3,13 +3,17 @@ import type { Pipe } from '../../kernel/pipe.ts'
 import type { RingConnection, SpliceState } from './ring-connection.ts'
 import type { RingContext } from './ring-context.ts'
 
-/** A shorter read means that the bulk transfer is over, and normal receiving resumes. */
+/**
+ * Smallest read that keeps a splice going. A shorter read means that the bulk transfer is over, and
+ * normal receiving resumes.
+ */
 const minSpliceBytes = 16 * 1024
 /** How often the pipe is filled before other connections are served. */
 const maxRounds = 4
 /**
- * A splice takes a third more CPU time with the last of `receiveBufferSteps` than with a buffer of this size. A few
- * sources get it, once as much has been spliced from them. That is after the last step.
+ * The enlarged receive buffer that a few splice sources get, once as many bytes have been spliced
+ * from them. That is after the last of `receiveBufferSteps`, with whose buffer a splice takes a
+ * third more CPU time.
  */
 const wideBufferBytes = 8 * 1024 * 1024
 const maxWideSources = 4
@@ -18,10 +22,10 @@ export const maxIdlePipes = 4
 
 /** The other parts of the `RingLoop` that a `Splicer` uses. */
 export interface SplicerDeps extends RingContext {
-  /** `result` is a negative errno. */
+  /** Called when reading from the source fails. `result` is a negative errno. */
   readonly onSourceFailed: (source: RingConnection, result: number) => void
   readonly onTargetFailed: (target: RingConnection, result: number) => void
-  /** The connection returns to normal receiving. */
+  /** Called when the connection returns to normal receiving. */
   readonly onStopped: (connection: RingConnection) => void
 }
 
@@ -47,7 +51,7 @@ export class Splicer {
     return true
   }
 
-  /** The source is readable, or the target is writable again. */
+  /** Continues a splice, when the source is readable or the target is writable again. */
   onReady(source: RingConnection): void {
     source.isReceiving = false
     const { splice } = source
@@ -79,6 +83,7 @@ export class Splicer {
         if (filled < 0) return this.#deps.onSourceFailed(source, filled)
         if (filled < minSpliceBytes) splice.isLast = true
       }
+
       const drained = pipe.drain(target.fd)
       if (drained === wouldBlock) break
       if (drained < 0) {
@@ -89,6 +94,7 @@ export class Splicer {
       if (source.splicedBytes < wideBufferBytes) this.#count(source, drained)
       if (splice.isLast && pipe.bytes === 0) return this.#finish(source)
     }
+
     if (pipe.bytes > 0) return this.#poll(source, target)
     this.#releasePipe(splice)
     this.#poll(source)
@@ -107,7 +113,10 @@ export class Splicer {
     this.#deps.onStopped(source)
   }
 
-  /** A pipe that still holds data is closed, which discards the data. */
+  /**
+   * Returns a splice's pipe to the idle pipes. A pipe that still holds data is closed, which
+   * discards the data.
+   */
   #releasePipe(splice: SpliceState): void {
     const { pipe } = splice
     splice.pipe = null
