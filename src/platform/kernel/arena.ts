@@ -12,8 +12,9 @@ const MADV_DONTNEED = 4
 const noSlab = -1
 
 /**
- * A slab id holds the slot in its low 20 bits and the slot's generation above them, so a late or
- * double release cannot hit the next user of the slot. It fits 31 bits and needs no heap number.
+ * The number of slots that slab ids can address. A slab id holds the slot in its low 20 bits and
+ * the slot's generation above them, so a late or double release cannot hit the next user of the
+ * slot. It fits 31 bits and needs no heap number.
  */
 export const maxSlabSlots = 2 ** 20
 
@@ -39,7 +40,7 @@ export class Arena {
   readonly #calls: Syscalls
   readonly #mapping: Mapping
   readonly #base: number
-  /** The large slabs follow the small ones. */
+  /** The number of small slabs. The large slabs follow them. */
   readonly #smallCount: number
   readonly #views: Uint8Array[] = []
   /** The id of the slab in use in each slot, or `noSlab`. */

@@ -2,7 +2,10 @@
 
 import { constants } from 'node:fs'
 
-/** The protections that `/proc` does not show. All field names are wire names. */
+/**
+ * How the launcher has confined the ingress process, as far as `/proc` does not show it. All field
+ * names are wire names.
+ */
 export interface Confinement {
   /** The version of Landlock's ABI. 0: the kernel has none. */
   readonly landlock: number
@@ -17,9 +20,9 @@ export interface Confinement {
 /** The restricted io_uring instances that a process inherits. */
 export interface PreparedRings {
   readonly fds: readonly number[]
-  /** The words of their `struct io_uring_params`. */
+  /** The words of the rings' `struct io_uring_params`. */
   readonly params: readonly number[]
-  /** Why there are fewer than were wanted. */
+  /** The errno that explains why there are fewer rings than were wanted, or null. */
   readonly errno: number | null
 }
 
@@ -35,7 +38,10 @@ export const nameCopiesVariable = 'MESH_NAME_COPIES'
 /** The environment variable that names the folder for the unnamed files of buffered bodies. */
 export const spoolVariable = 'MESH_SPOOL'
 
-/** `O_TMPFILE`, with `O_EXCL` so that the file can never get a name; see open(2). */
+/**
+ * Flags that open a temporary file without a name: `O_TMPFILE`, with `O_EXCL` so that the file can
+ * never get a name; see open(2).
+ */
 export const unnamedFileFlags: number =
   0o20_000_000 | constants.O_DIRECTORY | constants.O_RDWR | constants.O_EXCL
 

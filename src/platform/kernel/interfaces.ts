@@ -25,14 +25,17 @@ const IFA_F_NODAD = 0x02
 const RTA_DST = 1
 const RTA_GATEWAY = 5
 
-/** The kernel removes a leased address this long after its last renewal. */
+/**
+ * Lifetime of a floating address on its interface. The kernel removes a leased address this long
+ * after its last renewal.
+ */
 export const leaseMs = 30_000
 
 /** An Ethernet interface that resolves its neighbours by ARP and NDP. */
 export interface EthernetLink {
   readonly index: number
   readonly name: string
-  /** Such as `02:00:00:00:00:01`. */
+  /** The MAC address, such as `02:00:00:00:00:01`. */
   readonly mac: string
   readonly hasCarrier: boolean
 }
@@ -43,7 +46,10 @@ export interface LinkAddress {
   readonly link: number
   readonly address: string
   readonly prefixLength: number
-  /** It has the form that `leaseAddress` gives it, which marks it as a floating address of meshd. */
+  /**
+   * Whether the address has the form that `leaseAddress` gives it, which marks it as a floating
+   * address of meshd.
+   */
   readonly isLeased: boolean
 }
 
@@ -112,7 +118,10 @@ export function removeAddress(link: number, address: string): void {
   requestRouting(RTM_DELADDR, 'single', ...addressMessage(link, address))
 }
 
-/** The headers of addresses and of routes both begin with the family and the prefix length. */
+/**
+ * Builds the rtnetlink header of an address or a route to a single host. Both begin with the family
+ * and the prefix length.
+ */
 function headerOf(address: Uint8Array, length: number): Buffer {
   const header = Buffer.alloc(length)
   header.set([address.length === 4 ? AF_INET : AF_INET6, address.length * 8])

@@ -10,11 +10,14 @@ const IPPROTO_IP = 0
 const IPT_SO_GET_INFO = 64
 const IPT_SO_GET_ENTRIES = 65
 const table = 'filter'
-/** `struct ipt_getinfo`. `inputStart` and `inputPolicy` hold the offsets of the chain INPUT. */
+/**
+ * Size of and field offsets in `struct ipt_getinfo`. The fields `inputStart` and `inputPolicy` hold
+ * the offsets of the chain INPUT.
+ */
 const info = { bytes: 84, inputStart: 40, inputPolicy: 60, size: 80 } as const
-/** `struct ipt_get_entries`. */
+/** Field offsets in `struct ipt_get_entries`. */
 const entries = { size: 32, first: 40 } as const
-/** `struct ipt_entry`. */
+/** Size of and field offsets in `struct ipt_entry`. */
 const entry = { nextOffset: 90, counters: 96, bytes: 112 } as const
 
 /**
@@ -35,6 +38,7 @@ export function legacyFilterChecksum(): number | null {
     into.write(table)
     return calls.getsockopt(fd, IPPROTO_IP, option, into, length) === 0
   }
+
   try {
     const summary = Buffer.alloc(info.bytes)
     if (!read(IPT_SO_GET_INFO, summary)) return null

@@ -49,7 +49,8 @@ export function writePointer(words: Int32Array, at: number, address: number): vo
 }
 
 /**
- * Drops what the mapping refers to. The range stays mapped, so remaining views are safe to read.
+ * Replaces a mapping by zeroed anonymous memory, which releases what it referred to. The range
+ * stays mapped, so remaining views are safe to read.
  */
 export function replaceWithAnonymous(calls: Syscalls, { address, buffer }: Mapping): void {
   const flags = MAP_PRIVATE_ANONYMOUS | MAP_FIXED

@@ -41,7 +41,10 @@ export const nativeFunctions = {
     __errno_location: { return: 'pointer', arguments: [] },
   },
 
-  /** `read` and `write` return a `ssize_t`, which fits 32 bits here and then needs no BigInt. */
+  /**
+   * The libc functions for TAP devices. `read` and `write` return a `ssize_t`, which fits 32 bits
+   * here and then needs no BigInt.
+   */
   tap: {
     if_nametoindex: { return: 'uint32', arguments: ['pointer'] },
     open: { return: 'int32', arguments: ['pointer', 'int32', 'uint32'] },
@@ -167,7 +170,10 @@ export const nativeFunctions = {
     RAND_bytes: { return: 'int32', arguments: ['pointer', 'int32'] },
     EVP_PKEY_free: { return: 'void', arguments: ['pointer'] },
     ERR_get_error: { return: 'uint64', arguments: [] },
-    /** An `unsigned long`, of which OpenSSL uses 32 bits. */
+    /**
+     * Returns the oldest error in OpenSSL's queue without removing it. The result is an
+     * `unsigned long`, of which OpenSSL uses 32 bits.
+     */
     ERR_peek_error: { return: 'uint32', arguments: [] },
     ERR_clear_error: { return: 'void', arguments: [] },
     ERR_reason_error_string: { return: 'pointer', arguments: ['uint64'] },
@@ -176,14 +182,20 @@ export const nativeFunctions = {
 
 /** The signature of every JavaScript function that OpenSSL calls back. */
 export const nativeCallbacks = {
-  /** For `SSL_CTX_set_cert_verify_callback`. */
+  /** Verifies a peer's certificate chain, for `SSL_CTX_set_cert_verify_callback`. */
   verifyCertificate: { return: 'int32', arguments: ['pointer', 'pointer'] },
-  /** For `SSL_CTX_set_tlsext_ticket_key_cb`. The `uint64` arguments are pointers. */
+  /**
+   * Sets up the keys of a session ticket, for `SSL_CTX_set_tlsext_ticket_key_cb`. The `uint64`
+   * arguments are pointers.
+   */
   ticketKey: {
     return: 'int32',
     arguments: ['uint64', 'uint64', 'uint64', 'uint64', 'uint64', 'int32'],
   },
-  /** For `SSL_CTX_set_alpn_select_cb`. The `uint64` arguments are pointers. */
+  /**
+   * Selects the ALPN protocol, for `SSL_CTX_set_alpn_select_cb`. The `uint64` arguments are
+   * pointers.
+   */
   selectProtocol: {
     return: 'int32',
     arguments: ['uint64', 'uint64', 'uint64', 'uint64', 'uint32', 'uint64'],

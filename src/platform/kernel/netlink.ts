@@ -12,13 +12,16 @@ const protocols = { route: 0, netfilter: 12 } as const
 const addressBytes = 12
 const messageHeaderBytes = 16
 const attributeHeaderBytes = 4
-/** Without the flags `NLA_F_NESTED` and `NLA_F_NET_BYTEORDER`. */
+/** Masks the flags `NLA_F_NESTED` and `NLA_F_NET_BYTEORDER` out of an attribute's type. */
 const attributeTypeMask = 0x3fff
-/** The kernel fills a datagram up to this size. */
+/** Size of the receive buffer. The kernel fills a netlink datagram up to this size. */
 const maxDatagramBytes = 32 * 1024
 const NLMSG_ERROR = 2
 const NLMSG_DONE = 3
-/** `NLM_F_REQUEST` with `NLM_F_ACK`; `NLM_F_DUMP`; or `NLM_F_ACK`, `NLM_F_REPLACE` and `NLM_F_CREATE`. */
+/**
+ * The header flags of each kind of request. All have `NLM_F_REQUEST`. `single` adds `NLM_F_ACK`,
+ * `dump` adds `NLM_F_DUMP`, and `replace` adds `NLM_F_ACK`, `NLM_F_REPLACE` and `NLM_F_CREATE`.
+ */
 const requestFlags = { single: 0x005, dump: 0x301, replace: 0x505 } as const
 
 const getDatagramCalls = lazyNative((binder) => binder.bindFunctions('datagrams'))
@@ -35,7 +38,10 @@ export interface NetlinkOptions {
   /** The multicast groups to join, by their numbers from 1 to 32. */
   readonly groups: readonly number[]
   readonly onMessage: (message: NetlinkMessage) => void
-  /** The socket has failed and is closed. Usually the kernel had to drop messages (`ENOBUFS`). */
+  /**
+   * Called when the socket has failed and is closed. Usually the kernel had to drop messages
+   * (`ENOBUFS`).
+   */
   readonly onLost: () => void
 }
 
@@ -49,6 +55,7 @@ export function openNetlink(options: NetlinkOptions): Disposable | null {
   if (calls === null) return null
   const fd = calls.socket(AF_NETLINK, SOCK_RAW | O_NONBLOCK_CLOEXEC, protocols[options.protocol])
   if (fd < 0) return null
+
   const address = Buffer.alloc(addressBytes)
   address.writeUInt16LE(AF_NETLINK)
   address.writeInt32LE(
@@ -59,6 +66,7 @@ export function openNetlink(options: NetlinkOptions): Disposable | null {
     calls.close(fd)
     return null
   }
+
   const buffer = Buffer.allocUnsafeSlow(maxDatagramBytes)
   const callback = (length: number): boolean => {
     for (const message of parseMessages(buffer.subarray(0, length))) {
@@ -88,10 +96,12 @@ export function requestRouting(
   const calls = process.platform === 'linux' ? getSyscalls() : null
   const datagrams = calls && getDatagramCalls()
   if (calls === null || datagrams === null) throw new KernelError('netlink', ENOSYS)
+
   const request = Buffer.concat([Buffer.alloc(messageHeaderBytes), ...payload])
   request.writeUInt32LE(request.length)
   request.writeUInt16LE(type, 4)
   request.writeUInt16LE(requestFlags[mode], 6)
+
   const checked = (result: number): number => {
     if (result < 0) throw new KernelError('netlink', calls.errno())
     return result
@@ -99,6 +109,8 @@ export function requestRouting(
   const fd = checked(calls.socket(AF_NETLINK, SOCK_RAW | O_NONBLOCK_CLOEXEC, protocols.route))
   try {
     checked(datagrams.send(fd, request, request.length, 0))
+
+    // The response ends with a message that holds a status: 0, or a negative errno.
     const buffer = Buffer.allocUnsafeSlow(maxDatagramBytes)
     const payloads: Buffer[] = []
     for (;;) {

@@ -10,9 +10,12 @@ const SOL_SOCKET = 1
 const SO_ATTACH_FILTER = 26
 /** The sizes of `struct sockaddr_ll`, `struct sock_filter` and `struct sock_fprog`. */
 const sizes = { address: 20, instruction: 8, program: 16 } as const
-/** `BPF_LD | BPF_B | BPF_ABS`, `BPF_JMP | BPF_JEQ | BPF_K` and `BPF_RET | BPF_K`. */
+/**
+ * The classic BPF opcodes of a filter: `BPF_LD | BPF_B | BPF_ABS`, `BPF_JMP | BPF_JEQ | BPF_K` and
+ * `BPF_RET | BPF_K`.
+ */
 const opcodes = { loadByte: 0x30, jumpIfEqual: 0x15, return: 0x06 } as const
-/** Only the start of a frame is received. */
+/** How many bytes at the start of each frame are received. The rest is cut off. */
 const snapBytes = 128
 
 const getCalls = lazyNative((binder) => ({
@@ -29,9 +32,9 @@ export interface FrameFilter {
 
 /** An open socket. It does not keep the process alive. */
 export interface PacketSocket extends Disposable {
-  /** It closes by itself when its interface goes down. */
+  /** Whether the socket is still open. It closes by itself when its interface goes down. */
   readonly isOpen: boolean
-  /** Returns false if the kernel does not take the frame. */
+  /** Sends an Ethernet frame. Returns false if the kernel does not take the frame. */
   send(frame: Uint8Array): boolean
 }
 
@@ -50,9 +53,11 @@ export function openPacketSocket(
   const calls = process.platform === 'linux' ? getSyscalls() : null
   const own = calls && getCalls()
   if (calls === null || own === null) throw new KernelError('socket', ENOSYS)
+
   // Without a protocol it receives nothing, until it has its filter and is bound.
   const source = calls.socket(AF_PACKET, SOCK_RAW | O_NONBLOCK_CLOEXEC, 0)
   if (source < 0) throw new KernelError('socket', calls.errno())
+
   const program = compileFilter(filter)
   program.writeBigUInt64LE(own.addressOf(program) + BigInt(sizes.program), 8)
   const address = Buffer.alloc(sizes.address)
@@ -67,6 +72,7 @@ export function openPacketSocket(
     calls.close(source)
     throw new KernelError('bind', errno)
   }
+
   const buffer = Buffer.allocUnsafeSlow(snapBytes)
   const callback = (length: number): boolean => {
     onFrame(buffer.subarray(0, length))
@@ -74,6 +80,7 @@ export function openPacketSocket(
   }
   const { socket, fd } = readInEventLoop(calls, source, { buffer, callback })
   socket.unref().on('error', () => {})
+
   return {
     get isOpen() {
       return !socket.destroyed
@@ -93,6 +100,7 @@ function compileFilter({ bytes }: FrameFilter): Buffer {
     { code: opcodes.return, skipIfFalse: 0, operand: snapBytes },
     { code: opcodes.return, skipIfFalse: 0, operand: 0 },
   ]
+
   const program = Buffer.from(
     new ArrayBuffer(sizes.program + instructions.length * sizes.instruction),
   )

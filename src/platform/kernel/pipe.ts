@@ -1,6 +1,6 @@
 import type { Syscalls } from './syscalls.ts'
 
-/** `SPLICE_F_MOVE | SPLICE_F_NONBLOCK`. */
+/** The flags of each splice(2): `SPLICE_F_MOVE | SPLICE_F_NONBLOCK`. */
 const spliceFlags = 3
 
 /** A kernel pipe that carries bytes from one socket to another with splice(2), without a copy. */

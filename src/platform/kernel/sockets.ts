@@ -52,7 +52,7 @@ const low32Bits = 0xffff_ffffn
 const EINPROGRESS = 115
 const F_SETPIPE_SZ = 1031
 const F_DUPFD_CLOEXEC = 1030
-/** The same numbers on every architecture. */
+/** The numbers of the pidfd system calls, which are the same on every architecture. */
 const SYS_pidfd_open = 434
 const SYS_pidfd_getfd = 438
 const pipeBytes = 1024 * 1024
@@ -63,14 +63,17 @@ const EAFNOSUPPORT = 97
 export const keepAliveSeconds = 15
 /** The MSS for a path that loses large packets. It fits the minimum MTU of IPv6, which is 1,280 bytes. */
 export const smallSegmentBytes = 1200
-/** Encoded addresses are cached, because the same tasks are dialled repeatedly. */
+/** Most hosts whose encoded socket address is cached. The same tasks are dialled repeatedly. */
 const maxCachedHosts = 1024
 /**
  * What may wait unsent in an accepted socket. Without a limit, a client that stalls holds 4 MiB. A
  * quarter of this value costs a fast download about 20 % more CPU time.
  */
 export const maxUnsentBytes = 1024 * 1024
-/** A longer link may need a receive buffer of any size. */
+/**
+ * Longest round-trip time, in microseconds, at which a receive buffer is limited. A longer link may
+ * need a buffer of any size.
+ */
 const maxShortLinkRttUs = 1000n
 
 /** When TCP probes an idle connection, and after how many lost probes it ends it; see tcp(7). */
@@ -80,7 +83,10 @@ export interface KeepAlive {
   readonly count: number
 }
 
-/** Within a cluster, a dead peer is dropped after 25 s. These are also Node's values. */
+/**
+ * The TCP keepalive of connections within a cluster, which drops a dead peer after 25 s. These are
+ * also Node's values.
+ */
 export const clusterKeepAlive: KeepAlive = {
   idleSeconds: keepAliveSeconds,
   intervalSeconds: 1,
@@ -181,6 +187,7 @@ export class Sockets {
       this.#calls.tracker?.trackFd(duplicate)
       return this.#listenOn(duplicate, backlog)
     }
+
     const length = this.#writeSockaddr(spec)
     const opened = this.#open(length)
     if ('code' in opened) return opened
@@ -268,12 +275,14 @@ export class Sockets {
     const type = protocol === 'tcp' ? SOCK_STREAM : SOCK_DGRAM
     const fd = this.#calls.socket(AF_INET, type | O_NONBLOCK_CLOEXEC, 0)
     if (fd < 0) return null
+
     const { address, mark } = source
     // If an address of its own is missing, `connect` must fail, and not use another one.
     const option = mark === undefined ? IP_FREEBIND : IP_TRANSPARENT
     const isAllowed = this.#setOption(fd, IPPROTO_IP, option, 1)
     // `connect` then picks the port, which has to be unique only for this client and task.
     if (protocol === 'tcp') this.#setOption(fd, IPPROTO_IP, IP_BIND_ADDRESS_NO_PORT, 1)
+
     this.#address.fill(0)
     this.#address[0] = AF_INET
     for (let at = 0; at < 4; at++) this.#address[4 + at] = address >>> (24 - 8 * at)
@@ -343,7 +352,7 @@ export class Sockets {
     return this.#readTcpInfo(fd) ? Number((this.#info[tcpInfo.notSent] ?? 0n) & low32Bits) : 0
   }
 
-  /** Returns null if `fd` is not a TCP socket. */
+  /** Returns a socket's congestion state from `TCP_INFO`, or null if `fd` is not a TCP socket. */
   congestionState(fd: number): CongestionState | null {
     if (!this.#readTcpInfo(fd)) return null
     const mss = (this.#info[tcpInfo.mss] ?? 0n) & low32Bits

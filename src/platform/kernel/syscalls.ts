@@ -48,7 +48,7 @@ function bindSyscalls(binder: NativeBinder) {
   const errno = new Int32Array(view(libc['__errno_location'](), 4))
   const calls = {
     ...libc,
-    /** Null if nothing would reclaim this thread's resources. */
+    /** Records the resources that this thread acquires. Null if nothing would reclaim them. */
     tracker: null as ResourceTracker | null,
     close: (fd: number): number => {
       calls.tracker?.untrackFd(fd)

@@ -9,15 +9,19 @@ const TUNSETIFF = 0x400454can
 const TUNSETOWNER = 0x400454ccn
 const TUNSETOFFLOAD = 0x400454d0n
 const TUNGETIFF = 0x800454d2n
-/** `IFF_TAP | IFF_MULTI_QUEUE | IFF_NO_PI | IFF_VNET_HDR`. */
+/**
+ * The flags with which a TAP queue is attached: `IFF_TAP | IFF_MULTI_QUEUE | IFF_NO_PI |
+ * IFF_VNET_HDR`.
+ */
 const queueFlags = 0x5102
 const IFF_PERSIST = 0x800
 /**
- * `TUN_F_CSUM | TUN_F_TSO4`: one read carries up to 64 KiB of a TCP stream. UDP segmentation stays
- * in the sender's kernel, because a receiver before Linux 6.2 could not write such a frame.
+ * The offloads of a TAP queue, `TUN_F_CSUM | TUN_F_TSO4`, with which one read carries up to 64 KiB
+ * of a TCP stream. UDP segmentation stays in the sender's kernel, because a receiver before Linux
+ * 6.2 could not write such a frame.
  */
 const offloads = 3n
-/** `struct ifreq`: the name, and then the flags. */
+/** The layout of `struct ifreq`: the name, and then the flags. */
 const ifreq = { bytes: 40, nameBytes: 16, flagsIndex: 8 } as const
 
 const getTapCalls = lazyNative((binder) => ({
@@ -56,6 +60,7 @@ export class TapQueue {
     if (process.platform !== 'linux' || tapCalls === null || calls === null) {
       return { code: 'ENOSYS' }
     }
+
     const request = Buffer.alloc(ifreq.bytes)
     request.write(device, 0, ifreq.nameBytes - 1, 'latin1')
     if (tapCalls.if_nametoindex(request) === 0) return { code: 'ENODEV' }
@@ -66,6 +71,7 @@ export class TapQueue {
       calls.close(fd)
       return { code }
     }
+
     const words = new Uint16Array(request.buffer, request.byteOffset)
     words[ifreq.flagsIndex] = queueFlags
     const isAttached =

@@ -11,17 +11,23 @@ import {
   SYS_io_uring_enter,
 } from './uring/opcodes.ts'
 
-/** The kernel assigns the lowest free descriptor, and the process never has this many open. */
+/**
+ * Size of the table of descriptor owners. The kernel assigns the lowest free descriptor, and the
+ * process never has this many open.
+ */
 const maxDescriptors = 2 ** 20
 const maxMappings = 32
 const mappingBytes = 16
 /**
- * The ring record: the count of consumed CQEs, the ring's descriptor, the indexes of its two
- * mappings, two SQ offsets, and four CQ offsets.
+ * Size of a thread's ring record, in 32-bit words: the count of consumed CQEs, the ring's
+ * descriptor, the indexes of its two mappings, two SQ offsets, and four CQ offsets.
  */
 const ringWords = 10
 const cqOffsetsIndex = 6
-/** A thread has at most 65,536 sockets, and the edge bounds its contexts. More would not be tracked. */
+/**
+ * Most OpenSSL sessions and contexts that are tracked for one thread. A thread has at most 65,536
+ * sockets, and the edge bounds its contexts.
+ */
 const maxSessions = 2 ** 17
 const maxContexts = 2 ** 12
 const transferWords = 2
@@ -52,7 +58,7 @@ export class ThreadResources implements ResourceTracker {
   /** The owner id (thread index + 1) of each descriptor, or 0. Shared by all threads. */
   readonly #owners: Uint16Array
   readonly #ownerId: number
-  /** Pairs of address and length. */
+  /** The thread's memory mappings, as pairs of address and length. */
   readonly #mappings: BigUint64Array
   readonly #ring: Int32Array
   readonly #tls: Readonly<Record<TlsObjectType, AddressTable>>
@@ -95,15 +101,16 @@ export class ThreadResources implements ResourceTracker {
   }
 
   /**
-   * Also called when a close or a hand-off is queued, because the number may be reused from then
-   * on.
+   * Records that the thread no longer owns `fd`. It is also called when a close or a hand-off is
+   * queued, because the number may be reused from then on.
    */
   untrackFd(fd: number): void {
     this.#owners[fd] = 0
   }
 
   /**
-   * Call just before Node takes over `fd`. If the thread dies in between, `reclaim` finds it open.
+   * Records that Node is about to take over `fd`. If the thread dies before Node does, `reclaim`
+   * finds the descriptor open.
    */
   transferToNode(fd: number): void {
     this.#transferred.set([BigInt(fd), inodeOf(fd)])
@@ -120,7 +127,8 @@ export class ThreadResources implements ResourceTracker {
   }
 
   /**
-   * Call before freeing. If the thread dies in between, the object leaks but is not freed twice.
+   * Stops tracking an OpenSSL object. Call it before freeing: if the thread dies in between, the
+   * object leaks but is not freed twice.
    */
   untrackTlsObject(type: TlsObjectType, address: bigint): void {
     this.#tls[type].delete(address)
@@ -143,6 +151,7 @@ export class ThreadResources implements ResourceTracker {
   reclaim(calls: Syscalls, sockets: Sockets): OrphanedClient[] {
     this.#recoverTransferred()
     const clients = [...this.#drainCompletions(calls), ...this.#finishUnsubmitted(calls)]
+
     for (const client of this.#untrackAll(this.#ownerId | inTransitFlag)) {
       clients.push({ client, ring: 0 })
     }
@@ -153,6 +162,7 @@ export class ThreadResources implements ResourceTracker {
     }
     // The ring is closed now, so no further client can arrive after this second pass.
     clients.push(...this.#drainCompletions(calls))
+
     for (let at = 0; at < this.#mappings.length; at += 2) {
       const [address = 0n, length = 0n] = this.#mappings.subarray(at, at + 2)
       if (length > 0n) calls.munmap(address, length)
@@ -164,7 +174,10 @@ export class ThreadResources implements ResourceTracker {
     return clients
   }
 
-  /** The number may have been closed and reused meanwhile, so the inode is compared. */
+  /**
+   * Marks the descriptor that was last transferred to Node as in transit, if it is still open. The
+   * number may have been closed and reused meanwhile, so the inode is compared.
+   */
   #recoverTransferred(): void {
     const [fd = 0n, inode = 0n] = this.#transferred
     if (inode !== 0n && inodeOf(Number(fd)) === inode) this.trackInTransit(Number(fd))

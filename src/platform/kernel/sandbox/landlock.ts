@@ -7,10 +7,13 @@ import { keepAcrossExec, rawSyscall, unlessRefused } from './raw-syscall.ts'
 const O_PATH = 0o10_000_000
 const LANDLOCK_CREATE_RULESET_VERSION = 1
 const LANDLOCK_RULE_PATH_BENEATH = 1
-/** `LANDLOCK_SCOPE_ABSTRACT_UNIX_SOCKET | LANDLOCK_SCOPE_SIGNAL`, since ABI 6. */
+/**
+ * The scopes that keep abstract unix sockets and signals inside the sandbox:
+ * `LANDLOCK_SCOPE_ABSTRACT_UNIX_SOCKET | LANDLOCK_SCOPE_SIGNAL`, since ABI 6.
+ */
 const scopes = 3n
 
-/** `LANDLOCK_ACCESS_FS_*`. */
+/** The bits of Landlock's file access rights, `LANDLOCK_ACCESS_FS_*`. */
 const rights = {
   execute: 1n,
   writeFile: 1n << 1n,
@@ -23,7 +26,7 @@ const rights = {
   ioctlDevice: 1n << 15n,
 } as const
 
-/** The only ones that a rule for a single file may have. */
+/** The rights that a rule for a single file may have. The other rights apply only to folders. */
 const fileRights =
   rights.execute | rights.writeFile | rights.readFile | rights.truncate | rights.ioctlDevice
 const read = rights.readFile | rights.readDir
@@ -32,7 +35,7 @@ const rightsByUse = {
   read,
   execute: read | rights.execute,
   device: read | rights.writeFile | rights.ioctlDevice,
-  /** In an empty folder, this allows only `O_TMPFILE`. */
+  /** The rights for files without a name. In an empty folder, they allow only `O_TMPFILE`. */
   unnamed: rights.readFile | rights.writeFile,
   write: read | rights.writeFile | rights.removeFile | rights.makeDir | rights.makeRegular,
   /** Every right up to `TRUNCATE` but `EXECUTE`: each type of file, and `REFER` for links and renames. */
@@ -43,8 +46,8 @@ const rightsByUse = {
 export type AllowedPaths = Readonly<Partial<Record<keyof typeof rightsByUse, readonly string[]>>>
 
 /**
- * Denies every other access to files, and signals and unix sockets where the kernel can. It needs
- * `no_new_privs`.
+ * Limits the calling thread to the `allowed` paths. Where the kernel can, it also denies signals
+ * and unix sockets. It needs `no_new_privs`.
  *
  * @returns The version of Landlock's ABI, or 0 if the kernel has none or refuses the rules.
  */
@@ -71,7 +74,10 @@ function enforce(allowed: AllowedPaths): number {
   return abi
 }
 
-/** ABI 2 added `REFER`, 3 `TRUNCATE`, 5 `IOCTL_DEV` and 9 `RESOLVE_UNIX`. */
+/**
+ * Returns how many file access rights a version of Landlock's ABI has. ABI 2 added `REFER`, 3
+ * `TRUNCATE`, 5 `IOCTL_DEV` and 9 `RESOLVE_UNIX`.
+ */
 const countRights = (abi: number): number => 13 + [2, 3, 5, 9].filter((it) => abi >= it).length
 
 function addRule(ruleset: number, path: string, access: bigint): void {

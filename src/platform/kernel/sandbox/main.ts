@@ -47,7 +47,7 @@ const devices = ['/dev/null', '/dev/urandom']
 const [jobText = '', program, ...words] = process.argv.slice(2)
 const job = JSON.parse(jobText) as ProgramJob
 const { execute = [], hasNetwork = false } = job
-/** The paths of this process for those of the daemon's descriptors. */
+/** Maps the `/proc` path of each descriptor of the daemon to the path of this process's copy. */
 const passed = new Map<string, string>()
 const read = job.read?.map(passDescriptor) ?? []
 const write = job.write?.map(passDescriptor) ?? []
@@ -88,7 +88,9 @@ function isDescriptor(path: string): boolean {
   return /^\/proc\/\d+\/fd\/\d+$/.test(path)
 }
 
-/** Returns the number of a descriptor that the program inherits. */
+/**
+ * Connects to a unix socket, and returns the number of the descriptor, which the program inherits.
+ */
 function connectTo(path: string): string {
   const fd = rawSyscall('socket', AF_UNIX, SOCK_STREAM, 0)
   const address = Buffer.alloc(110)
@@ -103,14 +105,17 @@ function confine(): JobProtections {
   const programs = program === undefined ? [] : filesOf(program)
   const { hostname } = job
   if (hostname !== undefined) unlessRefused(() => takeHostname(hostname))
+
   const hasNamespace = unlessRefused(enterMountNamespace) !== null
   const owner = job.access === 'owner' ? reachingOwner(programs, hasNamespace) : null
   const folders = write.filter((path) => !isDescriptor(path) && existsSync(path))
   const hasMounts = hasNamespace && writeOnlyTo(folders, devices)
+
   const isOwner = owner !== null && unlessRefused(() => changeUser(owner)) !== null
   // A change of the user clears that signal.
   if (isOwner) rawSyscall('prctl', PR_SET_PDEATHSIG, SIGINT)
   limitCapabilities(isOwner ? [] : capabilitiesByAccess[job.access])
+
   // ABI 1 denies every hard link and rename between two folders.
   const canRestrict = job.access !== 'copy' || landlockAbi() >= 2
   const hasLandlock =
@@ -124,20 +129,29 @@ function confine(): JobProtections {
   return { hasFilter: filterProgramSyscalls(hasNetwork), hasLandlock, hasMounts }
 }
 
-/** The new namespace comes first, so that the machine keeps its name. */
+/**
+ * Gives the thread a host name of its own. It first enters a new UTS namespace, so that the machine
+ * keeps its name.
+ */
 function takeHostname(name: string): void {
   rawSyscall('unshare', CLONE_NEWUTS)
   rawSyscall('sethostname', name, Buffer.byteLength(name))
 }
 
-/** A program outside the system's folders, as in `/opt`, may have its libraries beside its `bin`. */
+/**
+ * Returns the paths that are needed to execute a program. A program outside the system's folders,
+ * as in `/opt`, may have its libraries beside its `bin`.
+ */
 function filesOf(path: string): string[] {
   const real = realpathSync(path)
   const libraries = dirname(real).endsWith('/bin') ? [join(real, '../../lib')] : []
   return [path, real, ...libraries].filter((it) => existsSync(it))
 }
 
-/** The client of `socket` is a script of this Node. */
+/**
+ * Returns the shared libraries that this Node has loaded. A job with a `socket` needs them, because
+ * the socket's client is a script of this Node.
+ */
 function nodeLibraries(): string[] {
   return [...new Set(readFileSync('/proc/self/maps', 'utf8').match(/\/.*\.so(?:\.\d+)*$/gm))]
 }
@@ -153,7 +167,10 @@ function networkPaths(): string[] {
   ]
 }
 
-/** Opens the way to the job's files for the owner of its folder. Returns null if that fails. */
+/**
+ * Returns the owner of the job's first writable folder, after making the job's files reachable for
+ * that user through folders that it may not enter. Returns null if that fails.
+ */
 function reachingOwner(programs: readonly string[], hasNamespace: boolean) {
   return unlessRefused(() => {
     const { uid, gid } = statSync(write[0] ?? '/')

@@ -8,13 +8,13 @@ import type { CapabilityName } from './credentials.ts'
  */
 export const capabilitiesByAccess = {
   none: [],
-  /** Reads names and contents. */
+  /** For a job that reads the names and contents of any user's files. */
   list: ['CAP_DAC_READ_SEARCH'],
-  /** Also reads every attribute. */
+  /** For a job that reads names, contents and every extended attribute. */
   read: ['CAP_DAC_READ_SEARCH', 'CAP_SYS_ADMIN'],
-  /** Deletes files, or changes their owner. */
+  /** For a job that deletes files, or changes their owner. */
   change: ['CAP_DAC_OVERRIDE', 'CAP_FOWNER', 'CAP_CHOWN'],
-  /** Writes an exact copy. */
+  /** For a job that writes an exact copy of files. */
   copy: [
     'CAP_DAC_OVERRIDE',
     'CAP_FOWNER',
@@ -24,7 +24,10 @@ export const capabilitiesByAccess = {
     'CAP_SETFCAP',
     'CAP_SYS_ADMIN',
   ],
-  /** Runs as the owner of its first writable folder. It keeps this capability only if it cannot. */
+  /**
+   * For a job that runs as the owner of its first writable folder. It keeps this capability only if
+   * it cannot become that user.
+   */
   owner: ['CAP_DAC_OVERRIDE'],
 } as const satisfies Record<string, readonly CapabilityName[]>
 
@@ -32,19 +35,26 @@ export const capabilitiesByAccess = {
 export interface ProgramJob {
   readonly access: keyof typeof capabilitiesByAccess
   /**
-   * Files and folders. A link is followed, and a missing path is left out. A path of the form
-   * `/proc/DAEMON/fd/N` is replaced in the program's arguments by one that the program can open.
+   * The files and folders that the program may read. A link is followed, and a missing path is left
+   * out. A path of the form `/proc/DAEMON/fd/N` is replaced in the program's arguments by a path
+   * that the program can open.
    */
   readonly read?: readonly string[]
-  /** As `read`. */
+  /** The files and folders that the program may change. Paths are treated as in `read`. */
   readonly write?: readonly string[]
-  /** Further programs that it starts, and their files. */
+  /** Further programs that the program may start, and their files. */
   readonly execute?: readonly string[]
-  /** It may use TCP and UDP, look up names, and read the trusted roots. */
+  /** Whether the program may use TCP and UDP, look up names, and read the trusted roots. */
   readonly hasNetwork?: boolean
-  /** A unix socket, to which it inherits one connection. It can open none itself. */
+  /**
+   * The path of a unix socket, to which the program inherits one connection. The program can open
+   * none itself.
+   */
   readonly socket?: string
-  /** The host name that it sees, of at most 64 bytes. Without `CAP_SYS_ADMIN` it sees the machine's name. */
+  /**
+   * The host name that the program sees, of at most 64 bytes. Without `CAP_SYS_ADMIN` it sees the
+   * machine's name.
+   */
   readonly hostname?: string | undefined
 }
 

@@ -5,7 +5,10 @@ import { assert } from '#mesh/base/assert.ts'
 import { lazyNative } from '../native.ts'
 import { getSyscalls, KernelError } from '../syscalls.ts'
 
-/** The numbers on x86-64 and on arm64, from <asm/unistd.h>. Null: the call does not exist there. */
+/**
+ * The system call numbers on x86-64 and on arm64, from <asm/unistd.h>. Null: the call does not
+ * exist there.
+ */
 const numbers = {
   add_key: [248, 217],
   bpf: [321, 280],

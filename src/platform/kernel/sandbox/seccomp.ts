@@ -3,13 +3,19 @@
 import { addressOf, rawSyscall, syscallNumber, unlessRefused } from './raw-syscall.ts'
 import type { SyscallName } from './raw-syscall.ts'
 
-/** `struct sock_filter`. A jump skips as many instructions as `ifTrue` or `ifFalse` says. */
+/**
+ * One BPF instruction (`struct sock_filter`). A jump skips as many instructions as `ifTrue` or
+ * `ifFalse` says.
+ */
 type Instruction = readonly [code: number, ifTrue: number, ifFalse: number, value: number]
 
 const SECCOMP_SET_MODE_FILTER = 1
-/** Before Linux 5.16, a filter otherwise turns on mitigations that slow down the whole process. */
+/**
+ * Keeps a seccomp filter from changing the mitigation of speculative store bypass. Before Linux
+ * 5.16, a filter otherwise turns on mitigations that slow down the whole process.
+ */
 const SECCOMP_FILTER_FLAG_SPEC_ALLOW = 4
-/** `AUDIT_ARCH_*`. */
+/** The `AUDIT_ARCH_*` value by which seccomp names each of Node's architectures. */
 const auditArchitectures: Readonly<Record<string, number>> = {
   x64: 0xc000_003e,
   arm64: 0xc000_00b7,
@@ -30,12 +36,15 @@ const IPPROTO_TCP = 6
 const IPPROTO_UDP = 17
 const NETLINK_ROUTE = 0
 const CLONE_THREAD = 0x1_0000
-/** Every `CLONE_NEW*`. */
+/** The flags of clone(2) that create a namespace: every `CLONE_NEW*`. */
 const namespaceFlags = 0x7e02_0000
 const TIOCSTI = 0x5412
 const TIOCLINUX = 0x541c
 
-/** They reach into other processes, or open large parts of the kernel without a capability. */
+/**
+ * The system calls that every filter denies. They reach into other processes, or open large parts
+ * of the kernel without a capability.
+ */
 const deniedCalls: readonly SyscallName[] = [
   'add_key',
   'bpf',
@@ -53,7 +62,10 @@ const deniedCalls: readonly SyscallName[] = [
   'userfaultfd',
 ]
 
-/** What else root can do to the whole machine, with the capabilities for files and CAP_SYS_ADMIN. */
+/**
+ * Further system calls that are denied to programs that handle files. With them, root could act on
+ * the whole machine, given the capabilities for files and CAP_SYS_ADMIN.
+ */
 const administrativeCalls: readonly SyscallName[] = [
   ...(['fsconfig', 'fsmount', 'fsopen', 'fspick', 'mount_setattr', 'move_mount'] as const),
   ...(['open_tree', 'pivot_root', 'umount2', 'open_by_handle_at', 'fanotify_init'] as const),
@@ -61,9 +73,15 @@ const administrativeCalls: readonly SyscallName[] = [
   ...(['mq_open', 'mq_unlink', 'msgctl', 'msgrcv', 'msgsnd', 'semctl', 'semop'] as const),
   ...(['semtimedop', 'shmat', 'shmctl', 'syslog', 'io_uring_setup'] as const),
 ]
-/** The number of `open_tree_attr`. Later calls are unknown here, and a program must do without them. */
+/**
+ * The lowest system call number that the filter for programs does not know, which is that of
+ * `open_tree_attr`. Calls from here on fail with `ENOSYS`, and a program must do without them.
+ */
 const firstUnknownCall = 467
-/** `TCGETS`, `TIOCGPGRP`, `TIOCGWINSZ`, `FIONREAD`, `FIONBIO`, `FIONCLEX` and `FIOCLEX`. */
+/**
+ * The ioctls that a confined program may use: `TCGETS`, `TIOCGPGRP`, `TIOCGWINSZ`, `FIONREAD`,
+ * `FIONBIO`, `FIONCLEX` and `FIOCLEX`.
+ */
 const harmlessIoctls = [0x5401, 0x540f, 0x5413, 0x541b, 0x5421, 0x5450, 0x5451]
 
 /** Loads a word of `struct seccomp_data`. */
@@ -83,7 +101,10 @@ const when = (values: readonly number[], ...body: readonly Instruction[]): Instr
   ...body,
 ]
 
-/** Only TCP, UDP and the list of addresses. With CAP_NET_RAW, packet sockets would open too. */
+/**
+ * The rules for socket(2), which allow only TCP, UDP, and netlink for the list of addresses.
+ * Without them, CAP_NET_RAW would open packet sockets too.
+ */
 const socketRules: readonly Instruction[] = [
   loadArgument(0),
   ...when([AF_NETLINK], loadArgument(2), ...when([NETLINK_ROUTE], allow), deny),
@@ -128,7 +149,10 @@ export function filterSyscalls(alsoDenied: readonly SyscallName[]): boolean {
   ])
 }
 
-/** As `filterSyscalls`, for a program that handles files as root and may start others. */
+/**
+ * Installs the seccomp filter of a program that handles files as root and may start other programs.
+ * Otherwise like `filterSyscalls`.
+ */
 export function filterProgramSyscalls(hasNetwork: boolean): boolean {
   // A pair of datagram sockets could send to any path.
   const isStream = [loadArgument(1), and(SOCK_TYPE_MASK), ...when([SOCK_STREAM], allow), deny]
@@ -143,7 +167,12 @@ export function filterProgramSyscalls(hasNetwork: boolean): boolean {
   ])
 }
 
-/** @param firstMissing - Calls from this number on fail with `ENOSYS`. */
+/**
+ * Installs a seccomp filter with `rules` and the rules that all filters share. Returns false if the
+ * kernel refuses it.
+ *
+ * @param firstMissing - Calls from this number on fail with `ENOSYS`.
+ */
 function installFilter(firstMissing: number, rules: readonly Instruction[]): boolean {
   const instructions: Instruction[] = [
     load(4),
@@ -158,12 +187,14 @@ function installFilter(firstMissing: number, rules: readonly Instruction[]): boo
     ...when(calls(...deniedCalls), deny),
     allow,
   ]
+
   const bytes = Buffer.alloc(8 * instructions.length)
   for (const [at, [code, ifTrue, ifFalse, value]] of instructions.entries()) {
     bytes.writeUInt16LE(code, 8 * at)
     bytes.set([ifTrue, ifFalse], 8 * at + 2)
     bytes.writeUInt32LE(value, 8 * at + 4)
   }
+
   const install = (): number => {
     const program = BigUint64Array.of(BigInt(instructions.length), addressOf(bytes))
     return rawSyscall('seccomp', SECCOMP_SET_MODE_FILTER, SECCOMP_FILTER_FLAG_SPEC_ALLOW, program)

@@ -32,9 +32,15 @@ export interface TlsPolicy {
 export interface TlsServerOptions {
   readonly chainPem: string
   readonly keyPem: string
-  /** At most 32 bytes. A session resumes only on a context with the same value. */
+  /**
+   * The context's id for session resumption, of at most 32 bytes. A session resumes only on a
+   * context with the same value.
+   */
   readonly sessionIdContext: string
-  /** Each has a name, an HMAC key and an AES key of 16 bytes, as in `node:tls`. The first encrypts. */
+  /**
+   * The keys of session tickets. Each has a name, an HMAC key and an AES key of 16 bytes, as in
+   * `node:tls`. The first key encrypts.
+   */
   readonly ticketKeys: readonly Buffer[]
   readonly isTls13Only?: boolean
   readonly clientAuth?: ClientAuthOptions
@@ -126,13 +132,14 @@ export class TlsClientContext extends EdgeContext {
 
 const getCallbacks = lazyNative(bindCallbacks)
 const keyPartBytes = 16
-/** OpenSSL copies the selected ALPN protocol from here. */
+/** The buffer from which OpenSSL copies the selected ALPN protocol. */
 const protocolName = Buffer.alloc(255)
 
 function bindCallbacks(binder: NativeBinder) {
   const { ffi } = binder
   const calls = getOpenSsl()
   assert(calls !== null, 'node:ffi is available')
+
   // Fetched once, or OpenSSL would look both up for every ticket.
   const cipher = calls.EVP_CIPHER_fetch(0n, 'AES-128-CBC', 0n)
   const digest = calls.EVP_MD_fetch(0n, 'SHA256', 0n)
@@ -145,6 +152,7 @@ function bindCallbacks(binder: NativeBinder) {
       ffi.setUint8(chosenLength, 0, length)
       return 0
     }),
+
     // OpenSSL's own ticket encryption has only one key, and a format that `node:tls` cannot read.
     // The result is 0 for no ticket, 1 for a valid one, and 2 for one that should be replaced.
     ticketKey: binder.bindCallback(
@@ -156,6 +164,7 @@ function bindCallbacks(binder: NativeBinder) {
         if (key === undefined) return 0
         if (isEncrypting) key.copy(name, 0, 0, keyPartBytes)
         if (isEncrypting && calls.RAND_bytes(iv, keyPartBytes) !== 1) return -1
+
         const hmacKey = calls.address(key, keyPartBytes, keyPartBytes)
         const aesKey = calls.address(key, 2 * keyPartBytes, keyPartBytes)
         const isReady =

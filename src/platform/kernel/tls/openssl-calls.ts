@@ -19,6 +19,8 @@ function bindOpenSsl(binder: NativeBinder) {
   const read = (address: bigint, length: number): Buffer =>
     Buffer.from(ffi.toArrayBuffer(address, length))
   const openssl = binder.bindFunctions('openssl')
+
+  // Sessions and contexts are tracked, so that they are freed even if this thread dies.
   const kernel = getSyscalls()
   const track = (type: TlsObjectType, address: bigint): bigint => {
     kernel?.tracker?.trackTlsObject(type, address)
@@ -28,6 +30,7 @@ function bindOpenSsl(binder: NativeBinder) {
     kernel?.tracker?.untrackTlsObject(type, address)
     openssl[`${type}_free`](address)
   }
+
   // Cached, because the same slabs recur and `getRawPointer` costs more than the OpenSSL call.
   // Most slices start after the headroom, and so need no new BigInt.
   const addresses = new WeakMap<Uint8Array, BufferAddresses>()
@@ -37,6 +40,7 @@ function bindOpenSsl(binder: NativeBinder) {
     addresses.set(bytes, found)
     return found
   }
+
   return {
     ...openssl,
     SSL_CTX_new: (method: bigint): bigint => track('SSL_CTX', openssl.SSL_CTX_new(method)),
@@ -58,11 +62,15 @@ function bindOpenSsl(binder: NativeBinder) {
       if (offset === headroom) return payload
       return offset === 0 ? base : BigInt.asUintN(64, base + BigInt(offset))
     },
-    /** For `SSL_CTX_set_cert_verify_callback`. The caller verifies the peer after the handshake. */
+    /**
+     * A callback for `SSL_CTX_set_cert_verify_callback` that accepts every certificate. The caller
+     * verifies the peer after the handshake.
+     */
     acceptAnyCertificate: binder.bindCallback('verifyCertificate', () => 1),
     /**
-     * For `SSL_CTX_set_alpn_select_cb`. Its last argument points to the supported protocols, as an
-     * ALPN list that is preceded by its length in one byte.
+     * A callback for `SSL_CTX_set_alpn_select_cb` that selects the first offered protocol that is
+     * supported. Its last argument points to the supported protocols, as an ALPN list that is
+     * preceded by its length in one byte.
      */
     selectAlpn: binder.bindCallback(
       'selectProtocol',

@@ -9,7 +9,10 @@ const SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER = 2n
 const SSL_OP_NO_TX_CERTIFICATE_COMPRESSION = 1n << 33n
 const SSL_OP_NO_RX_CERTIFICATE_COMPRESSION = 1n << 34n
 const SSL_VERIFY_PEER = 1
-/** Selects `SSL_CTX_add1_chain_cert`. */
+/**
+ * The argument that makes `SSL_CTRL_CHAIN_CERT` take its own reference, as
+ * `SSL_CTX_add1_chain_cert` does.
+ */
 const addsReference = 1n
 const emptyPassword = Buffer.alloc(1)
 
@@ -20,14 +23,17 @@ export interface TlsOptions {
   readonly keyPem: string
   /** The ALPN protocols that a server accepts. A client offers the first, by default. */
   readonly protocols: readonly string[]
-  /** In order of preference, separated by colons. Default: OpenSSL's. */
+  /** The TLS 1.3 cipher suites in order of preference, separated by colons. Default: OpenSSL's. */
   readonly cipherSuites?: string
 }
 
 /** Owns an `SSL_CTX`. */
 export class SslContext {
   readonly calls: OpenSsl
-  /** Null once freed. Sessions that were created from it remain valid. */
+  /**
+   * The address of the `SSL_CTX`, or null once it is freed. Sessions that were created from it
+   * remain valid.
+   */
   #context: bigint | null
 
   constructor() {
@@ -58,7 +64,11 @@ export class SslContext {
     return this.#context
   }
 
-  /** @throws Error if either is invalid or they do not match. The context is then freed. */
+  /**
+   * Loads the context's certificate chain and private key.
+   *
+   * @throws Error if either is invalid or they do not match. The context is then freed.
+   */
   protected useKeyPair(chainPem: string, keyPem: string): void {
     const { calls, pointer } = this
     forEachCertificate(calls, chainPem, (certificate, index) => {
@@ -131,7 +141,10 @@ function bioOf(calls: OpenSsl, pem: string): bigint {
   return bio
 }
 
-/** OpenSSL reads these buffers in every handshake, so they are never freed. */
+/**
+ * The encoded ALPN lists, by their content. OpenSSL reads these buffers in every handshake, so they
+ * are never freed.
+ */
 const protocolLists = new Map<string, Buffer>()
 
 /** Returns the ALPN list of `protocols` (RFC 7301 §3.1), preceded by its length in one byte. */

@@ -23,7 +23,7 @@ export class TlsSession {
   readonly #calls: OpenSsl
   readonly #readBio: ReadBio
   readonly #writeBio: WriteBio
-  /** Null once it is freed. */
+  /** The address of OpenSSL's `SSL` object, or null once it is freed. */
   #session: bigint | null
 
   /**
@@ -142,7 +142,7 @@ export class TlsSession {
     return Buffer.from(this.#calls.view(name[0] ?? 0n, length[0] ?? 0)).toString('latin1')
   }
 
-  /** After the handshake, such as `TLSv1.3`. */
+  /** The protocol version after the handshake, such as `TLSv1.3`. */
   get version(): string {
     return this.#calls.readString(this.#calls.SSL_get_version(this.#ssl()))
   }
@@ -181,9 +181,10 @@ export class TlsSession {
   }
 
   /**
-   * Node shares this thread's error queue, and with any entry in it `SSL_get_error` reports a failure.
-   * So the queue is emptied first, and the session's own state decides. Clearing it before each read
-   * instead would cost a call for every request.
+   * Sets `error` or `hasCloseNotify` after a failed call, unless OpenSSL only needs more input.
+   * Node shares this thread's error queue, and with any entry in it `SSL_get_error` reports a
+   * failure. So the queue is emptied first, and the session's own state decides. Clearing it before
+   * each read instead would cost a call for every request.
    */
   #recordError(session: bigint, result: number): void {
     const calls = this.#calls
@@ -261,7 +262,10 @@ function bufMemOf(calls: OpenSsl, bio: bigint): ArrayBuffer {
  * which may also happen during a read.
  */
 class WriteBio {
-  /** The session takes ownership and frees it. This object must not be used after that. */
+  /**
+   * The address of the BIO. The session takes ownership and frees it. This object must not be used
+   * after that.
+   */
   readonly bio: bigint
   readonly #calls: OpenSsl
   readonly #words: Int32Array
@@ -293,7 +297,10 @@ class WriteBio {
  * Writing to an ordinary memory BIO would cost a call, a `memset` and a copy.
  */
 class ReadBio {
-  /** The session takes ownership and frees it. This object must not be used after that. */
+  /**
+   * The address of the BIO. The session takes ownership and frees it. This object must not be used
+   * after that.
+   */
   readonly bio: bigint
   readonly #calls: OpenSsl
   readonly #words: Int32Array

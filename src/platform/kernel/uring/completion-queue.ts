@@ -15,7 +15,10 @@ export const opKind = {
   ignored: 10,
 } as const
 
-/** Each round drains a full queue. 64 of them hold more CQEs than a process has descriptors. */
+/**
+ * Most rounds of `drainClients`. Each round drains a full queue, and 64 queues hold more CQEs than
+ * a process has descriptors.
+ */
 const maxDrainRounds = 64
 
 /**
@@ -28,7 +31,9 @@ export interface CqOffsets {
   readonly cqes: number
 }
 
-/** Adds the word offsets of the submission queue's head and tail. */
+/**
+ * The word offsets of the completion queue's fields, and of the submission queue's head and tail.
+ */
 export interface RingOffsets extends CqOffsets {
   readonly sqHead: number
   readonly sqTail: number

@@ -13,7 +13,10 @@ import { KernelError, O_NONBLOCK_CLOEXEC, type Syscalls } from '../syscalls.ts'
 export class EventfdWaker {
   readonly fd: number
   readonly #socket: Socket
-  /** Undefined until the first wake-up. Null if it was not found. */
+  /**
+   * The descriptor of libuv's epoll instance. Undefined until the first wake-up. Null if it was not
+   * found.
+   */
   #epollFd: number | null | undefined
 
   constructor(calls: Syscalls, onWake: () => void) {

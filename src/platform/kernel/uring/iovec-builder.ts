@@ -21,7 +21,7 @@ export class IovecBuilder {
   readonly #words: Int32Array
   /** The word offset of the next `msghdr`. */
   #at = 0
-  /** A single slice is sent by its address and needs no iovec. */
+  /** The address of the first slice. A single slice is sent by its address and needs no iovec. */
   #firstAddress = 0
 
   constructor(calls: Syscalls, arena: Arena) {

@@ -15,7 +15,10 @@ export const IORING_OP_SEND = 26
 export const IORING_OP_RECV = 27
 export const IORING_OP_MSG_RING = 40
 
-/** The rings of a confined process allow no other operation. */
+/**
+ * Every io_uring operation that `Ring` uses. The rings of a confined process allow no other
+ * operation.
+ */
 export const usedOpcodes = [
   IORING_OP_POLL_ADD,
   IORING_OP_SENDMSG,
@@ -39,14 +42,17 @@ export const IORING_RECVSEND_POLL_FIRST = 1 << 16
 export const IORING_ACCEPT_MULTISHOT = 1 << 16
 export const IORING_RECV_MULTISHOT = 1 << 17
 
-/** Goes into the `len` field of a poll. */
+/** Makes a poll multishot. The flag goes into the `len` field of the SQE. */
 export const IORING_POLL_ADD_MULTI = 1
 export const POLLIN = 1
 export const POLLOUT = 4
 /** The peer has half-closed. io_uring reports this even if the poll did not ask for it. */
 export const POLLRDHUP = 0x2000
 
-/** `MSG_DONTWAIT | MSG_NOSIGNAL | MSG_WAITALL`. A partial send counts as failed and posts a CQE. */
+/**
+ * The flags of every send: `MSG_DONTWAIT | MSG_NOSIGNAL | MSG_WAITALL`. A partial send counts as
+ * failed and posts a CQE.
+ */
 export const sendFlags = 0x4140
 export const MSG_EOR = 0x80
 export const MSG_MORE = 0x8000

@@ -4,7 +4,7 @@ import type { Syscalls } from '../syscalls.ts'
 
 /** The maximum number of small slabs that the kernel holds for receiving. A power of two. */
 export const providedSmallSlabs = 256
-/** The same limit for large slabs. */
+/** The maximum number of large slabs that the kernel holds for receiving. A power of two. */
 export const providedLargeSlabs = 8
 /** The buffer group id (`bgid`) of the small slabs. */
 export const smallGroup = 0
@@ -19,7 +19,7 @@ export class ProvidedBufferRing {
   readonly address: bigint
   /** The capacity of the ring. */
   readonly count: number
-  /** `smallGroup` or `largeGroup`. */
+  /** The buffer group id: `smallGroup` or `largeGroup`. */
   readonly group: number
   readonly #arena: Arena
   readonly #entries: Int32Array

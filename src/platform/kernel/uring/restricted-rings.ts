@@ -20,7 +20,7 @@ const IORING_RESTRICTION_REGISTER_OP = 0
 const IORING_RESTRICTION_SQE_OP = 1
 const IORING_RESTRICTION_SQE_FLAGS_ALLOWED = 2
 
-/** Each is a `struct io_uring_restriction`. */
+/** What a restricted ring allows. Each item has the fields of a `struct io_uring_restriction`. */
 const restrictions = [
   [IORING_RESTRICTION_REGISTER_OP, IORING_REGISTER_EVENTFD],
   [IORING_RESTRICTION_REGISTER_OP, IORING_REGISTER_PBUF_RING],

@@ -22,9 +22,9 @@ export interface KernelInfo {
 const sysctlName = 'kernel.io_uring_disabled'
 const minMajor = 6
 const minMinor = 1
-/** Exempts a process from `io_uring_disabled=1`. */
+/** The bit of the capability that exempts a process from `io_uring_disabled=1`. */
 const CAP_SYS_ADMIN = 21n
-/** Exempts a process from RLIMIT_MEMLOCK. */
+/** The bit of the capability that exempts a process from RLIMIT_MEMLOCK. */
 const CAP_IPC_LOCK = 14n
 
 /** Tests whether io_uring works here. Returns null if it does, or else the reason, for the log. */

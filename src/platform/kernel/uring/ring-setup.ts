@@ -15,15 +15,18 @@ export const sqEntries = 4096
 /** The size of the completion queue. */
 export const cqEntries = 16_384
 /**
- * `IORING_SETUP_` CQSIZE, SUBMIT_ALL, COOP_TASKRUN and SINGLE_ISSUER. DEFER_TASKRUN is not used:
- * with it, newer kernels signal the eventfd 15 ms late while the thread sleeps in Node's event
- * loop.
+ * The flags with which a ring is created: `IORING_SETUP_` CQSIZE, SUBMIT_ALL, COOP_TASKRUN and
+ * SINGLE_ISSUER. DEFER_TASKRUN is not used: with it, newer kernels signal the eventfd 15 ms late
+ * while the thread sleeps in Node's event loop.
  */
 const setupFlags = (1 << 3) | (1 << 7) | (1 << 8) | (1 << 12)
 const IORING_SETUP_NO_SQARRAY = 1 << 16
 const IORING_REGISTER_ENABLE_RINGS = 12
 const EINVAL = 22
-/** Stands for prepared rings that are used up. `io_uring_setup` never returns it. */
+/**
+ * The errno that is reported when the prepared rings are used up. `io_uring_setup` never returns
+ * it.
+ */
 const ENOSPC = 28
 const IORING_OFF_SQ_RING = 0n
 const IORING_OFF_SQES = 0x1000_0000n
@@ -57,6 +60,7 @@ export function setUpRing(calls: Syscalls): RingMemory {
   const param = (index: number): number => params[index] ?? 0
   const entryCount = param(0)
   const completionCount = param(1)
+
   // Word offsets of `sq_off` and `cq_off` in `struct io_uring_params`.
   const sqOff = 10
   const cqOff = 20
@@ -64,6 +68,7 @@ export function setUpRing(calls: Syscalls): RingMemory {
   // The SQ index array follows the CQEs.
   const arrayEnd = hasArray ? param(sqOff + 6) + entryCount * 4 : 0
   const length = Math.max(param(cqOff + 5) + completionCount * 16, arrayEnd)
+
   const shared = { flags: MAP_SHARED_POPULATE, fd }
   const ring = mapMemory(calls, { ...shared, length, offset: IORING_OFF_SQ_RING })
   const sqes = mapMemory(calls, { ...shared, length: entryCount * 64, offset: IORING_OFF_SQES })
@@ -72,6 +77,7 @@ export function setUpRing(calls: Syscalls): RingMemory {
     const array = param(sqOff + 6) >> 2
     for (let index = 0; index < entryCount; index++) words[array + index] = index
   }
+
   const offsets = {
     cqHead: param(cqOff) >> 2,
     cqTail: param(cqOff + 1) >> 2,
@@ -82,6 +88,7 @@ export function setUpRing(calls: Syscalls): RingMemory {
   }
   const mapped = { queues: ring.address, sqes: sqes.address }
   const cqHead = calls.tracker?.trackRing(fd, mapped, offsets) ?? new Int32Array(1)
+
   return {
     fd,
     words,

@@ -35,7 +35,10 @@ import { largeGroup, ProvidedBufferRing, smallGroup } from './provided-buffer-ri
 import { releaseRingMemory, setUpRing, sqEntries, type RingMemory } from './ring-setup.ts'
 import { WaitPolicy } from './wait-policy.ts'
 
-/** The kernel holds CQEs that did not fit the queue, until the next `io_uring_enter`. */
+/**
+ * The flag by which the kernel shows that it holds CQEs that did not fit the queue, until the next
+ * `io_uring_enter`.
+ */
 const IORING_SQ_CQ_OVERFLOW = 2
 const IORING_CQ_EVENTFD_DISABLED = 1
 const IORING_CQE_F_BUFFER = 1
@@ -46,7 +49,10 @@ const IORING_CQE_F_SOCK_NONEMPTY = 4
 const largeSendBytes = 96 * 1024
 const slotMask = 2 ** 20 - 1
 
-/** EINTR, EAGAIN and EBUSY. The remaining SQEs are submitted by the next call. */
+/**
+ * The errors of `io_uring_enter` that are ignored: EINTR, EAGAIN and EBUSY. The remaining SQEs are
+ * submitted by the next call.
+ */
 const transientErrnos: readonly number[] = [4, 11, 16]
 
 /** The socket of an operation. `slot` (below 2 ** 20) and `generation` return in the CQE. */
@@ -68,8 +74,9 @@ export interface RecvTarget extends OpTarget {
 export type NextIteration = 'now' | 'after-node' | 'when-woken'
 
 /**
- * Work after a long rest is usually a single PING. Waiting for more would wake the thread twice in vain,
- * so the ring does not wait in its first iterations.
+ * After the ring has been idle for `minMs`, its first `runs` iterations do not wait for CQEs. Work
+ * after a long rest is usually a single PING, and waiting for more would wake the thread twice in
+ * vain.
  */
 const afterRest = { minMs: 50, runs: 8 } as const
 
@@ -116,6 +123,7 @@ export class Ring {
     this.#memory = setUpRing(calls)
     this.#words = this.#memory.words
     this.#sqes = this.#memory.sqes
+
     this.arena = new Arena(calls, slabs)
     this.iovecs = new IovecBuilder(calls, this.arena)
     this.#smallBuffers = new ProvidedBufferRing(calls, this.arena, smallGroup)
@@ -123,6 +131,7 @@ export class Ring {
     const scratch = mapAnonymous(calls, 4096)
     this.#registerBuffers(this.#smallBuffers, scratch)
     this.#registerBuffers(this.#largeBuffers, scratch)
+
     this.#waker = new EventfdWaker(calls, () => events.onWake())
     new Int32Array(scratch.buffer, 0, 1)[0] = this.#waker.fd
     this.#register(IORING_REGISTER_EVENTFD, scratch.address)
@@ -233,12 +242,14 @@ export class Ring {
     if (isBrief) this.#briefRuns -= 1
     const isWatching = this.#isActive && !isBrief && this.#watchNode()
     this.#enter(isWatching && mayWait ? 1 : 0)
+
     if (this.#reap() + queued > 0) {
       this.#hasWorked = true
       this.#setActive(true)
       // Node runs at once if it has I/O events, and after each tick for its timers.
       return isWatching && this.#isTicking && this.#isNodeWatched ? 'now' : 'after-node'
     }
+
     if (!this.#isActive) return 'when-woken'
     if (isWatching && (this.#isTicking || this.#hasWorked)) {
       if (!this.#isTicking) this.#hasWorked = false
@@ -353,6 +364,7 @@ export class Ring {
     const flags = words[at + 3] ?? 0
     const slot = tag & slotMask
     const kind = tag >>> 20
+
     if (kind === opKind.send) return this.#events.onSent(slot, generation, result)
     const hasMore = (flags & IORING_CQE_F_MORE) !== 0
     if (hasMore && (kind === opKind.writable || kind === opKind.ready)) {
@@ -365,6 +377,7 @@ export class Ring {
     if (kind === opKind.handoff) return this.#events.onHandoff(result, true)
     // The target ring no longer exists.
     if (kind === opKind.handoffFailed) return this.#events.onHandoff(generation, false)
+
     completion.result = result
     completion.hasMore = hasMore
     completion.hasPendingData = (flags & IORING_CQE_F_SOCK_NONEMPTY) !== 0
@@ -444,10 +457,11 @@ export interface Completion {
 
 /** Receives a ring's completions. `slot` and `generation` come from the operation's `OpTarget`. */
 export interface RingEvents {
-  /** `generation` identifies the listener. */
+  /** Reports the result of an accept. `generation` identifies the listener. */
   onAccepted(generation: number, completion: Completion): void
   /**
-   * A client from another ring, already counted for this one, or a client whose hand-off failed.
+   * Delivers a client socket that another ring has handed off and already counted for this ring, or
+   * a client whose hand-off from this ring failed.
    */
   onHandoff(fd: number, isCounted: boolean): void
   onReceived(slot: number, generation: number, completion: Completion): void
@@ -455,7 +469,10 @@ export interface RingEvents {
   onSent(slot: number, generation: number, result: number): void
   onWritable(slot: number, generation: number, result: number): void
   onReady(slot: number, generation: number): void
-  /** `generation` identifies the TAP queue. It is also called for a cancelled poll. */
+  /**
+   * Reports that the TAP queue that `generation` identifies is readable. It is also called for a
+   * cancelled poll.
+   */
   onTapReadable(generation: number): void
   /** CQEs are waiting: call `Ring.runOnce`. */
   onWake(): void

@@ -7,10 +7,14 @@ import { hasForeignSeccompFilter, readThreadStatus, type Syscalls } from '../sys
  */
 const tickNs = 4_000_000n
 /**
- * The longer tick after a busy one, because a pass of Node's loop costs as much as a few requests.
+ * The number of completions from which a tick counts as busy, and the longer tick that then
+ * follows. A pass of Node's loop costs as much as a few requests.
  */
 const busy = { completions: 16, tickNs: 20_000_000n } as const
-/** The threshold for a tick in which work queued up. A single client never reaches it. */
+/**
+ * The completions in a tick, in all and for each iteration, from which the load counts as high,
+ * because work has queued up. A single client never reaches them.
+ */
 const highLoad = { completions: 64, perIteration: 3 } as const
 const timespecBytes = 16
 /** SCHED_OTHER and SCHED_BATCH of sched(7). */
