@@ -50,6 +50,7 @@ export async function findCandidates(
     return matching(values.map((value) => ({ value: prefix + value, description: '' })))
   }
 
+  // The value of a flag, as the next word or after `--flag=`.
   const [, assignment = '', flag = ''] = /^((--[^=]+)=)/.exec(word) ?? []
   const option = pending ?? findOption(command, flag)
   if (option !== undefined) {
@@ -57,6 +58,8 @@ export async function findCandidates(
     const listed = /^[\w-]+(?:\|[\w-]+)+$/.test(placeholder) ? placeholder.split('|') : undefined
     return valuesOf(placeholder, option.argChoices ?? listed, pending ? '' : assignment)
   }
+
+  // The name of a flag or of a subcommand.
   const help = command.createHelp()
   if (word.startsWith('-')) {
     return matching(
@@ -72,6 +75,8 @@ export async function findCandidates(
         .map((each) => ({ value: each.name(), description: help.subcommandDescription(each) })),
     )
   }
+
+  // A positional argument.
   const last = command.registeredArguments.at(-1)
   const argument = command.registeredArguments[argumentCount] ?? (last?.variadic ? last : undefined)
   const isNewName = argumentCount === 0 && creatingCommands.includes(command.name())
@@ -104,7 +109,10 @@ function walk(program: Command, words: readonly string[]): LinePosition {
   return { command, argumentCount, pending, flags }
 }
 
-/** Searches the command and then those above it, which have the global flags. */
+/**
+ * Finds a flag by its long or short name, in the command and then in its parents, which have the
+ * global flags.
+ */
 function findOption(command: Command | null, flag: string): Option | undefined {
   if (command === null) return undefined
   const option = command.options.find(({ long, short }) => flag === long || flag === short)

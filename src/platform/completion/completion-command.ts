@@ -5,7 +5,10 @@
 import { Argument, type Command } from 'commander'
 import { findCandidates, type NameLister } from './candidates.ts'
 
-/** Each returns the script of one shell for the program with this name. */
+/**
+ * For each shell, a function that returns the completion script for the program with the given
+ * name.
+ */
 export const completionScripts = {
   bash: (name: string) => `# bash completion for ${name}
 _${name}() {

@@ -3,7 +3,10 @@
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 
-/** Well below V8's limit. */
+/**
+ * Bytes passed on between two collections of the young generation. Well below the 64 MB at which V8
+ * marks the whole heap.
+ */
 const collectEveryBytes = 4 * 2 ** 20
 
 let bytesSinceCollection = 0
@@ -21,7 +24,10 @@ export function countBufferGarbage(bytes: number): void {
   collect({ type: 'minor' })
 }
 
-/** The flag is set only briefly, because it invalidates the code cache of Node's own modules. */
+/**
+ * Returns V8's `gc` function. `--expose-gc` is set only briefly, because it invalidates the code
+ * cache of Node's own modules.
+ */
 function exposeCollector(): NodeJS.GCFunction {
   setFlagsFromString('--expose-gc')
   const collector = runInNewContext('gc') as NodeJS.GCFunction

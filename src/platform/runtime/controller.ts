@@ -8,7 +8,7 @@ import { SerialLoop } from './serial-loop.ts'
 
 /** Names a controller, and says when it runs a pass. */
 export interface ControllerSpec {
-  /** Completes "cannot reconcile" in the log. */
+  /** What the controller reconciles. It follows "cannot reconcile" in the log. */
   readonly name: string
   /** The kinds of catalog objects whose change starts a pass, as a list or as a predicate. */
   readonly kinds: readonly string[] | ((kind: string) => boolean)
@@ -28,9 +28,15 @@ export interface ControllerDeps extends DriverDeps {
 
 const firstRetryMs = 100
 const maxFaultRetryMs = 2000
-/** A bug usually recurs, and a pass that starts from nothing may be expensive. */
+/**
+ * Upper bound of the back-off after a pass has failed with a bug. Long, because a bug usually
+ * recurs, and a pass that starts from nothing may be expensive.
+ */
 const maxBugRetryMs = 30_000
-/** Single faults are normal, for example when the leader changes or two writes conflict. */
+/**
+ * Failed passes in a row after which the failure counts as persistent, and is reported. Single
+ * faults are normal, for example when the leader changes or two writes conflict.
+ */
 const maxQuietFailures = 3
 
 const failing = new Set<Controller>()
@@ -56,7 +62,7 @@ export class Controller implements Disposable {
   /** The number of passes in a row that have thrown. */
   #failures = 0
 
-  /** The first pass begins after the constructor has returned. */
+  /** Starts the controller. The first pass begins after the constructor has returned. */
   constructor(spec: ControllerSpec & { readonly pass: ControllerPass }, deps: ControllerDeps) {
     const { name, kinds, resyncMs, minIntervalMs = 0, pass } = spec
     this.name = name

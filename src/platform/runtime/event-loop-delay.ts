@@ -20,6 +20,7 @@ export function watchEventLoopDelay(clock: Clock, subscribe = onTimerDelay): Eve
   const history = Array.from({ length: historySeconds }, () => ({ second: 0, delayMs: 0 }))
   const currentSecond = (): number => Math.floor(clock.monotonicMs() / 1000)
   let maxDelayMs = 0
+
   const stop = subscribe((delayMs) => {
     maxDelayMs = Math.max(maxDelayMs, delayMs)
     const second = currentSecond()
@@ -28,6 +29,7 @@ export function watchEventLoopDelay(clock: Clock, subscribe = onTimerDelay): Eve
     slot.delayMs = slot.second === second ? Math.max(slot.delayMs, delayMs) : delayMs
     slot.second = second
   })
+
   return {
     sample() {
       const delayMs = maxDelayMs

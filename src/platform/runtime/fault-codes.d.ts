@@ -5,7 +5,7 @@ import '#mesh/base/mesh-error.ts'
 declare module '#mesh/base/mesh-error.ts' {
   interface FaultAreas {
     readonly acme: 'failed'
-    /** Only in error responses. */
+    /** The codes of the HTTP API's own errors. They appear only in error responses. */
     readonly api:
       | 'bad-request'
       | 'bug'

@@ -6,7 +6,7 @@ import { ifExists } from '#mesh/storage/fs-disk.ts'
 /** One route. Unlike `os.networkInterfaces`, routes also show the bridges that have no carrier. */
 export interface HostRoute {
   readonly device: string
-  /** CIDR. */
+  /** The destination network, as CIDR. */
   readonly destination: string
   /** The next hop. Absent if the destination is on the link. */
   readonly router?: string
@@ -32,7 +32,10 @@ export async function readPolicyRoutes(ignoredTable?: number): Promise<string[]>
     })
 }
 
-/** Without the file, as on other systems than Linux, there are no routes. */
+/**
+ * Reads a file under `/proc`. A missing file, as on other systems than Linux, reads as empty and so
+ * has no routes.
+ */
 const readProcFile = async (path: string): Promise<string> =>
   (await ifExists(readFile(path, 'latin1'))) ?? ''
 

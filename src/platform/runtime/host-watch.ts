@@ -3,12 +3,19 @@
 import type { Clock } from '#mesh/base/clock.ts'
 import { findAttribute, openNetlink, type NetlinkMessage } from '../kernel/netlink.ts'
 
-/** `addresses` includes the links. `routes` are those of IPv4, with their policy rules. */
+/**
+ * A part of the host's network configuration that can be watched. `addresses` includes the links.
+ * `routes` are those of IPv4, with their policy rules.
+ */
 export type HostTopic = 'addresses' | 'routes' | 'nftables'
 
 /** Receives the events of the kernel. */
 export interface HostListener {
-  /** @param isChange - False for an event that needs no check, such as the renewal of an address. */
+  /**
+   * Called for each event of the kernel.
+   *
+   * @param isChange - False for an event that needs no check, such as the renewal of an address.
+   */
   onEvent(isChange: boolean): void
   /** Events were lost, and no more may follow. */
   onLost(): void
@@ -17,7 +24,10 @@ export interface HostListener {
 /** Starts a subscription. Returns null if events are not available. */
 export type HostEvents = (listener: HostListener) => Disposable | null
 
-/** The `RTNLGRP_*` of the links, the addresses of both families, IPv4 routes and IPv4 rules. */
+/**
+ * The netlink multicast groups (`RTNLGRP_*`) of each topic: the links and the addresses of both
+ * families, or IPv4 routes and IPv4 rules.
+ */
 const routeGroups = { addresses: [1, 5, 9], routes: [7, 8], nftables: [] } as const
 const NFNLGRP_NFTABLES = 7
 const RTM_NEWLINK = 16
@@ -28,11 +38,17 @@ const IFA_ADDRESS = 1
 /** The sizes of `struct ifinfomsg` and `struct ifaddrmsg`. */
 const linkHeaderBytes = 16
 const addressHeaderBytes = 8
-/** `NFT_MSG_NEWSETELEM`, `NFT_MSG_DELSETELEM` and `NFT_MSG_NEWGEN`. Tools that ban addresses send many. */
+/**
+ * The nftables events that cause no check: `NFT_MSG_NEWSETELEM`, `NFT_MSG_DELSETELEM` and
+ * `NFT_MSG_NEWGEN`. Tools that ban addresses send many of them.
+ */
 const ignoredNftMessages = [12, 14, 15]
 const maxKnownAddresses = 1024
 
-/** The events of this network namespace. Those of nftables need CAP_NET_ADMIN. */
+/**
+ * Returns a source of the kernel's events on `topics` in this network namespace. The events of
+ * nftables need CAP_NET_ADMIN.
+ */
 export const hostEvents =
   (...topics: readonly HostTopic[]): HostEvents =>
   (listener) => {
@@ -57,7 +73,8 @@ export const hostEvents =
   }
 
 /**
- * Wi-Fi reports each scan as a new link, and a lease or a router advertisement each renewal as a new address.
+ * Whether an rtnetlink message reports a real change. Wi-Fi reports each scan as a new link, and a
+ * lease or a router advertisement each renewal as a new address.
  *
  * @param known - The addresses that were reported since the last removal of one. It is updated.
  */
@@ -74,9 +91,15 @@ function isRoutingChange({ type, payload }: NetlinkMessage, known: Set<string>):
   return isNew
 }
 
-/** A program usually makes several changes in a row, and one check should see them all. */
+/**
+ * Least delay from an event to its check. A program usually makes several changes in a row, and one
+ * check should see them all.
+ */
 const settleMs = 100
-/** The safety net, for a change that the kernel does not report. */
+/**
+ * Interval of the check while no event arrives. It is the safety net for a change that the kernel
+ * does not report.
+ */
 const resyncMs = 300_000
 /** Beyond this many events between two checks, the rest is not read. */
 const maxEvents = 4096
@@ -98,7 +121,9 @@ export class HostWatch implements Disposable {
   #cancelTimer = (): void => {}
   #isClosed = false
 
-  /** The caller looks at the host after this call, which counts as the first check. */
+  /**
+   * Starts watching. The caller looks at the host after this call, which counts as the first check.
+   */
   constructor(clock: Clock, events: HostEvents, periodMs: number, check: () => void) {
     this.#clock = clock
     this.#events = events
@@ -132,7 +157,10 @@ export class HostWatch implements Disposable {
     this.#schedule(this.#checkedAtMs + (this.#subscription === null ? this.#periodMs : resyncMs))
   }
 
-  /** The next check covers all events until then, and a new subscription precedes it. */
+  /**
+   * Stops reading events, and requests a check. That check covers all events until then, and a new
+   * subscription precedes it.
+   */
   #unsubscribe(): void {
     this.#subscription?.[Symbol.dispose]()
     this.#subscription = null

@@ -7,9 +7,15 @@ const periodMs = 10_000
 const maxIdleShare = 0.04
 /** After a collection, the next one is due when the process has grown by this much. */
 const minGrowthBytes = 8 * 2 ** 20
-/** It then also waits for this many idle periods, so that light traffic rarely meets the pause. */
+/**
+ * Idle periods in a row that each collection after the first waits for, so that light traffic
+ * rarely meets the pause.
+ */
 const defaultQuietPeriods = 30
-/** A larger heap is left to V8, because collecting it in one go would block the thread too long. */
+/**
+ * Largest heap that is compacted while the thread is idle. A larger heap is left to V8, because
+ * collecting it in one go would block the thread too long.
+ */
 const maxHeapBytes = 32 * 2 ** 20
 
 /** The thread whose memory `releaseMemoryWhenIdle` releases. */
@@ -73,6 +79,7 @@ export function releaseMemoryWhenIdle(
     idlePeriods = usedMs > maxIdleShare * periodMs ? 0 : idlePeriods + 1
     if (idlePeriods < neededPeriods || bytes < leastBytes + minGrowthBytes) return
     if (thread.heapBytes() > maxHeapBytes) return
+
     leastBytes = Infinity
     idlePeriods = 0
     neededPeriods = quietPeriods

@@ -52,6 +52,7 @@ export async function resolveWith(
     isIP(address) !== 0 && names.includes(host.toLowerCase()) ? address : [],
   )
   if (listed.length > 0) return listed
+
   const settings = linesOf(files.resolvConf)
   const servers = settings.flatMap(([key, server = '']) =>
     key === 'nameserver' && isIP(server) !== 0 ? server : [],
@@ -61,6 +62,7 @@ export async function resolveWith(
   const resolver = new Resolver({ timeout: 5000, tries: 2 })
   const withPort = (ip: string): string => (isIP(ip) === 6 ? `[${ip}]:${port}` : `${ip}:${port}`)
   resolver.setServers((servers.length > 0 ? servers : ['127.0.0.1']).map(withPort))
+
   for (const name of host.includes('.') ? [host, ...searched] : [...searched, host]) {
     const results = await Promise.allSettled([resolver.resolve4(name), resolver.resolve6(name)])
     const found = results.flatMap((result) => (result.status === 'fulfilled' ? result.value : []))

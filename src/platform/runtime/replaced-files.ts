@@ -2,14 +2,18 @@
 import { readFileSync } from 'node:fs'
 import { orNull } from '#mesh/base/mesh-error.ts'
 
-/** A private mapping of a file without a name, in `/proc/PID/maps` (proc_pid_maps(5)). */
+/**
+ * Matches a private mapping of a deleted file in `/proc/PID/maps` (proc_pid_maps(5)), and captures
+ * its path.
+ */
 const deletedMapping = /^\S+ ...p \S+ \S+ [1-9]\d* +(\/.*) \(deleted\)$/gm
 /** Anonymous memory that the kernel shows as a deleted file. */
 const anonymous = /^\/(?:memfd:|dev\/|SYSV|anon_hugepage|\[)/
 const maxFiles = 16
 
 /**
- * Lists the paths of the first 16 such files. needrestart(1) looks for the same.
+ * Lists up to 16 programs and libraries that a process still maps although they were deleted or
+ * replaced. needrestart(1) looks for the same.
  *
  * @returns Null if the process has ended, or if its mappings may not be read.
  */

@@ -3,8 +3,9 @@ import type { Clock } from '#mesh/base/clock.ts'
 const maxPeriodMs = 300_000
 
 /**
- * The safety net of a loop that follows events. An event is most likely lost among others, so its
- * period is short after each `reset`, and doubles up to five minutes while nothing happens.
+ * Calls an action periodically, as the safety net of a loop that follows events. An event is most
+ * likely lost among other events, so the period is short after each `reset`, and doubles up to five
+ * minutes while nothing happens.
  */
 export class ResyncTimer implements Disposable {
   readonly #clock: Clock
@@ -16,7 +17,7 @@ export class ResyncTimer implements Disposable {
   #cancel = (): void => {}
   #isClosed = false
 
-  /** The first call of `action` comes after `minPeriodMs`. */
+  /** Starts the timer. The first call of `action` comes after `minPeriodMs`. */
   constructor(clock: Clock, minPeriodMs: number, action: () => void) {
     this.#clock = clock
     this.#minPeriodMs = minPeriodMs

@@ -13,7 +13,7 @@ import { systemClock } from './system-clock.ts'
 
 /** How to run a program. */
 export interface ProgramOptions {
-  /** Its variables besides `PATH` and `LC_ALL=C`. It inherits no others. */
+  /** The program's environment variables besides `PATH` and `LC_ALL=C`. It inherits no others. */
   readonly env?: Readonly<Record<string, string>> | undefined
   readonly cwd?: string | undefined
   readonly timeoutMs?: number
@@ -38,11 +38,14 @@ export interface ProgramOptions {
 
 /** How a program ended. */
 export interface ProgramExit {
-  /** Null if it did not start, was stopped, or was ended by a signal. */
+  /** The exit code. Null if the program did not start, was stopped, or was ended by a signal. */
   readonly code: number | null
-  /** Why it did not run to its own end. Null if it did. */
+  /** Why the program did not run to its own end. Null if it did. */
   readonly cause: 'missing' | 'not-started' | 'timeout' | 'output-limit' | 'aborted' | null
-  /** Such as `ended with 1` or `ended with SIGKILL`. */
+  /**
+   * How the program ended, as a phrase for messages, such as `ended with 1` or
+   * `ended with SIGKILL`.
+   */
   readonly ending: string
   readonly output: Buffer
   /** The first and the last 8 KiB of its error output, or the reason why it did not start. */
@@ -50,7 +53,10 @@ export interface ProgramExit {
 }
 
 const keptErrorLength = 8192
-/** After SIGINT, restic needs time to remove its lock from the repository. */
+/**
+ * Time from SIGINT to SIGKILL when a program is stopped. restic needs it to remove its lock from
+ * the repository.
+ */
 const killDelayMs = 5000
 const probeTimeoutMs = 5000
 
@@ -91,7 +97,10 @@ function launcherFor(job: ProgramJob | undefined): string[] {
   return [process.execPath, '--no-warnings', entryScripts.programLauncher, JSON.stringify(job)]
 }
 
-/** Without the cache, the launcher of a checkout needs three times as long. */
+/**
+ * Returns the environment that passes Node's compile cache on to the launcher. Without the cache,
+ * the launcher of a checkout needs three times as long.
+ */
 function launcherVariables(): Record<string, string> {
   const cache = process.env['NODE_COMPILE_CACHE']
   return cache === undefined ? {} : { NODE_COMPILE_CACHE: cache }
@@ -132,6 +141,7 @@ export async function runProgram(
   const prefix = isBrief || path === null ? [] : await parentDeathPrefix()
   signal?.throwIfAborted()
   if (path === null) return notStarted('missing', `${name} is not installed`)
+
   const [file = path, ...words] = [...prefix, ...launcherFor(options.job), path, ...args]
   let child: ChildProcessWithoutNullStreams
   try {
@@ -141,6 +151,7 @@ export async function runProgram(
   } catch (error) {
     return notStarted('not-started', `cannot start ${name}: ${errorMessage(error)}`)
   }
+
   const { maxDaemonPauseMs } = options
   using _ = maxDaemonPauseMs === undefined ? null : startWatchdog(child.pid, maxDaemonPauseMs)
   const exit = await awaitExit(child, options)
@@ -154,7 +165,10 @@ const watchdogScript = `
 while [ "$(timeout "$0" head -c 1)" ]; do :; done
 sleep 2; kill -KILL "-$1"`
 
-/** The watchdog is a process of its own, because the timers of a daemon that hangs do not run. */
+/**
+ * Starts a watchdog that kills a process group if this daemon stalls for `limitMs`. The watchdog is
+ * a process of its own, because the timers of a daemon that hangs do not run.
+ */
 function startWatchdog(group: number | undefined, limitMs: number): Disposable {
   const args = ['-c', watchdogScript, String(limitMs / 1000), String(group)]
   const shell = spawn('/bin/sh', args, { env: { PATH: searchPath() }, detached: true })
@@ -205,6 +219,7 @@ async function awaitExit(
     const all = errors + text
     errors = all.slice(0, keptErrorLength) + all.slice(keptErrorLength).slice(-keptErrorLength)
   })
+
   const chunks: Buffer[] = []
   let bytes = 0
   const collect = (chunk: Buffer): void => {
@@ -213,6 +228,7 @@ async function awaitExit(
   }
   if (typeof output === 'object') child.stdout.pipe(output, { end: false })
   else child.stdout.on('data', output ?? collect)
+
   // A program may end without reading its input, and a signal may be refused.
   for (const emitter of [child.stdin, child]) emitter.on('error', () => {})
   if (input instanceof Readable) input.pipe(child.stdin)

@@ -21,7 +21,7 @@ export class SerialLoop {
     return this.#last
   }
 
-  /** Resolves at the end of a pass that began after this call. */
+  /** Requests a pass, and resolves at the end of a pass that began after this call. */
   run(): Promise<void> {
     if (this.#isQueued) return this.#last
     this.#isQueued = true

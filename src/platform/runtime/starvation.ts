@@ -8,7 +8,10 @@ export interface ThreadTimes {
   readonly waitedMs: number
 }
 
-/** A time limit is renewed at most this often, so that a process that is also hung still ends. */
+/**
+ * Most times that a process is reported as starved. Each report renews its time limit, and a
+ * process that is also hung must still end.
+ */
 const maxRenewals = 10
 
 /**
@@ -38,7 +41,10 @@ export function watchStarvation(
   }
 }
 
-/** See the kernel's `sched-stats.rst`. The file has nanoseconds. */
+/**
+ * Reads how long each thread of a process has run and waited, by thread id. The `schedstat` file
+ * has nanoseconds; see the kernel's `sched-stats.rst`.
+ */
 function readThreadTimes(pid: number | 'self'): Map<string, ThreadTimes> {
   const threads = new Map<string, ThreadTimes>()
   for (const id of orNull(() => readdirSync(`/proc/${pid}/task`)) ?? []) {

@@ -1,8 +1,11 @@
 import type { Clock } from '#mesh/base/clock.ts'
 
-/** `setTimeout` replaces a longer delay (24.8 days) by 1 ms. */
+/** Longest delay that `setTimeout` takes (24.8 days). It replaces a longer delay by 1 ms. */
 const maxTimeoutMs = 2 ** 31 - 1
-/** Upper bound of what alignment adds to one period. */
+/**
+ * Most by which one period of a timer is lengthened to align its ticks with those of other timers.
+ * See `nextTickMs`.
+ */
 const maxAlignStepMs = 100
 
 /** The real clock. A timer keeps the process alive until it fires or is cancelled. */
@@ -32,7 +35,10 @@ export function onTimerDelay(listener: (delayMs: number) => void): () => void {
   return () => void delayListeners.delete(listener)
 }
 
-/** Only a process that measures the delay pays for it. */
+/**
+ * Wraps a timer's action so that it reports how late it runs. Without a listener the action is not
+ * wrapped, so only a process that measures the delay pays for it.
+ */
 function measured(delayMs: number, action: () => void): () => void {
   if (delayListeners.size === 0) return action
   const dueMs = performance.now() + Math.max(0, delayMs)

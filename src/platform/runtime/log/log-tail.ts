@@ -1,6 +1,9 @@
 import { Fifo } from '#mesh/base/fifo.ts'
 
-/** Longer lines are dropped, so that one of them cannot displace all others. */
+/**
+ * Longest log line that is kept. Longer lines are dropped, so that a single line cannot displace
+ * all others.
+ */
 const maxLineLength = 16 * 1024
 
 /** The most recent lines of a log, in bounded memory, for `meshctl doctor --bundle`. */
@@ -14,7 +17,7 @@ export class LogTail {
     this.#maxLength = maxLength
   }
 
-  /** Oldest first. */
+  /** The lines that are kept, oldest first. */
   get lines(): string[] {
     return [...this.#lines]
   }

@@ -14,7 +14,7 @@ export interface LoggerOptions {
   /** The node's name, written as `hostname` in every line. Empty: the field is omitted. */
   readonly name: string
   readonly nameOf?: NameResolver
-  /** Also receives every line, as JSON. */
+  /** A buffer of recent lines, which also receives every line, as JSON. */
   readonly tail?: LogTail
 }
 

@@ -2,14 +2,23 @@ import { stdSerializers } from 'pino'
 import type { LogFields } from '#mesh/base/log.ts'
 
 const censor = '[Redacted]'
-/** Limits the recursion, which also ends it on a cyclic object. */
+/**
+ * Deepest nesting of log fields that is copied. The limit also ends the recursion on a cyclic
+ * object.
+ */
 const maxDepth = 8
 
-/** Field names are matched in lower case and without `-` and `_`. */
+/**
+ * Matches the names of log fields that hold secrets. Names are matched in lower case and without
+ * `-` and `_`.
+ */
 const secretName =
   /token|secret|passw|passphrase|credential|authorization|cookie|auth(?:config)?$|^env$|.keys?(?:pem|ring)?$|^key(?:pem|ring)$/
 const harmlessName = /(?:public|record|label)keys?$|(?:secret|token)(?:id|name)s?$/
-/** Join tokens, unlock keys and PEM private keys are recognised in any text. */
+/**
+ * Matches the secrets that are recognised in any text: join tokens, unlock keys and PEM private
+ * keys.
+ */
 const secretText = /SWM(?:TKN|KEY)-1-[\w+/=-]+|-----BEGIN [A-Z ]*PRIVATE KEY-----[\s\S]*/g
 
 /**

@@ -17,8 +17,8 @@ export interface StreamedLogOptions extends Omit<LoggerOptions, 'level'> {
 
 const writeTo = promisify(write)
 /**
- * `PIPE_BUF` on Linux. A pipe write up to this size is atomic, so other writers cannot split a line
- * (pipe(7)).
+ * Most bytes of log lines in one write, which is `PIPE_BUF` on Linux. A pipe write up to this size
+ * is atomic, so other writers cannot split a line (pipe(7)).
  */
 const maxChunkBytes = 4096
 const retryMs = 20
@@ -41,7 +41,10 @@ export class StreamedLog {
     this.#options = options
   }
 
-  /** Resolves once the lines are written, or dropped after a write error. It never rejects. */
+  /**
+   * Logs one line for each set of fields. Resolves once the lines are written, or dropped after a
+   * write error. It never rejects.
+   */
   write(lines: readonly LogFields[]): Promise<void> {
     const { name, area, message, format, nameOf } = this.#options
     const base = name === '' ? { area } : { hostname: name, area }
