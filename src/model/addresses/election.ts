@@ -10,7 +10,10 @@ import { nodesOf, type NodeView } from '../node.ts'
 import { maxClosedPorts, presenceOf } from '../observed.ts'
 import type { ClaimObstacle, AddressRecord, ClusterView, Observed } from '../observed.ts'
 
-/** In the order of preference. With `no-daemon`, the node's data path still responds. */
+/**
+ * How alive a node is, from the best state to the worst. With `no-daemon`, meshd is down but the
+ * node's data path still responds.
+ */
 const livenesses = ['alive', 'suspect', 'no-daemon', 'gone'] as const
 type Liveness = (typeof livenesses)[number]
 
@@ -25,7 +28,10 @@ export interface Contender {
   readonly liveness: Liveness
   readonly exclusion: Exclusion | null
   readonly closedPorts: readonly string[]
-  /** Its ingress is silent towards its daemon and on the data path. The former alone may be a stalled disk. */
+  /**
+   * Whether the node's ingress responds neither to its daemon nor on the data path. Silence towards
+   * the daemon alone may be a stalled disk.
+   */
   readonly isHung: boolean
   readonly isLeftOutOfEdge: boolean
 }
@@ -34,9 +40,12 @@ export interface Contender {
 export interface Election {
   /** All nodes: the target of a move, then those that serve the most, and then by the hash of address and node. */
   readonly nodes: readonly Contender[]
-  /** Those that are alive and not excluded, in the same order. */
+  /** The nodes that are alive and not excluded, in the order of `nodes`. */
   readonly candidates: readonly Contender[]
-  /** The claims that count. The first one keeps the address. */
+  /**
+   * The nodes that claim the address and are not excluded, the strongest first. The first node
+   * keeps the address.
+   */
   readonly holders: readonly Contender[]
   /** The candidate that an operator wants as the holder, or null. */
   readonly moveTarget: NodeId | null
@@ -73,6 +82,7 @@ export function elect(
     .map((node) => ({ node, rank: rankOf(node) }))
     .sort((a, b) => a.rank - b.rank || (a.node.id < b.node.id ? -1 : 1))
     .map(({ node }) => node)
+
   const included = nodes.filter(({ exclusion }) => exclusion === null)
   const candidates = included.filter(({ liveness }) => liveness === 'alive')
   const holders = included.filter(hasClaim).sort((a, b) => weaknessOf(a) - weaknessOf(b))
@@ -116,7 +126,10 @@ export function servesMore(node: Contender, other: Contender): boolean {
   )
 }
 
-/** After a restart, membership never learns of a node that was already dead. */
+/**
+ * Judges a node's liveness from its membership state and from whether its data path responds. After
+ * a restart, membership never learns of a node that was already dead.
+ */
 function livenessOf(observed: Observed, node: NodeId): Liveness {
   const presence = presenceOf(observed, node)
   if (presence === 'alive' || presence === 'suspect') return presence
@@ -165,7 +178,10 @@ export function isStranded({ observed }: ClusterView, { nodes }: Election, self:
   return nodes.some(({ id }) => servicesOn(id).some((service) => !own.has(service)))
 }
 
-/** A holder without a daemon is replaced after this time, before its kernel lets the address expire. */
+/**
+ * Longest time that a holder keeps an address while its daemon is down. It is replaced before its
+ * kernel lets the address expire.
+ */
 const maxDaemonOutageMs = 20_000
 
 /**
@@ -184,7 +200,10 @@ export function mayReplace(
   return other.liveness === 'no-daemon' && outageMs >= maxDaemonOutageMs
 }
 
-/** Returns the holders that are known to run. One that is suspect or cut off counts only without a better one. */
+/**
+ * Returns the holders that are known to run. A holder that is suspect or cut off counts only if
+ * there is no better holder.
+ */
 export function activeHolders({ holders }: Election): Contender[] {
   const [best] = holders
   const peers = holders.filter(({ record }) => record?.isCutOff === best?.record?.isCutOff)

@@ -5,7 +5,10 @@ import type { ClusterView } from '../observed.ts'
 import { activeHolders, elect, servesMore, type Contender, type Election } from './election.ts'
 import { explainPastExclusion } from './report.ts'
 
-/** A move that is not fulfilled within this time is given up, so that it cannot happen days later. */
+/**
+ * Time after which an operator's unfulfilled request to move an address is given up, so that the
+ * move cannot happen days later.
+ */
 export const moveTimeoutMs = 20_000
 const maxHistory = 4
 
@@ -19,12 +22,14 @@ export function recordHolder(
   const election = elect(view, address)
   const holders = activeHolders(election)
   const holder = holders.find(({ record }) => holders.length === 1 && record?.state === 'holding')
+
   const last = History.at(-1)
   const hasChanged = holder !== undefined && holder.id !== last?.NodeID
   const isMoveOver =
     Move !== undefined &&
     (holder?.id === Move.To || nowMs - Move.AtMs >= moveTimeoutMs || isInFuture(Move.AtMs, nowMs))
   if (!hasChanged && !isMoveOver) return null
+
   const kept = { ...settings, ...(Move && !isMoveOver && { Move }) }
   if (!hasChanged) return { ...kept, History }
   const change: HolderChange = {
@@ -38,7 +43,10 @@ export function recordHolder(
   return { ...kept, History: [...History, change].slice(-maxHistory) }
 }
 
-/** The previous holder may be well again by the time that there is a leader. */
+/**
+ * Says why the address has left its previous holder. The previous holder may be well again by the
+ * time that there is a leader.
+ */
 function explainChange(election: Election, last: HolderChange, holder: Contender): string {
   if (election.moveTarget === holder.id) return `an operator moved it from ${last.NodeName}`
   const previous = election.nodes.find(({ id }) => id === last.NodeID)

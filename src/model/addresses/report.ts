@@ -9,12 +9,18 @@ import { activeHolders, elect, type Contender, type Election, type Exclusion } f
 export interface AddressReport {
   readonly Address: string
   readonly Constraints: readonly string[]
-  /** `unconfirmed`: it has one holder, which does not respond on the segment of a candidate. */
+  /**
+   * Whether the address has one holder, several or none. `unconfirmed`: it has one holder, which
+   * does not respond on the segment of a candidate.
+   */
   readonly Status: 'held' | 'unconfirmed' | 'conflict' | 'unheld'
   readonly Holders: readonly string[]
-  /** In the order in which they would take over. The holder is among them. */
+  /**
+   * The nodes that can hold the address, in the order in which they would take over. The holder is
+   * among them.
+   */
   readonly Candidates: readonly string[]
-  /** When the holder claimed it. */
+  /** When the holder claimed the address. */
   readonly SinceMs?: number
   /** What is wrong; if nothing is, why it last moved. May be empty. */
   readonly Reason: string
@@ -82,7 +88,10 @@ const pastTenses: Readonly<Record<string, string>> = {
 export const explainPastExclusion = (node: Contender): string =>
   `${node.name} ${describeExclusion(node).replaceAll(/\w+/g, (word) => pastTenses[word] ?? word)}`
 
-/** Gives one line for each reason. It names the first node, and the others in parentheses. */
+/**
+ * Says why nodes are excluded or impaired, in one line for each reason. A line names the first
+ * node, and the others in parentheses.
+ */
 function explainExclusions(nodes: readonly Contender[]): string[] {
   const sorted = nodes.toSorted((a, b) => a.name.localeCompare(b.name))
   return [...Map.groupBy(sorted, describeExclusion)].map(([text, group]) => {
@@ -91,7 +100,10 @@ function explainExclusions(nodes: readonly Contender[]): string[] {
   })
 }
 
-/** Two nodes may both claim an address, until each has received the other's record. */
+/**
+ * How long two claims must last before they are reported as a conflict. Two nodes may both claim an
+ * address, until each has received the other's record.
+ */
 const settleMs = 5000
 
 /** Reports every floating address. */
@@ -108,6 +120,7 @@ export function reportAddress(
   const holders = activeHolders(election)
   const [holder] = holders
   const { nodes, candidates } = election
+
   const Exclusions = explainExclusions(nodes.filter((node) => !candidates.includes(node)))
   const Impairments = explainExclusions(
     candidates.filter(({ isHung, closedPorts }) => isHung || closedPorts.length > 0),
@@ -119,9 +132,12 @@ export function reportAddress(
   if (holder === undefined) {
     return { ...report, Status: 'unheld', Reason: explainVacancy(election, Exclusions) }
   }
+
   const last = address.History?.at(-1)
   const change = last?.NodeID === holder.id ? last : undefined
   const held = { ...report, SinceMs: change?.SinceMs ?? holder.record?.sinceMs ?? nowMs }
+
+  // Look for a conflict: several lasting claims, or another machine that responds.
   const lasting = holders.filter(({ record: { sinceMs = 0 } = {} }) => {
     return nowMs - sinceMs >= settleMs || isInFuture(sinceMs, nowMs)
   })
@@ -129,6 +145,7 @@ export function reportAddress(
   const shared = `${listOf(namesOf(lasting))} each hold it${isApart ? ', and get no response from each other on the segment' : ''}`
   const conflict = lasting.length > 1 ? shared : findRival(election, holder)
   if (conflict !== null) return { ...held, Status: 'conflict', Reason: conflict }
+
   // A node that has just claimed the address misses the former holder, not itself.
   const verifier = candidates.find((it) => it.record?.isHolderSilent && !holders.includes(it))
   if (verifier === undefined) {
@@ -143,7 +160,8 @@ const hasCandidate = (view: ClusterView, address: FloatingAddress): boolean =>
   elect(view, address).nodes.some(({ exclusion }) => exclusion === null)
 
 /**
- * Call it before a change of the catalog, because the records of a view change in place.
+ * Notes which addresses have a candidate, for a comparison after a change of the catalog. Call it
+ * before the change, because the records of a view change in place.
  *
  * @returns A function that warns of each address whose last candidate the change has excluded.
  */
@@ -167,7 +185,10 @@ function explainVacancy({ holders, candidates }: Election, exclusions: readonly 
   return next === undefined ? exclusions.join('; ') : `${next.name} has not claimed it yet`
 }
 
-/** Names the machine that the holder has found on the segment. The record of a live node is more recent. */
+/**
+ * Describes another machine that also has the holder's address, or returns null. A live node that
+ * the holder has seen on the segment does not count, because that node's own record is more recent.
+ */
 function findRival({ nodes, holders }: Election, holder: Contender): string | null {
   const cutOff = holders.find((it) => it !== holder && it.record?.isCutOff)
   if (cutOff !== undefined) {

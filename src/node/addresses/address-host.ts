@@ -18,7 +18,10 @@ import type { Ruleset } from '../network/nft-script.ts'
 import { isAnnouncement, isArpAnnouncement, neighbourFrames, senderOf } from './neighbour-frames.ts'
 import type { HostLinks, SegmentLink } from './placement.ts'
 
-/** The access to the segment for one address. Its methods return false if they could not send. */
+/**
+ * A packet socket that probes for one floating address and announces it on the segment. Its methods
+ * return false if they could not send.
+ */
 export interface SegmentSocket extends Disposable {
   readonly isOpen: boolean
   probe(): boolean
@@ -28,7 +31,9 @@ export interface SegmentSocket extends Disposable {
 /** Gets the MAC address of each machine that responds for the address, or announces it. */
 export type ResponseListener = (mac: string, isAnnouncement: boolean) => void
 
-/** The machine. Its synchronous methods throw `KernelError`. */
+/**
+ * The kernel operations that floating addresses need. Its synchronous methods throw `KernelError`.
+ */
 export interface AddressHost {
   /** Reports when the result of `read` may have changed. */
   readonly events: HostEvents
@@ -48,7 +53,10 @@ export interface AddressHost {
   hasConnections(address: string): Promise<boolean>
 }
 
-/** Documentation addresses (RFC 5737, RFC 3849), which only a default route matches. */
+/**
+ * Destinations with which to look up the default routers. They are documentation addresses (RFC
+ * 5737, RFC 3849), which only a default route matches.
+ */
 const internetHosts = ['192.0.2.1', '2001:db8::1']
 
 /** Returns the `AddressHost` of this network namespace. */
@@ -56,6 +64,7 @@ export function systemAddressHost(): AddressHost {
   const firewall = new Firewall(runCommand)
   const forwarded = new Map<string, string>()
   const changes = new SerialQueue()
+
   return {
     events: hostEvents('addresses', 'routes'),
     read: () => ({
@@ -65,6 +74,7 @@ export function systemAddressHost(): AddressHost {
     }),
     lease: leaseAddress,
     remove: removeAddress,
+
     open(link, address, onResponse) {
       const { probe, announcement, responses } = neighbourFrames(address, link.mac, link.address)
       const socket = openPacketSocket(link.index, responses, (frame) =>
@@ -79,12 +89,14 @@ export function systemAddressHost(): AddressHost {
         [Symbol.dispose]: () => socket[Symbol.dispose](),
       }
     },
+
     watchRequests(link, address, onRequest) {
       const { requests } = neighbourFrames(address, link.mac, link.address)
       return openPacketSocket(link.index, requests, (frame) => {
         if (!isArpAnnouncement(frame)) onRequest()
       })
     },
+
     async forward(address, to) {
       if (to === null) forwarded.delete(address)
       else forwarded.set(address, to)
@@ -95,9 +107,11 @@ export function systemAddressHost(): AddressHost {
 }
 
 /**
- * Without these rules, the new holder would reset each connection that began at the previous one, also in
- * the middle of its handshake. `dup` changes only the MAC addresses and the hop limit, and the previous
- * holder replies directly. It does not drop a packet at the hop limit, so the rule must end a loop.
+ * Builds the nftables rules that pass the segments of unknown TCP connections to an address's
+ * previous holder. Without these rules, the new holder would reset each connection that began at
+ * the previous one, also in the middle of its handshake. `dup` changes only the MAC addresses and
+ * the hop limit, and the previous holder replies directly. It does not drop a packet at the hop
+ * limit, so the rule must end a loop.
  */
 function handoverRules(forwarded: ReadonlyMap<string, string>): Ruleset {
   const tableOf = (family: 'ip' | 'ip6', hopLimit: string): Ruleset => {
@@ -115,10 +129,16 @@ function handoverRules(forwarded: ReadonlyMap<string, string>): Ruleset {
   return { ...tableOf('ip', 'ttl'), ...tableOf('ip6', 'hoplimit') }
 }
 
-/** `ESTABLISHED`, `SYN_RECV`, `FIN_WAIT1`, `CLOSE_WAIT`, `LAST_ACK` and `CLOSING`. */
+/**
+ * Matches the TCP states in `/proc/net/tcp` that may still carry data: `ESTABLISHED`, `SYN_RECV`,
+ * `FIN_WAIT1`, `CLOSE_WAIT`, `LAST_ACK` and `CLOSING`.
+ */
 const openStates = '0[13489B]'
 
-/** The tables have each 32-bit word in host byte order. A dual-stack socket has a mapped address. */
+/**
+ * Whether `/proc/net` lists an open TCP connection with this local address. Its tables have each
+ * 32-bit word in host byte order, and a dual-stack socket has a mapped address.
+ */
 async function hasConnections(address: string): Promise<boolean> {
   const hex = Buffer.from(ipToBytes(address)).swap32().toString('hex').toUpperCase()
   const row = new RegExp(String.raw`^ *\d+: (?:0{16}FFFF0000)?${hex}:\S+ \S+ ${openStates} `)

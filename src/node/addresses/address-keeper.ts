@@ -44,29 +44,52 @@ interface AddressKeeperDeps {
 
 /** The period of renewals, of announcements, and of the holder's search for rivals. */
 const periodMs = 5000
-/** By this time, the kernel of a machine without a daemon no longer has the address. */
+/** The time after which the kernel of a machine without a daemon has surely dropped the address. */
 const expiredMs = leaseMs + periodMs
 /** A holder keeps the address this long without a carrier or an ingress, as in a failover to the standby. */
 const graceMs = 1500
-/** Each candidate waits this much longer than the one before it, which may never claim the address. */
+/**
+ * How much longer each candidate waits with its claim than the candidate before it, which may never
+ * claim the address.
+ */
 const rankDelayMs = 2000
-/** A candidate serves more ports than the holder for this long before it takes over. Reports arrive in any order. */
+/**
+ * How long a candidate must serve more ports than the holder before it takes over, because reports
+ * arrive in any order.
+ */
 const preemptMs = 5000
-/** For this many rounds, the search for another machine pauses only briefly, because it may be about to let go. */
+/**
+ * The number of probe rounds for a rival machine before the pauses begin to grow, because the rival
+ * may be about to let go.
+ */
 const fastRounds = 30
-/** The records of other nodes arrive within this time after a start. */
+/**
+ * How long a restarted daemon waits before it holds an address that it has found in the kernel. The
+ * records of other nodes arrive within this time.
+ */
 const resumeMs = 3000
-/** In a handover, the ingress gets this time to open its UDP ports and `listen` addresses. */
+/**
+ * The delay of the first announcement in a handover, in which the ingress opens its UDP ports and
+ * `listen` addresses.
+ */
 const bindMs = 400
-/** The successor has announced the address within this time. */
+/**
+ * How long after a successor's claim the handover counts as complete. The successor has announced
+ * the address by then.
+ */
 const overlapMs = 1500
 const maxSuccessorWaitMs = 8000
 const connectionsPeriodMs = 500
 /** This many candidates probe the holder every second. The second covers a switch that fails with two nodes. */
 const watchers = 2
-/** The other candidates probe it this often, and after each claim. */
+/**
+ * How often the candidates that do not watch the holder probe it. They also do so after each claim.
+ */
 const verifyPeriodMs = 60_000
-/** After a change in the cluster, a holder announces every second. A stranded node listens this long for that. */
+/**
+ * How long a node that reaches no other node listens for a holder's announcements before it claims
+ * the address. After a change in the cluster, a holder announces every second.
+ */
 const listenMs = 1500
 const maxFailureRetryMs = 300_000
 
@@ -87,7 +110,7 @@ interface Claim {
   isIdle: boolean
 }
 
-/** The rounds of probes under one intent. */
+/** The progress of the probe rounds since this node's intent last changed. */
 interface Probing {
   readonly key: string
   rounds: number
@@ -115,9 +138,15 @@ export class AddressKeeper {
   #failure: { readonly errno: string; readonly count: number; readonly atMs: number } | null = null
   /** A machine that has responded, and should not have. */
   #rival: { readonly mac: string; readonly sinceMs: number } | null = null
-  /** The node that gets the segments of its open connections. `isReady` once the rules exist. */
+  /**
+   * The previous holder during a handover, to which this node forwards the TCP segments of that
+   * holder's open connections. `isReady` once the rules exist.
+   */
   #predecessor: { readonly id: NodeId; isReady: boolean } | null = null
-  /** Its record is trusted during a handover, even if it no longer meets the constraints. */
+  /**
+   * The node that last held the address. Its record is trusted during a handover, even if it no
+   * longer meets the constraints.
+   */
   #lastHolder: NodeId | null = null
   /** The states of all nodes at the last announcement. */
   #announcedStates = ''
@@ -152,6 +181,7 @@ export class AddressKeeper {
     this.#ingress = ingress
     this.#cancelWake()
     this.#wakeAtMs = Infinity
+
     try {
       this.#followHost(fitness)
       const { store, node } = this.#deps
@@ -166,6 +196,7 @@ export class AddressKeeper {
       if (!(error instanceof KernelError)) throw error
       this.#fail(error)
     }
+
     this.#publish()
     if (this.#wakeAtMs === Infinity) return
     const { clock, requestUpdate } = this.#deps
@@ -216,6 +247,7 @@ export class AddressKeeper {
       const { atMs, count } = this.#failure
       if (!this.#isDue(atMs + backoffMs(count, periodMs, maxFailureRetryMs))) return
     }
+
     const hadAddress = this.#claim.state !== 'none'
     // After a long pause of this process, a renewal must not bring back an address that has expired.
     if (hadAddress && this.#nowMs - this.#renewedAtMs > 2 * periodMs) onAddressChange(false)
@@ -226,6 +258,7 @@ export class AddressKeeper {
     if (fitness === 'starting' && this.#claim.state === 'resuming') {
       this.#claim.enteredAtMs = this.#nowMs
     }
+
     this.#problem = this.#afterGrace(problem ?? this.#problemOf(fitness))
     const isMisplaced = problem !== null && this.#problem !== null
     const hasMoved = leasedOn !== null && leasedOn !== link?.index
@@ -244,7 +277,10 @@ export class AddressKeeper {
     return this.#isDue(this.#unfitSinceMs + graceMs) ? problem : null
   }
 
-  /** The record of a node that has just claimed the address may arrive after its response. */
+  /**
+   * Whether a machine that is no claiming node has responded for the address. The record of a node
+   * that has just claimed the address may arrive after its response.
+   */
   #isTaken(election: Election): boolean {
     if (this.#rival === null || this.#claim.state !== 'none') return false
     if (!this.#isForeign(election, this.#rival.mac)) this.#rival = null
@@ -293,17 +329,21 @@ export class AddressKeeper {
     const { holders, candidates } = election
     const [holder] = holders
     this.#lastHolder = holder?.id ?? this.#lastHolder
+
+    // A new intent or another holder starts the probing anew.
     const key = intent === 'contend' ? intent : [intent, ...holders.map(({ id }) => id)].join()
     if (key !== this.#probing.key) {
       this.#segment.clear()
       this.#probing = { key, rounds: 0, endedAtMs: this.#nowMs }
     }
+
     this.#reviewPredecessor(election, intent)
     const next = candidates.filter((it) => !holders.includes(it)).slice(0, watchers)
     const isWatching = intent === 'verify' && next.some(({ id }) => id === this.#deps.node.self)
     const laterMs = isWatching ? Infinity : verifyPeriodMs
     this.#segment.watch(isWatching ? (holder?.record?.macs ?? null) : null)
     if (link === null || this.#problem === 'failed') return
+
     this.#segment.defend(intent === 'keep' && this.#isContested ? link : null)
     if (intent === 'keep') this.#keep(election, link)
     else if (intent === 'concede') this.#concede(election, link)
@@ -312,6 +352,7 @@ export class AddressKeeper {
     } else if (intent === 'contend') this.#contend(election, link)
     else if (intent === 'release') this.#release(election)
     else if (this.#problem === 'taken') this.#searchRival(election, link)
+
     if (this.#claim.state === 'none') return
     this.#seen.checkRouter(link, () => routerOn(link, this.#deps.readLinks()))
     if (this.#isDue(this.#renewedAtMs + periodMs)) this.#renew(link)
@@ -322,7 +363,8 @@ export class AddressKeeper {
   }
 
   /**
-   * Starts a round `pauseMs` after the last one, or after the intent has changed.
+   * Drives the probing of the segment: starts a round `pauseMs` after the last round or after a
+   * change of the intent, and collects a round that has ended.
    *
    * @returns The other machines that have responded, once for each round that has ended. Otherwise null.
    */
@@ -335,6 +377,7 @@ export class AddressKeeper {
     this.#segment.clear()
     this.#probing.rounds += 1
     this.#probing.endedAtMs = this.#nowMs
+
     this.#deps.requestUpdate()
     if (round.state === 'unsent') return null
     this.#seen.onRound(round.responders)
@@ -354,7 +397,10 @@ export class AddressKeeper {
     return !this.#removed.isEmpty || (isContested && this.#nowMs - enteredAtMs < expiredMs)
   }
 
-  /** The nodes with this MAC address. One that does not meet the constraints could name the router's. */
+  /**
+   * Lists the nodes that report this MAC address. A node that does not meet the constraints is left
+   * out, because it could report the router's.
+   */
   #ownersOf({ nodes }: Election, mac: string): Contender[] {
     const trusted = [this.#lastHolder, this.#predecessor?.id]
     return nodes.filter(
@@ -389,6 +435,7 @@ export class AddressKeeper {
       if (this.#predecessor.isReady) this.#take(link, true)
       return
     }
+
     // A candidate that still gets responses from a live holder will not claim the address.
     const isSilent = election.nodes.some((it) => it.exclusion === 'silent' && isAlive(it))
     const rank = election.candidates
@@ -396,11 +443,14 @@ export class AddressKeeper {
       .findIndex(({ id }) => id === self)
     const responders = this.#probe(link, this.#probing.rounds === 0 ? 0 : rank * rankDelayMs)
     if (responders === null) return
+
     const foreign = responders.find((mac) => this.#isForeign(election, mac))
     if (foreign !== undefined) {
       this.#drop('another machine has it')
       return this.#setRival(foreign)
     }
+
+    // Claim the address only once every round has allowed that for long enough.
     const others = responders.flatMap((mac) => this.#claimantsOf(election, mac))
     const isFree =
       !responders.includes(this.#seen.liveRival ?? '') &&
@@ -413,6 +463,8 @@ export class AddressKeeper {
     const goneMs = others.some(isGone) ? (this.#seen.isStranded ? listenMs : 1) : 0
     const waitMs = rank * rankDelayMs + (isPreempting ? preemptMs : goneMs)
     if (!isFree || endedAtMs - (freeSinceMs ?? endedAtMs) < waitMs) return
+
+    // A live predecessor keeps its open connections, so forward them to it before the claim.
     const predecessor = others.find((other) => !isGone(other))
     const next = predecessor?.record?.linkAddress ?? ''
     if (predecessor === undefined || !isInSubnet(next, link.subnet)) {
@@ -442,6 +494,7 @@ export class AddressKeeper {
       if (this.#isDue(this.#claim.enteredAtMs + resumeMs)) this.#enter('holding')
       return
     }
+
     const isDisputed = election.holders.length > 1 && this.#predecessor === null
     const pauseMs = isDisputed ? this.#retryMs : periodMs
     const responders = this.#probe(link, pauseMs, this.#rival === null && !isDisputed)
@@ -451,6 +504,7 @@ export class AddressKeeper {
       id === this.#predecessor?.id || record?.state === 'releasing'
     const mac = responders.find((each) => !ownersOf(each).some(isLeaving))
     this.#setRival(mac)
+
     const rival = this.#rival
     if (rival === null || this.#nowMs - rival.sinceMs < expiredMs) return
     if (this.#removed.has(rival.mac)) return
@@ -460,7 +514,10 @@ export class AddressKeeper {
     this.#rival = rival
   }
 
-  /** A winner that stays silent for a round leaves the election. */
+  /**
+   * Gives the address up to the stronger of two holders, once that holder responds on the segment.
+   * A holder that stays silent for a round leaves the election.
+   */
   #concede({ holders, moveTarget }: Election, link: SegmentLink): void {
     const [winner] = holders
     const own = holders.find(({ id }) => id === this.#deps.node.self)
@@ -490,6 +547,7 @@ export class AddressKeeper {
     )
     if (!claim.isHandedOver) return
     if (claim.isIdle) return this.#drop('it was handed over')
+
     const drainMs = servicesOf(store.view.catalog).reduce(
       (max, { mesh }) => Math.max(max, mesh.drainMs ?? 0),
       defaultDrainMs,
@@ -497,6 +555,7 @@ export class AddressKeeper {
     if (this.#isDue((successorAtMs ?? enteredAtMs) + drainMs)) {
       return this.#drop('the drain deadline has passed')
     }
+
     if (!this.#isDue(claim.checkAtMs)) return
     claim.checkAtMs = Infinity
     void host.hasConnections(this.#address).then((hasConnections) => {
@@ -533,7 +592,10 @@ export class AddressKeeper {
     this.#isDue(this.#renewedAtMs + periodMs)
   }
 
-  /** A client keeps the MAC address of a node that has given up, so each change is followed by a burst. */
+  /**
+   * Announces the address if that is due. A client keeps the MAC address of a node that has given
+   * up, so each change is followed by a burst.
+   */
   #announce({ nodes }: Election, link: SegmentLink, intent: AddressIntent): void {
     const claim = this.#claim
     const states = nodes.map(({ liveness, record }) => `${liveness} ${record?.sinceMs}`)

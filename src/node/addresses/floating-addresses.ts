@@ -25,20 +25,26 @@ type FollowedIngress = Pick<
   'isWorking' | 'isSilent' | 'bindStates' | 'onWorkingChange' | 'notifyAddressAdded'
 >
 
-/** Longer than a node waits for its successor. */
+/**
+ * Longest wait for the handover of all floating addresses when the daemon stops. It is longer than
+ * a node waits for its successor.
+ */
 export const maxHandOverMs = 15_000
 const coalesceMs = 20
 /** The least time between two readings of the host. Each container changes its links. */
 const hostPeriodMs = 500
 
-/** Keeps this node's part in every floating address of the catalog. Disposal removes those that it has. */
+/**
+ * Runs an `AddressKeeper` for every floating address of the catalog. Disposal removes the addresses
+ * that this node has.
+ */
 export class FloatingAddresses implements Disposable {
   readonly #deps: FloatingAddressesDeps
   readonly #keepers = new Map<string, AddressKeeper>()
   readonly #requestUpdate: () => void
   readonly #unsubscribe: () => void
   #watch: HostWatch | null = null
-  /** Null if the host must be read again. */
+  /** The cached network configuration of the host, or null if it must be read again. */
   #links: HostLinks | null = null
   #ingress: FollowedIngress | null = null
   #handedOver: PromiseWithResolvers<void> | null = null
@@ -51,7 +57,10 @@ export class FloatingAddresses implements Disposable {
     this.#onChange()
   }
 
-  /** Until this call, the node claims no address, and keeps those that an earlier daemon has left. */
+  /**
+   * Begins to follow the state of the ingress. Until this call, the node claims no address, and
+   * keeps those that an earlier daemon has left.
+   */
   follow(ingress: FollowedIngress): void {
     this.#ingress = ingress
     ingress.onWorkingChange(() => this.#onChange())

@@ -11,7 +11,7 @@ const overrideFlag = 0x20
 /** The option types of the source's and of the target's link-layer address. */
 const ndpOptions = { source: 1, target: 2 } as const
 const allNodes = ipToBytes('ff02::1')
-/** Offsets in a frame. */
+/** The byte offsets of ARP and NDP fields in an Ethernet frame. */
 const offsets = {
   arpOperation: 21,
   arpSender: 28,
@@ -22,7 +22,7 @@ const offsets = {
 } as const
 const arpRequestOperation = 1
 
-/** The frames of one address on one interface. */
+/** The ARP or NDP frames and frame filters for one address on one interface. */
 export interface NeighbourFrames {
   /** Requests a response from every machine that has the address. No cache changes its entry for it. */
   readonly probe: Buffer
@@ -35,8 +35,10 @@ export interface NeighbourFrames {
 }
 
 /**
- * @param linkAddress - The interface's own address. A solicitation from `::` would make each responder
- *   advertise to all nodes, and so take the clients from the holder.
+ * Builds the frames and filters for an address: ARP for IPv4, and NDP for IPv6.
+ *
+ * @param linkAddress - The interface's own address. A solicitation from `::` would make each
+ *   responder advertise to all nodes, and so take the clients from the holder.
  */
 export function neighbourFrames(
   address: string,
@@ -47,6 +49,7 @@ export function neighbourFrames(
   const own = Buffer.from(mac.replaceAll(':', ''), 'hex')
   const targetAt = (offset: number) =>
     Array.from(target, (byte, at) => [offset + at, byte] as const)
+
   if (target.length === 4) {
     return {
       probe: arpRequest(own, new Uint8Array(4), target),
@@ -58,12 +61,14 @@ export function neighbourFrames(
       },
     }
   }
+
   const solicitedNode = ipToBytes('ff02::1:ff00:0')
   solicitedNode.set(target.subarray(13), 13)
   const message = (type: number, flags: number, option: number): Buffer =>
     Buffer.from([type, 0, 0, 0, flags, 0, 0, 0, ...target, option, 1, ...own])
   const solicitation = message(ndpTypes.solicitation, 0, ndpOptions.source)
   const advertisement = message(ndpTypes.advertisement, overrideFlag, ndpOptions.target)
+
   const filterOf = (type: number): FrameFilter => ({
     etherType: etherTypes.ipv6,
     bytes: [[offsets.nextHeader, ICMPV6], [offsets.type, type], ...targetAt(offsets.target)],

@@ -17,7 +17,7 @@ export interface HostLinks {
 export interface SegmentLink extends EthernetLink {
   /** The interface's own address in that subnet. */
   readonly address: string
-  /** Such as `192.168.1.2/24`. */
+  /** The interface's address with its prefix length, such as `192.168.1.2/24`. */
   readonly subnet: string
 }
 
@@ -27,18 +27,26 @@ export interface AddressPlacement {
   readonly problem: ClaimObstacle | null
   /** The index of the interface on which the kernel has the address as a floating one, or null. */
   readonly leasedOn: number | null
-  /** That of `link` comes first. */
+  /** The MAC addresses of the machine's interfaces, with that of `link` first. */
   readonly macs: readonly string[]
 }
 
-/** The devices of containers, which no client shares. `br-lan` and `veth0` are not among them. */
+/**
+ * Matches the names of containers' devices, which no client shares. `br-lan` and `veth0` are not
+ * among them.
+ */
 const containerDevice = /^(?:docker|podman|cni|m[brt]-|br-[\da-f]{12}$|veth[\da-f]{7,}$)/
 
-/** Of several interfaces in the subnet, it prefers the one that has the address, and then one with a carrier. */
+/**
+ * Finds the interface on which this machine would hold a floating address, and what prevents that.
+ * Of several interfaces in the subnet, it prefers the interface that has the address, and then one
+ * with a carrier.
+ */
 export function placeAddress(address: string, host: HostLinks): AddressPlacement {
   const links = host.links.filter(({ name }) => !containerDevice.test(name))
   const copies = host.addresses.filter((each) => each.address === address)
   const leasedOn = copies.find(({ isLeased }) => isLeased)?.link ?? null
+
   const inSubnet = host.addresses.flatMap((own) => {
     const found = isHostIn(address, own) && links.find(({ index }) => index === own.link)
     const subnet = `${own.address}/${own.prefixLength}`
@@ -49,6 +57,7 @@ export function placeAddress(address: string, host: HostLinks): AddressPlacement
     inSubnet.find(({ hasCarrier }) => hasCarrier) ??
     inSubnet[0] ??
     null
+
   const problemOf = (): ClaimObstacle | null => {
     if (copies.some(({ isLeased }) => !isLeased)) return 'own'
     if (host.routers.includes(address)) return 'router'
@@ -92,7 +101,10 @@ export function closedPortsOn({ address }: SegmentLink, states: readonly BindSta
     .slice(0, maxClosedPorts)
 }
 
-/** The first address of a subnet names it or its routers, and the last one of IPv4 is for broadcasts. */
+/**
+ * Whether `address` is a usable host address in the subnet of `own`. The first address of a subnet
+ * names it or its routers, and the last one of IPv4 is for broadcasts.
+ */
 function isHostIn(address: string, own: LinkAddress): boolean {
   if (!isInSubnet(address, `${own.address}/${own.prefixLength}`)) return false
   const bits = Array.from(ipToBytes(address), (byte) => byte.toString(2).padStart(8, '0'))

@@ -7,7 +7,7 @@ import type { Election } from '#model/addresses/election.ts'
  */
 export class RemovedMacs {
   readonly #keepMs: number
-  /** Those of the current nodes. A node's record may be dropped before the node is. */
+  /** The MAC addresses of the current nodes. A node's record may be dropped before the node is. */
   readonly #known = new Map<NodeId, readonly string[]>()
   /** By MAC address: the monotonic time of the removal, or of the last response since. */
   readonly #seenAtMs = new Map<string, number>()
@@ -25,7 +25,10 @@ export class RemovedMacs {
     return this.#seenAtMs.has(mac)
   }
 
-  /** Notes the nodes that have left the election. One that does not meet the constraints is not trusted. */
+  /**
+   * Notes the MAC addresses of the nodes that have left the election. A node that does not meet the
+   * constraints is not trusted.
+   */
   follow({ nodes }: Election, nowMs: number): void {
     for (const [mac, atMs] of this.#seenAtMs) {
       if (nowMs - atMs >= this.#keepMs) this.#seenAtMs.delete(mac)

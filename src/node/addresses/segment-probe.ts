@@ -2,29 +2,38 @@ import type { Clock } from '#mesh/base/clock.ts'
 import type { AddressHost, ResponseListener, SegmentSocket } from './address-host.ts'
 import type { SegmentLink } from './placement.ts'
 
-/** A round has three steps. An outage of the holder that is shorter than a round moves nothing. */
+/**
+ * The number of probes in a round. An outage of the holder that is shorter than a round moves
+ * nothing.
+ */
 const steps = 3
 const stepMs = 300
 const maxResponders = 16
-/** Equal to the period of the daemon's other timers, so that the probe needs no wake-up of its own. */
+/**
+ * The period of the probes that watch the holder. It equals that of the daemon's other timers, so
+ * that the probe needs no wake-up of its own.
+ */
 const watchPeriodMs = 1000
-/** Another machine has responded to a request within this time. It also bounds the rate of announcements. */
+/**
+ * The delay of the second announcement after a neighbour's request, by which any other machine has
+ * responded. It also bounds the rate of announcements.
+ */
 const lateResponseMs = 50
 
 /** One round of probes. */
 export interface ProbeRound {
   /** The MAC addresses that have responded so far. */
   readonly responders: ReadonlySet<string>
-  /** `unsent`: a probe could not be sent, so silence means nothing. */
+  /** Whether the round has ended. `unsent`: a probe could not be sent, so silence means nothing. */
   readonly state: 'running' | 'done' | 'unsent'
 }
 
 export interface SegmentProbeDeps {
   readonly host: Pick<AddressHost, 'open' | 'watchRequests'>
   readonly clock: Clock
-  /** A round has a new responder, or has ended. */
+  /** Called when a round has a new responder, or has ended. */
   readonly onChange: () => void
-  /** It is called outside of rounds too. */
+  /** Called for each response or announcement for the address, also outside of rounds. */
   readonly onResponse?: ResponseListener
 }
 
@@ -52,7 +61,7 @@ export class SegmentProbe implements Disposable {
   }
 
   /**
-   * Starts a round.
+   * Starts a round of probes for the address.
    *
    * @param isBrief - It sends one probe in place of three.
    * @throws KernelError if the socket cannot be opened.
@@ -103,7 +112,11 @@ export class SegmentProbe implements Disposable {
     this.#round = null
   }
 
-  /** @throws KernelError if the socket cannot be opened. */
+  /**
+   * Sends one announcement of the address.
+   *
+   * @throws KernelError if the socket cannot be opened.
+   */
   announce(link: SegmentLink): void {
     this.open(link).announce()
   }

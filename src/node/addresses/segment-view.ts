@@ -3,19 +3,28 @@ import type { Contender } from '#model/addresses/election.ts'
 import type { SegmentLink } from './placement.ts'
 import { SegmentProbe, type SegmentProbeDeps } from './segment-probe.ts'
 
-/** A running holder announces its address at least twice in this time. */
+/**
+ * How long an announcement counts as a sign that its sender holds the address. A running holder
+ * announces its address at least twice in this time.
+ */
 const announcementLifetimeMs = 11_000
 
 /** What this node has observed on the segment of one address. It overrules what the other nodes gossip. */
 export class SegmentView {
   /** The nodes whose claims got no response in the last round. */
   readonly silent = new Set<NodeId>()
-  /** See `isStranded` of the election. */
+  /**
+   * Whether this node reaches no other node and cannot serve alone; see `isStranded` of the
+   * election.
+   */
   isStranded = false
   readonly #deps: SegmentProbeDeps
   /** The claims of the other nodes. */
   #claims: readonly Contender[] = []
-  /** A switch may drop the probes, so announcements confirm a claim until it has once responded to a probe. */
+  /**
+   * When each claiming node last announced the address, or -Infinity once it has responded to a
+   * probe. Until then announcements confirm its claim, because a switch may drop the probes.
+   */
   readonly #announcedAtMs = new Map<NodeId, number>()
   #router: SegmentProbe | null = null
   /** The latest announcement of another machine since this node is stranded. */
@@ -25,7 +34,10 @@ export class SegmentView {
     this.#deps = deps
   }
 
-  /** See `AddressRecord.isCutOff`. It stays true until the rival has gone, and so decides between the two. */
+  /**
+   * Whether the router was silent too when a rival holder was; see `AddressRecord.isCutOff`. It
+   * stays true until the rival has gone, and so decides between the two holders.
+   */
   get isCutOff(): boolean {
     return this.#router?.round?.state === 'done' && this.#router.round.responders.size === 0
   }
@@ -39,7 +51,11 @@ export class SegmentView {
     return this.#isRecent(atMs) ? mac : null
   }
 
-  /** @param claims - Those of the other nodes that count by gossip alone. */
+  /**
+   * Takes in the latest election, and forgets the nodes that no longer claim the address.
+   *
+   * @param claims - The claims of the other nodes that count by gossip alone.
+   */
   follow(claims: readonly Contender[], isStranded: boolean): void {
     this.#claims = claims
     for (const known of [this.silent, this.#announcedAtMs]) {
