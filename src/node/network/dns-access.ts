@@ -6,7 +6,7 @@ import type { Log } from '#mesh/base/log.ts'
 import { dnsPort } from '#model/network.ts'
 import type { RunCommand } from './host-command.ts'
 
-/** In the form in which `iptables -S` prints them. */
+/** The iptables rules that let containers reach the DNS server, as `iptables -S` prints them. */
 const rules = ['udp', 'tcp'].map(
   (protocol) => `INPUT -i mb-+ -p ${protocol} -m ${protocol} --dport ${dnsPort} -j ACCEPT`,
 )
@@ -27,7 +27,8 @@ export function planDnsAccess(listing: string, isNeeded: boolean): string[] {
 }
 
 /**
- * Adds or removes the exception. On a host without iptables, it does nothing.
+ * Adds or removes the iptables rules that let containers reach the DNS server. On a host without
+ * iptables, it does nothing.
  *
  * @returns False if it has tried a change, or another program held the lock of iptables.
  */
@@ -46,7 +47,10 @@ export async function syncDnsAccess(
   return changes.length === 0 && !/xtables lock|temporarily unavailable/.test(listing.error ?? '')
 }
 
-/** Warns if a native nftables firewall drops incoming packets by default. That one is not changed. */
+/**
+ * Warns if a native nftables firewall drops incoming packets by default. meshd does not change such
+ * a firewall.
+ */
 export async function warnOfInputPolicy(run: RunCommand, log: Log): Promise<void> {
   const { output } = await run('nft', ['list', 'chains'])
   for (const text of output.split(/^table /m)) {

@@ -43,9 +43,14 @@ export function outdatedNetworks(
 /** Why a network cannot be set up on this node. */
 export interface NetworkFailure {
   readonly reason: string
-  /** It may end without the operator, so a task waits for a while before it fails. */
+  /**
+   * Whether the failure may end without the operator, so that a task waits for a while before it
+   * fails.
+   */
   readonly isTransient: boolean
-  /** A task waits for as long as the engine does not respond, as in every other step. */
+  /**
+   * Whether the engine does not respond. A task then waits without a limit, as in every other step.
+   */
   readonly isEngineDown?: boolean
 }
 
@@ -66,11 +71,13 @@ export function findClash(
     )
     return { reason, isTransient: false }
   }
+
   const names = [network.name, network.name + besideSwarmSuffix]
   const other =
     existing.find(({ name, isOfSwarm }) => !isOfSwarm && names.includes(name)) ??
     existing.find(({ subnets }) => overlaps(subnets, network.subnet))
   if (other === undefined) return null
+
   if (other.isOfSwarm) {
     const reason = `its subnet ${network.subnet} overlaps the Swarm's network ${other.name}`
     return { reason: withRemedy(reason, 'use another --subnet or --gateway'), isTransient: false }
@@ -79,6 +86,7 @@ export function findClash(
     const reason = `containers still use the removed network ${other.name}, which has its name or subnet`
     return { reason: withRemedy(reason, 'stop them'), isTransient: true }
   }
+
   const reason = names.includes(other.name)
     ? withRemedy(
         'the engine has a local network of the same name',

@@ -7,7 +7,7 @@ import { nftScript, sampleChains, type Ruleset } from './nft-script.ts'
  */
 export class Firewall {
   readonly #run: RunCommand
-  /** Empty while the state of the kernel is unknown. */
+  /** The ruleset that the kernel has. Empty while the state of the kernel is unknown. */
   #applied: Ruleset = {}
 
   constructor(run: RunCommand) {

@@ -24,7 +24,10 @@ const zonesSchema = z.record(
 /** By zone, the interfaces and source ranges that are bound to it. */
 export type ActiveZones = Readonly<z.infer<typeof zonesSchema>>
 
-/** Creates the chains that Engine 20.10 to 29 create only when they start. */
+/**
+ * The iptables arguments that create the chains which Engine 20.10 to 29 create only when they
+ * start.
+ */
 const engineChains = [
   '-t nat -N DOCKER',
   ...[
@@ -39,8 +42,9 @@ const engineChains = [
 ]
 
 /**
- * Stands in for the engine's rules that exempt overlay bridges from its policy `FORWARD DROP`. It is
- * last in FORWARD, and opens no way to the engine's other bridges. `ip mesh` isolates the overlays.
+ * The iptables chain that stands in for the engine's rules which exempt overlay bridges from its
+ * policy `FORWARD DROP`. It is last in FORWARD, and opens no way to the engine's other bridges.
+ * `ip mesh` isolates the overlays.
  */
 const forwardChain = 'MESHD-FORWARD'
 const forwardRules = [
@@ -54,8 +58,9 @@ const forwardRules = [
 const engineReloadMs = 7000
 
 /**
- * The entry by which meshd binds a device; `+` is a wildcard. With the device's own name, the engine
- * could not add it to another zone later, and would fail with ZONE_CONFLICT.
+ * Returns the entry by which meshd binds a device to a firewalld zone; `+` is a wildcard. With the
+ * device's own name, the engine could not add it to another zone later, and would fail with
+ * ZONE_CONFLICT.
  */
 export const zoneEntryOf = (device: string): string => `${device.slice(0, 14)}+`
 const isOwnEntry = (entry: string): boolean => /^(?:mb|br)-[0-9a-z]{11}\+$/.test(entry)
@@ -90,7 +95,10 @@ export function planZoneEntries(
   }
 }
 
-/** Calls a method whose arguments are strings. It does not start a firewalld that is stopped. */
+/**
+ * Calls a D-Bus method of firewalld whose arguments are strings. It does not start a firewalld that
+ * is stopped.
+ */
 export async function callFirewalld(
   run: RunCommand,
   method: string,
@@ -105,7 +113,10 @@ export async function callFirewalld(
   return { result: Array.isArray(data) ? data[0] : undefined, error }
 }
 
-/** Returns null unless firewalld runs, and for this process's network namespace. */
+/**
+ * Reads firewalld's active zones. Returns null unless firewalld runs, and does so for this
+ * process's network namespace.
+ */
 export async function readActiveZones(run: RunCommand): Promise<ActiveZones | null> {
   try {
     await access('/run/firewalld')
@@ -117,7 +128,10 @@ export async function readActiveZones(run: RunCommand): Promise<ActiveZones | nu
   return zonesSchema.safeParse(result).data ?? null
 }
 
-/** Binds the bridges of one node. Calls must not overlap. */
+/**
+ * Keeps the bridges of one node in a firewalld zone that lets their traffic pass. Calls must not
+ * overlap.
+ */
 export class FirewalldBridges {
   readonly #self: NodeId
   readonly #run: RunCommand
@@ -144,12 +158,18 @@ export class FirewalldBridges {
     return this.#isPending
   }
 
-  /** @param networks - All networks of the engine; none if the node leaves. */
+  /**
+   * Binds this node's bridges that have no zone, removes stale entries, and restores the engine's
+   * chains if firewalld has deleted them.
+   *
+   * @param networks - All networks of the engine; none if the node leaves.
+   */
   async sync(networks: readonly EngineNetwork[]): Promise<void> {
     this.#isPending = false
     const zones = await readActiveZones(this.#run)
     if (zones === null) return
     if (networks.length === 0) await this.#removeForwardChain()
+
     const ownNames = [bridgeNameOf, replyBridgeNameOf].map((nameOf) => nameOf({ node: this.#self }))
     const taskBridges = networks.filter(({ name }) => ownNames.includes(name))
     const own = networks.filter(
@@ -160,10 +180,12 @@ export class FirewalldBridges {
       own.flatMap(({ device }) => device ?? []),
     )
     for (const { zone, entry } of stale) await this.#change('removeInterface', zone, entry)
+
     const defaultBridge = networks.find(({ name }) => name === 'bridge')?.device ?? null
     const isEngineUnaware = defaultBridge !== null && findBinding(zones, defaultBridge) === null
     if (!isEngineUnaware) this.#chainsMissingSinceMs = null
     if (unbound.length === 0 && !isEngineUnaware) return
+
     const { result } = await callFirewalld(this.#run, 'zone.getZones')
     const hasDockerZone = names.safeParse(result).data?.includes('docker') === true
     for (const device of unbound) {
@@ -184,7 +206,10 @@ export class FirewalldBridges {
     this.#isPending ||= error !== null
   }
 
-  /** Without the engine's rules, only firewalld keeps the containers on the task bridge apart. */
+  /**
+   * Whether the engine's iptables rule that isolates the containers on a task bridge exists.
+   * Without it, only firewalld keeps them apart.
+   */
   async #hasEngineRules(device: string): Promise<boolean> {
     const rulesOf = async (chain: string): Promise<string> =>
       (await this.#iptables(`-S ${chain}`)).output
@@ -194,9 +219,10 @@ export class FirewalldBridges {
   }
 
   /**
-   * firewalld 1.x deletes all iptables rules and chains when it starts or reloads, but keeps the
-   * policies. An engine that started before it does not notice. Its bridges then forward nothing, and
-   * it creates no new one, for which empty chains are enough.
+   * Creates the engine's iptables chains again if they are missing. firewalld 1.x deletes all
+   * iptables rules and chains when it starts or reloads, but keeps the policies. An engine that
+   * started before it does not notice. Its bridges then forward nothing, and it creates no new one,
+   * for which empty chains are enough.
    *
    * @param mayBeAware - Whether the engine may be about to create them itself, as after a reload.
    */
@@ -208,6 +234,7 @@ export class FirewalldBridges {
     if (this.#chainsMissingSinceMs === null) return
     this.#isPending = true
     if (mayBeAware && nowMs - this.#chainsMissingSinceMs < engineReloadMs) return
+
     await this.#removeForwardChain()
     for (const command of [
       ...engineChains,

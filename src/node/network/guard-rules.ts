@@ -6,28 +6,36 @@ import type { Ruleset } from './nft-script.ts'
 
 /** The ports that only other nodes need. The API's port stays open, because it also serves users. */
 export interface PeerPorts {
-  /** TCP and UDP. */
+  /** The port of the gossip, for TCP and UDP. */
   readonly gossipPort: number
-  /** TCP. */
+  /** The TCP port of the data path. */
   readonly dataPathPort: number
 }
 
 const anyOverlay = '"mb-*"'
 const anyReplyBridge = '"mr-*"'
 
-/** A task with `NET_RAW` can use any source address, so the rules match its bridge. */
+/**
+ * The rules that refuse new connections from a reply bridge, the bridge of the tasks that have only
+ * internal networks. A task with `NET_RAW` can use any source address, so the rules match its
+ * bridge.
+ */
 const onlyReplies = [
   // A refusal is sent to the source address, and quotes the packet.
   `iifname ${anyReplyBridge} ip saddr @reply_subnets goto refuse`,
   `iifname ${anyReplyBridge} drop`,
 ]
 
-/** Whether the engine named this bridge. One that an operator named may also carry the node's own link. */
+/**
+ * Whether the engine has chosen the name of this bridge. A bridge that an operator named may also
+ * carry the node's own link.
+ */
 const isEngineBridge = ({ id, device }: EngineNetwork): boolean =>
   device === 'docker0' || device === `br-${id.slice(0, 12)}`
 
 /**
- * Builds the table `inet mesh_guard`. It does not exist while the engine has no bridge.
+ * Builds the nftables table `inet mesh_guard`, which keeps containers away from their own node's
+ * cluster ports. It does not exist while the engine has no bridge.
  *
  * @param networks - All networks of the engine.
  */
@@ -43,6 +51,7 @@ export function guardRules(
   )
   const replyBridges = networks.filter(({ name }) => name === replyBridgeNameOf({ node: self }))
   if (bridges.length + replyBridges.length === 0) return { 'inet mesh_guard': null }
+
   const devices = bridges.flatMap(({ device }) => (device === null ? [] : `"${device}"`))
   const subnets = replyBridges.flatMap((network) => network.subnets)
   const isReply = 'ct state established,related accept'

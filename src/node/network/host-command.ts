@@ -18,16 +18,20 @@ export type RunCommand = (
 ) => Promise<CommandResult>
 
 const timeoutMs = 30_000
-/** Further output is discarded. */
+/** The most output that is kept of a program. Further output is discarded. */
 const maxOutputLength = 16 * 1024 * 1024
 const maxErrorLength = 300
-/** Well below the kernel's `MAX_ARG_STRLEN`. */
+/**
+ * The longest nft script that is passed as an argument. It is well below the kernel's
+ * `MAX_ARG_STRLEN`.
+ */
 const maxArgumentLength = 16_384
 
 /**
- * Node gives a child a socket as its standard input, which nft before 1.0.2 cannot open and 1.0.9
- * refuses. A pipe works with every version and, unlike a file, on a full disk. Killing the shell
- * would not end the command, so it has a timeout of its own.
+ * Wraps a command in a shell that feeds its standard input through a pipe. Node gives a child a
+ * socket as its standard input, which nft before 1.0.2 cannot open and 1.0.9 refuses. A pipe works
+ * with every version and, unlike a file, on a full disk. Killing the shell would not end the
+ * command, so it has a timeout of its own.
  */
 const behindPipe = (command: readonly string[]): string[] => [
   'sh',
@@ -37,7 +41,10 @@ const behindPipe = (command: readonly string[]): string[] => [
   ...command,
 ]
 
-/** Each start and stop of a task changes only elements. As an argument, they need three programs less. */
+/**
+ * Whether an nft script is short and changes only elements, as at each start and stop of a task. It
+ * is then passed as an argument, which needs three programs less than a pipe.
+ */
 const fitsArgument = (script: string): boolean =>
   script.length < maxArgumentLength && /^(?:(?:add|delete) element .*\n)+$/.test(script)
 

@@ -5,20 +5,23 @@ import type { NetworkStatus } from '#model/observed.ts'
 import { hostRemedies } from '#model/remedies.ts'
 import type { OverlayNetwork } from '#wire/tables/network-table.ts'
 
-/** The kernel may reject a change once, for example while a bridge is being removed. */
+/**
+ * How long the setup of rules and devices must keep failing before the node reports a fault. The
+ * kernel may reject a change once, for example while a bridge is being removed.
+ */
 const minKernelFaultMs = 7000
-/** Limits of the node's record. */
+/** The longest error text, and the most usable networks, in the node's record. */
 const maxErrorLength = 600
 const maxUsableNetworks = 64
 
-/** The reason for which no DNS server can start. */
+/** The error of a node on which another program has the DNS server's port. */
 export const dnsPortTaken: string = withRemedy(
   `another program has port ${dnsPort}, which the DNS server needs`,
   `find it with ss -tulpn sport = ${dnsPort}, and stop it`,
 )
 
 /**
- * The faults of a node that has everything that overlay networks need.
+ * Tracks the faults that keep tasks with overlay networks off a node that otherwise supports them.
  *
  * A node that reports a fault gets no tasks, and so soon needs no network. That must not count as
  * a repair, so each fault ends only when the step that failed has succeeded.
@@ -34,7 +37,10 @@ export class HostFaults {
     return this.#refused?.network ?? null
   }
 
-  /** Whether a bridge must stay, so that the rules and devices that failed are tried again. */
+  /**
+   * Whether the setup of rules and devices has failed for a while. A bridge must then stay, so that
+   * the failed step is tried again.
+   */
   get hasKernelFault(): boolean {
     return this.#isKernelFaultLasting
   }
@@ -54,7 +60,11 @@ export class HostFaults {
     else if (reason === null || network.id === this.#refused?.network.id) this.#refused = null
   }
 
-  /** @param bridged - The ids of the overlay networks that have a bridge. */
+  /**
+   * Returns the current fault as fields of the node's record.
+   *
+   * @param bridged - The ids of the overlay networks that have a bridge.
+   */
   status(bridged: readonly string[]): Pick<NetworkStatus, 'networkError' | 'usableNetworks'> {
     if (this.isDnsPortTaken) return { networkError: dnsPortTaken }
     if (this.#kernel !== null && this.#isKernelFaultLasting) {

@@ -49,7 +49,10 @@ export interface HostNetworksDeps extends DriverDeps {
   readonly self: NodeId
   readonly engine: EngineNetworks
   readonly config: PeerPorts
-  /** Absent or null if the ingress is root. */
+  /**
+   * The user of the ingress process, which owns the TAP devices. Absent or null if the ingress is
+   * root.
+   */
   readonly ingressUser?: TapOwner | null
   readonly run: RunCommand
   /** Receives the result of every check of the machine. */
@@ -60,7 +63,10 @@ export interface HostNetworksDeps extends DriverDeps {
 
 /** The least time between two checks that events cause, and the period of `#poll`. */
 const checkPeriodMs = 4000
-/** Each pass may run programs, which takes about 15 ms of CPU time. */
+/**
+ * The least time between two passes of a loop. Each pass may run programs, which takes about 15 ms
+ * of CPU time.
+ */
 const minPassIntervalMs = 100
 
 /**
@@ -90,13 +96,13 @@ export class HostNetworks implements Disposable {
   /** Held while this daemon owns the machine's overlay networks. */
   #lock: Server | null = null
   #supportError: string | null = null
-  /** Null until the engine has been brought in line with a table. */
+  /** The engine's networks. Null until the engine has been brought in line with a table. */
   #existing: readonly EngineNetwork[] | null = null
   #members: readonly BridgeMember[] = []
   /** The host's own addresses, its routers and its name servers. */
   #hostAddresses: readonly string[] = []
   #nameServers: readonly string[] = []
-  /** By network id. */
+  /** Why the bridge of a network could not be created, by network id. */
   #failures: ReadonlyMap<string, NetworkFailure> = new Map()
   #engineFailure: NetworkFailure | null = null
   #kernelError: string | null = null
@@ -105,7 +111,7 @@ export class HostNetworks implements Disposable {
   #linksKey: string | null = null
   #hadNetworks = false
   #status: NetworkStatus = {}
-  /** Null before the first route table. */
+  /** Whether the cluster publishes any port. Null before the first route table. */
   #hasPorts: boolean | null = null
   #returnError: string | null = null
   #isCheckDue = false
@@ -113,7 +119,9 @@ export class HostNetworks implements Disposable {
   #cancelRelist = (): void => {}
   /** The networks of the last pass over the kernel. */
   #bridged: readonly OverlayNetwork[] = []
-  /** Of iptables' legacy back end, at the start of the last check. */
+  /**
+   * The checksum of the filter table in iptables' legacy back end, at the start of the last check.
+   */
   #legacyChecksum: number | null = null
   #isDnsAccessSettled = true
   #hasRemovalFailed = false
@@ -164,7 +172,10 @@ export class HostNetworks implements Disposable {
     void this.#kernelLoop.run()
   }
 
-  /** The return path for client addresses is kept up while the cluster publishes a port. */
+  /**
+   * Sets whether the cluster publishes a port. The return path for client addresses is kept up
+   * while it does.
+   */
   setHasPorts(hasPorts: boolean): void {
     if (hasPorts === this.#hasPorts) return
     this.#hasPorts = hasPorts
@@ -225,14 +236,20 @@ export class HostNetworks implements Disposable {
     void this.#returnLoop.run()
   }
 
-  /** The engine reports a connection before its listing shows the container, so it is listed again. */
+  /**
+   * Schedules a check after an event of the engine. The engine reports a connection before its
+   * listing shows the container, so it is listed again.
+   */
   #onEngineEvent(): void {
     this.#watch?.request()
     this.#cancelRelist()
     this.#cancelRelist = this.#deps.clock.after(checkPeriodMs, () => void this.#engineLoop.run())
   }
 
-  /** Looks at what changes without an event. It runs no program, and asks the engine nothing. */
+  /**
+   * Starts a check if something has changed for which there is no event, such as a sysctl or the
+   * name servers. It runs no program, and asks the engine nothing.
+   */
   async #poll(): Promise<void> {
     if (this.#lock === null) return
     const checksum = legacyFilterChecksum()
@@ -269,6 +286,7 @@ export class HostNetworks implements Disposable {
       this.#nameServers = readNameServers()
       this.#supportError = await this.#checkSupport(existing, routes)
       this.#faults.isDnsPortTaken = this.#lock !== null && (await isDnsPortTaken())
+
       const others = [...this.#nameServers, ...(await readPolicyRoutes(overlayRoutingTable))]
       const localSubnets = localSubnetsOf(existing, routes, others)
       const addresses = [...hostAddresses(routes), ...this.#nameServers]
@@ -277,6 +295,7 @@ export class HostNetworks implements Disposable {
       const bridgeSubnets = localSubnetsOf(bridges, [], [])
       this.#hostAddresses = addresses
       this.#setStatus({ ...this.#status, localSubnets, reservedSubnets, bridgeSubnets })
+
       if (this.#lock !== null && this.#table !== null) await this.#syncEngine(this.#table, existing)
       this.#setStatus(this.#status)
       this.#engineFailure = null
@@ -290,7 +309,10 @@ export class HostNetworks implements Disposable {
     }
   }
 
-  /** Without published ports the rules stay, because connections may still use them. */
+  /**
+   * Installs or removes the return path for client addresses, and reports the result. Without
+   * published ports the rules stay, because connections may still use them.
+   */
   async #returnPass(): Promise<void> {
     if (this.#lock === null) return
     let reason: string | null = null
@@ -305,6 +327,7 @@ export class HostNetworks implements Disposable {
     } catch (error) {
       reason = describeFault(error)
     }
+
     if (reason !== null && reason !== this.#returnError) {
       this.#deps.log.warn({ reason }, 'cannot set up the rules that keep client addresses')
     }
@@ -328,7 +351,10 @@ export class HostNetworks implements Disposable {
     onStatus(this.#status)
   }
 
-  /** Returns `NodeRecord.networkError`. If there is none, this daemon holds the lock. */
+  /**
+   * Returns why this node cannot run overlay networks. If it returns null, this daemon holds the
+   * machine's overlay lock.
+   */
   async #checkSupport(
     existing: readonly EngineNetwork[],
     routes: readonly HostRoute[],
@@ -343,11 +369,13 @@ export class HostNetworks implements Disposable {
       'another meshd on this machine has the overlay networks',
       hostRemedies.runOneDaemon,
     )
+
     // The owner of these may only be restarting.
     for (const { id, overlay } of existing) {
       const isForeign = overlay !== undefined && overlay.node !== self
       if (isForeign && (await engine.isInUse(id))) return shared
     }
+
     const lock = await lockOverlays()
     // A pass may outlive the disposal. The next membership of this process needs the lock.
     if (this.#isClosed) lock?.close()
@@ -362,6 +390,7 @@ export class HostNetworks implements Disposable {
     this.#hasRemovalFailed = false
     const needed = neededNetworks(table)
     const keepsBridges = this.#faults.hasKernelFault && needed.length === 0 && !this.#isLeaving
+
     // A network whose bridge was deleted is created again. With containers, `syncLinks` restores it.
     const broken = listed.filter(
       (network) =>
@@ -373,6 +402,7 @@ export class HostNetworks implements Disposable {
       : new Set([...outdatedNetworks(table, listed), ...broken])) {
       if (await this.#remove(network)) existing = existing.filter((other) => other !== network)
     }
+
     const failures = new Map<string, NetworkFailure>()
     for (const network of needed) {
       if (existing.some(({ overlay }) => overlay?.overlayId === network.id)) continue
@@ -382,11 +412,13 @@ export class HostNetworks implements Disposable {
       else failures.set(network.id, result)
     }
     await this.#retryRefused(existing)
+
     for (const { id, name } of table.networks) {
       const reason = failures.get(id)?.reason
       if (reason === undefined || reason === this.#failures.get(id)?.reason) continue
       log.warn({ network: name, reason }, 'cannot create the bridge of an overlay network')
     }
+
     const members = await engine.members(existing)
     const hasChanged = !jsonEqual([existing, members], [this.#existing, this.#members])
     this.#members = members
@@ -405,7 +437,10 @@ export class HostNetworks implements Disposable {
     if (!('reason' in result)) await this.#remove(result)
   }
 
-  /** A container may start on the network at any time. The next pass then tries again. */
+  /**
+   * Removes a network from the engine, and returns whether it is gone. A container may start on the
+   * network at any time, and the next pass then tries again.
+   */
   async #remove({ id, name }: EngineNetwork): Promise<boolean> {
     const { engine, log } = this.#deps
     try {
@@ -447,12 +482,14 @@ export class HostNetworks implements Disposable {
     const isDue = this.#isCheckDue
     const isCheck = isDue && networks.length > 0
     this.#isCheckDue = false
+
     // A fault of one step must not hold back the other.
     let reason: string | null = null
     const onError = (error: unknown): void => void (reason = describeFault(error))
     await this.#syncLinks(networks, existing, isDue).catch(onError)
     if (isDue) await this.#verifyRules().catch(onError)
     await this.#syncRules(table, networks, isCheck).catch(onError)
+
     if (reason !== null && reason !== this.#kernelError) {
       log.warn({ reason }, 'cannot set up overlay networks, retrying')
     }
@@ -479,6 +516,7 @@ export class HostNetworks implements Disposable {
         services.some(({ vip }) => vip) &&
         endpoints.flatMap(({ id, node, state }) => (node === self && state === 'ready' ? id : [])),
     }))
+
     const taskBridges = this.#isLeaving
       ? []
       : existing.flatMap((network) => taskBridgeOf(network, self) ?? [])
@@ -486,6 +524,7 @@ export class HostNetworks implements Disposable {
     const key = JSON.stringify([wanted, overlayIds, taskBridges])
     const isCheck = isDue && wanted.length + taskBridges.length > 0
     if (key === this.#linksKey && !isCheck) return
+
     this.#linksKey = null
     this.#missingBridges = await syncLinks(
       wanted,
@@ -520,11 +559,13 @@ export class HostNetworks implements Disposable {
     // A late pass over the engine still lists the task network, which outlives `leave`.
     const guards = guardRules(self, this.#isLeaving ? [] : (this.#existing ?? []), config)
     const wasReplaced = await this.#firewall.apply({ ...overlayRules(input), ...guards })
+
     const vips = virtualIpsOf(networks)
     this.#flows.update(vips)
     if (wasReplaced) void this.#flows.sweep(vips)
     onApplied(table)
     await this.#syncArp(networks, wasReplaced)
+
     const hasNetworks = networks.length > 0
     const isNew = hasNetworks !== this.#hadNetworks
     this.#hadNetworks = hasNetworks
@@ -534,7 +575,10 @@ export class HostNetworks implements Disposable {
     if (isNew && hasNetworks) void warnOfInputPolicy(run, log)
   }
 
-  /** It is a transaction of its own, because overlay networks work without the `arp` family. */
+  /**
+   * Applies the ARP rules for the networks' gateways. It is a transaction of its own, because
+   * overlay networks work without the `arp` family.
+   */
   async #syncArp(networks: readonly OverlayNetwork[], isStale: boolean): Promise<void> {
     const key = networks.map(({ gateway }) => gateway).join()
     if (key === this.#arpKey && !isStale) return

@@ -14,9 +14,9 @@ import { findProgram, pathWithSbin } from '#platform/runtime/run-program.ts'
 import { isInUserNamespace, localHint } from '../host/system-traits.ts'
 import { hostPrograms, runCommand } from './host-command.ts'
 
-/** Bit number in `CapEff` (capabilities(7)). */
+/** The bit of `CAP_NET_ADMIN` in `CapEff` (capabilities(7)). */
 const capNetAdmin = 12n
-/** The limit of `NodeRecord.localSubnets`. */
+/** The most subnets in `NodeRecord.localSubnets`. */
 const maxSubnets = 256
 
 /** Names what the machine lacks for overlay networks, with a remedy. Null if it has everything. */
@@ -26,6 +26,7 @@ export async function findMissingSupport(): Promise<string | null> {
   if (process.getuid?.() !== 0 || ((capabilities >> capNetAdmin) & 1n) === 0n) {
     return withRemedy('meshd does not run as root with CAP_NET_ADMIN', hostRemedies.runAsRoot)
   }
+
   try {
     await (await open('/dev/net/tun', 'r+')).close()
   } catch (error) {
@@ -34,6 +35,7 @@ export async function findMissingSupport(): Promise<string | null> {
       return withRemedy('/dev/net/tun is missing or not usable', localHint(hostRemedies.loadTun))
     }
   }
+
   const missing: [program: string, debianPackage: string][] = []
   for (const entry of Object.entries(hostPrograms)) {
     if ((await findProgram(entry[0], pathWithSbin())) === null) missing.push(entry)
@@ -124,8 +126,8 @@ export const hostAddresses = (routes: readonly HostRoute[]): string[] => [
 ]
 
 /**
- * Returns `NodeRecord.localSubnets`: the widest blocks, in order of address. Of too many, such as
- * the host routes of a VPN, the smallest are left out.
+ * Lists the IPv4 subnets that the machine uses apart from overlay networks: the widest blocks, in
+ * order of address. Of too many, such as the host routes of a VPN, the smallest are left out.
  *
  * @param others - Further addresses and CIDRs in use.
  */

@@ -19,7 +19,7 @@ export interface HostLink {
 /** The user of the ingress process. */
 export interface TapOwner {
   readonly uid: number
-  /** Null if the id has no account. */
+  /** The user's name, or null if the id has no account. */
   readonly name: string | null
 }
 
@@ -60,6 +60,8 @@ export function planLinks(
   taskBridges: readonly TaskBridgeLink[] = [],
 ): string[] {
   const byName = new Map(links.map((link) => [link.ifname, link]))
+
+  // Delete the TAP devices and the restored bridges that are no longer needed.
   const taps = new Set(networks.map(({ id }) => tapDevice(id)))
   const commands = links
     .filter(({ ifname }) => isTapDevice(ifname) && !taps.has(ifname))
@@ -73,6 +75,8 @@ export function planLinks(
     const isInUse = links.some((link) => link.master === ifname && !isTapDevice(link.ifname))
     if (!isInUse) commands.push(`link delete ${ifname}`)
   }
+
+  // Complete the bridge of each network, and restore it if it was deleted.
   for (const { id } of networks) {
     const bridge = bridgeDevice(id)
     const tap = tapDevice(id)
@@ -85,6 +89,7 @@ export function planLinks(
         `link set ${bridge} alias ${restoredAlias} up`,
       )
     }
+
     const ports = links.filter(({ ifname, master }) => master === bridge && ifname !== tap)
     commands.push(
       ...deviceCommands(id, byName, tapOwner),
@@ -92,10 +97,14 @@ export function planLinks(
       ...[...ports, ...detached].flatMap((port) => portCommands(port, bridge)),
     )
   }
+
   return [...commands, ...taskBridges.flatMap((bridge) => taskBridgeCommands(bridge, links))]
 }
 
-/** The alias of a port also has the bridge's MAC address, which its container keeps in its ARP cache. */
+/**
+ * Returns the `ip` commands that restore a task bridge, its address and its ports. The alias of a
+ * port also has the bridge's MAC address, which its container keeps in its ARP cache.
+ */
 function taskBridgeCommands(
   { device, gateway, prefixLength }: TaskBridgeLink,
   links: readonly HostLink[],
@@ -107,6 +116,7 @@ function taskBridgeCommands(
   const mac = bridge?.address ?? detached[0]?.ifalias?.slice(device.length + 1)
   // Without containers, the network is removed, and created again for the next task.
   if (mac === undefined) return []
+
   const commands: string[] = []
   if (bridge === undefined) {
     commands.push(
@@ -114,6 +124,7 @@ function taskBridgeCommands(
       `link set ${device} alias ${restoredAlias}`,
     )
   }
+
   const ports = links.filter(({ master }) => master === device)
   // The engine may still be setting up a bridge without ports.
   if (ports.length + detached.length === 0) return []
@@ -121,6 +132,7 @@ function taskBridgeCommands(
     commands.push(`address add ${gateway}/${prefixLength} broadcast + dev ${device}`)
   }
   if (bridge?.flags.includes('UP') !== true) commands.push(`link set ${device} up`)
+
   const alias = `${device}/${mac}`
   return [
     ...commands,

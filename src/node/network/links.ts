@@ -17,7 +17,10 @@ import {
 } from './link-plan.ts'
 import { planRoutes, routeListing, type RoutingState } from './route-plan.ts'
 
-/** A container's port can vanish between the listing and the commands. */
+/**
+ * How often the `ip` commands are planned and run before a failure counts. A container's port can
+ * vanish between the listing and the commands.
+ */
 const maxAttempts = 3
 
 /**
@@ -41,12 +44,14 @@ export async function syncLinks(
       ...planLinks(networks, state.links, owner.uid, taskBridges),
       ...planRoutes(networks, state),
     ]
+
     await setSysctls(networks)
     const script = commands.map((command) => `${command}\n`).join('')
     const error = script === '' ? null : (await run('ip', ['-force', '-batch', '-'], script)).error
     // Once more, for the TAP devices that are new.
     if (script !== '') await setSysctls(networks)
     if (error !== null && attempt === maxAttempts) throw new Error(error)
+
     // A new bridge needs its address, and that brings routes that the next plan deletes.
     const isComplete = error === null && !/^(?:address|link) add /m.test(script)
     if (isComplete || attempt === maxAttempts) {
@@ -81,7 +86,10 @@ export const wrongSysctls = (networks: readonly { readonly id: string }[]): [str
     .map(([name, value]): [string, number] => [`/proc/sys/net/${name}`, value])
     .filter(([path, value]) => Number(readProcFile(path) ?? value) !== value)
 
-/** Writes only values that differ, because a write flushes the route cache. */
+/**
+ * Sets the sysctls of the networks' devices. It writes only values that differ, because a write
+ * flushes the route cache.
+ */
 async function setSysctls(networks: readonly WantedLinks[]): Promise<void> {
   for (const [path, value] of wrongSysctls(networks)) await ifExists(writeFile(path, String(value)))
 }

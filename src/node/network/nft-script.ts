@@ -12,7 +12,10 @@ interface NftSet {
 
 /** A chain. Its hook is fixed for its name. */
 export interface NftChain {
-  /** Base chains only: `type filter hook forward priority -10`. */
+  /**
+   * Where a base chain is hooked in, such as `type filter hook forward priority -10`. Other chains
+   * have none.
+   */
   readonly hook?: string
   readonly rules: readonly string[]
 }
@@ -50,7 +53,10 @@ export function nftScript(current: Ruleset, next: Ruleset): string {
     .join('')
 }
 
-/** Chains are added before the rules and elements that refer to them, and deleted after those. */
+/**
+ * Returns the nft commands that turn one version of a table into the next. Chains are added before
+ * the rules and elements that refer to them, and deleted after those.
+ */
 function changeTable(table: string, current: NftTable, next: NftTable): string[] {
   const declarations: string[] = []
   const contents: string[] = []
@@ -59,6 +65,7 @@ function changeTable(table: string, current: NftTable, next: NftTable): string[]
     const kind = type.includes(':') ? 'map' : 'set'
     const flags = hasIntervals ? ' flags interval;' : isDynamic ? ' flags dynamic,timeout;' : ''
     if (!before) declarations.push(`add ${kind} ${table} ${name} { type ${type};${flags} }`)
+
     const old = new Set(before)
     const wanted = new Set(elements)
     const removed = [...old.difference(wanted)].map((element) => element.replace(/ : .*/, ''))
@@ -68,6 +75,7 @@ function changeTable(table: string, current: NftTable, next: NftTable): string[]
     }
     if (added.length > 0) contents.push(`add element ${table} ${name} { ${added.join(', ')} }`)
   }
+
   for (const [name, { hook, rules }] of Object.entries(next.chains)) {
     const before = current.chains[name]?.rules
     if (before?.join('\n') === rules.join('\n')) continue
@@ -75,6 +83,7 @@ function changeTable(table: string, current: NftTable, next: NftTable): string[]
     else declarations.push(`add chain ${table} ${name}${hook === undefined ? '' : ` { ${hook}; }`}`)
     contents.push(...rules.map((rule) => `add rule ${table} ${name} ${rule}`))
   }
+
   const gone = (kind: 'chains' | 'sets'): string[] =>
     Object.keys(current[kind]).filter((name) => !(name in next[kind]))
   return [

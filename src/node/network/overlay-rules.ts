@@ -30,14 +30,15 @@ import {
 
 export interface OverlayRulesInput {
   readonly self: NodeId
-  /** Their subnets must not overlap. */
+  /** The overlay networks that have a bridge on this node. Their subnets must not overlap. */
   readonly networks: readonly OverlayNetwork[]
   readonly members: readonly BridgeMember[]
   /** The IPv4 servers to which the engine forwards the queries of a container without `--dns`. */
   readonly nameServers: readonly string[]
   /**
-   * False if the kernel refuses rules that rewrite headers. Containers of other nodes then cannot be
-   * routers, and a VIP needs `br_netfilter` for a backend on the client's own bridge. Default: true.
+   * Whether the kernel accepts rules that rewrite headers. If not, containers of other nodes cannot
+   * be routers, and a VIP needs `br_netfilter` for a backend on the client's own bridge. Default:
+   * true.
    */
   readonly canRewrite?: boolean
 }
@@ -55,7 +56,10 @@ const bridgeOf = ({ id }: OverlayNetwork): string => `"${bridgeDevice(id)}"`
 const toPort = (port: number): string => `meta l4proto { tcp, udp } th dport ${port}`
 const protocolNumbers: Readonly<Record<string, number>> = { tcp: 6, udp: 17, sctp: 132 }
 const setMark = `meta mark set meta mark | ${overlayMark}`
-/** Takes the place of a strict reverse path check. */
+/**
+ * The rule that drops a packet from an overlay bridge whose source is in no overlay subnet. It
+ * takes the place of a strict reverse path check.
+ */
 const dropForged = `iifname ${anyBridge} ip saddr != @subnets drop`
 const isReply = 'ct state established,related'
 
@@ -123,6 +127,7 @@ function ipTable(
     balancers[chain] = { rules: sleepsAfterMs ? [recordUseRule(sleepsAfterMs), ...rules] : rules }
     jumps.push(`${bridgeOf(vip.network)} . ${vip.address} : goto ${chain}`)
   }
+
   const ranges = networks.flatMap(({ ranges }) => ranges.filter(({ node }) => node === self))
   const internal = networks.filter(({ isInternal }) => isInternal)
   const containers = networks
@@ -131,6 +136,7 @@ function ipTable(
   const published = members.flatMap(({ address, ports }) =>
     ports.map(({ protocol, port }) => `${address} . ${protocolNumbers[protocol] ?? 0} . ${port}`),
   )
+
   return {
     sets: {
       // The key includes the bridge, so that a VIP works only on its own network.
@@ -160,7 +166,10 @@ function ipTable(
   }
 }
 
-/** Lists the tasks that may get a new connection. An unreachable one does only if there is no other. */
+/**
+ * Lists the tasks that may get a new connection to a virtual IP. An unreachable task does only if
+ * there is no other.
+ */
 export function eligibleBackends({
   backends,
   canary,
@@ -172,7 +181,10 @@ export function eligibleBackends({
   )
 }
 
-/** Picks the version first, and then one of its tasks. Empty if no task may take a connection. */
+/**
+ * Returns the DNAT rules that balance a virtual IP. They pick the version first, and then one of
+ * its tasks. Empty if no task may take a connection.
+ */
 function balancerRules(vip: VirtualIp, self: NodeId): string[] {
   const { prefersLocal, siteNodes, canary } = vip
   const eligible = eligibleBackends(vip)
@@ -194,6 +206,7 @@ function balancerRules(vip: VirtualIp, self: NodeId): string[] {
 }
 
 /**
+ * Builds the chain that accepts a DNS query only from the subnet of the bridge that it came from.
  * The DNS server identifies a client by its source address. With that of another network, a
  * container on an internal one could have its queries forwarded to the outside.
  */
@@ -205,8 +218,9 @@ const dnsClients = (networks: readonly OverlayNetwork[]): NftChain => ({
 })
 
 /**
- * The host routes an ICMP error like its own traffic. One about a packet between two containers
- * must stay on their network. The quoted destination is at byte 24 of the message (RFC 792).
+ * Builds the chain that keeps an ICMP error about a packet between two containers on their network.
+ * The host would otherwise route it like its own traffic. The quoted destination is at byte 24 of
+ * the message (RFC 792).
  */
 const icmpErrors = (networks: readonly OverlayNetwork[], canRewrite: boolean): NftChain => ({
   rules: networks.flatMap(({ subnet, gateway }) =>
@@ -217,7 +231,10 @@ const icmpErrors = (networks: readonly OverlayNetwork[], canRewrite: boolean): N
   ),
 })
 
-/** It takes the place of `masquerade`, which never chooses an address with the scope `link`. */
+/**
+ * Builds the chain that rewrites a packet's source to the gateway of its destination's network. It
+ * takes the place of `masquerade`, which never chooses an address with the scope `link`.
+ */
 const fromGateway = (networks: readonly OverlayNetwork[]): NftChain => ({
   rules: networks.map(({ subnet, gateway }) => `ip daddr ${subnet} snat to ${gateway}`),
 })
@@ -230,7 +247,10 @@ const prefixSet = (elements: readonly string[]): NftTable['sets'][string] => ({
   elements,
 })
 
-/** The engine's NAT chains have the priorities -100 and 100. The first translation wins. */
+/**
+ * The NAT chains for virtual IPs, DNS and outgoing traffic. The engine's NAT chains have the
+ * priorities -100 and 100. The first translation wins.
+ */
 const natChains: NftTable['chains'] = {
   nat_prerouting: {
     hook: 'type nat hook prerouting priority -105',
@@ -263,9 +283,9 @@ const natChains: NftTable['chains'] = {
 }
 
 /**
- * Marks the packets that are for a container, although they come neither from its bridge nor from
- * its gateway. The address alone does not tell, because an outside machine may have the same one.
- * Except for `mark_loopback`, the chains run after destination NAT.
+ * The chains that mark the packets which are for a container, although they come neither from its
+ * bridge nor from its gateway. The address alone does not tell, because an outside machine may have
+ * the same address. Except for `mark_loopback`, the chains run after destination NAT.
  */
 const markChains: NftTable['chains'] = {
   mark_connection: {
@@ -310,7 +330,10 @@ const markChains: NftTable['chains'] = {
   },
 }
 
-/** An `accept` ends only its own chain, so the engine's and the operator's rules still apply. */
+/**
+ * The filter chains that isolate the overlay networks. An `accept` ends only its own chain, so the
+ * engine's and the operator's rules still apply.
+ */
 const filterChains: NftTable['chains'] = {
   refuse: { rules: ['meta l4proto tcp reject with tcp reset', 'reject'] },
   input: {
@@ -368,6 +391,7 @@ function bridgeTable(
 ): NftTable {
   const jumps = networks.map((each) => `"${tapDevice(each.id)}" : goto ${guardOf(each)}`)
   const toHost = `ether daddr set ${bridgeMac} meta pkttype set host`
+
   return {
     sets: {
       taps: { type: 'ifname : verdict', elements: jumps },
@@ -394,7 +418,10 @@ function bridgeTable(
   }
 }
 
-/** The host routes frames from a TAP device, so they may have only container addresses. */
+/**
+ * Builds the chain that accepts from a TAP device only ARP, and packets between container
+ * addresses, because the host routes these frames.
+ */
 function tapGuard({ subnet, gateway }: OverlayNetwork): NftChain {
   const [{ first, size } = { first: 0, size: 1 }] = parseIpv4Blocks([subnet])
   const hosts = `${formatIpv4(first + 1)}-${formatIpv4(first + size - 2)}`

@@ -10,7 +10,10 @@ const tableName = 'ip mesh_return'
 const mark = `0x${transparentMark.toString(16)}`
 const routingTable = 7946
 
-/** The connection carries the mark from the ingress's packets to the task's. */
+/**
+ * Builds the nftables table that marks a task's replies to the ingress. The connection carries the
+ * mark from the ingress's packets to the task's.
+ */
 const buildTable = (unmarkedUid?: number): NftTable => ({
   sets: {},
   chains: {
@@ -26,7 +29,10 @@ const buildTable = (unmarkedUid?: number): NftTable => ({
   },
 })
 
-/** Takes the place of SO_MARK. The kernel routes a packet again after this hook has marked it. */
+/**
+ * Builds the chain that marks the packets of the ingress's transparent sockets, in place of
+ * SO_MARK. The kernel routes a packet again after this hook has marked it.
+ */
 const markSockets = (uid: number): NftChain => ({
   hook: 'type route hook output priority -155',
   rules: [
@@ -37,8 +43,9 @@ const markSockets = (uid: number): NftChain => ({
 })
 
 /**
- * As `ip rule show` and `ip route show` print them. The first rule routes the ingress's own packets
- * normally, and also the reverse path check if `src_valid_mark` is set.
+ * The policy rules and the route that deliver marked packets to local sockets, as `ip rule show`
+ * and `ip route show` print them. The first rule routes the ingress's own packets normally, and
+ * also the reverse path check if `src_valid_mark` is set.
  */
 const routing = [
   { kind: 'rule', preference: 79, text: `from all fwmark ${mark} iif lo lookup main` },
@@ -48,11 +55,17 @@ const routing = [
 
 type RoutingEntry = (typeof routing)[number]
 
-/** systemd-networkd deletes foreign rules and routes, except those with `protocol kernel`. */
+/**
+ * Returns the `ip` command that adds or deletes a rule or a route. systemd-networkd deletes foreign
+ * rules and routes, except those with `protocol kernel`.
+ */
 const commandFor = (verb: 'add' | 'delete', entry: RoutingEntry): string =>
   `${entry.kind} ${verb} ${entry.text} protocol kernel${entry.kind === 'rule' ? ` pref ${entry.preference}` : ''}\n`
 
-/** Installs, repairs and removes the return path. Calls must not overlap. */
+/**
+ * Installs, repairs and removes the rules that deliver a task's replies to the ingress when it has
+ * dialled from a client's address. Calls must not overlap.
+ */
 export class ReturnPath {
   readonly #run: RunCommand
   readonly #firewall: Firewall
@@ -66,7 +79,7 @@ export class ReturnPath {
   }
 
   /**
-   * Adds whatever is missing.
+   * Adds the routes and rules of the return path that are missing.
    *
    * @throws Error with the message of `nft` or `ip`.
    */
@@ -81,7 +94,7 @@ export class ReturnPath {
   }
 
   /**
-   * Whether this daemon or an earlier one has installed it.
+   * Whether this daemon or an earlier daemon has installed the return path.
    *
    * @throws Error with the message of `ip`.
    */
@@ -89,7 +102,11 @@ export class ReturnPath {
     return (await this.#listRouting()).length > 0
   }
 
-  /** @throws Error with the message of `nft` or `ip`. */
+  /**
+   * Removes the routes and rules of the return path.
+   *
+   * @throws Error with the message of `nft` or `ip`.
+   */
   async remove(): Promise<void> {
     await this.#firewall.apply({ [tableName]: null })
     await this.#change('delete', await this.#listRouting())

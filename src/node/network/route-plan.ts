@@ -17,7 +17,7 @@ route show table local type broadcast
 route show table ${overlayRoutingTable}
 `
 
-/** What the kernel has. */
+/** The links, routes and policy rules that the kernel has now. */
 export interface RoutingState {
   readonly links: readonly HostLink[]
   readonly mainRoutes: readonly HostRoute[]
@@ -27,25 +27,41 @@ export interface RoutingState {
 
 interface Rule {
   readonly preference: number
-  /** As `ip rule show` prints it. */
+  /** The policy rule without its preference, as `ip rule show` prints it. */
   readonly text: string
 }
 
 const lookup = `lookup ${overlayRoutingTable}`
-/** Before the rules of `ReturnPath`. */
+/**
+ * The usual preference of the overlays' policy rules. It puts them before the rules of
+ * `ReturnPath`.
+ */
 const usualPreference = 78
-/** A rule that is added without a preference gets a lower one than all others, which needs room. */
+/**
+ * The lowest preference that the overlays' policy rules take. A rule that is added without a
+ * preference gets a lower one than all others, which needs room.
+ */
 const minPreference = 10
-/** After the tables `main` and `default`. */
+/**
+ * The preference of the catch-all rule for the overlays' table, after the tables `main` and
+ * `default`.
+ */
 const lastPreference = 32_800
-/** systemd-networkd deletes foreign rules and routes, except those with `protocol kernel`. */
+/**
+ * The option that protects a rule or a route from systemd-networkd, which deletes all other foreign
+ * rules and routes.
+ */
 const kept = 'protocol kernel'
 const ownTable = `table ${overlayRoutingTable}`
 
-/** Returns the commands for `ip -batch`. A bridge gets its address only after its routes and rules. */
+/**
+ * Returns the commands for `ip -batch` that give overlay bridges their routes, policy rules and
+ * addresses. A bridge gets its address only after its routes and rules.
+ */
 export function planRoutes(networks: readonly WantedLinks[], state: RoutingState): string[] {
   const links = new Map(state.links.map((link) => [link.ifname, link]))
   const bridged = networks.filter(({ id }) => links.has(bridgeDevice(id)))
+
   const lines = state.listing.split('\n')
   const rules = lines.flatMap((line): Rule | [] => {
     const [, preference, text] = /^(\d+):\s+(.*?)(?: proto \w+)?\s*$/.exec(line) ?? []
@@ -56,6 +72,7 @@ export function planRoutes(networks: readonly WantedLinks[], state: RoutingState
   const wantedRules = new Set(rulesFor(bridged, firstPreference(rules)).map(formatRule))
   const presentRoutes = new Set(lines.flatMap((line) => /^[\d./]+ dev \S+/.exec(line) ?? []))
   const wantedRoutes = new Set(bridged.flatMap(routesFor))
+
   const addresses = bridged.flatMap(({ id, subnet, gateway }) => {
     const bridge = bridgeDevice(id)
     if (links.get(bridge)?.addr_info?.some(({ local }) => local === gateway)) return []
@@ -64,6 +81,7 @@ export function planRoutes(networks: readonly WantedLinks[], state: RoutingState
     const address = subnet.replace(/.*\//, `${gateway}/`)
     return `address add ${address} dev ${bridge} scope link noprefixroute`
   })
+
   const devices = new Set(bridged.flatMap(({ id }) => [bridgeDevice(id), tapDevice(id)]))
   return [
     ...missing(wantedRoutes, presentRoutes).map((it) => `route replace ${it} ${ownTable} ${kept}`),
@@ -89,13 +107,19 @@ const missing = (from: ReadonlySet<string>, other: ReadonlySet<string>): string[
 const isOwn = ({ text }: Rule): boolean => text.endsWith(lookup)
 const formatRule = ({ preference, text }: Rule): string => `pref ${preference} ${text}`
 
-/** wg-quick, for example, puts a rule that takes all traffic before the first one that it finds. */
+/**
+ * Returns a preference that puts the overlays' policy rules before those of other programs.
+ * wg-quick, for example, puts a rule that takes all traffic before the first one that it finds.
+ */
 const firstPreference = (rules: readonly Rule[]): number =>
   rules
     .filter((rule) => !isOwn(rule) && rule.preference > minPreference)
     .reduce((lowest, { preference }) => Math.min(lowest, preference - 1), usualPreference)
 
-/** Proxy ARP responds for an address that is routed to another device. No packet takes a VIP's route. */
+/**
+ * Lists the routes of a network: its subnet to the bridge, and each VIP to the TAP device. Proxy
+ * ARP responds for an address that is routed to another device. No packet takes a VIP's route.
+ */
 const routesFor = ({ id, subnet, vips }: WantedLinks): string[] => [
   `${subnet} dev ${bridgeDevice(id)}`,
   ...vips.map((vip) => `${vip} dev ${tapDevice(id)}`),

@@ -6,12 +6,18 @@ import type { NftTable } from './nft-script.ts'
 
 const usedSet = 'used_vips'
 
-/** The set that holds an address for `mesh.sleep` after each new connection to it. */
+/**
+ * The nftables set that holds a virtual IP for the time of `mesh.sleep` after each new connection
+ * to it.
+ */
 export const usedVipsSet: NftTable['sets'] = {
   [usedSet]: { type: 'ipv4_addr', isDynamic: true, elements: [] },
 }
 
-/** Returns the first rule of the chain of such a virtual IP. */
+/**
+ * Returns the rule that records a new connection to a virtual IP in `usedVipsSet`. It is the first
+ * rule of that address's chain.
+ */
 export const recordUseRule = (sleepsAfterMs: number): string =>
   `update @${usedSet} { ip daddr timeout ${Math.ceil(sleepsAfterMs / 1000)}s }`
 
@@ -21,7 +27,10 @@ export interface WaitingVip {
   readonly subnet: string
 }
 
-/** Connections that are open stay with their draining task. */
+/**
+ * Returns the nft expression that matches a client's SYN to a waiting virtual IP. Open connections
+ * stay with their draining task.
+ */
 const matchSyn = ({ address, subnet }: WaitingVip): string =>
   `ip saddr ${subnet} ip daddr ${address} tcp flags & (syn | ack) == syn`
 
@@ -33,8 +42,9 @@ export const divertRule = (vip: WaitingVip): string =>
   `${matchSyn(vip)} ether daddr set ${remoteMac} accept`
 
 /**
- * Takes the place of `divertRule` where headers may not be rewritten. The host routes the SYN to the TAP
- * device, and sends a copy, because the engine's rules forward nothing out of an internal network.
+ * Builds the chain that passes a SYN for a sleeping service to the ingress where headers may not be
+ * rewritten, in place of `divertRule`. The host routes the SYN to the TAP device, and sends a copy,
+ * because the engine's rules forward nothing out of an internal network.
  */
 export const copyChain = (vips: readonly WaitingVip[]): NftTable['chains'] => ({
   wake: {
@@ -45,7 +55,10 @@ export const copyChain = (vips: readonly WaitingVip[]): NftTable['chains'] => ({
   },
 })
 
-/** Conntrack would remember that SYN as untranslated, and the client would never connect. */
+/**
+ * Builds the chain that hides the SYNs for waiting virtual IPs from conntrack. It would remember
+ * them as untranslated, and the client would never connect.
+ */
 export const untrackedChain = (vips: readonly WaitingVip[]): NftTable['chains'] => ({
   raw_prerouting: {
     hook: 'type filter hook prerouting priority -300',
@@ -55,7 +68,10 @@ export const untrackedChain = (vips: readonly WaitingVip[]): NftTable['chains'] 
 
 const toMs = (text = ''): number => parseGoDuration(text, { allowDays: true }) ?? 0
 
-/** Returns how long ago each address of the set was used, in milliseconds. Null if nft fails. */
+/**
+ * Returns how long ago each virtual IP in `usedVipsSet` got a new connection, in milliseconds. Null
+ * if nft fails.
+ */
 export async function readVipUse(run: RunCommand): Promise<Map<string, number> | null> {
   const { output, error } = await run('nft', [`list set ip mesh ${usedSet}`])
   if (error !== null) return null

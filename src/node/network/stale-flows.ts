@@ -3,7 +3,7 @@ import type { NetworkEndpoint } from '#wire/tables/network-table.ts'
 import type { RunCommand } from './host-command.ts'
 import { eligibleBackends, type VirtualIp } from './overlay-rules.ts'
 
-/** Beyond this, flows are left to time out. */
+/** The most conntrack deletions that may wait. Beyond this, flows are left to time out. */
 const maxQueued = 4096
 
 /** The arguments of `conntrack -D` that select flows from a VIP to one backend, joined by spaces. */
@@ -34,7 +34,10 @@ export class StaleFlows {
     this.#log = log
   }
 
-  /** Call it after the rules for `vips` are in force. The deletion runs in the background. */
+  /**
+   * Deletes the flows to the backends that have gone or become silent since the last call, in the
+   * background. Call it after the rules for `vips` are in force.
+   */
   update(vips: readonly VirtualIp[]): void {
     const liveBefore = this.#live
     const silentBefore = this.#silent
@@ -50,7 +53,7 @@ export class StaleFlows {
     void this.#delete([...liveBefore.difference(this.#live), ...moving])
   }
 
-  /** Finds the UDP flows that went stale while no daemon ran or the rules were missing. */
+  /** Deletes the UDP flows that went stale while no daemon ran or the rules were missing. */
   async sweep(vips: readonly VirtualIp[]): Promise<void> {
     const addresses = new Set(vips.map(({ address }) => address))
     for (const subnet of new Set(vips.map(({ network }) => network.subnet))) {
@@ -77,7 +80,10 @@ export class StaleFlows {
   }
 }
 
-/** The flows to an unreachable task move only if there is a reachable one for them. */
+/**
+ * Lists the backends whose flows should move: silent tasks, and unreachable tasks if a reachable
+ * task can take their flows.
+ */
 function silentBackends(vip: VirtualIp): NetworkEndpoint[] {
   const hasReachable = eligibleBackends(vip).some(({ isUnreachable }) => isUnreachable !== true)
   return vip.backends.filter(

@@ -4,7 +4,7 @@ import type { Json } from '#mesh/base/json.ts'
 import type { RecordKey } from '#mesh/discovery/types.ts'
 import type { NetworkTable, OverlayNetwork } from '#wire/tables/network-table.ts'
 
-/** This node's gossiped records, and those of all nodes. */
+/** Publishes this node's gossiped records, and watches those of all nodes. */
 export interface Gossip {
   readonly self: NodeId
   publish(key: RecordKey, value: Json): unknown
@@ -13,9 +13,15 @@ export interface Gossip {
   ): () => void
 }
 
-/** Its value lists the short ids of the draining tasks that the node sends no new connections to. */
+/**
+ * The key of the gossiped record that lists the short ids of the draining tasks to which the node
+ * sends no new connections.
+ */
 const recordKey = 'network/drained'
-/** Keeps the record within the 16 KiB of a value. Further tasks wait for their timeout. */
+/**
+ * The most draining tasks that a node confirms, so that the record stays within the 16 KiB of a
+ * value. Further tasks wait for their timeout.
+ */
 const maxTasks = 1000
 const recordSchema = z.array(z.string()).max(maxTasks)
 const shortId = (taskId: string): string => taskId.slice(0, 12)

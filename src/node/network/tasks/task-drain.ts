@@ -14,13 +14,13 @@ export interface TaskAttachment {
   readonly address: string
 }
 
-/** One running task, as the waits observe it. */
+/** A running task, as `waitForPorts` and `drainTask` observe it. */
 export interface ObservedTask {
   readonly id: string
   readonly serviceId: string
   /** Returns its attachments in the latest table. */
   readonly attachments: () => readonly TaskAttachment[]
-  /** Resolves with null once the task has ended. */
+  /** Reads the task's sockets. Resolves with null once the task has ended. */
   readonly sockets: () => Promise<TaskSockets | null>
 }
 
@@ -31,15 +31,27 @@ export interface DrainDeps {
   readonly isConfirmed: (taskId: string, networks: readonly OverlayNetwork[]) => boolean
 }
 
-/** A node whose daemon is down never confirms. */
+/**
+ * Longest wait for other nodes to take a task out of their VIPs. Bounded, because a node whose
+ * daemon is down never confirms.
+ */
 const maxConfirmWaitMs = 4000
 const confirmPollMs = 25
 const socketPollMs = 200
-/** The 5 s TTL of task addresses, and one more second because nginx counts in whole seconds. */
+/**
+ * How long clients may keep a task's address from DNS: the TTL of 5 s, and one more second because
+ * nginx counts in whole seconds.
+ */
 const dnsCacheMs = 6000
-/** As for a published port. The service may have changed so that it listens on nothing. */
+/**
+ * Longest wait for a new task to open its ports, as for a published port. Bounded, because the new
+ * version may open none.
+ */
 const maxListenWaitMs = 30_000
-/** Once a task listens at all, its other ports get this long. The service may have changed them. */
+/**
+ * Longest wait for a task's other ports once it listens on any. Short, because the new version may
+ * have changed them.
+ */
 const maxOtherPortsWaitMs = 2000
 
 /** Finds a task's addresses in a table. */
@@ -96,10 +108,14 @@ export async function drainTask(
       .filter(({ network }) => network.services.some(({ id }) => id === task.serviceId))
   const first = await task.sockets()
   if (first?.ports.length === 0) return
+
+  // Wait until no node sends new connections to the task.
   const networks = (): OverlayNetwork[] => served().map(({ network }) => network)
   while (!isConfirmed(task.id, networks()) && clock.monotonicMs() < startMs + maxConfirmWaitMs) {
     await sleep(clock, confirmPollMs)
   }
+
+  // Then wait for DNS caches to expire, and for the connections of other containers to end.
   const confirmedMs = clock.monotonicMs()
   let isCached = false
   for (const place of served()) isCached ||= await mayBeCached(task, place, first, run)
@@ -114,7 +130,10 @@ export async function drainTask(
   }
 }
 
-/** The ingress dials from the gateway's address, and drains its own connections. */
+/**
+ * Whether a client's address is that of a container on the network. The ingress dials from the
+ * gateway's address, and drains its own connections.
+ */
 const isContainer = (client: string, { subnet, gateway }: OverlayNetwork): boolean =>
   client !== gateway && isInCidr(client, subnet)
 

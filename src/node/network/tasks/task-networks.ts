@@ -145,6 +145,7 @@ export class TaskNetworks implements TaskOverlays {
     }
     const failure = await this.#host.ensure(found.map(({ network }) => network))
     if (failure !== null) return failure
+
     for (const { network } of found) {
       const server = `${network.gateway}:${dnsPort}`
       if (await this.#deps.probe(server)) continue
@@ -154,6 +155,7 @@ export class TaskNetworks implements TaskOverlays {
       )
       return { reason, isTransient: true }
     }
+
     const overlays = found.map(
       ({ network: { id, name, subnet, gateway, isInternal }, address }) => {
         return { id, name: this.#host.bridgeName(id) ?? name, subnet, gateway, isInternal, address }

@@ -11,7 +11,9 @@ export interface TaskSockets {
   readonly ports: readonly number[]
   /** For the operator: the first TCP ports, as `80`, or `127.0.0.1:80` if only the task reaches the port. */
   readonly listeners?: readonly string[]
-  /** TCP connections to those ports. One that is not open has ended within the last minute. */
+  /**
+   * The TCP connections to `ports`. A connection that is not open has ended within the last minute.
+   */
   readonly connections: readonly { readonly client: string; readonly isOpen: boolean }[]
 }
 
@@ -21,9 +23,15 @@ const maxListeners = 8
 const engineDnsAddress = '127.0.0.11'
 /** The start of Linux's `ip_local_port_range`. A port above it differs from task to task. */
 const minEphemeralPort = 32_768
-/** States from the kernel's `tcp_states.h`. An unconnected UDP socket is in `TCP_CLOSE`. */
+/**
+ * The states of a socket that listens, from the kernel's `tcp_states.h`. An unconnected UDP socket
+ * is in `TCP_CLOSE`.
+ */
 const boundStates = new Set(['0A', '07'])
-/** `TCP_ESTABLISHED`, `TCP_SYN_RECV` and `TCP_CLOSE_WAIT`: the client may wait for a response. */
+/**
+ * The TCP states in which a client may wait for a response: `TCP_ESTABLISHED`, `TCP_SYN_RECV` and
+ * `TCP_CLOSE_WAIT`.
+ */
 const openStates = new Set(['01', '03', '08'])
 
 /**
@@ -76,5 +84,5 @@ function rowsOf(table: string): { local: string; port: number; remote: string; s
 /** Returns the last 32 bits of an address, which are the IPv4 address if it is IPv4-mapped. */
 const ipv4Of = (hexadecimal: string): string => parseProcAddress(hexadecimal.slice(-8))
 
-/** `::1` ends in the bytes 0.0.0.1. */
+/** Whether an address from `/proc/net` is a loopback address. `::1` ends in the bytes 0.0.0.1. */
 const isLoopback = (hexadecimal: string): boolean => /^127\.|^0\.0\.0\.1$/.test(ipv4Of(hexadecimal))
