@@ -6,13 +6,19 @@ import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { getBody } from '../catalog-object.ts'
 import { repositoryId } from './repository.ts'
 
-/** The kind of the catalog objects. The id is the `repositoryId` of the target and the folder. */
+/**
+ * The catalog kind that grants nodes the password of one backup folder. The id is the
+ * `repositoryId` of the target and the folder.
+ */
 export const accessKind = 'backup-access'
 
 declare module '../catalog-object.ts' {
   interface BodyByKind {
     readonly [accessKind]: {
-      /** The volume's home, and the node that restores from the folder, if there is one. */
+      /**
+       * The nodes that get the password: the volume's home, and any node that restores from the
+       * folder.
+       */
       readonly Nodes: readonly NodeId[]
       readonly Access?: { readonly Password: string }
     }
@@ -23,9 +29,9 @@ declare module '../catalog-object.ts' {
 export interface RepositoryAccess {
   /** The address of the target. */
   readonly Address: string
-  /** Only for a `node:` target. */
+  /** The node that stores the backups. Only for a `node:` target. */
   readonly StoreNode?: NodeId
-  /** Only for an SFTP target. */
+  /** The server's SSH keys, as lines of `known_hosts`. Only for an SFTP target. */
   readonly HostKeys?: string
   /** Nothing may be written, not even a repaired index. */
   readonly IsReadOnly?: true

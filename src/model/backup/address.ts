@@ -3,21 +3,30 @@
 import { formatHostPort } from '#mesh/base/host-port.ts'
 import { isJsonObject, tryParseJson } from '#mesh/base/json.ts'
 
-/** `s3:HOST/BUCKET[/PREFIX]`. HTTPS, unless the host begins with `http://`. */
+/**
+ * A target in an S3 bucket: `s3:HOST/BUCKET[/PREFIX]`. It uses HTTPS, unless the host begins with
+ * `http://`.
+ */
 export interface S3Address {
   readonly kind: 's3'
-  /** With the scheme, and without a final slash. */
+  /** The URL of the bucket and prefix, with the scheme and without a final slash. */
   readonly url: string
 }
 
-/** `sftp:[USER@]HOST:PATH`, or `sftp://[USER@]HOST[:PORT]/PATH` with `//` before an absolute path. */
+/**
+ * A target on an SFTP server: `sftp:[USER@]HOST:PATH`, or `sftp://[USER@]HOST[:PORT]/PATH` with
+ * `//` before an absolute path.
+ */
 export interface SftpAddress {
   readonly kind: 'sftp'
   readonly user: string | null
-  /** An IPv6 address has no brackets. */
+  /** The server's name or IP address. An IPv6 address has no brackets. */
   readonly host: string
   readonly port: number
-  /** Without a final slash. A relative path starts at the user's home directory. */
+  /**
+   * The directory on the server, without a final slash. A relative path starts at the user's home
+   * directory.
+   */
   readonly path: string
 }
 
@@ -49,18 +58,24 @@ const forms: Readonly<Record<string, string>> = {
   node: 'node:NAME',
 }
 
-/** Parses an address. No part of an accepted one can be mistaken for an option of `ssh`. */
+/**
+ * Parses the address of a backup target. No part of an accepted address can be mistaken for an
+ * option of `ssh`.
+ */
 export function parseTargetAddress(text: string): TargetAddress | AddressProblem {
   const { scheme = 'https://', rest } = s3Pattern.exec(text)?.groups ?? {}
   if (rest !== undefined) return { kind: 's3', url: scheme.toLowerCase() + rest }
+
   const sftp = sftpPatterns.map((pattern) => pattern.exec(text)?.groups).find(Boolean)
   const { user = null, host, port = '22', path } = sftp ?? {}
   if (host !== undefined && path !== undefined && Number(port) > 0 && Number(port) < 65_536) {
     const bare = { host: host.replaceAll(/[[\]]/g, ''), path: path.replace(/\/+$/, '') }
     return { kind: 'sftp', user, port: Number(port), ...bare }
   }
+
   const node = /^node:(\w[\w.-]*)$/.exec(text)?.[1]
   if (node !== undefined) return { kind: 'node', node }
+
   const kind = text.split(':', 1)[0] ?? ''
   const expected = Object.hasOwn(forms, kind)
     ? forms[kind]

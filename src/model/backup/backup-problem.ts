@@ -9,7 +9,10 @@ type Repository = Pick<
   'Name' | 'Volume' | 'Backups' | 'Outcomes' | 'Interruptions'
 >
 
-/** Reads the error of a run. The names in its remedy come from the repository in the catalog. */
+/**
+ * Splits the error text of a backup run into its cause and a hint. The names in the hint come from
+ * the repository in the catalog.
+ */
 export function readRunError(
   error: string,
   repository: Repository,
@@ -23,7 +26,10 @@ export function readRunError(
   ])
 }
 
-/** Reads the `Problem` of a backup's report: the error of a run, or else a manager's own words. */
+/**
+ * Splits the `Problem` of a backup's report into its cause and a hint. The text is the error of a
+ * run, or else a manager's own words.
+ */
 export function readBackupProblem(
   report: Repository & { readonly Problem?: string },
   fallback = '',

@@ -22,13 +22,16 @@ export const programNeeds = {
   },
 } as const
 
-/** One use of a program. */
+/** A purpose for which meshd needs an external program in a minimum version. */
 export type ProgramNeed = keyof typeof programNeeds
 
-/** The needs that a node does not meet, each with a text of `withRemedy`. */
+/**
+ * The programs that are missing or too old on a node, each with the problem and its remedy as a
+ * text of `withRemedy`.
+ */
 export type ProgramProblems = { readonly [Need in ProgramNeed]?: string | undefined }
 
-/** Compares two versions of the form `1.2.3`. */
+/** Whether `version` is `minVersion` or later. Both have the form `1.2.3`. */
 export const isAtLeast = (version: string, minVersion: string): boolean =>
   version.localeCompare(minVersion, 'en', { numeric: true }) >= 0
 
@@ -42,6 +45,9 @@ export function explainVersion(need: ProgramNeed, version: string): Problem | nu
   }
 }
 
-/** Returns the need of a manager through which workers reach an S3 or SFTP target. */
+/**
+ * Returns which version requirement for rclone a manager must meet to proxy workers to this S3 or
+ * SFTP target.
+ */
 export const proxyNeedOf = ({ Address }: BackupTarget): ProgramNeed =>
   Address.startsWith('sftp:') ? 'rclone-sftp' : 'rclone'

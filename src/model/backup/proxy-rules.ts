@@ -4,7 +4,10 @@
 /** The folders of a restic repository that a backup adds to. */
 export type AddedFileType = 'data' | 'index' | 'snapshots' | 'locks'
 
-/** A request that names only one repository's own files. */
+/**
+ * A request of restic's REST protocol that a worker may send. It names only one repository's own
+ * files.
+ */
 export type ProxyRequest =
   | { readonly kind: 'list' | 'read' }
   | { readonly kind: 'add'; readonly type: AddedFileType; readonly name: string }
@@ -21,7 +24,7 @@ export const addLimits: Readonly<Record<AddedFileType, { files: number; bytes: n
   locks: { files: 1000, bytes: 4096 },
 }
 
-/** Every file has a nonce and a MAC of 16 bytes each. */
+/** Size of the smallest valid restic file. Every file has a nonce and a MAC of 16 bytes each. */
 const minFileBytes = 33
 
 const pathPattern = /^\/(?<type>data|index|snapshots|locks|keys)\/(?<name>[\da-f]{64})?$/

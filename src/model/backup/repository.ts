@@ -6,7 +6,7 @@ import { memoize, newObject, typedBody } from '../catalog-object.ts'
 import type { ContainerSettings } from '../container-spec.ts'
 import type { ResourceLimits } from '../task-spec.ts'
 
-/** The kind of the catalog objects. For the id, see `repositoryId`. */
+/** The catalog kind of backup repositories. For the id, see `repositoryId`. */
 export const repositoryKind = 'backup-repository'
 
 declare module '../catalog-object.ts' {
@@ -32,7 +32,7 @@ export const volumeRepositoryName = (name: string, id: string): string =>
 export const epochFolder = (name: string, epoch: number): string =>
   epoch > 1 ? `${name}.${epoch}` : name
 
-/** Reverses `epochFolder`. */
+/** Returns the volume's epoch from the name of a backup folder. It reverses `epochFolder`. */
 export const epochOfFolder = (folder: string): number => Number(/\.(\d+)$/.exec(folder)?.[1] ?? 1)
 
 /** The folder of the target that holds a backup. */
@@ -55,7 +55,7 @@ export const repositoryId = (target: string, name: string): string => `${target}
 export interface Backup {
   /** The first 8 digits of restic's snapshot id. */
   readonly ID: string
-  /** Absent if it is the repository's name. */
+  /** The folder of the target that holds the snapshot. Absent if it is the repository's name. */
   readonly Folder?: string
   /** When the data was copied. It lies within the run, by the leader's clock. */
   readonly AtMs: number
@@ -65,7 +65,10 @@ export interface Backup {
   readonly IsDump?: boolean
   /** When a trial restore of it last succeeded. */
   readonly VerifiedAtMs?: number
-  /** Since when the target has not had it, as while its disk is not mounted. Retention does not count it. */
+  /**
+   * Since when the backup has been missing from the target, as while the target's disk is not
+   * mounted. Retention does not count a missing backup.
+   */
   readonly MissingSinceMs?: number
   /** With `MissingSinceMs`: the target has its snapshot, but restic cannot read that. It stays listed. */
   readonly IsUnreadable?: true
@@ -78,7 +81,9 @@ export interface Backup {
 /** Whether a backup has lost most of its size. It is neither good nor verified; see `size-check.ts`. */
 export const isShrunken = (backup?: Backup): boolean => backup?.ShrunkFromBytes !== undefined
 
-/** `verify` is a trial restore of the newest backup. */
+/**
+ * What a run does: `backup` takes a backup, and `verify` is a trial restore of the newest backup.
+ */
 export type BackupAction = 'backup' | 'verify'
 
 /** Why a target has not taken a backup: it has said that it has no room, or for any other reason. */
@@ -98,14 +103,17 @@ export interface MountRestore extends BackupRun {
   readonly Snapshot: string
   /** The path or the volume that receives the data. */
   readonly Into: string
-  /** While its node is down: when the leader first saw that. */
+  /** When the leader first saw that the restoring node is down. Absent while the node is up. */
   readonly DownAtMs?: number
 }
 
-/** Work for one node. Volumes that share a task have runs with the same id on all targets, and are copied once. */
+/**
+ * A backup, trial restore or restore that one node is to perform. Volumes that share a task have
+ * runs with the same id on all targets, and are copied once.
+ */
 export interface BackupRun {
   readonly ID: string
-  /** `restore` is only in `BackupRepository.Restore`. */
+  /** What the run does. `restore` is only in `BackupRepository.Restore`. */
   readonly Action: BackupAction | 'restore'
   readonly Node: NodeId
   readonly StartedAtMs: number
@@ -117,14 +125,19 @@ export interface BackupRun {
    */
   readonly Pruning?: {
     readonly Error?: string
-    /** No snapshot was stored. The step removes what has expired all the same, to make room. */
+    /** Why no snapshot was stored. The step removes what has expired all the same, to make room. */
     readonly Upload?: UploadFailure
-    /** A restore reads the repository, so the step only confirms. */
+    /**
+     * The step only confirms the backup and removes nothing, because a restore is reading the
+     * repository.
+     */
     readonly IsReadOnly?: true
-    /** An earlier attempt may have removed backups without reporting that. */
+    /**
+     * The step is a retry, so an earlier attempt may have removed backups without reporting that.
+     */
     readonly IsRepeated?: boolean
   }
-  /** A backup stores the output of this command, which runs in a task of that service. */
+  /** The dump command whose output the backup stores, and the service in whose task it runs. */
   readonly Dump?: {
     readonly ServiceID: string
     readonly Command: string
@@ -146,19 +159,28 @@ export interface TrialCheck {
   readonly Env: readonly string[]
   readonly User: string
   readonly Dir: string
-  /** Absent in a run that version 0.6 has started. */
+  /**
+   * The resource and security limits of the check's container. Absent in a run that version 0.6 has
+   * started.
+   */
   readonly Limits?: TrialLimits
 }
 
-/** What confines the tasks of a service, and so the check of the data that they have written. */
+/**
+ * The resource and security limits of a service's tasks. They also confine the container that
+ * checks the data which those tasks have written.
+ */
 export interface TrialLimits {
   readonly Resources: ResourceLimits
   readonly Settings: Pick<ContainerSettings, (typeof trialSettings)[number]>
-  /** From the service's labels. */
+  /** Docker's security options, from the service's labels. */
   readonly SecurityOptions: readonly string[]
 }
 
-/** Without `ReadOnly`, because a check lacks the mounts in which such a task writes temporary files. */
+/**
+ * The container settings that the check of a trial restore inherits from its service. `ReadOnly` is
+ * left out, because a check lacks the mounts in which such a task writes temporary files.
+ */
 export const trialSettings = [
   'CapabilityAdd',
   'CapabilityDrop',
@@ -172,7 +194,7 @@ export const trialSettings = [
 export interface BackupOutcome {
   readonly RunID: string
   readonly EndedAtMs: number
-  /** `empty`: there was no data, so nothing was stored. */
+  /** Whether the run succeeded. `empty`: there was no data, so nothing was stored. */
   readonly Result: 'succeeded' | 'failed' | 'empty'
   /** What went wrong, and what to try. A run that succeeded has one if its cleanup failed, or found earlier backups missing. */
   readonly Error?: string
@@ -184,7 +206,10 @@ export interface BackupOutcome {
 export interface RunInterruption {
   readonly RunID: string
   readonly AtMs: number
-  /** The number of such runs in a row. It is 0 once the leader has stopped repeating a trial restore. */
+  /**
+   * The number of interrupted runs in a row. It is 0 once the leader has stopped repeating a trial
+   * restore.
+   */
   readonly Count: number
   readonly Error: string
 }
@@ -193,7 +218,10 @@ export interface RunInterruption {
 export interface BackupRepository {
   readonly Target: string
   readonly Name: string
-  /** Absent for the cluster's state. With `Mount`, the name is `SOURCE@NODE`, and no volume has the id. */
+  /**
+   * The volume that is backed up. Absent for the cluster's state. With `Mount`, the name is
+   * `SOURCE@NODE`, and no volume has the id.
+   */
   readonly Volume?: { readonly ID: string; readonly Name: string }
   readonly Mount?: NodeMount
   /** The `mesh.backup` labels of the volume's services. They stay in force when those are removed. */
@@ -209,7 +237,10 @@ export interface BackupRepository {
   /** The actions that an operator has asked for, and that have not started. */
   readonly Requested?: readonly BackupAction[]
   readonly Run?: BackupRun
-  /** It is apart from `Run`, because the node that had the mount may be gone. */
+  /**
+   * The restore of the mount that is under way. It is apart from `Run`, because the node that had
+   * the mount may be gone.
+   */
   readonly Restore?: MountRestore
   readonly Outcomes: { readonly [Action in BackupRun['Action']]?: BackupOutcome }
   readonly Interruptions?: { readonly [Action in BackupRun['Action']]?: RunInterruption }

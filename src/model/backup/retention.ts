@@ -8,7 +8,7 @@ import { maxFoundBackups, maxMissingDays, maxRemovedBackups } from './run-record
 /** A snapshot as the target lists it. */
 export interface TargetSnapshot {
   readonly folder: string
-  /** 64 hexadecimal digits. */
+  /** restic's full snapshot id: 64 hexadecimal digits. */
   readonly id: string
   readonly timeMs: number
   readonly tags: readonly string[]
@@ -68,19 +68,20 @@ function isLeftover(
 export interface PruningPlan {
   /** Whether the target has the snapshot that the run has reported. Otherwise no backup expires. */
   readonly isConfirmed: boolean
-  /** The expired backups, and what runs have left without reporting it. */
+  /** The snapshots to remove: the expired backups, and what runs have left without reporting it. */
   readonly forget: readonly TargetSnapshot[]
   /** The ids of the backups that the target does not have, and that stay listed. */
   readonly missing: readonly string[]
-  /** The ids of those that leave the list. */
+  /** The ids of the backups that the target does not have, and that leave the list. */
   readonly dropped: readonly string[]
   /** Only after a recovery: the backups of the lost cluster that are to be listed. */
   readonly found?: readonly Backup[]
 }
 
 /**
- * Compares the catalog's list with the target. It never removes the backups of another cluster, nor
- * an unlisted snapshot of an earlier run, as after the target was removed and added again.
+ * Decides which snapshots to remove and which backups are missing, by comparing the catalog's list
+ * with the target. It never removes the backups of another cluster, nor an unlisted snapshot of an
+ * earlier run, as after the target was removed and added again.
  *
  * @param snapshots - Those of the run's folder, of the listed backups' and of the recovered ones.
  */
@@ -93,15 +94,19 @@ export function planPruning(
   const leftovers = unlistedOf(repository, snapshots).filter((it) => isLeftover(repository, it))
   const withLeftovers = (expired: readonly TargetSnapshot[]): TargetSnapshot[] =>
     [...expired, ...leftovers].slice(0, maxRemovedBackups)
+
   const [added, ...listed] = Backups
   if (added === undefined || Run.Pruning?.Error !== undefined) {
     const forget = withLeftovers(removableWithoutBackup(repository, snapshots, clusterId))
     return { isConfirmed: false, forget, missing: [], dropped: [] }
   }
+
+  // Nothing expires unless the target has the new backup.
   const find = (backup: Backup) => snapshotOf(repository, backup, snapshots)
   if (find(added)?.tags.includes(runTag(Run.ID)) !== true) {
     return { isConfirmed: false, forget: [], missing: [], dropped: [added.ID] }
   }
+
   const isOurs = ({ tags }: TargetSnapshot): boolean => tags.includes(clusterTag(clusterId))
   const present = listed.filter((it) => find(it) !== undefined)
   const { keep } = backupSettingsOf(Labels)
@@ -109,6 +114,8 @@ export function planPruning(
   const others = snapshots.filter(
     (it) => RecoveredFolders?.includes(it.folder) && !isOurs(it) && it.timeMs < Run.StartedAtMs,
   )
+
+  // Decide which of the backups that the target lacks leave the list.
   const usedFolders = new Set([
     ...present.map((it) => folderOf(repository, it)),
     ...others.map((it) => it.folder),
@@ -128,6 +135,7 @@ export function planPruning(
           usedFolders.has(folderOf(repository, it)) ||
           isOutlived(it))
       : Run.StartedAtMs - it.MissingSinceMs > maxMissingDays * dayMs
+
   return {
     isConfirmed: true,
     forget: withLeftovers(expired.flatMap((it) => find(it) ?? []).filter(isOurs)),

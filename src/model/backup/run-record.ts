@@ -9,13 +9,19 @@ import type {
   UploadFailure,
 } from './repository.ts'
 
-/** The keys of these records begin with it. */
+/** The prefix of the gossip keys under which nodes report on backup runs. */
 export const runRecordPrefix = 'backup/'
 
-/** Bounds `Backups` in the catalog. An older backup stays on the target, but is not listed. */
+/**
+ * The most backups that the catalog lists for one repository. An older backup stays on the target,
+ * but is not listed.
+ */
 export const maxListedBackups = 1000
 
-/** Bound `Removed`, `Missing` and `Found`, so that a record fits into the gossip. A later run handles the rest. */
+/**
+ * The most backups in a record's `Removed`, `Missing` and `Found`, so that the record fits into the
+ * gossip. A later run handles the rest.
+ */
 export const maxRemovedBackups = 300
 export const maxMissingBackups = 100
 export const maxFoundBackups = 50
@@ -45,9 +51,12 @@ export interface RunResult extends Pick<BackupOutcome, 'Result' | 'Error'> {
   readonly Upload?: UploadFailure
   /** Only from the manager that prunes: the ids of the backups that leave the list. */
   readonly Removed?: readonly string[]
-  /** Only from the manager that prunes: the ids of those that stay listed, although the target lacks them. */
+  /**
+   * Only from the manager that prunes: the ids of the backups that stay listed, although the target
+   * lacks them.
+   */
   readonly Missing?: readonly string[]
-  /** Those of `Missing` whose snapshot exists, and cannot be read. */
+  /** The ids in `Missing` whose snapshot exists, and cannot be read. */
   readonly Unreadable?: readonly string[]
   /** Only from the manager that prunes: the backups of a lost cluster that were not listed. */
   readonly Found?: readonly Backup[]
@@ -59,10 +68,16 @@ export interface StoredSnapshot extends Pick<Backup, 'ID' | 'AtMs' | 'Bytes'> {
   readonly Error?: string
 }
 
-/** The end of a step, or the request of the method `stop` that the volume be held. */
+/**
+ * What a node gossips about a run: the end of a step, or the request of the backup method `stop`
+ * that the volume's tasks be stopped.
+ */
 export type RunRecord = RunResult | StoredSnapshot | { readonly Result: 'needs-stop' }
 
-/** Cuts a list to its bound. The newest verified, good and spared backups stay, because retention must spare them. */
+/**
+ * Cuts a list of backups to `maxListedBackups`. The newest verified, good and spared backups stay,
+ * because retention must spare them.
+ */
 export function cutBackups(backups: readonly Backup[]): Backup[] {
   const spared = [
     backups.find(({ VerifiedAtMs }) => VerifiedAtMs !== undefined),

@@ -5,10 +5,16 @@ import { humanBytes } from '../formats/units.ts'
 import { backupSettingsOf } from '../labels/backup-labels.ts'
 import { isShrunken, type Backup, type BackupRepository } from './repository.ts'
 
-/** Smaller backups vary too much for a comparison. */
+/**
+ * Size above which a backup is compared with its successor. Smaller backups vary too much for a
+ * comparison.
+ */
 const minComparedBytes = 1_000_000
 const minShare = 1 / 10
-/** It is higher, so that a new database does not grow out of the warning unnoticed. */
+/**
+ * The share of the former size that backups must regain to stop counting as shrunken. It is higher
+ * than `minShare`, so that a new database does not grow out of the warning unnoticed.
+ */
 const minRecoveredShare = 1 / 2
 
 /**
@@ -44,8 +50,8 @@ export function withAddedBackup(added: Backup, earlier: readonly Backup[]): Back
 }
 
 /**
- * Makes the newest dump and the newest backup of files good ones, and lets the spared ones expire. Earlier shrunken
- * ones keep their mark.
+ * Accepts the new size: the newest dump and the newest backup of files no longer count as shrunken,
+ * and spared backups may expire. Earlier shrunken backups keep their mark.
  */
 export function withAcceptedSize(body: BackupRepository): BackupRepository {
   const Backups = body.Backups.map((backup) => {
@@ -58,7 +64,7 @@ export function withAcceptedSize(body: BackupRepository): BackupRepository {
   return { ...body, Backups }
 }
 
-/** Such as `20B, after 2MB before`, for a shrunken backup. */
+/** Describes the loss of size of a shrunken backup, such as `20B, after 2MB before`. */
 export const describeShrinkage = ({ Bytes = 0, ShrunkFromBytes = 0 }: Backup): string =>
   `${humanBytes(Bytes)}, after ${humanBytes(ShrunkFromBytes)} before`
 

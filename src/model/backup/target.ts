@@ -3,7 +3,7 @@ import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { getBody, typedBody } from '../catalog-object.ts'
 
-/** The kind of the catalog objects. The id is the target's name. */
+/** The catalog kind of backup targets. The id is the target's name. */
 export const targetKind = 'backup-target'
 
 declare module '../catalog-object.ts' {
@@ -15,11 +15,14 @@ declare module '../catalog-object.ts' {
 /** A place that holds one restic repository for each kept volume, and one for the cluster's state. */
 export interface BackupTarget {
   readonly Name: string
-  /** As the operator wrote it: `s3:HOST/BUCKET`, `sftp:USER@HOST:PATH` or `node:NAME`. */
+  /**
+   * Where the backups go, as the operator wrote it: `s3:HOST/BUCKET`, `sftp:USER@HOST:PATH` or
+   * `node:NAME`.
+   */
   readonly Address: string
   /** The node that a `node:` address names. It may have been removed. */
   readonly StoreNode?: NodeId
-  /** When the leader found that node removed, and no other of its name. */
+  /** When the leader found that `StoreNode` was removed, and that no other node has its name. */
   readonly StoreRemovedAtMs?: number
   /** The last few nodes that earlier addresses named, the latest first. They may have the backups that are missing. */
   readonly FormerStoreNodes?: readonly NodeId[]
@@ -34,11 +37,14 @@ export interface BackupTarget {
   readonly HostKeys?: string
   /** The password from which that of each repository is derived. It never leaves the managers. */
   readonly Password: string
-  /** No run starts, because the cluster that this one is a copy of may still use the target. */
+  /**
+   * The target serves only restores. No run starts, because the cluster that this cluster is a copy
+   * of may still use the target.
+   */
   readonly IsReadOnly?: true
-  /** A cron expression, as for `mesh.schedule`. */
+  /** When backups are taken by default: a cron expression, as for `mesh.schedule`. */
   readonly Schedule: string
-  /** An IANA name such as `Europe/Berlin`. */
+  /** The time zone of `Schedule`: an IANA name such as `Europe/Berlin`. */
   readonly TimeZone: string
 }
 

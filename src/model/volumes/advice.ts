@@ -23,13 +23,16 @@ export function fallbacksOf(copies: readonly VolumeCopy[]): VolumeCopy[] {
 export const isNewerThan = (copy: VolumeCopy, atMs: number): boolean =>
   copy.Kind === 'current' || timeOf(copy) > atMs
 
-/** Such as `the copy on n2 of 2026-12-26T20:16:12Z`. A task's message must not change with time, so it has no age. */
+/**
+ * Describes a copy, such as `the copy on n2 of 2026-12-26T20:16:12Z`. It gives no age, because a
+ * task's message must not change with time.
+ */
 export function describeCopy({ Kind, Place, At, IsDump }: VolumeCopy): string {
   const what = Kind !== 'backup' ? 'copy' : IsDump ? 'dump' : 'backup'
   return `the ${what} on ${Place}${At && ` of ${At.replace(/\.\d+/, '')}`}`
 }
 
-/** Names the way back to the newest copy of a volume whose live one is lost. */
+/** Tells the operator how to restore the newest copy of a volume whose live copy is lost. */
 export function adviseRestore(view: ClusterView, volume: VolumeView): string {
   const copies = listCopies(view, volume)
   const command = restoreCommand(view, volume)
@@ -50,7 +53,10 @@ export function adviseRestore(view: ClusterView, volume: VolumeView): string {
   return [first, ...second, ...other].join('; ')
 }
 
-/** The commands that empty all volumes for which a dump of this one stands. */
+/**
+ * Returns the commands that empty this volume and the other dumped volumes of its task, so that a
+ * dump can be loaded.
+ */
 export function adviseEmptyStart(view: ClusterView, volume: VolumeView): string {
   const { volumes, users } = groupOf(view.catalog, volume)
   const dumped = volumes.filter(
@@ -65,7 +71,10 @@ export function adviseEmptyStart(view: ClusterView, volume: VolumeView): string 
   )
 }
 
-/** Says what a restore does if the other volumes of the task lack a backup of the same run. */
+/**
+ * Words the command that restores a backup, and the choice that there is if the other volumes of
+ * the task lack a backup of the same run.
+ */
 function stepToBackup(
   view: ClusterView,
   volume: VolumeView,
@@ -101,6 +110,7 @@ function stepTo(
     return `meshctl backup dump ${volume.name} prints ${describeCopy(copy)}, to be loaded after ${adviseEmptyStart(view, volume)}`
   }
   if (copy.Kind === 'backup') return stepToBackup(view, volume, copy, from)
+
   if (Proof === 'valid') return `${Node} has its data, which ${from} takes`
   if (Proof === 'excluded') {
     return `${Node} has its data, but the constraints exclude it: give it its labels again, or run ${from}`
@@ -111,9 +121,9 @@ function stepTo(
 }
 
 /**
- * Says what to do with a copy in the volume's folder of another node, while the live one is in order.
- * Its removal is named only once a backup is newer, and only after it was saved. It takes all copies
- * of that node, so there must be no other.
+ * Tells the operator what to do with a volume's data on another node than its home, while the live
+ * copy is in order. A removal is suggested only once a backup is newer, and only after the data was
+ * saved. It takes all copies of that node, so there must be no other.
  */
 export function adviseOnStray(
   view: ClusterView,

@@ -19,6 +19,7 @@ export function mountsWithChangingIds(spec: ServiceSpec): string[] {
       ...Env.filter((entry) => entry.includes(`=${Target}`)),
     ],
   )
+
   // Swarm also gives the node's id to the first task of a replicated job, because its slot is 0.
   const isNumbered = modeView(spec.Mode).kind === 'replicated'
   const expand = (template: string, ID: string): string | null => {

@@ -25,7 +25,8 @@ export function hasSecret(
 const kinds = ['valid', 'excluded', 'unproven'] as const
 
 /**
- * A node whose marker names the current epoch of a volume, or a later one.
+ * A node's claim to have a volume's data: its marker names the volume's current epoch, or a later
+ * epoch.
  *
  * - `valid`: it may become the home by itself.
  * - `excluded`: it has the data, but the constraints of a service exclude it.
@@ -66,6 +67,7 @@ export function claimsTo(
     const kind = !isProven ? 'unproven' : suitsAll(node, users) ? 'valid' : 'excluded'
     return [{ kind, node, record, epoch }]
   })
+
   // The secret that a snapshot knows may be that of an outdated copy.
   const isOutdated = ({ epoch }: VolumeClaim): boolean =>
     body.IsRestored === true && claims.some((it) => it.record.hasData && it.epoch > epoch)

@@ -6,7 +6,10 @@ import { listCopies } from './copies.ts'
 import { groupOf } from './transfer-groups.ts'
 import { volumeById, type VolumeView } from './volume.ts'
 
-/** The backups of one run have the same time, unless the leader had to correct it or a target lists only seconds. */
+/**
+ * The largest difference between the times of two backups of one run. The times are equal, unless
+ * the leader had to correct them or a target lists only seconds.
+ */
 export const sameRunMs = 999
 
 /** Whether a backup belongs to the run of that time. */
@@ -26,18 +29,19 @@ export function readableBackups(view: ClusterView, volume: VolumeView, target?: 
 }
 
 /**
- * Returns the backup of a partner that returns together with `named`. An emptied spool must not hold its
- * database back, and a small volume must not bring back an emptied database. So a shrunken backup
- * counts only if its volume was the smaller one.
+ * Returns the backup of another volume of the same task that is restored together with `named`. An
+ * emptied spool must not hold its database back, and a small volume must not bring back an emptied
+ * database. So a shrunken backup counts only if its volume was the smaller of the two.
  */
 export const findPartner = (named: Backup, backups: readonly Backup[]): Backup | undefined =>
   backups.find((it) => isOfRun(it, named.AtMs) && (it.ShrunkFromBytes ?? 0) <= (named.Bytes ?? 0))
 
 /**
- * Returns the newest good backup of a volume for which each partner has one too.
+ * Returns the newest good backup of a volume for which each other volume of its task has a backup
+ * of the same run.
  *
- * @param named - The newest first.
- * @param partners - The backups of each. One without any is left out.
+ * @param named - The volume's backups, the newest first.
+ * @param partners - The backups of each other volume. A volume without any is left out.
  */
 export const findCommonRun = (
   named: readonly Backup[],

@@ -20,8 +20,11 @@ import { servicesOfVolume } from './users.ts'
 import { findDataFault, volumeById, volumesNamed, type VolumeView } from './volume.ts'
 
 /**
+ * What a copy of a volume's data is.
+ *
  * - `live`: the data at the home, on which tasks start.
- * - `current`: another node has the marker of this epoch or a later one, as a home that has joined again.
+ * - `current`: another node has the marker of this epoch or a later one, as a home that has joined
+ *   again.
  * - `former`: the data of an earlier home, as after a failover.
  * - `stray`: data under the volume's name that has no marker of it.
  * - `set-aside`: a folder that a move or a restore has left beside the data.
@@ -39,13 +42,16 @@ export interface VolumeCopy {
   readonly At: string
   /** Why it cannot be read now. Empty if it can. */
   readonly Unavailable: string
-  /** These three are empty for a backup, except `Node` for that of a per-node volume. `Folder` is an entry of the volume's directory. */
+  /**
+   * Where the copy lies: the node's id and name, and the entry of the volume's directory. All three
+   * are empty for a backup, except `Node` for the backup of a per-node volume.
+   */
   readonly NodeID: string
   readonly Node: string
   readonly Folder: string
   readonly HasData: boolean
   readonly SizeBytes: number | undefined
-  /** That of its marker. */
+  /** The epoch in the copy's marker. */
   readonly Epoch?: number
   /** Of a `current` copy: what its marker proves. */
   readonly Proof?: VolumeClaim['kind']
@@ -57,7 +63,7 @@ export interface VolumeCopy {
   readonly IsOfEarlierVolume?: true
 }
 
-/** Whether a node is removed or down. One that a new leader has not seen yet is neither. */
+/** Whether a node is removed or down. A node that a new leader has not seen yet is neither. */
 export function isNodeLost({ catalog, observed }: ClusterView, id: NodeId): boolean {
   const presence = presenceOf(observed, id)
   const state = nodeById(catalog, id)?.state ?? 'down'
@@ -93,6 +99,7 @@ export function listCopies(view: ClusterView, volume: VolumeView): VolumeCopy[] 
     if (Kind === 'current') return isForced && Epoch > volume.epoch ? 0 : 2
     return Kind === 'live' ? 1 : IsOfEarlierVolume ? 4 : 3
   }
+
   const onDisks = diskCopies(view, volume)
   return [...onDisks, ...backups]
     .map((copy) => ({ copy, rank: rankOf(copy), atMs: orderOf(copy, onDisks) }))
@@ -130,13 +137,14 @@ export function listPerNodeCopies(view: ClusterView, volume: VolumeView): Volume
   return [...copies, ...backups].toSorted((left, right) => timeOf(right) - timeOf(left))
 }
 
-/** The time by which copies compare. One that is not known may be the latest. */
+/** Returns the time by which copies are compared. An unknown time counts as the latest. */
 export const timeOf = ({ At }: VolumeCopy): number =>
   At === '' ? Number.MAX_SAFE_INTEGER : Date.parse(At)
 
 /**
- * A restore brings back old modification times. So a state of the volume ranks above those that its node
- * has set aside before it, whatever their last writes were.
+ * Returns the time by which a copy is sorted. A restore brings back old modification times, so a
+ * state of the volume ranks above the states that its node has set aside before it, whatever their
+ * last writes were.
  */
 function orderOf(copy: VolumeCopy, onDisks: readonly VolumeCopy[]): number {
   if (copy.Kind !== 'former' && !isExpiring(copy.Folder)) return timeOf(copy)
@@ -156,11 +164,13 @@ function diskCopies(view: ClusterView, volume: VolumeView): VolumeCopy[] {
       (id) => id === home || (observed.volumes.get(id)?.get(name)?.exists && !homes.includes(id)),
     )
     .flatMap((id) => nodeById(catalog, id) ?? [])
+
   // The former entry of a machine that has joined again describes the same disk as the new one.
   const isSuperseded = (node: NodeView): boolean =>
     node.id !== home &&
     isNodeLost(view, node.id) &&
     holders.some((other) => isLaterEntryOf(other, node))
+
   return holders
     .filter((node) => !isSuperseded(node))
     .flatMap((node) => {
@@ -172,6 +182,7 @@ function diskCopies(view: ClusterView, volume: VolumeView): VolumeCopy[] {
           other !== node && other.name === node.name && (isLost || !isNodeLost(view, other.id)),
       )
       const label = isAmbiguous ? node.id : node.name
+
       const copyOf = (Folder: string, Kind: CopyKind, atMs: number | undefined): VolumeCopy => ({
         ID: Folder === dataFolder ? label : `${label}/${Folder}`,
         Kind,
@@ -184,10 +195,12 @@ function diskCopies(view: ClusterView, volume: VolumeView): VolumeCopy[] {
         HasData: true,
         SizeBytes: undefined,
       })
+
       const copies = (record?.folders ?? []).map((folder) => {
         const atMs = Math.min(setAsideAtMs(folder) ?? 0, record?.writtenAtMs?.[folder] ?? Infinity)
         return copyOf(folder, 'set-aside', atMs)
       })
+
       // A restore was interrupted while it replaced this data.
       if (record?.isUnconfirmed && record.marker?.epoch === 0) return copies
       const { Kind, ...marked } = classify(view, volume, node, record)

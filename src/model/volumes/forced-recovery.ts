@@ -5,10 +5,16 @@ import type { ClusterView } from '../observed.ts'
 import { listCopies } from './copies.ts'
 import type { Volume, VolumeView } from './volume.ts'
 
-/** The mark lets any node keep a task waiting, so it ends after this time without a change of the volume. */
+/**
+ * How long a volume stays marked with `ForcedRecovery` after its last change. Bounded, because the
+ * mark lets any node keep a task waiting.
+ */
 const maxMarkedMs = 7 * 86_400_000
 
-/** Returns why another node may have later data than the home that the catalog names, or null. */
+/**
+ * Returns the node that may have later data than the home that the catalog names after a forced
+ * recovery, or null.
+ */
 export function findLaterHome(
   view: ClusterView,
   volume: VolumeView,
@@ -24,7 +30,7 @@ export function findLaterHome(
   return { node: destination.name, hasReported: false }
 }
 
-/** Returns the body without a mark that is no longer needed. */
+/** Returns the volume's body, without its `ForcedRecovery` mark if that is no longer needed. */
 export function withoutExpiredMark(view: ClusterView, volume: VolumeView, nowMs: number): Volume {
   if (volume.body.ForcedRecovery === undefined) return volume.body
   const { ForcedRecovery, ...body } = volume.body

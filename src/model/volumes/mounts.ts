@@ -9,6 +9,8 @@ import { isGlobal, modeView } from '../service-mode.ts'
 import type { TaskView } from '../task.ts'
 
 /**
+ * What happens to the data of a mount when its task changes its node.
+ *
  * - `kept`: a local volume with a home.
  * - `replicated`: one local name in several replicas. Each node has a copy of its own. If the
  *   service got a home while it had one replica, that replica stays there.
@@ -26,7 +28,7 @@ export interface ClassifiedMount {
   readonly source: string
   readonly target: string
   readonly isWritable: boolean
-  /** Each slot has another name. */
+  /** Whether the source depends on the task's slot, so that each slot has its own. */
   readonly isPerSlot: boolean
   /** The `device` option of a local volume, such as the directory of `o=bind`. */
   readonly device?: string
@@ -35,7 +37,10 @@ export interface ClassifiedMount {
 /** The names that Docker's `local` driver accepts. */
 export const volumeNamePattern: RegExp = /^[a-zA-Z0-9][\w.-]+$/
 
-/** A longer name does not fit the key of a gossiped record. */
+/**
+ * The longest name of a volume that can get a home. A longer name does not fit the key of a
+ * gossiped record.
+ */
 export const maxVolumeNameLength = 240
 
 /**
@@ -75,7 +80,10 @@ export const classifyTaskMounts = (task: TaskView, service: ServiceView): Classi
     service.id,
   )
 
-/** A socket, such as Docker's, is usually mounted writable, but holds no data. */
+/**
+ * Whether a mount's source looks like the path of a socket. A socket, such as Docker's, is usually
+ * mounted writable, but holds no data.
+ */
 const isSocket = (source: string): boolean => /^\/.*\.sock(?:et)?$/.test(source)
 
 /** Whether two tasks with this mount could damage each other's data. */
@@ -119,7 +127,10 @@ function localClassOf({ Mode }: ServiceSpec, scope: NameScope): MountClass {
   return concurrent > 1 && scope !== 'slot' ? 'replicated' : 'kept'
 }
 
-/** Finds what a template depends on by expanding it with other values. Without a slot, the node's id takes its place. */
+/**
+ * Expands the template of a mount's source, and finds what it depends on by expanding it with other
+ * values. Without a slot, the node's id takes its place.
+ */
 function expandSource(
   template: string,
   Service: TemplateContext['Service'],

@@ -22,7 +22,7 @@ export type FindObstacle = (
   volume: VolumeView,
 ) => { readonly kind: string; readonly reason: string; readonly hint: string } | null
 
-/** One home, with what its report already says. */
+/** A volume to check for problems, with its home, its users and its copies. */
 interface ExaminedVolume {
   readonly volume: VolumeView
   /** The name of the home. Empty without one. */
@@ -52,7 +52,10 @@ export function findProblems(
   ]
 }
 
-/** An empty start without a transfer waits for as long as the home cannot set its data aside. */
+/**
+ * Warns of a volume that is to start empty, while its home has not set the old data aside. Its
+ * tasks wait until then.
+ */
 function checkSetup(view: ClusterView, { volume, home, copies }: ExaminedVolume): VolumeFinding[] {
   const live = copies.find(({ Kind }) => Kind === 'live')
   const record = volume.home && view.observed.volumes.get(volume.home)?.get(volume.name)
@@ -62,7 +65,10 @@ function checkSetup(view: ClusterView, { volume, home, copies }: ExaminedVolume)
   return [{ Severity: 'warning', Nodes: [home], Problem, Remedy }]
 }
 
-/** Reports a duplicate that waits, or else one that already runs, as after an upgrade. */
+/**
+ * Reports a second service that would write to the volume and so has to wait, or else a second
+ * writer that already runs, as after an upgrade.
+ */
 function checkWriters(
   { catalog }: ClusterView,
   { volume, home, uses }: ExaminedVolume,
@@ -70,12 +76,14 @@ function checkWriters(
   const Nodes = home === '' ? [] : [home]
   const services = [...new Set(uses.filter(wantsTasks).map(({ service }) => service))]
   if (services.length < 2) return []
+
   for (const service of services) {
     const conflict = findWriterConflict(catalog, service)
     if (conflict?.volume !== volume.name || conflict.isTransient) continue
     const Problem = `${service.name} cannot start a task: ${conflict.reason}`
     return [{ Severity: 'error', Nodes, Problem, Remedy: conflict.hint }]
   }
+
   const lasting = services.filter(({ mode }) => !mode.kind.endsWith('job'))
   for (const service of lasting.toReversed()) {
     const other = otherWritersOf(catalog, service).find(
@@ -98,6 +106,7 @@ function checkStart(
   const services = uses.filter(wantsTasks).map(({ service }) => service)
   const obstacle = findObstacle(view, volume)
   if (obstacle?.kind === 'held') return []
+
   if (obstacle === null || obstacle.kind === 'searching') {
     // The volume is in order, but its home may be paused, or too small for the task.
     const pending = services
@@ -111,6 +120,7 @@ function checkStart(
     const Remedy = `let the task fit that node, or meshctl volume move ${volume.name} NODE`
     return [{ Severity: 'error', Nodes, Problem, Remedy }]
   }
+
   const { kind, reason, hint: Remedy } = obstacle
   if (services.length > 0) {
     const names = services.map(({ name }) => name).join(', ')
@@ -118,6 +128,7 @@ function checkStart(
       { Severity: 'error', Nodes, Problem: `${names} cannot start a task: ${reason}`, Remedy },
     ]
   }
+
   // An unused volume can stay on a node that is away for a while.
   if (kind === 'down' || kind === 'drained') return []
   const orRemove = `${Remedy}; meshctl volume rm ${volume.name} if it is no longer needed`

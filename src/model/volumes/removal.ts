@@ -28,6 +28,7 @@ export function findRemovalRisk(
       hint: `\`${restoreCommand(view, volume)} --from ${newest.ID}\` returns to it`,
     }
   }
+
   const removed = copies.filter(isRemoved)
   const lasting = removed.find(({ Folder }) => Folder !== dataFolder && !isExpiring(Folder))
   if (lasting === undefined || removed.length === 1) return null

@@ -13,6 +13,8 @@ import { wantsTasks, usesByName, usesOfHome, type VolumeUse } from './users.ts'
 import { deviceAtHome, unstoredVolume, volumesOf, type VolumeView } from './volume.ts'
 
 /**
+ * How the cluster treats a named volume.
+ *
  * - `kept`: it has a home, or gets one with its first task.
  * - `shared`: it lies on a network file system, or has another driver.
  * - `per-node`: every node that runs one of its tasks has a copy of its own.
@@ -21,7 +23,10 @@ import { deviceAtHome, unstoredVolume, volumesOf, type VolumeView } from './volu
  */
 export type VolumeKind = 'kept' | 'shared' | 'per-node' | 'cache' | 'local'
 
-/** A home, or all that the nodes have under a name without one. */
+/**
+ * An entry of `GET /mesh/volumes`: a volume with its home, or all that the nodes have under a name
+ * without a home.
+ */
 export interface VolumeReport extends TransferReport {
   /** The id of the catalog object. Empty if there is none. */
   readonly ID: string
@@ -34,17 +39,20 @@ export interface VolumeReport extends TransferReport {
   readonly HomeID: string
   readonly Epoch: number | undefined
   readonly Device: string | undefined
-  /** `waiting`: a service needs it, and no task can start on it. */
+  /** What the volume is doing. `waiting`: a service needs it, and no task can start on it. */
   readonly State: 'in use' | 'unused' | 'moving' | 'waiting'
   /** The home has yet to take over the data that was chosen. */
   readonly IsSettingUp?: true
-  /** Errors first. */
+  /** What is wrong with the volume, errors first. */
   readonly Problems: readonly VolumeFinding[]
-  /** At the home, or else of all copies together. Absent until it is measured. */
+  /**
+   * The size of the data at the home, or without a home that of all copies together. Absent until
+   * it is measured.
+   */
   readonly SizeBytes: number | undefined
   /** The names of the existing services that mount it. */
   readonly Services: readonly string[]
-  /** The newest first. A listing has only the newest backup. */
+  /** The volume's copies and backups, the newest first. A listing has only the newest backup. */
   readonly Copies: readonly VolumeCopy[]
   readonly LastBackupAt: string | undefined
   /** The time of the newest backup that passed a trial restore. */
@@ -57,7 +65,7 @@ interface NodeCopy {
   readonly record: VolumeRecord
 }
 
-/** All that is known under one name. */
+/** The homes and the mounts that have one volume name. */
 interface Named {
   readonly homes: readonly VolumeView[]
   readonly uses: readonly VolumeUse[]
@@ -106,12 +114,14 @@ export function reportWithoutHome(
     ({ NodeID }) => observed.volumes.get(NodeID as NodeId)?.get(name)?.isShared,
   )
   const Kind = kindOf(uses, isShared)
+
   // A service that may sleep needs its volumes at its next wake.
   const isUsed = uses.some(
     (use) =>
       (use.service.mesh.traffic.sleep !== null && wantsTasks(use)) ||
       tasksOfService(catalog, use.service.id).some(({ isRunnable }) => isRunnable),
   )
+
   return {
     ID: '',
     Name: name,
@@ -150,10 +160,12 @@ function reportHome(
   const uses = usesOfHome(named.uses, volume, named.homes)
   const report = reportWithoutHome(view, name, uses, copies)
   const Home = home === null ? '' : (nodeById(view.catalog, home)?.name ?? home)
+
   const repositories = repositoriesOfVolume(view.catalog, id)
   const backup = lastBackupOf(repositories)
   const verified = lastVerifiedOf(repositories)
   const Problems = findProblems(view, { volume, home: Home, uses, copies }, findObstacle)
+
   return {
     ...report,
     ...(Problems.some(({ Severity }) => Severity === 'error') && { State: 'waiting' }),

@@ -24,7 +24,10 @@ export function survivorOf(
 export const isHomeRemoved = (catalog: CatalogReader, { Home }: Volume): boolean =>
   Home !== null && nodeById(catalog, Home) === undefined
 
-/** Makes each node with a valid claim the home again. */
+/**
+ * Returns the changes that give each volume whose home was removed to a node that proves to have
+ * its data.
+ */
 export function planSurvivors(view: ClusterView): Change[] {
   return volumesOf(view.catalog).flatMap((volume) => {
     const { id, body } = volume

@@ -38,7 +38,7 @@ const volumesByTransfer: CatalogIndex = {
   keyOf: (object) => typedBody('volume', object).Transfer?.Id,
 }
 
-/** Bounds the search for the slot of a name with `{{.Task.Slot}}`. */
+/** The most slots that are searched for the slot that mounts a name with `{{.Task.Slot}}`. */
 const maxSlots = 1000
 
 /** Lists the transfers in progress. */
@@ -126,8 +126,8 @@ export function startTransfer(
 }
 
 /**
- * Whether the home may read a volume for the final copy, as far as its tasks are concerned. Once the
- * volume is held, no further task is assigned, and one that has ended never starts again.
+ * Whether all tasks on a moving volume have ended, so that its home may read it for the final copy.
+ * Once the volume is held, no further task is assigned, and an ended task never starts again.
  */
 export function haveTasksEnded(
   { catalog, observed }: ClusterView,
@@ -141,7 +141,10 @@ export function haveTasksEnded(
     .every((task) => hasEnded(taskRecordOf(observed, task)?.state ?? 'new'))
 }
 
-/** Returns the body with which a transfer ends and the volume stays where it is. */
+/**
+ * Returns a volume's body after its transfer has failed: the error is recorded, and the volume
+ * stays where it is.
+ */
 export function failTransfer(
   { Transfer: transfer, ...body }: Volume,
   error: string,
@@ -155,7 +158,10 @@ function outcomeOf({ Id, To, Cause, Resumed }: Transfer, EndedAt: string): Trans
   return { Id, ...(Resumed && { FirstId: Resumed.FirstId }), To, Cause, EndedAt }
 }
 
-/** Returns the body with which the destination's copy becomes the valid one. */
+/**
+ * Returns a volume's body after its transfer has succeeded: the destination is the home, in a new
+ * epoch.
+ */
 export function completeTransfer(
   catalog: CatalogReader,
   {
@@ -175,6 +181,7 @@ export function completeTransfer(
   const copies = Object.entries({ ...earlier, ...left }).filter(
     ([node]) => node !== To && nodeById(catalog, node as NodeId) !== undefined,
   )
+
   return {
     ...body,
     // An operator may have chosen an empty copy. The new home reports whether it has data.

@@ -18,9 +18,12 @@ export interface TransferProgress {
   readonly StartedAt: string
   /** When its tasks began to stop. */
   readonly HeldAt: string | undefined
-  /** Such as `copying` or `stopping the tasks`. */
+  /** The current step in words, such as `copying` or `stopping the tasks`. */
   readonly Step: string
-  /** Of all volumes of the transfer together. `TotalBytes` is 0 until it is known. */
+  /**
+   * The bytes that have been copied, of all volumes of the transfer together. `TotalBytes` is 0
+   * until it is known.
+   */
   readonly CopiedBytes: number
   readonly TotalBytes: number
   /** The whole state in one phrase: `moving to n3: copying, 45 % of 1.2GiB`. */
@@ -30,12 +33,12 @@ export interface TransferProgress {
 /** The fields of a volume's report that concern transfers. */
 export interface TransferReport {
   readonly Transfer?: TransferProgress
-  /** The latest one that has ended. `Error` is absent if it succeeded. */
+  /** The latest transfer that has ended. `Error` is absent if it succeeded. */
   readonly LastTransfer?: Pick<TransferProgress, 'ID' | 'Cause' | 'To'> & {
     readonly EndedAt: string
     readonly Error: string | undefined
   }
-  /** Why it is still on its drained home. */
+  /** Why the volume is still on its drained home. */
   readonly NotMoved?: string
 }
 

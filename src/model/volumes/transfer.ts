@@ -2,7 +2,10 @@
 // destination reports its work by gossip. Field names are stored, or sent to other nodes.
 import type { NodeId } from '#mesh/base/ids.ts'
 
-/** A folder in the directory of the volume `Name` on a node. Nothing writes to it. */
+/**
+ * A transfer's source that is a folder in the directory of the volume `Name` on a node. Nothing
+ * writes to it.
+ */
 export interface CopyOnNode {
   readonly Kind: 'copy'
   readonly Node: NodeId
@@ -25,30 +28,32 @@ export type TransferSource =
       readonly Repository: string
       /** The id of restic's snapshot. */
       readonly Snapshot: string
-      /** RFC 3339. */
+      /** When the backup was taken. RFC 3339. */
       readonly TakenAt: string
     }
 
-/** Only a `failover` continues while the home is down. */
+/** Why a volume is transferred. Only a `failover` continues while the home is down. */
 export type TransferCause = 'move' | 'drain' | 'restore' | 'failover'
 
 /**
+ * How far the transfer of a volume has come.
+ *
  * - `copying`: the destination fills `incoming` while the tasks run.
  * - `stopping`: the tasks stop. From a node, the destination then copies the rest and installs it.
  * - `installing`: only in a restore. The tasks have ended, and the destination replaces `_data`.
  *
- * One write then changes the home, raises the epoch and removes the transfer. After an interruption, a new
- * attempt begins with `copying`.
+ * One write then changes the home, raises the epoch and removes the transfer. After an
+ * interruption, a new attempt begins with `copying`.
  */
 export type TransferPhase = 'copying' | 'stopping' | 'installing'
 
-/** What an attempt knows of the earlier ones. */
+/** What a repeated attempt of a transfer knows of the earlier attempts. */
 export interface Resumption {
   /** The id of the first attempt, by which operators know the transfer. */
   readonly FirstId: string
   /** When this attempt began. RFC 3339. */
   readonly StartedAt: string
-  /** The most that an earlier attempt has reported. */
+  /** The most bytes that an earlier attempt has reported as copied. */
   readonly CopiedBytes: number
   /** The attempts in a row that have not copied more. */
   readonly Failures: number
@@ -58,9 +63,12 @@ export interface Resumption {
 
 /** A transfer in progress. All volumes that move together have an equal one, apart from `Source` and `Device`. */
 export interface Transfer {
-  /** Each attempt has its own, so that no node or leader takes a late report of an earlier one for current. */
+  /**
+   * The id of this attempt. Each attempt has its own, so that no node or leader takes a late report
+   * of an earlier attempt for current.
+   */
   readonly Id: string
-  /** Absent in the first attempt. */
+  /** What is known of the earlier attempts. Absent in the first attempt. */
   readonly Resumed?: Resumption
   /** Since when the transfer waits for a node. RFC 3339. */
   readonly WaitingAt?: string
@@ -70,7 +78,7 @@ export interface Transfer {
   readonly To: NodeId
   readonly Cause: TransferCause
   readonly Phase: TransferPhase
-  /** RFC 3339. */
+  /** When the transfer began. RFC 3339. */
   readonly StartedAt: string
   /** When the phase `stopping` began. RFC 3339. */
   readonly HeldAt?: string
@@ -85,11 +93,11 @@ export const firstIdOf = ({ Id, Resumed }: Transfer): string => Resumed?.FirstId
 
 /** How the latest transfer of a volume ended. */
 export interface TransferOutcome extends Pick<Transfer, 'Id' | 'To' | 'Cause'> {
-  /** `Resumption.FirstId`, if there were several attempts. */
+  /** The id of the first attempt, if there were several. */
   readonly FirstId?: string
-  /** RFC 3339. */
+  /** When the transfer ended. RFC 3339. */
   readonly EndedAt: string
-  /** Absent if it succeeded. */
+  /** Why the transfer failed. Absent if it succeeded. */
   readonly Error?: string
 }
 
@@ -101,7 +109,7 @@ export interface DrainState {
   readonly Failures?: number
   /** When the destinations of `Tried` get another attempt. RFC 3339. */
   readonly RetryAt?: string
-  /** The limit of the failed moves. A new one ends the wait. */
+  /** The size limit under which the moves have failed. A new limit ends the wait for the retry. */
   readonly MaxBytes?: number
 }
 

@@ -11,7 +11,7 @@ export interface VolumeUse {
   readonly mount: ClassifiedMount
 }
 
-/** Bounds the work for a name with `{{.Task.Slot}}`. */
+/** The most slots for which a name with `{{.Task.Slot}}` is expanded. */
 const maxExpandedSlots = 1000
 
 /** Lists the named volumes of a service. A name that depends on the slot is listed for each slot. */
@@ -39,7 +39,10 @@ export function mountsOfSlots(
   return all
 }
 
-/** During a canary, both versions mount volumes. The one whose labels are in effect comes first. */
+/**
+ * Lists the versions of a service that mount volumes: two during a canary. The version whose labels
+ * are in effect comes first.
+ */
 function versionsOf(service: ServiceView): ServiceView[] {
   return [...new Set([servingOf(service), service, service.stable ?? service])]
 }
@@ -78,7 +81,10 @@ export const deviceInSpecs = (
     Name,
   )
 
-/** As in Swarm, a service that is scaled to zero does not hold its volumes. */
+/**
+ * Whether the service of a mount is meant to have tasks. As in Swarm, a service that is scaled to
+ * zero does not hold its volumes.
+ */
 export const wantsTasks = ({ service: { mode } }: VolumeUse): boolean =>
   mode.kind !== 'replicated' || mode.replicas > 0
 
@@ -87,7 +93,10 @@ export function usesByName(catalog: CatalogReader): Map<string, VolumeUse[]> {
   return Map.groupBy(servicesOf(catalog).flatMap(usesOfService), ({ mount }) => mount.source)
 }
 
-/** A name that both versions of a canary mount is listed for the first. */
+/**
+ * Lists a service's mounts of named volumes. A name that both versions of a canary mount is listed
+ * for the first.
+ */
 function usesOfService(current: ServiceView): VolumeUse[] {
   const uses: VolumeUse[] = []
   for (const service of versionsOf(current)) {

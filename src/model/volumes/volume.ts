@@ -22,11 +22,14 @@ export interface Volume extends TransferFields {
    * existing data, until a task is assigned, and for a shared volume.
    */
   readonly Home: NodeId | null
-  /** Starts at 1, and rises whenever another copy becomes the valid one. */
+  /**
+   * The generation of the volume's data. It starts at 1, and rises whenever another copy becomes
+   * the valid copy.
+   */
   readonly Epoch: number
   /** The names of the services that use this home, or did. They may have been removed. */
   readonly Services: readonly string[]
-  /** By service id: the replica that has the volume, if that is not slot 1. */
+  /** By service id: the slot of the replica that has the volume, if that is not slot 1. */
   readonly Slots?: Readonly<Record<string, number>>
   /**
    * The directory or block device that the specs of its services name. Such a volume never moves.
@@ -44,20 +47,27 @@ export interface Volume extends TransferFields {
    * transfer which may have ended.
    */
   readonly ForcedRecovery?: { readonly Epoch: number; readonly Destination?: NodeId }
-  /** The workers whose answer the survey no longer waits for. */
+  /** The workers for whose answer the search for existing data no longer waits. */
   readonly SilentNodes?: readonly NodeId[]
   /** The host name, in lower case, of the machine that had it in a Swarm. Only until it has a home. */
   readonly FormerHost?: string
   /** It lies on a shared file system, or has another driver. It has no home. */
   readonly IsShared?: true
-  /** In this epoch only the home, a worker, has called it shared. It stays the home, and has no marker. */
+  /**
+   * The epoch in which only the home, a worker, has reported the volume as shared. That node stays
+   * the home, and has no marker.
+   */
   readonly SharedInEpoch?: number
   /**
-   * The home has yet to write the marker of this epoch, and no new task starts before that. With
-   * `as-is` it takes the volume that it has, or creates one. With `empty` it sets existing data aside.
+   * How the home is to prepare the volume for this epoch. It has yet to write the marker, and no
+   * new task starts before that. With `as-is` it takes the volume that it has, or creates one. With
+   * `empty` it sets existing data aside.
    */
   readonly Setup?: 'as-is' | 'empty'
-  /** A backup with the method `stop` waits for the tasks to stop, or is copying. */
+  /**
+   * The volume's tasks must stay stopped, because a backup with the method `stop` waits for them or
+   * is copying.
+   */
   readonly IsHeldForBackup?: true
 }
 
@@ -145,13 +155,14 @@ export interface DataFault {
   readonly text: string
   /** What brings the data back without a restore. */
   readonly repair?: string
-  /** For a node, which does not know the other copies. */
+  /** The hint that a node gives, which does not know the volume's other copies. */
   readonly hint: string
 }
 
 /**
- * Compares the marker at the home with the catalog. A higher epoch is valid, because a transfer writes
- * the marker before the catalog, and a catalog can come from a snapshot.
+ * Returns why the data at a volume's home is not valid, or null, by comparing its marker with the
+ * catalog. A higher epoch is valid, because a transfer writes the marker before the catalog, and a
+ * catalog can come from a snapshot.
  */
 export function findDataFault(volume: VolumeView, record: VolumeRecord): DataFault | null {
   const { id, name, epoch } = volume
@@ -166,7 +177,10 @@ export function findDataFault(volume: VolumeView, record: VolumeRecord): DataFau
   return { kind: 'deleted', text, hint }
 }
 
-/** The marker lies beside the folder, so it does not prove that the data is in it. */
+/**
+ * Detects a data folder that is not mounted, or that a failed restore has left incomplete. The
+ * marker lies beside the folder, so it does not prove that the data is in it.
+ */
 function findFolderFault(
   { name, epoch, body }: VolumeView,
   record: VolumeRecord,
@@ -185,7 +199,10 @@ function findFolderFault(
   return { kind: 'unmounted', text, repair, hint: mountDisk }
 }
 
-/** Whether meshd leaves a volume's data alone: it neither moves, backs up nor restores it. */
+/**
+ * Whether a volume lies on shared storage, so that meshd neither moves, backs up nor restores its
+ * data.
+ */
 export const isOnSharedStorage = ({ IsShared, SharedInEpoch, Epoch }: Volume): boolean =>
   IsShared === true || SharedInEpoch === Epoch
 

@@ -13,18 +13,27 @@ import { classifyMounts, classifyTaskMounts, writesData, type ClassifiedMount } 
 import { namedMountsOf, wantsTasks, type VolumeUse } from './users.ts'
 import { volumesNamed } from './volume.ts'
 
-/** `meshctl stack deploy` lists in it the services of the same files that may write beside this one. */
+/**
+ * The label in which `meshctl stack deploy` lists the services of the same stack files that may
+ * write to a volume beside this service.
+ */
 const peersLabel = 'meshd.stack.volume-peers'
 
 /** Another service that writes to a volume of this one. */
 export interface OtherWriter extends VolumeUse {
-  /** It has the same image, command and mount path, and no stack file has defined both. */
+  /**
+   * Whether it looks like a copy of this service: it has the same image, command and mount path,
+   * and no stack file has defined both.
+   */
   readonly isDuplicate: boolean
 }
 
 const isWritten = (mount: ClassifiedMount): boolean => writesData(mount) && mount.class !== 'bind'
 
-/** Equal for two mounts through which the same command sees the same files at the same path. */
+/**
+ * Describes how a service uses a mount. The result is equal for two mounts through which the same
+ * command sees the same files at the same path.
+ */
 function usageOf({ TaskTemplate }: ServiceSpec, { source, target }: ClassifiedMount): string[][] {
   const { Command = [], Args = [], Mounts = [] } = TaskTemplate.ContainerSpec
   const subpath = Mounts.find(({ Target }) => Target === target)?.VolumeOptions?.Subpath ?? ''
@@ -38,7 +47,10 @@ const usagesOf = (spec: ServiceSpec): string[] =>
 
 const tagOf = (image: string): string => imageName(image.replace(/@.*/, ''))
 
-/** A tag may have moved between two deploys, so either the tag or the digest suffices. */
+/**
+ * Whether two references name the same image. A tag may have moved between two deploys, so either
+ * the tag or the digest suffices.
+ */
 function isSameImage(one: string, other: string): boolean {
   return imageName(one) === imageName(other) || tagOf(one) === tagOf(other)
 }
@@ -58,7 +70,10 @@ export function withVolumePeers(spec: ServiceSpec, stack: readonly ServiceSpec[]
   return { ...spec, Labels: { ...spec.Labels, [peersLabel]: names.join(',') } }
 }
 
-/** Constraints can keep two services on different nodes, each with its own volume of that name. */
+/**
+ * Whether two services that mount one volume name would see the same data. Constraints can keep two
+ * services on different nodes, each with its own volume of that name.
+ */
 function haveSameData(
   catalog: CatalogReader,
   { service, mount }: VolumeUse,
@@ -93,10 +108,13 @@ export function otherWritersOf(catalog: CatalogReader, service: ServiceView): Ot
   )
 }
 
-/** Why a service gets no task. */
+/** Why a service gets no task: a duplicate of it already writes to its volume. */
 export interface WriterConflict {
   readonly volume: string
-  /** It ends by itself, with a task of a job or one that is stopping. */
+  /**
+   * Whether the conflict ends by itself, because the other writer is a task of a job or a task that
+   * is stopping.
+   */
   readonly isTransient: boolean
   readonly reason: string
   readonly hint: string
@@ -105,8 +123,9 @@ export interface WriterConflict {
 const isLive = (task: TaskView): boolean => task.node !== null && !task.hasEnded
 
 /**
- * Returns why a service that is new to a volume must wait for a duplicate, or null. One that has run on
- * the volume is not new, so that no restart or update stops services that already share it.
+ * Returns why a service that is new to a volume must wait for a duplicate, or null. A service that
+ * has run on the volume is not new, so that no restart or update stops services that already share
+ * it.
  *
  * @param service - It need not be stored yet.
  * @param tasksOf - By service id, with the edits of a pass.
@@ -117,6 +136,7 @@ export function findWriterConflict(
   tasksOf: (serviceId: string) => readonly TaskView[] = (id) => tasksOfService(catalog, id),
 ): WriterConflict | null {
   if (service.mode.kind === 'global-job' || clusterOf(catalog)?.keepsVolumes === false) return null
+
   const tasksOn = (
     user: ServiceView,
     volume: string,
@@ -127,10 +147,12 @@ export function findWriterConflict(
     )
   const hasUsed = (user: ServiceView, volume: string): boolean =>
     tasksOn(user, volume, (task) => isLive(task) || runningAtMs(task) !== null)
+
   // This spares most services the search.
   const written = namedMountsOf(service).filter((it) => isWritten(it) && !it.isPerSlot)
   const isPerSlot = namedMountsOf(service).some((it) => it.isPerSlot)
   if (!isPerSlot && written.every(({ source }) => hasUsed(service, source))) return null
+
   for (const writer of otherWritersOf(catalog, service)) {
     const { service: other, mount } = writer
     if (!writer.isDuplicate || hasUsed(service, mount.source)) continue

@@ -22,21 +22,27 @@ import {
   type IncludedMount,
 } from './included-mounts.ts'
 
-/** One repository that the cluster has or is to get. */
+/**
+ * One volume, mount or the cluster's state on one backup target, with the repository that it has or
+ * is to get.
+ */
 export interface BackupSubject {
   readonly id: string
   readonly target: BackupTarget
-  /** Null for the cluster's state. With `body.Mount`, it is not in the catalog; see `volumeOfMount`. */
+  /**
+   * The volume to back up, or null for the cluster's state. With `body.Mount`, it is not in the
+   * catalog; see `volumeOfMount`.
+   */
   readonly volume: VolumeView | null
   readonly users: readonly VolumeUse[]
   readonly settings: BackupSettings
-  /** False if a label excludes it from this target. */
+  /** Whether the data is backed up to this target. False if a label excludes it. */
   readonly isCovered: boolean
   /** The folder that new backups go to. */
   readonly folder: string
-  /** Absent until the leader has created the object. */
+  /** The repository's object in the catalog. Absent until the leader has created the object. */
   readonly stored: StoredObject | undefined
-  /** The stored body, or a new one, with the current labels. */
+  /** The repository's stored body, or a new body, with the current labels. */
   readonly body: BackupRepository
 }
 
@@ -90,6 +96,7 @@ function buildSubject(
   const Name = included ? mountRepositoryName(included.volume) : ofVolume
   const id = repositoryId(target.Name, Name)
   const stored = catalog.get(repositoryKind, id)
+
   const Volume = volume && { ID: volume.id, Name: included?.title ?? volume.name }
   const owner = { ...(Volume && { Volume }), ...(included && { Mount: included.mount }) }
   const former: BackupRepository = stored
@@ -98,6 +105,7 @@ function buildSubject(
   const Labels = users.length > 0 ? mergeLabels(users) : former.Labels
   const isCurrent = jsonEqual(Labels, former.Labels) && Volume?.Name === former.Volume?.Name
   const body = isCurrent ? former : { ...former, ...owner, ...(Labels && { Labels }) }
+
   const settings = settingsOf(body.Labels ?? noLabels)
   const isCovered = !settings.isOff && (settings.targets?.includes(target.Name) ?? true)
   const folder = epochFolder(Name, volume?.epoch ?? 1)
@@ -120,7 +128,10 @@ export function decidingUsers(users: readonly VolumeUse[]): readonly VolumeUse[]
   return writers.length > 0 ? writers : users
 }
 
-/** Backups are off only if every service says so. Otherwise the first service with a label wins. */
+/**
+ * Merges the `mesh.backup` labels of the services that use a volume. Backups are off only if every
+ * service says so. Otherwise the first service with a label wins.
+ */
 function mergeLabels(users: readonly VolumeUse[]): Labels {
   const wanting = decidingUsers(users).filter(
     ({ service, mount }) => !backupSettingsOf(service.labels).isOff && mount.class !== 'disposable',

@@ -15,7 +15,10 @@ import { planSharedSecrets } from '../upgrade.ts'
 /** Computes a repository's password. Pure code has no hash function of its own. */
 export type DerivePassword = (targetPassword: string, repository: string) => string
 
-/** Returns what opens one folder of a target. It needs a manager's catalog. */
+/**
+ * Returns the address, password and credentials that open one folder of a target. It needs a
+ * manager's catalog.
+ */
 export function accessTo(
   catalog: CatalogReader,
   { Address, StoreNode, HostKeys, IsReadOnly, Secret, Password }: BackupTarget,
@@ -50,7 +53,10 @@ export const restoreGrantsOf = (catalog: CatalogReader): Grant[] => [
   }),
 ]
 
-/** A home writes to the folder of its epoch, and verifies the newest backup, which may be in an earlier one. */
+/**
+ * Lists which node needs the password of which folder. A home writes to the folder of its epoch,
+ * and verifies the newest backup, which may be in an earlier one.
+ */
 function grantsOf(catalog: CatalogReader): Grant[] {
   const homes = backupSubjectsOf(catalog).flatMap(({ target, body, volume, isCovered, folder }) => {
     const home = isCovered ? volume?.home : null
@@ -63,7 +69,9 @@ function grantsOf(catalog: CatalogReader): Grant[] {
 /** What a node may do with a folder. It can always read it. */
 export interface FolderUse {
   readonly target: BackupTarget
-  /** Present if it may also add files: the repository whose backup it is taking. */
+  /**
+   * The repository whose backup the node is taking. Present only if the node may also add files.
+   */
   readonly appendsTo?: BackupRepository
 }
 
@@ -76,6 +84,7 @@ export function allowedUse(
 ): FolderUse | null {
   const target = backupTargetByName(catalog, targetName)
   if (target === undefined) return null
+
   const running = repositoriesOf(catalog).find(
     ({ Target, Volume, Mount, Run }) =>
       Target === targetName &&
@@ -85,6 +94,7 @@ export function allowedUse(
       (Mount?.Node ?? volumeById(catalog, Volume?.ID ?? '')?.home) === node,
   )
   if (running?.Run?.Action === 'backup' && !target.IsReadOnly) return { target, appendsTo: running }
+
   const isRestoring = restoreGrantsOf(catalog).some(
     ([from, name, to]) => from.Name === targetName && name === folder && to === node,
   )

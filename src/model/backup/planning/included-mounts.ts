@@ -23,14 +23,20 @@ import { repositoriesOf, type BackupRepository, type NodeMount } from '../reposi
 /** One path or volume on one node. */
 export interface IncludedMount {
   readonly mount: NodeMount
-  /** `SOURCE@NODE`. */
+  /** The name shown to the operator: `SOURCE@NODE`. */
   readonly title: string
-  /** See `volumeOfMount`. */
+  /** The mount described as a volume; see `volumeOfMount`. */
   readonly volume: VolumeView
   readonly users: readonly VolumeUse[]
-  /** When a task last used it. Infinity while one does, and 0 if the catalog has none. */
+  /**
+   * When a task last used the mount. Infinity while a task uses it, and 0 if the catalog has no
+   * such task.
+   */
   readonly usedAtMs: number
-  /** One of its services has no task anywhere, as a stopped service or a job between its runs. */
+  /**
+   * Whether one of its services runs no task anywhere, such as a stopped service or a job between
+   * its runs.
+   */
   readonly isIdle: boolean
 }
 
@@ -103,6 +109,7 @@ interface MountObservation extends VolumeUse {
 function observationsOf(catalog: CatalogReader, service: ServiceView): MountObservation[] {
   const mounts = includedMountsOf(service)
   if (mounts.length === 0) return []
+
   const tasks = tasksOfService(catalog, service.id)
   const isIdle = !tasks.some((task) => task.isRunnable && task.state === 'running')
   const ofTasks = tasks.filter(hasRun).flatMap((task) => {
@@ -114,6 +121,7 @@ function observationsOf(catalog: CatalogReader, service: ServiceView): MountObse
       return node && source ? { service, mount, node, source, task, isIdle } : []
     })
   })
+
   // The catalog forgets the tasks of a stopped service.
   const known = isIdle ? repositoriesOf(catalog).flatMap(({ Mount }) => Mount ?? []) : []
   const ofRepositories = known.flatMap(({ Node, Source: source }) => {
@@ -153,8 +161,8 @@ export function includedMountsIn(catalog: CatalogReader): IncludedMount[] {
 }
 
 /**
- * Whether a mount still gets backups on one target. When its service has gone to other nodes, they end
- * with the first good one after its last task.
+ * Whether a mount still gets backups on one target. When its service has gone to other nodes, the
+ * backups end with the first good backup after its last task.
  */
 export function isInUse(
   { usedAtMs, isIdle }: IncludedMount,
