@@ -6,7 +6,7 @@ import { deleteChange, newObject, putChange, toJson, typedBody } from '../catalo
 import { servesEdge } from '../cluster/edge-nodes.ts'
 import type { AcmeDnsSettings } from '../edge/acme-settings.ts'
 
-/** The catalog kind. */
+/** The catalog kind of ACME orders. */
 export const orderKind = 'acme-order'
 
 declare module '../catalog-object.ts' {
@@ -18,7 +18,10 @@ declare module '../catalog-object.ts' {
 /** Body of a catalog object of kind `acme-order`. A worker receives only `Name` and `Challenge`. */
 export interface AcmeOrder {
   readonly Name: string
-  /** An operator requested it, so it runs even if the current certificate is not due. */
+  /**
+   * An operator requested the order, so it runs even if the current certificate is not due for
+   * renewal.
+   */
   readonly IsForced?: boolean
   readonly Attempt?: OrderAttempt
   readonly Challenge?: PendingChallenge
@@ -38,7 +41,10 @@ export interface OrderAttempt {
 export type PendingChallenge = { readonly Token: string } & (
   | { readonly Type: 'http-01'; readonly KeyAuthorization: string }
   | { readonly Type: 'tls-alpn-01'; readonly ChainPem: string; readonly KeyPem: string }
-  /** The provider is kept, so that the record can be removed after the settings have changed. */
+  /**
+   * A TXT record. The DNS provider is stored with it, so that the record can be removed after the
+   * settings have changed.
+   */
   | {
       readonly Type: 'dns-01'
       readonly Fqdn: string
@@ -67,7 +73,7 @@ export interface OrderView {
   readonly body: AcmeOrder
 }
 
-/** The claim allows one order per name in the whole cluster. */
+/** Returns the catalog claim that allows only one order for a name in the whole cluster. */
 const claimOf = (name: string): string => `${orderKind}/${name}`
 
 const orderView = (object: StoredObject): OrderView => ({

@@ -12,14 +12,23 @@ import {
 import { servedCertificate } from './derive-credentials.ts'
 import { orderableNames, whyNotOrderable, type CertificateDemand } from './order-plan.ts'
 
-/** A certificate, or a name that has none. Times are RFC 3339. */
+/**
+ * What the API reports about a certificate, or about a requested name that has none. Times are RFC
+ * 3339.
+ */
 export interface CertificateReport {
-  /** Empty for a name without a certificate. */
+  /** The certificate's id. Empty for a name without a certificate. */
   readonly ID: string
   readonly Names: readonly string[]
-  /** `self-signed`: the name has no certificate, and gets the default one. */
+  /**
+   * Where the certificate came from. `self-signed`: the name has no certificate, and gets the
+   * default certificate.
+   */
   readonly Source: StoredCertificate['Source'] | 'self-signed'
-  /** `unused`: no route requests it, so it is not renewed. `none`: it cannot be ordered. */
+  /**
+   * The state of the certificate or of its order. `unused`: no route requests it, so it is not
+   * renewed. `none`: it cannot be ordered.
+   */
   readonly Status:
     | 'valid'
     | 'renewing'
@@ -40,7 +49,7 @@ export interface CertificateReport {
   readonly LastError?: string
   readonly LastErrorAt?: string
   readonly NextAttemptAt?: string | undefined
-  /** Only in the report of a single certificate. */
+  /** The certificate chain. Only in the report of a single certificate. */
   readonly ChainPem?: string
 }
 
@@ -55,6 +64,7 @@ export function reportCertificates(
     demand.names,
     (name) => servedCertificate(catalog, name, nowMs)?.id,
   )
+
   const stored = certificatesOf(catalog).map((certificate): CertificateReport => {
     const names = byCertificate.get(certificate.id) ?? []
     const OrderedNames = names.filter((name) => orderable.has(name))
@@ -68,6 +78,8 @@ export function reportCertificates(
     const why = whyNotOrderable(names[0], demand.acme)
     return why === null ? report : { ...report, LastError: `it will not be renewed: ${why}` }
   })
+
+  // The requested names that no certificate matches.
   const missing = (byCertificate.get(undefined) ?? []).flatMap((name): CertificateReport[] => {
     const report = { ID: '', Names: [name], Source: 'self-signed' } as const
     const why = whyNotOrderable(name, demand.acme)
@@ -78,6 +90,7 @@ export function reportCertificates(
     const Status = nowMs < (order?.Failure?.RetryAtMs ?? 0) ? 'failed' : 'ordering'
     return [{ ...report, Status, OrderedNames: [name], ...describeFailure(order ? [order] : []) }]
   })
+
   const sortKey = ({ Names }: CertificateReport): string => Names[0] ?? ''
   return [...stored, ...missing].sort((a, b) => (sortKey(a) < sortKey(b) ? -1 : 1))
 }

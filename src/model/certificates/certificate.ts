@@ -2,7 +2,7 @@
 import type { CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
 import { deleteChange, memoize, newObject, putChange, typedBody } from '../catalog-object.ts'
 
-/** The catalog kind. */
+/** The catalog kind of the edge's certificates. */
 export const certificateKind = 'certificate'
 
 declare module '../catalog-object.ts' {
@@ -13,7 +13,7 @@ declare module '../catalog-object.ts' {
 
 /** A certificate chain with its private key, and what was read from the leaf when it was stored. */
 export interface CertifiedKey {
-  /** The leaf first. */
+  /** The certificate chain, with the leaf first. */
   readonly ChainPem: string
   readonly KeyPem: string
   /** DNS names in lower case, sorted. A name may start with `*.`. */
@@ -27,11 +27,17 @@ export interface CertifiedKey {
 
 /** Body of a catalog object of kind `certificate`. */
 export interface StoredCertificate extends CertifiedKey {
-  /** The leader renews and removes `acme` and `imported` certificates, and never an `own` one. */
+  /**
+   * Where the certificate came from. The leader renews and removes `acme` and `imported`
+   * certificates, and never an operator's `own`.
+   */
   readonly Source: 'own' | 'imported' | 'acme'
   /** The ACME directory that it was ordered from. */
   readonly Directory?: string
-  /** It is served instead of the self-signed certificate. */
+  /**
+   * Whether it is the edge's default certificate, which is served instead of the self-signed
+   * certificate.
+   */
   readonly IsDefault?: boolean
 }
 
@@ -85,7 +91,10 @@ export function certificatesFor(catalog: CatalogReader, name: string): readonly 
   return wildcard === null ? exact : [...exact, ...certificatesNamed(catalog, wildcard)]
 }
 
-/** A node whose clock is behind the CA's by up to this much still uses a new certificate. */
+/**
+ * How long before the start of its validity a certificate is already used, because the node's clock
+ * may be behind the CA's.
+ */
 const clockSkewMs = 5 * 60_000
 
 /** Whether `nowMs` is in the certificate's validity period. */

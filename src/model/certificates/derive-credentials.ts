@@ -26,11 +26,13 @@ export function servedCertificate(
 export function deriveCredentials(catalog: CatalogReader, nowMs: number): EdgeCredentials | null {
   const keys = edgeKeysOf(catalog)
   if (keys === undefined) return null
+
   const stored = certificatesOf(catalog)
   const certificates = stored.flatMap(({ id, body }) => {
     const names = body.Names.filter((name) => servedCertificate(catalog, name, nowMs)?.id === id)
     return names.length === 0 ? [] : [{ names, ...keyPair(body) }]
   })
+
   const httpChallenges: { token: string; keyAuthorization: string }[] = []
   const alpnChallenges: EdgeCertificate[] = []
   for (const { body } of ordersOf(catalog)) {
@@ -41,6 +43,7 @@ export function deriveCredentials(catalog: CatalogReader, nowMs: number): EdgeCr
       alpnChallenges.push({ names: [Name], ...keyPair(Challenge) })
     }
   }
+
   const ownDefault = stored.find(({ body }) => body.IsDefault === true)?.body
   const defaultCertificate = keyPair(ownDefault ?? keys.DefaultCertificate)
   const ticketKeys = keys.TicketKeys

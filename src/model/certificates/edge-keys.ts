@@ -20,7 +20,7 @@ declare module '../catalog-object.ts' {
 
 /** The keys that the nodes of the edge need for TLS. */
 export interface EdgeKeys {
-  /** Self-signed. */
+  /** The self-signed certificate that is served for names without a certificate. */
   readonly DefaultCertificate: CertifiedKey
   /** Session ticket keys in Base64: the one that encrypts, the next one, and the previous one. */
   readonly TicketKeys: readonly string[]
@@ -36,7 +36,10 @@ export interface KeyGenerator {
   defaultCertificate(nowMs: number): CertifiedKey
 }
 
-/** A stolen ticket key decrypts recorded TLS 1.2 sessions, so each is used only this long. */
+/**
+ * Interval at which the session ticket key is rotated, because a stolen key decrypts recorded TLS
+ * 1.2 sessions.
+ */
 const ticketKeyPeriodMs = 12 * 3600 * 1000
 
 /** Returns the keys, or undefined until the edge has been enabled for the first time. */
@@ -47,13 +50,19 @@ export const edgeKeysOf = (catalog: CatalogReader): EdgeKeys | undefined =>
 export const accountKeyOf = (catalog: CatalogReader): string | undefined =>
   getBody(catalog, accountKind, accountKind)?.KeyPem
 
-/** Managers have the whole catalog. */
+/**
+ * Lists the ids of the nodes that get the edge's keys: the edge nodes, and the managers, which have
+ * the whole catalog.
+ */
 const holdersOf = (catalog: CatalogReader): string[] =>
   nodesOf(catalog).flatMap(({ id, role }) =>
     role === 'manager' || servesEdge(catalog, id) ? id : [],
   )
 
-/** Whether keys exist, and other nodes get them than `refreshKeys` last recorded. */
+/**
+ * Whether the set of nodes that get the edge's keys has changed since `refreshKeys` recorded it.
+ * False while there are no keys.
+ */
 export function haveHoldersChanged(catalog: CatalogReader): boolean {
   const keys = edgeKeysOf(catalog)
   return keys !== undefined && !jsonEqual(keys.Holders, holdersOf(catalog))
@@ -73,6 +82,7 @@ export function refreshKeys(
   if (accountKeyOf(catalog) === undefined) {
     changes.push(put(catalog, accountKind, { KeyPem: generate.privateKey() }))
   }
+
   const keys = edgeKeysOf(catalog)
   const Holders = holdersOf(catalog)
   const kept = new Set(keys?.Holders).isSubsetOf(new Set(Holders)) ? keys : undefined
@@ -81,6 +91,8 @@ export function refreshKeys(
     if (jsonEqual(kept.Holders, Holders)) return changes
     return [...changes, put(catalog, edgeKeysKind, { ...kept, Holders })]
   }
+
+  // Rotate the ticket keys, and renew the default certificate if it is due.
   const [current, next = generate.ticketKey()] = kept?.TicketKeys ?? []
   const isFresh =
     keys !== undefined &&

@@ -29,7 +29,7 @@ export interface CaOrder {
   readonly authorization?: { readonly status: string; readonly challenges: readonly CaChallenge[] }
 }
 
-/** What the leader does next. */
+/** What the leader does next for an ACME order. */
 export type OrderStep =
   /** Store the response to the challenge, which distributes it. */
   | { readonly kind: 'publish'; readonly token: string }
@@ -62,11 +62,13 @@ export function nextOrderStep(
     const message = problem ? describeProblem(problem) : `the CA reports the order as ${status}`
     return { kind: 'fail', message }
   }
+
   const challenge = authorization.challenges.find((offered) => offered.type === type)
   if (challenge?.token === undefined) {
     const offered = authorization.challenges.map((other) => other.type).join(', ')
     return { kind: 'fail', message: `the CA does not offer ${type} for this name, only ${offered}` }
   }
+
   if (order.Challenge?.Token !== challenge.token || order.Challenge.Type !== type) {
     return { kind: 'publish', token: challenge.token }
   }
@@ -78,22 +80,31 @@ export function nextOrderStep(
 export const describeProblem = ({ type = 'error', detail = 'no details' }: AcmeProblem): string =>
   `${type.replace('urn:ietf:params:acme:error:', '')}: ${detail}`
 
-/** Why an attempt ended. */
+/** Why an attempt to order a certificate has failed. */
 export interface OrderFault {
   readonly code: 'acme/failed'
   readonly message: string
-  /** `unavailable`: a server could not be reached or had an internal error. */
+  /**
+   * The class of the failure, which chooses the back-off. `unavailable`: a server could not be
+   * reached or had an internal error.
+   */
   readonly reason: 'rejected' | 'unavailable' | 'rate-limited'
-  /** From the CA's Retry-After. */
+  /** How long the CA wants the next attempt to wait, from its Retry-After. */
   readonly retryAfterMs?: number
   readonly [fact: string]: unknown
 }
 
 const hourMs = 3600 * 1000
-/** Keeps a name within the five failed validations per hour that Let's Encrypt allows. */
+/**
+ * The first and the longest wait after the CA has rejected an order. They keep a name within the
+ * five failed validations per hour that Let's Encrypt allows.
+ */
 const rejectedBackoff = [2 * 60_000, 6 * hourMs] as const
 const unavailableBackoff = [10_000, hourMs / 2] as const
-/** The longest window of Let's Encrypt's rate limits. */
+/**
+ * Upper bound of the wait that a CA can demand. It is the longest window of Let's Encrypt's rate
+ * limits.
+ */
 const maxRetryAfterMs = 7 * 24 * hourMs
 const maxMessageLength = 1000
 
@@ -108,10 +119,12 @@ export function failOrder(
 ): AcmeOrder {
   const { nowMs, settingsHash, directory } = context
   const { Attempt, Challenge: _withdrawn, Failure: previous, ...rest } = order
+
   const count = previous?.SettingsHash === settingsHash ? previous.Count : 0
   const [initialMs, maxMs] = reason === 'rejected' ? rejectedBackoff : unavailableBackoff
   const demandedMs = retryAfterMs ?? (reason === 'rate-limited' ? hourMs : 0)
   const waitMs = Math.max(backoffMs(count, initialMs, maxMs), Math.min(demandedMs, maxRetryAfterMs))
+
   const Failure: OrderFailure = {
     Count: count + 1,
     Message: message.replace(/\p{Cc}+/gu, ' ').slice(0, maxMessageLength),
@@ -123,7 +136,10 @@ export function failOrder(
   return { ...rest, ...(reason !== 'rejected' && Attempt && { Attempt }), Failure }
 }
 
-/** Whether an order waits after a failure. One that a clock ahead has recorded delays nothing. */
+/**
+ * Whether an order still waits after a failure. A failure that is dated in the future, by a clock
+ * that was ahead, delays nothing.
+ */
 export const isBackingOff = (failure: OrderFailure | undefined, nowMs: number): boolean =>
   failure !== undefined && nowMs < failure.RetryAtMs && !isInFuture(failure.AtMs, nowMs)
 

@@ -19,21 +19,24 @@ import { edgeSettingsOf } from '../cluster/edge.ts'
 import type { ClusterView } from '../observed.ts'
 import { dataByName } from '../secrets/data-object.ts'
 
-/** What the edge's settings and routes require. */
+/** The certificates that the edge's routes need, and the settings for ordering them. */
 export interface CertificateDemand {
-  /** Null if ACME is off. */
+  /** The edge's ACME settings, or null if ACME is off. */
   readonly acme: AcmeSettings | null
   /** The names for which routes request a certificate, in lower case. */
   readonly names: readonly string[]
 }
 
-/** Returns the demand of all routes. A disabled edge has none. */
+/**
+ * Returns the names for which routes request a certificate, with the ACME settings. A disabled edge
+ * requests none.
+ */
 export const demandOf = (view: ClusterView): CertificateDemand => ({
   acme: edgeSettingsOf(view.catalog)?.Acme ?? null,
   names: servedEdgeOf(view)?.certificateNames ?? [],
 })
 
-/** The work that the leader has. */
+/** The orders that the leader has to run, and the orders and certificates that it has to remove. */
 export interface OrderPlan {
   /** The names whose order may run now, the most urgent first. */
   readonly due: readonly string[]
@@ -45,12 +48,18 @@ export interface OrderPlan {
 
 /** An own certificate is replaced through ACME this long before it expires. */
 const ownMarginMs = 3600 * 1000
-/** A rate limit may concern the whole account, so no new order starts for up to this long. */
+/**
+ * Longest pause of all new orders after one order has hit a rate limit, which may concern the whole
+ * account.
+ */
 const rateLimitPauseMs = 60_000
 
 const dnsName =
   /^(?:\*\.)?(?:[a-z\d](?:[a-z\d-]{0,61}[a-z\d])?\.)*[a-z\d](?:[a-z\d-]{0,61}[a-z\d])?$/
-/** No public CA issues for these: RFC 6761, RFC 6762, RFC 8375 and ICANN's private-use name. */
+/**
+ * Matches the names for which no public CA issues certificates: those of RFC 6761, RFC 6762 and RFC
+ * 8375, and ICANN's private-use name.
+ */
 const privateName = /^(?:\*\.)?[^.]+$|\.(?:test|example|invalid|local|internal|home\.arpa)$/
 
 /** Returns why no certificate can be ordered for a name, or null if one can. */
@@ -74,7 +83,10 @@ export function orderableNames({ acme, names }: CertificateDemand): string[] {
   return [...orderable].filter((name) => !orderable.has(wildcardOf(name) ?? ''))
 }
 
-/** Identifies the settings and the version of the DNS credentials. */
+/**
+ * Hashes the ACME settings and the version of the DNS credentials, so that a change of either can
+ * be noticed.
+ */
 export function hashSettings(catalog: CatalogReader, acme: AcmeSettings): number {
   const secret = dataByName(catalog, 'secret', acme.Dns?.Secret ?? '')
   return hash32(JSON.stringify([acme, secret?.id]))
@@ -90,6 +102,7 @@ export function planOrders(
   const orders = new Map(ordersOf(catalog).map((order) => [order.body.Name, order]))
   const removals = findRemovals(catalog, demand.names, nowMs)
   if (acme === null) return { due: [], obsolete: [...orders.values()], removals }
+
   const directory = directoryOf(acme)
   const needed = new Set(
     orderableNames(demand).filter(
@@ -98,6 +111,8 @@ export function planOrders(
         !certificatesFor(catalog, name).some(({ body }) => isSufficient(body, directory, nowMs)),
     ),
   )
+
+  // A failed order waits for its back-off, unless the settings have changed.
   const settingsHash = hashSettings(catalog, acme)
   const isPaused = [...orders.values()].some(
     ({ body: { Failure } }) =>
@@ -111,6 +126,7 @@ export function planOrders(
     if (failure === undefined || !isBackingOff(failure, nowMs)) return true
     return failure.LimitedBy !== directory && failure.SettingsHash !== settingsHash
   }
+
   const due = [...needed]
     .filter((name) => mayRun(orders.get(name)?.body))
     .map((name) => ({ name, rank: urgency(catalog, name, orders.get(name)?.body) }))
@@ -120,7 +136,10 @@ export function planOrders(
   return { due, obsolete, removals }
 }
 
-/** A certificate from another directory is replaced, as after a trial with a staging CA. */
+/**
+ * Whether a certificate makes a new order unnecessary. A certificate from another directory is
+ * replaced, as after a trial with a staging CA.
+ */
 function isSufficient(certificate: StoredCertificate, directory: string, nowMs: number): boolean {
   if (certificate.Source === 'own') {
     return isValidAt(certificate, nowMs) && nowMs < certificate.NotAfterMs - ownMarginMs
@@ -128,7 +147,10 @@ function isSufficient(certificate: StoredCertificate, directory: string, nowMs: 
   return (certificate.Directory ?? directory) === directory && nowMs < renewalTimeMs(certificate)
 }
 
-/** Orders in progress come first, then names without a certificate, renewals, and failed orders. */
+/**
+ * Returns the sort key of a name's order, where lower is more urgent. Orders in progress come
+ * first, then names without a certificate, renewals, and failed orders.
+ */
 function urgency(catalog: CatalogReader, name: string, order: AcmeOrder | undefined): number {
   if (order?.Attempt !== undefined) return 0
   if (order?.Failure !== undefined) return 2 + order.Failure.Count
@@ -136,8 +158,9 @@ function urgency(catalog: CatalogReader, name: string, order: AcmeOrder | undefi
 }
 
 /**
- * An unused certificate is kept until it expires, so that a service that is deployed again does not
- * count against the CA's rate limits. An imported one also goes once all its names were ordered.
+ * Lists the ordered and imported certificates to remove. An unused certificate is kept until it
+ * expires, so that a service that is deployed again does not count against the CA's rate limits. An
+ * imported certificate also goes once all its names were ordered.
  */
 function findRemovals(
   catalog: CatalogReader,

@@ -18,7 +18,10 @@ export interface AcmeSettings {
   readonly Directory?: string
   /** The root certificates to trust for the directory, instead of the public ones. */
   readonly CaPem?: string
-  /** The default is `dns-01` if `Dns` is set, and otherwise `http-01`. */
+  /**
+   * The type of challenge that proves control of a name. The default is `dns-01` if `Dns` is set,
+   * and otherwise `http-01`.
+   */
   readonly Challenge?: ChallengeType
   readonly Dns?: AcmeDnsSettings
 }
@@ -28,7 +31,10 @@ export interface AcmeDnsSettings {
   readonly Provider: (typeof dnsProviderNames)[number]
   /** The name of the cluster secret with the credentials. Only a webhook may have none. */
   readonly Secret?: string
-  /** `HOST[:PORT]` of the primary name server, the webhook's URL, or that of Cloudflare's API. */
+  /**
+   * Where the provider is reached: `HOST[:PORT]` of the primary name server, the webhook's URL, or
+   * the URL of Cloudflare's API.
+   */
   readonly Endpoint?: string
   /** `IP[:PORT]` of the servers that must return the record. The default is the zone's servers. */
   readonly Resolvers?: readonly string[]

@@ -27,7 +27,10 @@ export interface LinkedRouter {
   readonly name: string
   readonly entryPoints: readonly string[]
   readonly middlewares: readonly Middleware[]
-  /** `none`: the router is not served. For TCP, `respond` closes the connection. */
+  /**
+   * What the router does with a matching request. `none`: the router is not served. For TCP,
+   * `respond` closes the connection.
+   */
   readonly target:
     | { readonly kind: 'forward'; readonly upstream: EdgeUpstream }
     | RespondAction
@@ -36,15 +39,21 @@ export interface LinkedRouter {
   readonly problems: readonly string[]
   /** The TLS options that the router names, if they exist. */
   readonly tlsOptions?: NamedTlsOptions
-  /** Only clients with such a certificate reach it. */
+  /** The client certificate that the router's TLS options require. */
   readonly requiredCertificate?: ClientAuth
-  /** If it has guards among its middlewares, they come from its entry point. */
+  /**
+   * The router declares no guard itself. Any guard among its middlewares comes from its entry
+   * point.
+   */
   readonly hasOnlyInheritedGuards?: true
   /** An older service declares the same router, and that one is served. */
   readonly isDuplicate?: true
   /** It is not served, so that another stack's route stays in effect. */
   readonly isInactive?: true
-  /** One of `problems`: it is served, but has lost its requests, or leads past another's guard. */
+  /**
+   * The entry of `problems` that describes a conflict: the router is served, but has lost its
+   * requests, or leads past another router's guard.
+   */
   readonly conflict?: string
 }
 
@@ -55,7 +64,7 @@ export interface RankedRouter {
   readonly hasWildcard: boolean
 }
 
-/** A served router with its part of the result. */
+/** A served router with the routes and certificate names that it yields. */
 interface BuiltRouter extends RankedRouter {
   readonly settings: EdgeSettings
   readonly http: readonly HttpRoute[]
@@ -89,18 +98,23 @@ export function buildRoutes(
   }
 }
 
-/** An unchanged route keeps its identity, so that two tables with thousands are compared quickly. */
+/**
+ * Caches the routes that were last built for each router. An unchanged route keeps its identity, so
+ * that two tables with thousands are compared quickly.
+ */
 const lastBuilt = new WeakMap<RouterDeclaration, BuiltRouter>()
 
-/** Returns null if the router is not served. */
+/** Builds the routes of one router, or returns null if the router is not served. */
 function buildRouter(linked: LinkedRouter, settings: EdgeSettings): BuiltRouter | null {
   const { router, name, entryPoints, target, isDuplicate } = linked
   const { matcher, protocol, priority, domains } = router
   if (matcher === null || target.kind === 'none' || entryPoints.length === 0 || isDuplicate) {
     return null
   }
+
   const last = lastBuilt.get(router)
   if (last?.settings === settings && isSameLink(last.linked, linked)) return last
+
   const hosts = hostsOf(matcher)
   const http = protocol === 'http' ? httpRoutes(linked, matcher, settings) : []
   const isUdp = protocol === 'udp' && target.kind === 'forward'
@@ -134,7 +148,10 @@ const destinationOf = ({ target }: LinkedRouter): unknown =>
 const upstreamKeyOf = ({ target }: LinkedRouter): string =>
   target.kind === 'forward' ? target.upstream.key : ''
 
-/** Traefik leaves the order of equal priorities to chance. */
+/**
+ * Sorts routers: higher priority first, then exact hosts before wildcards, then by name. Traefik
+ * leaves the order of equal priorities to chance.
+ */
 export const byPrecedence = (left: RankedRouter, right: RankedRouter): number =>
   right.priority - left.priority ||
   Number(left.hasWildcard) - Number(right.hasWildcard) ||
@@ -146,7 +163,10 @@ export function hostsOf(matcher: Matcher): string[] {
   return matcher.kind === 'and' || matcher.kind === 'or' ? matcher.operands.flatMap(hostsOf) : []
 }
 
-/** No CA certifies a single label or, by DNS name, an IPv4 address. */
+/**
+ * Whether a CA can issue a certificate for a host name. No CA certifies a single label or, by DNS
+ * name, an IPv4 address.
+ */
 const isCertifiable = (name: string): boolean => isHostName(name) && /\.[a-z][^.]*$/.test(name)
 
 function entryPointsOf(settings: EdgeSettings): EntryPoint[] {
@@ -179,10 +199,12 @@ function httpRoutes(linked: LinkedRouter, matcher: Matcher, settings: EdgeSettin
     ...(allowsSeparators(linked) && { allowsSeparators: true }),
     ...(linked.service.keepsPath && { keepsPath: true }),
   }
+
   const secure = { ...route, entryPoints: [httpsEntryPoint] }
   // A request passes the redirect if a trusted proxy has received it over HTTPS.
   const isRefused = linked.requiredCertificate !== undefined && route.action.kind === 'forward'
   const cleartext = { ...route, ...(isRefused && { action: forbidden }), isTls: false }
+
   if (router.tls === 'redirect') {
     const redirect = {
       ...cleartext,
@@ -193,6 +215,8 @@ function httpRoutes(linked: LinkedRouter, matcher: Matcher, settings: EdgeSettin
     return [secure, redirect]
   }
   if (router.tls !== 'none') return [route]
+
+  // The router has no TLS of its own. With `TlsDefault`, it gets TLS on the HTTPS entry point.
   if (!settings.TlsDefault || !entryPoints.includes(httpsEntryPoint)) {
     return [cleartext]
   }

@@ -8,7 +8,10 @@ import { httpsEntryPoint, type EdgeSettings } from './settings.ts'
 import { warn, type TlsHosts } from './tls-hosts.ts'
 
 interface CertificateGaps {
-  /** All routers, with a warning on those that need no certificate. */
+  /**
+   * All routers, with a warning on each router that reaches protected tasks without a client
+   * certificate.
+   */
   readonly routers: readonly LinkedRouter[]
   /** The services whose port can be reached without the edge, each with its problem. */
   readonly services: readonly (readonly [EdgeService, string])[]
@@ -27,6 +30,7 @@ export function findCertificateGaps(
     for (const target of targetsOf(linked)) guards.getOrInsert(target, linked)
   }
   if (guards.size === 0) return { routers, services: [] }
+
   const review = (linked: LinkedRouter): LinkedRouter => {
     const [guard] = targetsOf(linked).flatMap((target) => guards.get(target) ?? [])
     if (guard === undefined || linked.requiredCertificate !== undefined) return linked
@@ -37,6 +41,7 @@ export function findCertificateGaps(
     const problem = `it reaches the tasks of router ${guard.name} without the client certificate that this one requires; remove it, or make it a router that names its TLS options`
     return warn(linked, problem, true)
   }
+
   return {
     routers: routers.map(review),
     services: services.flatMap((service) =>
@@ -45,7 +50,10 @@ export function findCertificateGaps(
   }
 }
 
-/** Returns `SERVICE_ID PORT` for tasks, and the address of a server outside the cluster. */
+/**
+ * Lists where a router forwards to: `SERVICE_ID PORT` for tasks, and the address of a server
+ * outside the cluster.
+ */
 function targetsOf({ router, target, entryPoints, isDuplicate }: LinkedRouter): string[] {
   if (target.kind !== 'forward' || router.protocol === 'udp') return []
   if (entryPoints.length === 0 || isDuplicate) return []
@@ -56,7 +64,10 @@ function targetsOf({ router, target, entryPoints, isDuplicate }: LinkedRouter): 
   ]
 }
 
-/** A request passes the redirect if a trusted proxy has received it over HTTPS. */
+/**
+ * Whether a router redirects every request to HTTPS, and so forwards none. A request passes the
+ * redirect if a trusted proxy has received it over HTTPS.
+ */
 const alwaysRedirects = (
   { router, entryPoints, middlewares }: LinkedRouter,
   { Trust, TlsDefault }: EdgeSettings,

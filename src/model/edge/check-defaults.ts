@@ -5,16 +5,20 @@ import { defaultsOf, type EdgeSettings } from './settings.ts'
 import { readDynamicFile } from './traefik/dynamic-file.ts'
 
 /**
- * Returns the first problem, or null. A middleware of a service may be deployed later, so only those of
- * the dynamic file and of an imported Traefik are checked.
+ * Checks the defaults of the entry points, and returns the first problem or null. A middleware of a
+ * service may be deployed later, so only the middlewares of the dynamic file and of an imported
+ * Traefik are checked.
  */
 export function findDefaultsError(settings: EdgeSettings): string | null {
   if (settings.EntryPointDefaults === undefined) return null
+
   const file = readDynamicFile(settings.Dynamic ?? {})
   const byProvider = new Map([
     ['file', file.middlewares],
     ['swarm', importedDeclarationsOf(settings).middlewares],
   ])
+
+  // Follows a reference to a middleware through its chains.
   const visited = new Set<string>()
   const check = (text: string, from: string): string[] => {
     const { name, provider } = splitReference(text, from)
@@ -27,6 +31,7 @@ export function findDefaultsError(settings: EdgeSettings): string | null {
     if (definition.kind === 'steps') return []
     return definition.references.flatMap((one) => check(one, provider))
   }
+
   const names = settings.EntryPoints.map(({ Name }) => Name)
   const aliases = names.map((name) => defaultsOf(settings, name).Alias)
   const problems = names.flatMap((name, at) => {

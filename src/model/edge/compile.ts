@@ -28,9 +28,12 @@ import { parseConstraints } from './traefik/constraints.ts'
 import { readTraefikLabels } from './traefik/labels.ts'
 import { UpstreamRegistry, type EdgeUpstream } from './upstreams.ts'
 
-/** The result of a compilation. It does not depend on tasks. */
+/**
+ * The edge's routes and upstreams, compiled from its settings, the dynamic file and the services'
+ * labels. It does not depend on tasks.
+ */
 export interface CompiledEdge {
-  /** Those that it was compiled with. */
+  /** The settings that the edge was compiled with. */
   readonly settings: EdgeSettings
   readonly file: FileDeclarations
   readonly services: readonly EdgeService[]
@@ -40,7 +43,9 @@ export interface CompiledEdge {
   readonly routers: readonly LinkedRouter[]
   /** By service id: the problems that concern no single router. */
   readonly problems: ReadonlyMap<string, readonly string[]>
-  /** Those of `problems` that let requests past a guard, each with the name of its service. */
+  /**
+   * The entries of `problems` that let requests past a guard, each with the name of its service.
+   */
   readonly exposures: readonly string[]
   /** The DNS names that need a certificate: sorted, in lower case, and possibly `*.a.test`. */
   readonly certificateNames: readonly string[]
@@ -56,7 +61,10 @@ interface LinkContext {
 const verifiedTransport = { skipsVerification: false }
 const unverifiedTransport = { skipsVerification: true }
 
-/** The labels of an imported Traefik count as part of the dynamic file, but keep their names. */
+/**
+ * Returns the routers and middlewares that an imported Traefik had in its own labels. They count as
+ * part of the dynamic file, but keep their names.
+ */
 export const importedDeclarationsOf: (settings: EdgeSettings) => Declarations = memoize(
   ({ TraefikLabels: labels = {} }: EdgeSettings) =>
     readTraefikLabels({ name: 'traefik', labels, ports: [] }).declarations,
@@ -82,6 +90,9 @@ export function compileEdge(
   const report = (service: EdgeService, problem: string | null | undefined): void => {
     if (problem) problems.getOrInsert(service.id, []).push(problem)
   }
+
+  // Collect the routers, middlewares and backends: first the operator's, then those of the
+  // services.
   const declared: OwnedRouter[] = []
   const declare = (service: EdgeService, from: Pick<Declarations, 'routers' | 'ruleFields'>) => {
     for (const router of from.routers) {
@@ -93,6 +104,7 @@ export function compileEdge(
   const imported = importedDeclarationsOf(settings)
   for (const one of imported.middlewares) middlewares.add(fileOwner, one)
   for (const from of [file, imported]) declare(fileOwner, from)
+
   const backends: [EdgeService, BackendDeclaration][] = []
   for (const service of services) {
     if (service.hasTraefikLabels && !meetsConstraints(service, settings)) {
@@ -110,6 +122,8 @@ export function compileEdge(
       declare(service, declarations)
     }
   }
+
+  // Register the backends. Whether stacks may share a backend depends on the guards of its routers.
   for (const backend of file.backends) upstreams.addFromFile(backend)
   const sharing = new BackendSharing(
     declared,
@@ -123,6 +137,8 @@ export function compileEdge(
     report(service, rejection ?? problem)
     if (isExposing && rejection === null) exposures.push(`${describeOwner(service)}: ${problem}`)
   }
+
+  // Resolve the routers' references, and settle the conflicts between them.
   const linked = closeUnguarded(linkRouters(declared, { settings, file, upstreams, middlewares }))
   const { routers: resolved, services: open } = resolveConflicts(settings, services, linked, base)
   const full = { settings, routers: resolved, upstreams: upstreams.used }
@@ -131,6 +147,7 @@ export function compileEdge(
     report(service, problem)
     exposures.push(`${describeOwner(service)}: ${problem}`)
   }
+
   const { routes, certificateNames } = buildRoutes(settings, served.routers)
   const fallback =
     settings.Fallback && compileFallback(settings.Fallback, routes.entryPoints, served.routers)
@@ -151,7 +168,10 @@ export function compileEdge(
   }
 }
 
-/** Applies the rules between stacks, and then those between the routers that are still served. */
+/**
+ * Settles conflicts between routers. It applies the rules between stacks, and then the rules
+ * between the routers that are still served.
+ */
 function resolveConflicts(
   settings: EdgeSettings,
   services: readonly EdgeService[],
@@ -168,7 +188,11 @@ function resolveConflicts(
   return findCertificateGaps(settings, services, hosts.review(), hosts)
 }
 
-/** A service that has only `mesh.route` does not get Traefik's default router. */
+/**
+ * Returns the declarations of a service that are in effect: those of `mesh.route`, and Traefik's if
+ * the service is exposed. A service that has only `mesh.route` does not get Traefik's default
+ * router.
+ */
 function activeDeclarations(service: EdgeService, settings: EdgeSettings): Declarations[] {
   const { mesh, traefik, isEnabled } = service
   const wantsTraefik = service.hasTraefikLabels || mesh.routers.length === 0
@@ -180,14 +204,20 @@ const constraintsOf = memoize(({ ServiceConstraints = '' }: EdgeSettings) => ({
   meets: parseConstraints(ServiceConstraints),
 }))
 
-/** The node of a container has applied its own constraints. */
+/**
+ * Whether a service meets the edge's `--service-constraints`. A container always does, because its
+ * node has applied its own constraints.
+ */
 function meetsConstraints({ container, traefik }: EdgeService, settings: EdgeSettings): boolean {
   if (!settings.ServiceConstraints || container !== undefined) return true
   const { meets } = constraintsOf(settings)
   return typeof meets !== 'string' && meets(traefik.ruleFields?.Labels ?? {})
 }
 
-/** Traefik exposes services by default, so a stack that worked there may not have the label. */
+/**
+ * Whether a service's Traefik labels have no effect, and it has no `traefik.enable`. Traefik
+ * exposes services by default, so a stack that worked there may not have the label.
+ */
 const lacksEnableLabel = (service: EdgeService, settings: EdgeSettings): boolean =>
   service.isEnabled === null &&
   service.hasTraefikLabels &&
@@ -205,6 +235,7 @@ function linkRouters(declared: readonly OwnedRouter[], context: LinkContext): Li
       // Traefik's own container has another default host too, and a closed route would fail the import.
       return router.hasDefaultRule ? { ...linked, target: { kind: 'none' } } : linked
     }
+
     if (owner === service) return linkRouter(service, router, context)
     const renamed = { name: `${router.name}@${service.name}` }
     const isSame = isSameDeclaration(first.declared ?? first, router.declared ?? router)
@@ -216,14 +247,20 @@ function linkRouters(declared: readonly OwnedRouter[], context: LinkContext): Li
   })
 }
 
-/** Traefik has served no router of a container whose name its own labels gave to another rule. */
+/**
+ * Whether a container's router has the name of a router in the imported Traefik's own labels, but
+ * another rule. Traefik has not served such a router.
+ */
 const redefinesImported = (router: RouterDeclaration, settings: EdgeSettings): boolean =>
   importedDeclarationsOf(settings).routers.some(
     ({ protocol, name, rule }) =>
       protocol === router.protocol && `${name}@docker` === router.name && rule !== router.rule,
   )
 
-/** A router with a guard of its own is closed instead, or a wider router would get its requests. */
+/**
+ * Makes a router with a v2 rule match as it did under an imported Traefik 3. A router with a guard
+ * of its own is closed instead, or a wider router would get its requests.
+ */
 function withRuleSyntax(
   service: EdgeService,
   router: RouterDeclaration,
@@ -252,6 +289,7 @@ function linkRouter(
   const tlsOptions =
     router.tlsOptions === undefined ? undefined : file.tlsOptions.get(router.tlsOptions)
   const requiredCertificate = requiredCertificateOf(router, file, settings)
+
   const link = (used: readonly Middleware[], target: LinkedRouter['target']): LinkedRouter => ({
     service,
     router,
@@ -264,6 +302,7 @@ function linkRouter(
     ...(requiredCertificate && { requiredCertificate }),
     ...(hasOnlyInheritedGuards && { hasOnlyInheritedGuards }),
   })
+
   const isGuarded =
     requiredCertificate !== undefined || typeof steps === 'string' || steps.some(isGuard)
   // A router that restricts access keeps its place, or a lower router would get its requests.
@@ -275,6 +314,7 @@ function linkRouter(
     if (!takesAllPorts(router)) return closed
     return { ...closed, entryPoints: entryPoints.filter((name) => !isBuiltInEntryPoint(name)) }
   }
+
   if (router.problem !== undefined) return fail(router.problem)
   if (router.tlsOptions !== undefined && tlsOptions === undefined) {
     return fail(
@@ -286,6 +326,8 @@ function linkRouter(
     const isDashboard = router.protocol === 'http' && router.backend === 'api@internal'
     return { ...fail(steps), ...(isDashboard && { target: { kind: 'respond', status: 404 } }) }
   }
+
+  // These problems leave the router served.
   if (router.protocol === 'tcp' && router.tls === 'none' && entryPoints.some(isBuiltInEntryPoint)) {
     problems.push('it takes connections from the HTTP routers; give it an entry point of its own')
   }
@@ -293,6 +335,8 @@ function linkRouter(
     ...steps.flatMap(findUnknownAuthService),
     ...middlewares.findAmbiguous(service, router),
   )
+
+  // Resolve the target.
   if (router.protocol === 'http' && router.backend.endsWith('@internal')) {
     if (router.backend === 'ping@internal') return link(steps, { kind: 'ping' })
     const status = router.backend === 'noop@internal' ? 418 : 404
@@ -323,7 +367,10 @@ function findLoop(
   )?.port
 }
 
-/** A name without a dot was most likely meant to be a service. */
+/**
+ * Warns if a forward authentication asks a host that is no service of the cluster. A name without a
+ * dot was most likely meant to be a service.
+ */
 function findUnknownAuthService(step: Middleware): string[] {
   if (step.kind !== 'forward-auth' || step.upstream !== undefined) return []
   const host = parseHttpUrl(step.url)?.host ?? ''
@@ -331,7 +378,10 @@ function findUnknownAuthService(step: Middleware): string[] {
   return [`its forward authentication asks ${host}, but no service has that name`]
 }
 
-/** In Traefik, such a router takes all cleartext connections, also those of ports 80 and 443. */
+/**
+ * Whether it is a TCP router without TLS that names no entry point. In Traefik, such a router takes
+ * all cleartext connections, also those of ports 80 and 443.
+ */
 const takesAllPorts = ({ protocol, tls, entryPoints }: RouterDeclaration): boolean =>
   protocol === 'tcp' && tls === 'none' && entryPoints.length === 0
 
@@ -344,12 +394,14 @@ function resolveEntryPoints(
   const transport = protocol === 'udp' ? 'udp' : 'tcp'
   const names = wanted.map((name) => entryPointNamed(settings, name))
   const entryPoints = entryPointsFor(router, settings)
+
   if (takesAllPorts(router) && !isKept(service, router)) {
     const own = entryPoints.filter((name) => !isBuiltInEntryPoint(name))
     const problem =
       'without TLS it would take all connections from the HTTP routers of web and websecure, so it gets those only if its entrypoints name them; `meshctl edge update --entrypoint-add NAME=PORT` adds another'
     return { entryPoints: own, problems: [problem] }
   }
+
   const missing = names.filter((name) => !entryPoints.includes(name))
   if (entryPoints.length === 0 && names.length === 0) missing.push('NAME')
   const suffix = transport === 'udp' ? '/udp' : ''
@@ -361,8 +413,8 @@ function resolveEntryPoints(
 }
 
 /**
- * A router that restricts access but has an invalid rule cannot keep its place. The other routers of
- * its service could then get its requests, so they are closed.
+ * Closes the other routers of a service that has a guarded router with an invalid rule. That router
+ * cannot match anything, so the others could get its requests.
  */
 function closeUnguarded(routers: LinkedRouter[]): LinkedRouter[] {
   const broken = routers.filter(

@@ -7,7 +7,10 @@ export interface ContainerProvider {
   readonly Node: string
   /** Containers without `traefik.enable` are exposed. */
   readonly ExposedByDefault?: boolean
-  /** Names, separated by commas. Without `traefik.docker.network`, a container is dialled on the first that it is on. */
+  /**
+   * The preferred networks, separated by commas. Without `traefik.docker.network`, a container is
+   * dialled on the first of them that it is on.
+   */
   readonly Network?: string
   /** An expression of `Label` and `LabelRegex`. A container that fails it is not exposed. */
   readonly Constraints?: string
@@ -22,7 +25,10 @@ export interface EdgeContainerRecord {
   readonly name: string
   /** Its Compose project and service. */
   readonly compose?: { readonly project: string; readonly service: string }
-  /** In seconds since 1970. Of two containers that define one name, the older keeps it. */
+  /**
+   * When the container was created, in seconds since 1970. Of two containers that define one name,
+   * the older keeps it.
+   */
   readonly createdAt: number
   /** It runs, and is neither paused nor waiting for a good health check. */
   readonly isReady: boolean
@@ -35,11 +41,17 @@ export interface EdgeContainerRecord {
   readonly obstacle?: ContainerObstacle
 }
 
-/** The records of one node. The object is replaced at each change, but its map stays the same. */
+/**
+ * The stand-alone containers that one node reports. The object is replaced at each change, but its
+ * map stays the same.
+ */
 export interface ContainerListing {
-  /** By short container id. */
+  /** The containers' records, by short container id. */
   readonly records: ReadonlyMap<string, EdgeContainerRecord>
-  /** The containers that did not fit into the node's records. Absent until it has listed its engine. */
+  /**
+   * The number of containers that did not fit into the node's records. Absent until the node has
+   * listed its engine's containers.
+   */
   readonly omitted?: number
 }
 
@@ -47,5 +59,8 @@ export interface ContainerListing {
 export const edgeContainerPrefix = 'edge/container/'
 /** The key of the record whose value is `ContainerListing.omitted`. */
 export const listedRecordKey: RecordKey = 'edge/listed'
-/** The containers that count on one node. A node has 2,048 records, and its tasks need the rest. */
+/**
+ * The most stand-alone containers of one node that the edge serves. A node has 2,048 records, and
+ * its tasks need the rest.
+ */
 export const maxEdgeContainers = 512

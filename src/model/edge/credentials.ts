@@ -3,9 +3,15 @@
  * ingress as a message of its own, and is never part of the route table, which is saved in clear.
  */
 export interface EdgeCredentials {
-  /** An exact name wins over a wildcard. Among equals, the first is used. */
+  /**
+   * The certificates to choose from by server name. An exact name wins over a wildcard. Among
+   * equals, the first is used.
+   */
   readonly certificates: readonly EdgeCertificate[]
-  /** Self-signed. It is served for any other name, and to clients that send none. */
+  /**
+   * The certificate for any other name, and for clients that send none. It is self-signed, unless
+   * the operator has added a default.
+   */
   readonly defaultCertificate: KeyPairPem
   /** Session ticket keys of 80 bytes in base64, the same on all nodes. The first one encrypts. */
   readonly ticketKeys: readonly string[]

@@ -10,17 +10,19 @@ import type {
   UpstreamConnections,
 } from './route-model.ts'
 
-/** Routers, backends and middlewares have one namespace for each of these. */
+/** The protocol of a router, backend or middleware. Each protocol has its own namespace. */
 export type RouteProtocol = 'http' | 'tcp' | 'udp'
 
-/** The declarations of one service, or of the dynamic file. */
+/** The routers, backends and middlewares that one service, or the dynamic file, declares. */
 export interface Declarations {
   readonly routers: readonly RouterDeclaration[]
   readonly backends: readonly BackendDeclaration[]
   readonly middlewares: readonly MiddlewareDeclaration[]
-  /** Sentences for the operator. They never hold a password hash. */
+  /**
+   * What is wrong with the labels, in sentences for the operator. They never hold a password hash.
+   */
   readonly problems: readonly string[]
-  /** Present for Traefik's labels. */
+  /** The values for the template of the default rule. Present only for Traefik's labels. */
   readonly ruleFields?: RuleFields | undefined
 }
 
@@ -43,24 +45,30 @@ export const noDeclarations: Declarations = {
 export interface RouterDeclaration {
   readonly protocol: RouteProtocol
   readonly name: string
-  /** As the user wrote it. */
+  /** The text of the rule, as the user wrote it. */
   readonly rule: string
-  /** Null if the rule is invalid. A UDP router matches everything. */
+  /** The parsed rule, or null if it is invalid. A UDP router matches everything. */
   readonly matcher: Matcher | null
-  /** Present if Traefik 3 reads the rule differently, and null if it refuses the rule. */
+  /**
+   * The rule as Traefik 3 parses it. Present only if that differs from `matcher`, and null if
+   * Traefik 3 refuses the rule.
+   */
   readonly matcherInV3?: Matcher | null
   readonly priority: number
-  /** Empty means all. */
+  /** The names of the entry points on which the router is served. Empty means all. */
   readonly entryPoints: readonly string[]
-  /** `redirect` terminates TLS on `websecure`, and redirects there from `web`. */
+  /**
+   * How the router handles TLS. `redirect` terminates TLS on `websecure`, and redirects there from
+   * `web`.
+   */
   readonly tls: 'none' | 'terminate' | 'passthrough' | 'redirect'
   /** The names of `tls.domains`. If empty, certificates are for the names of the rule. */
   readonly domains: readonly string[]
   /** The name of `tls.options` in the dynamic file. */
   readonly tlsOptions?: string
-  /** `observability.accessLogs=false`. */
+  /** Its requests stay out of the access log, from `observability.accessLogs=false`. */
   readonly isUnlogged?: true
-  /** References such as `auth` or `auth@file`. */
+  /** The router's middlewares in order, as references such as `auth` or `auth@file`. */
   readonly middlewares: readonly string[]
   /** A reference to a backend of any service. */
   readonly backend: string
@@ -68,7 +76,7 @@ export interface RouterDeclaration {
   readonly problem?: string
   /** A problem with which the router is still served. */
   readonly warning?: string
-  /** Its labels give no rule. */
+  /** The router uses the default rule, because its labels give none. */
   readonly hasDefaultRule?: true
   /** The router as its labels declare it, if the edge's defaults have been applied. */
   readonly declared?: RouterDeclaration
@@ -82,14 +90,17 @@ export interface BackendDeclaration {
   readonly scheme: 'http' | 'https' | 'h2c'
   readonly passesHostHeader: boolean
   readonly stickyCookie?: StickyCookie
-  /** From `strategy`. Default: power of two choices. */
+  /** The load balancing algorithm, from `strategy`. The default is power of two choices. */
   readonly balance?: 'round-robin' | 'source-hash'
   /** `server.weight=0`: the tasks of the declaring service get no requests. */
   readonly isIdle?: true
   /** A reference to a servers transport of the dynamic file. */
   readonly transport?: string
   readonly proxyProtocol?: 'v1' | 'v2'
-  /** Only in the dynamic file, where `port` is that of the first. Host names are in lower case. */
+  /**
+   * The addresses of the backend's servers, with host names in lower case. Only in the dynamic
+   * file, where `port` is that of the first server.
+   */
   readonly servers?: readonly HostPort[]
   readonly healthCheck?: ServerHealthCheck
 }
@@ -101,7 +112,10 @@ export interface MiddlewareDeclaration {
   readonly definition: MiddlewareDefinition
 }
 
-/** One Traefik middleware may need several steps of the route model, or none. */
+/**
+ * What a named middleware stands for: steps, a chain of other middlewares, or a problem. One
+ * Traefik middleware may need several steps of the route model, or none.
+ */
 export type MiddlewareDefinition =
   | { readonly kind: 'steps'; readonly steps: readonly Middleware[] }
   | { readonly kind: 'chain'; readonly references: readonly string[] }
@@ -114,22 +128,28 @@ export interface ServersTransport {
   readonly caPem?: string
   readonly connectTimeoutMs?: number
   readonly responseTimeoutMs?: number
-  /** Absent if none of its options is set. */
+  /** The options for the connections to the upstream and their reuse. Absent if none is set. */
   readonly connections?: UpstreamConnections
 }
 
 /** The objects of the dynamic file. */
 export interface FileDeclarations {
-  /** The names of these, and the references in them, end with their provider, such as `@file`. */
+  /**
+   * The file's routers. Their names, and the references in them, end with their provider, such as
+   * `@file`.
+   */
   readonly routers: readonly RouterDeclaration[]
   readonly backends: readonly BackendDeclaration[]
   readonly middlewares: readonly MiddlewareDeclaration[]
   readonly transports: ReadonlyMap<string, ServersTransport>
-  /** By name. Those whose `clientAuth` cannot be built are left out, or for `default` closed. */
+  /**
+   * The TLS options, by name. Options whose `clientAuth` cannot be built are left out, except
+   * `default`, which is closed.
+   */
   readonly tlsOptions: ReadonlyMap<string, NamedTlsOptions>
-  /** Objects that cannot be built. */
+  /** A message for each object that cannot be built. */
   readonly errors: readonly string[]
-  /** Sections and options that have no effect. */
+  /** A message for each section or option that has no effect. */
   readonly warnings: readonly string[]
 }
 
@@ -138,7 +158,10 @@ export interface EdgeContainer {
   readonly node: NodeId
   readonly shortId: string
   readonly name: string
-  /** The replicas of a Compose service have the same. */
+  /**
+   * The name from which its default router and backend are named. The replicas of a Compose service
+   * share it.
+   */
   readonly defaultName: string
 }
 
@@ -151,9 +174,9 @@ export interface EdgeService {
   readonly stack: string
   /** The ids or names of its networks. */
   readonly networks: readonly string[]
-  /** Its aliases on them. */
+  /** Its aliases on its networks. */
   readonly aliases: readonly string[]
-  /** Its tasks share their ports with the ingress. */
+  /** Whether its tasks run on the host's network, where they share their ports with the ingress. */
   readonly isOnHostNetwork: boolean
   /** The TCP ports of its tasks that it publishes. */
   readonly publishedTargets: readonly number[]
@@ -163,21 +186,30 @@ export interface EdgeService {
   readonly hasTraefikLabels: boolean
   /** Its position in the order of creation; see `ServiceRouting`. */
   readonly order: number
-  /** The fingerprints of the declarations that the rules between stacks leave as they are. */
+  /**
+   * The fingerprints of the routers and backends that it had at its import. The rules between
+   * stacks leave these as they are.
+   */
   readonly kept: ReadonlySet<number>
-  /** From `mesh.route.share-with`: names of stacks and services, or `*`. */
+  /** The stacks and services that may share its routes, or `*`, from `mesh.route.share-with`. */
   readonly sharedWith: readonly string[]
-  /** From `mesh.route.escaped-separators`. */
+  /**
+   * Whether its routes get paths with `%2F` or `%5C` even on a host with a guarded path rule, from
+   * `mesh.route.escaped-separators`.
+   */
   readonly allowsSeparators: boolean
-  /** From `mesh.route.sanitize-path=false`. */
+  /**
+   * Whether its tasks get the request's path without normalization, from
+   * `mesh.route.sanitize-path=false`.
+   */
   readonly keepsPath: boolean
-  /** From `mesh.route`. */
+  /** The declarations of its `mesh.route` label. */
   readonly mesh: Declarations
-  /** From the `traefik.*` labels. They apply only if the service is exposed. */
+  /** The declarations of its `traefik.*` labels. They apply only if the service is exposed. */
   readonly traefik: Declarations
 }
 
-/** Stands for the dynamic file where a router needs a service. */
+/** A placeholder service that owns the routers of the dynamic file. */
 export const fileOwner: EdgeService = {
   id: '',
   name: 'dynamic file',

@@ -10,10 +10,16 @@ import { upstreamKey, type EdgeUpstream } from './upstreams.ts'
 /** Ends the names of the fallback's routes and upstreams. No label can declare such a name. */
 export const fallbackSuffix = '@fallback'
 
-/** Only `doctor` needs it, so it runs on the upstream that has no traffic: TLS on the cleartext port. */
+/**
+ * The health check of the Swarm's Traefik. Only `doctor` needs it, so it runs on the upstream that
+ * has no traffic: TLS on the cleartext port.
+ */
 const healthCheck = { intervalMs: 10_000, unhealthyIntervalMs: 1000, timeoutMs: 5000 }
 
-/** Returns the fields of the routes that change with a fallback, and the upstreams that they name. */
+/**
+ * Compiles the fallback that passes unknown hosts to the Swarm's Traefik. It returns the fields of
+ * the routes that change, and the upstreams that they name.
+ */
 export function compileFallback(
   { Ports, Servers, Services }: EdgeFallback,
   entryPoints: readonly EntryPoint[],
@@ -26,10 +32,12 @@ export function compileFallback(
   const ownHosts = routers
     .filter((linked) => belongsToService(linked) && !isPassed(linked))
     .flatMap(({ router: { matcher } }) => (matcher === null ? [] : hostsOf(matcher)))
+
   const upstreams: EdgeUpstream[] = []
   const withFallback = (entryPoint: EntryPoint): EntryPoint => {
     const port = new Map(Object.entries(Ports)).get(entryPoint.name)
     if (port === undefined) return entryPoint
+
     const name = entryPoint.name + fallbackSuffix
     const addUpstream = (protocol: 'http' | 'tcp'): string => {
       const key = upstreamKey(protocol, name)
@@ -45,6 +53,7 @@ export function compileFallback(
       })
       return key
     }
+
     const route = { name, entryPoints: [], matcher: { kind: 'host', name: '*' } } as const
     const forward = { kind: 'forward', passesHostHeader: true, omitsPeer: true } as const
     const action = { ...forward, upstream: addUpstream('http') }
@@ -56,6 +65,7 @@ export function compileFallback(
       },
     }
   }
+
   const routes = { entryPoints: entryPoints.map(withFallback), ownHosts: [...new Set(ownHosts)] }
   return { routes, upstreams }
 }

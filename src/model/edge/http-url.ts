@@ -1,7 +1,7 @@
 /** The server that an `http` or `https` URL names. */
 export interface HttpOrigin {
   readonly scheme: 'http' | 'https'
-  /** In lower case. An IPv6 address keeps its brackets. */
+  /** The host name or IP address, in lower case. An IPv6 address keeps its brackets. */
   readonly host: string
   readonly port: number
 }

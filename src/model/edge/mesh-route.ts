@@ -2,14 +2,14 @@
 import type { BackendDeclaration, Declarations, RouterDeclaration } from './declarations.ts'
 import type { Matcher } from './route-model.ts'
 
-/** The name of the label. */
+/** The label that publishes a service as a site over HTTPS. */
 export const routeLabel = 'mesh.route'
 
-/** One entry of the label. */
+/** One entry of `mesh.route`: a host and path prefix, and the task's port that serves them. */
 export interface MeshRoute {
-  /** In lower case. It may start with `*.`. */
+  /** The host name, in lower case. It may start with `*.`. */
   readonly host: string
-  /** Whole path segments without a trailing slash, or an empty string. */
+  /** The path prefix: whole segments without a trailing slash, or an empty string. */
   readonly prefix: string
   readonly port: number
 }
@@ -21,7 +21,9 @@ export type MeshRoutesResult =
 
 const entryPattern = /^([^/:]+)(\/[^:]*)?:(\d{1,5})$/
 const hostLabelPattern = /^[a-z\d_](?:[\w-]{0,61}[a-z\d])?$/
-/** RFC 3986 §3.3, without the characters that separate entries and ports. */
+/**
+ * Matches one path segment (RFC 3986 §3.3), without the characters that separate entries and ports.
+ */
 const segmentPattern = /^[\w.~!$&'()+;=@-]+$/
 const maxHostLength = 253
 
@@ -98,6 +100,9 @@ function matcherOf({ host, prefix }: MeshRoute): Matcher {
   return { kind: 'and', operands: [byHost, { kind: 'path-segments', path: prefix }] }
 }
 
-/** A route ranks among Traefik's routers as this rule would. */
+/**
+ * Returns the Traefik rule that is equivalent to an entry. Its length is the entry's priority among
+ * Traefik's routers.
+ */
 const equivalentRule = ({ host, prefix }: MeshRoute): string =>
   `Host(\`${host}\`)${prefix === '' ? '' : ` && PathPrefix(\`${prefix}\`)`}`

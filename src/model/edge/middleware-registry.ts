@@ -18,11 +18,13 @@ const maxReferences = 100
 
 interface Registered {
   readonly definition: MiddlewareDefinition
-  /** Null for the dynamic file. */
+  /** The service that defines the middleware, or null for the dynamic file. */
   readonly owner: EdgeService | null
 }
 
-/** A middleware that is no chain, as `text` refers to it. */
+/**
+ * One middleware of a router after its chains are expanded. `text` is the reference that named it.
+ */
 interface Expanded extends Pick<Registered, 'owner'> {
   readonly text: string
   readonly key: string
@@ -32,7 +34,9 @@ interface Expanded extends Pick<Registered, 'owner'> {
 /** The middlewares of all exposed services and of the dynamic file. */
 export class MiddlewareRegistry {
   readonly #byKey = new Map<string, Registered>()
-  /** By key: the services whose definitions lost to an older one. */
+  /**
+   * By a middleware's key: the services whose definition was overruled by that of an older service.
+   */
   readonly #losers = new Map<string, EdgeService[]>()
   readonly #linked = new Map<string, readonly Middleware[] | string>()
   readonly #upstreams: UpstreamRegistry
@@ -83,7 +87,10 @@ export class MiddlewareRegistry {
     return typeof expanded === 'string' || expanded.some(({ steps }) => steps.some(isGuard))
   }
 
-  /** Warns of each middleware of a router that another service defines differently, in vain. */
+  /**
+   * Returns a warning for each middleware that a router gets from another stack, and whose name a
+   * newer service defines differently.
+   */
   findAmbiguous(user: EdgeService, router: RouterDeclaration): string[] {
     const expanded = this.#losers.size === 0 ? [] : this.#expand(user, router)
     return (typeof expanded === 'string' ? [] : expanded).flatMap(({ text, key, owner }) => {
@@ -99,6 +106,7 @@ export class MiddlewareRegistry {
     for (let count = 0; count <= maxReferences; count++) {
       const next = pending.shift()
       if (next === undefined) return found
+
       const { text } = next
       const { provider } = splitReference(text, next.from)
       const keys = meaningsOf(text, next.from).map((one) => `${router.protocol}/${one}`)
@@ -108,6 +116,7 @@ export class MiddlewareRegistry {
         const hint = provider === 'file' ? '; define it with `meshctl edge apply`' : ''
         return `middleware ${text} does not exist${hint}`
       }
+
       const { definition, owner } = known
       // The other definition could admit users that this service, or its stack, does not want.
       const isMeant = (loser: EdgeService): boolean =>
@@ -120,6 +129,7 @@ export class MiddlewareRegistry {
       if (this.#losers.get(key)?.some(isMeant)) {
         return `middleware ${text} belongs to ${owner?.name}`
       }
+
       if (definition.kind === 'invalid') return `middleware ${text}: ${definition.problem}`
       if (definition.kind === 'steps') found.push({ text, key, steps: definition.steps, owner })
       else {
@@ -131,7 +141,11 @@ export class MiddlewareRegistry {
     return `its middlewares form a cycle, or number more than ${maxReferences}`
   }
 
-  /** The ingress is on no overlay network, so it reaches a service of the cluster as an upstream. */
+  /**
+   * Resolves the service that an error page or a forward authentication names to an upstream, or
+   * returns a problem. The ingress is on no overlay network, so it cannot dial a service by its
+   * name.
+   */
   #link(steps: readonly Middleware[], owner: EdgeService | null): readonly Middleware[] | string {
     const [step] = steps
     if (step?.kind === 'error-page') {

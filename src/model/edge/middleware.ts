@@ -25,7 +25,10 @@ export type Middleware =
       readonly replacement: string
       readonly isPermanent: boolean
     }
-  /** Without `forcesSlash`, a path that is stripped to nothing gets no slash after a later prefix. */
+  /**
+   * Removes a prefix from the path. Without `forcesSlash`, a path that is stripped to nothing gets
+   * no slash after a later prefix.
+   */
   | {
       readonly kind: 'strip-prefix'
       readonly prefixes: readonly string[]
@@ -39,11 +42,11 @@ export type Middleware =
   /** Refuses a path that has one of these escapes, such as `%2F`. */
   | { readonly kind: 'encoded-characters'; readonly refused: readonly string[] }
 
-/** Traefik's `buffering`. A limit of 0 is none. */
+/** Limits and buffers the bodies of a route, as Traefik's `buffering`. A limit of 0 is none. */
 export interface BufferingMiddleware {
   readonly kind: 'body-limit'
   readonly maxRequestBytes: number
-  /** Absent in a table of version 0.6, which streams the bodies. */
+  /** How the bodies are buffered. Absent in a table of version 0.6, which streams the bodies. */
   readonly buffering?: BufferingPolicy
 }
 
@@ -62,9 +65,9 @@ export interface HeadersMiddleware {
   readonly kind: 'headers'
   readonly request: readonly HeaderEdit[]
   readonly response: readonly HeaderEdit[]
-  /** Applied only to responses over TLS, such as `Strict-Transport-Security`. */
+  /** The edits that apply only to responses over TLS, such as `Strict-Transport-Security`. */
   readonly tlsResponse: readonly HeaderEdit[]
-  /** A request with one of these fields counts as one over TLS. */
+  /** The header fields, with their values, that make a request count as received over TLS. */
   readonly tlsMarkers?: readonly HeaderEdit[]
   /** The only hosts that pass, in lower case. The first of `fields` that a request has replaces its Host. */
   readonly allowedHosts?: { readonly names: readonly string[]; readonly fields: readonly string[] }
@@ -101,9 +104,12 @@ export interface ForwardAuthMiddleware {
   readonly upstream?: string
   readonly trustsForwardHeaders: boolean
   readonly skipsVerification: boolean
-  /** The client's fields that are sent. Empty means all. */
+  /** The client's header fields that are sent to the authentication server. Empty means all. */
   readonly requestHeaders: readonly string[]
-  /** The fields of the answer that replace the client's. */
+  /**
+   * The header fields of the authentication server's response that replace the client's in the
+   * forwarded request.
+   */
   readonly responseHeaders: readonly string[]
   readonly responseHeaderPattern?: string
   readonly responseCookies: readonly string[]
@@ -113,9 +119,12 @@ export interface ForwardAuthMiddleware {
   readonly keepsLocation?: true
   /** The field of the answer that names the user, for the access log. */
   readonly userHeader?: string
-  /** A 401 becomes a redirect to it. */
+  /** The URL to which the client is redirected if the authentication server responds with 401. */
   readonly signInUrl?: string
-  /** An answer with a larger body is a refusal. */
+  /**
+   * The largest body of the authentication server's response. A larger response counts as a
+   * refusal.
+   */
   readonly maxResponseBytes?: number
 }
 
@@ -132,13 +141,16 @@ export interface ErrorPageMiddleware {
   readonly upstream: string
   /** The page's path and query, with the placeholders `{status}`, `{originalStatus}` and `{url}`. */
   readonly target: string
-  /** The client's fields that are sent. Absent means all. */
+  /** The client's header fields that are sent with the request for the page. Absent means all. */
   readonly requestHeaders?: readonly string[]
 }
 
 /** Takes the client's address from `X-Forwarded-For`, as Traefik's `ipStrategy`. */
 export interface IpStrategy {
-  /** Counted from the right. 0 means that `excludedRanges` decides. */
+  /**
+   * The position of the client's address in `X-Forwarded-For`, counted from the right. 0 means that
+   * `excludedRanges` decides.
+   */
   readonly depth: number
   readonly excludedRanges: readonly string[]
 }
@@ -154,16 +166,19 @@ export interface IpAllowListMiddleware {
 /** Traefik's `passtlsclientcert`: tells the task which certificates the client has presented. */
 export interface ClientCertificateMiddleware {
   readonly kind: 'client-certificate'
-  /** Sends the certificates themselves. */
+  /** Whether the task gets the certificates themselves, as PEM. */
   readonly hasPem: boolean
-  /** The attributes of each name that the summary has, such as `CN`, in their order. */
+  /**
+   * The attributes of the subject and of the issuer that the task gets in the certificate's
+   * summary, such as `CN`, in their order.
+   */
   readonly subject: readonly string[]
   readonly issuer: readonly string[]
   /** The other parts of the summary, in their order. */
   readonly details: readonly ('SerialNumber' | 'NB' | 'NA' | 'SAN')[]
 }
 
-/** A token bucket for each source, on each node. */
+/** Limits the rate of requests with a token bucket for each source, on each node. */
 export interface RateLimitMiddleware {
   readonly kind: 'rate-limit'
   /** Identifies the buckets, so that they survive a change of other routes. */
@@ -173,13 +188,19 @@ export interface RateLimitMiddleware {
   readonly source: SourceCriterion
 }
 
-/** What the requests that share a limit have in common. */
+/**
+ * The key by which requests are grouped for a limit: the client's address, the host or a header
+ * field.
+ */
 export type SourceCriterion =
   | { readonly kind: 'ip'; readonly ipStrategy?: IpStrategy }
   | { readonly kind: 'host' }
   | { readonly kind: 'header'; readonly name: string }
 
-/** Traefik's `inflightreq` and `inflightconn`: a limit for each source, on each node. */
+/**
+ * Limits the concurrent requests or connections of each source, on each node, as Traefik's
+ * `inflightreq` and `inflightconn`.
+ */
 export interface InFlightMiddleware {
   readonly kind: 'in-flight'
   /** Identifies the counts, so that they survive a change of the routes. */
@@ -191,9 +212,12 @@ export interface InFlightMiddleware {
 /** Compresses responses. */
 export interface CompressMiddleware {
   readonly kind: 'compress'
-  /** In order of preference among equal weights. */
+  /**
+   * The encodings on offer, in order of preference among those to which the client gives equal
+   * weights.
+   */
   readonly encodings: readonly ('gzip' | 'br' | 'zstd')[]
-  /** For a request that has no `Accept-Encoding`, or accepts any. */
+  /** The encoding for a request that has no `Accept-Encoding`, or accepts any. */
   readonly defaultEncoding?: 'gzip' | 'br' | 'zstd'
   readonly minBytes: number
   readonly includedTypes: readonly string[]

@@ -9,9 +9,15 @@ import {
 
 /** The label that lists the stacks which may take the requests, or use the tasks, of a service. */
 export const shareLabel = 'mesh.route.share-with'
-/** With `allow`, the routes of a service get every path, also beside a guarded path rule. */
+/**
+ * The label that, with `allow`, lets the routes of a service get paths with `%2F` or `%5C` even on
+ * a host with a guarded path rule.
+ */
 export const separatorsLabel = 'mesh.route.escaped-separators'
-/** Traefik's `sanitizePath`, for the routes of one service. */
+/**
+ * The label that turns the normalization of request paths off for the routes of one service, as
+ * Traefik's `sanitizePath`.
+ */
 export const sanitizePathLabel = 'mesh.route.sanitize-path'
 
 /** Identifies the stack of a service. A service outside a stack, or the dynamic file, is its own. */
@@ -24,7 +30,11 @@ export const isSameStack = (left: EdgeService, right: EdgeService): boolean =>
 /** Whether `left` is the older service, or its stack is the older one. The file is the oldest. */
 export type AgeOrder = (left: EdgeService, right: EdgeService) => boolean
 
-/** @param services - Oldest first. */
+/**
+ * Returns a function that compares two services, or their stacks, by age.
+ *
+ * @param services - Oldest first.
+ */
 export function ageOrderOf(services: readonly EdgeService[]): AgeOrder {
   let ages: ReadonlyMap<EdgeService | string, number> | undefined
   const ageOf = (key: EdgeService | string): number => {
@@ -45,11 +55,14 @@ export const describeOwner = (service: EdgeService): string =>
     ? 'the dynamic file'
     : `${service.container ? 'container' : 'service'} ${service.name}`
 
-/** The provider of the names in the labels of a service or a container. */
+/**
+ * Returns Traefik's provider for the names that labels declare: `swarm` for a service, and `docker`
+ * for a container.
+ */
 export const labelProviderOf = ({ container }: EdgeService): string =>
   container === undefined ? 'swarm' : 'docker'
 
-/** Whether the label of `owner` names `other`, or its stack. */
+/** Whether the `mesh.route.share-with` label of `owner` names `other`, or its stack. */
 export const isSharedWith = (owner: EdgeService, other: EdgeService): boolean =>
   owner.sharedWith.some((name) => name === '*' || name === other.stack || name === other.name)
 
@@ -57,7 +70,10 @@ export const isSharedWith = (owner: EdgeService, other: EdgeService): boolean =>
 export const shareLabelFor = (other: EdgeService): string =>
   `${shareLabel}=${other === fileOwner || other.container ? '*' : other.stack || other.name}`
 
-/** Changes with whatever decides which requests a router takes, or which services share a backend. */
+/**
+ * Hashes a router or a backend. The hash changes with whatever decides which requests a router
+ * takes, or which services share a backend.
+ */
 export function fingerprintOf(declaration: RouterDeclaration | BackendDeclaration): number {
   const { protocol, name } = declaration
   if (!('rule' in declaration)) return hash32(`${protocol}/${name}`)

@@ -9,8 +9,8 @@ export const qualifyReference = (text: string, ownProvider: string): string =>
   text.includes('@') ? text : `${text}@${ownProvider}`
 
 /**
- * Splits a reference. Traefik v2 calls the provider of labels `docker` and v3 calls it `swarm`; both
- * become `swarm`.
+ * Splits a reference such as `auth@file` into its name and its provider. Traefik v2 calls the
+ * provider of labels `docker` and v3 calls it `swarm`; both become `swarm`.
  *
  * @param ownProvider - The provider of the object that holds the reference.
  */

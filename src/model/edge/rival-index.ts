@@ -2,13 +2,19 @@
 import type { RouteReach } from './route-reach.ts'
 import { matchesName, type PatternMatcher, type RuleTerm } from './rule-overlap.ts'
 
-/** A shorter list is searched in full. */
+/**
+ * The number of routes for one host from which they are indexed by path. A shorter list is searched
+ * in full.
+ */
 const minIndexedRoutes = 16
 
-/** The routes that have one condition on the host. */
+/** The routes that have the same condition on the host. */
 class HostRoutes {
   readonly routes: RouteReach[] = []
-  /** The other conditions that a host can meet together with this one. */
+  /**
+   * The routes of the other host conditions that one host can meet together with this condition,
+   * such as a name and its wildcard.
+   */
   readonly related: HostRoutes[] = []
   #byPath: { equal: Map<string, RouteReach[]>; longer: Map<string, RouteReach[]> } | undefined
 
@@ -49,7 +55,7 @@ function relate(left: HostRoutes, right: HostRoutes): void {
 export class RivalIndex {
   readonly #all = new HostRoutes()
   readonly #anyHost = new HostRoutes()
-  /** By a name or a wildcard. */
+  /** The routes, by the host name or wildcard that they ask for. */
   readonly #byName = new Map<string, HostRoutes>()
   readonly #byPattern = new Map<string, HostRoutes>()
 
@@ -71,8 +77,9 @@ export class RivalIndex {
   }
 
   /**
-   * The result may include `route` itself, and one route several times. An unguarded route for any
-   * host gets only its like, because no other takes all its requests.
+   * Lists the routes whose hosts and paths may overlap with those of a route. The result may
+   * include the route itself, and one route several times. An unguarded route for any host gets
+   * only the other routes for any host, because no other route takes all its requests.
    */
   rivalsOf({ sites, pathStart, isGuarded }: RouteReach): RouteReach[] {
     const found: RouteReach[] = []

@@ -5,15 +5,24 @@ import type { Middleware } from './middleware.ts'
 /** The entry points and routes of the edge. It changes with labels and settings, not with tasks. */
 export interface EdgeRoutes {
   readonly entryPoints: readonly EntryPoint[]
-  /** Each list is in order of precedence: the first route that matches is used. */
+  /**
+   * The routes of each protocol. Each list is in order of precedence: the first route that matches
+   * is used.
+   */
   readonly http: readonly HttpRoute[]
   readonly tcp: readonly TcpRoute[]
   readonly udp: readonly UdpRoute[]
-  /** Those of the dynamic file. The one named `default` applies to routes that name none. */
+  /**
+   * The TLS options of the dynamic file. The entry named `default` applies to routes that name
+   * none.
+   */
   readonly tlsOptions?: readonly NamedTlsOptions[]
   /** The format of each node's access log file. Absent: there is none. */
   readonly accessLog?: AccessLogFormat
-  /** Present if an entry point has a `fallback`: the hosts that do not go there. */
+  /**
+   * The hosts that the edge serves itself, and does not pass to the fallback. Present if an entry
+   * point has a `fallback`.
+   */
   readonly ownHosts?: readonly string[]
 }
 
@@ -23,13 +32,16 @@ export type AccessLogFormat = 'common' | 'json'
 /** What a client's handshake must meet. */
 export interface HandshakeOptions {
   readonly isTls13Only: boolean
-  /** Absent: the client is not asked for a certificate. */
+  /**
+   * What the handshake asks of the client's certificate. Absent: the client is not asked for a
+   * certificate.
+   */
   readonly clientAuth?: {
     /** The handshake fails without a certificate. */
     readonly isRequired: boolean
     /** The handshake fails with a certificate that does not chain to one of `caPem`. */
     readonly isVerified: boolean
-    /** The client gets the names of these CAs. It may be empty. */
+    /** The certificates of the accepted CAs, whose names the client gets. It may be empty. */
     readonly caPem: string
   }
 }
@@ -39,7 +51,7 @@ export interface NamedTlsOptions extends HandshakeOptions {
   readonly name: string
 }
 
-/** Options that no client meets. They take the place of those that cannot be built. */
+/** TLS options that no client meets. They take the place of options that cannot be built. */
 export const closedHandshake: HandshakeOptions = {
   isTls13Only: false,
   clientAuth: { isRequired: true, isVerified: true, caPem: '' },
@@ -54,12 +66,15 @@ export interface EntryPoint {
   readonly redirectToHttpsPort?: number
   /** Answers `/ping` ahead of all routes. Otherwise it does so only if no route matches. */
   readonly ownsPing?: boolean
-  /** The routes of all hosts but `EdgeRoutes.ownHosts`, and of the ACME challenges of others. */
+  /**
+   * The routes to the Swarm's Traefik. They take all hosts but `EdgeRoutes.ownHosts`, and the ACME
+   * challenges that are not the edge's own.
+   */
   readonly fallback?: { readonly cleartext: HttpRoute; readonly tls: TcpRoute }
 }
 
 interface RouteBase {
-  /** Unique among the routes of its protocol. It names the route in logs and metrics. */
+  /** The route's name in logs and metrics. It is unique among the routes of its protocol. */
   readonly name: string
   /** Names of `EdgeRoutes.entryPoints`, with aliases resolved. */
   readonly entryPoints: readonly string[]
@@ -72,12 +87,21 @@ export interface HttpRoute extends RouteBase {
   readonly matcher: Matcher
   /** True: only requests over TLS match. False: only cleartext requests do. */
   readonly isTls: boolean
-  /** In the order in which a request passes them. Chains and references are resolved. */
+  /**
+   * The route's middlewares, in the order in which a request passes them. Chains and references are
+   * resolved.
+   */
   readonly middlewares: readonly Middleware[]
   readonly action: ForwardAction | RespondAction | PingAction
-  /** It gets every path that its rule matches, also beside a guarded path rule. */
+  /**
+   * Whether the route gets every path that its rule matches, also a path with `%2F` or `%5C` on a
+   * host with a guarded path rule.
+   */
   readonly allowsSeparators?: boolean
-  /** Its middlewares and its task get a path with its empty and dot segments. */
+  /**
+   * Whether its middlewares and its task get the path without normalization, with its empty and dot
+   * segments.
+   */
   readonly keepsPath?: boolean
   /** Its requests are left out of the access log. */
   readonly isUnlogged?: true
@@ -88,12 +112,17 @@ export interface ForwardAction {
   readonly kind: 'forward'
   /** The key of an `EdgeUpstreamConfig`. */
   readonly upstream: string
-  /** If false, the task gets its own address as `Host`. */
+  /**
+   * Whether the task gets the client's `Host`. If false, the task gets its own address as `Host`.
+   */
   readonly passesHostHeader: boolean
   readonly stickyCookie?: StickyCookie
   /** How long a request goes on looking for a task that accepts it. Default: three tasks or a second. */
   readonly waitMs?: number
-  /** The upstream is a proxy that learns the peer from a PROXY header, and adds it to X-Forwarded-For. */
+  /**
+   * The edge does not add the peer to X-Forwarded-For, because the upstream is a proxy that learns
+   * the peer from a PROXY header and adds it.
+   */
   readonly omitsPeer?: true
 }
 
@@ -108,7 +137,7 @@ export interface PingAction {
   readonly kind: 'ping'
 }
 
-/** Keeps a client on one task. */
+/** The cookie that keeps a client on one task. */
 export interface StickyCookie {
   readonly name: string
   /** What follows the value in `Set-Cookie`, such as `; Path=/; HttpOnly`. */
@@ -130,15 +159,15 @@ export interface ServerHealthCheck {
   /** Replaces `intervalMs` while the server fails. */
   readonly unhealthyIntervalMs: number
   readonly timeoutMs: number
-  /** Default: the server's port. */
+  /** The port to check. The default is the server's port. */
   readonly port?: number
-  /** Absent: it is enough that the server accepts a connection. */
+  /** The HTTP request of the check. Absent: it is enough that the server accepts a connection. */
   readonly request?: {
     readonly isTls: boolean
     readonly method: string
     readonly path: string
     readonly headers: Readonly<Record<string, string>>
-    /** 0: any from 200 to 399. */
+    /** The expected status. 0 accepts any from 200 to 399. */
     readonly status: number
     /** A redirect to the same server is followed. */
     readonly followsRedirects?: boolean
@@ -147,10 +176,13 @@ export interface ServerHealthCheck {
 
 /** Routes TCP connections. */
 export interface TcpRoute extends RouteBase {
-  /** `host` and `host-regexp` see the server name of the ClientHello. */
+  /**
+   * The rule that selects connections. `host` and `host-regexp` see the server name of the
+   * ClientHello.
+   */
   readonly matcher: Matcher
   readonly tls: 'none' | 'terminate' | 'passthrough'
-  /** CIDRs. A client must be in one range of every list. */
+  /** The lists of CIDRs that admit clients. A client must be in one range of every list. */
   readonly allowLists: readonly (readonly string[])[]
   /** Traefik's `inflightconn`: the connections that one source may have on each node. */
   readonly maxConnectionsPerSource?: number

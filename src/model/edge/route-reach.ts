@@ -6,18 +6,20 @@ import type { Matcher } from './route-model.ts'
 import { exactHostOf, overlapOf, termsOf, type Overlap, type RuleTerm } from './rule-overlap.ts'
 import { httpEntryPoint, httpsEntryPoint, type EdgeSettings } from './settings.ts'
 
-/** What follows from a rule alone. */
+/** The hosts and paths that a router's rule covers. */
 interface RuleShape {
   /** Its alternatives, grouped by their condition on the host. */
   readonly sites: readonly (readonly RuleTerm[])[]
   /** It asks only for exact names, without a wildcard or a pattern. */
   readonly hasExactHosts: boolean
-  /** All paths that it matches begin with this. It has at most `maxPathStart` characters. */
+  /** The prefix of all paths that the rule matches. It has at most `maxPathStart` characters. */
   readonly pathStart: string
   readonly hasWildcard: boolean
 }
 
-/** A served router, prepared for comparisons. */
+/**
+ * The traffic that a served router would get, in a form that can be compared with other routers.
+ */
 export interface RouteReach extends RankedRouter, RuleShape {
   readonly matcher: Matcher
   /** The names of its entry points, with ` tls` appended for TLS. */
@@ -32,13 +34,14 @@ const shapes = new WeakMap<RouterDeclaration, RuleShape>()
 const maxPathStart = 64
 const secureInput = `${httpsEntryPoint} tls`
 
-/** Returns null if the router is not served. */
+/** Describes the traffic that a router would get, or returns null if the router is not served. */
 export function reachOf(linked: LinkedRouter, settings: EdgeSettings): RouteReach | null {
   const { router, target, entryPoints, middlewares, isDuplicate } = linked
   const { matcher, priority } = router
   if (matcher === null || target.kind === 'none' || entryPoints.length === 0 || isDuplicate) {
     return null
   }
+
   const { sites, hasExactHosts, pathStart, hasWildcard } = shapes.getOrInsertComputed(router, () =>
     shapeOf(matcher),
   )
@@ -91,6 +94,7 @@ export function takenBy(rival: RouteReach, route: RouteReach, winsTies = false):
   if (!isMixed && !precedes(rival, route, winsTies)) return 'none'
   const shared = route.inputs.filter((input) => rival.inputs.includes(input))
   if (shared.length === 0) return 'none'
+
   const isTls = shared.some((input) => input.endsWith(' tls'))
   const overlapWith = (term: RuleTerm): Overlap => {
     if (!isMixed) return overlapOf(rival.matcher, term)
@@ -99,6 +103,7 @@ export function takenBy(rival: RouteReach, route: RouteReach, winsTies = false):
     return yields ? 'none' : overlapOf(rival.matcher, term)
   }
   const sites = route.sites.map((terms) => terms.map(overlapWith))
+
   const main = [secureInput, httpEntryPoint].find((input) => route.inputs.includes(input))
   const isWhole = sites.some((overlaps) => overlaps.every((overlap) => overlap === 'all'))
   if (isWhole && (main === undefined || shared.includes(main))) return 'all'
@@ -117,7 +122,10 @@ function precedes(rival: RouteReach, route: RouteReach, winsTies: boolean): bool
   return byPrecedence(rival, route) < 0
 }
 
-/** An HTTPS route takes whole connections from a TCP route, whatever its paths and its priority. */
+/**
+ * Returns how much of one alternative of a TCP route an HTTPS route takes. An HTTPS route takes
+ * whole connections from a TCP route, whatever its paths and its priority.
+ */
 function takenByHttps(https: RouteReach, tcp: RouteReach, term: RuleTerm): Overlap {
   const names = hostsOf(https.matcher)
   if (names.length === 0) return isCatchAll(tcp) ? 'all' : 'none'

@@ -12,7 +12,10 @@ import {
 } from './settings.ts'
 import { withDefaultRule } from './traefik/default-rule.ts'
 
-/** Lists the entry points of a router that exist. Without names, these are the default ones, or else all. */
+/**
+ * Lists the existing entry points on which a router is served. A router that names none gets the
+ * default entry points, or else all.
+ */
 export function entryPointsFor(router: RouterDeclaration, settings: EdgeSettings): string[] {
   const transport = router.protocol === 'udp' ? 'udp' : 'tcp'
   const all = settings.EntryPoints.flatMap((one) => (one.Protocol === transport ? one.Name : []))
@@ -23,13 +26,17 @@ export function entryPointsFor(router: RouterDeclaration, settings: EdgeSettings
   return wanted.length === 0 ? all : all.filter((name) => wanted.includes(name))
 }
 
-/** A result keeps its identity, because the routes that are built from it are cached by that. */
+/**
+ * Caches the results of `withDefaults` for each version of the settings. A result must keep its
+ * identity, because the routes that are built from it are cached by identity.
+ */
 const resultsFor = memoize(
   (_settings: EdgeSettings) => new WeakMap<RouterDeclaration, readonly RouterDeclaration[]>(),
 )
 
 /**
- * Returns one router for each group of entry points with the same defaults. All but the first are named
+ * Applies the default rule and the defaults of its entry points to a router. Returns one router for
+ * each group of entry points with the same defaults. All but the first are named
  * `ROUTER@ENTRYPOINT`.
  */
 export function withDefaults(
@@ -39,15 +46,18 @@ export function withDefaults(
 ): readonly RouterDeclaration[] {
   const { DefaultRule, EntryPointDefaults } = settings
   if (declared.protocol !== 'http' || !(DefaultRule || EntryPointDefaults)) return [declared]
+
   return resultsFor(settings).getOrInsertComputed(declared, () => {
     const router = {
       ...(DefaultRule && fields ? withDefaultRule(declared, DefaultRule, fields) : declared),
       declared,
     }
     if (router.tls === 'redirect') return [inherit(router, settings, httpsEntryPoint)]
+
     const existing = entryPointsFor(router, settings)
     const groups = Map.groupBy(existing, (name) => JSON.stringify(inherit(router, settings, name)))
     if (groups.size === 0) return [router]
+
     // The linker reports the names that do not exist.
     const missing = router.entryPoints.filter(
       (name) => !existing.includes(entryPointNamed(settings, name)),
@@ -76,6 +86,7 @@ function inherit(
     .map((text) => qualifyReference(text, provider))
   const guarded = { ...router, middlewares: [...new Set(references), ...router.middlewares] }
   if (!(Tls || TlsOptions || Domains.length > 0)) return guarded
+
   // As in Traefik, a router with any `tls` of its own inherits nothing.
   if (router.tls === 'terminate') {
     const isLost = TlsOptions !== undefined && router.tlsOptions === undefined

@@ -4,13 +4,13 @@ import { RE2JS } from 're2js'
 import { isSameDeclaration } from './declarations.ts'
 import type { Matcher } from './route-model.ts'
 
-/** How many of some requests a rule matches. */
+/** Which part of a set of requests a rule matches. */
 export type Overlap = 'none' | 'some' | 'all'
 
 /** One alternative of a rule: the requests that meet all of `conditions`. */
 export interface RuleTerm {
   readonly conditions: readonly Matcher[]
-  /** Its first condition on the host, if that leaves out any. */
+  /** Its first condition on the host that does not match every host, or null. */
   readonly host: Extract<Matcher, { kind: 'host' }> | PatternMatcher | null
   /** Its longest literal condition on the path. */
   readonly path: PathMatcher | null
@@ -20,7 +20,10 @@ type PathMatcher = Extract<Matcher, { path: string }>
 /** A condition with a pattern for the host or the path. */
 export type PatternMatcher = Extract<Matcher, { kind: 'host-regexp' | 'path-regexp' }>
 
-/** A conjunction of alternatives multiplies them. Beyond this, an operand stays one condition. */
+/**
+ * The most alternatives into which a conjunction is expanded, since it multiplies those of its
+ * operands. Beyond this, an operand stays one condition.
+ */
 const maxTerms = 256
 const maxCachedSamples = 20_000
 const sampleLabels = ['a', 'sample']
@@ -56,7 +59,7 @@ function alternativesOf(matcher: Matcher): Matcher[][] {
 const isHostPattern = (matcher: Matcher): matcher is PatternMatcher =>
   matcher.kind === 'host-regexp'
 
-/** The one name that a term asks for. Null for a wildcard, a pattern, or no condition. */
+/** The exact host name that a term asks for. Null for a wildcard, a pattern, or no condition. */
 export const exactHostOf = ({ host }: RuleTerm): string | null =>
   host?.kind === 'host' && !host.name.startsWith('*') ? host.name : null
 
@@ -83,6 +86,7 @@ function estimate(matcher: Matcher, term: RuleTerm): Overlap {
     }
     return result
   }
+
   if (matcher.kind === 'not') return opposites[overlapOf(matcher.operand, term)]
   if (matcher.kind === 'host') return overlapOfHost(matcher.name, term)
   if (matcher.kind === 'host-regexp') return overlapOfHostPattern(matcher, term)
@@ -115,7 +119,10 @@ function overlapOfHost(name: string, { host }: RuleTerm): Overlap {
   return isUnder(name, host.name) ? 'some' : 'none'
 }
 
-/** Two different patterns are taken to be for different sites. */
+/**
+ * Estimates which part of a term's hosts a pattern matches. Two different patterns are taken to be
+ * for different sites.
+ */
 function overlapOfHostPattern(matcher: PatternMatcher, { host }: RuleTerm): Overlap {
   if (host?.kind === 'host') return overlapOfSamples(matcher, samplesOf(host.name))
   if (matchesAnyHost(matcher) || host?.pattern === matcher.pattern) return 'all'
@@ -146,7 +153,10 @@ function overlapOfPathPattern(matcher: PatternMatcher, { path }: RuleTerm): Over
   return start.startsWith(prefix) || prefix.startsWith(start) ? 'some' : 'none'
 }
 
-/** Every compilation asks the same pattern about the same hosts. */
+/**
+ * Caches each compiled pattern and its results, because every compilation tests the same patterns
+ * on the same hosts.
+ */
 const patterns = new WeakMap<PatternMatcher, { compiled: RE2JS; results: Map<string, boolean> }>()
 
 function matchesSample(matcher: PatternMatcher, sample: string): boolean {

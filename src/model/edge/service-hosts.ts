@@ -22,7 +22,7 @@ export function belongsToService({ service, target }: LinkedRouter): boolean {
   return target.kind === 'forward' && target.upstream.members.some((one) => !one.container)
 }
 
-/** Returns an empty string for a wildcard or a pattern. */
+/** Returns the exact name of a host condition, or an empty string for a wildcard or a pattern. */
 const exactNameOf = (host: HostMatcher): string =>
   host.kind === 'host' && !host.name.startsWith('*') ? host.name : ''
 
@@ -37,12 +37,18 @@ function mayOverlap(left: HostMatcher, right: HostMatcher): boolean {
   return name === '' || matchesName(left, name) || matchesName(left, `${name}.`)
 }
 
-/** An HTTP host is taken on all entry points. A TCP or UDP router competes only on its own. */
+/**
+ * Whether two routers can compete for a host. Two HTTP routers do so across all entry points, and a
+ * TCP or UDP router only on its own entry points.
+ */
 const competes = (left: LinkedRouter, right: LinkedRouter): boolean =>
   (left.router.protocol === 'http' && right.router.protocol === 'http') ||
   left.entryPoints.some((name) => right.entryPoints.includes(name))
 
-/** A router without a host may be a site or a fallback. Only its own `priority` says that it is a fallback. */
+/**
+ * Whether a container's router would take requests from a service's router that has no host. Such a
+ * router may be a site or a fallback, and only its own `priority` says that it is a fallback.
+ */
 function outranks(linked: LinkedRouter, hostless: LinkedRouter, settings: EdgeSettings): boolean {
   const ours = reachOf(linked, settings)
   const theirs = reachOf(hostless, settings)
@@ -77,6 +83,7 @@ export function findIntruders(
   const byName = Map.groupBy(terms, ({ host }) => host && exactNameOf(host))
   const rivalsOf = (name: string) =>
     name === '' ? terms : [name, ''].flatMap((key) => byName.get(key) ?? [])
+
   return routers.flatMap((linked): [LinkedRouter, string][] => {
     const { matcher } = linked.router
     if (!linked.service.container || matcher === null) return []
@@ -88,6 +95,7 @@ export function findIntruders(
           ({ host, owner }) => host && competes(linked, owner) && mayOverlap(own, host),
         ) ?? [],
     )
+
     const rival =
       taken[0] ?? byName.get(null)?.find(({ owner }) => outranks(linked, owner, base.settings))
     if (rival === undefined) return []

@@ -6,9 +6,9 @@ import type { AccessLogFormat } from './route-model.ts'
 
 /** What `meshctl edge update` and `edge apply` set. It corresponds to Traefik's static settings. */
 export interface EdgeSettings {
-  /** A disabled edge keeps its settings, but holds no ports. */
+  /** Whether the edge is on. A disabled edge keeps its settings, but holds no ports. */
   readonly Enabled: boolean
-  /** Always includes `web` and `websecure`. */
+  /** The ports that the edge opens. They always include `web` and `websecure`. */
   readonly EntryPoints: readonly EntryPointSettings[]
   /** Placement constraints that select the nodes that serve it. Empty or absent: all nodes. */
   readonly Constraints?: readonly string[]
@@ -36,49 +36,79 @@ export interface EdgeSettings {
   readonly PingEntryPoint?: string
   /** The nodes whose stand-alone containers get routes. Only an admin changes them. */
   readonly Containers?: readonly ContainerProvider[]
-  /** Absent while ACME is off. Workers do not get it. */
+  /** How certificates are ordered. Absent while ACME is off. Workers do not get it. */
   readonly Acme?: AcmeSettings
   /** A document in Traefik's dynamic file format, which defines the `NAME@file` objects. */
   readonly Dynamic?: JsonObject
-  /** By the name of an entry point. Absent if no entry point has any. */
+  /**
+   * The defaults that routers inherit, by the name of their entry point. Absent if no entry point
+   * has any.
+   */
   readonly EntryPointDefaults?: Readonly<Record<string, EntryPointDefaults>>
-  /** Traefik's `defaultRule`, a Go template. Empty or absent: the service's name is the host. */
+  /**
+   * The Go template for the rule of a router that has none, as Traefik's `defaultRule`. Empty or
+   * absent: the service's name is the host.
+   */
   readonly DefaultRule?: string
-  /** The `constraints` of an imported Traefik. The `traefik.*` labels of other services have no effect. */
+  /**
+   * The expression on labels that selects the exposed services, from the `constraints` of an
+   * imported Traefik. The `traefik.*` labels of other services have no effect.
+   */
   readonly ServiceConstraints?: string
-  /** `v3` after the import of a Traefik 3: a v2 rule needs `ruleSyntax=v2`. Empty or absent: both work. */
+  /**
+   * The syntax in which rules are read by default. `v3` after the import of a Traefik 3: a v2 rule
+   * needs `ruleSyntax=v2`. Empty or absent: both work.
+   */
   readonly RuleSyntax?: 'v3' | ''
   /** The labels of an imported Traefik itself. Its routers and middlewares stay after it is removed. */
   readonly TraefikLabels?: Readonly<Record<string, string>>
-  /** Set by `meshctl import` while the edge stands in front of a Swarm's Traefik. */
+  /**
+   * The Swarm's Traefik, which gets the hosts that the edge does not serve. `meshctl import` sets
+   * it while the edge stands in front of that Traefik.
+   */
   readonly Fallback?: EdgeFallback | null
 }
 
 /** The Traefik that gets every host which no service of the cluster has. */
 export interface EdgeFallback {
-  /** The nodes on which it runs, by id and IP address. */
+  /** The nodes on which Traefik runs, by id and IP address. */
   readonly Servers: readonly { readonly Node: string; readonly Address: string }[]
-  /** Its port there, by the name of the edge's entry point. */
+  /** Traefik's port on those nodes, by the name of the edge's entry point. */
   readonly Ports: Readonly<Record<string, number>>
-  /** The ids of the nodes whose PROXY header it trusts. Its guards would take another node for the client. */
+  /**
+   * The ids of the nodes whose PROXY header Traefik trusts. Its guards would take any other node
+   * for the client.
+   */
   readonly Nodes: readonly string[]
-  /** The names of the services that are changing sides. Their hosts go to Traefik too. */
+  /**
+   * The names of the services that are moving between the Swarm and this cluster. Their hosts go to
+   * Traefik too.
+   */
   readonly Services: readonly string[]
 }
 
 /** What the HTTP routers of an entry point get from it. A stored field is never empty or false. */
 export interface EntryPointDefaults {
-  /** Another name by which routers may refer to it. */
+  /** Another name by which routers may refer to the entry point. */
   readonly Alias?: string
-  /** Routers that name no entry point get only those with this field. */
+  /**
+   * Marks a default entry point. Routers that name no entry point are served only on the marked
+   * entry points.
+   */
   readonly AsDefault?: boolean
-  /** They precede the router's. One without `@PROVIDER` is looked up in the router's provider. */
+  /**
+   * The middlewares that run before a router's own. A reference without `@PROVIDER` is looked up in
+   * the router's provider.
+   */
   readonly Middlewares?: readonly string[]
   /** Routers without a `tls` of their own use TLS. The next two fields imply it. */
   readonly Tls?: boolean
-  /** The name of TLS options in the dynamic file, for those routers. */
+  /** The name of TLS options in the dynamic file, for the routers without a `tls` of their own. */
   readonly TlsOptions?: string
-  /** The names to certify in place of those routers' hosts, such as `*.example.com`. */
+  /**
+   * The names to certify, such as `*.example.com`, in place of the hosts of the routers that
+   * inherit TLS.
+   */
   readonly Domains?: readonly string[]
   /** Redirects all cleartext requests to HTTPS, on the port of this entry point or on `:PORT`. */
   readonly RedirectTo?: string
@@ -96,7 +126,8 @@ export const entryPointNamed = (settings: EdgeSettings, name: string): string =>
   canonicalEntryPoint(name)
 
 /**
- * Merges a change field by field, and drops empty fields and the defaults of removed entry points.
+ * Merges a change into the entry points' defaults, field by field. It drops empty fields and the
+ * defaults of removed entry points.
  *
  * @param names - The entry points after the change.
  */
@@ -117,7 +148,10 @@ export function mergeDefaults(
   return merged.length === 0 ? {} : { EntryPointDefaults: Object.fromEntries(merged) }
 }
 
-/** Lists the ranges of the proxies that may state a client's address, in either way. */
+/**
+ * Lists the ranges of the proxies that may state a client's address, in an HTTP header or a PROXY
+ * header.
+ */
 export const trustedRangesOf = ({
   Trust = [],
   ProxyProtocolTrust = [],

@@ -14,7 +14,10 @@ export type OwnedRouter = readonly [service: EdgeService, router: RouterDeclarat
 
 /** What happens to a backend whose name an older service declares too. */
 export interface SharingResult {
-  /** The routers of its stack reach only that stack's tasks, and no other router reaches those. */
+  /**
+   * Whether the backend stays apart from the older backend of its name. The routers of its stack
+   * then reach only that stack's tasks, and no other router reaches them.
+   */
   readonly isSeparate: boolean
   readonly problem?: string
   /** An unguarded route reaches the tasks of a guarded one. */
@@ -23,7 +26,10 @@ export interface SharingResult {
 
 const shared: SharingResult = { isSeparate: false }
 
-/** Judges the backends of all exposed services, oldest first. */
+/**
+ * Decides whether services that declare the same backend name share their requests. The backends
+ * must be judged oldest first.
+ */
 export class BackendSharing {
   readonly #routers: readonly OwnedRouter[]
   readonly #isGuarded: (router: OwnedRouter) => boolean
@@ -39,11 +45,14 @@ export class BackendSharing {
     const key = upstreamKey(backend.protocol, backend.name)
     const oldest = this.#oldest.getOrInsert(key, service)
     if (oldest === service) return shared
+
     const isOneStack = isSameStack(oldest, service)
     // Names such as `app` are common, so two nodes share one only for the same site.
     if (service.container && !isOneStack) {
       return { isSeparate: !isSameDeclaration(oldest.traefik.routers, service.traefik.routers) }
     }
+
+    // A side with a guarded route objects, unless its label allows the other side.
     const routersOf = (owner: EdgeService): OwnedRouter[] =>
       this.#routersTo(key).filter(([one]) => {
         if (one === fileOwner) return owner === oldest
@@ -58,6 +67,7 @@ export class BackendSharing {
     const [owner, other] = objections[0] ?? [oldest, service]
     const subject = `${backend.protocol} service ${backend.name} is also declared by ${oldest.name}`
     const remedy = `rename it, or give ${owner.name} the label ${shareLabelFor(other)}`
+
     const hasSameRouters = isSameDeclaration(
       theirs.map(([, router]) => router),
       own.map(([, router]) => router),
@@ -66,12 +76,14 @@ export class BackendSharing {
       if (isOneStack || isSharedWith(owner, other)) return shared
       return { ...shared, problem: `${subject}, so both share their requests; ${remedy}` }
     }
+
     if (isOneStack || (isKept(service, backend) && isKept(oldest, backend))) {
       const isExposing = [...theirs, ...own].some((router) => !this.#isGuarded(router))
       if (isOneStack && !isExposing) return shared
       const problem = `${subject}, so requests reach the tasks of ${owner.name} past its guard; ${remedy}`
       return { ...shared, problem, isExposing: true }
     }
+
     const problem = `${subject}; they do not share their requests, because a route of ${owner.name} is guarded; ${remedy}`
     return { isSeparate: true, problem }
   }

@@ -16,10 +16,13 @@ import { reachOf, takenBy, type RouteReach } from './route-reach.ts'
 import type { EdgeSettings } from './settings.ts'
 import { coversClientAuth } from './tls-requirement.ts'
 
-/** Comparisons that can only lead to a warning: each route gets these, and all share a reserve. */
+/**
+ * The budget for comparisons that can only lead to a warning: each route gets this many, and all
+ * share a reserve.
+ */
 const comparisonsPerRoute = 16
 const maxFurtherComparisons = 10_000
-/** A router keeps only the first of its conflicts. */
+/** The most conflicts that are reported for one router. */
 const maxConflicts = 3
 
 /**
@@ -62,15 +65,16 @@ function reachesSameTasks(closed: RouteReach, { linked: { target } }: RouteReach
   )
 }
 
-/** It sends every client to HTTPS, so it passes no request to a task. */
+/** Whether a route sends every client to HTTPS, and so passes no request to a task. */
 const isRedirect = ({ linked: { middlewares }, inputs }: RouteReach): boolean =>
   middlewares[0]?.kind === 'redirect-scheme' &&
   middlewares[0].scheme === 'https' &&
   !inputs.some((input) => input.endsWith(' tls'))
 
 /**
- * Whether `rival` may lead to the tasks of the guarded `route`. Only the same CAs stand for a required
- * certificate. One that is not verified is no guard, because a client can sign its own.
+ * Whether the first route has a guard that lets it lead to the tasks of the guarded `route`. Only
+ * the same CAs stand for a required certificate. A certificate that is not verified is no guard,
+ * because a client can sign its own.
  */
 function hasGuardFor({ linked }: RouteReach, route: RouteReach): boolean {
   const { requiredCertificate: has, middlewares } = linked
@@ -84,7 +88,7 @@ function hasGuardFor({ linked }: RouteReach, route: RouteReach): boolean {
 
 class TakeoverCheck {
   readonly #services: readonly EdgeService[]
-  /** Those of the dynamic file first, and then by the age of their services. */
+  /** The served routes: first those of the dynamic file, and then by the age of their services. */
   readonly #routes: readonly RouteReach[]
   readonly #index: RivalIndex
   readonly #changed = new Map<LinkedRouter, LinkedRouter>()
@@ -110,6 +114,7 @@ class TakeoverCheck {
       if (problem !== undefined) this.#deactivate(route, problem)
     }
     for (const route of guarded) if (route.isClosed) this.#confine(route)
+
     let comparisons = 0
     for (const route of new Set([...guarded, ...this.#routes])) {
       const rivals = this.#rivalsOf(route)
@@ -160,7 +165,10 @@ class TakeoverCheck {
     }
   }
 
-  /** A router can name the backend of any service. */
+  /**
+   * Deactivates or warns the routes of other stacks that reach the tasks of a guarded route without
+   * a guard. A router can name the backend of any service.
+   */
   #protectTasks(guarded: readonly RouteReach[]): void {
     const guards = new Map<string, RouteReach>()
     for (const route of guarded) {
@@ -171,6 +179,7 @@ class TakeoverCheck {
         guards.set(target.upstream.key, route)
       }
     }
+
     for (const rival of guards.size === 0 ? [] : this.#routes) {
       const { target, service } = rival.linked
       const route = target.kind === 'forward' ? guards.get(target.upstream.key) : undefined
@@ -194,7 +203,10 @@ class TakeoverCheck {
     )
   }
 
-  /** A route that cannot be built must not close the sites of other stacks. */
+  /**
+   * Deactivates a route that answers 503 because it cannot be built, if it would close the site of
+   * another stack.
+   */
   #confine(closed: RouteReach): void {
     if (this.#inactive.has(closed)) return
     const rivals = this.#index.rivalsOf(closed).filter((route) => !this.#inactive.has(route))
@@ -212,7 +224,10 @@ class TakeoverCheck {
     }
   }
 
-  /** The requests of a guarded route must not fall to an unguarded one for the same tasks. */
+  /**
+   * Stops serving a route. If it is guarded, the unguarded routes to the same tasks that would get
+   * its requests are deactivated too.
+   */
   #deactivate(route: RouteReach, problem: string): void {
     if (this.#inactive.has(route)) return
     this.#inactive.add(route)

@@ -26,7 +26,10 @@ import {
   type HostMatcher,
 } from './tls-requirement.ts'
 
-/** Returns what a router requires of every client. Missing options may be meant to require that. */
+/**
+ * Returns the client certificate that a router requires of every client, if any. TLS options that
+ * are missing admit no client, because they may be meant to require a certificate.
+ */
 export function requiredCertificateOf(
   router: RouterDeclaration,
   file: FileDeclarations,
@@ -58,11 +61,14 @@ export class TlsHosts {
   readonly #routers: readonly LinkedRouter[]
   readonly #isOlder: AgeOrder
   readonly #hasLeaders: boolean
-  /** By exact name or wildcard. A host without leaders has an empty list. */
+  /**
+   * The routers that decide the TLS options of a host, by exact name or wildcard. A host without
+   * such leaders has an empty list.
+   */
   readonly #byName = new Map<string, LinkedRouter[]>()
   readonly #byPattern = new Map<string, readonly [PatternMatcher, LinkedRouter[]]>()
 
-  /** Both lists have the oldest first. */
+  /** Indexes the routers by host. Both lists have the oldest first. */
   constructor(
     settings: EdgeSettings,
     services: readonly EdgeService[],
@@ -103,7 +109,10 @@ export class TlsHosts {
     return locks
   }
 
-  /** Returns the routers, with those closed or warned that share a host with a leader. */
+  /**
+   * Returns all routers, after closing or warning each router that conflicts with the TLS options
+   * of another router for its host.
+   */
   review(): readonly LinkedRouter[] {
     if (!this.#hasLeaders) return this.#routers
     return this.#routers.map((one) => (one.target.kind === 'forward' ? this.#review(one) : one))
@@ -122,12 +131,14 @@ export class TlsHosts {
       const cause = `router ${broken.name}, whose TLS options ${broken.router.tlsOptions} are missing`
       return close(linked, `it shares its host with ${cause} and may require a client certificate`)
     }
+
     const caPem = linked.tlsOptions && verifyingCaOf(linked)
     const first = leaders.find((one) => verifyingCaOf(one) && mustAgree(one, linked))
     if (caPem !== undefined && first !== undefined && verifyingCaOf(first) !== caPem) {
       const cause = `router ${first.name} verifies the clients of its host with other CAs`
       return close(linked, `${cause}; give both the same TLS options, or use another host`)
     }
+
     if (linked.requiredCertificate !== undefined) return linked
     const strict = leaders.find(isStrict)
     if (strict === undefined) return this.#reviewExemption(linked)
@@ -139,7 +150,10 @@ export class TlsHosts {
     return warn(linked, problem, !isSameStack(strict.service, linked.service))
   }
 
-  /** A router for a name takes that name out of a wildcard or a pattern. */
+  /**
+   * Warns a router whose exact host name escapes the client certificate that a wildcard or a
+   * pattern requires.
+   */
   #reviewExemption(linked: LinkedRouter): LinkedRouter {
     if (!terminatesTls(linked.router, this.#settings)) return linked
     for (const host of servedHostsOf(linked)) {
@@ -173,7 +187,10 @@ export class TlsHosts {
     return redirects && !terminatesTls(router, this.#settings)
   }
 
-  /** Neither the options nor the mistake of one stack may close the site of an older one. */
+  /**
+   * Whether a router's TLS options may apply to the host of `site`. Neither the options nor the
+   * mistake of one stack may close the site of an older stack.
+   */
   #mayRestrict({ service, router }: LinkedRouter, site: LinkedRouter): boolean {
     return (
       isSameStack(service, site.service) ||
@@ -207,7 +224,10 @@ function verifyingCaOf({ tlsOptions, requiredCertificate }: LinkedRouter): strin
   return clientAuth?.isVerified ? clientAuth.caPem : undefined
 }
 
-/** One stack may verify a host with other CAs on another entry point. */
+/**
+ * Whether two routers of one host must verify clients with the same CAs. One stack may verify a
+ * host with other CAs on another entry point.
+ */
 const mustAgree = (left: LinkedRouter, right: LinkedRouter): boolean =>
   !isSameStack(left.service, right.service) ||
   left.entryPoints.some((name) => right.entryPoints.includes(name))
@@ -227,7 +247,10 @@ export const warn = (linked: LinkedRouter, problem: string, isConflict: boolean)
   problems: [...linked.problems, problem],
 })
 
-/** Without its options, the router no longer takes part in the handshake of its host. */
+/**
+ * Makes a router answer 503, and drops its TLS options, so that it no longer takes part in the
+ * handshake of its host.
+ */
 function close(linked: LinkedRouter, problem: string): LinkedRouter {
   const { tlsOptions: _, ...rest } = warn(linked, problem, false)
   return { ...rest, middlewares: [], target: { kind: 'respond', status: 503 } }

@@ -16,7 +16,10 @@ export type HostMatcher = Extract<Matcher, { kind: 'host' | 'host-regexp' | 'pat
 
 const anyHost: HostMatcher = { kind: 'host', name: '*' }
 
-/** Returns conditions of which the host of each matching request meets at least one. */
+/**
+ * Extracts the host conditions of a rule. The host of each matching request meets at least one of
+ * them.
+ */
 export function hostMatchersOf(matcher: Matcher): HostMatcher[] {
   if (matcher.kind === 'host') return [matcher.name === '*' ? anyHost : matcher]
   if (matcher.kind === 'host-regexp') return [matcher]

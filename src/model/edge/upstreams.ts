@@ -24,9 +24,12 @@ export interface UpstreamMember {
   readonly container?: EdgeContainer
 }
 
-/** An upstream without its tasks. */
+/**
+ * A backend that routes forward to, with the services or servers behind it, but without their
+ * tasks.
+ */
 export interface EdgeUpstream {
-  /** `PROTOCOL/NAME`. A task's route port has the same name. */
+  /** The upstream's identifier, `PROTOCOL/NAME`. A task's route port has the same name. */
   readonly key: string
   readonly backend: BackendDeclaration
   readonly transport: ServersTransport
@@ -60,7 +63,9 @@ interface Backend {
   readonly members: UpstreamMember[]
 }
 
-/** The backends of all exposed services. */
+/**
+ * Registers the backends of all exposed services, and resolves references to them into upstreams.
+ */
 export class UpstreamRegistry {
   readonly #backends = new Map<string, Backend>()
   readonly #used = new Map<string, EdgeUpstream>()
@@ -84,7 +89,7 @@ export class UpstreamRegistry {
     this.#defaultTransport = defaultTransport
   }
 
-  /** The upstreams that were resolved, in that order. */
+  /** The upstreams that references have been resolved to, in the order of their first use. */
   get used(): EdgeUpstream[] {
     return [...this.#used.values()]
   }
@@ -178,7 +183,10 @@ export class UpstreamRegistry {
     return this.#backends.has(separate) ? separate : key
   }
 
-  /** A server whose host is the name of a service stands for the tasks of that service. */
+  /**
+   * Builds the upstream of a backend of the dynamic file, or returns a problem. A server whose host
+   * is the name of a service stands for the tasks of that service.
+   */
   #resolveServers(
     upstream: Pick<EdgeUpstream, 'key' | 'backend' | 'transport'>,
   ): EdgeUpstream | string {
@@ -198,7 +206,10 @@ export class UpstreamRegistry {
     return this.#used.getOrInsert(key, { ...upstream, ...found, key })
   }
 
-  /** Returns a problem if several services have the name. */
+  /**
+   * Finds the service or container that a host name means. Returns a problem if several have the
+   * name.
+   */
   #findService(host: string, owner: EdgeService | null): EdgeService | string | undefined {
     const services = this.#findServices(host.replace(/^tasks\./, ''), owner)
     const containers =
@@ -208,7 +219,10 @@ export class UpstreamRegistry {
     return `${host} may be ${found.map(({ name }) => name).join(' or ')}; use the full name`
   }
 
-  /** A name with a dot stays one of the DNS. Of the replicas of a Compose service, the oldest is asked. */
+  /**
+   * Lists the stand-alone containers that a host name may mean. A name with a dot is left to the
+   * DNS. Of the replicas of a Compose service, only the oldest counts.
+   */
   #findContainers(host: string, owner: EdgeService | null): EdgeService[] {
     if (/\.|^localhost$/.test(host) || (owner !== null && !owner.container)) return []
     const isNamed = ({ container }: EdgeService): boolean => container?.name.toLowerCase() === host
@@ -221,7 +235,10 @@ export class UpstreamRegistry {
     })
   }
 
-  /** A short name of an unrelated stack does not count: that service must not decide on access. */
+  /**
+   * Lists the services that a host name may mean, by full name, alias or name within their stack. A
+   * short name of an unrelated stack does not count: that service must not decide on access.
+   */
   #findServices(host: string, owner: EdgeService | null): EdgeService[] {
     const isHost = (name: string): boolean => name.toLowerCase() === host
     const byShortName = this.#services.filter(

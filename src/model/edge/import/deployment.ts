@@ -6,7 +6,7 @@ export interface TraefikPort {
   readonly target: number
   readonly published: number
   readonly protocol: string
-  /** Empty: all addresses of the host. */
+  /** The host address on which the port is published. Empty for all addresses of the host. */
   readonly address: string
 }
 
@@ -16,7 +16,9 @@ export interface TraefikDeployment {
   /** Its entrypoint and command. */
   readonly args: readonly string[]
   readonly env: Readonly<Record<string, string>>
-  /** Null on the host's network or a macvlan, where clients reach every port. */
+  /**
+   * Its published ports. Null on the host's network or a macvlan, where clients reach every port.
+   */
   readonly ports: readonly TraefikPort[] | null
   /** The placement constraints, if its ports are open only where it runs. */
   readonly constraints: readonly string[]
@@ -24,13 +26,19 @@ export interface TraefikDeployment {
   readonly containerLabels: Readonly<Record<string, string>>
 }
 
-/** What a translation has to say, in sentences that begin with Traefik's name of the option. */
+/**
+ * The messages that the translation of Traefik's configuration collects, by severity. Each begins
+ * with Traefik's name of the option.
+ */
 export interface ImportRemarks {
-  /** It has no counterpart, and the sites work without it. */
+  /** Options that have no counterpart, and without which the sites still work. */
   readonly notes: string[]
-  /** The rest can be imported, but routes are closed or missing, or certificates are not renewed. */
+  /**
+   * Problems with which the rest can be imported, but routes are closed or missing, or certificates
+   * are not renewed.
+   */
   readonly failures: string[]
-  /** Nothing may be imported. */
+  /** Problems that forbid the whole import. */
   readonly errors: string[]
 }
 

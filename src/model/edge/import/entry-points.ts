@@ -15,7 +15,7 @@ import { sectionOf, type ImportRemarks, type TraefikDeployment } from './deploym
 /** The part of the settings that follows from the entry points. */
 export interface ImportedEntryPoints {
   readonly settings: Omit<EdgeSettings, 'Enabled' | 'ExposedByDefault' | 'InsecureSkipVerify'>
-  /** The edge's name of each entry point that it gets, by Traefik's. */
+  /** Maps Traefik's name of each imported entry point to the edge's name. */
   readonly names: ReadonlyMap<string, string>
   /** The routers and middlewares that stand for options, as labels. */
   readonly labels: Readonly<Record<string, string>>
@@ -27,9 +27,9 @@ interface Declared {
   readonly name: string
   readonly options: OptionReader
   readonly protocol: 'tcp' | 'udp'
-  /** In Traefik's container. */
+  /** The entry point's port in Traefik's container. */
   readonly port: number
-  /** On the host. Absent if it is not published. */
+  /** The entry point's port on the host. Absent if it is not published. */
   readonly published: number | undefined
   /** The only address at which clients reach it, or an empty string. */
   readonly address: string
@@ -54,7 +54,10 @@ function declare(name: string, entries: OptionEntry[], { ports }: TraefikDeploym
   return { name, options, protocol, port, published: mapping?.published, address }
 }
 
-/** The edge always has `web` and `websecure`, so those on ports 80 and 443 get these names. */
+/**
+ * Maps Traefik's names of entry points to the edge's. The edge always has `web` and `websecure`, so
+ * the entry points on ports 80 and 443 get these names.
+ */
 function assignNames(all: readonly Declared[]): Map<string, string> {
   const names = new Map<string, string>()
   for (const [builtIn, port] of [
@@ -107,6 +110,8 @@ const limitByOption = {
 const escapes = Object.keys(escapeOptions)
 
 /**
+ * Translates Traefik's entry points into the edge's settings.
+ *
  * @param entries - The whole static configuration.
  * @param chosen - The ports that the operator has named, by Traefik's names or the edge's.
  */
@@ -120,6 +125,8 @@ export function translateEntryPoints(
   const groups = groupEntries(own.length > 0 ? own : [['http.address', ':80']])
   const all = groups.map(([name, group]) => declare(name, group, deployment))
   const names = assignNames(all)
+
+  // Choose a port for each entry point, and drop those that get none.
   const unused = new Set(chosen)
   const kept = all.flatMap((one) => {
     const Name = names.get(one.name) ?? ''
@@ -136,6 +143,7 @@ export function translateEntryPoints(
   const absent = [httpEntryPoint, httpsEntryPoint].filter((it) => ![...names.values()].includes(it))
   const hasDefault = kept.some(({ AsDefault }) => AsDefault)
   const hasOthers = absent.length > 0 || names.has('traefik')
+
   const labels: Record<string, string> = {}
   const defaults = new Map<string, EntryPointDefaults>()
   const trusted = { forwardedheaders: new Set<string>(), proxyprotocol: new Set<string>() }
@@ -152,6 +160,7 @@ export function translateEntryPoints(
     const isSamePort = target !== undefined && (target.isChosen || target.port === target.Port)
     const port = target === undefined ? to.slice(1) : `${isSamePort ? target.Port : target.port}`
     const isRouter = to !== '' && addRedirectRouter(name, Name, port, options, labels)
+
     const Tls = options.section('http.tls')
     resolver = options.text('http.tls.certresolver') || resolver
     defaults.set(Name, {
@@ -172,6 +181,8 @@ export function translateEntryPoints(
       RedirectTo:
         to === '' || isRouter || !/^\d+$/.test(port) ? '' : isSamePort ? target.Name : `:${port}`,
     })
+
+    // The edge has one list of trusted proxies and one set of limits for all entry points.
     for (const [section, ranges] of Object.entries(trusted)) {
       options.section(section)
       for (const range of options.ranges(`${section}.trustedips`)) ranges.add(range)
@@ -181,10 +192,13 @@ export function translateEntryPoints(
         `entryPoints.${name}.${section}.insecure lets any client state its address, and is left out; name the proxies with \`meshctl edge update --trust${section === 'proxyprotocol' ? '-proxy-protocol' : ''}\``,
       )
     }
+
     for (const [path, limit] of Object.entries(limitByOption)) {
       const ms = options.durationMs(path)
       if (ms !== null) limits.set(limit, Math.max(limits.get(limit) ?? 0, ms || Infinity))
     }
+
+    // Report the options that have no counterpart.
     if (options.section('http3')) options.warn('http3', 'is not supported; clients use HTTP/2')
     if (!options.flag('http.sanitizepath', true)) {
       options.warn(
@@ -200,6 +214,7 @@ export function translateEntryPoints(
     remarks.errors.push(...options.finish())
     remarks.notes.push(...options.warnings)
   }
+
   for (const name of remarks.errors.length === 0 ? absent : []) {
     remarks.notes.push(
       `entryPoints has no ${name}, which the edge always opens; only routers that name it are served there`,
@@ -208,12 +223,15 @@ export function translateEntryPoints(
   if (Object.values(trusted).some(({ size }) => size > 0)) {
     remarks.notes.push('trustedIPs count on every entry point')
   }
+
+  // These two defaults have settings of their own.
   const RedirectHttps = defaults.get(httpEntryPoint)?.RedirectTo === httpsEntryPoint
   const TlsDefault = defaults.get(httpsEntryPoint)?.Tls === true
   if (RedirectHttps) {
     defaults.set(httpEntryPoint, { ...defaults.get(httpEntryPoint), RedirectTo: '' })
   }
   if (TlsDefault) defaults.set(httpsEntryPoint, { ...defaults.get(httpsEntryPoint), Tls: false })
+
   const Limits = Object.values(limitByOption).map(
     (name) => [name, formatLimit(limits.get(name))] as const,
   )
@@ -236,7 +254,10 @@ export function translateEntryPoints(
 export const formatLimit = (ms: number | undefined): string =>
   ms === undefined || ms === Infinity ? 'default' : ms % 1000 === 0 ? `${ms / 1000}s` : `${ms}ms`
 
-/** A redirect that is temporary, or that routers may outrank, becomes a router, as inside Traefik. */
+/**
+ * Adds the labels of a router for an entry point's redirect, and returns whether it did. As inside
+ * Traefik, a redirect becomes a router if it is temporary, or if routers may outrank it.
+ */
 function addRedirectRouter(
   name: string,
   entryPoint: string,
@@ -249,6 +270,7 @@ function addRedirectRouter(
   const isPermanent = options.flag(`${path}.permanent`, true)
   const priority = options.integer(`${path}.priority`, -(2 ** 63), 2 ** 63)
   if (scheme === 'https' && isPermanent && priority === null) return false
+
   const id = `${name}-redirect`
   const router = {
     rule: 'HostRegexp(`^.+$`)',

@@ -23,6 +23,7 @@ export function keepOwnLabels(
   const { routers, backends } = readTraefikLabels({ name: 'traefik', labels, ports }).declarations
   const all = Object.entries(labels)
   const kept = all.filter(([label]) => /^traefik\.(?:http|tcp)\.middlewares\./i.test(label))
+
   for (const { protocol, name, backend, entryPoints: wanted, problem } of routers) {
     const prefix = `${protocol}.routers.${name}`
     const own = all.filter(([label]) => objectOf(label) === prefix.toLowerCase())
@@ -37,6 +38,7 @@ export function keepOwnLabels(
       remarks.failures.push(`router ${name} in Traefik's own labels is left out: ${problem}`)
       continue
     }
+
     const dropped =
       backend === 'api@internal' && !hasApi ? /\.(?:service|middlewares)$/i : /\.service$/i
     kept.push(...own.filter(([label]) => !dropped.test(label)))

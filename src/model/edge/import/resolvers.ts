@@ -3,9 +3,12 @@ import type { AcmeDnsSettings, AcmeSettings } from '../acme-settings.ts'
 import { groupEntries, OptionReader, type OptionEntry } from '../traefik/options.ts'
 import { sectionOf, type ImportRemarks, type TraefikDeployment } from './deployment.ts'
 
-/** What follows from the resolvers. */
+/** The ACME settings, credentials and files that follow from Traefik's certificate resolvers. */
 export interface ImportedResolvers {
-  /** Absent if there is no resolver, or if it cannot be imported. It lacks `CaPem` and `Dns.Secret`. */
+  /**
+   * The edge's ACME settings. Absent if there is no resolver, or if it cannot be imported. It lacks
+   * `CaPem` and `Dns.Secret`.
+   */
   readonly acme?: AcmeSettings
   /** The content of the secret for the DNS provider. */
   readonly credential?: string
@@ -15,7 +18,10 @@ export interface ImportedResolvers {
   readonly storages: ReadonlyMap<string, string>
 }
 
-/** The variables of the DNS providers. `NAME_FILE` may name a file with the value. */
+/**
+ * Whether an environment variable configures one of the DNS providers. `NAME_FILE` may name a file
+ * with the value.
+ */
 export const isProviderVariable = (name: string): boolean =>
   /^(?:CF|CLOUDFLARE|RFC2136|HTTPREQ)_/.test(name)
 
@@ -29,6 +35,7 @@ function readProvider(name: string, env: Variables): readonly [AcmeDnsSettings, 
       ? [{ Provider: name }, token]
       : 'needs an API token in CF_DNS_API_TOKEN; a global API key does not work'
   }
+
   if (name === 'rfc2136') {
     const { RFC2136_NAMESERVER: Endpoint, RFC2136_TSIG_KEY: key, RFC2136_TSIG_SECRET: secret } = env
     if (!Endpoint || !key || !secret) {
@@ -37,6 +44,7 @@ function readProvider(name: string, env: Variables): readonly [AcmeDnsSettings, 
     const algorithm = (env['RFC2136_TSIG_ALGORITHM'] || 'hmac-sha1').replace(/\.$/, '')
     return [{ Provider: name, Endpoint }, `${algorithm}:${key}:${secret}`]
   }
+
   if (name !== 'httpreq') {
     return `${name} is not supported; the edge has cloudflare, rfc2136 and a webhook`
   }
@@ -48,6 +56,8 @@ function readProvider(name: string, env: Variables): readonly [AcmeDnsSettings, 
 }
 
 /**
+ * Translates Traefik's certificate resolvers into the settings of the cluster's one ACME account.
+ *
  * @param entries - The whole static configuration.
  * @param preferred - The resolver that an entry point names.
  */
@@ -72,6 +82,8 @@ export function translateResolvers(
       (isStaging ? 0 : 4) + (options.has('acme.dnschallenge') ? 2 : 0) + Number(name === preferred)
     return { name, options, directory, isStaging, rank }
   })
+
+  // The resolver with the highest rank becomes the account.
   const [first, ...others] = all.toSorted((left, right) => right.rank - left.rank)
   if (first === undefined) return { caFiles: [], storages: new Map() }
   for (const { name } of others) {
@@ -79,6 +91,7 @@ export function translateResolvers(
       `certificatesResolvers.${name}: the cluster has one ACME account, so ${first.name} orders all certificates`,
     )
   }
+
   const storages = new Map(
     all
       .filter(({ isStaging }) => isStaging === first.isStaging)
@@ -89,6 +102,7 @@ export function translateResolvers(
     ...options.list('acme.cacertificates'),
     ...(env['LEGO_CA_CERTIFICATES']?.split(':') ?? []),
   ]
+
   const refuse = (path: string, reason: string): ImportedResolvers => {
     remarks.failures.push(
       `certificatesResolvers.${first.name}.acme.${path} ${reason}. No certificate is ordered or renewed until you set up ACME with \`meshctl edge update\``,
@@ -97,6 +111,7 @@ export function translateResolvers(
   }
   if (options.has('acme.eab')) return refuse('eab', 'is not supported')
   if (!/^(?:https:\/\/|$)/.test(directory)) return refuse('caServer', 'is no HTTPS URL')
+
   const isDns = options.section('acme.dnschallenge')
   const provider = isDns ? readProvider(options.text('acme.dnschallenge.provider'), env) : null
   if (typeof provider === 'string') return refuse('dnsChallenge.provider', provider)
@@ -110,6 +125,7 @@ export function translateResolvers(
   const isUnchecked = ['disablepropagationcheck', 'propagation.disablechecks'].some((path) =>
     options.flag(`acme.dnschallenge.${path}`),
   )
+
   const Email = options.text('acme.email')
   const hasEmail = /^[\w.+-]+@[a-z\d.-]+\.[a-z]{2,}$/i.test(Email)
   if (!hasEmail && Email !== '') options.warn('acme.email', 'is no address, and ignored')
@@ -125,6 +141,7 @@ export function translateResolvers(
       },
     }),
   }
+
   options.skip('acme.dnschallenge', 'acme.tlschallenge', 'acme.httpchallenge')
   remarks.notes.push(
     ...options.warnings,

@@ -14,9 +14,12 @@ type ProviderOptions = Required<Omit<ContainerProvider, 'Node'>>
 
 /** The edge's settings for one Traefik, and the files that are still to be read. */
 export interface TraefikTranslation extends ImportRemarks, Omit<ImportedResolvers, 'acme'> {
-  /** `ServiceConstraints` is present only if Traefik has a Swarm provider. */
+  /** The edge's settings. `ServiceConstraints` is present only if Traefik has a Swarm provider. */
   readonly settings: Omit<EdgeSettings, 'Enabled'>
-  /** Present if Traefik routes to the stand-alone containers of its machine. */
+  /**
+   * The options of the provider for containers. Present if Traefik routes to the stand-alone
+   * containers of its machine.
+   */
   readonly containers?: ProviderOptions
   /** The file provider's folder or file, as a path in Traefik's container. */
   readonly dynamic?: { readonly key: string; readonly path: string; readonly isFolder: boolean }
@@ -29,6 +32,8 @@ const alternatives = {
 }
 
 /**
+ * Translates Traefik's static configuration into the edge's settings.
+ *
  * @param entries - The one source that Traefik reads: its file, its flags or its variables.
  * @param chosen - The ports that the operator has named for entry points.
  */
@@ -44,6 +49,8 @@ export function translateTraefik(
   const { acme, ...resolvers } = translateResolvers(entries, deployment.env, resolver, remarks)
   const { services, containers, DefaultRule, isSwarmMode } = readProviders(options)
   const dynamic = readFileProvider(options)
+
+  // Traefik's own labels count only if one of its providers exposes it.
   const ownLabels = [
     [services, deployment.serviceLabels],
     [containers, deployment.containerLabels],
@@ -53,16 +60,19 @@ export function translateTraefik(
     const isExposed = provider && (parseGoBool(enable ?? '') ?? provider.ExposedByDefault)
     return isExposed ? Object.entries(labels) : []
   })
+
   const hasPing = options.section('ping') && !options.flag('ping.manualrouting')
   const ping = entryPoints.names.get(options.text('ping.entrypoint') || 'traefik')
   if (hasPing && ping === undefined) {
     options.warn('ping', 'moves: every entry point answers /ping, unless a route matches')
   }
+
   const hasAccessLog = options.section('accesslog')
   const format = options.text('accesslog.format').toLowerCase() === 'json' ? 'json' : 'common'
   if (options.skip('accesslog.filepath')) {
     options.warn('accessLog.filePath', 'is /var/log/meshd/access.log on each node')
   }
+
   const timeoutOf = (name: string): string =>
     formatLimit(options.durationMs(`serverstransport.forwardingtimeouts.${name}`) || undefined)
   const settings: TraefikTranslation['settings'] = {
@@ -86,6 +96,7 @@ export function translateTraefik(
     },
     ...(acme && { Acme: acme }),
   }
+
   reportRest(options, remarks)
   return {
     ...remarks,
@@ -96,7 +107,10 @@ export function translateTraefik(
   }
 }
 
-/** An unknown version counts as 3, because that guess opens no route. The official image has the label. */
+/**
+ * Whether this Traefik parses rules in the v2 syntax. An unknown version counts as 3, because that
+ * guess opens no route. The official image has the label.
+ */
 function readsV2Rules(
   options: OptionReader,
   { image, containerLabels }: TraefikDeployment,
@@ -109,7 +123,10 @@ function readsV2Rules(
   )
 }
 
-/** In Traefik 2, `providers.docker.swarmMode` is what `providers.swarm` is in Traefik 3. */
+/**
+ * Reads the options of Traefik's providers for services and for containers. In Traefik 2,
+ * `providers.docker.swarmMode` is what `providers.swarm` is in Traefik 3.
+ */
 function readProviders(options: OptionReader) {
   let DefaultRule = ''
   const read = (path: string): ProviderOptions | undefined => {
@@ -118,6 +135,7 @@ function readProviders(options: OptionReader) {
     const ruleError = rule === '' ? null : findDefaultRuleError(rule)
     if (ruleError !== null) options.reject(`${path}.defaultRule`, `is not supported: ${ruleError}`)
     DefaultRule ||= rule
+
     const provider = {
       ExposedByDefault: options.flag(`${path}.exposedbydefault`, true),
       Network: options.text(`${path}.network`),
@@ -125,6 +143,7 @@ function readProviders(options: OptionReader) {
     }
     const meets = parseConstraints(provider.Constraints)
     if (typeof meets === 'string') options.reject(`${path}.constraints`, `is invalid: ${meets}`)
+
     if (options.text(`${path}.endpoint`).startsWith('ssh:')) {
       options.warn(`${path}.endpoint`, 'is another machine, which must join the cluster')
     }
@@ -134,6 +153,7 @@ function readProviders(options: OptionReader) {
     options.skip(path)
     return provider
   }
+
   const isSwarmMode = options.flag('providers.docker.swarmmode')
   const swarm = read('providers.swarm')
   const docker =
@@ -147,7 +167,10 @@ function readProviders(options: OptionReader) {
   }
 }
 
-/** As in Traefik, a folder comes before a file. */
+/**
+ * Returns the folder or file from which Traefik reads its dynamic configuration. As in Traefik, a
+ * folder comes before a file.
+ */
 function readFileProvider(options: OptionReader): TraefikTranslation['dynamic'] {
   const [found] = ['directory', 'filename'].flatMap((name) => {
     const key = `providers.file.${name}`
@@ -158,7 +181,7 @@ function readFileProvider(options: OptionReader): TraefikTranslation['dynamic'] 
   return found
 }
 
-/** Names every option that has not been read. */
+/** Adds a remark for every option that the translation has not read. */
 function reportRest(options: OptionReader, { notes, failures, errors }: ImportRemarks): void {
   options.skip(
     'entrypoints',
@@ -170,10 +193,12 @@ function reportRest(options: OptionReader, { notes, failures, errors }: ImportRe
     'ping',
   )
   options.skip('accesslog.bufferingsize', 'providers.providersthrottleduration', 'pilot')
+
   for (const [section, text] of Object.entries(alternatives)) {
     if (options.section(section)) notes.push(`${section}: ${text}`)
     options.skip(section)
   }
+
   for (const path of options
     .unreadOptions(3)
     .filter((it) => /^experimental\.\w*plugins\./i.test(it))) {
@@ -182,12 +207,14 @@ function reportRest(options: OptionReader, { notes, failures, errors }: ImportRe
     )
     options.skip(path.toLowerCase())
   }
+
   for (const path of options.unreadOptions(2)) {
     if (/^providers\./i.test(path)) {
       failures.push(`${path} is not supported, so its routes are missing`)
     } else notes.push(`${path} is not supported, and ignored`)
     options.skip(path.toLowerCase())
   }
+
   errors.push(...options.finish())
   notes.push(...options.warnings)
 }

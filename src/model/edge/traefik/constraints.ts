@@ -14,7 +14,10 @@ export function parseConstraints(text: string): ((labels: Labels) => boolean) | 
   return parsed.kind === 'matcher' ? compile(parsed.matcher) : parsed.problem
 }
 
-/** A condition on a label has the form of one on a header. */
+/**
+ * Builds the matcher for a call of `Label` or `LabelRegex`. It reuses the form of a condition on a
+ * header.
+ */
 function buildCondition(call: string, values: readonly string[]): Matcher {
   const [name, value] = values
   if (
@@ -31,7 +34,10 @@ function buildCondition(call: string, values: readonly string[]): Matcher {
   return { kind: 'header-regexp', name, pattern: value }
 }
 
-/** As in Traefik, case counts, a pattern is not anchored, and a missing label is empty. */
+/**
+ * Turns a parsed constraint into a test of labels. As in Traefik, case counts, a pattern is not
+ * anchored, and a missing label is empty.
+ */
 function compile(matcher: Matcher): (labels: Labels) => boolean {
   if ('operands' in matcher) {
     const operands = matcher.operands.map(compile)

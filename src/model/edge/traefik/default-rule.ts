@@ -8,7 +8,10 @@ import {
 import type { RouterDeclaration, RuleFields } from '../declarations.ts'
 import { parseRule, type RuleResult } from './rule.ts'
 
-/** Every service renders the template, so it gets only a few hundred steps. */
+/**
+ * The budget for rendering the default rule once. Every service renders the template, so it gets
+ * only a few hundred steps.
+ */
 const maxCost = 32_000
 
 const normalize = (name: unknown): string | null =>

@@ -15,20 +15,26 @@ import { readMiddleware } from './middlewares.ts'
 import { OptionReader, type OptionEntry } from './options.ts'
 import { readRouter } from './routers.ts'
 
-/** Deeper than any option of Traefik. */
+/**
+ * The deepest nesting that is read from a dynamic file. It is deeper than any option of Traefik.
+ */
 const maxDepth = 8
 
 /** Lists the fields of an object. Any other value has none. */
 export const entriesOf = (value: Json | undefined): [string, Json][] =>
   isJsonObject(value) ? (Object.entries(value) as [string, Json][]) : []
 
-/** Reads the file. Sections that are not supported get a warning. It never throws. */
+/**
+ * Reads the routers, services, middlewares, transports and TLS options of a dynamic file. Sections
+ * that are not supported get a warning. It never throws.
+ */
 export function readDynamicFile(document: JsonObject): FileDeclarations {
   const routing: FileRouting = { routers: [], backends: [], errors: [], warnings: [] }
   const middlewares: MiddlewareDeclaration[] = []
   const transports = new Map<string, ServersTransport>()
   const tlsOptions = new Map<string, NamedTlsOptions>()
   const { errors, warnings } = routing
+
   for (const [root, sections] of entriesOf(document)) {
     const protocol = root.toLowerCase()
     if (!['http', 'tcp', 'udp', 'tls'].includes(protocol)) {
@@ -37,6 +43,7 @@ export function readDynamicFile(document: JsonObject): FileDeclarations {
       )
       continue
     }
+
     for (const [section, objects] of entriesOf(sections)) {
       const kind = `${protocol}.${section.toLowerCase()}`
       if (/^(?:http|tcp|udp)\.(?:routers|services)$/.test(kind)) {
@@ -81,6 +88,7 @@ export function readDynamicFile(document: JsonObject): FileDeclarations {
       }
     }
   }
+
   return { ...routing, middlewares, transports, tlsOptions }
 }
 
@@ -177,10 +185,12 @@ function readTransport(options: OptionReader): ServersTransport {
     ...(maxIdle ? { maxIdle: Math.max(0, maxIdle) } : {}),
     ...(maxIdleMs ? { maxIdleMs } : {}),
   }
+
   options.ignore('forwardingtimeouts.readidletimeout', 'forwardingtimeouts.pingtimeout')
   options.ignore('ciphersuites', 'minversion', 'maxversion')
   options.skip('forwardingtimeouts')
   options.refuse('certificates', 'peercerturi', 'peercertsans', 'spiffe')
+
   return {
     skipsVerification: options.flag('insecureskipverify'),
     ...(serverName !== '' && { serverName }),
@@ -208,6 +218,7 @@ function readTlsOptions(options: OptionReader): HandshakeOptions {
   options.skip('preferserverciphersuites')
   options.ignore('maxversion', 'ciphersuites', 'curvepreferences', 'alpnprotocols')
   options.ignore('snistrict', 'disablesessiontickets')
+
   if (!options.section('clientauth')) return { isTls13Only }
   const path = 'clientauth.cafiles'
   const files = readPems(options, path)

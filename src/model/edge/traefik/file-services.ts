@@ -6,7 +6,10 @@ import type { ServerHealthCheck } from '../route-model.ts'
 import type { OptionReader } from './options.ts'
 import { readBackendSettings, readWeight } from './routers.ts'
 
-/** Every worker thread of every node checks each of them. */
+/**
+ * The most servers of one service in the dynamic file. Bounded, because every worker thread of
+ * every node checks each server.
+ */
 const maxServers = 64
 const minIntervalMs = 100
 
@@ -27,6 +30,7 @@ export function readFileBackend(
   if (found.some((server) => server.scheme !== scheme)) {
     options.reject('loadbalancer.servers', 'must all have the same scheme')
   }
+
   options.refuse('middlewares')
   const healthCheck = protocol === 'udp' ? null : readHealthCheck(protocol, scheme, options)
   return {
@@ -40,7 +44,10 @@ export function readFileBackend(
   }
 }
 
-/** Returns null for an invalid server, and for one that its weight turns off. */
+/**
+ * Reads the address and scheme of one server. Returns null for an invalid server, and for one that
+ * its weight turns off.
+ */
 function readServer(
   protocol: RouteProtocol,
   path: string,
@@ -70,6 +77,7 @@ function readHealthCheck(
 ): ServerHealthCheck | null {
   const path = 'loadbalancer.healthcheck'
   if (!options.section(path)) return null
+
   const intervalMs = Math.max(minIntervalMs, options.durationMs(`${path}.interval`) || 30_000)
   const unhealthyIntervalMs = options.durationMs(`${path}.unhealthyinterval`) || intervalMs
   const port = options.integer(`${path}.port`, 0, 65_535)
@@ -83,6 +91,7 @@ function readHealthCheck(
     options.ignore(`${path}.send`, `${path}.expect`)
     return check
   }
+
   const ownScheme = options.choice(`${path}.scheme`, 'http', 'https', 'h2c') || scheme
   const hostname = options.text(`${path}.hostname`)
   const request = {
@@ -96,6 +105,7 @@ function readHealthCheck(
     status: options.integer(`${path}.status`, 0, 599) ?? 0,
     followsRedirects: options.flag(`${path}.followredirects`, true),
   }
+
   if (/[^!-~]/.test(request.path)) options.reject(`${path}.path`, 'must be an escaped path')
   if (options.choice(`${path}.mode`, 'http', 'grpc') !== 'grpc' && ownScheme !== 'h2c') {
     return { ...check, request }

@@ -18,17 +18,20 @@ export function readHeaders(options: OptionReader): Middleware[] {
   const forcesSts = options.flag('forcestsheader')
   const publicKey = options.text('publickey')
   const cors = readCors(options)
+
   const tlsMarkers = options.fields('sslproxyheaders')
   if (redirect.length > 0 && tlsMarkers.some(([name]) => !/^x-forwarded-proto$/i.test(name))) {
     options.warn('sslproxyheaders', 'is ignored by sslredirect, which reads X-Forwarded-Proto')
   }
   const names = options.list('allowedhosts').map((name) => name.toLowerCase())
   const allowedHosts = { names, fields: options.tokens('hostsproxyheaders') }
+
   const custom = readCustomFields(options, 'customresponseheaders')
   // As in Traefik, a custom field overrides a security option.
   const overridden = new Set(custom.map(([name]) => name.toLowerCase()))
   const kept = (edits: readonly HeaderEdit[]): HeaderEdit[] =>
     nonEmpty(edits).filter(([name]) => !overridden.has(name.toLowerCase()))
+
   const headers: Middleware = {
     kind: 'headers',
     request: readCustomFields(options, 'customrequestheaders'),
@@ -49,7 +52,7 @@ export function readHeaders(options: OptionReader): Middleware[] {
 const nonEmpty = (edits: readonly HeaderEdit[]): HeaderEdit[] =>
   edits.filter(([, value]) => value !== '')
 
-/** The ingress writes these itself for each hop. */
+/** Matches the hop-by-hop and framing header fields, which the ingress writes itself. */
 const hopFieldPattern =
   /^(?:connection|content-length|transfer-encoding|upgrade|expect|te|trailer|keep-alive|proxy-(?:connection|authenticate|authorization|authentication-info)|http2-settings)$/i
 
@@ -85,7 +88,10 @@ function readSts(options: OptionReader): HeaderEdit[] {
   return seconds ? [['Strict-Transport-Security', `max-age=${seconds}${subdomains}${preload}`]] : []
 }
 
-/** Traefik v3 ignores these options. A stack that has them relies on the redirect of v2. */
+/**
+ * Reads the `sslRedirect` options of Traefik v2 into a redirect middleware. Traefik v3 ignores
+ * them, but a stack that has them relies on the redirect.
+ */
 function readSslRedirect(options: OptionReader): Middleware[] {
   const isPermanent = !options.flag('ssltemporaryredirect')
   const isOn = options.flag('sslredirect') || !isPermanent

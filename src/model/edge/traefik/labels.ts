@@ -11,7 +11,7 @@ import { readMiddleware } from './middlewares.ts'
 import { groupEntries, OptionReader, parseGoBool, type OptionEntry } from './options.ts'
 import { readBackend, readRouter } from './routers.ts'
 
-/** What the labels are read for. */
+/** The service or container whose Traefik labels are read. */
 export interface LabelledService {
   readonly name: string
   readonly labels: Readonly<Record<string, string>>
@@ -34,11 +34,14 @@ interface Collected {
   readonly backends: BackendDeclaration[]
   readonly middlewares: MiddlewareDeclaration[]
   readonly warnings: string[]
-  /** As in Traefik, any of these leaves the service without routes. */
+  /** The invalid labels. As in Traefik, any error leaves the service without routes. */
   readonly errors: string[]
 }
 
-/** Reads the labels. It never throws. Labels of Traefik v1 are ignored, as by v2 and v3. */
+/**
+ * Reads the `traefik.*` labels of a service into routers, backends and middlewares. It never
+ * throws. Labels of Traefik v1 are ignored, as by v2 and v3.
+ */
 export function readTraefikLabels(service: LabelledService): TraefikLabels {
   const entries = Object.entries(service.labels)
     .filter(([label]) => isTraefikLabel(label))
@@ -46,11 +49,13 @@ export function readTraefikLabels(service: LabelledService): TraefikLabels {
     .map(([label, value]): OptionEntry => [label.slice('traefik.'.length), value])
   const roots = byLowerCaseName(entries)
   const out: Collected = { routers: [], backends: [], middlewares: [], warnings: [], errors: [] }
+
   const enable = roots.get('enable')?.[0]?.[1]
   const isEnabled = enable === undefined ? null : parseGoBool(String(enable).trim())
   if (enable !== undefined && isEnabled === null) {
     out.errors.push('traefik.enable must be true or false')
   }
+
   // Traefik selects labels by their prefix, so `traefik.enabled=false` hides a service by being invalid.
   // With `traefik.enable=true` it is a warning, because 0.7 has served such a service.
   for (const root of roots.keys()) {
@@ -64,6 +69,7 @@ export function readTraefikLabels(service: LabelledService): TraefikLabels {
     out.errors.push(...options.finish())
   }
   if (roots.has('tls')) out.warnings.push('traefik.tls is not supported, and ignored')
+
   for (const protocol of ['http', 'tcp', 'udp'] as const) {
     const isDefault = protocol === 'http' && !roots.has('tcp') && !roots.has('udp')
     if (!roots.has(protocol) && !isDefault) continue
@@ -75,6 +81,7 @@ export function readTraefikLabels(service: LabelledService): TraefikLabels {
   ) {
     out.warnings.push(missingPort('http', normalize(service.name)))
   }
+
   const { name, labels: Labels } = service
   const ruleFields = { Name: normalize(name), ContainerName: name, Labels }
   const declarations = { ...finish(out), ruleFields }
@@ -102,6 +109,7 @@ function readProtocol(
   for (const section of sections.keys()) {
     if (!known.includes(section)) out.errors.push(`traefik.${protocol}.${section} is unknown`)
   }
+
   const objectsOf = (section: string): [string, OptionEntry[]][] =>
     groupEntries(sections.get(section) ?? []).filter(([name]) => {
       const isValid = /^[^\s@/]+$/.test(name)
@@ -119,6 +127,8 @@ function readProtocol(
     out.warnings.push(...reader.warnings)
     return result
   }
+
+  // Without a declared backend, the service gets a default backend.
   const defaultName = normalize(service.name)
   const services = objectsOf('services')
   if (services.length === 0) services.push([defaultName, []])
@@ -131,6 +141,8 @@ function readProtocol(
     if (backend === null) withoutPort.add(name)
     else out.backends.push(backend)
   }
+
+  // Routers default to the only backend. Without a declared router, HTTP gets a default router.
   const backend = services.length === 1 ? (services[0]?.[0] ?? null) : null
   const defaults = { rule: `Host(\`${defaultName}\`)`, backend }
   const routers = objectsOf('routers')
@@ -150,6 +162,7 @@ function readProtocol(
       lacksPort ? { ...router, problem: missingPort(protocol, router.backend) } : router,
     )
   }
+
   for (const [name, options] of objectsOf('middlewares')) {
     const { definition, warnings } = readMiddleware(protocol, `${name}@swarm`, options)
     const problems = definition.kind === 'invalid' ? [definition.problem] : warnings
@@ -158,7 +171,10 @@ function readProtocol(
   }
 }
 
-/** A router with such an option has an error. It must still count as one that restricts access. */
+/**
+ * Lists the references in a router's misspelt `middlewares` option. Such a router has an error, but
+ * must still count as restricting access.
+ */
 const misspeltMiddlewares = (options: readonly OptionEntry[]): string[] =>
   options.flatMap(([path, value]) => {
     const key = path.toLowerCase()
@@ -172,7 +188,10 @@ function onlyTargetPort({ ports }: LabelledService, protocol: RouteProtocol): nu
   return new Set(targets).size === 1 ? (targets[0] ?? null) : null
 }
 
-/** The middlewares of a service with an error stay, because other services may use them. */
+/**
+ * Turns what was collected into declarations. After an error the routers get a problem and the
+ * backends are dropped, but the middlewares stay, because other services may use them.
+ */
 function finish({ routers, backends, middlewares, warnings, errors }: Collected): Declarations {
   if (errors.length === 0) return { routers, backends, middlewares, problems: warnings }
   const problem = 'its service has an invalid label'

@@ -4,21 +4,24 @@ import { closestMatch } from '../../formats/did-you-mean.ts'
 import type { Matcher } from '../route-model.ts'
 import { findPatternError, isToken } from './options.ts'
 
-/** What a rule is parsed for. */
+/** The protocol and the syntax version in which a rule is parsed. */
 export interface RuleDialect {
   readonly protocol: 'http' | 'tcp'
   /** The router's `ruleSyntax`. If it is empty, each call is read in the form that it has. */
   readonly syntax: 'v2' | 'v3' | ''
 }
 
-/** Ends the parsing of a rule. It does not leave `parseRule`. */
+/** The error of a malformed rule. `parseRule` catches it, and returns its message. */
 export class RuleError extends Error {
   override readonly name: string = 'RuleError'
 }
 
 type Builder = (values: readonly string[], syntax: RuleDialect['syntax']) => Matcher
 
-/** In v2, several values are alternatives. */
+/**
+ * Makes a builder that matches any of a call's values, because in v2 several values are
+ * alternatives.
+ */
 const anyOf =
   (build: (value: string, syntax: RuleDialect['syntax']) => Matcher): Builder =>
   (values, syntax) =>
@@ -65,7 +68,10 @@ const headerRegexp: Builder = (values) => {
   return { kind: 'header-regexp', name: fieldName(name), pattern: checked(pattern) }
 }
 
-/** v2 takes `name=value` pairs, which must all match. v3 takes a name and a value. */
+/**
+ * Builds the matcher for `Query`. v2 takes `name=value` pairs, which must all match. v3 takes a
+ * name and a value.
+ */
 const query: Builder = (values, syntax) => {
   if (syntax === 'v3' || !values.every((value) => value.includes('='))) {
     const [name, value] = pair(values.length === 1 ? [...values, ''] : values)
@@ -148,7 +154,10 @@ function checked(pattern: string): string {
   return pattern
 }
 
-/** Tells `{name}` and `{name:pattern}` of v2 from `{2,3}`, `\p{L}` and `\x{e9}` of a v3 pattern. */
+/**
+ * Whether a value is a v2 template. It tells `{name}` and `{name:pattern}` from `{2,3}`, `\p{L}`
+ * and `\x{e9}` of a v3 pattern.
+ */
 const isTemplate = (text: string, syntax: RuleDialect['syntax']): boolean =>
   syntax !== 'v3' && /(?<!\\[pPx]?)\{[A-Za-z_][\w-]*[:}]/.test(text)
 

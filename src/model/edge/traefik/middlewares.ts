@@ -21,7 +21,10 @@ export interface MiddlewareResult {
   readonly isUnsupported?: true
 }
 
-/** `id` identifies the middleware in the cluster. */
+/**
+ * Reads the options of one kind of middleware into its steps. `id` identifies the middleware in the
+ * cluster.
+ */
 type Reader = (options: OptionReader, id: string) => Middleware[]
 
 /** The options of `encodedCharacters`, each with the escape that it allows. */
@@ -89,9 +92,15 @@ const tcpReaders: Readonly<Record<string, Reader>> = {
   ipwhitelist: readAllowList,
 }
 
-/** A route works without these, and is no more open. */
+/**
+ * The unsupported kinds of middleware that are skipped with a warning. A route works without them,
+ * and is no more open.
+ */
 const ignoredKinds = ['circuitbreaker']
-/** These may restrict access or be needed by the tasks, so their routes answer 503. */
+/**
+ * The unsupported kinds of middleware that make their routes answer 503, because they may restrict
+ * access or be needed by the tasks.
+ */
 const unsupportedKinds = ['digestauth', 'grpcweb', 'plugin']
 
 /**
@@ -116,6 +125,7 @@ export function readMiddleware(
   if (unsupportedKinds.includes(kind)) {
     return { ...invalid(`${kind} is not supported`), isUnsupported: true }
   }
+
   const readers = protocol === 'http' ? httpReaders : tcpReaders
   const options = new OptionReader(kind, groups[0]?.[1] ?? [])
   const read = Object.hasOwn(readers, kind) ? readers[kind] : undefined
@@ -123,6 +133,7 @@ export function readMiddleware(
     const match = closestMatch(kind, ['chain', ...Object.keys(readers)])
     return invalid(`the kind ${JSON.stringify(kind)} is unknown (did you mean ${match}?)`)
   }
+
   // A kind without options is written `compress=true`.
   if (!['', 'true'].includes(options.text('').toLowerCase())) {
     options.reject('', 'is not true, so the middleware has no kind')
@@ -134,6 +145,7 @@ export function readMiddleware(
   if (definition.kind === 'chain' && definition.references.length === 0) {
     options.reject('middlewares', 'is required')
   }
+
   const [error] = options.finish()
   return error === undefined ? { definition, warnings: options.warnings } : invalid(error)
 }
@@ -164,7 +176,10 @@ function readBuffering(options: OptionReader): Middleware[] {
   return [{ kind: 'body-limit', maxRequestBytes, buffering }]
 }
 
-/** The ingress retries without this middleware too. Its intervals say how long a request may wait. */
+/**
+ * Reads Traefik's `retry` into how long a request may wait for a task. The ingress retries without
+ * this middleware too.
+ */
 function readRetry(options: OptionReader): Middleware[] {
   const attempts = options.integer('attempts') ?? 0
   const intervalMs = options.durationMs('initialinterval') ?? 0
@@ -192,6 +207,7 @@ function readBasicAuth(options: OptionReader): Middleware[] {
     const [name = '', hash = '', ...rest] = entry.split(':')
     return rest.length === 0 && hashPattern.test(hash) ? [[name, hash]] : []
   })
+
   const advice =
     'must be NAME:HASH from htpasswd (bcrypt, MD5 or SHA-1); a stack file needs $$ for $'
   // As in Traefik, a user with a damaged hash gets 401, even if there is no other user.
@@ -199,6 +215,7 @@ function readBasicAuth(options: OptionReader): Middleware[] {
   else if (users.length < entries.length) {
     options.warn('users', `has entries that cannot log in: each ${advice}`)
   }
+
   const userHeader = options.token('headerfield')
   return [
     {
@@ -216,12 +233,14 @@ function readForwardAuth(options: OptionReader): Middleware[] {
   if (parseHttpUrl(url) === null) {
     options.reject('address', 'must be a URL such as http://authelia:9091/api/verify')
   }
+
   options.refuse('tls.ca', 'tls.cert', 'tls.key')
   // The server would decide on another request than it expects.
   for (const path of ['forwardbody', 'preserverequestmethod']) {
     if (options.flag(path)) options.reject(path, 'is not supported')
   }
   options.skip('maxbodysize', 'tls.caoptional')
+
   const userHeader = options.token('headerfield')
   const signInUrl = options.text('authsigninurl')
   if (/[^!-~]/.test(signInUrl)) options.reject('authsigninurl', 'must be an escaped URL')
@@ -231,6 +250,7 @@ function readForwardAuth(options: OptionReader): Middleware[] {
   options.section('tls')
   const patternPath = 'authresponseheadersregex'
   const responseHeaderPattern = options.checkPattern(patternPath, options.text(patternPath))
+
   return [
     {
       kind: 'forward-auth',
@@ -301,6 +321,7 @@ function readErrors(options: OptionReader, id: string): Middleware[] {
   options.ignore('nginxheaders')
   const requestHeaders = options.has('errorrequestheaders') && options.tokens('errorrequestheaders')
   const service = options.required('service')
+
   return [
     {
       kind: 'error-page',
@@ -344,7 +365,7 @@ function readInFlight(options: OptionReader, id: string, source: SourceCriterion
   return [{ kind: 'in-flight', id, amount, source }]
 }
 
-/** Returns null if no criterion is set. */
+/** Reads the `sourceCriterion` by which a limit groups requests, or returns null if none is set. */
 function readSource(options: OptionReader): SourceCriterion | null {
   const isByIp = options.section('sourcecriterion.ipstrategy')
   const strategy = readIpStrategy(options, 'sourcecriterion.ipstrategy')

@@ -29,7 +29,10 @@ export function findPatternError(pattern: string): string | null {
   }
 }
 
-/** A count, an escape, a character class or one character. */
+/**
+ * Matches one token of a regular expression: a repetition count, an escape, a character class or
+ * one character.
+ */
 const patternPart = /\{(\d+),?(\d*)\}|\\[pPx]\{\w*\}|\\.|\[\^?\]?(?:\\.|[^\]\\])*\]|./gs
 
 /** Estimates the size of a compiled pattern, with which the time to compile and to match it grows. */
@@ -123,7 +126,10 @@ export class OptionReader {
     for (const path of paths) if (this.skip(path)) this.reject(path, 'is not supported')
   }
 
-  /** Returns an empty string if the option is absent. Line breaks become spaces, as in Go's fields. */
+  /**
+   * Reads an option as text, or returns an empty string if it is absent. Line breaks become spaces,
+   * as in Go's header fields.
+   */
   text(path: string): string {
     const value = this.#take(path) ?? ''
     if (typeof value !== 'string') this.reject(path, 'must be one value, not a list')
@@ -192,7 +198,10 @@ export class OptionReader {
     return pattern
   }
 
-  /** As in Traefik, an empty value is an error here, and for a number or a duration. */
+  /**
+   * Reads a boolean option, or returns `absent` if it is not set. As in Traefik, an empty value is
+   * an error here, and for a number or a duration.
+   */
   flag(path: string, absent: boolean = false): boolean {
     const isSet = this.#unread.has(path)
     const text = this.text(path)
@@ -214,7 +223,7 @@ export class OptionReader {
     return false
   }
 
-  /** Returns null if the option is absent. */
+  /** Reads an integer from `min` to `max`. Returns null if the option is absent or invalid. */
   integer(path: string, min: number = 0, max: number = Number.MAX_SAFE_INTEGER): number | null {
     const isSet = this.#unread.has(path)
     const text = this.text(path)
@@ -231,7 +240,10 @@ export class OptionReader {
     return this.integer(path, 1, 65_535)
   }
 
-  /** Returns null if the option is absent. As in Traefik, a plain number means seconds. */
+  /**
+   * Reads a duration, in milliseconds. Returns null if the option is absent. As in Traefik, a plain
+   * number means seconds.
+   */
   durationMs(path: string): number | null {
     const isSet = this.#unread.has(path)
     const text = this.text(path)
@@ -242,7 +254,10 @@ export class OptionReader {
     return null
   }
 
-  /** Returns an empty string if the option is absent. Case does not matter. */
+  /**
+   * Reads an option that must be one of `choices`. Returns an empty string if the option is absent.
+   * Case does not matter.
+   */
   choice<const Choice extends string>(path: string, ...choices: Choice[]): Choice | '' {
     const text = this.text(path).toLowerCase()
     const choice = choices.find((one) => one === text)

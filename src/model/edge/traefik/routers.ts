@@ -8,7 +8,7 @@ import { parseAsTraefik3, parseRule } from './rule.ts'
 /** What a router gets without `rule` and `service`. */
 export interface RouterDefaults {
   readonly rule: string
-  /** Null if the service declares several backends. */
+  /** The name of the service's only backend, or null if it declares several. */
   readonly backend: string | null
 }
 
@@ -40,6 +40,7 @@ export function readRouter(
           middlewares: [],
         }
       : { ...common, ...readMatching(protocol, options, defaults) }
+
   if (backend !== null || router.problem !== undefined) return router
   const problem = `several services are declared; choose one with traefik.${protocol}.routers.${name}.service`
   return { ...router, problem }
@@ -56,10 +57,12 @@ function readMatching(
   const parsed = parseRule(rule, { protocol, syntax: syntax === 'default' ? '' : syntax })
   const matcher = parsed.kind === 'matcher' ? parsed.matcher : null
   const matcherInV3 = matcher && !syntax.startsWith('v') ? parseAsTraefik3(rule, protocol) : matcher
+
   const isCatchAll = protocol === 'tcp' && matcher?.kind === 'host' && matcher.name === '*'
   // Traefik's priorities are 64 bits wide.
   const priority =
     options.integer('priority', -(2 ** 63), 2 ** 63) || (isCatchAll ? -1 : rule.length)
+
   const tls = readTls(protocol, options)
   const middlewares = options.list('middlewares')
   const origin = ownRule === '' && rule !== '' && ({ hasDefaultRule: true } as const)
@@ -73,6 +76,7 @@ function readMatching(
     middlewares,
     ...origin,
   }
+
   if (parsed.kind === 'malformed') return { ...router, problem: `invalid rule: ${parsed.problem}` }
   if (protocol === 'tcp' && tls.tls === 'none' && needsClientHello(parsed.matcher)) {
     return {
@@ -158,7 +162,10 @@ export const readBackendSettings = (
 ): BackendSettings =>
   protocol === 'http' ? readHttpBackend(name, options) : readStreamBackend(options)
 
-/** `p2c` and `leasttime` are what the edge does by default. */
+/**
+ * Maps Traefik's `strategy` to the edge's load balancing algorithm. `p2c` and `leasttime` are what
+ * the edge does by default.
+ */
 const balanceByStrategy = { wrr: 'round-robin', hrw: 'source-hash' } as const
 
 function readHttpBackend(name: string, options: OptionReader): BackendSettings {
@@ -206,11 +213,13 @@ function readStickyCookie(backend: string, options: OptionReader): StickyCookie 
     if (isSticky) options.warn('loadbalancer.sticky', 'has no effect without sticky.cookie=true')
     return null
   }
+
   const cookiePath = options.text(`${path}.path`)
   const domain = options.text(`${path}.domain`)
   if (/[^!-:<-~]/.test(cookiePath + domain)) options.reject(path, 'has an invalid path or domain')
   const maxAge = options.integer(`${path}.maxage`, -Number.MAX_SAFE_INTEGER) ?? 0
   const sameSite = options.choice(`${path}.samesite`, 'none', 'lax', 'strict')
+
   const attributes = [
     `Path=${cookiePath || '/'}`,
     domain !== '' && `Domain=${domain}`,
@@ -225,7 +234,10 @@ function readStickyCookie(backend: string, options: OptionReader): StickyCookie 
   }
 }
 
-/** `_` and five hex digits, as in Traefik. They come from FNV-1a here. */
+/**
+ * Derives the name of a backend's sticky cookie: `_` and five hex digits, as in Traefik. They come
+ * from FNV-1a here.
+ */
 function defaultCookieName(backend: string): string {
   let hash = 0x811c9dc5
   for (const char of backend) hash = Math.imul(hash ^ char.charCodeAt(0), 0x01000193)

@@ -8,7 +8,7 @@ export type RuleResult =
   | { readonly kind: 'matcher'; readonly matcher: Matcher }
   | { readonly kind: 'malformed'; readonly problem: string }
 
-/** Bounds the recursion here and in the ingress. */
+/** The deepest nesting of a rule. It bounds the recursion here and in the ingress. */
 const maxDepth = 32
 const tokenPattern = /\s*(&&|\|\||[!(),]|[A-Za-z]\w*|`[^`]*`|"(?:[^"\\\n]|\\.)*")/gy
 
@@ -117,7 +117,10 @@ class RuleParser {
   }
 }
 
-/** Go's common escapes are also JSON's. */
+/**
+ * Returns the value of a quoted string in a rule. Double quotes are parsed as JSON, which has Go's
+ * common escapes.
+ */
 function unquote(token: string): string {
   if (token.startsWith('`')) return token.slice(1, -1)
   const text = tryParseJson(token)
