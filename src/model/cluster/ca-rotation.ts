@@ -23,7 +23,10 @@ import { clusterOf, updateCluster } from './cluster.ts'
 const downNodeTimeoutMs = 15_000
 /** How long a step waits for a node that is up but makes no progress. */
 const maxStepMs = 300_000
-/** Gives the ingress processes time to receive a step from their daemons. */
+/**
+ * Shortest duration of a rotation step. It gives the ingress processes time to receive the step
+ * from their daemons.
+ */
 const minStepMs = 2000
 /** Bounds the chain to former CAs, and so the number of rotations that a node can miss. */
 const maxFormerCerts = 4
@@ -32,9 +35,15 @@ const maxFormerCerts = 4
 export interface NextRoot {
   readonly id: string
   readonly rootPem: string
-  /** The root itself, or an intermediate that the root issued. */
+  /**
+   * The certificate that signs the nodes' certificates: the root itself, or an intermediate that
+   * the root issued.
+   */
   readonly signerPem: string
-  /** Empty if only an external CA has the current key. */
+  /**
+   * The new CA's certificate, cross-signed by the current CA. Empty if only an external CA has the
+   * current key.
+   */
   readonly crossPem: string
   readonly keyPem: string
 }

@@ -12,19 +12,23 @@ export interface ClusterSettings extends ObjectVersion {
   readonly id: string
   /** The number of tasks kept per slot, including the running one. Negative keeps all. */
   readonly taskHistoryLimit: number
-  /** `--dispatcher-heartbeat`. See `lostAfterMs`. */
+  /** The heartbeat period that `--dispatcher-heartbeat` sets. See `lostAfterMs`. */
   readonly heartbeatMs: number
   /** Whether a manager needs the unlock key to start. Always false on a worker. */
   readonly isAutolocked: boolean
   /** Whether services may use devices, GPUs and privileged mode. Always false on a worker. */
   readonly allowsPrivileged: boolean
-  /** The default of the label `mesh.rebalance`. */
+  /**
+   * Whether the tasks of a service are rebalanced across nodes if it has no label `mesh.rebalance`.
+   */
   readonly rebalances: boolean
   /** Whether volumes get a home. If not, tasks are placed as in Swarm. Always true on a worker. */
   readonly keepsVolumes: boolean
   /** A drain moves volumes that together use fewer bytes than this. */
   readonly volumeMoveLimit: number
-  /** Undefined on a worker, because the projection omits it. */
+  /**
+   * The cluster's keys and join secrets. Undefined on a worker, because the projection omits them.
+   */
   readonly secrets: Cluster['Secrets'] | undefined
   readonly body: Cluster
 }
@@ -32,7 +36,10 @@ export interface ClusterSettings extends ObjectVersion {
 /** Swarm's default for `TaskHistoryRetentionLimit`. */
 export const defaultTaskHistoryLimit = 5
 
-/** The label of the cluster that is `home` (the default) or `swarm`. */
+/**
+ * The label of the cluster that says whether tasks stay on the home node of their volumes (`home`,
+ * the default), or are placed as in Swarm (`swarm`).
+ */
 export const volumePlacementLabel = 'mesh.volume.placement'
 
 /** Swarm's default for `Dispatcher.HeartbeatPeriod`. */
@@ -41,7 +48,10 @@ const defaultHeartbeatMs = 5000
 export const volumeMoveLimitLabel = 'mesh.volume.move-limit'
 const defaultVolumeMoveLimit = 10 * 1024 ** 3
 
-/** A fixed name claim ensures that only one cluster object can exist. */
+/**
+ * The claims of the cluster object. A fixed name claim ensures that only one cluster object can
+ * exist.
+ */
 export const clusterClaims: readonly string[] = [nameClaim('cluster', 'default')]
 
 function clusterSettings(object: StoredObject): ClusterSettings {
@@ -68,7 +78,10 @@ function clusterSettings(object: StoredObject): ClusterSettings {
   }
 }
 
-/** Returns null until the cluster is bootstrapped and this node has received its object. */
+/**
+ * Returns the cluster's settings, or null until the cluster is bootstrapped and this node has
+ * received its object.
+ */
 export function clusterOf(catalog: CatalogReader): ClusterSettings | null {
   const object = catalog.list('cluster')[0]
   return object === undefined ? null : clusterSettings(object)
@@ -97,11 +110,14 @@ export function updateCluster(cluster: ClusterSettings, next: Cluster): Change {
 /** The autolock state, which a manager needs to encrypt its keys on disk. */
 export interface UnlockKey {
   readonly serial: number
-  /** Null if autolock is disabled. */
+  /** The unlock key, or null if autolock is disabled. */
   readonly key: string | null
 }
 
-/** Returns null before the cluster exists, and on a worker, whose projection has no secrets. */
+/**
+ * Returns the cluster's unlock key and its serial number. It is null before the cluster exists, and
+ * on a worker, whose projection has no secrets.
+ */
 export function unlockKeyOf(catalog: CatalogReader): UnlockKey | null {
   const secrets = clusterOf(catalog)?.secrets
   if (secrets === undefined) return null

@@ -17,7 +17,7 @@ const valuePattern = /^[a-z0-9:\-_\s.*()?+[\]\\^$|/]+$/i
 const nodeLabel = 'node.labels.'
 const engineLabel = 'engine.labels.'
 
-/** Returns null if the text is malformed. */
+/** Parses a placement constraint, or returns null if the text is malformed. */
 export function parseConstraint(text: string): Constraint | null {
   const match = /^(.+?)(==|!=)(.+)$/s.exec(text)
   const key = match?.[1]?.trim() ?? ''
@@ -60,7 +60,10 @@ export function normalizeArchitecture(name: string): string {
   return lower === 'aarch64' ? 'arm64' : lower
 }
 
-/** Returns null for a label that the node lacks, and undefined for an unknown key. */
+/**
+ * Returns the node's value for the key of a constraint: null for a label that the node lacks, and
+ * undefined for an unknown key.
+ */
 function valueOf(node: NodeView, key: string): string | null | undefined {
   switch (key.toLowerCase()) {
     case 'node.id':
@@ -78,7 +81,10 @@ function valueOf(node: NodeView, key: string): string | null | undefined {
   }
 }
 
-/** Returns null for a label that the node lacks, and undefined if `key` does not name a label. */
+/**
+ * Returns the value of the node label or engine label that a constraint's key names: null if the
+ * node lacks the label, and undefined if `key` does not name a label.
+ */
 export function labelOf(node: NodeView, key: string): string | null | undefined {
   const lower = key.toLowerCase()
   if (lower.startsWith(nodeLabel)) return labelValue(node.labels, key.slice(nodeLabel.length))

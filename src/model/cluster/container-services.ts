@@ -21,7 +21,10 @@ const obstacleTexts: Readonly<Record<ContainerObstacle, string>> = {
   'too-large': 'its labels exceed 15 KB, so it has no routes; move some to the dynamic file',
 }
 
-/** Stands for a container where a service or a task has its id. No node can choose that of another. */
+/**
+ * Returns the id that a stand-alone container has in place of a service's or a task's id. It ends
+ * with the node's id, so no node can choose the id of another node's container.
+ */
 export const containerIdOf = (node: string, shortId: string): string => `${shortId}.${node}`
 
 /** The part of a record that routes depend on. A change of health or address compiles nothing anew. */
@@ -32,21 +35,27 @@ export type ContainerInput = Omit<EdgeContainerRecord, 'isReady' | 'address'> & 
   readonly isOnHostNetwork: boolean
 }
 
-/** Reads a container. The containers of one node are one stack, because one Traefik had served them. */
+/**
+ * Describes a stand-alone container as a service of the edge, with the routes of its labels. The
+ * containers of one node are one stack, because one Traefik had served them.
+ */
 export function containerServiceOf(input: ContainerInput): EdgeService {
   const { shortId, node, nodeName, name, compose, ports, labels = {}, obstacle } = input
   const defaultName = compose === undefined ? name : `${compose.service}_${compose.project}`
+
   const routes = readLabel(labels, routeLabel)
   const hasTraefikLabels = Object.keys(labels).some((key) =>
     /^traefik\.(?:http|tcp|udp)\./i.test(key),
   )
   const traefik = readTraefikLabels({ name: defaultName, labels, ports })
   const mesh = routes === null ? noDeclarations : declareMeshRoutes(`${defaultName}@docker`, routes)
+
   const isMalformed = routes === null && labels[routeLabel] !== undefined
   const problems = [
     ...(obstacle === undefined ? [] : [obstacleTexts[obstacle]]),
     ...(isMalformed ? [`${routeLabel} must be HOST[/PREFIX]:PORT`] : []),
   ]
+
   const wantsTraefik = hasTraefikLabels || labels[routeLabel] === undefined
   return {
     ...fileOwner,
@@ -67,11 +76,18 @@ export function containerServiceOf(input: ContainerInput): EdgeService {
   }
 }
 
-/** The routes of a node are compared with each other. Those without a name are tried on every request. */
+/**
+ * The most routers, and the most rules without a host name, for the containers of one node.
+ * Bounded, because a node's routes are compared with each other, and rules without a name are tried
+ * on every request.
+ */
 const maxRouters = 1024
 const maxWideHosts = 64
 
-/** Takes their routes from the newest containers of a node that has too many. */
+/**
+ * Enforces a node's limits on routes: the newest containers, which exceed the limits, lose their
+ * routes.
+ */
 export function withinLimits(containers: readonly EdgeService[]): EdgeService[] {
   let routerCount = 0
   let wideCount = 0
@@ -91,7 +107,10 @@ const qualify = <Named extends { readonly name: string }>(named: Named): Named =
   name: `${named.name}@docker`,
 })
 
-/** As in Traefik, the names end with `@docker`. They can then be no name of a service. */
+/**
+ * Appends `@docker` to the names of a container's routers and backends, as Traefik does. They then
+ * cannot collide with the names that a service declares.
+ */
 function withProvider(declarations: Declarations, ContainerName: string): Declarations {
   const { routers, backends, ruleFields } = declarations
   const named = { routers: routers.map(qualify), backends: backends.map(qualify) }

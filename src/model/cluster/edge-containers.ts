@@ -20,7 +20,10 @@ import { compiledEdgeOf, edgeSettingsOf } from './edge.ts'
 export const providerOf = (catalog: CatalogReader, node: string): ContainerProvider | undefined =>
   edgeSettingsOf(catalog)?.Containers?.find(({ Node }) => Node === node)
 
-/** Lists the chosen nodes that are members, in the order of their choice. Other nodes' records do not count. */
+/**
+ * Lists the member nodes whose stand-alone containers the edge serves, in the order in which they
+ * were chosen. Other nodes' records do not count.
+ */
 export const containerNodesOf = (catalog: CatalogReader): NodeView[] =>
   (edgeSettingsOf(catalog)?.Containers ?? []).flatMap(({ Node }) => nodeById(catalog, Node) ?? [])
 
@@ -32,7 +35,10 @@ export const recordOfContainer = (
 
 type ReadContainers = ReadonlyMap<string, readonly [ContainerInput, EdgeService]>
 
-/** By the map of a node's records. A container keeps its identity while its input is the same. */
+/**
+ * Caches the containers that were last read, keyed by the map of a node's records. A container
+ * keeps its identity while its input is the same.
+ */
 const lastRead = new WeakMap<object, ReadContainers>()
 
 const readListing = memoize(({ records }: ContainerListing) =>

@@ -17,7 +17,10 @@ function labelledNetworkOf({ labels }: ServiceView): string {
   return valueOf('swarm') || valueOf('docker') || ''
 }
 
-/** A stack file may name a network without the prefix that its stack gives it. */
+/**
+ * Returns the id of the service's network that has this name or id. A stack file may name a network
+ * without the prefix that its stack gives it.
+ */
 function findNetwork(
   catalog: CatalogReader,
   service: ServiceView,

@@ -10,7 +10,10 @@ const unsatisfiedFor = memoize(({ Constraints = [] }: EdgeSettings) =>
   memoize((node: NodeView) => ({ constraint: findUnsatisfied(node, Constraints) })),
 )
 
-/** A worker lacks the labels of other nodes, so its projection has the manager's result. */
+/**
+ * Whether a node meets the edge's constraints. A worker lacks the labels of other nodes, so its
+ * projection has the manager's result.
+ */
 const isSelected = (node: NodeView, settings: EdgeSettings): boolean =>
   node.body.IsEdgeNode ?? unsatisfiedFor(settings)(node).constraint === undefined
 

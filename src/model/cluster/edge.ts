@@ -39,7 +39,7 @@ export function storedEdgeSettings(catalog: CatalogReader): EdgeSettings {
   return getBody(catalog, 'edge', edgeId) ?? defaultEdgeSettings
 }
 
-/** Returns null unless the edge is enabled. */
+/** Returns the edge's settings, or null unless the edge is enabled. */
 export function edgeSettingsOf(catalog: CatalogReader): EdgeSettings | null {
   const settings = storedEdgeSettings(catalog)
   return settings.Enabled ? settings : null
@@ -99,7 +99,10 @@ const lastRead = new QuickLRU<string, { readonly input: object; readonly result:
 /** How many services may enter `lastRead` before it is searched for removed ones. */
 let additionsLeft = 0
 
-/** The search runs when the cache has doubled, so its cost for each service is constant. */
+/**
+ * Evicts removed services from `lastRead`. The search runs when the cache has doubled, so its cost
+ * for each service is constant.
+ */
 function forgetRemovedServices(catalog: CatalogReader): void {
   if (additionsLeft >= 0) return
   for (const id of lastRead.keys()) {
@@ -108,7 +111,10 @@ function forgetRemovedServices(catalog: CatalogReader): void {
   additionsLeft = lastRead.size
 }
 
-/** The result keeps its identity across changes that the edge does not see, such as a new image. */
+/**
+ * Returns a service as the edge sees it, with the routes that its labels declare. The result keeps
+ * its identity across changes that the edge does not see, such as a new image.
+ */
 export const edgeServiceOf: (service: ServiceView) => EdgeService = memoize((service) => {
   const { id, name, labels, ports, template } = service
   // The default rule may read any label.
@@ -180,7 +186,10 @@ export function routingOf(
 
 const orderOf = (service: StoredObject): number => typedBody('service', service).Routing?.Order ?? 0
 
-/** In blocks of 64, so that a create reads few keys and few services, also if there are thousands. */
+/**
+ * Indexes the services by their routing order, in blocks of 64. A create then reads few keys and
+ * few services, also if there are thousands.
+ */
 const servicesByOrder: CatalogIndex = {
   kind: 'service',
   keyOf: (service) => String(Math.floor(orderOf(service) / 64)),
@@ -213,7 +222,7 @@ export const compileServices = (
 
 interface StoredCompilation {
   readonly settings: EdgeSettings
-  /** Its input, by service id. */
+  /** The services that were compiled, by service id. */
   readonly services: ReadonlyMap<string, EdgeService>
   readonly result: CompiledEdge
 }
@@ -233,13 +242,15 @@ const lastCompiled = new WeakMap<
 >()
 
 /**
- * Returns null unless the edge is enabled. The result is cached until its input changes, and only
- * the services that changed are checked for that.
+ * Returns the compiled routes of the stored services and the dynamic file, or null unless the edge
+ * is enabled. The result is cached until its input changes, and only the services that changed are
+ * checked for that.
  */
 export function compiledEdgeOf(catalog: CatalogReader): CompiledEdge | null {
   forgetRemovedServices(catalog)
   const settings = edgeSettingsOf(catalog)
   if (settings === null) return null
+
   const last = lastCompiled.get(catalog)
   const isUnchanged = ({ kind, id }: ObjectRef): boolean => {
     if (kind !== 'service') return true
@@ -249,6 +260,7 @@ export function compiledEdgeOf(catalog: CatalogReader): CompiledEdge | null {
   const { revision } = catalog
   const isCurrent =
     last?.compilation.settings === settings && revision.since(last.revision)?.every(isUnchanged)
+
   const compilation = isCurrent
     ? last.compilation
     : compileStored(settings)(catalog.list('service'))
@@ -282,14 +294,16 @@ export const usedPortsByService: (edge: CompiledEdge) => ReadonlyMap<string, rea
   })
 
 /**
- * The ports of one version of a service to which the edge sends traffic now. During a canary, the routes
- * are those of one version, and a task of the other gets those for which its own labels have a port.
+ * The ports of one version of a service to which the edge sends traffic now. During a canary, the
+ * routes come from the serving version, and a task of the other version gets the routes for which
+ * its own labels have a port.
  */
 export function usedRoutePorts(catalog: CatalogReader, service: ServiceView): readonly RoutePort[] {
   const compiled = compiledEdgeOf(catalog)
   const used = (compiled && usedPortsByService(compiled).get(service.id)) ?? []
   const serving = used.length === 0 ? service : (servingById(catalog, service.id) ?? service)
   if (serving === service) return used
+
   const routed = declaredPortsOf(serving)
   const own = declaredPortsOf(service)
   return used.flatMap((route) => {
@@ -304,8 +318,8 @@ export function usedRoutePorts(catalog: CatalogReader, service: ServiceView): re
 }
 
 /**
- * The route ports of a new task. Those that its labels declare are included while the edge is
- * disabled too, so that enabling it replaces no task.
+ * Returns the ports that a new task exposes for the edge's routes. The ports that its labels
+ * declare are included while the edge is disabled too, so that enabling the edge replaces no task.
  */
 export function routePortsOf(catalog: CatalogReader, service: ServiceView): readonly RoutePort[] {
   const declared = declaredPortsOf(service)

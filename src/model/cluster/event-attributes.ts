@@ -11,15 +11,21 @@ export type Attributes = Readonly<Record<string, string>>
 
 /** The parts of an object that appear in an event's `Actor.Attributes`. */
 export interface EventAttributes {
-  /** Included in every event. */
+  /** The attributes that name the object. They are included in every event. */
   readonly identity: Attributes
-  /** Included as `<name>.old` and `<name>.new` when they change. */
+  /** The attributes that are included as `<name>.old` and `<name>.new` when they change. */
   readonly tracked: Attributes
-  /** Included in every event except a removal. */
+  /**
+   * The attributes that explain the object's state. They are included in every event except a
+   * removal.
+   */
   readonly reason: Attributes
 }
 
-/** Tracks the image, the replicas, and the state of an update or a job. */
+/**
+ * Returns the event attributes of a service. They track the image, the replicas, and the state of
+ * an update or a job.
+ */
 export function serviceEvent(object: StoredObject): EventAttributes {
   const { Spec, UpdateStatus, JobStatus: job } = typedBody('service', object)
   const mode = modeView(Spec.Mode)
@@ -39,7 +45,10 @@ export function serviceEvent(object: StoredObject): EventAttributes {
   }
 }
 
-/** Leadership and reachability are not in the catalog; the API adds events for them. */
+/**
+ * Returns the event attributes of a node. Leadership and reachability are not in the catalog; the
+ * API adds events for them.
+ */
 export function nodeEvent(object: StoredObject): EventAttributes {
   const { Spec, Description, Status } = typedBody('node', object)
   const { Availability: availability, Role: role } = Spec
@@ -50,7 +59,7 @@ export function nodeEvent(object: StoredObject): EventAttributes {
   }
 }
 
-/** Task events are an extension. Swarm has none. */
+/** Returns the event attributes of a task. Task events are an extension. Swarm has none. */
 export function taskEvent(object: StoredObject): EventAttributes {
   const task = typedBody('task', object)
   const { Status, ServiceName, NodeID = '' } = task
@@ -72,18 +81,26 @@ export function taskEvent(object: StoredObject): EventAttributes {
   }
 }
 
-/** A rotation creates an object with the same name, and the leader later removes the earlier one. */
+/**
+ * Returns the event attributes of a secret or config: its name and version. A rotation creates an
+ * object with the same name, and the leader later removes the earlier object.
+ */
 export function dataEvent(object: StoredObject): EventAttributes {
   const { Spec, Revision } = dataView(object).body
   return { identity: { name: Spec.Name, version: String(Revision) }, tracked: {}, reason: {} }
 }
 
-/** Only the name, because a network's spec never changes. */
+/**
+ * Returns the event attributes of a network: only the name, because a network's spec never changes.
+ */
 export function networkEvent(object: StoredObject): EventAttributes {
   return { identity: { name: typedBody('network', object).Spec.Name }, tracked: {}, reason: {} }
 }
 
-/** Tracks the holder that the leader has last recorded. */
+/**
+ * Returns the event attributes of a floating address. They track the holder that the leader has
+ * last recorded.
+ */
 export function addressEvent(object: StoredObject): EventAttributes {
   const { Address, History = [] } = typedBody(addressKind, object)
   const { NodeName = '', Reason = '' } = History.at(-1) ?? {}

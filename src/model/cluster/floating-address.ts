@@ -8,9 +8,12 @@ import { isLeftOutOfEdge } from './edge-nodes.ts'
 
 /** A floating address. Its holder is not part of it, because that must change without a quorum. */
 export interface FloatingAddress {
-  /** In canonical form. */
+  /** The IP address, in canonical form. */
   readonly Address: string
-  /** Without any, those of the edge apply. */
+  /**
+   * The placement constraints that select the nodes which may hold the address. If it is empty, the
+   * edge's constraints apply.
+   */
   readonly Constraints: readonly string[]
   /** The request of `address move`. The leader deletes it when it is fulfilled or has expired. */
   readonly Move?: { readonly To: NodeId; readonly AtMs: number }
@@ -20,7 +23,7 @@ export interface FloatingAddress {
 
 /** The start of one node's time as the holder. */
 export interface HolderChange {
-  /** Counts from 0, which is the first holder. */
+  /** The position of this holder in the address's history. The first holder has 0. */
   readonly Index: number
   readonly NodeID: NodeId
   readonly NodeName: string
@@ -31,7 +34,7 @@ export interface HolderChange {
   readonly RecordedAtMs: number
 }
 
-/** The kind of the catalog objects. */
+/** The catalog kind of floating addresses. */
 export const addressKind = 'address'
 
 declare module '../catalog-object.ts' {
@@ -40,7 +43,7 @@ declare module '../catalog-object.ts' {
   }
 }
 
-/** Builds the object to store. */
+/** Builds the catalog object of a floating address. */
 export const addressObject = (address: FloatingAddress): NewObject =>
   newObject(addressKind, address.Address, address)
 

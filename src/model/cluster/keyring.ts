@@ -9,10 +9,11 @@ import { clusterOf, updateCluster, type ClusterSettings } from './cluster.ts'
 
 const normalStepMs = 15_000
 /**
- * Used when a removed node knows the key. Speed then matters more than a slow node's lost packets.
+ * Duration of each step of a gossip key rotation when a removed node knows the key. Speed then
+ * matters more than a slow node's lost packets.
  */
 const urgentStepMs = 1500
-/** The rotation interval of SwarmKit's key manager. */
+/** Age at which the gossip key is rotated. It is the interval of SwarmKit's key manager. */
 const maxKeyAgeMs = 12 * 3600 * 1000
 
 /** Returns the keyring with the primary key first, or null if this node has not received it yet. */

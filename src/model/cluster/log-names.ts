@@ -1,7 +1,10 @@
 import type { CatalogDelta, StoredObject } from '#mesh/catalog/types.ts'
 import { typedBody } from '../catalog-object.ts'
 
-/** Names of removed objects are kept for the lines that are logged while they are cleaned up. */
+/**
+ * How many removed objects keep their names, for the lines that are logged while they are cleaned
+ * up.
+ */
 const maxRemoved = 1024
 const namedKinds = new Set(['node', 'service', 'task'])
 
@@ -11,7 +14,10 @@ type Entry =
 
 /** Mirrors the names in the catalog, so that the daemon's log can show them beside ids. */
 export class LogNames {
-  /** The catalog holds the same objects, so they cost no memory here. */
+  /**
+   * The existing nodes, services and tasks, by id. The catalog holds the same objects, so they cost
+   * no memory here.
+   */
   readonly #present = new Map<string, StoredObject>()
   readonly #removed = new Map<string, Entry>()
 

@@ -80,7 +80,10 @@ function bootstrap(
   return [{ kind: 'create', object }, ...admit(first)]
 }
 
-/** Docker's defaults, except for the Raft ticks, which are meshd's and last 100 ms. */
+/**
+ * The spec of a new cluster. It has Docker's defaults, except for the Raft ticks, which are meshd's
+ * and last 100 ms.
+ */
 export const defaultClusterSpec: JsonObject = {
   Name: 'default',
   Labels: {},
@@ -144,8 +147,8 @@ function forceNewCluster(
 }
 
 /**
- * Marks a home as one that may be outdated, and drops its transfer. To repeat one that has ended would
- * replace the newer data at its destination.
+ * Marks a volume's home as possibly outdated after a forced recovery, and drops its transfer. To
+ * repeat a transfer that has ended would replace the newer data at its destination.
  */
 function markVolume(object: StoredObject): Change[] {
   const { Transfer, ...volume } = typedBody('volume', object)
@@ -168,7 +171,10 @@ const asSurvivor = (node: Node, raftId: number): Node => ({
   Mesh: { ...node.Mesh, RaftId: raftId },
 })
 
-/** Returns null for a worker, which needs no change. */
+/**
+ * Turns a lost manager into a worker that is down. Returns null for a worker, which needs no
+ * change.
+ */
 function asDemoted(node: Node): Node | null {
   if (node.Spec.Role !== 'manager') return null
   const { ManagerStatus: _, ...others } = node
@@ -180,7 +186,10 @@ function asDemoted(node: Node): Node | null {
   }
 }
 
-/** The state is `unknown` until the leader sees the node in the membership. */
+/**
+ * Builds the catalog body of a joining node. The state is `unknown` until the leader sees the node
+ * in the membership.
+ */
 function newNode(joiner: JoiningNode): Node {
   return {
     Spec: { Labels: {}, Role: joiner.role, Availability: joiner.availability },
@@ -199,7 +208,10 @@ function newNode(joiner: JoiningNode): Node {
   }
 }
 
-/** Cached, because it is called on every catalog change, and few of those affect nodes. */
+/**
+ * Lists the addresses of all nodes. Cached, because it is called on every catalog change, and few
+ * changes affect nodes.
+ */
 const listMembers = memoize((nodes: readonly StoredObject[]): readonly MemberAddress[] =>
   nodes.map((node) => memberAddress(nodeView(node))),
 )

@@ -4,7 +4,7 @@ import type { NodeId } from '#mesh/base/ids.ts'
 import { nodeById, nodesOf, type NodeView } from '../node.ts'
 import type { ClusterView } from '../observed.ts'
 
-/** Constraints ignore case too. */
+/** Whether a node's name or hostname is `wanted`. It ignores case, as constraints do. */
 const isNamed = ({ name, hostname }: NodeView, wanted: string): boolean =>
   [name, hostname].some((each) => each.toLowerCase() === wanted.toLowerCase())
 
@@ -18,7 +18,9 @@ export function findNameHolder(
   return nodes().find((other) => other.id !== node.id && isNamed(other, name))
 }
 
-/** Returns the hostname that a node reports, if it is refused. */
+/**
+ * Returns the hostname that a node reports, if it is refused because another node has that name.
+ */
 export function refusedNameOf({ catalog, observed }: ClusterView, id: NodeId): string | undefined {
   const node = nodeById(catalog, id)
   const reported = observed.nodes.get(id)?.description.Hostname
@@ -26,6 +28,6 @@ export function refusedNameOf({ catalog, observed }: ClusterView, id: NodeId): s
   return findNameHolder(node, reported, () => nodesOf(catalog)) && reported
 }
 
-/** Words a refusal for the status of the node. */
+/** Returns the status message of a node whose new name was refused. */
 export const describeRefusedName = (name: string): string =>
   `was not renamed to ${name}, because another node has that name`

@@ -5,7 +5,10 @@ import { getBody } from '../catalog-object.ts'
 /** The labels of a node's spec. */
 export type NodeLabels = Readonly<Record<string, string>>
 
-/** The kind of the catalog objects. The id is a host name in lower case. */
+/**
+ * The catalog kind of the labels that are prepared for a node before it joins. The id is a host
+ * name in lower case.
+ */
 export const nodePresetKind = 'node-preset'
 
 declare module '../catalog-object.ts' {

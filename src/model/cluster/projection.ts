@@ -20,7 +20,10 @@ import { hasForeignAuth, withoutAuth } from '../task-spec.ts'
 import { taskView } from '../task.ts'
 import { imageRefOf, type PushedImageRef } from '../formats/image-reference.ts'
 
-/** A worker holds a secret, config or image only while it runs, or is about to run, a task with it. */
+/**
+ * Lists the secrets, configs and images that an object entitles a worker to receive. A worker holds
+ * them only while it runs, or is about to run, a task with them.
+ */
 export const grantsOf = (object: StoredObject, worker: NodeId): readonly ObjectRef[] => [
   ...dataGrantsOf(object, worker),
   ...imageGrantsOf(object, worker),
@@ -48,13 +51,20 @@ export function imageGrantsOf(object: StoredObject, worker: NodeId): PushedImage
   return isRunnable && !hasEnded ? [imageRefOf(spec.image)] : []
 }
 
-/** The labels that only the edge's settings make it read. */
+/**
+ * Lists the service labels that the edge reads only because its default rule or its service
+ * constraints name them.
+ */
 function extraLabelsOf(catalog: CatalogReader): string[] {
   const { DefaultRule, ServiceConstraints } = edgeSettingsOf(catalog) ?? {}
   return [...labelsNamedBy(DefaultRule), ...labelsNamedBy(ServiceConstraints)]
 }
 
-/** Covers what the reducers read beyond their own object: the nodes of the edge and of addresses, and the worker's labels. */
+/**
+ * Returns a key that changes whenever a worker's whole projection must be recomputed. It covers
+ * what the reducers read beyond their own object: the nodes of the edge and of addresses, and the
+ * worker's labels.
+ */
 export const scopeOf = (catalog: CatalogReader, worker: NodeId): string =>
   JSON.stringify([
     servesEdge(catalog, worker),
@@ -65,35 +75,47 @@ export const scopeOf = (catalog: CatalogReader, worker: NodeId): string =>
     nodeById(catalog, worker)?.labels,
   ])
 
-/** Only the nodes that serve the edge get its keys. */
+/** Passes an object with the edge's keys to a worker only if the worker serves the edge. */
 export const reduceEdgeKey = (object: StoredObject, viewer: Viewer): StoredObject | undefined =>
   servesEdge(viewer.catalog, viewer.worker) ? object : undefined
 
-/** Only while a task grants it; see `grantsOf`. */
+/**
+ * Returns what a worker receives of a secret or config: its name, data and templating, and only
+ * while a task grants it; see `grantsOf`.
+ */
 export function reduceData(object: StoredObject, { isGranted }: Viewer): StoredObject | undefined {
   if (!isGranted) return undefined
   const { Name, Data, Templating } = dataView(object).body.Spec
   return withBody(object, { Spec: { Name, Data, Templating } })
 }
 
-/** Only while a task or a volume grants it; see `grantsOf`. */
+/** Passes a pushed image to a worker only while a task or a volume grants it; see `grantsOf`. */
 export const reduceImage = (object: StoredObject, viewer: Viewer): StoredObject | undefined =>
   viewer.isGranted ? object : undefined
 
-/** Only the password, because the object of a leader of 0.6 also has the target's credentials. */
+/**
+ * Returns what a worker receives of a backup grant that names it: only the password, because the
+ * object of a leader of 0.6 also has the target's credentials.
+ */
 export function reduceAccess(object: StoredObject, { worker }: Viewer): StoredObject | undefined {
   const { Nodes, Access } = typedBody('backup-access', object)
   if (Access === undefined || !Nodes.includes(worker)) return undefined
   return withBody(object, { Nodes, Access: { Password: Access.Password } })
 }
 
-/** Only while the worker has a run or a restore to perform on the repository. */
+/**
+ * Passes a backup repository to a worker only while the worker has a run or a restore to perform on
+ * it.
+ */
 export function reduceRepository(object: StoredObject, viewer: Viewer): StoredObject | undefined {
   const { Run, Restore } = typedBody('backup-repository', object)
   return (Run ?? Restore)?.Node === viewer.worker ? object : undefined
 }
 
-/** Only the destination of a transfer gets the credentials for its images. */
+/**
+ * Returns what a worker receives of a volume. Only the destination of a transfer gets the
+ * credentials for its images.
+ */
 export function reduceVolume(object: StoredObject, { worker }: Viewer): StoredObject {
   const volume = typedBody('volume', object)
   if (volume.Transfer === undefined || volume.Transfer.To === worker) return object
@@ -101,13 +123,19 @@ export function reduceVolume(object: StoredObject, { worker }: Viewer): StoredOb
   return withBody(object, { ...volume, Transfer })
 }
 
-/** Only what routing needs, without the history. */
+/**
+ * Returns what a worker receives of a service's traffic state: what routing needs, without the
+ * history.
+ */
 export function reduceTraffic(object: StoredObject): StoredObject {
   const { Decisions: _decisions, Counts: _counts, ...state } = typedBody('traffic', object)
   return withBody(object, state)
 }
 
-/** Omits the CA key, the join secrets and the unlock key. */
+/**
+ * Returns what a worker receives of the cluster object. It omits the CA key, the join secrets and
+ * the unlock key.
+ */
 export function reduceCluster(object: StoredObject): StoredObject {
   const cluster = typedBody('cluster', object)
   const { CreatedAt, CaCertificatePem, CaIntermediatePem, CaRotation, Defaults } = cluster
@@ -124,7 +152,11 @@ export function reduceCluster(object: StoredObject): StoredObject {
   })
 }
 
-/** Only the leader speaks ACME. The dynamic file may hold password hashes and tokens. */
+/**
+ * Returns what a worker receives of the edge's settings. It gets no ACME settings, because only the
+ * leader speaks ACME. Only edge nodes get the dynamic file, which may hold password hashes and
+ * tokens.
+ */
 export function reduceEdge(object: StoredObject, { catalog, worker }: Viewer): StoredObject {
   const stored = typedBody('edge', object)
   const { Acme: _, Dynamic, TraefikLabels, ...settings } = stored
@@ -139,11 +171,13 @@ export function reduceEdge(object: StoredObject, { catalog, worker }: Viewer): S
 }
 
 /**
- * Of another node, only its name, state and addresses, whether it serves the edge or may hold a floating
- * address, and the labels that the worker has too, which make its sites.
+ * Returns what a worker receives of a node. Of another node it gets only the name, state and
+ * addresses, whether that node serves the edge or may hold a floating address, and the labels that
+ * both share, which define the worker's sites.
  */
 export function reduceNode(object: StoredObject, { catalog, worker }: Viewer): StoredObject {
   if (object.id === worker) return object
+
   const { Spec, Description, Status, ManagerStatus, Mesh } = typedBody('node', object)
   const { Hostname, Platform, Runtime } = Description
   const hasConstraints = (edgeSettingsOf(catalog)?.Constraints ?? []).length > 0
@@ -152,6 +186,7 @@ export function reduceNode(object: StoredObject, { catalog, worker }: Viewer): S
   )
   const constrained = constrainedAddressesOf(catalog)
   const selected = constrained.filter((it) => isSelectedFor(catalog, it, nodeView(object)))
+
   return withBody(object, {
     Spec: {
       Name: Spec.Name,
@@ -169,8 +204,9 @@ export function reduceNode(object: StoredObject, { catalog, worker }: Viewer): S
 }
 
 /**
- * Only what routing, DNS and the cleanup need. Labels of routes may hold hashes and tokens. During a
- * canary, a worker gets the version that is in effect, so one of 0.6 also serves that one.
+ * Returns what a worker receives of a service: only what routing, DNS and the cleanup need. Labels
+ * of routes may hold hashes and tokens. During a canary, a worker gets the version that is in
+ * effect, so that a worker of 0.6 also serves that version.
  */
 export function reduceService(object: StoredObject, { catalog, worker }: Viewer): StoredObject {
   const service = serviceView(object)
@@ -181,6 +217,7 @@ export function reduceService(object: StoredObject, { catalog, worker }: Viewer)
       ? isNetworkLabel(name) || servesEdge(catalog, worker)
       : name.startsWith('mesh.') || (ruleLabels.includes(name) && servesEdge(catalog, worker)),
   )
+
   const networks = networksOfVersions(service)
   const Networks = networks.length === 0 ? undefined : networks
   const { Ports, VirtualIPs } = Endpoint
@@ -202,7 +239,10 @@ export function reduceService(object: StoredObject, { catalog, worker }: Viewer)
   })
 }
 
-/** An unassigned task is omitted, because no connection can be routed to it. */
+/**
+ * Returns what a worker receives of a task: its own tasks in full, and the placement and ports of
+ * the others. An unassigned task is omitted, because no connection can be routed to it.
+ */
 export function reduceTask(
   object: StoredObject,
   { worker, catalog }: Viewer,
@@ -213,6 +253,7 @@ export function reduceTask(
     const isWithheld = hasForeignAuth(task.Spec.ContainerSpec)
     return isWithheld ? withBody(object, { ...task, Spec: withoutAuth(task.Spec) }) : object
   }
+
   const { ServiceID, Slot, NodeID, DesiredState, Generation, IngressPorts, RoutePorts } = task
   const Status = { State: task.Status.State }
   const placement = {

@@ -22,7 +22,7 @@ export interface ContainerSources {
   readonly localSubnets: readonly Ipv4Block[]
 }
 
-/** Returns the sources for the node `self`. */
+/** Returns the IPv4 ranges from which containers reach the ingress of the node `self`. */
 export function containerSourcesOf(
   { catalog, observed }: ClusterView,
   self: NodeId,
@@ -44,7 +44,10 @@ export function containerSourcesOf(
 const isWithin = (inner: Ipv4Block, outer: Ipv4Block): boolean =>
   inner.size <= outer.size && blocksOverlap(inner, outer)
 
-/** A range that is one of the subnets, or a part of one, names it exactly, and loses nothing. */
+/**
+ * Lists the containers' sources that must be cut out of a trusted range. A range that is one of the
+ * subnets, or a part of it, names that subnet on purpose, and loses nothing.
+ */
 function gapsIn(range: Ipv4Block, { subnets, peers, localSubnets }: ContainerSources): Ipv4Block[] {
   const namesNodes = localSubnets.some((subnet) => isWithin(range, subnet))
   return [...subnets, ...(namesNodes ? [] : peers)].filter(
@@ -52,7 +55,10 @@ function gapsIn(range: Ipv4Block, { subnets, peers, localSubnets }: ContainerSou
   )
 }
 
-/** The depth of the recursion is at most 32. */
+/**
+ * Returns the CIDR blocks that remain of `range` without the `gaps`. The depth of the recursion is
+ * at most 32.
+ */
 function subtract(range: Ipv4Block, gaps: readonly Ipv4Block[]): Ipv4Block[] {
   const inside = gaps.filter((gap) => blocksOverlap(gap, range))
   if (inside.length === 0) return [range]
@@ -61,7 +67,10 @@ function subtract(range: Ipv4Block, gaps: readonly Ipv4Block[]): Ipv4Block[] {
   return [range.first, range.first + size].flatMap((first) => subtract({ first, size }, inside))
 }
 
-/** Returns the addresses and CIDRs of `trust` without the sources that none of them names exactly. */
+/**
+ * Cuts the sources from which containers connect out of the trusted addresses and CIDRs. A source
+ * that `trust` names exactly stays trusted.
+ */
 export const narrowTrust = (trust: readonly string[], sources: ContainerSources): string[] =>
   trust.flatMap((text) => {
     const range = parseIpv4Block(text)

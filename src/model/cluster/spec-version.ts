@@ -3,7 +3,10 @@
 
 /** A body that knows since which version its spec has not changed. */
 export interface SpecVersioned {
-  /** If absent, only the object's current version is known to have this spec. */
+  /**
+   * The version of the object since which the spec has not changed. If absent, only the object's
+   * current version is known to have this spec.
+   */
   readonly SpecVersion?: { readonly Index: number }
 }
 

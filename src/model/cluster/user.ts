@@ -10,7 +10,10 @@ declare module '../catalog-object.ts' {
   }
 }
 
-/** In ascending order. Each role may do all that the ones before it may. */
+/**
+ * The roles of API users, from the least to the most privileged. Each role may do all that the
+ * roles before it may.
+ */
 export const userRoles = ['reader', 'deployer', 'admin'] as const
 export type UserRole = (typeof userRoles)[number]
 
@@ -82,7 +85,10 @@ export interface AuditEntry {
   readonly Address?: string
   readonly Method: string
   readonly Path: string
-  /** Absent while the request runs, if it got no response, and for a connection upgrade. */
+  /**
+   * The HTTP status of the response. Absent while the request runs, if it got no response, and for
+   * a connection upgrade.
+   */
   readonly Status?: number
   /** The first changes to the catalog, such as `create service web`. */
   readonly Changes?: readonly string[]

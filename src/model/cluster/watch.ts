@@ -29,7 +29,10 @@ export interface ClusterSummary {
   /** The responding manager. */
   readonly NodeID: string
   readonly Version: string
-  /** False while it knows no leader. Writes then fail, and the objects may be out of date. */
+  /**
+   * Whether the responding manager knows a leader. If not, writes fail, and the objects may be out
+   * of date.
+   */
   readonly HasQuorum: boolean
 }
 
@@ -41,7 +44,7 @@ export interface NodeSummary {
   readonly Availability: NodeSpec['Availability']
   readonly State: Node['Status']['State']
   readonly Message: string | undefined
-  /** Only for a manager. */
+  /** The node's standing in Raft. Only for a manager. */
   readonly ManagerStatus: 'leader' | 'reachable' | 'unreachable' | undefined
   readonly Addr: string
   /** How the other nodes reach it. Absent if all dial it directly. */
@@ -67,7 +70,7 @@ export interface ServiceSummary {
   readonly Mode: 'replicated' | 'global' | 'replicated-job' | 'global-job'
   readonly RunningTasks: number
   readonly DesiredTasks: number
-  /** Only for a job. */
+  /** The number of tasks that have completed. Only for a job. */
   readonly CompletedTasks: number | undefined
   /** Only for a job: its latest run, when its schedule is due next, and its `JobProblems`. */
   readonly Job:
@@ -77,12 +80,15 @@ export interface ServiceSummary {
   /** The running tasks that already have the current spec: the progress of a rollout. */
   readonly UpToDateTasks: number
   readonly UpdateStatus: UpdateStatus | undefined
-  /** `meshctl service stop` stopped it. */
+  /** Whether `meshctl service stop` has stopped the service. */
   readonly IsStopped: boolean
-  /** Present if `GET /services/{id}/traffic` has more to show. */
+  /**
+   * The state of the service's canary, and whether it sleeps. Present if
+   * `GET /services/{id}/traffic` has more to show.
+   */
   readonly Traffic?: {
     readonly CanaryPercent?: number
-    /** The tasks of the new version have this as `Canary`. */
+    /** The number that identifies the canary. The tasks of the new version have it as `Canary`. */
     readonly CanaryVersion?: number | undefined
     /** The figures speak against the canary, so its step waits for an operator. */
     readonly IsCanaryHeld?: true
@@ -94,7 +100,7 @@ export interface ServiceSummary {
   readonly Networks: readonly string[]
   /** Network id → IPv4 address. */
   readonly VirtualIPs: Readonly<Record<string, string>>
-  /** RFC 3339. */
+  /** When the service last changed, in RFC 3339. */
   readonly UpdatedAt: string
 }
 
@@ -106,16 +112,18 @@ export interface PortSummary {
   readonly Mode: 'http' | 'tcp' | 'udp' | 'host'
 }
 
-/** A task. Those that have ended stay for as long as the cluster keeps its task history. */
+/** A task. Ended tasks stay for as long as the cluster keeps its task history. */
 export interface TaskSummary {
   readonly ID: string
   readonly ServiceID: string
-  /** Absent for a global service. */
+  /** The task's replica number. Absent for a global service. */
   readonly Slot: number | undefined
-  /** Absent until it is scheduled. */
+  /** The node that the task is assigned to. Absent until it is scheduled. */
   readonly NodeID: string | undefined
   readonly State: TaskState
-  /** `complete` for the task of a job that should run. */
+  /**
+   * The state that the task should reach. It is `complete` for the task of a job that should run.
+   */
   readonly DesiredState: DesiredState | 'complete'
   /** Progress or the reason for waiting. Absent while it runs. */
   readonly Message: string | undefined
@@ -124,12 +132,12 @@ export interface TaskSummary {
   readonly Image: string
   /** The version of the canary that started it, if one did. */
   readonly Canary?: number | undefined
-  /** Its reservations, if any. */
+  /** The CPU and memory that the task reserves, if any. */
   readonly NanoCPUs: number | undefined
   readonly MemoryBytes: number | undefined
   /** Network id → IPv4 address. Absent without overlay networks. */
   readonly Addresses: Readonly<Record<string, string>> | undefined
-  /** Milliseconds since the epoch. */
+  /** When the task was created and last changed, in milliseconds since the epoch. */
   readonly CreatedAtMs: number
   readonly UpdatedAtMs: number
 }

@@ -31,42 +31,48 @@ export function clusterAddressOf(mesh: Node['Mesh'], kind: ClusterPortKind): str
 export interface PeerProbe {
   readonly node: string
   readonly kind: ClusterPortKind
-  /** Such as `7946/udp`. */
+  /** The probed port and its protocol, such as `7946/udp`. */
   readonly port: string
   readonly error: string | null
 }
 
-/** The file system of a directory. */
+/** The free space of the file system that holds meshd's or the engine's directory. */
 export interface DiskObservation {
   readonly use: 'meshd' | 'engine'
   readonly path: string
   readonly freeBytes: number
   readonly totalBytes: number
-  /** Null if the file system has no limit. */
+  /** The number of free inodes, or null if the file system has no limit. */
   readonly freeInodes: number | null
 }
 
 /** One published port on the observing node. */
 export interface PortObservation {
-  /** Such as `8080/tcp`. */
+  /** The port and its protocol, such as `8080/tcp`. */
   readonly port: string
   /** The name of its service. Empty for an entry point of the edge. */
   readonly service: string
   /** Why it is not bound, with a remedy. */
   readonly bindError: string | null
-  /** `bindError` concerns only some of its addresses. */
+  /** The port is bound on some of its addresses, and `bindError` concerns only the others. */
   readonly isPartlyBound?: boolean
   /** No connection was tried, because it would count as a client of a service with `mesh.sleep`. */
   readonly wakesService?: boolean
-  /** Those of `mesh.ingress.PORT.listen` that the node does not have now, if any. */
+  /** The addresses in `mesh.ingress.PORT.listen` that the node does not have now, if any. */
   readonly missingAddresses?: readonly string[]
-  /** Of a connection from the node itself. UDP is not probed, because it has no handshake. */
+  /**
+   * Why the node could not connect to its own port, or null. UDP is not probed, because it has no
+   * handshake.
+   */
   readonly connectError: string | null
   /** The number of tasks that can receive traffic, on any node. */
   readonly tasks: number
   /** The target port that running tasks have never opened. */
   readonly closedTarget: number | null
-  /** Of a connection to a task on this node, by the way that the ingress uses. */
+  /**
+   * Why a connection to a task on this node failed, or null. It takes the same path as the
+   * ingress's connections.
+   */
   readonly taskError: string | null
 }
 
@@ -81,7 +87,9 @@ export interface OverlayObservation {
   readonly paths: readonly { readonly node: string; readonly error: string | null }[]
 }
 
-/** Packet sizes that are too large. All MTUs are in bytes. */
+/**
+ * What a node has found out about MTUs that are too large for the network. All MTUs are in bytes.
+ */
 export interface MtuObservation {
   /** The paths on which packets as large as the MTU of `device` are lost, and smaller ones arrive. */
   readonly lossyPaths: readonly {
@@ -102,6 +110,8 @@ export interface MtuObservation {
 }
 
 /**
+ * The defects that a responding container engine can have.
+ *
  * - `rootless`: it is rootless, and its containers are in a network that the node cannot reach.
  * - `rules-flushed`: it manages firewall rules, but they are gone.
  * - `settings-hidden`: containers use overlay networks, but meshd does not see its process.
@@ -120,7 +130,7 @@ export type FirewallObservation =
       readonly clientZone: string
       /** The zones that apply to the addresses of the other nodes. */
       readonly peerZones: readonly string[]
-      /** A zone that accepts all traffic. */
+      /** The zone in which the overlay bridges belong, which accepts all traffic. */
       readonly bridgeZone: string
       /** The overlay bridges in other zones. `entry` is an interface name, or a prefix with `+`. */
       readonly closedBridges: readonly { readonly zone: string; readonly entry: string }[]
@@ -140,15 +150,21 @@ export interface LoadObservation {
 
 /** What the active ingress process of a node may do. */
 export interface IngressPrivileges {
-  /** The daemon is root, and `--ingress-user` is not. */
+  /**
+   * Whether the ingress is meant to drop its privileges: the daemon is root, and `--ingress-user`
+   * is not.
+   */
   readonly isMeantConfined: boolean
   readonly uid: number
   readonly capabilityCount: number
   readonly hasNoNewPrivs: boolean
-  /** meshd's seccomp filter. */
+  /** Whether meshd's seccomp filter is installed. */
   readonly hasFilter: boolean
   readonly hasLandlock: boolean
-  /** No ring can open a socket. A node of version 0.6 omits it. */
+  /**
+   * Whether its io_uring rings are restricted so that they cannot open a socket. A node of version
+   * 0.6 omits it.
+   */
   readonly hasRestrictedRings?: boolean
   /** Why it is still root, with a remedy. */
   readonly error: string | null
@@ -157,7 +173,7 @@ export interface IngressPrivileges {
 /** The processes of meshd that run for long. An `old ingress` was replaced, and still has connections. */
 export const processNames = ['daemon', 'ingress', 'socket relay', 'old ingress'] as const
 
-/** One such process. */
+/** One long-running process of meshd, and whether its files were replaced on disk. */
 export interface ProcessObservation {
   readonly name: (typeof processNames)[number]
   /** The files that it maps although they were replaced. Null if its mappings cannot be read. */
@@ -185,9 +201,9 @@ export type Measurement =
 
 /** The stand-alone containers of a node whose mounted Docker socket is to lead to meshd. */
 export interface StandaloneObservation {
-  /** Why they cannot get the relay. */
+  /** Why the containers cannot get the socket relay, or null. */
   readonly error: string | null
-  /** The names of those that run with another socket. */
+  /** The names of the containers that run with another socket than the relay's. */
   readonly detached: readonly string[]
 }
 
@@ -195,12 +211,18 @@ export interface StandaloneObservation {
 export interface NodeObservation {
   /** The longest pause of the daemon during the probes or just before them. Absent before 0.7. */
   readonly pausedMs?: number | undefined
-  /** Each is a `Measurement`, unless the node is newer. Absent before 0.7. */
+  /**
+   * The measurements that the node could not take. Each is a `Measurement`, unless the node is
+   * newer. Absent before 0.7.
+   */
   readonly unmeasured?: readonly string[]
-  /** Each is a `HostTrait`, unless the node is newer. Absent before 0.8. */
+  /**
+   * The peculiarities of the machine that affect meshd. Each is a `HostTrait`, unless the node is
+   * newer. Absent before 0.8.
+   */
   readonly traits?: readonly string[]
   readonly version: string
-  /** Null with the `process` runtime. */
+  /** The container engine's version and health. Null with the `process` runtime. */
   readonly engine: {
     readonly version: string
     readonly error: string | null
@@ -226,14 +248,17 @@ export interface NodeObservation {
   readonly failing?: readonly string[] | undefined
   /** What keeps a manager from serving backups, as texts of `withRemedy`. */
   readonly backupProblems?: readonly string[] | undefined
-  /** Of every node, whether or not it needs the programs. */
+  /**
+   * Which of rsync, restic and rclone are missing or too old. Every node reports it, whether or not
+   * it needs the programs.
+   */
   readonly programProblems?: ProgramProblems | undefined
   readonly raft: { readonly isLeader: boolean; readonly appliedIndex: number }
   readonly certificate: { readonly notBeforeMs: number; readonly notAfterMs: number }
   readonly peers: readonly PeerProbe[]
   /** The probes of its own cluster ports. Absent in 0.6. */
   readonly ownPorts?: readonly PeerProbe[]
-  /** Null while the ingress is not running. */
+  /** The state of each published port on this node. Null while the ingress is not running. */
   readonly ports: readonly PortObservation[] | null
   /** Connections to the published TCP ports of one other node. */
   readonly peerPorts: readonly {
@@ -242,7 +267,7 @@ export interface NodeObservation {
     readonly error: string | null
   }[]
   readonly overlays: readonly OverlayObservation[]
-  /** Absent while the ingress is not running. */
+  /** The privileges of the ingress process. Absent while the ingress is not running. */
   readonly ingress?: IngressPrivileges
   /** The confinement of rsync, restic and rclone. Null if there is none, `unknown` after a timeout, and absent in 0.6. */
   readonly programs?:
@@ -251,9 +276,9 @@ export interface NodeObservation {
     | null
   /** A configuration file whose join token other users can read. */
   readonly exposedTokenFile?: string
-  /** Absent before 0.7. */
+  /** The long-running processes of meshd. Absent before 0.7. */
   readonly processes?: readonly ProcessObservation[]
-  /** Absent unless the node writes the edge's access log file. */
+  /** The state of the edge's access log file. Absent unless the node writes that file. */
   readonly accessLog?: AccessLogObservation | undefined
   readonly mtu?: MtuObservation
   readonly load?: LoadObservation | undefined
@@ -275,7 +300,10 @@ export interface AccessLogObservation {
   readonly path: string
   /** The last write has failed. */
   readonly isFailing: boolean
-  /** 0 once no line has been lost for a day. */
+  /**
+   * The number of lines that could not be written. It returns to 0 once no line has been lost for a
+   * day.
+   */
   readonly lostLines: number
   /** Why the last write has failed, or else why lines were lost. */
   readonly reason: string | null
@@ -289,12 +317,17 @@ export type NodeResult =
       /** How far its wall clock is ahead of the coordinator's, give or take `uncertaintyMs`. */
       readonly clock: { readonly aheadMs: number; readonly uncertaintyMs: number }
     }
-  /** `error` completes a sentence about the node. A slow node is alive, but took too long. */
+  /**
+   * The node gave no observation. `error` completes a sentence about the node. A slow node is
+   * alive, but took too long.
+   */
   | { readonly kind: 'silent'; readonly error: string; readonly isSlow?: true }
-  /** The coordinator is a worker, which may not call other nodes. */
+  /**
+   * The node was not asked, because the coordinator is a worker, which may not call other nodes.
+   */
   | { readonly kind: 'skipped' }
 
-/** `stuck`: it has been starting for minutes. */
+/** The state of a daemon that is not fully running. `stuck`: it has been starting for minutes. */
 export type DaemonTransition = 'starting' | 'stuck' | 'stopping'
 
 /** A member of the cluster, and what is known of it. */
@@ -302,22 +335,22 @@ export interface ExaminedNode {
   readonly id: string
   readonly name: string
   readonly role: 'manager' | 'worker'
-  /** False if the managers' own probes find that it gets no catalog updates. */
+  /** Whether the node gets catalog updates, as far as the managers' own probes can tell. */
   readonly isFollowing: boolean
   /** What the node gossips about its disk. */
   readonly diskFault?: DiskFault | undefined
   readonly diskPressure?: DiskPressure | undefined
-  /** The name of another node, which it reports as its own. */
+  /** The hostname that the node reports, if it was refused because another node has it. */
   readonly refusedName?: string | undefined
   /** Its daemon gossips, but was starting or stopping during the probes, so its ports may have been closed. */
   readonly transition?: DaemonTransition | undefined
   readonly result: NodeResult
 }
 
-/** The routes of the edge. Each list has text for the operator. */
+/** What the doctor has found about the routes of the edge. Each list has text for the operator. */
 export interface RouteExamination {
   readonly count: number
-  /** Only if the edge has constraints: those, and the nodes that meet them. */
+  /** The edge's constraints, and the nodes that meet them. Absent if the edge has none. */
   readonly selection?: {
     readonly constraints: readonly string[]
     readonly nodes: readonly { readonly name: string; readonly isDown: boolean }[]
@@ -335,7 +368,10 @@ export interface RouteExamination {
   readonly unserved?: readonly UnservedRoute[]
 }
 
-/** `closedTarget` is the port on which the running tasks do not listen, or null if no task runs. */
+/**
+ * A route whose service has no task that accepts connections. `closedTarget` is the port on which
+ * the running tasks do not listen, or null if no task runs.
+ */
 export interface UnservedRoute {
   readonly route: string
   readonly service: string
@@ -352,14 +388,17 @@ export interface ListingProblem {
 
 /** Something that stops working at a known time. */
 export interface Expiry {
-  /** Unique in the cluster, and the same after a renewal. */
+  /** Identifies the expiring thing. It is unique in the cluster, and the same after a renewal. */
   readonly key: string
   /** The name of its user, receiver or other owner. */
   readonly subject: string
-  /** Such as `the certificate of user ci`. */
+  /** What expires, in words such as `the certificate of user ci`. */
   readonly what: string
   readonly notAfterMs: number
-  /** If it is known, the warning takes the last third of it, but at least 14 days. */
+  /**
+   * The whole period of validity, if it is known. The warning then takes the last third of it, but
+   * at least 14 days.
+   */
   readonly lifetimeMs?: number
   readonly remedy: string
 }
@@ -368,7 +407,7 @@ export interface Expiry {
 export const routingFaultKinds = ['gateway-needed', 'gateway-on-link', 'misrouted'] as const
 
 /**
- * What one node observes on one overlay network.
+ * A routing problem that one node observes on one overlay network.
  *
  * - `gateway-needed`: the gateway's address is also that of the node, a router or a name server.
  * - `gateway-on-link`: it lies in the subnet of one of the node's other interfaces.
@@ -394,16 +433,19 @@ export interface Examination {
   /** The coordinator's applied index at the start. Every manager had time to reach it. */
   readonly appliedIndex: number
   readonly caNotAfterMs: number
-  /** Of users and of stored CAs. Absent on a worker. */
+  /** When the certificates of users and the stored CAs expire. Absent on a worker. */
   readonly expiries?: readonly Expiry[] | undefined
   readonly edgeCertificates: readonly CertificateReport[]
-  /** Null or absent while the edge is disabled. */
+  /** The state of the edge's routes. Null or absent while the edge is disabled. */
   readonly routes?: RouteExamination | null
   /** The names of all overlay networks. */
   readonly networks: readonly string[]
   /** The names of the services that are meant to have tasks now. */
   readonly activeServices: readonly string[]
-  /** Absent on a worker, and if no image was pushed. */
+  /**
+   * The pushed images, and what each manager stores of them. Absent on a worker, and if no image
+   * was pushed.
+   */
   readonly images?:
     | { readonly images: readonly ApiImage[]; readonly managers: readonly ManagerInventory[] }
     | undefined

@@ -5,7 +5,10 @@ import { listOf } from './report.ts'
 import { familiesOf, nodeById, nodesOf, type NodeView } from '../node.ts'
 import { isPresent, presenceOf, type ClusterView } from '../observed.ts'
 
-/** `call-back`: the peer dials instead. `relayed`: both dial the node `relay`, which is a name. */
+/**
+ * How one node reaches the data path of another. `call-back`: the peer dials instead. `relayed`:
+ * both dial the node `relay`, which is a name.
+ */
 export type PeerPath =
   | { readonly kind: 'direct' | 'call-back' | 'none' }
   | { readonly kind: 'relayed'; readonly relay: string }
@@ -14,7 +17,10 @@ export type PeerPath =
 export const isOutboundOnly = ({ catalog }: ClusterView, id: string): boolean =>
   nodeById(catalog, id)?.mesh.OutboundOnly === true
 
-/** Says which families two nodes have, if they share none. Otherwise it returns null. */
+/**
+ * Says which IP address family each of two nodes has, if they share none. Otherwise it returns
+ * null.
+ */
 export function describeFamilyGap(
   { catalog }: ClusterView,
   ...ids: [string, string]
@@ -30,7 +36,10 @@ export function describeFamilyGap(
 export const familyRemedy =
   'give one of them, or a node that both reach, an address in each family, and set neither --listen-addr nor --data-path-addr there'
 
-/** Returns null if it is not known: one of the two does not gossip, or `from` has no ingress. */
+/**
+ * Returns the path on which `from` reaches `to`, or null if it is not known: one of the two does
+ * not gossip, or has no ingress.
+ */
 export function pathOf(
   { catalog, observed }: ClusterView,
   from: NodeId,
@@ -66,10 +75,12 @@ export function explainCutOff(
 ): { readonly problem: string; readonly remedy: string } | null {
   const managers = isOutboundOnly(view, id) ? findUnreachableManagers(view, id) : []
   if (managers.length === 0) return null
+
   const gaps = managers.flatMap((manager) => describeFamilyGap(view, id, manager.id) ?? [])
   if (gaps.length === managers.length) {
     return { problem: `cannot dial a manager, because ${gaps[0]}`, remedy: familyRemedy }
   }
+
   const ports = listOf(managers.map(({ name, mesh }) => `${name} at ${mesh.DataPathAddress}/tcp`))
   const names = listOf(managers.map(({ name }) => name))
   const isStopped = managers.every((it) => view.observed.nodes.get(it.id)?.ingressReady === false)
@@ -99,8 +110,9 @@ export const pathsTo = (view: ClusterView, to: NodeId): { from: string; path: Pe
   })
 
 /**
- * Describes how the other nodes reach one, such as `outbound only: from n1 by call-back, from n3
- * through n1`. It is empty if the node accepts connections and none reports a detour or a failure.
+ * Describes how the other nodes reach the node `id`, such as `outbound only: from n1 by call-back,
+ * from n3 through n1`. It is empty if the node accepts connections and no node reports a detour or
+ * a failure.
  */
 export function describePathsTo(view: ClusterView, id: NodeId): string {
   const mark = isOutboundOnly(view, id) ? 'outbound only' : ''
@@ -112,7 +124,10 @@ export function describePathsTo(view: ClusterView, id: NodeId): string {
   return [mark, groups.sort().join(', ')].filter(Boolean).join(': ')
 }
 
-/** Names the nodes that need a detour to one that should accept their connections. */
+/**
+ * Returns a warning that names the nodes which reach the node `id` only by a detour, although it
+ * should accept their connections. Null if there are none.
+ */
 export function detourWarning(view: ClusterView, id: NodeId): string | null {
   if (isOutboundOnly(view, id)) return null
   const names = nodesOf(view.catalog).flatMap((from) =>
@@ -122,7 +137,10 @@ export function detourWarning(view: ClusterView, id: NodeId): string | null {
   return `reached from ${listOf(names.sort())} only by a detour: check firewall, packet loss and --advertise-addr`
 }
 
-/** Part of a node's `Status.Message`. An upgrade by `meshctl node add` waits until it is gone. */
+/**
+ * The text in a node's `Status.Message` while its new ingress has not taken over. An upgrade by
+ * `meshctl node add` waits until it is gone.
+ */
 export const handoverText = 'handover not finished: the old ingress still serves'
 
 /** Says that the new ingress of a live node has not taken over yet. Null for any other node. */

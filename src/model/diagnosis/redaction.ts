@@ -8,7 +8,10 @@ const maxDepth = 16
 
 const setOf = (words: string): ReadonlySet<string> => new Set(words.trim().split(/\s+/))
 
-/** Fields whose values are kept if they are text or lists of text, and otherwise examined in turn. */
+/**
+ * The fields that a debug bundle may show. Text and lists of text are kept, and the fields of a
+ * nested object are checked in turn.
+ */
 const allowedFields = setOf(`
   ID Name Names Spec PreviousSpec CreatedAt ExpiresAt Role Availability Description Hostname Platform
   Platforms Architecture OS Resources Limits Reservations GenericResources DiscreteResourceSpec Kind
@@ -41,10 +44,16 @@ const allowedFields = setOf(`
   ServerVersion KernelVersion OperatingSystem CgroupDriver CgroupVersion LoggingDriver DockerRootDir
 `)
 
-/** Labels whose values are routing rules, names, ports and switches. */
+/**
+ * Matches the labels whose values a debug bundle may show: routing rules, names, ports and
+ * switches.
+ */
 const allowedLabel =
   /^(?:com\.docker\.stack\.(?:namespace|image)|traefik\.enable|traefik\.(?:docker|swarm)\.network|traefik\.(?:http|tcp|udp)\.(?:routers\.[^.]+\.(?:entrypoints|middlewares|service|priority|tls|tls\.certresolver)|services\.[^.]+\.loadbalancer\.server\.(?:port|scheme))|mesh\.(?:discovery|drain|schedule|stopped|ingress\.[\w.-]+))$/i
-/** A rule may also compare a header, a query or a path with a secret, so only hosts are kept. */
+/**
+ * Matches the label of a router's rule. Its value is kept only if it names nothing but hosts,
+ * because a rule may also compare a header, a query or a path with a secret.
+ */
 const ruleLabel = /^traefik\.(?:http|tcp)\.routers\.[^.]+\.rule$/i
 const hostRule = /^(?:Host(?:SNI)?\([\w\s`*.,-]+\)[\s|]*)+$/
 
@@ -55,8 +64,8 @@ const mapValues = (
   Object.fromEntries(Object.entries(fields).map(([name, value]) => [name, convert(name, value)]))
 
 /**
- * Copies API objects, tables or settings. It keeps numbers, switches, the allowed fields, and the
- * names of environment variables and labels.
+ * Returns a redacted copy of API objects, tables or settings. It keeps numbers, switches, the
+ * allowed fields, and the names of environment variables and labels.
  */
 export function redactValue(value: unknown, depth = 0): unknown {
   if (depth > maxDepth) return withheld
@@ -93,7 +102,7 @@ export interface RedactedObject {
   readonly Body: unknown
 }
 
-/** Copies an object of the catalog. */
+/** Returns a redacted copy of a catalog object, for a debug bundle. */
 export const redactObject = ({ kind, id, version, body }: StoredObject): RedactedObject => ({
   Kind: kind,
   ID: id,
@@ -133,8 +142,9 @@ const redactUrls = (text: string): string =>
     .replace(/^(\/[^\s?]*)\?.*/s, '$1')
 
 /**
- * Copies a JSON line of the log. The logger has already removed keys, tokens and fields with secret
- * names. This also shortens URLs, and errors that come from a task or a DNS provider.
+ * Redacts a JSON line of the log for a debug bundle. The logger has already removed keys, tokens
+ * and fields with secret names. This also shortens URLs, and errors that come from a task or a DNS
+ * provider.
  */
 export function redactLogLine(line: string): string {
   const visit = (value: unknown, isForeign: boolean): unknown => {

@@ -7,7 +7,10 @@ export interface Finding extends Problem {
   readonly hint: string
   /** The names of the nodes to look at. Absent if it concerns the whole cluster. */
   readonly nodes?: readonly string[]
-  /** It follows from an outage of `nodes`, if they have one, and then becomes part of that finding. */
+  /**
+   * An outage of `nodes` would explain this finding. If they have an outage, the finding becomes
+   * part of the outage's finding.
+   */
   readonly followsOutage?: boolean
 }
 
@@ -38,7 +41,10 @@ export interface ReportedFinding extends ApiFinding {
 /** The outcome of one check. `Summary` names what was checked, or why nothing was. */
 export interface CheckResult {
   readonly Name: string
-  /** `ok` needs evidence of every part. `skipped`: no problem was found, but some or all of that is missing. */
+  /**
+   * The verdict of the check. `ok` needs evidence for every part. `skipped`: no problem was found,
+   * but some or all of the evidence is missing.
+   */
   readonly Status: 'ok' | 'skipped' | Finding['severity']
   readonly Summary: string
   /** The check is `skipped` only in part. */
@@ -69,10 +75,10 @@ export function describeCleanReport({
 }
 
 export interface DoctorReport {
-  /** The most severe finding. */
+  /** The severity of the worst finding, or `ok`. */
   readonly Status: 'ok' | Finding['severity']
   readonly Checks: readonly CheckResult[]
-  /** Errors first. */
+  /** The problems that were found, errors first. */
   readonly Findings: readonly ReportedFinding[]
   readonly Nodes: readonly {
     readonly ID: string

@@ -3,9 +3,15 @@ import { readVolumeError } from '../node-errors.ts'
 import { cancelledError, type TransferReport } from '../volumes/transfer-report.ts'
 import type { Finding } from './report.ts'
 
-/** A final copy of several gigabytes ends well within this time. */
+/**
+ * Longest time that a volume transfer may keep its tasks stopped before it is reported as stuck. A
+ * final copy of several gigabytes ends well within this time.
+ */
 const maxHeldMs = 5 * 60_000
-/** A destination runs two copies at a time, and pulls images first. */
+/**
+ * Longest time that a volume transfer may copy nothing before it is reported. A destination runs
+ * two copies at a time, and pulls images first.
+ */
 const maxIdleMs = 30 * 60_000
 /** How long a failure is reported. */
 const failureShownMs = 24 * 3_600_000
@@ -21,6 +27,7 @@ export function checkTransfers(volumes: readonly MovedVolume[], nowMs: number): 
       const isHeld = ageOf(HeldAt) > maxHeldMs
       const isIdle = HeldAt === undefined && CopiedBytes === 0 && ageOf(StartedAt) > maxIdleMs
       if (!isHeld && !isIdle) return []
+
       const minutes = Math.floor(ageOf(HeldAt ?? StartedAt) / 60_000)
       const state = isHeld ? 'has kept its tasks stopped' : 'has copied nothing'
       const cancel =
@@ -31,6 +38,7 @@ export function checkTransfers(volumes: readonly MovedVolume[], nowMs: number): 
       const hint = `check that ${To} is up, and read its log${cancel}`
       return [{ severity: isHeld ? 'error' : 'warning', nodes: [To], what, hint }]
     }
+
     // The task of a drain that has failed waits, which is an error of its own.
     if (last?.Error === undefined || last.Error === cancelledError || last.Cause === 'drain') {
       return []

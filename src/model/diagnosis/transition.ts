@@ -3,14 +3,20 @@ import type { NodeId } from '#mesh/base/ids.ts'
 import { isPresent, nodeStoppingMessage, presenceOf, type Observed } from '../observed.ts'
 import type { DaemonTransition } from './observations.ts'
 
-/** The first records of a new daemon reach the other nodes within this time. */
+/**
+ * How long a daemon counts as starting in any case. The first records of a new daemon reach the
+ * other nodes within this time.
+ */
 const announceMs = 5000
-/** The start timeout of the systemd unit. */
+/**
+ * Time after which a starting daemon counts as stuck. It is the start timeout of the systemd unit.
+ */
 const maxStartMs = 5 * 60_000
 
 /**
- * Returns the transition that a node's daemon is in, by its own word. It gossips from early in its
- * start, but opens its control port last. Its SWIM incarnation begins at its wall clock.
+ * Returns whether a node's daemon is starting, stuck or stopping, from what it gossips. It gossips
+ * from early in its start, but opens its control port last. Its SWIM incarnation begins at its wall
+ * clock, and so tells its age.
  */
 export function transitionOf(
   observed: Observed,

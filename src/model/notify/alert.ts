@@ -33,14 +33,14 @@ export interface AlertText {
   /** The name of the node, service, volume or certificate. */
   readonly Subject: string
   readonly Severity: 'error' | 'warning'
-  /** Such as `Node n2 is down`. */
+  /** The alert's headline, such as `Node n2 is down`. */
   readonly Title: string
-  /** May be empty. */
+  /** What there is to say beyond the title. May be empty. */
   readonly Detail: string
   readonly Remedy: string
 }
 
-/** One change of an alert. */
+/** The event in which an alert fired or was resolved. */
 export interface AlertChange {
   readonly ID: string
   readonly Seq: number
@@ -49,7 +49,7 @@ export interface AlertChange {
 
 /** A problem that is or was reported. */
 export interface Alert extends AlertText {
-  /** The kind and the id of the subject. */
+  /** Identifies the alert, by its kind and the id of its subject. */
   readonly Key: string
   /** Distinguishes problems that follow each other without a pause, such as two rollbacks. */
   readonly Occurrence?: string
@@ -65,30 +65,39 @@ export interface DeliveryFailure {
   readonly SinceMs: number
   /** The time of the last attempt. */
   readonly AtMs: number
-  /** It has no part of the URL or of the response's body. */
+  /** Why the last attempt failed. The text has no part of the URL or of the response's body. */
   readonly Error: string
-  /** The newest event at the last attempt, and the attempts since that one happened. */
+  /**
+   * The sequence number of the newest event at the last attempt, and the number of attempts since
+   * that event.
+   */
   readonly Seq: number
   readonly Attempts: number
 }
 
-/** The progress of one receiver. */
+/** How far the events have been delivered to one receiver. */
 export interface ReceiverDelivery {
-  /** The newest event when it was added. It gets nothing of the alerts that were over by then. */
+  /**
+   * The sequence number of the newest event when the receiver was added. It gets nothing of the
+   * alerts that were over by then.
+   */
   readonly AddedSeq: number
-  /** The newest event that it has accepted, or 0. */
+  /** The sequence number of the newest event that the receiver has accepted, or 0. */
   readonly Seq: number
   /** When it last accepted a message. */
   readonly SentAtMs?: number
   readonly Failure?: DeliveryFailure
 }
 
-/** All that must survive a change of the leader. */
+/**
+ * The cluster's alerts and the progress of their delivery: all that must survive a change of the
+ * leader.
+ */
 export interface AlertState {
   /** The number of the newest event. */
   readonly Seq: number
   readonly Alerts: readonly Alert[]
-  /** By the id of the receiver. */
+  /** The progress of delivery, by the id of the receiver. */
   readonly Deliveries: Readonly<Record<string, ReceiverDelivery>>
 }
 
@@ -101,7 +110,7 @@ declare module '../catalog-object.ts' {
   }
 }
 
-/** The state without a receiver. */
+/** The empty alert state of a cluster that has no receiver. */
 export const noAlerts: AlertState = { Seq: 0, Alerts: [], Deliveries: {} }
 
 /** Returns the state of the cluster's alerts. */

@@ -14,9 +14,9 @@ export interface AlertEvent extends AlertChange {
 export interface DeliveryOutcome {
   /** The id of the receiver. */
   readonly receiver: string
-  /** The newest event in the message. Null for a sample. */
+  /** The sequence number of the newest event in the message. Null for a test message. */
   readonly seq: number | null
-  /** Null if the receiver accepted it. */
+  /** Why the delivery failed, or null if the receiver accepted the message. */
   readonly error: string | null
   readonly atMs: number
 }
@@ -28,18 +28,27 @@ const groupIntervalMs = 30_000
 const maxEventsPerMessage = 100
 const initialRetryMs = 10_000
 const maxRetryMs = 600_000
-/** These take about a day. After them, only a new event or a sample starts another attempt. */
+/**
+ * The most attempts to deliver the same events, which take about a day. After them, only a new
+ * event or a test message starts another attempt.
+ */
 export const maxAttempts = 150
 
-/** Whether `waitMs` have passed since a wall-clock time. One in the future is not waited for. */
+/** Whether `waitMs` have passed since a wall-clock time. A time in the future counts as passed. */
 export const hasPassed = (waitMs: number, sinceMs: number, nowMs: number): boolean =>
   nowMs >= sinceMs + waitMs || isInFuture(sinceMs, nowMs)
 
-/** Returns the progress of a receiver. A new one starts with the alerts that are firing. */
+/**
+ * Returns how far the events have been delivered to a receiver. A new receiver starts with the
+ * alerts that are firing.
+ */
 export const deliveryOf = (state: AlertState, receiver: string): ReceiverDelivery =>
   state.Deliveries[receiver] ?? { AddedSeq: state.Seq, Seq: 0 }
 
-/** Gives each of these receivers a delivery, and drops all others. Without any, nothing is kept. */
+/**
+ * Returns the state with a delivery entry for exactly these receivers. Without any receiver, the
+ * alerts are dropped too.
+ */
 export function withReceivers(state: AlertState, receivers: readonly string[]): AlertState {
   if (receivers.length === 0) return noAlerts
   const Deliveries = Object.fromEntries(receivers.map((id) => [id, deliveryOf(state, id)]))
@@ -80,7 +89,10 @@ export function dueEvents(state: AlertState, receiver: string, nowMs: number): A
   return isDue ? pending.slice(0, maxEventsPerMessage) : []
 }
 
-/** Records the result of a message. One whose events another leader has delivered is ignored. */
+/**
+ * Records the result of a message. It is ignored if another leader has already delivered the
+ * message's events.
+ */
 export function withOutcome(state: AlertState, outcome: DeliveryOutcome): AlertState {
   const { receiver, seq, error, atMs } = outcome
   const { Failure: before, ...progress } = deliveryOf(state, receiver)

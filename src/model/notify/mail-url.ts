@@ -4,7 +4,7 @@ import { orNull, type Cause } from '#mesh/base/mesh-error.ts'
 
 /** Where and how a message is submitted. */
 export interface MailTarget {
-  /** An IPv6 address has no brackets. */
+  /** The SMTP server's name or IP address. An IPv6 address has no brackets. */
   readonly host: string
   readonly port: number
   /** The connection begins with TLS (RFC 8314), and not with STARTTLS. */
@@ -43,6 +43,7 @@ export function parseMailUrl(url: UrlParts): MailTarget | Required<Cause> {
     const why = 'it must have a host, no path, and no other parameters than to, from and helo'
     return { why, hint: `${form}; in a password, write / ? # and % as %2F %3F %23 and %25` }
   }
+
   const valueOf = (name: string): string =>
     query.flatMap(([key, value]) => (key === name ? value : [])).join(',')
   const to = valueOf('to')
@@ -58,6 +59,7 @@ export function parseMailUrl(url: UrlParts): MailTarget | Required<Cause> {
       hint: form,
     }
   }
+
   if ((user === '') !== (url.password === '')) {
     return { why: 'it needs both a user and a password, or neither', hint: form }
   }
@@ -65,6 +67,7 @@ export function parseMailUrl(url: UrlParts): MailTarget | Required<Cause> {
   if (!/^(?:[a-z\d.-]{0,253}|\[[\w.:]+\])$/i.test(helo)) {
     return { why: 'its parameter helo is not a host name', hint: 'write it as helo=n1.example.com' }
   }
+
   const isImplicitTls = url.protocol === 'smtps:'
   return {
     host: withoutBrackets(url.hostname),
@@ -77,7 +80,10 @@ export function parseMailUrl(url: UrlParts): MailTarget | Required<Cause> {
   }
 }
 
-/** `URLSearchParams` would turn the `+` of `ops+alerts@example.com` into a space. */
+/**
+ * Splits a query string into its names and decoded values. `URLSearchParams` would turn the `+` of
+ * `ops+alerts@example.com` into a space.
+ */
 const parseQuery = (search: string): (readonly [name: string, value: string])[] =>
   [...search.slice(1).matchAll(/([^&=]+)=?([^&]*)/g)].map(([, name = '', value = '']) => [
     name,

@@ -2,10 +2,13 @@
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { nameClaim, typedBody } from '../catalog-object.ts'
 
-/** The kind of the catalog objects. Each claims its name. */
+/** The catalog kind of notification receivers. Each claims its name. */
 export const receiverKind = 'receiver'
 
-/** `slack` is the JSON of Slack's incoming webhooks, which other chat servers accept too. */
+/**
+ * The formats in which notifications can be sent. `slack` is the JSON of Slack's incoming webhooks,
+ * which other chat servers accept too.
+ */
 export const messageFormats = [
   'json',
   'slack',
@@ -21,20 +24,23 @@ export type MessageFormat = (typeof messageFormats)[number]
 /** The formats that are sent by HTTP. */
 export type WebhookFormat = Exclude<MessageFormat, 'email'>
 
-/** No URL matches it, so one that is given in place of a name is never sent or logged as a name. */
+/**
+ * The form of a receiver's name. No URL matches it, so a URL that is given in place of a name is
+ * never sent or logged as a name.
+ */
 export const receiverNamePattern: RegExp = /^[a-z0-9][\w.-]{0,63}$/i
 
-/** The body of a receiver. */
+/** A destination for notifications, as the catalog stores it. */
 export interface NotifyReceiver {
   /** The id of the catalog object. */
   readonly ID: string
   readonly Name: string
   readonly Format: MessageFormat
-  /** A secret. */
+  /** The URL to which notifications are sent. It is a secret. */
   readonly Url: string
   /** The part of the URL that may be shown, such as `https://*.slack.com`. */
   readonly Address: string
-  /** A secret, only for the format `json`: `whsec_` and the key in base64. */
+  /** The secret key that signs messages of the format `json`: `whsec_` and the key in base64. */
   readonly SigningKey?: string
   /** The roots to trust in place of the public ones. */
   readonly CaPem?: string

@@ -7,17 +7,17 @@ import { receiversOf, type MessageFormat, type NotifyReceiver } from './receiver
 /** The body of `POST /mesh/notifications/receivers`. */
 export interface NewReceiver {
   readonly Url: string
-  /** The default is the format, with a number if that name is taken. */
+  /** The receiver's name. The default is the format, with a number if that name is taken. */
   readonly Name?: string | undefined
-  /** The default follows from the URL. */
+  /** The format of its messages. The default follows from the URL. */
   readonly Format?: MessageFormat | undefined
   readonly CaPem?: string | undefined
 }
 
-/** Its response, which is the only one that has the key. */
+/** The response of `POST /mesh/notifications/receivers`. No other response has the signing key. */
 export interface AddedReceiver extends Pick<NotifyReceiver, 'Name' | 'Format' | 'Address'> {
   readonly SigningKey: string | undefined
-  /** Only its CA has changed. */
+  /** The receiver existed already, and only its CA has changed. */
   readonly HasExisted?: true
   readonly Warnings: readonly string[]
 }
@@ -25,6 +25,8 @@ export interface AddedReceiver extends Pick<NotifyReceiver, 'Name' | 'Format' | 
 /** A receiver as every role may see it. */
 export interface ReceiverReport extends Pick<NotifyReceiver, 'ID' | 'Name' | 'Format' | 'Address'> {
   /**
+   * How delivery to the receiver is going.
+   *
    * - `untested`: nothing was sent to it yet.
    * - `failing`: its last message failed. `given up`: it is not retried until the next event.
    * - `inactive`: it was restored from another cluster's snapshot, and gets nothing.
@@ -46,7 +48,7 @@ export interface AlertReport extends AlertText {
 /** The response of `GET /mesh/notifications`. */
 export interface NotifyReport {
   readonly Receivers: readonly ReceiverReport[]
-  /** Newest first. */
+  /** The alerts that are firing, newest first. */
   readonly Alerts: readonly AlertReport[]
 }
 
