@@ -5,7 +5,7 @@ import { tryParseJson } from '#mesh/base/json.ts'
 export interface TraefikCertificate {
   /** The main domain, for messages. */
   readonly name: string
-  /** PEM in Base64. */
+  /** The certificate chain and its key, each as PEM in Base64. */
   readonly certificate: string
   readonly key: string
 }

@@ -1,6 +1,9 @@
 import { closest, distance } from 'fastest-levenshtein'
 
-/** Bounds the cost for hostile input: a comparison takes time in proportion to both lengths. */
+/**
+ * The most characters of a text that are compared. It bounds the cost for hostile input, because a
+ * comparison takes time in proportion to both lengths.
+ */
 const maxComparedLength = 200
 
 const truncate = (text: string): string => text.slice(0, maxComparedLength)

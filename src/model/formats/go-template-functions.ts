@@ -4,7 +4,10 @@
 export interface TemplateFunction {
   /** The number of arguments; absent if the function is variadic. */
   readonly arity?: number
-  /** Returns null if an argument has the wrong type. An error that it throws ends the rendering. */
+  /**
+   * Computes the function's result. Returns null if an argument has the wrong type. An error that
+   * it throws ends the rendering.
+   */
   readonly call: (...args: unknown[]) => unknown
 }
 
@@ -30,7 +33,9 @@ export const isRecord = (value: unknown): value is Readonly<Record<string, unkno
 export const isGoTrue = (value: unknown): boolean =>
   isRecord(value) ? Object.keys(value).length > 0 : Boolean(value)
 
-/** Go compares only values of the same basic type. */
+/**
+ * Whether `eq` and `ne` accept these two values. Go compares only values of the same basic type.
+ */
 const isComparable = (left: unknown, right: unknown): boolean =>
   left === null || right === null || (typeof left === typeof right && !isRecord(left))
 
@@ -43,7 +48,9 @@ const ordering = (holds: (sign: number) => boolean): TemplateFunction => ({
   },
 })
 
-/** `fmt.Sprint` puts a space between two operands if neither is a string. */
+/**
+ * Joins values as Go's `fmt.Sprint` does, with a space between two operands if neither is a string.
+ */
 const print = (...args: unknown[]): string =>
   args
     .map((value, at) => {
@@ -61,7 +68,10 @@ const hexOf = (text: string): string =>
 
 const htmlNames: Readonly<Record<string, string>> = { '&': 'amp', '<': 'lt', '>': 'gt' }
 
-/** All but `and` and `or`, which evaluate their arguments lazily, and `call`. */
+/**
+ * The predefined functions of Go's templates, by name. It lacks `and` and `or`, which evaluate
+ * their arguments lazily, and `call`.
+ */
 export const predefinedFunctions: Readonly<Record<string, TemplateFunction>> = {
   not: { arity: 1, call: (value) => !isGoTrue(value) },
   eq: {
@@ -96,7 +106,10 @@ export const predefinedFunctions: Readonly<Record<string, TemplateFunction>> = {
   ),
 }
 
-/** A missing key gives the empty string, the zero value of a map of labels. */
+/**
+ * Go's `index` for one key: returns an element of a list or a map. A missing key gives the empty
+ * string, the zero value of a map of labels.
+ */
 function index(value: unknown, key: unknown): unknown {
   if (Array.isArray(value)) return typeof key === 'number' ? (value[key] ?? null) : null
   if (!isRecord(value) || typeof key !== 'string') return null

@@ -27,7 +27,10 @@ export type TemplateExpression =
 /** Text, or one action. A control structure holds the nodes up to its `end`. */
 export type TemplateNode = string | TemplateAction
 
-/** An action. `else if` is an `if` inside `otherwise`, and a pipeline is nested calls. */
+/**
+ * One `{{…}}` action of a parsed template. `else if` is an `if` inside `otherwise`, and a pipeline
+ * is nested calls.
+ */
 export interface TemplateAction {
   readonly kind: 'print' | 'if' | 'with' | 'range' | 'template' | 'break' | 'continue'
   /** The action with its braces, for error messages. */
@@ -35,7 +38,9 @@ export interface TemplateAction {
   readonly value: TemplateExpression
   /** The variables that receive the value, or the name of the template to call. */
   readonly names: readonly string[]
-  /** `=` instead of `:=`. */
+  /**
+   * Whether the action assigns to existing variables with `=`, instead of declaring them with `:=`.
+   */
   readonly isAssignment: boolean
   readonly body: TemplateNode[]
   readonly otherwise: TemplateNode[]
@@ -53,7 +58,10 @@ export type CanCall = (name: string, argumentCount: number) => boolean
 /** The limit of nested structures, parentheses and pipeline stages, which protects the stack. */
 export const maxTemplateDepth = 100
 
-/** Bounds the time for parsing. A template with more actions could hardly be rendered. */
+/**
+ * The most actions in one template, which bounds the time for parsing. A template with more could
+ * hardly be rendered.
+ */
 const maxActions = 20_000
 
 const tokenPattern = /\s*("(?:[^"\\\n]|\\.)*"|`[^`]*`|:=|[=|(),]|[^\s"`=|(),:]+)/gy
@@ -61,7 +69,10 @@ const fieldPattern = /^(?:\.[^.]+)+$/
 const nil: TemplateExpression = { kind: 'literal', value: null }
 
 /**
- * @param isLenient - Ends an action at the first `}}`, and reads one that Go rejects as a field.
+ * Parses the text of a Go template into its tree.
+ *
+ * @param isLenient - Ends an action at the first `}}`, and reads an action that Go rejects as a
+ *   field.
  * @throws TemplateError if the template is malformed.
  */
 export function parseTemplateTree(text: string, canCall: CanCall, isLenient = false): TemplateTree {
@@ -83,7 +94,10 @@ export function parseTemplateTree(text: string, canCall: CanCall, isLenient = fa
   }
 }
 
-/** Returns the offset after the closing braces. Those in a string or a comment do not count. */
+/**
+ * Returns the offset after the closing braces of an action. Braces in a string or a comment do not
+ * count.
+ */
 function endOfAction(text: string, from: number, isLenient: boolean): number {
   const comment = /-?\s*\/\*[^]*?\*\//y
   const pattern = /\}\}|"(?:[^"\\\n]|\\.)*"|`[^`]*`|(["`])/g
@@ -216,7 +230,10 @@ const newAction = (
 class ActionParser {
   readonly source: string
   readonly #canCall: CanCall
-  /** Each with the white space before it, which separates `(a).B` from `(a) .B`. */
+  /**
+   * The action's tokens, each with the white space before it, which separates `(a).B` from
+   * `(a) .B`.
+   */
   readonly #tokens: readonly string[]
   #at = 0
 
@@ -274,7 +291,11 @@ class ActionParser {
     return this.#tokens[this.#at + offset]?.trimStart() ?? ''
   }
 
-  /** @param piped - The result of the previous stage, which becomes the last argument. */
+  /**
+   * Parses one stage of a pipeline: a call or a single operand.
+   *
+   * @param piped - The result of the previous stage, which becomes the last argument.
+   */
   #command(depth: number, piped: readonly TemplateExpression[]): TemplateExpression {
     if (depth > maxTemplateDepth) throw new TemplateError(this.source, 'is nested too deeply')
     const name = this.#peek()
@@ -338,7 +359,7 @@ function parseLiteral(token: string): unknown {
   return tryParseJson(json)
 }
 
-/** What Go allows in a string and JSON does not. */
+/** The JSON form of the escapes and characters that Go allows in a string and JSON does not. */
 const jsonEscapes = new Map([
   ['\\a', '\\u0007'],
   ['\\v', '\\u000b'],

@@ -38,6 +38,8 @@ export interface GoTemplate {
   /** The field paths outside of control structures, in order and without the leading dot: `A.B`. */
   readonly fields: readonly string[]
   /**
+   * Evaluates the template, and returns its output.
+   *
    * @param print - Formats the value of an action. Null rejects the value.
    * @param budget - Shared by templates that are rendered without a pause. Rendering lowers it.
    * @throws TemplateError if a function rejects its arguments or the template takes too many steps,
@@ -55,7 +57,7 @@ export interface TemplateBudget {
   remaining: number
 }
 
-/** The default lasts for about 80,000 steps. */
+/** Creates a budget for rendering templates. The default lasts for about 80,000 steps. */
 export const templateBudget = (remaining: number = 8 * 1024 * 1024): TemplateBudget => ({
   remaining,
 })
@@ -79,6 +81,7 @@ export function parseGoTemplate(
     if (name === 'and' || name === 'or') return count > 0
     return Object.hasOwn(all, name) && (all[name]?.arity ?? count) === count
   }
+
   let tree: TemplateTree
   try {
     tree = parseTemplateTree(text, canCall)
@@ -86,6 +89,7 @@ export function parseGoTemplate(
     if (syntax === 'strict') throw error
     tree = parseTemplateTree(text, canCall, true)
   }
+
   return {
     fields: tree.nodes.flatMap((node) => (typeof node === 'string' ? [] : fieldsOf(node.value))),
     render: (resolve, print = formatGoValue, budget = templateBudget()) =>
@@ -103,7 +107,7 @@ function fieldsOf(value: TemplateExpression): string[] {
 const root = Symbol('root')
 
 const stepCost = 100
-/** These take a step for each character. */
+/** The escaping functions, which cost a step of the budget for each character. */
 const escapers: readonly string[] = ['html', 'js', 'urlquery']
 
 interface Scope {

@@ -45,7 +45,10 @@ export function imageName(reference: string): string {
   return repositoryOf(reference) + suffix
 }
 
-/** Equal for all references to one digest or image id, and for all spellings of one tag. */
+/**
+ * Hashes an image reference. The hash is equal for all references to one digest or image id, and
+ * for all spellings of one tag.
+ */
 export const imageKey = (reference: string): number =>
   hash32(/(?:^|@)(?:sha256:)?([0-9a-f]{64})$/.exec(reference)?.[1] ?? imageName(reference))
 
@@ -59,7 +62,10 @@ export interface PushedImageRef {
   readonly id: string
 }
 
-/** The object that a reference names, if it was pushed. A digest takes precedence over a tag. */
+/**
+ * Returns the kind and id of the catalog object that an image reference names if the image was
+ * pushed. A digest takes precedence over a tag.
+ */
 export function imageRefOf(reference: string): PushedImageRef {
   const [name = '', digest] = reference.split('@')
   return digest === undefined

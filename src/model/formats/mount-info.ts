@@ -1,6 +1,6 @@
 // The format of `/proc/PID/mountinfo` (proc_pid_mountinfo(5)).
 
-/** One line. */
+/** One mount: a line of `/proc/PID/mountinfo`. */
 export interface MountEntry {
   /** The mount point, as that process sees it. */
   readonly point: string

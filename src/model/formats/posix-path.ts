@@ -13,12 +13,12 @@ export function cleanPath(path: string): string {
 
 /** What relative paths and `~` refer to. */
 export interface PathBase {
-  /** An absolute path. */
+  /** The absolute path of the directory at which relative paths start. */
   readonly directory: string
   readonly home: string
 }
 
-/** Makes a path absolute. One that already is stays as written, as in Docker's tools. */
+/** Makes a path absolute. An absolute path stays as written, as in Docker's tools. */
 export function resolvePath(path: string, { directory, home }: PathBase): string {
   if (path.startsWith('/')) return path
   const isInHome = path === '~' || path.startsWith('~/')

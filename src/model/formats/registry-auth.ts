@@ -7,15 +7,24 @@ import { orNull } from '#mesh/base/mesh-error.ts'
 export const dockerHub = 'docker.io'
 const dockerHubAliases = /^(?:(?:index|registry-1)\.docker\.io|(?:registry\.)?hub\.docker\.com)$/
 
-/** What credentials say about themselves. */
+/**
+ * What can be told from registry credentials without using them: their registry, and whether they
+ * are empty.
+ */
 export interface RegistryLogin {
-  /** They hold no user, password or token. Docker's clients send such to clear the stored ones. */
+  /**
+   * Whether the credentials hold no user, password or token. Docker's clients send empty
+   * credentials to clear what is stored.
+   */
   readonly isEmpty: boolean
   /** The registry that they name, in the form of `registryOfImage`. Null if they name none. */
   readonly registry: string | null
 }
 
-/** Parses base64 or base64url of a JSON object. Returns null if it is malformed. */
+/**
+ * Parses the value of an `X-Registry-Auth` header: base64 or base64url of a JSON object. Returns
+ * null if it is malformed.
+ */
 export function parseRegistryAuth(auth: string): RegistryLogin | null {
   const fields = parseJsonObject(decodeBase64(auth))
   if (fields === null) return null

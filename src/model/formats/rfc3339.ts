@@ -5,7 +5,10 @@ import { orNull } from '#mesh/base/mesh-error.ts'
 const maxEpochMs = 253_402_300_799_999
 const maxEpochNs = BigInt(maxEpochMs) * 1_000_000n
 
-/** Temporal also accepts ISO 8601 forms that RFC 3339 does not, so the shape is checked first. */
+/**
+ * Matches the shape of an RFC 3339 time. Temporal also accepts ISO 8601 forms that RFC 3339 does
+ * not, so the shape is checked first.
+ */
 const rfc3339Pattern = /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d{1,9})?(?:Z|[+-]\d\d:\d\d)$/i
 
 /** Formats a time in UTC with three decimals: `2026-11-24T22:26:42.007Z`. */

@@ -11,7 +11,7 @@ export interface ShellWords {
 const tokenPattern = /#[^\n]*|(?:[^\s"'\\]|\\.|"(?:[^"\\]|\\.)*"|'[^']*')+|(\S)/gs
 const quotingPattern = /"((?:[^"\\]|\\.)*)"|'([^']*)'|\\(.)/gs
 
-/** Returns null if a quote or an escape is unfinished. */
+/** Splits a command string into words. Returns null if a quote or an escape is unfinished. */
 export function splitShellWords(text: string): ShellWords | null {
   const tokens = [...text.matchAll(tokenPattern)]
   if (tokens.some(([, stray]) => stray !== undefined)) return null
@@ -25,6 +25,9 @@ export function splitShellWords(text: string): ShellWords | null {
   }
 }
 
-/** Unlike in a shell, a backslash between double quotes escapes any character. */
+/**
+ * Returns the content of one quoted or escaped part of a word. Unlike in a shell, a backslash
+ * between double quotes escapes any character.
+ */
 const unquote = (_all: string, double?: string, single?: string, escaped?: string): string =>
   double?.replace(/\\(.)/gs, '$1') ?? single ?? escaped ?? ''

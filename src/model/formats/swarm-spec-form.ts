@@ -2,14 +2,16 @@
 // some fields and leave out empty ones (moby's api/types/swarm and daemon/cluster/convert).
 import { isJsonObject } from '#mesh/base/json.ts'
 
-/** Returns the value that Swarm shows for a submitted one. Undefined leaves the field out. */
+/**
+ * Converts a submitted value to the value that Swarm shows for it. Undefined leaves the field out.
+ */
 type Form = (value: unknown) => unknown
 
 /** Go's `omitempty`, which is the form of every field that a `struct` does not list. */
 const omitEmpty: Form = (value) =>
   !value || (typeof value === 'object' && Object.keys(value).length === 0) ? undefined : value
 
-/** A pointer, whose zero value differs from an absent one. */
+/** The form of a Go pointer field: it keeps a zero value, and leaves out only an absent value. */
 const pointer: Form = (value) => value ?? undefined
 
 const orElse =

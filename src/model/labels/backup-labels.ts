@@ -19,7 +19,10 @@ const keepRules = ['last', 'hourly', 'daily', 'weekly', 'monthly', 'yearly'] as 
 /** How many backups each rule keeps, as with restic's `--keep-last`, `--keep-daily` and so on. */
 export type KeepPolicy = { readonly [Rule in (typeof keepRules)[number]]?: number }
 
-/** What the labels select. A null field has no label. */
+/**
+ * The settings that the `mesh.backup` labels of a service select. A field is null if its label is
+ * absent.
+ */
 export interface BackupSettings {
   readonly isOff: boolean
   readonly pattern: string | null
@@ -34,7 +37,7 @@ export interface BackupSettings {
   readonly checksSize: boolean
 }
 
-/** The label with the schedule, and the prefix of the others. */
+/** The label with a service's backup schedule. It is also the prefix of the other backup labels. */
 export const backupLabel = 'mesh.backup'
 
 const defaultKeep: KeepPolicy = { last: 3, daily: 7, weekly: 4, monthly: 6 }
@@ -106,14 +109,20 @@ const rows = {
   },
 } satisfies LabelRows
 
-/** The rows of these labels. They need no parent, because a target has a schedule too. */
+/**
+ * The definitions of the `mesh.backup` labels. They need no parent, because a target has a schedule
+ * too.
+ */
 export const backupLabels: LabelRows = rows
 const read = readerOf(rows)
 
 /** Whether a label is one of `backupLabels`. */
 export const isBackupLabel = (label: string): boolean => Object.hasOwn(backupLabels, label)
 
-/** Reads the labels. A malformed one, which the API rejects, counts as absent. */
+/**
+ * Reads the `mesh.backup` labels of a service. A malformed label, which the API rejects, counts as
+ * absent.
+ */
 export function backupSettingsOf(labels: LabelValues): BackupSettings {
   const pattern = read(labels, backupLabel)
   return {

@@ -9,14 +9,14 @@ import { oneOf, readerOf, trueOrFalse, type LabelRows, type LabelValues } from '
 export interface DeviceMapping {
   readonly PathOnHost: string
   readonly PathInContainer: string
-  /** Some of `r`, `w` and `m`. */
+  /** The container's access to the device: some of `r` (read), `w` (write) and `m` (mknod). */
   readonly CgroupPermissions: string
 }
 
 /** A request to a device driver, as in the engine's `HostConfig.DeviceRequests`. */
 export interface DeviceRequest {
   readonly Driver?: string
-  /** -1 means all. */
+  /** The number of devices. -1 means all. */
   readonly Count?: number
   readonly DeviceIDs?: readonly string[]
   /** Alternatives, each a list of capabilities that are all required. */
@@ -32,7 +32,7 @@ export interface HostPortBinding extends HostModePort {
 /** What the `mesh.container.*` labels select. An absent field keeps the engine's default. */
 export interface ContainerOptions {
   readonly shmSizeBytes?: number
-  /** As `docker run --security-opt` takes them. */
+  /** Security options, as `docker run --security-opt` takes them. */
   readonly securityOptions?: readonly string[]
   readonly bindings?: readonly HostPortBinding[]
   readonly devices?: readonly DeviceMapping[]
@@ -46,7 +46,7 @@ export interface ContainerOptions {
   readonly keepsEngineSocket?: boolean
 }
 
-/** The start of these labels. */
+/** The prefix of the labels for the container options that a service spec lacks. */
 export const containerLabelPrefix = 'mesh.container.'
 
 const privilegedLabels = ['devices', 'gpus', 'pid', 'privileged'].map(
@@ -62,10 +62,13 @@ export const allowPrivilegedLabel = 'mesh.allow-privileged'
 
 const section = 'Containers'
 
-/** The one of these labels that a stand-alone container takes too. */
+/**
+ * The label that says whether a mounted Docker socket leads to meshd or to the engine. It is the
+ * only `mesh.container.*` label that a stand-alone container takes too.
+ */
 export const socketLabel = 'mesh.container.docker-socket'
 
-/** The label of Compose's `pid`. */
+/** The label that lets a container share its node's PID namespace, as Compose's `pid`. */
 export const pidLabel = 'mesh.container.pid'
 
 const rows = {
@@ -127,11 +130,14 @@ const rows = {
   },
 } satisfies LabelRows
 
-/** The rows of these labels. */
+/** The definitions of the `mesh.container.*` labels. */
 export const containerLabelRows: LabelRows = rows
 const read = readerOf(rows)
 
-/** Reads the labels. A malformed one, which the API rejects, counts as absent. */
+/**
+ * Reads the `mesh.container.*` labels of a service. A malformed label, which the API rejects,
+ * counts as absent.
+ */
 export function containerOptionsOf(labels: LabelValues): ContainerOptions {
   const socket = read(labels, socketLabel)
   const options = {
@@ -179,7 +185,7 @@ function parseBinding(text: string): HostPortBinding | null {
   return { address: canonicalIp(address) ?? address, protocol, ...ports }
 }
 
-/** `HOST[:CONTAINER][:PERMISSIONS]`, as `docker run --device` takes it. */
+/** Parses `HOST[:CONTAINER][:PERMISSIONS]`, as `docker run --device` takes it. */
 function parseDevice(text: string): DeviceMapping | null {
   const match = /^(\/[^:]+)(?::(\/[^:]+))?(?::([rwm]{1,3}))?$/.exec(text)
   if (match === null) return null

@@ -9,9 +9,12 @@ import { describeValues, isZeroDuration, parseDuration, type LabelRow } from './
  */
 export interface IngressOptions {
   readonly protocol: 'tcp' | 'http'
-  /** The default is `p2c`, power of two choices. */
+  /** The load balancing algorithm. The default is `p2c`, power of two choices. */
   readonly balance: 'p2c' | 'least' | 'round-robin' | 'source-hash'
-  /** From `mesh.prefer`, which applies to the whole service. */
+  /**
+   * Whether tasks on the ingress's own node are preferred. It comes from `mesh.prefer`, which
+   * applies to the whole service.
+   */
   readonly prefer: 'any' | 'local'
   readonly proxyProtocol: 'none' | 'v1' | 'v2'
   /** `client-address=hide`: tasks are dialled from their gateway's address, not the client's. */
@@ -23,39 +26,54 @@ export interface IngressOptions {
    * their connections must begin with a PROXY header.
    */
   readonly trust: readonly string[]
-  /** Replaces `trust` for PROXY headers, on the edge. No label sets it. */
+  /**
+   * The proxies that may send a PROXY header to the edge, in place of `trust`. No label sets it.
+   */
   readonly proxyProtocolTrust?: readonly string[]
-  /** From a servers transport of the edge. No label sets it. */
+  /**
+   * The restrictions on HTTP connections to tasks, from a servers transport of the edge. No label
+   * sets it.
+   */
   readonly connections?: UpstreamConnections
   /** The timeout for connecting to a task. */
   readonly connectTimeoutMs: number
-  /** Replaces `connectTimeoutMs` while another task can still be tried. No label sets it. */
+  /**
+   * The shorter connect timeout that applies while another task can still be tried. No label sets
+   * it.
+   */
   readonly failoverTimeoutMs?: number
   /**
-   * The time without traffic in either direction. 0: no limit. Null: none for TCP, 1 min for UDP.
+   * The time without traffic in either direction after which a connection is closed. 0: no limit.
+   * Null: none for TCP, 1 min for UDP.
    */
   readonly idleTimeoutMs: number | null
   /** How long the peer of an idle connection may be without network. Default: `defaultOutageTimeoutMs`. */
   readonly outageTimeoutMs?: number
   /** The limit of concurrent connections on one node, or null for no limit. */
   readonly maxConnections: number | null
-  /** The same limit for one IPv4 address or one IPv6 /64. */
+  /**
+   * The limit of concurrent connections from one IPv4 address or one IPv6 /64 on one node, or null
+   * for no limit.
+   */
   readonly maxConnectionsPerSource: number | null
   /** The limit of concurrent requests to the upstream on one node. Absent: no fixed limit. */
   readonly maxRequests?: number
   /** The limit of concurrent requests of one source at the port, over all its connections. */
   readonly maxRequestsPerSource?: number
-  /** `max-header-memory`: replaces the node's default for the requests of this port. */
+  /**
+   * `max-header-memory`: the memory of all request heads on the node at which this port refuses
+   * large heads. It replaces the node's default.
+   */
   readonly maxHeadMemoryBytes?: number
   /** `header-timeout`: the time within which the complete request head must arrive. */
   readonly headTimeoutMs: number
-  /** `max-header-size`. */
+  /** `max-header-size`: the largest head of a request or a response. */
   readonly maxHeadBytes: number
   /** How long a client may stall while it sends a request body or reads a response. */
   readonly bodyTimeoutMs: number
-  /** From the head of a request to the end of its body. Absent or 0: no limit. */
+  /** The longest time from the head of a request to the end of its body. Absent or 0: no limit. */
   readonly uploadTimeoutMs?: number
-  /** From the end of a request to the response head, or null for no limit. */
+  /** The longest time from the end of a request to the response head, or null for no limit. */
   readonly responseTimeoutMs: number | null
   /** How long a client connection may be idle between requests. */
   readonly keepAliveTimeoutMs: number
@@ -65,7 +83,10 @@ export interface IngressOptions {
   readonly accessLogEvery: number | null
 }
 
-/** Twice what Traefik allows. Swarm's published ports never probe a client. */
+/**
+ * How long the peer of an idle connection may be without network by default. It is twice what
+ * Traefik allows. Swarm's published ports never probe a client.
+ */
 export const defaultOutageTimeoutMs = 300_000
 
 /** The options of a port that has no labels. An HTTP port has those of `httpPortOptions`, unless its cluster is from 0.6. */
@@ -98,7 +119,10 @@ const needsHttp = { parent: 'mesh.ingress.PORT.protocol=http' }
 interface LimitRow extends OptionRow {
   /** Its default on the edge and on HTTP ports, as an operator would write it. */
   readonly defaultValue: string
-  /** Its default on HTTP ports in 0.6, if that was another one. `defaultIngressOptions` has those. */
+  /**
+   * Its default on HTTP ports in 0.6, if that was different. `defaultIngressOptions` has the former
+   * defaults.
+   */
   readonly formerDefault?: string
   /** The exceptions to the default. */
   readonly note?: string
@@ -259,7 +283,7 @@ export const ingressOptions: ReadonlyMap<string, LabelRow<Partial<IngressOptions
   }).map(([name, row]) => [name, { ...row, section: 'Published ports' }]),
 )
 
-/** Also accepts `none`, for an option that is off by default. */
+/** Extends a parser to accept `none`, for an option that is off by default. */
 function orNone(parser: OptionParser): OptionParser {
   return {
     ...parser,
@@ -301,7 +325,10 @@ function countOption(toOptions: (count: number) => Partial<IngressOptions>): Opt
   })
 }
 
-/** A timeout that bounds what a connection can cost the ingress, and so cannot be switched off. */
+/**
+ * Builds the parser of a timeout that cannot be switched off, because it bounds what a connection
+ * can cost the ingress.
+ */
 function timeoutOption(
   toOptions: (ms: number) => Partial<IngressOptions>,
   condition: Pick<OptionRow, 'parent'> = needsHttp,
@@ -316,7 +343,7 @@ function timeoutOption(
   }
 }
 
-/** A timeout that `none` switches off. Its value is then 0. */
+/** Builds the parser of a timeout that `none` switches off. Its value is then 0. */
 function optionalTimeoutOption(
   toOptions: (ms: number) => Partial<IngressOptions>,
   condition: Pick<OptionRow, 'parent'> = needsHttp,

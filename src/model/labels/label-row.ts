@@ -19,7 +19,7 @@ export type LabelSection =
 export interface ValueParser<Value> {
   /** All valid values, or a description that completes the error message "must be …". */
   readonly values: string | readonly string[]
-  /** Returns null for a malformed value. It never throws. */
+  /** Parses a label's value, or returns null if it is malformed. It never throws. */
   readonly parse: (text: string) => Value | null
   /** Returns a more exact error message for a malformed value than `values` gives, or null. */
   readonly explain?: (text: string) => string | null
@@ -27,7 +27,10 @@ export interface ValueParser<Value> {
   readonly formerNone?: 'off' | 'never' | '0'
 }
 
-/** One label. Its validation, its readers and the reference of labels all use this row. */
+/**
+ * The definition of one label. Its validation, its readers and the reference of labels all use this
+ * row.
+ */
 export interface LabelRow<Value = unknown> extends ValueParser<Value> {
   readonly section: LabelSection
   readonly description: string
@@ -37,7 +40,7 @@ export interface LabelRow<Value = unknown> extends ValueParser<Value> {
   readonly formerName?: string
 }
 
-/** Rows by label. `Values` has the type of each label's value. */
+/** The definitions of a group of labels, by name. `Values` has the type of each label's value. */
 export type LabelRows<Values = Record<string, unknown>> = {
   readonly [Label in keyof Values]: LabelRow<Values[Label]>
 }
@@ -48,7 +51,7 @@ export type LabelReader<Values> = <Label extends keyof Values & string>(
   label: Label,
 ) => Values[Label] | null
 
-/** Returns the reader of these rows. */
+/** Returns a function that reads and parses any label of these rows from a service's labels. */
 export const readerOf =
   <Values>(rows: LabelRows<Values>): LabelReader<Values> =>
   (labels, label) => {
@@ -87,7 +90,10 @@ export function parseList(
   return items.length <= maxItems && items.every((item) => pattern.test(item)) ? items : null
 }
 
-/** A hundred years. A deadline that far away still fits a `Date`, and the engine's nanoseconds. */
+/**
+ * The longest duration that a label can give: a hundred years. A deadline that far away still fits
+ * a `Date`, and the engine's nanoseconds.
+ */
 const maxDurationMs = 36_500 * 86_400_000
 
 /**

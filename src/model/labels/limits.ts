@@ -8,15 +8,16 @@ import {
 import { closestMatch } from '../formats/did-you-mean.ts'
 import { explainMalformed, type LabelValues } from './label-row.ts'
 
-/** Values such as `10m`, by the names of `limitRows`. */
+/** The edge's timeouts and limits: values such as `10m`, by the names of `limitRows`. */
 export type EdgeLimits = Readonly<Record<string, string>>
 
 /** In a change of the edge's settings through the API, this value removes a limit. */
 export const defaultLimit = 'default'
 
 /**
- * None is stricter than Traefik's, except that Traefik lets a download pause for ever. The limits without
- * a former default have theirs in `defaultIngressOptions` already.
+ * The default options of the edge and of HTTP ports. No limit is stricter than Traefik's, except
+ * that Traefik lets a download pause for ever. The limits without a former default have theirs in
+ * `defaultIngressOptions` already.
  */
 const defaultOptions = [...limitRows.values()].reduce<IngressOptions>(
   (options, row) => ({ ...options, ...(row.formerDefault && row.parse(row.defaultValue)) }),
@@ -54,7 +55,10 @@ export function httpPortOptions(labels: LabelValues, port: number): IngressOptio
   return limitedOptions(Object.fromEntries(given))
 }
 
-/** Applies a change. A connect timeout that the operator has chosen holds for every dial. */
+/**
+ * Merges a change into a port's options. A connect timeout that the operator has chosen holds for
+ * every dial, so it removes the failover timeout.
+ */
 export function changeOptions(
   options: IngressOptions,
   change: Partial<IngressOptions>,

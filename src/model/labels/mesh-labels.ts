@@ -31,17 +31,23 @@ import { trafficLabels, trafficSettingsOf, type TrafficSettings } from './traffi
 export interface MeshLabels {
   /** Options by published port. A port without labels has no entry and uses the defaults. */
   readonly ingress: ReadonlyMap<number, IngressOptions>
-  /** `mesh.drain`, or null for the default. */
+  /**
+   * `mesh.drain`: how long open connections may continue before a task is stopped, or null for the
+   * default.
+   */
   readonly drainMs: number | null
   /**
    * `mesh.update.deadline`, the time that a new task has to start running, or null for the default.
    */
   readonly updateDeadlineMs: number | null
-  /** `mesh.reschedule`: `Infinity` for `none`, or null for the cluster's default. */
+  /**
+   * `mesh.reschedule`: how long a node must be silent before its tasks are replaced. It is
+   * `Infinity` for `none`, and null for the cluster's default.
+   */
   readonly rescheduleMs: number | null
   readonly container: ContainerOptions
   readonly schedule: Schedule | null
-  /** `mesh.job.timeout`, or null for no limit. */
+  /** `mesh.job.timeout`: how long a run of the job may take, or null for no limit. */
   readonly jobTimeoutMs: number | null
   /** `mesh.stopped`: the service keeps its spec and its ports, and has no tasks. */
   readonly isStopped: boolean
@@ -52,13 +58,13 @@ export interface MeshLabels {
   /** The NAME of `mesh.prefer=node.labels.NAME`: a node prefers the tasks of its own site. */
   readonly siteLabel: string | null
   readonly traffic: TrafficSettings
-  /** The API rejects a spec that has any. */
+  /** The invalid labels. The API rejects a spec that has any. */
   readonly problems: readonly LabelProblem[]
 }
 
 /** An invalid label. */
 export interface LabelProblem {
-  /** `no-effect`: the `parent` of its row is missing. */
+  /** What is wrong with the label. `no-effect`: the `parent` of its row is missing. */
   readonly kind: 'no-effect' | 'unknown' | 'malformed'
   readonly label: string
   /**
@@ -68,8 +74,8 @@ export interface LabelProblem {
 }
 
 /**
- * All labels by name, in which `PORT` stands for a published port. The earlier one is suggested if a
- * misspelling is equally close to two.
+ * The definitions of all `mesh.*` labels by name, in which `PORT` stands for a published port. If a
+ * misspelling is equally close to two labels, the earlier label is suggested.
  */
 export const labelTable: ReadonlyMap<string, LabelRow> = new Map<string, LabelRow>([
   ...Object.entries({
@@ -85,7 +91,8 @@ export const labelTable: ReadonlyMap<string, LabelRow> = new Map<string, LabelRo
 const publishLabel = `${containerLabelPrefix}publish`
 const ingressPattern = /^mesh\.ingress\.([1-9]\d{0,4})\.([a-z-]+)$/
 /**
- * A number that could be a port. A longer one is not, and would be copied into every suggestion.
+ * Matches a number in a label that could be a port. A longer number is no port, and would be copied
+ * into every suggestion.
  */
 const portDigits = /(?<!\d)\d{1,5}(?!\d)/
 
@@ -221,29 +228,34 @@ export function findIneffectiveLabel(
   for (const label of Object.keys(labels)) {
     const [, digits, option = ''] = ingressPattern.exec(label) ?? []
     if (digits === undefined) continue
+
     const matching = ports.filter((port) => port.PublishedPort === Number(digits))
     if (matching.length === 0) {
       const published = ports.flatMap((port) => port.PublishedPort || [])
       const known = published.length === 0 ? 'no port' : `port ${published.join(', ')}`
       return `mesh.ingress.${digits}.… has no effect: the service publishes ${known}`
     }
+
     const proxied = matching.filter((port) => port.PublishMode !== 'host')
     if (proxied.length === 0) {
       const hint =
         option === 'listen' ? `; ${publishLabel} or meshd up --publish-addr sets its address` : ''
       return `${label} has no effect: port ${digits} is published in mode host and bypasses the ingress${hint}`
     }
+
     const protocols = proxied.map((port) => port.Protocol || 'tcp')
     const appliesToUdp = protocols.includes('udp') && udpOptions.includes(option)
     if (!protocols.includes('tcp') && !appliesToUdp) {
       return `${label} has no effect on port ${digits}/${protocols[0]}`
     }
+
     const isLimit = option.startsWith('max-connections') && labels[label] !== 'none'
     const idleTimeout = labels[`mesh.ingress.${digits}.idle-timeout`] ?? ''
     if (appliesToUdp && isLimit && (idleTimeout === 'none' || isZeroDuration(idleTimeout))) {
       return `${label} would block port ${digits}/udp permanently: with idle-timeout=none its flows never end`
     }
   }
+
   return findIneffectiveBinding(labels, ports)
 }
 

@@ -31,7 +31,10 @@ export const scheduleLabel = 'mesh.schedule'
 
 const cronValues = 'a cron expression such as "30 2 * * *"'
 
-/** This prefix and `@every` are the syntax of robfig/cron, which swarm-cronjob and Ofelia use. */
+/**
+ * Matches the prefix `CRON_TZ=ZONE` or `TZ=ZONE` of a schedule. It and `@every` are the syntax of
+ * robfig/cron, which swarm-cronjob and Ofelia use.
+ */
 const zonePrefix = /^\s*(?:CRON_)?TZ=(\S*)\s+/
 const everyPrefix = /^@every\b\s*/
 const maxIntervalMs = 3650 * 86_400_000
@@ -81,11 +84,14 @@ const rows = {
   },
 } satisfies LabelRows
 
-/** The rows of these labels. */
+/** The definitions of the `mesh.schedule` labels. */
 export const scheduleLabels: LabelRows = rows
 const read = readerOf(rows)
 
-/** Reads the labels, or returns null without a schedule. A malformed one counts as absent. */
+/**
+ * Reads the `mesh.schedule` labels of a job, or returns null without a schedule. A malformed label
+ * counts as absent.
+ */
 export function scheduleOf(labels: LabelValues | undefined): Schedule | null {
   const pattern = read(labels, scheduleLabel)
   if (pattern === null) return null
@@ -121,10 +127,16 @@ export function correctedDueMs(schedule: ScheduleTimes, storedMs: number, nowMs:
 /** Returns the first time after `afterMs`, or null if there is none. */
 type NextRun = (afterMs: number) => number | null
 
-/** Every task of a job has the labels, and checking a time zone takes about a millisecond. */
+/**
+ * Caches compiled schedules by time zone and pattern. Every task of a job has the labels, and
+ * checking a time zone takes about a millisecond.
+ */
 const compiled = new QuickLRU<string, NextRun | string>({ maxSize: 1000 })
 
-/** Returns the times of a pattern, or why it is invalid. */
+/**
+ * Compiles a schedule's pattern into a function that gives its next time, or returns why it is
+ * invalid.
+ */
 function compile(text: string, defaultZone: string): NextRun | string {
   const [prefix = '', named = 'Local'] = zonePrefix.exec(text) ?? []
   // Go's `Local` is the zone of the scheduler. Managers may differ in theirs, so the label stands for it.
@@ -146,8 +158,9 @@ function compileTimes(pattern: string, timezone: string): NextRun | string {
 }
 
 /**
- * The times are the multiples of the interval since 1970, so that they do not depend on when a
- * leader took over or a run ended. As in robfig/cron, fractions of a second are dropped.
+ * Compiles the duration of `@every`, or returns why it is invalid. The times are the multiples of
+ * the interval since 1970, so that they do not depend on when a leader took over or a run ended. As
+ * in robfig/cron, fractions of a second are dropped.
  */
 function compileInterval(text: string): NextRun | string {
   const durationMs = parseGoDuration(text, { allowDays: true }) ?? 0
@@ -158,7 +171,10 @@ function compileInterval(text: string): NextRun | string {
   return (afterMs) => (Math.floor(afterMs / intervalMs) + 1) * intervalMs
 }
 
-/** Without a function to call, `Cron` sets no timer. */
+/**
+ * Compiles a cron expression, or returns why it is invalid. Without a function to call, `Cron` sets
+ * no timer.
+ */
 function compileCron(pattern: string, timezone: string): NextRun | string {
   try {
     const cron = new Cron(pattern, { timezone, mode: '5-or-6-parts', sloppyRanges: true })

@@ -4,10 +4,16 @@ import { sanitizePathLabel, separatorsLabel, shareLabel } from '../edge/ownershi
 import { oneOf, parseDuration, parseList, readerOf, trueOrFalse } from './label-row.ts'
 import type { LabelReader, LabelRows, LabelValues } from './label-row.ts'
 
-/** Default of `mesh.update.deadline`, as `progressDeadlineSeconds` in Kubernetes. */
+/**
+ * How long a new task may take to start in an update, without the label `mesh.update.deadline`. It
+ * is the default of `progressDeadlineSeconds` in Kubernetes.
+ */
 export const defaultUpdateDeadlineMs = 600_000
 
-/** `meshctl import` and `service stop` set this label, and `service start` removes it. */
+/**
+ * The label that leaves a service without tasks. `meshctl import` and `service stop` set it, and
+ * `service start` removes it.
+ */
 export const stoppedLabel = 'mesh.stopped'
 
 /** The label that limits the time of a job's run. */
@@ -16,7 +22,10 @@ export const jobTimeoutLabel = 'mesh.job.timeout'
 /** How long open connections may take to end, without the label `mesh.drain`. */
 export const defaultDrainMs = 10_000
 
-/** With `stay`, a drain does not move the volumes of a service. */
+/**
+ * The label that says whether a drain moves the volumes of a service (`move`) or leaves them
+ * (`stay`).
+ */
 export const onDrainLabel = 'mesh.volume.on-drain'
 
 const duration = { values: 'a duration such as 10s, 1m30s or 2d', parse: parseDuration }
@@ -37,7 +46,7 @@ interface ServiceLabelValues {
   readonly 'mesh.stopped': boolean
 }
 
-/** The rows of these labels. Durations are in milliseconds. */
+/** The definitions of the general `mesh.*` labels of a service. Durations are in milliseconds. */
 export const serviceLabels: LabelRows<ServiceLabelValues> = {
   'mesh.drain': {
     section: 'Services',

@@ -6,7 +6,7 @@ import type { LabelRows, LabelValues } from './label-row.ts'
 export interface CanaryStep {
   /** The share of the traffic that the new version gets, from 0 to 100. */
   readonly percent: number
-  /** Null if the step lasts until `meshctl service promote`. */
+  /** How long the step lasts, or null if it lasts until `meshctl service promote`. */
   readonly durationMs: number | null
 }
 
@@ -14,7 +14,7 @@ const canaryChecks = ['errors,latency', 'errors', 'none'] as const
 
 /** What `mesh.canary` and its options select. */
 export interface CanarySettings {
-  /** At least one. The shares never fall. */
+  /** The canary's steps, of which there is at least one. Their shares never fall. */
   readonly steps: readonly CanaryStep[]
   readonly checks: (typeof canaryChecks)[number]
 }
@@ -25,13 +25,19 @@ export interface SleepSettings extends IgnoredRequests {
   readonly idleMs: number
   /** How long a client is held while there is no task. */
   readonly timeoutMs: number
-  /** Names of services, with or without the prefix of this service's stack. */
+  /**
+   * The services that wake with this service and stay awake with it. A name may lack the prefix of
+   * this service's stack.
+   */
   readonly needs: readonly string[]
 }
 
-/** What `mesh.sleep.ignore` selects. */
+/** The requests that do not count as traffic for a sleeping service, from `mesh.sleep.ignore`. */
 export interface IgnoredRequests {
-  /** A path that ends in `*` is a prefix. */
+  /**
+   * The paths whose requests neither wake the service nor keep it awake. A path that ends in `*` is
+   * a prefix.
+   */
   readonly ignoredPaths: readonly string[]
   /** Parts of the `User-Agent` of uptime monitors and of crawlers, in lower case. Absent if there are none. */
   readonly monitors?: readonly string[]
@@ -47,18 +53,21 @@ export type ScaleMetric = (typeof scaleMetrics)[number]
 export interface ScaleSettings {
   readonly min: number
   readonly max: number
-  /** The load that one task should have. There is at least one. */
+  /** The load that one task should have, by metric. At least one metric is set. */
   readonly targets: Readonly<Partial<Record<ScaleMetric, number>>>
   /** The target of `cpu` is a share of the CPU limit, and not a number of cores. */
   readonly isCpuRelative: boolean
 }
 
-/** What the labels select. A feature that is off is null. */
+/**
+ * A service's settings for canaries, sleep, autoscaling and rebalancing. A feature that is off is
+ * null.
+ */
 export interface TrafficSettings {
   readonly canary: CanarySettings | null
   readonly sleep: SleepSettings | null
   readonly scale: ScaleSettings | null
-  /** Null follows the cluster's setting. */
+  /** Whether tasks move to emptier nodes by themselves. Null follows the cluster's setting. */
   readonly rebalances: boolean | null
 }
 
@@ -69,7 +78,10 @@ export const sleepIgnoreLabel = 'mesh.sleep.ignore'
 const sleepNeedsLabel = 'mesh.sleep.needs'
 const sleepTimeoutLabel = 'mesh.sleep.timeout'
 export const scaleLabel = 'mesh.scale'
-/** A label of services, and of the cluster as their default. */
+/**
+ * The label that lets a service's tasks move to emptier nodes. On the cluster, it sets the default
+ * for all services.
+ */
 export const rebalanceLabel = 'mesh.rebalance'
 
 /** Returns the label with the target of a metric. */
@@ -172,11 +184,14 @@ const rows = {
   },
 } satisfies LabelRows
 
-/** The rows of these labels. */
+/** The definitions of the labels for canaries, sleep, autoscaling and rebalancing. */
 export const trafficLabels: LabelRows = rows
 const read = readerOf(rows)
 
-/** Reads the labels. A malformed one, which the API rejects, counts as absent. */
+/**
+ * Reads the labels for canaries, sleep, autoscaling and rebalancing. A malformed label, which the
+ * API rejects, counts as absent.
+ */
 export function trafficSettingsOf(labels: LabelValues): TrafficSettings {
   const steps = read(labels, canaryLabel)
   const idleMs = read(labels, sleepLabel)
@@ -209,7 +224,7 @@ function scaleTargetsOf(labels: LabelValues): Pick<ScaleSettings, 'targets' | 'i
   return { targets, isCpuRelative: labels[scaleTargetLabel('cpu')]?.endsWith('%') === true }
 }
 
-/** Whether any of the features is on. */
+/** Whether a service's labels turn on a canary, sleep, autoscaling or rebalancing. */
 export const hasTrafficLabel = (settings: TrafficSettings): boolean =>
   Object.values(settings).some(Boolean)
 
@@ -244,7 +259,7 @@ function parseIgnored(value: string): IgnoredRequests | null {
   }
 }
 
-/** A duration of at least a second, in milliseconds. */
+/** Parses a duration of at least a second, and returns milliseconds. */
 function parsePeriod(value: string): number | null {
   return parseDuration(value, 1000)
 }
@@ -253,7 +268,7 @@ function parseAmount(value: string): number | null {
   return /^\d{1,9}(?:\.\d+)?$/.test(value) && Number(value) > 0 ? Number(value) : null
 }
 
-/** Returns cores, or for a percentage a share. */
+/** Parses a CPU target: a number of cores, or a percentage, which becomes a share of at most 1. */
 function parseCpu(value: string): number | null {
   if (!value.endsWith('%')) return parseAmount(value)
   const percent = parseAmount(value.slice(0, -1))

@@ -8,9 +8,14 @@ type Labels = Record<string, string>
 /** The values of Compose's `shm_size`, `security_opt`, `devices`, `gpus`, `privileged` and `pid`. */
 export interface ContainerLabelInput {
   readonly shmSizeBytes?: number | undefined
-  /** The `rest` of `splitSecurityOptions`. */
+  /**
+   * The security options that `Privileges` cannot express: the `rest` of `splitSecurityOptions`.
+   */
   readonly securityOptions?: readonly string[] | undefined
-  /** `HOST[:CONTAINER][:PERMISSIONS]`, or the name of a CDI device. */
+  /**
+   * The devices to pass in, each as `HOST[:CONTAINER][:PERMISSIONS]` or as the name of a CDI
+   * device.
+   */
   readonly devices?: readonly string[] | undefined
   readonly gpus?: 'all' | readonly DeviceRequest[] | undefined
   readonly isPrivileged?: boolean | undefined
@@ -98,6 +103,7 @@ export function addressLabels(ports: readonly AddressedPort[]): AddressLabelsRes
       bindings.push(`${host}:${published || ''}:${TargetPort}/${Protocol || 'tcp'}`)
       continue
     }
+
     if (!published) {
       const problem = `a port on ${address} needs a published port, or mode: host`
       return { kind: 'refused', port: entry, problem }
@@ -110,6 +116,7 @@ export function addressLabels(ports: readonly AddressedPort[]): AddressLabelsRes
     const [list = ''] = lists
     if (list !== '') labels[`mesh.ingress.${published}.listen`] = list
   }
+
   if (bindings.length > 0) labels[`${containerLabelPrefix}publish`] = bindings.join(',')
   return { kind: 'labels', labels }
 }
