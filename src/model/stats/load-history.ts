@@ -6,7 +6,7 @@ export interface HistoryShape {
   readonly spanMs: number
   /** The length of each `Load`. */
   readonly width: number
-  /** Further keys are ignored until one expires. */
+  /** The most services or tasks that have a history. Further keys are ignored until one expires. */
   readonly maxKeys: number
 }
 
@@ -116,7 +116,10 @@ class LoadRing {
     return Math.floor(atMs / this.#bucketMs)
   }
 
-  /** `bucket` is negative for a time before the origin of the clock. */
+  /**
+   * Returns the index in `#values` at which a bucket starts. `bucket` is negative for a time before
+   * the origin of the clock.
+   */
   #offsetOf(bucket: number): number {
     return (((bucket % this.#length) + this.#length) % this.#length) * this.#width
   }

@@ -5,27 +5,35 @@ export interface HttpRates {
   readonly RequestsPerSecond: number
   /** The share of requests, 0 to 1, with a 5xx response or with none. Null without requests. */
   readonly ErrorRate: number | null
-  /** Time to the response headers, estimated from a histogram. Null without responses. */
+  /**
+   * The 95th percentile of the time to the response headers, estimated from a histogram. Null
+   * without responses.
+   */
   readonly P95Ms: number | null
 }
 
-/** What passes the ingress. Traffic between tasks on overlay networks is not included. */
+/**
+ * The rates of the traffic that passes the ingress. Traffic between tasks on overlay networks is
+ * not included.
+ */
 export interface TrafficRates {
-  /** Null for a service that has neither an HTTP port nor an HTTP route. */
+  /**
+   * The rates of HTTP requests. Null for a service that has neither an HTTP port nor an HTTP route.
+   */
   readonly Http: HttpRates | null
   /** Open TCP connections and UDP flows to tasks. HTTP clients share pooled connections. */
   readonly Connections: number
   readonly ConnectionsPerSecond: number
-  /** From clients towards tasks. */
+  /** The bytes per second from clients towards tasks. */
   readonly ReceivedBytesPerSecond: number
   readonly SentBytesPerSecond: number
 }
 
 /** CPU and memory in use. */
 export interface UsageStats {
-  /** 1 is one fully used CPU. Null until there are two samples. */
+  /** The CPU in use, where 1 is one fully used CPU. Null until there are two samples. */
   readonly Cpus: number | null
-  /** Without reclaimable page cache, as in `docker stats`. */
+  /** The memory in use, without reclaimable page cache, as in `docker stats`. */
   readonly MemoryBytes: number
 }
 
@@ -34,14 +42,15 @@ export interface ServiceStats {
   readonly ServiceID: string
   readonly Name: string
   readonly RunningTasks: number
-  /** Null if the ingress carries nothing for the service: it has no published port and no route. */
+  /** The service's traffic through the ingress. Null if it has no published port and no route. */
   readonly Traffic: TrafficRates | null
   /**
-   * For a sparkline: the last 5 minutes in 30 steps, oldest first. It is in requests per second for
-   * an HTTP service, and in bytes per second for another. Empty if there was no traffic.
+   * The traffic of the last 5 minutes in 30 steps, oldest first, for a sparkline. It is in requests
+   * per second for an HTTP service, and in bytes per second for another. Empty if there was no
+   * traffic.
    */
   readonly Trend: readonly number[]
-  /** Null if no task was measured. */
+  /** The CPU and memory of all its tasks together. Null if no task was measured. */
   readonly Usage: UsageStats | null
 }
 
@@ -50,7 +59,7 @@ export interface TaskStats {
   readonly TaskID: string
   readonly ServiceID: string
   readonly NodeID: string
-  /** `web.1`, or `web.<node name>` for a global service. */
+  /** The task's name: `web.1`, or `web.<node name>` for a global service. */
   readonly Name: string
   readonly Traffic: TrafficRates | null
   readonly Usage: UsageStats | null
@@ -60,7 +69,7 @@ export interface TaskStats {
 export interface NodeStats {
   readonly NodeID: string
   readonly Name: string
-  /** Null if the node is among `Missing`. */
+  /** The CPU and memory in use on the machine. Null if the node is among `Missing`. */
   readonly Usage: UsageStats | null
   readonly Capacity: { readonly Cpus: number; readonly MemoryBytes: number } | null
 }
@@ -69,11 +78,14 @@ export interface NodeStats {
 export interface MissingNode {
   readonly NodeID: string
   readonly Name: string
-  /** Completes a sentence that starts with the node's name: `is down`. */
+  /** Why the node is missing, as a phrase that follows its name, such as `is down`. */
   readonly Error: string
 }
 
-/** `GET /mesh/stats`. Rates are averages over the last 12 seconds. */
+/**
+ * The response of `GET /mesh/stats`: the current load of services, tasks and nodes. Rates are
+ * averages over the last 12 seconds.
+ */
 export interface ClusterStats {
   /** Every service, or the one that `?service=` names. */
   readonly Services: readonly ServiceStats[]
@@ -90,7 +102,10 @@ export interface ClusterStats {
 export interface ServiceHistory extends PerStep<Omit<TrafficRates, 'Http'>> {
   readonly ServiceID: string
   readonly StepSeconds: number
-  /** Null as in `TrafficRates`. */
+  /**
+   * The HTTP rates of each step. Null for a service that has neither an HTTP port nor an HTTP
+   * route.
+   */
   readonly Http: PerStep<HttpRates> | null
   readonly Missing: readonly MissingNode[]
 }

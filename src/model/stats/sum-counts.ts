@@ -1,9 +1,12 @@
 // Field-by-field arithmetic on series of counters, whatever their fields are.
 
-/** An id plus fields that are numbers or arrays of numbers. */
+/** A set of counters and gauges: an id plus fields that are numbers or arrays of numbers. */
 export type Series = { readonly id: string }
 
-/** The bound of every figure that another process reports. No sum or product of a few is infinite. */
+/**
+ * The largest value that is accepted for a figure from another process. No sum or product of a few
+ * such figures is infinite.
+ */
 export const maxFigure: number = 2 ** 64
 
 /** Whether all numbers of a series are from 0 to `maxFigure`. A `deltaOf` is not if a counter fell. */
@@ -40,7 +43,10 @@ export function sumById<Count extends Series>(counts: readonly Count[]): Count[]
   return [...byId.values()].map((series) => series.reduce(addCounts))
 }
 
-/** Gauges go up and down. All other fields are counters, which only increase. */
+/**
+ * Whether a field is a gauge. Gauges go up and down. All other fields are counters, which only
+ * increase.
+ */
 const isGauge = (name: PropertyKey): boolean => name === 'open' || name === 'inFlight'
 
 function mapFields<Count extends Series>(

@@ -4,23 +4,29 @@ import type { CanaryStep } from '../labels/traffic-labels.ts'
 import type { ServiceView } from '../service.ts'
 import { withDecision, type CanaryState, type TrafficState } from './state.ts'
 
-/** Returns a canary of the update `Version`. It takes the place of an unfinished one in `state`. */
+/**
+ * Returns the state with a new canary for the update `Version`. It takes the place of an unfinished
+ * canary.
+ */
 export function beginCanary(state: TrafficState, Version: number): TrafficState {
   const { Canary: earlier } = state
   const Since = earlier === undefined || earlier.IsPromoted ? Version : earlier.Since
   return { ...state, Canary: { Version, Since, Step: 0, Percent: 0 } }
 }
 
-/** Returns the current step. It is undefined if the label has since lost that step, or is gone. */
+/**
+ * Returns the canary's current step. It is undefined if `mesh.canary` has since lost that step, or
+ * is gone.
+ */
 export const stepOf = ({ Step }: CanaryState, { mesh }: ServiceView): CanaryStep | undefined =>
   mesh.traffic.canary?.steps[Step]
 
 /** Why and when a canary goes on. */
 export interface CanaryAdvance {
-  /** Such as `promoted by an operator`, or the figures of the step. */
+  /** Why the step ends, such as `promoted by an operator`, or the figures of the step. */
   readonly reason: string
   readonly nowMs: number
-  /** The remaining steps are left out. */
+  /** Whether the canary is promoted at once, without its remaining steps. */
   readonly isFull?: boolean
 }
 
@@ -42,7 +48,8 @@ export function endStep(
 }
 
 /**
- * Begins the last step of a label that has lost the current one. A hold stays.
+ * Moves a canary to the last step of `mesh.canary`, after a change of that label has removed its
+ * current step. A hold stays.
  *
  * @returns Null without the label.
  */
@@ -55,7 +62,10 @@ export function returnToLastStep(
   return steps ? { ...state, Canary: { ...canary, Step: steps.length - 1 } } : null
 }
 
-/** Removes a canary that was not promoted. Unless it has failed, the history gets its end. */
+/**
+ * Removes a canary that was not promoted. Unless it has failed, the cancellation is recorded as a
+ * decision.
+ */
 export function cancelCanary(
   state: TrafficState,
   { Failure }: CanaryState,

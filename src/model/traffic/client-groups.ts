@@ -2,10 +2,16 @@
 // address, so that the leader can leave out any one client, whichever nodes and threads it has used.
 import { fnv1a } from '#mesh/base/hash.ts'
 
-/** The clients of one group are taken for a single one. */
+/**
+ * The number of groups into which clients are hashed by their address. The clients of one group
+ * count as a single client.
+ */
 export const clientGroups = 8
 
-/** The first columns of a row. Each repeats the field of `VersionCount` that has its name. */
+/**
+ * The positions of the counters in a row of `VersionCount.clients`. Each repeats the field of
+ * `VersionCount` that has its name.
+ */
 export const clientColumns = {
   requests: 0,
   errors: 1,
@@ -19,22 +25,26 @@ export const clientColumns = {
 } as const
 
 /**
- * The other columns are a coarse copy of `VersionCount.latencies`. The first holds the buckets up to
- * 45 ms, because no faster response is ever slow, and each further one holds half a doubling.
+ * The layout of a row's remaining columns, which are a coarse copy of `VersionCount.latencies`. The
+ * first holds the buckets up to 45 ms, because no faster response is ever slow, and each further
+ * column holds half a doubling.
  */
 const latencyColumns = { first: 9, count: 22, lastFastBucket: 44, bucketsEach: 4 }
 
-/** The number of columns. */
+/** The number of columns in a row of `VersionCount.clients`. */
 export const clientRowLength: number = latencyColumns.first + latencyColumns.count
 
 /** The length of `VersionCount.clients`. Each group has two rows. */
 export const clientCells: number = 2 * clientGroups * clientRowLength
 
-/** Returns the group of a result of `sourceKeyOf`. Neighbouring addresses get different groups. */
+/**
+ * Hashes a client's address, as `sourceKeyOf` gives it, to its group. Neighbouring addresses get
+ * different groups.
+ */
 export const clientGroupOf = (source: string): number => (fnv1a(source) >>> 0) % clientGroups
 
 /**
- * Returns one of the two rows of a group.
+ * Returns the row of `VersionCount.clients` that counts a group's pinned or its unpinned requests.
  *
  * @param isPinned - A cookie or the client's address has selected the version, and not chance.
  */

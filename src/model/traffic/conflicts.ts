@@ -14,7 +14,7 @@ import type { ServiceView } from '../service.ts'
 import { modeView } from '../service-mode.ts'
 import { classifyMounts, writesData, type ClassifiedMount } from '../volumes/mounts.ts'
 
-/** The parts of an error message. */
+/** A label that cannot work on its service, with the reason and a hint. */
 export interface LabelConflict extends Required<Cause> {
   readonly label: string
 }
@@ -22,7 +22,7 @@ export interface LabelConflict extends Required<Cause> {
 type Obstacle = Required<Cause> | null
 type Rule = (service: ServiceView) => Obstacle
 
-/** Returns the first conflict of a service, or null. */
+/** Returns the first traffic label that cannot work on this service, or null. */
 export function findLabelConflict(service: ServiceView): LabelConflict | null {
   for (const [label, rulesOfLabel] of Object.entries(rules)) {
     if (service.labels[label] === undefined) continue

@@ -6,7 +6,10 @@ import { canaryLabel } from '../labels/traffic-labels.ts'
 import { servingOf, type ServiceView } from '../service.ts'
 
 interface WayIn {
-  /** `unseen`: the ingress counts nothing of it. */
+  /**
+   * What the ingress counts of this traffic: requests for `http`, connections for `tcp`, and
+   * nothing for `unseen`.
+   */
   readonly kind: 'http' | 'tcp' | 'unseen'
   readonly name: string
   readonly isPublished: boolean
@@ -14,7 +17,10 @@ interface WayIn {
 
 const list = (parts: string[]): string => parts.filter(Boolean).join(' and ')
 
-/** Returns what is and is not judged, or null if all traffic is judged by its responses. */
+/**
+ * Says which of a service's traffic counts for the verdict on its canary, or returns null if all
+ * traffic is judged by its responses.
+ */
 export function describeCoverage(catalog: CatalogReader, service: ServiceView): string | null {
   if (service.mesh.traffic.canary?.checks === 'none') return null
   const ways = waysInOf(catalog, servingOf(service))
@@ -33,7 +39,10 @@ export function describeCoverage(catalog: CatalogReader, service: ServiceView): 
   return `judged: ${list(judged)}; not judged: ${list(others) || 'any traffic'}`
 }
 
-/** Warns at each deploy of new containers, and when the coverage changes. */
+/**
+ * Warns that a canary cannot judge all of a service's traffic. It does so at each deploy of new
+ * containers, and when the coverage changes.
+ */
 export function coverageWarnings(
   catalog: CatalogReader,
   service: ServiceView,
@@ -50,6 +59,7 @@ export function coverageWarnings(
     describeCoverage(catalog, before) === coverage &&
     jsonEqual(before.body.Spec.TaskTemplate, service.body.Spec.TaskTemplate)
   if (coverage === null || isKnown) return []
+
   if (isAllHttp(servingOf(service))) {
     return [`${canaryLabel} does not see the requests of other services (${coverage})`]
   }
@@ -66,6 +76,7 @@ function waysInOf(catalog: CatalogReader, service: ServiceView): WayIn[] {
     name,
     isPublished: true,
   })
+
   const ofRoutes = routePortsOf(catalog, service).map(({ Name, Protocol }) => {
     if (Name.startsWith('http/')) return published('http', 'its HTTP routes')
     return Protocol === 'udp'
@@ -80,5 +91,6 @@ function waysInOf(catalog: CatalogReader, service: ServiceView): WayIn[] {
   const name = body.Spec.EndpointSpec?.Mode === 'dnsrr' ? 'its networks' : 'its virtual IP'
   const ofNetworks: WayIn[] =
     template.overlayIds.length === 0 ? [] : [{ kind: 'unseen', name, isPublished: false }]
+
   return [...ofRoutes, ...ofPorts, ...ofNetworks]
 }

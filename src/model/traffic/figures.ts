@@ -7,28 +7,34 @@ import { clientCells } from './client-groups.ts'
  * reports only `requests`, `errors` and `latencies`, and the others are then 0.
  */
 export interface VersionCount {
-  /** See `versionSeriesId`. */
+  /** Names the canary and the version that are counted; see `versionSeriesId`. */
   readonly id: string
   /** The attempts that have an `AttemptOutcome`. */
   readonly requests: number
-  /** Those with the outcome `error` or `refused`. */
+  /** The attempts with the outcome `error` or `refused`. */
   readonly errors: number
   readonly refused: number
-  /** Those with the outcome `ok`, `redirected` or `rejected`, by the `latencyBucketOf` of the time to their headers. */
+  /**
+   * A histogram of the time to the response headers, by `latencyBucketOf`. It counts the attempts
+   * with the outcome `ok`, `redirected` or `rejected`.
+   */
   readonly latencies: readonly number[]
   readonly rejected: number
   /** The requests whose client gave up waiting for the task, or that have waited for too long. */
   readonly noResponse: number
-  /** Those of `noResponse` that got an outcome after all. */
+  /** The requests in `noResponse` that got an outcome after all. */
   readonly late: number
   readonly redirected: number
   /** The responses that counted as `ok` before their end: they went on for long, or their client left. */
   readonly unfinished: number
-  /** Those of `unfinished` that ended after all. */
+  /** The responses in `unfinished` that ended after all. */
   readonly finished: number
-  /** Those of `unfinished` that had no byte of their body for long, or until their client left. */
+  /**
+   * The responses in `unfinished` that had no byte of their body for long, or until their client
+   * left.
+   */
   readonly empty: number
-  /** The same counts by client; see `client-groups.ts`. */
+  /** The counts above, divided by groups of clients; see `client-groups.ts`. */
   readonly clients: readonly number[]
 }
 
@@ -44,7 +50,7 @@ export interface ServiceLoad {
   readonly inFlight: number
   /** TCP connections and UDP flows that have begun. */
   readonly opened: number
-  /** Gauge: those that are open now. */
+  /** Gauge: the TCP connections and UDP flows that are open now. */
   readonly open: number
 }
 
@@ -59,16 +65,19 @@ export const noLoad = (id: string): ServiceLoad => ({
   open: 0,
 })
 
-/** What the node of a running task knows of it. A figure is null if it is unknown or not needed. */
+/**
+ * The connections and CPU use of a running task, as its node reports them. A figure is null if it
+ * is unknown or not needed.
+ */
 export interface TaskLoad {
   readonly id: string
   /** Open TCP connections from other containers on its overlay networks. */
   readonly overlayConnections: number | null
   /** Open connections from the ingress, also idle ones. */
   readonly ingressConnections: number
-  /** The commands and forwarded ports of operators. */
+  /** The number of commands and forwarded ports that operators have open in the task. */
   readonly sessions: number
-  /** 1 is one fully used CPU. */
+  /** The CPU in use, where 1 is one fully used CPU. */
   readonly cpus: number | null
 }
 
@@ -78,9 +87,12 @@ export const hasDirectClients = (load: TaskLoad | undefined): boolean =>
 
 /** One node's totals since its daemon started: the response of `GET /mesh/traffic/self`. */
 export interface TrafficReport {
-  /** Differs after a restart of the daemon, when the totals begin again. */
+  /** Identifies this run of the daemon. It differs after a restart, when the totals begin again. */
   readonly epoch: string
-  /** False if its ingress has not reported recently, or has too many series to name them all. */
+  /**
+   * Whether the report covers all of the node's traffic. False if its ingress has not reported
+   * recently, or has too many series to name them all.
+   */
   readonly isComplete: boolean
   readonly versions: readonly VersionCount[]
   readonly loads: readonly ServiceLoad[]
@@ -99,9 +111,15 @@ export const canaryIdOf = (serviceId: string, version: number): string => `${ser
 export const versionSeriesId = (canaryId: string, version: 'stable' | 'canary'): string =>
   `${canaryId}/${version}`
 
-/** Neighbouring bounds differ by 9 %. The coarser buckets of `/metrics` hide a threefold slowdown. */
+/**
+ * The resolution of the latency histogram, in buckets for each doubling of the time. Neighbouring
+ * bounds differ by 9 %. The coarser buckets of `/metrics` hide a threefold slowdown.
+ */
 const bucketsPerDoubling = 8
-/** The buckets reach from 1 ms to 65 s. The last one has no upper bound. */
+/**
+ * The number of buckets in the latency histogram, which reaches from 1 ms to 65 s. The last bucket
+ * has no upper bound.
+ */
 export const latencyBuckets: number = 16 * bucketsPerDoubling + 1
 
 /** Returns the first bucket whose bound is at least `latencyMs`. */
@@ -128,7 +146,10 @@ export const emptyVersionCount = (id: string): VersionCount => ({
   clients: noClients,
 })
 
-/** Adds two counts. The judge does so many times for each node, so one without requests costs nothing. */
+/**
+ * Adds two counts, field by field. A count without requests is skipped, because the canary's judge
+ * adds many counts for each node.
+ */
 export function addVersionCounts(left: VersionCount, right: VersionCount): VersionCount {
   if (left.requests + left.noResponse === 0) return right
   if (right.requests + right.noResponse === 0) return left
@@ -175,7 +196,7 @@ export interface VersionFigures {
   /** HTTP requests, and those of them that got 5xx, a broken response or a gRPC error. */
   readonly Requests: number
   readonly Errors: number
-  /** Null without HTTP responses. */
+  /** The 90th percentile of the time to the response headers. Null without HTTP responses. */
   readonly P90Ms: number | null
   /** The requests that were abandoned or still wait, and those that got 4xx. */
   readonly NoResponse: number
@@ -190,7 +211,7 @@ export interface VersionFigures {
 
 const whole = (figure: number): number => Math.max(0, Math.round(figure))
 
-/** Sums up a count for people. */
+/** Converts the raw counts of a version into the figures that the API shows. */
 export function toVersionFigures(count: VersionCount): VersionFigures {
   const p90Ms = latencyQuantileMs(count, 0.9)
   const Errors = whole(count.errors - count.refused)

@@ -33,7 +33,10 @@ export function findNeeded(
   return (stack && serviceByName(catalog, `${stack}_${name}`)) || serviceByName(catalog, name)
 }
 
-/** Returns the services that `services` need, directly or not, each with one that needs it. By id. */
+/**
+ * Returns the services that `services` need through `mesh.sleep.needs`, directly or not, by id.
+ * Each comes with a service that needs it.
+ */
 export function neededBy(
   catalog: CatalogReader,
   services: readonly ServiceView[],
@@ -51,7 +54,11 @@ export function neededBy(
   return needed
 }
 
-/** @param reason - Completes the sentence "woke after 2h …". */
+/**
+ * Returns the state of a sleeping service after it has woken, with the decision recorded.
+ *
+ * @param reason - Completes the sentence "woke after 2h …".
+ */
 export function wakeUp(
   state: TrafficState,
   sleep: SleepState,

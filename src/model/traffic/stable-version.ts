@@ -8,7 +8,8 @@ import { portClaim, rollbackSpecOf, servingOf, type ServiceView } from '../servi
 import { portKey } from '../task-ports.ts'
 
 /**
- * Returns the effective ports of a stable spec. It leaves out one that the service can no longer have.
+ * Returns the effective ports of a canary's stable spec, without the ports that the service can no
+ * longer claim.
  *
  * @param known - The ports that the service has now. A dynamic port keeps its number from them.
  * @param mayClaim - Whether the service may hold this claim.
@@ -50,7 +51,10 @@ export function neededRollbackSpecOf(service: ServiceView): ServiceSpec | undefi
   return isNeeded ? rollbackSpecOf(body) : undefined
 }
 
-/** Explains why something that only `neededRollbackSpecOf` names cannot be removed. */
+/**
+ * Explains why a secret, config, network or volume cannot be removed while a rollback of the
+ * service needs it; see `neededRollbackSpecOf`.
+ */
 export function explainRollbackUse({
   name,
   updateStatus,
@@ -67,7 +71,10 @@ export function explainRollbackUse({
       ]
 }
 
-/** The prefixes of the labels that each task has from its own version, and of those of the update. */
+/**
+ * The prefixes of the labels that do not wait for a canary's promotion: each task has them from its
+ * own version, or they control the update itself.
+ */
 const ownLabels = [
   containerLabelPrefix,
   canaryLabel,
@@ -87,7 +94,7 @@ const isSharedLabel = (label: string): boolean =>
 
 /** The changes of a canary that wait for its promotion. They are named without their values. */
 export interface DeferredChanges {
-  /** Such as `8080/tcp`. */
+  /** The published ports that the promotion opens, such as `8080/tcp`. */
   readonly openedPorts: readonly string[]
   readonly closedPorts: readonly string[]
   readonly labels: readonly string[]
@@ -96,7 +103,10 @@ export interface DeferredChanges {
   readonly hasEndpointMode: boolean
 }
 
-/** Compares a service with the version that is in effect. Without a canary, nothing differs. */
+/**
+ * Lists the changes of a service that wait for its canary's promotion. Without a canary, there are
+ * none.
+ */
 export function deferredChangesOf(service: ServiceView): DeferredChanges {
   const serving = servingOf(service)
   const before = publishedOf(serving)
@@ -118,7 +128,10 @@ export function deferredChangesOf(service: ServiceView): DeferredChanges {
 const publishedOf = ({ ports }: ServiceView): Set<string> =>
   new Set(ports.map(({ protocol, publishedPort }) => portKey(protocol, publishedPort)))
 
-/** With `mesh.scale`, the count of the spec is only the first one. */
+/**
+ * Returns the fixed number of replicas of a service, or 0 if it has none. With `mesh.scale`, the
+ * count of the spec is only the initial count.
+ */
 const countOf = ({ mode, mesh }: ServiceView): number =>
   mode.kind === 'replicated' && mesh.traffic.scale === null ? mode.replicas : 0
 

@@ -6,7 +6,7 @@ import { formatRfc3339 } from '../formats/rfc3339.ts'
 import { servingOf, type ServiceView } from '../service.ts'
 import type { TaskView } from '../task.ts'
 
-/** The id of an object of this kind is that of its service. */
+/** The catalog kind of a service's traffic state. An object has the id of its service. */
 export const trafficKind = 'traffic'
 
 declare module '../catalog-object.ts' {
@@ -15,16 +15,22 @@ declare module '../catalog-object.ts' {
   }
 }
 
-/** Body of a catalog object of kind `traffic`. Times are RFC 3339. */
+/**
+ * The state of a service's canary, autoscaling, sleep and rebalancing: the body of a catalog object
+ * of kind `traffic`. Times are RFC 3339.
+ */
 export interface TrafficState {
   readonly Canary?: CanaryState | undefined
-  /** The count that `mesh.scale` has chosen. Absent until it first differs from that of the spec. */
+  /**
+   * The number of replicas that `mesh.scale` has chosen. Absent until it first differs from that of
+   * the spec.
+   */
   readonly Replicas?: number | undefined
   readonly Sleep?: SleepState | undefined
   /** When a node, given by its name, last reported that a container of the sleeping service was removed. */
   readonly LostContainer?: { readonly Node: string; readonly At: string }
   readonly Rebalance?: RebalanceState | undefined
-  /** The latest ones, oldest first. Workers do not get them. */
+  /** The latest decisions, oldest first. Workers do not get them. */
   readonly Decisions?: readonly TrafficDecision[]
   /** How many decisions of each kind there have been. */
   readonly Counts?: Readonly<Partial<Record<DecisionKind, number>>>
@@ -36,7 +42,7 @@ export interface CanaryState {
   readonly Version: number
   /** The `Version` of the first canary that was tried against this stable version. */
   readonly Since: number
-  /** An index into the steps of `mesh.canary`. */
+  /** The current step, as an index into the steps of `mesh.canary`. */
   readonly Step: number
   /** The share of the traffic that the new version gets now, from 0 to 100. */
   readonly Percent: number
@@ -57,17 +63,19 @@ export interface SleepState {
   readonly IsAsleep: boolean
   /** When it fell asleep or woke. */
   readonly At: string
-  /** Since when it had had no traffic when it last fell asleep. Version 0.6 stored none. */
+  /** When the idle time began that last made the service fall asleep. Version 0.6 stored none. */
   readonly IdleSince?: string
   /** The nodes of its last tasks, which have its image. */
   readonly Nodes: readonly string[]
-  /** The ports on which they listened, as a port list. */
+  /** The ports on which its last tasks listened, as a port list. */
   readonly Ports?: string
 }
 
 /** The moves of a service's tasks to emptier nodes. */
 export interface RebalanceState {
-  /** `meshctl service rebalance` waits for the moves. */
+  /**
+   * An operator has asked for the moves with `meshctl service rebalance`, and they have not ended.
+   */
   readonly IsRequested?: true
   readonly Move?: TaskMove
   /** No automatic move begins before this time. */
@@ -76,13 +84,15 @@ export interface RebalanceState {
 
 /** The start-first replacement of one task on another node. */
 export interface TaskMove {
-  /** Its successor has this as `Task.Move`. */
+  /** The number that identifies the move. The new task has it as `Task.Move`. */
   readonly Index: number
   readonly Task: string
   readonly To: string
-  /** Such as `web.3 from n1 (4 tasks) to n3 (0 tasks)`. */
+  /** The move in words, such as `web.3 from n1 (4 tasks) to n3 (0 tasks)`. */
   readonly Text: string
   /**
+   * How far the move has come.
+   *
    * - `starting`: the successor starts, and is watched.
    * - `withdrawn`: the old task gets no new traffic, but still returns if a connection stays open.
    * - `stopping`: the orchestrator stops the old task.
@@ -92,7 +102,10 @@ export interface TaskMove {
   readonly At: string
 }
 
-/** The values of the event attribute and of the metric label `decision`. */
+/**
+ * The kinds of decision about a service's traffic. They are the values of the event attribute and
+ * of the metric label `decision`.
+ */
 export type DecisionKind =
   | 'canary-step'
   | 'canary-held'
@@ -119,7 +132,7 @@ export interface TrafficDecision {
 const maxDecisions = 20
 const noState: TrafficState = {}
 
-/** Returns the state of a service. It is empty for one about which nothing was decided. */
+/** Returns the traffic state of a service. It is empty if nothing was decided about the service. */
 export const trafficStateOf = (catalog: CatalogReader, serviceId: string): TrafficState =>
   getBody(catalog, trafficKind, serviceId) ?? noState
 
@@ -146,7 +159,10 @@ export function withDecision(
   }
 }
 
-/** Whether a task has another version than the stable one: that of `canary`, or an abandoned one. */
+/**
+ * Whether a task runs another version than the stable version: that of `canary`, or of an abandoned
+ * canary before it.
+ */
 export const isCanaryTask = ({ body }: TaskView, canary: CanaryState | undefined): boolean =>
   canary !== undefined && (body.Canary ?? -1) >= canary.Since
 

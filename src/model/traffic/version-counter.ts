@@ -3,6 +3,8 @@ import { clientColumns, clientRowLength, latencyColumnOf } from './client-groups
 import { emptyVersionCount, latencyBucketOf, type VersionCount } from './figures.ts'
 
 /**
+ * What became of one attempt to send a request or a connection to a task.
+ *
  * - `ok`, `rejected`: a response without a failure, and one with 4xx or its equivalent.
  * - `redirected`: a response with 3xx, other than 304.
  * - `error`: a response with 5xx or its equivalent, or one that is broken.
@@ -10,13 +12,20 @@ import { emptyVersionCount, latencyBucketOf, type VersionCount } from './figures
  */
 export type AttemptOutcome = 'ok' | 'redirected' | 'rejected' | 'error' | 'accepted' | 'refused'
 
-/** A `VersionCount` that grows. `row` is a result of `clientRowOf`, and `count` a number of attempts. */
+/**
+ * Accumulates the `VersionCount` of one version of a service. `row` is a result of `clientRowOf`,
+ * and `count` a number of attempts.
+ */
 export class VersionCounter {
   readonly #totals: Record<keyof typeof clientColumns | 'refused', number> = emptyVersionCount('')
   readonly #latencies = [...emptyVersionCount('').latencies]
   readonly #clients = [...emptyVersionCount('').clients]
 
-  /** @param latencyMs - The time to the headers of a response. */
+  /**
+   * Counts attempts that have ended with `outcome`.
+   *
+   * @param latencyMs - The time to the headers of a response.
+   */
   addOutcome(outcome: AttemptOutcome, row: number, latencyMs: number, count = 1): void {
     this.add('requests', row, count)
     if (outcome === 'accepted') return
