@@ -3,7 +3,7 @@ import type { BackupRepository, BackupRun } from '../backup/repository.ts'
 import type { BackupTarget } from '../backup/target.ts'
 import type { BackupMethod } from '../labels/backup-labels.ts'
 
-/** A target without its password. */
+/** A backup target as the API returns it, without its password. */
 export type ApiBackupTarget = Omit<
   BackupTarget,
   'Password' | 'HostKeys' | 'SharedSecretID' | 'StoreRemovedAtMs'
@@ -16,7 +16,10 @@ export interface NewBackupTarget {
   readonly Secret?: string | undefined
   readonly Schedule?: string | undefined
   readonly TimeZone?: string | undefined
-  /** That of the backups which the address already has. Default: a new one. */
+  /**
+   * The password of the backups that the address already has. By default, a new password is
+   * generated.
+   */
   readonly Password?: string | undefined
 }
 
@@ -36,17 +39,20 @@ export interface SkippedMount {
 
 /** The response to `POST /mesh/backup-targets`. */
 export interface AddedBackupTarget {
-  /** Only a new one. No other response has it. */
+  /** The target's password, if it was newly generated. No other response has it. */
   readonly Password?: string
-  /** Those that will get backups. */
+  /** The repositories that will get backups. */
   readonly Repositories: readonly BackupReport[]
   readonly Skipped: readonly SkippedMount[]
   readonly Warnings: readonly string[]
 }
 
 /**
+ * The state of the backups in one repository.
+ *
  * - `pending`: the first backup has yet to end.
- * - `off`: a label excludes the volume from the target, or no task uses the included mount. `removed`: the volume no longer exists.
+ * - `off`: a label excludes the volume from the target, or no task uses the included mount.
+ *   `removed`: the volume no longer exists.
  * - `shrunken`: the newest backup has lost most of its size, and no operator has accepted that.
  * - `unrestorable`: the last trial restore failed.
  */
@@ -68,7 +74,7 @@ export interface BackupReport extends Omit<BackupRepository, 'Run' | 'Restore' |
   readonly Services: readonly string[]
   readonly Method?: BackupMethod | 'dump'
   readonly Status: BackupStatus
-  /** Present exactly if the status is an error. */
+  /** What is wrong. Present exactly if the status is an error. */
   readonly Problem?: string
   readonly Running?: { readonly ID: string; readonly Action: BackupRun['Action'] }
 }

@@ -16,7 +16,7 @@ export interface IngressReport {
   /** Why the ports are unknown. Absent if the node reported them. */
   readonly Error?: string
   readonly Ports: readonly ApiIngressPort[]
-  /** Absent unless the node's edge has had a request. */
+  /** The request counts of each route. Absent unless the node's edge has had a request. */
   readonly Routes?: readonly ApiRouteTraffic[]
   /** Only with `errors=true`, and not from version 0.7: the errors since the daemon started. */
   readonly Errors?: readonly IngressError[]
@@ -26,9 +26,12 @@ export interface IngressReport {
 export interface IngressError {
   /** An HTTP status, or `TLS`. */
   readonly Status: string
-  /** A constant of meshd or OpenSSL, without bytes of the client. */
+  /** Why they failed: a constant of meshd or OpenSSL, without bytes of the client. */
   readonly Reason: string
-  /** `SERVICE:PORT`, or the host that the client has named. No path is kept, because it may hold a token. */
+  /**
+   * What they were for: `SERVICE:PORT`, or the host that the client has named. No path is kept,
+   * because it may hold a token.
+   */
   readonly Target: string
   readonly Detail: string
   /** The address of the last client. */
@@ -43,7 +46,7 @@ export interface ApiRouteTraffic {
   readonly Requests: number
   readonly InFlight: number
   readonly Retries: number
-  /** By the first digit of the status, from 1xx to 5xx. */
+  /** The number of responses in each status class, from 1xx to 5xx. */
   readonly Responses: readonly number[]
   /** The total time from request heads to response heads. */
   readonly LatencySumMs: number
@@ -77,16 +80,19 @@ export interface ApiRouter {
   readonly Priority?: number
   readonly EntryPoints?: readonly string[]
   /**
-   * `default`: on `websecure` only. `redirect`: on `websecure`, with a redirect from `web`. `mutual`:
-   * its clients need a certificate.
+   * How the router uses TLS. `default`: on `websecure` only. `redirect`: on `websecure`, with a
+   * redirect from `web`. `mutual`: its clients need a certificate.
    */
   readonly TLS?: RouterDeclaration['tls'] | 'default' | 'mutual'
   readonly Middlewares?: readonly string[]
-  /** `SERVICE:PORT`. */
+  /** Where the router forwards to, each as `SERVICE:PORT`. */
   readonly Targets?: readonly string[]
   /** The number of tasks that accept connections. */
   readonly Tasks?: number
-  /** `closed`: it answers 503. `off`: it is not served. `inactive`: nor is it, for another stack's sake. */
+  /**
+   * Whether the router is served. `closed`: it answers 503. `off`: it is not served. `inactive`: it
+   * is not served, so that another stack's route stays in effect.
+   */
   readonly State?: 'active' | 'closed' | 'off' | 'inactive'
   readonly Problems: readonly string[]
 }
@@ -143,7 +149,7 @@ export interface PutDataResult {
   readonly Services: readonly string[]
   /** One message for each service that could not be updated. */
   readonly Errors: readonly string[]
-  /** One for each service whose canary keeps the earlier version in use. */
+  /** One warning for each service whose canary keeps the earlier version in use. */
   readonly Warnings?: readonly string[]
 }
 
@@ -184,28 +190,28 @@ export interface RenewalResult extends WriteResult {
   readonly Names: readonly string[]
 }
 
-/** `GET /mesh/snapshots`. */
+/** The response of `GET /mesh/snapshots`: the snapshots of the catalog that a manager has kept. */
 export interface KeptSnapshots {
-  /** Newest first. */
+  /** The kept snapshots, newest first. */
   readonly Snapshots: readonly {
     readonly ID: string
-    /** RFC 3339. */
+    /** When the snapshot was taken, in RFC 3339. */
     readonly TakenAt: string
     readonly Bytes: number
     readonly Services: number
   }[]
-  /** Why the current state is not among them. */
+  /** Why the current state could not be kept as a snapshot, or null. */
   readonly Error: string | null
 }
 
 /** The response of `POST /mesh/prune/self`: what a node removed, or would remove in a dry run. */
 export interface NodeCleanup {
-  /** `Size` is in bytes, and includes the layers that other images share. */
+  /** The removed images. `Size` is in bytes, and includes the layers that other images share. */
   readonly Images: readonly { readonly Name: string; readonly Size: number }[]
   readonly Containers: readonly string[]
   /** By how much the free space of its images' disk grew. 0 in a dry run. */
   readonly ReclaimedBytes: number
-  /** Why something, or everything, remains. */
+  /** Why the cleanup has failed, in part or in whole. */
   readonly Error?: string
 }
 

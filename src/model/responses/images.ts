@@ -1,6 +1,6 @@
 // The requests and responses of `/mesh/images`.
 
-/** In Go's names, such as `linux` and `amd64`. */
+/** The operating system and architecture of an image, in Go's names such as `linux` and `amd64`. */
 export interface ImagePlatform {
   readonly os: string
   readonly architecture: string
@@ -9,21 +9,24 @@ export interface ImagePlatform {
 /** An entry of `GET /mesh/images`. */
 export interface ApiImage {
   readonly Name: string
-  /** False once the name was pushed again, or removed. Only the digest then selects the image. */
+  /**
+   * Whether `Name` still refers to this image. False once the name was pushed again, or removed.
+   * Only the digest then selects the image.
+   */
   readonly IsTagged: boolean
   readonly Digest: string
-  /** Such as `linux/amd64`. */
+  /** The image's operating system and architecture, such as `linux/amd64`. */
   readonly Platform: string
-  /** Uncompressed, in bytes. Images may share layers. */
+  /** The image's uncompressed size in bytes. Images may share layers. */
   readonly Size: number
   readonly PushedAt: string
   /** The services that run it, or would after a rollback. */
   readonly Services: readonly string[]
-  /** Only with `copies=1`. The lists have the names of managers. */
+  /** Which managers store the image, by name. Only with `copies=1`. */
   readonly Copies?: {
     readonly Complete: readonly string[]
     readonly Incomplete: readonly string[]
-    /** These did not respond. */
+    /** The managers that did not respond. */
     readonly Unknown: readonly string[]
     /** Whether each blob is on a manager that responded. */
     readonly IsAvailable: boolean
@@ -47,16 +50,16 @@ export interface MissingBlobs {
 /** The response of `POST /mesh/images/{name}/push`. */
 export interface ImagePushResult {
   readonly Digest: string
-  /** False if the name had this digest already. */
+  /** Whether the push has changed the image that the name refers to. */
   readonly IsChanged: boolean
   readonly Warnings: readonly string[]
 }
 
 /** The response of `DELETE /mesh/images/{reference}`. */
 export interface ImageRemoval {
-  /** Names. */
+  /** The names of the tags that were removed. */
   readonly Untagged: readonly string[]
-  /** Digests. */
+  /** The digests of the images that were deleted. */
   readonly Deleted: readonly string[]
   readonly Warnings: readonly string[]
 }

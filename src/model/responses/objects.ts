@@ -45,10 +45,10 @@ export interface ApiManagerStatus {
 
 /** A service, from `GET /services`. */
 export interface ApiService extends ApiObject, Omit<Service, 'UpdateStatus'> {
-  /** A list has it only with `?status=true`. */
+  /** The service's task counts. A list of services has them only with `?status=true`. */
   readonly ServiceStatus: ApiServiceStatus | undefined
   readonly UpdateStatus: Service['UpdateStatus']
-  /** Extension. */
+  /** Extension: the state of the service's canary, sleep, autoscaling and rebalancing. */
   readonly Traffic?: ApiTraffic
 }
 
@@ -56,18 +56,24 @@ export interface ApiService extends ApiObject, Omit<Service, 'UpdateStatus'> {
 export interface ApiServiceStatus {
   readonly RunningTasks: number
   readonly DesiredTasks: number
-  /** 0 unless it is a job. Like the other counts, it covers only the latest run. */
+  /**
+   * The completed tasks of a job, and 0 for other services. Like the other counts, it covers only
+   * the latest run.
+   */
   readonly CompletedTasks: number
 }
 
 /** A task, from `GET /tasks`. */
 export interface ApiTask extends ApiObject, Omit<Task, 'Addresses' | 'Slot' | 'DesiredState'> {
-  /** The slots of a job count from 0. */
+  /** The task's replica number. The slots of a job count from 0. */
   readonly Slot: Task['Slot']
   readonly DesiredState: DesiredState | 'complete'
   /** Cluster volumes, which meshd does not have. */
   readonly Volumes: null
-  /** `Network` is in SwarmKit's form, which differs from that of `/networks`. */
+  /**
+   * The task's networks, with its addresses on each. `Network` is in SwarmKit's form, which differs
+   * from that of `/networks`.
+   */
   readonly NetworksAttachments:
     | readonly { readonly Network: ApiObject; readonly Addresses: readonly string[] }[]
     | undefined
@@ -151,6 +157,6 @@ export type EmptyResult = Readonly<Record<string, never>>
 /** The response of `POST /volumes/prune`. */
 export interface PrunedVolumes {
   readonly VolumesDeleted: readonly string[]
-  /** In bytes. */
+  /** The disk space that was freed, in bytes. */
   readonly SpaceReclaimed: number
 }

@@ -28,22 +28,28 @@ export interface BackupFilter {
 
 /** The body of `POST /mesh/volumes/{reference}/restore` and `/failover`. */
 export interface VolumeRestoreRequest extends BackupFilter {
-  /** The `ID` of one of the volume's copies. */
+  /** The copy on a node's disk to restore from, by its `ID`. */
   readonly From?: string | undefined
   /** The named volume starts without data. */
   readonly Empty?: boolean | undefined
-  /** The other volumes of its task keep their data. */
+  /** Restores only the named volume. The other volumes of its task keep their data. */
   readonly Only?: boolean | undefined
   /** The name of a new volume that receives the data. */
   readonly As?: string | undefined
   readonly Node?: string | undefined
-  /** The `Backups` of an earlier response. Without them, nothing is changed. */
+  /**
+   * Confirms the restore by repeating the `Backups` of an earlier response. Without them, nothing
+   * is changed.
+   */
   readonly Confirmed?: readonly ChosenBackup[] | undefined
 }
 
 /** What a restore will do, or has begun to do. A manager of 0.6 sends none of the optional fields. */
 export interface VolumeRestorePlan {
-  /** Each volume that shares a task with the named one is in one of these three lists. */
+  /**
+   * The volumes that are restored from a backup. Each volume that shares a task with the named
+   * volume is here, in `Copies` or in `Emptied`.
+   */
   readonly Backups: readonly ChosenBackup[]
   readonly Copies?: readonly ChosenCopy[]
   readonly Emptied?: readonly string[]
@@ -62,19 +68,22 @@ export interface VolumeRestorePlan {
   readonly Warnings: readonly string[]
   /** The manager's time. */
   readonly Now: string
-  /** Only after a request with `Confirmed`, and only if the data is copied. */
+  /**
+   * The id of the transfer that has begun. Only after a request with `Confirmed`, and only if the
+   * data is copied.
+   */
   readonly TransferID?: string
 }
 
 /** The body of `POST /mesh/backups/restore`, which restores a bind mount or a per-node volume. */
 export interface MountRestoreRequest extends BackupFilter {
-  /** `SOURCE@NODE`. */
+  /** The mount to restore, as `SOURCE@NODE`. */
   readonly Name: string
   /** The name of a new volume that receives the data. */
   readonly As?: string | undefined
-  /** Default: the node in `Name`. */
+  /** The node that receives the data. The default is the node in `Name`. */
   readonly Node?: string | undefined
-  /** Without it, nothing is changed. */
+  /** Carries the restore out. Without it, only the plan is returned. */
   readonly IsConfirmed?: boolean
 }
 
@@ -98,11 +107,14 @@ export interface RecoveryRequest {
   readonly Password: string
   /** The content of the target's secret. */
   readonly Credentials?: string | undefined
-  /** As in `BackupFilter`. */
+  /** Selects the newest backup up to this RFC 3339 time, or the backup with this id. */
   readonly At?: string | undefined
-  /** The cluster never writes to the targets that it gets. */
+  /** Makes the recovery a drill: the cluster never writes to the backup targets that it gets. */
   readonly IsDrill?: boolean | undefined
-  /** The `Snapshot` of an earlier response. Without it, nothing is changed. */
+  /**
+   * Confirms the recovery by repeating the `Snapshot` of an earlier response. Without it, nothing
+   * is changed.
+   */
   readonly Confirmed?: string | undefined
 }
 
@@ -116,13 +128,16 @@ export interface LostVolume {
   readonly BackupAt?: string
   /** The name of a node that still has its valid copy. No backup is then restored. */
   readonly FoundOn?: string
-  /** That node cannot prove it, or a constraint excludes it, so an operator must choose the data. */
+  /**
+   * An operator must choose the data, because the node in `FoundOn` cannot prove that its copy is
+   * valid, or a constraint excludes that node.
+   */
   readonly NeedsAdoption?: true
 }
 
 /** An included bind mount or per-node volume of a lost cluster. */
 export interface LostMount {
-  /** `SOURCE@NODE`. */
+  /** The mount's name, `SOURCE@NODE`. */
   readonly Name: string
   /** The names of the services that the recovery has stopped for it, and that have not been started since. */
   readonly Services: readonly string[]
@@ -144,11 +159,14 @@ export interface RecoveryPlan {
   /** The numbers of objects in the backup, by kind. */
   readonly Counts: Readonly<Record<'service' | 'network' | 'secret' | 'config', number>>
   readonly Volumes: readonly LostVolume[]
-  /** Only after a request with `Confirmed`, and not from a manager of 0.7. */
+  /**
+   * The lost cluster's bind mounts and per-node volumes that were backed up. Only after a request
+   * with `Confirmed`, and not from a manager of 0.7.
+   */
   readonly Mounts?: readonly LostMount[]
   /** The names of former nodes that no node of this cluster has. */
   readonly MissingNodes: readonly string[]
-  /** Absent if there are none. */
+  /** Warnings for the operator. Absent if there are none. */
   readonly Warnings?: readonly string[]
 }
 
@@ -164,7 +182,7 @@ export interface RepositoryPassword {
 /** The response header of `GET /mesh/volumes/{reference}/dump`: a `DumpOrigin`, as JSON in Base64. */
 export const dumpOriginHeader = 'mesh-dump-origin'
 
-/** Which backup a dump is. */
+/** The backup that a downloaded dump comes from. */
 export interface DumpOrigin {
   readonly Backup: ChosenBackup
   readonly Warnings: readonly string[]

@@ -13,9 +13,15 @@ export interface GivenSetting {
 
 /** One setting in effect. */
 export interface ApiSetting extends Omit<GivenSetting, 'Source'> {
-  /** `swarm`, `cluster`, `edge`, `http ports`, `node NAME` or `service NAME`. */
+  /**
+   * What the setting applies to: `swarm`, `cluster`, `edge`, `http ports`, `node NAME` or
+   * `service NAME`.
+   */
   readonly Scope: string
-  /** `set`: a command has set it. `default of 0.6`: see `hasFormerDefaults`. */
+  /**
+   * Where the value comes from. `set`: a command has set it. `default of 0.6`: see
+   * `hasFormerDefaults`.
+   */
   readonly Source: GivenSetting['Source'] | 'default' | 'default of 0.6' | 'set' | 'label'
 }
 

@@ -31,10 +31,10 @@ export interface ApiInfo {
     readonly Nodes: number
     readonly Managers: number
     readonly RemoteManagers: readonly { readonly NodeID: string; readonly Addr: string }[]
-    /** Only on a manager. */
+    /** The cluster's settings. Only on a manager. */
     readonly Cluster: ApiCluster | undefined
   }
-  /** A node that is in no cluster has only `Version` and `Runtime`. */
+  /** The fields that meshd adds. A node that is in no cluster has only `Version` and `Runtime`. */
   readonly Mesh: Pick<MeshInfo, 'Version' | 'Runtime'> & Partial<MeshInfo>
 }
 
@@ -61,7 +61,9 @@ export interface ApiEvent {
 
 /** The parts of an error. Clients may rely on `code`, but the texts can change. */
 export interface ErrorParts extends Problem {
-  /** Empty for an error of the engine. A newer daemon may send other codes. */
+  /**
+   * The error's stable code. Empty for an error of the engine. A newer daemon may send other codes.
+   */
   readonly code: FaultCode | `dashboard/${string}` | ''
 }
 

@@ -4,41 +4,55 @@ import type { VersionFigures } from '../traffic/figures.ts'
 
 /** The field `Traffic` of a service. It is absent unless the service has such a label or decisions. */
 export interface ApiTraffic {
-  /** Only while a canary is on trial. */
+  /** The progress of the canary. Only while a canary is on trial. */
   readonly Canary?: ApiCanary
-  /** With `mesh.scale` or `mesh.sleep`: the stored count. The spec shows the current one. */
+  /**
+   * With `mesh.scale` or `mesh.sleep`: the number of replicas in the stored spec. The spec in a
+   * response shows the current number.
+   */
   readonly SpecReplicas?: number
   readonly IsAsleep?: true
   /** `POST /services/{id}/rebalance` was called, and tasks are still being moved. */
   readonly IsRebalancing?: true
-  /** The latest ones, oldest first. */
+  /** The orchestrator's latest decisions about the service's traffic, oldest first. */
   readonly Decisions: readonly TrafficDecision[]
 }
 
 /** A canary that is on trial. */
 export interface ApiCanary {
-  /** Its tasks have this as `Task.Canary`. Version 0.6 sends none. */
+  /**
+   * The number that identifies the canary, which its tasks have as `Task.Canary`. Version 0.6 sends
+   * none.
+   */
   readonly Version?: number
-  /** From 1. */
+  /** The number of the current step, from 1. */
   readonly Step: number
   readonly Steps: number
   /** The share of the traffic that the new version gets now, from 0 to 100. */
   readonly Percent: number
   /** When the step got its share. Absent while its tasks start. */
   readonly StartedAt?: string
-  /** Absent if the step waits for `POST /services/{id}/promote`. */
+  /**
+   * The duration of the current step. Absent if the step waits for `POST /services/{id}/promote`.
+   */
   readonly Seconds?: number
-  /** Why a step waits for that request although it has a time. */
+  /** Why the step waits for an operator's promotion, although it has a duration. */
   readonly Hold?: string
-  /** What is and is not judged. Absent if all traffic is judged by its responses. */
+  /**
+   * Says which of the service's traffic counts for the canary's verdict. Absent if all traffic is
+   * judged by its responses.
+   */
   readonly Coverage?: string
-  /** The same as `UpdateStatus.Message`. */
+  /** The canary's progress in words, the same as `UpdateStatus.Message`. */
   readonly Message: string
 }
 
 /** `GET /services/{id}/traffic`: the state, with the leader's figures. */
 export interface ApiTrafficStatus extends ApiTraffic {
-  /** The totals of a canary. Absent until the leader has measured them. */
+  /**
+   * The measured traffic of the stable version and of the canary. Absent until the leader has
+   * measured it.
+   */
   readonly Versions?: { readonly Stable: VersionFigures; readonly Canary: VersionFigures }
   /** The names of the nodes whose figures are missing, which holds decisions back. */
   readonly Missing: readonly string[]
@@ -48,7 +62,10 @@ export interface ApiTrafficStatus extends ApiTraffic {
   readonly Deferred?: string
 }
 
-/** `POST /services/{id}/preview`. */
+/**
+ * The response of `POST /services/{id}/preview`: the header or cookie with which a client reaches
+ * the canary.
+ */
 export interface ApiPreview {
   /** The name of the header and of the cookie. */
   readonly Name: string

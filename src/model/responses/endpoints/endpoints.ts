@@ -39,28 +39,33 @@ export interface Endpoints extends DataEndpoints {
   'GET /version': { response: ApiVersion }
   'GET /info': { response: ApiInfo }
   'GET /metrics': object
-  /** It ends only if `until` is set. */
+  /** Streams events. The stream ends only if `until` is set. */
   'GET /events': { query: Filtered & requests.TimeRange }
   /** Looks up an image's digest and platforms in its registry, through the daemon's engine. */
   'GET /distribution/{*}/json': { response: ImageDistribution }
 
   'GET /swarm': { response: objects.ApiSwarm }
-  /** The body must be complete: the spec that was read, with the changes applied. */
+  /**
+   * Changes the cluster's spec. The body must be complete: the spec that was read, with the changes
+   * applied.
+   */
   'POST /swarm/update': {
     query: Versioned & requests.RotationQuery
     body: objects.ApiSwarm['Spec']
     response: WriteResult | null
   }
-  /** Takes Docker's `InitRequest`, and returns the id of the connected node. */
+  /**
+   * Creates a cluster. It takes Docker's `InitRequest`, and returns the id of the connected node.
+   */
   'POST /swarm/init': { body: object; response: string }
-  /** Takes Docker's `JoinRequest`. */
+  /** Joins the connected node to a cluster. It takes Docker's `JoinRequest`. */
   'POST /swarm/join': { body: object; response: null }
-  /** It returns once the node's tasks have stopped. */
+  /** Takes the connected node out of its cluster. It returns once the node's tasks have stopped. */
   'POST /swarm/leave': { query: { force?: Flag }; response: WriteResult | null }
   'GET /swarm/unlockkey': { response: objects.ApiUnlockKey }
   /** Unlocks the connected manager only. */
   'POST /swarm/unlock': { body: objects.ApiUnlockKey; response: null }
-  /** Starts a rotation, which takes the cluster about 30 s. */
+  /** Starts a rotation of the gossip key, which takes the cluster about 30 s. */
   'POST /mesh/gossip-key/rotate': { response: null }
   /** A backup of the catalog. It contains all secrets of the cluster. */
   'GET /mesh/snapshot': object
@@ -73,7 +78,7 @@ export interface Endpoints extends DataEndpoints {
   'GET /mesh/snapshots/{}': object
 
   'GET /nodes': { query: Filtered; response: objects.ApiNode[] }
-  /** Takes an id, a name, an id prefix, or `self`. */
+  /** Returns one node, by its id, its name, an id prefix, or `self`. */
   'GET /nodes/{}': { response: objects.ApiNode }
   'DELETE /nodes/{}': { query: { force?: Flag }; response: WriteResult | null }
   'POST /nodes/{}/update': { query: Versioned; body: NodeSpec; response: WriteResult | null }
@@ -104,7 +109,7 @@ export interface Endpoints extends DataEndpoints {
   /** Ends the step of a canary, or with `full` all of its steps. */
   'POST /services/{}/promote': { query: { full?: Flag }; response: WriteResult }
   'POST /services/{}/preview': { response: ApiPreview }
-  /** It returns before the tasks run. */
+  /** Wakes a sleeping service. It returns before the tasks run. */
   'POST /services/{}/wake': { response: WriteResult }
   /** Asks the leader to spread the tasks evenly. It returns at once. */
   'POST /services/{}/rebalance': { response: WriteResult }
@@ -125,12 +130,12 @@ export interface Endpoints extends DataEndpoints {
   'POST /networks/{}/disconnect': { body: { Container: string; Force: boolean }; response: null }
   'POST /mesh/networks/validate': { body: requests.NetworkCreateBody; response: EmptyResult }
 
-  /** `brief` omits the dynamic file, whose reads are audited. */
+  /** Returns the edge's settings. `brief` omits the dynamic file, whose reads are audited. */
   'GET /mesh/edge': { query: Stale & { brief?: Flag }; response: EdgeSettings }
   'POST /mesh/edge': { body: requests.EdgeChange; response: extensions.EdgeResult }
   'GET /mesh/routes': { query: Stale; response: extensions.ApiRouter[] }
   'GET /mesh/ingress': { query: { errors?: boolean }; response: extensions.ApiIngress[] }
-  /** It needs no quorum, and no manager. */
+  /** Lists the floating addresses. It needs no quorum, and no manager. */
   'GET /mesh/addresses': { response: readonly AddressReport[] }
   'POST /mesh/addresses': { body: requests.NewAddress; response: AddressResult }
   'POST /mesh/addresses/{}/move': { body: { Node: string }; response: AddressResult }
@@ -140,13 +145,13 @@ export interface Endpoints extends DataEndpoints {
     body: requests.NewCertificate
     response: extensions.AddedCertificate
   }
-  /** Takes an id, a DNS name, or an id prefix. */
+  /** Returns one certificate, by its id, a DNS name, or an id prefix. */
   'GET /mesh/certificates/{}': { response: CertificateReport }
   'DELETE /mesh/certificates/{}': { response: null }
-  /** It does not wait for the CA. */
+  /** Orders a certificate again. It does not wait for the CA. */
   'POST /mesh/certificates/{}/renew': { response: extensions.RenewalResult }
 
-  /** With `service`, it has only the tasks of that service. */
+  /** Returns the load of the cluster. With `service`, it has only the tasks of that service. */
   'GET /mesh/stats': {
     query: { service?: string | undefined; tasks?: Flag }
     response: ClusterStats
@@ -160,7 +165,7 @@ export interface Endpoints extends DataEndpoints {
   'GET /mesh/notifications': { query: Stale; response: NotifyReport }
   'POST /mesh/notifications/receivers': { body: NewReceiver; response: AddedReceiver }
   'DELETE /mesh/notifications/receivers/{}': { response: null }
-  /** It returns once the receiver has accepted a sample. */
+  /** Sends a test message, and returns once the receiver has accepted it. */
   'POST /mesh/notifications/receivers/{}/test': { response: null }
 
   'GET /mesh/whoami': { response: CallerIdentity }
@@ -169,7 +174,7 @@ export interface Endpoints extends DataEndpoints {
   'DELETE /mesh/users/{}': { response: null }
   'GET /mesh/audit': { query: requests.AuditQuery; response: extensions.AuditReport[] }
 
-  /** `filters` is `ListFilters` as JSON. */
+  /** Lists the cluster's volumes. `filters` is `ListFilters` as JSON. */
   'GET /mesh/volumes': { query: Stale & { filters?: string }; response: VolumeReport[] }
   /** Takes `NAME`, `NAME@NODE`, or the id of a home, and returns one entry for each home. */
   'GET /mesh/volumes/{}': { response: VolumeReport[] }
@@ -205,11 +210,20 @@ export interface Endpoints extends DataEndpoints {
 
   'GET /mesh/images': { query: Stale & { copies?: Flag }; response: images.ApiImage[] }
   'POST /mesh/images/validate': { body: images.ImageOffer; response: images.MissingBlobs }
-  /** The body is the blob, compressed with Zstandard, without its first `offset` bytes. */
+  /**
+   * Uploads one blob of an image. The body is the blob, compressed with Zstandard, without its
+   * first `offset` bytes.
+   */
   'POST /mesh/image-blobs/{}': { query: { offset?: number }; response: EmptyResult }
-  /** It returns once a majority of the managers has copied the blobs. */
+  /**
+   * Completes the push of an image whose blobs are uploaded. It returns once a majority of the
+   * managers has copied the blobs.
+   */
   'POST /mesh/images/{*}/push': { body: { Config: string }; response: images.ImagePushResult }
-  /** Such as `80/tcp`. Null if the node's engine lacks the image, unless `pull` is set. */
+  /**
+   * Returns the ports that an image exposes, such as `80/tcp`. They are null if the node's engine
+   * lacks the image, unless `pull` is set.
+   */
   'POST /mesh/images/{*}/ports': { query: { pull?: Flag }; response: { Ports: string[] | null } }
   'DELETE /mesh/images/{*}': { response: images.ImageRemoval }
 
@@ -231,7 +245,10 @@ export interface Endpoints extends DataEndpoints {
   'DELETE /mesh/volumes/self/{}': { response: null }
 }
 
-/** Secrets and configs. A name or an id prefix selects the current version, and an id any version. */
+/**
+ * The endpoints for secrets and configs. A name or an id prefix selects the current version, and an
+ * id any version.
+ */
 type DataEndpoints = Record<`GET /${DataKind}s`, { query: Filtered; response: objects.ApiData[] }> &
   Record<
     `POST /${DataKind}s/create`,
@@ -247,7 +264,10 @@ type DataEndpoints = Record<`GET /${DataKind}s`, { query: Filtered; response: ob
 
 type DataUpdate = { query: Versioned; body: DataSpec; response: WriteResult | null }
 type VolumeRestore = { body: recovery.VolumeRestoreRequest; response: recovery.VolumeRestorePlan }
-/** The response has the affected repositories as they were before. */
+/**
+ * An endpoint that requests backups or trial restores. The response has the affected repositories
+ * as they were before.
+ */
 type RunRequest = {
   query: BackupSelection & { 'accept-size'?: Flag }
   response: backups.BackupReport[]

@@ -12,13 +12,18 @@ export type Flag = boolean | `${boolean}` | undefined
 export type ListFilters = Readonly<Record<string, readonly string[]>>
 export type Filtered = { readonly filters?: ListFilters }
 
-/** `stale` reads the manager's own copy of the catalog, which needs no quorum. */
+/**
+ * The query parameter `stale`, which reads the manager's own copy of the catalog and so needs no
+ * quorum.
+ */
 export type Stale = { readonly stale?: Flag }
 
 /** The `Version.Index` of the object that an update is based on. */
 export type Versioned = { readonly version: number }
 
-/** Times are Unix seconds or RFC 3339. */
+/**
+ * The query parameters that limit events or logs to a period. Times are Unix seconds or RFC 3339.
+ */
 export type TimeRange = { readonly since?: string | undefined; readonly until?: string | undefined }
 
 export type LogOptions = TimeRange & { readonly tail?: string | undefined } & {
@@ -29,10 +34,13 @@ export type RotationQuery = {
   readonly [Name in 'rotateWorkerToken' | 'rotateManagerToken' | 'rotateManagerUnlockKey']?: Flag
 }
 
-/** The last `tail` entries of each node from `since` on, in milliseconds since the epoch. */
+/**
+ * Selects audit entries: the last `tail` of each node from `since` on, which is in milliseconds
+ * since the epoch.
+ */
 export type AuditQuery = { readonly since?: number; readonly tail?: number }
 
-/** Selects repositories. Without a name, all of them. */
+/** The query parameters that select backup repositories. Without a name, all are selected. */
 export type BackupSelection = {
   /** A service, a volume, or `cluster` for the cluster's state. */
   readonly name?: string | undefined
@@ -58,7 +66,10 @@ export interface NetworkConnection {
   }
 }
 
-/** Asks for the checks of a create or update, as if the other changes had been made. */
+/**
+ * A request to validate a service's spec without storing it, as if the listed networks and services
+ * had already been created or changed.
+ */
 export interface ServiceValidation {
   readonly Spec: ServiceSpec
   readonly NewNetworks: readonly string[]
@@ -91,15 +102,24 @@ export type NewAddress = { readonly Address: string; readonly Constraints: reado
 
 /** The body of `POST /mesh/edge`. `EntryPoints` and `Acme` are merged into the current ones. */
 export type EdgeChange = Partial<Omit<EdgeSettings, 'Acme'>> & {
-  /** `Enabled: false` turns ACME off. `Removed` names fields. */
+  /**
+   * The ACME settings to change. `Enabled: false` turns ACME off, and `Removed` names the fields to
+   * clear.
+   */
   readonly Acme?: AcmeSettings & {
     readonly Enabled?: boolean
     readonly Removed?: readonly string[]
   }
-  /** `Fallback: null` would have no effect, because the API reads null as an absent field. */
+  /**
+   * Removes the edge's fallback. `Fallback: null` would have no effect, because the API reads null
+   * as an absent field.
+   */
   readonly RemovesFallback?: boolean
   readonly RemovedEntryPoints?: readonly string[]
-  /** Names or ids of nodes. `Containers` may name its nodes too, and is added to the current ones. */
+  /**
+   * The names or ids of the nodes whose containers no longer get routes. `Containers` may use names
+   * too, and is added to the current list.
+   */
   readonly RemovedContainers?: readonly string[]
 }
 
@@ -107,7 +127,10 @@ export type EdgeChange = Partial<Omit<EdgeSettings, 'Acme'>> & {
 export interface NewCertificate {
   readonly ChainPem: string
   readonly KeyPem: string
-  /** The default is `own`. An `imported` certificate is renewed by ACME. */
+  /**
+   * Where the certificate comes from. The default is `own`. An `imported` certificate is renewed by
+   * ACME.
+   */
   readonly Source?: 'own' | 'imported'
   readonly IsDefault?: boolean
 }
