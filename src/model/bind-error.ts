@@ -19,6 +19,7 @@ export function explainBindError(
     const what = `permission denied (EACCES): ports below ${firstUnprivilegedPort} are privileged`
     return { what, hint: bindRemedies.allowLowPorts }
   }
+
   switch (code) {
     case 'EADDRINUSE':
       return { what: `another program listens at ${host}`, hint: bindRemedies.stopListener }

@@ -13,7 +13,10 @@ import type { Cluster, Network, Node, Service, Task } from './docker.ts'
 export interface BodyByKind {
   readonly cluster: Cluster
   readonly edge: EdgeSettings
-  /** Every creation of a network writes this object, so that two cannot get one subnet. */
+  /**
+   * An empty object that serializes writes. Every creation of a network writes it, so that two
+   * networks cannot get the same subnet.
+   */
   readonly fence: Record<string, never>
   readonly network: Network
   readonly node: Node

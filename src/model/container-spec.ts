@@ -3,7 +3,7 @@ export interface ContainerSpec extends ContainerSettings {
   readonly Image: string
   readonly Command?: readonly string[]
   readonly Args?: readonly string[]
-  /** `NAME=value`, or `NAME` alone. */
+  /** Environment variables, each as `NAME=value` or as `NAME` alone. */
   readonly Env?: readonly string[]
   readonly Labels?: Readonly<Record<string, string>>
   readonly StopSignal?: string
@@ -31,7 +31,7 @@ export interface ContainerSettings {
   readonly ReadOnly?: boolean
   readonly Mounts?: readonly Mount[]
   readonly Healthcheck?: Healthcheck
-  /** `IP name [name …]`, as in /etc/hosts. */
+  /** Further lines for the container's /etc/hosts: `IP name [name …]`. */
   readonly Hosts?: readonly string[]
   readonly DNSConfig?: DnsConfig
   readonly Init?: boolean
@@ -40,7 +40,7 @@ export interface ContainerSettings {
   readonly CapabilityDrop?: readonly string[]
   readonly Ulimits?: readonly Ulimit[]
   readonly OomScoreAdj?: number
-  /** `default`, or a technology that only Windows has. */
+  /** The isolation technology: `default`, or a value that only Windows has. */
   readonly Isolation?: string
   readonly Secrets?: readonly SecretReference[]
   readonly Configs?: readonly ConfigReference[]
@@ -48,9 +48,14 @@ export interface ContainerSettings {
 
 /** The file in which a container receives a secret or config. */
 export interface FileTarget {
-  /** An absolute path, or one below `/run/secrets` for a secret and below `/` for a config. */
+  /**
+   * The file's path: absolute, or relative to `/run/secrets` for a secret and to `/` for a config.
+   */
   readonly Name: string
-  /** Decimal numbers. The API has no defaults; Docker's CLI sends `0`, `0` and mode 0o444. */
+  /**
+   * The file's owner and group, as decimal numbers. The API has no defaults; Docker's CLI sends
+   * `0`, `0` and mode 0o444.
+   */
   readonly UID?: string
   readonly GID?: string
   readonly Mode?: number
@@ -134,7 +139,7 @@ export interface Ulimit {
 
 /** The security options of a container. */
 export interface Privileges {
-  /** Only for Windows. It is stored and otherwise ignored. */
+  /** The managed service account of a Windows container. It is stored and otherwise ignored. */
   readonly CredentialSpec?: {
     readonly Config?: string
     readonly File?: string

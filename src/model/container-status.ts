@@ -4,11 +4,11 @@ import type { HostModePort } from './docker.ts'
 /** The state of a container as its engine reports it. */
 export interface ContainerStatus {
   readonly id: string
-  /** Also true while the container is paused. */
+  /** Whether the container runs. Also true while the container is paused. */
   readonly running: boolean
   /** Frozen with `docker pause`. */
   readonly paused?: boolean
-  /** Changes with every start. Absent before the first start. */
+  /** When the container last started. Absent before the first start. */
   readonly startedAt?: string
   readonly started: boolean
   readonly pid: number
@@ -20,7 +20,7 @@ export interface ContainerStatus {
   readonly isDisconnected?: boolean
   /** The container runs, but the API socket that it has mounted no longer listens. */
   readonly hasLostSocket?: boolean
-  /** Absent if there is no limit. */
+  /** The container's memory limit. Absent if it has none. */
   readonly memoryLimitBytes?: number
   readonly health: 'none' | 'starting' | 'healthy' | 'unhealthy'
   /** Target port → the `host:port` that the ingress dials. Set while the container runs. */
@@ -44,22 +44,28 @@ export interface LogQuery {
   readonly follow: boolean
   /** The number of most recent lines for each task. Null selects all. */
   readonly tail: number | null
-  /** Inclusive bounds, in the format of `LogLine.at`. */
+  /** The earliest and the latest time of a line, inclusive, in the format of `LogLine.at`. */
   readonly since: string | null
   readonly until: string | null
 }
 
 /** One log message of a container. The engine splits a long line into several messages. */
 export interface LogLine {
-  /** RFC 3339 in UTC with nine decimals, so string order is time order. */
+  /**
+   * When the message was written: RFC 3339 in UTC with nine decimals, so string order is time
+   * order.
+   */
   readonly at: string
   readonly stream: 'stdout' | 'stderr'
   /** What `docker logs --details` prints: `name=value` pairs joined by commas. */
   readonly attributes: string
-  /** Includes the line terminator, if there is one. */
+  /** The bytes of the message, with its line terminator if it has one. */
   readonly text: Uint8Array
 }
 
-/** Bound the paths of an image's volumes in a task's record. They reach terminals, so they have no control characters. */
+/**
+ * The most volumes of an image that a task's record lists, and the form of their paths. The paths
+ * reach terminals, so they have no control characters.
+ */
 export const maxImageVolumes = 8
 export const imageVolumePattern: RegExp = /^\/\P{Cc}{0,120}$/u

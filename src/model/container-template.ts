@@ -63,10 +63,16 @@ export function taskHostname(catalog: CatalogReader, task: TaskView): string | n
   return text
 }
 
-/** Every network table and every worker's projection needs the hostnames of all tasks. */
+/**
+ * Caches each task's expanded hostname. Every network table and every worker's projection needs the
+ * hostnames of all tasks.
+ */
 const expandedHostnames = new WeakMap<TaskView, { node: NodeView; text: string | null }>()
 
-/** About 1,000 steps, because the hostnames of thousands of tasks are expanded without a pause. */
+/**
+ * The budget for expanding one hostname template: about 1,000 steps, because the hostnames of
+ * thousands of tasks are expanded without a pause.
+ */
 const maxHostnameCost = 100_000
 
 /** The expanded text, or an error message that quotes the template. */
@@ -75,7 +81,7 @@ export type ExpansionResult =
   | { readonly kind: 'malformed'; readonly problem: string; readonly error: TemplateError }
 
 /**
- * Expands one string.
+ * Expands the Go template in one string of a spec.
  *
  * @param added - Functions besides Go's own and Swarm's `join`. An error that one throws is passed on.
  */
@@ -86,11 +92,13 @@ export function expandTemplate(
   budget: TemplateBudget = templateBudget(),
 ): ExpansionResult {
   if (!template.includes('{{')) return { kind: 'text', text: template }
+
   const { Platform } = context.Node
   const print = (value: unknown): string | null => {
     if (value === Platform) return `{${Platform.Architecture} ${Platform.OS}}`
     return !isRecord(value) || value === context.Service.Labels ? formatGoValue(value) : null
   }
+
   try {
     const text = parseGoTemplate(template, { join, ...added }, 'lenient').render(
       (path, action) => readField(context, path, action),
@@ -109,7 +117,7 @@ export function expandTemplate(
 export interface TemplateProblem {
   readonly kind: 'malformed'
   readonly problem: string
-  /** Such as `['Env', 0]`. */
+  /** The path of the field in the container spec, such as `['Env', 0]`. */
   readonly path: readonly (string | number)[]
 }
 
@@ -136,6 +144,7 @@ export function expandContainer<Spec extends TemplateFields>(
   // As in Swarm, the name of a variable is no template.
   const expandVariable = (entry: string, at: number): string =>
     entry.replace(/(?<==).*/s, (value) => expand(value, 'Env', at))
+
   const { Env, Hostname, Mounts } = spec
   const result = {
     ...spec,
@@ -162,7 +171,10 @@ export function validateTemplate(text: string): string | null {
   return expanded.kind === 'malformed' ? expanded.problem : null
 }
 
-/** Its values have typical lengths, so that a valid `slice` passes. */
+/**
+ * A stand-in for ids and names when a template is validated. It has a typical length, so that a
+ * valid `slice` passes.
+ */
 const sampleId = 'x'.repeat(25)
 const sampleContext: TemplateContext = {
   Service: { ID: sampleId, Name: sampleId, Labels: {} },
@@ -178,8 +190,8 @@ const join: TemplateFunction = {
 }
 
 /**
- * A missing label is empty and not an error, even if the path continues, as in
- * `.Service.Labels.com.example.tier`.
+ * Returns the value of a template's field, such as `.Node.Hostname`. A missing label is empty and
+ * not an error, even if the path continues, as in `.Service.Labels.com.example.tier`.
  */
 function readField(context: TemplateContext, path: readonly string[], action: string): unknown {
   const { Labels: labels } = context.Service

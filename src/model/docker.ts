@@ -140,7 +140,7 @@ export type DesiredState = 'ready' | 'running' | 'shutdown' | 'remove'
 
 /** The observed state of a task, as the leader last stored it. */
 export interface TaskStatus {
-  /** RFC 3339. */
+  /** When the status was recorded, in RFC 3339. */
   readonly Timestamp: string
   readonly State: TaskState
   readonly Message?: string
@@ -199,7 +199,10 @@ export interface Task {
   readonly ServiceName: string
   /** Extension: the service's labels. Present only if a template in the spec uses them. */
   readonly ServiceLabels?: Readonly<Record<string, string>>
-  /** Extension: copied from the service. The API omits it. */
+  /**
+   * Extension: `{{.Task.Slot}}` expands to the node's id. It is copied from the service, and the
+   * API omits it.
+   */
   readonly IsSlotNodeId?: true
   /** Extension: the cluster allowed the task's privileged labels when the task was created. */
   readonly AllowsPrivileged?: true
@@ -214,11 +217,14 @@ export interface Task {
    * repeats for a task.
    */
   readonly Generation: number
-  /** Extension: absent while the task should run, and if it terminated by itself. */
+  /**
+   * Extension: why the orchestrator stopped the task. Absent while the task should run, and if it
+   * terminated by itself.
+   */
   readonly StopCause?: StopCause
   /**
-   * Extension: its node is lost, so its slot may have a successor. The task is stopped once that one
-   * runs. The mark is removed if the node returns first.
+   * Extension: the task's node is lost, so its slot may have a successor. The task is stopped once
+   * the successor runs. The mark is removed if the node returns first.
    */
   readonly IsLost?: true
   /**
@@ -230,7 +236,10 @@ export interface Task {
   readonly AssignedAt?: string
   /** Extension: when the task was first seen running. An update's monitor period starts then. */
   readonly RunningAt?: string
-  /** Extension: where its image has anonymous volumes that its spec lacks, as its node first reported. */
+  /**
+   * Extension: the paths of the anonymous volumes that its image declares and its spec does not
+   * mount, as its node first reported them.
+   */
   readonly ImageVolumes?: readonly string[]
   /**
    * Extension: the end of the restart delay. The task stays in desired state `ready` until then.
@@ -246,7 +255,10 @@ export interface Task {
   readonly Move?: number
   /** Extension: the scheduler chooses this node if it fits. */
   readonly PreferredNode?: string
-  /** Extension: a client waits for the task. `Ports` is `SleepState.Ports`. */
+  /**
+   * Extension: the task wakes a sleeping service, so a client waits for it. `Ports` is
+   * `SleepState.Ports`.
+   */
   readonly Wake?: { readonly Ports?: string }
   /**
    * Extension: how published ports map to the task. Follows the service until the task is dirty.
@@ -262,12 +274,15 @@ export interface Task {
   /** Extension: the TCP route ports that the predecessor served. See `AwaitedPorts`. */
   readonly AwaitedRoutes?: readonly RoutePort[]
   /**
-   * Extension: the id of the task that this one replaces stop-first. That task is stopped once this
-   * one's container is created, and this one starts when that task has terminated. They may share
-   * host ports and reservations.
+   * Extension: the id of the old task that this task replaces stop-first. The old task is stopped
+   * once the new container is created, and this task starts when the old task has terminated. They
+   * may share host ports and reservations.
    */
   readonly StartsAfter?: string
-  /** Extension: replaces the catalog's creation time, if that is later. See `correctFutureTimes`. */
+  /**
+   * Extension: the task's corrected creation time, which replaces the catalog's if that is later.
+   * See `correctFutureTimes`.
+   */
   readonly ClockCorrectedAt?: string
   /** Extension: the error of the task that this one restarts. Shown during the restart delay. */
   readonly PreviousErr?: string
@@ -305,38 +320,65 @@ export interface Service {
   }
   /** The Raft index of the last change to `Spec`. Status changes do not move it. */
   readonly SpecVersion: { readonly Index: number }
-  /** Absent until a spec change is found to require new tasks. */
+  /**
+   * The progress of the latest update or rollback. Absent until a spec change is found to require
+   * new tasks.
+   */
   readonly UpdateStatus?: UpdateStatus
-  /** Extension: present if the spec has changed without ending an update. The API omits it. */
+  /**
+   * Extension: the changes to the spec that were made during an update without ending it. The API
+   * omits it.
+   */
   readonly Amendment?: Amendment
-  /** Extension: present from the write that begins a canary to the end of its update. The API omits it. */
+  /**
+   * Extension: what is kept of the version before a canary. It is present from the write that
+   * begins the canary to the end of its update. The API omits it.
+   */
   readonly Stable?: StableVersion
-  /** Only a job has it. */
+  /** The latest run of a job. Other services have none. */
   readonly JobStatus?: JobStatus
-  /** Extension, which the API omits. Only workers that serve the edge get it. */
+  /**
+   * Extension: the precedence of the service's routes over those of other stacks. The API omits it,
+   * and only workers that serve the edge get it.
+   */
   readonly Routing?: ServiceRouting
   /**
    * Extension of a global service, which the API omits: `{{.Task.Slot}}` is the node's id, as in Swarm.
    * Version 0.7 gives 0, so a service from a cluster with such a node keeps 0, which may name its data.
    */
   readonly IsSlotNodeId?: true
-  /** Only in a worker's projection, which has no images: the result of `imageKeysOf`. */
+  /**
+   * Hashes of the service's images, from `imageKeysOf`. Present only in a worker's projection,
+   * which has no image names.
+   */
   readonly ImageKeys?: readonly number[]
 }
 
-/** What decides between the routes of different stacks. */
+/**
+ * The facts about a service that decide whose route wins when the routes of different stacks
+ * conflict.
+ */
 export interface ServiceRouting {
-  /** Higher for a newer service. Unlike the time of creation, it survives a restore. */
+  /**
+   * The service's position in the order of creation: higher for a newer service. Unlike the time of
+   * creation, it survives a restore.
+   */
   readonly Order: number
   /** Fingerprints of the routers and backends that it had at its import. */
   readonly Kept?: readonly number[]
 }
 
-/** What remains of the writes that replaced no task during an update or a rollback. */
+/**
+ * Records the changes to a service's spec that were made during an update or a rollback, and that
+ * replaced no task.
+ */
 export interface Amendment {
   /** The `SpecVersion` with which the update or the rollback began. */
   readonly SinceVersion: number
-  /** These fields of `PreviousSpec` with the changes of those writes. A rollback restores them. */
+  /**
+   * The mode, labels and ports that a rollback restores: those of `PreviousSpec`, with the changes
+   * that were made during the update.
+   */
   readonly Rollback?: Pick<ServiceSpec, 'Mode' | 'Labels' | 'EndpointSpec'>
 }
 
@@ -353,11 +395,14 @@ export interface JobRun {
   readonly JobIteration: { readonly Index: number }
   /** When the run started. */
   readonly LastExecution?: string
-  /** Extension. `scheduled`: the job has never run. `replaced`: a later run stopped this one. */
+  /**
+   * Extension: the state of the run. `scheduled`: the job has never run. `replaced`: a later run
+   * stopped this run.
+   */
   readonly State: 'scheduled' | 'running' | 'completed' | 'failed' | 'replaced'
   /** Extension: why the run failed, or that it completed without one of its nodes. */
   readonly Message?: string
-  /** Extension: when an ended run of a global job went on for a later node. */
+  /** Extension: when an ended run of a global job was resumed for a node that came later. */
   readonly ResumedAt?: string
   /** Extension: the run failed because it exceeded `mesh.job.timeout`. */
   readonly IsTimedOut?: true
@@ -365,7 +410,7 @@ export interface JobRun {
 
 /** The latest run of a job. The fields that it adds to a run are extensions. */
 export interface JobStatus extends JobRun {
-  /** Newest first. */
+  /** The job's previous runs, newest first. */
   readonly EarlierRuns?: readonly JobRun[]
   /** The latest request for the service started this run, so its client waits for the outcome. */
   readonly IsRequested?: true
@@ -404,7 +449,10 @@ export interface UpdateStatus {
 
 /** Why an update has failed. */
 export interface UpdateCause {
-  /** Completes the sentence "update rolled back …". It has only meshd's own words. */
+  /**
+   * The reason, as a phrase that completes the sentence "update rolled back …". It has only meshd's
+   * own words.
+   */
   readonly Reason: string
   /** The error of a task, which may quote its output. */
   readonly Err?: string
@@ -414,7 +462,7 @@ export interface UpdateCause {
 
 /** One address block of a network, in the form of Docker's `IPAM.Config`. */
 export interface IpamConfig {
-  /** CIDR. */
+  /** The block's subnet, as CIDR. */
   readonly Subnet?: string
   readonly Gateway?: string
   /** The part of the subnet from which addresses are allocated, as CIDR. */
@@ -436,7 +484,10 @@ export interface NetworkSpec {
     readonly Options?: Readonly<Record<string, string>>
     readonly Config?: readonly IpamConfig[]
   }
-  /** Only a node-local network has the fields below. Each node's engine creates its own instance. */
+  /**
+   * The driver of a node-local network. Only such a network has this field and the fields below.
+   * Each node's engine creates its own instance.
+   */
   readonly Driver?: string
   readonly EnableIPv4?: boolean
   readonly EnableIPv6?: boolean
@@ -448,7 +499,7 @@ export interface Network {
   readonly Spec: NetworkSpec
   /** The IPv4 subnet as CIDR, from the spec or from the default address pool. Empty if node-local. */
   readonly Subnet: string
-  /** Every node's bridge has this address. */
+  /** The gateway's address, which every node's bridge has. */
   readonly Gateway: string
   /**
    * Attachable networks only: node id → the CIDR from which that node's engine gives addresses to
@@ -469,7 +520,9 @@ export interface NodeSpec {
 
 /** The trust root and issuer of a node's certificate. Subject and key are Base64-encoded DER. */
 export interface TlsInfo {
-  /** PEM. Holds more than one certificate during a CA rotation. */
+  /**
+   * The trusted root certificate as PEM. It holds more than one certificate during a CA rotation.
+   */
   readonly TrustRoot: string
   readonly CertIssuerSubject: string
   readonly CertIssuerPublicKey: string
@@ -507,13 +560,22 @@ export interface Node {
     readonly Message?: string
     readonly Addr: string
   }
-  /** Extension: see `SpecVersioned`. The API omits it. */
+  /**
+   * Extension: the version since which the spec has not changed; see `SpecVersioned`. The API omits
+   * it.
+   */
   readonly SpecVersion?: { readonly Index: number }
   /** A manager's API address. The API adds leadership and reachability when it renders the node. */
   readonly ManagerStatus?: { readonly Addr: string }
-  /** Only in a worker's projection of another node, while the edge has constraints. */
+  /**
+   * Whether the node serves the edge. Only in a worker's projection of another node, while the edge
+   * has constraints.
+   */
   readonly IsEdgeNode?: boolean
-  /** Likewise: the floating addresses with constraints that the node meets. */
+  /**
+   * The floating addresses whose own constraints the node meets. Only in a worker's projection of
+   * another node.
+   */
   readonly SelectedAddresses?: readonly string[]
   /** Extension: the node's identities and addresses in the mesh. */
   readonly Mesh: {
@@ -534,17 +596,20 @@ export interface Node {
 /** Body of the only catalog object of kind `cluster`. Its id is the cluster id. */
 export interface Cluster {
   readonly Spec: JsonObject
-  /** See `SpecVersioned`. */
+  /** The version since which the spec has not changed; see `SpecVersioned`. */
   readonly SpecVersion?: { readonly Index: number }
   readonly CreatedAt: string
-  /** Only managers have this field. */
+  /** The cluster's private keys and join secrets. Only managers have this field. */
   readonly Secrets: {
     /** The key of the signing CA: the intermediate if there is one, otherwise the root. Empty if only an external CA has it. */
     readonly CaKeyPem: string
     /** The key of the next CA, during a rotation. */
     readonly NextCaKeyPem?: string
     readonly JoinSecrets: { readonly Manager: string; readonly Worker: string }
-    /** AES-256 keys in Base64. The first one encrypts. A node receives them when it joins. */
+    /**
+     * The keys that encrypt gossip: AES-256 in Base64. The first key encrypts, and all decrypt. A
+     * node receives them when it joins.
+     */
     readonly GossipKeys: readonly string[]
     /** When `GossipKeys` last changed. */
     readonly GossipKeysAtMs?: number
@@ -554,7 +619,10 @@ export interface Cluster {
     readonly UnlockKey?: { readonly Serial: number; readonly Key: string | null }
     /** The current step of a gossip key rotation, and when it began. */
     readonly GossipKeyChange?: {
-      /** Stored names. `spread`: the new key only decrypts. `seal`: it also encrypts. */
+      /**
+       * The current step, whose names are stored. `spread`: the new key only decrypts. `seal`: it
+       * also encrypts.
+       */
       readonly Step: 'spread' | 'seal'
       readonly AtMs: number
       /** The duration of each step. */
@@ -587,7 +655,10 @@ export interface Cluster {
 /** A CA rotation in progress. */
 export interface CaRotationState {
   readonly Id: string
-  /** `trust`: all nodes add the new root. `issue`: the new CA signs, and all nodes renew. */
+  /**
+   * The current step. `trust`: all nodes add the new root. `issue`: the new CA signs, and all nodes
+   * renew.
+   */
   readonly Step: 'trust' | 'issue'
   readonly AtMs: number
   readonly CaCertificatePem: string
@@ -600,6 +671,6 @@ export interface CaRotationState {
 export interface HostModePort {
   readonly protocol: 'tcp' | 'udp' | 'sctp'
   readonly targetPort: number
-  /** 0 asks for any free port. */
+  /** The port on the node. 0 asks for any free port. */
   readonly publishedPort: number
 }

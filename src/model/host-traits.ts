@@ -1,11 +1,14 @@
 // How a host differs from Debian on a machine of its own, for which meshd's hints are written.
 
 /**
+ * A way in which a host differs from Debian on a machine of its own.
+ *
  * - `container`: it shares the kernel of another machine, as an LXC container does.
  * - `dnf`: it installs packages with dnf. `snap`: its engine is Ubuntu's snap.
  * - `no-header-rewrite`: nftables may not rewrite packet headers.
  * - `no-bridge-filter`: bridged packets do not pass the IP firewall (`br_netfilter`).
- * - `no-memory-limit`, `no-pids-limit`: its engine discards that limit, for lack of the cgroup controller.
+ * - `no-memory-limit`, `no-pids-limit`: its engine discards that limit, for lack of the cgroup
+ *   controller.
  */
 export type HostTrait =
   | 'container'
@@ -16,7 +19,10 @@ export type HostTrait =
   | 'no-memory-limit'
   | 'no-pids-limit'
 
-/** What to replace in a hint. No pattern matches its own result, because a node and a manager both adapt. */
+/**
+ * The text to replace in a hint for each trait of a host. No pattern matches its own result,
+ * because a node and a manager both adapt the hint.
+ */
 const replacements: readonly (readonly [HostTrait, RegExp, string])[] = [
   [
     'container',

@@ -33,14 +33,14 @@ import {
 /** Returns what a worker may see of an object, or undefined for nothing. */
 type Reducer = (object: StoredObject, viewer: Viewer) => StoredObject | undefined
 
-/** The decisions about one kind. None has a default. */
+/** How each part of meshd treats the objects of one catalog kind. No field has a default. */
 export interface KindRow {
   /** What workers receive, and whether they write it to their disks. */
   readonly worker: 'hidden' | { readonly reduce: Reducer; readonly isSaved: boolean }
   /**
-   * `restored`: a restore creates, updates and deletes these objects. `recorded`: they are in a
-   * snapshot, but a restore takes at most the settings that `restoreSettings` names. `added`: a
-   * restore creates the missing ones, and changes no other.
+   * How snapshots treat these objects. `restored`: a restore creates, updates and deletes them.
+   * `recorded`: they are in a snapshot, but a restore takes at most the settings that
+   * `restoreSettings` names. `added`: a restore creates the missing objects, and changes no other.
    */
   readonly snapshot: 'omitted' | 'recorded' | 'added' | 'restored'
   /** What `GET /events` reports. */
@@ -49,7 +49,10 @@ export interface KindRow {
   readonly watch: 'unwatched' | 'Nodes' | 'Services' | 'Networks' | 'Tasks'
   /** Whether a debug bundle has these objects. `redactObject` withholds unknown fields. */
   readonly debug: 'private' | 'bundled'
-  /** `internal`: bookkeeping that the audit log and the counts of a restore leave out. */
+  /**
+   * Whether changes to these objects are audited. `internal`: bookkeeping that the audit log and
+   * the counts of a restore leave out.
+   */
   readonly audit: 'internal' | 'audited'
 }
 
@@ -64,12 +67,16 @@ type Columns = readonly [
 
 const inFull: Reducer = (object) => object
 const saved = (reduce: Reducer): KindRow['worker'] => ({ reduce, isSaved: true })
-/** A worker's storage key is never locked, so a copy of its disk would reveal a saved secret. */
+/**
+ * Marks a kind that workers receive, but keep only in memory. A worker's storage key is never
+ * locked, so a copy of its disk would reveal a saved secret.
+ */
 const unsaved = (reduce: Reducer): KindRow['worker'] => ({ reduce, isSaved: false })
 
 /**
- * In the order in which a snapshot is restored. Services precede secrets, whose earlier versions
- * would otherwise be collected as unused. The orchestrator recreates the tasks.
+ * The treatment of every catalog kind, in the order in which a snapshot is restored. Services
+ * precede secrets, whose earlier versions would otherwise be collected as unused. The orchestrator
+ * recreates the tasks.
  */
 const table: Readonly<Record<CatalogKind, Columns>> = {
   cluster: [saved(reduceCluster), 'recorded', 'no-events', 'unwatched', 'bundled', 'audited'],
@@ -120,7 +127,9 @@ for (const [kind, [worker, snapshot, events, watch, debug, audit]] of Object.ent
   rows.set(kind, { worker, snapshot, events, watch, debug, audit })
 }
 
-/** Returns undefined for a kind that this version does not know. */
+/**
+ * Returns how meshd treats a catalog kind, or undefined for a kind that this version does not know.
+ */
 export const rowOf = (kind: ObjectKind): KindRow | undefined => rows.get(kind)
 
 /** Lists the kinds whose row matches, in the order of the table. */
@@ -133,7 +142,7 @@ export const isInternalKind = (kind: ObjectKind): boolean => rowOf(kind)?.audit 
 /** The kinds that `GET /events` reports. */
 export const eventKinds: readonly ObjectKind[] = kindsWhere(({ events }) => events !== 'no-events')
 
-/** Returns undefined if the object's kind has no events. */
+/** Returns the attributes of an object's events, or undefined if its kind has no events. */
 export function eventAttributesOf(object: StoredObject): EventAttributes | undefined {
   const events = rowOf(object.kind)?.events ?? 'no-events'
   return events === 'no-events' ? undefined : events(object)

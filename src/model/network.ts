@@ -8,7 +8,7 @@ import type { Network, NetworkAddress, Task, TaskSpec } from './docker.ts'
 export interface OverlayIdentity {
   readonly id: string
   readonly name: string
-  /** IPv4 CIDR. */
+  /** The network's subnet, as an IPv4 CIDR. */
   readonly subnet: string
   readonly gateway: string
   readonly isInternal: boolean

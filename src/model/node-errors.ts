@@ -6,13 +6,16 @@ import { adaptHint } from './host-traits.ts'
 import { dnsPort } from './network.ts'
 import { bindRemedies, dataRemedies, hostRemedies, volumeRemedies } from './remedies.ts'
 
-/** Each selection of the packages, in their order. */
+/**
+ * Every non-empty subset of the packages that overlay networks need, each as the arguments of an
+ * install command.
+ */
 const networkPackages = ['nftables', 'conntrack', 'iproute2'].reduce<string[]>(
   (sets, name) => [...sets, name, ...sets.map((set) => `${set} ${name}`)],
   [],
 )
 
-/** A node adapts a remedy to its host. */
+/** Lists the forms in which a node may report a remedy: as it is, and adapted to its host. */
 const formsOf = (hint: string): string[] => [
   ...new Set([hint, adaptHint(hint, ['container', 'dnf'])]),
 ]
@@ -37,7 +40,10 @@ export const knownDataRemedies: readonly string[] = [
   ]),
 ].flatMap(formsOf)
 
-/** These errors end with a task's output, which in a record of 0.7 can imitate any remedy. */
+/**
+ * Matches the errors that end with a task's output, which in a record of 0.7 can imitate any
+ * remedy.
+ */
 const endsWithOutput = /^(?:the output of )?mesh\.backup\.(?:dump|verify) (?:exited|is empty)/
 
 function read(error: string, known: readonly string[], fallback: string): Required<Cause> {
@@ -55,7 +61,10 @@ function read(error: string, known: readonly string[], fallback: string): Requir
 export const readHostError = (error: string, fallback = ''): Required<Cause> =>
   read(error, knownHostRemedies, fallback)
 
-/** Returns such an error as one string: the quotation, and the remedy that it selects. */
+/**
+ * Formats an error that a node reports about its host as one string: the quotation, and the remedy
+ * that it selects.
+ */
 export const showHostError = (error: string): string => formatCause(readHostError(error))
 
 /** Returns a path that a node reports. It is quoted if it could be read as words of the sentence. */

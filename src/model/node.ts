@@ -77,10 +77,13 @@ const nodesByRole: CatalogIndex = {
 export const managersOf = (catalog: CatalogReader): NodeView[] =>
   catalog.lookup(nodesByRole, 'manager').map(nodeView)
 
-/** A node claims its Raft id, which must be unique. Swarm allows duplicate node names. */
+/**
+ * Returns the catalog claims of a node: only its Raft id, which must be unique. Swarm allows
+ * duplicate node names.
+ */
 export const nodeClaims = (node: Node): string[] => [`raft/${node.Mesh.RaftId}`]
 
-/** Returns undefined if the node was removed or never joined. */
+/** Looks up a node by its full id. Returns undefined if the node was removed or never joined. */
 export function nodeById(catalog: CatalogReader, id: string): NodeView | undefined {
   const object = catalog.get('node', id)
   return object && nodeView(object)
@@ -130,7 +133,7 @@ const asLabels = (fields: JsonObject): Record<string, string> =>
     ),
   )
 
-/** Returns the addresses of a node that decide its families. */
+/** Returns the addresses of a node that tell whether it has IPv4, IPv6 or both. */
 export const familiesOf = ({ mesh }: NodeView): NodeFamilies => ({
   gossipAddress: mesh.GossipAddress,
   secondaryHost: mesh.SecondaryHost,

@@ -82,7 +82,7 @@ export type Presence = 'alive' | 'suspect' | 'dead' | 'left' | 'unseen'
 export const presenceOf = (observed: Observed, node: NodeId): Presence =>
   observed.members.get(node)?.state ?? 'unseen'
 
-/** A suspect counts as present until SWIM declares it dead. */
+/** Whether a node counts as up. A suspect counts as present until SWIM declares it dead. */
 export const isPresent = (presence: Presence): boolean =>
   presence === 'alive' || presence === 'suspect'
 /** The record of a task from the node that the catalog assigns it to; undefined if there is none. */
@@ -120,7 +120,10 @@ export interface TaskRecord {
   readonly err: string
   readonly containerId: string
   readonly exitCode: number | null
-  /** 0 without a process. A task can be `running` without one while its engine is unreachable. */
+  /**
+   * The id of the task's main process, or 0 without a process. A task can be `running` without one
+   * while its engine is unreachable.
+   */
   readonly pid: number
   /** The ingress may send connections to the task's open ports. */
   readonly serving: boolean
@@ -146,7 +149,10 @@ export interface TaskRecord {
   readonly listeningPorts?: string
   /** The first 64 host-mode ports that the node bound, if any. */
   readonly hostPorts?: readonly HostModePort[]
-  /** The first paths of `ContainerState.imageVolumes`, if any. */
+  /**
+   * The paths of the first anonymous volumes that the task's image declares and its spec does not
+   * mount, if any.
+   */
   readonly imageVolumes?: readonly string[]
   /**
    * Not on the wire: the record is from before its node was silent, and the node has not confirmed
@@ -164,7 +170,7 @@ export interface ContainerRecord {
   readonly hostname: string
   readonly attachments: readonly {
     readonly networkId: string
-    /** IPv4, without a prefix length. */
+    /** The container's IPv4 address on the network, without a prefix length. */
     readonly address: string
     readonly aliases: readonly string[]
   }[]
@@ -172,13 +178,19 @@ export interface ContainerRecord {
   readonly dnsServers?: readonly string[]
   /** It is also on a network that is not an overlay, such as the engine's default bridge. */
   readonly hasOtherNetworks?: boolean
-  /** Its main process, if meshd is to forward other names to the engine's resolver in it. */
+  /**
+   * The id of its main process, if meshd is to forward the names that it does not know to the
+   * engine's resolver in the container.
+   */
   readonly resolverPid?: number
   /** Its labels declare routes. Unless its node is chosen for that, the edge tells the operator. */
   readonly hasRouteLabels?: boolean
 }
 
-/** The public part of `meshd.json`, which says what the data beside it is a copy of. */
+/**
+ * Says which volume and epoch the data on a node is a copy of. It is the public part of the file
+ * `meshd.json` beside the data.
+ */
 export interface VolumeMarker {
   /** The id of the catalog object. */
   readonly id: string
@@ -189,7 +201,7 @@ export interface VolumeMarker {
 export interface MarkerProof {
   /** The public key of the secret. */
   readonly key: string
-  /** It covers the marker and the id of the node. */
+  /** The signature over the marker and the id of the node. */
   readonly signature: string
 }
 
@@ -200,10 +212,16 @@ export interface MarkerProof {
 export interface VolumeRecord {
   /** The engine has a volume of this name. */
   readonly exists: boolean
-  /** It is not empty. If it does not exist, this describes the `Device` of a survey. */
+  /**
+   * Whether the volume holds any data. If it does not exist, this describes the `Device` of a
+   * survey.
+   */
   readonly hasData: boolean
   readonly marker?: VolumeMarker
-  /** Absent for a marker of version 0.6, which has no secret. */
+  /**
+   * Shows that the node has the marker's secret. Absent for a marker of version 0.6, which has no
+   * secret.
+   */
   readonly proof?: MarkerProof
   /** It is empty or missing, and not the folder in which this node saw the data of this marker. */
   readonly isOtherFolder?: true
@@ -221,7 +239,10 @@ export interface VolumeRecord {
   readonly folders?: readonly string[]
   /** By folder: the latest modification time in it, once it is measured. The live copy has none. */
   readonly writtenAtMs?: Readonly<Record<string, number>>
-  /** The ids of the volumes without a home that the node knew of before it looked. */
+  /**
+   * The surveys that this record answers: the ids of the volumes without a home that the node knew
+   * of before it looked.
+   */
   readonly surveys?: readonly string[]
 }
 
@@ -242,19 +263,28 @@ export interface NodeRecord extends IngressStatus, NetworkStatus {
   readonly message: string
   /** Why the node takes no tasks with secrets or configs; empty if it does. */
   readonly secretsError: string
-  /** Absent while the disk of its data directory is usable. */
+  /** Why the node cannot write to its data directory. Absent while that disk is usable. */
   readonly diskFault?: DiskFault
-  /** Absent while the disks of its engine and its data directory have enough space. */
+  /**
+   * Which of the node's disks is filling up. Absent while the disks of its engine and its data
+   * directory have enough space.
+   */
   readonly diskPressure?: DiskPressure
   /** The validity of its certificate. Absent before 0.7. */
   readonly certificate?: { readonly notBeforeMs: number; readonly notAfterMs: number }
-  /** Each is a `HostFault`, unless the node is newer. Absent until the node has looked, and before 0.7. */
+  /**
+   * The faults of the host that a person must repair. Each is a `HostFault`, unless the node is
+   * newer. Absent until the node has looked, and before 0.7.
+   */
   readonly hostFaults?: readonly string[]
 }
 
 /**
+ * The faults of a host that a node reports.
+ *
  * - `replaced-files`: a process of meshd maps a program or a library that an update has replaced.
- * - `rules-flushed`: the engine's firewall rules are gone. `forwarding-off`: `net.ipv4.ip_forward` is 0.
+ * - `rules-flushed`: the engine's firewall rules are gone. `forwarding-off`: `net.ipv4.ip_forward`
+ *   is 0.
  */
 export const hostFaults = ['replaced-files', 'rules-flushed', 'forwarding-off'] as const
 
@@ -305,17 +335,23 @@ export interface IngressStatus {
   readonly isHandingOver?: boolean
   /** The address of its published ports; absent if they listen on all addresses. */
   readonly publishAddr?: string
-  /** See `Mesh.SecondaryHost` of a node. Null if it has none. */
+  /**
+   * The node's IP address in the family that it does not advertise, or null if it has none. See
+   * `Mesh.SecondaryHost`.
+   */
   readonly secondaryHost?: string | null
   /** Published ports that this node could not bind, with the reason. */
   readonly portConflicts: Readonly<Record<string, string>>
   /** Ids of live nodes whose data path this node's ingress cannot reach, not even by a detour. */
   readonly unreachablePeers?: readonly string[]
-  /** The ids of the peers that it reaches only by a detour → that of the relay, or its own for a call-back. */
+  /**
+   * Maps the id of each peer that the node reaches only by a detour to the id of the relay, or to
+   * its own id for a call-back.
+   */
   readonly detours?: Readonly<Record<string, string>>
 }
 
-/** The number of detours that a node reports, so that its record stays within the size limit. */
+/** The most detours that a node reports, so that its record stays within the size limit. */
 export const maxReportedDetours = 128
 
 /**
@@ -350,22 +386,25 @@ export interface IngressPort {
   readonly errors: readonly string[]
 }
 
-/** The number of generic resources that a node reports, so that its record stays small. */
+/** The most generic resources that a node reports, so that its record stays small. */
 export const maxGenericResources = 64
-/** The number of its engine's plugins that a node reports. */
+/** The most plugins of its engine that a node reports. */
 export const maxPlugins = 32
 
-/** The steps of the destination, in their order. */
+/** The stages that the destination of a volume transfer reports, in their order. */
 export const transferStages = ['preparing', 'copying', 'copied', 'installed', 'failed'] as const
 
 /** The key of a `TransferRecord`. */
 export const transferRecordKey = (id: string): RecordKey => `transfer/${id}`
 
-/** The value of the gossiped record `transfer/<transfer id>`. Only that of `To` counts. */
+/**
+ * The progress of a volume transfer: the value of the gossiped record `transfer/<transfer id>`.
+ * Only the destination's record counts.
+ */
 export interface TransferRecord {
   readonly stage: (typeof transferStages)[number]
   readonly copiedBytes: number
-  /** 0 until it is known. */
+  /** The size of the data to copy, or 0 until it is known. */
   readonly totalBytes: number
   /** Why it failed, or why a step is being repeated. */
   readonly error: string
@@ -398,9 +437,9 @@ export const claimObstacles = [
 ] as const
 export type ClaimObstacle = (typeof claimObstacles)[number]
 
-/** The number of its MAC addresses that a node reports. */
+/** The most MAC addresses that a node reports for a floating address. */
 export const maxReportedMacs = 16
-/** The number of closed ports that a node reports for a floating address. */
+/** The most closed ports that a node reports for a floating address. */
 export const maxClosedPorts = 32
 
 /** The value of the gossiped record `address/<IP address>`. Each node has one for each floating address. */
@@ -409,17 +448,20 @@ export interface AddressRecord {
   /** When the state began, by the node's wall clock. */
   readonly sinceMs: number
   readonly problem?: ClaimObstacle
-  /** The errno name of `failed`. */
+  /** The errno name, if `problem` is `failed`. */
   readonly errno?: string
-  /** Those of all its interfaces, because Linux responds to ARP on each. */
+  /** The MAC addresses of all the node's interfaces, because Linux responds to ARP on each. */
   readonly macs: readonly string[]
-  /** Its own address in the subnet of the floating one. */
+  /** The node's own address in the subnet of the floating address. */
   readonly linkAddress?: string
   /** The MAC address of another machine that has responded for the address, and should not have. */
   readonly responder?: string
   /** A node that claims the address did not respond to this node's last probe. */
   readonly isHolderSilent?: true
-  /** It has a rival that is silent on the segment, and its router was silent too. Absent before 0.8. */
+  /**
+   * The node is cut off from the segment: another claimant of the address is silent there, and its
+   * router was silent too. Absent before 0.8.
+   */
   readonly isCutOff?: true
   /** The ports (`443`, `53/udp`) that its ingress could not open on the address. */
   readonly closedPorts?: readonly string[]

@@ -38,6 +38,7 @@ export function publishPorts(request: PortRequest): PublishedPorts {
   const allocated = new Set<string>()
   const ports: PortConfig[] = []
   const indexed = indexRequest(request)
+
   for (const [at, port] of explicitFirst(wanted)) {
     const filled = withDefaults(port)
     if (filled.PublishMode === 'host') {
@@ -46,6 +47,7 @@ export function publishPorts(request: PortRequest): PublishedPorts {
       ports[at] = filled
       continue
     }
+
     const published = filled.PublishedPort || allocateDynamicPort(filled, request, allocated)
     if (published === null) return refused('every port from 30000 to 32767 is taken')
     const problem =
@@ -67,7 +69,7 @@ interface IndexedRequest extends PortRequest {
   /** The requested ports. More than one entry for a claim is a duplicate. */
   readonly wantedByClaim: ReadonlyMap<string, readonly PortConfig[]>
   readonly currentByClaim: ReadonlyMap<string, readonly PortConfig[]>
-  /** The name of a service that publishes the port in host mode. */
+  /** By port claim, the name of a service that publishes the port in host mode. */
   readonly hostModeOwners: ReadonlyMap<string, string>
 }
 
@@ -127,7 +129,10 @@ const portsOfNodes = memoize((nodes: readonly StoredObject[]) => {
   return new Set(addresses.map((address) => parseHostPort(address)?.port))
 })
 
-/** Host-mode ports have no claim, so a conflict with an ingress port must be detected here. */
+/**
+ * Returns why a port cannot be published in host mode, or null. Host-mode ports have no claim, so a
+ * conflict with an ingress port must be detected here.
+ */
 function validateHostModePort(
   port: PortConfig,
   { catalog, wantedByClaim, currentByClaim }: IndexedRequest,
@@ -147,7 +152,10 @@ function validateHostModePort(
   return `port ${PublishedPort}/${Protocol} is published on every node by ${holder}`
 }
 
-/** The ingress binds a port on every node, so no other service may publish it in host mode. */
+/**
+ * Returns an error if another service publishes an ingress port in host mode, or null. The ingress
+ * binds the port on every node.
+ */
 function findHostModeConflict(
   { Protocol = 'tcp' }: PortConfig,
   published: number,
@@ -171,7 +179,10 @@ export function findReservedUse(node: NodeView, port: number, protocol: string):
   return null
 }
 
-/** Fixed ports come first, so that a dynamic port never takes one that a later entry asks for. */
+/**
+ * Sorts ports, each with its index, so that fixed ports come first. A dynamic port then never takes
+ * a number that a later entry asks for.
+ */
 function explicitFirst(ports: readonly PortConfig[]): [at: number, port: PortConfig][] {
   return [...ports.entries()].sort(([, a], [, b]) => Number(isExplicit(b)) - Number(isExplicit(a)))
 }
@@ -200,6 +211,7 @@ function allocateDynamicPort(
       isFree(old.PublishedPort ?? 0),
   )
   if (previous?.PublishedPort) return previous.PublishedPort
+
   const count = lastDynamicPort - firstDynamicPort + 1
   const start = random.below(count)
   for (let step = 0; step < count; step++) {

@@ -6,7 +6,7 @@
 // reader supplies each name in the entry. A remedy that is not listed stays inside the quotation.
 // Nodes of other versions write the same words, so do not reword an entry.
 
-/** For the engine, the networks, the ports and the ingress of a node. */
+/** The hints that an error about a node's engine, networks, ports or ingress can select. */
 export const hostRemedies = {
   restartEngine: 'restart the engine',
   startContainerd: 'read `journalctl -u containerd` there, and run `systemctl start containerd`',
@@ -24,7 +24,7 @@ export const hostRemedies = {
   publishOtherPort: 'publish another port',
 } as const
 
-/** For an address that cannot be bound. */
+/** The hints for an address that cannot be bound. */
 export const bindRemedies = {
   allowLowPorts:
     'run meshd as root or with CAP_NET_BIND_SERVICE, or lower sysctl net.ipv4.ip_unprivileged_port_start',
@@ -38,7 +38,7 @@ export const bindRemedies = {
   readManual: 'see `man 2 bind` for this error',
 } as const
 
-/** For backups, restores and moves. */
+/** The hints that an error of a backup, a restore or a move can select. */
 export const dataRemedies = {
   seeDoctor: 'see `meshctl doctor`',
   upgradeManagers: 'upgrade all managers',
@@ -70,7 +70,7 @@ export const dataRemedies = {
   writeToStdout: 'make it write to standard output',
 } as const
 
-/** For a command in a task, and for a connection to a task. */
+/** The hints for a failed command in a task, and for a failed connection to a task. */
 export const sessionRemedies = {
   runDoctor: 'run `meshctl doctor`',
   listTasks: 'see the state of the tasks with `meshctl service ps`',
@@ -81,7 +81,7 @@ export const sessionRemedies = {
 
 type VolumeRemedy = 'inspect' | 'listCopies' | 'restore' | 'awaitUndo' | 'mountDisk'
 
-/** For the data of the volume `name`. */
+/** Returns the hints for problems with the data of the volume `name`. */
 export function volumeRemedies(name: string): Record<VolumeRemedy, string> {
   const inspect = `meshctl volume inspect ${name}`
   const otherwise = `otherwise meshctl volume restore ${name}, with --empty to start without the data`
@@ -94,6 +94,6 @@ export function volumeRemedies(name: string): Record<VolumeRemedy, string> {
   }
 }
 
-/** For the backup `id` in `folder` of a target, which cannot be read. */
+/** Returns the hint for a backup that cannot be read, given its id and its folder on the target. */
 export const unreadableRemedy = (folder: string, id: string): string =>
   `if that lasts, check the target's disk, and delete its file ${folder}/snapshots/${id}*, which prevents pruning`

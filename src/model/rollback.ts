@@ -21,8 +21,9 @@ export interface RollbackRequest {
   readonly random: Random
   readonly status: UpdateStatus
   /**
-   * A manual rollback swaps the two specs and so can be undone. An automatic one drops the failed
-   * spec. So does that of a canary on trial, because undoing it would release that spec unjudged.
+   * Whether an operator has asked for the rollback. A manual rollback swaps the two specs and so
+   * can be undone. An automatic rollback drops the failed spec. So does the rollback of a canary on
+   * trial, because undoing it would release that spec unjudged.
    */
   readonly isManual: boolean
 }
@@ -38,12 +39,14 @@ export function rollBack(service: Service, request: RollbackRequest): RollbackRe
   const { id, catalog, random, status, isManual } = request
   const obstacle = findRollbackObstacle(catalog, spec)
   if (obstacle !== null) return refused(obstacle)
+
   const { Ports = [], VirtualIPs } = service.Endpoint
   const current = [...(Stable?.Ports ?? []), ...Ports]
   const wanted = spec.EndpointSpec?.Ports ?? []
   const published = publishPorts({ catalog, wanted, current, random })
   if (published.kind === 'refused') return published
   const { ports } = published
+
   const nowMs = parseRfc3339(status.StartedAt) ?? 0
   const isOnTrial = Stable !== undefined && Stable.IsSuperseded !== true
   const body: Service = {
@@ -60,6 +63,7 @@ export function rollBack(service: Service, request: RollbackRequest): RollbackRe
       ? { JobStatus: jobStatusAfterChange(spec, service, { nowMs, isRollback: true }) }
       : { UpdateStatus: status }),
   }
+
   const claims = serviceClaims(body)
   const taken = claims.find((claim) => (catalog.holder(claim)?.id ?? id) !== id)
   if (taken !== undefined) return refused(`${taken} now belongs to another service`)

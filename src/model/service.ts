@@ -26,7 +26,10 @@ export interface ServiceView extends ObjectVersion {
   readonly id: string
   readonly name: string
   readonly labels: Readonly<Record<string, string>>
-  /** A stopped service counts as replicated, with no replicas. */
+  /**
+   * How many tasks the service should have. A stopped service counts as replicated, with no
+   * replicas.
+   */
   readonly mode: ModeView
   readonly template: TaskSpecView
   readonly specVersion: number
@@ -47,7 +50,7 @@ export interface ServiceView extends ObjectVersion {
 export interface PortView {
   readonly protocol: 'tcp' | 'udp' | 'sctp'
   readonly targetPort: number
-  /** 0 if no port has been allocated. */
+  /** The port on the nodes, or 0 if none has been allocated. */
   readonly publishedPort: number
   readonly publishMode: 'ingress' | 'host'
 }
@@ -80,7 +83,10 @@ function buildServiceView(object: StoredObject): ServiceView {
   }
 }
 
-/** A leader of 0.6 leaves `Stable` in place, so the update's state decides whether it counts. */
+/**
+ * Returns the view of a service's stable version during a canary, or else null. A leader of 0.6
+ * leaves `Stable` in place, so the update's state decides whether it counts.
+ */
 function stableViewOf(object: StoredObject, body: Service): ServiceView | null {
   if (body.Stable === undefined) return null
   const Spec = rollbackSpecOf(body)
@@ -99,8 +105,9 @@ export const rollbackSpecOf = ({ PreviousSpec, Amendment }: Service): ServiceSpe
   PreviousSpec && { ...PreviousSpec, ...Amendment?.Rollback }
 
 /**
- * Returns the version that decides all that a service has only once, such as its published ports, its
- * routes and its number of replicas. That is the stable one until a canary is promoted.
+ * Returns the version of a service that is in effect for its published ports, its routes, its
+ * number of replicas and all else that exists only once. That is the stable version until a canary
+ * is promoted.
  */
 export const servingOf = (service: ServiceView): ServiceView =>
   service.stable === null || service.body.Stable?.IsSuperseded === true ? service : service.stable
@@ -118,7 +125,9 @@ export function networksOfVersions({
   }))
 }
 
-/** Looks up the `servingOf` a service by its full id. */
+/**
+ * Looks up a service by its full id, and returns the version that is in effect; see `servingOf`.
+ */
 export function servingById(catalog: CatalogReader, id: string): ServiceView | undefined {
   const service = serviceById(catalog, id)
   return service && servingOf(service)
@@ -127,14 +136,20 @@ export function servingById(catalog: CatalogReader, id: string): ServiceView | u
 const isRollback = ({ UpdateStatus: status }: Service): boolean =>
   status?.State.startsWith('rollback_') === true
 
-/** A canary runs beside the old tasks, and is rolled back whatever the failure action is. */
+/**
+ * Adjusts the update settings for a service with a canary. A canary runs beside the old tasks, and
+ * is rolled back whatever the failure action is.
+ */
 const asCanary = (rollout: RolloutView, body: Service): RolloutView => ({
   ...rollout,
   order: 'start-first',
   ...(!isRollback(body) && { failureAction: 'rollback' }),
 })
 
-/** As in Swarm, a failed rollback is never rolled back: that action pauses it. */
+/**
+ * Returns the settings for a service's rollback. As in Swarm, a failed rollback is never rolled
+ * back: that action pauses it.
+ */
 const rollbackConfigOf = ({
   Spec: { RollbackConfig: config },
 }: Service): UpdateConfig | undefined =>
@@ -219,7 +234,10 @@ const maxNameLength = 63
 /** The claim that reserves a published port on the ingress of every node. */
 export const portClaim = (protocol: string, port: number): string => `port/${protocol}/${port}`
 
-/** A service claims its name, its virtual IPs and every port that a version publishes through the ingress. */
+/**
+ * Returns the catalog claims of a service: its name, its virtual IPs and every port that a version
+ * publishes through the ingress.
+ */
 export function serviceClaims(service: Service): string[] {
   const { Endpoint, Stable } = service
   const ports = [...(Endpoint.Ports ?? []), ...(Stable?.Ports ?? [])].filter(isClaimed)

@@ -7,16 +7,17 @@ import { imageLabel } from './service.ts'
 
 /** One field that differs. */
 export interface SpecChange {
-  /** Such as `Image` or `Env.TZ`. */
+  /** The field's path, such as `Image` or `Env.TZ`. */
   readonly field: string
   readonly kind: 'added' | 'removed' | 'changed'
-  /** `old → new`, only for fields that cannot hold a password. */
+  /** The change as `old → new`, or null if the field may hold a password. */
   readonly detail: string | null
 }
 
 /**
- * Lists the differences. A default value equals an absent field, and the order of ports, mounts,
- * secrets and configs does not matter. Both specs must refer to networks by name.
+ * Lists the differences between two service specs. A default value equals an absent field, and the
+ * order of ports, mounts, secrets and configs does not matter. Both specs must refer to networks by
+ * name.
  */
 export function specChanges(current: ServiceSpec, wanted: ServiceSpec): SpecChange[] {
   const before = fieldsOf(current)
@@ -40,7 +41,7 @@ export function specChanges(current: ServiceSpec, wanted: ServiceSpec): SpecChan
 /** One field of a spec, named as in `SpecChange`. */
 export interface SpecField {
   readonly field: string
-  /** Null if it may hold a password. */
+  /** The field's value as text, or null if it may hold a password. */
   readonly value: string | null
 }
 
@@ -63,7 +64,10 @@ const isPublicValue = (field: string, value: FieldValue | undefined): boolean =>
 const itemField = /^((?:Secrets|Configs)\..*)\.Content$|^(Networks\..*)\.Aliases$/
 const itemParts = ['Content', 'UID', 'GID', 'Mode', 'Aliases']
 
-/** Turns the fields of each such item that `others` lacks into one, so that it is one change. */
+/**
+ * Replaces the fields of each secret, config or network that `others` lacks by a single field, so
+ * that the item counts as one change.
+ */
 function foldItems(fields: Map<string, FieldValue>, others: ReadonlyMap<string, FieldValue>): void {
   const own = [...fields.keys()].filter((field) => !others.has(field))
   for (const field of own) {
@@ -80,7 +84,10 @@ const changeSigns = { added: '+', removed: '-', changed: '~' } as const
 export const describeSpecChange = ({ kind, field, detail }: SpecChange): string =>
   `${changeSigns[kind]} ${field}${detail === null ? '' : `: ${detail}`}`
 
-/** Variables, arguments, labels, commands and driver options are often interpolated from passwords. */
+/**
+ * Matches the fields whose values may be shown. Variables, arguments, labels, commands and driver
+ * options are often interpolated from passwords.
+ */
 const publicFields =
   /^(?:Image$|User$|Dir$|Hostname$|StopSignal$|Isolation$|Runtime$|Capability|Placement\.|Ports\.|EndpointMode|RestartPolicy\.|(?:Update|Rollback)Config\.|Networks\..*\.Aliases$|Mounts\..*\.(?:Source|Type)$|Labels\.mesh\.(?!backup\.(?:dump|verify)$))/
 
@@ -104,7 +111,7 @@ const withUpdateDefaults = (config: UpdateConfig = {}): UpdateConfig => ({
 const keyed = <T>(items: readonly T[] = [], entryOf: (item: T) => readonly [string, unknown]) =>
   Object.fromEntries(items.map(entryOf))
 
-/** Makes keys of the entries whose value may be empty, and which would otherwise be dropped. */
+/** Puts the values of a map in quotes, so that an entry with an empty value is not dropped. */
 const quoted = (mapping: Readonly<Record<string, string>> = {}) =>
   keyed(Object.entries(mapping), ([name, value]) => [name, JSON.stringify(value)])
 
@@ -115,6 +122,8 @@ function fieldsOf(spec: ServiceSpec): Map<string, FieldValue> {
     ...task
   } = inSwarmForm('task', withTaskDefaults(spec.TaskTemplate))
   const { Labels, PullOptions: _credentials, ...settings } = container
+
+  // Key each list by what identifies its items, so that their order does not matter.
   const normalized = {
     ...task,
     ...settings,
@@ -146,8 +155,11 @@ function fieldsOf(spec: ServiceSpec): Map<string, FieldValue> {
     ]),
     Job: spec.Mode?.ReplicatedJob,
   }
+
   const fields = new Map<string, FieldValue>()
   flatten(normalized, '', fields)
+
+  // Flattening drops zeros, but in these fields 0 has a meaning.
   for (const name of ['SwapBytes', 'MemorySwappiness'] as const) {
     if (task.Resources?.[name] === 0) fields.set(`Resources.${name}`, 0)
   }
@@ -156,7 +168,10 @@ function fieldsOf(spec: ServiceSpec): Map<string, FieldValue> {
   return fields
 }
 
-/** Go clients may send a zero value for an absent field, so zero values are left out. */
+/**
+ * Adds the leaves of a value to `into`, by their dotted paths. Go clients may send a zero value for
+ * an absent field, so zero values are left out.
+ */
 function flatten(value: unknown, path: string, into: Map<string, FieldValue>): void {
   if (!value) return
   if (typeof value !== 'object') {

@@ -11,7 +11,10 @@ import {
 
 /** Docker's default pools for bridge networks, without the 172.17.0.0/16 of `docker0`. */
 const defaultPools = ['172.18.0.0/15', '172.20.0.0/14', '172.24.0.0/13', '192.168.0.0/16']
-/** Used when the pools are full. Reserved for benchmarks, so it is not routed (RFC 2544). */
+/**
+ * The address pool for the task bridge when the other pools are full. It is reserved for
+ * benchmarks, so it is not routed (RFC 2544).
+ */
 const fallbackPool = '198.18.0.0/15'
 const maxSubnetSize = 4096
 const minSubnetSize = 64
@@ -46,8 +49,10 @@ export function chooseSubnet({ pools, taken, previous }: SubnetConstraints): str
   const configured = parseIpv4Blocks(pools.length > 0 ? pools : defaultPools)
   const isInPool = ({ first, size }: Ipv4Block): boolean =>
     configured.some((pool) => size <= pool.size && blockContains(pool, first))
+
   const [former] = parseIpv4Blocks([previous ?? ''])
   if (former !== undefined && isInPool(former) && isFree(former)) return previous
+
   for (const pool of [...configured, ...parseIpv4Blocks([fallbackPool])]) {
     for (let size = Math.min(maxSubnetSize, pool.size / 4); size >= minSubnetSize; size /= 2) {
       for (let first = pool.first; first < pool.first + pool.size; first += size) {
@@ -128,7 +133,8 @@ export class AddressAllocator {
   }
 
   /**
-   * Applies a listing: starts the quarantine of addresses that it lacks, and ends those that are over.
+   * Takes in a listing of the engine's containers: it starts the quarantine of the addresses that
+   * are no longer in use, and frees the addresses whose quarantine is over.
    *
    * @param inUse - Addresses of the containers that run or have yet to start.
    * @param nowMs - Monotonic time.

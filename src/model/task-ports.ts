@@ -14,7 +14,7 @@ export interface PortMapping {
   readonly proxyProtocol: 'none' | 'v1' | 'v2'
 }
 
-/** Mappings by `portKey`. */
+/** The mappings of a task's published ports, by `portKey`, such as `8080/tcp`. */
 export type PortMappings = ReadonlyMap<string, PortMapping>
 
 /** Formats a port as Docker does: `8080/tcp`. */
@@ -30,6 +30,7 @@ export const portRangesOf: (service: ServiceView) => readonly IngressPortRange[]
         Number(left.protocol === 'udp') - Number(right.protocol === 'udp') ||
         left.publishedPort - right.publishedPort,
     )
+
     for (const { protocol, publishedPort, targetPort } of ports) {
       const ProxyProtocol = service.mesh.ingress.get(publishedPort)?.proxyProtocol ?? 'none'
       const next: IngressPortRange = {
@@ -81,7 +82,10 @@ export interface TaskPorts {
   readonly targetPorts: ReadonlySet<number>
   /** The TCP target ports. UDP ports cannot be probed by connecting. */
   readonly probedPorts: readonly number[]
-  /** Target ports behind `Task.AwaitedPorts` and `Task.AwaitedRoutes`. */
+  /**
+   * The target ports that the task must open before it counts as running: those behind
+   * `Task.AwaitedPorts` and `Task.AwaitedRoutes`.
+   */
   readonly awaitedPorts: readonly number[]
 }
 
@@ -93,6 +97,7 @@ export const portsOfTask: (task: Task) => TaskPorts = memoize((task) => {
     ...mappings.values(),
     ...routes.map(({ Protocol, TargetPort }) => ({ protocol: Protocol, targetPort: TargetPort })),
   ]
+
   const awaitedRoutes = routes.filter(
     ({ Name, Protocol, TargetPort }) =>
       Protocol === 'tcp' &&
@@ -100,6 +105,7 @@ export const portsOfTask: (task: Task) => TaskPorts = memoize((task) => {
   )
   const tcp = all.filter(({ protocol }) => protocol === 'tcp')
   const awaited = parsePortList(task.AwaitedPorts ?? '') ?? []
+
   return {
     mappings,
     routes: new Map(routes.map((route) => [route.Name, route])),
@@ -152,8 +158,8 @@ export const portsOfRecord: (record: TaskRecord) => ReportedPorts = memoize((rec
 })
 
 /**
- * Reads a task's error if it is the warning of `PortReadiness`. Both parts hold only numbers, so
- * they may become part of an alert.
+ * Parses a task's error if it is the warning of `PortReadiness` that target ports are closed. Both
+ * parts hold only numbers, so they may become part of an alert.
  *
  * @returns A port list, and where the task listens instead (`80, 127.0.0.1:3000`) if that is known.
  */

@@ -32,7 +32,7 @@ export interface ResourceLimits extends ResourceAmounts {
 export interface RestartPolicy {
   readonly condition: 'none' | 'on-failure' | 'any'
   readonly delayMs: number
-  /** 0 means unlimited. */
+  /** The most restarts within the window. 0 means unlimited. */
   readonly maxAttempts: number
   /** Only attempts within this window count. 0 counts all of them. */
   readonly windowMs: number
@@ -47,7 +47,10 @@ export interface TaskSpecView {
   readonly containerLabels: Readonly<Record<string, string>>
   readonly stopSignal: string | null
   readonly stopGraceMs: number
-  /** An absent setting takes its value from the image or the engine. */
+  /**
+   * The other options of the container. An absent setting takes its value from the image or the
+   * engine.
+   */
   readonly settings: ContainerSettings
   readonly logDriver: Driver | null
   /** The value of the `X-Registry-Auth` header. It must not be logged. */
@@ -60,7 +63,7 @@ export interface TaskSpecView {
   readonly constraints: readonly string[]
   /** The labels of the spread preferences, such as `node.labels.zone`, outermost first. */
   readonly spreadDescriptors: readonly string[]
-  /** 0 means unlimited. */
+  /** The most tasks of the service on one node. 0 means unlimited. */
   readonly maxReplicasPerNode: number
   readonly platforms: readonly Platform[]
   readonly hostPorts: readonly HostModePort[]
@@ -91,6 +94,7 @@ export function taskSpecView(
 ): TaskSpecView {
   const container = spec?.ContainerSpec ?? noContainer
   const placement = spec?.Placement
+
   return {
     image: container.Image,
     command: container.Command ?? [],
@@ -138,7 +142,10 @@ export const toHostModePort = (port: PortConfig): HostModePort => ({
   publishedPort: port.PublishedPort ?? 0,
 })
 
-/** Options without a name apply to the engine's default driver. */
+/**
+ * Returns the log driver that a spec sets, or null if it sets none. Options without a name apply to
+ * the engine's default driver.
+ */
 const logDriverOf = (driver: Driver = {}): Driver | null =>
   driver.Name || Object.keys(driver.Options ?? {}).length > 0 ? driver : null
 
@@ -212,7 +219,10 @@ export function isSameContainer(left: TaskSpec, right: TaskSpec): boolean {
     .getOrInsertComputed(right, () => isEquivalent(normalize(left), normalize(right)))
 }
 
-/** A client may write back the defaults that the API showed it, which is no change. */
+/**
+ * Reduces a task spec to what decides its container, with all defaults filled in. A client may
+ * write back the defaults that the API showed it, which is no change.
+ */
 function normalize(spec: TaskSpec): Json {
   const Privileges = { Seccomp: {}, AppArmor: {}, ...spec.ContainerSpec.Privileges }
   const filled = withTaskDefaults({ ...spec, ContainerSpec: { ...spec.ContainerSpec, Privileges } })
@@ -232,7 +242,10 @@ export function withDefaultTag(image: string): string {
 /** Fields in which an empty value is significant: maps with user-defined keys, and `Init`. */
 const exactFields: ReadonlySet<string> = new Set(['Labels', 'Sysctls', 'Options', 'Init'])
 
-/** Treats a zero value as equal to an absent field, because Go clients may send either. */
+/**
+ * Compares two JSON values deeply. A zero value equals an absent field, because Go clients may send
+ * either.
+ */
 function isEquivalent(left: Json | undefined, right: Json | undefined): boolean {
   if (isZeroValue(left) && isZeroValue(right)) return true
   if (!isJsonObject(left) || !isJsonObject(right)) return areItemsEquivalent(left, right)

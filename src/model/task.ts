@@ -27,7 +27,10 @@ export interface TaskView extends ObjectVersion {
   readonly id: string
   readonly serviceId: string
   readonly serviceName: string
-  /** 0 for the task of a global service, whose node acts as its slot. */
+  /**
+   * The task's replica number. It is 0 for the task of a global service, whose node acts as its
+   * slot.
+   */
   readonly slot: number
   readonly node: NodeId | null
   readonly generation: number
@@ -74,6 +77,7 @@ export function buildTaskView(
   const mesh = labelsOf(body.Labels ?? noLabels)
   const { ClockCorrectedAt } = body
   const correctedAtMs = ClockCorrectedAt === undefined ? null : parseRfc3339(ClockCorrectedAt)
+
   return {
     id: object.id,
     version: object.version,
@@ -183,7 +187,7 @@ export const compareTaskAges = (left: TaskView, right: TaskView): number =>
   left.createdAtMs - right.createdAtMs ||
   Number(left.id > right.id) - Number(left.id < right.id)
 
-/** Returns a sorted copy of the tasks of a slot. */
+/** Returns the tasks of a slot in a new list, the newest first. */
 export const newestFirst = (tasks: readonly TaskView[]): TaskView[] =>
   tasks.toSorted((left, right) => compareTaskAges(right, left))
 

@@ -6,7 +6,7 @@ import { imageKey, imageName, repositoryOf } from '../formats/image-reference.ts
 export interface EngineImage {
   readonly id: string
   readonly names: readonly string[]
-  /** Including the layers that it shares with other images. */
+  /** The image's size, including the layers that it shares with other images. */
   readonly sizeBytes: number
 }
 
@@ -19,7 +19,9 @@ export interface PulledImage {
   readonly unusedSinceMs: number | null
 }
 
-/** Any container of the engine, also one that is no task. */
+/**
+ * A container that keeps an image in use. It may be any container of the engine, not only a task's.
+ */
 export interface ImageUser {
   readonly id: string
   readonly name: string
@@ -42,11 +44,18 @@ export function namesFromPull(reference: string, image: EngineImage, isOwnTag: b
   )
 }
 
-/** False once someone else has tagged the image, or has pulled it under another name. */
+/**
+ * Whether all names of an image come from meshd's pulls. False once someone else has tagged the
+ * image, or has pulled it under another name.
+ */
 export const isOwnImage = (image: EngineImage, pulled: PulledImage): boolean =>
   image.names.every((name) => pulled.names.includes(name))
 
-/** @param needed - The result of `neededImageKeys`. */
+/**
+ * Whether a service or a task needs an image, by its id or by one of its names.
+ *
+ * @param needed - The result of `neededImageKeys`.
+ */
 export const isNeeded = ({ id, names }: EngineImage, needed: ReadonlySet<number>): boolean =>
   [id, ...names].some((name) => needed.has(imageKey(name)))
 
@@ -57,13 +66,22 @@ export interface UnusedImage extends EngineImage {
 
 /** How much one cleanup may remove. */
 export interface CleanupLimits {
-  /** An image goes after this time without use, however much space there is. May be infinite. */
+  /**
+   * How long an unused image is kept. It is removed after this time, however much space there is.
+   * May be infinite.
+   */
   readonly keepMs: number
-  /** What was in use within this time stays although space is short. Infinite if it is not. */
+  /**
+   * How long an image or container is spared after its last use while space is short. Infinite if
+   * space is not short.
+   */
   readonly spareMs: number
 }
 
-/** One removal. Unless it `isExpired`, it is due only while space is short. */
+/**
+ * The removal of one image or container. Unless it `isExpired`, it is due only while space is
+ * short.
+ */
 export type CleanupStep =
   | { readonly kind: 'image'; readonly image: UnusedImage; readonly isExpired: boolean }
   | { readonly kind: 'container'; readonly container: ImageUser; readonly isExpired: false }
@@ -88,12 +106,14 @@ export function planCleanup(
       ({ isRunning, endedAtMs: atMs }) => !isRunning && atMs !== null && isOlder(atMs, spareMs),
     )
     .sort((left, right) => (left.endedAtMs ?? 0) - (right.endedAtMs ?? 0))
+
   const users = Map.groupBy(containers, ({ imageId }) => imageId)
   const steps = images
     .filter(({ id }) => !users.has(id))
     .map((image): CleanupStep => {
       return { kind: 'image', image, isExpired: isOlder(image.unusedSinceMs, keepMs) }
     })
+
   const byId = new Map(images.map((image) => [image.id, image]))
   for (const container of ended) {
     steps.push({ kind: 'container', container, isExpired: false })

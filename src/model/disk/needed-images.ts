@@ -12,8 +12,9 @@ const keysOfServices = memoize((services: readonly StoredObject[]) =>
 )
 
 /**
- * Returns the keys of the images that `node` needs. Those of all services count, because one without
- * a task there, such as a stopped service or a scheduled job, may get one at any time.
+ * Returns the keys of the images that `node` needs. The images of all services count, because a
+ * service without a task there, such as a stopped service or a scheduled job, may get a task at any
+ * time.
  */
 export function neededImageKeys(catalog: CatalogReader, node: NodeId): ReadonlySet<number> {
   const live = tasksOfNode(catalog, node).filter(({ hasEnded }) => !hasEnded)

@@ -9,7 +9,10 @@ export type DiskUsage = Readonly<
   Record<DiskPressure['resource'], { readonly used: number; readonly free: number }>
 >
 
-/** The thresholds of the kubelet's image garbage collection. */
+/**
+ * The used share of a disk at which pressure begins, and the share at which it ends. They are the
+ * thresholds of the kubelet's image garbage collection.
+ */
 const highShare = 0.85
 const targetShare = 0.8
 /** A disk is critical if it has less than this share free, and also less than `criticalFree`. */
@@ -18,7 +21,7 @@ const criticalFree = { space: 2 * 2 ** 30, inodes: 100_000 }
 const recoveryFactor = 1.25
 
 /**
- * Judges one file system.
+ * Returns the pressure on one file system's space or inodes, or null if it has enough of both.
  *
  * @param former - Its level so far, which lasts until the disk has clearly recovered.
  */
@@ -42,7 +45,9 @@ export function pressureOf(
   )
 }
 
-/** Returns the first with the highest level. */
+/**
+ * Returns the most severe of the disk pressures, and the first among equals. Null if there is none.
+ */
 export const worstPressure = (all: readonly (DiskPressure | null)[]): DiskPressure | null =>
   all.find((one) => one?.level === 'critical') ?? all.find((one) => one !== null) ?? null
 
@@ -56,6 +61,6 @@ export const describeDiskPressure = ({ level, resource, path }: DiskPressure): s
     ? `the disk of ${showPath(path)} is filling up: over ${targetShare * 100} % of its ${resource} ${resource === 'space' ? 'is' : 'are'} in use`
     : `the disk of ${showPath(path)} is nearly out of ${resource}, so the node gets only tasks that fit nowhere else`
 
-/** What the operator can do. */
+/** Returns the advice for an operator whose node is short of disk space or inodes. */
 export const diskPressureRemedy = ({ resource }: Pick<DiskPressure, 'resource'>): string =>
   `run \`meshctl node prune\`, find what else takes the ${resource} there with ${resource === 'space' ? '`docker system df` and `du -x`' : '`du -x --inodes`'}, or enlarge the disk`

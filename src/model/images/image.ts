@@ -8,36 +8,45 @@ import type { ImagePlatform } from '../responses/images.ts'
 
 /** A config or a layer. Both fields describe the uncompressed content. */
 export interface ImageBlob {
-  /** `sha256:` and 64 hex digits. */
+  /** The digest of the content: `sha256:` and 64 hex digits. */
   readonly Digest: string
   readonly Size: number
 }
 
-/** An image. Its blobs are files on the managers. */
+/** An image that was pushed to the cluster. Its blobs are files on the managers. */
 export interface PushedImage {
-  /** As `normalizeImage` returns it. For an `image`, the name of its latest push. */
+  /**
+   * The image's name and tag, as `normalizeImage` returns them. For an `image` object, it is the
+   * name of its latest push.
+   */
   readonly Name: string
-  /** Of the text that `manifestOf` returns. */
+  /** The digest of the image's manifest, the text that `manifestOf` returns. */
   readonly Digest: string
   readonly Config: ImageBlob
   readonly Layers: readonly ImageBlob[]
   readonly Platform: ImagePlatform
-  /** RFC 3339. */
+  /** When the image was pushed, in RFC 3339. */
   readonly PushedAt: string
 }
 
 declare module '../catalog-object.ts' {
   interface BodyByKind {
-    /** The id is the digest. `UnusedSince` (RFC 3339) is set while no tag, service or task names it. */
+    /**
+     * A pushed image, whose id is its digest. `UnusedSince` (RFC 3339) is set while no tag, service
+     * or task names it.
+     */
     readonly image: PushedImage & { readonly UnusedSince?: string }
-    /** The id is the name. It repeats its image, so that a worker needs only one of the two. */
+    /**
+     * A tag of a pushed image, whose id is its name. It repeats the image, so that a worker needs
+     * only one of the two objects.
+     */
     readonly 'image-tag': PushedImage
   }
 }
 
 export const blobDigestPattern: RegExp = /^sha256:[0-9a-f]{64}$/
 
-/** The engine's own limit is 125. */
+/** The most layers that a pushed image may have. The engine's own limit is 125. */
 export const maxLayers = 128
 
 export const manifestMediaType = 'application/vnd.oci.image.manifest.v1+json'
@@ -70,7 +79,10 @@ export function blobsOf(images: readonly Pick<PushedImage, 'Config' | 'Layers'>[
 export const imagesOf = (catalog: CatalogReader): PushedImage[] =>
   catalog.list('image').map((object) => typedBody('image', object))
 
-/** Returns undefined for an image of a registry. A worker finds only those that it was granted. */
+/**
+ * Looks up the pushed image that a reference names. Returns undefined for an image of a registry. A
+ * worker finds only the images that it was granted.
+ */
 export function findPushedImage(
   catalog: CatalogReader,
   reference: string,

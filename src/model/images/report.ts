@@ -14,7 +14,7 @@ export interface BlobInventory {
   readonly error: string | null
 }
 
-/** A manager. Its inventory is null if it did not respond. */
+/** A manager with the blobs that it stores. Its inventory is null if it did not respond. */
 export interface ManagerInventory {
   readonly name: string
   readonly inventory: BlobInventory | null
@@ -69,7 +69,10 @@ function copiesOf(
 export const imageTitle = ({ Name, IsTagged, Digest }: ApiImage): string =>
   IsTagged ? Name : `${Name}@${Digest.slice(0, 19)}`
 
-/** As `findPushedImage`, for a client that has the list. */
+/**
+ * Finds the pushed image that a reference names in a client's list of images, as `findPushedImage`
+ * does in the catalog.
+ */
 export function findListedImage(
   images: readonly ApiImage[],
   reference: string,

@@ -9,9 +9,15 @@ import { findPushedImage } from './image.ts'
 const hourMs = 3_600_000
 const unusedImageMs = 7 * 24 * hourMs
 const interruptedPushMs = 24 * hourMs
-/** Replaces both periods on a manager whose disk is filling. */
+/**
+ * How long unused images and the blobs of interrupted pushes are kept on a manager whose disk is
+ * filling up.
+ */
 const shortenedMs = hourMs
-/** Covers the time between the last check of a push and its commit. */
+/**
+ * How long the blob of a removed image is kept after its last use. It covers the time between the
+ * last check of a push and its commit.
+ */
 const releasedBlobMs = 20_000
 const maxChanges = 256
 
@@ -68,7 +74,10 @@ export interface UnreferencedBlob {
   readonly releasedAtMs: number | undefined
 }
 
-/** The blob of a removed image goes at once. That of an unfinished push waits for its repetition. */
+/**
+ * Whether a blob that belongs to no image may be deleted. The blob of a removed image goes almost
+ * at once, and that of an unfinished push waits for the push to be repeated.
+ */
 export function isBlobExpired(
   { usedAtMs, releasedAtMs = -Infinity }: UnreferencedBlob,
   { nowMs, isShortOfSpace }: { readonly nowMs: number; readonly isShortOfSpace: boolean },

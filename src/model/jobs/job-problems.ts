@@ -9,8 +9,9 @@ import { isRunning, runsOf } from './job.ts'
 import { missedAfterMs } from '../labels/schedule-labels.ts'
 
 /**
- * Each field is null unless the job has that problem. `what` completes a sentence that begins with the
- * name of the job. The `why` of a failure may hold the output of a task.
+ * What is wrong with one job. Each field is null unless the job has that problem. `what` completes
+ * a sentence that begins with the name of the job. The `why` of a failure may hold the output of a
+ * task.
  */
 export interface JobProblems {
   /** The latest run that has ended did not complete, or the tasks of a run keep failing. */
@@ -21,7 +22,10 @@ export interface JobProblems {
   readonly skipped: Problem | null
 }
 
-/** Returns null for a service that is not a job, or is stopped. */
+/**
+ * Finds out whether a job has failed, is overdue or has skipped a run. Returns null for a service
+ * that is not a job, or is stopped.
+ */
 export function problemsOfJob(
   catalog: CatalogReader,
   service: ServiceView,
@@ -50,7 +54,10 @@ function describeFailedRun(status: JobStatus): Problem | null {
   return isNeverDone ? { what: 'does not complete before its next run replaces it' } : null
 }
 
-/** The default restart policy retries without end, so such a run never counts as failed. */
+/**
+ * The number of failures in a row at which the task of a job is reported. The default restart
+ * policy retries without end, so such a run never counts as failed.
+ */
 const maxQuietRetries = 3
 
 function describeRetries(catalog: CatalogReader, { id }: ServiceView): Problem | null {
@@ -88,7 +95,10 @@ function describeOverdue(
   return hasNode ? null : { what, why }
 }
 
-/** Returns null if a run has started since the last skipped one. */
+/**
+ * Describes the last run that the schedule has skipped. Returns null if there is none, or if a run
+ * has started since.
+ */
 function describeSkip(status: JobStatus, wait: string | null): Problem | null {
   const { Skipped } = status
   if (Skipped?.AfterRun !== (runsOf(status)[0]?.JobIteration.Index ?? -1)) return null

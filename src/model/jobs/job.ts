@@ -17,7 +17,10 @@ import { nextRunMs, scheduleOf, type Schedule } from '../labels/schedule-labels.
 export const isJob = (mode: ServiceMode | undefined): boolean =>
   mode?.ReplicatedJob !== undefined || mode?.GlobalJob !== undefined
 
-/** Bounds `EarlierRuns`, and with it the number of runs that may overlap. */
+/**
+ * The most earlier runs that a job's status remembers. It also bounds the number of runs that may
+ * overlap.
+ */
 export const maxEarlierRuns = 9
 
 /** Lists the runs of a job that are remembered, newest first. */
@@ -33,7 +36,9 @@ export function runsOf(status: JobStatus): JobRun[] {
   return latest.State === 'scheduled' ? [] : [latest, ...EarlierRuns]
 }
 
-/** Returns the status with other runs. The first one becomes the latest. */
+/**
+ * Returns the job's status with its runs replaced. The first run in the list becomes the latest.
+ */
 export function withRuns(
   status: JobStatus,
   [latest, ...EarlierRuns]: readonly JobRun[],
@@ -65,7 +70,10 @@ export interface RunStart {
   readonly isRequested: boolean
 }
 
-/** Starts the next run. It replaces the running ones, unless they may overlap. */
+/**
+ * Returns the job's status with a new run. It replaces the runs in progress, unless they may
+ * overlap.
+ */
 export function startRun(status: JobStatus, { nowMs, schedule, isRequested }: RunStart): JobStatus {
   const mayOverlap = mayOverlapRuns(status, schedule)
   const earlier = runsOf(status).map((run): JobRun =>

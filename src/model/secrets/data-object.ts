@@ -21,7 +21,7 @@ export type DataKind = (typeof dataKinds)[number]
 export interface DataSpec {
   readonly Name: string
   readonly Labels?: Readonly<Record<string, string>>
-  /** Base64. The API never returns that of a secret. */
+  /** The content, in Base64. The API never returns the content of a secret. */
   readonly Data?: string
   /** With the name `golang`, the data is a template that is expanded for each task. */
   readonly Templating?: { readonly Name?: string }
@@ -60,7 +60,11 @@ export const maxDataBytes: Readonly<Record<DataKind, number>> = {
  */
 export const dataNameKind = 'data-name'
 
-/** @throws InvariantError if the object is neither a secret nor a config. */
+/**
+ * Returns the cached view of one version of a secret or config.
+ *
+ * @throws InvariantError if the object is neither a secret nor a config.
+ */
 export const dataView: (object: StoredObject) => DataView = memoize((object) => {
   const kind = object.kind === 'secret' ? 'secret' : 'config'
   const body = typedBody(kind, object)

@@ -12,7 +12,10 @@ export interface DataReference {
   /** The id of one version. */
   readonly id: string
   readonly name: string
-  /** Undefined for a config that is meant for the runtime and not for the container. */
+  /**
+   * The file in which the container gets the data. Undefined for a config that is meant for the
+   * runtime and not for the container.
+   */
   readonly file: FileTarget | undefined
 }
 

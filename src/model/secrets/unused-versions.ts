@@ -7,7 +7,10 @@ import { taskView } from '../task.ts'
 import { dataKinds, dataNameKind, touchName, versionsByName } from './data-object.ts'
 import { referencesOf } from './data-reference.ts'
 
-/** Each name costs two changes. The next call finds the rest. */
+/**
+ * The most names whose unused versions one call deletes. Each name costs two changes. The next call
+ * finds the rest.
+ */
 const maxNames = 100
 
 /**
