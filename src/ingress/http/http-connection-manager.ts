@@ -81,7 +81,10 @@ export class HttpConnectionManager {
     return { http, httpTasks, ...(routes.length > 0 && { routes }) }
   }
 
-  /** Call this when the route table changes or a task starts draining. */
+  /**
+   * Applies the current routes to the edge and the upstreams. Call this when the route table
+   * changes or a task starts draining.
+   */
   onRoutesChanged(): void {
     const { upstreams, deps, edge } = this.context
     edge.onRoutesChanged()
@@ -138,6 +141,8 @@ export class HttpConnectionManager {
       }
       if (nowMs >= connection.deadlineMs) connection.onDeadline()
     }
+
+    // Sweep the pools, and collect the silent nodes that have requests in flight.
     const silent = new Set<string>()
     let isIdle = this.#connections.size === 0
     for (const { hosts } of this.context.upstreams.values()) {
@@ -151,6 +156,7 @@ export class HttpConnectionManager {
         }
       }
     }
+
     if (silent.size > 0) for (const each of this.#connections) each.leaveSilentNodes(silent)
     if (isIdle) this.#stopSweep()
   }

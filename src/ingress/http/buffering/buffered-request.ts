@@ -17,7 +17,10 @@ export interface BufferingDeps {
   readonly downstream: DownstreamStream
   /** Identifies the client; see `Permit`. */
   readonly sourceKey: number
-  /** Must end the request, and close its buffers. `detail` is for the log. */
+  /**
+   * Called when buffering fails. It must end the request, and close its buffers. `detail` is for
+   * the log.
+   */
   onFailed(reply: LocalReply, detail: string): void
   readonly onFault: (fault: SpoolFault) => void
 }
@@ -26,7 +29,10 @@ const contentTypeName = new FieldName('Content-Type')
 const continueHead = new EdgeResponse()
 continueHead.loadDirect({ status: 100, reason: '' })
 
-/** Whether a request has a body to buffer. That of a gRPC call may last until its response has ended. */
+/**
+ * Whether a request has a body to buffer. A gRPC call has none, because its body may last until its
+ * response has ended.
+ */
 export const hasBufferedBody = ({ framing, fields }: EdgeRequest): boolean =>
   framing !== 'none' &&
   framing !== 0 &&
@@ -34,7 +40,10 @@ export const hasBufferedBody = ({ framing, fields }: EdgeRequest): boolean =>
 
 /** Reads a request body before a task gets the request, and then sends it to each task that is tried. */
 export class BufferedRequest {
-  /** It takes the client's data. Afterwards, the rest of a body that found no room is streamed. */
+  /**
+   * Whether the client's data still goes into the buffer. Afterwards, the rest of a body that found
+   * no room is streamed.
+   */
   isCollecting = true
   readonly #request: EdgeRequest
   readonly #deps: BufferingDeps
@@ -43,7 +52,11 @@ export class BufferedRequest {
   #stream: UpstreamStream | null = null
   #isBlocked = false
 
-  /** @param onCollected - The request has its final framing, and may be forwarded. */
+  /**
+   * Creates an empty buffer for the body of `request`.
+   *
+   * @param onCollected - Called when the request has its final framing, and may be forwarded.
+   */
   constructor(request: EdgeRequest, deps: BufferingDeps, onCollected: () => void) {
     this.#request = request
     this.#deps = deps
@@ -68,7 +81,7 @@ export class BufferedRequest {
     downstream.resume()
   }
 
-  /** Takes ownership of the slab. Requires `isCollecting`. */
+  /** Adds a part of the body, and takes ownership of the slab. Requires `isCollecting`. */
   append(slab: Slab, { ranges, isDone }: BodyData): void {
     const { loop } = this.#deps
     this.#body.append(loop.bytesOf(slab), ranges)

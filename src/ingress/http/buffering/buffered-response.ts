@@ -18,14 +18,20 @@ import { SpooledBody } from './spooled-body.ts'
 
 const contentTypeName = new FieldName('Content-Type')
 const trailerName = new FieldName('Trailer')
-/** Such a response may never end. Behind Traefik's `buffering`, its client gets nothing. */
+/**
+ * Matches the content types that are not buffered, because such a response may never end. Behind
+ * Traefik's `buffering`, its client gets nothing.
+ */
 const streamType = /^(?:text\/event-stream|application\/grpc|multipart\/x-mixed-replace)/i
 const noBytes = new Uint8Array(0)
 const spooledFormat: BodyFormat = { ...plainBody, keepsTrailers: true, capitalisesNames: true }
 
 /** Receives the response from a `BufferedResponse`. */
 export interface BufferedResponseHandler extends ResponseHandler {
-  /** The task has sent all of it, so its stream is free. The client may still lack any part. */
+  /**
+   * Called when the task has sent the whole response, so that its stream is free. The client may
+   * still lack any part.
+   */
   onResponseBuffered(): void
 }
 
@@ -37,7 +43,7 @@ export interface BufferedResponseHandler extends ResponseHandler {
 export class BufferedResponse implements ResponseHandler {
   readonly #deps: BufferingDeps
   readonly #handler: BufferedResponseHandler
-  /** Null once the response is complete. */
+  /** The stream from the task. Null once the response is complete. */
   #stream: UpstreamStream | null
   /** What the client has not been sent. Null while nothing is buffered for this response. */
   #body: SpooledBody | null = null
@@ -69,7 +75,10 @@ export class BufferedResponse implements ResponseHandler {
     else this.#advance()
   }
 
-  /** Only sending to such a client shows whether it has left, so the head is held no longer. */
+  /**
+   * Stops holding the head after the client's FIN. Only sending to such a client shows whether it
+   * has left.
+   */
   onHalfClosed(): void {
     this.#advance()
   }

@@ -14,19 +14,24 @@ export interface SpoolSpace {
 /** Where the files of buffered bodies are. */
 export interface SpoolOptions {
   readonly directory: string
-  /** Default: statfs(2) of the directory. */
+  /** Measures the file system. Default: statfs(2) of the directory. */
   readonly measureSpace?: () => Promise<SpoolSpace>
 }
 
 const mib = 1024 * 1024
-/** For all bodies of the process. Beyond it, they go to files early. */
+/**
+ * The memory that all buffered bodies of the process may take. Beyond it, they go to files early.
+ */
 const maxMemoryKib = 64 * 1024
 /** A file operation that takes longer shows that the disk hangs. */
 const maxOperationMs = 10_000
 /** How often the free space is checked while there are files. */
 const checkIntervalMs = 1000
 
-/** What the files never take. It is more than the space below which a node's disk counts as critical. */
+/**
+ * Returns the disk space, in bytes, that the files must leave free. It is more than the space below
+ * which a node's disk counts as critical.
+ */
 const reserveOf = ({ totalBytes }: SpoolSpace): number =>
   Math.min(Math.max(totalBytes / 16, 64 * mib), 3072 * mib)
 
@@ -37,7 +42,10 @@ export class Spool {
   readonly #clock: Clock
   /** For each open file, the function that makes its owner give it up. */
   readonly #evictions = new Set<() => void>()
-  /** Settles after the last operation. Each body has at most one write and one read in it. */
+  /**
+   * The end of the chain of file operations, which settles after the last. Each body has at most
+   * one write and one read in the chain.
+   */
   #queue: Promise<unknown> = Promise.resolve()
   /** When the current operation began, or null. */
   #busySinceMs: number | null = null

@@ -26,13 +26,16 @@ export interface SpooledBodyOptions {
   readonly isStreamable: boolean
   /** Counts a fault for `doctor` and the metrics. */
   readonly onFault: (fault: SpoolFault) => void
-  /** A write or a read has ended, or the file is lost. It is never called by a method of the body. */
+  /**
+   * Called when a write or a read has ended, or the file is lost. It is never called by a method of
+   * the body.
+   */
   readonly onChanged: () => void
 }
 
 /** One body without its chunk framing. Its start is in a file, if it is large, and its end in memory. */
 export class SpooledBody {
-  /** The source should pause until `onChanged`. */
+  /** Whether a write to the file is in progress. The source should then pause until `onChanged`. */
   isWriting = false
   /** Why nothing more goes to the file, or null. The content is intact, but the source must stop. */
   fullReason: string | null = null
@@ -43,7 +46,10 @@ export class SpooledBody {
   #fileBytes = 0
   /** The disk space that it has taken. */
   #spaceMib = 0
-  /** What follows the file. Bytes in it never change, because they are sent without a copy. */
+  /**
+   * The end of the body, which is in memory. Its bytes never change, because they are sent without
+   * a copy.
+   */
   #tail = noBytes
   #tailBytes = 0
   #position = 0
@@ -60,12 +66,12 @@ export class SpooledBody {
     return this.#fileBytes + this.#tailBytes
   }
 
-  /** `next` has returned all of it. */
+  /** Whether `next` has returned the whole body. */
   get isConsumed(): boolean {
     return this.#position === this.length
   }
 
-  /** Copies `ranges` of `bytes`; see `BodyData`. */
+  /** Appends a copy of the `ranges` of `bytes` to the body; see `BodyData`. */
   append(bytes: Uint8Array, ranges: readonly number[]): void {
     for (let at = 0; at < ranges.length; at += 2) {
       const part = bytes.subarray(ranges[at], ranges[at + 1])
@@ -131,7 +137,7 @@ export class SpooledBody {
     })
   }
 
-  /** Returns why there is no room, or null. */
+  /** Moves the bytes in memory to the file. Returns why there is no room, or null. */
   async #write(): Promise<string | null> {
     if (this.#isClosed) return null
     const { spool, sourceKey, isStreamable } = this.#options

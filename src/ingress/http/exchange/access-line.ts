@@ -25,7 +25,7 @@ export interface CapturedRequest {
 
 /** What is known when a request has ended. */
 export interface FinishedRequest {
-  /** Counted by each worker thread. */
+  /** The request's sequence number, which each worker thread counts for itself. */
   readonly number: number
   /** The peer's address, or the one that a trusted proxy has stated. */
   readonly client: string
@@ -34,7 +34,7 @@ export interface FinishedRequest {
   readonly durationMs: number
   /** The part of the duration before the request was forwarded. */
   readonly overheadMs: number
-  /** 0 if the client has left before the response. */
+  /** The response's status, or 0 if the client has left before the response. */
   readonly status: number
   readonly bytesIn: number
   readonly bytesOut: number
@@ -46,7 +46,7 @@ export interface FinishedRequest {
   readonly endpoint: Endpoint | null
 }
 
-/** Longer texts are cut. */
+/** The most bytes that a line keeps of each kind of text. Longer texts are cut. */
 const maxBytes = { method: 32, target: 4096, field: 512, user: 128 }
 /** The status that Traefik and nginx log for a client that has left. */
 const clientClosedRequest = 499
@@ -119,7 +119,10 @@ function formatCommon(request: CapturedRequest, end: FinishedRequest): string {
   )
 }
 
-/** The keys are in Traefik's order, which is that of their bytes. `JSON.stringify` omits an undefined one. */
+/**
+ * Formats a line in Traefik's `json` format. The keys are in Traefik's order, which is that of
+ * their bytes. `JSON.stringify` omits undefined values.
+ */
 function formatJson(request: CapturedRequest, end: FinishedRequest): string {
   const { peer, authority } = request
   const { endpoint, upstreamKey } = end
@@ -130,6 +133,7 @@ function formatJson(request: CapturedRequest, end: FinishedRequest): string {
   const overhead = Math.round(end.overheadMs * 1e6)
   const startedAt = `${secondOf(end.startedAtMs).iso}.${String(Math.floor(end.startedAtMs) % 1000).padStart(3, '0')}Z`
   const address = endpoint === null ? undefined : addressOf(endpoint)
+
   const line = JSON.stringify({
     ClientAddr: formatHostPort({ host: peer.address, port: peer.port }),
     ClientHost: end.client,
@@ -175,11 +179,17 @@ function formatJson(request: CapturedRequest, end: FinishedRequest): string {
 const hexOf = (char: string): string =>
   char.charCodeAt(0).toString(16).toUpperCase().padStart(2, '0')
 
-/** Escapes as nginx does. An empty text becomes `-`. */
+/**
+ * Escapes quotes, backslashes and unprintable bytes as `\xHH`, as nginx does. An empty text becomes
+ * `-`.
+ */
 const escapeBytes = (text: string): string =>
   text.replaceAll(/[^ !#-[\]-~]/g, (char) => `\\x${hexOf(char)}`) || '-'
 
-/** The name is not in quotes, so it must not hold a space either. */
+/**
+ * Shortens and percent-encodes a user name. The name is not in quotes, so it must not hold a space
+ * either.
+ */
 const escapeUser = (user: string): string =>
   Buffer.from(user)
     .toString('latin1', 0, maxBytes.user)
@@ -201,7 +211,10 @@ function traefikName(name: string): string {
   return result
 }
 
-/** Only its own node knows the address of a task, so the task's id stands for it. */
+/**
+ * Returns the `host:port` that the log shows for an endpoint. Only its own node knows the address
+ * of a task, so the task's id stands for it.
+ */
 const addressOf = ({ task, server, targetPort }: Endpoint): string =>
   formatHostPort({ host: server?.host.replaceAll('_', '-') ?? task, port: targetPort })
 

@@ -15,10 +15,10 @@ export interface AccessLine {
   readonly service: string
   readonly port: number
   readonly client: string
-  /** Empty, like `path`, if the request head was malformed. */
+  /** The request's method. Empty, like `path`, if the request head was malformed. */
   readonly method: string
   readonly path: string
-  /** 0 if no response was sent. */
+  /** The response's status, or 0 if no response was sent. */
   readonly status: number
   /** Body bytes received and sent. */
   readonly bytesIn: number

@@ -26,7 +26,7 @@ export function admitRequest(
   )
 }
 
-/** The fields follow the request line. */
+/** Returns the size of a request head in bytes, from the method to the end of the last field. */
 function sizeOf({ fields, methodFrom, targetTo }: RequestHead): number {
   const fieldsTo = fields.fieldCount === 0 ? 0 : fields.valueTo(fields.fieldCount - 1)
   return Math.max(fieldsTo, targetTo) - methodFrom

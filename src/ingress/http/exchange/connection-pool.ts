@@ -2,19 +2,34 @@ import type { UpstreamConnections } from '#model/edge/route-model.ts'
 import type { ConnectionOwner, SharedConnection, UpstreamStream } from '../message/streams.ts'
 import { HostDialer, type HttpDial } from './host-dialer.ts'
 
-/** For servers that announce no idle timeout. Common ones close after five seconds or more. */
+/**
+ * How long an idle connection is kept if its server announces no idle timeout. Common servers close
+ * after five seconds or more.
+ */
 const defaultIdleMs = 4000
 /** The pool closes a connection this long before the server's announced timeout. */
 const idleMarginMs = 1000
 /** A request that cannot be retried uses only a connection with half of its idle time left. */
 const nonRetryableIdleShare = 0.5
-/** Generous, so that a burst can reuse its connections: a dial costs more than a request. */
+/**
+ * Limit on the idle connections of one pool. It is generous, so that a burst can reuse its
+ * connections: a dial costs more than a request.
+ */
 const maxIdleConnections = 1024
-/** A client's login ends with its private connection, so that one stays as long as in Traefik. */
+/**
+ * How long an idle connection that is private to one client is kept. The client's login ends with
+ * the connection, so it stays as long as in Traefik.
+ */
 const privateIdleMs = 90_000
-/** The requests of a login need the same connection, however short the announced timeout is. */
+/**
+ * Lower bound of a private connection's idle time. The requests of a login need the same
+ * connection, however short the announced timeout is.
+ */
 const minPrivateIdleMs = 1000
-/** Few, because no limit of the client counts idle connections. */
+/**
+ * Limit on the idle connections of one client's private pool. It is low, because no limit of the
+ * client counts idle connections.
+ */
 const maxPrivateIdleConnections = 8
 /** How long a graceful close may take before the connection is reset. */
 const closeTimeoutMs = 2000
@@ -25,14 +40,14 @@ const closeTimeoutMs = 2000
  */
 export class ConnectionPool implements ConnectionOwner {
   readonly dialer: HostDialer = new HostDialer(this)
-  /** It belongs to one client connection. */
+  /** Whether the pool belongs to one client connection. */
   readonly isPrivate: boolean
   /** The most recently used connection is last. */
   readonly #idle: UpstreamStream[] = []
   /** Connections that are closing gracefully, with their deadlines. */
   readonly #closing = new Map<UpstreamStream, number>()
   readonly #shared = new Set<SharedConnection>()
-  /** As of the last `release`. */
+  /** The upstream's limits on idle connections, as of the last `release`. */
   #limits: UpstreamConnections | undefined
 
   constructor(isPrivate: boolean) {
@@ -110,7 +125,10 @@ export class ConnectionPool implements ConnectionOwner {
     this.#closing.delete(stream)
   }
 
-  /** A shared connection that is in use closes after its last stream. */
+  /**
+   * Closes all idle connections gracefully. A shared connection that is in use closes after its
+   * last stream.
+   */
   closeIdle(nowMs: number): void {
     for (const connection of this.#shared) connection.drain()
     for (const stream of this.#idle.splice(0)) this.close(stream, nowMs)

@@ -61,7 +61,10 @@ import { IdleTicks, latePartyOf, requestTickMs, type WaitState } from './timeout
 
 /** How often a request may be sent, including the first time. */
 const maxAttempts = 3
-/** Further 1xx responses to one request are sent only while the client keeps up with them. */
+/**
+ * How many 1xx responses to one request are always forwarded. Further ones are sent only while the
+ * client keeps up with them.
+ */
 const maxQueuedInterims = 64
 
 /**
@@ -89,21 +92,33 @@ export class Exchange
   #host: UpstreamHost | null = null
   /** The host's pool for this attempt. */
   #pool: ConnectionPool | null = null
-  /** Null unless the listener is an entry point of the edge. */
+  /**
+   * Routes the request and runs its middlewares. Null unless the listener is an entry point of the
+   * edge.
+   */
   #edge: EdgeFilter | null = null
-  /** Null unless the service has a canary. */
+  /**
+   * Tells from the response whether it counts for or against the task's version. Null unless the
+   * service has a canary.
+   */
   #outcome: OutcomeReader | null = null
   #wantsPage = false
   #stream: UpstreamStream | null = null
-  /** Null unless a request is in flight. */
+  /** The request head, encoded for the upstream. Null unless a request is in flight. */
   #head: EncodedHead | null = null
-  /** These three are null unless the route has `buffering`. */
+  /**
+   * The settings for buffering, and the buffers of both bodies. All three are null unless the route
+   * has `buffering`.
+   */
   #buffering: BufferingDeps | null = null
   #upload: BufferedRequest | null = null
   #download: BufferedResponse | null = null
   #clientAddress = ''
   #isIdempotent = false
-  /** The client authenticates its connections to the upstream, so it has private ones to one task. */
+  /**
+   * Whether the client authenticates its connections to the upstream, and so has private
+   * connections to one task.
+   */
   #isBound = false
   /** The client expects 100 Continue, and the task has not sent it yet. */
   #awaitsContinue = false
@@ -171,6 +186,7 @@ export class Exchange
       rejectionOf(head, this.#upstream.via, this.#maxBodyBytes) ??
       refusalReplyOf(this.permit.takeTarget(this.#route.upstream, maxRequests))
     if (rejection !== null) return this.#reject(rejection)
+
     const { control } = this.#route.upstream
     this.#connector.bucket = control?.split ? requestedBucket(head, control.split) : null
     this.#wantsPage = control?.split ? isPageRequest(head) : false
@@ -178,6 +194,7 @@ export class Exchange
     this.#outcome = control?.split ? new OutcomeReader(head, this.#connector) : null
     this.#connector.isTraffic = asleepReply === null
     if (asleepReply !== null && control?.sleep?.isAsleep) return this.#sendLocalReply(asleepReply)
+
     if (request?.buffering) this.#buffer(request, request.buffering)
     else this.#send(head)
   }
@@ -246,7 +263,7 @@ export class Exchange
     if (this.#edge?.isBacklogged !== true) (this.#download ?? this.#stream)?.resume()
   }
 
-  /** The client has sent FIN, which is how one of HTTP/1.1 gives up. */
+  /** Handles the client's FIN, which is how an HTTP/1.1 client gives up. */
   onHalfClosed(): void {
     this.#connector.attempt?.onHalfClosed()
     this.#download?.onHalfClosed()
@@ -468,7 +485,10 @@ export class Exchange
     output.end()
   }
 
-  /** The request counts as in flight until `onDownstreamClosed`. */
+  /**
+   * Hands the task's connection to the downstream codec after a 101 response. The request counts as
+   * in flight until `onDownstreamClosed`.
+   */
   onUpgrade(head: ResponseHead, connection: ByteStream, rest: BufferSlice | null): void {
     if (this.#upload?.isSent === false) {
       // The client's next bytes would overtake the rest of the buffered body.
@@ -500,6 +520,7 @@ export class Exchange
     const wasIdleClose = hasNoResponse && stream.isReused
     if (!wasIdleClose) this.#recordLoss(host)
     this.#resetDetail = reason === 'malformed' ? stream.protocolError : resetDetails[reason]
+
     if (hasNoResponse && this.#acquireRetry(reason)) {
       // One request that ends its connection must not move the session. A dead task refuses the dial.
       const { stickyTask, endpoint } = this.#connector
@@ -565,7 +586,11 @@ export class Exchange
     this.#connector.connect(this.#route, balancer, this.#clientAddress)
   }
 
-  /** Makes the client's later requests private, because such a server may bind any login to the connection. */
+  /**
+   * Binds the client to the task if a 401 asks for connection-based authentication, such as NTLM.
+   * Its later requests use private connections, because such a server may bind any login to the
+   * connection.
+   */
   #bindOnChallenge({ fields }: ResponseHead): void {
     const { affinity } = this.#downstream.peer
     if (affinity.taskOf(this.#upstream.key) === null && hasConnectionAuth(fields, 'response')) {
@@ -585,8 +610,9 @@ export class Exchange
   }
 
   /**
-   * `http` stands for HTTP/1.1, also over TLS. An upgrade needs it, and servers such as IIS refuse to
-   * authenticate an HTTP/2 connection. A gRPC call works only with HTTP/2.
+   * The scheme on which this request is sent. `http` stands for HTTP/1.1, also over TLS. An upgrade
+   * needs HTTP/1.1, and servers such as IIS refuse to authenticate an HTTP/2 connection. A gRPC
+   * call works only with HTTP/2.
    */
   get #upstreamScheme(): HttpDial['scheme'] {
     const { scheme, options } = this.#route.upstream
@@ -595,7 +621,10 @@ export class Exchange
     return isLoginOverTls || this.#head?.upgrade ? 'http' : scheme
   }
 
-  /** A very large head could overflow the send queue of a connection that others share. */
+  /**
+   * Whether the request must dial instead of using the pool: it is a retry, or its head is so large
+   * that it could overflow the send queue of a shared connection.
+   */
   get #needsNewConnection(): boolean {
     const isLarge = (this.#head?.length ?? 0) > loopLimits.highWaterBytes
     return this.#attempts > 1 || (isLarge && !this.#isBound)

@@ -10,7 +10,7 @@ import type { ConnectionOwner, UpstreamCodec, UpstreamStream } from '../message/
 export interface HttpDial extends DialHandler<UpstreamStream> {
   readonly endpoint: Endpoint
   readonly request: DialRequest
-  /** With `http`, HTTP/2 is neither used nor offered. */
+  /** Decides the HTTP version. With `http`, HTTP/2 is neither used nor offered. */
   readonly scheme: Upstream['scheme']
   /** The request accepts a connection that was dialled for others too. */
   readonly mayShare: boolean
@@ -50,7 +50,10 @@ export class HostDialer {
     this.#pool = pool
   }
 
-  /** The handler may be called before this returns. */
+  /**
+   * Starts a dial for a request, or joins a dial in progress. The handler may be called before this
+   * returns.
+   */
   dial(dial: HttpDial, context: HostDialerContext): CancelDial {
     const waiter: Waiter = { dial, group: null }
     this.#start(waiter, context)
@@ -86,7 +89,10 @@ export class HostDialer {
     if (isPending) group.cancel = cancel
   }
 
-  /** The first request gets the connection. The others get a stream of it, or dial again. */
+  /**
+   * Hands a new connection to the requests that wait for it. The first request gets the connection.
+   * The others get a stream of it, or dial again.
+   */
   #onOpen(
     group: DialGroup,
     connection: ByteStream,

@@ -37,9 +37,9 @@ export interface GatewayError {
   readonly service: string
   readonly port: number
   readonly status: number
-  /** As shown to the client. */
+  /** The reason, as shown to the client. */
   readonly reason: string
-  /** For the operator only. */
+  /** More about the cause, for the operator only. */
   readonly detail: string
   /** The id of the task that was tried last, if any. */
   readonly task?: string
@@ -51,16 +51,19 @@ export class HttpContext {
   readonly upstreamCodec: UpstreamCodec
   readonly edge: EdgeRouter
   readonly spool: Spool
-  /** By upstream key. */
+  /** The HTTP state of each upstream, by its key. */
   readonly upstreams = new Map<string, HttpUpstream>()
-  /** Random, so that request ids differ between workers and nodes. */
+  /**
+   * The start of this worker's request ids. It is random, so that ids differ between workers and
+   * nodes.
+   */
   readonly requestIdPrefix: Uint8Array
   /** The worker is shutting down, so no connection is kept after its response. */
   isDraining = false
   /** While draining, idle connections keep their usual timeout. */
   keepsIdle = false
   #lastRequestNumber = 0
-  /** Null until the time is first read in this loop iteration. */
+  /** The cached monotonic time. Null until it is first read in this loop iteration. */
   #nowMs: number | null = null
   readonly #clearNow = (): void => {
     this.#nowMs = null

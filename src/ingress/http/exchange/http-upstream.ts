@@ -19,7 +19,7 @@ import { ConnectionPool } from './connection-pool.ts'
 import { HttpCounters } from '../../stats/counters.ts'
 import type { ClientAffinity } from '../message/client-affinity.ts'
 
-/** Lower latencies count as this one, because differences between them are noise. */
+/** The lowest latency that load balancing counts, because differences below it are noise. */
 const latencyFloorMs = 5
 
 /** One task of an upstream, with its idle connections, its health and its statistics. */
@@ -34,7 +34,10 @@ export class UpstreamHost {
   /** The task is draining or has left the table. An idle connection would delay its shutdown. */
   isDraining = false
   readonly #sharedPool = new ConnectionPool(false)
-  /** By owner. A connection never leaves the pool for which it was dialled. */
+  /**
+   * The pools by the client that owns them; the shared pool is under null. A connection never
+   * leaves the pool for which it was dialled.
+   */
   readonly #pools = new Map<ClientAffinity | null, ConnectionPool>([[null, this.#sharedPool]])
 
   constructor({ task, node, generation, network }: Endpoint) {
@@ -90,12 +93,16 @@ export class HttpUpstream implements HostStats {
   readonly balancer: LoadBalancer
   readonly retryBudget = new RetryBudget()
   readonly counters = new HttpCounters()
-  /** By task id. A host is created when it is first picked. */
+  /** The hosts by task id. A host is created when it is first picked. */
   readonly #hosts = new Map<string, UpstreamHost>()
   readonly #routes: RouteIndex
   readonly #nowMs: () => number
 
-  /** @param nowMs - Returns the monotonic time. */
+  /**
+   * Creates the state of an upstream, without hosts.
+   *
+   * @param nowMs - Returns the monotonic time.
+   */
   constructor({ key, serviceId, port }: Upstream, deps: LoadBalancerDeps, nowMs: () => number) {
     this.key = key
     this.via = ascii(`mesh-${serviceId.toLowerCase().replaceAll(/[^a-z0-9]/g, '-')}-${port}`)
@@ -129,7 +136,10 @@ export class HttpUpstream implements HostStats {
     return this.#hosts.get(task)?.outlierDetector.ejectionAt(this.#nowMs()) ?? null
   }
 
-  /** Power of two choices compares peak EWMA × requests in flight. `least` compares the requests. */
+  /**
+   * Returns a task's load for the balancer: peak EWMA × requests in flight, or only the requests
+   * for `least`.
+   */
   costOf(task: string, balance: RouteOptions['balance']): number {
     const host = this.#hosts.get(task)
     if (host === undefined) return 0
@@ -158,7 +168,10 @@ export class HttpUpstream implements HostStats {
     this.counters.ejections += 1
   }
 
-  /** Only a task that did not accept is at fault. */
+  /**
+   * Reports a failed dial to outlier detection. It counts against the host only if the task did not
+   * accept.
+   */
   recordDialFailure(host: UpstreamHost, { kind }: DialFailure): void {
     if (kind !== 'failed') return host.outlierDetector.recordCancel()
     host.counters.recordFailure('connect')

@@ -34,7 +34,10 @@ export class OutcomeReader {
     else if (type.startsWith('application/grpc') && request.acceptsTrailers) this.#protocol = 'grpc'
   }
 
-  /** A success is known only at the end of the response, which may still break. */
+  /**
+   * Reports the outcome if the response head already decides it. A success is known only at the end
+   * of the response, which may still break.
+   */
   onHead(head: ResponseHead): void {
     const { attempt } = this.#connector
     const { status } = head
@@ -47,7 +50,11 @@ export class OutcomeReader {
     if (code !== '') attempt?.finish(outcomeOfGrpc(code))
   }
 
-  /** @param bytes - Those of the slab that `body` describes. */
+  /**
+   * Reports the body's progress, and looks for a gRPC status in its trailers.
+   *
+   * @param bytes - The bytes of the slab that `body` describes.
+   */
   onData(bytes: Uint8Array, { ranges, trailer, dataBytes }: BodyData): void {
     const isCall = this.#protocol !== 'http'
     this.#connector.attempt?.onProgress(
@@ -60,7 +67,10 @@ export class OutcomeReader {
     this.#findStatus(bytes.subarray(Math.max(ranges[0] ?? 0, to - maxWebTrailerBytes), to))
   }
 
-  /** A gRPC call without a status has failed. That of gRPC-Web may be encoded or compressed. */
+  /**
+   * Reports the outcome of a complete response. A gRPC call without a status has failed. A gRPC-Web
+   * call has not, since its status may be encoded or compressed.
+   */
   onEnd(): void {
     const code = this.#grpcStatus
     const fallback = this.#protocol === 'grpc' ? 'error' : 'ok'

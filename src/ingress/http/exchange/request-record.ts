@@ -34,13 +34,16 @@ export class RequestRecord {
   #startedAtMs = 0
   #status = 0
   #timeToHeadersMs: number | null = null
-  /** Null if the request is not sampled for the access log. */
+  /** The method and path to log. Null if the request is not sampled for the access log. */
   #request: Pick<AccessLine, 'method' | 'path'> | null = null
   #routeName: string | null = null
   #routeCounters: HttpCounters | null = null
-  /** Null unless the request goes to the edge's access log file. */
+  /** The copied parts of the head. Null unless the request goes to the edge's access log file. */
   #captured: CapturedRequest | null = null
-  /** Null until the request has passed the middlewares. */
+  /**
+   * The key of the upstream that the request is forwarded to. Null until the request has passed the
+   * middlewares.
+   */
   #upstreamKey: string | null = null
   #overheadMs = 0
   #retries = 0
@@ -94,13 +97,15 @@ export class RequestRecord {
     if (format !== undefined) this.#captured = captureRequest(format, head, peer, entryPoint.name)
   }
 
-  /** Like `capture`, for a request that the parser has refused. */
+  /** Copies what the edge's access log file needs of a request line that the parser has refused. */
   captureRefused(startLine: string, peer: DownstreamPeer, { name }: EntryPoint): void {
     const format = this.#context.deps.routes.table?.edge?.accessLog
     if (format !== undefined) this.#captured = captureRefusedLine(format, startLine, peer, name)
   }
 
-  /** The request has passed the middlewares of its route. */
+  /**
+   * Records that the request has passed the middlewares of its route, and goes to this upstream.
+   */
   recordForward(upstreamKey: string): void {
     if (this.#captured === null) return
     this.#upstreamKey = upstreamKey

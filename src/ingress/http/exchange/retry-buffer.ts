@@ -7,7 +7,9 @@ const maxBodyBytes = 64 * 1024
 export class RetryBuffer {
   /** The body as it was sent so far. */
   readonly chunks: Uint8Array[] = []
-  /** Set at the start of a request. Its body is kept only if the request may be sent again. */
+  /**
+   * Whether the request may be sent again, so that its body is kept. Set at the start of a request.
+   */
   isRetryable = false
 
   /** Copies the part of the body that was just read from `bytes`. */

@@ -24,8 +24,9 @@ export type WaitState =
 export const ticksPerTimeout = 4
 
 /**
- * Limits after the client's FIN if no `response-timeout` is set. Without them, every abandoned long
- * poll or event stream would hold two sockets for as long as its task stays silent.
+ * Timeouts for the response's head and body after the client's FIN, if no `response-timeout` is
+ * set. Without them, every abandoned long poll or event stream would hold two sockets for as long
+ * as its task stays silent.
  */
 const halfClosedHeadMs = 60_000
 const halfClosedBodyMs = 15_000

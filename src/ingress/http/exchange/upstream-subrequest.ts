@@ -27,7 +27,9 @@ const connection = { remoteAddress: noAddress, localAddress: noAddress, ackedByt
 const peer = describePeer({ ...connection, scheme: 'http' }, { has: () => false })
 const options = { ...defaultIngressOptions, maxHeadBytes: maxSubrequestHeadBytes }
 const noBody: BodyData = { ranges: [], trailer: null, dataBytes: 0, isDone: true }
-/** Scratch space. It is copied before the call that fills it returns. */
+/**
+ * Scratch space for the head of a subrequest. It is copied before the call that fills it returns.
+ */
 const requestHead = new EdgeRequest()
 
 /**

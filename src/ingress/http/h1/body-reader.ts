@@ -14,7 +14,7 @@ import { HeadParser, type Strictness } from './head-parser.ts'
  * Bounds on chunk metadata, which could otherwise consume resources without end (CVE-2024-22019).
  */
 const maxSizeDigits = 12
-/** A task may pad a size with zeros to this length. */
+/** The most digits in a task's chunk size, which may be padded with zeros. */
 const maxPaddedDigits = 16
 const maxChunkBytes = 16 ** maxSizeDigits - 1
 const maxExtensionBytes = 4096
@@ -56,7 +56,7 @@ export class BodyReader implements BodyData {
   #sizeDigits = 0
   #extensionBytes = 0
   #trailers: Uint8Array = noBytes
-  /** Created on first use, because trailers are rare. */
+  /** Parses the trailer section. Created on first use, because trailers are rare. */
   #parser: HeadParser | null = null
 
   constructor(strictness: Strictness = 'strict') {
@@ -75,7 +75,7 @@ export class BodyReader implements BodyData {
     else this.#beginFixedLength(framing === 'none' ? 0 : framing)
   }
 
-  /** Selects only the data of the body that has just begun. */
+  /** Leaves the chunk framing and the trailers out of the body that has just begun. */
   omitChunks(): void {
     this.#format = plainBody
   }
@@ -114,6 +114,8 @@ export class BodyReader implements BodyData {
       case 'until-close':
         this.dataBytes += to - at
         return this.#emit(at, to)
+
+      // The framing of a chunk: its size line, and the CRLF after its data.
       case 'size':
         return this.#readSize(byte, at)
       case 'padding':
@@ -129,6 +131,8 @@ export class BodyReader implements BodyData {
         if (byte !== lf) return null
         this.#beginSize()
         return this.#emitFraming(at)
+
+      // After the last chunk: the empty line, or a trailer section.
       case 'after-last':
         return byte === cr ? this.#advance(at, 'last-lf') : this.#beginTrailers(at)
       case 'last-lf':
@@ -183,7 +187,7 @@ export class BodyReader implements BodyData {
     return at + 1
   }
 
-  /** Chunk extensions are validated and dropped. */
+  /** Reads one byte of a chunk extension. Extensions are validated and dropped. */
   #readExtension(byte: number, at: number): number | null {
     if (byte === cr) return this.#advance(at, 'size-lf')
     this.#extensionBytes += 1
@@ -247,7 +251,10 @@ export class BodyReader implements BodyData {
   }
 }
 
-/** Only the head may determine framing and routing. A client's trailer that tries to is an attack. */
+/**
+ * Whether trailers have Content-Length, Transfer-Encoding or Host. Only the head may determine
+ * framing and routing. A client's trailer that tries to is an attack.
+ */
 function hasForbiddenField(parser: HeadParser): boolean {
   for (let index = 0; index < parser.fieldCount; index++) {
     const code = parser.code(index) & 0x7f

@@ -13,7 +13,10 @@ import type { HeadParser } from './head-parser.ts'
 const closeToken = ascii('close')
 const keepAliveToken = ascii('keep-alive')
 const upgradeToken = ascii('upgrade')
-/** Each is compared with every field of the head. */
+/**
+ * The most field names that `Connection` may list. Bounded, because each is compared with every
+ * field of the head.
+ */
 const maxListedNames = 256
 
 /**

@@ -30,6 +30,8 @@ import { RequestParser } from './request-parser.ts'
 import { encodeInterim, encodeLocalReply, encodeResponse } from './response-encoder.ts'
 
 /**
+ * The state of a client connection.
+ *
  * - `idle`: between requests.
  * - `head`: a request head has begun to arrive.
  * - `exchange`: a request is being proxied.
@@ -52,7 +54,10 @@ const drainIdleMs = 1000
 const lingerIdleMs = 5000
 const maxLingerMs = 30_000
 
-/** A connection holds a parser only while it reads a head, so a few serve all connections. */
+/**
+ * The thread's pool of request parsers. A connection holds a parser only while it reads a head, so
+ * a few serve all connections.
+ */
 const parsers = new ObjectPool(() => new RequestParser(), 64)
 
 /**
@@ -78,10 +83,16 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
   readonly #headBuffer = new HeadBuffer()
   readonly #responseFormat = { keepsChunks: true, keepsTrailers: true, capitalisesNames: false }
   #parser: RequestParser | null = null
-  /** The memory of an incomplete head. Null until a head spans several reads. */
+  /**
+   * Counts the memory of an incomplete head against the limits. Null until a head spans several
+   * reads.
+   */
   #headPermit: Permit | null = null
   #upgradeCopy: BidirectionalCopy | null = null
-  /** As of the last request. It stays in use if the port leaves the route table. */
+  /**
+   * The port's configuration as of the last request. It stays in use if the port leaves the route
+   * table.
+   */
   listener: Listener
   #state: State = 'idle'
   #hasHadRequest = false
@@ -351,7 +362,10 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
     return (this.#state === 'idle' || this.#state === 'head') && !this.isSendBlocked
   }
 
-  /** Keeps reading while nothing is buffered, because only a read shows that the client has left. */
+  /**
+   * Pauses or resumes reading from the client. It keeps reading while nothing is buffered, because
+   * only a read shows that the client has left.
+   */
   #updateReading(): void {
     const shouldRead = this.#input.isEmpty && !(this.#state === 'exchange' && this.#isBodyPaused)
     if (shouldRead === this.#isReading) return
@@ -369,6 +383,7 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
       parser.begin(maxHeadBytes, this.connection.scheme)
       this.#headBuffer.begin(parser, maxHeadBytes)
     }
+
     const to = offset + length
     const progress = this.#headBuffer.feed(this.#loop.bytesOf(slab), offset, to)
     if (progress !== 'complete') {
@@ -377,6 +392,7 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
       if (progress === 'incomplete') return this.#reserveHead()
       return this.#rejectHead(invalidHeadReplies[parser.errorStatus || 400], startLine)
     }
+
     this.#headPermit?.release()
     const { endsAt } = this.#headBuffer
     if (endsAt < to) this.#input.putBack(slab, endsAt, to - endsAt)
@@ -444,7 +460,7 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
     else if (this.requestBody.isDone) this.#state = 'idle'
   }
 
-  /** The client has sent FIN, and all input before it has been consumed. */
+  /** Handles the client's FIN, once all input before it has been consumed. */
   #onEndOfInput(): void {
     this.#isKeepAlive = false
     switch (this.#state) {

@@ -10,7 +10,7 @@ import type { HeadParser } from './head-parser.ts'
 export type DeclaredFraming = Framing | 'undeclared' | 'unknown-coding' | 'invalid'
 
 const chunkedToken = ascii('chunked')
-/** A longer number may not be exact as a double. */
+/** The most digits that a Content-Length may have. A longer number may not be exact as a double. */
 const maxLengthDigits = 15
 
 /**
@@ -52,7 +52,11 @@ export class ResponseFraming {
   /** The head broke a rule, so the task may mean another end. Its connection must not be reused. */
   isDoubtful = false
 
-  /** @param minorVersion - The x of HTTP/1.x. */
+  /**
+   * Returns the framing that `head` declares, and sets `lengthAt` and `isDoubtful`.
+   *
+   * @param minorVersion - The x of HTTP/1.x.
+   */
   parse(head: HeadParser, minorVersion: number): DeclaredFraming {
     let length: DeclaredFraming = 'undeclared'
     let coding: DeclaredFraming = 'undeclared'
@@ -99,7 +103,8 @@ function parseContentLength(
 }
 
 /**
- * Accepts only `chunked`. A well-formed list that ends in `chunked` is unsupported but not invalid.
+ * Parses a Transfer-Encoding field, and accepts only `chunked`. A well-formed list that ends in
+ * `chunked` is unsupported but not invalid.
  */
 function parseTransferEncoding(head: HeadParser, index: number): DeclaredFraming {
   const from = head.valueFrom(index)

@@ -16,14 +16,18 @@ import type { HeaderFields } from '../message/message.ts'
 /** The result of parsing so far. All values but `incomplete` are final. */
 export type HeadProgress = 'incomplete' | 'complete' | 'invalid' | 'too-large'
 
-/** `strict` is for what clients send, and `tolerant` for the responses of tasks. */
+/**
+ * Whether a parser rejects or repairs common mistakes. `strict` is for what clients send, and
+ * `tolerant` for the responses of tasks.
+ */
 export type Strictness = 'strict' | 'tolerant'
 
 /** A head may have this many fields, or one for each KiB of its size limit if that is more. */
 const usualMaxFields = 128
 const offsetsPerField = 4
 /**
- * Some clients send an extra CRLF after a request, which a server should ignore (RFC 9112 §2.2).
+ * How many empty lines may precede the start line. Some clients send an extra CRLF after a request,
+ * which a server should ignore (RFC 9112 §2.2).
  */
 const maxLeadingEmptyLines = 2
 /** Where the reason phrase begins at the earliest. */
@@ -115,6 +119,7 @@ export class HeadParser implements HeaderFields {
         if (bytes[at + 1] === cr && this.#skipReasonByte()) continue
         return 'invalid'
       }
+
       const progress = this.#parseLine(this.#lineFrom, this.#scanned)
       this.#scanned += isBareLf ? 1 : 2
       this.#lineFrom = this.#scanned
@@ -123,7 +128,7 @@ export class HeadParser implements HeaderFields {
     }
   }
 
-  /** False if no field has this code. It saves a pass over the fields of most heads. */
+  /** Whether any field has this code. It saves a pass over the fields of most heads. */
   has(code: number): boolean {
     return (this.#codeBits & (1 << code)) !== 0
   }
@@ -198,6 +203,7 @@ export class HeadParser implements HeaderFields {
       if (bytes[colonAt] !== colon) return this.#skipField(colonAt)
       this.#noteRepair(fieldCode(bytes, base + from, nameTo))
     }
+
     if (this.fieldCount >= usualMaxFields && !this.#reserveField()) return 'too-large'
     let valueFrom = colonAt + 1
     let valueTo = base + to
@@ -205,6 +211,7 @@ export class HeadParser implements HeaderFields {
     while (valueTo > valueFrom && isBlank(bytes[valueTo - 1])) valueTo--
     this.isCanonical &&=
       valueFrom === nameTo + 2 && bytes[nameTo + 1] === space && valueTo === base + to
+
     const index = this.fieldCount++
     const code = fieldCode(bytes, base + from, nameTo)
     this.#codes[index] = code

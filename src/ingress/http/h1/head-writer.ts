@@ -5,8 +5,9 @@ import { capitaliseName } from '../message/field-spelling.ts'
 import type { HeaderFields } from '../message/message.ts'
 
 /**
- * Holds the largest head that is accepted, with each byte of its path escaped, plus everything that
- * the proxy adds to it. Pages that are never written take no memory.
+ * The size of the buffer in which heads are encoded. It holds the largest head that is accepted,
+ * with each byte of its path escaped, plus everything that the proxy adds to it. Pages that are
+ * never written take no memory.
  */
 const scratchBytes = 4 * 1024 * 1024
 
@@ -60,7 +61,7 @@ class HeadWriter implements ByteBuffer {
     return this
   }
 
-  /** Like `fields`, but the names get the edge's spelling. */
+  /** Copies fields like `fields`, and capitalises their names as the edge does. */
   capitalisedFields(head: HeaderFields, from: number, to: number): this {
     let at = this.length
     this.fields(head, from, to)

@@ -24,7 +24,8 @@ export class PipelineBuffer {
   }
 
   /**
-   * Returns false if the buffer is over its limit. A paused socket may still deliver a few reads.
+   * Appends received bytes. Returns false if the buffer is over its limit. A paused socket may
+   * still deliver a few reads.
    */
   push(slab: Slab, offset: number, length: number): boolean {
     this.#slices.push(slab, offset, length)

@@ -44,6 +44,7 @@ export function encodeRequest(head: RequestHead, forwarding: ForwardingInfo): By
   writer.put(literals.versionAndHost)
   writeHost(head, peer)
   writer.endLine()
+
   let from = 0
   for (let index = 0; index < fields.fieldCount; index++) {
     if (isForwarded(head, peer, index)) continue
@@ -52,6 +53,7 @@ export function encodeRequest(head: RequestHead, forwarding: ForwardingInfo): By
   }
   writer.fields(fields, from, fields.fieldCount)
   writeHopByHop(head)
+
   if (head.hasForwardingFields === true) return writer.end()
   writeForwarded(head, peer)
   writeVia(head, forwarding.via)
@@ -154,7 +156,10 @@ function hasTrustedField(fields: HeaderFields, peer: DownstreamPeer, code: numbe
   return false
 }
 
-/** Most heads fit. A larger one gets a buffer that is dropped when the head is released. */
+/**
+ * The size of a saved head's own buffer. Most heads fit; a larger head gets a buffer that is
+ * dropped when the head is released.
+ */
 const inlineHeadBytes = 1024
 
 class SavedHead implements EncodedHead {

@@ -27,10 +27,10 @@ const methods = {
   options: ascii('options'),
   head: ascii('head'),
 }
-/** RFC 9110 §9.2.2. */
+/** The methods whose requests may be repeated safely (RFC 9110 §9.2.2), in lower case. */
 const idempotentMethods = ['get', 'head', 'put', 'delete', 'options', 'trace'].map(ascii)
 const schemePrefixes = { http: ascii('http://'), https: ascii('https://') }
-/** The reply to an invalid request has no body either if the request begins like this. */
+/** The start of a HEAD request. The reply to it has no body, even if the request is invalid. */
 const headPrefix = ascii('head ')
 const continueToken = ascii('100-continue')
 const trailersToken = ascii('trailers')
@@ -60,7 +60,11 @@ export class RequestParser implements RequestHead {
   #isStartRead = false
   #scheme: Scheme = 'http'
 
-  /** @param scheme - The connection's scheme. An absolute target with another one is invalid. */
+  /**
+   * Starts a new head of at most `maxBytes`.
+   *
+   * @param scheme - The connection's scheme. An absolute target with another one is invalid.
+   */
   begin(maxBytes: number, scheme: Scheme): void {
     this.fields.begin(maxBytes)
     this.#scheme = scheme
@@ -69,7 +73,10 @@ export class RequestParser implements RequestHead {
     this.#isStartRead = false
   }
 
-  /** After `invalid` or `too-large`, `errorStatus` holds the status to respond with. */
+  /**
+   * Continues to parse the head, and validates it. After `invalid` or `too-large`, `errorStatus`
+   * holds the status to respond with.
+   */
   parse(bytes: Uint8Array, from: number, to: number): HeadProgress {
     const progress = this.fields.parse(bytes, from, to)
     if (progress === 'invalid') return this.#fail(400)
@@ -145,7 +152,10 @@ export class RequestParser implements RequestHead {
     return this.#readTarget() || this.#readOptions()
   }
 
-  /** Runs when the head is complete, because a partial head moves to another buffer. */
+  /**
+   * Finds the positions of the method and the target. It runs when the head is complete, because a
+   * partial head moves to another buffer.
+   */
   #locateStartLine(): void {
     const { fields } = this
     this.methodFrom = fields.base + fields.startFrom
@@ -168,8 +178,8 @@ export class RequestParser implements RequestHead {
   }
 
   /**
-   * Accepts origin form, absolute form, and `*` with OPTIONS (RFC 9112 §3.2). CONNECT is not
-   * supported.
+   * Validates the Host field and the request target. It accepts origin form, absolute form, and `*`
+   * with OPTIONS (RFC 9112 §3.2). CONNECT is not supported.
    */
   #readTarget(): HeadErrorStatus {
     const { fields } = this
@@ -183,7 +193,7 @@ export class RequestParser implements RequestHead {
     return this.#readAbsolute()
   }
 
-  /** The authority of an absolute target overrides the Host field. */
+  /** Splits an absolute target into authority and path. The authority overrides the Host field. */
   #readAbsolute(): HeadErrorStatus {
     const { fields } = this
     const prefix = schemePrefixes[this.#scheme]

@@ -18,7 +18,7 @@ const literals = {
   upgrade: ascii('Connection: Upgrade\r\nUpgrade: '),
 }
 
-/** By status, with the leading space. */
+/** The standard reason phrase of each status, with the leading space. */
 const standardReasons = new Map(
   Object.entries(STATUS_CODES).map(([status, text]) => [Number(status), ascii(` ${text}`)]),
 )
@@ -26,9 +26,12 @@ const noReason = ascii(' ')
 
 /** How the client of one request gets its response. */
 export interface ResponseStyle {
-  /** False for an HTTP/1.0 client. */
+  /** Whether a chunked body keeps its framing. False for an HTTP/1.0 client. */
   readonly keepsChunks: boolean
-  /** True at the edge (`field-spelling.ts`). A published port leaves names as the task wrote them. */
+  /**
+   * Whether field names are capitalised. True at the edge (`field-spelling.ts`). A published port
+   * leaves names as the task wrote them.
+   */
   readonly capitalisesNames: boolean
 }
 

@@ -25,7 +25,7 @@ export class ResponseParser implements ResponseHead {
   /** Whether the server allows another request on this connection. */
   isKeepAlive = false
   upgrade = ''
-  /** From `Keep-Alive: timeout=`. Null if absent. */
+  /** The server's idle timeout, from `Keep-Alive: timeout=`. Null if absent. */
   keepAliveSeconds: number | null = null
   /** After `invalid` or `too-large`: the reason, for the log. */
   error = ''
@@ -34,7 +34,11 @@ export class ResponseParser implements ResponseHead {
   #isForHeadRequest = false
   #isKnownVersion = true
 
-  /** @param isForHeadRequest - If true, the response has no body, whatever its fields declare. */
+  /**
+   * Starts a new head of at most `maxBytes`.
+   *
+   * @param isForHeadRequest - If true, the response has no body, whatever its fields declare.
+   */
   begin(maxBytes: number, isForHeadRequest: boolean): void {
     this.fields.begin(maxBytes)
     this.#isForHeadRequest = isForHeadRequest
@@ -86,7 +90,10 @@ export class ResponseParser implements ResponseHead {
     return (this.reasonFrom === to || hasSpace) && this.status >= 100
   }
 
-  /** Any other version, such as one copied from an HTTP/2 response, is read as the nearest 1.x. */
+  /**
+   * Reads the HTTP version of the status line, and returns whether it is well-formed. An unknown
+   * version, such as one copied from an HTTP/2 response, is read as the nearest 1.x.
+   */
   #readVersion(from: number): boolean {
     const { fields } = this
     const at = from + protocolPrefix.length
@@ -106,11 +113,13 @@ export class ResponseParser implements ResponseHead {
     const declared = this.#declared.parse(this.fields, this.minorVersion)
     // Do not guess the framing, because the next hop might guess differently.
     if (declared === 'invalid' || declared === 'unknown-coding') return false
+
     const { status } = this
     const isBodiless = this.#isForHeadRequest || status < 200 || status === 204 || status === 304
     if (isBodiless) this.framing = 'none'
     else this.framing = declared === 'undeclared' ? 'until-close' : declared
     this.#readOptions()
+
     // The body that such a response announces may still arrive, and pass for the next response.
     const announcesBody = status === 204 && declared !== 'undeclared' && declared !== 0
     this.isKeepAlive =

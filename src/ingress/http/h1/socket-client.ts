@@ -8,8 +8,9 @@ import { HeadBuffer } from './head-buffer.ts'
 import { ResponseParser } from './response-parser.ts'
 
 /**
- * A `SocketSender` for HTTP/1.1. It reads the response with the parsers for tasks, because Node's client
- * refuses mistakes that Traefik tolerates.
+ * Sends one HTTP/1.1 request on a Node socket and returns its response, as a `SocketSender`. It
+ * reads the response with the parsers for tasks, because Node's client refuses mistakes that
+ * Traefik tolerates.
  */
 export async function sendOnSocket(
   socket: Socket,
@@ -28,7 +29,11 @@ export async function sendOnSocket(
   return reader.end()
 }
 
-/** @throws Error if a configured part has a character that would end it. */
+/**
+ * Encodes the request line and the fields.
+ *
+ * @throws Error if a configured part has a character that would end it.
+ */
 function encodeHead({ method, target, fields }: ServerRequest): string {
   validateHeaderName(method)
   if (!/^[!-\xff]+$/.test(target)) throw new Error('the path has unescaped characters')
@@ -54,7 +59,7 @@ class ResponseReader {
     this.#beginHead()
   }
 
-  /** Returns null while the response is incomplete. */
+  /** Takes the next received bytes. Returns the response, or null while it is incomplete. */
   read(bytes: Buffer): ServerResponse | null {
     const { maxBodyBytes } = this.#request
     let from = 0
@@ -66,6 +71,7 @@ class ResponseReader {
       if (this.#parser.isInterim) this.#beginHead()
       else this.#head = this.#beginBody()
     }
+
     if (maxBodyBytes === null) return { ...this.#head, body: '', isReusable: false }
     const reader = this.#bodyReader
     const end = reader.read(bytes, from, bytes.length)
@@ -79,7 +85,7 @@ class ResponseReader {
     return { ...this.#head, body: this.#body, isReusable: isInStep && this.#parser.isKeepAlive }
   }
 
-  /** Call this when the server has closed the connection. */
+  /** Returns the response whose body the server has ended by closing the connection. */
   end(): ServerResponse {
     if (this.#head === null) throw new Error('the connection closed without a response')
     if (!this.#bodyReader.isCloseDelimited) throw new Error('the response is incomplete')

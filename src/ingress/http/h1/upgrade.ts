@@ -4,7 +4,10 @@ import { field } from '../message/known-headers.ts'
 import type { HeaderFields } from '../message/message.ts'
 
 const protocolPattern = /^[\w!#$%&'*+.^`|~-]+(?:\/[\w!#$%&'*+.^`|~-]+)?$/
-/** After a switch to one of these, the client could send requests that pass no route or guard. */
+/**
+ * Matches the protocols to which no upgrade is allowed. After such a switch, the client could send
+ * requests that pass no route or guard.
+ */
 const carriesRequests = /^(?:h2c?|http|tls)(?:\/|$)/i
 
 const split = (list: string): string[] => list.split(/[ \t]*,[ \t]*/).filter((one) => one !== '')

@@ -24,7 +24,10 @@ export const h1UpstreamCodec: Omit<UpstreamCodec, 'createSharedStream'> = {
     new UpstreamConnection(connection, loop, idleHandler),
 }
 
-/** A connection holds a parser only while it reads a head, so a few serve all connections. */
+/**
+ * The thread's pool of response parsers. A connection holds a parser only while it reads a head, so
+ * a few serve all connections.
+ */
 const parsers = new ObjectPool(() => new ResponseParser(), 64)
 
 /** The HTTP/1.1 client codec for one connection to a task. It carries one request at a time. */
@@ -43,7 +46,7 @@ class UpstreamConnection implements UpstreamStream, StreamHandler {
   readonly #headBuffer = new HeadBuffer()
   readonly #body = new BodyReader('tolerant')
   #parser: ResponseParser | null = null
-  /** Null while the connection has no request. */
+  /** The receiver of the current response. Null while the connection has no request. */
   #handler: ResponseHandler | null = null
   #isHeadRequest = false
   #offeredUpgrade = ''
@@ -152,7 +155,10 @@ class UpstreamConnection implements UpstreamStream, StreamHandler {
     this.#headBuffer.begin(this.#parser, this.#maxHeadBytes)
   }
 
-  /** Returns the position after the head, or null if the slab has been released or passed on. */
+  /**
+   * Parses a response head and passes it to the handler. Returns the position after the head, or
+   * null if the slab has been released or passed on.
+   */
   #readHead(slab: Slab, from: number, to: number): number | null {
     const head = this.#parser
     if (head === null) return null

@@ -16,7 +16,8 @@ import type { Http2Limits } from './limits.ts'
 import { Http2Session } from './session.ts'
 
 /**
- * A graceful shutdown takes two GOAWAY frames, so that no request in transit is lost (RFC 9113 §6.8).
+ * The state of a client connection. A graceful shutdown takes two GOAWAY frames, so that no request
+ * in transit is lost (RFC 9113 §6.8).
  *
  * - `announced`: the first GOAWAY and a PING were sent. New streams are still accepted.
  * - `draining`: the second GOAWAY has named the last stream.
@@ -47,7 +48,10 @@ export class Http2DownstreamConnection
   deadlineMs = Number.POSITIVE_INFINITY
   readonly client: ClientStream
   readonly peer: DownstreamPeer
-  /** As of the last request. It stays in use if the port leaves the route table. */
+  /**
+   * The port's configuration as of the last request. It stays in use if the port leaves the route
+   * table.
+   */
   listener: Listener
   readonly #onClosed: () => void
   readonly #freeStreams = new ObjectPool(() => new Http2DownstreamStream(this), maxFreeStreams)
@@ -58,7 +62,10 @@ export class Http2DownstreamConnection
   #stateSinceMs = 0
   /** The highest stream that was passed to an exchange. */
   #lastAcceptedId = 0
-  /** The memory of an incomplete header block. Null until `#ownPermit` is used. */
+  /**
+   * Counts the memory of an incomplete header block against the limits. Null until `#ownPermit` is
+   * used.
+   */
   #blockPermit: Permit | null = null
 
   constructor(
@@ -97,7 +104,10 @@ export class Http2DownstreamConnection
     return this.streams.size === 0 && this.#state !== 'closed' ? this.peer.address : null
   }
 
-  /** Without a stream that waits, the connection itself may hold complete responses. */
+  /**
+   * Lists the responses that wait for the client to read. If no stream waits, it lists a backlogged
+   * connection itself, which may hold complete responses.
+   */
   listWaiting(): WaitingDownload[] {
     const waiting = [...this.streams.values()].flatMap((stream) => stream.asWaiting() ?? [])
     if (waiting.length > 0 || this.client.isBacklogged !== true) return waiting
@@ -138,7 +148,10 @@ export class Http2DownstreamConnection
     this.deadlineMs = Math.min(idleDeadlineMs, this.#stateSinceMs + maxLingerMs)
   }
 
-  /** A client that has sent FIN cannot open a window any more, so it counts as gone. */
+  /**
+   * Closes the connection on the client's FIN. Such a client cannot open a window any more, so it
+   * counts as gone.
+   */
   onEnd(): void {
     if (this.#state === 'closed') return
     this.writer.flush()
@@ -216,7 +229,10 @@ export class Http2DownstreamConnection
     this.countReset()
   }
 
-  /** A client's GOAWAY concerns only pushed streams, and the client closes when it is done. */
+  /**
+   * Ignores a client's GOAWAY. It concerns only pushed streams, and the client closes when it is
+   * done.
+   */
   protected onGoAway(): void {}
 
   protected onPingAck(): void {
@@ -240,7 +256,10 @@ export class Http2DownstreamConnection
     return (this.#blockPermit ??= new Permit(this.context.deps.load).begin(address, isTrusted))
   }
 
-  /** Only a request ends the idle time. PING does not, nor does an incomplete header block. */
+  /**
+   * The monotonic time at which the current state times out. Only a request ends the idle time.
+   * PING does not, nor does an incomplete header block.
+   */
   get #stateDeadlineMs(): number {
     if (this.#state === 'announced') return this.#stateSinceMs + announceTimeoutMs
     if (this.#state !== 'open' || this.streams.size > 0) return Number.POSITIVE_INFINITY

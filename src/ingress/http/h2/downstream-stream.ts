@@ -26,7 +26,7 @@ export interface DownstreamSession extends Http2Session {
   readonly client: ClientStream
   readonly peer: DownstreamPeer
   readonly listener: Listener
-  /** It exceeds `Http2Limits.blockedStreams`. */
+  /** Whether more of its streams wait for the client than `Http2Limits.blockedStreams` allows. */
   readonly hasTooManyBlockedStreams: boolean
   /** Makes sure that the streams' `checkDeadline` is called at this monotonic time. */
   wakeAt(deadlineMs: number): void
@@ -34,11 +34,14 @@ export interface DownstreamSession extends Http2Session {
   countReset(): void
   /** Makes the client use a new connection for further requests. */
   announceShutdown(): void
-  /** The stream has ended normally, and can carry another request. */
+  /** Takes back a stream that has ended normally, so that it can carry another request. */
   recycle(stream: Http2DownstreamStream): void
 }
 
-/** As with HTTP/1.1, the trailers of a request are validated and dropped. */
+/**
+ * The form in which a request body is forwarded. As with HTTP/1.1, the trailers of a request are
+ * validated and dropped.
+ */
 const requestFormat: BodyFormat = { keepsChunks: true, keepsTrailers: false }
 const responseFormat: BodyFormat = { keepsChunks: false, keepsTrailers: true }
 
@@ -48,7 +51,10 @@ const responseFormat: BodyFormat = { keepsChunks: false, keepsTrailers: true }
  */
 const lingerMs = 1000
 
-/** A head is parsed and used in one step, so one parser of each kind serves the thread. */
+/**
+ * The parsers for requests and for local replies. A head is parsed and used in one step, so one
+ * parser of each kind serves the thread.
+ */
 const requestParser = new RequestParser()
 const replyParser = new ResponseParser()
 
@@ -62,6 +68,8 @@ export class Http2DownstreamStream extends Http2Stream implements DownstreamStre
   readonly #server: DownstreamSession
   readonly #exchange: Exchange
   /**
+   * The state of the stream.
+   *
    * - `flushing`: the exchange has ended, and the rest of the response waits for the client.
    * - `lingering`: the response is complete, and the rest of the request is dropped.
    */
@@ -70,10 +78,16 @@ export class Http2DownstreamStream extends Http2Stream implements DownstreamStre
   #ackedAtLastCheck = 0
   #isHeadRequest = false
   #isMalformed = false
-  /** A gRPC call often ends before its request, and its client expects the reset at once. */
+  /**
+   * Whether the reset after an early response may wait for `lingerMs`. A gRPC call often ends
+   * before its request, and its client expects the reset at once.
+   */
   #mayLinger = false
   #responseTrailer: Uint8Array | null = null
-  /** The unit of a stream that outlasts its exchange, because its client does not read. */
+  /**
+   * Counts the stream against the node's load while it outlasts its exchange, because its client
+   * does not read.
+   */
   #flushPermit: Permit | null = null
 
   constructor(server: DownstreamSession) {
@@ -135,7 +149,10 @@ export class Http2DownstreamStream extends Http2Stream implements DownstreamStre
     this.#exchange.leaveSilentNodes(nodes)
   }
 
-  /** Returns null unless its response waits for the client and still holds a stream to the task. */
+  /**
+   * Describes the response if it waits for the client and still holds a stream to the task.
+   * Otherwise returns null.
+   */
   asWaiting(): WaitingDownload | null {
     if (this.#state !== 'exchange' || !this.isSendBlocked) return null
     return this.#exchange.asWaiting(this.sentBytes, () => this.#abort(errorCodes.enhanceYourCalm))

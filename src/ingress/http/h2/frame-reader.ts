@@ -14,7 +14,10 @@ const { noError, protocolError, frameSizeError } = errorCodes
 const priorityBytes = 5
 const noBytes = new Uint8Array(0)
 
-/** A connection holds a buffer only while a frame is incomplete. */
+/**
+ * The pool of buffers for frames that span several reads. A connection holds a buffer only while a
+ * frame is incomplete.
+ */
 const buffers = new ObjectPool(() => new Uint8Array(frameHeaderBytes + maxPayloadBytes), 64)
 
 /**
@@ -96,6 +99,7 @@ export class FrameReader {
   #validate(): number {
     const { length } = this
     const hasStream = this.streamId !== 0
+
     switch (this.type) {
       case frameTypes.data:
         return hasStream ? this.#stripPadding() : protocolError
@@ -131,7 +135,10 @@ export class FrameReader {
     return this.to < this.from ? protocolError : noError
   }
 
-  /** Priorities are ignored (§5.3.2), but a stream must not depend on itself (RFC 7540 §5.3.1). */
+  /**
+   * Skips a frame's priority fields, and returns an error code. Priorities are ignored (§5.3.2),
+   * but a stream must not depend on itself (RFC 7540 §5.3.1).
+   */
   #stripPriority(): number {
     if (this.to - this.from < priorityBytes) return protocolError
     const dependency = readInt31(this.bytes, this.from)

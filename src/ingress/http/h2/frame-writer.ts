@@ -11,7 +11,10 @@ const batchBytes = 64 * 1024
 const flagsOffset = 4
 const noBytes = new Uint8Array(0)
 
-/** A connection holds a buffer only until the end of the loop iteration. */
+/**
+ * The pool of buffers in which frames are batched. A connection holds a buffer only until the end
+ * of the loop iteration.
+ */
 const buffers = new ObjectPool(() => new Uint8Array(batchBytes), 256)
 
 /** Serialises the frames of one connection, and sends those of one loop iteration in one write. */
@@ -112,7 +115,11 @@ export class FrameWriter {
     copyBytes(payload, from, from + 8, this.bytes, at)
   }
 
-  /** @param reason - A constant for the peer's log. */
+  /**
+   * Adds a GOAWAY frame.
+   *
+   * @param reason - A constant for the peer's log.
+   */
   goAway(lastStreamId: number, errorCode: number, reason = ''): void {
     const at = this.begin(frameTypes.goAway, 0, 0, 8 + reason.length)
     writeUint32(this.bytes, at, lastStreamId)

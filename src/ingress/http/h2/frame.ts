@@ -40,7 +40,7 @@ export const settingIds = {
   maxFrameSize: 5,
 } as const
 
-/** A setting is a 16-bit id and a 32-bit value. */
+/** The size of one setting: a 16-bit id and a 32-bit value. */
 export const settingBytes = 6
 
 export const errorCodes = {

@@ -42,6 +42,7 @@ export function decodeRequestHead(fields: DecodedFields, endsStream: boolean): B
   if (pathStart !== slash && pathStart !== 0x2a) return null
   if (valueLength(fields, fieldKind.scheme) === 0) return null
   if (hasAuthority && has(fieldKind.host) && !isHostTheAuthority(fields)) return null
+
   head.length = 0
   putValue(fields, indexOf(fieldKind.method))
   put(literals.space)
@@ -52,6 +53,7 @@ export function decodeRequestHead(fields: DecodedFields, endsStream: boolean): B
     putValue(fields, indexOf(fieldKind.authority))
     put(literals.endOfLine)
   }
+
   putFields(fields, pseudoCount)
   if (!has(fieldKind.contentLength) && !endsStream) put(literals.chunked)
   put(literals.endOfLine)
@@ -120,7 +122,7 @@ function isHostTheAuthority(fields: DecodedFields): boolean {
   return valueEquals(fields, indexOf(fieldKind.host), authority)
 }
 
-/** Ignores case. */
+/** Whether the value of the field at `index` equals `expected`, ignoring case. */
 function valueEquals(fields: DecodedFields, index: number, expected: Uint8Array): boolean {
   const from = fields.valueFrom(index)
   if (fields.valueTo(index) - from !== expected.length) return false

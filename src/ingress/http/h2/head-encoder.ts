@@ -8,7 +8,10 @@ import { field, fieldCode } from '../message/known-headers.ts'
 import type { Framing, ResponseHead } from '../message/message.ts'
 
 const encoder = new HpackEncoder()
-/** RFC 9113 §8.2.2. A middleware may have added one. */
+/**
+ * The connection-specific fields, which HTTP/2 forbids (RFC 9113 §8.2.2). A middleware may have
+ * added such a field.
+ */
 const connectionFields = new Set<number>([
   field.connection,
   field.keepAlive,

@@ -4,11 +4,14 @@ import { ascii, cr, lf } from '../message/char-classes.ts'
 import { clearList, type BodyData, type BodyFormat, type Framing } from '../message/message.ts'
 import { ChunkQueue } from './chunk-queue.ts'
 
-/** With its chunk framing, this much fits a small slab. */
+/** The most data that one `read` returns. With its chunk framing, this much fits a small slab. */
 const maxReadBytes = 60 * 1024
 const hexDigits = ascii('0123456789abcdef')
 const lastChunk = ascii('0\r\n')
-/** The CRLF after the data, the last chunk, and an empty trailer section. */
+/**
+ * The most framing that follows the data in a slab: its CRLF, the last chunk, and an empty trailer
+ * section.
+ */
 const maxSuffixBytes = 7
 
 /**
@@ -21,14 +24,18 @@ export class IncomingBody implements BodyData {
   dataBytes = 0
   isDone = true
   readonly #queue = new ChunkQueue()
-  /** Null if the length is not declared. */
+  /** How much of the declared length has yet to arrive. Null if no length is declared. */
   #missingBytes: number | null = null
   #isChunked = false
   #keepsTrailers = false
   #hasEnded = true
   #receivedTrailer: Uint8Array | null = null
 
-  /** @param hasEnded - The head has ended the stream, so there is nothing to read. */
+  /**
+   * Starts a new body.
+   *
+   * @param hasEnded - The head has ended the stream, so there is nothing to read.
+   */
   begin(framing: Framing, format: BodyFormat, hasEnded: boolean): void {
     clearList(this.ranges)
     this.trailer = null
@@ -85,6 +92,8 @@ export class IncomingBody implements BodyData {
     this.dataBytes += length
     this.isDone = this.#hasEnded && this.#queue.length === 0
     if (this.isDone) this.trailer = this.#receivedTrailer
+
+    // Write the chunk framing around the data. The size goes backwards into the slab's headroom.
     let from = headroom
     let to = headroom + length
     if (this.#isChunked && length > 0) {
@@ -98,6 +107,7 @@ export class IncomingBody implements BodyData {
       to += lastChunk.length
       if (this.trailer === null) to = writeLineEnd(bytes, to)
     }
+
     clearList(this.ranges)
     if (to > from) this.ranges.push(from, to)
     return slab

@@ -15,24 +15,28 @@ export interface Http2Limits {
   readonly streamWindowBytes: number
   readonly connectionWindowBytes: number
   /**
-   * A stream whose client does not read holds up to a window of its response. While all streams of
-   * the thread hold more than `thresholdBytes`, a connection's further such streams are reset
-   * (CVE-2019-9517).
+   * Limit on a connection's streams whose client does not read (CVE-2019-9517). Each holds up to a
+   * window of its response. While all streams of the thread hold more than `thresholdBytes`, such
+   * streams beyond `max` are reset.
    */
   readonly blockedStreams: { readonly thresholdBytes: number; readonly max: number }
   /** The size of an encoded header block, and the frames that it may take (CVE-2024-27316). */
   readonly maxHeaderBlockBytes: number
   readonly maxContinuationFrames: number
-  /** Further input waits for the next loop iteration, so that other connections are served. */
+  /**
+   * The most header blocks that are read in one loop iteration. Further input waits for the next
+   * iteration, so that other connections are served.
+   */
   readonly maxHeaderBlocksPerIteration: number
   /**
-   * Streams that a client cancels (CVE-2023-44487), or that are refused or reset because of what it
-   * sent (CVE-2025-8671). Two completed streams make up for one.
+   * The allowed rate of streams that a client cancels (CVE-2023-44487), or that are refused or
+   * reset because of what it sent (CVE-2025-8671). Two completed streams make up for one reset.
    */
   readonly resets: EventRate
   /**
-   * Frames that carry no part of a message: PING, SETTINGS, PRIORITY, WINDOW_UPDATE, empty DATA and
-   * unknown types (CVE-2019-9512, -9513, -9515, -9518). Each sent frame of a message allows four more.
+   * The allowed rate of frames that carry no part of a message: PING, SETTINGS, PRIORITY,
+   * WINDOW_UPDATE, empty DATA and unknown types (CVE-2019-9512, -9513, -9515, -9518). Each sent
+   * frame of a message allows four more.
    */
   readonly controlFrames: EventRate
 }

@@ -27,7 +27,10 @@ export class Http2ReceiveWindow {
     return this.#availableBytes >= 0
   }
 
-  /** Returns credit, in steps of a quarter of the window unless the peer is about to run out. */
+  /**
+   * Gives credit back to the peer by WINDOW_UPDATE, in steps of a quarter of the window unless the
+   * peer is about to run out.
+   */
   release(bytes: number, writer: FrameWriter, streamId: number): void {
     this.#releasedBytes += bytes
     const stepBytes = Math.min(this.#sizeBytes / 4, this.#availableBytes)

@@ -48,7 +48,10 @@ interface PartialBlock {
 }
 
 const { protocolError, flowControlError, enhanceYourCalm } = errorCodes
-/** A DATA frame may cause two WINDOW_UPDATE frames, and gRPC adds PING to measure the bandwidth. */
+/**
+ * How many control frames the peer may send for each frame of a message that it gets. A DATA frame
+ * may cause two WINDOW_UPDATE frames, and gRPC adds PING to measure the bandwidth.
+ */
 const controlFramesPerMessageFrame = 4
 const maxEarnedControlFrames = 20_000
 const maxSettingsPerFrame = 32
@@ -202,7 +205,10 @@ export abstract class Http2Session<
     for (const stream of this.streams.values()) stream.onSessionClosed(error)
   }
 
-  /** Returns false if it has paused the transport, and continues in the next loop iteration. */
+  /**
+   * Handles the frames of the buffered input. Returns false if it has paused the transport, and
+   * continues in the next loop iteration.
+   */
   #readInput(): boolean {
     const input = this.#input
     this.#isReading = true
@@ -384,7 +390,10 @@ export abstract class Http2Session<
     this.#sendScheduled()
   }
 
-  /** Returns an error code (§6.5.2). */
+  /**
+   * Applies one of the peer's settings (§6.5.2). Returns an error code, which is `noError` if the
+   * value is valid.
+   */
   #applySetting(id: number, value: number): number {
     switch (id) {
       case settingIds.headerTableSize:
@@ -406,7 +415,10 @@ export abstract class Http2Session<
     return errorCodes.noError
   }
 
-  /** A stream that schedules itself again goes to the end of the set, and is visited again. */
+  /**
+   * Lets the scheduled streams send one frame each in turn, while the connection can send. A stream
+   * that schedules itself again goes to the end of the set, and is visited again.
+   */
   #sendScheduled(): void {
     for (const stream of this.#scheduled) {
       if (this.isClosed || this.writer.isBlocked || this.sendWindowBytes <= 0) return

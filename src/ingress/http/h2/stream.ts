@@ -22,14 +22,20 @@ export abstract class Http2Stream implements SessionStream {
   /** END_STREAM was received, or was sent. */
   protected isRemoteEnded = false
   protected isLocalEnded = false
-  /** Unlike `ackedBytes`, it does not grow while the peer takes the data of other streams. */
+  /**
+   * The DATA bytes that this stream has sent. Unlike `ackedBytes`, it does not grow while the peer
+   * takes the data of other streams.
+   */
   protected sentBytes = 0
   protected readonly session: Http2Session
   protected readonly body = new IncomingBody()
   readonly #receiveWindow: Http2ReceiveWindow
   /** Data that waits for a window or for the transport. */
   readonly #sendBuffer = new ChunkQueue()
-  /** It is negative if SETTINGS has reduced it below what was already sent. */
+  /**
+   * The stream's send window. It is negative if SETTINGS has reduced it below what was already
+   * sent.
+   */
   #sendWindowBytes = 0
   /** END_STREAM follows the send buffer, with these trailers if there are any. */
   #isEnding = false
@@ -52,7 +58,7 @@ export abstract class Http2Stream implements SessionStream {
   protected abstract onStreamError(errorCode: number, error: string): void
   /** Whether `onBodyData` may be called, provided that the stream is not paused. */
   protected abstract get isReceiverReady(): boolean
-  /** The subclass now owns the slab, which `body` describes. */
+  /** Receives the next part of the body. The subclass now owns the slab, which `body` describes. */
   protected abstract onBodyData(slab: Slab): void
   /** The send buffer is empty again, and the message is not complete yet. */
   protected abstract onSendDrained(): void
@@ -60,8 +66,8 @@ export abstract class Http2Stream implements SessionStream {
   protected abstract onSendEnded(): void
 
   /**
-   * Grows while the peer takes this stream's data. Other frames do not count, or a peer could keep a
-   * stream with a closed window alive by sending PING.
+   * A measure of progress, which grows while the peer takes this stream's data. Other frames do not
+   * count, or a peer could keep a stream with a closed window alive by sending PING.
    */
   get ackedBytes(): number {
     const waitsForTransport = this.hasQueuedData && this.#hasWindow
@@ -131,7 +137,7 @@ export abstract class Http2Stream implements SessionStream {
     return this.#sendBuffer.length > 0
   }
 
-  /** Enters the session's table. */
+  /** Opens the stream under `id`: resets its state, and adds it to the session's table. */
   protected open(id: number): void {
     this.id = id
     this.isOpen = true

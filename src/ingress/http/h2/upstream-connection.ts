@@ -6,7 +6,10 @@ import { defaultHttp2Limits, type Http2Limits } from './limits.ts'
 import { Http2Session } from './session.ts'
 import { Http2UpstreamStream, type UpstreamSession } from './upstream-stream.ts'
 
-/** Longer than for HTTP/1.1, because a task that closes first says which requests it did not take. */
+/**
+ * How long a connection without streams stays open. It is longer than for HTTP/1.1, because a task
+ * that closes first says which requests it did not take.
+ */
 const maxIdleMs = 15_000
 /** How long a graceful close may take before the connection is reset. */
 const closeTimeoutMs = 2000
@@ -17,7 +20,7 @@ const limits: Http2Limits = {
   // All input is read at once, so that no response is still waiting when the task closes.
   maxHeaderBlocksPerIteration: Number.POSITIVE_INFINITY,
 }
-/** A connection is replaced long before its stream ids run out. */
+/** The stream id beyond which a connection is replaced, long before its ids run out. */
 const maxStreamId = 2 ** 30
 /**
  * A connection is also replaced after this many cancelled streams. The task's own limit on resets
@@ -110,7 +113,10 @@ export class Http2UpstreamConnection
     return this.streams.get(streamId)?.maxHeadBytes ?? 0
   }
 
-  /** Frames of a closed stream were in transit when it was cancelled. */
+  /**
+   * Ends the connection if the task has opened a stream. Headers of a closed stream are ignored, as
+   * they were in transit when it was cancelled.
+   */
   protected onUnknownHeaders(id: number): void {
     if (id % 2 === 1 && id <= this.lastStreamId) return
     this.fail(errorCodes.protocolError, 'the task has opened a stream')
@@ -118,7 +124,10 @@ export class Http2UpstreamConnection
 
   protected onDataAfterClose(): void {}
 
-  /** The task has not processed the streams above `lastStreamId` (RFC 9113 §6.8). */
+  /**
+   * Drains the connection, and fails the streams above `lastStreamId` as refused, because the task
+   * has not processed them (RFC 9113 §6.8).
+   */
   protected onGoAway(lastStreamId: number): void {
     this.drain()
     for (const stream of this.streams.values()) {

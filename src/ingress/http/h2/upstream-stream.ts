@@ -25,7 +25,10 @@ export interface UpstreamSession extends Http2Session {
   nextStreamId(): number
 }
 
-/** A head is parsed and used in one step, so one parser serves the thread. */
+/**
+ * The parser for response heads. A head is parsed and used in one step, so one parser serves the
+ * thread.
+ */
 const parser = new ResponseParser()
 
 /**
@@ -35,7 +38,7 @@ const parser = new ResponseParser()
 export class Http2UpstreamStream extends Http2Stream implements UpstreamStream {
   readonly isMultiplexed = true
   readonly isReused: boolean
-  /** The connection is reused, but a stream never is. */
+  /** Always false: the connection is reused, but a stream never is. */
   readonly isReusable = false
   readonly keepAliveSeconds = null
   readonly idleSinceMs = 0
@@ -45,7 +48,7 @@ export class Http2UpstreamStream extends Http2Stream implements UpstreamStream {
   readonly #client: UpstreamSession
   readonly #idleHandler: IdleStreamHandler
   readonly #requestBody = new BodyReader()
-  /** Null before the request, and after its last event. */
+  /** The receiver of the response. Null before the request, and after its last event. */
   #handler: ResponseHandler | null = null
   #isHeadRequest = false
   #isInBody = false
@@ -185,7 +188,10 @@ export class Http2UpstreamStream extends Http2Stream implements UpstreamStream {
     if (body.isDone) this.writeEnd(null)
   }
 
-  /** A complete response is still delivered, even if the task did not want the whole request. */
+  /**
+   * Ends the stream after the task's reset, or the end of the connection. A complete response is
+   * still delivered, even if the task did not want the whole request.
+   */
   #onInterrupted(reason: StreamResetReason): void {
     this.deliver()
     if (!this.isRemoteEnded) return this.#detach(null)?.onUpstreamReset(reason)
@@ -193,7 +199,10 @@ export class Http2UpstreamStream extends Http2Stream implements UpstreamStream {
     this.#handler?.onUpstreamDrained()
   }
 
-  /** Returns the handler, which gets no further event from the stream itself. */
+  /**
+   * Closes the stream, with RST_STREAM unless `errorCode` is null. Returns the handler, which gets
+   * no further event from the stream itself.
+   */
   #detach(errorCode: number | null): ResponseHandler | null {
     const handler = this.#handler
     this.#handler = null

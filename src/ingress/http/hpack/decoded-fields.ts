@@ -12,9 +12,15 @@ export const fieldKind = {
   host: 7,
   contentLength: 8,
   te: 9,
-  /** It is not allowed (RFC 9113 §8.2.2). That makes a request malformed; a response only loses it. */
+  /**
+   * A field such as `Connection`, which is not allowed (RFC 9113 §8.2.2). It makes a request
+   * malformed; a response only loses it.
+   */
   connectionSpecific: 10,
-  /** It makes its message malformed (RFC 9113 §8.2.1). */
+  /**
+   * A field with a forbidden byte in its name or value, which makes its message malformed (RFC 9113
+   * §8.2.1).
+   */
   invalid: 11,
 } as const
 
@@ -24,7 +30,10 @@ export const lineOverheadBytes = 4
 export const maxListBytes = 1024 * 1024
 /** The largest block that can be decoded into `DecodedFields`. */
 export const maxBlockBytes = 1024 * 1024
-/** More than HTTP/1.1 allows, because each cookie may be a field of its own. */
+/**
+ * The most fields in one block. It is more than HTTP/1.1 allows, because each cookie may be a field
+ * of its own.
+ */
 const maxFields = 2048
 
 /**
@@ -32,7 +41,10 @@ const maxFields = 2048
  * for each block.
  */
 export class DecodedFields {
-  /** Has room for one more field beyond the limit. Huffman coding expands by less than two. */
+  /**
+   * The decoded lines, with room for one more field beyond the limit. Huffman coding expands by
+   * less than two.
+   */
   readonly bytes = new Uint8Array(maxListBytes + 2 * maxBlockBytes)
   count = 0
   /** The end of the last line, where the decoder writes the next one. */
@@ -66,7 +78,10 @@ export class DecodedFields {
     return this.#kinds[index] ?? 0
   }
 
-  /** With `count` as the index, it returns the end of the last line. */
+  /**
+   * Returns the position at which a field's line begins. With `count` as the index, it returns the
+   * end of the last line.
+   */
   lineFrom(index: number): number {
     return this.#starts[index] ?? 0
   }

@@ -17,8 +17,9 @@ interface TableEntry {
 const entryOverheadBytes = 32
 const maxEntries = defaultTableBytes / entryOverheadBytes
 /**
- * Bounds the work for a short block. Literals are decoded even beyond the limit on a head, because they
- * may enter the table, and two bytes of a block can refer to a long name.
+ * The bytes to which the literals of even a short block may expand, which bounds the work for it.
+ * Literals are decoded even beyond the limit on a head, because they may enter the table, and two
+ * bytes of a block can refer to a long name.
  */
 const minLiteralBudgetBytes = 256 * 1024
 
@@ -49,7 +50,10 @@ class PendingCopy {
     this.#to = from + lineLength
   }
 
-  /** Call this before the table changes, and before anything else is written to `fields`. */
+  /**
+   * Makes the pending copy. Call this before the table changes, and before anything else is written
+   * to `fields`.
+   */
   flush({ bytes }: DecodedFields): void {
     if (this.#source === null) return
     copyBytes(this.#source, this.#from, this.#to, bytes, this.#targetFrom)
@@ -57,7 +61,7 @@ class PendingCopy {
   }
 }
 
-/** The thread's only one. It is empty between blocks. */
+/** The `PendingCopy` that all decoders of the thread share. It is empty between blocks. */
 const pendingCopy = new PendingCopy()
 
 /** Decodes the blocks that one peer sends (RFC 7541 §6). */
@@ -137,7 +141,10 @@ export class HpackDecoder {
     return this.#table.get(index - staticEntries.length - 1)
   }
 
-  /** Returns the position in `target` after the name, or -1. */
+  /**
+   * Copies the name of a table entry into `target`. Returns the position after it, or -1 if there
+   * is no such entry.
+   */
   #copyName(index: number, target: Uint8Array, at: number): number {
     const entry = this.#entryAt(index)
     if (entry === undefined) return -1
@@ -145,7 +152,10 @@ export class HpackDecoder {
     return at + entry.nameLength
   }
 
-  /** Returns the position in `target` after the string, or -1 (§5.2). */
+  /**
+   * Decodes a string literal into `target` (§5.2). Returns the position after it, or -1 if it is
+   * invalid.
+   */
   #readString(block: Uint8Array, target: Uint8Array, at: number): number {
     if (this.#at === this.#to) return -1
     const isHuffman = (block[this.#at] ?? 0) >= 0x80
@@ -158,7 +168,10 @@ export class HpackDecoder {
     return at + length
   }
 
-  /** Returns -1 if the integer is truncated or has more than four continuation bytes (§5.1). */
+  /**
+   * Reads a prefixed integer (§5.1). Returns -1 if it is truncated or has more than four
+   * continuation bytes.
+   */
   #readInteger(block: Uint8Array, prefixMask: number): number {
     let value = (block[this.#at++] ?? 0) & prefixMask
     if (value < prefixMask) return value
@@ -173,7 +186,7 @@ export class HpackDecoder {
 
 /** The dynamic table (§2.3.2). Lines are appended to one buffer, which is compacted when it is full. */
 class DynamicTable {
-  /** Allocated for the first entry. */
+  /** The lines of all entries. Allocated for the first entry. */
   #bytes: Uint8Array | null = null
   #end = 0
   /** A ring of reused entries. `#next` is the slot after the newest one. */
@@ -183,7 +196,11 @@ class DynamicTable {
   #size = 0
   #maxSize = defaultTableBytes
 
-  /** @param age - 0 for the newest entry. */
+  /**
+   * Returns an entry, or undefined if the table has too few.
+   *
+   * @param age - 0 for the newest entry.
+   */
   get(age: number): TableEntry | undefined {
     if (age >= this.#count) return undefined
     return this.#entries[(this.#next - 1 - age + maxEntries) % maxEntries]

@@ -3,7 +3,7 @@ import { copyBytes, type ByteBuffer } from '#platform/io/byte-buffer.ts'
 import { ascii } from '../message/char-classes.ts'
 import { staticIndex, staticTable } from './static-table.ts'
 
-/** Holds the largest head that the proxy forwards. */
+/** The size of the encoder's buffer, which holds the largest head that the proxy forwards. */
 const scratchBytes = 4 * 1024 * 1024
 /** The most that the representation of a field adds to its name and value. */
 const maxFieldOverheadBytes = 11

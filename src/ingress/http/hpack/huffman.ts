@@ -47,7 +47,10 @@ const isInvalid = 1 << 17
 /** The bits since the last symbol are valid padding: at most seven, and all of them 1. */
 const mayEnd = 1 << 18
 
-/** By state × 16 + the next four bits. A state is an inner node of the code's tree. */
+/**
+ * The state machine's transitions, by state × 16 + the next four bits. A state is an inner node of
+ * the code's tree.
+ */
 const transitions = buildTransitions(buildTree())
 
 /**
@@ -75,7 +78,10 @@ export function decodeHuffman(
   return (step & mayEnd) === 0 ? -1 : end
 }
 
-/** Returns the children by node × 2 + bit. A leaf is the complement of its symbol. */
+/**
+ * Builds the tree of the Huffman code. Returns the children by node × 2 + bit. A leaf is the
+ * complement of its symbol.
+ */
 function buildTree(): Int16Array {
   const children = new Int16Array(2 * 256)
   let nodes = 1

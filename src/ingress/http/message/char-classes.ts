@@ -59,7 +59,10 @@ export function skipWhile(
   return at
 }
 
-/** A cache, because the same few slabs are parsed repeatedly. */
+/**
+ * The views that `wordsOf` has made. They are cached, because the same few slabs are parsed
+ * repeatedly.
+ */
 const wordViews = new WeakMap<Uint8Array, DataView>()
 
 /** Returns a view for reading `bytes` four at a time. */

@@ -3,12 +3,18 @@
 import { ascii } from './char-classes.ts'
 import type { HeaderFields, TextFields } from './message.ts'
 
-/** Matched as prefixes, because servers differ in what may follow. `nego` covers `Nego2` too. */
+/**
+ * The authentication schemes that log in a connection. They are matched as prefixes, because
+ * servers differ in what may follow. `nego` covers `Nego2` too.
+ */
 const schemes = ['ntlm', 'nego', 'kerberos']
 const encodedSchemes = schemes.map(ascii)
 const encodedNames = { request: ascii('authorization'), response: ascii('www-authenticate') }
 
-/** Whether a message has credentials or a challenge of such a scheme. It does not allocate. */
+/**
+ * Whether a message has credentials or a challenge of NTLM, Negotiate or Kerberos. It does not
+ * allocate.
+ */
 export function hasConnectionAuth(fields: HeaderFields, kind: 'request' | 'response'): boolean {
   const name = encodedNames[kind]
   for (let index = 0; index < fields.fieldCount; index++) {
@@ -25,7 +31,10 @@ export function hasConnectionAuth(fields: HeaderFields, kind: 'request' | 'respo
 const namePattern = /^(?:authorization|www-authenticate)$/i
 const schemePattern = new RegExp(`^(?:${schemes.join('|')})`, 'i')
 
-/** Like `hasConnectionAuth`, for the fields of a request or a response as text. */
+/**
+ * Whether text fields have credentials or a challenge of NTLM, Negotiate or Kerberos; see
+ * `hasConnectionAuth`.
+ */
 export const listsConnectionAuth = (fields: TextFields): boolean =>
   fields.some(([name, value]) => namePattern.test(name) && schemePattern.test(value))
 
@@ -36,11 +45,14 @@ export const listsConnectionAuth = (fields: TextFields): boolean =>
 export class ClientAffinity {
   /** The client's connection has ended, so its private connections must end too. */
   isClosed = false
-  /** Task ids by upstream key. Null for most clients. */
+  /** The id of the task that the client is bound to, by upstream key. Null for most clients. */
   #tasks: Map<string, string> | null = null
   #onClosed: (() => void)[] | null = null
 
-  /** Returns null unless the client uses connection-based authentication with this upstream. */
+  /**
+   * Returns the task that the client is bound to, or null unless it uses connection-based
+   * authentication with this upstream.
+   */
   taskOf(upstreamKey: string): string | null {
     return this.#tasks?.get(upstreamKey) ?? null
   }

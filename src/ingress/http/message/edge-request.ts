@@ -26,7 +26,10 @@ const defaultPorts = { http: ascii('80'), https: ascii('443') }
 const httpsScheme = ascii('https')
 const noCookies: readonly string[] = []
 const getMethod = ascii('GET')
-/** Some servers answer 411 to these without a length, so an empty body is declared. */
+/**
+ * The methods for which even an empty body is declared, because some servers answer 411 to them
+ * without a length.
+ */
 const methodsWithBody = ['post', 'put', 'patch'].map(ascii)
 const capitalP = 0x50
 const queryDelimiter = 0x3f
@@ -66,7 +69,10 @@ export class EdgeRequest implements RequestHead {
   tls: ClientTls | null = null
   /** The name with which the client has tried to log in, for the access log. */
   userName = ''
-  /** That of the client's connection, for subrequests. */
+  /**
+   * Identifies the client's connection, so that subrequests can use its private upstream
+   * connections.
+   */
   affinity = new ClientAffinity()
   /** The limit that middlewares have set for the body. */
   maxBodyBytes: number | null = null
@@ -78,7 +84,10 @@ export class EdgeRequest implements RequestHead {
   isPathEmpty = false
   /** The Set-Cookie values that an authentication server has asked to add to the response. */
   authCookies = noCookies
-  /** What the request holds until its response has ended. Null for a subrequest. */
+  /**
+   * The share of the node's limits that the request holds until its response has ended. Null for a
+   * subrequest.
+   */
   permit: Permit | null = null
   #hiddenFrom = 0
   #hiddenTo = 0
@@ -89,6 +98,7 @@ export class EdgeRequest implements RequestHead {
     const { peer } = forwarding
     const { bytes } = head.fields
     this.#copyProperties(head, peer)
+
     fields.clear()
     fields.write(bytes, head.methodFrom, head.methodTo)
     this.methodTo = fields.length
@@ -96,9 +106,11 @@ export class EdgeRequest implements RequestHead {
     if (head.hostTo === head.hostFrom) this.setHost(peer.localAuthority())
     else this.setHost(bytes, head.hostFrom, head.hostTo)
     if (!this.#loadTarget(bytes, head.targetFrom, head.targetTo)) return false
+
     fields.copyFrom(head.fields)
     for (let index = 0; index < fields.fieldCount; index++) this.#filter(head, index, peer)
     this.#addForwardedFields(peer)
+
     if (peer.isTrusted && fields.has(requestIdName)) return true
     fields.beginField(requestIdName)
     fields.write(forwarding.requestIdPrefix, 0, forwarding.requestIdPrefix.length)
@@ -132,12 +144,12 @@ export class EdgeRequest implements RequestHead {
     return this.fields.text(this.methodFrom, this.methodTo)
   }
 
-  /** With the port, as the client sent it. */
+  /** The host with its port, as the client sent it. */
   get host(): string {
     return this.fields.text(this.hostFrom, this.hostTo)
   }
 
-  /** Without the port, as the client sent it. */
+  /** The host without its port, as the client sent it. */
   get hostname(): string {
     return this.fields.text(this.hostFrom, this.hostnameTo)
   }
@@ -146,7 +158,7 @@ export class EdgeRequest implements RequestHead {
     return this.fields.text(this.targetFrom, this.pathTo)
   }
 
-  /** With its `?`, or empty. */
+  /** The query with its `?`, or the empty string. */
   get query(): string {
     return this.fields.text(this.pathTo, this.targetTo)
   }
@@ -163,7 +175,7 @@ export class EdgeRequest implements RequestHead {
     return fields.equalsIgnoreCase(fields.valueFrom(index), fields.valueTo(index), httpsScheme)
   }
 
-  /** The bytes must be a valid authority. */
+  /** Replaces the request's host. The bytes must be a valid authority. */
   setHost(source: Uint8Array, from = 0, to = source.length): void {
     const { fields } = this
     this.hostFrom = fields.length
@@ -296,7 +308,10 @@ export class EdgeRequest implements RequestHead {
     }
   }
 
-  /** Those of an untrusted peer depend only on its connection and the host, so they are reused. */
+  /**
+   * Adds the X-Forwarded fields and X-Real-Ip. For an untrusted peer they depend only on its
+   * connection and the host, so they are encoded once and reused.
+   */
   #addForwardedFields(peer: DownstreamPeer): void {
     const { fields } = this
     const known = peer.forwardedFields
@@ -306,7 +321,10 @@ export class EdgeRequest implements RequestHead {
     if (!peer.isTrusted) peer.forwardedFields ??= fields.encodeFrom(first)
   }
 
-  /** Compares the host with the second of the fields, which is X-Forwarded-Host. */
+  /**
+   * Whether encoded forwarded fields were made for this request's host. Their second field is
+   * X-Forwarded-Host.
+   */
   #isHostOf({ bytes, ends }: EncodedFields): boolean {
     const { hostFrom, hostTo } = this
     const own = this.fields.bytes
@@ -318,7 +336,10 @@ export class EdgeRequest implements RequestHead {
     return true
   }
 
-  /** The values of a trusted proxy are kept. */
+  /**
+   * Writes X-Forwarded-Proto, -Host, -Port and -Server, and X-Real-Ip. The values of a trusted
+   * proxy are kept.
+   */
   #writeForwardedFields({ isTrusted, scheme, xForwardedFor }: DownstreamPeer): void {
     const { fields } = this
     const { host, port, proto, server, realIp } = forwardedNames

@@ -14,7 +14,10 @@ export class EdgeResponse implements ResponseHead {
   readonly reasonFrom = 0
   reasonTo = 0
   upgrade = ''
-  /** Set by a middleware that has declared this content coding, so the body must be compressed. */
+  /**
+   * The content coding with which the body must be compressed, because a middleware has declared
+   * it. Otherwise null.
+   */
   encoding: 'gzip' | 'br' | 'zstd' | null = null
 
   load(head: ResponseHead): void {

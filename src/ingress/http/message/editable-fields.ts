@@ -17,13 +17,17 @@ import type { EncodedFields, TextFields, HeaderFields } from './message.ts'
 /** A validated field name, encoded once. */
 export class FieldName {
   readonly text: string
-  /** In the edge's spelling, unless it was created `as-given`. */
+  /** The name as it is sent: capitalised, unless it was created `as-given`. */
   readonly bytes: Uint8Array
   readonly lowerCase: Uint8Array
   /** It is Host, or describes the framing or the connection, so only a codec may write it. */
   readonly isReserved: boolean
 
-  /** @throws Error if `name` is not a token (RFC 9110 §5.1). */
+  /**
+   * Validates and encodes a name.
+   *
+   * @throws Error if `name` is not a token (RFC 9110 §5.1).
+   */
   constructor(name: string, spelling: 'capitalised' | 'as-given' = 'capitalised') {
     this.text = name
     this.bytes = new Uint8Array(Buffer.from(name))
@@ -49,9 +53,15 @@ export function fieldValue(text: string): Uint8Array {
   throw new Error('a header value contains a control character')
 }
 
-/** Most heads fit. A larger one gets a buffer that is dropped by `clear`. */
+/**
+ * The size of the buffer that each instance keeps. Most heads fit; a larger head gets a buffer that
+ * is dropped by `clear`.
+ */
 const inlineBytes = 4096
-/** For each field: where its name starts, where its name ends, where its value ends, and its code. */
+/**
+ * How many numbers are stored for each field: where its name starts, where its name ends, where its
+ * value ends, and its code.
+ */
 const slotsPerField = 4
 const removedCode = -1
 
@@ -183,7 +193,10 @@ export class EditableFields implements HeaderFields {
     return this.indexOf(name) >= 0
   }
 
-  /** Also removes names with other punctuation for `-`, which some servers would take for this field. */
+  /**
+   * Removes all fields of this name. That includes names with other punctuation for `-`, which some
+   * servers would take for this field.
+   */
   remove({ bytes: name }: FieldName): void {
     for (let index = 0; index < this.fieldCount; index++) {
       const from = this.nameFrom(index)
@@ -276,7 +289,10 @@ export class EditableFields implements HeaderFields {
     return this.#slots[index * slotsPerField + slot] ?? 0
   }
 
-  /** Something else, such as a new path, may have been written after the last field. */
+  /**
+   * Clears `isCanonical` if something else, such as a new path, has been written after the last
+   * field.
+   */
   #noteGap(): void {
     const last = this.fieldCount - 1
     if (last >= 0 && this.valueTo(last) + 2 !== this.length) this.isCanonical = false

@@ -20,7 +20,10 @@ export const field = {
   proxyAuthorization: 12,
   proxyAuthenticationInfo: 13,
   http2Settings: 14,
-  /** Never forwarded: a CGI program would see it as `HTTP_PROXY` ("httpoxy", CVE-2016-5385). */
+  /**
+   * The `Proxy` field, which is never forwarded: a CGI program would see it as `HTTP_PROXY`
+   * ("httpoxy", CVE-2016-5385).
+   */
   proxy: 15,
   forwarded: 16,
   xForwardedFor: 17,
@@ -41,7 +44,10 @@ export const field = {
 /** Set in a code if the name has other punctuation for `-`. Some servers treat such a name as the real one. */
 const confusableFlag = 0x80
 const hyphen = 0x2d
-/** They are listed so that not even a trusted proxy passes on an imitation of them. */
+/**
+ * The fields that carry a client's certificate. They are listed so that not even a trusted proxy
+ * passes on an imitation of them.
+ */
 const certificateNames = ['x-forwarded-tls-client-cert', 'x-forwarded-tls-client-cert-info']
 
 const knownHeaders = Object.entries(field)

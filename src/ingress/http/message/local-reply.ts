@@ -8,11 +8,17 @@ import type { RequestHead, TextFields } from './message.ts'
 /** A response that the proxy generates instead of forwarding one from a task. */
 export interface DirectResponse {
   readonly status: number
-  /** Shown to the client. It is a constant, and never contains bytes of the request. */
+  /**
+   * The explanation that the client is shown. It is a constant, and never contains bytes of the
+   * request.
+   */
   readonly reason: string
   /** Further header fields, without those that describe the framing or the connection. */
   readonly fields?: TextFields
-  /** One character for each byte. If absent, the body is a line of text with `reason`. */
+  /**
+   * The body, with one character for each byte. If absent, the body is a line of text with
+   * `reason`.
+   */
   readonly body?: string
   /** The client must use a new connection for further requests. */
   readonly endsConnection?: boolean
@@ -41,7 +47,9 @@ export const invalidHeadReplies = {
 
 const responseTimeoutReason = 'the task did not respond in time'
 
-/** All other replies, by cause. */
+/**
+ * The proxy's own replies to failed requests, by cause. Invalid heads have `invalidHeadReplies`.
+ */
 export const localReplies = {
   headTimeout: reply(408, 'client-timeout', 'the request head did not arrive in time'),
   bodyTimeout: reply(408, 'client-timeout', 'the request body did not arrive in time'),

@@ -40,7 +40,10 @@ export interface EncodedFields {
   readonly ends: readonly number[]
 }
 
-/** A head is valid only during the call that receives it, because codecs reuse it and its buffer. */
+/**
+ * What request and response heads have in common. A head is valid only during the call that
+ * receives it, because codecs reuse it and its buffer.
+ */
 interface MessageHead {
   readonly fields: HeaderFields
   readonly framing: Framing
@@ -66,7 +69,10 @@ export interface RequestHead extends MessageHead {
   readonly upgrade: string
   readonly expectsContinue: boolean
   readonly acceptsTrailers: boolean
-  /** Null if absent, or if the method is neither OPTIONS nor TRACE (RFC 9110 §7.6.2). */
+  /**
+   * The value of Max-Forwards. Null if absent, or if the method is neither OPTIONS nor TRACE (RFC
+   * 9110 §7.6.2).
+   */
   readonly maxForwards: number | null
   /** The edge has written the forwarding fields and the request id, so a codec adds none. */
   readonly hasForwardingFields?: boolean

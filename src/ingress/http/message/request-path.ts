@@ -7,7 +7,7 @@ import type { RequestHead } from './message.ts'
 const percent = 0x25
 const dot = 0x2e
 const hexDigits = ascii('0123456789ABCDEF')
-/** RFC 3986 §2.3. */
+/** The table of a URI's unreserved characters (RFC 3986 §2.3). */
 const isUnreserved = tableOf(/[A-Za-z0-9._~-]/)
 /** The bytes that stay unescaped: the unreserved and the reserved ones, without `?` and `#`. */
 const isPathByte = tableOf(/[A-Za-z0-9._~!$&'()*+,;=:@[\]/-]/)
@@ -30,6 +30,7 @@ export function normalisePath(
   let end = start
   target[end++] = slash
   let segmentFrom = end
+
   for (let at = from; at < to; at++) {
     let byte = source[at] ?? 0
     if (byte === slash) {
@@ -38,6 +39,7 @@ export function normalisePath(
       segmentFrom = end
       continue
     }
+
     let isLiteral = isPathByte[byte] === 1
     if (byte === percent) {
       const high = hexValue[source[at + 1] ?? 0] ?? 255
@@ -50,6 +52,7 @@ export function normalisePath(
     if (isLiteral) target[end++] = byte
     else end = writeEscape(byte, target, end)
   }
+
   const last = removeDotSegment(target, start, segmentFrom, end)
   // `/a/b/.` becomes `/a/b`, as with Go's `path.Clean`.
   return last < end && last > start + 1 ? last - 1 : last

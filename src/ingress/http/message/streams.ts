@@ -37,7 +37,7 @@ export interface DownstreamCodec extends Indexed {
   readonly listener: { readonly port: number; readonly entryPoint: object | null }
   /** Ends the connection without failing a request. It may be called again. */
   announceShutdown(): void
-  /** Call this after the worker has begun to drain. */
+  /** Recomputes the connection's deadline. Call this after the worker has begun to drain. */
   restartTimeout(): void
   reset(): void
 }
@@ -59,7 +59,10 @@ export interface DownstreamStream {
   sendInterim(head: ResponseHead, isOptional: boolean): void
   /** Sends the head of the final response. Returns the form in which `sendData` needs the body. */
   sendHead(head: ResponseHead): BodyFormat
-  /** Takes ownership of the slab. False: pause the source until `Exchange.onDownstreamDrained`. */
+  /**
+   * Sends a part of the response body, and takes ownership of the slab. If it returns false, pause
+   * the source until `Exchange.onDownstreamDrained`.
+   */
   sendData(slab: Slab, body: BodyData): boolean
   /** Completes the response. The request body may still be incomplete. */
   end(): void
@@ -101,15 +104,23 @@ export type StreamResetReason = 'closed' | 'reset' | 'malformed' | 'refused'
 
 /** Receives the response from an `UpstreamStream`. */
 export interface ResponseHandler {
-  /** A 1xx response other than 101. */
+  /** Receives a 1xx response other than 101. */
   onInterim(head: ResponseHead): void
-  /** The head of the final response. Returns the form in which the handler needs the body. */
+  /**
+   * Receives the head of the final response. Returns the form in which the handler needs the body.
+   */
   onResponseHead(head: ResponseHead): BodyFormat
-  /** The handler now owns the slab. `body` selects the bytes to forward, which may be none. */
+  /**
+   * Receives a part of the response body. The handler now owns the slab. `body` selects the bytes
+   * to forward, which may be none.
+   */
   onResponseData(slab: Slab, body: BodyData): void
   /** The response is complete. The handler must now pool, close or reset the stream. */
   onResponseEnd(): void
-  /** After a 101 response. The handler now owns the connection and `rest`, which followed the head. */
+  /**
+   * Receives a 101 response. The handler now owns the connection and `rest`, which followed the
+   * head.
+   */
   onUpgrade(head: ResponseHead, connection: ByteStream, rest: BufferSlice | null): void
   /** The stream accepts request data again. */
   onUpstreamDrained(): void
@@ -132,11 +143,16 @@ export interface UpstreamStream {
   /** The idle timeout that the task has announced. Null if it has announced none. */
   readonly keepAliveSeconds: number | null
   readonly idleSinceMs: number
-  /** See `ByteStream.ackedBytes`. */
+  /**
+   * Grows while the task takes what was sent, which shows progress. See `ByteStream.ackedBytes`.
+   */
   readonly ackedBytes: number
   /** Starts a request. The head is sent with the first data, or by `flush`. */
   sendHead(head: EncodedHead, maxResponseHeadBytes: number, handler: ResponseHandler): void
-  /** Takes ownership of the slab. False: pause the source until `onUpstreamDrained`. */
+  /**
+   * Sends a part of the request body, and takes ownership of the slab. If it returns false, pause
+   * the source until `onUpstreamDrained`.
+   */
   sendData(slab: Slab, body: BodyData): boolean
   /** Sends body bytes that were saved for a retry. They must not change afterwards. */
   sendSaved(bytes: Uint8Array): void
@@ -162,7 +178,9 @@ export interface IdleStreamHandler {
 /** A connection to a task that carries several requests at a time. */
 export interface SharedConnection {
   readonly hasCapacity: boolean
-  /** Requires `hasCapacity`. The caller must send a head at once. */
+  /**
+   * Opens a stream for a new request. Requires `hasCapacity`. The caller must send a head at once.
+   */
   openStream(): UpstreamStream
   /** Takes no further stream, and closes after the last one. */
   drain(): void
