@@ -3,7 +3,7 @@
 
 /** What the edge needs of a ClientHello to route a connection. */
 export interface ClientHello {
-  /** In lower case, without a trailing dot. Empty if the client sent none. */
+  /** The name from SNI, in lower case and without a trailing dot. Empty if the client sent none. */
   readonly serverName: string
   /** The offered ALPN protocols, in the client's order. */
   readonly protocols: readonly string[]
@@ -17,7 +17,10 @@ export type ClientHelloResult =
 
 /** The first byte of a TLS connection: the content type of a handshake record. */
 export const handshakeRecordType = 22
-/** Includes the record headers. Browsers send about 2 KiB. */
+/**
+ * The largest ClientHello that is accepted, including the record headers. Browsers send about 2
+ * KiB.
+ */
 export const maxClientHelloBytes = 32 * 1024
 
 const maxRecords = 128
@@ -25,7 +28,7 @@ const maxRecordBytes = 16 * 1024
 const recordHeaderBytes = 5
 const messageHeaderBytes = 4
 const clientHelloType = 1
-/** `legacy_version` and `random`. */
+/** The size of the fields at the start of a ClientHello: `legacy_version` and `random`. */
 const fixedFieldBytes = 34
 const serverNameExtension = 0
 const alpnExtension = 16
@@ -49,6 +52,7 @@ export function parseClientHello(bytes: Uint8Array): ClientHelloResult {
     if (bytes.length < at || at > maxClientHelloBytes) return incomplete(at)
     fragments.push(bytes.subarray(start, at))
     collected += length
+
     if (collected < messageHeaderBytes || Number.isFinite(messageBytes)) continue
     const header = join(fragments)
     if (header[0] !== clientHelloType) return invalid('not a ClientHello')
@@ -68,6 +72,7 @@ function parseBody(body: Vectors): ClientHelloResult {
   // Before TLS 1.3 the extensions are optional.
   const extensions = body.isEmpty ? body : body.vector(2)
   if (extensions === null || !body.isEmpty) return invalid('invalid extensions length')
+
   let serverName: string | null | undefined
   let protocols: string[] | null | undefined
   while (!extensions.isEmpty) {
@@ -78,12 +83,16 @@ function parseBody(body: Vectors): ClientHelloResult {
     if (type === serverNameExtension) serverName = serverName === undefined ? readName(data) : null
     if (type === alpnExtension) protocols = protocols === undefined ? readProtocols(data) : null
   }
+
   if (serverName === null) return invalid('invalid server name')
   if (protocols === null) return invalid('invalid ALPN list')
   return { kind: 'hello', serverName: serverName ?? '', protocols: protocols ?? [] }
 }
 
-/** RFC 6066 §3. The list holds exactly one `host_name`. */
+/**
+ * Reads the `server_name` extension (RFC 6066 §3). Returns null unless its list holds exactly one
+ * valid `host_name`.
+ */
 function readName(data: Vectors): string | null {
   const list = data.vector(2)
   const name = list?.number(1) === 0 ? list.vector(2) : null
@@ -92,7 +101,7 @@ function readName(data: Vectors): string | null {
   return /^[!-~]+$/.test(text) ? text.toLowerCase().replace(/\.$/, '') : null
 }
 
-/** RFC 7301 §3.1. */
+/** Reads the protocols of the ALPN extension (RFC 7301 §3.1). Returns null if it is malformed. */
 function readProtocols(data: Vectors): string[] | null {
   const list = data.vector(2)
   if (list === null || list.isEmpty || !data.isEmpty) return null
@@ -125,13 +134,19 @@ class Vectors {
     return this.#at === this.#end
   }
 
-  /** After a read past the end, the next `vector` returns null. */
+  /**
+   * Reads a big-endian number of `width` bytes. After a read past the end, the next `vector`
+   * returns null.
+   */
   number(width: number): number {
     this.#at += width
     return readNumber(this.#bytes, this.#at - width, width)
   }
 
-  /** Returns null if the vector does not fit. */
+  /**
+   * Reads a length-prefixed vector, and returns a reader of its content. Returns null if the vector
+   * does not fit.
+   */
   vector(lengthWidth: number): Vectors | null {
     const length = this.number(lengthWidth)
     this.#at += length

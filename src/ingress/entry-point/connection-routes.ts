@@ -26,7 +26,7 @@ export class ConnectionRoutes {
   readonly #named: CompiledTcpRoute[] = []
   /** TLS routes whose rule is only HostSNI(`*`). */
   readonly #catchAll: CompiledTcpRoute[] = []
-  /** It holds `*` if an HTTPS route names no host. */
+  /** The host names that have an HTTPS route, and `*` if such a route names no host. */
   readonly #httpsNames = new Set<string>()
   readonly #fallback: CompiledTcpRoute | undefined
   readonly #ownHosts: ReadonlySet<string>
@@ -55,7 +55,11 @@ export class ConnectionRoutes {
     return this.#named.length + this.#catchAll.length > 0
   }
 
-  /** Returns the route to a Swarm's Traefik. Its certificates may also name hosts that have moved. */
+  /**
+   * Returns the route to a Swarm's Traefik, or undefined for a host that the edge serves itself. An
+   * ACME challenge always gets the route, because Traefik's certificates may also name hosts that
+   * have moved.
+   */
   matchFallback(serverName: string, isChallenge: boolean): CompiledTcpRoute | undefined {
     return isChallenge || !this.#ownHosts.has(serverName) ? this.#fallback : undefined
   }
@@ -106,7 +110,10 @@ function compileRoute(route: TcpRoute): CompiledTcpRoute {
 const parseRanges = (ranges: readonly string[]) =>
   ranges.map(parseIpRange).filter((range) => range !== null)
 
-/** Matchers for HTTP requests never match a connection. */
+/**
+ * Compiles a TCP route's rule into a predicate on connections. Matchers for HTTP requests never
+ * match a connection.
+ */
 function compileMatcher(matcher: Matcher): CompiledTcpRoute['matches'] {
   if ('operands' in matcher) {
     const operands = matcher.operands.map(compileMatcher)

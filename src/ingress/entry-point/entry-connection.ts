@@ -24,17 +24,30 @@ export interface EntryConnectionDeps {
   readonly acceptors: TlsAcceptors
   /** Counts a connection from the first byte of its ClientHello to the end of its handshake. */
   readonly handshakes: ConcurrencyLimiter
-  /** `Detail` is the subject of a refused client certificate, or empty. */
+  /**
+   * Reports a failed TLS handshake. `Detail` is the subject of a refused client certificate, or
+   * empty.
+   */
   onHandshakeFailed(error: IngressErrorEvent): void
 }
 
 /** Receives the outcome of an `EntryConnection`. Exactly one method is called. */
 export interface EntryConnectionHandler {
-  /** The stream is paused, and still holds all that the client has sent. */
+  /**
+   * Takes a connection that goes to the HTTP routes. The stream is paused, and still holds all that
+   * the client has sent.
+   */
   onHttp(stream: ClientStream, isHttp2: boolean): void
-  /** Like `onHttp`, for a TCP route. */
+  /**
+   * Takes a connection that has matched a TCP route. The stream is in the same state as for
+   * `onHttp`.
+   */
   onTcp(stream: ClientStream, route: TcpRoute, handshake?: UpstreamHandshake): void
-  /** @param hasFailed - False if the client sent nothing, or only validated a challenge. */
+  /**
+   * Called if the connection has ended without reaching a route.
+   *
+   * @param hasFailed - False if the client sent nothing, or only validated a challenge.
+   */
   onClosed(hasFailed: boolean): void
 }
 
@@ -48,9 +61,9 @@ export const serverFirstDelayMs = 1000
 
 const acmeProtocol = 'acme-tls/1'
 const httpProtocols = ['h2', 'http/1.1']
-/** No HTTP/1.1 request starts like the HTTP/2 preface (RFC 9113 §3.4). */
+/** The first bytes of the HTTP/2 preface (RFC 9113 §3.4). No HTTP/1.1 request starts with them. */
 const prefaceStart = Buffer.from('PRI ')
-/** Fatal alerts (RFC 8446 §6), which need no session. */
+/** Encodes the record of a fatal TLS alert (RFC 8446 §6), which needs no session. */
 const alertOf = (description: number): Uint8Array => Uint8Array.of(21, 3, 3, 0, 2, 2, description)
 const alerts = { decodeError: 50, internalError: 80, unrecognizedName: 112, noProtocol: 120 }
 const tooManyHandshakes = 'too many handshakes are in progress'
@@ -73,7 +86,9 @@ export class EntryConnection implements StreamHandler {
   #length = 0
   #neededBytes = 1
   #isFinished = false
-  /** They cancel timers and waits, and free the handshake's slot. */
+  /**
+   * The functions that `#finish` runs to cancel timers and waits, and to free the handshake's slot.
+   */
   readonly #cleanups: (() => void)[] = []
   #cancelSilence: (() => void) | null = null
   #isCounted = false
@@ -94,7 +109,11 @@ export class EntryConnection implements StreamHandler {
     this.#handler = handler
   }
 
-  /** @param timeoutMs - One deadline for the first bytes, the ClientHello and the handshake. */
+  /**
+   * Starts to route the connection, reading its first bytes if the routes depend on them.
+   *
+   * @param timeoutMs - One deadline for the first bytes, the ClientHello and the handshake.
+   */
   start(timeoutMs: number): void {
     const { clock } = this.#deps
     const plain = this.#routes.matchPlain(this.clientHost)
@@ -203,6 +222,7 @@ export class EntryConnection implements StreamHandler {
     const isChallenge = protocols.length === 1 && protocols[0] === acmeProtocol
     const challenge = isChallenge ? acceptors.forChallenge(serverName) : null
     if (challenge !== null) return this.#respondToChallenge(challenge)
+
     const facts = { serverName, protocols, clientHost: this.clientHost }
     const tcp = this.#isPostgres ? this.#routes.matchTcpTls(facts) : this.#routes.matchTls(facts)
     const isPassthrough = tcp?.route.tls === 'passthrough'
@@ -213,9 +233,12 @@ export class EntryConnection implements StreamHandler {
     }
     // A task behind a passthrough route may order its own certificates.
     if (isPassthrough) return this.#relay(tcp)
+
+    // From here on, the edge terminates TLS itself.
     if (credentials.defaultCertificate === null) return this.#awaitCredentials(hello)
     if (isChallenge) return this.#refuse(alerts.unrecognizedName, 'no ACME challenge is pending')
     if (tcp?.admits(this.clientHost) === false) return this.#abort(notAllowed)
+
     const { requirements } = this.#routes
     const requirement = tcp ? requirements.ofRoute(tcp.route) : requirements.ofHost(serverName)
     const acceptor = acceptors.forName(serverName, requirement)
@@ -225,7 +248,10 @@ export class EntryConnection implements StreamHandler {
     else this.#terminateTcp(acceptor, protocols, tcp)
   }
 
-  /** A new ingress may get its routes before its credentials. */
+  /**
+   * Pauses the connection until the certificates arrive, and then routes it again. A new ingress
+   * may get its routes before its credentials.
+   */
   #awaitCredentials(hello: ClientHello): void {
     this.#socket.pause()
     this.#neededBytes = Number.POSITIVE_INFINITY
@@ -253,7 +279,10 @@ export class EntryConnection implements StreamHandler {
     })
   }
 
-  /** Traefik selects an HTTP protocol here too. Any other is accepted, as the task's is unknown. */
+  /**
+   * Terminates TLS for a TCP route. As in Traefik, ALPN selects an HTTP protocol if the client
+   * offers one. Any other protocol is accepted too, as the task's protocol is unknown.
+   */
   #terminateTcp(acceptor: TlsAcceptor, offered: readonly string[], tcp: CompiledTcpRoute): void {
     const protocol = httpProtocols.find((each) => offered.includes(each)) ?? offered[0] ?? null
     this.#terminate(acceptor, protocol, (stream) => this.#handler.onTcp(stream, tcp.route))
@@ -319,7 +348,7 @@ export class EntryConnection implements StreamHandler {
     return this.#socket
   }
 
-  /** Returns false if it had already finished. */
+  /** Ends the routing phase and runs the cleanups. Returns false if it had already ended. */
   #finish(): boolean {
     if (this.#isFinished) return false
     this.#isFinished = true

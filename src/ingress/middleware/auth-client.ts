@@ -10,26 +10,30 @@ import { SocketPool, type ServerResponse, type SocketSender } from '../upstream/
 /** A GET without a body that the proxy sends on its own behalf. */
 export interface Subrequest {
   readonly url: URL
-  /** Without Host, and without fields that describe the framing or the connection. */
+  /**
+   * The header fields, without Host and without fields that describe the framing or the connection.
+   */
   readonly fields: TextFields
-  /** That of the client whose fields it has. */
+  /** Identifies the connection of the client on whose behalf it is sent. */
   readonly affinity: ClientAffinity
-  /** Aborts it. The result then rejects. */
+  /** Aborts the subrequest. The result then rejects. */
   readonly signal: AbortSignal
 }
 
 /** The complete response to a `Subrequest`. Text has one character for each byte. */
 export type SubrequestResponse = Omit<ServerResponse, 'isReusable'>
 
-/** A larger response fails the subrequest. */
+/** Limit on the body of a subrequest's response. A larger response fails the subrequest. */
 export const maxSubrequestBodyBytes = 1024 * 1024
-/** The same for its head, in which single sign-on sends tokens and cookies. */
+/**
+ * Limit on the head of a subrequest's response, in which single sign-on sends tokens and cookies.
+ */
 export const maxSubrequestHeadBytes = 1024 * 1024
 
 /** Sends a subrequest. The result rejects if no response arrives. */
 export type SubrequestSender = (subrequest: Subrequest) => Promise<SubrequestResponse>
 
-/** As in Traefik. */
+/** Longest wait for a subrequest's response, as in Traefik. */
 const timeoutMs = 30_000
 
 /**
@@ -60,14 +64,14 @@ export function startSubrequest(
   return { response, cancel: () => abort.abort() }
 }
 
-/** By the server's origin, and whether its certificate is verified. */
+/** Connection pools, by the server's origin and whether its certificate is verified. */
 type Pools = Map<string, SocketPool>
 
 /** Sends subrequests to servers outside the cluster. Redirects are not followed. */
 export class AuthClient {
   readonly #send: SocketSender
   readonly #shared: Pools = new Map()
-  /** Those of the clients that use connection-based authentication. */
+  /** The private pools of each client that uses connection-based authentication. */
   readonly #private = new Map<ClientAffinity, Pools>()
 
   constructor(send: SocketSender) {

@@ -8,7 +8,10 @@ import type { MiddlewareStep } from './middleware-step.ts'
 import type { PasswordVerifier } from './password-verifier.ts'
 
 const authorizationName = new FieldName('Authorization')
-/** The time of an MD5 hash grows with the password, so longer credentials are not checked. */
+/**
+ * Matches Basic credentials, and captures their Base64. The length is bounded, because the time of
+ * an MD5 hash grows with the password.
+ */
 const credentialsPattern = /^basic +([a-z0-9+/]{1,1400}={0,2})$/i
 const busy: DirectResponse = {
   status: 429,
@@ -16,7 +19,10 @@ const busy: DirectResponse = {
   fields: [['Retry-After', '1']],
 }
 
-/** Traefik's `basicauth` (RFC 7617). */
+/**
+ * Traefik's `basicauth`: answers 401 unless a request has the name and password of a listed user
+ * (RFC 7617).
+ */
 export function basicAuth(
   config: BasicAuthMiddleware,
   route: string,
@@ -28,17 +34,20 @@ export function basicAuth(
   // This is the one configured name whose spelling Traefik keeps.
   const userField = config.userHeader ? new FieldName(config.userHeader, 'as-given') : null
   if (userField?.isReserved) throw new Error(`${userField.text} cannot hold the user's name`)
+
   const realm = latin1(fieldValue(config.realm.replaceAll(/["\\]/g, '\\$&')))
   const challenge: DirectResponse = {
     status: 401,
     reason: 'a valid user name and password are required',
     fields: [['WWW-Authenticate', `Basic realm="${realm}"`]],
   }
+
   return {
     onRequest(request) {
       const credentials = readCredentials(request)
       if (credentials === null || users.size === 0) return challenge
       request.userName = credentials.user
+
       const user = users.get(credentials.user)
       // An unknown user costs a check too, so that the delay does not reveal which users exist.
       const check = {
@@ -51,6 +60,7 @@ export function basicAuth(
         if (userField !== null) request.fields.set(userField, user.name)
         return null
       }
+
       const source = sourceKeyOf(request.peerAddress)
       const result = verifier.verify(credentials.user, check, { source, route })
       if (result === 'busy') return busy
@@ -59,7 +69,10 @@ export function basicAuth(
   }
 }
 
-/** With two Authorization fields, the task might read the one that was not checked. */
+/**
+ * Returns a request's Basic credentials, or null. Two Authorization fields give null, because the
+ * task might read the field that was not checked.
+ */
 function readCredentials({ fields }: EdgeRequest): { user: string; password: string } | null {
   const [value = '', ...others] = fields.values(authorizationName)
   const bytes = Buffer.from(credentialsPattern.exec(value)?.[1] ?? '', 'base64')

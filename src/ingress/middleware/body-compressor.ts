@@ -9,7 +9,10 @@ import {
 } from '../http/message/message.ts'
 import type { DownstreamStream } from '../http/message/streams.ts'
 
-/** Each write is flushed, so that a streamed response is not held back. Windows are kept small. */
+/**
+ * Creates a compression stream for each content coding. Each write is flushed, so that a streamed
+ * response is not held back. Windows are kept small.
+ */
 const encoders = {
   gzip: () => createGzip({ flush: constants.Z_SYNC_FLUSH }),
   br: () =>
@@ -26,7 +29,10 @@ const encoders = {
 
 /** The task is paused while more than this waits to be compressed. */
 const maxBacklogBytes = 64 * 1024
-/** An encoder holds up to 1 MiB. Further responses of the thread are sent uncompressed. */
+/**
+ * The most responses that one thread compresses at a time. An encoder holds up to 1 MiB. Further
+ * responses of the thread are sent uncompressed.
+ */
 const maxEncoders = 256
 let activeEncoders = 0
 
@@ -46,7 +52,11 @@ export class BodyCompressor {
   #sentBytes = 0
   #trailer: Uint8Array | null = null
 
-  /** @param format - The form in which the client's codec needs a body of unknown length. */
+  /**
+   * Starts an encoder for one body.
+   *
+   * @param format - The form in which the client's codec needs a body of unknown length.
+   */
   constructor(encoding: keyof typeof encoders, format: BodyFormat, deps: CompressorDeps) {
     this.#isChunked = format.keepsChunks
     this.#deps = deps
@@ -71,7 +81,10 @@ export class BodyCompressor {
     return this.#encoder.writableLength > maxBacklogBytes
   }
 
-  /** Takes ownership of the slab. False: pause the source until it is told to resume. */
+  /**
+   * Compresses a part of the body, and takes ownership of the slab. If it returns false, pause the
+   * source until it is told to resume.
+   */
   sendData(slab: Slab, { ranges, trailer }: BodyData): boolean {
     this.#trailer ??= trailer
     const { loop, downstream } = this.#deps

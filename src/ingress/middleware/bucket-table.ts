@@ -1,16 +1,25 @@
 import { hash, randomFillSync } from 'node:crypto'
 
-/** A source's bucket is in one of the cells of its set. */
+/**
+ * The number of cells in a set of the table. A source's bucket may be in any cell of the set that
+ * it hashes to.
+ */
 const cellsPerSet = 4
 const defaultSets = 32_768
 const secretBytes = 16
-/** A cell holds a 16-bit tag of its source, above a time in microseconds. */
+/**
+ * The bits of a cell that hold its time. A cell holds a 16-bit tag of its source, above a time in
+ * microseconds.
+ */
 const timeBits = 48n
 const timeMask = (1n << timeBits) - 1n
 /** Bounds a bucket's time to fill, so that times fit their bits. It is about a year. */
 const maxRefillMicros = 2 ** 45
 const maxEarlyMicros = 500_000
-/** A thread that loses this often against others treats the bucket as empty. */
+/**
+ * How often a thread tries to compare-and-swap a bucket. A thread that loses this often against
+ * others treats the bucket as empty.
+ */
 const maxUpdateAttempts = 16
 
 /** The size and the refill rate of a token bucket. */
@@ -28,7 +37,7 @@ export interface RateLimit {
  */
 export class BucketTable {
   readonly #cells: BigUint64Array
-  /** Keeps clients from choosing their set. */
+  /** The salt of the hash, which keeps clients from choosing their set. */
   readonly #secret: string
 
   constructor(memory: SharedArrayBuffer) {

@@ -10,8 +10,9 @@ const pemName = new FieldName('X-Forwarded-Tls-Client-Cert')
 const infoName = new FieldName('X-Forwarded-Tls-Client-Cert-Info')
 
 /**
- * Traefik's `passtlsclientcert`. The task takes both fields for the edge's own, so those of a trusted
- * proxy are removed too: a tunnel passes on whatever its visitors send.
+ * Traefik's `passtlsclientcert`: passes the client's certificate and a summary of it to the task,
+ * in two header fields. The task takes both fields for the edge's own, so a trusted proxy's values
+ * are removed too: a tunnel passes on whatever its visitors send.
  */
 export function passClientCertificate(config: ClientCertificateMiddleware): MiddlewareStep {
   const hasInfo = config.subject.length + config.issuer.length + config.details.length > 0
@@ -38,7 +39,7 @@ export function passClientCertificate(config: ClientCertificateMiddleware): Midd
   }
 }
 
-/** Go's `url.QueryEscape`. */
+/** Percent-encodes text for a URL's query, like Go's `url.QueryEscape`. */
 const escapeQuery = (text: string): string =>
   encodeURIComponent(text.toWellFormed())
     .replaceAll(/[!'()*]/g, (char) => `%${char.charCodeAt(0).toString(16).toUpperCase()}`)
@@ -63,7 +64,10 @@ function summarize(der: Uint8Array, config: ClientCertificateMiddleware): string
     .join(';')
 }
 
-/** Go keeps only the last common name and the last serial number of a name. */
+/**
+ * Formats the chosen attributes of a distinguished name, as in `O=…,CN=…`. Like Go, it keeps only
+ * the last common name and the last serial number.
+ */
 function formatName(name: object | undefined, attributes: readonly string[]): string {
   const values = (name ?? {}) as Readonly<Record<string, string | string[] | undefined>>
   return attributes
@@ -75,7 +79,10 @@ function formatName(name: object | undefined, attributes: readonly string[]): st
     .join(',')
 }
 
-/** Node writes a value as a JSON string if it has a comma or a quote. */
+/**
+ * Matches one `kind:value` entry of a certificate's `subjectAltName`. Node writes a value as a JSON
+ * string if it has a comma or a quote.
+ */
 const alternativeName = /(?:^|, )([^:,]+):("(?:[^"\\]|\\.)*"|[^,]*)/g
 
 function alternativeNamesOf(text: string): string[] {

@@ -17,7 +17,10 @@ const names = {
   contentType: new FieldName('Content-Type'),
 }
 
-/** Traefik's `compress`. A body of unknown length is compressed whatever its size turns out to be. */
+/**
+ * Traefik's `compress`: compresses responses with a coding that the client accepts. A body of
+ * unknown length is compressed whatever its size turns out to be.
+ */
 export function compress(config: CompressMiddleware): MiddlewareStep {
   return {
     onRequest: () => null,

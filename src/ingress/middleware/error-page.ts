@@ -5,15 +5,21 @@ import { FieldName } from '../http/message/editable-fields.ts'
 import { startSubrequest, type SubrequestSender } from './auth-client.ts'
 import type { MiddlewareStep, PendingStep } from './middleware-step.ts'
 
-/** They refer to what the client has asked for, and would get only a part of the page or none. */
+/**
+ * Matches Range and the `If-…` fields, which the request for an error page omits. They refer to
+ * what the client has asked for, and would get only a part of the page or none.
+ */
 const conditionalName = /^(?:range$|if-)/i
-/** Together with the client's fields, it must fit the codecs' buffers. */
+/**
+ * The longest target of an error page. Together with the client's fields, it must fit the codecs'
+ * buffers.
+ */
 const maxTargetLength = 64 * 1024
 
 /**
- * Traefik's `errors`. A response with one of the statuses is dropped, whether a task, a later
- * middleware or the proxy has made it. The client gets its status with the fields and the body of a
- * page, which is fetched with the client's own fields.
+ * Traefik's `errors`: replaces a response that has one of the statuses by an error page, whether a
+ * task, a later middleware or the proxy has made the response. The client gets its status with the
+ * fields and the body of the page, which is fetched with the client's own fields.
  */
 export function errorPage(
   config: ErrorPageMiddleware,
@@ -24,9 +30,11 @@ export function errorPage(
   const listed = config.requestHeaders?.map((name) => name.toLowerCase())
   const isSent = (name: string): boolean =>
     !conditionalName.test(name) && listed?.includes(name.toLowerCase()) !== false
+
   const fetchPage = (original: number, request: EdgeRequest): PendingStep => {
     const status = rewrites.find(([range]) => contains(range, original))?.[1] ?? original
     const fallback = { status, reason: 'the error page is not available' }
+
     const host = request.publicHost
     const scheme = request.isForwardedHttps ? 'https' : 'http'
     const path = target
@@ -35,6 +43,7 @@ export function errorPage(
       .replaceAll('{url}', () => escapeQuery(`${scheme}://${host}${request.target}`))
     const url = path.length > maxTargetLength ? null : URL.parse(`http://${host}${path}`)
     if (url === null) return { result: Promise.resolve(fallback), cancel: () => {} }
+
     const fields = request.fields.toList().filter(([name]) => isSent(name))
     const purpose = `the error page of ${upstream}`
     const { affinity } = request
@@ -45,6 +54,7 @@ export function errorPage(
     })
     return { result, fallback, cancel }
   }
+
   return {
     onRequest: () => null,
     replaceResponse(status, request) {
@@ -57,6 +67,9 @@ export function errorPage(
 const contains = (range: StatusRange, status: number): boolean =>
   status >= range[0] && status <= range[1]
 
-/** Go's `url.QueryEscape`, for text with one character for each byte and no space. */
+/**
+ * Percent-encodes like Go's `url.QueryEscape`, for text with one character for each byte and no
+ * space.
+ */
 const escapeQuery = (text: string): string =>
   text.replace(/[^\w.~-]/g, (char) => `%${char.charCodeAt(0).toString(16).toUpperCase()}`)

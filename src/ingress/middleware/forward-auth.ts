@@ -10,13 +10,15 @@ import type { TextFields } from '../http/message/message.ts'
 import { startSubrequest, type SubrequestResponse, type SubrequestSender } from './auth-client.ts'
 import type { MiddlewareStep, PendingStep } from './middleware-step.ts'
 
-/** Of all cookies that are added to one response. */
+/**
+ * Limit on the total size of the authentication server's cookies that are added to one response.
+ */
 const maxCookieBytes = 16 * 1024
 const responseTooLarge = {
   status: 401,
   reason: 'the authentication server sent too large a response',
 }
-/** Tests a folded name. */
+/** Whether a name from `fold` is X-Real-Ip or an X-Forwarded field. */
 const isForwardHeader = (name: string): boolean => /^x-(?:forwarded-|real-ip$)/.test(name)
 
 /**
@@ -29,7 +31,7 @@ export class ForwardAuth implements MiddlewareStep {
   readonly #send: SubrequestSender
   readonly #clock: Clock
   readonly #url: URL
-  /** In lower case. */
+  /** The names of the request fields that the server gets, in lower case. If empty, it gets all. */
   readonly #requestNames: ReadonlySet<string>
   readonly #responseNames: ReadonlySet<string>
   readonly #responsePattern: RE2JS | null
@@ -71,6 +73,7 @@ export class ForwardAuth implements MiddlewareStep {
       orTrusted('X-Forwarded-Uri', request.target),
       ...(dropsForwardHeaders ? [['X-Forwarded-Port', portOf(request)] as const] : []),
     ]
+
     const replaced = new Set(forwarded.map(([name]) => fold(name)))
     const isSent = (name: string): boolean =>
       (trustsForwardHeaders || dropsForwardHeaders) && isForwardHeader(fold(name))
@@ -86,11 +89,13 @@ export class ForwardAuth implements MiddlewareStep {
     const { maxResponseBytes = Infinity, signInUrl, userHeader } = this.#config
     const user = fields.find(([name]) => name.toLowerCase() === userHeader?.toLowerCase())?.[1]
     if (user) request.userName = Buffer.from(user, 'latin1').toString()
+
     if (body.length > maxResponseBytes) return responseTooLarge
     if (status === 401 && signInUrl !== undefined) {
       return { status: 302, reason: 'see the Location header', fields: [['Location', signInUrl]] }
     }
     if (status >= 300) return { status, reason: '', fields: this.#resolveLocation(fields), body }
+
     // The client's own values go even if the server sends none, or it could claim to be anyone.
     for (let index = 0; index < request.fields.fieldCount; index++) {
       if (this.#isCopied(request.fields.nameAt(index))) request.fields.removeAt(index)
@@ -104,11 +109,15 @@ export class ForwardAuth implements MiddlewareStep {
         request.authCookies = [...request.authCookies, value]
       }
     }
+
     if (request.authCookies.join('').length <= maxCookieBytes) return null
     throw new Error(`forwardauth got more than ${maxCookieBytes} bytes of cookies`)
   }
 
-  /** A relative address means a page of the server, but the client would look for it at the route's host. */
+  /**
+   * Makes a relative Location absolute against the server's URL. A relative address means a page of
+   * the server, but the client would look for it at the route's host.
+   */
   #resolveLocation(fields: TextFields): TextFields {
     if (this.#config.keepsLocation) return fields
     return fields.map(([name, value]) => {
@@ -124,7 +133,10 @@ export class ForwardAuth implements MiddlewareStep {
   }
 }
 
-/** The server's cookies replace the task's cookies of the same names. */
+/**
+ * Adds the authentication server's cookies to a response, in place of the task's cookies of the
+ * same names.
+ */
 function addCookies({ fields }: EdgeResponse, { authCookies }: EdgeRequest): void {
   if (authCookies.length === 0) return
   const names = new Set(authCookies.map(cookieNameOf))
@@ -138,5 +150,8 @@ const portOf = ({ host, hostname, isForwardedHttps, isTls }: EdgeRequest): strin
 
 const cookieNameOf = (cookie: string): string => (cookie.split('=')[0] ?? '').trim()
 
-/** Some servers treat all punctuation in a field name as `-`. */
+/**
+ * Returns a field name in lower case and with `-` for all punctuation, which is how some servers
+ * read it.
+ */
 const fold = (name: string): string => name.toLowerCase().replaceAll(/[^a-z\d]/g, '-')

@@ -10,7 +10,7 @@ import type { MiddlewareStep } from './middleware-step.ts'
 
 interface CompiledEdit {
   readonly name: FieldName
-  /** Empty if the field is removed. */
+  /** The field's new value. Empty if the field is removed. */
   readonly value: Uint8Array
 }
 
@@ -18,12 +18,13 @@ const originName = new FieldName('Origin')
 const requestMethodName = new FieldName('Access-Control-Request-Method')
 const allowOriginName = new FieldName('Access-Control-Allow-Origin')
 const varyName = new FieldName('Vary')
-/** Traefik's status. */
+/** The response to a request for a host outside `allowedHosts`. The status is Traefik's. */
 const hostNotAllowed = { status: 500, reason: 'this host is not in allowedHosts' }
 
 /**
- * Traefik's `headers`. Edits of fields that describe the framing or the connection are ignored,
- * because each hop writes those itself. Edits alone do not allocate.
+ * Traefik's `headers`: sets and removes fields of requests and responses, and handles CORS. Edits
+ * of fields that describe the framing or the connection are ignored, because each hop writes those
+ * itself. Edits alone do not allocate.
  */
 export function editHeaders(config: HeadersMiddleware): MiddlewareStep {
   const requestEdits = compileEdits(config.request)
@@ -35,6 +36,8 @@ export function editHeaders(config: HeadersMiddleware): MiddlewareStep {
     ([name, value]) => /^x-forwarded-for$/i.test(name) && !value,
   )
   const isAllowed = config.allowedHosts && compileHostCheck(config.allowedHosts)
+
+  // A request with one of these fields counts as HTTPS, for which the TLS edits apply.
   const markers = (config.tlsMarkers ?? []).map(
     ([name, value]) => [new FieldName(name), value] as const,
   )
@@ -42,6 +45,7 @@ export function editHeaders(config: HeadersMiddleware): MiddlewareStep {
     for (const marker of markers) if (fields.get(marker[0]) === marker[1]) return true
     return false
   }
+
   const onRequest = (request: EdgeRequest): DirectResponse | null => {
     applyEdits(requestEdits, request.fields)
     if (host !== null) request.setHost(host)
@@ -50,6 +54,7 @@ export function editHeaders(config: HeadersMiddleware): MiddlewareStep {
       cors?.respondToPreflight(request) ?? (isAllowed?.(request) === false ? hostNotAllowed : null)
     )
   }
+
   if (responseEdits.length + tlsEdits.length === 0 && cors === undefined) return { onRequest }
   return {
     onRequest,

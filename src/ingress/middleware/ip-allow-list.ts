@@ -4,7 +4,7 @@ import { forwardedNames, type EdgeRequest } from '../http/message/edge-request.t
 import { forwardedAddressOf } from '../http/message/forwarding.ts'
 import type { MiddlewareStep } from './middleware-step.ts'
 
-/** Traefik's `ipallowlist`. */
+/** Traefik's `ipallowlist`: rejects a request whose client is outside the listed ranges. */
 export function ipAllowList(config: IpAllowListMiddleware): MiddlewareStep {
   const ranges = parseRanges(config.ranges)
   const addressOf = compileIpStrategy(config.ipStrategy)
@@ -27,7 +27,11 @@ export function compileIpStrategy(strategy?: IpStrategy): (request: EdgeRequest)
   }
 }
 
-/** @throws Error if an entry is neither an address nor a network. */
+/**
+ * Parses IP addresses and CIDR networks.
+ *
+ * @throws Error if an entry is neither an address nor a network.
+ */
 export function parseRanges(texts: readonly string[]): IpRange[] {
   return texts.map((text) => {
     const range = parseIpRange(text)

@@ -51,6 +51,8 @@ export class MiddlewareCompiler {
   }
 
   /**
+   * Builds the step that runs a configured middleware.
+   *
    * @param route - The name of the route that uses it.
    * @throws Error if the middleware is invalid.
    */
@@ -120,14 +122,20 @@ export class MiddlewareCompiler {
 
 const refusedEscape = { status: 400, reason: 'the path has an escape that this route refuses' }
 
-/** Traefik's `encodedcharacters`. Escapes are in upper case in a normalised path. */
+/**
+ * Traefik's `encodedcharacters`: answers 400 if the path has one of these escapes. Escapes are in
+ * upper case in a normalised path.
+ */
 function refuseEscapes(escapes: readonly string[]): MiddlewareStep {
   return {
     onRequest: ({ path }) => (escapes.some((one) => path.includes(one)) ? refusedEscape : null),
   }
 }
 
-/** Traefik's `buffering`. The exchange acts on it after all steps, so a refused body is never stored. */
+/**
+ * Traefik's `buffering`: sets a request's body limit and how its bodies are buffered. The exchange
+ * acts on that after all steps, so a refused body is never stored.
+ */
 function bufferBodies({ maxRequestBytes: max, buffering }: BufferingMiddleware): MiddlewareStep {
   return {
     onRequest(request) {

@@ -14,9 +14,12 @@ export interface MiddlewareStep {
 
 /** A decision that takes time. The request body is not read meanwhile. */
 export interface PendingStep {
-  /** As the result of `onRequest`. If it rejects, the request gets `fallback` or a 500. */
+  /**
+   * Resolves to null if the request passes, or to the response that it gets instead. If it rejects,
+   * the request gets `fallback` or a 500.
+   */
   readonly result: Promise<DirectResponse | null>
   readonly fallback?: DirectResponse
-  /** The client has gone. */
+  /** Abandons the decision, because the client has gone. */
   cancel(): void
 }

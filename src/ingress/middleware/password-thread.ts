@@ -7,7 +7,10 @@ import { compareSync } from 'bcryptjs'
 import { assert } from '#mesh/base/assert.ts'
 import type { PasswordCheck } from './password-verifier.ts'
 
-/** Its types describe an ES module, but it is a CommonJS function. */
+/**
+ * Hashes a password with Apache's MD5 crypt. The package's types describe an ES module, but it is a
+ * CommonJS function.
+ */
 const md5Crypt = apacheMd5 as unknown as (password: string, salt: string) => string
 
 function isMatch({ password, hash }: PasswordCheck): boolean {

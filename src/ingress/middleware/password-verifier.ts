@@ -34,10 +34,13 @@ const threadTimeoutMs = 30_000
 export class PasswordVerifier {
   readonly #clock: Clock
   readonly #limits: typeof defaultLimits
-  /** Keys are secret digests, so that a lookup's duration says nothing about a password. */
+  /**
+   * The salt of the cache's keys. They are secret digests, so that a lookup's duration says nothing
+   * about a password.
+   */
   readonly #secret = randomBytes(16).toString('hex')
   readonly #correct = new QuickLRU<string, true>({ maxSize: maxCachedPasswords })
-  /** The thread is working on the first. */
+  /** The pending checks in order, by cache key. The thread is working on the first. */
   readonly #queue = new Map<string, QueuedCheck>()
   #thread: Worker | null = null
   #cancelTimeout: (() => void) | null = null
@@ -48,6 +51,8 @@ export class PasswordVerifier {
   }
 
   /**
+   * Checks a password against its hash, from the cache or else in the thread.
+   *
    * @param user - Part of the cache key, so that one user's password is not known for another.
    * @returns True if the password is known to be correct, and `busy` if the queue is full. The
    *   promise rejects if the thread fails.

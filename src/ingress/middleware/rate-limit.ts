@@ -12,7 +12,10 @@ import type { BucketTable } from './bucket-table.ts'
 import { compileIpStrategy } from './ip-allow-list.ts'
 import type { MiddlewareStep } from './middleware-step.ts'
 
-/** Traefik's `ratelimit`, for each node. As in Traefik, each route has its own buckets. A rate of 0 is no limit. */
+/**
+ * Traefik's `ratelimit`: answers 429 to a source that exceeds its rate on this node. As in Traefik,
+ * each route has its own buckets. A rate of 0 is no limit.
+ */
 export function rateLimit(
   config: RateLimitMiddleware,
   route: string,
@@ -38,7 +41,10 @@ export function rateLimit(
 
 const tooManyInFlight = { status: 429, reason: 'too many requests are in progress' }
 
-/** Traefik's `inflightreq`, for each node and route. A request counts until its response has ended. */
+/**
+ * Traefik's `inflightreq`: answers 429 to a source with too many requests in progress on this node
+ * and route. A request counts until its response has ended.
+ */
 export function inFlightLimit(config: InFlightMiddleware, route: string): MiddlewareStep {
   const sourceOf = compileSource(config.source)
   const scope = hash32(`${route} ${config.id}`) | 0
@@ -55,7 +61,10 @@ export function inFlightLimit(config: InFlightMiddleware, route: string): Middle
   }
 }
 
-/** All spellings of a host, and all addresses of an IPv6 /64, are one source. */
+/**
+ * Returns the function that finds the key under which a request is limited. All spellings of a
+ * host, and all addresses of an IPv6 /64, are one source.
+ */
 function compileSource(source: SourceCriterion): (request: EdgeRequest) => string {
   if (source.kind === 'host') {
     return ({ fields, hostFrom, domainTo }) => fields.text(hostFrom, domainTo).toLowerCase()

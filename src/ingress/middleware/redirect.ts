@@ -8,11 +8,17 @@ import { compileReplacement } from './replacement.ts'
 type RedirectScheme = Omit<Extract<Middleware, { kind: 'redirect-scheme' }>, 'kind'>
 
 const defaultPorts: Readonly<Record<string, number>> = { http: 80, https: 443 }
-/** The codecs have room for this beside the fields of other middlewares. */
+/**
+ * The longest Location of a redirect. The codecs have room for this beside the fields of other
+ * middlewares.
+ */
 const maxLocationLength = 64 * 1024
 const locationTooLong = { status: 414, reason: 'the address of the redirect is too long' }
 
-/** Traefik's `redirectscheme`. A request that already has the scheme and the port passes. */
+/**
+ * Traefik's `redirectscheme`: redirects to another scheme and port. A request that already has both
+ * passes.
+ */
 export function redirectScheme(config: RedirectScheme): MiddlewareStep {
   return {
     onRequest(request) {
@@ -34,7 +40,10 @@ export function redirectToScheme(
   return redirect(request, `${scheme}://${request.hostname}${suffix}${target}`, isPermanent)
 }
 
-/** Traefik's `redirectregex`. The pattern sees the whole URL, with its port and query. */
+/**
+ * Traefik's `redirectregex`: redirects to the URL that a pattern's replacement gives. The pattern
+ * sees the whole URL, with its port and query.
+ */
 export function redirectRegex(
   config: Extract<Middleware, { kind: 'redirect-regex' }>,
 ): MiddlewareStep {
@@ -49,7 +58,10 @@ export function redirectRegex(
   }
 }
 
-/** Only a GET gets 301 or 302, because clients may change the method after those. */
+/**
+ * Returns the response that redirects to `url`. Only a GET gets 301 or 302, because clients may
+ * change the method after those.
+ */
 function redirect({ method }: EdgeRequest, url: string, isPermanent: boolean): DirectResponse {
   const [forGet, forOthers] = isPermanent ? [301, 308] : [302, 307]
   const location = url.toWellFormed().replaceAll(/[^!-~]+/g, encodeURIComponent)

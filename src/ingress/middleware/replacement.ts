@@ -1,9 +1,12 @@
 import { RE2JS } from 're2js'
 import type { DirectResponse } from '../http/message/local-reply.ts'
 
-/** The longest target that the request parser accepts. */
+/** Limit on the result of a replacement: the longest target that the request parser accepts. */
 const maxResultLength = 32 * 1024
-/** Each search may read the rest of the text, so the work is the text's length times the matches. */
+/**
+ * Limit on the work of one replacement, in characters searched. Each search may read the rest of
+ * the text, so the work is the text's length times the matches.
+ */
 const maxSearchedLength = 512 * 1024
 
 /** The response if a replacement exceeds a limit. */
@@ -26,6 +29,7 @@ export function compileReplacement(
   const compiled = RE2JS.compile(pattern)
   const namedGroups = new Map<string, number>(Object.entries(compiled.namedGroups()))
   const groupCount = compiled.groupCount()
+
   return (text) => {
     const matcher = compiled.matcher(text)
     let expandedLength = 0
@@ -38,6 +42,7 @@ export function compileReplacement(
       expandedLength += value.length
       return value
     }
+
     let result = ''
     let end = -1
     for (let searched = 0; matcher.find(); searched += text.length) {
@@ -48,6 +53,7 @@ export function compileReplacement(
       result += template.replaceAll(/\$(?:\$|\{(\w+)\}|(\w+))/g, expand)
       end = matcher.end()
     }
+
     if (end < 0) return null
     result += text.slice(end)
     return result.length > maxResultLength ? targetTooLong : result

@@ -13,7 +13,9 @@ const replacedPathName = new FieldName('X-Replaced-Path')
 const dotSegment = { status: 400, reason: 'the rewritten path has a dot segment' }
 const parentSegment = /(?:^|\/)\.\.(?:\/|$)/
 
-/** Traefik's `stripprefix`. The first prefix that fits is removed, also within a segment. */
+/**
+ * Traefik's `stripprefix`: removes the first prefix that fits from the path, also within a segment.
+ */
 export function stripPrefix(prefixes: readonly string[], forcesSlash = false): MiddlewareStep {
   const encoded = prefixes.map(encodePath)
   return {
@@ -26,7 +28,7 @@ export function stripPrefix(prefixes: readonly string[], forcesSlash = false): M
   }
 }
 
-/** Traefik's `stripprefixregex`. A pattern must match at the start of the path. */
+/** Traefik's `stripprefixregex`: removes what a pattern matches at the start of the path. */
 export function stripPrefixRegex(patterns: readonly string[]): MiddlewareStep {
   const compiled = patterns.map((pattern) => RE2JS.compile(pattern))
   return {
@@ -44,7 +46,7 @@ export function stripPrefixRegex(patterns: readonly string[]): MiddlewareStep {
   }
 }
 
-/** Traefik's `addprefix`. */
+/** Traefik's `addprefix`: puts `prefix` in front of the path. */
 export function addPrefix(prefix: string): MiddlewareStep {
   const encoded = encodePath(prefix)
   return {
@@ -52,12 +54,15 @@ export function addPrefix(prefix: string): MiddlewareStep {
   }
 }
 
-/** Traefik's `replacepath`. */
+/** Traefik's `replacepath`: replaces the path, and keeps the old path in X-Replaced-Path. */
 export function replacePath(path: string): MiddlewareStep {
   return { onRequest: (request) => replace(request, path) }
 }
 
-/** Traefik's `replacepathregex`. Version 3 matches the escaped path, and earlier ones the decoded one. */
+/**
+ * Traefik's `replacepathregex`: rewrites the path by a pattern. It tries the escaped path, as
+ * Traefik 3 does, and then the decoded path, as earlier versions do.
+ */
 export function replacePathRegex(pattern: string, replacement: string): MiddlewareStep {
   const rewrite = compileReplacement(pattern, replacement)
   return {
@@ -81,7 +86,8 @@ function replace(request: EdgeRequest, path: string): DirectResponse | null {
 }
 
 /**
- * A cut within a segment can leave `..`, with which the task would leave the intended folder. Only the
+ * Gives a request its rewritten path, or returns a 400 if that has an unsafe dot segment. A cut
+ * within a segment can leave `..`, with which the task would leave the intended folder. Only the
  * dot segments that the path already had pass, which it has on a route that keeps paths.
  *
  * @param prefix - What precedes `path`, and what `path` must not lead out of.

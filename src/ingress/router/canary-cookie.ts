@@ -17,7 +17,10 @@ const cookieName = ascii('cookie')
 const previewHeaderName = ascii(previewName)
 const acceptName = ascii('accept')
 const contentTypeName = ascii('content-type')
-/** The thread's only one. A response head is encoded before the next one arrives. */
+/**
+ * Scratch space for the response that gets the cookie. One serves the thread, because a response
+ * head is encoded before the next arrives.
+ */
 const response = new EdgeResponse()
 
 /** Returns the bucket that a request asks for by a preview token or by its cookie, or null. */
@@ -36,8 +39,9 @@ export const isPageRequest = (head: RequestHead): boolean =>
   pageType.test(valueOf(head, acceptName))
 
 /**
- * Adds the cookie to a page. Other clients get none, so that the errors of a single program
- * hit both versions. The result is valid until the next call.
+ * Adds the cookie with the canary bucket to a response that is an HTML page. Other responses get
+ * none, so that the errors of a single program hit both versions. The result is valid until the
+ * next call.
  *
  * @param wantsPage - The result of `isPageRequest`. It decides if the response has no type. A 304 need
  *   not have the type of the cached page (RFC 9110 §15.4.5).

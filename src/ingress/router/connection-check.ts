@@ -8,12 +8,18 @@ import type { EdgeRequest } from '../http/message/edge-request.ts'
 import type { DirectResponse } from '../http/message/local-reply.ts'
 import { covers, hasTlsOptions, type TlsRequirement } from '../tls/tls-requirements.ts'
 
-/** RFC 9110 §15.5.20. A browser repeats the request on a new connection. */
+/**
+ * The 421 for a request whose host does not fit its TLS connection (RFC 9110 §15.5.20). A browser
+ * repeats the request on a new connection.
+ */
 export const misdirected: DirectResponse = {
   status: 421,
   reason: 'this host needs a TLS connection with its own name',
 }
-/** The routes have changed since the handshake. The client would otherwise reuse the connection. */
+/**
+ * The 421 for a host whose routes have changed since the handshake. It ends the connection, which
+ * the client would otherwise reuse.
+ */
 const outdated: DirectResponse = {
   status: 421,
   reason: 'this host needs a new TLS connection',
@@ -34,7 +40,7 @@ export class ConnectionCheck {
     this.#routes = new ConnectionRoutes(edge, entryPoint)
   }
 
-  /** Returns null if every connection fits every host. */
+  /** Creates the check for an entry point, or returns null if every connection fits every host. */
   static of(edge: EdgeRoutes | undefined, entryPoint: string): ConnectionCheck | null {
     if (edge === undefined) return null
     const isNeeded = hasTlsOptions(edge) || edge.tcp.some(({ tls }) => tls !== 'none')

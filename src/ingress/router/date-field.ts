@@ -4,14 +4,18 @@ import { FieldName, type EditableFields } from '../http/message/editable-fields.
 import { indexOfField, type HeaderFields } from '../http/message/message.ts'
 
 const dateName = new FieldName('Date')
-/** The value is encoded once a second. */
+/** The cached value of `Date`, which is encoded once a second. */
 const last = { seconds: -1, value: ascii('') }
 
-/** Whether a head has the field. */
+/** Whether a head has a `Date` field. */
 export const hasDate = (fields: HeaderFields): boolean =>
   indexOfField(fields, dateName.lowerCase) >= 0
 
-/** @param nowMs - The wall-clock time. */
+/**
+ * Appends a `Date` field.
+ *
+ * @param nowMs - The wall-clock time.
+ */
 export function addDate(fields: EditableFields, nowMs: number): void {
   const seconds = Math.floor(nowMs / 1000)
   if (seconds !== last.seconds) {

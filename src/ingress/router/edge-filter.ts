@@ -25,7 +25,7 @@ export interface EdgeFilterHandler {
   onFiltered(request: EdgeRequest, route: Route, stickyTask: string | null): void
   /** The entry point or a middleware answers the request. */
   onDirectResponse(response: DirectResponse): void
-  /** `sendData` accepts more. */
+  /** Called when `sendData` accepts more of the response again. */
   onDownstreamDrained(): void
 }
 
@@ -40,7 +40,10 @@ const maxAddedBytes = 128 * 1024
 const maxHostBytes = 253
 
 const requests = new ObjectPool(() => new EdgeRequest(), 512)
-/** The thread's only one. A response head is encoded before the next one arrives. */
+/**
+ * Scratch space for a response head that is edited. One serves the thread, because a head is
+ * encoded before the next arrives.
+ */
 const response = new EdgeResponse()
 const noSteps: readonly MiddlewareStep[] = []
 
@@ -50,19 +53,25 @@ const noSteps: readonly MiddlewareStep[] = []
  * It is reused for each request, and allocates only what a middleware does.
  */
 export class EdgeFilter {
-  /** See `EdgeRequest.userName`. It stays until the next request. */
+  /**
+   * The name with which the client has tried to log in, for the access log. It stays until the next
+   * request.
+   */
   userName = ''
   readonly #downstream: DownstreamStream
   readonly #context: FilterContext
   readonly #handler: EdgeFilterHandler
-  /** Held until the response head has been sent. */
+  /** The current request, which is held until the response head has been sent. */
   #request: EdgeRequest | null = null
   #resolved: CompiledRoute | DirectResponse = edgeReplies.noRoute
   #steps = noSteps
   /** How many of `#steps` have let the request pass. */
   #passed = 0
   #maxEditedBytes = 0
-  /** The middlewares may still redirect the request, but it reaches no task. */
+  /**
+   * Whether the request has no TLS although its host requires a client certificate. The middlewares
+   * may still redirect the request, but it reaches no task.
+   */
   #lacksCertificate = false
   #pending: PendingStep | null = null
   /** Why the pending step has failed, after a colon; or empty. */
@@ -217,7 +226,7 @@ export class EdgeFilter {
     return this.#compressor?.isBacklogged === true
   }
 
-  /** An exception fails only this request. */
+  /** Runs the next middleware on the request. An exception fails only this request. */
   #runStep(route: CompiledRoute, request: EdgeRequest): DirectResponse | PendingStep | null {
     try {
       return this.#steps[this.#passed]?.onRequest(request) ?? null
@@ -250,6 +259,7 @@ export class EdgeFilter {
     if (request.fields.length > this.#maxEditedBytes) {
       return handler.onDirectResponse(edgeReplies.headTooLarge)
     }
+
     if (action.kind === 'ping') return handler.onDirectResponse(this.#context.edge.pingReply)
     if (action.kind === 'respond') {
       const { status } = action
@@ -259,6 +269,7 @@ export class EdgeFilter {
       const reason = status >= 500 ? edgeReplies.invalidRoute.reason : 'this route has no service'
       return handler.onDirectResponse({ status, reason })
     }
+
     if (this.#lacksCertificate) return handler.onDirectResponse(edgeReplies.needsTls)
     const route = this.#context.deps.routes.routeTo(action.upstream)
     if (route === undefined) return handler.onDirectResponse(localReplies.noTask)
@@ -266,6 +277,7 @@ export class EdgeFilter {
     if (hasServers && !countHop(request.fields)) {
       return handler.onDirectResponse(localReplies.loopDetected)
     }
+
     const { stickyCookie } = action
     this.#action = action
     this.#stickyTask = stickyCookie ? stickyTaskOf(request.fields, stickyCookie, endpoints) : null

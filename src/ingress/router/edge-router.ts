@@ -56,7 +56,7 @@ export const edgeReplies = {
   invalidRoute: { status: 503, reason: 'this route is not available' },
 } as const satisfies Record<string, DirectResponse>
 
-/** Of all `headers` middlewares and the sticky cookie of one route. */
+/** Limit on the total size of one route's `headers` middlewares and its sticky cookie. */
 const maxConfiguredBytes = 48 * 1024
 const challengePrefix = ascii('/.well-known/acme-challenge/')
 const pingPath = ascii('/ping')
@@ -82,7 +82,10 @@ export class CompiledRoute implements IndexedRoute {
     return this.#predicate(request)
   }
 
-  /** If a middleware cannot be built, the route answers 503. It never runs without one. */
+  /**
+   * The route's compiled middlewares. If any cannot be built, the route answers 503, so that it
+   * never runs without that middleware.
+   */
   get steps(): readonly MiddlewareStep[] {
     this.#steps ??= this.#compileSteps()
     return this.#steps
@@ -116,7 +119,11 @@ export class CompiledRoute implements IndexedRoute {
   }
 }
 
-/** @throws Error if a response head could outgrow the codecs' buffers with the route's fields. */
+/**
+ * Checks the size of the header fields that a route is configured to add.
+ *
+ * @throws Error if a response head could outgrow the codecs' buffers with the route's fields.
+ */
 function checkResponseFields({ middlewares, action }: HttpRoute): void {
   const cookie = action.kind === 'forward' ? action.stickyCookie : undefined
   const headers = middlewares.filter(({ kind }) => kind === 'headers')
@@ -134,13 +141,17 @@ class RouteSet {
     this.#guards = new PathGuards((key) => routes.routeTo(key)?.upstream.serviceId)
   }
 
-  /** Routes must be added in the order of their rank. */
+  /** Adds a route. Routes must be added in the order of their rank. */
   add(route: CompiledRoute): void {
     this.index.add(route, route.config.matcher)
     this.#guards.add(route)
   }
 
-  /** If the route keeps paths, `request` gets back the path of `head`, from which it was loaded. */
+  /**
+   * Returns the route of a request, a 400 if its path could evade a guard, or null if no route
+   * matches. If the route keeps paths, `request` gets back the path of `head`, from which it was
+   * loaded.
+   */
   find(request: EdgeRequest, head: RequestHead): CompiledRoute | DirectResponse | null {
     const matched = this.index.find(request)
     const route = this.#guards.review(request, matched)
@@ -160,12 +171,15 @@ type RouteIndexes = Readonly<Record<'cleartext' | 'tls', RouteSet>>
 /** One worker's HTTP routes of the edge, with their counters. */
 export class EdgeRouter {
   readonly middlewares: MiddlewareCompiler
-  /** By route name. A route gets counters with its first request, and keeps them across tables. */
+  /**
+   * The request counters, by route name. A route gets counters with its first request, and keeps
+   * them across tables.
+   */
   readonly counters = new Map<string, HttpCounters>()
   readonly #deps: EdgeRouterDeps
   #edge: EdgeRoutes | undefined
   #requiresCertificates = false
-  /** By the name of the entry point. */
+  /** The routes of each entry point, by its name. */
   #indexes = new Map<string, RouteIndexes>()
   /** By port: the route of the hosts that a Swarm's Traefik still serves. */
   readonly #fallbacks = new Map<number, CompiledRoute>()
@@ -178,7 +192,10 @@ export class EdgeRouter {
     this.middlewares = new MiddlewareCompiler(deps, sendToUpstream, sendOnSocket)
   }
 
-  /** Call this when the route table changes. It does nothing unless the edge's routes have. */
+  /**
+   * Rebuilds the indexes of the routes. Call this when the route table changes; it does nothing
+   * unless the edge's routes have.
+   */
   onRoutesChanged(): void {
     const edge = this.#deps.routes.table?.edge
     if (edge === this.#edge) return
@@ -186,6 +203,7 @@ export class EdgeRouter {
     this.#requiresCertificates = requiresCertificates(edge)
     this.#indexes = new Map()
     this.#checks.clear()
+
     const routes = edge?.http ?? []
     for (const [rank, config] of routes.entries()) {
       const route = new CompiledRoute(config, rank, this)
@@ -196,6 +214,7 @@ export class EdgeRouter {
         indexes[config.isTls ? 'tls' : 'cleartext'].add(route)
       }
     }
+
     const names = new Set([unroutedId, ...routes.map(({ name }) => name)])
     this.#ownHosts = new Set(edge?.ownHosts)
     this.#fallbacks.clear()
@@ -215,7 +234,7 @@ export class EdgeRouter {
   /**
    * Returns the route of a request, or the response that the entry point itself gives.
    *
-   * @param head - That from which `request` was loaded.
+   * @param head - The head from which `request` was loaded.
    */
   resolve(
     request: EdgeRequest,
@@ -231,6 +250,8 @@ export class EdgeRouter {
     const proof = isChallenge ? this.#respondToChallenge(request) : null
     if (proof !== null) return proof
     if (entryPoint.ownsPing === true && isPing(request)) return this.pingReply
+
+    // A Swarm's Traefik may still serve this host.
     const fallback = entryPoint.fallback && this.#fallbacks.get(entryPoint.port)
     if (fallback !== undefined) {
       const host = request.fields.text(request.hostFrom, request.domainTo).toLowerCase()
@@ -239,6 +260,7 @@ export class EdgeRouter {
       // A connection for this very host is older than the host's return, and is being drained.
       if (isPassed && host !== request.tls?.serverName) return misdirected
     }
+
     const indexes = this.#indexes.get(entryPoint.name)
     const routes = request.isTls ? indexes?.tls : indexes?.cleartext
     const port = entryPoint.redirectToHttpsPort
@@ -249,6 +271,7 @@ export class EdgeRouter {
       const check = this.#checks.getOrInsertComputed(entryPoint.name, this.#createCheck)
       return check?.review(request, found instanceof CompiledRoute ? found.config : null) ?? found
     }
+
     // A task that orders its own certificate may have none yet with which to answer over HTTPS.
     const challenged = isChallenge ? routes?.find(request, head) : null
     if (challenged) return challenged
@@ -269,14 +292,20 @@ export class EdgeRouter {
     return ''
   }
 
-  /** Whether a request has no TLS although its host requires a certificate. A trusted proxy's word is none. */
+  /**
+   * Whether a request has no TLS although its host requires a client certificate. A trusted proxy's
+   * claim of HTTPS does not count.
+   */
   lacksCertificate({ isTls, fields, hostFrom, domainTo }: EdgeRequest): boolean {
     if (isTls || !this.#requiresCertificates || this.#edge === undefined) return false
     const name = fields.text(hostFrom, domainTo).toLowerCase()
     return requiredCertificateOfHost(this.#edge, name) !== undefined
   }
 
-  /** Tells a load balancer in front of the cluster whether to use this node. */
+  /**
+   * The response to `/ping`, which tells a load balancer in front of the cluster whether to use
+   * this node.
+   */
   get pingReply(): DirectResponse {
     return this.#deps.routes.table?.isDraining === true ? edgeReplies.draining : edgeReplies.pong
   }
@@ -292,7 +321,10 @@ export class EdgeRouter {
     return errorMessage(cause)
   }
 
-  /** RFC 8555 §8.3. A token that the cluster has not ordered is left to the routes. */
+  /**
+   * Answers a pending HTTP-01 challenge (RFC 8555 §8.3). Returns null for a token that the cluster
+   * has not ordered, which is left to the routes.
+   */
   #respondToChallenge(request: EdgeRequest): DirectResponse | null {
     const { fields, targetFrom, pathTo } = request
     const token = fields.text(targetFrom + challengePrefix.length, pathTo)

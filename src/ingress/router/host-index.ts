@@ -17,12 +17,18 @@ const noRoutes: readonly never[] = []
  * So the cost does not depend on how many other hosts there are. A lookup does not allocate.
  */
 export class HostIndex<Route extends IndexedRoute> {
-  /** By the hash of a name, or of a wildcard's `.parent`. A collision costs only a failed test. */
+  /**
+   * The routes by the hash of a host name, or of a wildcard's `.parent`. A collision costs only a
+   * failed test.
+   */
   readonly #byHost = new Map<number, Route[]>()
   /** The routes whose rule does not limit them to known names. */
   readonly #anyHost: Route[] = []
 
-  /** Routes must be added in the order of their rank. */
+  /**
+   * Indexes a route under the hosts that its rule can match. Routes must be added in the order of
+   * their rank.
+   */
   add(route: Route, matcher: Matcher): void {
     const names = possibleHosts(matcher)
     if (names === null) this.#anyHost.push(route)
@@ -74,7 +80,10 @@ function possibleHosts(matcher: Matcher): readonly string[] | null {
   return lists.includes(null) ? null : lists.flatMap((names) => names ?? [])
 }
 
-/** FNV-1a, ignoring case. It is cut to 30 bits, so that V8 stores it without a heap number. */
+/**
+ * Hashes a host name with FNV-1a, ignoring case. The result is cut to 30 bits, so that V8 stores it
+ * without a heap number.
+ */
 function hashHost(bytes: Uint8Array, from: number, to: number): number {
   let hash = 0x811c9dc5 | 0
   for (let at = from; at < to; at++) {

@@ -12,7 +12,10 @@ const monitorReply: DirectResponse = {
   reason,
   fields: [['Cache-Control', 'no-store']],
 }
-/** With 200, a search engine would take this text for the page. With 503 it keeps its copy, and returns. */
+/**
+ * The response that a crawler gets while the service sleeps. With 200, a search engine would take
+ * this text for the page. With 503 it keeps its copy, and returns.
+ */
 const crawlerReply: DirectResponse = { status: 503, reason, fields: [['Retry-After', '3600']] }
 
 /** Returns the response that an ignored request gets while the service sleeps, or null for traffic. */
@@ -25,7 +28,10 @@ export function asleepReplyOf(head: RequestHead, ignored: IgnoredRequests): Dire
   return crawlers?.some((part) => agent.includes(part)) ? crawlerReply : null
 }
 
-/** The path is the one that the task would get, without its query. */
+/**
+ * Whether a request's path equals a pattern, or starts with a pattern that ends in `*`. It is the
+ * path that the task would get, without its query.
+ */
 function hasPath(head: RequestHead, patterns: readonly string[]): boolean {
   const [path = ''] = latin1(head.fields.bytes, head.targetFrom, head.targetTo).split('?', 1)
   return patterns.some((pattern) =>

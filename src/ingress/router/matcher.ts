@@ -14,6 +14,8 @@ export type RequestPredicate = (request: EdgeRequest) => boolean
 const dot = 0x2e
 
 /**
+ * Compiles an HTTP route's rule into a predicate on requests.
+ *
  * @param isGuarded - The route restricts access. Its host patterns then also see a name without its
  *   trailing dot, as `Host` does, so that the dot does not lead to a lower route.
  * @throws Error if a pattern, a header name or an address range is invalid.
@@ -30,6 +32,7 @@ export function compileMatcher(matcher: Matcher, isGuarded = false): RequestPred
       const operand = compileMatcher(matcher.operand, isGuarded)
       return (request) => !operand(request)
     }
+
     case 'host':
       return matchHost(matcher.name)
     case 'host-regexp':
@@ -37,12 +40,14 @@ export function compileMatcher(matcher: Matcher, isGuarded = false): RequestPred
         const name = hostname.toLowerCase()
         return isGuarded && name.endsWith('.') ? [name, name.slice(0, -1)] : [name]
       })
+
     case 'path':
     case 'path-prefix':
     case 'path-segments':
       return matchPath(matcher.kind, matcher.path)
     case 'path-regexp':
       return matchPattern(matcher.pattern, ({ path }) => [decodePath(path)])
+
     case 'method': {
       const method = ascii(matcher.method.toLowerCase())
       return ({ fields, methodFrom, methodTo }) =>
@@ -58,6 +63,7 @@ export function compileMatcher(matcher: Matcher, isGuarded = false): RequestPred
       return (request) => queryValues(request, matcher.name).includes(matcher.value)
     case 'query-regexp':
       return matchPattern(matcher.pattern, (request) => queryValues(request, matcher.name))
+
     case 'client-ip': {
       const ranges = parseRanges([matcher.range])
       return ({ peerAddress }) => isInRanges(peerAddress, ranges)
@@ -69,7 +75,11 @@ export function compileMatcher(matcher: Matcher, isGuarded = false): RequestPred
   }
 }
 
-/** @param decisive - The result of an operand that decides: true for `or`, false for `and`. */
+/**
+ * Combines predicates with `and` or `or`.
+ *
+ * @param decisive - The result of an operand that decides: true for `or`, false for `and`.
+ */
 function matchOperands(operands: readonly RequestPredicate[], decisive: boolean): RequestPredicate {
   return (request) => {
     for (const operand of operands) if (operand(request) === decisive) return decisive
@@ -119,7 +129,10 @@ function matchHeader(name: FieldName, value: Uint8Array): RequestPredicate {
   }
 }
 
-/** RE2 takes linear time, so no request can make a pattern backtrack. */
+/**
+ * Returns a predicate that holds if any of a request's values matches `pattern`. RE2 takes linear
+ * time, so no request can make a pattern backtrack.
+ */
 function matchPattern(
   pattern: string,
   valuesOf: (request: EdgeRequest) => readonly string[],
@@ -128,7 +141,10 @@ function matchPattern(
   return (request) => valuesOf(request).some((value) => compiled.test(value))
 }
 
-/** Some servers end the query at a `#`, so a rule also sees the values of that reading. */
+/**
+ * Returns the values of a query parameter. Some servers end the query at a `#`, so a rule also sees
+ * the values of that reading.
+ */
 function queryValues(request: EdgeRequest, name: string): string[] {
   const query = escapeRawBytes(request.query)
   const readings = query.includes('#') ? [query, query.slice(0, query.indexOf('#'))] : [query]

@@ -19,16 +19,22 @@ export interface ReviewedRoute {
 /** A rule that sees a path as `resolvePath` returns it. */
 type ResolvedPredicate = (request: EdgeRequest, path: string) => boolean
 
-/** As `script`, a path may also be that of a script with further segments (RFC 3875 §4.1.5). */
+/**
+ * How a task may read a path: as a `whole`, or as the path of a `script` with further segments (RFC
+ * 3875 §4.1.5).
+ */
 type PathReading = 'whole' | 'script'
 
 const anyRequest: Matcher = { kind: 'and', operands: [] }
-/** A backslash is always escaped in a normalised path. */
+/** Matches an escaped slash or backslash. A backslash is always escaped in a normalised path. */
 const escapedSeparator = /%(?:2F|5C)/
 
 const cutsPath = new Set(['strip-prefix', 'strip-prefix-regex', 'replace-path-regex'])
 
-/** Bounds the work of a pattern on the parents of a path. */
+/**
+ * How much of a path is searched for parents that may name a script. It bounds the work of a
+ * pattern.
+ */
 const maxScriptPathLength = 256
 
 /** A route that restricts access. It matches all requests for its hosts. */
@@ -53,7 +59,7 @@ class GuardedRoute<Route extends ReviewedRoute> implements IndexedRoute {
 /** The guarded routes of one entry point. A request for a host without any allocates nothing. */
 export class PathGuards<Route extends ReviewedRoute> {
   readonly #all = new HostIndex<GuardedRoute<Route>>()
-  /** Those whose own rule has a path. */
+  /** The guarded routes whose own rule has a path. */
   readonly #byPath = new HostIndex<GuardedRoute<Route>>()
   /** All routes whose rule has a path. Beside a guarded host, such a route is an exception from it. */
   readonly #withPath = new Set<Route>()
@@ -64,12 +70,19 @@ export class PathGuards<Route extends ReviewedRoute> {
   readonly #serviceOf: (upstream: string) => string | undefined
   #isEmpty = true
 
-  /** @param serviceOf - Returns the id of the service behind an upstream. */
+  /**
+   * Creates an empty set of guards.
+   *
+   * @param serviceOf - Returns the id of the service behind an upstream.
+   */
   constructor(serviceOf: (upstream: string) => string | undefined) {
     this.#serviceOf = serviceOf
   }
 
-  /** Routes must be added in the order of their rank. */
+  /**
+   * Records a route, and indexes it if it restricts access or excludes a path. Routes must be added
+   * in the order of their rank.
+   */
   add(route: Route): void {
     const { matcher } = route.config
     const hasPath = namesPath(matcher)
@@ -89,12 +102,15 @@ export class PathGuards<Route extends ReviewedRoute> {
     if (this.#isEmpty || found?.config.allowsSeparators === true) return found
     const index = this.#indexFor(found)
     if (index.find(request) === null) return found
+
     const { path } = request
     const guards = index.findAll(request)
     if (escapedSeparator.test(path)) {
       return guards.some((guard) => this.#applies(guard, found)) ? 'refused' : found
     }
     if (found === null) return null
+
+    // A rival is another guarded route that may lead to the same tasks.
     const rivals = guards.filter(
       (guard) =>
         guard.route !== found &&
@@ -102,6 +118,7 @@ export class PathGuards<Route extends ReviewedRoute> {
         this.#protects(guard, found),
     )
     if (rivals.length === 0) return found
+
     const resolved = resolvePath(withWholePrefix(path, found.config))
     const findRival = (reading: PathReading): Route | undefined => {
       const matches = (route: Route): boolean =>
@@ -116,6 +133,7 @@ export class PathGuards<Route extends ReviewedRoute> {
           matches(route),
       )?.route
     }
+
     // Further segments never take a request from a guard, because the other one may admit more clients.
     const isOpen = found.config.action.kind === 'forward' && !restrictsAccess(found.config)
     return findRival('whole') ?? (isOpen ? findRival('script') : undefined) ?? found
@@ -151,7 +169,10 @@ export class PathGuards<Route extends ReviewedRoute> {
     return found !== null && this.#withPath.has(found) ? this.#all : this.#byPath
   }
 
-  /** A guard for any host concerns only its own tasks, not every site of the cluster. */
+  /**
+   * Whether a guard concerns a request that has matched `found`. A guard for any host concerns only
+   * its own tasks, not every site of the cluster.
+   */
   #applies({ route, hosts }: GuardedRoute<Route>, found: Route | null): boolean {
     return hosts !== anyRequest || this.#hasSameTasks(route, found)
   }
@@ -162,7 +183,10 @@ export class PathGuards<Route extends ReviewedRoute> {
     return this.#hasSameTasks(guard.route, found)
   }
 
-  /** A service has several upstreams if it has both `mesh.route` and Traefik's labels. */
+  /**
+   * Whether two routes forward to the same service. A service has several upstreams if it has both
+   * `mesh.route` and Traefik's labels.
+   */
   #hasSameTasks({ config: { action } }: Route, other: Route | null): boolean {
     const otherAction = other?.config.action
     if (action.kind !== 'forward' || otherAction?.kind !== 'forward') return false
@@ -176,17 +200,26 @@ export class PathGuards<Route extends ReviewedRoute> {
   }
 }
 
-/** A route with an invalid rule matches nothing, and reports that itself. */
+/**
+ * Returns the result of `compile`, or a predicate that never matches if it throws. A route with an
+ * invalid rule reports that itself.
+ */
 function orNever<Predicate>(compile: () => Predicate): Predicate | (() => boolean) {
   return orNull(compile) ?? (() => false)
 }
 
-/** It has a guard, is closed, or is a bare `noop@internal`, with which operators block a path. */
+/**
+ * Whether a route restricts access: it has a guard, is closed, or is a bare `noop@internal`, with
+ * which operators block a path.
+ */
 const restrictsAccess = ({ middlewares, action }: HttpRoute): boolean =>
   middlewares.some(isGuard) ||
   (action.kind === 'respond' && action.status !== 404 && middlewares.length === 0)
 
-/** The prefix `/` does not count, because every path has it. */
+/**
+ * Whether a rule has a condition on the path. The prefix `/` does not count, because every path has
+ * it.
+ */
 function namesPath(matcher: Matcher): boolean {
   if ('operands' in matcher) return matcher.operands.some(namesPath)
   if (matcher.kind === 'not') return namesPath(matcher.operand)
@@ -209,7 +242,10 @@ function hostPartOf(matcher: Matcher): Matcher {
   return isOpen ? anyRequest : { kind: matcher.kind, operands }
 }
 
-/** `stripprefix` also cuts within a segment, and the task then gets the rest as a whole path. */
+/**
+ * Returns the path with a slash after the prefix that the route strips. `stripprefix` also cuts
+ * within a segment, and the task then gets the rest as a whole path.
+ */
 function withWholePrefix(path: string, { middlewares }: HttpRoute): string {
   const prefix = middlewares
     .flatMap((step) => (step.kind === 'strip-prefix' ? step.prefixes.map(encodePath) : []))
@@ -218,7 +254,9 @@ function withWholePrefix(path: string, { middlewares }: HttpRoute): string {
   return `${prefix}/${path.slice(prefix.length)}`
 }
 
-/** The most that a task may make of a path: without escapes, path parameters and case. */
+/**
+ * Resolves a path as far as any task may: without escapes, path parameters, dot segments and case.
+ */
 const resolvePath = (path: string): string => posix.normalize(segmentsOf(path)).toLowerCase()
 
 /** Returns a path in lower case, up to the slash before its first empty or `.` segment. */
@@ -252,6 +290,8 @@ const parentsOf = (path: string): string[] =>
   )
 
 /**
+ * Compiles a rule into a predicate on a path that `resolvePath` has resolved.
+ *
  * @param isProtected - A guard names the paths of `matcher`, or an open route excludes them. Only such
  *   a path also matches with further segments.
  */
@@ -261,6 +301,7 @@ function compileResolved(
   isProtected: boolean,
 ): ResolvedPredicate {
   const coversPathInfo = reading === 'script' && isProtected
+
   if ('operands' in matcher) {
     const operands = matcher.operands.map((operand) =>
       compileResolved(operand, reading, isProtected),
@@ -272,12 +313,14 @@ function compileResolved(
     const operand = compileResolved(matcher.operand, reading, !isProtected)
     return (request, path) => !operand(request, path)
   }
+
   if (matcher.kind === 'path-regexp') {
     const pattern = RE2JS.compile(matcher.pattern, RE2JS.CASE_INSENSITIVE)
     return (_, path) =>
       pattern.test(path) || (coversPathInfo && parentsOf(path).some((one) => pattern.test(one)))
   }
   if (!('path' in matcher)) return compileMatcher(matcher, true)
+
   const own = resolvePath(matcher.path)
   if (matcher.kind === 'path-prefix') return (_, path) => path.startsWith(own)
   const bare = own.replace(/\/$/, '')

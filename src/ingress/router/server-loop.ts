@@ -6,7 +6,10 @@ import { FieldName, type EditableFields } from '../http/message/editable-fields.
 const loopName = new FieldName('CDN-Loop')
 const mark = 'meshd'
 const markBytes = ascii(mark)
-/** The edges of several clusters may be behind each other. */
+/**
+ * How often a request may pass an edge on its way to an outside server. The edges of several
+ * clusters may be behind each other.
+ */
 const maxHops = 8
 
 /** Marks a request on its way to a server. Returns false if it has passed too often. */

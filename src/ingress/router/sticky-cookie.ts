@@ -8,7 +8,10 @@ const cookieName = new FieldName('Cookie')
 /** The task ids by cookie value, for each list of endpoints. */
 const tasksByValue = new WeakMap<readonly Endpoint[], ReadonlyMap<string, string>>()
 
-/** The same on every node, and it does not reveal the task's id. */
+/**
+ * Returns the cookie value for a task. It is the same on every node, and does not reveal the task's
+ * id.
+ */
 const valueOf = (task: string): string => hash('sha256', task).slice(0, 16)
 
 /** Returns the task that the request's cookie names, or null if that is none of `endpoints`. */
@@ -29,6 +32,10 @@ export function stickyTaskOf(
   return null
 }
 
-/** @throws Error if the cookie's name or attributes contain a control character. */
+/**
+ * Returns the value of the Set-Cookie field that binds a client to `task`.
+ *
+ * @throws Error if the cookie's name or attributes contain a control character.
+ */
 export const stickyCookieValue = ({ name, attributes }: StickyCookie, task: string): Uint8Array =>
   fieldValue(`${name}=${valueOf(task)}${attributes}`)
