@@ -30,12 +30,18 @@ export class CredentialStore {
     return () => void this.#waiters.delete(waiter)
   }
 
-  /** Null until the daemon has sent credentials. */
+  /**
+   * The certificate for names that have no certificate of their own. Null until the daemon has sent
+   * credentials.
+   */
   get defaultCertificate(): KeyPairPem | null {
     return this.#credentials?.defaultCertificate ?? null
   }
 
-  /** The first one encrypts. The array is replaced only when the keys change. */
+  /**
+   * The keys for TLS session tickets, of which the first encrypts. The array is replaced only when
+   * the keys change.
+   */
   get ticketKeys(): readonly Buffer[] {
     return this.#ticketKeys
   }
@@ -75,7 +81,9 @@ export function wildcardOf(name: string): string {
   return dot > 0 ? `*${name.slice(dot)}` : ''
 }
 
-/** Both engines use this much of a key, because `node:tls` takes no more. */
+/**
+ * The size of a session ticket key. Both engines use this much, because `node:tls` takes no more.
+ */
 const ticketKeyBytes = 48
 
 const decodeKeys = (keys: readonly string[]): Buffer[] =>

@@ -59,7 +59,10 @@ export class NodeTlsChannels implements SecureChannels {
   #identity: NodeIdentity | null = null
   readonly #servers = new Map<string, TcpServer>()
   #acceptor: ChannelAcceptor | null = null
-  /** They run the handshakes of accepted connections and of answered calls. Each is made when needed. */
+  /**
+   * The servers that run the handshakes of accepted connections and of answered calls. Each is made
+   * when needed.
+   */
   #tlsServers: { accepted?: Server; called?: Server } = {}
 
   constructor(clock: Clock) {
@@ -114,6 +117,8 @@ export class NodeTlsChannels implements SecureChannels {
     // OpenSSL would reject a delegated certificate. `#authenticate` verifies the peer.
     const socket = connect({ ...options, rejectUnauthorized: false, ...transportOf(to) })
     const channel = new NodeTlsChannel(socket)
+
+    // The TCP connection and the handshake each have their own time limit.
     const failAfter = (timeoutMs: number, reason: string): (() => void) =>
       afterRunning(this.#clock, timeoutMs, () => {
         if (reason === handshakeTimedOut && !('fd' in to)) to.onHandshakeTimeout?.()
@@ -128,6 +133,7 @@ export class NodeTlsChannels implements SecureChannels {
     if (socket.connecting) socket.once('connect', onConnected)
     else queueMicrotask(onConnected)
     socket.once('close', () => cancelTimeout())
+
     socket.once('secureConnect', () => {
       cancelTimeout()
       const peer = this.#authenticate(socket)
@@ -177,7 +183,10 @@ export class NodeTlsChannels implements SecureChannels {
     this.#tlsServers.accepted.emit('connection', socket)
   }
 
-  /** The server does not listen. It takes sockets by its `connection` event. */
+  /**
+   * Creates a server for inbound handshakes. The server does not listen. It takes sockets by its
+   * `connection` event.
+   */
   #createTlsServer(
     acceptor: ChannelAcceptor,
     onError?: (remote: string, error: Error) => void,

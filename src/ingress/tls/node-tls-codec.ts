@@ -37,6 +37,7 @@ export const nodeTlsProvider = (loop: Loop): TlsProvider => ({
     if (!new X509Certificate(chainPem).checkPrivateKey(createPrivateKey(keyPem))) {
       throw new Error('the key does not match the certificate')
     }
+
     const secureContext = createSecureContext({
       ...policy,
       cert: chainPem,
@@ -48,6 +49,7 @@ export const nodeTlsProvider = (loop: Loop): TlsProvider => ({
       ...(clientAuth && { ca: [clientAuth.caPem], allowPartialTrustChain: true }),
     })
     const request = clientAuth && { requestCert: true, rejectUnauthorized: clientAuth.isRequired }
+
     return {
       accept: (protocol, events) =>
         new NodeTlsCodec(
@@ -63,6 +65,7 @@ export const nodeTlsProvider = (loop: Loop): TlsProvider => ({
       free: () => {},
     }
   },
+
   createInitiator: (caPem) => {
     const secureContext = createSecureContext({ ...policy, ca: caPem ?? [] })
     return {
@@ -82,10 +85,16 @@ export const nodeTlsProvider = (loop: Loop): TlsProvider => ({
 })
 
 const noTickets = constants.SSL_OP_NO_TICKET
-/** The leaf, and as many further certificates as `TlsSession` returns. */
+/**
+ * The most certificates that are kept of a client's chain: the leaf, and as many further
+ * certificates as `TlsSession` returns.
+ */
 const maxChainLength = 17
 
-/** A protocol name is a string of bytes, which Node would encode as UTF-8. */
+/**
+ * Encodes one protocol as an ALPN list. A protocol name is a string of bytes, which Node would
+ * encode as UTF-8.
+ */
 const alpnListOf = (protocol: string): Buffer =>
   Buffer.from(String.fromCharCode(protocol.length) + protocol, 'latin1')
 
@@ -111,6 +120,7 @@ class NodeTlsCodec implements TlsCodec, TlsCodecState {
   ) {
     this.#loop = loop
     this.#events = events
+
     this.#transport = new Duplex({
       read: () => {},
       write: (bytes: Buffer, _encoding, done) => {
@@ -120,6 +130,7 @@ class NodeTlsCodec implements TlsCodec, TlsCodecState {
     })
     const socket = open(this.#transport)
     this.#socket = socket
+
     socket.once(establishedEvent, () => {
       if (clientAuth !== undefined) this.error ??= this.#checkClient(clientAuth)
       this.isEstablished = true
@@ -195,7 +206,10 @@ class NodeTlsCodec implements TlsCodec, TlsCodecState {
     this.#socket.destroy()
   }
 
-  /** Returns why the client is refused, or null. Node leaves that to a `tls.Server`. */
+  /**
+   * Reads and checks the client's certificates. Returns why the client is refused, or null. Node
+   * leaves that to a `tls.Server`.
+   */
   #checkClient({ isRequired, isVerified }: ClientAuthOptions): string | null {
     const chain: Uint8Array[] = []
     let next = this.#socket.getPeerX509Certificate()
@@ -233,7 +247,10 @@ class NodeTlsCodec implements TlsCodec, TlsCodecState {
     return copy
   }
 
-  /** Handlers expect `slice` to copy, which it does not on a `Buffer`. */
+  /**
+   * Wraps a `Buffer` as a slab, by way of a plain `Uint8Array`. Handlers expect `slice` to copy,
+   * which it does not on a `Buffer`.
+   */
   #wrap({ buffer, byteOffset, length }: Buffer): Slab {
     return this.#loop.wrap(new Uint8Array(buffer, byteOffset, length))
   }

@@ -158,6 +158,7 @@ export class OpenSslChannels implements SecureChannels {
       return null
     }
     this.#inboundCount += 1
+
     const handshakeHandler: ChannelHandler = {
       onOpen: () => {},
       onBytes: () => {},
@@ -165,6 +166,7 @@ export class OpenSslChannels implements SecureChannels {
       isWaiting: () => false,
       onClosed: onHandshakeFailed,
     }
+
     const channel = this.#open(handshakeHandler, {
       offered: null,
       onConnected: () => acceptTimeoutMs,
@@ -198,6 +200,7 @@ export class OpenSslChannels implements SecureChannels {
     assert(this.#context !== null, 'channels need an identity')
     const session = new TlsSession(this.#context, options.offered === null)
     if (options.offered !== null) session.offerProtocols([options.offered])
+
     let cancelTimeout: (() => void) | undefined
     const channel = new OpenSslChannel(this.#loop, session, handler, {
       onConnected: () => {
@@ -232,11 +235,11 @@ export class OpenSslChannels implements SecureChannels {
   }
 }
 
-/** More than TLS adds to the records in one slab, which is 22 bytes each. */
+/** Room for what TLS adds to the records in one slab, which is 22 bytes each. */
 const recordOverheadBytes = 128
 /**
- * Encrypted in one call. The result fills a slab, and is still in the CPU cache when it is copied
- * there.
+ * The most plaintext that is encrypted in one call. The result fills a slab, and is still in the
+ * CPU cache when it is copied there.
  */
 const maxChunkBytes = slabBytes - headroom - recordOverheadBytes
 /** The usual size of one flight of the handshake. */
@@ -264,7 +267,7 @@ class OpenSslChannel implements SecureChannel, ConnectionHandler, SlabOwner {
   #handler: ChannelHandler
   #conn: Conn | null = null
   #preface: Uint8Array | undefined
-  /** Set until the first read of an accepted connection. */
+  /** Receives a detour's preface. It is set only until the first read of an accepted connection. */
   #onPreface: ((bytes: Uint8Array) => void) | undefined
   #isConnected = false
   #isEstablished = false
@@ -331,7 +334,7 @@ class OpenSslChannel implements SecureChannel, ConnectionHandler, SlabOwner {
     if (this.#conn !== null) this.#loop.resume(this.#conn)
   }
 
-  /** Data that was already written is still sent. */
+  /** Closes the channel without an event. Data that was already written is still sent. */
   destroy(): void {
     const conn = this.#conn
     if (!this.#close() || conn === null) return
@@ -369,7 +372,7 @@ class OpenSslChannel implements SecureChannel, ConnectionHandler, SlabOwner {
     this.fail('closed by the peer')
   }
 
-  /** Not needed: `onWritten` paces the writes, one at a time. */
+  /** Does nothing, because `onWritten` paces the writes, one at a time. */
   onDrained(): void {}
 
   onClosed(_conn: Conn, cause: CloseCause): void {
@@ -431,7 +434,9 @@ class OpenSslChannel implements SecureChannel, ConnectionHandler, SlabOwner {
     }
   }
 
-  /** Returns false if the channel was already closed. */
+  /**
+   * Frees the TLS session, and tells the observer. Returns false if the channel was already closed.
+   */
   #close(): boolean {
     if (this.#isClosed) return false
     this.#isClosed = true

@@ -40,7 +40,10 @@ export const openSslProvider = (loop: Loop): TlsProvider => ({
 
 const maxSlabPayloadBytes = slabBytes - headroom
 const maxRecordBytes = 16 * 1024
-/** Encrypted in one call. With the overhead of its four records, the result fits a slab. */
+/**
+ * The most plaintext that is encrypted in one call. With the overhead of its four records, the
+ * result fits a slab.
+ */
 const maxChunkBytes = maxSlabPayloadBytes - 128
 
 /**
@@ -134,7 +137,10 @@ class OpenSslCodec implements TlsCodec, TlsCodecState {
     this.#session.free()
   }
 
-  /** Plaintext is shorter than its ciphertext, unless a record began in an earlier slab. */
+  /**
+   * Decrypts the pending input into slabs, whose size follows `ciphertextBytes`. Plaintext is
+   * shorter than its ciphertext, unless a record began in an earlier slab.
+   */
   #read(ciphertextBytes: number): void {
     const loop = this.#loop
     let capacity = Math.min(ciphertextBytes, maxSlabPayloadBytes)

@@ -14,21 +14,27 @@ export const channelProtocols = [tunnelProtocol, bulkProtocol, packetProtocol] a
 export type ChannelProtocol = (typeof channelProtocols)[number]
 /** The time limit for an outbound TCP connection. The kernel accepts at once, however busy the peer is. */
 export const openTimeoutMs = 2000
-/** The default time limit for the handshake on that connection. */
+/** The default time limit for the TLS handshake of an outbound connection. */
 export const handshakeTimeoutMs = 4000
-/** The close reason after that time. */
+/** The close reason of an outbound channel whose handshake has missed its time limit. */
 export const handshakeTimedOut = 'the handshake timed out'
 /** The time limit for the handshake of an inbound connection. */
 export const acceptTimeoutMs = 5000
-/** Inbound connections of one worker. Unauthenticated peers get only `handshakeLimits` of them. */
+/**
+ * Limit on the inbound connections of one worker. Unauthenticated peers get only `handshakeLimits`
+ * of them.
+ */
 export const maxInboundConnections = 8192
 
-/** A caller abandons its spare attempts sooner, and gives up on a handshake only later. */
+/**
+ * The time after which a failed handshake of an answered call counts as timed out. A caller
+ * abandons its spare attempts sooner, and gives up on a handshake only later.
+ */
 export const stalledCallMs = 3000
 
 /** The data path of a peer. */
 export interface PeerAddress extends DialAddress {
-  /** A connection to it was accepted, but its handshake has timed out. */
+  /** Called when the peer has accepted a connection, but its handshake has timed out. */
   readonly onHandshakeTimeout?: (() => void) | undefined
 }
 
@@ -59,7 +65,10 @@ export interface SecureChannel {
    * `onWritten`.
    */
   write(bytes: Uint8Array, length: number): void
-  /** See `CongestionState.losses`. It costs a system call. */
+  /**
+   * Returns how many losses TCP has seen on the connection; see `CongestionState.losses`. It costs
+   * a system call.
+   */
   countLosses?(): number
   pause(): void
   resume(): void
@@ -75,9 +84,15 @@ export interface ChannelHandler {
    * @returns The time limit for the handshake. Default: `handshakeTimeoutMs`.
    */
   onConnected?(): number
-  /** The peer is the expected node. No data comes before this on an outbound channel. */
+  /**
+   * Called when the handshake has shown that the peer is the expected node. No data comes before
+   * this on an outbound channel.
+   */
   onOpen(peer: PeerIdentity): void
-  /** The data is the first `length` bytes, by default all. It is valid only during the call. */
+  /**
+   * Receives decrypted data: the first `length` bytes, by default all. It is valid only during the
+   * call.
+   */
   onBytes(bytes: Uint8Array, length?: number): void
   onWritten(): void
   /** Whether another write is waiting for `onWritten`. */
@@ -90,7 +105,7 @@ export interface ChannelHandler {
 export interface ChannelAcceptor {
   onListening?(): void
   onListenFailed(code: string): void
-  /** The peer is authenticated. Returning null refuses it. */
+  /** Takes a channel whose peer is authenticated. Returns its handler, or null to refuse it. */
   onAccept(
     channel: SecureChannel,
     peer: PeerIdentity,
@@ -111,12 +126,13 @@ export interface ChannelAcceptor {
 export interface SecureChannels {
   /** Sets the certificate and key for new channels. Open ones are not affected. */
   setIdentity(identity: TunnelIdentity): void
-  /** Requires an identity. Each host can have one listener. */
+  /** Accepts channels on an address. Requires an identity. Each host can have one listener. */
   listen(spec: ListenSpec, acceptor: ChannelAcceptor): void
   /** Closes the listener of `host`, by default all. */
   unlisten(host?: string): void
   /**
-   * Requires an identity. The channel fails unless the peer is the node `expected`.
+   * Opens a channel to a peer. Requires an identity. The channel fails unless the peer is the node
+   * `expected`.
    *
    * @param protocol - Default: `tunnelProtocol`.
    */

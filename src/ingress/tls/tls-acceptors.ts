@@ -20,9 +20,15 @@ interface CachedAcceptor {
   readonly acceptor: TlsAcceptor | null
 }
 
-/** The cache holds up to twice as many. Each takes about 26 kB, and 0.4 ms to create. */
+/**
+ * How many recently used TLS contexts are kept. The cache holds up to twice as many. Each takes
+ * about 26 kB, and 0.4 ms to create.
+ */
 const recentAcceptors = 1024
-/** No server name contains a space. */
+/**
+ * The cache key of the default certificate. It cannot collide, because no server name contains a
+ * space.
+ */
 const defaultName = 'default certificate'
 
 /** The TLS contexts of one worker. Each is created at the first use of its certificate. */

@@ -28,7 +28,10 @@ export interface TlsCodec {
   readonly backlogBytes: number
   /** The protocol that ALPN selected. */
   readonly protocol: string | null
-  /** Call this on a server's codec, at the end of the handshake. */
+  /**
+   * Returns the negotiated version and cipher, and the client's certificates. Call this on a
+   * server's codec, at the end of the handshake.
+   */
   describe(): NegotiatedTls
   /** Makes a client send its ClientHello. */
   start(): void
@@ -38,16 +41,19 @@ export interface TlsCodec {
   afterInput(done: () => void): void
   /** Calls `done` when all output has been encrypted, which may be at once. */
   afterOutput(done: () => void): void
-  /** Like `afterOutput`, with a close_notify alert as the last record. */
+  /**
+   * Sends a close_notify alert as the last record, and calls `done` when all output has been
+   * encrypted.
+   */
   closeNotify(done: () => void): void
-  /** No event follows. */
+  /** Frees the connection's TLS state. No event follows. */
   free(): void
 }
 
 /** Receives the output of a `TlsCodec`. It owns the slabs. */
 export interface TlsCodecEvents {
   onCiphertext(slab: Slab, offset: number, length: number): void
-  /** The receiver must only queue the slice, until `onProgress`. */
+  /** Receives decrypted data. The receiver must only queue the slice, until `onProgress`. */
   onPlaintext(slab: Slab, offset: number, length: number): void
   /** The state has changed, and the codec may be called again. */
   onProgress(state: TlsCodecState): void
@@ -66,25 +72,41 @@ export type TlsCodecFactory = (events: TlsCodecEvents) => TlsCodec
 
 /** Accepts connections with one certificate. */
 export interface TlsAcceptor {
-  /** @param protocol - What ALPN selects. The client must have offered it. */
+  /**
+   * Creates the server's codec for a new connection.
+   *
+   * @param protocol - What ALPN selects. The client must have offered it.
+   */
   accept(protocol: string | null, events: TlsCodecEvents): TlsCodec
-  /** Open connections are not affected. */
+  /** Frees the TLS context. Open connections are not affected. */
   free(): void
 }
 
 /** Opens connections with one set of trusted certificates. */
 export interface TlsInitiator {
-  /** @param serverName - Sent as SNI unless it is an address. The certificate must match it. */
+  /**
+   * Creates the client's codec for a new connection.
+   *
+   * @param serverName - Sent as SNI unless it is an address. The certificate must match it.
+   */
   connect(serverName: string, protocols: readonly string[], events: TlsCodecEvents): TlsCodec
-  /** Open connections are not affected. */
+  /** Frees the TLS context. Open connections are not affected. */
   free(): void
 }
 
 /** The TLS implementation of an I/O engine, for the edge. */
 export interface TlsProvider {
-  /** @throws Error if the certificate or the key is invalid, or if they do not match. */
+  /**
+   * Creates the server context for one certificate.
+   *
+   * @throws Error if the certificate or the key is invalid, or if they do not match.
+   */
   createAcceptor(options: TlsServerOptions): TlsAcceptor
-  /** @param caPem - The trusted certificates. If null, the server is not verified. */
+  /**
+   * Creates a client context.
+   *
+   * @param caPem - The trusted certificates. If null, the server is not verified.
+   */
   createInitiator(caPem: string | null): TlsInitiator
 }
 

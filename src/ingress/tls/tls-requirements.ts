@@ -5,7 +5,7 @@ import { closedHandshake, type EdgeRoutes, type HandshakeOptions } from '#model/
 import { coversClientAuth, hostMatchersOf, type ClientAuth } from '#model/edge/tls-requirement.ts'
 import { wildcardOf } from './credential-store.ts'
 
-/** Options with an id that is the same for all equal ones. */
+/** TLS options with an id, which is the same for all equal options. */
 export interface TlsRequirement extends HandshakeOptions {
   readonly id: string
 }
@@ -26,7 +26,10 @@ export function covers(given: HandshakeOptions, needed: HandshakeOptions): boole
   return coversClientAuth(given.clientAuth, needed.clientAuth)
 }
 
-/** Returns the stricter part of each. If both verify, the CAs are those of `first`. */
+/**
+ * Merges two requirements, taking the stricter value of each option. If both verify, the CAs are
+ * those of `first`.
+ */
 function combine(first: TlsRequirement | undefined, second: TlsRequirement): TlsRequirement {
   if (first === undefined) return second
   if (covers(first, second)) return first
@@ -47,11 +50,15 @@ const closed = requirementOf(closedHandshake)
  */
 class HostOptions {
   readonly #named = new Map<string, TlsRequirement>()
-  /** By exact name or wildcard. The key `*` has the routes for any host. */
+  /** The requirements by exact name or wildcard. The key `*` stands for the routes for any host. */
   readonly #byHost = new Map<string, TlsRequirement>()
   readonly #byPattern: (readonly [RE2JS, TlsRequirement])[] = []
 
-  /** @param entryPoint - Null for the routes of all. */
+  /**
+   * Indexes the options of the HTTPS routes of one entry point, or of all if `entryPoint` is null.
+   *
+   * @param entryPoint - Null for the routes of all.
+   */
   constructor(edge: EdgeRoutes | undefined, entryPoint: string | null) {
     if (edge === undefined || !hasTlsOptions(edge)) return
     for (const one of edge.tlsOptions ?? []) this.#named.set(one.name, requirementOf(one))
@@ -108,7 +115,7 @@ export const requiresCertificates = (edge: EdgeRoutes | undefined): boolean =>
 /** The TLS options of one entry point. A name without routes has those of the routes for any host. */
 export class TlsRequirements {
   readonly #own: HostOptions
-  /** Undefined unless a host may require a certificate. */
+  /** The routes of all entry points. Undefined unless a host may require a client certificate. */
   readonly #edge: EdgeRoutes | undefined
 
   constructor(edge: EdgeRoutes | undefined, entryPoint: string) {
@@ -116,12 +123,19 @@ export class TlsRequirements {
     this.#edge = requiresCertificates(edge) ? edge : undefined
   }
 
-  /** Options that a route names, but that do not exist, admit no client. */
+  /**
+   * Returns the TLS options that a route needs. Options that a route names, but that do not exist,
+   * admit no client.
+   */
   ofRoute(route: RouteOptions): TlsRequirement {
     return this.#own.ofRoute(route)
   }
 
-  /** @param name - In lower case, without a trailing dot. Empty for a client that has sent none. */
+  /**
+   * Returns the TLS options for a handshake with this server name.
+   *
+   * @param name - In lower case, without a trailing dot. Empty for a client that has sent none.
+   */
   ofHost(name: string): TlsRequirement {
     const own = this.#own.ofName(name) ?? this.#own.ofAnyHost
     const clientAuth = this.#edge && requiredCertificateOfHost(this.#edge, name)
@@ -130,6 +144,8 @@ export class TlsRequirements {
   }
 }
 
-/** False if every name and every route has `noRequirement`. */
+/**
+ * Whether any TLS options are configured. If not, every name and every route has `noRequirement`.
+ */
 export const hasTlsOptions = ({ tlsOptions, http }: EdgeRoutes): boolean =>
   tlsOptions !== undefined || http.some((route) => route.tlsOptions !== undefined)

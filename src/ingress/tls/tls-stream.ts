@@ -11,9 +11,9 @@ import type { TlsCodec, TlsCodecEvents, TlsCodecFactory, TlsCodecState } from '.
 
 /** Receives the result of a handshake. One method is called, unless the stream is reset first. */
 export interface HandshakeObserver {
-  /** The stream is paused, and needs a handler now. */
+  /** Called when the handshake has succeeded. The stream is paused, and needs a handler now. */
   onEstablished(): void
-  /** The transport has been closed. */
+  /** Called when the handshake has failed. The transport has been closed. */
   onHandshakeFailed(reason: string, refusedCertificate?: Uint8Array): void
 }
 
@@ -33,7 +33,7 @@ export class TlsStream<Transport extends ByteStream = ByteStream>
   readonly #loop: Loop
   readonly #codec: TlsCodec
   readonly #plaintext = new SliceQueue()
-  /** Null once the handshake has ended. */
+  /** Receives the result of the handshake. Null once the handshake has ended. */
   #observer: HandshakeObserver | null = null
   #handler: StreamHandler | null = null
   #isPaused = true
@@ -42,7 +42,7 @@ export class TlsStream<Transport extends ByteStream = ByteStream>
   #isDrainAwaited = false
   #input: 'open' | 'ended' | 'end-delivered' = 'open'
   #output: 'open' | 'closing' | 'closed' = 'open'
-  /** Reported after the queued plaintext. */
+  /** Why the transport has closed, or null. It is reported after the queued plaintext. */
   #closeCause: CloseCause | null = null
   /** The handler gets no more events. The codec may still be flushing. */
   #isDetached = false
@@ -65,7 +65,10 @@ export class TlsStream<Transport extends ByteStream = ByteStream>
     return this.#codec.protocol
   }
 
-  /** Call this on a server, from `onEstablished`. */
+  /**
+   * Returns the negotiated version and cipher, and the client's certificates. Call this on a
+   * server, from `onEstablished`.
+   */
   describe(): NegotiatedTls {
     return this.#codec.describe()
   }
@@ -176,6 +179,7 @@ export class TlsStream<Transport extends ByteStream = ByteStream>
       if (hasCloseNotify) this.#input = 'ended'
       return observer.onEstablished()
     }
+
     if (hasCloseNotify && this.#input === 'open') this.#input = 'ended'
     if (error !== null && this.#closeCause === null) {
       this.#closeCause = 'reset'
@@ -204,7 +208,10 @@ export class TlsStream<Transport extends ByteStream = ByteStream>
     this.#handler?.onDrained(this)
   }
 
-  /** As on a socket, the data before a reset is delivered even to a paused handler. */
+  /**
+   * Whether the handler may get data now. As on a socket, the data before a reset is delivered even
+   * to a paused handler.
+   */
   get #mayDeliver(): boolean {
     if (this.#isDetached) return false
     return !this.#isPaused || (this.#closeCause !== null && this.#closeCause !== 'ended')
@@ -214,6 +221,7 @@ export class TlsStream<Transport extends ByteStream = ByteStream>
     const handler = this.#handler
     const queue = this.#plaintext
     if (handler === null || this.#isDelivering) return
+
     this.#isDelivering = true
     while (!queue.isEmpty && this.#mayDeliver) {
       const offset = queue.offset(0)
@@ -221,6 +229,7 @@ export class TlsStream<Transport extends ByteStream = ByteStream>
       handler.onReceive(this, queue.shift(), offset, length)
     }
     this.#isDelivering = false
+
     if (!queue.isEmpty || this.#isDetached) return
     if (this.#input === 'ended' && this.#mayDeliver) {
       this.#input = 'end-delivered'
@@ -228,6 +237,7 @@ export class TlsStream<Transport extends ByteStream = ByteStream>
       // After a close_notify, the transport closes only once its FIN has been read too.
       if (!this.#isDetached) this.transport.resume()
     }
+
     const cause = this.#closeCause
     if (cause === null || this.#input === 'ended' || !this.#detach()) return
     this.#codec.free()
@@ -241,7 +251,10 @@ export class TlsStream<Transport extends ByteStream = ByteStream>
     observer?.onHandshakeFailed(reason, refusedCertificate)
   }
 
-  /** Returns false if the handler was already detached. */
+  /**
+   * Ends all events for the handler, and drops the queued plaintext. Returns false if the handler
+   * was already detached.
+   */
   #detach(): boolean {
     if (this.#isDetached) return false
     this.#isDetached = true

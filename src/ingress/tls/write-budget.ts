@@ -8,11 +8,14 @@ export interface BudgetedSocket {
 
 /** One write should take about this long to send. It is CoDel's target (RFC 8289 §4.3). */
 const targetMs = 5
-/** On an idle path the RTT is tiny, and says nothing about the rate of a slow link. */
+/**
+ * Upper bound of a write, in congestion windows. On an idle path the RTT is tiny, and says nothing
+ * about the rate of a slow link.
+ */
 const maxWindows = 4
-/** About three segments. Smaller writes would waste the link on headers. */
+/** The smallest budget: about three segments. Smaller writes would waste the link on headers. */
 const minBytes = 4 * 1024
-/** Also the budget if the kernel's figures are not available. */
+/** The largest budget, which also applies if the kernel's figures are not available. */
 const maxBytes = 512 * 1024
 const minMeasureIntervalBytes = 16 * 1024
 
