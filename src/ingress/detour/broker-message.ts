@@ -50,7 +50,7 @@ export type ToBroker =
 /** A message from the broker to a worker. */
 export type FromBroker =
   | ({ readonly kind: 'call'; readonly affinity: number; readonly token: string } & DetourParties)
-  /** `token` is null if the request is denied. */
+  /** The reply to `request`. `token` is null if the request is denied. */
   | { readonly kind: 'granted'; readonly id: number; readonly token: string | null }
   | { readonly kind: 'connected'; readonly id: number; readonly ends: readonly [DetourEnd] }
   | ({
@@ -58,9 +58,12 @@ export type FromBroker =
       readonly id: number
       readonly ends: readonly [DetourEnd, DetourEnd]
     } & DetourParties)
-  /** `daemon` is the address of the port that was called, or null for the data path. */
+  /**
+   * Tells the worker to answer a call by dialling its relay. `daemon` is the address of the port
+   * that was called, or null for the data path.
+   */
   | { readonly kind: 'dial-back'; readonly call: IncomingCall; readonly daemon: Address | null }
-  /** The daemon needs a detour. */
+  /** Asks the worker to get a relay's grant for a detour that the daemon needs. */
   | { readonly kind: 'find'; readonly id: number; readonly node: NodeId; readonly port: DetourPort }
 
 /** Returns the descriptors that a message passes on. */

@@ -31,14 +31,17 @@ export interface DetourBrokerDeps<Worker> {
 
 /** What a relay lets its members use. A node needs about five detours for each thread and peer. */
 export const detourLimits = {
-  /** Open detours, and those that are being set up. */
+  /** Limit on the detours of one caller, both open and being set up. */
   perMember: 2048,
   total: 16_384,
   burst: 512,
   perSecond: 100,
   tokenLifetimeMs: 5000,
 }
-/** A callee takes this many times a member's rate from one relay, which calls for all members. */
+/**
+ * How many times a member's rate of calls a callee accepts from one relay. A relay calls for all
+ * members.
+ */
 const callRateFactor = 4
 const maxBuckets = 2048
 
@@ -63,7 +66,7 @@ export class DetourBroker<Worker> {
   readonly #deps: DetourBrokerDeps<Worker>
   /** The workers on which each node answers calls. The last one has the newest tunnel. */
   readonly #callable = new Map<NodeId, Worker[]>()
-  /** By the tokens that are still unused. */
+  /** The detours that are being set up, under each of their tokens that is still unused. */
   readonly #pending = new Map<string, PendingDetour<Worker>>()
   readonly #joined = new Map<number, { readonly worker: Worker; readonly caller: NodeId }>()
   readonly #countByCaller = new Map<NodeId, number>()
@@ -122,6 +125,7 @@ export class DetourBroker<Worker> {
     if (worker === undefined || caller === callee || this.#isStopped || !this.#admit(caller)) {
       return this.#deps.post(requester, { kind: 'granted', id, token: null })
     }
+
     const token = createToken()
     const callerToken = wantsSocket ? null : createToken()
     const pending: PendingDetour<Worker> = {
@@ -132,6 +136,7 @@ export class DetourBroker<Worker> {
       cancelExpiry: clock.after(detourLimits.tokenLifetimeMs, () => this.#abandon(pending)),
     }
     for (const each of pending.tokens) this.#pending.set(each, pending)
+
     this.#deps.post(worker, { kind: 'call', caller, callee, port, affinity, token })
     if (!wantsSocket) this.#deps.post(requester, { kind: 'granted', id, token: callerToken })
   }
@@ -169,6 +174,7 @@ export class DetourBroker<Worker> {
     const [first] = ends
     ends.push(end)
     if (ends.length < pending.tokens.length) return
+
     const workers = this.#deps.workers()
     const worker = first === undefined ? requester : workers[this.#lastJoinId % workers.length]
     if (worker === undefined) return this.#abandon(pending)
@@ -199,7 +205,10 @@ export class DetourBroker<Worker> {
     if (joined !== undefined) this.#addCount(joined.caller, -1)
   }
 
-  /** One worker answers all calls for the daemon, so that it can count them. */
+  /**
+   * Passes an incoming call to the worker that is to dial back. One worker answers all calls for
+   * the daemon, so that it can count them.
+   */
   #onCalled(call: IncomingCall): void {
     const daemon = call.port === 'data-path' ? null : this.daemon?.[call.port]
     const workers = this.#deps.workers()

@@ -10,11 +10,20 @@ import { openTimeoutMs, type PeerAddress, type SecureChannels } from '../tls/sec
 import type { IncomingCall } from './broker-message.ts'
 import { unreportedCounters } from './detour-relay.ts'
 
-/** For one caller through one relay. A daemon's pools hold about 300 connections to a control port. */
+/**
+ * Limit on the open calls to each port of the daemon, for one caller through one relay. A daemon's
+ * pools hold about 300 connections to a control port.
+ */
 export const maxDaemonCalls = { control: 384, gossip: 8 }
-/** For all other callers through one relay. Its own call-backs count apart, so that they cannot be crowded out. */
+/**
+ * Limit on the open calls to the daemon that one relay carries for other callers. The relay's own
+ * call-backs count apart, so that they cannot be crowded out.
+ */
 const maxDaemonCallsPerRelay = 576
-/** 127.128.0.0/9, which is on the loopback interface, and which no operator is likely to use. */
+/**
+ * The range of source addresses from which calls reach the daemon: 127.128.0.0/9. It is on the
+ * loopback interface, and no operator is likely to use it.
+ */
 const sourcePrefix = 0x7f80_0000
 const sourceMask = 0x7f_fffe
 
@@ -38,6 +47,9 @@ export class Callee {
   }
 
   /**
+   * Answers a call: dials the relay, presents the token, and joins the connection to the called
+   * port.
+   *
    * @param relay - The relay's data path.
    * @param daemon - The port to join the connection to. Null for this node's data path.
    */
@@ -76,7 +88,11 @@ export class Callee {
     return relayed.length < maxDaemonCallsPerRelay && ofCaller.length < maxOfCaller
   }
 
-  /** @param held - The connection to the relay, which is reset if this dial fails. */
+  /**
+   * Opens one of the two connections of a call to the daemon. A failure ends the call.
+   *
+   * @param held - The connection to the relay, which is reset if this dial fails.
+   */
   #dial(
     taken: DaemonCall,
     to: Pick<UpstreamDialOptions, 'address' | 'preface' | 'source'>,
@@ -100,5 +116,8 @@ export class Callee {
   }
 }
 
-/** Includes the relay, so that a relay cannot use up what a caller may have through another one. */
+/**
+ * Returns the key under which a caller's handshakes are limited. It includes the relay, so that a
+ * relay cannot use up what a caller may have through another relay.
+ */
 const sourceOf = ({ node, relay }: IncomingCall): string => `${node} through ${relay}`

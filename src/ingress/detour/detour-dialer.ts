@@ -25,16 +25,16 @@ export interface RelayTunnel {
 /** Where a channel leads. */
 export interface ChannelRoute {
   readonly node: NodeId
-  /** Its data path. */
+  /** The address of the node's data path. */
   readonly address: PeerAddress
   readonly way: Way
-  /** See `DetourRequest`. */
+  /** Selects the callee's thread on a detour. See `DetourRequest`. */
   readonly affinity: number
 }
 
 export interface DetourDialerDeps extends DetourContext {
   readonly channels: Pick<SecureChannels, 'connect'>
-  /** Null before the first route table. */
+  /** Returns this node's id, or null before the first route table. */
   self(): NodeId | null
   isDraining(peer: NodeId): boolean
   onRelayClosing(relay: NodeId): void
@@ -43,10 +43,16 @@ export interface DetourDialerDeps extends DetourContext {
 const signalBurst = 4096
 const signalsPerSecond = 1000
 
-/** One worker's part of a caller. It also tells the relays whether this node answers calls. */
+/**
+ * Opens one worker's channels to peers, directly or on a detour through a relay. It also tells the
+ * relays whether this node answers calls.
+ */
 export class DetourDialer {
   readonly #deps: DetourDialerDeps
-  /** Oldest first. Each has a limit on its signals, which bounds the main thread's queue. */
+  /**
+   * The tunnels to relays, oldest first. Each has a rate limit on its signals, which bounds the
+   * main thread's queue.
+   */
   readonly #relays = new Map<RelayTunnel, TokenBucket>()
   readonly #closing = new WeakSet<RelayTunnel>()
   #isCallable = false
@@ -55,7 +61,10 @@ export class DetourDialer {
     this.#deps = deps
   }
 
-  /** The way of a call-back. Null before the first route table. */
+  /**
+   * The way on which the peer is asked to dial this node: this node's own id. Null before the first
+   * route table.
+   */
   get callBack(): NodeId | null {
     return this.#deps.self()
   }
@@ -94,7 +103,11 @@ export class DetourDialer {
     for (const { tunnel } of this.#relays.keys()) tunnel.sendSignal(signal)
   }
 
-  /** @throws MeshError `tunnel/malformed` */
+  /**
+   * Handles a signal from a relay, or drops it if the relay exceeds its rate.
+   *
+   * @throws MeshError `tunnel/malformed`
+   */
   onSignal(from: RelayTunnel, payload: Uint8Array): void {
     const { requests, clock } = this.#deps
     const signal = decodeSignal(payload)
@@ -108,7 +121,10 @@ export class DetourDialer {
     }
   }
 
-  /** Like `SecureChannels.connect`, on the given way. */
+  /**
+   * Opens a secure channel to a peer, like `SecureChannels.connect`, but on the way that `route`
+   * names.
+   */
   connect(route: ChannelRoute, handler: ChannelHandler, protocol: ChannelProtocol): SecureChannel {
     const { channels, requests } = this.#deps
     const { node, address, way, affinity } = route
@@ -136,7 +152,10 @@ export class DetourDialer {
     })
   }
 
-  /** Only the first one counts, so that a relay cannot make this node dial without end. */
+  /**
+   * Handles a relay's notice that its process will end. Only a tunnel's first notice counts, so
+   * that a relay cannot make this node dial without end.
+   */
   #onClosing(relay: RelayTunnel): void {
     if (this.#closing.has(relay)) return
     this.#closing.add(relay)
@@ -149,7 +168,10 @@ export class DetourDialer {
     return address === undefined ? null : { ...address, preface: encodePreface(reply.token) }
   }
 
-  /** `onReply` is never called before this returns the id of the request. */
+  /**
+   * Asks `relay` for a detour, and returns the id of the request. `onReply` is never called before
+   * this returns.
+   */
   #request(
     relay: NodeId,
     request: DetourRequest,

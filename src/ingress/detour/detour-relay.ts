@@ -35,10 +35,16 @@ interface RelayClient {
 const maxRelayedUnsentBytes = 64 * 1024
 /** The time in which a relay still delivers what one side has sent before it closed. */
 const closeTimeoutMs = 15_000
-/** These bound the main thread's queue. A node offers again only after it has bound its port again. */
+/**
+ * Limits on a tunnel's unanswered requests and on its offers, which bound the main thread's queue.
+ * A node offers again only after it has bound its port again.
+ */
 const maxRequestsPerTunnel = 256
 const maxOffersPerTunnel = 16
-/** Connections with a preface are not authenticated until the broker has seen their token. */
+/**
+ * Rate limits for connections that start with a detour's preface. They are not authenticated until
+ * the broker has seen their token.
+ */
 const prefaceRates = {
   burst: { total: 8192, perAddress: 2048 },
   perSecond: { total: 2000, perAddress: 400 },
@@ -57,7 +63,7 @@ export const unreportedCounters = (): SocketCounters => ({
 export class DetourRelay {
   readonly #context: DetourContext
   readonly #prefaces: RateLimiter
-  /** Those that have sent a signal, and so understand them. */
+  /** The tunnels whose peer has sent a signal, and so understands signals. */
   readonly #clients = new Set<RelayClient>()
   /** The tunnels on which each node answers calls, oldest first. */
   readonly #offers = new Map<NodeId, RelayClient[]>()
@@ -92,7 +98,10 @@ export class DetourRelay {
     }
   }
 
-  /** See `ChannelAcceptor.onPreface`. */
+  /**
+   * Hands a connection that starts with a detour's token to the broker. See
+   * `ChannelAcceptor.onPreface`.
+   */
   onPreface(remote: string, bytes: Uint8Array, detach: () => number | null): void {
     const preface = decodePreface(bytes)
     const fd = preface !== null && this.#prefaces.take(remote) ? detach() : null
@@ -100,7 +109,10 @@ export class DetourRelay {
     this.#context.send({ kind: 'arrived', token: preface.token, end: { fd, rest: preface.rest } })
   }
 
-  /** The newest tunnel is the one that works after the callee's router has forgotten the others. */
+  /**
+   * Sends CALL to the callee on its newest tunnel, which still works after the callee's router has
+   * forgotten the older tunnels.
+   */
   call({ caller, callee, ...call }: Extract<FromBroker, { kind: 'call' }>): void {
     const client = this.#offers.get(callee)?.at(-1)
     client?.tunnel.sendSignal(encodeSignal({ ...call, node: caller }))

@@ -51,7 +51,10 @@ export class DetourRequests {
     for (const id of this.#open.keys()) this.cancel(id)
   }
 
-  /** Ignores a reply from a node that was not asked, and closes a connection that comes too late. */
+  /**
+   * Completes a request with its reply. Ignores a reply from a node that was not asked, and closes
+   * a connection that comes too late.
+   */
   reply(from: NodeId | null, id: number, reply: DetourReply): void {
     const request = this.#open.get(id)
     if (request?.relay === from) {

@@ -3,11 +3,20 @@
 import { backoffMs } from '#mesh/base/backoff.ts'
 import type { Clock } from '#mesh/base/clock.ts'
 
-/** TCP needs at least 200 ms to repeat a single segment (`TCP_RTO_MIN`). */
+/**
+ * How much slower than the fastest PONG a PONG must be to count as late. TCP needs at least 200 ms
+ * to repeat a single segment (`TCP_RTO_MIN`).
+ */
 const lateByMs = 150
-/** With 30 % loss in both directions, half of all PINGs are lost. With 5 %, this is rarely reached. */
+/**
+ * How many of the latest PINGs must be lost for the loss to count as heavy. With 30 % loss in both
+ * directions, half of all PINGs are lost. With 5 %, this is rarely reached.
+ */
 const heavyLoss = { lost: 4, of: 10 }
-/** A way that loses 30 % in one direction passes a trial of this length once in 1,250 times. */
+/**
+ * The number of PINGs that a way on trial must carry without a loss. A way that loses 30 % in one
+ * direction passes a trial of this length once in 1,250 times.
+ */
 export const trialPings = 20
 const initialPauseMs = 10_000
 const maxPauseMs = 300_000
@@ -19,12 +28,19 @@ export class PongTimes {
   #losses = 0
   readonly #countLosses: () => number
 
-  /** @param countLosses - See `SecureChannel.countLosses`. It is called only for a late PONG. */
+  /**
+   * Creates the judge for a new connection.
+   *
+   * @param countLosses - See `SecureChannel.countLosses`. It is called only for a late PONG.
+   */
   constructor(countLosses: () => number) {
     this.#countLosses = countLosses
   }
 
-  /** The first PONG also waits for the end of the peer's handshake, so it is never late. */
+  /**
+   * Classifies a PONG by its round trip. A late PONG counts as lost if TCP has seen a new loss. The
+   * first PONG also waits for the end of the peer's handshake, so it is never late.
+   */
   judge(roundTripMs: number): 'timely' | 'late' | 'lost' {
     if (++this.count === 1) return 'timely'
     this.#fastestMs = Math.min(this.#fastestMs, roundTripMs)
@@ -40,7 +56,10 @@ export class PongTimes {
  * `trialPings` shows none. Each failed trial and each move lengthens the pause before the next trial.
  */
 export class LinkLoss {
-  /** It stays set until the direct way is in use and has no recent loss. */
+  /**
+   * Whether a new way must pass a trial before it replaces the current way. A loss sets it, until
+   * the direct way is in use and has no recent loss.
+   */
   needsTrial = false
   readonly #clock: Clock
   #history: boolean[] = []

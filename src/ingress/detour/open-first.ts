@@ -16,16 +16,16 @@ export interface FirstChannelHandler extends Omit<Required<ChannelHandler>, 'onO
 
 export interface OpenFirstOptions {
   readonly clock: Clock
-  /** In the order of preference. */
+  /** The ways to try, in order of preference. */
   readonly ways: readonly Way[]
   /** How long a way is tried alone, unless it fails earlier. */
   readonly delayMs: number
   /**
-   * The same once the direct way has its TCP connection. The peer is then probably only slow, and a
-   * detour would cost it a further handshake.
+   * Replaces `delayMs` once the direct way has its TCP connection. The peer is then probably only
+   * slow, and a detour would cost it a further handshake.
    */
   readonly connectedDelayMs: number
-  /** It must not call the handler before it returns. */
+  /** Starts to open a channel on `way`. It must not call the handler before it returns. */
   connect(way: Way, handler: ChannelHandler): SecureChannel
 }
 
@@ -42,15 +42,18 @@ export function openFirst(options: OpenFirstOptions, handler: FirstChannelHandle
   let failure: string | null = null
   let cancelDelay: (() => void) | undefined
   let { delayMs } = options
+
   const delayNext = (): void => {
     cancelDelay?.()
     if (waiting.length > 0) cancelDelay = afterRunning(options.clock, delayMs, startNext)
   }
+
   const cancel = (): void => {
     cancelDelay?.()
     for (const attempt of attempts) attempt.destroy()
     attempts.clear()
   }
+
   const startNext = (): void => {
     cancelDelay?.()
     const way = waiting.shift()
@@ -58,6 +61,7 @@ export function openFirst(options: OpenFirstOptions, handler: FirstChannelHandle
       if (attempts.size === 0) handler.onClosed(failure ?? 'no relay reaches it')
       return
     }
+
     delayNext()
     const channel: SecureChannel = options.connect(way, {
       ...handler,
@@ -82,6 +86,7 @@ export function openFirst(options: OpenFirstOptions, handler: FirstChannelHandle
     })
     attempts.add(channel)
   }
+
   if (waiting.length > 0) startNext()
   else cancelDelay = options.clock.after(0, startNext)
   return cancel

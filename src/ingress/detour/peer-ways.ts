@@ -15,13 +15,16 @@ export interface PeerWaysDeps {
 
 type WayHints = Pick<Peer, 'isDead' | 'isOutboundOnly'>
 
-/** The third nodes that one attempt asks. The next attempt asks others. */
+/** How many third nodes one attempt asks to relay. The next attempt asks others. */
 const relaysPerAttempt = 3
 /** A way that is unlikely to work is part of only one attempt in this many. */
 const unlikelyPeriod = 4
 const initialProbeMs = 1000
 const maxProbeMs = 5000
-/** Such a peer can be dialled only from its own network, so a later success is unlikely. */
+/**
+ * Longest interval between probes for a better way to an outbound-only peer. Such a peer can be
+ * dialled only from its own network, so a later success is unlikely.
+ */
 const maxOutboundOnlyProbeMs = 60_000
 
 /** Chooses the ways on which one worker dials one peer, and remembers the one that worked last. */
@@ -51,7 +54,7 @@ export class PeerWays {
     return this.#deps.detours.relaysTo(this.#node).length > 0
   }
 
-  /** A new tunnel has responded. Returns whether `current` has changed. */
+  /** Records that a new tunnel has responded on `way`. Returns whether `current` has changed. */
   setCurrent(way: Way): boolean {
     const isChanged = way !== this.current
     this.#current = way
@@ -107,6 +110,7 @@ export class PeerWays {
   forProbe(way: Way, { isOutboundOnly }: WayHints): Way[] {
     const { isHeavy } = this.loss
     if (way === 'direct' && !isHeavy) return []
+
     const { clock, random, detours } = this.#deps
     const nowMs = clock.monotonicMs()
     const isDraining = detours.isDraining(this.current)
@@ -115,6 +119,7 @@ export class PeerWays {
     this.#wasDraining = isDraining
     const maxMs = isOutboundOnly === true ? maxOutboundOnlyProbeMs : maxProbeMs
     this.#probeAtMs = nowMs + jitterMs(backoffMs(++this.#probes, initialProbeMs, maxMs), random)
+
     if (isDraining) return ['direct', ...this.relays().filter((it) => !detours.isDraining(it))]
     if (isHeavy) {
       // A call-back would cross the same link. One way at a time, or the nearest would always win.

@@ -12,15 +12,21 @@ const ports = ['data-path', 'control', 'gossip'] as const
 /** A port of the callee. A signal cannot name any other. */
 export type DetourPort = (typeof ports)[number]
 
-/** `direct`, or the id of the relay. For a call-back, that is the caller's own id. */
+/**
+ * The path to a peer: `direct`, or the id of the relay. For a call-back, that is the caller's own
+ * id.
+ */
 export type Way = 'direct' | NodeId
 
 /** What a caller asks for, and what its relay passes on to the callee. */
 export interface DetourRequest {
-  /** In DETOUR the callee, and in CALL the caller. */
+  /** The other end of the detour: the callee in a DETOUR signal, and the caller in a CALL. */
   readonly node: NodeId
   readonly port: DetourPort
-  /** From 0 to 255. Detours with the same value reach the same thread of the callee. */
+  /**
+   * Selects a thread of the callee, from 0 to 255. Detours with the same value reach the same
+   * thread.
+   */
   readonly affinity: number
 }
 
@@ -29,7 +35,7 @@ export type DetourSignal =
   /** To the relay: this node answers calls on this tunnel, or no longer does. */
   | { readonly kind: 'offer' }
   | { readonly kind: 'withdraw' }
-  /** To the relay, which replies with GRANT or DENY. */
+  /** Asks the relay for a detour. It replies with GRANT or DENY. */
   | ({ readonly kind: 'detour'; readonly id: number } & DetourRequest)
   | { readonly kind: 'grant'; readonly id: number; readonly token: string }
   | { readonly kind: 'deny'; readonly id: number }

@@ -2,7 +2,10 @@ import type { Clock } from '#mesh/base/clock.ts'
 import { DownstreamSocket } from '#platform/io/socket-stream.ts'
 
 const checkMs = 10_000
-/** Together about as long as keepalive takes to end an idle connection. */
+/**
+ * Checks in a row without a new acknowledgement after which the peer counts as dead. Together they
+ * take about as long as keepalive takes to end an idle connection.
+ */
 const maxStalledChecks = 2
 
 /**

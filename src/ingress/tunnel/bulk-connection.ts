@@ -12,21 +12,30 @@ export interface BulkConnectionDeps extends Omit<TunnelWriterDeps, 'channel'> {
 
 /** Receives the events of a `BulkConnection`: first its dialer or acceptor, and then its tunnel. */
 export interface BulkOwner {
-  /** While this is true, a silent connection is left to TCP. */
+  /**
+   * Whether streams may depend on the connection. While this is true, a silent connection is left
+   * to TCP.
+   */
   readonly mayBeInUse?: boolean
   /** Dialling side: the handshake is complete. */
   onOpen?(connection: BulkConnection): void
   onFrame(connection: BulkConnection, frame: Frame): void
-  /** Every second. */
+  /** Called every second while the connection is open. */
   onTick?(connection: BulkConnection): void
-  /** See `Divert`. */
+  /**
+   * Called at the start of a stream's turn. Returns true if the stream leaves the bulk connection;
+   * see `Divert`.
+   */
   divertFromBulk?(stream: MuxStream, sink: FrameSink): boolean
-  /** The last event, also after `close`. */
+  /** Called when the connection has closed, also after `close`. It is the last event. */
   onClosed(connection: BulkConnection): void
 }
 
 const tickMs = 1000
-/** Both sides of an attached connection send a PING in each tick. */
+/**
+ * The most ticks of silence after which a connection still counts as responsive. Both sides of an
+ * attached connection send a PING in each tick.
+ */
 const responsiveTicks = 2
 const maxSilentTicks = 10
 
@@ -43,7 +52,11 @@ export class BulkConnection implements ChannelHandler {
   #silentTicks = 0
   #isClosed = false
 
-  /** @param open - Returns the channel, which reports its events to the given handler. */
+  /**
+   * Opens the channel, and starts the ticks.
+   *
+   * @param open - Returns the channel, which reports its events to the given handler.
+   */
   constructor(
     deps: BulkConnectionDeps,
     owner: BulkOwner,

@@ -21,7 +21,10 @@ import type { Tunnel } from './tunnel.ts'
 
 /** The connections that each round opens. Open ones count in the peer's `ConnectionBalancer`. */
 const roundSizes = [2, 4, 8, 16, 16, 16] as const
-/** A detour names the peer's thread by its affinity, so one connection is enough. */
+/**
+ * The rounds for a tunnel that takes a detour. A detour names the peer's thread by its affinity, so
+ * one connection is enough.
+ */
 const detourRoundSizes = [1] as const
 /**
  * The pause after the last round has failed, as it always does if the peer's process is being
@@ -29,7 +32,10 @@ const detourRoundSizes = [1] as const
  */
 const initialRetryMs = 10_000
 const maxRetryMs = 600_000
-/** Enough for the largest rounds of several threads. */
+/**
+ * Limit on one peer's bulk connections that wait for their ATTACH. It is enough for the largest
+ * rounds of several threads.
+ */
 const maxUnattachedPerPeer = 128
 
 /** Dials the bulk connection of one tunnel. */
@@ -51,7 +57,10 @@ export class BulkDialer {
     this.#connect = connect
   }
 
-  /** Does nothing while it is dialling, or soon after it has given up. */
+  /**
+   * Starts to dial a bulk connection for `tunnel`. It does nothing while it is dialling, or soon
+   * after it has given up.
+   */
   start(tunnel: Tunnel): void {
     if (this.#candidates.size > 0 || this.#deps.clock.monotonicMs() < this.#retryAtMs) return
     const attach = encodeTunnelFrame(0, frameType.attach, randomBytes(bulkTokenBytes))
@@ -102,7 +111,10 @@ export class BulkAcceptor implements BulkOwner {
     this.#findTunnel = findTunnel
   }
 
-  /** Returns the event handler of the channel, or null after `stop` or if the peer has too many. */
+  /**
+   * Takes a bulk connection that a peer has dialled. Returns the channel's event handler, or null
+   * after `stop` or if the peer has too many.
+   */
   accept(channel: SecureChannel, peer: NodeId, deps: BulkConnectionDeps): ChannelHandler | null {
     const count = [...this.#unattached.values()].filter((other) => other === peer).length
     if (this.#isStopped || count >= maxUnattachedPerPeer) return null

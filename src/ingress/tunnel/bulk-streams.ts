@@ -56,7 +56,10 @@ export class BulkStreams implements BulkOwner {
     this.#deps = deps
   }
 
-  /** While the main connection is silent too, a FLUSH or FLUSHED may be waiting in it. */
+  /**
+   * Whether a stream is on the bulk connection, or may be moving there. While the main connection
+   * is silent too, a FLUSH or FLUSHED may be waiting in it.
+   */
   get mayBeInUse(): boolean {
     return this.#hasStreams || this.#pingsSinceBulkFrame < settledPings
   }
@@ -65,12 +68,12 @@ export class BulkStreams implements BulkOwner {
     return this.#outbound.size + this.#inbound.size > 0
   }
 
-  /** A PING or PONG has arrived on the main connection. */
+  /** Counts a PING or PONG that has arrived on the main connection. */
   countMainPing(): void {
     this.#pingsSinceBulkFrame += 1
   }
 
-  /** Returns false if there is a bulk connection already. */
+  /** Makes `connection` the tunnel's bulk connection. Returns false if it already has one. */
   attach(connection: BulkConnection): boolean {
     if (this.#connection !== null) return false
     this.#connection = connection
@@ -79,7 +82,10 @@ export class BulkStreams implements BulkOwner {
     return true
   }
 
-  /** The `Divert` of the main connection. */
+  /**
+   * Starts to move a stream that has built a queue to the bulk connection, and returns whether it
+   * did. It is the `Divert` of the main connection.
+   */
   divertFromMain(stream: MuxStream, sink: FrameSink, budgetBytes: number): boolean {
     const isBulk =
       stream instanceof TunnelStream && stream.burstBytes >= bulkBacklogBytes(budgetBytes)
@@ -107,7 +113,10 @@ export class BulkStreams implements BulkOwner {
     return true
   }
 
-  /** Returns false if the stream is on the main connection. */
+  /**
+   * Schedules a moved stream on the bulk connection's writer. Returns false if the stream is on the
+   * main connection.
+   */
   markReady(stream: MuxStream): boolean {
     const moved = this.#outbound.size === 0 ? undefined : this.#outbound.get(stream)
     if (moved?.phase === 'sending') this.#connection?.writer.markReady(stream)
@@ -149,7 +158,10 @@ export class BulkStreams implements BulkOwner {
     if (frame.type !== frameType.ping) this.#deps.onFrame(frame)
   }
 
-  /** The PING also keeps TCP's keep-alive from ending the connection in a short outage. */
+  /**
+   * Sends the streams that have become sparse back to the main connection, and sends a PING. The
+   * PING also keeps TCP's keep-alive from ending the connection in a short outage.
+   */
   onTick(connection: BulkConnection): void {
     const sending = [...this.#outbound.values()].filter(({ phase }) => phase === 'sending')
     for (const moved of sending) {

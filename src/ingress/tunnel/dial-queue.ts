@@ -1,18 +1,26 @@
 import { afterRunning, type Clock } from '#mesh/base/clock.ts'
 
-/** The first dial of each peer cannot be avoided, and clients may wait for it after a start. */
+/**
+ * The most dials that run at a time. The limit is higher than for repeated dials: the first dial of
+ * each peer cannot be avoided, and clients may wait for it after a start.
+ */
 const maxDials = 16
 const maxRepeatedDials = 4
-/** A dial without a connection costs no CPU time. After this long it makes room for another one. */
+/**
+ * How long a dial without a connection keeps its place among the running dials. It costs no CPU
+ * time, so it soon makes room for another dial.
+ */
 const connectingMs = 100
-/** So does a handshake after this long, because its peer may be frozen. */
+/**
+ * How long a dial keeps its place during the handshake. Bounded, because its peer may be frozen.
+ */
 const handshakingMs = 2000
 
 /** A dial's place in a `DialQueue`. */
 export interface DialTurn {
   /** The dial has its TCP connection, and the handshake begins. */
   onConnected(): void
-  /** The dial has ended, or is no longer wanted. It may be called again. */
+  /** Frees the place, because the dial has ended or is no longer wanted. It may be called again. */
   release(): void
 }
 
@@ -24,7 +32,9 @@ export class DialQueue {
   readonly #clock: Clock
   /** Each running dial, with the function that cancels its timer. */
   readonly #running = new Map<DialTurn, () => void>()
-  /** In the order of arrival. A link has at most three dials. */
+  /**
+   * The dials that wait for their turn, in the order of arrival. A link has at most three dials.
+   */
   readonly #waiting = new Map<DialTurn, { readonly limit: number; readonly start: () => void }>()
 
   constructor(clock: Clock) {

@@ -2,9 +2,12 @@
 export const maxWindowBytes = 1024 * 1024
 /** The sum of a tunnel's windows. Up to 6 streams get the full window. */
 const tunnelBytes = 6 * 1024 * 1024
-/** The sum over all tunnels of a worker. */
+/** The sum of the receive windows of all tunnels of a worker. */
 const workerBytes = 13 * 1024 * 1024
-/** A further sum for the streams that have used a bulk connection, however many others are open. */
+/**
+ * A further sum of windows for the streams that have used a bulk connection, however many others
+ * are open.
+ */
 const bulkBytes = 4 * 1024 * 1024
 
 /**

@@ -5,9 +5,12 @@ import { SliceQueue } from '#platform/io/slice-queue.ts'
 import { frameHeaderBytes, writeHeader, type FrameType } from './tunnel-frame.ts'
 import type { FrameSink } from './mux-stream.ts'
 
-/** Enough for a typical loop iteration. */
+/** The size of a small batch buffer, which is enough for a typical loop iteration. */
 const smallBytes = 16 * 1024
-/** Enough for a full write of data and the control frames before it. */
+/**
+ * The size of a large batch buffer, which is enough for a full write of data and the control frames
+ * before it.
+ */
 const largeBytes = 640 * 1024
 const smallBuffers = new BufferPool(smallBytes, 64)
 const largeBuffers = new BufferPool(largeBytes, 8)
@@ -17,7 +20,7 @@ const emptyBuffer: Uint8Array = new Uint8Array(0)
  * Serialises the frames of one tunnel write into a pooled buffer. It is reused for the next write.
  */
 export class FrameBatch implements FrameSink {
-  /** The frames are its first `bytes` bytes. */
+  /** Holds the serialised frames in its first `bytes` bytes. */
   buffer = emptyBuffer
   bytes = 0
   readonly #loop: Loop

@@ -55,7 +55,7 @@ export interface StreamOpenOptions<Stream> {
   /** Used in the descriptions of protocol violations. */
   readonly kind: 'stream' | 'flow'
   readonly host: StreamHost
-  /** Null for a stream that the peer opened. */
+  /** Receives the result of the OPEN. Null for a stream that the peer opened. */
   readonly dial: DialHandler<Stream> | null
 }
 
@@ -111,7 +111,10 @@ export class StreamOpenState<Stream> {
     return null
   }
 
-  /** Returns the handler of a pending dial, which the caller notifies after its own clean-up. */
+  /**
+   * Marks the stream as closed. Returns the handler of a pending dial, which the caller notifies
+   * after its own clean-up.
+   */
   close(): DialHandler<Stream> | null {
     const dial = this.#dial
     this.#phase = 'closed'

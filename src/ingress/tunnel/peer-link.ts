@@ -36,7 +36,7 @@ import type { WindowPool } from './flow-control.ts'
 /** The services and callbacks that all peer links of a worker share. */
 export interface PeerLinkDeps {
   readonly loop: Loop
-  /** For dials, which get more time while the cluster is slow. */
+  /** The clock for dials, which get more time while the cluster is slow. */
   readonly clock: DilatedClock
   /** Real time, for the tunnels, which measure rates, and for the PINGs of a link with traffic. */
   readonly tunnelClock: Clock
@@ -70,7 +70,10 @@ const pingPeriodMs = 1000
  * retransmission. It stays open for its streams. If membership reports the peer dead, one period is enough.
  */
 const stalledMs = 3000
-/** If a third node could relay, the replacement starts earlier, because only the link may be down. */
+/**
+ * The shorter silence after which a tunnel is replaced if a third node could relay, because only
+ * the link may be down.
+ */
 const stalledWithRelayMs = 2000
 /** How long one way is tried alone. After a stall, the first ways are likely to be silent too. */
 const wayDelays = {
@@ -91,19 +94,26 @@ const busyStreams = 256
 const busyBytes = 64 * 1024
 const initialRedialMs = 200
 /**
- * Kept short: clients may be waiting, and a returning peer's dial reaches only one worker thread.
+ * Upper bound of the redial back-off. It is short: clients may be waiting, and a returning peer's
+ * dial reaches only one worker thread.
  */
 const maxRedialMs = 1000
-/** The same after a peer has closed a new tunnel unanswered, which has cost both sides a handshake. */
+/**
+ * Upper bound of the redial back-off after a peer has closed a new tunnel unanswered, which has
+ * cost both sides a handshake.
+ */
 const maxRedialAfterRefusalMs = 5000
 /** Tunnels are replaced after this time, long before their stream ids could run out. */
 const renewAfterMs = 12 * 3_600_000
 /**
- * They are also replaced at this fraction of the peer certificate's remaining life, leaving time to
- * retry.
+ * The fraction of the peer certificate's remaining life after which a tunnel is replaced. The rest
+ * leaves time to retry.
  */
 const renewAtFraction = 0.8
-/** A link is not idle this long before a renewal. It is more than the time between its turns. */
+/**
+ * How long before a renewal a link stops being idle. It is more than the time between the PINGs of
+ * an idle link.
+ */
 const renewMarginMs = 600_000
 
 type DialCause = keyof typeof wayDelays
@@ -122,7 +132,9 @@ interface PeerConnection {
   /** The ways that are being tried. Empty once it has opened. */
   candidates: readonly Way[]
   way: Way
-  /** Set if the peer is a relay, and the way is direct. */
+  /**
+   * This tunnel as the `DetourDialer` knows it. Set if the peer is a relay, and the way is direct.
+   */
   relay: RelayTunnel | null
   hasResponded: boolean
   /** When the unanswered PING was sent. Null if there is none. */
@@ -130,14 +142,14 @@ interface PeerConnection {
   /** The last PING was answered in time. */
   isResponsive: boolean
   pingSequence: number
-  /** Null until it has opened. */
+  /** Judges the round trips of the PINGs. Null until the connection has opened. */
   pongs: PongTimes | null
   /** Wall-clock times: when to open a replacement, and when the peer's certificate expires. */
   renewAtMs: number
   notAfterMs: number
   /** A replacement is being opened. This connection is used until that one responds. */
   isSuperseded: boolean
-  /** The reason for that is its silence. */
+  /** Whether it was superseded because of its silence. */
   wasSilent: boolean
 }
 
@@ -160,23 +172,32 @@ export class PeerLink {
   /** Replaced connections. They take no new streams and close after their last one. */
   readonly #retiring = new Set<PeerConnection>()
   readonly #timeouts: TimeoutBackoff
-  /** For PINGs and silence. See `#setPace`. */
+  /**
+   * The clock that times PINGs and silence. `#setPace` decides whether it slows down with the
+   * cluster.
+   */
   readonly #pingClock: DilatedClock
   readonly #segments: SegmentSize
   #failures = 0
   /** Failures before this monotonic time are not reported; 0 once the peer has answered. */
   #quietUntilMs: number
-  /** See `PeerWays.forDial`. */
+  /**
+   * Whether the peer has never responded and refuses connections, so that its ingress is probably
+   * not up yet.
+   */
   #isStarting = false
-  /** Null unless a redial is scheduled. */
+  /** Cancels the next redial. Null unless a redial is scheduled. */
   #cancelRedial: (() => void) | null = null
-  /** Null while the link is idle. */
+  /** Stops the timer of the PINGs. Null while the link is idle. */
   #cancelPings: (() => void) | null = null
   /** A stream or flow was opened since the last tick. */
   #wasDialled = false
   /** An attempt on a better way. It replaces the current connections if it opens, and passes any trial. */
   #probe: PeerConnection | null = null
-  /** Null if the peer was reported unreachable, and undefined before the first report. */
+  /**
+   * The way that `onStatus` last reported. Null if the peer was reported unreachable, and undefined
+   * before the first report.
+   */
   #reportedWay: Way | null | undefined
   #hasReportedSmallSegments = false
   #status: PeerStatus
@@ -199,7 +220,10 @@ export class PeerLink {
     this.#connect()
   }
 
-  /** For every new connection to the peer's data path: tunnels, lanes, and detours that it relays. */
+  /**
+   * The address and the segment size for every new connection to the peer's data path: tunnels,
+   * lanes, and detours that it relays.
+   */
   get address(): PeerAddress {
     const maxSegmentBytes = this.#segments.isSmall ? smallSegmentBytes : undefined
     return { ...this.#address, maxSegmentBytes, onHandshakeTimeout: () => this.reduceSegments() }
@@ -214,7 +238,7 @@ export class PeerLink {
     return false
   }
 
-  /** The streams of the tunnels that take new ones. */
+  /** The number of open streams on the tunnels that take new streams. */
   get openStreams(): number {
     let open = 0
     for (const { tunnel } of this.#connections) open += tunnel?.openStreams ?? 0
@@ -246,13 +270,19 @@ export class PeerLink {
     }
   }
 
-  /** A handshake with the peer has timed out. See `SegmentSize`. */
+  /**
+   * Switches to small TCP segments, after a handshake with the peer has timed out. See
+   * `SegmentSize`.
+   */
   reduceSegments(): void {
     this.#segments.reduce()
     this.probe()
   }
 
-  /** A new connection cannot be opened, although the tunnels may still work. Looks for a way anew. */
+  /**
+   * Renews the tunnels, to look for a way anew. Call it if a new connection cannot be opened,
+   * although the tunnels may still work.
+   */
   recheckWay(): void {
     const current = this.#currentConnections()
     if (current.length > 0 && current.every(({ hasResponded }) => hasResponded)) this.renew()
@@ -267,7 +297,7 @@ export class PeerLink {
     return best.dial(request, handler)
   }
 
-  /** Like `dial`, for a datagram flow. */
+  /** Opens a datagram flow on the least loaded tunnel. Returns null if no tunnel can take it. */
   dialFlow(request: DialRequest, handler: FlowDialHandler): CancelDial | null {
     const best = this.#leastQueued((tunnel) => tunnel.hasFlowCapacity)
     return best?.dialFlow(request, handler) ?? null
@@ -324,7 +354,11 @@ export class PeerLink {
     )
   }
 
-  /** @param ways - It is called when the dial starts. */
+  /**
+   * Creates a connection, and queues its dial.
+   *
+   * @param ways - Returns the ways to try. It is called when the dial starts.
+   */
   #open(ways: () => readonly Way[], cause: DialCause): PeerConnection {
     const { clock, dials } = this.#deps
     const connection: PeerConnection = {
@@ -352,6 +386,7 @@ export class PeerLink {
     const { clock, random, detours } = this.#deps
     const { delayMs, connectedDelayMs } = wayDelays[cause]
     connection.candidates = ways
+
     const route = { node: this.#node, affinity: random.below(256) }
     let isFullSize = false
     const connect = (
@@ -364,6 +399,7 @@ export class PeerLink {
       if (way === 'direct') isFullSize = isProbe || !this.#segments.isSmall
       return detours.connect({ ...route, address, way }, handler, protocol)
     }
+
     const cancel = openFirst(
       {
         clock,
@@ -382,10 +418,13 @@ export class PeerLink {
         },
         onOpen: ({ notAfterMs }, channel, way) => {
           turn.release()
+
+          // Renew before the peer's certificate expires.
           const remainingMs = notAfterMs - clock.nowMs()
           connection.notAfterMs = notAfterMs
           const dueMs = clock.nowMs() + Math.max(renewAtFraction * remainingMs, pingPeriodMs)
           connection.renewAtMs = Math.min(connection.renewAtMs, dueMs)
+
           connection.candidates = []
           connection.way = way
           connection.pongs = new PongTimes(() => channel.countLosses?.() ?? 0)
@@ -405,6 +444,7 @@ export class PeerLink {
         },
       },
     )
+
     connection.cancelDial = () => {
       cancel()
       turn.release()
@@ -421,6 +461,7 @@ export class PeerLink {
     const traffic = this.#traffic
     const bulkDeps = { loop, clock, traffic, limits: tunnelLimits }
     const bulkDialer = new BulkDialer(bulkDeps, connectBulk, connection.way !== 'direct')
+
     const tunnel: Tunnel = new Tunnel(
       { loop, clock, channel, isDialer: true, traffic, windows },
       {
@@ -444,6 +485,7 @@ export class PeerLink {
         },
       },
     )
+
     tunnel.lastActiveAtMs = this.#pingClock.monotonicMs()
     connection.tunnel = tunnel
     this.#ping(connection)
@@ -512,6 +554,7 @@ export class PeerLink {
     if (!this.#wasDialled && this.#becomeIdle()) return
     this.#setPace()
     this.#wasDialled = false
+
     const nowMs = this.#pingClock.monotonicMs()
     for (const connection of this.#allConnections()) {
       if (connection.tunnel === null) continue
@@ -520,6 +563,7 @@ export class PeerLink {
       if (connection.pingedAtMs === null) this.#ping(connection)
       this.#handleSilence(connection)
     }
+
     const probe = this.#probe
     if (probe && waitedMs(probe.pingedAtMs, nowMs) >= stalledMs) this.#failTrial(probe)
     for (const connection of this.#retiring) this.#closeIfIdle(connection)
@@ -535,8 +579,9 @@ export class PeerLink {
   }
 
   /**
-   * Only a link without traffic slows down with the cluster, because clients would wait for a silent
-   * peer. A link does not slow down while it waits for a PONG.
+   * Sets the speed of the clock for PINGs. Only a link without traffic slows down with the cluster,
+   * because clients would wait for a silent peer. A link does not slow down while it waits for a
+   * PONG.
    */
   #setPace(): void {
     const hasTraffic = this.#wasDialled || this.#hasStreams || this.#deps.hasLanes(this.#node)
@@ -578,7 +623,10 @@ export class PeerLink {
     return !connection.isResponsive && silentMs(connection, nowMs) >= limitMs
   }
 
-  /** Open streams are left to TCP until the peer is lost. Dials fail, so that they try another task. */
+  /**
+   * Replaces or closes a tunnel that does not respond, by how long it has been silent. Open streams
+   * are left to TCP until the peer is lost. Dials fail, so that they try another task.
+   */
   #handleSilence(connection: PeerConnection): void {
     const { tunnel } = connection
     if (tunnel === null || connection.isResponsive) return
@@ -625,6 +673,8 @@ export class PeerLink {
   #onPong(connection: PeerConnection, sequence: number): void {
     const { pongs, pingedAtMs, way } = connection
     if (sequence !== connection.pingSequence || pongs === null) return
+
+    // Judge the way by this PONG. A probe goes on until it has passed its trial.
     const nowMs = this.#pingClock.monotonicMs()
     const verdict = pongs.judge(nowMs - (pingedAtMs ?? nowMs))
     if (connection === this.#probe) {
@@ -637,6 +687,7 @@ export class PeerLink {
     } else if (way === this.ways.current) {
       this.ways.loss.record(verdict === 'lost', way === 'direct')
     }
+
     const wasReachable = this.isReachable
     // It has answered before its replacement, so the peer was only slow.
     if (connection.wasSilent && this.#connections.has(connection)) this.#timeouts.increase()
@@ -645,22 +696,28 @@ export class PeerLink {
     connection.isResponsive = true
     this.#quietUntilMs = 0
     this.#failures = 0
+
     const isFirst = !connection.hasResponded
     connection.hasResponded = true
     const isNewWay = isFirst && !connection.isSuperseded && this.ways.setCurrent(connection.way)
     if (isNewWay) this.#deps.onWayChanged(this.#node)
     if (!connection.isSuperseded) this.#retireSuperseded()
     this.#probeBetterWays(connection)
+
     this.#reportStatus()
     if (!wasReachable && this.isReachable) this.#deps.onReachable()
     for (const { tunnel, wasSilent } of isFirst ? this.#retiring : []) {
       // These dials can go on the new tunnel, before their clients' time is up.
       if (wasSilent) tunnel?.abortDialsAnd([])
     }
+
     if (!this.#wasDialled) this.#becomeIdle()
   }
 
-  /** Called only after the new connection has responded, so no client waits for a handshake. */
+  /**
+   * Takes the superseded connections out of use. It is called only after the new connection has
+   * responded, so no client waits for a handshake.
+   */
   #retireSuperseded(): void {
     for (const connection of this.#connections) {
       if (!connection.isSuperseded) continue
@@ -697,7 +754,10 @@ export class PeerLink {
   }
 }
 
-/** Adds half a period, because with inexact timers a full period can measure slightly less. */
+/**
+ * Returns the time since `sinceMs`, or 0 if that is null. It adds half a PING period, because with
+ * inexact timers a full period can measure slightly less.
+ */
 const waitedMs = (sinceMs: number | null, nowMs: number): number =>
   sinceMs === null ? 0 : nowMs - sinceMs + pingPeriodMs / 2
 

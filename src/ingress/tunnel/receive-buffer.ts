@@ -1,13 +1,17 @@
 import type { SlabOwner } from '#platform/io/loop.ts'
 import { BufferPool } from '#platform/io/object-pool.ts'
 
-/** A shorter payload gets a buffer of its exact length. */
+/**
+ * The shortest payload that gets a pooled buffer. A shorter payload gets a buffer of its exact
+ * length.
+ */
 const minPooledBytes = 4 * 1024
 /**
- * More chunks than this are concatenated, because tiny chunks cost far more memory than they hold.
+ * The most chunks in a stream's buffer. More are concatenated, because tiny chunks cost far more
+ * memory than they hold.
  */
 export const maxChunks = 64
-/** Per thread, 4 MiB at most. */
+/** The thread's pool of buffers for chunks, 4 MiB at most. */
 const buffers = new BufferPool(64 * 1024, 64)
 
 /** A copy of received bytes. As a slab's owner, it returns its buffer when the slab is released. */
@@ -28,7 +32,7 @@ class Chunk implements SlabOwner {
       : this.#buffer.subarray(0, this.#length)
   }
 
-  /** Returns false if the payload does not fit. */
+  /** Copies a payload to the end of the chunk. Returns false if it does not fit. */
   append(payload: Uint8Array): boolean {
     if (this.#length + payload.length > this.#buffer.length) return false
     this.#buffer.set(payload, this.#length)
@@ -55,7 +59,11 @@ export class ReceiveBuffer {
   readonly #owner: SlabOwner
   #chunks: Chunk[] = []
 
-  /** @param owner - Notified when a chunk that was delivered as a slab is released. */
+  /**
+   * Creates an empty buffer.
+   *
+   * @param owner - Notified when a chunk that was delivered as a slab is released.
+   */
   constructor(owner: SlabOwner) {
     this.#owner = owner
   }

@@ -20,7 +20,10 @@ export class SegmentSize {
     this.#deps = deps
   }
 
-  /** A handshake has timed out. */
+  /**
+   * Switches to small segments after a handshake has timed out, and sets when to try the full size
+   * again.
+   */
   reduce(): void {
     const { clock, random } = this.#deps
     this.isSmall = true
@@ -28,7 +31,10 @@ export class SegmentSize {
     this.#probeAtMs = clock.monotonicMs() + jitterMs(delayMs, random)
   }
 
-  /** A handshake with full segments has succeeded. Returns whether they were small until now. */
+  /**
+   * Returns to full segments, after a handshake with them has succeeded. Returns whether they were
+   * small until now.
+   */
   restore(): boolean {
     const wasSmall = this.isSmall
     this.isSmall = false

@@ -4,7 +4,7 @@ import { frameType, maxFramePayloadBytes } from './tunnel-frame.ts'
 import type { FrameSink } from './mux-stream.ts'
 import { maxChunks } from './receive-buffer.ts'
 
-/** A slice is not split to fill less than this. */
+/** The least room in a write for which a slice is split. */
 const minSplitBytes = 4 * 1024
 
 /** The data of a tunnel stream that waits for credit or for its share of a write. */

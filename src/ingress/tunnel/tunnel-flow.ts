@@ -22,7 +22,12 @@ export class TunnelFlow implements DatagramStream, MuxStream {
   #queue: Uint8Array[] = []
   #queuedBytes = 0
 
-  /** @param dial - Null for a flow that the peer has opened. */
+  /**
+   * Creates a flow that is not open yet. `dial` gets the result of its OPEN, and is null if the
+   * peer has opened it.
+   *
+   * @param dial - Null for a flow that the peer has opened.
+   */
   constructor(id: number, host: StreamHost, dial: FlowDialHandler | null) {
     this.id = id
     this.#host = host
@@ -83,6 +88,8 @@ export class TunnelFlow implements DatagramStream, MuxStream {
       case frameType.reset:
         this.abandon('reset')
         return null
+
+      // All other frames violate the protocol.
       case frameType.data:
       case frameType.fin:
       case frameType.credit:

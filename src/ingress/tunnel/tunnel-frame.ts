@@ -14,7 +14,7 @@ import { encodeIp, decodeIp } from '../listener/proxy-protocol.ts'
 
 /** The size of a frame's header. */
 export const frameHeaderBytes = 8
-/** A frame with a longer payload is a protocol error. */
+/** The longest payload of a frame. A frame with a longer payload is a protocol error. */
 export const maxFramePayloadBytes = 64 * 1024
 
 /**
@@ -235,7 +235,7 @@ export function encodeCount(count: number): Uint8Array {
   return bytes
 }
 
-/** The inverse of `encodeCount`. */
+/** Decodes the payload of CREDIT, PING and PONG: one unsigned 32-bit number. */
 export function decodeCount(payload: Uint8Array): number {
   return readUint32(payload, 0)
 }
@@ -246,7 +246,7 @@ export function encodeTask(task: string): Uint8Array {
 }
 
 /**
- * The inverse of `encodeTask`.
+ * Decodes the payload of DRAIN and DROPPED: a task id.
  *
  * @throws MeshError `tunnel/malformed`
  */
@@ -280,7 +280,7 @@ export function encodeOpen(open: OpenPayload): Uint8Array {
 }
 
 /**
- * The inverse of `encodeOpen`.
+ * Decodes the payload of OPEN; `encodeOpen` shows its layout.
  *
  * @throws MeshError `tunnel/malformed`
  */
@@ -289,6 +289,7 @@ export function decodeOpen(payload: Uint8Array): OpenPayload {
   const code = bytes[8] ?? 0
   const proxyProtocol = proxyCodes[code & ~(udpFlag | edgeFlag)]
   if (proxyProtocol === undefined) throw malformed('OPEN with an unknown PROXY protocol version')
+
   const client = decodeSocketAddress(bytes, 9)
   const destination = decodeSocketAddress(bytes, client.end)
   const taskAt = destination.end + 1
@@ -297,6 +298,7 @@ export function decodeOpen(payload: Uint8Array): OpenPayload {
   if (taskLength === 0 || task.length !== taskLength || !taskPattern.test(task)) {
     throw malformed('OPEN without a task')
   }
+
   return {
     task,
     generation: bytes.readUIntBE(0, 6),

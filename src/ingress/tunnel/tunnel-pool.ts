@@ -8,7 +8,10 @@ import { DialQueue } from './dial-queue.ts'
 import { PeerLink, type PeerLinkDeps } from './peer-link.ts'
 
 const idleProbePeriodMs = 1000
-/** With more idle links, TCP's keep-alive finds a failure before the link's turn comes. */
+/**
+ * The most idle links for which one is probed every period. With more, probes are rarer, because
+ * TCP's keep-alive finds a failure before a link's turn comes.
+ */
 const maxLinksOfFullRate = 8
 const periodsPerSlowProbe = 5
 
@@ -21,7 +24,10 @@ export class TunnelPool {
   readonly #deps: PeerLinkDeps
   readonly #links = new Map<NodeId, PeerLink>()
   readonly #addresses = new Map<NodeId, string>()
-  /** Null until the first peer, so that a single node is not woken. */
+  /**
+   * Stops the timer that probes idle links. Null until the first peer, so that a single node is not
+   * woken.
+   */
   #cancelIdleProbes: (() => void) | null = null
   #turn = 0
   #periods = 0
@@ -55,7 +61,10 @@ export class TunnelPool {
     }
   }
 
-  /** Undefined if `node` is no peer. Do not keep the link, because `setPeers` may replace it. */
+  /**
+   * Returns the link to `node`, or undefined if that is no peer. Do not keep the link, because
+   * `setPeers` may replace it.
+   */
   linkTo(node: NodeId): PeerLink | undefined {
     return this.#links.get(node)
   }
@@ -76,7 +85,9 @@ export class TunnelPool {
     return this.#links.get(node)?.dial(request, handler) ?? null
   }
 
-  /** Like `dial`, for a datagram flow. */
+  /**
+   * Opens a datagram flow to a task on `node`. Returns null if no tunnel to that node can take it.
+   */
   dialFlow(node: NodeId, request: DialRequest, handler: FlowDialHandler): CancelDial | null {
     return this.#links.get(node)?.dialFlow(request, handler) ?? null
   }

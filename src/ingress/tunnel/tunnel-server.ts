@@ -32,7 +32,7 @@ export interface TunnelServerDeps {
   readonly traffic: TrafficStatsMap
   readonly peers: PeerStatsMap
   readonly windows: WindowPool
-  /** Without it, this node is no relay. */
+  /** Handles the detour signals of inbound tunnels. Without it, this node is no relay. */
   readonly relay?: Pick<DetourRelay, 'addTunnel'>
   /** Whether this node has room for another stream or flow of a peer that has `streams`. */
   admitsStream(peer: NodeId, streams: number): boolean
@@ -41,21 +41,37 @@ export interface TunnelServerDeps {
   onPeerConnected(peer: NodeId): void
 }
 
-/** The dialling side pings a tunnel with streams every second, so after this long it is stalled. */
+/**
+ * The silence after which an inbound tunnel is stalled. The dialling side pings a tunnel with
+ * streams every second.
+ */
 const stalledMs = 2500
-/** The dialling side may regard the tunnel as idle, so this side asks first. */
+/**
+ * The silence after which this side sends a PING, because the dialling side may regard the tunnel
+ * as idle.
+ */
 const pingAfterMs = 1500
-/** An idle tunnel may be silent this long, which is more than the time between its turns. */
+/**
+ * How long an idle tunnel may be silent. It is more than the time between the PINGs of an idle
+ * link.
+ */
 const maxIdleMs = 300_000
 const sweepMs = 500
 const idleSweepMs = 10_000
 /**
- * Across all tunnels of the peer. Each stream costs a descriptor for its connection to the task.
+ * Limit on the streams that a peer may open, across all its tunnels. Each stream costs a descriptor
+ * for its connection to the task.
  */
 export const maxStreamsPerPeer = 16_384
-/** Only a backstop. The node that accepted the client applies the real connect timeout. */
+/**
+ * The connect timeout for the stream of a peer. It is only a backstop: the node that accepted the
+ * client applies the real timeout.
+ */
 const maxConnectMs = 120_000
-/** A peer needs two per worker thread. More than this indicates a faulty peer. */
+/**
+ * Limit on the inbound tunnels of one peer. A peer needs two per worker thread, so more indicates a
+ * faulty peer.
+ */
 export const maxTunnelsPerPeer = 256
 
 interface InboundTunnel {
@@ -84,7 +100,10 @@ export class TunnelServer implements Pick<ChannelAcceptor, 'onAccept' | 'onRefus
       [...this.#tunnels].find((one) => one.peer === peer && one.tunnel.bulkToken?.equals(token))
         ?.tunnel,
   )
-  /** Null until the first tunnel, so that a standby or a single node is not woken. */
+  /**
+   * Runs the periodic check for silent tunnels. Null until the first tunnel, so that a standby or a
+   * single node is not woken.
+   */
   #sweeps: Poller | null = null
   #isShuttingDown = false
   #isRetired = false
@@ -118,6 +137,7 @@ export class TunnelServer implements Pick<ChannelAcceptor, 'onAccept' | 'onRefus
       return null
     }
     this.#deps.onPeerConnected(peer)
+
     const { loop, clock, peers, windows } = this.#deps
     const tunnel: Tunnel = new Tunnel(
       { loop, clock, channel, isDialer: false, traffic: peers.of(peer), windows },
@@ -136,6 +156,7 @@ export class TunnelServer implements Pick<ChannelAcceptor, 'onAccept' | 'onRefus
         },
       },
     )
+
     const relayed = this.#deps.relay?.addTunnel({ node: peer, notAfterMs, tunnel })
     const inbound: InboundTunnel = {
       peer,
@@ -148,6 +169,7 @@ export class TunnelServer implements Pick<ChannelAcceptor, 'onAccept' | 'onRefus
       idleUntilMs: 0,
     }
     this.#tunnels.add(inbound)
+
     this.#sweeps ??= new Poller(clock, {
       periodMs: sweepMs,
       idlePeriodMs: idleSweepMs,
@@ -157,6 +179,7 @@ export class TunnelServer implements Pick<ChannelAcceptor, 'onAccept' | 'onRefus
         return false
       },
     })
+
     if (relayed !== undefined) loop.defer(() => tunnel.drain(relayTask))
     if (this.#isRetired) loop.defer(() => tunnel.drain(goawayTask))
     return {
@@ -168,7 +191,10 @@ export class TunnelServer implements Pick<ChannelAcceptor, 'onAccept' | 'onRefus
     }
   }
 
-  /** Like `onAccept`, for a connection that the peer has dialled for the bulk streams of a tunnel. */
+  /**
+   * Accepts a connection that a peer has dialled for the bulk streams of a tunnel. Returns its
+   * handler, or null to refuse it.
+   */
   onAcceptBulk(channel: SecureChannel, { nodeId: peer }: PeerIdentity): ChannelHandler | null {
     const { loop, clock, peers, routes } = this.#deps
     if (!routes.isPeer(peer)) return null
@@ -219,7 +245,7 @@ export class TunnelServer implements Pick<ChannelAcceptor, 'onAccept' | 'onRefus
     for (const { tunnel } of this.#tunnels) if (tunnel.openStreams > 0) tunnel.drain(pressureTask)
   }
 
-  /** Like `requestRedial`, but also for the tunnels that are accepted later. */
+  /** Asks every peer to move to a new tunnel, also on the tunnels that are accepted later. */
   retire(): void {
     this.#isRetired = true
     this.requestRedial()
@@ -281,6 +307,7 @@ export class TunnelServer implements Pick<ChannelAcceptor, 'onAccept' | 'onRefus
       inbound.isIdle = isUnused && !isDead && !isLost && nowMs - tunnel.lastActiveAtMs < maxIdleMs
       if (inbound.isIdle || wasIdle) inbound.idleUntilMs = nowMs
       if (!inbound.isIdle) this.#sweeps?.wake()
+
       const silentMs = nowMs - Math.max(tunnel.lastActiveAtMs, inbound.idleUntilMs)
       inbound.isStalled = silentMs > stalledMs
       inbound.isPinged = silentMs > pingAfterMs

@@ -17,8 +17,8 @@ import { ReceiveBuffer } from './receive-buffer.ts'
 import { SendBuffer } from './send-buffer.ts'
 
 /**
- * The stream waits for this much credit. It is below any window, so the peer always grants it
- * eventually.
+ * The credit that a stream waits for before it sends a part of its data. It is below any window, so
+ * the peer always grants it eventually.
  */
 const minCreditBytes = 128
 /** The source is paused when this much is queued, however large the window is. */
@@ -70,7 +70,12 @@ export class TunnelStream implements ByteStream, MuxStream, SlabOwner {
   #isEofDelivered = false
   #isAbandoned = false
 
-  /** @param dial - Null for a stream that the peer has opened. */
+  /**
+   * Creates a stream that is not open yet. `dial` gets the result of its OPEN, and is null if the
+   * peer has opened it.
+   *
+   * @param dial - Null for a stream that the peer has opened.
+   */
   constructor(id: number, host: StreamHost, dial: DialHandler | null) {
     this.id = id
     this.#host = host
@@ -206,6 +211,8 @@ export class TunnelStream implements ByteStream, MuxStream, SlabOwner {
       case frameType.reset:
         this.abandon('reset')
         return null
+
+      // All other frames violate the protocol.
       case frameType.open:
         return 'OPEN for an existing stream'
       case frameType.ping:
@@ -270,7 +277,10 @@ export class TunnelStream implements ByteStream, MuxStream, SlabOwner {
     return Math.min(this.#host.windowBytes, maxReadAheadBytes)
   }
 
-  /** A tiny credit is not used up, because more will follow. */
+  /**
+   * Whether the stream has data, and enough credit to send it. A tiny credit is not used up,
+   * because more will follow.
+   */
   #canSend(): boolean {
     const { bytes } = this.#sendBuffer
     return bytes > 0 && this.#sendCredit >= Math.min(bytes, minCreditBytes)
@@ -291,7 +301,10 @@ export class TunnelStream implements ByteStream, MuxStream, SlabOwner {
     return null
   }
 
-  /** Copies the payload once, into a slab that the loop can send without a further copy. */
+  /**
+   * Hands a frame's payload to the handler without buffering. It is copied once, into a slab that
+   * the loop can send without a further copy.
+   */
   #deliverDirectly({ bytes, offset, length }: Frame, handler: StreamHandler): void {
     const { loop } = this.#host
     const slab = loop.allocate(length, this)
@@ -327,7 +340,7 @@ export class TunnelStream implements ByteStream, MuxStream, SlabOwner {
     return isLow || (this.#outstandingSlabs >= maxOutstandingSlabs && !this.#receiveBuffer.isEmpty)
   }
 
-  /** A delivered slab was sent on or discarded. */
+  /** Gives the peer new credit, after a delivered slab was sent on or discarded. */
   onFreed(bytes: number): void {
     const wasAtLimit = this.#outstandingSlabs === maxOutstandingSlabs && !this.#isDelivering
     this.#outstandingSlabs -= 1

@@ -13,7 +13,9 @@ export interface TunnelWriterLimits {
    * Reading stops at this many queued control bytes, because most of them answer the peer's frames.
    */
   readonly pauseAtControlBytes: number
-  /** Above this many, the peer is not reading and the tunnel is closed. */
+  /**
+   * The queued control bytes above which the peer is taken not to read, and the tunnel is closed.
+   */
   readonly maxControlBytes: number
 }
 

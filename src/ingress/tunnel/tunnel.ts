@@ -30,7 +30,10 @@ import { TunnelWriter, type TunnelWriterDeps, type TunnelWriterLimits } from './
 
 export interface TunnelLimits extends TunnelWriterLimits {
   readonly maxStreams: number
-  /** Counted apart from streams, because a UDP sender can create any number of flows. */
+  /**
+   * Limit on the open UDP flows. They are counted apart from streams, because a UDP sender can
+   * create any number of flows.
+   */
   readonly maxFlows: number
   /** More consecutive refused OPENs than this count as a protocol violation. */
   readonly maxRefusals: number
@@ -194,7 +197,10 @@ export class Tunnel implements StreamHost {
     this.sendControl(encodeTunnelFrame(0, frameType.drain, encodeTask(task)))
   }
 
-  /** Requires a peer that understands SIGNAL. See `relayTask`. */
+  /**
+   * Sends a SIGNAL frame, which sets up detours. Requires a peer that understands SIGNAL. See
+   * `relayTask`.
+   */
   sendSignal(payload: Uint8Array): void {
     this.sendControl(encodeTunnelFrame(0, frameType.signal, payload))
   }
@@ -256,8 +262,9 @@ export class Tunnel implements StreamHost {
   }
 
   /**
-   * Some refusals are normal: the peer may count a stream as closed slightly earlier than this
-   * side, or learn late that a task is gone. Only a flood is a violation.
+   * Counts the OPENs that were refused in a row, and closes the tunnel after a flood. Some refusals
+   * are normal: the peer may count a stream as closed slightly earlier than this side, or learn
+   * late that a task is gone.
    */
   countOpenResponse(isAccepted: boolean): void {
     this.#refusals = isAccepted ? 0 : this.#refusals + 1
@@ -288,6 +295,7 @@ export class Tunnel implements StreamHost {
 
   #receiveFrame(frame: Frame): void {
     if (this.#isClosed) return
+
     switch (frame.type) {
       case frameType.ping:
         this.#bulk.countMainPing()
@@ -309,6 +317,8 @@ export class Tunnel implements StreamHost {
         return
       case frameType.signal:
         return this.#handler.onSignal?.(payloadOf(frame))
+
+      // The remaining frames name a stream.
       case frameType.open:
         return this.#receiveOpen(frame)
       case frameType.flush:
@@ -343,7 +353,10 @@ export class Tunnel implements StreamHost {
     else this.sendControl(encodeTunnelFrame(0, frameType.needBulk))
   }
 
-  /** DROPPED is queued after all earlier OPENs, so the peer knows that no more will follow. */
+  /**
+   * Reports a DRAIN to the handler, and acknowledges it. DROPPED is queued after all earlier OPENs,
+   * so the peer knows that no more will follow.
+   */
   #receiveDrain(frame: Frame): void {
     if (!this.#isDialer) return this.#abortForViolation('DRAIN from the dialling side')
     this.#handler.onDrain(decodeTask(payloadOf(frame)))
