@@ -9,12 +9,19 @@ export class DaemonRelay {
   readonly #pending = new Map<number, (response: Buffer | null) => void>()
   #nextId = 0
 
-  /** @param send - Returns false if no daemon is connected. */
+  /**
+   * Creates a relay on the link to the daemon.
+   *
+   * @param send - Returns false if no daemon is connected.
+   */
   constructor(send: (message: FromIngress) => boolean) {
     this.#send = send
   }
 
-  /** Calls `onDone` later, with null after a failure. Returns a function that cancels the call. */
+  /**
+   * Has the daemon send a query. Calls `onDone` later, with null after a failure. Returns a
+   * function that cancels the call.
+   */
   query(query: ResolverQuery, onDone: (response: Buffer | null) => void): () => void {
     const id = this.#nextId++
     this.#pending.set(id, onDone)
@@ -24,7 +31,11 @@ export class DaemonRelay {
     return () => void this.#pending.delete(id)
   }
 
-  /** @param response - In Base64. */
+  /**
+   * Completes a query with the daemon's reply.
+   *
+   * @param response - The DNS message in Base64, or null after a failure.
+   */
   receive(id: number, response: string | null): void {
     const onDone = this.#pending.get(id)
     this.#pending.delete(id)

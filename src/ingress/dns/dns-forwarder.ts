@@ -21,7 +21,7 @@ export type DnsTransport = 'udp' | 'tcp'
 export interface ForwardRequest {
   readonly query: DnsQuery
   readonly transport: DnsTransport
-  /** In order of preference. */
+  /** The upstream resolvers, in order of preference. */
   readonly servers: readonly HostPort[]
   /** The time for all servers together. */
   readonly timeoutMs: number
@@ -32,7 +32,9 @@ export interface ForwardRequest {
 export interface DnsForwarderDeps {
   readonly clock: Clock
   readonly random: Random
-  /** Without it, a request with a `pid` fails. */
+  /**
+   * Sends queries from a container's network namespace. Without it, a request with a `pid` fails.
+   */
   readonly relay?: Pick<DaemonRelay, 'query'>
 }
 
@@ -44,9 +46,12 @@ interface Exchange {
   readonly onDone: (response: Buffer | null) => void
 }
 
-/** glibc and the engine also use only this many servers (MAXNS in resolv.conf(5)). */
+/**
+ * The most upstream servers that one query tries. glibc and the engine have the same limit (MAXNS
+ * in resolv.conf(5)).
+ */
 const maxServers = 3
-/** After these, a resolver tries its next server. */
+/** The response codes after which a resolver tries its next server. */
 const serverFailures: readonly number[] = [rcodes.servFail, rcodes.notImp, rcodes.refused]
 
 /** Whether a response says that the server could not or would not resolve the name. */
@@ -105,7 +110,10 @@ export function forwardQuery(
   return promise
 }
 
-/** Returns a function that closes the socket. The socket is connected, so only the server reaches it. */
+/**
+ * Sends a query over UDP, and returns a function that closes the socket. The socket is connected,
+ * so only the server reaches it.
+ */
 function exchangeOverUdp({ server, message, isResponse, onDone }: Exchange): () => void {
   const socket = createSocket(isIPv6(server.host) ? 'udp6' : 'udp4')
   socket.on('error', () => onDone(null))

@@ -6,7 +6,7 @@ import type { Resolution } from './dns-zone.ts'
 
 /** The length of a message's header. */
 export const headerBytes = 12
-/** The length prefix on TCP has 16 bits (RFC 1035 §4.2.2). */
+/** The largest message over TCP, whose length prefix has 16 bits (RFC 1035 §4.2.2). */
 export const maxTcpBytes = 65_535
 
 /** Response codes (RFC 1035 §4.1.1, RFC 6891 §9). */
@@ -60,7 +60,7 @@ const minUdpBytes = 512
 const maxDatagramBytes = 65_507
 /** The payload size that this server advertises (DNS Flag Day 2020). */
 const advertisedUdpBytes = 1232
-/** An OPT record and a signature (RFC 8945). */
+/** The most additional records that a query may have: an OPT record and a signature (RFC 8945). */
 const maxAdditionalRecords = 2
 const optBytes = 11
 /** A compression pointer to the name in the query, which follows the header (RFC 1035 §4.1.4). */
@@ -68,10 +68,13 @@ const queryNamePointer = 0xc000 | headerBytes
 const typeCodes = { A: 1, PTR: 12, OPT: 41 } as const
 const classInternet = 1
 
-/** Decodes any bytes. It never throws. */
+/**
+ * Decodes a query from untrusted bytes. It never throws: anything else is reported as `malformed`.
+ */
 export function decodeQuery(bytes: Buffer): DecodedQuery {
   // A response to a response could make two servers send to each other forever.
   if (bytes.length < headerBytes || isResponse(bytes)) return { kind: 'malformed', response: null }
+
   const reject = (rcode: number): DecodedQuery => ({
     kind: 'malformed',
     response: encodeHeader(bytes, rcode),
@@ -83,6 +86,7 @@ export function decodeQuery(bytes: Buffer): DecodedQuery {
   const packet = sectionEnd === null ? null : orNull(() => dnsPacket.decode(bytes))
   const [entry] = packet?.questions ?? []
   if (sectionEnd === null || entry === undefined) return reject(rcodes.formErr)
+
   const opt = packet?.additionals?.find((record) => record.type === 'OPT')
   const query: DnsQuery = {
     bytes,
@@ -93,6 +97,7 @@ export function decodeQuery(bytes: Buffer): DecodedQuery {
     hasEdns: opt !== undefined,
     maxUdpBytes: Math.min(maxDatagramBytes, Math.max(minUdpBytes, opt?.udpPayloadSize ?? 0)),
   }
+
   if ((opt?.ednsVersion ?? 0) === 0) return { kind: 'query', query }
   const response = encodeResponse(query, { rcode: rcodes.badVers }, minUdpBytes)
   return { kind: 'malformed', response }
@@ -106,6 +111,7 @@ export function encodeResponse(query: DnsQuery, response: DnsResponse, maxBytes:
   const { rcode, records } = response
   const header = encodeHeader(query.bytes, rcode)
   const parts = [header, query.bytes.subarray(headerBytes, query.sectionEnd)]
+
   let freeBytes = maxBytes - query.sectionEnd - (query.hasEdns ? optBytes : 0)
   let isTruncated = response.isTruncated === true
   for (const text of records?.data ?? []) {
@@ -116,6 +122,7 @@ export function encodeResponse(query: DnsQuery, response: DnsResponse, maxBytes:
     if (freeBytes < 0) break
     parts.push(record)
   }
+
   const isAuthoritative = records !== undefined || rcode === rcodes.nxDomain
   const flags =
     (isAuthoritative ? authoritativeFlag : 0) | (isTruncated ? dnsPacket.TRUNCATED_RESPONSE : 0)
@@ -177,7 +184,10 @@ export async function* readMessages(chunks: AsyncIterable<Buffer>): AsyncGenerat
 
 const isResponse = (message: Buffer): boolean => (message.readUInt16BE(2) & responseFlag) !== 0
 
-/** Returns null if the name is incomplete, too long or compressed: it is copied into the response. */
+/**
+ * Returns the offset after the question section. Returns null if the name is incomplete, too long
+ * or compressed, because it is copied into the response.
+ */
 function findSectionEnd(bytes: Buffer): number | null {
   let at = headerBytes
   for (let length = bytes[at]; length !== 0; length = bytes[at]) {
@@ -187,7 +197,10 @@ function findSectionEnd(bytes: Buffer): number | null {
   return at - headerBytes < maxNameBytes && at + 5 <= bytes.length ? at + 5 : null
 }
 
-/** RA is always set: without it, glibc takes an empty response for a temporary failure. */
+/**
+ * Encodes the header of a response to `query`, with all counts zero. RA is always set: without it,
+ * glibc takes an empty response for a temporary failure.
+ */
 function encodeHeader(query: Buffer, rcode: number): Buffer {
   const header = Buffer.alloc(headerBytes)
   const copied = opcodeMask | dnsPacket.RECURSION_DESIRED | dnsPacket.CHECKING_DISABLED
@@ -197,7 +210,10 @@ function encodeHeader(query: Buffer, rcode: number): Buffer {
   return header
 }
 
-/** Returns null if `text` cannot be the data of such a record. */
+/**
+ * Encodes one answer record for the query's name. Returns null if `text` cannot be the data of such
+ * a record.
+ */
 function encodeRecord(
   { type, ttlSeconds }: NonNullable<DnsResponse['records']>,
   text: string,
@@ -216,7 +232,10 @@ function encodeRecord(
 
 const encodeAddress = (address: string): Buffer => Buffer.from(address.split('.').map(Number))
 
-/** Docker allows container names that DNS cannot hold. */
+/**
+ * Encodes a name as DNS labels, or returns null if that is impossible. Docker allows container
+ * names that DNS cannot hold.
+ */
 function encodeName(name: string): Buffer | null {
   const labels = name.split('.').map((label) => Buffer.from(label))
   if (labels.some(({ length }) => length === 0 || length > maxLabelBytes)) return null
@@ -225,7 +244,10 @@ function encodeName(name: string): Buffer | null {
   return encoded.length > maxNameBytes ? null : encoded
 }
 
-/** The OPT record holds the upper bits of the response code (RFC 6891 §6.1.3). */
+/**
+ * Encodes the OPT record of a response, which holds the upper bits of the response code (RFC 6891
+ * §6.1.3).
+ */
 function encodeOpt(rcode: number): Buffer {
   const opt = Buffer.alloc(optBytes)
   opt.writeUInt16BE(typeCodes.OPT, 1)

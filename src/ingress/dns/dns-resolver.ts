@@ -39,11 +39,17 @@ export interface QuerySource {
   readonly transport: DnsTransport
 }
 
-/** Less than the 5 s after which glibc, musl and Go repeat a query. */
+/**
+ * Longest wait for the upstream servers. It is less than the 5 s after which glibc, musl and Go
+ * repeat a query.
+ */
 export const forwardTimeoutMs = 4000
 /** The timeout for a name that an upstream server is unlikely to know. */
 export const localNameTimeoutMs = 1000
-/** It also ends a loop through a name server in a container that forwards to this one. */
+/**
+ * Limit on one container's forwarded queries in flight. It also ends a loop through a name server
+ * in a container that forwards to this server.
+ */
 export const maxForwardsPerClient = 256
 const maxForwards = 1024
 /** The queries a second that one client may send, and the size of a burst. Others are dropped. */
@@ -136,6 +142,7 @@ export class DnsResolver {
   ): Promise<Outcome> {
     const { hostServers, upstreamPort: port = 53, log } = this.#deps
     if (!this.#forwards.acquire(address)) return ['overloaded', { rcode: rcodes.servFail }]
+
     const hosts = (chosen.length > 0 ? chosen : hostServers()).filter(
       (host) => isIP(host) !== 0 && this.#zone?.isGateway(host) !== true,
     )
@@ -144,6 +151,7 @@ export class DnsResolver {
     const path = pid === undefined ? { transport } : ({ transport: 'udp', pid } as const)
     const response = await forwardQuery({ query, servers, timeoutMs, ...path }, this.#deps)
     this.#forwards.release(address)
+
     // The client then queries the server in its own namespace, which is next in its resolv.conf.
     if (
       pid !== undefined &&
@@ -152,6 +160,7 @@ export class DnsResolver {
       return refused
     }
     if (response !== null && !isServerFailure(response)) return ['forwarded', response]
+
     // systemd-resolved, for one, fails every name with a single label.
     if (isLocalName && hasAddress) return ['resolved', { rcode: rcodes.noError }]
     if (isLocalName) return ['nxdomain', { rcode: rcodes.nxDomain }]
@@ -166,7 +175,10 @@ export class DnsResolver {
   }
 }
 
-/** A buffer is the response of an upstream server. */
+/**
+ * The result under which a query is counted, and its response. A buffer is the response of an
+ * upstream server.
+ */
 type Outcome = readonly [result: DnsResult, response: DnsResponse | Buffer]
 
 const isTruncated = (response: Buffer): boolean =>
@@ -185,7 +197,10 @@ export class ClientLimiter {
     this.#free = maxTotal
   }
 
-  /** Returns false at a limit. Otherwise the caller must call `release` later. */
+  /**
+   * Takes one unit of the resource for `client`. Returns false at a limit. Otherwise the caller
+   * must call `release` later.
+   */
   acquire(client: string): boolean {
     const held = this.#byClient.get(client) ?? 0
     if (this.#free === 0 || held === this.#maxPerClient) return false

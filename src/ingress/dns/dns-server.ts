@@ -26,7 +26,10 @@ export const maxConnectionsPerClient = 64
 const maxConnections = 1024
 /** Responses are dropped while this many wait for the socket. */
 const maxQueuedDatagrams = 1024
-/** A new bridge's first container starts about 200 ms after it, and may send a query at once. */
+/**
+ * The first, quick retries to bind a gateway address that may not exist yet. A new bridge's first
+ * container starts about 200 ms after it, and may send a query at once.
+ */
 const fastRetry = { delayMs: 20, attempts: 500 }
 const slowRetryMs = 200
 
@@ -40,13 +43,15 @@ const slowRetryMs = 200
 export class DnsServer implements Disposable {
   readonly #options: DnsServerOptions
   readonly #resolver: DnsResolver
-  /** By gateway address. Aborting one closes its sockets. */
+  /**
+   * A controller for each gateway address that is served. Aborting it closes the gateway's sockets.
+   */
   readonly #gateways = new Map<string, AbortController>()
   readonly #connections = new ClientLimiter(maxConnectionsPerClient, maxConnections)
   readonly #sockets = new Set<BindAddress>()
   /** The number of UDP queries and TCP connections in progress. */
   #pending = 0
-  /** Set by `retire`. */
+  /** Called when no query is in progress. Null until `retire` sets it. */
   #onIdle: (() => void) | null = null
 
   constructor(options: DnsServerOptions) {
@@ -124,7 +129,11 @@ export class DnsServer implements Disposable {
     }
   }
 
-  /** @throws The error of bind(2) or listen(2). */
+  /**
+   * Opens the UDP and the TCP socket on one gateway address, and adds them to `sockets`.
+   *
+   * @throws The error of bind(2) or listen(2).
+   */
   async #bind(address: string, sockets: DisposableStack): Promise<void> {
     const { port, log, inherit } = this.#options
     const udp = sockets.adopt(createSocket({ type: 'udp4', reusePort: true }), (it) => it.close())
@@ -135,6 +144,7 @@ export class DnsServer implements Disposable {
       })
       this.#track(responded)
     })
+
     const where = { host: address, port }
     const udpFd = inherit?.({ protocol: 'udp', ...where }) ?? bindUdp(where)
     // For an existing descriptor, Node emits the event before `bind` returns.
@@ -143,12 +153,15 @@ export class DnsServer implements Disposable {
     await bound
     if (udpFd !== null) nativeSockets()?.disableReuseAddress(udpFd)
     udp.on('error', (error) => log.debug({ error: error.message }, 'DNS socket error'))
+
     const options = { noDelay: true, allowHalfOpen: true }
     const tcp = createServer(options, (socket) => this.#track(this.#serve(socket)))
     sockets.defer(() => void tcp.close())
     const fd = inherit?.({ protocol: 'tcp', ...where }) ?? null
     await once(tcp.listen(fd === null ? { ...where, reusePort: true } : { fd }), 'listening')
     tcp.on('error', (error) => log.debug({ error: error.message }, 'DNS socket error'))
+
+    // Record the descriptors, so that the next ingress process can share the sockets.
     const register = (protocol: BindAddress['protocol'], boundFd: number | undefined): void => {
       if (boundFd === undefined) return
       const socket = { protocol, ...where, boundFd }
@@ -195,8 +208,8 @@ export class DnsServer implements Disposable {
 }
 
 /**
- * Binds natively, because Node does not reveal the descriptor of a UDP socket. Returns null without
- * native calls.
+ * Binds a UDP socket by a native call and returns its descriptor, which Node would not reveal.
+ * Returns null without native calls.
  *
  * @throws The error of bind(2).
  */

@@ -24,7 +24,7 @@ export type Resolution =
   | { readonly kind: 'refused' }
   | {
       readonly kind: 'forward'
-      /** Empty for the host's servers. */
+      /** The name servers to forward to. Empty for the host's servers. */
       readonly servers: readonly string[]
       /**
        * The name has the form of a service's, or is an address of the network. Few name servers know
@@ -39,15 +39,24 @@ export type Resolution =
 
 /** A container of this node that sends queries. */
 export interface DnsClient {
-  /** In the order of Swarm's search: internal networks last, and otherwise by name. */
+  /**
+   * The client's networks, in the order of Swarm's search: internal networks last, and otherwise by
+   * name.
+   */
   readonly networks: readonly NetworkNames[]
-  /** Absent for a stand-alone container that has not been reported yet. */
+  /**
+   * The client's entry in the network table. Absent for a stand-alone container that has not been
+   * reported yet.
+   */
   readonly endpoint?: NetworkEndpoint
 }
 
 /** The name at which containers reach the edge. */
 const edgeDnsName = 'edge.mesh.internal'
-/** Swarm's TTL is 600 s, for which a client that caches keeps dialling a task that is gone. */
+/**
+ * The TTL of records that name a task. Swarm's TTL is 600 s, for which a client that caches keeps
+ * dialling a task that is gone.
+ */
 const taskTtlSeconds = 5
 const vipTtlSeconds = 30
 const reverseName = /^(\d{1,3})\.(\d{1,3})\.(\d{1,3})\.(\d{1,3})\.in-addr\.arpa$/
@@ -56,12 +65,14 @@ const reverseName = /^(\d{1,3})\.(\d{1,3})\.(\d{1,3})\.(\d{1,3})\.in-addr\.arpa$
 export class DnsZone {
   readonly #networks: readonly NetworkNames[]
   readonly #engineServers: readonly string[]
-  /** By the client's address on any of its networks. */
+  /** The containers of this node, by their address on any of their networks. */
   readonly #clients = new Map<string, DnsClient>()
   readonly #edgeAddress: string | undefined
   readonly #remoteEdge: readonly string[] | undefined
 
   /**
+   * Builds the zone from a network table.
+   *
    * @param earlier - The zone of the same node's last table. Its unchanged networks are reused.
    * @param publishAddr - The address on which the node's entry points listen.
    */
@@ -114,6 +125,7 @@ export class DnsZone {
       return this.#resolveAddress(client, reversed.slice(1).reverse().join('.'), type)
     }
     if (key === edgeDnsName) return this.#resolveEdge(client, type)
+
     const ownService = client.endpoint?.serviceId
     const qualified = client.networks.flatMap((it) => it.lookUpQualified(key, ownService) ?? [])
     const entries = [
@@ -130,6 +142,7 @@ export class DnsZone {
     }
     // Start-up scripts wait for a service until its name resolves.
     if (entries.length > 0 && isAddressType) return { kind: 'nxdomain' }
+
     const other = this.forward(client, qualified.length > 0 || /^(?:tasks\.)?[^.]+$/.test(key))
     if (found === undefined) return other
     // NXDOMAIN would deny the records of every type (RFC 2308 §5).
@@ -138,8 +151,8 @@ export class DnsZone {
   }
 
   /**
-   * The edge of the client's own node, or else that of the nodes that serve it. The client's first
-   * network is one that is not internal, if it has any.
+   * Resolves `edgeDnsName` to the edge of the client's own node, or else to the nodes that serve
+   * the edge. The client's first network is not internal, unless all are.
    */
   #resolveEdge({ networks: [first] }: DnsClient, type: string): Resolution {
     const address = this.#edgeAddress ?? first?.network.gateway
@@ -220,6 +233,8 @@ class NetworkNames {
   }
 
   /**
+   * Returns the addresses of a name on this network, or undefined if the name is unknown.
+   *
    * @param name - In lower case.
    * @param ownService - The client's service. In mode `dnsrr`, its own name gives it all its peers.
    */
@@ -249,11 +264,17 @@ class NetworkNames {
   }
 }
 
-/** Swarm's rule: the container runs and, if it has a health check, is healthy. */
+/**
+ * Whether an endpoint is up by Swarm's rule: the container runs and, if it has a health check, is
+ * healthy.
+ */
 const isUp = ({ state, awaits }: NetworkEndpoint): boolean =>
   state === 'ready' || awaits === 'ports'
 
-/** Discovery does not wait for ports, because clustered programs find their peers before they listen. */
+/**
+ * Whether an endpoint appears in DNS. Discovery does not wait for ports, because clustered programs
+ * find their peers before they listen.
+ */
 const isListed = (endpoint: NetworkEndpoint, { services }: OverlayNetwork): boolean =>
   isUp(endpoint) ||
   (endpoint.awaits === 'health' &&
@@ -275,10 +296,12 @@ function indexNames(network: OverlayNetwork): Map<string, NameEntry> {
     entry.ttlSeconds = Math.min(entry.ttlSeconds, ttlSeconds)
     return entry
   }
+
   const listed = network.endpoints.filter((endpoint) => isListed(endpoint, network))
   for (const { names, address } of listed) {
     for (const name of names) add(name, [address], taskTtlSeconds)
   }
+
   const byService = Map.groupBy(listed, ({ serviceId }) => serviceId)
   for (const { id, name, aliases, vip, siteNodes, sleepsAfterMs } of network.services) {
     const tasks = byService.get(id) ?? []

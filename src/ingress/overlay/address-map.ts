@@ -26,7 +26,10 @@ export class AddressMap {
   /** Virtual IP → the id of its service, if that has `mesh.sleep`. */
   readonly sleepers = new Map<number, string>()
   readonly #subnet: Prefix
-  /** Null marks an address that has no owner even if it is in a range. */
+  /**
+   * The owners of single addresses. Null marks an address that has no owner even if it is in a
+   * range.
+   */
   readonly #owners = new Map<number, AddressOwner | null>()
   readonly #members: ReadonlySet<NodeId>
   readonly #ranges: readonly (Prefix & { readonly owner: AddressOwner })[]

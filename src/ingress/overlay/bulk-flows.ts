@@ -5,14 +5,17 @@ import type { Lane } from './lane.ts'
 interface Pin extends BulkUsage {
   readonly flow: number
   readonly lane: Lane
-  /** This side has found the flow, and repeats its PIN. */
+  /** Whether this side has pinned the flow, and so repeats its PIN. */
   readonly isOwn: boolean
   /** For a pin of the peer: the ticks since its last PIN. */
   ticks: number
 }
 
 const maxPins = 1024
-/** A pin of the peer ends if two repetitions in a row are missing. */
+/**
+ * The ticks without a PIN after which a pin of the peer ends: two repetitions in a row are then
+ * missing.
+ */
 const maxPinTicks = 3
 
 /**
@@ -29,6 +32,8 @@ export class BulkFlows {
   readonly #pins = new Map<number, Pin>()
 
   /**
+   * Creates the state for one peer, without pins.
+   *
    * @param isFollower - This side gives way if both have pinned a flow.
    * @param ownLane - Returns this side's bulk lane, and dials it if necessary.
    */
@@ -45,7 +50,7 @@ export class BulkFlows {
     return pin.lane.isUsable && pin.lane.isConfirmed ? pin.lane : null
   }
 
-  /** Moves a flow that this side sends. */
+  /** Moves a flow that this side sends to its bulk lane. */
   pin(flow: number): void {
     if (this.#pins.get(flow)?.lane.isUsable === true || this.#pins.size >= maxPins) return
     const lane = this.#ownLane()

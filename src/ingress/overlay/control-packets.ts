@@ -15,7 +15,7 @@ import {
   setContainerMac,
 } from './packet.ts'
 
-/** Offsets from the start of a frame. */
+/** The offsets of an ARP packet's fields, from the start of its frame. */
 const arp = {
   operation: 30,
   senderMac: 32,
@@ -35,7 +35,10 @@ const icmpHeaderBytes = 8
 const quotedPayloadBytes = 8
 const destinationUnreachable = 3
 const hostUnreachable = 1
-/** Destination unreachable, source quench, redirect, time exceeded and parameter problem. */
+/**
+ * The ICMP types that report errors: destination unreachable, source quench, redirect, time
+ * exceeded and parameter problem.
+ */
 const icmpErrorTypes: readonly number[] = [3, 4, 5, 11, 12]
 const icmpRedirect = 5
 

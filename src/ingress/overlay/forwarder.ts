@@ -56,7 +56,7 @@ export interface ForwarderDeps {
   sendToPeer(node: NodeId, bytes: Uint8Array, length: number): DropReason | null
   /** Whether `source` is in any network of this node, and does not belong to `node` there. */
   isForged(node: NodeId, source: number): boolean
-  /** A container connects to the virtual IP of a service that may be asleep. */
+  /** Called when a container connects to the virtual IP of a service that may be asleep. */
   readonly onWake?: ((serviceId: string) => void) | undefined
 }
 
@@ -64,10 +64,16 @@ export interface ForwarderDeps {
 const controlRate = { burst: 50, perSecond: 200 } as const
 
 const nextHopBytes = 4
-/** Has room for the next hop behind a frame. Most threads never need it. */
+/**
+ * Scratch space for a routed frame with its next hop behind it. Allocated on first use, because
+ * most threads never need it.
+ */
 let routedFrame: Uint8Array | null = null
 
-/** False for "this network", loopback, multicast and the reserved range (RFC 6890). */
+/**
+ * Whether an IPv4 address is an ordinary unicast address. False for "this network", loopback,
+ * multicast and the reserved range (RFC 6890).
+ */
 const isUnicast = (address: number): boolean =>
   address >>> 24 !== 0 && address >>> 24 !== 127 && address >>> 24 < 224
 
@@ -117,6 +123,7 @@ export class Forwarder {
       this.stats.drop(reason)
       return false
     }
+
     const source = read32(bytes, offset + field.source)
     // The host's IP stack reverses a VIP's NAT. It must not see a packet that it would route away,
     // so nftables gives that one the real MAC address of its next hop.
@@ -125,6 +132,7 @@ export class Forwarder {
     // This keeps the bridge's entry for the address, without which it would flood the replies.
     if (this.addresses.isInSubnet(source)) setContainerMac(bytes, offset + field.sourceMac, source)
     else setBytes(bytes, offset + field.sourceMac, mac.remote)
+
     if (this.#deps.writeToTap(bytes, offset, length)) {
       this.stats.packetsIn += 1
       this.stats.bytesIn += length - field.payload
@@ -132,7 +140,10 @@ export class Forwarder {
     return true
   }
 
-  /** This and the next check are security rules: a peer may be compromised. */
+  /**
+   * Returns why a peer may not send from this source address, or null. This and the next check are
+   * security rules: a peer may be compromised.
+   */
   #checkSource(peer: NodeId, source: number, isRouted: boolean): DropReason | null {
     const { addresses } = this
     if (isRouted && !addresses.isInSubnet(source)) {
@@ -153,10 +164,16 @@ export class Forwarder {
     return owner.isDown ? 'endpoint-down' : null
   }
 
-  /** Within the subnet, the IP address counts: a container may still use the MAC of a former holder. */
+  /**
+   * Sends an IPv4 frame from the bridge to the node of its next hop. Returns why it was dropped, or
+   * null. Within the subnet, the IP address counts: a container may still use the MAC of a former
+   * holder.
+   */
   #route(bytes: Uint8Array, length: number): DropReason | null {
     if (!isValidIpv4Frame(bytes, 0, length)) return 'malformed'
     const { addresses, stats } = this
+
+    // Find the next hop, and the node that has it.
     const destination = read32(bytes, field.destination)
     const isForRouter =
       !addresses.isInSubnet(destination) && isContainerMac(bytes, field.destinationMac)
@@ -171,12 +188,15 @@ export class Forwarder {
       return 'endpoint-down'
     }
     if (target.isLocal) return this.#returnToBridge(bytes, length, isForRouter)
+
+    // Only a local endpoint may send, or a container that routes for addresses outside the subnet.
     if (read32(bytes, field.source) === addresses.gateway) useQuotedDestinationAsSource(bytes)
     const source = read32(bytes, field.source)
     const isFromRouter =
       !addresses.isInSubnet(source) && !hasBytes(bytes, field.sourceMac, mac.bridge)
     const owner = addresses.ownerOf(source)
     if (!isFromRouter && (owner === null || !owner.isLocal || owner.isDown)) return 'wrong-source'
+
     setBytes(bytes, field.destinationMac, this.tag)
     const reason =
       isForRouter || isFromRouter
@@ -188,7 +208,10 @@ export class Forwarder {
     return null
   }
 
-  /** The packet is dropped in any case. The client repeats its SYN. */
+  /**
+   * Wakes the sleeping service that has this virtual IP, or returns `no-route` if there is none.
+   * The packet is dropped in any case. The client repeats its SYN.
+   */
   #wake(address: number): DropReason | null {
     const serviceId = this.addresses.sleepers.get(address)
     if (serviceId === undefined) return 'no-route'
@@ -205,7 +228,10 @@ export class Forwarder {
     return this.#deps.sendToPeer(node, frame, length + nextHopBytes)
   }
 
-  /** The address has moved to this node, and the sender's neighbour entry is stale. */
+  /**
+   * Writes a frame for a local address back to the bridge. The address has moved to this node, and
+   * the sender's neighbour entry is stale.
+   */
   #returnToBridge(bytes: Uint8Array, length: number, isForRouter: boolean): DropReason | null {
     const at = field.destinationMac
     // Otherwise the bridge has flooded the frame, and the container has received it too.
@@ -221,7 +247,10 @@ export class Forwarder {
     return this.#deps.writeToTap(bytes, 0, length) ? null : 'no-device'
   }
 
-  /** Also replies for an endpoint that is down, so that its clients get an ICMP error at once. */
+  /**
+   * Answers an ARP request for an address on another node. It also answers for an endpoint that is
+   * down, so that its clients get an ICMP error at once.
+   */
   #replyToArp(bytes: Uint8Array, length: number): void {
     const target = arpTarget(bytes, length)
     if (target === null || this.addresses.ownerOf(target)?.isLocal !== false) return

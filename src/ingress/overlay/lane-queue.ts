@@ -15,17 +15,29 @@ import { flowHash, writeWord } from './packet.ts'
 /** Receives a queued packet: `length` bytes at `offset`. */
 type PacketVisitor = (bytes: Uint8Array, offset: number, length: number) => void
 
-/** The longest wait. It is CoDel's interval (RFC 8289 §4.2), and outlasts most retransmissions. */
+/**
+ * The longest that a packet should wait in the queue. It is CoDel's interval (RFC 8289 §4.2), and
+ * outlasts most retransmissions.
+ */
 const maxWaitMs = 100
 const maxQueuedBytes = 512 * 1024
 const minQueuedBytes = 16 * 1024
-/** Acknowledgements and short requests. They cause no delay, so only `maxQueuedBytes` drops them. */
+/**
+ * The size up to which a packet is small, like acknowledgements and short requests. They cause no
+ * delay, so only `maxQueuedBytes` drops them.
+ */
 const smallPacketBytes = 256
-/** A flow with less than this share of a queue is not its cause. */
+/** The share of a queue that its largest flow must have to count as its cause. */
 const minLargestShare = 1 / 8
-/** Has space for the packet that exceeds the limit, and for control frames behind it. */
+/**
+ * The size of a queue's buffer. It has space for the packet that exceeds the limit, and for control
+ * frames behind it.
+ */
 const bufferBytes = maxQueuedBytes + maxTapFrameBytes + 8 * 1024
-/** A queue holds buffers only while it has something to send. */
+/**
+ * The pool of buffers for all queues of the thread. A queue holds buffers only while it has
+ * something to send.
+ */
 const buffers = new BufferPool(bufferBytes, 16)
 
 /**
@@ -37,7 +49,7 @@ const buffers = new BufferPool(bufferBytes, 16)
  */
 export class LaneQueue {
   readonly #clock: Clock
-  /** The frames are its bytes from `#start` to `#end`. */
+  /** Holds the queued frames, from `#start` to `#end`. Null while the queue is empty. */
   #buffer: Uint8Array | null = null
   #start = 0
   #end = 0

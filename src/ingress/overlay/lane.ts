@@ -10,7 +10,7 @@ export type LaneChannel = Pick<SecureChannel, 'writeBudgetBytes' | 'write' | 'de
 
 /** Receives the events of a `Lane`. */
 export interface LaneOwner {
-  /** The payload of a PACKET frame. It is not validated. */
+  /** Receives the payload of a PACKET frame. It is not validated. */
   onPacket(lane: Lane, bytes: Uint8Array, offset: number, length: number): void
   /** A packet was still queued when the lane closed. */
   onUnsent(bytes: Uint8Array, offset: number, length: number): void
@@ -24,10 +24,16 @@ export interface LaneOwner {
 
 /** The period at which `Lane.tick` must be called. */
 export const laneTickMs = 1000
-/** Both sides send something in every second tick at least. */
+/**
+ * The ticks without input after which a lane has timed out. Both sides send something in every
+ * second tick at least.
+ */
 const maxSilentTicks = 6
 const maxIdleTicks = 300
-/** Packets that were in flight at GOAWAY have between one and two periods to arrive. */
+/**
+ * The ticks after which a retired lane closes. Packets that were in flight at GOAWAY have between
+ * one and two periods to arrive.
+ */
 const retiredTicks = 2
 
 const maxQueuedWhileDiallingBytes = 128 * 1024
@@ -37,11 +43,11 @@ const maxQueuedWhileDiallingBytes = 128 * 1024
  * write. A lane is never reopened: its owner replaces it.
  */
 export class Lane implements PacketFrameHandler {
-  /** False once the lane is retired or closed. */
+  /** Whether new packets may take this lane. False once it is retired or closed. */
   isUsable = true
   /** The peer has sent something, which shows that it has accepted this node. */
   isConfirmed = false
-  /** It carries only pinned flows. */
+  /** Whether this is a bulk lane, which carries only pinned flows. */
   isBulk = false
   readonly #loop: Pick<Loop, 'defer'>
   readonly #queue: LaneQueue
@@ -188,7 +194,10 @@ export class Lane implements PacketFrameHandler {
     queue.writeTo(channel, budgetBytes)
   }
 
-  /** The search reads the whole queue, so it is repeated only after as many new bytes. */
+  /**
+   * Tells the owner the largest flow, once the queue holds `backlogBytes`. The search reads the
+   * whole queue, so it is repeated only after as many new bytes.
+   */
   #reportBulkFlow(backlogBytes: number): void {
     if (Math.min(this.#queue.bytes, this.#bytesSinceSearch) < backlogBytes) return
     this.#bytesSinceSearch = 0

@@ -33,9 +33,12 @@ export class Overlay {
   readonly #deps: OverlayDeps
   readonly #laneDeps: PeerLanesDeps
   readonly #networks = new Map<string, AttachedNetwork>()
-  /** A network keeps its identity across tables until it changes. */
+  /**
+   * The cached address map of each network. A network keeps its identity across tables until it
+   * changes.
+   */
   readonly #addressMaps = new WeakMap<OverlayNetwork, AddressMap>()
-  /** By `hashTag`. */
+  /** The networks' forwarders, by the `hashTag` of the tag that names the network in a frame. */
   #forwarders = new Map<number, Forwarder[]>()
   #peers = new Map<NodeId, PeerLanes>()
   /** Counts the packets that name no network of this node. Null until there is one. */
@@ -59,6 +62,7 @@ export class Overlay {
       this.#networks.delete(id)
       tap.close()
     }
+
     for (const network of networks) {
       const addresses = this.#addressMaps.getOrInsertComputed(
         network,
@@ -70,6 +74,7 @@ export class Overlay {
     }
     const forwarders = [...this.#networks.values()].map(({ forwarder }) => forwarder)
     this.#forwarders = Map.groupBy(forwarders, ({ tag }) => hashTag(tag, 0))
+
     if (networks.length === 0) return this.#closeLanes()
     // After a long iteration data may still be unread, so the check runs after the pending reads.
     const { clock, loop } = this.#deps

@@ -50,7 +50,10 @@ export const readPayloadLength = (bytes: Uint8Array, at: number): number =>
 
 /** Receives the frames of a `PacketFrameDecoder`. */
 export interface PacketFrameHandler {
-  /** The payload is not validated. It may be changed, and is valid only during the call. */
+  /**
+   * Receives the payload of a PACKET frame, which is not validated. It may be changed, and is valid
+   * only during the call.
+   */
   onPacket(bytes: Uint8Array, offset: number, length: number): void
   onGoaway(): void
   onPin(flow: number): void

@@ -4,7 +4,7 @@
 
 import { bridgeMac, containerMacPrefix, remoteMac } from '#model/network.ts'
 
-/** Offsets from the start of a frame. */
+/** The offsets of the virtio, Ethernet and IPv4 header fields, from the start of a frame. */
 export const field = {
   virtioFlags: 0,
   gsoType: 1,
@@ -69,7 +69,7 @@ export function hasBytes(bytes: Uint8Array, at: number, expected: Uint8Array): b
   return true
 }
 
-/** Like `bytes.set`, but faster for a few bytes. */
+/** Copies `source` to offset `at`, like `bytes.set`, but faster for a few bytes. */
 export function setBytes(bytes: Uint8Array, at: number, source: Uint8Array): void {
   for (let index = 0; index < source.length; index++) bytes[at + index] = source[index] ?? 0
 }
@@ -89,7 +89,10 @@ export function setContainerMac(bytes: Uint8Array, at: number, address: number):
 export const isContainerMac = (bytes: Uint8Array, at: number): boolean =>
   hasBytes(bytes, at, macPrefix)
 
-/** Reverses `setContainerMac`, given another address of the same subnet, which is at most a /8. */
+/**
+ * Returns the IPv4 address that a container's MAC address stands for; see `setContainerMac`. Its
+ * first byte comes from `neighbour`, an address of the same subnet, which is at most a /8.
+ */
 export const addressOfMac = (bytes: Uint8Array, at: number, neighbour: number): number =>
   (neighbour & ~0xff_ffff) | (read32(bytes, at + 2) & 0xff_ffff)
 
@@ -121,6 +124,7 @@ function isValidVirtioHeader(bytes: Uint8Array, frame: number, length: number): 
   if (read16LittleEndian(bytes, frame + field.headerLength) > length - virtioHeaderBytes) {
     return false
   }
+
   if ((flags & VIRTIO_NET_HDR_F_NEEDS_CSUM) !== 0) {
     const start = read16LittleEndian(bytes, frame + field.checksumStart) - ethernetHeaderBytes
     const end = start + read16LittleEndian(bytes, frame + field.checksumOffset) + 2
@@ -128,6 +132,7 @@ function isValidVirtioHeader(bytes: Uint8Array, frame: number, length: number): 
     if (start < ipHeaderBytes(bytes, frame)) return false
     if (end > read16(bytes, frame + field.totalLength)) return false
   }
+
   const gsoType = bytes[frame + field.gsoType]
   if (gsoType === VIRTIO_NET_HDR_GSO_NONE) return true
   return (

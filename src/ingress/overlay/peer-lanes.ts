@@ -29,7 +29,10 @@ export interface LanePeer {
   readonly isFollower: boolean
 }
 
-/** More lanes let fewer flows wait for a lost segment, but make each write smaller. */
+/**
+ * How many lanes a worker dials to one peer, besides the bulk lane. More lanes let fewer flows wait
+ * for a lost segment, but make each write smaller.
+ */
 const lanesPerWorker = 2
 /** The index of the bulk lane, which follows the others. */
 const bulkIndex = lanesPerWorker

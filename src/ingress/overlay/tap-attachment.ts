@@ -13,13 +13,17 @@ export interface TapAttachmentDeps {
 }
 
 /**
- * The daemon creates the device at about the time at which the table arrives, and starts a task
- * soon after. So the delay starts short, and doubles only after this many attempts.
+ * The attempts to open the device after which the delay doubles. The daemon creates the device at
+ * about the time at which the table arrives, and starts a task soon after, so the delay stays short
+ * for a while.
  */
 const attemptsPerStep = 40
 const initialRetryMs = 50
 const maxRetryMs = 1000
-/** The kernel also answers EPERM before `ip tuntap add` has set the owner, and just after a deletion. */
+/**
+ * How often opening the device must be refused before that is reported. The kernel also answers
+ * EPERM before `ip tuntap add` has set the owner, and just after a deletion.
+ */
 const minReportedRefusals = 10
 
 /** Keeps one queue of a TAP device open, also if the device appears later or is recreated. */
