@@ -1,11 +1,20 @@
 // Which streams of a tunnel, and which flows of the overlay, belong on a bulk connection. As in
 // FQ-CoDel (RFC 8290 §1.3), traffic is sparse until it builds a queue.
 
-/** A write takes about 5 ms, so this backlog is 40 ms. */
+/**
+ * The backlog, counted in writes, from which traffic is bulk. A write takes about 5 ms, so this is
+ * 40 ms.
+ */
 const backlogWrites = 8
-/** On a fast path, a source is paused before its backlog is much larger. */
+/**
+ * Upper bound of the backlog from which traffic is bulk. On a fast path, a source is paused before
+ * its backlog is much larger.
+ */
 const maxBacklogBytes = 256 * 1024
-/** In one second. Less than this delays nothing, even on a slow link. */
+/**
+ * The least that a stream or flow must send per second to stay bulk. Less delays nothing, even on a
+ * slow link.
+ */
 const minBulkBytes = 8 * 1024
 
 /** Returns the backlog from which traffic is bulk, on a connection with this write budget. */
@@ -14,9 +23,9 @@ export const bulkBacklogBytes = (writeBudgetBytes: number): number =>
 
 /** What a stream or flow has sent on a bulk connection. */
 export interface BulkUsage {
-  /** Since the last review. */
+  /** The bytes sent since the last review. */
   sentBytes: number
-  /** It moved since the last review, so `sentBytes` says little. */
+  /** Whether it moved to this connection since the last review, so that `sentBytes` says little. */
   isNew: boolean
 }
 

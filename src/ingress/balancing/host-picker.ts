@@ -111,7 +111,10 @@ export class HostPicker {
     return this.#costOf(second) < this.#costOf(first) ? second : first
   }
 
-  /** Starts at a random index, so that hosts with equal cost share the load. */
+  /**
+   * Picks the candidate with the lowest cost. The search starts at a random index, so that hosts
+   * with equal cost share the load.
+   */
   #pickLeastLoaded(): Endpoint | null {
     const start = this.#random.below(this.#count)
     let best: Endpoint | null = null

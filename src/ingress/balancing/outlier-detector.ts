@@ -1,6 +1,8 @@
 import { backoffMs } from '#mesh/base/backoff.ts'
 
 /**
+ * The kinds of failure that count towards the ejection of a host.
+ *
  * - `refusal`: the connection attempt failed.
  * - `loss`: the response was missing or incomplete.
  * - `error`: the status was a server error. One client's request can cause that, so more are

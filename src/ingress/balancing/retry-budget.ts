@@ -1,8 +1,14 @@
 import { TokenBucket } from '#mesh/base/rate-limit.ts'
 
-/** Retries may add a fifth to the number of requests. */
+/**
+ * The credit that each request adds to the budget: retries may add a fifth to the number of
+ * requests.
+ */
 const retriesPerRequest = 0.2
-/** Allowed in addition, so that a service with little traffic can retry too. */
+/**
+ * Retries that are allowed regardless of the number of requests, so that a service with little
+ * traffic can retry too.
+ */
 const minRetriesPerSecond = 10
 const maxBurst = 100
 

@@ -38,7 +38,10 @@ export interface ConnectorHandler<Stream> extends AttemptOwner {
    * @param isClientShown - The connection carries the client's address, so no other client may use it.
    */
   acquireHost(endpoint: Endpoint, isClientShown: boolean): Stream | null
-  /** Follows each `acquireHost` once: after a failed dial, or on `reconnect` or `close`. */
+  /**
+   * Stops counting the client against a host. It follows each `acquireHost` once: after a failed
+   * dial, or on `reconnect` or `close`.
+   */
   releaseHost(endpoint: Endpoint): void
   dial(endpoint: Endpoint, request: DialRequest, handler: DialHandler<Stream>): CancelDial
   onConnected(stream: Stream): void
@@ -92,10 +95,13 @@ export class Connector<Stream> implements DialHandler<Stream> {
   readonly #handler: ConnectorHandler<Stream>
   #route: Route | null = null
   #balancer: LoadBalancer | null = null
-  /** Null unless the attempts are evidence for or against a canary. */
+  /** The counters of the canary. Null unless the attempts are evidence for or against a canary. */
   #splitStats: SplitStats | null = null
   #clientRow = 0
-  /** Set while the client counts as load of its service, and while it is held for a wake. */
+  /**
+   * The service's load counters: `#load` while the client counts as load, and `#heldIn` while it is
+   * held for a wake.
+   */
   #load: ServiceLoadStats | null = null
   #heldIn: ServiceLoadStats | null = null
   #beganAtMs = 0
@@ -247,6 +253,7 @@ export class Connector<Stream> implements DialHandler<Stream> {
     const { protocol, options, isEdge } = upstream
     const { task, generation, targetPort, proxyProtocol = options.proxyProtocol } = endpoint
     const client = showsClient(upstream, endpoint) ? this.#client.remoteAddress : unusedAddress
+
     if (protocol === 'udp') {
       const destination = this.#client.localAddress
       return {
@@ -260,6 +267,7 @@ export class Connector<Stream> implements DialHandler<Stream> {
         isEdge,
       }
     }
+
     // Reading the local address costs a system call. Only a PROXY header or a peer needs it.
     const isUnused = proxyProtocol === 'none' && endpoint.node === this.#deps.routes.table?.self
     const destination = isUnused ? unusedAddress : this.#client.localAddress
@@ -268,6 +276,7 @@ export class Connector<Stream> implements DialHandler<Stream> {
     const canFailOver =
       untried > 1 && this.#failedDials < maxDialRetries && task !== this.stickyTask
     const connectTimeoutMs = (canFailOver && options.failoverTimeoutMs) || options.connectTimeoutMs
+
     const tls = tlsOf(upstream, endpoint)
     return {
       task,
@@ -283,7 +292,10 @@ export class Connector<Stream> implements DialHandler<Stream> {
     }
   }
 
-  /** All waits of one attempt to connect share one deadline. A dial that has started may outlast it. */
+  /**
+   * Waits for a host to become eligible, or fails if that is hopeless or the time is up. All waits
+   * of one attempt to connect share one deadline. A dial that has started may outlast it.
+   */
   #waitForHost(): void {
     // A task that took the request and closed without a response would probably do so again.
     const isHopeless = this.#isReconnect && this.#lastFailure === null
@@ -299,7 +311,10 @@ export class Connector<Stream> implements DialHandler<Stream> {
     this.#holdForWake()
   }
 
-  /** A client of a service with `mesh.sleep` waits longer for a task, and asks for the wake. */
+  /**
+   * Holds a client of a service with `mesh.sleep`: it asks for the wake, and waits longer for a
+   * task.
+   */
   #holdForWake(): void {
     const control = this.#route?.upstream.control
     if (control?.sleep === undefined || (control.sleep.isAsleep && !this.isTraffic)) return
@@ -380,7 +395,11 @@ export class Connector<Stream> implements DialHandler<Stream> {
 const showsClient = ({ isTransparent, options }: Upstream, endpoint: Endpoint): boolean =>
   isTransparent || (endpoint.proxyProtocol ?? options.proxyProtocol) !== 'none'
 
-/** Traefik verifies a task by its address, which no certificate has. The service's name is stable. */
+/**
+ * Returns the TLS settings for a dial, or undefined unless the scheme is HTTPS. By default a task
+ * is verified by its service's name, which is stable. Traefik uses the task's address, which no
+ * certificate has.
+ */
 function tlsOf(upstream: Upstream, { server }: Endpoint): UpstreamTls | undefined {
   const { scheme, verification, serviceName } = upstream
   if (scheme !== 'https') return undefined

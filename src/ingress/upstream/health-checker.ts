@@ -49,6 +49,7 @@ export class HealthChecker {
         targets.set(task, { host: server.host, port: check.port ?? targetPort, check, ...tls })
       }
     }
+
     for (const [id, running] of this.#running) {
       if (jsonEqual(running.target, targets.get(id))) continue
       running.stop()
@@ -65,13 +66,14 @@ export class HealthChecker {
     this.#running.clear()
   }
 
-  /** Returns a function that stops the checks. */
+  /** Starts the periodic checks of one server, and returns a function that stops them. */
   #start(id: string, target: CheckTarget): () => void {
     const { clock, send } = this.#deps
     const { timeoutMs, intervalMs, unhealthyIntervalMs } = target.check
     let isStopped = false
     let abort = new AbortController()
     let cancelTimer: (() => void) | null = null
+
     const run = async (): Promise<void> => {
       abort = new AbortController()
       cancelTimer = afterRunning(clock, timeoutMs, () => abort.abort())
@@ -88,6 +90,7 @@ export class HealthChecker {
         () => void run(),
       )
     }
+
     void run()
     return () => {
       isStopped = true
@@ -104,7 +107,10 @@ export class HealthChecker {
   }
 }
 
-/** Returns null if the server is healthy. It rejects if the server does not respond. */
+/**
+ * Checks a server once. Returns null if it is healthy, or else the reason. It rejects if the server
+ * does not respond.
+ */
 async function probe(
   target: CheckTarget,
   send: SocketSender,
@@ -118,6 +124,7 @@ async function probe(
     socket.destroy()
     return null
   }
+
   const { isTls, status: expected, followsRedirects } = check.request
   const name = verification?.serverName ?? target.serverName ?? host
   const tls = {
@@ -126,11 +133,13 @@ async function probe(
     // An address is never sent as SNI, and the Host field must not take its place.
     servername: isIP(name) === 0 ? name : '',
   }
+
   const request = { ...requestOf(target, check.request), maxHeadBytes, maxBodyBytes: null, signal }
   const options = { host, port, lookup }
   const socket = isTls ? connectTls({ ...options, ...tls }) : connect(options)
   socket.on('error', () => {})
   const response = await send(socket, request).finally(() => socket.destroy())
+
   const { status } = response
   const next = followsRedirects === true ? redirectedPath(target, response) : null
   if (next !== null) {
@@ -138,6 +147,7 @@ async function probe(
     const followed = { ...check, request: { ...check.request, path: next } }
     return probe({ ...target, check: followed }, send, signal, redirects + 1)
   }
+
   const isHealthy = expected === 0 ? status >= 200 && status < 400 : status === expected
   return isHealthy ? null : `status ${status}`
 }

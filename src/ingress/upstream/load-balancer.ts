@@ -19,8 +19,8 @@ export interface HostStats extends HostCosts {
 }
 
 /**
- * A client's bucket is a number below 100, and selects the canary while it is below the canary's
- * share. This one selects it at any share, and nothing else.
+ * The bucket of a preview request, which selects the canary at any share, and nothing else. Any
+ * other bucket is a number below 100, and selects the canary while it is below the canary's share.
  */
 export const previewBucket = -1
 
@@ -37,6 +37,8 @@ export class LoadBalancer {
   }
 
   /**
+   * Picks the host for a client. During a canary, it first chooses the version.
+   *
    * @param excluded - The ids of tasks that were already tried.
    * @param source - The client's address, for `source-hash`.
    * @param stickyTask - It is picked if it is eligible. Only the client's own dial shows that it has failed.
@@ -72,7 +74,11 @@ export class LoadBalancer {
     return options.balance === 'source-hash' ? hash32(source) % 100 : this.#deps.random.below(100)
   }
 
-  /** @param isCanary - Null for hosts of any version. */
+  /**
+   * Picks among the eligible hosts of one version, by the route's algorithm.
+   *
+   * @param isCanary - Null for hosts of any version.
+   */
   #pickHost(
     { upstream, options }: Route,
     excluded: ReadonlySet<string>,

@@ -13,9 +13,12 @@ import type { RouteIndex } from './route-index.ts'
 export interface UpstreamTls {
   /** Sent as SNI. If the certificate is verified, it must match this name. */
   readonly serverName: string
-  /** Undefined if the certificate is not verified. Without `caPem`, the public roots are trusted. */
+  /**
+   * How the task's certificate is verified. Undefined if the certificate is not verified. Without
+   * `caPem`, the public roots are trusted.
+   */
   readonly verification: { readonly caPem?: string } | undefined
-  /** Offered with ALPN. */
+  /** The protocols to offer with ALPN. */
   readonly protocols: readonly string[]
 }
 
@@ -26,17 +29,25 @@ export interface DialRequest {
   readonly generation: number
   readonly targetPort: number
   readonly proxyProtocol: 'none' | 'v1' | 'v2'
-  /** `0.0.0.0:0` if the task is not to see it. */
+  /** The client's address, or `0.0.0.0:0` if the task is not to see it. */
   readonly client: Address
   /** The address that the client connected to. */
   readonly destination: Address
-  /** A UDP flow uses READY, GONE and RESET as TCP does, and DATAGRAM instead of DATA. */
+  /**
+   * Set for a UDP flow, which uses READY, GONE and RESET as TCP does, and DATAGRAM instead of DATA.
+   */
   readonly protocol?: 'udp'
   /** A route of the edge dials, so `LocalTask.edgeHost` applies. */
   readonly isEdge?: boolean
-  /** Only for a server outside the cluster; see `IngressOptions`. */
+  /**
+   * How long TCP keep-alive lets the connection go without an answer. Only for a server outside the
+   * cluster; see `IngressOptions`.
+   */
   readonly outageTimeoutMs?: number | undefined
-  /** Defaults to `defaultConnectTimeoutMs`. It is not sent to peers. */
+  /**
+   * Longest wait for the task to accept. Defaults to `defaultConnectTimeoutMs`. It is not sent to
+   * peers.
+   */
   readonly connectTimeoutMs?: number
   readonly tls?: UpstreamTls | undefined
 }
@@ -44,9 +55,12 @@ export interface DialRequest {
 /** Cancels a pending dial. It does nothing once the dial has a result. */
 export type CancelDial = () => void
 
-/** Applies to dials on behalf of peers, whose OPEN frames carry no timeout. */
+/** The connect timeout of a dial that has none of its own. OPEN frames carry no timeout. */
 export const defaultConnectTimeoutMs = 3000
-/** The edge's timeout can be set, so the peer ends such a dial. Linux gives up at about this time. */
+/**
+ * The connect timeout of an edge dial that has none of its own. The edge's timeout can be set, so
+ * the peer ends such a dial. Linux gives up at about this time.
+ */
 const edgeConnectTimeoutMs = 130_000
 
 export interface LocalDialerDeps {
@@ -69,7 +83,7 @@ export class LocalDialer {
     this.#deps = deps
   }
 
-  /** Each flow to a local task has a socket. */
+  /** The number of open UDP flows to local tasks. Each has a socket. */
   get openFlows(): number {
     return this.#openFlows
   }
@@ -114,7 +128,11 @@ export class LocalDialer {
     return () => {}
   }
 
-  /** A task that reads a PROXY header usually trusts it only from its gateway's address. */
+  /**
+   * Returns the address to dial a task from: the client's if the task's policy allows that, or else
+   * its gateway's. A task that reads a PROXY header usually trusts it only from its gateway's
+   * address.
+   */
   #sourceOf(request: DialRequest, { host }: Address): TransparentSource | undefined {
     const { routes } = this.#deps
     const { task, targetPort, client, proxyProtocol } = request

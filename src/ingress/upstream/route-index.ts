@@ -27,9 +27,12 @@ export interface Listener {
   readonly key: string
   readonly port: number
   readonly options: ListenerOptions
-  /** An entry point's own route has no endpoints. The edge's routes choose another one. */
+  /**
+   * Where the port's traffic goes. An entry point's own route has no endpoints. The edge's routes
+   * choose another one.
+   */
   readonly route: Route
-  /** Null if the port is published by a service. */
+  /** The edge's entry point on this port. Null if the port is published by a service. */
   readonly entryPoint: EntryPoint | null
   /** The table entry that it was derived from. */
   readonly config: ListenerConfig
@@ -64,7 +67,7 @@ export class Upstream implements ListenerKey {
   serviceName = ''
   /** How HTTP requests are sent to the tasks. */
   scheme: EdgeUpstreamConfig['scheme'] = 'http'
-  /** For `https`. Undefined if the task's certificate is not verified. */
+  /** How a task's certificate is verified, for `https`. Undefined if it is not verified. */
   verification: EdgeUpstreamConfig['verification']
   serverName: string | undefined
   options: UpstreamOptions
@@ -123,7 +126,7 @@ export class RouteIndex {
   #table: RouteTable | null = null
   #listeners = { tcp: new Map<number, Listener>(), udp: new Map<number, Listener>() }
   #upstreams: ReadonlyMap<string, Upstream> = new Map()
-  /** By upstream key. */
+  /** The routes to the edge's upstreams, by upstream key. */
   #edgeRoutes: ReadonlyMap<string, Route> = new Map()
   #localTasks: ReadonlyMap<string, LocalTask> = new Map()
   #peers: ReadonlyMap<string, Peer> = new Map()
@@ -142,7 +145,7 @@ export class RouteIndex {
     this.requestWake = requestWake
   }
 
-  /** Null until the first table arrives. */
+  /** The current route table. Null until the first table arrives. */
   get table(): RouteTable | null {
     return this.#table
   }
@@ -198,7 +201,10 @@ export class RouteIndex {
     if (this.#nodeOf(task) === node) this.#draining.add(task)
   }
 
-  /** A server outside the cluster that fails its health check is treated like a draining task. */
+  /**
+   * Records the result of a server's health check. A server outside the cluster that fails its
+   * health check is treated like a draining task.
+   */
   setServerHealth(server: string, isHealthy: boolean): void {
     if (isHealthy) this.#draining.delete(server)
     else this.#draining.add(server)
@@ -220,7 +226,10 @@ export class RouteIndex {
     return this.#addresses.getOrInsertComputed(address, parseAddress)
   }
 
-  /** Returns undefined if no client of this local task keeps its address. */
+  /**
+   * Returns the policy that says which clients of a local task keep their address, or undefined if
+   * none does.
+   */
   sourcePolicyOf(task: string): SourcePolicy | undefined {
     const targets = this.#localTasks.get(task)?.transparent
     return (
@@ -258,6 +267,7 @@ export class RouteIndex {
       listeners[config.protocol].set(config.port, listener)
       upstreams.set(listener.key, listener.route.upstream)
     }
+
     const edgeRoutes = new Map<string, Route>()
     for (const config of edgeUpstreams) {
       const upstream = this.#upstreams.get(config.key)?.update(config) ?? new Upstream(config)
@@ -265,6 +275,7 @@ export class RouteIndex {
       edgeRoutes.set(config.key, { options: config.options, upstream })
     }
     this.#edgeRoutes = edgeRoutes
+
     for (const [key, upstream] of this.#upstreams) upstream.isRemoved = !upstreams.has(key)
     this.#listeners = listeners
     this.#upstreams = upstreams
@@ -273,7 +284,10 @@ export class RouteIndex {
     this.controlStats.keepOnly(controls)
   }
 
-  /** The table has one set of options for each port. Each level sees its part of them. */
+  /**
+   * Builds a listener with its route and upstream. The table has one set of options for each port,
+   * and each of the three sees its part of them.
+   */
   #buildListener(config: ListenerConfig, entryPoint: EntryPoint | null): Listener {
     const { port, options } = config
     const key = listenerKey(config)

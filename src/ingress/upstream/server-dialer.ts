@@ -26,9 +26,12 @@ export interface ServerDialerDeps extends Omit<LocalDialerDeps, 'routes' | 'traf
   onLookupFailed(host: string, reason: string): void
 }
 
-/** The last result for a name. It stays in use while it is renewed, and if that fails. */
+/**
+ * The last result of the DNS lookup of a name. It stays in use while it is renewed, and if that
+ * fails.
+ */
 interface ResolvedName {
-  /** IPv4 first. */
+  /** The name's IP addresses, IPv4 first. */
   addresses: readonly string[]
   /** The number of failed dials, which selects the address. */
   failures: number
@@ -36,7 +39,10 @@ interface ResolvedName {
   pending: Promise<void> | null
 }
 
-/** getaddrinfo(3) tells no TTL. */
+/**
+ * How long the addresses of a name are used before it is looked up again. It is fixed, because
+ * getaddrinfo(3) tells no TTL.
+ */
 const renewAfterMs = 30_000
 const retryAfterMs = 1000
 const noop: CancelDial = () => {}
@@ -47,7 +53,10 @@ export class ServerDialer implements Dialer {
   readonly #inner: Dialer
   readonly #deps: ServerDialerDeps
   readonly #names = new QuickLRU<string, ResolvedName>({ maxSize: 4096 })
-  /** Sockets need counters. Those of the listeners and routes are the ones that are reported. */
+  /**
+   * Counters that sockets need, but that nothing reports. The listeners and routes have the
+   * reported counters.
+   */
   readonly #traffic = new TrafficStats()
   #openFlows = 0
 

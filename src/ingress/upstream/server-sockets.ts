@@ -7,10 +7,10 @@ type Fields = readonly (readonly [name: string, value: string])[]
 export interface ServerRequest {
   readonly method: string
   readonly target: string
-  /** With Host. */
+  /** The header fields, including Host. */
   readonly fields: Fields
   readonly maxHeadBytes: number
-  /** Null if the body is not read. */
+  /** Limit on the response's body. Null if the body is not read. */
   readonly maxBodyBytes: number | null
   readonly signal: AbortSignal
 }
@@ -37,10 +37,17 @@ export class SocketPool {
   readonly #onEmpty: () => void
   readonly #open = new Set<Socket>()
   readonly #idle = new Set<Socket>()
-  /** In the order of their arrival. Each belongs to a client's request, which the node's limits count. */
+  /**
+   * The callers that wait for a socket, in the order of their arrival. Each belongs to a client's
+   * request, which the node's limits count.
+   */
   readonly #waiting = new Set<PromiseWithResolvers<Socket>>()
 
-  /** @param onEmpty - Its last socket has closed. */
+  /**
+   * Creates an empty pool.
+   *
+   * @param onEmpty - Called when its last socket has closed.
+   */
   constructor(connect: () => Socket, onEmpty: () => void) {
     this.#connect = connect
     this.#onEmpty = onEmpty

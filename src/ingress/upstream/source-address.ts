@@ -21,7 +21,10 @@ export class SourcePolicy {
     this.#excluded = [...unroutable, ...parseIpv4Blocks(subnets)]
   }
 
-  /** Returns undefined if the task must be dialled from the address of its gateway. */
+  /**
+   * Returns the client's address as the source to dial from, or undefined if the task must be
+   * dialled from the address of its gateway.
+   */
   sourceFor(targetPort: number, clientHost: string): TransparentSource | undefined {
     const address = this.#ports.has(targetPort) ? ipv4ToNumber(clientHost) : null
     if (address === null) return undefined

@@ -12,7 +12,10 @@ import type { CancelDial, DialRequest, UpstreamTls } from './local-dialer.ts'
 export interface TlsDialerDeps extends ConnectTimeoutDeps {
   readonly loop: Loop
   readonly provider: TlsProvider
-  /** The reason tells, for example, why the task's certificate was rejected. */
+  /**
+   * Called when the TLS handshake with a task fails. The reason tells, for example, why the task's
+   * certificate was rejected.
+   */
   onHandshakeFailed(serverName: string, reason: string): void
 }
 
@@ -22,7 +25,10 @@ export class TlsDialer implements Dialer {
   readonly isReachable: Dialer['isReachable']
   readonly #inner: Dialer
   readonly #deps: TlsDialerDeps
-  /** By the trusted certificates. The key is null without verification. */
+  /**
+   * The TLS client contexts, by the PEM of their trusted certificates. The key is null without
+   * verification.
+   */
   readonly #initiators = new QuickLRU<string | null, TlsInitiator>({
     maxSize: 64,
     onEviction: (_, initiator) => initiator.free(),
