@@ -31,7 +31,10 @@ import { OpenSslChannels } from './tls/openssl-channels.ts'
 import { openSslProvider } from './tls/openssl-codec.ts'
 
 const loadPeriodMs = 1000
-/** Until its first message, as in a standby, the thread only has to show that it does not hang. */
+/**
+ * The period of load reports until the thread's first message. In a standby, it only has to show
+ * that it does not hang.
+ */
 const standbyPeriodMs = 5000
 
 const port = parentPort
@@ -102,13 +105,19 @@ function reportLoad(): void {
   followDescriptorLimit()
 }
 
-/** With io_uring this thread tracks the descriptor until it is closed. Otherwise Node owns it from now on. */
+/**
+ * Takes ownership of a descriptor from another thread. With io_uring this thread tracks the
+ * descriptor until it is closed. Otherwise Node owns it from now on.
+ */
 function takeOver(fd: number): void {
   if (engine === 'io_uring') resources.trackFd(fd)
   else resources.transferToNode(fd)
 }
 
-/** An operator can change the limit of a running process with prlimit(1). */
+/**
+ * Updates the worker's capacity from the current descriptor limit, which an operator can change in
+ * a running process with prlimit(1).
+ */
 function followDescriptorLimit(): void {
   // Reading it takes a descriptor. Without one, the last value stays.
   machine.descriptors = orNull(readDescriptorLimit) ?? machine.descriptors

@@ -23,10 +23,16 @@ export interface DatagramSocket {
 
 /** Receives the events of a `DatagramSocket`. */
 export interface DatagramHandler {
-  /** The first event of a socket from `bind`. A socket from `connect` is usable at once. */
+  /**
+   * Called first on a socket from `bind`, once it is bound. A socket from `connect` is usable at
+   * once.
+   */
   onBound(): void
-  /** The handler owns `bytes`. */
+  /** Called for each datagram that arrives. The handler owns `bytes`. */
   onDatagram(bytes: Uint8Array, from: Address): void
-  /** The last event. A connected socket gets `ECONNREFUSED` here if the peer's port is closed. */
+  /**
+   * Called last, when an error has closed the socket. A connected socket gets `ECONNREFUSED` here
+   * if the peer's port is closed.
+   */
   onFailed(code: string): void
 }

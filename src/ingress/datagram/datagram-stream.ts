@@ -5,9 +5,9 @@ import type { DialHandler } from '#platform/io/byte-stream.ts'
  * the datagram counterpart of `ByteStream`, without flow control.
  */
 export interface DatagramStream {
-  /** Must be called before the first event. */
+  /** Sets the receiver of the stream's events. Must be called before the first event. */
   setHandler(handler: FlowHandler): void
-  /** Returns false if the queue is full and the datagram was dropped. */
+  /** Sends one datagram. Returns false if the queue is full and the datagram was dropped. */
   send(bytes: Uint8Array): boolean
   /** Closes the stream. No event follows. */
   close(): void
@@ -15,7 +15,7 @@ export interface DatagramStream {
 
 /** Receives the events of a `DatagramStream`. */
 export interface FlowHandler {
-  /** The handler owns `bytes`. */
+  /** Called for each datagram that arrives. The handler owns `bytes`. */
   onDatagram(bytes: Uint8Array): void
   /** The last event: the task or the tunnel to it is gone. */
   onClosed(): void

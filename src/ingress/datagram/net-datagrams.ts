@@ -5,7 +5,10 @@ import type { Address, ListenSpec, Loop, TransparentSource } from '#platform/io/
 import { nativeSockets, openTransparent } from '#platform/io/node/node-socket.ts'
 import type { DatagramHandler, DatagramLoop, DatagramSocket } from './datagram-loop.ts'
 
-/** Per socket. Datagrams queue up only while the kernel's send buffer is full. */
+/**
+ * Limit on the unsent datagrams of one socket; further datagrams are dropped. They queue up only
+ * while the kernel's send buffer is full.
+ */
 const maxQueuedBytes = 256 * 1024
 /** Errors that concern one datagram. The socket stays usable. */
 const transientErrors: ReadonlySet<string> = new Set([
@@ -16,7 +19,8 @@ const transientErrors: ReadonlySet<string> = new Set([
 ])
 
 /**
- * `node:dgram` connects and sends asynchronously, so the io_uring loop must let Node's loop run.
+ * The part of `Loop` that gives Node's event loop a turn. `node:dgram` connects and sends
+ * asynchronously, so the io_uring loop must let Node's loop run.
  */
 type NodeScheduler = Pick<Loop, 'yieldToNode'>
 

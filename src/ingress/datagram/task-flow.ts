@@ -55,7 +55,10 @@ export class TaskFlow implements DatagramStream, DatagramHandler {
     this.#handler?.onDatagram(bytes)
   }
 
-  /** Usually `ECONNREFUSED`: the task no longer listens. */
+  /**
+   * Closes the flow after a socket error. That is usually `ECONNREFUSED`: the task no longer
+   * listens.
+   */
   onFailed(): void {
     this.#markClosed()
     this.#handler?.onClosed()

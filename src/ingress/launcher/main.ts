@@ -41,20 +41,29 @@ import { productFiles, productRoot } from '#platform/runtime/paths.ts'
 import { descriptorChannelFd, type LaunchPlan } from '#wire/ingress-launch.ts'
 
 const tunDevice = '/dev/net/tun'
-/** One ring for the probe, and four for the successors of failed workers. Later ones use Node's sockets. */
+/**
+ * How many io_uring rings are created beyond one for each worker: one for the probe, and four for
+ * the successors of failed workers. Later successors use Node's sockets.
+ */
 const spareRings = 5
 const systemPaths = ['/usr', '/lib', '/lib64', '/nix/store', '/sys']
-/** Libraries, name lookups, the time zone and trusted roots. Other settings may hold a join token. */
+/**
+ * What the ingress may read in `/etc`: the settings for libraries, name lookups, the time zone and
+ * trusted roots. Other settings may hold a join token.
+ */
 const etcPaths = [
   'ld.so.cache ld.so.preload nsswitch.conf host.conf gai.conf localtime timezone',
   'ssl/certs ssl/cert.pem ssl/openssl.cnf ca-certificates crypto-policies',
   'pki/ca-trust pki/tls/certs pki/tls/openssl.cnf',
 ].flatMap((names) => names.split(' ').map((name) => `/etc/${name}`))
-/** Not all of `/proc`, which has the command lines of other processes. */
+/** What the ingress may read in `/proc`. The rest has the command lines of other processes. */
 const procPaths = ['self', 'sys', 'cpuinfo', 'meminfo', 'stat'].map((name) => `/proc/${name}`)
-/** These name files that the ingress reads. */
+/** The environment variables that name files which the ingress reads. */
 const pathVariables = ['NODE_EXTRA_CA_CERTS', 'SSL_CERT_FILE', 'SSL_CERT_DIR', 'OPENSSL_CONF']
-/** The rest of the daemon's environment may hold credentials, such as a join token. */
+/**
+ * The environment variables that the ingress keeps. The rest of the daemon's environment may hold
+ * credentials, such as a join token.
+ */
 const keptVariables = new Set([
   ...pathVariables,
   ...'NODE_USE_SYSTEM_CA LD_LIBRARY_PATH UV_THREADPOOL_SIZE RES_OPTIONS'.split(' '),
@@ -105,7 +114,10 @@ function execute(confinement: Confinement, environment: NodeJS.ProcessEnv): void
   process.execve?.(process.execPath, [process.execPath, ...nodeArguments], env)
 }
 
-/** Returns null after a success. Otherwise the process is still root, and the result says why. */
+/**
+ * Changes from root to the ingress's user. Returns null after a success. Otherwise the process is
+ * still root, and the result says why.
+ */
 function becomeUser(user: UserIds): string | null {
   const permitted = permittedCapabilities(readThreadStatus())
   // The daemon has the same capabilities, and must be able to kill an ingress that hangs.
@@ -115,6 +127,7 @@ function becomeUser(user: UserIds): string | null {
   if (missing.length > 0) {
     return withRemedy(`meshd lacks ${missing.join(' and ')}`, hostRemedies.grantCapability)
   }
+
   try {
     const unreachable = exposeFiles(user)
     if (unreachable !== null) return unreachable
@@ -150,12 +163,14 @@ function exposeFiles(user: UserIds): string | null {
   // Last, because it may contain the other folders.
   const inDataDir = needed.filter((path) => path.startsWith(`${plan.dataDir}/`))
   if (isDataOpen) byFolder.set(plan.dataDir, inDataDir)
+
   // The check below reports a failure that matters.
   orNull(() => {
     if (byFolder.size > 0 || isTunClosed) enterMountNamespace()
     for (const [folder = '', paths] of byFolder) exposeOnly(folder, paths)
     if (isTunClosed && tun !== undefined) exposeDevice(tunDevice, tun.rdev)
   })
+
   return withFileAccessOf(user, () => {
     const path = needed.find((each) => !canOpen(each, 'r'))
     if (path !== undefined) {
@@ -170,7 +185,9 @@ function canOpen(path: string, flags: 'r' | 'r+' | number): boolean {
   return orNull(() => closeSync(openSync(path, flags, 0o600))) !== null
 }
 
-/** Creates the only rings that the ingress will have. */
+/**
+ * Creates the only io_uring rings that the ingress will have, and keeps them open across execve(2).
+ */
 function passRings(): PreparedRings {
   const calls = getSyscalls()
   if (calls === null || !plan.usesRings) return { fds: [], params: [], errno: null }
@@ -181,12 +198,16 @@ function passRings(): PreparedRings {
   return rings
 }
 
-/** Applies every protection that the kernel has. */
+/**
+ * Confines this thread with every protection that the kernel has: fewer capabilities, Landlock and
+ * a system call filter.
+ */
 function confine(): Confinement {
   process.chdir('/')
   const rings = passRings()
   // For ports below 1024, and to connect to a task from a client's address.
   limitCapabilities(['CAP_NET_BIND_SERVICE', 'CAP_NET_RAW'])
+
   // `/etc/resolv.conf` is often a link into a folder of its own, in which the file gets replaced.
   const resolverFolder = dirname(orNull(() => realpathSync('/etc/resolv.conf')) ?? '/')
   const isOwnFolder = /^\/(?:run|etc)\/./.test(resolverFolder)

@@ -4,16 +4,19 @@ import type { CapacityBound } from '#wire/ingress-series.ts'
 
 /** What the clients of all ports may take. A unit is a socket, or a request in progress. */
 export interface IngressCapacity {
-  /** Of the process. */
+  /** The units that the whole process may hold. */
   readonly units: number
-  /** Of each worker thread. */
+  /** The units that each worker thread may hold. */
   readonly threadUnits: number
   readonly bound: CapacityBound
-  /** For the large request heads of the process, unless `max-header-memory` is set. */
+  /** The memory for the large request heads of the process, unless `max-header-memory` is set. */
   readonly headBytes: number
 }
 
-/** A connection with TLS, or a request with its buffers, takes about half of this. */
+/**
+ * The memory that is budgeted for one unit of capacity. A connection with TLS, or a request with
+ * its buffers, takes about half of this.
+ */
 const bytesPerUnit = 32 * 1024
 const maxHeadBytes = 128 * 1024 * 1024
 /** The part of a thread's connection table that stays free for tunnels and overlay lanes. */
@@ -51,9 +54,12 @@ export const marginOf = (units: number): number =>
 export const onsets = {
   /** Heavy sources get no new connection. */
   connections: 1,
-  /** They get no new request either. It is later, so that their connections stay usable. */
+  /**
+   * Heavy sources get no new request either. This begins later, so that their connections stay
+   * usable.
+   */
   requests: 2 / 3,
-  /** Their idle connections are closed, and so are those to tasks. */
+  /** The idle connections of heavy sources are closed, and so are idle connections to tasks. */
   shedding: 1 / 2,
   /** The node that has opened the most streams to this one gets no more. */
   heavyPeers: 1 / 3,
@@ -78,7 +84,10 @@ export const exceedsShare = (held: number, used: number, headroom: number): bool
 /** The part of the memory for heads that is still free when refusals begin. */
 export const headOnsets = {
   heads: 1 / 4,
-  /** Refusing an incomplete HTTP/2 header block ends its whole connection, so that comes later. */
+  /**
+   * The onset for incomplete HTTP/2 header blocks. It is later, because refusing a block ends its
+   * whole connection.
+   */
   blocks: 1 / 8,
 } as const
 

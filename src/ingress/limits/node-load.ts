@@ -15,7 +15,9 @@ export interface NodeLoadDeps {
   countStreamsTo(node: NodeId): number
   /** The streams that one thread, and that the whole node, can have to one peer. */
   readonly maxStreams: { readonly perThread: number; readonly perNode: number }
-  /** Idle connections should be closed. It is called from admissions, so it must act later. */
+  /**
+   * Asks the worker to close idle connections. It is called from admissions, so it must act later.
+   */
   onNearlyFull(): void
   onRefused(reason: RefusalReason, source: string): void
 }
@@ -26,23 +28,32 @@ export interface Holder {
   readonly sourceKey: number
   /** The key of the IPv6 /48, or 0. */
   readonly prefixKey: number
-  /** A trusted proxy carries many clients, so it has no share and is refused last. */
+  /**
+   * Whether the source is a trusted proxy. A proxy carries many clients, so it has no share and is
+   * refused last.
+   */
   readonly isProxy: boolean
 }
 
 /** The tasks that a request or connection may be sent to. */
 export interface LoadTarget {
-  /** Identifies it in `countTables.targets`. */
+  /** The key under which the target is counted in `countTables.targets`. */
   readonly countKey: number
   readonly endpoints: readonly { readonly node: NodeId }[]
 }
 
-/** Names one of `onsets`. Passing the number instead would allocate it for each request. */
+/**
+ * What a unit is taken for, as a key of `onsets`. Passing the onset itself would allocate a number
+ * for each request.
+ */
 export type UnitKind = 'connections' | 'requests'
 
-/** Linux has 28,232 local ports by default, for the connections to one task. */
+/** How many connections to one task the local ports allow. Linux has 28,232 by default. */
 const localPorts = 28_000
-/** A full tunnel or task is not the fault of a source with fewer units than this. */
+/**
+ * The fewest units that a source must hold to be refused for a full tunnel or task. With fewer, it
+ * is not the cause.
+ */
 const minPathUnits = 256
 /** What a source may hold after it has filled the TCP memory. Otherwise it would do so again at once. */
 const throttling = { maxUnits: 32, durationMs: 60_000 } as const
@@ -57,7 +68,7 @@ export class NodeLoad {
   #capacity: IngressCapacity
   #margin = 0
   #threadMargin = 0
-  /** With fewer units, this thread admits without a look at the others. */
+  /** How many units this thread admits without a look at the other threads' counts. */
   #uncheckedUnits = 0
   /** The units of this thread's permits. */
   #heldUnits = 0
@@ -218,12 +229,18 @@ export class NodeLoad {
     }
   }
 
-  /** A request to another node or over HTTP/2 has no socket, and an idle socket has no permit. */
+  /**
+   * This thread's load: its permits' units or its sockets, whichever is more. A request to another
+   * node or over HTTP/2 has no socket, and an idle socket has no permit.
+   */
   get #ownUnits(): number {
     return Math.max(this.#heldUnits, this.#deps.countSockets())
   }
 
-  /** Also ends the throttling that has expired. */
+  /**
+   * Ends the throttling that has expired, and shares the number of throttled sources with the other
+   * threads.
+   */
   #publishThrottled(): void {
     for (const [sourceKey, untilMs] of this.#throttledUntilMs) {
       if (this.#deps.clock.monotonicMs() < untilMs) continue
@@ -238,7 +255,10 @@ export class NodeLoad {
     this.counts.setOwnTotal(totalCells.units, this.#ownUnits)
   }
 
-  /** The usual case, in integers. */
+  /**
+   * Whether the process and this thread both have their whole margin free. This is the usual case,
+   * so it uses only integers.
+   */
   #isOutsideMargins(used: number): boolean {
     const { units, threadUnits } = this.#capacity
     return units - used >= this.#margin && threadUnits - this.#ownUnits >= this.#threadMargin
@@ -266,7 +286,7 @@ export class NodeLoad {
     return headroom
   }
 
-  /** Returns this thread's streams to a peer. */
+  /** Updates the shared count of streams to a peer, and returns this thread's part of it. */
   #publishStreams(node: NodeId): number {
     const open = this.#deps.countStreamsTo(node)
     const published = this.#streams.get(node) ?? 0

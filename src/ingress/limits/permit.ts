@@ -4,7 +4,10 @@ import { headCostKib, headOnsets } from './capacity.ts'
 import type { Holder, LoadTarget, NodeLoad, UnitKind } from './node-load.ts'
 import { countTables } from './shared-counts.ts'
 
-/** The source of a datagram can be forged, so flows must not count against its connections. */
+/**
+ * The scope of keys that keeps a source's UDP flows apart from its TCP connections. The source of a
+ * datagram can be forged, so flows must not count against its connections.
+ */
 const udpScope = 1
 
 /**
@@ -73,7 +76,9 @@ export class Permit implements Holder {
     return this.takeFixed('', this.sourceKey ^ port, max, 'max-requests-per-source')
   }
 
-  /** Counts it against its upstream. `max` is the fixed limit `max-requests`. */
+  /**
+   * Counts the request or connection against its upstream. `max` is the fixed limit `max-requests`.
+   */
   takeTarget(target: LoadTarget, max?: number): RefusalReason | null {
     const { counts } = this.#load
     this.#releaseTarget()
@@ -85,7 +90,9 @@ export class Permit implements Holder {
     return this.#refuse(this.#load.checkTarget(this, target))
   }
 
-  /** Counts it against a limit of `max` for all permits with the same `name` and `scope`. */
+  /**
+   * Counts this permit against a limit of `max` for all permits with the same `name` and `scope`.
+   */
   takeFixed(name: string, scope: number, max: number, reason: RefusalReason): RefusalReason | null {
     const { counts } = this.#load
     const key = counts.keyOf(name, scope)

@@ -1,6 +1,9 @@
 import { fmix32, fnv1a, fnvBasis } from '#mesh/base/hash.ts'
 
-/** Each table is a sketch of its own, so that large counts in one do not distort another. */
+/**
+ * The indexes of the tables in `SharedCounts`. Each table is a sketch of its own, so that large
+ * counts in one do not distort another.
+ */
 export const countTables = {
   /** What `inflightreq`, `inflightconn` and `max-requests-per-source` count. */
   fixed: 0,
@@ -44,7 +47,10 @@ const tableCells = 3 * rowCells
 export const portCell = (protocol: 'tcp' | 'udp', port: number): number =>
   firstPortCell + port + (protocol === 'udp' ? 65_536 : 0)
 
-/** A key has one cell in each of three rows. Two keys rarely share all three. */
+/**
+ * Returns the index of a key's cell in one row of a table. A key has one cell in each of three
+ * rows. Two keys rarely share all three.
+ */
 const cellOf = (table: CountTable, row: number, key: number): number =>
   firstSketchCell +
   table * tableCells +
@@ -64,6 +70,8 @@ export class SharedCounts {
   readonly #basis: number
 
   /**
+   * Opens the buffers of all threads, and writes to the buffer at `threadIndex`.
+   *
    * @param seed - The hash seed. It is the same in all threads, and secret so that clients cannot
    *   provoke collisions.
    */
@@ -88,7 +96,10 @@ export class SharedCounts {
     return fmix32(fnv1a(text, this.#basis ^ scope)) | 0
   }
 
-  /** Adds without a memory barrier, so other threads may see it a moment later. */
+  /**
+   * Adds `delta` to a key's count. There is no memory barrier, so other threads may see it a moment
+   * later.
+   */
   add(table: CountTable, key: number, delta: number): void {
     const own = this.#own
     // Each request runs this four times, so the rows are written out.

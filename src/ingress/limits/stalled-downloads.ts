@@ -7,7 +7,10 @@ import { countTables, totalCells } from './shared-counts.ts'
 
 /** A response, WebSocket or TCP connection whose data waits for its client. */
 export interface WaitingDownload {
-  /** It names the client, and identifies the download from one check to the next. */
+  /**
+   * The download's permit, which names the client and identifies the download from one check to the
+   * next.
+   */
   readonly permit: Permit
   /** Grows as the client takes data. */
   readonly ackedBytes: number
@@ -19,30 +22,51 @@ export interface WaitingDownload {
 
 /** What `StalledDownloads` needs from its worker. */
 export interface StalledDownloadsDeps {
-  /** Returns null if it is unknown, or if the worker has no connection. */
+  /**
+   * Reads the kernel's use of TCP memory. Returns null if it is unknown, or if the worker has no
+   * connection.
+   */
   readMemory(): TcpMemory | null
-  /** It costs a system call for each connection. */
+  /**
+   * Returns the downloads whose data waits for the client. It costs a system call for each
+   * connection.
+   */
   listWaiting(): WaitingDownload[]
   /** Tells the nodes that have streams to this one that its memory is short. */
   notifyPeers(): void
 }
 
 interface Stall extends WaitingDownload {
-  /** The checks since it last made progress. `ackedBytes` is that of then. */
+  /** The checks since the download last made progress. `ackedBytes` is its value at that time. */
   readonly checks: number
 }
 
-/** Downloads end from `onset` of the kernel's limit on, as many as should free it down to `goal`. */
+/**
+ * Shares of the kernel's limit on TCP memory. Above `onset`, as many downloads are ended as should
+ * bring the use down to `goal`.
+ */
 const memoryShares = { onset: 3 / 4, goal: 1 / 2 } as const
 /** A low estimate of what a stalled download holds in the sockets of the ingress and of its task. */
 const bytesPerStall = 2 * 1024 * 1024
-/** Less is no progress. Otherwise a client could keep the memory by reading single bytes. */
+/**
+ * The least that a client must take for it to count as progress. Otherwise it could keep the memory
+ * by reading single bytes.
+ */
 const minProgressBytes = 64 * 1024
-/** A stall counts from its first check on, so all threads know of it before any acts. */
+/**
+ * The checks without progress after which a download may be ended. A stall counts from its first
+ * check on, so all threads know of it before any acts.
+ */
 const checksToEnd = 2
-/** Fewer stalls cannot be the cause: a source keeps its only one, and is not throttled. */
+/**
+ * The number of stalls from which they can be the cause of a shortage. With fewer, a source keeps
+ * its only stalled download, and is not throttled.
+ */
 const manyStalls = 16
-/** A peer's notices are not in step with the checks. Progress is followed for this many more. */
+/**
+ * For how many checks progress is still followed after a node's pressure, because a peer's notices
+ * are not in step with the checks.
+ */
 const followChecks = 3
 
 /**
@@ -70,7 +94,10 @@ export class StalledDownloads {
     this.#pressureAt.set(node, this.#checkNumber + 1)
   }
 
-  /** Call this once a second. */
+  /**
+   * Looks for a shortage of TCP memory, and ends stalled downloads if there is one. Call this once
+   * a second.
+   */
   check(): void {
     this.#checkNumber += 1
     const { usedBytes = 0, pressureBytes = 0 } = this.#deps.readMemory() ?? {}
@@ -123,6 +150,7 @@ export class StalledDownloads {
     const { counts } = this.#load
     const total = counts.total(totalCells.stalls)
     const heaviest = counts.max(totalCells.heaviestStalls)
+
     const hasPressure = (node: NodeId | null): boolean =>
       this.#pressureAt.get(node) === this.#checkNumber
     const candidates = [...this.#stalls.values()]
@@ -136,6 +164,7 @@ export class StalledDownloads {
       .toSorted(
         (a, b) => b.held - a.held || b.checks - a.checks || a.permit.serial - b.permit.serial,
       )
+
     const ownCount = Math.ceil((count * candidates.length) / Math.max(1, total))
     for (const { permit, held, reset } of candidates.slice(0, ownCount)) {
       this.#load.recordRefusal('tcp-memory', permit.address)
@@ -144,7 +173,10 @@ export class StalledDownloads {
     }
   }
 
-  /** A trusted proxy carries many clients, so each of its downloads counts alone. */
+  /**
+   * Returns how many stalled downloads a permit's source has. A trusted proxy carries many clients,
+   * so each of its downloads counts alone.
+   */
   #heldBy({ sourceKey, isProxy }: Permit): number {
     return isProxy ? 1 : this.#load.counts.count(countTables.stalls, sourceKey)
   }

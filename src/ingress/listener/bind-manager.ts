@@ -235,8 +235,8 @@ export class BindManager {
 }
 
 /**
- * Resource exhaustion is temporary and is no conflict. For bind(2), `EADDRNOTAVAIL` is not
- * exhaustion.
+ * Whether a bind error means that the process has run out of a resource. Resource exhaustion is
+ * temporary and is no conflict. For bind(2), `EADDRNOTAVAIL` is not exhaustion.
  */
 const isExhaustionCode = (code: string): boolean =>
   code !== 'EADDRNOTAVAIL' && code in exhaustionByErrno

@@ -5,7 +5,7 @@ import { bindKey, type BindAddress, type PortKey } from './bind-address.ts'
 
 /** Serves one published TCP or UDP port, on any number of addresses. */
 export interface PortListener {
-  /** Its connections or flows. */
+  /** The number of its open connections or flows. */
   readonly openConnections: number
   /** Listens on one more address. `onFailed` receives an errno name. Returns an unbind function. */
   bind(spec: ListenSpec, onFailed: (code: string) => void): () => void
@@ -37,7 +37,10 @@ interface ManagedPort extends PortKey {
 /** Opens and closes one worker's TCP and UDP listeners as the main thread assigns addresses. */
 export class ListenerManager {
   readonly #options: ListenerManagerOptions
-  /** By formatted port. A port without addresses stays here for as long as it has connections. */
+  /**
+   * The ports by their formatted name. A port without addresses stays here for as long as it has
+   * connections.
+   */
   readonly #ports = new Map<string, ManagedPort>()
 
   constructor(options: ListenerManagerOptions) {

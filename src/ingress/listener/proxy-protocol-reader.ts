@@ -12,8 +12,8 @@ export interface ProxyProtocolReaderDeps {
   readonly loop: Loop
   readonly clock: Clock
   /**
-   * The socket now reports the header's addresses. It is paused, and holds the bytes after the
-   * header.
+   * Called when the connection may proceed. The socket now reports the header's addresses. It is
+   * paused, and holds the bytes after the header.
    */
   onAccepted(): void
   /** The header was missing or invalid, and the socket has been reset. */
@@ -22,7 +22,10 @@ export interface ProxyProtocolReaderDeps {
   onClosed(): void
 }
 
-/** A proxy sends the header immediately after connecting, so this is generous. */
+/**
+ * Longest wait for the PROXY header. A proxy sends the header immediately after connecting, so this
+ * is generous.
+ */
 const headerTimeoutMs = 3000
 
 /**
@@ -88,7 +91,8 @@ export class ProxyProtocolReader implements StreamHandler {
   }
 
   /**
-   * Returns the result, or the reason why the bytes are no header. The decoder bounds the length.
+   * Decodes the bytes received so far, or returns the reason why they are no header. The decoder
+   * bounds the length.
    */
   #decode(): ProxyDecodeResult | string {
     try {

@@ -5,7 +5,7 @@ import { isIPv4, isIPv6 } from 'node:net'
 import type { HostPort } from '#mesh/base/host-port.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 
-/** `v1` is the text form and `v2` the binary form. */
+/** The version of the PROXY protocol. `v1` is the text form and `v2` the binary form. */
 export type ProxyVersion = 'v1' | 'v2'
 
 /** The addresses of the original connection. */
@@ -118,7 +118,10 @@ function decodeV2(buffer: Buffer): ProxyDecodeResult {
   return { kind: 'header', header, length }
 }
 
-/** The body holds both hosts and then both ports, each time the source first. */
+/**
+ * Reads the addresses of a version 2 header. The body holds both hosts and then both ports, each
+ * time the source first.
+ */
 function parseV2Addresses(body: Buffer, hostLength: number): ProxyHeader {
   const addressAt = (index: number): HostPort => ({
     host: decodeIp(body.subarray(index * hostLength, (index + 1) * hostLength)),
@@ -127,7 +130,9 @@ function parseV2Addresses(body: Buffer, hostLength: number): ProxyHeader {
   return { source: addressAt(0), destination: addressAt(1) }
 }
 
-/** Returns null unless both addresses are of one family, which the header requires. */
+/**
+ * Returns the IP version of both addresses, or null if they differ, which a header cannot express.
+ */
 function familyOf(source: HostPort, destination: HostPort): 4 | 6 | null {
   if (isIPv4(source.host) && isIPv4(destination.host)) return 4
   return isIPv6(source.host) && isIPv6(destination.host) ? 6 : null

@@ -3,7 +3,10 @@
 import { bindKey, expandWildcard, type BindAddress } from './bind-address.ts'
 import type { BindProbe, BindProbeResult } from './bind-manager.ts'
 
-/** No program chooses this address, so only one on a wildcard address has a port on it. */
+/**
+ * The address that is probed to tell whether another program has bound a port's wildcard. No
+ * program chooses this address, so only a wildcard makes it busy.
+ */
 const unusedLoopback = '127.0.79.80'
 
 /**
@@ -19,13 +22,20 @@ export class WildcardFallback {
   #replaced = new Set<string>()
   #replacedPorts: ReadonlySet<number> = new Set()
 
-  /** @param onReplaced - Must call `expand` again. */
+  /**
+   * Creates a fallback that has replaced no address yet.
+   *
+   * @param onReplaced - Called when a wildcard is replaced. It must call `expand` again.
+   */
   constructor(probe: BindProbe, onReplaced: (wildcard: BindAddress) => void) {
     this.#probe = probe
     this.#onReplaced = onReplaced
   }
 
-  /** Returns the addresses to bind for those of all published ports. */
+  /**
+   * Returns the addresses to bind: `published`, with the local addresses in place of each replaced
+   * wildcard.
+   */
   expand(published: readonly BindAddress[], local: readonly string[]): BindAddress[] {
     this.#wildcards = new Set(published.filter(isTcpWildcard).map(bindKey))
     this.#replaced = this.#replaced.intersection(this.#wildcards)
@@ -46,6 +56,7 @@ export class WildcardFallback {
   /** A `BindProbe` that also finds out whether a wildcard is in use on only some addresses. */
   probe(address: BindAddress, result: BindProbeResult): () => void {
     if (!this.#wildcards.has(bindKey(address))) return this.#probe(address, result)
+
     let cancel: () => void
     const probeWildcard = (onInUse: () => void): void => {
       cancel = this.#probe(address, {
@@ -59,6 +70,7 @@ export class WildcardFallback {
       this.#onReplaced(address)
       fail()
     }
+
     probeWildcard(() => {
       // The other program may have ended between the first two probes.
       cancel = this.#probe(

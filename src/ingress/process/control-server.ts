@@ -20,8 +20,8 @@ export interface ControlHandler {
 
 const maxConnections = 16
 /**
- * A daemon that does not read is disconnected. It loses nothing, because newer reports replace
- * older ones.
+ * Limit on the unsent messages to the daemon. A daemon that does not read is disconnected. It loses
+ * nothing, because newer reports replace older ones.
  */
 const maxQueuedBytes = 8 * 1024 * 1024
 

@@ -10,7 +10,8 @@ export interface DrainTrackerDeps {
 
 const checkPeriodMs = 25
 /**
- * A peer that has not confirmed by then gets GONE for new streams, so waiting longer gains nothing.
+ * Longest wait for the peers to confirm that they have dropped a draining task. A peer that has not
+ * confirmed by then gets GONE for new streams, so waiting longer gains nothing.
  */
 const dropTimeoutMs = 2000
 
@@ -53,7 +54,10 @@ export class DrainTracker {
     if (this.#drains.size === 0) this.stop()
   }
 
-  /** A dropped task gets no new connections, so a count of zero is final. */
+  /**
+   * Reports a change of a task's open connections, once the peers have dropped the task. A dropped
+   * task gets no new connections, so a count of zero is final.
+   */
   #check(task: string, drain: DrainState): void {
     const { clock, isDropped, countOpen, report } = this.#deps
     drain.isDropped ||= isDropped(task) || clock.monotonicMs() >= drain.dropDeadlineMs

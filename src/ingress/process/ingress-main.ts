@@ -39,7 +39,7 @@ import { WorkerPool, type WorkerEvents, type WorkerHandle } from './worker-pool.
 export interface IngressMainOptions {
   /** The largest number of workers. */
   readonly workers: number
-  /** How many of them start without waiting for load. Default: 1. */
+  /** How many workers start without waiting for load. Default: 1. */
   readonly minWorkers?: number
   /** The first worker starts only in `serve`. */
   readonly isDeferred?: boolean
@@ -54,7 +54,10 @@ export interface IngressMainOptions {
 
 export interface IngressMainDeps extends DriverDeps {
   readonly probeBind: BindProbe
-  /** It serves until the process exits, because tasks that drain still resolve names. */
+  /**
+   * The DNS server for containers. It serves until the process exits, because tasks that drain
+   * still resolve names.
+   */
   readonly dns: Pick<DnsServer, 'setNetworks' | 'counts' | 'retire'>
   readonly relay?: DaemonRelay
   readonly inherited: InheritedSockets
@@ -62,7 +65,7 @@ export interface IngressMainDeps extends DriverDeps {
   readonly sockets: () => readonly BindAddress[]
   /** Returns the machine's current IP addresses. */
   readonly localAddresses: () => readonly string[]
-  /** Reports when those may have changed. */
+  /** Reports when the machine's addresses may have changed. */
   readonly addressEvents: HostEvents
   /** Returns the lines that were logged since the last call, for the daemon to keep. */
   readonly takeLogLines?: () => readonly string[]
@@ -116,7 +119,10 @@ export class IngressMain {
   /** Listeners that a worker could not set up, by port name. Each is tried again when it changes. */
   readonly #setupErrors = new Map<string, SetupError>()
   #engine: string
-  /** `waiting`: the predecessor serves alone, because this process lacks routes, certificates or tunnels. */
+  /**
+   * The progress of taking over from a previous ingress. In `waiting`, the predecessor serves
+   * alone, because this process lacks routes, certificates or tunnels.
+   */
   #takeover: 'none' | 'waiting' | 'running' | 'done' = 'none'
   #cancelTakeover = (): void => {}
   #predecessor: PredecessorReach = { peers: [], callBackPeers: [], hasNetworks: false }
@@ -131,6 +137,7 @@ export class IngressMain {
     this.#options = options
     this.#deps = deps
     this.#engine = options.engine
+
     const { probeBind, clock, log, spawn } = deps
     this.#wildcards = new WildcardFallback(probeBind, ({ port }) => {
       log.info({ port }, 'another program has the port on some addresses; listening on the others')
@@ -151,6 +158,7 @@ export class IngressMain {
       onChanged: (change) => this.#pool.changeAddresses(change),
       onConflicts: (ports) => this.#sendConflicts(ports),
     })
+
     this.#pool = new WorkerPool({
       size: options.workers,
       isDeferred: options.isDeferred === true,
@@ -193,15 +201,18 @@ export class IngressMain {
       this.#cancelTimers.push(this.#cancelTakeover)
     }
     this.#deps.inherited.set(inherited ?? [])
+
     this.#control = control
     const addresses = new HostWatch(clock, this.#deps.addressEvents, addressesPeriodMs, () => {
       if (this.#deps.localAddresses().join() !== this.#localAddresses.join()) this.#updateBinds()
     })
     this.#updateBinds()
+
     // Every socket of the predecessor needs a worker, or the clients in its queue would be reset.
     const sockets = (inherited ?? []).map(({ fds }) => fds.length)
     this.#pool.growTo(sockets.reduce((a, b) => Math.max(a, b), this.#options.minWorkers ?? 1))
     this.#restartOrphanTimeout()
+
     this.#cancelTimers.push(
       clock.every(countersPeriodMs, () => {
         const counts = { ...this.#pool.counts(), dns: this.#deps.dns.counts }
@@ -228,10 +239,13 @@ export class IngressMain {
         return this.#setNetworks(message.table)
       case 'networks-changed':
         return this.#setNetworks(applyNetworkDelta(this.#networks, message.change))
+
+      // Large sets of certificates arrive in parts, ahead of the message that applies them.
       case 'edge-certificates':
         return void this.#stagedCertificates.push(...message.certificates)
       case 'edge-credentials':
         return this.#setEdgeCredentials(message)
+
       case 'drain':
         return this.#pool.drain(message.task)
       case 'address-added':
@@ -248,6 +262,7 @@ export class IngressMain {
         return this.#pool.probePeer(message.node, message.hasTimedOut)
       case 'detour-request':
         return this.#pool.findDetour(message.id, message.node, message.port)
+
       case 'predecessor':
         return this.#setPredecessor(message)
       case 'retire':
@@ -312,6 +327,7 @@ export class IngressMain {
     if (this.#takeover !== 'waiting' || this.#table === null) return
     // A worker keeps no certificates on disk, so without a manager only the predecessor has them.
     if (this.#table.edge !== undefined && !this.#hasCredentials) return
+
     const { clock, log } = this.#deps
     const { peers, callBackPeers, hasNetworks } = this.#predecessor
     const missing = this.#table.peers
@@ -324,13 +340,17 @@ export class IngressMain {
       const fields = { missingPeers: missing.join(), lacksNetworks }
       log.warn(fields, 'taking over after the time limit, although the old ingress reaches more')
     }
+
     this.#takeover = 'running'
     this.#pool.expectPeers([...peers, ...callBackPeers])
     this.#updateBinds()
     if (this.#networks !== null) this.#setNetworks(this.#networks)
   }
 
-  /** The predecessor may stop once every worker has opened its sockets and its TAP queues. */
+  /**
+   * Takes the next step of a takeover. It reports `taken-over`, so that the predecessor may stop,
+   * once every worker has opened its sockets and its TAP queues.
+   */
   #advanceTakeover(): void {
     if (this.#takeover === 'waiting') return this.#takeOverIfReady()
     const isOpening = this.#binds.states.some(({ state }) => state === 'opening')
@@ -341,7 +361,10 @@ export class IngressMain {
     this.#send({ kind: 'taken-over' })
   }
 
-  /** Stops accepting. Routes and drains still apply, because open connections depend on them. */
+  /**
+   * Stops accepting in favour of a successor, and shuts down after `limitMs` at the latest. Routes
+   * and drains still apply, because open connections depend on them.
+   */
   #retire(limitMs: number): void {
     if (this.#isRetired || this.#isShuttingDown) return
     this.#isRetired = true

@@ -69,17 +69,23 @@ export interface IngressWorkerDeps {
   readonly channels: SecureChannels
   /** TLS for the edge. */
   readonly tls: TlsProvider
-  /** Default: `edgeHandshakeLimits`. */
+  /** Limits on the edge's TLS handshakes in progress. Default: `edgeHandshakeLimits`. */
   readonly handshakeLimits?: AdmissionLimits | undefined
   readonly clock: Clock
-  /** For what waits for a peer, also in `channels`. The daemon sets its factor. */
+  /**
+   * The clock for timeouts that wait for a peer, also in `channels`. The daemon sets the factor by
+   * which it stretches them.
+   */
   readonly peerClock: DilatedClock
   readonly random: Random
   readonly counts: SharedCounts
   readonly capacity: IngressCapacity
   readonly buckets: BucketTable
   readonly spool?: SpoolOptions | undefined
-  /** Without it, the node never has pressure on its TCP memory. */
+  /**
+   * Reads the kernel's use of TCP memory. Without it, the node never has pressure on its TCP
+   * memory.
+   */
   readonly readTcpMemory?: () => TcpMemory | null
   /** Sends a message to the main thread. */
   readonly send: (message: FromWorker) => void
@@ -127,10 +133,16 @@ export class IngressWorker {
   readonly #accessFile: LineQueue
   readonly #errors = new ErrorTable()
   readonly #warningThrottle: LogThrottle
-  /** Separate from `#warningThrottle`, whose entries remote addresses can evict. */
+  /**
+   * Limits repeated warnings about failed and refused requests. It is separate from
+   * `#warningThrottle`, whose entries remote addresses can evict.
+   */
   readonly #gatewayErrorThrottle: LogThrottle
   #cancelSlowdown = (): void => {}
-  /** Null until the first message, so that a standby is not woken. */
+  /**
+   * Stops the timer that reports the counters. Null until the first message, so that a standby is
+   * not woken.
+   */
   #cancelCounters: (() => void) | null = null
   #identity: TunnelIdentity | null = null
   /** The addresses of the data path that the main thread has found free, and those with a listener, by host. */
@@ -149,6 +161,7 @@ export class IngressWorker {
     const tunnelDeps = { loop, clock, peers: this.#peerStats, windows: WindowPool.forWorker() }
     this.#warningThrottle = new LogThrottle(clock)
     this.#gatewayErrorThrottle = new LogThrottle(clock)
+
     const localDialer = new LocalDialer({
       loop,
       datagrams,
@@ -159,6 +172,8 @@ export class IngressWorker {
     })
     this.load = this.#createLoad(localDialer)
     this.#stalls = this.#createStalls()
+
+    // The paths to and from other nodes.
     this.#detours = this.#createDetours()
     this.#tunnelPool = new TunnelPool({
       ...tunnelDeps,
@@ -193,6 +208,8 @@ export class IngressWorker {
       onPeerConnected: (peer) => this.#tunnelPool.linkTo(peer)?.notifyInbound(),
     })
     this.#overlay = this.#createOverlay()
+
+    // The proxy for this node's clients.
     this.#acceptors = this.#createAcceptors()
     const dialer = this.#createDialer(localDialer)
     this.#dialer = dialer
@@ -216,6 +233,7 @@ export class IngressWorker {
       onRouteError: (route, error) => this.#warnRouteError(route, error),
     })
     this.#listeners = this.#createListenerManager(dialer)
+
     this.#health = new HealthChecker({
       clock,
       send: sendOnSocket,
@@ -236,6 +254,7 @@ export class IngressWorker {
       this.#shedIdle()
       this.#stalls.check()
     })
+
     switch (message.kind) {
       case 'identity':
         return this.#setIdentity(message.identity)
@@ -253,6 +272,7 @@ export class IngressWorker {
         return this.#deps.send({ kind: 'edge-credentials-applied', version: message.version })
       case 'ports':
         return this.#applyBindChange(message)
+
       case 'drain':
         this.#routes.markDraining(message.task)
         this.#onRoutesChanged()
@@ -269,6 +289,7 @@ export class IngressWorker {
       }
       case 'expect-peers':
         return this.#expectPeers(message.nodes)
+
       case 'sync':
         return this.#deps.send({ kind: 'synced' })
       case 'detour':
@@ -286,7 +307,10 @@ export class IngressWorker {
     }
   }
 
-  /** The connections of clients, the streams that peers have opened for theirs, and their detours. */
+  /**
+   * The number of client connections, plus the streams that peers have opened for their clients,
+   * and the relayed detours.
+   */
   get openConnections(): number {
     const ofPeers = this.#tunnelServer.openStreams + this.#detours.relay.openDetours
     return this.#listeners.openConnections + ofPeers
@@ -308,7 +332,10 @@ export class IngressWorker {
     this.#deps.send({ kind: 'counters', counts })
   }
 
-  /** The factor ends by itself, because the daemon that has set it may stop. */
+  /**
+   * Stretches the timeouts that wait for peers by `factor`. The factor ends by itself, because the
+   * daemon that has set it may stop.
+   */
   #setSlowdown(factor: number): void {
     const { clock, peerClock } = this.#deps
     peerClock.factor = factor
@@ -428,6 +455,7 @@ export class IngressWorker {
       loop,
       clock,
       random,
+
       connect: (to, node, lane) => {
         const link = this.#tunnelPool.linkTo(node)
         const address = link?.address ?? to
@@ -440,6 +468,7 @@ export class IngressWorker {
         if (connectFailures.test(reason)) this.#tunnelPool.linkTo(node)?.recheckWay()
         this.#warn('cannot send overlay packets to a peer', node, reason)
       },
+
       onTapFailed: (device, code) => {
         if (!this.#warningThrottle.shouldLog(`${device} ${code}`)) return
         const tip = 'the ingress tries again; if this recurs, run `meshctl doctor`'
@@ -462,6 +491,7 @@ export class IngressWorker {
     const activeConnections = new ActiveConnections()
     const balancer = new LoadBalancer({ routes, dialer, random }, activeConnections)
     const listenerStats = this.#listenerStats
+
     const common = {
       routes,
       dialer,
@@ -485,6 +515,7 @@ export class IngressWorker {
       onExhausted: (resource: ResourceExhaustion) => this.#warnExhausted(resource),
     }
     const udpDeps = { ...common, datagrams, maxFlows: this.#options.maxFlows }
+
     return new ListenerManager({
       reusePort: this.#options.isShared,
       createListener: ({ protocol, port }) =>
@@ -623,7 +654,7 @@ export class IngressWorker {
     this.#deps.send({ kind: 'warning', message, fields: { peer, reason } })
   }
 
-  /** Logs each distinct cause of a port at most once a minute. */
+  /** Logs a 502, 503 or 504 of the proxy, at most once a minute for each port and cause. */
   #warnGatewayError(error: GatewayError): void {
     const { service, port, reason, detail } = error
     if (!this.#gatewayErrorThrottle.shouldLog(`${service} ${port} ${reason} ${detail}`)) return
@@ -634,7 +665,10 @@ export class IngressWorker {
     this.#errors.add({ Count: 1, LastAtMs: this.#deps.clock.nowMs(), ...error })
   }
 
-  /** Logs only refused client certificates, because scanners cause the other failures all day. */
+  /**
+   * Counts a failed TLS handshake. It logs only refused client certificates, because scanners cause
+   * the other failures all day.
+   */
   #onHandshakeFailed(error: IngressErrorEvent): void {
     this.#recordError(error)
     const { Target: host, Client: client, Reason: reason, Detail: subject } = error

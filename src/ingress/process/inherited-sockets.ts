@@ -13,12 +13,19 @@ export class InheritedSockets {
   readonly #unclaimed = new Set<string>()
   #fds: readonly number[] = []
 
-  /** @param close - Closes a descriptor of `set` when its address is replaced. */
+  /**
+   * Creates an empty set of sockets.
+   *
+   * @param close - Closes a descriptor of `set` when its address is replaced.
+   */
   constructor(close: (fd: number) => void = () => {}) {
     this.#close = close
   }
 
-  /** Replaces the addresses. Of several entries for one, the first with descriptors counts. */
+  /**
+   * Replaces the inherited addresses. If an address has several entries, the first with descriptors
+   * counts.
+   */
   set(addresses: readonly HeldAddress[]): void {
     for (const fd of this.#fds) this.#close(fd)
     this.#fds = addresses.flatMap(({ fds }) => fds)

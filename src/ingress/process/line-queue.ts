@@ -4,7 +4,7 @@ import { countLines, maxAccessTextLength, type AccessText } from '#wire/access-t
 /** A batch leaves when it has this many characters, or after `batchDelayMs`. */
 const fullBatchLength = 256 * 1024
 const batchDelayMs = 100
-/** About 40,000 lines in the common format. */
+/** The most characters that may wait in a queue: about 40,000 lines in the common format. */
 const defaultMaxLength = 8 * 1024 * 1024
 const drainTimeoutMs = 1000
 
@@ -31,6 +31,8 @@ export class LineQueue {
   }
 
   /**
+   * Queues lines, or drops and counts them if the queue is full.
+   *
    * @param text - Whole lines, of at most `maxAccessTextLength` characters.
    * @param dropped - How many lines an earlier queue has dropped.
    */

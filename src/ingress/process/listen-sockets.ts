@@ -26,7 +26,11 @@ export class ListenSockets {
   readonly #inherit: (address: BindAddress) => number | null
   readonly #sockets = new Map<string, ListenSocket>()
 
-  /** @param inherit - Returns a descriptor for the predecessor's socket at an address, or null. */
+  /**
+   * Creates a slot's set of sockets, empty at first.
+   *
+   * @param inherit - Returns a descriptor for the predecessor's socket at an address, or null.
+   */
   constructor(isShared: boolean, inherit: (address: BindAddress) => number | null) {
     this.#isShared = isShared
     this.#inherit = inherit
@@ -108,8 +112,8 @@ export class ListenSockets {
   }
 
   /**
-   * A UDP socket is owned only for a sole worker. With several, the others should get a dead one's
-   * datagrams.
+   * Whether the main thread can own the socket of an address. It owns a UDP socket only for a sole
+   * worker: with several, the others should get a dead worker's datagrams.
    */
   #canOwn({ protocol }: BindAddress): boolean {
     // Threads share descriptor numbers, so the worker needs dup(2), which takes a native call.

@@ -70,8 +70,8 @@ export type ToThread =
 /** A message from an `IngressWorker` to the main thread. */
 export type FromWorker =
   /**
-   * Always the first message. `fallbackReason` says why the worker could not use io_uring as
-   * requested.
+   * The worker has loaded; this is always its first message. `fallbackReason` says why it could not
+   * use io_uring as requested.
    */
   | { readonly kind: 'loaded'; readonly fallbackReason: string | null }
   | Extract<FromIngress, { kind: 'applied' | 'edge-credentials-applied' }>
@@ -82,7 +82,10 @@ export type FromWorker =
   | { readonly kind: 'detour'; readonly message: ToBroker }
   /** This worker's complete counters. Cardinality limits apply later, to the sum of all workers. */
   | { readonly kind: 'counters'; readonly counts: IngressCounts }
-  /** `utilization` is the share of a core that the thread has used since its last report. */
+  /**
+   * The worker's periodic report of its load. `utilization` is the share of a core that the thread
+   * has used since its last report.
+   */
   | { readonly kind: 'load'; readonly utilization: number; readonly connections: number }
   | { readonly kind: 'access'; readonly batch: AccessBatch }
   | ({ readonly kind: 'access-text' } & AccessText)
@@ -111,10 +114,10 @@ export interface WorkerData {
   /** For `SharedCounts`: one memory per thread, and the common hash seed. */
   readonly limiterMemories: readonly SharedArrayBuffer[]
   readonly limiterSeed: number
-  /** For `BucketTable`. */
+  /** The token buckets of the rate limits; see `BucketTable`. */
   readonly rateMemory: SharedArrayBuffer
-  /** For `ConnectionBalancer`. */
+  /** The threads' connection counts, by which `ConnectionBalancer` spreads clients. */
   readonly balancerMemory: SharedArrayBuffer
-  /** For `ThreadResources`. */
+  /** The record of each thread's kernel resources; see `ThreadResources`. */
   readonly resourceMemory: SharedArrayBuffer
 }

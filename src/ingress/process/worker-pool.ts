@@ -27,7 +27,8 @@ import type { FromWorker, RoutesMessage, ToWorker } from './worker-message.ts'
 /** The pool's handle on one worker thread. */
 export interface WorkerHandle {
   /**
-   * Valid after the worker's death too: its listen sockets outlive it, and must still be closed.
+   * Sends a message to the worker. This is valid after its death too: its listen sockets outlive
+   * it, and must still be closed.
    */
   post(message: ToWorker): void
   terminate(): void
@@ -59,7 +60,10 @@ export interface WorkerPoolEvents {
   onReport(message: FromIngress): void
   onListenFailed(address: BindAddress, code: string): void
   onListenerFailed(listener: ListenerConfig, error: string): void
-  /** Resolves once the lines are written. Until then the worker buffers further lines. */
+  /**
+   * Writes a worker's access log lines, and resolves once they are written. Until then the worker
+   * buffers further lines.
+   */
   onAccess(batch: AccessBatch): Promise<void>
   /** Lines for the edge's access log file. */
   onAccessText?(batch: AccessText): void
@@ -73,7 +77,10 @@ interface PoolWorker {
   isDead: boolean
   /** False while a worker that was added for load has no bind addresses yet. */
   isListening: boolean
-  /** The share of a core, or of `fullConnections` if that is larger, in the latest report. */
+  /**
+   * The worker's load in its latest report: its share of a core, or of `fullConnections` if that is
+   * larger.
+   */
   utilization: number
   /** Why the worker could not use io_uring as requested, or null. */
   fallbackReason: string | null
@@ -86,7 +93,10 @@ interface PoolWorker {
   readonly openConnections: Map<string, number>
   startedAtMs: number
   failures: number
-  /** Null until the worker's first message, because loading may take any time. */
+  /**
+   * Detects that the worker hangs. Null until the worker's first message, because loading may take
+   * any time.
+   */
   watchdog: Watchdog | null
 }
 
@@ -97,11 +107,17 @@ const maxRespawnMs = 1000
 /** A worker that ran this long resets the back-off. */
 const stableUptimeMs = 60_000
 const watchdogTickMs = 1000
-/** Every worker sends its counters once a second. One that misses this many reports is hung. */
+/**
+ * How long a worker may be silent before it counts as hung. Every worker sends its counters once a
+ * second.
+ */
 const hangTimeoutMs = 14 * watchdogTickMs
 /** Above this mean share of a core, the pool doubles. It is low, because a start takes time. */
 const growthUtilization = 0.3
-/** Idle connections are load too, because a worker takes only this many streams from one peer. */
+/**
+ * The number of connections at which a worker counts as fully loaded. Idle connections are load
+ * too, because a worker takes only this many streams from one peer.
+ */
 const fullConnections = 16_384
 /** The time that added workers get to listen on the data path, before peers dial again. */
 const rebalanceDelayMs = 500
@@ -216,6 +232,8 @@ export class WorkerPool {
   }
 
   /**
+   * Gives all workers a new route table, and keeps it for later workers.
+   *
    * @param message - What to send to the running workers: the table, or a delta that leads to it.
    */
   setRoutes(table: RouteTable, message: RoutesMessage = { kind: 'routes', table }): void {
@@ -302,7 +320,10 @@ export class WorkerPool {
     if (total / workers.length > growthUtilization) this.#addWorkers(workers.length * 2, false)
   }
 
-  /** Added workers listen only once they have loaded, or clients would queue for them meanwhile. */
+  /**
+   * Lets the added workers listen, once all have loaded and found their detours. Any earlier,
+   * clients would queue for them.
+   */
   #completeGrowth(): void {
     if (this.#isGrowthPaused || this.#isFinishing) return
     const added = this.#workers.filter(({ isListening }) => !isListening)
@@ -316,7 +337,11 @@ export class WorkerPool {
     })
   }
 
-  /** A new worker dials each peer directly first. Until it has found a detour, it would reset that peer's clients. */
+  /**
+   * Whether a worker does not yet reach a peer that the pool reaches on a detour. A new worker
+   * dials each peer directly first. Until it has found a detour, it would reset that peer's
+   * clients.
+   */
   #lacksDetour({ peerStatus }: PoolWorker): boolean {
     return [...this.#peerStatus].some(
       ([node, way]) => way !== null && way !== 'direct' && !peerStatus.get(node),
@@ -380,12 +405,14 @@ export class WorkerPool {
     worker.isListening = true
     worker.watchdog?.[Symbol.dispose]()
     worker.watchdog = null
+
     worker.peerStatus.clear()
     this.#broker.removeWorker(worker)
     this.#stats.retire(worker)
     for (const task of worker.openConnections.keys()) worker.openConnections.set(task, 0)
     for (const node of this.#peerStatus.keys()) this.#reportPeerStatus(node)
     for (const task of this.#draining) this.#reportOpen(task)
+
     if (this.#isFinishing) return this.#markFinished(worker)
     log.error({ reason, uptimeMs: Math.round(uptimeMs) }, 'an ingress worker died; replacing it')
     const delayMs = backoffMs(worker.failures - 1, initialRespawnMs, maxRespawnMs)
@@ -394,7 +421,10 @@ export class WorkerPool {
     })
   }
 
-  /** A hung worker serves no client and frees no port, so it is terminated and thereby replaced. */
+  /**
+   * Starts the watchdog of a worker. A hung worker serves no client and frees no port, so it is
+   * terminated and thereby replaced.
+   */
   #watch(worker: PoolWorker): Watchdog {
     const { clock } = this.#options
     let isStarved: (() => boolean) | undefined
@@ -415,6 +445,7 @@ export class WorkerPool {
     const { events } = this.#options
     worker.watchdog ??= this.#watch(worker)
     worker.watchdog.feed()
+
     switch (message.kind) {
       case 'loaded':
         worker.fallbackReason = message.fallbackReason
@@ -498,7 +529,10 @@ export class WorkerPool {
     this.#completeGrowth()
   }
 
-  /** A peer is reachable if any worker reaches it. The way is that of the first such worker. */
+  /**
+   * Merges the workers' reports on a peer, and tells the daemon of a change. A peer is reachable if
+   * any worker reaches it. The way is that of the first such worker.
+   */
   #reportPeerStatus(node: NodeId): void {
     const reports = this.#workers.map((worker) => worker.peerStatus.get(node))
     const way = reports.find((each) => typeof each === 'string') ?? null
@@ -518,7 +552,10 @@ export class WorkerPool {
     })
   }
 
-  /** Waits until every worker has reported, because a partial sum could reach zero too early. */
+  /**
+   * Reports the sum of a draining task's open connections. It waits until every worker has
+   * reported, because a partial sum could reach zero too early.
+   */
   #reportOpen(task: string): void {
     const reporting = this.#workers.filter(({ isDead }) => !(isDead && this.#isFinishing))
     if (reporting.some((worker) => !worker.openConnections.has(task))) return

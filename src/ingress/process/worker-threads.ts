@@ -25,8 +25,9 @@ import type {
 import type { WorkerEvents, WorkerHandle } from './worker-pool.ts'
 
 /**
- * A burst of connections makes V8 grow a thread's young generation to 32 MB, and it never shrinks.
- * A quarter of that size adds no measurable cost to a new connection; an eighth adds 5 %.
+ * The limit on the young generation of a worker thread's heap. A burst of connections makes V8 grow
+ * a thread's young generation to 32 MB, and it never shrinks. A quarter of that size adds no
+ * measurable cost to a new connection; an eighth adds 5 %.
  */
 const resourceLimits = { maxYoungGenerationSizeMb: 12 }
 
@@ -35,7 +36,7 @@ interface WorkerSlot {
   readonly index: number
   readonly sockets: ListenSockets
   readonly resources: ThreadResources
-  /** Set from the thread's `loaded` message until its exit. */
+  /** The slot's thread, from its `loaded` message until its exit. */
   worker: Worker | null
 }
 
@@ -94,6 +95,7 @@ export class WorkerThreads {
       return { post: (message) => closeSockets(message, this.#freeSlots), terminate: () => {} }
     }
     this.#freeSlots.pop()
+
     let reason = 'the thread exited'
     let hasExited = false
     worker.on('message', (message: FromThread) => {
@@ -109,6 +111,7 @@ export class WorkerThreads {
       this.#cleanUp(slot)
       events.onExit(reason)
     })
+
     return {
       post: (message) => {
         closeSockets(message, this.#freeSlots)
@@ -123,7 +126,10 @@ export class WorkerThreads {
     }
   }
 
-  /** Returns null if the system's thread limit is reached. The other workers keep running. */
+  /**
+   * Starts a thread, or returns null if the system's thread limit is reached. The other workers
+   * then keep running.
+   */
   #start(index: number): Worker | null {
     const workerData: WorkerData = { ...this.#shared, index }
     try {
@@ -134,7 +140,11 @@ export class WorkerThreads {
     }
   }
 
-  /** A replacement listens next, because its bind addresses are already in its message queue. */
+  /**
+   * Leaves the slot's sockets to a thread that has loaded, and hands out the clients that were
+   * waiting. A replacement listens next, because its bind addresses are already in its message
+   * queue.
+   */
   #onLoaded(slot: WorkerSlot, worker: Worker): void {
     slot.worker = worker
     slot.sockets.stopAccepting()
@@ -163,7 +173,9 @@ export class WorkerThreads {
     return sockets && calls ? resources.reclaim(calls, sockets) : []
   }
 
-  /** Sends an orphan to the worker that already counts it, or else to any worker. */
+  /**
+   * Sends a client of a dead thread to the worker that already counts it, or else to any worker.
+   */
   #rehome({ client, ring }: OrphanedClient): void {
     const to = ring === 0 ? -1 : this.#slots.findIndex(({ resources }) => resources.ringFd === ring)
     const port = nativeSockets()?.localAddress(client)?.port
@@ -213,8 +225,9 @@ export class WorkerThreads {
   }
 
   /**
-   * The `node` engine's tunnel server cannot adopt a socket. A dead worker's data path socket is
-   * then closed, so that peers reconnect to the other workers.
+   * Whether tunnels that arrive on a dead worker's data path socket can still be served. The `node`
+   * engine's tunnel server cannot adopt a socket. A dead worker's data path socket is then closed,
+   * so that peers reconnect to the other workers.
    */
   get #canHandOffTunnels(): boolean {
     return this.#shared.engine === 'io_uring' || !this.#shared.options.isShared

@@ -3,11 +3,14 @@ import type { Clock } from '#mesh/base/clock.ts'
 import { latencyQuantileMs, versionSeriesId, type VersionCount } from '#model/traffic/figures.ts'
 import { VersionCounter, type AttemptOutcome } from '#model/traffic/version-counter.ts'
 
-/** A client that leaves sooner has given no version the time to respond. */
+/**
+ * How long a client must have waited for its leaving to count as a missing response. A client that
+ * leaves sooner has given no version the time to respond.
+ */
 const minWaitMs = 50
 /** A task is stalled after this long without progress, or after twice the stable version's p90. */
 const minStallMs = 1000
-/** A stream is empty if its first byte takes this many times as long. */
+/** The multiple of the stall time after which a stream without a first byte counts as empty. */
 const emptyAfterStalls = 10
 
 /** The request or the connection for which an attempt is made. */
@@ -26,9 +29,10 @@ export class SplitStats {
   readonly open = new Set<CanaryAttempt>()
 
   /**
-   * Counts the attempts that have stalled since the last call, and returns both versions.
+   * Counts the attempts that have stalled since the last call, and returns the counters of both
+   * versions.
    *
-   * @param id - That of a `TrafficSplit`.
+   * @param id - The id of the `TrafficSplit`.
    */
   counts(id: string): VersionCount[] {
     const p90Ms = latencyQuantileMs(this.stable.snapshot(id), 0.9) ?? 0
@@ -40,7 +44,10 @@ export class SplitStats {
   }
 }
 
-/** The time from the pick of a host to the end of its response. Only its first outcome counts. */
+/**
+ * Follows one attempt during a canary, from the pick of a host to the end of its response, and
+ * counts its outcome for the task's version. Only the first outcome counts.
+ */
 export class CanaryAttempt {
   readonly #open: Set<CanaryAttempt>
   readonly #counter: VersionCounter
@@ -49,7 +56,7 @@ export class CanaryAttempt {
   readonly #clock: Clock
   readonly #beganAtMs: number
   #progressAtMs: number
-  /** Null until the response has begun. */
+  /** The time from the start of the attempt to the response. Null until the response has begun. */
   #latencyMs: number | null = null
   #isStream = false
   #isStalled = false
@@ -58,7 +65,11 @@ export class CanaryAttempt {
   /** Its body has had no byte yet, and that has not been counted. */
   #mayBeEmpty = true
 
-  /** @param client - Its `row` is a result of `clientRowOf`. */
+  /**
+   * Starts an attempt, and adds it to the open attempts of `stats`.
+   *
+   * @param client - Its `row` is a result of `clientRowOf`.
+   */
   constructor(
     stats: SplitStats,
     isCanary: boolean,
@@ -75,7 +86,7 @@ export class CanaryAttempt {
   }
 
   /**
-   * The head or a part of the response has arrived.
+   * Records that the head or a part of the response has arrived.
    *
    * @param isStream - From now on, the task may be silent for any time.
    * @param hasData - The body has had a byte.
@@ -93,7 +104,7 @@ export class CanaryAttempt {
     else this.#counter.add('finished', this.#row)
   }
 
-  /** The task has not accepted the connection, or has broken it. */
+  /** Ends the attempt as a failure: the task has not accepted the connection, or has broken it. */
   fail(): void {
     this.finish(this.#owner.isRequest === true ? 'error' : 'refused')
   }
@@ -103,7 +114,10 @@ export class CanaryAttempt {
     this.#open.delete(this)
   }
 
-  /** The client has left. */
+  /**
+   * Ends an attempt whose client has left. It counts as a stall if the client had waited long
+   * enough.
+   */
   abandon(): void {
     if (!this.#open.has(this)) return
     const hasBegun = this.#latencyMs !== null
@@ -112,7 +126,10 @@ export class CanaryAttempt {
     this.discard()
   }
 
-  /** The client has sent FIN. One that does so right after its request still waits for the response. */
+  /**
+   * Takes a client's FIN for its leaving, unless it comes right after the request. Such a client
+   * still waits for the response.
+   */
   onHalfClosed(): void {
     if (this.#hasWaited(minWaitMs)) this.abandon()
   }
@@ -133,8 +150,9 @@ export class CanaryAttempt {
   }
 
   /**
-   * Only the other version can tell a stream from a response that should have ended, so the leader
-   * compares these counts.
+   * Counts a response that has begun but not ended as `ok` and `unfinished`, and as `empty` if its
+   * data is overdue. Only the other version can tell a stream from a response that should have
+   * ended, so the leader compares these counts.
    *
    * @param isDataDue - The first byte of the body has had its time.
    */

@@ -14,7 +14,11 @@ export class ServiceLoadStats {
     this.#load = noLoad(serviceId)
   }
 
-  /** @param isRequest - False for a TCP connection or a UDP flow. */
+  /**
+   * Counts the start of a request or a connection.
+   *
+   * @param isRequest - False for a TCP connection or a UDP flow.
+   */
   begin(isRequest: boolean): void {
     this.#load[isRequest ? 'requests' : 'opened'] += 1
     this.#load[isRequest ? 'inFlight' : 'open'] += 1
@@ -41,12 +45,16 @@ export class ControlStats {
     return this.#loads.getOrInsertComputed(id, createLoad)
   }
 
-  /** @param id - That of a `TrafficSplit`. */
+  /**
+   * Returns the counters of the `TrafficSplit` with this id, and creates them on first use.
+   *
+   * @param id - That of a `TrafficSplit`.
+   */
   ofSplit(id: string): SplitStats {
     return this.#splits.getOrInsertComputed(id, createSplitStats)
   }
 
-  /** Drops the counters of all other controls. */
+  /** Drops the counters of the splits and services that are not in `controls`. */
   keepOnly(controls: readonly UpstreamControl[]): void {
     const ids = new Set(controls.map(({ split }) => split?.id))
     for (const id of this.#splits.keys()) if (!ids.has(id)) this.#splits.delete(id)

@@ -10,9 +10,12 @@ export class HttpCounters {
   latencySumMs = 0
   /** Responses by the first digit of the status: 1xx at index 1, 5xx and above at index 5. */
   readonly statusClasses = new Float64Array(6)
-  /** One bucket for each of `latencyBoundsMs`, and one for the rest. They are not cumulative. */
+  /**
+   * A histogram of the latencies, with one bucket for each of `latencyBoundsMs` and one for the
+   * rest. The buckets are not cumulative.
+   */
   readonly latencies = new Float64Array(latencyBoundsMs.length + 1)
-  /** In the order of `failureKinds`. */
+  /** The number of failures of each kind, in the order of `failureKinds`. */
   readonly failures = new Float64Array(failureKinds.length)
 
   recordResponse(status: number, latencyMs: number): void {

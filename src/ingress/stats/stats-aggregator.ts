@@ -29,7 +29,9 @@ export class StatsAggregator {
   readonly #refusals = new Map<object, readonly RefusalCount[]>()
   readonly #errors = new ErrorTable()
   #retiredRefusals: readonly RefusalCount[] = []
-  /** Each worker reports the gauges of the whole node, so the last report counts. */
+  /**
+   * The node's load. Each worker reports the gauges of the whole node, so the last report counts.
+   */
   #load: LoadCounts | undefined
 
   /** Replaces the previous report of `worker`, which is any object that identifies it. */
@@ -59,7 +61,7 @@ export class StatsAggregator {
     for (const [, list] of retired) list.retain(routedIds)
   }
 
-  /** Like `setRoutes`, for the counters of networks. */
+  /** Drops dead workers' counters of the networks that have left the table. */
   setNetworks({ networks }: NetworkTable): void {
     const ids = new Set([unknownNetworkId, ...networks.map(({ name }) => networkKey(name))])
     this.#lists.get('networks')?.retain(ids)

@@ -69,7 +69,11 @@ export class Relay
     client.stream.setHandler(this)
   }
 
-  /** @param resolve - Returns the route. It is called again if the upstream leaves the table. */
+  /**
+   * Resolves the route, and starts to connect to one of its tasks.
+   *
+   * @param resolve - Returns the route. It is called again if the upstream leaves the table.
+   */
   start(resolve: () => Route | undefined): void {
     const route = resolve()
     this.#resolve = resolve
@@ -84,7 +88,9 @@ export class Relay
     return this.#copy?.countIdleTicks() ?? 0
   }
 
-  /** Returns null unless data waits for the client. */
+  /**
+   * Describes the connection as a waiting download. Returns null unless data waits for the client.
+   */
   asWaiting(): WaitingDownload | null {
     const { stream, permit } = this.client
     if (stream.isBacklogged !== true) return null

@@ -27,7 +27,7 @@ export interface TcpListenerDeps extends RelayDeps, EntryConnectionDeps {
   readonly http: HttpConnectionManager
   readonly limiter: ConnectionLimiter
   readonly load: NodeLoad
-  /** By listener key. */
+  /** The traffic counters, by listener key. */
   readonly listenerStats: TrafficStatsMap
   /** Called when a trusted proxy's connection is reset for lack of a valid PROXY header. */
   onRejected(remoteHost: string, reason: string): void
@@ -49,7 +49,7 @@ export class TcpListener implements PortListener {
   readonly #relays: IdleTimeout<Relay>
   readonly #headerReaders = new Set<ProxyProtocolReader>()
   readonly #unrouted = new Set<EntryConnection>()
-  /** Null unless the port is an entry point. */
+  /** The entry point's name and its compiled routes. Null unless the port is an entry point. */
   #entryPoint: { name: string; edge: EdgeRoutes | undefined; routes: ConnectionRoutes } | null =
     null
   #httpConnections = 0
@@ -62,7 +62,11 @@ export class TcpListener implements PortListener {
     this.#release(relay.client)
   }
 
-  /** @throws MeshError `ingress/invalid-trust`, as does `onRoutesChanged`. */
+  /**
+   * Creates the listener with the port's current options. It binds nothing yet.
+   *
+   * @throws MeshError `ingress/invalid-trust`, as does `onRoutesChanged`.
+   */
   constructor(port: number, deps: TcpListenerDeps) {
     this.#port = port
     this.#deps = deps
@@ -76,7 +80,10 @@ export class TcpListener implements PortListener {
     )
   }
 
-  /** Accepted connections outlive the listening socket. */
+  /**
+   * Listens on one more address, and returns a function that stops listening there. Accepted
+   * connections outlive the listening socket.
+   */
   bind(spec: ListenSpec, onFailed: (code: string) => void): () => void {
     const { loop, onExhausted } = this.#deps
     const id = loop.listen(spec, {
@@ -110,7 +117,10 @@ export class TcpListener implements PortListener {
     return [...this.#relays].flatMap((relay) => relay.asWaiting() ?? [])
   }
 
-  /** HTTP connections are reset by their connection manager. */
+  /**
+   * Resets the port's relays, and its connections that have no route yet. HTTP connections are
+   * reset by their connection manager.
+   */
   stop(): void {
     this.#relays.stop()
     for (const relay of this.#relays) relay.reset()
@@ -129,7 +139,7 @@ export class TcpListener implements PortListener {
     }
   }
 
-  /** Returns null to reject the connection with a reset. */
+  /** Admits a new connection and returns its handler, or null to reject it with a reset. */
   #accept(conn: Conn): ConnectionHandler | null {
     const { loop, routes, listenerStats } = this.#deps
     const listener = routes.listener(this.#port)
@@ -137,9 +147,11 @@ export class TcpListener implements PortListener {
     const { host } = loop.remoteAddress(conn)
     // The client has already reset the connection, so the kernel no longer has its address.
     if (host === '') return null
+
     const isProxy = this.#proxyProtocolSenders.has(host)
     const admitted = isProxy ? null : this.#admit(host, listener)
     if (isProxy ? !this.#admitsProxy(host) : admitted === null) return null
+
     const traffic = listenerStats.of(listener.key)
     const stream = new DownstreamSocket(loop, conn, traffic)
     stream.setKeepAlive(this.#keepAlive)
@@ -171,7 +183,10 @@ export class TcpListener implements PortListener {
     return null
   }
 
-  /** Until a proxy has named its client, only a node without any free unit refuses it. */
+  /**
+   * Whether the node has room for a connection of a trusted proxy. Until a proxy has named its
+   * client, only a node without any free unit refuses it.
+   */
   #admitsProxy(host: string): boolean {
     const permit = new Permit(this.#deps.load).begin(host, true)
     const refusal = permit.takeConnection()
@@ -280,7 +295,11 @@ export class TcpListener implements PortListener {
 export class TrustedProxies {
   readonly #ranges: readonly IpRange[]
 
-  /** @throws MeshError `ingress/invalid-trust` if an entry is neither an address nor a network. */
+  /**
+   * Parses the entries of the label.
+   *
+   * @throws MeshError `ingress/invalid-trust` if an entry is neither an address nor a network.
+   */
   constructor(networks: readonly string[]) {
     this.#ranges = networks.map((network) => {
       const range = parseIpRange(network)

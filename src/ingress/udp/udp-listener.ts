@@ -13,9 +13,9 @@ export interface UdpListenerDeps extends FlowDeps {
   readonly datagrams: Pick<DatagramLoop, 'bind'>
   readonly limiter: ConnectionLimiter
   readonly load: NodeLoad
-  /** By listener key. */
+  /** The traffic counters, by listener key. */
   readonly listenerStats: TrafficStatsMap
-  /** The worker's limit from `flowLimit`. One port may use half of it. */
+  /** The worker's limit on UDP flows, from `flowLimit`. One port may use half of it. */
   readonly maxFlows: number
 }
 
@@ -42,7 +42,10 @@ export class UdpListener implements PortListener {
   readonly #port: number
   readonly #deps: UdpListenerDeps
   readonly #idleTimeout: IdleTimeout<FlowEntry>
-  /** By source address and destination host. The flow with the latest client datagram is last. */
+  /**
+   * The flows, by source address and destination host. The flow with the latest client datagram is
+   * last.
+   */
   readonly #flows = new Map<string, FlowEntry>()
   /** The number of flows by `Permit.sourceKey`. */
   readonly #flowsBySource = new Map<number, number>()
@@ -62,7 +65,10 @@ export class UdpListener implements PortListener {
     return this.#flows.size
   }
 
-  /** Unbinding ends the flows of that address, because their replies can no longer be sent. */
+  /**
+   * Receives datagrams on one more address, and returns a function that unbinds it. Unbinding ends
+   * the flows of that address, because their replies can no longer be sent.
+   */
   bind(spec: ListenSpec, onFailed: (code: string) => void): () => void {
     const socket = this.#deps.datagrams.bind(spec, {
       onBound: () => {},
@@ -98,11 +104,15 @@ export class UdpListener implements PortListener {
     entry.flow.forward(bytes)
   }
 
-  /** Returns null if the port has no listener or the client exceeds a limit. */
+  /**
+   * Creates the flow of a new client. Returns null if the port has no listener or the client
+   * exceeds a limit.
+   */
   #openFlow(key: string, remoteAddress: Address, binding: UdpBinding): FlowEntry | null {
     const { routes, limiter, listenerStats, maxFlows } = this.#deps
     const listener = routes.listener(this.#port, 'udp')
     if (listener === undefined) return null
+
     const traffic = listenerStats.of(listener.key)
     const clientKey = { protocol: 'udp', port: this.#port, source: remoteAddress.host } as const
     const permit = new Permit(this.#deps.load, 'udp').begin(remoteAddress.host, false)
@@ -112,6 +122,7 @@ export class UdpListener implements PortListener {
       traffic.dropped += 1
       return null
     }
+
     // Source addresses can be forged, so a full table evicts a flow instead of rejecting new ones.
     if (this.#flows.size >= maxFlows / 2) this.#evict()
     this.#countFlow(permit.sourceKey, 1)
