@@ -21,7 +21,10 @@ export interface AccessLogLimits {
   readonly minFreeShare: number
 }
 
-/** The disk may be that of the Raft log, so the file stops growing where a disk counts as critical. */
+/**
+ * The default bounds of the access log file. The disk may be that of the Raft log, so the file
+ * stops growing where a disk counts as critical.
+ */
 const defaultLimits: AccessLogLimits = {
   maxBytes: 1024 ** 3,
   minFreeBytes: 2 * 1024 ** 3,
@@ -30,7 +33,10 @@ const defaultLimits: AccessLogLimits = {
 /** How long `observe` reports lines that were lost. */
 const lossMemoryMs = 24 * 3600_000
 const closeTimeoutMs = 2000
-/** Without `O_NONBLOCK`, a named pipe in the place of the file would hold a thread of the daemon. */
+/**
+ * The flags with which the file is opened. Without `O_NONBLOCK`, a named pipe in the place of the
+ * file would hold a thread of the daemon.
+ */
 const appendFlags =
   constants.O_WRONLY | constants.O_CREAT | constants.O_APPEND | constants.O_NONBLOCK
 
@@ -109,14 +115,18 @@ export class AccessLogFile {
     this.#throttle = new LogThrottle(deps.clock)
   }
 
-  /** Creates the file before the first request, because fail2ban does not start without it. */
+  /**
+   * Records whether the edge has an access log. Enabling it creates the file before the first
+   * request, because fail2ban does not start without it.
+   */
   setEnabled(isEnabled: boolean): void {
     if (isEnabled && !this.#isEnabled) void this.write(Buffer.alloc(0), 0)
     this.#isEnabled = isEnabled
   }
 
   /**
-   * Resolves with true once the lines are written or counted as lost, and with false after `close`.
+   * Appends a batch of lines. Resolves with true once the lines are written or counted as lost, and
+   * with false after `close`.
    *
    * @param dropped - How many earlier lines the ingress has dropped.
    */
@@ -143,7 +153,10 @@ export class AccessLogFile {
     await sleep(clock, 0)
   }
 
-  /** Undefined while the edge has no such file. */
+  /**
+   * Returns the state of the file and its recent losses, or undefined while the edge has no such
+   * file.
+   */
   observe(): AccessLogObservation | undefined {
     if (!this.#isEnabled) return undefined
     const lostLines = this.#recentlyLost

@@ -16,7 +16,10 @@ export interface InheritedAddress extends HeldAddress {
   readonly pid: number
 }
 
-/** The list comes from an ingress, so the work that it causes is bounded. */
+/**
+ * The most sockets that a successor inherits. The list comes from an ingress, so the work that it
+ * causes must be bounded.
+ */
 const maxSockets = 32_768
 
 /**
@@ -37,6 +40,7 @@ export function passSockets(
     if (channel !== null && batch.length > 0) sendDescriptors(channel, batch)
     for (const fd of batch.splice(0)) closeSync(fd)
   }
+
   if (confined !== null) batch.push(bindControlSocket(confined.controlPath))
   const owner = confined?.user ?? { uid: process.getuid?.() ?? 0, gid: process.getgid?.() ?? 0 }
   let remaining = maxSockets
@@ -52,11 +56,15 @@ export function passSockets(
     }
     return { ...address, socketCount }
   })
+
   flush()
   return { hasControlSocket: confined !== null, inherited: addresses ?? null }
 }
 
-/** The caller has found that no ingress responds at the path. */
+/**
+ * Binds the control socket in place of any old file, and returns its descriptor. The caller has
+ * found that no ingress responds at the path.
+ */
 function bindControlSocket(path: string): number {
   rmSync(path, { force: true })
   const fd = bindUnixSocket(path)

@@ -5,7 +5,7 @@ import { inNetworkNamespace } from '#platform/kernel/network-namespace.ts'
 import type { ResolverQuery } from '#wire/ingress-message.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
 
-/** As long as the ingress waits. */
+/** Longest wait for a resolver's response. The ingress waits just as long. */
 const timeoutMs = 4000
 const maxInFlight = 512
 
@@ -18,7 +18,7 @@ export class ContainerResolvers {
   readonly #clock: Clock
   readonly #table: () => NetworkTable | null
   readonly #port: number
-  /** `PID SERVER` for each resolver. */
+  /** The resolvers that each table allows to be queried, as `PID SERVER`. */
   readonly #allowed = new WeakMap<NetworkTable, ReadonlySet<string>>()
   #inFlight = 0
 
@@ -28,7 +28,10 @@ export class ContainerResolvers {
     this.#table = table
   }
 
-  /** Resolves with the response in Base64, or with null if there is none. It never rejects. */
+  /**
+   * Sends a query from the container's network namespace. Resolves with the response in Base64, or
+   * with null if there is none. It never rejects.
+   */
   async query({ pid, host, message }: ResolverQuery): Promise<string | null> {
     const table = this.#table()
     const allowed = table && this.#allowed.getOrInsertComputed(table, () => resolversOf(table))

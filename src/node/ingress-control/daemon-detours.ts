@@ -20,14 +20,14 @@ export interface OwnAddresses {
 /** The active ingress, as far as detours need it. */
 export interface DetourIngress {
   table(): RouteTable | null
-  /** Returns false if no ingress is connected. */
+  /** Sends a message to the ingress. Returns false if none is connected. */
   send(message: ToIngress): boolean
 }
 
 type GrantMessage = Extract<FromIngress, { kind: 'detour-grant' }>
 
 interface PeerWay {
-  /** Undefined for the direct way. */
+  /** The relay through which the peer is reached. Undefined for the direct way. */
   relay: NodeId | undefined
   isReachable: boolean
   /** The way that the listeners know. */
@@ -42,12 +42,18 @@ interface PeerWay {
   >
 }
 
-/** The ingress waits 2 s for each relay that is silent. */
+/**
+ * Longest wait for the ingress to obtain a relay's token. The ingress waits 2 s for each relay that
+ * is silent.
+ */
 const grantTimeoutMs = 2500
 /** A way must last this long before connections move, because a detour may win while a peer starts. */
 const settleMs = 1000
 const probePeriodMs = 1000
-/** So a compromised ingress can interrupt a connection to a peer only this often. */
+/**
+ * How long the direct way is tried first after a detour has failed. A compromised ingress can
+ * interrupt a connection to a peer only this often.
+ */
 const distrustMs = 600_000
 /** A detour that is needed after all waits this long for the probe of the direct way. */
 const directProbeMs = 400
@@ -70,7 +76,10 @@ export class DaemonDetours implements Detours {
   readonly #staleListeners: ((node: NodeId) => void)[] = []
   /** How many callers of `watch` each node has. */
   readonly #watched = new Map<NodeId, number>()
-  /** It has a size limit, because a member can name any sender in a packet. */
+  /**
+   * The IP address that each node's traffic last came from, by `NODE/PROTOCOL`. It has a size
+   * limit, because a member can name any sender in a packet.
+   */
   readonly #sources = new QuickLRU<string, string>({ maxSize: 4096 })
   #cancelProbes: (() => void) | null = null
   #ingress: DetourIngress | null = null
@@ -94,7 +103,10 @@ export class DaemonDetours implements Detours {
     return way?.isReachable === true ? way.relay : undefined
   }
 
-  /** Records a `peer-status` message. */
+  /**
+   * Records whether and through which relay the ingress reaches a peer, and tells the listeners of
+   * a change.
+   */
   setWay(node: NodeId, isReachable: boolean, relay: NodeId | undefined): void {
     const way = this.#ways.get(node)
     if (way === undefined && !isReachable) return
@@ -107,6 +119,7 @@ export class DaemonDetours implements Detours {
       blocked: new Map(),
       distrusted: new Map(),
     })
+
     const wasReachable = known.isReachable
     known.isReachable = isReachable
     known.cancelAnnouncement()
@@ -115,6 +128,7 @@ export class DaemonDetours implements Detours {
     if (!wasReachable) this.#emit(node, null)
     // A peer with a new public address returns on the same way.
     if (!wasReachable && relay !== undefined) this.#emitStale(node)
+
     if (relay === known.announced) return
     const movedAtMs = this.#clock.nowMs()
     known.cancelAnnouncement = this.#clock.after(settleMs, () => {
@@ -124,7 +138,10 @@ export class DaemonDetours implements Detours {
     })
   }
 
-  /** Takes the ingress's finding. Connections with small segments are replaced once they are not needed. */
+  /**
+   * Records whether the ingress has found that a peer needs small TCP segments. Connections with
+   * small segments are replaced once they are not needed.
+   */
   setSmallSegments(node: NodeId, isSmall: boolean): void {
     if (isSmall === this.#smallSegments.has(node)) return
     const wasDialled = this.#smallSegments.get(node)
@@ -176,6 +193,7 @@ export class DaemonDetours implements Detours {
       const probe = probeTcpConnect(address)
       if ((await withTimeout(this.#clock, directProbeMs, probe, () => 'slow')) === null) return null
     }
+
     const id = ++this.#lastId
     if (this.#ingress?.send({ kind: 'detour-request', id, node, port }) !== true) return null
     const { promise, resolve } = Promise.withResolvers<GrantMessage['grant']>()
@@ -184,6 +202,7 @@ export class DaemonDetours implements Detours {
     const grant = await promise
     cancelTimeout()
     this.#requests.delete(id)
+
     const relay = grant && this.#addressOf(grant.relay)
     const createSocket = grant && this.socketFactoryFor(grant.relay)
     return (
@@ -262,7 +281,10 @@ export class DaemonDetours implements Detours {
     for (const listener of this.#listeners) listener(node, movedAtMs)
   }
 
-  /** A blocked port is probed whenever it is used, so it needs no timer. */
+  /**
+   * Tries a direct connection to a blocked port, and unblocks the port if that works. It runs
+   * whenever the port is used, so it needs no timer.
+   */
   #probeBlocked({ node, port }: DaemonPort): void {
     const blocked = this.#ways.get(node)?.blocked
     const entry = blocked?.get(port)

@@ -46,9 +46,9 @@ export class IngressDrains {
   }
 
   /**
-   * Resolves once every node has dropped the task, and either its last connection has closed or
-   * `deadlineMs` has passed. The deadline does not cut the first wait short; the ingress limits
-   * that.
+   * Starts to track the drain of a task. Resolves once every node has dropped the task, and either
+   * its last connection has closed or `deadlineMs` has passed. The deadline does not cut the first
+   * wait short; the ingress limits that.
    */
   begin({ task, serviceId }: DrainTarget, deadlineMs: number): Promise<void> {
     const count = this.#countOf(serviceId)
@@ -80,7 +80,7 @@ export class IngressDrains {
     this.#sources.add(source)
   }
 
-  /** The process is gone, and its connections with it. */
+  /** Removes an ingress process that is gone, and its connections with it. */
   removeSource(source: object): void {
     this.#sources.delete(source)
     for (const drain of this.#drains) this.#endIfDue(drain)

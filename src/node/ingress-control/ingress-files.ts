@@ -16,10 +16,16 @@ import { nameFiles } from '#platform/kernel/confinement.ts'
 import { controlSocketName } from '#wire/ingress-message.ts'
 
 const pidFileName = 'ingress.pid'
-/** Makes up for a missed event or a failed write. */
+/**
+ * The period at which the files for name lookups are copied again, to make up for a missed event or
+ * a failed write.
+ */
 const recopyMs = 300_000
 
-/** A full disk must not stop the ingress, so errors are ignored. */
+/**
+ * Writes the pid file of the active ingress. A full disk must not stop the ingress, so errors are
+ * ignored.
+ */
 export function writeIngressPid(dataDir: string, pid: number): void {
   orNull(() => writeFileSync(join(dataDir, pidFileName), `${pid}\n`, { mode: 0o600 }))
 }

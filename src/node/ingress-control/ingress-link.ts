@@ -50,19 +50,27 @@ export interface IngressLinkHandler {
 }
 
 /**
- * Generous, because a stalled disk or log reader can block the main thread without affecting
- * clients.
+ * How long an ingress may be silent before it is killed. It is generous, because a stalled disk or
+ * log reader can block the main thread without affecting clients.
  */
 const defaultHangTimeoutMs = 10_000
-/** One report may be late. */
+/**
+ * The gap between reports from which an ingress counts as silent. It allows for one late report.
+ */
 const maxReportGapMs = 2000
 /** Time for a process to disappear after SIGKILL. */
 const killTimeoutMs = 5000
-/** With the default timeout, the watchdog shares the wake-up of the daemon's other timers. */
+/**
+ * How often the watchdog ticks within the hang timeout. With the default timeout, the watchdog
+ * shares the wake-up of the daemon's other timers.
+ */
 const ticksPerTimeout = 10
 /** Above this many unsent bytes, route tables are held back and only the newest one is sent. */
 const highWaterBytes = 1024 * 1024
-/** Keeps a message below `maxIngressMessageBytes`, even with chains of 64 KiB. */
+/**
+ * The most certificates in one message. That keeps it below `maxIngressMessageBytes`, even with
+ * chains of 64 KiB.
+ */
 const maxCertificatesPerMessage = 200
 /** After its messages have taken this long, the ingress is not read for three times as long. */
 const maxBusyMs = 20
@@ -87,7 +95,10 @@ export class IngressLink {
   #sentTable: RouteTable | null = null
   #closeReason: string | null = null
   #isKilled = false
-  /** Set from the first warning of a silence until its end. */
+  /**
+   * Tells whether the ingress gets no CPU time, and so is not hung. Set from the first warning of a
+   * silence until its end.
+   */
   #isStarved: (() => boolean) | null = null
   #isWritingAccess = false
   #busyMs = 0
@@ -97,11 +108,11 @@ export class IngressLink {
   lastMessageAtMs: number
   /** The ingress has missed two reports. Its workers may still serve. */
   isSilent = false
-  /** 0 if the process is in another pid namespace. */
+  /** The ingress's process id, or 0 if it is in another pid namespace. */
   pid = 0
-  /** Null without native calls. */
+  /** The id of the user that the ingress runs as. Null without native calls. */
   uid: number | null = null
-  /** From the latest `ready` message. */
+  /** The ingress's I/O engine, from its latest `ready` message. */
   engine = ''
 
   private constructor(socket: Socket, options: IngressLinkOptions) {
@@ -138,6 +149,7 @@ export class IngressLink {
     return new Promise((resolve) => {
       const socket = connect(join(options.dataDir, socketName))
       const link = new IngressLink(socket, options)
+
       socket.once('connect', () => {
         const peer = peerProcessOf(socket)
         link.pid = peer?.pid ?? 0
@@ -151,6 +163,8 @@ export class IngressLink {
         resolve(null)
         link.#handler?.onClosed(link.#closeReason ?? 'closed')
       })
+
+      // This handler takes only the handshake. Later messages wait for `setHandler`.
       link.#handler = {
         onMessage: (message) => {
           if (message.kind !== 'ready') return link.#fail('the first message was not "ready"')
@@ -311,7 +325,10 @@ export class IngressLink {
     if (hasCapacity) this.send({ kind: 'resolver-response', id, response })
   }
 
-  /** The ingress may have one batch in flight, which bounds what waits for the disk. */
+  /**
+   * Writes a batch of access log lines, and acknowledges it. The ingress may have one batch in
+   * flight, which bounds what waits for the disk.
+   */
   async #writeAccess(encoded: string, dropped: number): Promise<void> {
     if (this.#isWritingAccess) return
     this.#isWritingAccess = true

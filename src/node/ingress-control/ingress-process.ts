@@ -60,7 +60,8 @@ export interface IngressProcess {
 export const cleanExitStatuses: readonly (number | string | null)[] = [0, 'SIGTERM', 'SIGINT']
 
 /**
- * Node warns at every start that `node:ffi` is experimental. Its version is pinned for that reason.
+ * Node's flags for the ingress. They silence the warning at every start that `node:ffi` is
+ * experimental. Node's version is pinned for that reason.
  */
 const nodeFlags = ['--disable-warning=ExperimentalWarning']
 
@@ -90,6 +91,7 @@ export function spawnIngress(
       [spoolVariable]: createSpoolDir(dataDir) ?? undefined,
     },
   })
+
   const stdin = child.stdin as Socket
   const stdout = child.stdout as Socket
   const channel = child.stdio[descriptorChannelFd] as Socket
@@ -100,6 +102,7 @@ export function spawnIngress(
     channel.destroy()
     stdin.end(encodeActivation(activation))
   }
+
   let exitStatus: number | string | null = null
   let isLoaded = false
   const loaded = Promise.withResolvers<void>()
@@ -118,6 +121,7 @@ export function spawnIngress(
     loaded.resolve()
     stdout.destroy()
   })
+
   return {
     pid: child.pid ?? 0,
     get isLoaded() {
@@ -153,7 +157,10 @@ function launcherArguments(settings: IngressSettings, user: UserIds, script: str
   return [...nodeFlags, script, JSON.stringify(plan)]
 }
 
-/** Returns null on a full disk. */
+/**
+ * Creates the folder for a confined ingress's compile cache, and returns its path. Returns null on
+ * a full disk.
+ */
 const createCacheDir = (dataDir: string, { uid, gid }: UserIds): string | null =>
   orNull(() => {
     const path = join(dataDir, 'ingress-cache')

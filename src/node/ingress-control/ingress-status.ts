@@ -11,7 +11,10 @@ import { closedPortReasons } from './port-status.ts'
 const checkPeriodMs = 1000
 /** Consecutive failed checks before a peer is reported, so that a late PONG causes no gossip. */
 const minFailures = 3
-/** Every node verifies each change of the record, so a link that flaps is reported only this often. */
+/**
+ * The rate limit on reported changes of unreachable peers and detours. Every node verifies each
+ * change of the record, so a link that flaps is reported only this often.
+ */
 const pathChanges = { burst: 6, perSecond: 0.1 }
 
 export interface IngressStatusDeps {
@@ -20,9 +23,12 @@ export interface IngressStatusDeps {
   readonly publishAddr: string
   readonly secondaryHost: () => string | null
   readonly observed: () => Pick<Observed, 'members' | 'dataPath' | 'nodes'>
-  /** See `MeshNode.slowdown`. While the cluster is slow, an early report would be wrong, and slow it further. */
+  /**
+   * Returns the factor by which timeouts are stretched; see `MeshNode.slowdown`. While the cluster
+   * is slow, an early report would be wrong, and slow it further.
+   */
   readonly slowdown: () => number
-  /** May be called with an unchanged status. */
+  /** Receives each report. It may be called with an unchanged status. */
   readonly onStatus: (status: IngressStatus) => void
 }
 
@@ -42,6 +48,7 @@ export function watchIngressStatus(
   let paths = { unreachablePeers: dataPath.unreachablePeers, detours: dataPath.detours }
   let checks = 0
   let sent = 1
+
   const report = (): void => {
     deps.onStatus({
       ingressReady: ingress.pid !== null,
@@ -55,12 +62,14 @@ export function watchIngressStatus(
   }
   ingress.onStatusChange(report)
   report()
+
   return deps.clock.every(checkPeriodMs, () => {
     const factor = deps.slowdown()
     if (++checks % factor === 0) dataPath.check()
     // It is repeated for a new ingress or worker thread, and because it ends by itself.
     if (factor !== sent || (factor > 1 && checks % factor === 0)) ingress.setSlowdown(factor)
     sent = factor
+
     const found = { unreachablePeers: dataPath.unreachablePeers, detours: dataPath.detours }
     if (!jsonEqual(found, paths) && changes.take(deps.clock.monotonicMs())) paths = found
     report()
@@ -83,14 +92,17 @@ export class DataPathMonitor {
     this.#relayTo = relayTo
   }
 
-  /** See `IngressStatus.detours`. */
+  /** The relay of each peer that has been on a detour for several checks, by the peer's node id. */
   get detours(): Record<string, string> {
     const lasting = [...this.#detours].filter(([, { checks }]) => checks >= minFailures)
     const entries = lasting.map(([node, { relay }]) => [node, relay] as const)
     return Object.fromEntries(entries.slice(0, maxReportedDetours))
   }
 
-  /** Sorted, so that an unchanged set is not published again. */
+  /**
+   * The peers that have failed several checks in a row. They are sorted, so that an unchanged set
+   * is not published again.
+   */
   get unreachablePeers(): NodeId[] {
     return [...this.#failures]
       .flatMap(([node, count]) => (count >= minFailures ? [node] : []))
@@ -111,6 +123,7 @@ export class DataPathMonitor {
       failures.set(node, (this.#failures.get(node) ?? 0) + 1)
     }
     this.#failures = failures
+
     const before = this.#detours
     this.#detours = new Map()
     for (const [node, isReachable] of dataPath) {

@@ -47,9 +47,12 @@ export interface IngressSupervisorOptions
   readonly version?: string
   /** How long a replaced ingress may keep its connections. */
   readonly handoverTimeoutMs?: number
-  /** A secret of this node that no ingress knows. Without one, no network table is inherited. */
+  /**
+   * The key that signs network tables: a secret of this node that no ingress knows. Without it, no
+   * network table is inherited.
+   */
   readonly signingKey?: Uint8Array
-  /** It gets the ways and the tokens of the active ingress. */
+  /** The daemon's detours, which get the ways and the tokens of the active ingress. */
   readonly detours?: DaemonDetours
 }
 
@@ -59,15 +62,21 @@ export interface ActiveIngress {
   /** The daemon is root, and has tried to start it as another user. */
   readonly isMeantConfined: boolean
   readonly confinement: Confinement | null
-  /** Undefined while the edge has no access log file. */
+  /** The state of the access log file. Undefined while the edge has no access log file. */
   readonly accessLog?: AccessLogObservation | undefined
 }
 
-/** `source` identifies the connection to one process. `counts` is null once it has closed. */
+/**
+ * Receives the counters of an ingress process. `source` identifies the connection to one process.
+ * `counts` is null once it has closed.
+ */
 type CountsListener = (source: object, counts: IngressCounts | null) => void
 
 const startTimeoutMs = 15_000
-/** From the sources, the first ingress of a data directory has no compile cache. */
+/**
+ * Longest wait for a standby to load its code. It is long, because the first ingress of a data
+ * directory that runs from the sources has no compile cache.
+ */
 const loadTimeoutMs = 60_000
 const connectRetryMs = 25
 const reachDelayMs = 100
@@ -97,11 +106,14 @@ export class IngressSupervisor {
   #identity: TunnelIdentity | null = null
   #table: RouteTable | null = null
   #networks: NetworkTable | null = null
-  /** Null until it is set, so that an adopted ingress keeps the credentials that it has. */
+  /**
+   * The edge's latest credentials. Null until they are set, so that an adopted ingress keeps the
+   * credentials that it has.
+   */
   #credentials: EdgeCredentialsMessage | null = null
   #credentialsApplied = Promise.withResolvers<void>()
   readonly #drains: IngressDrains
-  /** It gets the lines of every ingress process. */
+  /** The edge's access log file, which gets the lines of every ingress process. */
   readonly #accessLog: AccessLogFile
   readonly #resolvers: ContainerResolvers
   readonly #peerListeners: ((node: NodeId, isReachable: boolean) => void)[] = []
@@ -195,7 +207,7 @@ export class IngressSupervisor {
     return this.#link !== null && (this.#appliedVersion > 0 || this.isServing)
   }
 
-  /** See `IngressLink.isSilent`. */
+  /** Whether the active ingress has missed two reports. Its workers may still serve. */
   get isSilent(): boolean {
     return this.#link?.isSilent ?? false
   }
@@ -252,12 +264,12 @@ export class IngressSupervisor {
     return this.#link?.engine ?? ''
   }
 
-  /** Null while no ingress is connected. */
+  /** The pid of the active ingress, or null while none is connected. */
   get pid(): number | null {
     return this.#link?.pid ?? null
   }
 
-  /** Null while no ingress is connected. */
+  /** Describes the active ingress for the doctor. Null while none is connected. */
   get active(): ActiveIngress | null {
     if (this.#link === null) return null
     return {
@@ -368,7 +380,10 @@ export class IngressSupervisor {
     this.#link?.send({ kind: 'slowdown', factor })
   }
 
-  /** See `DaemonDetours.relayTo`. */
+  /**
+   * Returns the relay of a peer that is reachable only by a detour. For a call-back, that is this
+   * node.
+   */
   relayTo(node: NodeId): NodeId | undefined {
     return this.#options.detours?.relayTo(node)
   }
@@ -476,6 +491,7 @@ export class IngressSupervisor {
       child.kill()
       throw error
     }
+
     const isStarved = watchStarvation(clock, child.pid)
     do {
       using limit = deadline(clock, startTimeoutMs)
@@ -499,6 +515,7 @@ export class IngressSupervisor {
     if (reason !== undefined) this.#log.warn({ reason }, 'the ingress runs as root')
     this.#standby.schedule()
     this.#appliedVersion = 0
+
     this.#options.detours?.attach({
       table: () => this.#table,
       send: (message) => {
@@ -511,6 +528,7 @@ export class IngressSupervisor {
       onClosed: (reason) => this.#onLinkClosed(link, reason),
       onSilenceChange: () => this.#onWorkingChange(),
     })
+
     if (this.#credentials !== null) link.sendEdgeCredentials(this.#credentials)
     this.#sendReach()
     this.#sendState(link)
@@ -518,7 +536,10 @@ export class IngressSupervisor {
     this.#notifyStatus()
   }
 
-  /** After a crash there is no predecessor, and the last reports of the dead ingress stand in. */
+  /**
+   * Tells the active ingress which peers its predecessor reaches. After a crash there is no
+   * predecessor, and the last reports of the dead ingress stand in.
+   */
   #sendReach(): void {
     const reach = this.#predecessors.reachOf(this.#identity?.nodeId)
     const reached = () => [...this.#peerStatus].flatMap(([node, isUp]) => (isUp ? [node] : []))
@@ -565,6 +586,7 @@ export class IngressSupervisor {
 
   #receive(link: IngressLink, message: LinkMessage): void {
     if (this.#link !== link) return
+
     switch (message.kind) {
       case 'ready':
         link.engine = message.engine
@@ -581,6 +603,7 @@ export class IngressSupervisor {
       case 'bind-states':
         this.#bindStates = message.states
         return this.#onWorkingChange()
+
       case 'peer-status':
         return this.#onPeerStatus(message)
       case 'detour-grant':
@@ -591,6 +614,7 @@ export class IngressSupervisor {
         this.#counts = message.counts
         for (const line of message.log ?? []) this.logTail.add(line)
         return this.#notifyCounts(link, message.counts)
+
       case 'taken-over':
         return this.#predecessors.retire(
           this.#options.handoverTimeoutMs ?? defaultHandoverTimeoutMs,
@@ -607,7 +631,10 @@ export class IngressSupervisor {
     }
   }
 
-  /** A change is gossiped to all nodes. Beyond this rate it waits for the periodic report. */
+  /**
+   * Tells the status listeners of a change, at a limited rate, because each change is gossiped to
+   * all nodes. A further change waits for the periodic report.
+   */
   #onStatusReport(): void {
     if (this.#statusReports.take(this.#options.clock.monotonicMs())) this.#notifyStatus()
   }
@@ -636,13 +663,19 @@ export class IngressSupervisor {
     for (const listener of this.#peerListeners) listener(node, this.#reaches(node))
   }
 
-  /** An adopted ingress reports its peers before the first table. */
+  /**
+   * Whether reports about `node` are accepted. Before the first table, any node is accepted up to a
+   * limit, because an adopted ingress reports its peers that early.
+   */
   #isPeer(node: NodeId): boolean {
     if (this.#table === null) return this.#peerStatus.size < maxReportedPeers
     return this.#table.peers.some((peer) => peer.node === node)
   }
 
-  /** A confined ingress must not be able to stop the daemon, which may be a manager. */
+  /**
+   * Whether a stop of the ingress also stops the node. A confined ingress must not be able to stop
+   * the daemon, which may be a manager.
+   */
   get #mayStopNode(): boolean {
     return this.#isStopping || this.#isStopExpected || !this.#options.user
   }

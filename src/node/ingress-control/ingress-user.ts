@@ -14,7 +14,7 @@ const maxCandidates = 4
 const lookupTimeoutMs = 3000
 
 export interface IngressUser extends UserIds {
-  /** Null if the id has no account. */
+  /** The account's name. Null if the id has no account. */
   readonly name: string | null
 }
 

@@ -14,7 +14,10 @@ interface IngressState {
 
 /** The share of a node's record (16 KiB) that closed ports may take. */
 const maxConflictBytes = 4096
-/** Below the length limit of a text field in a node's record. */
+/**
+ * The length at which a closed port's reason is cut. It is below the limit of a text field in a
+ * node's record.
+ */
 const maxReasonLength = 512
 
 /** Lists the published ports of this node's route table, each with its bind states and errors. */

@@ -35,9 +35,15 @@ interface Predecessor {
 }
 
 const socketPattern = /^old-\d+\.sock$/
-/** Each costs the memory of an ingress. Beyond this many, the oldest are shut down. */
+/**
+ * The most retired ingress processes that keep running. Each costs the memory of an ingress. Beyond
+ * this many, the oldest are shut down.
+ */
 const maxRetired = 8
-/** The limit of `unreachablePeers` in a node's record. */
+/**
+ * The most peers that the daemon records from an ingress's reports. It is the limit of
+ * `unreachablePeers` in a node's record.
+ */
 export const maxReportedPeers = 1024
 /** A serving predecessor keeps its tables, and so the sockets it listed, this long. Then stale routes do more harm. */
 const maxStaleMs = 3000
@@ -60,7 +66,7 @@ export class Predecessors {
     this.#events = events
   }
 
-  /** The addresses of those that still accept clients. Null if none does. */
+  /** The addresses of the predecessors that still accept clients. Null if none does. */
   get inherited(): InheritedAddress[] | null {
     const serving = this.#inState('serving')
     return serving.length === 0 ? null : serving.flatMap(({ addresses }) => addresses)
@@ -120,7 +126,10 @@ export class Predecessors {
     return this.#watch(link, path)
   }
 
-  /** Makes all stop accepting. Each exits when its connections have closed, or after `limitMs`. */
+  /**
+   * Makes all predecessors stop accepting. Each exits when its connections have closed, or after
+   * `limitMs`.
+   */
   retire(limitMs: number): void {
     for (const predecessor of this.#inState('serving')) {
       const { link } = predecessor
@@ -138,12 +147,15 @@ export class Predecessors {
     }
   }
 
-  /** Starts a graceful shutdown of all. */
+  /** Starts a graceful shutdown of all predecessors. */
   beginShutdown(limitMs: number): void {
     for (const predecessor of this.#all) shutDown(predecessor, limitMs)
   }
 
-  /** Shuts all down and waits for them. One that takes longer than `limitMs` is killed. */
+  /**
+   * Shuts all predecessors down and waits for them. A process that takes longer than `limitMs` is
+   * killed.
+   */
   async stop(limitMs: number): Promise<void> {
     this.#timers.dispose()
     this.beginShutdown(limitMs)
@@ -153,7 +165,7 @@ export class Predecessors {
     })
   }
 
-  /** Leaves all running, for the next daemon. */
+  /** Disconnects from all predecessors, and leaves them running for the next daemon. */
   detach(): void {
     const { links } = this
     this.#all.clear()
@@ -174,7 +186,10 @@ export class Predecessors {
     return [...this.#all].filter((each) => each.state === state)
   }
 
-  /** Resolves once the addresses of the process are known. They follow its `ready` at once. */
+  /**
+   * Adds a process as a predecessor, and follows its messages. Resolves once the addresses of the
+   * process are known. They follow its `ready` at once.
+   */
   #watch(link: IngressLink, path: string): Promise<void> {
     const known = Promise.withResolvers<void>()
     const closed = Promise.withResolvers<void>()
@@ -186,6 +201,7 @@ export class Predecessors {
     const predecessor: Predecessor = { link, state, ...initial }
     this.#all.add(predecessor)
     this.#events.onAdded(link)
+
     const onMessage = (message: LinkMessage): void => {
       if (message.kind === 'open-connections') {
         this.#events.onOpenConnections(link, message.task, message.open)
@@ -208,6 +224,7 @@ export class Predecessors {
       }
       if (message.kind === 'port-conflicts' || message.kind === 'counters') known.resolve()
     }
+
     const onClosed = (): void => {
       known.resolve()
       closed.resolve()
@@ -218,6 +235,7 @@ export class Predecessors {
       this.#forgetPeers(predecessor)
       this.#events.onClosed(link)
     }
+
     link.setHandler({ onMessage, onClosed })
     return known.promise
   }

@@ -103,7 +103,11 @@ export class StandbyIngress {
     this.#cancelStart = null
   }
 
-  /** @param isDeferred - It may wait for months, so it does without the memory of a worker thread. */
+  /**
+   * Spawns a standby, and restarts it with back-off if it crashes.
+   *
+   * @param isDeferred - It may wait for months, so it does without the memory of a worker thread.
+   */
   #start(isDeferred: boolean): void {
     this.#unschedule()
     const { clock, log } = this.#options

@@ -6,8 +6,9 @@ import { isInCidr } from '#mesh/base/ipv4.ts'
 import type { NetworkTable, OverlayNetwork } from '#wire/tables/network-table.ts'
 
 /**
- * It covers what changes the host. Endpoints and services are left out, because hashing thousands for
- * each change is slow, and the ingress controls the names and packets within a network anyway.
+ * Returns the HMAC of the parts of a table that change the host. Endpoints and services are left
+ * out, because hashing thousands for each change is slow, and the ingress controls the names and
+ * packets within a network anyway.
  */
 function signatureOf(table: NetworkTable, key: Uint8Array): string {
   const networks = table.networks.map((network) =>
