@@ -10,9 +10,15 @@ export interface RenderedMessage {
   readonly query?: Readonly<Record<string, string>>
 }
 
-/** Discord takes 2,000 characters, also in Slack's format, and ntfy 4,096 bytes. */
+/**
+ * Longest text of a message for Slack, Discord and ntfy. Discord takes 2,000 characters, also in
+ * Slack's format, and ntfy 4,096 bytes.
+ */
 const maxChatBytes = 1700
-/** Teams takes 28 KB, and each line is an element of its card. */
+/**
+ * Longest text of a message for Teams and Gotify. Teams takes 28 KB, and each line is an element of
+ * its card.
+ */
 const maxPageBytes = 3000
 
 const json = (body: object): RenderedMessage => ({
@@ -44,7 +50,10 @@ function worstOf({ events }: NotifyMessage): NotifyEvent['severity'] {
   return severities.has('error') ? 'error' : severities.has('warning') ? 'warning' : 'info'
 }
 
-/** Slack's three escapes. A zero-width space keeps `@channel` from being a mention elsewhere. */
+/**
+ * Escapes `&`, `<` and `>` for Slack. A zero-width space after `@` keeps `@channel` from being a
+ * mention in other chats that take this format.
+ */
 const escapeSlack = (text: string): string =>
   text
     .replaceAll('&', '&amp;')
@@ -52,10 +61,13 @@ const escapeSlack = (text: string): string =>
     .replaceAll('>', '&gt;')
     .replaceAll('@', '@\u200b')
 
-/** A tag that names an emoji is shown as that emoji. */
+/** The ntfy tag for each severity. A tag that names an emoji is shown as that emoji. */
 const ntfyTags = { error: 'rotating_light', warning: 'warning', info: 'white_check_mark' }
 
-/** See https://docs.ntfy.sh/publish/. */
+/**
+ * Renders a message for ntfy: plain text, with the title and the priority in headers. See
+ * https://docs.ntfy.sh/publish/.
+ */
 function renderNtfy(message: NotifyMessage): RenderedMessage {
   const severity = worstOf(message)
   const headers = {
@@ -67,23 +79,32 @@ function renderNtfy(message: NotifyMessage): RenderedMessage {
   return { headers, body: plainTextOf(message, maxChatBytes) }
 }
 
-/** Keeps code spans. Elsewhere, the underscores of a name such as `my_shop_db` would make it italic. */
+/**
+ * Escapes Markdown outside code spans. Otherwise the underscores of a name such as `my_shop_db`
+ * would make it italic.
+ */
 const escapeMarkdown = (text: string): string =>
   text.replace(/`[^`]+`|[\\`*_~|<[\]]/g, (part) => (part.length > 1 ? part : `\\${part}`))
 
 const suppressEmbedsFlag = 4
 
-/** Discord's "Execute Webhook". Without `wait`, it reports success for a message that it does not save. */
+/**
+ * Renders a message for Discord's "Execute Webhook". Without `wait`, Discord reports success for a
+ * message that it does not save.
+ */
 function renderDiscord(message: NotifyMessage): RenderedMessage {
   const content = plainTextOf(message, maxChatBytes, escapeMarkdown)
   const body = { content, allowed_mentions: { parse: [] }, flags: suppressEmbedsFlag }
   return { ...json(body), query: { wait: 'true' } }
 }
 
-/** Gotify's Android client makes a sound from 4, and shows a pop-up from 8. */
+/**
+ * The Gotify priority for each severity. Gotify's Android client makes a sound from 4, and shows a
+ * pop-up from 8.
+ */
 const gotifyPriorities = { error: 8, warning: 5, info: 2 }
 
-/** See https://gotify.net/docs/pushmsg. */
+/** Renders a message for Gotify. See https://gotify.net/docs/pushmsg. */
 function renderGotify(message: NotifyMessage): RenderedMessage {
   return json({
     title: headlineOf(message.events),
@@ -92,7 +113,10 @@ function renderGotify(message: NotifyMessage): RenderedMessage {
   })
 }
 
-/** An Adaptive Card, which the workflows of Teams take. Unlike a `TextBlock`, a `TextRun` is not Markdown. */
+/**
+ * Renders a message as an Adaptive Card, which the workflows of Teams take. Each line is a
+ * `TextRun`, which unlike a `TextBlock` is not Markdown.
+ */
 function renderTeams(message: NotifyMessage): RenderedMessage {
   const body = plainTextOf(message, maxPageBytes)
     .split('\n\n')

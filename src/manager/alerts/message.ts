@@ -7,7 +7,7 @@ import type { AlertEvent } from '#model/notify/delivery.ts'
 /** An event as a receiver gets it. The field names are an interface. */
 export interface NotifyEvent {
   readonly id: string
-  /** The same in the events that fire and resolve an alert. */
+  /** Identifies the alert. It is the same in the events that fire and resolve the alert. */
   readonly key: string
   readonly kind: AlertKind | 'test'
   readonly status: AlertEvent['status']
@@ -27,11 +27,11 @@ export interface NotifyMessage {
   readonly cluster: string
   /** The name of the manager that sends it. */
   readonly sender: string
-  /** At least one, oldest first. */
+  /** The events that the message reports: at least one, oldest first. */
   readonly events: readonly NotifyEvent[]
 }
 
-/** Converts a stored event. */
+/** Converts a stored alert event to the form that a receiver gets. */
 export function toNotifyEvent({ ID, AtMs, status, alert }: AlertEvent): NotifyEvent {
   const isFiring = status === 'firing'
   return {
@@ -83,7 +83,10 @@ export function headlineOf(events: readonly NotifyEvent[]): string {
 /** The length of a text in UTF-8. */
 export const byteLength = (text: string): number => new TextEncoder().encode(text).length
 
-/** Gives every event in full if that fits, and otherwise as many titles as fit, with a summary of up to 200 bytes. */
+/**
+ * Renders a message as plain text. It gives every event in full if that fits `maxTextBytes`, and
+ * otherwise as many titles as fit, plus a summary of up to 200 bytes.
+ */
 export function plainTextOf(
   { sender, events }: NotifyMessage,
   maxTextBytes: number,
@@ -97,6 +100,7 @@ export function plainTextOf(
   const footer = escape(`Sent by meshd on ${sender}`)
   const text = [...inFull, footer].join('\n\n')
   if (byteLength(text) <= maxTextBytes) return text
+
   let bytes = byteLength(footer)
   const titles = events.map(titleOf).filter((it) => (bytes += byteLength(it) + 1) <= maxTextBytes)
   const omitted = events.length - titles.length

@@ -11,16 +11,19 @@ import { byteLength } from './message.ts'
 
 /** How long a condition has been seen. A new leader starts from zero, which only delays an event. */
 export interface ConditionTimer {
-  /** The sum of its recent periods, so that one with short pauses is reported too. */
+  /**
+   * How long the condition was present. Its recent periods are added up, so that a condition with
+   * short pauses is reported too.
+   */
   readonly presentMs: number
-  /** The time since it was last present or undecided. */
+  /** The time since the condition was last present or undecided. */
   readonly absentMs: number
 }
 
-/** By the key of the condition. */
+/** The timer of each condition, by the condition's key. */
 export type ConditionTimers = ReadonlyMap<string, ConditionTimer>
 
-/** One step of the tracker. */
+/** The input of one step of the tracker. */
 export interface TrackerInput {
   readonly conditions: readonly Verdict[]
   /** The monotonic time since the previous step. */
@@ -37,9 +40,12 @@ const initialClearMs = 30_000
 const maxClearMs = 2 * hourMs
 /** An alert that returns within this time is flapping. */
 const flapWindowMs = 6 * hourMs
-/** A resolved alert is kept for receivers that are failing. */
+/** How long a resolved alert is kept, so that a receiver that is failing can still get it. */
 const retentionMs = 48 * hourMs
-/** With the bounds of their texts, these take under 512 KiB. Further alerts wait for a place. */
+/**
+ * Most alerts that are stored. With the bounds of their texts, they take under 512 KiB. Further
+ * alerts wait for a place.
+ */
 export const maxAlerts = 256
 const maxTitleBytes = 200
 const maxTextBytes = 400
@@ -63,6 +69,7 @@ export function advanceTimers(
     if (firing.has(key)) next.set(key, { presentMs: 0, absentMs: absentMs + elapsedMs })
     else if (absentMs < forgetAfterMs) next.set(key, { presentMs, absentMs: absentMs + elapsedMs })
   }
+
   for (const [key, verdict] of new Map(conditions.map((it) => [keyOf(it), it]))) {
     const before = next.get(key)
     if (!isCondition(verdict) && before === undefined) continue
@@ -82,6 +89,8 @@ export function trackAlerts(
   const newChange = (): AlertChange => {
     return { ID: generateId(random).slice(0, eventIdLength), Seq: ++Seq, AtMs: nowMs }
   }
+
+  // Resolve the alerts whose condition is over, and drop those that were resolved long ago.
   const alerts = new Map<string, Alert>()
   for (const alert of state.Alerts) {
     const { Key, Resolved, Flaps } = alert
@@ -90,6 +99,7 @@ export function trackAlerts(
     if (isOver) alerts.set(Key, { ...alert, Resolved: newChange() })
     else if (Math.abs(nowMs - (Resolved?.AtMs ?? nowMs)) < retentionMs) alerts.set(Key, alert)
   }
+
   for (const condition of conditions.filter(isCondition)) {
     const key = keyOf(condition)
     const before = alerts.get(key)
@@ -98,10 +108,14 @@ export function trackAlerts(
     const Flaps = flapsOf(before, nowMs)
     alerts.set(key, { ...alertTextOf(condition), Key: key, Fired: newChange(), Flaps })
   }
+
   return { ...state, Seq, Alerts: [...alerts.values()] }
 }
 
-/** A firing alert fires again only for a new occurrence, or when it becomes an error. */
+/**
+ * Whether a condition fires its alert now, which it first does after its hold time. A firing alert
+ * fires again only for a new occurrence, or when it becomes an error.
+ */
 function shouldFire(
   alert: Alert | undefined,
   { holdMs = defaultHoldMs, severity, occurrence }: Condition,

@@ -6,7 +6,10 @@ import type { ClusterView } from '#model/observed.ts'
 import type { DoctorCheck } from './check.ts'
 import { eventConditionMs, type Condition } from './condition.ts'
 
-/** It needs no manager, because the election needs none. */
+/**
+ * Checks that each floating address has exactly one holder, and a node that can take over. It needs
+ * no manager, because the election needs none.
+ */
 export const addressesCheck: DoctorCheck = {
   name: 'addresses',
   findings: ({ view, nowMs }) =>

@@ -21,7 +21,7 @@ import { serviceConditions, type ServiceFacts } from './service-rules.ts'
 import { closedPorts } from './traffic-rules.ts'
 import { lostVolumes, stuckTransfers } from './volume-rules.ts'
 
-/** What the leader knows. */
+/** The state that the leader's alert rules read. */
 type ClusterFacts = HealthFacts & ServiceFacts & Pick<Examination, 'clusterId' | 'expiries'>
 
 /** Lists all conditions of the cluster in small groups, between which the caller may pause. */

@@ -56,10 +56,12 @@ function checkBackups({
     ...reports.flatMap(checkBackup),
     ...reports.flatMap(checkMissing),
     ...reports.flatMap(checkUnfinished),
+
     // Without a target, the summary names them.
     ...(reports.length === 0 ? [] : skipped).flatMap(({ Service, Mount, Reason, Remedy }) =>
       warning([Mount], `no backup holds ${Mount} of service ${Service}: ${Reason}`, Remedy),
     ),
+
     ...toRotate.flatMap(({ target, secret }) =>
       warning(
         [target],
@@ -67,6 +69,7 @@ function checkBackups({
         `create new credentials, store them with \`meshctl secret rotate ${secret} FILE\`, and revoke the old ones`,
       ),
     ),
+
     ...warning(
       unserved,
       `the mesh.backup labels of ${listOf(unserved)} have no effect`,
@@ -129,6 +132,7 @@ function checkNodes(examination: Examination): Finding[] {
       ...((role === 'manager' && observation.backupProblems) || []),
     ].map((text) => ({ name, text })),
   )
+
   return [...Map.groupBy(problems, ({ text }) => text)].map(([text, affected]) => {
     const names = namesOf(affected)
     const target = backupTargetsOf(catalog).find((it) =>
@@ -171,7 +175,10 @@ export function checkBackup(report: BackupReport): Condition[] {
   ]
 }
 
-/** A notification lacks the whole error, so its hint first says where to find the error. */
+/**
+ * Returns the alert for a repository's problem, if it has one. A notification lacks the whole
+ * error, so its hint first says where to find the error.
+ */
 export const backupConditions = (report: BackupReport): Condition[] =>
   checkBackup(report).map((it) => ({ ...it, hint: `see ${listBackups}; ${it.hint}` }))
 

@@ -16,11 +16,17 @@ import type { Condition, HealthFacts, Verdict } from './condition.ts'
 const dayMs = 86_400_000
 /** How long before an expiry a person is told of it. */
 const expiryWarnMs = 30 * dayMs
-/** A shorter notice may pass unseen during a holiday. */
+/** Shortest notice of a certificate's expiry. A shorter notice may pass unseen during a holiday. */
 const minWarnMs = 14 * dayMs
-/** A node renews its certificate before 80 % of the lifetime have passed. */
+/**
+ * Share of a node certificate's lifetime after which its renewal is overdue. A node renews its
+ * certificate before 80 % of the lifetime have passed.
+ */
 const overdueShare = 0.85
-/** Includes the first retry of an order that the CA has rejected. */
+/**
+ * How long the order of a certificate must fail before an alert fires. It includes the first retry
+ * of an order that the CA has rejected.
+ */
 const orderHoldMs = 3 * 60_000
 
 /** Checks the expiry of the CA, and of the certificates of the nodes, the users and the edge, and of stored CAs. */
@@ -55,7 +61,10 @@ function checkCertificates(examination: Examination): Finding[] {
   ]
 }
 
-/** An expiry that is near is a warning, and an expiry that has passed is an error. */
+/**
+ * Returns the text and the severity of a finding about an expiry. An expiry that is near is a
+ * warning, and an expiry that has passed is an error.
+ */
 function describeExpiry(
   name: string,
   notAfterMs: number,
@@ -95,7 +104,10 @@ export function checkCa(notAfterMs: number, nowMs: number): Condition[] {
   })
 }
 
-/** Judges the certificate of a node. A certificate that ends with an expiring CA cannot be extended. */
+/**
+ * Reports a node's certificate whose renewal is overdue. A certificate that ends with an expiring
+ * CA is not reported, because it cannot be extended.
+ */
 function checkRenewal(
   { caNotAfterMs, nowMs }: HealthFacts,
   name: string,
@@ -118,7 +130,10 @@ export const nodeCertificate = (
     return { ...finding, kind: 'certificate', id: `node/${id}`, subject: name }
   })
 
-/** A manager reports its own certificate, because the cause may be that there is no leader. */
+/**
+ * Reports a worker's certificate if its renewal is late. A manager reports its own certificate,
+ * because the cause may be that there is no leader.
+ */
 export function workerCertificate(facts: HealthFacts, node: NodeView): Verdict[] {
   if (node.role === 'manager') return []
   const certificate = liveRecordOf(facts.view, node.id)?.certificate
@@ -142,6 +157,7 @@ function checkEdgeCertificates(
         : Status === 'expired' || report.LastError !== undefined
     return isUsed && isDue ? { name: Names[0] ?? '', Source, notAfterMs } : []
   })
+
   const groups = Map.groupBy(affected, (it) => `${it.Source} ${it.notAfterMs <= nowMs}`)
   return [...groups.values()].map((group) => {
     const name = `the edge's certificate for ${listOf(namesOf(group))}`
@@ -156,7 +172,9 @@ function checkEdgeCertificates(
   })
 }
 
-/** Each certificate of the edge has an alert of its own. */
+/**
+ * Returns an alert for each certificate of the edge that expires, or cannot be ordered or renewed.
+ */
 export const edgeCertificates = ({ view, nowMs }: HealthFacts): Condition[] =>
   reportCertificates(view.catalog, demandOf(view), nowMs).flatMap((report) => {
     const [subject = ''] = report.Names

@@ -4,9 +4,9 @@ import { observedNodes } from '#model/diagnosis/observations.ts'
 import type { ClusterPortKind, Examination, ObservedNode } from '#model/diagnosis/observations.ts'
 import { listOf, type Finding } from '#model/diagnosis/report.ts'
 
-/** One row of the doctor's report. */
+/** One check of the doctor, which gives one row of its report. */
 export interface DoctorCheck {
-  /** Scripts rely on it. */
+  /** The check's name in the report. Scripts rely on it. */
   readonly name: string
   /** Whether a worker skips the check, because its catalog has only parts of the objects. */
   readonly needsManager?: boolean
@@ -16,7 +16,7 @@ export interface DoctorCheck {
   findings(examination: Examination, reachability: Reachability): readonly Finding[]
   /** Names what was checked, or why nothing was. */
   summary(examination: Examination): CheckSummary
-  /** Lists what it has no evidence of. A check with a gap is never `ok`. */
+  /** Lists what the check could not examine. A check with a gap is never `ok`. */
   gaps?(examination: Examination, findings: readonly Finding[]): readonly Gap[]
 }
 
@@ -36,7 +36,10 @@ export const explainedElsewhere = 'another finding explains it'
 /** Returns the command that shows the tasks of a service with their whole errors. */
 export const listTasks = (service: string): string => `\`meshctl service ps --no-trunc ${service}\``
 
-/** A check that is skipped has the status `skipped`, unless it has findings. */
+/**
+ * What a check has examined, or why it was skipped. A check that is skipped has the status
+ * `skipped`, unless it has findings.
+ */
 export type CheckSummary = string | { readonly skipped: string }
 
 /** The summary of a check that a worker cannot run. */

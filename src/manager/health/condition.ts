@@ -14,11 +14,17 @@ export interface Condition extends Finding {
   readonly id: string
   /** The name of the node, service, volume or certificate. */
   readonly subject: string
-  /** How long it must last, like `for` in a rule of Prometheus. The default is `defaultHoldMs`. */
+  /**
+   * How long the condition must last before its alert fires, like `for` in a rule of Prometheus.
+   * The default is `defaultHoldMs`.
+   */
   readonly holdMs?: number
   /** Replaces `why` in a notification, which leaves the cluster; see `detailOfError`. */
   readonly detail?: string
-  /** See `Alert.Occurrence`. */
+  /**
+   * Identifies one occurrence of the problem. An alert that is firing fires again when this
+   * changes.
+   */
   readonly occurrence?: string
 }
 
@@ -30,7 +36,7 @@ interface Undecided extends Pick<Condition, 'kind' | 'id'> {
 /** What a rule tells the tracker of alerts about one subject. A healthy subject gets no verdict. */
 export type Verdict = Condition | Undecided
 
-/** Keeps the alert of a subject as it is. */
+/** Returns the verdict for a subject that cannot be judged now, which keeps its alert as it is. */
 export const undecided = (kind: AlertKind, id: string): Verdict => ({ kind, id })
 
 /** Whether the subject is known to have the problem. */
@@ -43,16 +49,22 @@ export type HealthFacts = Pick<Examination, 'view' | 'nowMs' | 'caNotAfterMs'>
 export interface ManagerFacts extends HealthFacts {
   readonly self: NodeId
   readonly hasLeader: boolean
-  /** It cannot write its Raft log. A sole manager still leads then, but stores no alert. */
+  /**
+   * Whether the manager cannot write its Raft log. A sole manager still leads then, but stores no
+   * alert.
+   */
   readonly isStalled: boolean
   /** The names of its controllers whose passes keep ending with a bug. */
   readonly failing: readonly string[]
   readonly certificate: NodeObservation['certificate']
 }
 
-/** Longer than an election, the restart of a daemon, or the start of a stack in the wrong order. */
+/**
+ * How long a condition must last before its alert fires, unless its rule says otherwise. Longer
+ * than an election, the restart of a daemon, or the start of a stack in the wrong order.
+ */
 export const defaultHoldMs = 60_000
-/** The time for work on a drained node. */
+/** How long an alert waits if planned work may be its cause, such as work on a drained node. */
 export const maintenanceMs: number = 30 * 60_000
 /** A past event stays a condition for this long, so that the next leader reports it if this leader does not. */
 export const eventConditionMs: number = 5 * 60_000

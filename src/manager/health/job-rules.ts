@@ -49,7 +49,10 @@ export const jobsCheck: DoctorCheck = {
   },
 }
 
-/** Words each problem of one job. */
+/**
+ * Converts each problem of one job (failed, overdue, skipped) to a condition with its text and
+ * hint.
+ */
 function checkJob(
   { id, name }: ServiceView,
   { failed, overdue, skipped }: JobProblems,
@@ -64,6 +67,7 @@ function checkJob(
       why,
     }) as const
   const ps = listTasks(name)
+
   return {
     failed: failed && {
       ...about(failed),
@@ -86,7 +90,10 @@ function checkJob(
   }
 }
 
-/** A failure is over when a run completes. Retries may end by themselves, as when a database has started. */
+/**
+ * Returns the alerts of one job. A failure is over when a run completes. Retries may end by
+ * themselves, as when a database has started.
+ */
 export function jobConditions(
   service: ServiceView,
   problems: JobProblems,

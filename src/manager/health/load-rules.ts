@@ -15,7 +15,10 @@ const capacityRemedies: Readonly<Record<LoadObservation['bound'], string>> = {
   threads: 'add cores or nodes',
 }
 
-/** What the limits of the node itself did. The fixed limits do what the operator has asked for. */
+/**
+ * Returns the description and the remedy of a refusal by the node's own limits. Returns null for a
+ * fixed limit, which does what the operator has asked for.
+ */
 function describe(reason: string, bound: LoadObservation['bound']): [string, string] | null {
   switch (reason) {
     case 'source-share':
@@ -72,12 +75,14 @@ export function checkLoad(examination: Examination): Finding[] {
       const ageMs = examination.nowMs - lastAtMs
       return texts === null || ageMs > recentMs ? [] : { texts, ageMs, lastSource }
     })
+
     const findings = [...Map.groupBy(recent, ({ texts }) => texts[0])].map(([action, same]) => {
       const minutes = Math.max(0, Math.round(Math.min(...same.map(({ ageMs }) => ageMs)) / 60_000))
       const sources = listOf(same.map(({ lastSource }) => lastSource))
       const what = `the ingress ${action}, last ${sources}, ${minutes} min ago`
       return { ...warning, what, hint: same[0]?.texts[1] ?? '' }
     })
+
     if (slots <= maxUsage * maxSlots) return findings
     const what = `the ingress holds ${slots} of at most ${maxSlots} sockets and requests`
     return [{ ...warning, what, hint: capacityRemedies[bound] }, ...findings]

@@ -8,13 +8,16 @@ import { diskProblems, engineFaults, kernelProblems, kernelScope, noEngine } fro
 
 /** What a node needs to enter a cluster, besides a `MachineObservation`. */
 export interface JoinNeeds {
-  /** The cluster ports that it would use, as text. */
+  /** The cluster ports that the node would use, as text. */
   readonly ports: string
   readonly portProblems: readonly Finding[]
   readonly availableMib: number
 }
 
-/** A manager with its ingress takes up to 230 MB, of which the waiting daemon already has a part. */
+/**
+ * Available memory below which the doctor warns before a join. A manager with its ingress takes up
+ * to 230 MB, of which the waiting daemon already has a part.
+ */
 const minAvailableMib = 200
 
 const missingEngine: Finding = {
@@ -36,16 +39,19 @@ export function diagnoseMachine(machine: MachineObservation, needs: JoinNeeds): 
     const missing = measurements.filter((it) => unmeasured?.includes(it))
     return resultOf(name, summary, adapted, gapOf('', missing, 'not readable'))
   }
+
   const memory = `${needs.availableMib} MiB available`
   const lowMemory: Finding = {
     severity: 'warning',
     what: `the machine has only ${memory}, and a node needs about ${minAvailableMib} MiB besides its tasks`,
     hint: 'stop other programs, or give the machine more memory',
   }
+
   const version = engine ? `Docker ${engine.version}`.trim() : noEngine
   const space = disks.map((it) => `${Math.floor(it.freeBytes / 2 ** 20)} MiB free in ${it.path}`)
   const hint = 'free space there, or enlarge the disk'
   const lowDisks = disks.flatMap((disk) => diskProblems(disk, {})).map((it) => ({ ...it, hint }))
+
   const results = [
     check('engine', version, engine?.error === 'ENOENT' ? [missingEngine] : engineFaults(machine), [
       'engine-rules',

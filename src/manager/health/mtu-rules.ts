@@ -10,7 +10,10 @@ import { asArgument, checkEachNode, distinct, groupBySuspect } from './check.ts'
 /** The smallest common MTU that `smallSegmentBytes` fits. */
 const minWorkingMtu = 1280
 
-/** A finding about a path. `from` and `to` are names. `isObserved`: `to` has answered the doctor. */
+/**
+ * A faulty path, with the ids and the names (`from`, `to`) of its two nodes. `isObserved` says
+ * whether `to` has answered the doctor.
+ */
 type FaultyPath<Path> = Path & { ids: string[]; from: string; to: string; isObserved: boolean }
 type LossyPath = FaultyPath<MtuObservation['lossyPaths'][number]>
 
@@ -28,7 +31,10 @@ export function faultyPathsOf<Path extends { readonly node: string }>(
   )
 }
 
-/** Reports lossy paths. The remedy changes one end, because TCP uses the smaller MSS in both directions. */
+/**
+ * Reports the paths that lose large packets because their MTU is too small. The remedy changes one
+ * end, because TCP uses the smaller MSS in both directions.
+ */
 export function describeLossyPaths(paths: readonly LossyPath[]): Finding[] {
   return groupBySuspect(paths, ({ from, to }) => [from, to]).map(([node, same]) => {
     const ends = new Set([...distinct(same, 'from'), ...distinct(same, 'to')])

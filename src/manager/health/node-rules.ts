@@ -38,7 +38,10 @@ import type { Condition, ManagerFacts, Verdict } from './condition.ts'
 import { replacedFiles } from './process-rules.ts'
 
 const mebibyte = 2 ** 20
-/** Twice the reserve below which a manager rejects changes. */
+/**
+ * Free space below which a disk counts as full. It is twice the reserve below which a manager
+ * rejects changes.
+ */
 const fullBytes = 32 * mebibyte
 /** A disk is low if it has less than this, and also less than `lowShare` of its size. */
 const lowBytes = 2048 * mebibyte
@@ -46,7 +49,7 @@ const lowShare = 0.1
 const minFreeInodes = 100
 const maxConntrackUsage = 0.9
 const warnSkewMs = 2000
-/** A join is refused beyond this difference. */
+/** Clock skew above which the doctor reports an error. A join is refused beyond this difference. */
 const maxSkewMs = 5000
 
 const failingController = (name: string): Finding => ({
@@ -179,7 +182,7 @@ export const clocksCheck: DoctorCheck = {
 }
 
 const unreadableDisk = 'it is hidden from meshd, or does not respond'
-/** The summary of a check that needs an engine. */
+/** The summary of a check that is skipped because there is no container engine. */
 export const noEngine = { skipped: 'the process runtime needs none' }
 
 const enginesOf = (examination: Examination) =>
@@ -345,6 +348,7 @@ export function* kernelProblems(
       affected?.map((it) => it.serviceName) ?? (trait === 'no-memory-limit' ? ['any task'] : [])
     if (names.length > 0) yield { severity: 'warning', what: `${what} ${listOf(names)}`, hint }
   }
+
   if (has('no-header-rewrite') && has('no-bridge-filter')) {
     yield {
       severity: hasOverlays ? 'error' : 'warning',
@@ -352,6 +356,7 @@ export function* kernelProblems(
       hint: 'run `modprobe br_netfilter`, and add it to /etc/modules; in the container, net.bridge.bridge-nf-call-iptables must be 1',
     }
   }
+
   const { overlayError, secretsError, lacksForwarding, conntrackUsage } = observation.kernel
   if (overlayError !== null && !hasBrokenEngine(observation)) {
     const cause = readHostError(overlayError, 'read `journalctl -u meshd` there')
@@ -362,6 +367,7 @@ export function* kernelProblems(
     const cause = readHostError(secretsError, 'start meshd with --secrets-dir on a tmpfs')
     yield { severity: 'warning', what: 'tasks with secrets or configs cannot run', ...cause }
   }
+
   if (lacksForwarding) yield forwardingProblem
   if (conntrackUsage > maxConntrackUsage) {
     yield {
@@ -390,6 +396,7 @@ export function diskProblems(
   const isLow = freeBytes < Math.min(lowBytes, totalBytes * lowShare)
   // The node's report of pressure says more.
   if (!isFull && (!isLow || diskPressure !== undefined)) return []
+
   const left =
     (freeInodes ?? Infinity) < minFreeInodes
       ? `${freeInodes} inodes`
@@ -407,19 +414,24 @@ export function diskProblems(
   ]
 }
 
-/** Compares each clock with the median, so that a coordinator with a wrong clock names itself. */
+/**
+ * Reports the nodes whose clock is wrong. It compares each clock with the median, so that a
+ * coordinator with a wrong clock names itself.
+ */
 function checkClocks({ nodes, self }: Examination): Finding[] {
   const clocks = nodes.flatMap(({ id, name, result }) =>
     result.kind === 'observed'
       ? { id, name, traits: result.observation.traits, ...result.clock }
       : [],
   )
+
   const sorted = clocks.toSorted((a, b) => a.aheadMs - b.aheadMs)
   const middle = sorted.slice((sorted.length - 1) >> 1, (sorted.length >> 1) + 1)
   const median = middle.find(({ id }) => id === self) ?? middle[0]
   if (median === undefined) return []
   // A node states its own uncertainty. A large one must not hide the skew between two other nodes.
   const medianUncertaintyMs = Math.min(warnSkewMs, Math.max(0, median.uncertaintyMs))
+
   return mergeProblems(
     clocks.flatMap(({ name, traits, aheadMs, uncertaintyMs }): NodeProblem[] => {
       const skewMs = aheadMs - median.aheadMs
@@ -441,7 +453,10 @@ function checkClocks({ nodes, self }: Examination): Finding[] {
   )
 }
 
-/** A node that gets no catalog updates stays Ready, but takes no tasks and has no vote. */
+/**
+ * Reports a node that is down, or cut off from the managers. A node that gets no catalog updates
+ * stays Ready, but takes no tasks and has no vote.
+ */
 export function nodeDown({ observed }: ClusterView, node: NodeView): Condition[] {
   const { id, name, state, message: why } = node
   const isCutOff =
@@ -471,7 +486,9 @@ export function unusableDisk(view: ClusterView, { id, name }: NodeView): Verdict
     : [{ ...about, severity: 'warning', what: `${disk} is filling up`, ...cause }]
 }
 
-/** The first part completes `node n1`. */
+/**
+ * The title and the finding for each fault of a host. The title is a phrase that follows `node n1`.
+ */
 const hostProblems: Readonly<Record<HostFault, [string, Finding]>> = {
   'replaced-files': ['needs a restart of meshd', replacedFiles],
   'rules-flushed': ["has lost its engine's firewall rules", defectProblems['rules-flushed']],

@@ -6,9 +6,15 @@ import type { ClusterView } from '#model/observed.ts'
 import { gapOf, type DoctorCheck } from './check.ts'
 import { maintenanceMs, type Condition } from './condition.ts'
 
-/** A receiver that fails for this long is not merely restarting. */
+/**
+ * How long a receiver may fail before its warning becomes an error. A receiver that fails for this
+ * long is not merely restarting.
+ */
 const maxOutageMs = 10 * 60_000
-/** A URL can be revoked, and only a message shows that. */
+/**
+ * Days without a message after which delivery to a receiver counts as not checked. A URL can be
+ * revoked, and only a message shows that.
+ */
 const maxSilenceDays = 30
 
 /** Checks every receiver. A cluster without one is not unhealthy, so it has no finding. */
@@ -56,7 +62,7 @@ export function checkReceiver(receiver: ReceiverReport, nowMs: number): Finding[
   ]
 }
 
-/** The other receivers learn of a receiver that is dead. */
+/** Returns an alert for each receiver that keeps failing, if there is another receiver to tell. */
 export function deadReceivers(view: ClusterView, clusterId: string, nowMs: number): Condition[] {
   const active = reportReceivers(view.catalog, clusterId).filter((it) => it.Status !== 'inactive')
   if (active.length < 2) return []

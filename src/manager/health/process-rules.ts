@@ -3,7 +3,7 @@ import { countObserved, needsRestart, nodesWhere } from '#model/diagnosis/observ
 import { listOf, type Finding } from '#model/diagnosis/report.ts'
 import { checkEachNode, gapOf, type DoctorCheck } from './check.ts'
 
-/** A process maps a file that an update has replaced. */
+/** The finding for a process that still maps a file that an update has replaced. */
 export const replacedFiles: Finding = {
   severity: 'warning',
   what: 'an update has replaced a program or a library that its processes still use',

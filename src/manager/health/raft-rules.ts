@@ -47,6 +47,7 @@ function checkRaft(examination: Examination, reachability: Reachability): Findin
   const needed = quorumOf(managers.length)
   const leader = leaderOf(examination)
   const isLedElsewhere = leader !== undefined && leader.id !== self
+
   if (managers.length - missing.length < needed || (hasQuorum === false && !isLedElsewhere)) {
     if (hasQuorum === true) return []
     const faulty = managers.filter(({ diskFault }) => diskFault !== undefined)
@@ -54,6 +55,8 @@ function checkRaft(examination: Examination, reachability: Reachability): Findin
     if (present >= needed && present - faulty.length < needed) return [stalled(namesOf(faulty))]
     return [noQuorum(managers.length, namesOf(missing), hasQuorum === null)]
   }
+
+  // With a quorum, report each node that lags for a cause that no other check reports.
   const isExplained = ({ id, diskFault, transition, observation }: ObservedNode): boolean =>
     (transition !== undefined && id !== self) ||
     diskFault !== undefined ||

@@ -38,7 +38,7 @@ interface ReceivedProbe extends PeerProbe {
   readonly sender: string
 }
 
-/** `from` and `to` are names. */
+/** A failed probe of a cluster port. `from` and `to` are the names of nodes. */
 interface FailedProbe {
   readonly from: string
   readonly to: string
@@ -56,13 +56,18 @@ const uses: Readonly<Record<ClusterPortKind, string>> = {
   'data-path': 'published ports and overlay networks',
 }
 
-/** Further nodes with detours are left to `node ls`. */
+/**
+ * Most nodes whose paths the report describes. Further nodes with detours are left to `node ls`.
+ */
 const maxDescribedNodes = 4
 
 const readLog = 'read `journalctl -u meshd` there'
 const reduceLoad =
   'check the CPU load, the free memory and the disk of the machine; its tasks keep running'
-/** A daemon that stops for this long may miss all pings of a probe. */
+/**
+ * Shortest pause of a daemon that explains an unanswered ping. A daemon that stops for this long
+ * may miss all pings of a probe.
+ */
 const minPauseMs = 2000
 
 /** Reports the cluster ports that are blocked, and the paths that lose large packets. */
@@ -104,7 +109,10 @@ export const clusterPortsCheck: DoctorCheck = {
   },
 }
 
-/** Judges the probes between nodes. */
+/**
+ * Works out from the probes between nodes which nodes are down, and which cluster ports are
+ * blocked.
+ */
 export function judgeReachability(examination: Examination): Reachability {
   const observed = observedNodes(examination)
   const { view } = examination
@@ -116,10 +124,12 @@ export function judgeReachability(examination: Examination): Reachability {
     ),
     ({ node }) => node,
   )
+
   const lossy = faultyPathsOf(examination, (it) => it.lossyPaths)
   const packetLoss = faultyPathsOf(examination, (it) => it.packetLoss)
   const isLossy = (one: string, other: string, paths = [...lossy, ...packetLoss]): boolean =>
     paths.some(({ ids }) => ids.includes(one) && ids.includes(other))
+
   const problems: NodeProblem[] = []
   const down = new Set<string>()
   for (const node of examination.nodes) {
@@ -133,6 +143,7 @@ export function judgeReachability(examination: Examination): Reachability {
     const problem = outage ?? (isExplained ? null : explainUnchecked(node, received, examination))
     if (problem !== null) problems.push({ node: node.name, ...problem })
   }
+
   const withoutIngress = new Set(
     observed.filter(({ observation }) => observation.ports === null).map(({ id }) => id),
   )
@@ -155,6 +166,7 @@ export function judgeReachability(examination: Examination): Reachability {
     const what = `the machine is overloaded: meshd did not run for ${seconds} s and missed pings, so its UDP gossip port was not checked`
     problems.push({ node, severity: 'warning', what, hint: reduceLoad })
   }
+
   const failed: FailedProbe[] = []
   const familyGaps = new Map<string, { gap: string; ids: string[] }>()
   const failedBySender = new Map<string, Map<string, PeerProbe[]>>()
@@ -191,6 +203,7 @@ export function judgeReachability(examination: Examination): Reachability {
       })
     }
   }
+
   const hasFailed = (kind: ClusterPortKind, from: string, to: string): boolean =>
     failedBySender
       .get(from)
@@ -301,7 +314,10 @@ const transitions: Readonly<Record<DaemonTransition, Finding>> = {
   stuck: outageOf('meshd is starting, but has not finished after five minutes', readLog),
 }
 
-/** Distinguishes a machine that is off from a daemon that is stopped, and from one that hangs. */
+/**
+ * Explains why a node is down: its machine is off, or its daemon is stopped, starting or hung.
+ * Returns null if nothing shows an outage.
+ */
 function explainOutage(
   node: ExaminedNode,
   received: readonly ReceivedProbe[],
@@ -310,6 +326,7 @@ function explainOutage(
   if (node.transition && node.result.kind === 'silent') return transitions[node.transition]
   // Only a running daemon gossips, whatever its ports say.
   if (isPresent(presenceOf(view.observed, nodeId(node.id)))) return null
+
   if (isOutboundOnly(view, node.id)) {
     return view.observed.dataPath.get(nodeId(node.id)) === true
       ? stoppedDaemon
@@ -318,6 +335,7 @@ function explainOutage(
           'run `meshctl doctor` there; if it is gone for good, remove it with `meshctl node rm`',
         )
   }
+
   const daemonProbes = received.filter(({ kind }) => kind !== 'data-path')
   if (daemonProbes.length === 0) return null
   if (daemonProbes.every((probe) => probe.error !== null)) {
@@ -329,11 +347,13 @@ function explainOutage(
           'start it, and check the firewalls of all nodes, also for a ban (`cscli decisions list`); if it is gone for good, remove it with `meshctl node rm`',
         )
   }
+
   // A new daemon answers pings before it has announced itself, and before it opens its TCP ports.
   const isStarting =
     daemonProbes.some(({ kind, error }) => kind === 'gossip-udp' && error === null) &&
     daemonProbes.every(({ kind, error }) => kind !== 'control' || error === 'ECONNREFUSED')
   if (isStarting && node.result.kind === 'silent') return transitions.starting
+
   // The kernel completes TCP handshakes for a process that does not run. A ping needs the process.
   const isHung =
     node.result.kind === 'silent' &&
@@ -416,7 +436,11 @@ function describeMissingDetours({ id, name }: ExaminedNode, view: ClusterView): 
   ]
 }
 
-/** @param failed - Either all have a detour, which makes them a warning, or none has. */
+/**
+ * Reports blocked cluster ports, with one finding for each firewall that is the likely cause.
+ *
+ * @param failed - Either all have a detour, which makes them a warning, or none has.
+ */
 function blockedPorts(failed: readonly FailedProbe[], { nodes }: Examination): Finding[] {
   const groups = [...Map.groupBy(failed, ({ kind }) => kind)].flatMap(([kind, ofKind]) => {
     const byFirewall = groupBySuspect(ofKind, ({ from, to }) => [`>${to}`, `<${from}`])
@@ -440,6 +464,7 @@ function blockedPorts(failed: readonly FailedProbe[], { nodes }: Examination): F
       }
     })
   })
+
   // One firewall often blocks several ports between the same nodes.
   const byNodes = Map.groupBy(groups, ({ from, to }) => `${from.join()} ${to.join()}`)
   // It may also block the same ports in both directions.
@@ -447,6 +472,7 @@ function blockedPorts(failed: readonly FailedProbe[], { nodes }: Examination): F
     const sides = [same[0]?.from, same[0]?.to].map(String).sort()
     return [...sides, ...same.map(({ kind }) => kind).sort()].join(' ')
   })
+
   return [...byFirewall.values()].map(([same = [], reverse]) => {
     const { from = [], to = [] } = same[0] ?? {}
     const all = [...new Set([...to, ...from])]
@@ -454,6 +480,7 @@ function blockedPorts(failed: readonly FailedProbe[], { nodes }: Examination): F
     const ways = isMutual
       ? `into and out of ${listOf(all)}`
       : `into ${listOf(to)} and out of ${listOf(from)}`
+
     const ports = [...new Set(same.flatMap((group) => group.ports))]
     const errors = listOf(same.flatMap((group) => group.errors))
     const purposes = same.map(({ kind }) => uses[kind]).join('; ')
@@ -463,6 +490,7 @@ function blockedPorts(failed: readonly FailedProbe[], { nodes }: Examination): F
     const instead = isOnlyUdp
       ? 'failure detection uses TCP instead'
       : detours && `traffic takes a detour, ${detours}`
+
     return {
       severity: instead === '' ? 'error' : 'warning',
       nodes: all,

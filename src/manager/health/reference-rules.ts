@@ -55,7 +55,10 @@ export function unknownSite(catalog: CatalogReader, { name, mesh }: ServiceView)
   }
 }
 
-/** Reports all three kinds of reference, for every service that is not stopped. */
+/**
+ * Reports what a service names although it does not exist: a node for its constraints, a service
+ * that it needs, or a site label. Stopped services are left out.
+ */
 export const danglingReferences = (catalog: CatalogReader): Condition[] =>
   servicesOf(catalog).flatMap((service) =>
     Object.entries({ node: unknownNode, need: unknownNeed, site: unknownSite }).flatMap(

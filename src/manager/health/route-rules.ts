@@ -58,6 +58,7 @@ function checkRoutes({ routes }: Examination): Finding[] {
     ...broken.map((what): Finding => ({ severity: 'error', what, hint: correct })),
     ...conflicts.map((what) => finding(what, correct)),
   ].slice(0, maxBrokenRoutes)
+
   for (const text of trust.slice(0, maxBrokenRoutes)) {
     findings.push(finding(text, 'list the proxies exactly with `meshctl edge update --trust`'))
   }
@@ -140,6 +141,7 @@ export function closedEdge(view: ClusterView): Condition[] {
     const why = `a label of ${listOf(namesOf(routers))} is wrong, or names something that was removed`
     return { ...about, id, subject: name, what, why, hint: '`meshctl route ls` names the cause' }
   })
+
   if (selectedNodes(view.catalog, compiled.settings).length > 0) return ofRoutes
   const what = 'no node serves the edge'
   const why = `none meets ${compiled.settings.Constraints?.join(' and ')}`

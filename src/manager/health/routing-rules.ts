@@ -3,7 +3,7 @@ import type { RoutingFault } from '#model/diagnosis/observations.ts'
 import { overlayRoutingTable } from '#model/network.ts'
 import type { NodeProblem } from './check.ts'
 
-/** Words a fault of the node with the given name. */
+/** Converts a routing fault of the node with the given name to a finding. */
 export function routingProblem(
   node: string,
   { kind, network, gateway }: RoutingFault,

@@ -58,26 +58,31 @@ export interface ServiceFacts {
 interface ServiceContext extends Omit<ServiceFacts, 'explanations'> {
   /** Returns the scheduler's reasons why `task` waits, or why a global service lacks tasks. */
   readonly explain: (service: ServiceView, task?: TaskView) => Explanation | null
-  /** A node was drained a short time ago. */
+  /** Whether a node was drained a short time ago. */
   readonly isInMaintenance: boolean
   /** The names of the services that wait for a move or a backup of a volume. */
   readonly heldServices: ReadonlySet<string>
 }
 
 const minFailures = 3
-/** Failures that are further apart than this are not a loop. */
+/** Longest run of a failed task that still counts toward a crash loop. */
 const maxLoopRunMs = 3_600_000
 /** A task that exits with 0 counts as failed if it is started this often. */
 const maxExitLoopMs = 15_000
 /** How long a task that reports an error, such as a silent registry, may take to start. */
 const maxStartMs = 10 * 60_000
-/** The scheduler has assigned a task well within this time after an obstacle is gone. */
+/**
+ * The time that the scheduler gets to assign a task once its obstacle is gone. It needs much less.
+ */
 const assignmentMs = 10_000
 
 const lastingServices = ({ catalog }: ClusterView): ServiceView[] =>
   servicesOf(catalog).filter(({ mode }) => mode.kind === 'replicated' || mode.kind === 'global')
 
-/** Reports the services that a notification would. One that is short of tasks for a moment is a gap. */
+/**
+ * Reports the services whose tasks fail or cannot be placed, as a notification would. A service
+ * that is short of tasks for a moment is only a gap.
+ */
 export const servicesCheck: DoctorCheck = {
   name: 'services',
   needsManager: true,
@@ -191,7 +196,10 @@ const slotTasksOf = ({ catalog }: ClusterView, { id }: ServiceView): TaskView[] 
 
 const isUp = ({ isRunnable, state }: TaskView): boolean => isRunnable && state === 'running'
 
-/** It is over when a later update completes. A rollback on request is no problem. */
+/**
+ * Reports an update that has failed, and is paused or was rolled back. The alert is over when a
+ * later update completes. A rollback on request is no problem.
+ */
 function failedUpdate(service: ServiceView): Verdict | null {
   const { id, name, updateStatus } = service
   const failure = failureOfUpdate(service)
@@ -213,7 +221,10 @@ function failedUpdate(service: ServiceView): Verdict | null {
   }
 }
 
-/** The wake that follows has its own alert if the image or a volume with a home is missing. */
+/**
+ * Reports that the last container of a sleeping service was removed a short time ago. The wake that
+ * follows has its own alert if the image or a volume with a home is missing.
+ */
 function lostContainer({ view, nowMs }: ServiceContext, { id, name }: ServiceView): Verdict | null {
   const lost = trafficStateOf(view.catalog, id).LostContainer
   if (!lost || Math.abs(nowMs - (parseRfc3339(lost.At) ?? 0)) >= eventConditionMs) return null
@@ -230,7 +241,10 @@ function lostContainer({ view, nowMs }: ServiceContext, { id, name }: ServiceVie
   }
 }
 
-/** A slot whose tasks do not stay running. `recovering`: its task has outlived its predecessors. */
+/**
+ * The health of one slot. A slot whose tasks do not stay running has a title and an error.
+ * `recovering` means that its task has outlived its predecessors.
+ */
 type SlotHealth = { readonly title: string; readonly error: string } | 'recovering' | 'healthy'
 
 const isSteady = ({ state, body }: TaskView): boolean => state === 'running' && !body.Restarts
@@ -261,7 +275,10 @@ function failing(
   }
 }
 
-/** A task that a backup has paused is not reported as paused. */
+/**
+ * Reports a running task whose container is paused. A task that a backup has paused is not reported
+ * as paused.
+ */
 function pausedTask(
   { catalog, observed }: ClusterView,
   { id, name }: ServiceView,
@@ -281,7 +298,10 @@ function pausedTask(
   }
 }
 
-/** A task may take minutes to get its image, to become healthy or to open its port. */
+/**
+ * How long a port or a route may lack a ready task before its alert fires. A task may take minutes
+ * to get its image, to become healthy or to open its port.
+ */
 export const maxListenDelayMs: number = 5 * 60_000
 
 /** Returns the severity and hint for a list of closed target ports. A range may be opened on demand. */
@@ -301,7 +321,12 @@ export function describeListeners({ catalog, observed }: ClusterView, name: stri
   return listeners ? `they listen on ${listeners}` : ''
 }
 
-/** @param isExplained - Another alert says why the service lacks tasks. */
+/**
+ * Reports a service that has no ready task for its ports and routes, or whose tasks do not listen
+ * on their target port.
+ *
+ * @param isExplained - Another alert says why the service lacks tasks.
+ */
 function notServing(
   { view, heldServices }: ServiceContext,
   service: ServiceView,
@@ -312,6 +337,7 @@ function notServing(
   // Traefik on Swarm demands a port even for labels that only define a middleware or a redirect.
   const hasNoWayIn = published.length === 0 && usedRoutePorts(view.catalog, service).length === 0
   if (hasNoWayIn && edgeSettingsOf(view.catalog)?.Enabled) return null
+
   const about = { kind: 'port-closed', id, subject: name, holdMs: maxListenDelayMs } as const
   const running = tasks.filter(isUp)
   if (running.length === 0) {
@@ -323,6 +349,7 @@ function notServing(
     const what = `service ${name} has no ready task for its ports and routes`
     return { ...about, severity: 'error', what, hint: `see why in ${listTasks(name)}` }
   }
+
   const [closed, ...others] = running.map((it) => taskRecordOf(view.observed, it)?.closedPorts)
   if (!closed || others.some((ports) => ports !== closed)) return null
   const why = describeListeners(view, name)
@@ -340,6 +367,7 @@ function healthOfSlot(
   const history = newestFirst(slot)
   const [newest] = history
   if (newest === undefined) return 'healthy'
+
   // A global service wants no task on such a node.
   const node = newest.slot === 0 ? nodeById(view.catalog, newest.node ?? '') : undefined
   if (node?.availability === 'drain' || node?.state === 'down') return 'healthy'
@@ -348,6 +376,7 @@ function healthOfSlot(
     const title = 'has a failed task that is not restarted'
     return newest.state === 'complete' ? 'healthy' : { title, error }
   }
+
   const ended = newest.hasEnded ? history : history.slice(1)
   const end = ended.findIndex((task) => !isCrash(task, service))
   const crashes = end < 0 ? ended : ended.slice(0, end)
@@ -358,6 +387,7 @@ function healthOfSlot(
     const isStuck = error !== '' && nowMs - newest.createdAtMs > maxStartMs
     return isStuck ? { title: 'has a task that does not start', error } : 'healthy'
   }
+
   const runMs = newest.state === 'running' ? nowMs - (runningAtMs(newest) ?? nowMs) : 0
   const expectedMs = 2 * Math.max(0, ...crashes.slice(0, minFailures).map(runTimeMs))
   if (runMs > Math.max(expectedMs, minStableRunMs)) return 'healthy'
@@ -403,7 +433,11 @@ function unplaced(
 
 type MissingTasks = Pick<Condition, 'why' | 'hint' | 'holdMs'>
 
-/** Each task's own wait counts, because those of a rolling update may wait one after the other. */
+/**
+ * Describes the tasks that have waited too long for a node, or returns `recent` if all waits are
+ * short. Each task's own wait counts, because the tasks of a rolling update may wait one after the
+ * other.
+ */
 function waiting(
   { nowMs, explain }: ServiceContext,
   service: ServiceView,
@@ -423,7 +457,10 @@ function waiting(
   return { why: `${countOf(pending.length, 'task')}: ${asData(why)}`, hint, holdMs: assignmentMs }
 }
 
-/** A global service has no pending tasks. A node that is down or has a bad disk has its own alert. */
+/**
+ * Says why a global service, which has no pending tasks, lacks a task on some nodes. A node that is
+ * down or has a bad disk is left out, because it has its own alert.
+ */
 function missingOnNodes({ explain }: ServiceContext, service: ServiceView): MissingTasks | null {
   const lines = (explain(service)?.lines ?? []).filter(
     ({ filter }) => filter !== 'readiness' && filter !== 'availability' && filter !== 'disk',

@@ -22,14 +22,20 @@ import type { DoctorCheck } from './check.ts'
 import type { Condition } from './condition.ts'
 import { unknownNeed, unknownSite } from './reference-rules.ts'
 
-/** Every finding here is a warning. */
+/** A finding without its severity, because every finding here is a warning. */
 type Warning = Omit<Finding, 'severity'>
 
 const hourMs = 3_600_000
-/** A new leader needs half a minute to end a step. */
+/**
+ * How long a canary's step may exceed its duration before it is reported. A new leader needs half a
+ * minute to end a step.
+ */
 const overdueMs = 120_000
 
-/** Checks every service. Tasks that are spread unevenly are no fault, so only the summary names them. */
+/**
+ * Checks the canary, sleep, autoscaling and rebalancing of every service. Tasks that are spread
+ * unevenly are no fault, so only the summary names them.
+ */
 export const trafficCheck: DoctorCheck = {
   name: 'traffic',
   needsManager: true,
@@ -169,7 +175,10 @@ function failedMove(state: TrafficState, { name }: ServiceView, nowMs: number): 
   }
 }
 
-/** Bounds the time of the search. */
+/**
+ * Most services for which `findUnevenServices` searches for a move. It bounds the time of the
+ * search.
+ */
 const maxSearchedServices = 50
 
 /** Returns the names of services that have two tasks more on one node than on another that fits them. */

@@ -81,7 +81,10 @@ function checkPublishedPorts(examination: Examination, { down }: Reachability): 
   ]
 }
 
-/** An address to listen on may be on one node only, so each node must report that it lacks it. */
+/**
+ * Reports the listen addresses of published ports that no node has. Such an address may be on one
+ * node only, so every node must report that it lacks the address.
+ */
 function portsWithoutAddress(examination: Examination): Finding[] {
   const reports = observedNodes(examination).flatMap(({ observation: { ports } }) =>
     ports ? [ports] : [],
@@ -108,8 +111,10 @@ function* portProblems(
     const what = 'the ingress is not running, so published ports and overlay networks are down'
     return yield { severity: 'error', what, hint: 'read `journalctl -u meshd` there' }
   }
+
   const labels = (list: typeof ports): string =>
     listOf(list.map(({ port, service }) => `${port} (${service || 'the edge'})`))
+
   // A bind error may name the port, so a range of ports is grouped without it. Addresses count.
   const unbound = ports.filter(({ bindError }) => bindError !== null)
   const causeOf = (it: (typeof ports)[number]): string =>
@@ -125,6 +130,7 @@ function* portProblems(
         }
       : { severity: 'error', what: `cannot open ${labels(same)}`, why, hint }
   }
+
   const bound = ports.filter(({ bindError }) => bindError === null)
   const closed = bound.filter(({ connectError }) => connectError !== null)
   if (closed.length > 0) {
@@ -134,6 +140,7 @@ function* portProblems(
       hint: 'look for a rule that drops or redirects them in `nft list ruleset`',
     }
   }
+
   const filtered = bound.filter((it) => it.connectError === null && closedToPeer.has(it.port))
   if (filtered.length > 0) {
     const numbers = filtered.map(({ port }) => asArgument(port, 'PORT'))
@@ -146,6 +153,7 @@ function* portProblems(
       hint: `unless that is intended, allow them in ${how}; unlike Swarm's, published ports pass the INPUT chain`,
     }
   }
+
   const cutOff = bound.filter(({ taskError }) => taskError !== null)
   if (cutOff.length > 0 && !hasBrokenEngine(observation) && !observation.engine?.error) {
     yield {
@@ -222,6 +230,8 @@ function checkNetworks(examination: Examination, reachability: Reachability): Fi
   const names = new Map(examination.nodes.map(({ id, name }) => [id, name]))
   for (const id of reachability.down) names.delete(id)
   for (const node of observed) if (!usable.includes(node)) names.delete(node.id)
+
+  // Collect the failed probes that no blocked port and no unusable node explains.
   const failed: FailedPath[] = []
   let hasWorkingPath = false
   for (const { id, name: from, observation } of usable) {
@@ -235,6 +245,7 @@ function checkNetworks(examination: Examination, reachability: Reachability): Fi
       }
     }
   }
+
   // A virtual IP leads to any node, so its probe means something only if all direct ones succeeded.
   const broken = new Set(
     observed.flatMap(({ observation }) =>
@@ -252,6 +263,7 @@ function checkNetworks(examination: Examination, reachability: Reachability): Fi
   for (const { name, observation } of observed) {
     for (const fault of observation.routingFaults ?? []) problems.push(routingProblem(name, fault))
   }
+
   const paths = brokenPaths(failed, hasWorkingPath).map((finding) => {
     const involved = usable.filter(({ name }) => finding.nodes?.includes(name))
     const remedies = involved.flatMap((node) => closedBridgesRemedy(node) ?? [])
@@ -260,7 +272,7 @@ function checkNetworks(examination: Examination, reachability: Reachability): Fi
   return [...paths, ...mergeProblems(problems)]
 }
 
-/** `from` and `to` are node names. */
+/** A failed probe between containers on an overlay network. `from` and `to` are node names. */
 type FailedPath = Readonly<Record<'network' | 'from' | 'to' | 'error', string>>
 
 /** Groups failed paths by node. A probe needs both directions, so either end may be the cause. */
@@ -291,9 +303,11 @@ function* overlayProblems(node: ObservedNode, broken: ReadonlySet<string>): Gene
     const reasons = listOf(failed.flatMap((it) => it[field] ?? []))
     return `${listOf(failed.map(({ network }) => network))} (${reasons})`
   }
+
   const skipped = describe('skipped')
   const dns = describe('dnsError')
   const vip = describe('vipError')
+
   if (dns !== null) {
     yield {
       severity: 'error',

@@ -31,6 +31,7 @@ export function unservedFindings(
     ({ service, closedTarget }) => active.has(service) && !(hasRootless && closedTarget !== null),
   )
   const failures = unserved.length > 0 ? failingServices(examination) : []
+
   // The services that an outage has hit share a finding.
   const groups = Map.groupBy(unserved, ({ service, closedTarget }) =>
     hasOutage && closedTarget === null ? '' : service,
@@ -38,6 +39,7 @@ export function unservedFindings(
   return [...groups].flatMap(([service, group]): Finding | [] => {
     if (group.some((it) => 'port' in it) !== (kind === 'port')) return []
     const what = `nothing serves ${listOf(group.map((it) => ('port' in it ? it.port : `route ${it.route}`)))}`
+
     const closed = formatPortList(group.flatMap(({ closedTarget }) => closedTarget ?? []))
     if (closed !== '') {
       const instead = describeListeners(examination.view, service)
@@ -48,6 +50,7 @@ export function unservedFindings(
       const hint = 'see why in `docker ps` and `docker logs` on its node'
       return { severity: 'error', what, why: `container ${service} is not ready`, hint }
     }
+
     const names = group.map((it) => it.service)
     const failure = failures.find(({ subject }) => subject === service)
     const why = failure

@@ -43,7 +43,10 @@ export const volumesCheck: DoctorCheck = {
   },
 }
 
-/** A move that has failed was reported to the command that started it, or leaves a task waiting. */
+/**
+ * Returns an alert for each move or restore of a volume that does not end. A move that has failed
+ * was reported to the command that started it, or leaves a task waiting.
+ */
 export function stuckTransfers({ view, nowMs }: HealthFacts): Condition[] {
   if (volumesOf(view.catalog).every(({ body }) => body.Transfer === undefined)) return []
   return reportVolumes(view, findVolumeProblem).flatMap((volume) => {

@@ -11,17 +11,22 @@ import { toNotifyEvent, type NotifyEvent } from '../alerts/message.ts'
 import { advanceTimers, trackAlerts, type ConditionTimers } from '../alerts/tracker.ts'
 import type { Verdict } from '../health/condition.ts'
 
-/** The state at the start of a pass. */
+/** The stored state of the alerts at the start of a pass, and the way to replace it. */
 export interface StoredAlerts {
   readonly state: AlertState
-  /** @throws MeshError if the state has changed since, or if it may not have been stored. */
+  /**
+   * Stores a new state.
+   *
+   * @throws MeshError if the state has changed since it was loaded, or if it may not have been
+   *   stored.
+   */
   replace(state: AlertState): Promise<void> | void
 }
 
 /** What a loop reports on, and where it keeps its state. */
 export interface AlertSource {
   /**
-   * Returns null while this node has nothing to report.
+   * Reads the stored alerts. Returns null while this node has nothing to report.
    *
    * @throws MeshError if the current state is not known.
    */
@@ -29,10 +34,16 @@ export interface AlertSource {
   conditions(): Iterable<readonly Verdict[]>
 }
 
-/** What both loops of a node share. */
+/**
+ * What a node's two alert loops need: the loop for the cluster's alerts, and the loop for the
+ * manager's own.
+ */
 export interface AlertLoopDeps extends DriverDeps {
   readonly receivers: () => readonly NotifyReceiver[]
-  /** Resolves as `sendMessage` does. */
+  /**
+   * Sends events to a receiver in one message. Resolves with null if the receiver has accepted it,
+   * and otherwise with the reason.
+   */
   readonly send: (
     receiver: NotifyReceiver,
     events: readonly NotifyEvent[],
@@ -43,7 +54,10 @@ export interface AlertLoopDeps extends DriverDeps {
 
 /** The time between two passes. Conditions depend on time and on gossip, and not only on the catalog. */
 export const alertPeriodMs = 2000
-/** A longer pause, as of a suspended process, says nothing about how long a condition has held. */
+/**
+ * Most time that one pass adds to the timers of conditions. A longer pause, as of a suspended
+ * process, says nothing about how long a condition has held.
+ */
 const maxElapsedMs = 3 * alertPeriodMs
 const maxSliceMs = 10
 
@@ -52,12 +66,19 @@ export class AlertLoop {
   readonly #source: AlertSource
   readonly #deps: AlertLoopDeps
   readonly #controller: Controller
-  /** By receiver: null for a message in flight, and then its result until that is stored. */
+  /**
+   * The outcome of the last message, by receiver id. It is null while the message is in flight, and
+   * is removed once it is stored.
+   */
   readonly #outcomes = new Map<string, DeliveryOutcome | null>()
   #timers: ConditionTimers = new Map()
   #trackedAtMs: number
 
-  /** @param controller - The one that calls `pass`. */
+  /**
+   * Creates a loop for one source.
+   *
+   * @param controller - The controller that calls `pass`.
+   */
   constructor(source: AlertSource, controller: Controller, deps: AlertLoopDeps) {
     this.#source = source
     this.#controller = controller
@@ -71,16 +92,20 @@ export class AlertLoop {
       this.#timers = new Map()
       return
     }
+
     const receivers = this.#deps.receivers()
     const ids = receivers.map(({ ID }) => ID)
     const conditions = ids.length > 0 ? await this.#collectConditions() : []
     const outcomes = [...this.#outcomes.values()].filter((outcome) => outcome !== null)
     const before = withReceivers(outcomes.reduce(withOutcome, stored.state), ids)
     const state = this.#track(before, conditions)
+
     if (signal.aborted) return
     if (!jsonEqual(state, stored.state)) await stored.replace(state)
     for (const { receiver } of outcomes) this.#outcomes.delete(receiver)
     this.#logChanges(state, before.Seq)
+
+    // Each receiver has at most one message in flight.
     for (const receiver of receivers) {
       if (signal.aborted || this.#outcomes.has(receiver.ID)) continue
       const events = dueEvents(state, receiver.ID, this.#deps.clock.nowMs())

@@ -12,7 +12,10 @@ import { receiversOf, type NotifyReceiver } from '#model/notify/receiver.ts'
 import { dataByName, type DataView } from '#model/secrets/data-object.ts'
 import { userExpiriesOf } from '../health/certificate-rules.ts'
 
-/** Lists them for the doctor and for notifications. It needs a manager's catalog, and parses each object once. */
+/**
+ * Lists the expiries of the certificates that meshd does not renew, for the doctor and for
+ * notifications. It needs a manager's catalog, and parses each object once.
+ */
 export function expiriesOf(catalog: CatalogReader): Expiry[] {
   const edge = edgeSettingsOf(catalog)
   const secrets = backupTargetsOf(catalog).flatMap(
@@ -27,7 +30,10 @@ export function expiriesOf(catalog: CatalogReader): Expiry[] {
   ]
 }
 
-/** Any root of a bundle may be the one in use, and a former one may have stayed in it, so the last counts. */
+/**
+ * Returns the expiry of a bundle of CAs, which is its latest. Any root may be in use, and a former
+ * root may have stayed in the bundle.
+ */
 function ofBundle(pem: string | undefined, about: Omit<Expiry, 'notAfterMs'>): Expiry[] {
   const times = (readChain(pem ?? '') ?? []).map(({ validToDate }) => validToDate.getTime())
   return times.length === 0 ? [] : [{ ...about, notAfterMs: Math.max(...times) }]
@@ -55,7 +61,10 @@ const ofEdge = memoize(({ Acme, Dynamic = {} }: EdgeSettings): Expiry[] => {
   ]
 })
 
-/** The leaf has a rule of its own. Clients use their own copy of a root. */
+/**
+ * Returns the expiry of a chain's intermediate CAs, if it comes before the leaf's. The leaf has a
+ * rule of its own, and clients use their own copy of a root.
+ */
 const ofChain = memoize(({ ChainPem, Names, NotAfterMs }: StoredCertificate): Expiry[] => {
   const intermediates = (readChain(ChainPem) ?? [])
     .slice(1)

@@ -30,11 +30,11 @@ export interface NotifierDeps extends WhileLeaderDeps {
   readonly view: () => ClusterView
   /** The node's current certificate. */
   readonly certificatePem: () => string
-  /** See `LeaderLoop.explanations`. */
+  /** Returns why tasks are pending, by task id and by service id. */
   readonly explanations: () => ReadonlyMap<string, Explanation>
   readonly disk: Pick<Disk, 'read' | 'replace'>
   readonly random: Random
-  /** Tests replace the HTTP request. */
+  /** Sends one message. The default is `sendMessage`, which tests replace. */
   readonly send?: typeof sendMessage
 }
 
@@ -49,6 +49,7 @@ export function startNotifier(deps: NotifierDeps): Disposable {
       return send(receiver, { cluster: node.clusterId, sender, events }, { clock, signal })
     },
   }
+
   const spec = { name: 'alerts', kinds: [], resyncMs: alertPeriodMs }
   const scope = new DisposableStack()
   scope.use(
@@ -87,6 +88,7 @@ function clusterSource({ node, view, explanations, clock }: NotifierDeps): Alert
         known.list(receiverKind).length > 0 ||
         Object.keys(alertStateOf(known).Deliveries).length > 0
       if (!isUsed) return null
+
       // A leader that is cut off must not send what its successor sends.
       await node.barrier()
       const { catalog } = view()
@@ -100,6 +102,7 @@ function clusterSource({ node, view, explanations, clock }: NotifierDeps): Alert
         },
       }
     },
+
     conditions() {
       return clusterConditions({
         view: view(),
@@ -130,6 +133,7 @@ function managerSource(deps: NotifierDeps): AlertSource {
     current = state
     void writes.run()
   }
+
   return {
     async load() {
       // An empty catalog has not been read yet, and says nothing about the receivers.
@@ -137,6 +141,7 @@ function managerSource(deps: NotifierDeps): AlertSource {
       current ??= decodeState(await disk.read(statePath).catch(() => null), node.clusterId)
       return { state: current, replace }
     },
+
     conditions() {
       const conditions = managerConditions({
         view: view(),

@@ -23,8 +23,9 @@ interface MailError {
 }
 
 /**
- * A password leaves the machine only over TLS with a verified certificate. Without one, and without a CA,
- * any offer of STARTTLS is taken unverified, as mail servers do among themselves (RFC 7435).
+ * Sends a message by SMTP. A password leaves the machine only over TLS with a verified certificate.
+ * Without a password and without a CA, any offer of STARTTLS is taken unverified, as mail servers
+ * do among themselves (RFC 7435).
  *
  * @returns Null once the server has accepted the message, and otherwise the reason.
  * @throws The abort of `signal`.
@@ -38,12 +39,14 @@ export async function sendMail(
   assert('host' in target, 'the API has checked the URL')
   const { host, port, isImplicitTls, login, from, to, helo } = target
   const needsTls = isImplicitTls || CaPem !== undefined || (login !== null && !isLoopbackHost(host))
+
   // nodemailer would greet as [127.0.0.1], because it chooses the name before it connects.
   const connection = connect({ host, port, signal })
   try {
     await once(connection, 'connect')
     // A reset can arrive before nodemailer listens for errors.
     connection.on('error', () => {})
+
     const transport = createTransport({
       connection,
       name: helo || greetingName(hostname(), connection.localAddress ?? ''),
@@ -57,6 +60,7 @@ export async function sendMail(
       // Otherwise the login is skipped if the server offers no AUTH, and a sample proves nothing about it.
       ...(login && { auth: login, forceAuth: true }),
     })
+
     await transport.sendMail({
       ...renderMail(message),
       from: { name: 'meshd', address: from },
@@ -100,6 +104,7 @@ function describeFailure(error: MailError): string {
   }
   // RFC 4954 §6: 530 asks for a login, in reply to any command.
   if (responseCode === 530) return 'the server requires a login or TLS (530)'
+
   // The enhanced status code of RFC 3463, such as 5.7.1.
   const status = /^\d{3}[ -]([45]\.\d{1,3}\.\d{1,3})\b/.exec(response)?.[1]
   const codes = status === undefined ? responseCode : `${responseCode} ${status}`

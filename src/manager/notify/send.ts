@@ -9,7 +9,7 @@ import { renderMessage } from '../alerts/formats.ts'
 import type { NotifyMessage } from '../alerts/message.ts'
 import { explainCode } from './error-codes.ts'
 
-/** `signal` abandons the request. */
+/** The clock for a message's timeout, and a signal that abandons the request. */
 export interface SendContext {
   readonly clock: Clock
   readonly signal?: AbortSignal
@@ -46,7 +46,10 @@ export async function sendMessage(
   }
 }
 
-/** It follows no redirect, and reads no body. Any 2xx status accepts the message. */
+/**
+ * Posts a message to a webhook, and returns null for any 2xx status, or else the reason. It follows
+ * no redirect, and reads no body.
+ */
 async function post(
   { Url, SigningKey, CaPem }: NotifyReceiver,
   format: WebhookFormat,
@@ -69,7 +72,10 @@ async function post(
   return `the response was ${status} ${STATUS_CODES[status] ?? ''}`.trim()
 }
 
-/** Standard Webhooks 1.0.0, with a symmetric key: https://www.standardwebhooks.com. */
+/**
+ * Returns the headers that sign a body with a symmetric key, by Standard Webhooks 1.0.0:
+ * https://www.standardwebhooks.com.
+ */
 function sign(key: string, id: string, body: string, nowMs: number): Record<string, string> {
   const timestamp = String(Math.floor(nowMs / 1000))
   const hmac = createHmac('sha256', Buffer.from(key.slice(keyPrefix.length), 'base64'))
