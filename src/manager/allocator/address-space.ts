@@ -4,7 +4,7 @@ import { blocksOverlap, parseIpv4Blocks, type Ipv4Block } from '#mesh/base/ipv4.
 import { memoize } from '#model/catalog-object.ts'
 import type { Network } from '#model/docker.ts'
 
-/** The blocks of one network. */
+/** The address blocks into which one network's subnet is divided. */
 export interface AddressSpace {
   readonly subnet: Ipv4Block
   /** Where tasks and virtual IPs go: `--ip-range` or the subnet, or its lower half if attachable. */

@@ -20,7 +20,10 @@ import { withNodeRanges } from './node-ranges.ts'
 /** Network id → the address, as a number, that a task got last. */
 export type AddressCursors = ReadonlyMap<string, number>
 
-/** The key is the ids of the networks on which a task has an address, separated by spaces. */
+/**
+ * Indexes tasks by their networks. The key is the ids of the networks on which a task has an
+ * address, separated by spaces.
+ */
 const tasksByNetworks: CatalogIndex = {
   kind: 'task',
   keyOf: (object) =>
@@ -49,7 +52,7 @@ export class Allocator {
     this.#cursors = new Map([...cursors].filter(([id]) => catalog.get('network', id)))
   }
 
-  /** Where the rotation continues in the next transaction. */
+  /** The last task address of each network, after which the next transaction continues. */
   get cursors(): AddressCursors {
     return this.#cursors
   }
@@ -129,7 +132,10 @@ export class Allocator {
     })
   }
 
-  /** Virtual IPs rotate downwards from the top, away from the addresses that tasks just released. */
+  /**
+   * Takes a virtual IP on a network, or returns null if the network is full or gone. Virtual IPs
+   * rotate downwards from the top, away from the addresses that tasks just released.
+   */
   #allocateVirtualIp(networkId: string): NetworkAddress | null {
     const network = this.network(networkId)
     const last = parseIpv4Block(network?.LastVirtualIP ?? '')?.first
@@ -146,7 +152,10 @@ export class Allocator {
     })
   }
 
-  /** Cursors are not replicated, so a new leader continues after the newest task. */
+  /**
+   * Returns the address of the newest task on a network. Cursors are not replicated, so a new
+   * leader continues after the newest task.
+   */
   #newestTaskAddress(networkId: string): number | undefined {
     const newest = this.#catalog
       .keys(tasksByNetworks)
@@ -188,7 +197,10 @@ export class Allocator {
   }
 }
 
-/** Searches a block once around. It starts next to `last`, if that is in the block. */
+/**
+ * Returns the next free address of a block, searching once around in the direction of `step`. It
+ * starts next to `last`, if that is in the block.
+ */
 function findNext(
   block: Ipv4Block,
   { last, step }: { readonly last: number | undefined; readonly step: 1 | -1 },

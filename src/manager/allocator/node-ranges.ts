@@ -25,15 +25,18 @@ export function withNodeRanges(
 ): Network {
   const { shared, reserved } = addressSpaceOf(network)
   if (shared === null || network.Spec.Ingress === true) return network
+
   const before = Object.entries(network.NodeRanges ?? {})
   const members = new Set<string>(nodes.map(({ id }) => id))
   const ranges = new Map(before.filter(([node]) => members.has(node)))
   const waiting = nodes.filter(({ id, runtime }) => runtime === 'docker' && !ranges.has(id))
+
   // The space of a removed node is given away in a later pass.
   const taken = [...reserved, ...addressSpaceOf(network).nodeRanges]
   const isFree = (block: Ipv4Block): boolean =>
     !taken.some((other) => blocksOverlap(other, block)) &&
     !Array.from({ length: block.size }, (_, at) => block.first + at).some(isHeld)
+
   let hasChanged = ranges.size < before.length
   for (const [at, { id }] of waiting.entries()) {
     const used = taken.filter((block) => blocksOverlap(block, shared))
@@ -47,7 +50,10 @@ export function withNodeRanges(
   return hasChanged ? { ...network, NodeRanges: Object.fromEntries(ranges) } : network
 }
 
-/** A /20 starts with ranges of 128 addresses and a /24 with 16. They shrink as the space fills. */
+/**
+ * Returns the number of addresses in the next node's range, a power of two. A /20 starts with
+ * ranges of 128 addresses and a /24 with 16. They shrink as the space fills.
+ */
 function rangeSize(shared: Ipv4Block, free: number, waitingNodes: number): number {
   const preferred = Math.max(
     free > shared.size / 4 ? preferredMinRangeSize : 0,

@@ -15,13 +15,15 @@ import type { ClusterView, NodeRecord } from '#model/observed.ts'
 import { tasksOf } from '#model/task.ts'
 
 /**
- * The first pool is a part of Swarm's that offices, VPNs and clouds rarely use. The last one
- * (RFC 2544) serves sites that route all of 10.0.0.0/8. 100.64.0.0/10 would not: VPNs drop it on
- * every interface but their own.
+ * The pools from which overlay subnets are taken, in order of preference. The first is a part of
+ * Swarm's pool that offices, VPNs and clouds rarely use. The last (RFC 2544) serves sites that
+ * route all of 10.0.0.0/8. 100.64.0.0/10 would not: VPNs drop it on every interface but their own.
  */
 const defaultAddressPools: readonly string[] = ['10.232.0.0/13', '10.0.0.0/8', '198.18.0.0/15']
 
-/** Swarm's default is 24, which a few hundred tasks exhaust. */
+/**
+ * Prefix length of a new overlay subnet. Swarm's default is 24, which a few hundred tasks exhaust.
+ */
 const defaultPrefixLength = 20
 
 /** Returns the pools and the prefix length that the cluster was created with, or the defaults. */
@@ -62,6 +64,7 @@ export function chooseOverlaySubnet(view: ClusterView): Ipv4Block | null {
     ...parseIpv4Blocks([ingressSubnet, ...orphaned.map(({ Addr }) => Addr)]),
   ]
   const sites = used.filter(({ kind }) => kind === 'node').map(({ block }) => siteOf(block))
+
   const { Pools, SubnetSize } = addressPoolsOf(clusterOf(view.catalog)?.body)
   const size = 2 ** (32 - SubnetSize)
   for (const pool of parseIpv4Blocks(Pools)) {

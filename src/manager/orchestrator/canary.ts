@@ -64,7 +64,10 @@ export function advanceCanary(changeSet: ChangeSet, stored: ServiceView): Servic
   return service
 }
 
-/** Without a working version of another container, there is nothing to protect or to compare with. */
+/**
+ * Whether an update of the service begins a canary now. Without a working version of another
+ * container, there is nothing to protect or to compare with.
+ */
 function shouldBegin(changeSet: ChangeSet, service: ServiceView): boolean {
   const { mesh, updateStatus, body } = service
   if (mesh.traffic.canary === null || !body.PreviousSpec) return false
@@ -100,8 +103,9 @@ export function stableTasksOf(
 }
 
 /**
- * The stable version is the one that runs. After several updates that never completed, or after a
- * restore, the previous spec may be another, so it takes the container of the longest-running task.
+ * Makes the service's previous spec match the version that runs, which is the stable version. After
+ * several updates that never completed, or after a restore, they may differ. The spec then takes
+ * the container of the longest-running task.
  */
 function withRunningTarget(changeSet: ChangeSet, service: ServiceView): ServiceView {
   const { id, body } = service
@@ -151,7 +155,10 @@ function reviewTrial(changeSet: ChangeSet, service: ServiceView, canary: CanaryS
   return service
 }
 
-/** Unlike in a rolling update, one task is enough, however long it has run. */
+/**
+ * Returns the failure of a canary's task that has ended or did not run in time, or null. Unlike in
+ * a rolling update, one task is enough, however long it has run.
+ */
 function findTaskFailure(
   changeSet: ChangeSet,
   service: ServiceView,
@@ -172,7 +179,10 @@ function findTaskFailure(
   return null
 }
 
-/** The share only rises while the other slots are updated, so no browser returns to the old version. */
+/**
+ * Raises the share of a promoted canary as the other slots are updated, and ends the canary with
+ * the update. The share only rises, so no browser returns to the old version.
+ */
 function followPromotion(changeSet: ChangeSet, service: ServiceView, canary: CanaryState): void {
   if (canary.Version !== service.updateVersion || service.updateStatus?.State !== 'updating') {
     return setCanary(changeSet, service, undefined)
@@ -183,7 +193,10 @@ function followPromotion(changeSet: ChangeSet, service: ServiceView, canary: Can
   if (Percent > canary.Percent) setCanary(changeSet, service, { ...canary, Percent })
 }
 
-/** A canary that a rollback or a later update has ended keeps its state until its tasks are stopped. */
+/**
+ * Stops the tasks of a canary that a rollback or a later update has ended. The canary's state is
+ * cleared only once they are stopped.
+ */
 function stopAbandonedTasks(
   changeSet: ChangeSet,
   service: ServiceView,
@@ -261,6 +274,7 @@ export function fillCanary(
 ): void {
   const step = stepOf(canary, service)
   if (step === undefined || slots.size === 0) return
+
   // Where the old version finds no node, the new version would miss its deadline for the same reason.
   const placed = [...slots].filter(([, tasks]) => tasks.some((it) => it.isRunnable && it.node))
   const usable = placed.length > 0 ? placed : [...slots]
@@ -274,6 +288,7 @@ export function fillCanary(
     if (changeSet.isFull) break
     createTask(changeSet, service, { slot, start: { kind: 'now' }, isUpdate: true, history })
   }
+
   const hasShare = canary.StartedAt !== undefined && canary.Percent === step.percent
   if (hasShare || own.filter(isRunning).length < wanted) return
   const Canary = { ...canary, Percent: step.percent, StartedAt: changeSet.timestamp }

@@ -27,7 +27,10 @@ import type { ClusterLoad } from '../scheduler/cluster-load.ts'
 import type { DataPlacement } from '../scheduler/filters.ts'
 import type { Dependency } from './queue/work-queue.ts'
 
-/** Keeps each transaction small. The next pass does the rest. */
+/**
+ * Most changes in the transaction of one pass. It keeps each transaction small, and the next pass
+ * does the rest.
+ */
 export const maxChangesPerPass = 500
 
 /**
@@ -40,7 +43,7 @@ const maxPassLength = 640 * 1024
 export interface ChangeSetOptions {
   readonly nowMs: number
   readonly random: Random
-  /** It must have followed the catalog of the pass. */
+  /** The load of every node. It must have followed the catalog of the pass. */
   readonly load: ClusterLoad
   readonly addressCursors?: AddressCursors | undefined
 }
@@ -265,7 +268,11 @@ export class ChangeSet {
     this.#touched.set(node.id, 'node')
   }
 
-  /** @param claims - Required only if the change adds or releases claims. */
+  /**
+   * Replaces the body of a service, and returns its new view.
+   *
+   * @param claims - Required only if the change adds or releases claims.
+   */
   replaceService(service: ServiceView, body: Service, claims?: readonly string[]): ServiceView {
     const after = serviceView(toObject('service', service, body))
     this.#services.set(service.id, after)

@@ -27,6 +27,8 @@ export function enforcePlacement(changeSet: ChangeSet, requestService: (id: stri
       if (task.node !== null) nodeIds.add(task.node)
     }
   }
+
+  // Find the tasks whose reservations no longer fit their node.
   const violators = new Set<string>()
   for (const id of nodeIds) {
     const node = changeSet.node(id)
@@ -39,6 +41,7 @@ export function enforcePlacement(changeSet: ChangeSet, requestService: (id: stri
       if (!changeSet.includes(task.serviceId)) requestService(task.serviceId)
     }
   }
+
   for (const task of changeSet.services().flatMap(({ id }) => changeSet.tasksOf(id))) {
     const node = task.isRunnable ? changeSet.nodeOf(task) : undefined
     if (node?.availability !== 'active') continue
@@ -63,7 +66,10 @@ function syncPlacement(changeSet: ChangeSet, service: ServiceView, task: TaskVie
   })
 }
 
-/** `tasks` is ordered oldest first, so older tasks keep their reservations. */
+/**
+ * Returns the tasks whose reservations exceed the node's resources. `tasks` is ordered oldest
+ * first, so older tasks keep their reservations.
+ */
 function findExcessTasks(node: NodeView, tasks: readonly TaskView[]): TaskView[] {
   let { nanoCpus, memoryBytes } = node.resources
   const replaced = new Set(tasks.map((task) => task.body.StartsAfter))

@@ -19,6 +19,7 @@ export function correctFutureTimes(changeSet: ChangeSet): void {
     const UpdateStatus = { ...status, StartedAt: timestamp }
     changeSet.replaceService(service, { ...service.body, UpdateStatus })
   }
+
   for (const task of changeSet.tasks()) {
     const isStampAhead = isInFuture(Math.max(task.createdAtMs, task.updatedAtMs), nowMs)
     const delay = correctedDelay(task, nowMs)
@@ -38,7 +39,10 @@ function correctedDelay(task: TaskView, nowMs: number): Partial<Task> | null {
   return isInFuture(notBeforeMs(task), latestMs) ? { NotBefore: formatRfc3339(latestMs) } : null
 }
 
-/** An update's delay and monitor period begin at these times, which the task's node has reported. */
+/**
+ * Returns a patch that corrects a task's start and end if they lie in the future, or null. An
+ * update's delay and monitor period begin at these times, which the task's node has reported.
+ */
 function correctedProgress(task: TaskView, nowMs: number): Partial<Task> | null {
   const isStartAhead = isInFuture(runningAtMs(task) ?? 0, nowMs)
   const isEndAhead = task.hasEnded && isInFuture(endedAtMs(task), nowMs)

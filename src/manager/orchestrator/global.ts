@@ -31,6 +31,7 @@ export function reconcileGlobal(
   const after = advanceUpdate(changeSet, service, slots)
   // A rollback changed the spec, so the eligible nodes and dirty tasks must be determined again.
   if (after.specVersion !== service.specVersion) return reconcileGlobal(changeSet, after, scheduler)
+
   const { mayReplace } = selectSlotsToReplace(changeSet, after, slots)
   const resumed = isUpdateSuspended(changeSet, after) && { isUpdate: true }
   const missing: NodeRejection[] = []
@@ -40,6 +41,7 @@ export function reconcileGlobal(
     const rejection: NodeRejection | null = writer
       ? { filter: 'volume', ...writer }
       : scheduler.checkNode(node, { ...requirementsOf(after), replaces: old })
+
     const create: CreateTask = (options) => {
       if (rejection !== null) missing.push(rejection)
       if (rejection !== null || changeSet.isFull) return null
@@ -50,9 +52,11 @@ export function reconcileGlobal(
       const task = createTask(changeSet, after, { ...options, ...resumed, slot: 0, startsAfter })
       return scheduler.assign(task, node)
     }
+
     if (slot.isBlocked === true && old !== undefined && rejection !== null) missing.push(rejection)
     reconcileSlot(changeSet, after, slot, { mayReplace: mayReplace.has(slot), create })
   }
+
   return missing.length > 0 ? explain(missing) : explainNoEligibleNode(changeSet.nodes(), after)
 }
 
@@ -81,7 +85,10 @@ function slotsOf(changeSet: ChangeSet, service: ServiceView, scheduler: Schedule
   })
 }
 
-/** As in Swarm, a paused node keeps its task even if that task is dirty. */
+/**
+ * Builds the slot of a global service on one node. As in Swarm, a paused node keeps its task even
+ * if that task is dirty.
+ */
 function slotOnNode(
   changeSet: ChangeSet,
   service: ServiceView,

@@ -12,9 +12,15 @@ import { unhealthyTimeoutMs, type NodeFaults } from './node-health.ts'
 import { dependencies } from './queue/work-queue.ts'
 import { stopTask } from './task-lifecycle.ts'
 
-/** The shortest wait if only the daemon is down and its tasks still serve, or if it was stopped. */
+/**
+ * Shortest wait before a node's tasks are rescheduled if only its daemon is down and its tasks
+ * still serve, or if it was stopped.
+ */
 const gracefulTimeoutMs = 30_000
-/** The wait for a manager that needs its unlock key. Its ingress runs this long without a daemon. */
+/**
+ * Shortest wait before the tasks of a manager that needs its unlock key are rescheduled. Its
+ * ingress runs this long without a daemon.
+ */
 const lockedTimeoutMs = 600_000
 /** The shortest wait for a node that this leader has never seen. The cluster may be starting. */
 export const unseenTimeoutMs = 10_000
@@ -22,7 +28,10 @@ const budgetPeriodMs = 60_000
 
 /** The input of the steps that check nodes. */
 export interface NodeCheck {
-  /** At least the nodes that changed, those that are failing and those that were, oldest first. */
+  /**
+   * The nodes to check, oldest first: at least those that changed, those that are failing and those
+   * that were.
+   */
   readonly nodes: readonly NodeView[]
   readonly state: LeaderState
   readonly faults: NodeFaults
@@ -31,7 +40,7 @@ export interface NodeCheck {
 /** The lost tasks, and the timers for the next pass. */
 export interface LostTasks {
   readonly isLost: IsTaskLost
-  /** Those of all services that were lost when the pass began. */
+  /** The tasks of all services that were lost when the pass began. */
   readonly tasks: readonly TaskView[]
   readonly state: LeaderState
 }
@@ -50,6 +59,7 @@ export function findLostTasks(changeSet: ChangeSet, check: NodeCheck): LostTasks
   const evicted = new Set([...check.state.evicted].filter((node) => failing.has(node)))
   const recent = check.state.evictedAtMs.filter((atMs) => nowMs - atMs < budgetPeriodMs)
   const budget = Math.max(1, Math.floor(changeSet.load.nodeCount / 4))
+
   const deadlines = new Map(
     [...failing.keys()].map((node) => [node, deadlineOf(changeSet, timers, node)]),
   )
@@ -66,12 +76,15 @@ export function findLostTasks(changeSet: ChangeSet, check: NodeCheck): LostTasks
   const requeueAt = (atMs: number): void => {
     if (atMs > nowMs && atMs < Infinity) changeSet.requeueAt(null, atMs)
   }
+
   const tasks: TaskView[] = []
   // Each pass reads every task of every failing node, so it looks each one up only once.
   for (const [node] of oldestFirst(failing)) {
     const own = tasksOfNode(changeSet.catalog, node)
       .filter((task) => task.isRunnable || !task.hasEnded)
       .map((task) => ({ task, atMs: dueAtMs(task) }))
+
+    // Evict the node if a task is due and the budget allows it.
     const isDue = own.some(({ task, atMs }) => needsEviction(task) && nowMs >= atMs)
     if (isDue && !evicted.has(node) && recent.length < budget) {
       evicted.add(node)
@@ -80,17 +93,22 @@ export function findLostTasks(changeSet: ChangeSet, check: NodeCheck): LostTasks
     if (isDue && !evicted.has(node)) {
       changeSet.requeueAt(null, (recent[0] ?? nowMs) + budgetPeriodMs)
     }
+
     requeueAt(statusDueAtMs(observed, timers, node))
     for (const { task, atMs } of own) {
       if (isLostAt(task, atMs)) tasks.push(task)
       else requeueAt(atMs)
     }
   }
+
   const isLost: IsTaskLost = (task) => isLostAt(task, dueAtMs(task))
   return { isLost, tasks, state: { ...timers, evicted, evictedAtMs: recent } }
 }
 
-/** Only a task that gets a successor counts against the rate limit. */
+/**
+ * Whether a task counts as lost only once its node is evicted. Only a task that gets a successor
+ * counts against the rate limit.
+ */
 const needsEviction = (task: TaskView): boolean =>
   task.isRunnable && task.slot > 0 && task.body.IsLost !== true
 
@@ -134,6 +152,7 @@ function deadlineOf(
   const defaultMs = lostAfterMs(catalog)
   const atLeast = (sinceMs: number, minMs: number) => (waitMs: number | null) =>
     sinceMs + Math.max(minMs, waitMs ?? defaultMs)
+
   const absentSinceMs = timers.absentSinceMs.get(node)
   const silentSinceMs = timers.silentSinceMs.get(node)
   if (absentSinceMs === undefined) {
@@ -144,6 +163,7 @@ function deadlineOf(
     const isLocked = clusterOf(catalog)?.isAutolocked && changeSet.node(node)?.role === 'manager'
     return atLeast(absentSinceMs, isLocked ? lockedTimeoutMs : gracefulTimeoutMs)
   }
+
   const presence = presenceOf(observed, node)
   if (presence === 'unseen') return atLeast(silentSinceMs, unseenTimeoutMs)
   const earliestMs = presence === 'left' ? absentSinceMs + gracefulTimeoutMs : 0
@@ -178,6 +198,7 @@ export function settleLostTasks(
     if (task.body.JobIteration === undefined) changeSet.patchTask(task, { IsLost: true })
     else if (mustLeaveJob(changeSet, scheduler, task)) stopTask(changeSet, task, 'node-lost')
   }
+
   const lost = changeSet.tasks().filter((task) => task.isRunnable && task.body.IsLost === true)
   for (const [serviceId, tasks] of Map.groupBy(lost, (task) => task.serviceId)) {
     changeSet.waitFor(serviceId, 'nodes')
@@ -189,7 +210,11 @@ export function settleLostTasks(
   }
 }
 
-/** @param successors - The other tasks of its slot that have a node and are not lost. */
+/**
+ * Stops a lost task once it is replaced, or removes its mark if its node has returned.
+ *
+ * @param successors - The other tasks of its slot that have a node and are not lost.
+ */
 function settle(changeSet: ChangeSet, task: TaskView, successors: readonly TaskView[]): void {
   const node = changeSet.nodeOf(task)
   const isReplaced = successors.some(({ state }) => state === 'running')
@@ -210,8 +235,9 @@ function settle(changeSet: ChangeSet, task: TaskView, successors: readonly TaskV
 }
 
 /**
- * A job's task has no successor beside it, because the work would be done twice. It is stopped if
- * another node can take it, or if it belongs to a global job, whose run must end without its node.
+ * Whether the lost task of a job must stop. It gets no successor beside it, because the work would
+ * be done twice. So it is stopped if another node can take it, or if it belongs to a global job,
+ * whose run must end without its node.
  */
 function mustLeaveJob(changeSet: ChangeSet, scheduler: Scheduler, task: TaskView): boolean {
   for (const dependency of dependencies) changeSet.waitFor(task.serviceId, dependency)
@@ -239,8 +265,8 @@ export interface LeaderState {
 }
 
 /**
- * Returns the state without `lostMs` of waiting. In that time the leader did not run, or waited for a
- * commit, so it would not have seen a node return.
+ * Postpones the timers of failing nodes by `lostMs`. In that time the leader did not run, or waited
+ * for a commit, so it would not have seen a node return.
  */
 export function postponeTimers(state: LeaderState, lostMs: number, nowMs: number): LeaderState {
   const postpone = (timers: ReadonlyMap<NodeId, number>): ReadonlyMap<NodeId, number> =>

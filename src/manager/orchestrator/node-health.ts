@@ -64,7 +64,10 @@ export function dataPathWarning(view: ClusterView, node: NodeId): string | null 
   return names.length === 0 ? null : describeUnreachable(view, node, names.sort())
 }
 
-/** A node that reaches no manager has no relay, so its failure says nothing about an outbound-only peer. */
+/**
+ * Whether it counts against `node` that `reporter` cannot reach it. A node that reaches no manager
+ * has no relay, so its failure says nothing about an outbound-only peer.
+ */
 const isEvidence = (view: ClusterView, reporter: NodeId, node: NodeId): boolean =>
   !isOutboundOnly(view, node) || findUnreachableManagers(view, reporter).length === 0
 
@@ -110,7 +113,8 @@ function findUnreachable(view: ClusterView): Set<NodeId> {
 }
 
 /**
- * With an empty `from`, the text is stable while the reporters change, so it can be stored in Raft.
+ * Returns the message for a node whose data path the nodes in `from` cannot reach. With an empty
+ * `from`, the text is stable while the reporters change, so it can be stored in Raft.
  */
 function describeUnreachable(view: ClusterView, node: NodeId, from: readonly string[]): string {
   const { observed } = view

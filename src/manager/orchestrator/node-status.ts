@@ -35,8 +35,9 @@ export function updateNodes(changeSet: ChangeSet, check: NodeCheck): void {
 }
 
 /**
- * Until its engine responds, a daemon knows little about its node, so the stored values are kept.
- * So is its name, if it reports that of another node.
+ * Returns the description to store for a node, from its record. Until its engine responds, a daemon
+ * knows little about its node, so the stored values are kept. So is its name, if it reports the
+ * name of another node.
  */
 function descriptionOf(
   changeSet: ChangeSet,
@@ -66,6 +67,7 @@ function statusOf(
   const fault = faults.get(node.id)
   const record = observed.nodes.get(node.id)
   const isFollowing = observed.contacts.get(node.id)?.isFollowing !== false
+
   switch (presenceOf(observed, node.id)) {
     case 'alive':
     case 'suspect':
@@ -88,7 +90,11 @@ function statusOf(
 
 const hostOf = (address = ''): string => parseHostPort(address)?.host ?? ''
 
-/** `node.ip` pins tasks as a name does, so it does not change to that of another live node. */
+/**
+ * Returns the address for a node's `Status.Addr`: the stated address, unless another live node has
+ * it. The constraint `node.ip` pins tasks as a name does, so no node may take over the address of
+ * another.
+ */
 function statusAddressOf(changeSet: ChangeSet, node: NodeView, stated: string): string {
   const { observed } = changeSet
   const isHolder = ({ id, address }: NodeView): boolean =>
@@ -98,7 +104,10 @@ function statusAddressOf(changeSet: ChangeSet, node: NodeView, stated: string): 
   return stated !== node.address && changeSet.nodes().some(isHolder) ? node.address : stated
 }
 
-/** A node that restarts with a new address announces it through SWIM first. */
+/**
+ * Returns the cluster addresses to store for a node, from its gossip. A node that restarts with a
+ * new address announces it through SWIM first.
+ */
 function addressesOf(
   node: NodeView,
   member: Member | undefined,

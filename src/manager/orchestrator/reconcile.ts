@@ -51,7 +51,9 @@ export interface ReconcileResult {
   readonly hasMoreWork: boolean
 }
 
-/** The work of one pass, in tasks that it reads. It takes 10 to 20 ms. */
+/**
+ * Default limit on the work of one pass, in tasks that it reads. So much work takes 10 to 20 ms.
+ */
 const defaultMaxWork = 1200
 
 /** How often everything is looked at, in case a change was not tracked. */
@@ -65,7 +67,7 @@ export class Reconciler {
   readonly #maxWork: number
   readonly #load = new ClusterLoad()
   readonly #tracker = new DirtyTracker()
-  /** By service id, then by the id of that service or of a task. */
+  /** Why tasks are pending: by service id, then by the id of that service or of a task. */
   readonly #explanations = new Map<string, Map<string, Explanation>>()
   #work = 0
   #hasLeftWork = false
@@ -89,11 +91,13 @@ export class Reconciler {
     if (!this.#follow(view, nowMs)) {
       return { changes: [], requeueAtMs: null, state, hasMoreWork: true }
     }
+
     const { addressCursors } = state
     const changeSet = new ChangeSet(view, { nowMs, random, load: this.#load, addressCursors })
     const scheduler = new Scheduler(changeSet)
     const next = this.#runSteps(changeSet, scheduler, state)
     const edits = changeSet.changes()
+
     const isCutShort = changeSet.isFull || scheduler.isExhausted
     const hasMoreWork =
       this.#hasLeftWork || changeSet.isTruncated || (isCutShort && edits.length > 0)
@@ -111,7 +115,10 @@ export class Reconciler {
     }
   }
 
-  /** Returns false while the load of the nodes is still being read. */
+  /**
+   * Catches up with the view, and queues the services that need a pass. Returns false while the
+   * load of the nodes is still being read.
+   */
   #follow(view: ClusterView, nowMs: number): boolean {
     if (!this.#load.follow(view.catalog, 2 * this.#maxWork)) return false
     this.#tracker.follow(view)
@@ -129,27 +136,37 @@ export class Reconciler {
   #runSteps(changeSet: ChangeSet, scheduler: Scheduler, state: LeaderState): LeaderState {
     const { catalog, observed } = changeSet
     const tracker = this.#tracker
+
+    // Check the nodes.
     const faults = tracker.faultsOf({ catalog, observed })
     const nodes = tracker.nodesToCheck(changeSet, state, faults)
     const lost = findLostTasks(changeSet, { nodes, state, faults })
     updateNodes(changeSet, { nodes, state: lost.state, faults })
     tracker.onNodesChecked(changeSet)
+
+    // Choose the services of this pass, and take in what the nodes report of their tasks.
     this.#fillScope(changeSet, lost.tasks)
     adoptObservedStatus(changeSet)
     correctFutureTimes(changeSet)
     this.#widenScope(changeSet, tracker.servicesAffectedByLoad(changeSet))
+
+    // Settle the homes of volumes.
     const leadsSinceMs = state.leadsSinceMs ?? changeSet.nowMs
     followRecords(changeSet, leadsSinceMs)
     releaseUnusedHomes(changeSet)
     advanceTransfers({ store: changeSet, scheduler })
     drainVolumes({ store: changeSet, scheduler })
     this.#widenScope(changeSet, servicesOfEditedVolumes(changeSet))
+
+    // Stop the tasks that cannot stay.
     for (const task of reviewTasks(changeSet)) stopTask(changeSet, task, 'volume-moved')
     retireTasks(changeSet)
     settleLostTasks(changeSet, scheduler, lost.isLost)
     moveUnstartedTasks(changeSet, scheduler)
     removeTasksWithoutService(changeSet)
     enforcePlacement(changeSet, (id) => this.#widenScope(changeSet, [id]))
+
+    // Create, assign and start tasks.
     syncIngressPorts(changeSet)
     tracker.updateNodeRanges(changeSet)
     for (const id of changeSet.serviceIds()) this.#explanations.delete(id)
@@ -161,11 +178,14 @@ export class Reconciler {
       waitForCauses(changeSet, serviceId, explanation)
     })
     startDelayedTasks(changeSet, lost.isLost)
+
+    // Release what is no longer used.
     const historyLimit = clusterOf(catalog)?.taskHistoryLimit ?? defaultTaskHistoryLimit
     reapTasks(changeSet, { isLost: lost.isLost, historyLimit })
     releaseAddresses(changeSet, lost.isLost)
     reconcileVirtualIps(changeSet)
     endUnusedSurveys(changeSet)
+
     for (const id of changeSet.serviceIds()) {
       tracker.queue.setWaits(id, changeSet.dependenciesOf(id), changeSet.timerOf(id))
     }
@@ -199,7 +219,10 @@ export class Reconciler {
     changeSet.include(joining)
   }
 
-  /** Adds an estimate for a service to the work of this pass. Returns false if it has enough. */
+  /**
+   * Adds an estimate for a service to the work of this pass. Returns false if the pass has enough
+   * work already.
+   */
   #reserveWork(catalog: CatalogReader, serviceId: string): boolean {
     if (this.#work >= this.#maxWork) return false
     const mode = serviceById(catalog, serviceId)?.mode
@@ -220,14 +243,20 @@ export class Reconciler {
   }
 }
 
-/** Their tasks stop and start in the same write as a hold begins and ends. */
+/**
+ * Returns the ids of the services whose volumes this pass has edited. Their tasks stop and start in
+ * the same write as a hold begins and ends.
+ */
 const servicesOfEditedVolumes = ({ volumes, catalog }: ChangeSet): string[] =>
   volumes
     .edited()
     .flatMap(({ body }) => body.Services)
     .flatMap((name) => serviceByName(catalog, name)?.id ?? [])
 
-/** Any change of a node can alter an explanation, but a change of the load only some. */
+/**
+ * Makes a service with pending tasks wait for the changes that could alter its explanation. Any
+ * change of a node can, but a change of the load only for some filters.
+ */
 function waitForCauses(changeSet: ChangeSet, serviceId: string, { lines }: Explanation): void {
   changeSet.waitFor(serviceId, 'nodes')
   if (changeSet.service(serviceId)?.template.settings.Mounts?.length) {
@@ -239,7 +268,10 @@ function waitForCauses(changeSet: ChangeSet, serviceId: string, { lines }: Expla
   }
 }
 
-/** The filter `resources` and those after it, whose rejections it can take over. */
+/**
+ * The filters whose rejections can change with the load: `resources`, and the filters after it,
+ * whose rejections it can take over.
+ */
 const loadFilters: ReadonlySet<string> = new Set(['resources', 'host-port', 'max-replicas', 'disk'])
 
 /** Stops the tasks that have terminated or cannot run. */
@@ -252,7 +284,10 @@ function retireTasks(changeSet: ChangeSet): void {
   }
 }
 
-/** During an upgrade, a leader without overlay networks assigns tasks and gives them no address. */
+/**
+ * Whether an assigned task has overlay networks but no address. During an upgrade, a leader without
+ * overlay networks assigns tasks and gives them no address.
+ */
 const lacksAddresses = ({ node, spec, body }: TaskView): boolean =>
   node !== null && spec.overlayIds.length > 0 && body.Addresses === undefined
 
@@ -263,7 +298,11 @@ function removeTasksWithoutService(changeSet: ChangeSet): void {
   }
 }
 
-/** @param onPending - Receives why a task or, if `id` is its own, a service lacks a node. */
+/**
+ * Reconciles each service in scope by its mode, and then assigns the tasks that have no node.
+ *
+ * @param onPending - Receives why a task or, if `id` is its own, a service lacks a node.
+ */
 function reconcileServices(
   changeSet: ChangeSet,
   scheduler: Scheduler,

@@ -24,6 +24,7 @@ import { advanceUpdate, isUpdateSuspended } from './update.ts'
 export function reconcileReplicated(changeSet: ChangeSet, stored: ServiceView): void {
   const service = advanceCanary(changeSet, stored)
   if (service.specVersion !== stored.specVersion) return reconcileReplicated(changeSet, service)
+
   const replicas = replicasOf(changeSet.trafficOf(service.id), service)
   // Terminated tasks hold their slot too, until it is released.
   const occupied = Map.groupBy(
@@ -33,13 +34,16 @@ export function reconcileReplicated(changeSet: ChangeSet, stored: ServiceView): 
   const surplus = pickSlotsToRemove(changeSet, service, occupied, occupied.size - replicas)
   releaseSlots(changeSet, service, new Set(surplus))
   for (const slot of surplus) occupied.delete(slot)
+
   const canary = canaryOnTrial(changeSet.trafficOf(service.id), service)
   if (canary !== null) return reconcileBothVersions(changeSet, service, canary, occupied, replicas)
+
   const slots = slotsOf(changeSet, service, advanceMove(changeSet, service, occupied))
   const after = advanceUpdate(changeSet, service, slots)
   // A rollback changed the spec, so the replica count and the dirty tasks must be determined again.
   if (after.specVersion !== service.specVersion) return reconcileReplicated(changeSet, after)
   reconcileSlots(changeSet, after, slots)
+
   const isUpdate = isUpdateSuspended(changeSet, after)
   for (const slot of lowestFreeSlots(occupied, replicas - occupied.size)) {
     if (changeSet.isFull) break
@@ -68,7 +72,10 @@ function releaseSlots(
   }
 }
 
-/** The first tasks after a sleep return to the nodes of the last ones, and use the image there. */
+/**
+ * Returns the extra fields for a task of a service that has just woken. Such a task returns to the
+ * node of its slot's last task, and uses the image there.
+ */
 function wakeExtras(changeSet: ChangeSet, service: ServiceView, slot: number) {
   const { Sleep } = changeSet.trafficOf(service.id)
   const PreferredNode = Sleep?.Nodes[slot - 1]
@@ -115,7 +122,10 @@ function reconcileSlots(
   }
 }
 
-/** During a canary, each version has its own tasks in a slot, and replaces them from its own spec. */
+/**
+ * Reconciles the slots of a service during a canary. Each version has its own tasks in a slot, and
+ * replaces them from its own spec.
+ */
 function reconcileBothVersions(
   changeSet: ChangeSet,
   service: ServiceView,
@@ -140,7 +150,10 @@ function reconcileBothVersions(
   fillCanary(changeSet, service, canary, occupied)
 }
 
-/** Returns no slots if all are settled, which is the usual case. */
+/**
+ * Builds the occupied slots with the progress of their update. Returns none if all are settled,
+ * which is the usual case.
+ */
 function slotsOf(changeSet: ChangeSet, service: ServiceView, occupied: Slots): SlotInProgress[] {
   if ([...occupied.values()].every((tasks) => isSettled(changeSet, service, tasks))) return []
   const slots = [...occupied].map(([number, tasks]) => {
@@ -192,6 +205,7 @@ function pickSlotsToRemove(
   const limit = Math.min(count, maxChangesPerPass)
   const byData = pickSlotsByData(changeSet, service, { slots: [...occupied.keys()], count: limit })
   if (byData !== null) return byData
+
   const onNode = new Map<NodeId, number>()
   const remaining = new Map([...occupied].map(([slot, tasks]) => [slot, mostAdvancedTask(tasks)]))
   for (const task of remaining.values()) if (task?.node) add(onNode, task.node, 1)

@@ -37,7 +37,8 @@ export type RestartDecision =
   | { readonly kind: 'never' }
 
 /**
- * Attempts are counted from the retained history. A higher `MaxAttempts` is treated as unlimited.
+ * Highest `MaxAttempts` of a restart policy that is enforced. Attempts are counted from the
+ * retained history, so a higher value is treated as unlimited.
  */
 export const maxCountedAttempts = 1000
 
@@ -55,10 +56,12 @@ export function decideRestart(
   if (last === undefined || !hasEndedByItself(last)) return { kind: 'now' }
   // A changed spec gets a new task, regardless of the restart policy.
   if (!hasCurrentContainer(last, service)) return { kind: 'now' }
+
   const { condition, delayMs } = service.template.restart
   if (condition === 'none') return { kind: 'never' }
   if (condition === 'on-failure' && last.state === 'complete') return { kind: 'never' }
   if (hasExhaustedAttempts(last, earlier, service)) return { kind: 'never' }
+
   // The task was rejected before its delay ended. Replacing it at once would create a tight loop.
   if (nowMs < notBeforeMs(last)) return { kind: 'later', atMs: notBeforeMs(last) }
   const failures = countQuickFailures(last)
@@ -71,7 +74,10 @@ export function decideRestart(
   }
 }
 
-/** The window ends at the last termination and not at the current time, so the result is stable. */
+/**
+ * Whether a slot has used up the `MaxAttempts` of its restart policy. The window ends at the last
+ * termination and not at the current time, so the result is stable.
+ */
 function hasExhaustedAttempts(
   last: TaskView,
   earlier: readonly TaskView[],
@@ -93,7 +99,10 @@ export const minStableRunMs = 60_000
 /** This many consecutive quick failures wait only for the restart delay, as in Swarm. */
 const failuresWithoutBackoff = 3
 const initialBackoffMs = 1_000
-/** Kept short, because the cause of a failure is often fixed outside the service. */
+/**
+ * Upper bound of the restart back-off. Kept short, because the cause of a failure is often fixed
+ * outside the service.
+ */
 const maxBackoffMs = 60_000
 
 /** Counts the consecutive quick failures in a slot, up to and including `last`. */
@@ -137,8 +146,9 @@ export function startDelayedTasks(changeSet: ChangeSet, isLost: IsTaskLost): voi
 }
 
 /**
- * A task waits for its stop-first predecessor. Unless the service is start-first, it also waits for
- * any task of its slot that is still stopping.
+ * Whether a task must wait for another task before it starts. A task waits for its stop-first
+ * predecessor. Unless the service is start-first, it also waits for any task of its slot that is
+ * still stopping.
  */
 function mustWait(changeSet: ChangeSet, task: TaskView, stopping: readonly TaskView[]): boolean {
   const { StartsAfter } = task.body

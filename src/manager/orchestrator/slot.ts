@@ -85,8 +85,9 @@ export const outgoingOf = ({ dirty, draining }: Slot): readonly TaskView[] => [
 ]
 
 /**
- * A running task stays until its successor runs. With stop-first it stays until the successor's
- * image is pulled and its container is created, so a failed pull costs no replica.
+ * Whether an outgoing task may stop now. A running task stays until its successor runs. With
+ * stop-first it stays until the successor's image is pulled and its container is created, so a
+ * failed pull costs no replica.
  */
 function mayStop(
   task: TaskView,
@@ -137,7 +138,10 @@ function stopOutgoing(changeSet: ChangeSet, { draining }: Slot, task: TaskView):
   stopTask(changeSet, task, draining.includes(task) ? 'node-drained' : 'updated')
 }
 
-/** The first successor starts at once. After a successor has failed, the restart policy applies. */
+/**
+ * Decides when the successor of a slot's outgoing task starts. The first successor starts at once.
+ * After a successor has failed, the restart policy applies.
+ */
 export function decideStart(slot: Slot, service: ServiceView, nowMs: number): RestartDecision {
   const [newest] = newestFirst(slot.tasks)
   const isOutgoing = newest !== undefined && outgoingOf(slot).includes(newest)

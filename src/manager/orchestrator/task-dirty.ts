@@ -58,8 +58,9 @@ export const hasOldTasks = (service: ServiceView, tasks: readonly TaskView[]): b
   tasks.some((task) => !hasCurrentContainer(task, service))
 
 /**
- * Host-mode ports are part of a container. An ingress port needs a new task if its target port
- * changes, or if it is new and leads to a target port that the task does not have.
+ * Whether the service's ports have changed so that the task must be replaced. Host-mode ports are
+ * part of a container. An ingress port needs a new task if its target port changes, or if it is new
+ * and leads to a target port that the task does not have.
  */
 function lacksPorts({ body }: TaskView, service: ServiceView): boolean {
   if (!jsonEqual(body.HostPorts ?? [], hostPortsOf(service))) return true

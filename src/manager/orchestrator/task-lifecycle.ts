@@ -26,11 +26,11 @@ export interface NewTaskOptions {
   readonly isUpdate?: boolean
   /** All current and past tasks of its slot or node. */
   readonly history?: readonly TaskView[]
-  /** The running task that it replaces stop-first. */
+  /** The running task that the new task replaces stop-first. */
   readonly startsAfter?: TaskView | undefined
-  /** The run of a job that it belongs to. */
+  /** The run of a job that the new task belongs to. */
   readonly run?: JobRun
-  /** For a task of a move or of a wake. */
+  /** Further fields for a task that the rebalancer moves, or that wakes a service. */
   readonly extras?: Pick<Task, 'Move' | 'PreferredNode' | 'Wake'>
 }
 
@@ -45,6 +45,7 @@ export function createTask(
   const RoutePorts = routePortsOf(changeSet.catalog, service)
   const LocalNetworks = scopedNetworksOf(changeSet.catalog, service.body.Spec.TaskTemplate)
   const Canary = changeSet.trafficOf(service.id).Canary?.Version
+
   const body: Task = {
     ServiceID: service.id,
     ...(slot > 0 && { Slot: slot }),
@@ -78,7 +79,10 @@ const traitsOf = memoize(({ body, labels }: ServiceView) => ({
   usesLabels: usesLabels(JSON.stringify(body.Spec.TaskTemplate)),
 }))
 
-/** A template can also reach the labels in steps, as in `{{with .Service}}{{.Labels}}`. */
+/**
+ * Whether a text may have a Go template that reads the service's labels. A template can also reach
+ * the labels in steps, as in `{{with .Service}}{{.Labels}}`.
+ */
 const usesLabels = (text: string): boolean => text.includes('{{') && text.includes('.Labels')
 
 function afterFailure(
@@ -97,7 +101,10 @@ const portsOf = memoize((service: ServiceView): Pick<Task, 'HostPorts' | 'Ingres
   return { ...(host.length > 0 && { HostPorts: host }), IngressPorts: portRangesOf(service) }
 })
 
-/** The labels are copied only if a template uses them, which is rare. */
+/**
+ * Returns the service's labels for a task's templates. They are copied only if a template may use
+ * them, which is rare.
+ */
 function labelsForTemplates(
   service: ServiceView,
   catalog: CatalogReader,
@@ -114,8 +121,8 @@ function labelsForTemplates(
 }
 
 /**
- * A task needs its own copy of the `mesh.*` labels, because it outlives its service while it
- * drains. It does not need the routes, which can be long.
+ * Returns the `mesh.*` labels that a task gets. It needs its own copy, because it outlives its
+ * service while it drains. It does not need the routes, which can be long.
  */
 const meshLabels = memoize((service: ServiceView): Record<string, string> => {
   const entries = Object.entries(service.labels).filter(
@@ -140,12 +147,14 @@ function awaitedPorts(
   const running = history.find((task) => task.isRunnable && task.state === 'running')
   const predecessor = running ?? newestFirst(history)[0]
   if (predecessor === undefined) return {}
+
   if (runningAtMs(predecessor) === null) {
     const { AwaitedPorts, AwaitedRoutes } = predecessor.body
     return { ...(AwaitedPorts && { AwaitedPorts }), ...(AwaitedRoutes && { AwaitedRoutes }) }
   }
   const record = changeSet.recordOf(predecessor)
   if (running === undefined && (!isUpdate || record === undefined)) return {}
+
   // Without a record every port counts as served: waiting too long is safer than dropping traffic.
   const closed = record === undefined ? new Set() : portsOfRecord(record).closed
   const served = [...portsOfTask(predecessor.body).mappings.values()].filter(

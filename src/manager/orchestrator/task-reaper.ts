@@ -33,7 +33,10 @@ function reapService(changeSet: ChangeSet, all: readonly TaskView[], options: Re
   for (const tasks of slots.values()) reapHistory(changeSet, tasks, options)
 }
 
-/** An earlier run of a job that is still running needs a history of its own. Empty for others. */
+/**
+ * Returns the index of a task's run if that is an earlier run of its job that is still running, and
+ * else an empty string. Such a run needs a history of its own.
+ */
 function overlappedRunOf(changeSet: ChangeSet, { body, serviceId }: TaskView): string {
   const runs = changeSet.service(serviceId)?.body.JobStatus?.EarlierRuns
   const run = runs?.find(({ JobIteration }) => JobIteration.Index === body.JobIteration?.Index)
@@ -48,6 +51,7 @@ function reapHistory(
   if (historyLimit < 0) return
   const service = changeSet.service(tasks[0]?.serviceId ?? '')
   if (service === undefined) return
+
   const attempts = Math.max(
     service.template.restart.maxAttempts,
     service.stable?.template.restart.maxAttempts ?? 0,
@@ -56,6 +60,7 @@ function reapHistory(
   const counted = attempts > 0 && attempts <= maxCountedAttempts ? attempts + 1 : 0
   const surplus = tasks.length - Math.max(historyLimit, counted)
   if (surplus <= 0) return
+
   // The newest task is kept, because it decides whether and when the slot is restarted.
   const [newest, ...older] = newestFirst(tasks)
   // A job's slot is complete even if a lost node reported that after the task was replaced.
@@ -65,6 +70,7 @@ function reapHistory(
       state === 'complete' && run !== undefined && body.JobIteration?.Index === run,
   )
   const failedAttempt = isUpdating(service) && older.find((task) => isFailedAttempt(task, service))
+
   const deletable = older
     .filter((task) => !task.isRunnable && isGone(task, isLost) && task !== failedAttempt)
     .filter((task) => task !== completion)
@@ -72,7 +78,10 @@ function reapHistory(
   for (const task of deletable.slice(0, surplus)) changeSet.deleteTask(task)
 }
 
-/** The slot of a global service's task is its node, so it disappears when the node is removed. */
+/**
+ * Whether a global service's task has lost its slot. Its slot is its node, so it disappears when
+ * the node is removed.
+ */
 const hasNoSlot = (changeSet: ChangeSet, task: TaskView): boolean =>
   task.slot === 0 && task.node !== null && changeSet.node(task.node) === undefined
 

@@ -53,7 +53,10 @@ export function statusFrom(record: TaskRecord, task: TaskView): TaskStatus {
 const keyOf = ({ publishedPort, protocol }: HostModePort): string =>
   portKey(protocol, publishedPort)
 
-/** A record lists only the first host ports of a large range; the spec has the fixed ones. */
+/**
+ * Returns all host-mode ports of a task for its status. A record lists only the first host ports of
+ * a large range; the spec has the fixed ones.
+ */
 function hostPortStatus(reported: readonly HostModePort[], task: TaskView): PortConfig[] {
   const known = new Set(reported.map(keyOf))
   const rest = task.spec.hostPorts.filter(
@@ -63,8 +66,8 @@ function hostPortStatus(reported: readonly HostModePort[], task: TaskView): Port
 }
 
 /**
- * The error of a live task may be transient, so only a final one is stored. The API adds the
- * others.
+ * Returns the state, message and error to store from a task's record. The error of a live task may
+ * be transient, so only a final error is stored. The API adds the others.
  */
 const reportedStatus = ({ state, message, err }: TaskRecord): Omit<TaskStatus, 'Timestamp'> => ({
   State: state,
@@ -72,7 +75,10 @@ const reportedStatus = ({ state, message, err }: TaskRecord): Omit<TaskStatus, '
   ...(err !== '' && hasEnded(state) && { Err: err }),
 })
 
-/** Swarm's wording. Unlike in Swarm, it is set only after the container has stopped. */
+/**
+ * The status of a task that the constraint enforcer has stopped, in Swarm's wording. Unlike in
+ * Swarm, it is set only after the container has stopped.
+ */
 const rejection: Omit<TaskStatus, 'Timestamp'> = {
   State: 'rejected',
   Message: 'task rejected by constraint enforcer',

@@ -6,7 +6,10 @@ import { rescheduleAfterMs } from './lost-nodes.ts'
 import { outgoingOf, type Slot } from './slot.ts'
 import type { SlotInProgress } from './update-parallelism.ts'
 
-/** The pass that creates a task cannot know if it finds a node, and its repetition must change nothing. */
+/**
+ * Age of a successor without a node after which the update skips its slot. The pass that creates a
+ * task cannot know if it finds a node, and its repetition must change nothing.
+ */
 const skipAfterMs = 1000
 
 /**

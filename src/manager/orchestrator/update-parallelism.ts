@@ -12,7 +12,10 @@ import { deadlineMs, isUpdating, type UpdateProgress } from './update-progress.t
  */
 const successorTimeoutMs = 60_000
 
-/** A first successor that has a node is only slow, and gets as much time as in an update. */
+/**
+ * Returns how long a drained task waits for its successor. A first successor that has a node is
+ * only slow, and gets as much time as in an update.
+ */
 function waitLimitMs({ successor }: Slot, sinceMs: number | null, service: ServiceView): number {
   const isStarting = successor?.createdAtMs === sinceMs && successor.node !== null
   return isStarting ? Math.max(successorTimeoutMs, deadlineMs(service)) : successorTimeoutMs
@@ -50,6 +53,7 @@ export function selectSlotsToReplace(
   for (const [slot, sinceMs] of waits) {
     if (sinceMs !== null && !isOverdue(slot)) changeSet.requeueAt(service.id, dueAtMs(slot))
   }
+
   // If one successor finds no node, the others would not either, so they do not wait in turn.
   const isUnschedulable = all.some(
     ({ slot: { successor } }) =>
@@ -58,6 +62,8 @@ export function selectSlotsToReplace(
   const draining = all.flatMap(({ slot }) => (slot.draining.length > 0 ? [slot] : []))
   if (draining.length > 0) requeueForDrain(changeSet, service, all)
   const mustStop = new Set(draining.filter((slot) => isUnschedulable || isOverdue(slot)))
+
+  // Give the rest of the parallelism to the slots that wait.
   const isReplacing = (slot: Slot): boolean =>
     slot.successor !== null && waits.get(slot) !== null && !isOverdue(slot)
   const busy = all.filter(({ slot, progress }) => progress.isBusy || isReplacing(slot))
@@ -68,7 +74,10 @@ export function selectSlotsToReplace(
   return { mayReplace: new Set(waiting.slice(0, free).map(({ slot }) => slot)), mustStop }
 }
 
-/** A drain also depends on the timers of other slots, even while no update is in progress. */
+/**
+ * Requests a pass for each timer of a service's slots during a drain. A drain also depends on the
+ * timers of other slots, even while no update is in progress.
+ */
 function requeueForDrain(
   changeSet: ChangeSet,
   { id }: ServiceView,
@@ -93,7 +102,8 @@ function needsReplacement(slot: Slot, service: ServiceView, nowMs: number): bool
 }
 
 /**
- * Slots that have not failed go first. Among those, the ones that serve no traffic lose nothing.
+ * Orders the slots for replacement. Slots that have not failed go first, and among them the slots
+ * that serve no traffic, because they lose nothing.
  */
 function byPriority(left: SlotInProgress, right: SlotInProgress): number {
   return (

@@ -41,7 +41,7 @@ export interface SlotTasks {
   readonly tasks: readonly TaskView[]
   /** Runnable tasks that must be replaced. */
   readonly dirty: readonly TaskView[]
-  /** The task that replaces or has replaced them. */
+  /** The task that replaces or has replaced the dirty tasks. */
   readonly successor: TaskView | null
   /** No successor can be created now. */
   readonly isBlocked?: boolean
@@ -64,6 +64,7 @@ export function slotProgress(slot: SlotTasks, service: ServiceView, nowMs: numbe
   // This also holds after a later spec change, such as a scale, that left the successor clean.
   const isStarting = successor?.body.IsUpdate === true && successor.state !== 'running'
   const hasStarted = created.length > 0 || isVacant || isChanging || isStarting
+
   const pending = pendingSince(slot, service, { hasStarted, isVacant })
   const deadlineAtMs = pending === null ? null : pending.sinceMs + deadlineMs(service)
   const failed = created.find((task) => isFailedAttempt(task, service))
@@ -72,6 +73,7 @@ export function slotProgress(slot: SlotTasks, service: ServiceView, nowMs: numbe
     failure ??= { kind: 'no-progress', task: pending.task }
   }
   const isRetrying = isChanging && failure?.kind === 'ended-early'
+
   const { delayMs, monitorMs } = service.rollout
   // When a wait ends that begins with the slot's outcome. Null until there is an outcome.
   const afterOutcome = (afterFailureMs: number, afterRunningMs: number): number | null => {
@@ -81,6 +83,7 @@ export function slotProgress(slot: SlotTasks, service: ServiceView, nowMs: numbe
     return successor.state === 'running' ? runningSinceMs(successor) + afterRunningMs : null
   }
   const freeAtMs = afterOutcome(delayMs, delayMs)
+
   return {
     isWaiting,
     isIncluded: hasStarted || isWaiting,
@@ -147,7 +150,10 @@ function pendingSince(
 export const deadlineMs = (service: ServiceView): number =>
   service.mesh.updateDeadlineMs ?? defaultUpdateDeadlineMs
 
-/** A task that missed its deadline delays the update no further. */
+/**
+ * Returns when a slot's update failed. For a missed deadline that is the distant past, so that the
+ * task delays the update no further.
+ */
 const failedAtMs = ({ kind, task }: UpdateFailure): number =>
   kind === 'ended-early' ? endedAtMs(task) : Number.NEGATIVE_INFINITY
 

@@ -60,11 +60,14 @@ export function failureOfUpdate({
   return { isPaused, cause: Cause ?? { Reason: 'due to a failure' } }
 }
 
-/** Completes the sentence "update rolled back …". */
+/** Formats the cause of a failed update, to complete the sentence "update rolled back …". */
 export const describeCause = ({ Reason, Err, Obstacle }: UpdateCause): string =>
   `${Reason}${Err ? `: ${Err}` : ''}${Obstacle ? `; it cannot be rolled back: ${Obstacle}` : ''}`
 
-/** A paused update waits for the operator. */
+/**
+ * Whether an update starts, because a slot has a task to replace. A paused update waits for the
+ * operator.
+ */
 function shouldStart({ updateStatus }: ServiceView, slots: readonly UpdateProgress[]): boolean {
   const isPaused = updateStatus?.State.endsWith('paused') === true
   return !isPaused && slots.some((slot) => slot.isWaiting)
@@ -113,7 +116,10 @@ export function failUpdate(
   return pauseUpdate(changeSet, service, { ...Cause, Obstacle: rolledBack.problem })
 }
 
-/** Uses Swarm's wording for an early termination. Swarm has no deadline. */
+/**
+ * Words the cause of an update's failure. An early termination has Swarm's wording; Swarm has no
+ * deadline.
+ */
 function causeOf(changeSet: ChangeSet, { kind, task }: UpdateFailure): UpdateCause {
   if (kind === 'ended-early') {
     return { Reason: `due to failure or early termination of task ${task.id}` }
@@ -145,7 +151,7 @@ function completeUpdate(changeSet: ChangeSet, service: ServiceView): ServiceView
   })
 }
 
-/** An automatic rollback keeps its reason in the final message. */
+/** Returns the final message of a rollback. An automatic rollback keeps its reason in it. */
 const rollbackCompleted = (message: string): string =>
   message.startsWith('update') ? `rollback completed: ${message}` : 'rollback completed'
 

@@ -129,7 +129,10 @@ export class ClusterLoad {
 
 const idleNode = new NodeInfo()
 
-/** Most changes of a task are steps towards `running`, which do not affect its node. */
+/**
+ * Whether two versions of a task put the same load on their node. Most changes of a task are steps
+ * towards `running`, which do not affect its node.
+ */
 const addsSameLoad = (left: TaskView, right: TaskView): boolean =>
   !left.hasEnded &&
   !right.hasEnded &&
@@ -138,7 +141,10 @@ const addsSameLoad = (left: TaskView, right: TaskView): boolean =>
   left.specVersion === right.specVersion &&
   jsonEqual(left.body.GenericResources, right.body.GenericResources)
 
-/** Equal for two versions of a task that hold the same. Empty if it holds nothing. */
+/**
+ * Returns a key that is equal for two versions of a task that hold the same resources. It is empty
+ * if the task holds none.
+ */
 function resourcesKey(task: TaskView | undefined): string {
   if (task === undefined || task.hasEnded) return ''
   const { reservations, hostPorts, genericResources } = task.spec

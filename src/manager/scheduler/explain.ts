@@ -7,7 +7,7 @@ import { type FilterName, type FilterRejection, filters, joinHint } from './filt
 export interface Explanation {
   /** The number of nodes that were considered. */
   readonly nodes: number
-  /** One per reason, in the order of the filters. */
+  /** One line for each reason, in the order of the filters. */
   readonly lines: readonly ExplanationLine[]
   /** What the operator can try. */
   readonly hint: string
@@ -18,7 +18,7 @@ export interface Explanation {
 /** One reason, with the number of nodes that it excludes. */
 export interface ExplanationLine extends NodeRejection {
   readonly nodes: number
-  /** `2 nodes: constraint node.labels.zone==a not satisfied`. */
+  /** The line as it is shown, such as `2 nodes: constraint node.labels.zone==a not satisfied`. */
   readonly text: string
 }
 
@@ -52,7 +52,7 @@ export function formatPendingError({ lines, hint, isForVolume }: Explanation): s
   return `no suitable node (${reasons.join('; ')})`
 }
 
-/** Addresses the reason that excludes the most nodes. In a tie, the later filter wins. */
+/** Returns the hint of the reason that excludes the most nodes. In a tie, the later filter wins. */
 function hintFor(lines: readonly ExplanationLine[]): string {
   let main: ExplanationLine | undefined
   for (const line of lines) if (main === undefined || line.nodes >= main.nodes) main = line

@@ -19,7 +19,7 @@ import { showHostError } from '#model/node-errors.ts'
 import { claimGenericResources, type GenericClaim } from './generic-resources.ts'
 import type { NodeInfo } from './node-info.ts'
 
-/** These names appear in API responses. */
+/** The name of each scheduling filter. These names appear in API responses. */
 export type FilterName =
   | 'readiness'
   | 'availability'
@@ -44,7 +44,7 @@ export interface Candidate {
   /** By service id, the number of its tasks here whose successor is assigned to another node. */
   readonly outgoing?: ReadonlyMap<string, number> | undefined
   readonly info: NodeInfo
-  /** Absent when only the static filters run. */
+  /** The allocator of network addresses. Absent when only the static filters run. */
   readonly allocator?: Allocator
 }
 
@@ -65,7 +65,7 @@ export interface TaskRequirements {
 export interface DataPlacement {
   /** Why no node may take the task now. */
   readonly wait?: FilterRejection
-  /** The only node that may. `reason` says which volume is there. */
+  /** The only node that may take the task. `reason` says which volume is there. */
   readonly home?: FilterRejection & { readonly node: NodeId }
   readonly check: (node: NodeView) => FilterRejection | null
   /** If one of these nodes fits, no other is chosen. */
@@ -74,26 +74,30 @@ export interface DataPlacement {
 
 /** Why a filter rejects a node. */
 export interface FilterRejection {
-  /** It names no node, so that equal reasons can be grouped. */
+  /** Why the node is rejected. The text names no node, so that equal reasons can be grouped. */
   readonly reason: string
   /** What the operator can try. */
   readonly hint: string
 }
 
-/** Null if the node passes. */
+/** A filter's rejection of a node, or null if the node passes. */
 type CheckResult = FilterRejection | null
 
 /** One check of the pipeline. */
 export interface Filter {
   readonly name: FilterName
   /**
-   * The result does not depend on the node's health or load, and running tasks must keep passing.
+   * Whether the result is independent of the node's health and load. Running tasks must keep
+   * passing such a filter.
    */
   readonly isStatic: boolean
   readonly check: (candidate: Candidate, requirements: TaskRequirements) => CheckResult
 }
 
-/** The most basic checks come first, because only the first rejection of a node is reported. */
+/**
+ * The filters that a node must pass to get a task, in order. The most basic checks come first,
+ * because only the first rejection of a node is reported.
+ */
 export const filters: readonly Filter[] = [
   { name: 'readiness', isStatic: false, check: checkReadiness },
   { name: 'availability', isStatic: false, check: checkAvailability },
@@ -169,7 +173,10 @@ function checkConstraints({ node }: Candidate, { spec }: TaskRequirements): Chec
   return { reason: `constraint ${failed} not satisfied`, hint }
 }
 
-/** The `process` runtime runs programs of the host, so the image's platform does not matter. */
+/**
+ * Rejects a node whose platform the image is not built for. The `process` runtime runs programs of
+ * the host, so the image's platform does not matter.
+ */
 function checkPlatform({ node }: Candidate, { spec }: TaskRequirements): CheckResult {
   if (node.runtime === 'process' || spec.platforms.length === 0) return null
   if (spec.platforms.some((platform) => matchesPlatform(node, platform))) return null
@@ -186,7 +193,10 @@ function matchesPlatform(node: NodeView, { os, architecture }: Platform): boolea
 
 const builtInImage = /^(?:docker\.io\/)?meshd\/whoami(?::[\w.-]+)?(?:@\S+)?$/
 
-/** The `process` runtime cannot run any image except the built-in one. */
+/**
+ * Rejects a node with the `process` runtime if the task has no command, or has a setting that the
+ * runtime lacks. That runtime cannot run any image except the built-in one.
+ */
 function checkRuntime({ node }: Candidate, { spec }: TaskRequirements): CheckResult {
   if (node.runtime !== 'process') return null
   const hasCommand = spec.command.length > 0 || spec.args.length > 0
@@ -208,7 +218,10 @@ function checkData({ node }: Candidate, { data }: TaskRequirements): CheckResult
     : { reason: home.reason, hint: home.hint }
 }
 
-/** The `process` runtime ignores networks, so such a node needs nothing for them. */
+/**
+ * Rejects a node that cannot attach the task to its overlay networks. The `process` runtime ignores
+ * networks, so such a node needs nothing for them.
+ */
 function checkNetworks(
   { node, record, allocator }: Candidate,
   { spec }: TaskRequirements,
@@ -216,6 +229,7 @@ function checkNetworks(
   if (spec.overlayIds.length === 0 || node.runtime === 'process' || record === undefined) {
     return null
   }
+
   const hint =
     'overlay networks need a meshd that runs as root, /dev/net/tun, nftables and conntrack'
   const { networkError, usableNetworks = [] } = record
@@ -223,6 +237,7 @@ function checkNetworks(
     return { reason: `no overlay networks (${showHostError(networkError)})`, hint }
   }
   if (record.localSubnets === undefined) return { reason: 'overlay networks not set up', hint }
+
   for (const id of spec.overlayIds) {
     const network = allocator?.network(id)
     const local = network && findLocalOverlap(record, addressSpaceOf(network).subnet)
@@ -235,7 +250,10 @@ function checkNetworks(
   return null
 }
 
-/** It rejects all nodes or none. As a filter, it explains a pending task in the usual way. */
+/**
+ * Rejects all nodes if a network of the task has no free address or was removed. It is a filter so
+ * that it explains a pending task in the usual way.
+ */
 function checkAddresses({ allocator }: Candidate, { spec }: TaskRequirements): CheckResult {
   const full = spec.overlayIds.find((id) => allocator?.hasFreeAddress(id) === false)
   if (full === undefined) return null
@@ -288,7 +306,10 @@ export const claimOnNode = (
     info.genericWithout(replaces),
   )
 
-/** A task that is shutting down still holds its ports. */
+/**
+ * Rejects a node on which a host-mode port of the task is in use. A task that is shutting down
+ * still holds its ports.
+ */
 function checkHostPorts({ info }: Candidate, { spec, replaces }: TaskRequirements): CheckResult {
   const taken = spec.hostPorts.find((port) => info.holdsPort(port, replaces))
   if (taken === undefined) return null

@@ -17,7 +17,10 @@ export class NodeInfo {
   readonly #hostPorts = new Map<string, readonly string[]>()
   /** The generic resources of the live tasks that have any, by task id. */
   readonly #generic = new Map<string, readonly GenericResource[]>()
-  /** The number of runnable tasks in each slot. A lone task, the usual case, is just its slot. */
+  /**
+   * By service id, the number of runnable tasks in each slot. A lone task, the usual case, is
+   * stored as just its slot.
+   */
   readonly #slotsByService = new Map<string, Map<number, number> | number>()
   /** When each failed task ended. */
   readonly #failuresByService = new Map<string, readonly number[]>()

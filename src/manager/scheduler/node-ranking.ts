@@ -11,7 +11,10 @@ import type { NodeInfo } from './node-info.ts'
  */
 const maxRecentFailures = 5
 
-/** Exceeds the number of tasks on any node, so that the criteria of a rank do not overlap. */
+/**
+ * The base in which `rankOf` packs its criteria into one number. It exceeds the number of tasks on
+ * any node, so that the criteria do not overlap.
+ */
 const rankBase = 2 ** 24
 
 type RankedNode = Pick<Candidate, 'info' | 'record' | 'outgoing'>
@@ -32,8 +35,9 @@ export const hasDiskPressure = ({ record }: RankedNode): boolean =>
   record?.diskPressure?.level === 'critical'
 
 /**
- * Swarm's spread strategy: fewest tasks of the service, then fewest overall. A node under disk
- * pressure comes after the others, and one on which the service fails comes last. Lower is better.
+ * Ranks a node for a task; lower is better. This is Swarm's spread strategy: fewest tasks of the
+ * service, then fewest overall. A node under disk pressure comes after the others, and a node on
+ * which the service fails comes last.
  */
 export function rankOf(node: RankedNode, requirements: TaskRequirements, nowMs: number): number {
   const { info } = node
@@ -60,10 +64,13 @@ export interface RankingRules {
 export class NodeRanking {
   readonly #load: ClusterLoad
   readonly #rules: RankingRules
-  /** No node below this level is both eligible and free of the service. */
+  /**
+   * The index into `ClusterLoad.levels` at which probing continues. No node below this level is
+   * both eligible and free of the service.
+   */
   #level = 0
   #probes = 0
-  /** The best node is last. */
+  /** The nodes that fit, sorted with the best last. Null while nodes are still probed. */
   #sorted: { readonly node: NodeId; readonly rank: number }[] | null = null
   #previous: NodeId | null = null
 
@@ -72,7 +79,7 @@ export class NodeRanking {
     this.#rules = rules
   }
 
-  /** Returns null if the task fits no node. */
+  /** Returns the best node for the next task, or null if the task fits no node. */
   next(): NodeId | null {
     return (this.#sorted === null ? this.#probe() : null) ?? this.#takeSorted()
   }

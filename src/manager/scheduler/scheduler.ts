@@ -40,7 +40,7 @@ export interface SchedulerStore {
   readonly catalog: { readonly index: number }
   readonly observed: Observed
   readonly allocator: Allocator
-  /** It includes the edits made through this store. */
+  /** The load of every node, including the edits made through this store. */
   readonly load: ClusterLoad
   nodes(): readonly NodeView[]
   node(id: NodeId): NodeView | undefined
@@ -48,7 +48,7 @@ export interface SchedulerStore {
   task(id: string): TaskView | undefined
   tasksOf(serviceId: string): readonly TaskView[]
   patchTask(task: TaskView, patch: Partial<Task>): TaskView
-  /** Returns null if the task's data allows any node. */
+  /** Returns where the task's volumes and bind mounts let it run, or null if on any node. */
   placeData(task: TaskView): DataPlacement | null
   /** Makes the node the home of the task's kept volumes that have none, and returns all their ids. */
   bindVolumes(task: TaskView, node: NodeId): readonly string[]
@@ -56,7 +56,7 @@ export interface SchedulerStore {
 
 /** The node for a task, or why there is none. */
 export type NodeSelection =
-  /** With `startsAfter`, the task fits only once that task has terminated. */
+  /** The chosen node. With `startsAfter`, the task fits only once that task has terminated. */
   | { readonly kind: 'node'; readonly node: NodeId; readonly startsAfter?: TaskView }
   | { readonly kind: 'none'; readonly explanation: Explanation }
 
@@ -93,6 +93,7 @@ export class Scheduler {
       if (rejection === null) return { kind: 'node', node: home.node }
       return { kind: 'none', explanation: explainVolume(atHome(home, rejection), nodeCount) }
     }
+
     const all = this.#store.nodes().flatMap(({ id }) => this.#candidate(id) ?? [])
     const rejections: NodeRejection[] = []
     const eligible: Candidate[] = []
@@ -101,6 +102,8 @@ export class Scheduler {
       if (rejection === null) eligible.push(candidate)
       else rejections.push(rejection)
     }
+
+    // Prefer the nodes that have the task's data.
     const isSound = ({ info }: Candidate) => !isFailingOn(info, requirements, this.#store.nowMs)
     const withData = eligible.filter((one) => preferred.includes(one.node.id) && isSound(one))
     const suited = withData.length > 0 ? withData : eligible
@@ -108,11 +111,13 @@ export class Scheduler {
     const withSpace = suited.filter((one) => !hasDiskPressure(one))
     const candidates = withSpace.some(isSound) ? withSpace : suited
     const spread = applySpreadPreferences(candidates, requirements, all)
+
     const ranks = spread.map((one) => rankOf(one, requirements, this.#store.nowMs))
     const lowest = Math.min(...ranks)
     const best = spread.filter((_, at) => ranks[at] === lowest)
     const chosen = best[this.#tieBreaker().below(Math.max(1, best.length))]
     if (chosen === undefined) return { kind: 'none', explanation: explain(rejections) }
+
     // Only a success counts, so that tasks which fit nowhere cannot keep others from their turn.
     this.#comparedNodes += all.length
     return { kind: 'node', node: chosen.node.id }
@@ -150,7 +155,10 @@ export class Scheduler {
     }
   }
 
-  /** A choice does not depend on how many selections without an assignment preceded it. */
+  /**
+   * Returns the random source for a choice between equal nodes. Its seed changes only with an
+   * assignment, so a choice does not depend on how many selections without one preceded it.
+   */
   #tieBreaker(): Random {
     return new SeededRandom(this.#seed + this.#assignments)
   }
@@ -238,7 +246,10 @@ export class Scheduler {
     return assigned
   }
 
-  /** Takes a slot's runnable tasks. If they are on two nodes, only the newer counts in the spread. */
+  /**
+   * Leaves the older of a slot's two runnable tasks out of the spread, if they are on different
+   * nodes.
+   */
   discountOutgoing(tasks: readonly TaskView[]): void {
     if (tasks.length !== 2) return
     const [successor, old] = newestFirst(tasks.flatMap(({ id }) => this.#store.task(id) ?? []))
@@ -299,6 +310,8 @@ export function scheduleTasks(
   const tasks = store.tasks().filter((task) => task.isRunnable)
   const unassigned = tasks.filter((task) => task.node === null)
   if (unassigned.length === 0) return
+
+  // A task whose successor is on another node no longer counts in the spread.
   const slotsByService = new Map<string, Map<number, TaskView[]>>()
   const tasksInSlot = ({ serviceId, slot }: TaskView): TaskView[] =>
     slotsByService.getOrInsertComputed(serviceId, () => new Map()).getOrInsert(slot, [])
@@ -306,6 +319,7 @@ export function scheduleTasks(
   for (const slots of slotsByService.values()) {
     for (const [slot, inSlot] of slots) if (slot > 0) scheduler.discountOutgoing(inSlot)
   }
+
   const select = seriesSelector(store, scheduler, tasksInSlot)
   for (const task of unassigned.sort((left, right) => left.createdAtMs - right.createdAtMs)) {
     if (scheduler.isExhausted) return
@@ -319,12 +333,16 @@ export function scheduleTasks(
       scheduler.discountOutgoing(tasksInSlot(task))
       continue
     }
+
     markPending(store, task, formatPendingError(selection.explanation))
     onPending(task, selection.explanation)
   }
 }
 
-/** Lets successive tasks with one spec share a ranking of the nodes, if each has its slot to itself. */
+/**
+ * Returns a function that selects the node for a task. Successive tasks with one spec share a
+ * ranking of the nodes, if each has its slot to itself.
+ */
 function seriesSelector(
   store: SchedulerStore,
   scheduler: Scheduler,

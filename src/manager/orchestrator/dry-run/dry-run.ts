@@ -52,7 +52,10 @@ function lacksCapacity(view: ClusterView, service: ServiceView): boolean {
   })
 }
 
-/** The result of a dry run depends neither on the time nor on the random choice between nodes. */
+/**
+ * Creates a change set with these services in scope, to be discarded after a dry run. Its time and
+ * its random seed are fixed, so that the result depends on neither.
+ */
 function scratchChangeSet(view: ClusterView, ...services: readonly ServiceView[]): ChangeSet {
   const load = loadOf(view.catalog)
   load.follow(view.catalog)
@@ -67,7 +70,10 @@ export function scratchTransferPass(view: ClusterView, { users }: VolumeGroup): 
   return { store, scheduler: new Scheduler(store) }
 }
 
-/** Dry runs on one replica share a load, so that only the first reads all tasks. */
+/**
+ * Returns the cached load of the nodes for a catalog. Dry runs on one replica share it, so that
+ * only the first reads all tasks.
+ */
 const loadOf = memoize((_catalog: ClusterView['catalog']) => new ClusterLoad())
 
 /**
@@ -103,7 +109,10 @@ export interface MoveProposal {
   readonly to: { readonly node: NodeId; readonly count: number }
 }
 
-/** Bounds the time of one search. The fullest nodes come first. */
+/**
+ * Most nodes from which `proposeMove` tries to move a task, the fullest first. It bounds the time
+ * of one search.
+ */
 const maxSourceNodes = 10
 
 /**
@@ -128,9 +137,11 @@ export function proposeMove(
   const sources = [...byNode.keys()]
     .flatMap((node) => (node === null ? [] : loadOn(node)))
     .sort((left, right) => right.count - left.count || right.total - left.total)
+
   for (const from of sources.slice(0, maxSourceNodes)) {
     const task = byNode.get(from.node)?.at(-1)
     if (task === undefined) continue
+
     // The task's own node competes too, so that no move makes a spread preference worse.
     const check = ({ id }: { readonly id: NodeId }) =>
       id === from.node || mayReceive(id) ? null : { reason: 'only just ready', hint: 'wait' }
@@ -138,6 +149,7 @@ export function proposeMove(
     const data = { check, preferred: [] }
     const selection = scheduler.selectNode({ serviceId, spec, slot, replaces: task, data })
     if (selection.kind === 'none') continue
+
     const to = loadOn(selection.node)
     const fewer = from.count - to.count
     if (fewer >= 2 || (fewer === 1 && from.total - to.total >= 2)) return { task, from, to }

@@ -49,11 +49,13 @@ function reconcileSlots(
   const create = (slot: number, start: TaskStart): void => {
     if (!changeSet.isFull) createTask(changeSet, service, { slot, start, run })
   }
+
   let open = 0
   for (const [slot, state] of states) {
     if (state.kind === 'due') create(slot, state.start)
     if (isOpen(state)) open++
   }
+
   // A slot that waits for its restart counts against the limit, so that it keeps its place.
   for (let slot = 1; slot <= completions && open < maxConcurrent && !changeSet.isFull; slot++) {
     if (states.has(slot)) continue
@@ -71,6 +73,7 @@ function reconcileNodes(context: RunContext, tasks: readonly TaskView[]): RunPro
   const states: SlotState[] = []
   const missing: NodeRejection[] = []
   let hasNodeLeft = tasks.some(({ state }) => state === 'orphaned')
+
   for (const node of changeSet.nodes()) {
     const own = byNode.get(node.id) ?? []
     const state = settleSlot(context, own)
@@ -89,6 +92,7 @@ function reconcileNodes(context: RunContext, tasks: readonly TaskView[]): RunPro
       )
     }
   }
+
   if (states.length === 0) {
     return { run, explanation: explainNoEligibleNode(changeSet.nodes(), service) }
   }
@@ -97,7 +101,10 @@ function reconcileNodes(context: RunContext, tasks: readonly TaskView[]): RunPro
   return { run: withOutcome(noted, states), explanation }
 }
 
-/** A global job does not wait for a node that is down or paused. */
+/**
+ * Whether a global job's run must have a task on this node. It does not wait for a node that is
+ * down or paused.
+ */
 const isAwaited = (node: NodeView, service: ServiceView): boolean =>
   node.availability === 'active' &&
   node.state !== 'down' &&
@@ -113,6 +120,7 @@ function settleSlot({ changeSet, service }: RunContext, tasks: readonly TaskView
     if (cause === null) isActive = true
     else stopTask(changeSet, task, cause)
   }
+
   if (isComplete) return { kind: 'complete' }
   if (isActive) return { kind: 'active' }
   const decision = decideRestart(tasks, service, changeSet.nowMs)
@@ -123,8 +131,9 @@ function settleSlot({ changeSet, service }: RunContext, tasks: readonly TaskView
 }
 
 /**
- * The spec of a scheduled job can change during a run. A task that has not started is then replaced,
- * because one that fits no node would block all later runs.
+ * Returns why a job's task must stop, or null. The spec of a scheduled job can change during a run.
+ * A task that has not started is then replaced, because a task that fits no node would block all
+ * later runs.
  */
 function causeToStop(changeSet: ChangeSet, service: ServiceView, task: TaskView): StopCause | null {
   if (changeSet.nodeOf(task)?.availability === 'drain') return 'node-drained'
@@ -134,7 +143,10 @@ function causeToStop(changeSet: ChangeSet, service: ServiceView, task: TaskView)
 
 const isOpen = ({ kind }: SlotState): boolean => kind === 'active' || kind === 'due'
 
-/** A run ends when all of its slots have, so one that fails does not stop the others. */
+/**
+ * Returns the run with the state that follows from its slots. A run ends when all of its slots
+ * have, so a slot that fails does not stop the others.
+ */
 function withOutcome(run: JobRun, slots: readonly SlotState[]): JobRun {
   const { Message: _former, ...rest } = run
   if (slots.some(isOpen)) return run.State === 'running' ? run : { ...rest, State: 'running' }

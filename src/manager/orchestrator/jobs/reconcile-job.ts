@@ -64,6 +64,8 @@ function reconcileRuns(
   for (const task of changeSet.tasksOf(service.id)) {
     if (task.slot > lastSlot) removeTask(changeSet, task)
   }
+
+  // Find the runs that are still open, and stop the tasks of all others.
   const reachesLaterNodes =
     mode.kind === 'global-job' &&
     status.IsRequested === true &&
@@ -78,6 +80,7 @@ function reconcileRuns(
   for (const task of tasksByRun.get(undefined) ?? []) {
     if (task.isRunnable) stopTask(changeSet, task, 'updated')
   }
+
   let explanation: Explanation | null = null
   const updated = runs.map((run): JobRun => {
     if (!open.includes(run)) return run
@@ -132,6 +135,7 @@ function followSchedule(
     changeSet.requeueAt(id, dueMs)
     return status
   }
+
   const advanced = withNextExecution(status, schedule, nowMs)
   const Reason = reasonToSkip(status, schedule, nowMs)
   if (Reason === null) return startRun(advanced, { nowMs, schedule, isRequested: false })

@@ -129,7 +129,10 @@ export class DirtyTracker {
     this.#areRangesDirty = changeSet.allocator.changes().length > 0
   }
 
-  /** Must be called with the tasks of a service that leaves the queue. */
+  /**
+   * Remembers the service of each task, so that the task's deletion can queue that service. It must
+   * be called with the tasks of a service that leaves the queue.
+   */
   onServiceConverged(tasks: readonly TaskView[]): void {
     for (const { id, serviceId } of tasks) this.#serviceOfTask.set(id, serviceId)
   }
@@ -182,7 +185,10 @@ export class DirtyTracker {
     events.add('nodes')
   }
 
-  /** The labels of one service can route to a port of another. */
+  /**
+   * Queues the services whose routed ports have changed. The labels of one service can route to a
+   * port of another.
+   */
   #followEdge(catalog: CatalogReader): void {
     const edge = compiledEdgeOf(catalog)
     if (edge === this.#edge) return

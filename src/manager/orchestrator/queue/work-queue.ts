@@ -9,7 +9,9 @@ export const dependencies: readonly Dependency[] = ['nodes', 'resources', 'addre
 /** The ids of the services that need a pass, with the timers and dependencies of the others. */
 export class WorkQueue {
   readonly #dirty = new Set<string>()
-  /** Services of a full pass. Those with a known change go first. */
+  /**
+   * The services that a full pass has yet to look at. Services with a known change go before them.
+   */
   readonly #backlog = new Set<string>()
   readonly #waiting: Readonly<Record<Dependency, Set<string>>> = {
     nodes: new Set(),
