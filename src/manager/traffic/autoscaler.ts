@@ -17,13 +17,15 @@ export interface ScaleRound {
   readonly max: number
   /** The load that one task should have. That of `cpu` is in cores. */
   readonly targets: Readonly<Partial<Record<ScaleMetric, number>>>
-  /** False while figures are missing, or the service is being updated. */
+  /**
+   * Whether the count may fall. False while figures are missing, or the service is being updated.
+   */
   readonly mayShrink: boolean
-  /** False while a task finds no node. */
+  /** Whether the count may rise. False while a task finds no node. */
   readonly mayGrow: boolean
 }
 
-/** Another count. `reason` has the figures, as in `412 requests/s, target 90 each`. */
+/** A new number of replicas. `reason` has the figures, as in `412 requests/s, target 90 each`. */
 export interface ScaleResult {
   readonly replicas: number
   readonly reason: string
@@ -31,11 +33,13 @@ export interface ScaleResult {
 
 const stableWindowMs = 30_000
 const burstWindowMs = 6000
-/** The short window counts only if it needs this many times the current count. */
+/** The load of the burst window counts only if it needs this many times the current replicas. */
 const burstFactor = 1.5
 /** A need up to this share above the current count adds no task. */
 const tolerance = 0.1
-/** The count falls only to the highest result of this time. */
+/**
+ * How long a scale-down is held back. The count falls only to the highest result within this time.
+ */
 const holdMs = 300_000
 
 const units: Readonly<Record<ScaleMetric, string>> = {
@@ -49,7 +53,7 @@ interface Sample {
   readonly atMs: number
   readonly durationMs: number
   readonly loads: Readonly<Record<ScaleMetric, number | null>>
-  /** That of `ScaleRound.loads`. Empty without a target for the concurrency. */
+  /** The load by node id, from `ScaleRound.loads`. Empty without a target for the concurrency. */
   readonly byNode: ReadonlyMap<string, ServiceLoad>
 }
 
@@ -59,13 +63,16 @@ interface Sample {
  */
 export class Autoscaler {
   #nowMs = 0
-  /** The count in the last round. */
+  /** The number of replicas in the last round. */
   #replicas = 0
-  /** Those of the last `holdMs`, oldest first. */
+  /** The samples of the last `holdMs`, oldest first. */
   #samples: readonly Sample[] = []
   #results: readonly (ScaleResult & { readonly atMs: number })[] = []
 
-  /** Takes the next round. Returns null to keep the count. */
+  /**
+   * Takes the next round of figures, and returns the new number of replicas, or null to keep the
+   * current number.
+   */
   scale(round: ScaleRound): ScaleResult | null {
     const { replicas, min, max, mayGrow, mayShrink } = round
     const atMs = (this.#nowMs += round.elapsedMs)
@@ -145,7 +152,10 @@ export class Autoscaler {
     return needs.reduce((best, one) => (one.replicas > best.replicas ? one : best))
   }
 
-  /** Time without a sample counts as idle, so a few samples add no task. */
+  /**
+   * Returns the time-weighted mean of a value over the last `windowMs`. Time without a sample
+   * counts as idle, so a few samples add no task.
+   */
   #mean(windowMs: number, valueOf: (sample: Sample) => number | null): number {
     let sum = 0
     for (const sample of this.#samples) {

@@ -20,11 +20,14 @@ type Share = readonly [part: number, all: number]
 /** One kind of outcome of which the new version should not have many more. */
 interface Symptom {
   readonly text: string
-  /** Only the new version gets credit for what ends late, because more of its requests are recent. */
+  /**
+   * Returns how many outcomes show the symptom, and of how many. Only the new version gets credit
+   * for what ends late, because more of its requests are recent.
+   */
   readonly shareOf: (outcomes: OutcomeCounts, isCanary: boolean) => Share
-  /** Replaces `minDifferences`. */
+  /** By how much the shares of the two versions must differ. It replaces `minDifferences`. */
   readonly minDifference?: number
-  /** `weakEvidence` in the figures of all clients is enough. */
+  /** Whether `weakEvidence` in the figures of all clients is enough to hold a step. */
   readonly isSevere?: boolean
 }
 
@@ -68,22 +71,33 @@ const symptoms: readonly Symptom[] = [
  * requests prove less than those that are divided by chance.
  */
 const minDifferences = { byChance: 0.1, pinned: 0.3 }
-/** Fewer outcomes need the larger difference, because a failure of a few seconds explains them. */
+/**
+ * Fewest bad outcomes for which the smaller of `minDifferences` is enough. Fewer need the larger
+ * difference, because a failure of a few seconds explains them.
+ */
 const minForSmallDifference = 8
-/** This many failures from only two clients are bursts of their own, and no weak evidence. */
+/**
+ * Number of failures from which, if only two clients have them all, they count as those clients'
+ * own bursts and not as weak evidence.
+ */
 const minForBursts = 30
 const minOddsRatio = 3
-/** Log-likelihood ratios: that of the figures, and the one that must remain without any one client. */
+/**
+ * The log-likelihood ratios that count as clear evidence: the ratio of all figures, and the ratio
+ * that must remain without any one client.
+ */
 const clearEvidence = { all: Math.log(1000), withoutClient: Math.log(20) }
 /**
- * A small site never has clear evidence, and a needless wait costs only a command. With these limits,
- * fewer than 1 in 20 good versions wait (`test/sim/traffic`).
+ * The lower limits for a severe symptom: the log-likelihood ratio of all figures, and the share of
+ * it that must remain without any one client. A small site never has clear evidence, and a needless
+ * wait costs only a command. With these limits, fewer than 1 in 20 good versions wait
+ * (`test/sim/traffic`).
  */
 const weakEvidence = { all: Math.log(15), shareWithoutClient: 0.5 }
 
 /**
- * Returns why a step must not end by itself, or null. No single client can cause a difference, and
- * none can hide one.
+ * Compares the two versions over a canary's step, and returns why the step must not end by itself,
+ * or null. No single client can cause a difference, and none can hide one.
  *
  * @param singleClients - The result of `listSingleClients`.
  * @param firstSlow - The result of `firstSlowBucket`. By default, no response is slow.
@@ -100,6 +114,7 @@ export function findDifference(
     const isFair = leftOut === pinnedRows && part >= minForSmallDifference
     const { minDifference = isFair || isWeak ? minDifferences.byChance : minDifferences.pinned } =
       symptom
+
     const evidenceWithout = (rows: ClientRows): number => {
       const without = [...new Set([...leftOut, ...rows])]
       const { stable, canary } = outcomesOfPair(counts, without, slowFrom)
@@ -107,6 +122,8 @@ export function findDifference(
     }
     const evidence = evidenceWithout([])
     if (evidence < (isWeak ? weakEvidence : clearEvidence).all) return false
+
+    // The evidence must not rest on a single client.
     const minRest = isWeak
       ? evidence * weakEvidence.shareWithoutClient
       : clearEvidence.withoutClient
@@ -119,6 +136,7 @@ export function findDifference(
       mayIgnoreClient(counts, rows, { isPart: false })
     return !singleClients.some(explains)
   }
+
   const found = symptoms.find(
     (symptom) =>
       (symptom.isSevere === true && shows(symptom, [], true)) ||
@@ -138,7 +156,10 @@ function evidenceOf(stable: Share, canary: Share, minDifference: number): number
   return all * entropyOf(pooled) - stable[1] * entropyOf(old) - canary[1] * entropyOf(next)
 }
 
-/** An outcome may be counted in a later period than its request. */
+/**
+ * Returns a share as a rate from 0 to 1. It is clamped, because an outcome may be counted in a
+ * later period than its request.
+ */
 const rateOf = ([part, all]: Share): number => Math.min(1, Math.max(0, part / all))
 
 const entropyOf = (rate: number): number =>

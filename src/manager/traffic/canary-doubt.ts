@@ -15,24 +15,41 @@ import {
 
 /** Why a step must not end by itself. */
 export interface CanaryDoubt {
-  /** It has the figures, and completes the sentence "the step waits, because …". */
+  /**
+   * The text of the doubt, with the figures. It completes the sentence "the step waits, because …".
+   */
   readonly reason: string
-  /** False if the next response may end it. It then counts only at the end of the step. */
+  /**
+   * Whether the doubt is expected to stay. A doubt that the next response may end counts only at
+   * the end of the step.
+   */
   readonly isLasting: boolean
 }
 
 /** How to read the figures of the cluster or of a part of it. */
 export interface DoubtScope {
   readonly checks: CanarySettings['checks']
-  /** The result of `listSingleClients`. */
+  /**
+   * For each group of clients, the rows that a test must be able to do without. See
+   * `listSingleClients`.
+   */
   readonly singleClients: readonly ClientRows[]
-  /** A part of the cluster may have few requests, and all from one client. */
+  /**
+   * Whether the figures are of only a part of the cluster, which may have few requests, and all
+   * from one client.
+   */
   readonly isPart: boolean
 }
 
-/** The share that means "nearly all", and the one that must remain without any single client. */
+/**
+ * The shares of bad requests that raise a doubt: what means "nearly all", what must remain without
+ * any single client, and the least difference to the stable version.
+ */
 const shares = { nearlyAll: 0.8, withoutClient: 0.5, minDifference: 0.25 }
-/** How often the stable version would cause the same figures. */
+/**
+ * A doubt needs figures that the stable version would cause by chance with less than this
+ * probability.
+ */
 const maxChance = 0.001
 
 /** Returns the doubt that the counts of a period raise, or null. */
@@ -52,6 +69,7 @@ export function findDoubt(counts: VersionPair, scope: DoubtScope): CanaryDoubt |
     reason: `${text} (${describePair(counts)})`,
     isLasting,
   })
+
   const { Requests, Connections, Refused } = toVersionFigures(counts.canary)
   const minSent = scope.isPart ? minRequests : 1
   if (
@@ -63,6 +81,7 @@ export function findDoubt(counts: VersionPair, scope: DoubtScope): CanaryDoubt |
   if (Connections >= minSent && Refused === Connections) {
     return doubt('the new version has accepted none of its connections', false)
   }
+
   if (scope.checks === 'none') return null
   if (applies(isMostly(rejectedOf))) {
     // If they are those of one client, others may still come.
@@ -104,7 +123,11 @@ const failedOf: BadShare = (outcomes) => [
   countSent(outcomes),
 ]
 
-/** The stable version's share follows Laplace's rule of succession, so it is 1/2 without requests. */
+/**
+ * Returns a rule that holds if at least `minShare` of the canary's outcomes are bad, and clearly
+ * more than the stable version's. The stable version's share follows Laplace's rule of succession,
+ * so it is 1/2 without requests.
+ */
 const isMostly =
   (shareOf: BadShare) =>
   ({ stable, canary }: OutcomePair, minShare: number): boolean => {

@@ -22,7 +22,7 @@ import {
 
 /** One round of figures about a canary. */
 export interface CanaryRound extends CanaryConditions {
-  /** Every node, also one without traffic. */
+  /** The figures of every node, also of a node without traffic. */
   readonly nodes: readonly (CanaryFigures & { readonly id: string; readonly name: string })[]
   /** Every node has reported. */
   readonly isComplete: boolean
@@ -30,7 +30,7 @@ export interface CanaryRound extends CanaryConditions {
   readonly lacksListener?: boolean
   /** The step already waits for an operator. */
   readonly isHeld: boolean
-  /** Null while the tasks of the step start. `ageMs` is by the wall clock. */
+  /** The canary's current step, or null while its tasks start. `ageMs` is by the wall clock. */
   readonly step: (CanaryStep & { readonly index: number; readonly ageMs: number }) | null
 }
 
@@ -44,10 +44,13 @@ export type CanaryResult = {
 const minWatchMs = 30_000
 /** A doubt that has lasted this long is reported without waiting for the end of the step. */
 const maxDoubtMs = 30_000
-/** In a shorter step, the cold start of a good version can make most responses slow. */
+/**
+ * Shortest time for which a step must be watched before its latency counts. In a shorter step, the
+ * cold start of a good version can make most responses slow.
+ */
 const minLatencyWatchMs = 110_000
 
-/** A step that is older at its first round began under another leader. */
+/** Age of a step at its first round above which the step counts as begun under another leader. */
 const maxUnseenMs = 10_000
 
 const noFigures: CanaryFigures = { counts: noCounts, totals: noCounts }
@@ -59,7 +62,7 @@ const noFigures: CanaryFigures = { counts: noCounts, totals: noCounts }
  */
 export class CanaryJudge {
   readonly #ofCluster = new CanaryTest('cluster')
-  /** By node id. */
+  /** By node id, the test of that node alone, and the test of the cluster without it. */
   readonly #ofNodes = new Map<string, Readonly<Record<'alone' | 'without', CanaryTest>>>()
   #step = { index: -1, counts: noCounts, watchedMs: 0, isInherited: false }
   /** The new version has responded while the stable one had a share too. */
@@ -67,7 +70,10 @@ export class CanaryJudge {
   #doubtMs = 0
   #failure: string | null = null
 
-  /** Takes the next round. A failure is final, and is also found while the step is held. */
+  /**
+   * Takes the next round of figures, and returns what to do with the canary, or null to go on. A
+   * failure is final, and is also found while the step is held.
+   */
   judge(round: CanaryRound): CanaryResult {
     // A subtraction from the total would lose the others' counts beside a very large one.
     const sumsFromEnd = [noFigures]
@@ -76,6 +82,7 @@ export class CanaryJudge {
     }
     const totals = sumsFromEnd.at(-1)?.totals ?? noCounts
     if (round.percent < 100) this.#wasCompared = countResponses(totals.canary) > 0
+
     // At 100 %, the only client may just have begun to request what fails in any version. It decides
     // only if there was no fairer comparison, because a broken version then has all the traffic.
     const singleClients = listSingleClients(totals, round.percent < 100 || !this.#wasCompared)
@@ -83,6 +90,7 @@ export class CanaryJudge {
     this.#failure ??= findings.find(({ kind }) => kind === 'fail')?.reason ?? null
     if (this.#failure !== null) return { kind: 'fail', reason: this.#failure }
     if (round.isHeld) return null
+
     const isOver = this.#followStep(round)
     const { counts } = this.#step
     // The good responses of an earlier step must not hide what has happened in this one.
@@ -94,6 +102,7 @@ export class CanaryJudge {
     const isDue = isOver || (round.step !== null && this.#doubtMs >= maxDoubtMs)
     const doubt = lasting ?? doubts[0]
     if (isDue && doubt !== undefined) return { kind: 'hold', reason: doubt.reason }
+
     if (!isOver) return null
     const difference = this.#findDifference(round, totals, singleClients)
     if (difference !== null) return { kind: 'hold', reason: difference }
@@ -103,8 +112,9 @@ export class CanaryJudge {
   }
 
   /**
-   * The totals mix steps with different shares, so they only stand in: for the stable version at 100 %,
-   * and for the part of a step that an earlier leader saw.
+   * Returns a difference between the versions that keeps the step from ending, or null. The totals
+   * mix steps with different shares, so they only stand in: for the stable version at 100 %, and
+   * for the part of a step that an earlier leader saw.
    */
   #findDifference(
     { checks, percent, lacksListener }: CanaryRound,
@@ -124,7 +134,11 @@ export class CanaryJudge {
     )
   }
 
-  /** @param sumsFromEnd - The figures of no node, of the last one, of the last two, and so on. */
+  /**
+   * Runs the tests of the cluster, of each node, and of the cluster without each node.
+   *
+   * @param sumsFromEnd - The figures of no node, of the last node, of the last two, and so on.
+   */
   #test(
     round: CanaryRound & { readonly singleClients: readonly ClientRows[] },
     sumsFromEnd: CanaryFigures[],
@@ -149,7 +163,7 @@ export class CanaryJudge {
     return findings
   }
 
-  /** Adds the round to its step, and returns whether the time of that is over. */
+  /** Adds the round to the current step, and returns whether the step's time is over. */
   #followStep({ step, nodes, elapsedMs, isComplete, checks, tasks }: CanaryRound): boolean {
     if (step === null) return false
     const { index, durationMs, ageMs } = step

@@ -19,7 +19,10 @@ import {
 /** The counts of both versions for one period. */
 export type VersionPair = Readonly<Record<'stable' | 'canary', VersionCount>>
 
-/** The fields are those of `VersionCount`. `responses` is the sum of its latencies, and `slow` their upper part. */
+/**
+ * The number of one version's requests with each outcome. The fields are those of `VersionCount`.
+ * `responses` is the sum of its latencies, and `slow` their upper part.
+ */
 export type OutcomeCounts = Readonly<
   Record<keyof typeof clientColumns | 'responses' | 'slow', number>
 >
@@ -27,10 +30,10 @@ export type OutcomeCounts = Readonly<
 /** The outcomes of both versions for one period. */
 export type OutcomePair = Readonly<Record<keyof VersionPair, OutcomeCounts>>
 
-/** Rows of `VersionCount.clients`. */
+/** The indexes of some rows of `VersionCount.clients`, which select a group of clients. */
 export type ClientRows = readonly number[]
 
-/** Fewer requests say little about a client or about a version. */
+/** Fewest requests from which a client or a version can be judged. */
 export const minRequests = 10
 
 /** A period without traffic. */

@@ -19,9 +19,9 @@ import {
 
 /** What one node, or several together, have counted. */
 export interface CanaryFigures {
-  /** Since the last round. */
+  /** The counts of both versions since the last round. */
   readonly counts: VersionPair
-  /** Since the canary began, also under an earlier leader. */
+  /** The counts of both versions since the canary began, also under an earlier leader. */
   readonly totals: VersionPair
 }
 
@@ -45,7 +45,10 @@ type TestRound = CanaryConditions &
   CanaryFigures & { readonly singleClients: readonly ClientRows[] }
 
 const windowMs = 5000
-/** One window adds at most `maxStep`, so it takes five bad ones, and no single burst decides. */
+/**
+ * Most that one window adds to a score or takes from it. So a rollback takes five bad windows, and
+ * no single burst decides.
+ */
 const maxStep = 2
 const rollbackScore = 9
 /** The part of a score that one group of clients may account for. */
@@ -56,7 +59,10 @@ const tolerances = { errors: 0.002, latency: 0.03 }
 const minSlowdownMs = 50
 /** The latency of a new task counts only after this time and this many requests. */
 const warmUp = { durationMs: 60_000, requests: 30 }
-/** A canary that fails nearly everything is not given five windows. Its first responses may take long. */
+/**
+ * When a canary that fails nearly everything is failed without waiting for five windows. Missing
+ * responses count later than errors, because its first responses may take long.
+ */
 const outright = { afterMs: 10_000, silentAfterMs: 20_000, minCanaryRate: 0.8, maxStableRate: 0.1 }
 /** The bad requests in each window that the test of a part of the cluster ascribes to a single client. */
 const forgivenPerWindow = 2
@@ -108,9 +114,12 @@ interface Failure {
 export class CanaryTest {
   readonly #isPart: boolean
   #window = { counts: noCounts, durationMs: 0 }
-  /** The time in which the canary had a share. */
+  /** The counts and the length of the time in which the canary had a share. */
   #exposure = { counts: noCounts, durationMs: 0 }
-  /** The requests that the canary should have had in that time, by those of the stable version. */
+  /**
+   * The requests that the canary should have had while it had a share, judging by the stable
+   * version's requests.
+   */
   #expectedRequests = 0
   /** The score of all clients, and then that without each of `singleClients`. */
   readonly #scores = new Map<Comparison, number[]>()
@@ -118,20 +127,23 @@ export class CanaryTest {
   #cold = { durationMs: 0, requests: 0 }
 
   /**
-   * @param scope - The test of a `part` of the cluster needs more evidence. There are many of them, and
-   *   a few clients may be most of the traffic of a node.
+   * Creates the test for the whole cluster, or for a part of it.
+   *
+   * @param scope - The test of a `part` needs more evidence. There are many such tests, and a few
+   *   clients may be most of the traffic of a node.
    */
   constructor(scope: 'cluster' | 'part') {
     this.#isPart = scope === 'part'
   }
 
-  /** Takes the next round. */
+  /** Takes the next round of figures, and returns what speaks against the canary, or null. */
   test(round: TestRound): CanaryFinding | null {
     const scope = { ...round, isPart: this.#isPart }
     const failures = round.checks === 'none' ? [] : this.#compare(round)
     const figures = (): string => `(${describePair(this.#exposure.counts)})`
     const proven = failures.find(({ suspects }) => suspects.length === 0)
     if (proven !== undefined) return { kind: 'fail', reason: `${proven.text} ${figures()}` }
+
     const open = failures.find(({ suspects }) =>
       suspects.every((rows) => !mayIgnoreClient(round.totals, rows, scope)),
     )
@@ -143,11 +155,13 @@ export class CanaryTest {
       )
       return { kind: 'doubt', reason, isLasting }
     }
+
     const hidden = round.checks === 'none' ? undefined : this.#findHidden()
     if (hidden !== undefined) {
       const reason = `${hidden.text}, if one client address is left out ${figures()}`
       return { kind: 'doubt', reason, isLasting: true }
     }
+
     const doubt = findDoubt(round.totals, scope)
     if (doubt !== null) return { kind: 'doubt', ...doubt }
     return failures[0] === undefined ? null : { kind: 'ignored', reason: failures[0].text }
@@ -161,6 +175,7 @@ export class CanaryTest {
       percent === 100
         ? Math.min(1, sent, totals.stable.requests)
         : (counts.stable.requests * percent) / (100 - percent)
+
     const extend = (period: { counts: VersionPair; durationMs: number }) => ({
       counts: addPairs(period.counts, counts),
       durationMs: period.durationMs + elapsedMs,
@@ -169,6 +184,7 @@ export class CanaryTest {
     this.#window = extend(this.#window)
     const isWarm = this.#warmUp(round)
     if (this.#window.durationMs >= windowMs) this.#scoreWindow(round, isWarm)
+
     const failures = this.#failOutright(round)
     for (const [{ text }, [score = 0, ...others]] of this.#scores) {
       if (score < rollbackScore) continue
@@ -213,6 +229,7 @@ export class CanaryTest {
     const pair = withBaseline(counts, round)
     const all = outcomesOfPair(pair)
     const { canary } = all
+
     // The errors of one client add to a node's requests. A broken canary also lacks the successes.
     const expected = this.#expectedRequests
     const lacksSuccesses =
@@ -220,6 +237,7 @@ export class CanaryTest {
       (round.percent === 100 ||
         canary.requests - canary.errors < (1 - outright.minCanaryRate) * expected)
     if (this.#isPart && !lacksSuccesses) return []
+
     const rules = [{ text: 'nearly all requests to the canary failed', badOf: errorsOf }]
     // Without a response of the stable version, it is not known how long one should take.
     if (durationMs >= outright.silentAfterMs && all.stable.responses > 0) {
@@ -244,6 +262,7 @@ export class CanaryTest {
         outcomesOfPair(pair, rows, alignLatencyBucket(firstSlow)),
       ),
     ]
+
     const score = (comparison: Comparison, tolerance: number): void => {
       const before = this.#scores.get(comparison)
       const after = windows.map((window, at) =>
@@ -283,7 +302,10 @@ export function firstSlowBucket({ stable }: VersionPair): number {
   return latencyBucketOf(Math.max(2 * p90Ms, p90Ms + minSlowdownMs)) + 1
 }
 
-/** At 100 % the stable version is idle, so its past stands in for it. */
+/**
+ * Returns the counts to compare. At 100 % the stable version is idle, so its totals stand in for
+ * it.
+ */
 const withBaseline = (counts: VersionPair, { percent, totals }: TestRound): VersionPair =>
   percent === 100 ? { ...counts, stable: totals.stable } : counts
 
@@ -299,7 +321,10 @@ const failsNearlyAll = (
   badOf(canary) > outright.minCanaryRate * countSent(canary) &&
   badOf(stable) <= outright.maxStableRate * countSent(stable)
 
-/** Weighs "6 times as bad as the stable version" against "1.5 times as bad". */
+/**
+ * Returns the log-likelihood ratio of "the canary is 6 times as bad as the stable version" against
+ * "1.5 times as bad".
+ */
 function logLikelihoodRatio(stable: Outcomes, canary: Outcomes, tolerance: number): number {
   const bad = canary.bad + stable.bad + tolerance * stable.all
   const ratio = (6 * canary.all + stable.all) / (1.5 * canary.all + stable.all)

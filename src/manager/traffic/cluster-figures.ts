@@ -10,11 +10,13 @@ import type { ServiceLoad, TaskLoad, TrafficReport, VersionCount } from '#model/
 export interface NodeFigures {
   readonly id: NodeId
   readonly name: string
-  /** Since the last round, with the current gauges. */
+  /** The load of each service since the last round, with the current gauges. */
   readonly loads: ReadonlyMap<string, ServiceLoad>
-  /** Since the last round. */
+  /** The counts of each canary's two versions since the last round. */
   readonly versions: ReadonlyMap<string, VersionCount>
-  /** Since each canary began, also under an earlier leader. */
+  /**
+   * The counts of each canary's two versions since that canary began, also under an earlier leader.
+   */
   readonly versionTotals: ReadonlyMap<string, VersionCount>
 }
 
@@ -24,9 +26,12 @@ export interface FigureRound {
   readonly missing: readonly string[]
   /** No node is missing, and none is reporting for the first time. */
   readonly isComplete: boolean
-  /** Every node of the catalog. */
+  /** The figures of every node of the catalog. */
   readonly nodes: readonly NodeFigures[]
-  /** By task id. Each comes from the node to which the catalog assigns the task. */
+  /**
+   * The load of each task, by task id. It comes from the node to which the catalog assigns the
+   * task.
+   */
   readonly tasks: ReadonlyMap<string, TaskLoad>
   /** By service id: the time since the last connection to a virtual IP. See `TrafficReport`. */
   readonly virtualIpIdleMs: ReadonlyMap<string, number>
@@ -45,16 +50,20 @@ export interface ControlRound {
   readonly elapsedMs: number
 }
 
-/** Keeps the last report of each node. */
+/**
+ * Turns the cumulative reports of the nodes into the figures of each round. For that, it keeps the
+ * last report of each node.
+ */
 export class ClusterFigures {
   #last = new Map<NodeId, TrafficReport>()
   /** For how many rounds in a row each node has sent no report. */
   #missedRounds = new Map<NodeId, number>()
 
   /**
-   * Takes the reports of a round. One with an impossible figure counts as absent. A node's first
-   * report is only the baseline for its next one. So is one with another epoch or with a counter that
-   * fell, as after a restart; the node's load is then unknown for this round.
+   * Turns the nodes' reports into the figures of a round. A report with an impossible figure counts
+   * as absent. A node's first report is only the baseline for its next. So is a report with another
+   * epoch or with a counter that fell, as after a restart; the node's load is then unknown for this
+   * round.
    */
   read(view: ClusterView, reports: ReadonlyMap<NodeId, TrafficReport>): FigureRound {
     const missing: string[] = []
@@ -64,6 +73,7 @@ export class ClusterFigures {
     const missedRounds = new Map<NodeId, number>()
     const latest = new Map<NodeId, TrafficReport>()
     let hasBaseline = false
+
     for (const node of nodesOf(view.catalog)) {
       const before = this.#last.get(node.id)
       const report = ifPossible(reports.get(node.id))
@@ -71,6 +81,7 @@ export class ClusterFigures {
       if (known !== undefined) latest.set(node.id, known)
       const rounds = (this.#missedRounds.get(node.id) ?? 0) + 1
       if (report === undefined) missedRounds.set(node.id, rounds)
+
       const increase = before && report && increaseOf(before, report)
       hasBaseline ||= report !== undefined && !increase
       if ((report?.isComplete !== true || increase === null) && !isLost(view, node)) {
@@ -83,6 +94,7 @@ export class ClusterFigures {
         versions: summed(increase?.versions ?? []),
         versionTotals: summed(known?.versions ?? []),
       })
+
       for (const task of report?.tasks ?? []) {
         if (taskById(view.catalog, task.id)?.node === node.id) tasks.set(task.id, task)
       }
@@ -90,6 +102,7 @@ export class ClusterFigures {
         virtualIpIdleMs.set(id, Math.min(idleMs, virtualIpIdleMs.get(id) ?? idleMs))
       }
     }
+
     this.#last = latest
     this.#missedRounds = missedRounds
     const isComplete = missing.length === 0 && !hasBaseline
@@ -97,7 +110,10 @@ export class ClusterFigures {
   }
 }
 
-/** An attempt and its error are counted together, so no period has more errors than requests. */
+/**
+ * Whether the figures of a series can be true. An attempt and its error are counted together, so no
+ * period has more errors than requests.
+ */
 const isPossible = (count: Series & Partial<VersionCount>): boolean =>
   isInRange(count) && (count.errors ?? 0) <= (count.requests ?? 0)
 
@@ -107,7 +123,10 @@ function ifPossible(report: TrafficReport | undefined): TrafficReport | undefine
   return [...versions, ...loads, ...tasks, ...virtualIps].every(isPossible) ? report : undefined
 }
 
-/** Returns null if the counters have begun again. */
+/**
+ * Returns the increase of the counters between two reports, or null if the counters have begun
+ * again.
+ */
 function increaseOf(
   before: TrafficReport,
   after: TrafficReport,
@@ -118,11 +137,17 @@ function increaseOf(
   return hasRisen ? { loads, versions } : null
 }
 
-/** The ingress of a node whose daemon is down may still carry traffic. */
+/**
+ * Whether a node is down, and its data path too. The ingress of a node whose daemon is down may
+ * still carry traffic.
+ */
 const isLost = ({ observed }: ClusterView, { id, state }: NodeView): boolean =>
   state === 'down' && observed.dataPath.get(id) !== true
 
-/** The traffic of the rounds that a node missed must not look like a burst. */
+/**
+ * Divides a node's load by the number of rounds that it covers. The traffic of the rounds that the
+ * node missed must not look like a burst.
+ */
 const perRound = (load: ServiceLoad, rounds: number): ServiceLoad => ({
   ...load,
   requests: load.requests / rounds,

@@ -25,11 +25,17 @@ import type { ControlRound } from './cluster-figures.ts'
 
 /** The limits of automatic moves. */
 const budget = { nodesPerMove: 10, pauseMs: 10_000, minReadyMs: 300_000, restMs: 3_600_000 }
-/** Bounds the work of a round. The services are searched in turn. */
+/** Most services that one round searches for a move. The services are searched in turn. */
 const maxSearchesPerRound = 10
-/** The time for the routes to change, and for the reports to show it. */
+/**
+ * Wait after a task is withdrawn before its connections are counted: the time for the routes to
+ * change, and for the reports to show it.
+ */
 const reportDelayMs = 4000
-/** The scheduler has chosen the node just before, so a successor that waits for one has lost it. */
+/**
+ * Longest wait for the new task of a move to get its node. The scheduler has chosen that node just
+ * before, so a task that still waits has lost it.
+ */
 const maxPendingMs = 10_000
 
 /** Returns the tasks of a service if they all run and may be moved, and otherwise null. */
@@ -42,7 +48,7 @@ export function movableTasksOf({ catalog }: ClusterView, service: ServiceView): 
   return isWhole && tasks.length === replicas ? tasks : null
 }
 
-/** Keeps the budget of one Raft term. */
+/** Starts and follows the moves of tasks to emptier nodes, within the budget of one Raft term. */
 export class Rebalancer {
   #readySinceMs = new Map<NodeId, number>()
   #lastStartMs = -Infinity
@@ -51,7 +57,10 @@ export class Rebalancer {
   #searched: ReadonlySet<string> = new Set()
   #freeMoves = 0
 
-  /** Begins a round. `services` includes all that rebalance automatically. */
+  /**
+   * Begins a round: notes the ready nodes and the free budget, and chooses the services to search.
+   * `services` includes all that rebalance automatically.
+   */
   observe({ view, monotonicMs }: ControlRound, services: readonly ServiceView[]): void {
     const { catalog, observed } = view
     const nodes = nodesOf(catalog)
@@ -74,7 +83,10 @@ export class Rebalancer {
     this.#searched = new Set(searched.map(({ id }) => id))
   }
 
-  /** Returns the state of a service after this round. */
+  /**
+   * Starts or advances a move of one of the service's tasks, and returns the service's traffic
+   * state after this round.
+   */
   decide(round: ControlRound, service: ServiceView, state: TrafficState): TrafficState {
     const { view, nowMs, monotonicMs } = round
     const { Move, IsRequested, NotBefore = '' } = state.Rebalance ?? {}
@@ -153,6 +165,7 @@ function followMove(
     ...state,
     Rebalance: { ...rest, Move: { ...move, Phase, At: formatRfc3339(nowMs) } },
   })
+
   const old = taskById(catalog, move.Task)
   const successor = tasksOfService(catalog, service.id).find(({ body }) => body.Move === move.Index)
   if (old?.isRunnable !== true || isUpdating(service)) {
@@ -160,6 +173,7 @@ function followMove(
     const hasMoved = move.Phase === 'stopping' && successor?.isRunnable === true
     return hasMoved ? withDecision(ended, 'move', `moved ${move.Text}`, nowMs) : ended
   }
+
   const ageMs = Math.abs(nowMs - (parseRfc3339(move.At) ?? 0))
   if (successor === undefined || successor.node === null) {
     return ageMs < maxPendingMs ? state : giveUp('the node no longer takes it')
@@ -172,6 +186,7 @@ function followMove(
   if (sinceMs === null) {
     return ageMs < deadlineMs(service) ? state : giveUp('the new task did not run in time')
   }
+
   if (move.Phase === 'starting') {
     if (Math.abs(nowMs - sinceMs) < service.rollout.monitorMs) return state
     return enter(rest.IsRequested ? 'stopping' : 'withdrawn')

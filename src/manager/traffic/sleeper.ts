@@ -30,9 +30,12 @@ interface IdleTimer {
   readonly wokeAt: string | undefined
 }
 
-/** Keeps the idle timers of one Raft term. A new leader waits for the whole period again. */
+/**
+ * Decides when idle services go to sleep, from the idle timers of one Raft term. A new leader waits
+ * for the whole period again.
+ */
 export class Sleeper {
-  /** By service id. Only services that are awake have one. */
+  /** The idle timer of each service that is awake, by service id. */
   #timers = new Map<string, IdleTimer>()
   /** The services that sleep if this round's figures are fresh and complete. */
   #due = new Set<string>()
@@ -43,7 +46,10 @@ export class Sleeper {
     return this.#due.size > 0
   }
 
-  /** Begins a round. `services` includes all that have the label. */
+  /**
+   * Begins a round: updates the idle timers, and finds the services that are due to sleep.
+   * `services` includes all that have the label `mesh.sleep`.
+   */
   observe(round: ControlRound, services: readonly ServiceView[]): void {
     const { catalog } = round.view
     const timers = new Map<string, IdleTimer>()
@@ -67,7 +73,10 @@ export class Sleeper {
     this.#due = idle.difference(this.#needed)
   }
 
-  /** Returns the state of a service after this round. */
+  /**
+   * Puts a service to sleep or wakes it if that is due, and returns its traffic state after this
+   * round.
+   */
   decide(round: ControlRound, service: ServiceView, state: TrafficState): TrafficState {
     const { nowMs, isFresh, figures } = round
     const { sleep, scale } = service.mesh.traffic
@@ -75,6 +84,7 @@ export class Sleeper {
     if (sleep === null || (service.mode.kind === 'replicated' && service.mode.replicas === 0)) {
       return Sleep === undefined ? state : { ...state, Sleep: undefined }
     }
+
     if (Sleep?.IsAsleep) {
       // The new spec may have other ports.
       if (!isAsleep(state, service)) {
@@ -88,13 +98,17 @@ export class Sleeper {
       const by = this.#needed.get(service.id)?.by
       return by === undefined ? state : wakeUp(state, Sleep, `for ${by.name}`, nowMs)
     }
+
     if (!this.#due.has(service.id) || !isFresh || !figures.isComplete) return state
     if (isBeingDumped(round.view.catalog, service)) return state
+
+    // Remember the ports and the nodes of its tasks, for the wake.
     const tasks = runnableTasksOf(round, service).sort((left, right) => left.slot - right.slot)
     const Ports = tasks
       .map((task) => taskRecordOf(round.view.observed, task)?.listeningPorts)
       .find(Boolean)
     const Nodes = tasks.flatMap(({ node }) => node ?? [])
+
     const idleMs = round.monotonicMs - (this.#timers.get(service.id)?.sinceMs ?? round.monotonicMs)
     const times = { At: formatRfc3339(nowMs), IdleSince: formatRfc3339(Math.ceil(nowMs - idleMs)) }
     const asleep = {
@@ -120,13 +134,19 @@ const sharersOf = memoize(
     ),
 )
 
-/** The ingress counts and wakes only one of the services behind an upstream of the edge. */
+/**
+ * Whether a service shares an upstream of the edge with another service. The ingress counts and
+ * wakes only one of them.
+ */
 export function sharesUpstream(catalog: CatalogReader, { id }: ServiceView): boolean {
   const edge = compiledEdgeOf(catalog)
   return edge !== null && sharersOf(edge).has(id)
 }
 
-/** A backup's dump delays the sleep. It is not traffic, or frequent backups would prevent it. */
+/**
+ * Whether a backup is dumping the service. A dump delays the sleep, but is not traffic, or frequent
+ * backups would prevent any sleep.
+ */
 const isBeingDumped = (catalog: CatalogReader, { id }: ServiceView): boolean =>
   repositoriesOf(catalog).some(({ Run }) => Run?.Dump?.ServiceID === id)
 

@@ -40,22 +40,28 @@ import { isPausedWithOldTasks, Sleeper } from './sleeper.ts'
 /** The time between two rounds. */
 export const controlPeriodMs = 2000
 
-/** A task uses more CPU than its load explains while it starts. */
+/**
+ * How long after its start a task's CPU use is ignored. While it starts, a task uses more CPU than
+ * its load explains.
+ */
 const cpuWarmUpMs = 30_000
 
 /** Everything that a round depends on. */
 export interface ControlInput extends Omit<ControlRound, 'figures' | 'elapsedMs'> {
-  /** Of the nodes that responded. Null if `figuresNeeded` was `none`. */
+  /** The traffic reports of the nodes that responded. Null if `figuresNeeded` was `none`. */
   readonly reports: ReadonlyMap<NodeId, TrafficReport> | null
 }
 
-/** Makes the decisions of one Raft term. It reads no clock and does no I/O. */
+/**
+ * Decides about canaries, sleep, autoscaling and rebalancing during one Raft term. It reads no
+ * clock and does no I/O.
+ */
 export class TrafficController {
   #clusterFigures = new ClusterFigures()
   #last: { readonly figures: FigureRound; readonly monotonicMs: number } | null = null
   readonly #sleeper = new Sleeper()
   #rebalancer = new Rebalancer()
-  /** By service id. */
+  /** The judge of each running canary, by service id. */
   readonly #judges = new Map<string, { readonly version: number; readonly judge: CanaryJudge }>()
   readonly #autoscalers = new Map<string, Autoscaler>()
 
@@ -65,7 +71,10 @@ export class TrafficController {
     return this.#sleeper.needsFreshFigures ? 'fresh' : 'recent'
   }
 
-  /** Returns changes that are independent of each other. They need not be committed. */
+  /**
+   * Runs one round, and returns the changes to the services' traffic states. They are independent
+   * of each other, and need not be committed.
+   */
   decide({ reports, ...input }: ControlInput): Change[] {
     const { view, monotonicMs } = input
     const { catalog } = view
@@ -79,12 +88,14 @@ export class TrafficController {
       this.#rebalancer = new Rebalancer()
       return removals
     }
+
     const figures = this.#clusterFigures.read(view, reports ?? new Map())
     const elapsedMs = monotonicMs - (this.#last?.monotonicMs ?? monotonicMs)
     const round = { ...input, figures, elapsedMs }
     if (reports !== null) this.#last = { figures, monotonicMs }
     this.#sleeper.observe(round, services.map(servingOf))
     this.#rebalancer.observe(round, services)
+
     const changes = services.flatMap((service) => {
       const before = trafficStateOf(catalog, service.id)
       let state = this.#judgeCanary(round, service, before)
@@ -133,6 +144,7 @@ export class TrafficController {
       this.#judges.delete(service.id)
     }
     if (canary === null || settings === null || canary.Failure !== undefined) return state
+
     const { judge } = this.#judges.getOrInsertComputed(service.id, () => ({
       version: canary.Version,
       judge: new CanaryJudge(),
@@ -158,6 +170,7 @@ export class TrafficController {
         isRunning(task) && task.body.Canary === canary.Version ? task.id : [],
       ),
     })
+
     if (result === null) return state
     if (result.kind === 'hold') return holdCanary(state, canary, result.reason, nowMs)
     return result.kind === 'fail'
@@ -175,6 +188,7 @@ export class TrafficController {
       const isOff = scale === null || body.Spec.Mode?.Replicated?.Replicas === 0
       return isOff && state.Replicas !== undefined ? { ...state, Replicas: undefined } : state
     }
+
     const tasks = tasksOfService(round.view.catalog, id).filter(({ isRunnable }) => isRunnable)
     const running = tasks.filter(isRunning)
     const connections = running.map(
@@ -188,6 +202,7 @@ export class TrafficController {
       const load = node.loads.get(id)
       if (load !== undefined) loads.set(node.id, load)
     }
+
     const autoscaler = this.#autoscalers.getOrInsertComputed(id, () => new Autoscaler())
     const result = autoscaler.scale({
       ...scale,
@@ -205,6 +220,7 @@ export class TrafficController {
       mayGrow: tasks.every(({ node }) => node !== null),
     })
     if (result === null) return state
+
     const kind = result.replicas > replicas ? 'scale-up' : 'scale-down'
     const text = `${replicas} → ${result.replicas}: ${result.reason}`
     return withDecision({ ...state, Replicas: result.replicas }, kind, text, nowMs)
@@ -229,7 +245,10 @@ function isMeasured(catalog: CatalogReader, service: ServiceView): boolean {
 
 const isRunning = ({ isRunnable, state }: TaskView): boolean => isRunnable && state === 'running'
 
-/** This is all that is known about a version which gets traffic only through a virtual IP. */
+/**
+ * Whether the stable version listens on a port, and no task of the canary does. This is all that is
+ * known about a version which gets traffic only through a virtual IP.
+ */
 function lacksListener({ view }: ControlRound, { id }: ServiceView, canary: CanaryState): boolean {
   const running = tasksOfService(view.catalog, id).filter(isRunning)
   const portsOf = (isCanary: boolean) =>
@@ -239,7 +258,10 @@ function lacksListener({ view }: ControlRound, { id }: ServiceView, canary: Cana
   return portsOf(false).some(Boolean) && portsOf(true).every((ports) => ports === '')
 }
 
-/** Tasks that are still starting, or were not measured, count with the mean of the others. */
+/**
+ * Returns the cores that the running tasks use together, or null if that is unknown. Tasks that are
+ * still starting, or were not measured, count with the mean of the others.
+ */
 function cpusOf({ figures, nowMs }: ControlRound, running: readonly TaskView[]): number | null {
   const known = running
     .filter((task) => nowMs - (runningAtMs(task) ?? nowMs) >= cpuWarmUpMs)
