@@ -31,7 +31,9 @@ export const manageBackups = (deps: BackupLoopDeps): Disposable =>
 
 const recordId = (node: NodeId, key: string): string => `${node} ${key}`
 
-/** The work of one Raft term. */
+/**
+ * Collects the nodes' reports of backup runs, and commits the backup plans, during one Raft term.
+ */
 class BackupLoop {
   readonly #deps: BackupLoopDeps
   readonly #records = new Map<string, RunRecord>()

@@ -8,9 +8,12 @@ import { SerialQueue } from '#mesh/base/fifo.ts'
 
 /** The folder of one repository. A path is relative to it, and a failure is thrown. */
 export interface DurableFolder {
-  /** Calls fsync(2). A syncfs would also wait for the writes of the tasks on that disk. */
+  /**
+   * Flushes a file or a folder to the disk with fsync(2). A syncfs would also wait for the writes
+   * of the tasks on that disk.
+   */
   flush(path: string, kind: 'file' | 'folder'): Promise<void>
-  /** Fails if `to` exists. */
+  /** Renames a file, and fails if `to` exists. */
   rename(from: string, to: string): Promise<void>
   remove(path: string): Promise<void>
   /** Creates a file with its folders, and fails unless `body` has `bytes`. Only a local folder has this. */
@@ -38,16 +41,23 @@ export async function commitFile(
   await Promise.all(parents.map((path) => folder.flush(path, 'folder')))
 }
 
-/** A snapshot or an index that returned after a power cut would name data that is gone. A pack does no harm. */
+/**
+ * Makes the deletion of a file durable by flushing its folder. A snapshot or an index that returned
+ * after a power cut would name data that is gone. A pack that returns does no harm, so it is not
+ * flushed.
+ */
 export async function commitRemoval(folder: DurableFolder, path: string): Promise<void> {
   if (!/(?:^|\/)data\/(?:\w\w\/)?[^/]+$/.test(path)) await folder.flush(dirname(path), 'folder')
 }
 
-/** A slow disk must not take all threads of the pool, which also writes the Raft log. */
+/**
+ * Runs one flush at a time. A slow disk must not take all threads of the pool, which also writes
+ * the Raft log.
+ */
 const flushes = new SerialQueue()
 const writes = new SerialQueue()
 
-/** Returns a folder of this node. */
+/** Returns the `DurableFolder` for a path on this node's own disk. */
 export function localFolder(root: string): DurableFolder {
   // rclone owns the folder, and may have put anything there.
   const flags = constants.O_RDONLY | constants.O_NONBLOCK
@@ -69,7 +79,10 @@ export function localFolder(root: string): DurableFolder {
   }
 }
 
-/** Creates what rclone would create, as the owner of `root`. It follows no link, because rclone may have made it. */
+/**
+ * Writes an uploaded file with its folders as rclone would, as the owner of `root`. It follows no
+ * link, because rclone may have made it.
+ */
 async function writeAsOwner(
   root: string,
   path: string,
@@ -77,6 +90,8 @@ async function writeAsOwner(
   bytes: number,
 ): Promise<void> {
   const { uid, gid } = await stat(root)
+
+  // Walk down the path by descriptors, so that no part of it can be swapped for a link.
   await using scope = new AsyncDisposableStack()
   let parent = root
   const enter = async (name: string, flags: number | string) => {
@@ -91,6 +106,7 @@ async function writeAsOwner(
     await enter(name, constants.O_DIRECTORY | constants.O_NOFOLLOW)
   }
   const file = await enter(basename(path), 'wx')
+
   const writev = (batch: { chunk: Buffer }[], done: (error?: Error) => void): void =>
     void writes.run(() => file.writev(batch.map(({ chunk }) => chunk))).then(() => done(), done)
   const sink = new Writable({ highWaterMark: 2 ** 20, writev })

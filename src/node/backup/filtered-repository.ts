@@ -15,7 +15,10 @@ interface ListedFile {
   readonly size: number
 }
 
-/** For the index, and for the list of packs. It suffices for a few terabytes. */
+/**
+ * Most memory for the view's index, and for the list of packs. It suffices for a repository of a
+ * few terabytes.
+ */
 const maxBytes = 256 << 20
 
 /**
@@ -46,6 +49,7 @@ function filteredRepository(repository: Repository, hidden: ReadonlySet<string>)
     if (files !== undefined) return serveFromMemory(request, method, name, files)
     if (method !== 'GET' && method !== 'HEAD') return respondEmpty(request, 403)
     if (path !== '/data/') return relayRequest(request, head, session)
+
     // A listing that is cut or too long is no JSON array, so the request then fails.
     const body = new PassThrough()
     const upstream = session.request(method, path).once('close', () => body.end())
@@ -53,6 +57,7 @@ function filteredRepository(repository: Repository, hidden: ReadonlySet<string>)
     const packs = (JSON.parse(String(listing)) as ListedFile[]).filter((it) => !hidden.has(it.name))
     return respondListing(request, packs)
   }
+
   const connect: Repository['connect'] = async (_use, signal) => {
     const session = await openTargetSession(repository, 'read', signal)
     const [ours, theirs] = duplexPair()
@@ -68,6 +73,7 @@ function filteredRepository(repository: Repository, hidden: ReadonlySet<string>)
     )
     return theirs
   }
+
   return { ...repository, address: null, connect }
 }
 

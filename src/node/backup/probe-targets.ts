@@ -13,10 +13,13 @@ import { repositoryPassword, toRepository, type Repository } from './repository.
 import { Restic } from './restic.ts'
 import { checkTarget, openTargetSession } from './target-session.ts'
 
-/** A node's whole observation may take 10 s. */
+/** Time limit for probing all targets. A node's whole observation may take 10 s. */
 const probeTimeoutMs = 8000
 
-/** Returns why this manager cannot reach targets, but no missing program. A worker has no targets. */
+/**
+ * Returns a message for each backup target that this manager cannot reach. A missing program is not
+ * reported here. A worker has no targets.
+ */
 export async function probeTargets(
   catalog: CatalogReader,
   streams: Pick<NodeStreams, 'open'>,
@@ -42,7 +45,10 @@ export async function probeTargets(
   return problems.flat()
 }
 
-/** Takes the way of a worker's requests, or that of restic if rclone is missing or too old. */
+/**
+ * Whether the repository exists on its target. It asks through rclone, as a worker's requests do,
+ * or through restic if rclone is missing or too old.
+ */
 async function hasRepository(repository: Repository, signal: AbortSignal): Promise<boolean> {
   try {
     await using session = await openTargetSession(repository, 'read', signal)

@@ -31,13 +31,22 @@ export interface BackupProxyDeps extends DriverDeps {
 }
 
 const checkIntervalMs = 1000
-/** A manager without a leader does not learn that a run has ended. An election is much shorter. */
+/**
+ * Checks in a row without a leader after which the proxy ends a session. A manager without a leader
+ * does not learn that a run has ended. An election is much shorter.
+ */
 const maxLeaderlessChecks = 30
-/** Leaves time for the reason of a refusal to reach the worker. */
+/**
+ * Time limit for admitting a worker's stream. It is shorter than the worker's own, so that the
+ * reason of a refusal reaches the worker.
+ */
 const admitTimeoutMs = proxyTimeoutMs - 10_000
 const unlockTimeoutMs = 10_000
 const listTimeoutMs = 600_000
-/** Of one worker to one target, because each starts an rclone. A worker runs one backup and two restores at most. */
+/**
+ * Most concurrent sessions of one worker to one target. Limited, because each starts an rclone. A
+ * worker runs one backup and two restores at most.
+ */
 export const maxSessions = 4
 
 /** Serves a worker the folders of its current runs and restores. */
@@ -58,7 +67,7 @@ interface SharedState {
   readonly filled: QuickLRU<string, string>
   /** The folders on which this manager runs restic for a worker. Two `restic init` at once break one. */
   readonly preparing: Set<string>
-  /** By worker and target. `NodeStreams` limits the total. */
+  /** Limits the sessions of each worker to each target. `NodeStreams` limits the total. */
   readonly sessions: ConcurrencyLimiter
 }
 
@@ -69,6 +78,7 @@ async function admit(
 ): Promise<(stream: Duplex) => void> {
   const { node, streams, catalog, clock } = deps
   const { target = '', folder = '', use } = params
+
   // The worker may have heard of its run before this manager.
   await node.barrier().catch(() => {
     throw interruption('the manager is cut off from the cluster')
@@ -81,10 +91,12 @@ async function admit(
   }
   const refusal = filled.get(`${run}/${target}`)
   if (refusal !== undefined) throw new Error(refusal)
+
   closed.throwIfAborted()
   const release = sessions.enter(`${peer}/${target}`)
   if (release === null) throw interruption('the calling node has too many streams to this target')
   closed.addEventListener('abort', release)
+
   const access = accessTo(catalog(), allowed.target, folder, repositoryPassword)
   const repository = toRepository(access, streams)
   using limit = deadline(clock, use === 'repair' ? repairTimeoutMs : admitTimeoutMs, closed)
@@ -97,6 +109,7 @@ async function admit(
     await restic[action]().finally(() => preparing.delete(key))
   }
   if (use === 'repair') await runRestic('repairIndex')
+
   await using scope = new AsyncDisposableStack()
   const onFull = (reason: string): void => {
     if (run !== undefined) filled.set(`${run}/${target}`, reason)
@@ -109,6 +122,8 @@ async function admit(
   if (run && (locks.size > 0 || (await upstream.statusOf('HEAD', '/config')) !== 200)) {
     await runRestic('prepare')
   }
+
+  // The session checks its permit again with each request.
   const lease = run ? scope.use(await deps.locks.lease(repository)) : null
   const isAllowed = (): boolean =>
     lease
@@ -124,6 +139,7 @@ async function admit(
     const listed = type === 'snapshots' ? (currentUse()?.appendsTo?.Backups ?? []) : []
     return count <= addLimits[type].files && !listed.some(({ ID }) => name.startsWith(ID))
   }
+
   limit.signal.throwIfAborted()
   scope.move()
   const session = new ProxySession(
@@ -135,16 +151,22 @@ async function admit(
   return (stream) => session.serve(stream)
 }
 
-/** The decisions that depend on the catalog. */
+/** What a worker's session may do, as far as that depends on the catalog. */
 interface ProxyPermit {
   readonly isAllowed: () => boolean
-  /** Also counts the file. */
+  /** Whether the worker may add this file. Each call counts against the run's limit of files. */
   readonly mayAdd: (type: AddedFileType, name: string) => boolean
-  /** Null for a session that only reads. The session releases it. */
+  /**
+   * The lease for writing to the repository. Null for a session that only reads. The session
+   * releases it.
+   */
   readonly lease: Disposable | null
 }
 
-/** One stream of a worker. It owns the session with the target. */
+/**
+ * Passes the permitted requests of one worker's stream to the target. It owns the session with the
+ * target.
+ */
 class ProxySession {
   readonly #upstream: TargetSession
   readonly #reopen: (signal: AbortSignal) => Promise<TargetSession>
@@ -203,7 +225,10 @@ class ProxySession {
     if (wanted.kind === 'unlock' && status === 200) this.#locks.delete(wanted.name)
   }
 
-  /** A worker deletes only its own locks, and adds only files that a complete listing does not have. */
+  /**
+   * Whether a worker's request may be passed on. A worker deletes only its own locks, and adds only
+   * files that a complete listing does not have.
+   */
   async #permits(wanted: ProxyRequest): Promise<boolean> {
     if (wanted.kind === 'unlock') return this.#locks.has(wanted.name)
     if (wanted.kind !== 'add') return true

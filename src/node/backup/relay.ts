@@ -58,6 +58,7 @@ export async function relayRequest(
   const file = path.slice(1).replace(/^data\/(..)/, 'data/$1/$1')
   const discard = async (): Promise<void> => folder?.remove(file + suffix).catch(() => {})
   const fail = (error: unknown) => discard().then(() => Promise.reject(error))
+
   // Packs are nearly all of the data. A second HTTP/2 hop to rclone would double a store's CPU time.
   if (folder?.write && isUpload && file.startsWith('data/') && head['content-length']) {
     await folder.write(file + suffix, request, Number(head['content-length'])).catch(fail)
@@ -65,6 +66,7 @@ export async function relayRequest(
     respondEmpty(request, 200)
     return 200
   }
+
   const fields = pick(head, isUpload ? ['content-length'] : ['range'])
   const upstream = session.request(method, path + suffix, fields)
   // A request that is cut must not end like a complete one.
@@ -73,11 +75,13 @@ export async function relayRequest(
   else request.resume()
   const response = await responseOf(upstream)
   const status = Number(response[':status'] ?? 0)
+
   if (folder && isUpload) {
     upstream.resume()
     await (status === 200 ? commitFile(folder, file + suffix, file).catch(fail) : discard())
   }
   if (folder && method === 'DELETE' && status === 200) await commitRemoval(folder, file)
+
   // rclone 1.60 reports a failed listing as 404, which restic would take for an empty folder.
   if (!status || (path.endsWith('/') && status !== 200)) respondEmpty(request, 502)
   else if (isUpload || method === 'DELETE') respondEmpty(request, status)

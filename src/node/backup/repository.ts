@@ -38,11 +38,11 @@ export interface Repository {
   readonly address: string | null
   /** The repository's path below that address. */
   readonly name: string
-  /** Its own password; see `repositoryPassword`. */
+  /** The repository's own password; see `repositoryPassword`. */
   readonly password: string
   /** The content of the target's secret: S3 credentials, or a private SSH key. */
   readonly secret: string | null
-  /** For SFTP: the result of `scanHostKeys`. */
+  /** For SFTP: the server's pinned public keys, from `scanHostKeys`. */
   readonly hostKeys?: readonly string[] | undefined
   readonly isReadOnly?: boolean | undefined
   /**
@@ -57,19 +57,22 @@ export interface Repository {
 export const proxyService = 'backup-proxy'
 
 /**
- * That of `store.ts`. Its parameters are `repository`, and `adds` for a backup, which can delete nothing.
- * Without a repository, it lists the folders.
+ * The name of the stream service of `store.ts`. Its parameters are `repository`, and `adds` for a
+ * backup, which can delete nothing. Without a repository, it lists the folders.
  */
 export const storeService = 'backup-store'
 
 const storeTimeoutMs = 20_000
-/** A manager first checks the target, and may create the repository. */
+/**
+ * How long a worker waits for a manager's proxy to accept its stream. Long, because the manager
+ * first checks the target, and may create the repository.
+ */
 export const proxyTimeoutMs = 90_000
 export const repairTimeoutMs = 3_600_000
 
 type StreamOpener = Pick<NodeStreams, 'open'>
 
-/** Converts a manager's access to a target. */
+/** Builds the `Repository` through which a manager reaches a target directly. */
 export function toRepository(access: RepositoryAccess, streams: StreamOpener): Repository {
   const { Address: address, Repository: name, Password: password, Credentials, HostKeys } = access
   const secret = Credentials === undefined ? null : Buffer.from(Credentials, 'base64').toString()
@@ -118,6 +121,7 @@ export function throughManagers(
       } catch (error) {
         attempt.abort()
         signal.throwIfAborted()
+
         const { why: reason, hint: remedy } = selectRemedy(describeFault(error), knownDataRemedies)
         const isRefusal = error instanceof StreamRefusedError
         refusals.push(`${manager.name}${isRefusal ? '' : ' does not respond'}: ${reason}`)
@@ -126,10 +130,12 @@ export function throughManagers(
         if (isRefusal && findFullError(reason) !== null) throw backupFault(reason)
       }
     }
+
     const reason = `no manager gives access to target ${target}: ${refusals.join('; ')}`
     const code = refusals.every(soundsInterrupted) ? 'backup/interrupted' : 'backup/failed'
     throw new MeshError({ code, reason, hint: hint || dataRemedies.seeDoctor })
   }
+
   return { address: null, name: folder, password, secret: null, connect }
 }
 
@@ -167,7 +173,10 @@ export interface ResticSettings extends AsyncDisposable {
   readonly sshLog: string | null
   /** What restic needs to reach the repository. */
   readonly job: Omit<ProgramJob, 'access'>
-  /** Only if a stream leads to the repository. It aborts if that stream ends before restic does. */
+  /**
+   * Aborts if the stream to the repository ends before restic does. Null if restic connects by
+   * itself.
+   */
   readonly cut: AbortSignal | null
 }
 
@@ -194,6 +203,7 @@ export async function prepareRestic(
     RESTIC_PASSWORD: repository.password,
     RESTIC_REPOSITORY: address === null ? `rclone:${name}` : repositoryUrl(address, name),
   }
+
   if (address?.kind === 's3') {
     Object.assign(env, s3VariablesOf(secret))
     const read = await caFilesOf(secret, files)
@@ -219,6 +229,7 @@ export async function prepareRestic(
     job = pipe.job
     cut = pipe.cut
   }
+
   const kept = files.move()
   return { args, env, sshLog, job, cut, [Symbol.asyncDispose]: () => kept.disposeAsync() }
 }
@@ -290,7 +301,10 @@ export async function sshFilesOf(
   }
 }
 
-/** The daemon's proxy and trusted certificates also apply to a target. */
+/**
+ * Returns the daemon's environment variables for proxies and trusted certificates, which also apply
+ * to a target.
+ */
 export function inheritedVariables(): Record<string, string> {
   const entries = Object.entries(process.env).filter(([name]) =>
     /^(?:(?:https?|no)_proxy|SSL_CERT_(?:FILE|DIR))$/i.test(name),
@@ -298,7 +312,10 @@ export function inheritedVariables(): Record<string, string> {
   return Object.fromEntries(entries.map(([name, value = '']) => [name, value]))
 }
 
-/** restic reads `-o` as a line of CSV, and then splits the value as a shell does. */
+/**
+ * Returns the arguments for an option of restic whose value is a command. restic reads `-o` as a
+ * line of CSV, and then splits the value as a shell does.
+ */
 const commandOption = (option: string, command: string): string[] => [
   '-o',
   `"${option}=${command.replaceAll('"', '""')}"`,
@@ -331,6 +348,7 @@ async function connectSftp(
   const [ours, theirs] = duplexPair()
   for (const end of [ours, theirs]) end.on('error', () => {})
   const { signal } = scope.adopt(new AbortController(), (it) => it.abort())
+
   const files = {
     read: Object.values(keys),
     write: log === '/dev/null' ? [] : [log],

@@ -94,7 +94,10 @@ export const cannotOpen = (errors: string): boolean => [...errors.matchAll(confi
 export const isListIncomplete = (output: Buffer, errors: string): boolean =>
   /^could not load snapshots:/m.test(errors) || (!output.includes('{') && errors.trim() !== '')
 
-/** The line of 0.14, and that of later versions. */
+/**
+ * Matches restic's warning about a snapshot that it skips, in the words of 0.14 and of later
+ * versions.
+ */
 const skippedSnapshot = /^(?:could not load snapshot |Ignoring ")([\da-f]{8})[\da-f]*"?: .*$/gm
 
 /** Returns the first 8 digits of each snapshot that `restic snapshots` has left out, with its words for why. */
@@ -104,7 +107,10 @@ export const unreadableSnapshots = (errors: string): [id: string, reason: string
     describeErrors({ code: 0, errors: line.replace(/^Ignoring "\w+": /, '') }),
   ])
 
-/** With `--json`, these take the place of lines of text. In 0.14, `error` has no message. */
+/**
+ * Parses an error that restic prints with `--json`, in place of a line of text, to its message. In
+ * 0.14, `error` has no message.
+ */
 const errorLine = z.union([
   z.object({ message: z.string() }).transform(({ message }) => message),
   z.object({ error: z.object({ message: z.string() }) }).transform(({ error }) => error.message),
@@ -155,7 +161,10 @@ const causeByKind = {
   'wrong-password': "the password is not the repository's",
 }
 
-/** The words of S3 servers, of ssh and of Go's network library. They choose a text, and decide nothing. */
+/**
+ * Plain causes for the error texts of S3 servers, of ssh and of Go's network library. They choose a
+ * text, and decide nothing.
+ */
 const causeBySign: readonly (readonly [RegExp, string])[] = [
   [
     /Access Key Id|signature we calculated|Access Denied|Permission denied \(publickey/,

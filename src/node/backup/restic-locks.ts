@@ -23,7 +23,7 @@ import { interruption } from './restic-errors.ts'
 
 /** A lock as restic describes it. A worker can write any values into its own locks. */
 export interface ResticLock {
-  /** 64 hexadecimal digits. */
+  /** The name of the lock's file: 64 hexadecimal digits. */
   readonly name: string
   readonly hostname: string
   readonly timeMs: number
@@ -56,15 +56,24 @@ const idleService = 'backup-idle'
 /** The first release whose writers hold leases. */
 const leaseRelease = '0.8'
 
-/** Outlasts an election, and ten seconds of silence. */
+/**
+ * How long a write lease lasts without a renewal. It outlasts an election, and ten seconds of
+ * silence.
+ */
 const leaseMs = 20_000
 const renewIntervalMs = 2000
 /** A writer that does not need its daemon to reach the target is killed if the daemon pauses for this long. */
 export const maxDaemonPauseMs = 10_000
-/** A lease, a pause of the daemon, and the time that a killed program needs to end. */
+/**
+ * How long a manager must be down before its writers have certainly ended: a lease, a pause of the
+ * daemon, and the time that a killed program needs to end.
+ */
 const fenceMs = leaseMs + maxDaemonPauseMs + 5000
 const askTimeoutMs = 5000
-/** restic's own rule. A running restic replaces its lock every five minutes. */
+/**
+ * Age after which any lock is stale, by restic's own rule. A running restic replaces its lock every
+ * five minutes.
+ */
 const staleMs = 30 * 60_000
 
 const keyOf = ({ address, name }: Repository): string => `${address} ${name}`
@@ -72,7 +81,7 @@ const keyOf = ({ address, name }: Repository): string => `${address} ${name}`
 /** The start of the host names of a cluster's restics. `nodeTagOf` follows it. */
 const clusterTagOf = (clusterId: string): string => `meshd-${clusterId.slice(0, 8)}-`
 const nodeTagOf = (id: NodeId): string => id.slice(0, 8)
-/** `HOST_NAME_MAX` of Linux. */
+/** Longest host name: `HOST_NAME_MAX` of Linux. */
 const maxHostnameBytes = 64
 
 /** The leases of this daemon's writers, and the removal of the locks that other writers have left. */
@@ -82,7 +91,7 @@ export class RepositoryLocks implements Disposable {
   readonly #deps: RepositoryLocksDeps
   readonly #service: Disposable
   readonly #writers = new Map<WriteLease, string>()
-  /** By repository, while its locks are being cleared. */
+  /** The removals of abandoned locks that are in progress, by repository. */
   readonly #clearing = new Map<string, Promise<unknown>>()
   /** By id and version of a node that is down or removed: when this daemon first saw that version. */
   readonly #downSinceMs = new QuickLRU<string, number>({ maxSize: 64 })
@@ -114,6 +123,7 @@ export class RepositoryLocks implements Disposable {
     const ended = new AbortController()
     const end = (): void => ended.abort(interruption('the manager is cut off from the cluster'))
     let cancelExpiry: (() => void) | undefined
+
     const renew = async (): Promise<void> => {
       // Other nodes count real time, so a pause of this process must not extend the lease.
       const endMs = clock.monotonicMs() + leaseMs
@@ -124,6 +134,7 @@ export class RepositoryLocks implements Disposable {
       cancelExpiry?.()
       cancelExpiry = clock.after(endMs - clock.monotonicMs(), end)
     }
+
     await this.#clearing.get(keyOf(repository))?.catch(() => {})
     const stopRenewing = clock.every(renewIntervalMs, () => void renew().catch(() => {}))
     const lease: WriteLease = {
@@ -134,6 +145,7 @@ export class RepositoryLocks implements Disposable {
       },
     }
     this.#writers.set(lease, keyOf(repository))
+
     await renew().catch(end)
     if (ended.signal.aborted) lease[Symbol.dispose]()
     ended.signal.throwIfAborted()
@@ -161,6 +173,8 @@ export class RepositoryLocks implements Disposable {
     await node.barrier().catch(() => {
       throw interruption('the manager is cut off from the cluster')
     })
+
+    // Make sure that no other node still writes to the repository.
     const nodes = nodesOf(catalog())
     const prefix = clusterTagOf(node.clusterId)
     // A daemon that is not root cannot give its restic another host name.
@@ -176,6 +190,7 @@ export class RepositoryLocks implements Disposable {
     }
     const answers = others.map((other) => this.#isIdle(other, keyOf(repository), readAtMs))
     const isFenced = (await Promise.all(answers)).every(Boolean)
+
     const isCovered = (lock: ResticLock): boolean => {
       if (lock.hostname === hostname() || nodes.some((it) => isOwner(it, lock))) return true
       // The lock of another host belongs to a person or to another cluster, which hold no lease.
@@ -187,12 +202,18 @@ export class RepositoryLocks implements Disposable {
       .filter((it) => (isCovered(it) && isFenced) || clock.nowMs() - it.timeMs > staleMs)
       .map(({ name }) => name)
     if (names.length === 0) return
+
     log.info({ repository: repository.name, count: names.length }, 'removing abandoned locks')
     // A manager without rclone still removes what restic takes for stale.
     await removeLocks(repository, names).catch(() => isFenced && files.unlock())
   }
 
-  /** @param readAtMs - The catalog is at least as new as this time. */
+  /**
+   * Whether a node has no writer of the repository: it says so, or has been down for longer than
+   * `fenceMs`.
+   *
+   * @param readAtMs - The catalog is at least as new as this time.
+   */
   async #isIdle({ id, state }: NodeView, repository: string, readAtMs: number): Promise<boolean> {
     const { streams, clock } = this.#deps
     if (state === 'down' && readAtMs - this.#downSince(id) >= fenceMs) return true
@@ -203,7 +224,10 @@ export class RepositoryLocks implements Disposable {
     )
   }
 
-  /** A node that was up in between has another version, and may have renewed its leases. */
+  /**
+   * Returns when this daemon first saw the current version of a node that is down or removed. A
+   * node that was up in between has another version, and may have renewed its leases.
+   */
   #downSince(id: string): number {
     const key = `${id} ${this.#deps.catalog().get('node', id)?.version}`
     if (!this.#downSinceMs.has(key)) this.#downSinceMs.set(key, this.#deps.clock.monotonicMs())

@@ -32,7 +32,7 @@ import { maxDaemonPauseMs, type RepositoryLocks, type ResticLock } from './resti
 
 /** One backup in a repository. */
 export interface ResticSnapshot {
-  /** 64 hexadecimal digits. */
+  /** The snapshot's id: 64 hexadecimal digits. */
   readonly id: string
   readonly timeMs: number
   readonly tags: readonly string[]
@@ -42,10 +42,13 @@ export interface ResticSnapshot {
 
 /** What to back up. */
 export interface ResticSource {
-  /** Names in `cwd`. A snapshot keeps the owner of a folder only if it is named from its parent. */
+  /**
+   * The files or folders to back up, as names in `cwd`. A snapshot keeps the owner of a folder only
+   * if it is named from its parent.
+   */
   readonly paths: readonly string[]
   readonly cwd: string
-  /** Without commas. */
+  /** The tags of the snapshot. They must have no commas. */
   readonly tags?: readonly string[]
   /** The time of the snapshot, which is cut to whole seconds. Default: now. */
   readonly timeMs?: number
@@ -56,7 +59,7 @@ export interface ResticSource {
 
 /** A backup that restic has stored. */
 export interface ResticSummary {
-  /** In 0.14 only the first 8 digits of `ResticSnapshot.id`. */
+  /** The id of the new snapshot. restic 0.14 gives only its first 8 digits. */
   readonly id: string
   readonly files: number
   readonly bytes: number
@@ -64,22 +67,25 @@ export interface ResticSummary {
   readonly error?: string
 }
 
-/** The surroundings of all runs. */
+/** The options that apply to every run of restic on one repository. */
 export interface ResticOptions {
   /** Where a backup caches indexes, which are encrypted. Default: no cache. */
   readonly cacheDir?: string | undefined
   /** Interrupts the current run, which then throws the signal's reason. */
   readonly signal?: AbortSignal | undefined
-  /** For the commands that move no data. Default: two minutes. */
+  /** Time limit of the commands that move no data. Default: two minutes. */
   readonly queryTimeoutMs?: number
-  /** Without it, no lease is taken, and restic alone decides which locks are stale. */
+  /**
+   * Grants write leases, and removes abandoned locks. Without it, no lease is taken, and restic
+   * alone decides which locks are stale.
+   */
   readonly locks?: Pick<RepositoryLocks, 'hostname' | 'lease' | 'clear'> | undefined
-  /** Default: `runProgram`. */
+  /** Runs the restic program. Default: `runProgram`. */
   readonly run?: typeof runProgram
 }
 
 interface SnapshotQuery {
-  /** Reads only this one. */
+  /** Reads only the snapshot with this id. */
   readonly id?: string
   /** Gets the first 8 digits of each snapshot that exists and cannot be read, and restic's reason. */
   readonly onUnreadable?: (id: string, reason: string) => void
@@ -88,7 +94,10 @@ interface SnapshotQuery {
 interface ResticCall {
   readonly movesData?: boolean
   readonly cwd?: string
-  /** Default: no cache. One would hide damage from a trial restore. */
+  /**
+   * The folder for restic's cache. By default there is none, because a cache would hide damage from
+   * a trial restore.
+   */
   readonly cacheDir?: string | undefined
   /** The files of a task that it reads or writes. Default: none. */
   readonly files?: Pick<ProgramJob, 'access' | 'read' | 'write'>
@@ -107,17 +116,29 @@ const flushTimeoutMs = 120_000
 const defaultOutputBytes = 8 << 20
 const maxWatchedLength = 8192
 const lineLimits = { maxLength: 65_536, skipOverflow: true }
-/** Version 0.14 does not name the file that it cannot decrypt. */
+/**
+ * Matches the error for an index file that restic cannot read. Version 0.14 does not name the file
+ * that it cannot decrypt.
+ */
 const damagedIndex = /; restic: .*(?:index\/[\da-f]{8}|DecodeIndex|ciphertext verification failed)/
-/** A home can add damaged copies of a pack, and the restore of version 0.14 tries only one copy. */
+/**
+ * Matches a restore's error for data that it cannot decrypt or verify. A home can add damaged
+ * copies of a pack, and the restore of version 0.14 tries only one copy.
+ */
 const damagedData = /^ignoring error for .*(?:ciphertext verification failed|wrong data returned)/m
 const damagedPack = /^(?:pack|Pack ID does not match, want) ([\da-f]{64})(?: contains|,)/
-/** restic finds a backup's parent by host and path, and a volume may change its node. */
+/**
+ * The arguments that give all snapshots the same host name. restic finds a backup's parent by host
+ * and path, and a volume may change its node.
+ */
 const hostArgs = ['--host', 'meshd']
 
 /** The commands that lock a repository. */
 const lockingCommands = new Set(['backup', 'check', 'forget', 'prune', 'rebuild-index'])
-/** Each costs a run of restic. A later attempt reads the rest. */
+/**
+ * Most locks that one attempt reads, because each costs a run of restic. A later attempt reads the
+ * rest.
+ */
 const maxReadLocks = 8
 
 const lockEntry = z.object({ time: z.string(), exclusive: z.boolean(), hostname: z.string() })
@@ -144,8 +165,9 @@ const backupLine = z.discriminatedUnion('message_type', [
 ])
 
 /**
- * One repository. Every method throws a MeshError with a `reason` for the operator (see
- * `describeFault`): `backup/program-missing`, `no-repository`, `wrong-password`, `locked`, `interrupted` or `failed`.
+ * Runs restic on one repository. Every method throws a MeshError with a `reason` for the operator
+ * (see `describeFault`): `backup/program-missing`, `no-repository`, `wrong-password`, `locked`,
+ * `interrupted` or `failed`.
  */
 export class Restic {
   readonly #repository: Repository
@@ -263,6 +285,7 @@ export class Restic {
     // restic also skips a snapshot if the server goes down meanwhile. A second run then fails, or reads it.
     if (skipped.length > 0) list = await read()
     for (const [id, reason] of skipped) onUnreadable?.(id, reason)
+
     return (list ?? [])
       .flatMap((entry) => snapshotEntry.safeParse(entry).data ?? [])
       .map(({ id, time, tags, paths }) => ({
@@ -324,6 +347,7 @@ export class Restic {
     // Without a cache, each pass requests every folder of every snapshot. A lasting one would fill the disk.
     await using cache = await mkdtempDisposable(join(tmpdir(), 'meshd-restic-cache-'))
     const cached = { ...silent, cacheDir: cache.path }
+
     const hasNoDuplicates = async (): Promise<boolean> => {
       const counted = new Set<string>()
       const output = split(lineLimits).on('data', (line: string) => {
@@ -340,6 +364,7 @@ export class Restic {
       await this.repairIndex()
       if (!(await hasNoDuplicates())) await this.#run(['check', '--read-data'], silent)
     }
+
     if (!isFull) return void (await this.#run(forget, cached))
     const inPlace = '--max-repack-size=0'
     await this.#run([...forget, inPlace], cached)
@@ -370,7 +395,10 @@ export class Restic {
     await (locks?.clear(this.#repository, { list: () => this.#listLocks(), unlock }) ?? unlock())
   }
 
-  /** Leaves out a lock that cannot be read, as when its owner has just removed it. */
+  /**
+   * Lists the repository's locks. It leaves out a lock that cannot be read, as when its owner has
+   * just removed it.
+   */
   async #listLocks(): Promise<ResticLock[]> {
     const names = String(await this.#run(['list', 'locks', '--no-lock'])).match(/^[\da-f]{64}$/gm)
     const locks: ResticLock[] = []
@@ -383,7 +411,10 @@ export class Restic {
     return locks
   }
 
-  /** Repeats a call after a repair, because one unreadable index file makes restic refuse the repository. */
+  /**
+   * Runs a call, and repeats it after a repair if the index is damaged. One unreadable index file
+   * makes restic refuse the repository.
+   */
   async #withIndex<T>(call: () => Promise<T>): Promise<T> {
     try {
       return await call()
@@ -395,7 +426,10 @@ export class Restic {
     }
   }
 
-  /** A manager does its part before it accepts the stream. */
+  /**
+   * Has a manager prepare or repair the repository, by opening a stream and closing it again. The
+   * manager does its part before it accepts the stream.
+   */
   async #requestFromManager(use: 'add' | 'repair'): Promise<void> {
     this.#program ??= await requireProgram('restic')
     await using _ = await prepareRestic(this.#repository, use, this.#options.signal)
@@ -416,6 +450,7 @@ export class Restic {
       summaries[0] = { id, files, bytes }
     }
     const output = split(lineLimits).on('data', onLine)
+
     const flags = ['--json', ...hostArgs, ...tags.map((tag) => `--tag=${tag}`)]
     try {
       await this.#run(['backup', ...flags, ...args], {
@@ -428,6 +463,7 @@ export class Restic {
       if (summaries[0] === undefined || isFault(error, 'backup/interrupted')) throw error
       return { ...summaries[0], error: describeFault(error) }
     }
+
     if (summaries[0]) return summaries[0]
     throw backupFault('restic backup reported no snapshot')
   }
@@ -443,6 +479,7 @@ export class Restic {
     // The lease of a worker's restic is held by its proxy.
     const isWriter = this.#repository.address !== null && lockingCommands.has(args[0] ?? '')
     using lease = isWriter ? await this.#options.locks?.lease(this.#repository) : undefined
+
     const { signal, queryTimeoutMs = 120_000, run = runProgram } = this.#options
     const {
       output,
@@ -452,6 +489,7 @@ export class Restic {
       files = { access: 'list' },
       maxOutputBytes = defaultOutputBytes,
     } = call
+
     const { path: restic, version } = (this.#program ??= await requireProgram('restic'))
     const isBackup = args[0] === 'backup'
     // `init` connects twice, which the pipe of a confined program does not allow.
@@ -462,6 +500,7 @@ export class Restic {
       signal,
       isWriting,
     )
+
     const caches = cacheDir === undefined ? [] : [cacheDir]
     const cache = caches.length > 0 ? ['--cache-dir', ...caches] : ['--no-cache']
     // Without the folder, restic goes on without a cache.
@@ -477,6 +516,8 @@ export class Restic {
       write: [access.job.write ?? [], files.write ?? [], caches, temporary.path].flat(),
     }
     const env = { ...access.env, RESTIC_PROGRESS_FPS: '1', TZ: 'UTC', TMPDIR: temporary.path }
+
+    // End a run early that can no longer succeed.
     const stuck = new AbortController()
     let firstErrors = ''
     // restic would repeat its requests on the dead connection for minutes.
@@ -492,6 +533,7 @@ export class Restic {
       stuck.abort(new MeshError({ code, reason }))
     }
     access.cut?.addEventListener('abort', onCut)
+
     const exit = await run(restic, [...cache, ...access.args, ...args], {
       env: { ...inheritedVariables(), ...env },
       job,
@@ -505,6 +547,8 @@ export class Restic {
       input,
     })
     if (exit.code === 0 && call.hasFailed?.(exit.output, exit.errors) !== true) return exit.output
+
+    // Explain the failure, and tell an interruption from a lasting fault.
     const ending = exit.cause === 'timeout' ? `did not end within ${timeoutMs / 1000} s: ` : ''
     const sshErrors = access.sshLog === null ? '' : await readFile(access.sshLog, 'utf8')
     const errors = `${sshErrors}\n${exit.errors}`
@@ -525,6 +569,6 @@ export class Restic {
 export const isDamagedData = (error: unknown): boolean =>
   isFault(error, 'backup/failed') && 'isDamaged' in error.fault
 
-/** restic reads this format in the zone of `TZ`. */
+/** Formats a time for restic's `--time`, in UTC. restic reads this format in the zone of `TZ`. */
 const formatTime = (timeMs: number): string =>
   new Date(timeMs).toISOString().slice(0, 19).replace('T', ' ')

@@ -18,7 +18,10 @@ export interface RestoreRequest {
   readonly folder: string
   /** `UID.GID` of this engine's `userns-remap`; empty without it. */
   readonly idRange: string
-  /** See `restoredEntryOf`. */
+  /**
+   * Whether the backup is of an included mount, whose top folder may have any name. See
+   * `restoredEntryOf`.
+   */
   readonly isOfMount?: boolean
   readonly signal: AbortSignal
   readonly onProgress: (copiedBytes: number, totalBytes: number) => void
@@ -45,6 +48,7 @@ async function restore(restic: Restic, request: RestoreRequest): Promise<void> {
   if (!snapshot.tags.includes('dump') && range !== `userns=${idRange}`) {
     throw backupFault('the backup is from an engine that maps other user ids (userns-remap)')
   }
+
   await restic.prepareRestore()
   const bytes = await restic.sizeOf(snapshot.id)
   const isResumed = (await hasEntries(folder)) && (await restic.canResumeRestore())
@@ -54,6 +58,7 @@ async function restore(restic: Restic, request: RestoreRequest): Promise<void> {
     const free = `${humanBytes(Math.max(0, usable))} are free beyond the reserve`
     throw backupFault(`the node has too little space: ${humanBytes(bytes)} are needed, and ${free}`)
   }
+
   onProgress(0, bytes)
   const stopWatching = watchSize(folder, signal, (done) => onProgress(Math.min(done, bytes), bytes))
   const restoreOtherCopies = async (): Promise<void> => {
@@ -73,6 +78,7 @@ async function restore(restic: Restic, request: RestoreRequest): Promise<void> {
     stopWatching()
   }
   onProgress(bytes, bytes)
+
   if ((await restoredEntryOf(folder, request.snapshot, request.isOfMount)) === 'dump') {
     return chmod(folder, 0o755)
   }
@@ -110,7 +116,10 @@ export async function restoredEntryOf(
   )
 }
 
-/** restic 0.14 reports no progress of a restore. */
+/**
+ * Reports the size of a folder periodically, until the returned function is called. restic 0.14
+ * reports no progress of a restore.
+ */
 function watchSize(
   folder: string,
   signal: AbortSignal,

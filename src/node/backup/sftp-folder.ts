@@ -10,7 +10,7 @@ const responses = { version: 2, status: 101, handle: 102, attrs: 105 }
 const statuses = { ok: 0, denied: 3, failure: 4, unsupported: 8 }
 const openModes = { read: 1, write: 2 }
 const fsyncExtension = 'fsync@openssh.com'
-/** Four times the limit of OpenSSH. */
+/** Largest SFTP packet that is accepted: four times the limit of OpenSSH. */
 const maxPacketBytes = 1 << 20
 
 /** Encodes a uint32, or a string after its length. */
@@ -21,7 +21,10 @@ function field(value: number | string | Buffer): Buffer {
   return Buffer.concat([head, bytes])
 }
 
-/** A packet is its length, a type, and the fields, of which the first is the request's id. */
+/**
+ * Encodes an SFTP packet: its length, a type, and the fields, of which the first is the request's
+ * id.
+ */
 function encode(type: number, ...fields: readonly (number | string | Buffer)[]): Buffer {
   return field(Buffer.concat([Buffer.of(type), ...fields.map(field)]))
 }
@@ -35,7 +38,11 @@ function* stringsOf(packet: Buffer): Generator<Buffer, undefined> {
   }
 }
 
-/** @throws Unless the response is one of these statuses. */
+/**
+ * Throws unless an SFTP response has one of the `allowed` statuses.
+ *
+ * @throws Unless the response is one of these statuses.
+ */
 function requireStatus(response: Buffer, what: string, allowed = [statuses.ok]): void {
   const status = response[4] === responses.status ? response.readUInt32BE(9) : -1
   if (!allowed.includes(status)) throw new Error(`the SFTP server cannot ${what}: status ${status}`)
@@ -55,7 +62,10 @@ function onPackets(stream: Duplex, listener: (packet: Buffer) => void): void {
   })
 }
 
-/** One connection to a server. It carries either only its own requests, or also those of `attach`. */
+/**
+ * A `DurableFolder` over one connection to an SFTP server. The connection carries its own requests,
+ * and after `attach` also restic's.
+ */
 export class SftpFolder implements DurableFolder {
   readonly #server: Duplex
   readonly #root: string
@@ -63,10 +73,17 @@ export class SftpFolder implements DurableFolder {
   /** The server's first packet, which lists its extensions. */
   readonly #version = Promise.withResolvers<Buffer>()
   #client: Duplex | undefined
-  /** It counts down, and restic counts up. */
+  /**
+   * The id of the next request. It counts down, because restic's ids on the same connection count
+   * up.
+   */
   #nextId = 2 ** 32 - 1
 
-  /** @param root - The start of relative paths, which may itself be relative to the user's home. */
+  /**
+   * Starts an SFTP session on the stream `server`.
+   *
+   * @param root - The start of relative paths, which may itself be relative to the user's home.
+   */
   constructor(server: Duplex, root = '') {
     this.#server = server
     this.#root = root
@@ -116,7 +133,10 @@ export class SftpFolder implements DurableFolder {
     await this.#call(requests.remove, this.#pathOf(path))
   }
 
-  /** Returns a stream for restic, which renames each file that it has written. It then waits for the flush. */
+  /**
+   * Returns a stream over which restic uses this connection. restic renames each file that it has
+   * written, and gets the response only once the file is flushed.
+   */
   attach(): Duplex {
     const [client, theirs] = duplexPair()
     for (const end of [client, theirs]) end.on('error', () => {})

@@ -33,7 +33,10 @@ export interface BackupStoreDeps extends WatchedView<{ readonly catalog: Catalog
 }
 
 const spaceCheckIntervalMs = 250
-/** restic gives up within this time after its stream has ended. */
+/**
+ * How long the store remembers that it has cut a backup for lack of space. restic gives up within
+ * this time after its stream has ended.
+ */
 const filledMemoryMs = 20 * 60_000
 const roleTimeoutMs = 3000
 /** The user and group of a repository's files. Neither useradd nor systemd assigns this id. */
@@ -47,6 +50,9 @@ export function serveBackupStore(deps: BackupStoreDeps): Disposable {
 }
 
 /**
+ * Checks a manager's request, prepares the repository's folder, and returns the function that
+ * serves the stream.
+ *
  * @param taken - By folder: the cleanup before this daemon's first use of it.
  * @param filled - The repositories whose backup was cut for lack of space. A cut stream cannot carry a
  *   reason, so the next one is refused with it.
@@ -64,6 +70,7 @@ async function admit(
   using limit = deadline(clock, roleTimeoutMs, signal)
   await waitForView(deps, limit.signal, isManager).catch(() => {})
   if (!isManager()) throw new Error('only a manager may use the backups that a node stores')
+
   // Beside the data directory, because operators empty that one to let a node join again.
   const root = `${resolve(dataDir)}-backups`
   if (repository === '') {
@@ -71,16 +78,19 @@ async function admit(
     return (stream) =>
       void stream.resume().end(names.map((it) => `${it}/\n`).join('') + endOfFolders)
   }
+
   if (!/^\w[\w.-]*$/.test(repository)) throw new Error('the name of the repository is invalid')
   const { path: rclone } = await requireProgram('rclone')
   if (await mkdir(root, { recursive: true, mode: 0o700 })) {
     await localFolder(root).flush('..', 'folder')
   }
+
   // A full disk still allows restores, the removal of old backups, and the small backups of the state.
   const isLimited = adds !== undefined && repository !== stateRepositoryName
   const isFull = async (): Promise<boolean> => isLimited && (await usableBytes(root)) < 0
   const wasCut = adds !== undefined && filled.has(repository) && filled.delete(repository)
   if (wasCut || (await isFull())) throw new Error(`the disk of ${root} is nearly full`)
+
   const folder = join(root, repository)
   const isNew = (await mkdir(folder, { recursive: true, mode: 0o700 })) !== undefined
   const isFirstUse = !taken.has(folder)
@@ -92,6 +102,7 @@ async function admit(
   await requireReadableConfig(folder)
   // A folder that was created again belongs to root.
   if (isFirstUse || (await stat(folder)).uid === 0) await takeFromRoot(folder, signal)
+
   return (stream) => {
     const cut = (): void => {
       if (!stream.destroyed) filled.set(repository, true)
@@ -104,6 +115,8 @@ async function admit(
       if (adds !== undefined && findFullError(text) !== null) cut()
     }
     const stopChecks = clock.every(spaceCheckIntervalMs, () => void stopIfFull())
+
+    // Relay the manager's requests to an rclone that serves the folder.
     const [ours, theirs] = duplexPair()
     for (const end of [ours, theirs]) end.on('error', () => {})
     const session = new TargetSession(
@@ -122,6 +135,7 @@ async function admit(
         onErrors(reason)
       },
     )
+
     const args = serveArguments(folder, adds !== undefined)
     const job = { access: 'owner', write: [folder] } as const
     void serveProgram(theirs, rclone, args, { env: { HOME: root }, job, onErrors }).then(
@@ -134,7 +148,10 @@ async function admit(
   }
 }
 
-/** rclone answers 404 for every file that it cannot read, which restic takes for a missing repository. */
+/**
+ * Throws if a repository's `config` file cannot be read, or is missing beside its snapshots. rclone
+ * answers 404 for every file that it cannot read, which restic takes for a missing repository.
+ */
 async function requireReadableConfig(folder: string): Promise<void> {
   if ((await ifExists(stat(join(folder, 'config')))) !== null) return
   if ((await readdir(join(folder, 'snapshots')).catch(() => [])).length === 0) return

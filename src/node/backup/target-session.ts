@@ -54,7 +54,7 @@ export const endOfFolders = '.\n'
 /** The media type of a listing. */
 export const listingType = 'application/vnd.x.restic.rest.v2'
 
-/** That many packs hold about 30 TB. */
+/** Most files that one folder's listing may have. That many packs hold about 30 TB. */
 const maxListedFiles = 2_000_000
 const maxFolderListBytes = 16 << 20
 const exitTimeoutMs = 1000
@@ -78,7 +78,10 @@ export class FileNames {
   }
 }
 
-/** An open session. Disposal ends it, and its rclone. */
+/**
+ * An HTTP/2 session with one repository, in restic's REST protocol. Disposal ends it, and its
+ * rclone.
+ */
 export class TargetSession implements AsyncDisposable {
   /** Where uploads are flushed. Absent for S3, which does that itself, and for a stream to a store. */
   readonly folder: DurableFolder | undefined
@@ -86,7 +89,11 @@ export class TargetSession implements AsyncDisposable {
   readonly #scope: AsyncDisposableStack
   readonly #endServer: () => Promise<string>
 
-  /** @param endServer - Ends the server, and resolves with its last error, if that is known. */
+  /**
+   * Starts the session on `stream`.
+   *
+   * @param endServer - Ends the server, and resolves with its last error, if that is known.
+   */
   constructor(
     stream: Duplex,
     scope: AsyncDisposableStack,
@@ -189,9 +196,12 @@ export async function openTargetSession(
     const stream = await connectTo(repository, use, scope, signal)
     return new TargetSession(stream, scope.move(), () => Promise.resolve(''))
   }
+
+  // For S3 and SFTP, an rclone on this node is the server.
   const { rclone, remote, flags, options } = await prepareRclone(address, repository, scope)
   const isFlushed = address.kind === 'sftp' && use === 'add'
   const folder = isFlushed ? await openSftpFolder(address, repository, scope) : undefined
+
   const [ours, theirs] = duplexPair()
   for (const end of [ours, theirs]) end.on('error', () => {})
   const input = theirs.pipe(new PassThrough())
@@ -210,6 +220,7 @@ export async function openTargetSession(
     },
     signal: stop.signal,
   })
+
   const errors = exit.then(({ errors }) => firstErrorOf(errors)).catch(() => '')
   void errors.then(() => theirs.end())
   const endServer = async (): Promise<string> => {
@@ -224,7 +235,10 @@ export async function openTargetSession(
   return new TargetSession(ours, scope.move(), endServer, folder)
 }
 
-/** It leaves out a name that meshd cannot have written. */
+/**
+ * Returns the names of the repositories in a listing of folders. It leaves out a name that meshd
+ * cannot have written.
+ */
 const namesIn = (text: string): string[] => text.match(/^\w[\w.-]*?(?<!\.\d{10,})(?=\/$)/gm) ?? []
 
 /**
@@ -290,7 +304,10 @@ export async function checkTarget(
 
 interface RcloneRemote {
   readonly remote: string
-  /** An rclone that lacks one of them refuses to start. It would ignore an unknown variable. */
+  /**
+   * rclone's flags for the target. They are flags because rclone refuses to start with an unknown
+   * flag, but ignores an unknown variable.
+   */
   readonly flags: readonly string[]
   readonly env: Readonly<Record<string, string>>
   /** The files that `flags` name. */
@@ -325,15 +342,19 @@ export const regionOf = (hostname: string): string | undefined =>
     hostname,
   )?.[1]
 
-/** rclone 1.73 leaves out the server's message (findings/rclone-drops-s3-error-message.sh). */
+/**
+ * Matches an S3 server's refusal of an upload without `Content-MD5`. rclone 1.73 leaves out the
+ * server's message (findings/rclone-drops-s3-error-message.sh).
+ */
 const digestRefusal = /Content-MD5|PutObject.* InvalidRequest: *$/im
 
 /** The targets that have refused an upload without `Content-MD5`. The next session sends it. */
 const digestUrls = new Set<string>()
 
 /**
- * A bucket with object lock requires `Content-MD5`, which rclone sends only in a multipart upload. That takes
- * three requests for each file, so it is the default only at Amazon.
+ * Whether uploads to an S3 target must have `Content-MD5`. A bucket with object lock requires it,
+ * and rclone sends it only in a multipart upload. That takes three requests for each file, so it is
+ * the default only at Amazon.
  */
 const needsDigest = ({ url }: S3Address): boolean =>
   digestUrls.has(url) || /\.amazonaws\.com(?:\.cn)?$/.test(new URL(url).hostname)
@@ -390,7 +411,10 @@ async function sftpRemote(
   }
 }
 
-/** These say nothing about the target. rclone 1.53 logs the second at each start without a home folder. */
+/**
+ * Matches the errors of rclone that say nothing about the target. rclone 1.53 logs the second at
+ * each start without a home folder.
+ */
 const harmlessError = /directory not found|error reading available plugins/
 
 /** Removes the time and the level of a line of rclone, and the count of errors in its last line. */

@@ -14,13 +14,22 @@ import { volumesOfTask } from '#model/volumes/volume.ts'
 
 /** The dumps of one run. */
 export interface DumpPlan {
-  /** The other subjects get a backup of their files, which do not change while no task runs. */
+  /**
+   * The dump command and its service, for each subject that is dumped. The other subjects get a
+   * backup of their files, which do not change while no task runs.
+   */
   readonly dumps: ReadonlyMap<BackupSubject, NonNullable<BackupRun['Dump']>>
-  /** They belong in the transaction that starts the run, which keeps the services awake. */
+  /**
+   * The changes that wake sleeping services for their dump. They belong in the transaction that
+   * starts the run, which keeps the services awake.
+   */
   readonly wakes: readonly Change[]
 }
 
-/** The leader learns of traffic in rounds of this length. */
+/**
+ * How long after a service's last known traffic a dump must begin to count as current. The leader
+ * learns of traffic in rounds of this length.
+ */
 const idleMarginMs = 2000
 
 const idOf = (change: Change): string => ('object' in change ? change.object.id : '')
@@ -41,6 +50,7 @@ export function planDumps(
     const user = dumpingUsers(subject).find((it) => needsWake(subject, it, catalog))
     if (user !== undefined) woken.add(user.service)
   }
+
   const dumps = new Map<BackupSubject, NonNullable<BackupRun['Dump']>>()
   for (const subject of group) {
     const user = dumpingUsers(subject).find(
@@ -52,12 +62,16 @@ export function planDumps(
     const dump = { ServiceID: user.service.id, Command: commandOf(user) ?? '' }
     dumps.set(subject, isWaking ? { ...dump, IsWaking: true } : dump)
   }
+
   const wakes = [...woken].flatMap((it) => planWake(catalog, it, 'for a backup', nowMs))
   // Two services may need the same third one.
   return { dumps, wakes: [...new Map(wakes.map((it) => [idOf(it), it])).values()] }
 }
 
-/** A service that scales by load wakes with its fewest slots, so the volume of a slot may get no task. */
+/**
+ * Whether waking the service is sure to start a task with this mount. A service that scales by load
+ * wakes with its fewest slots, so the volume of a slot may get no task.
+ */
 const getsTask = ({ service, mount }: VolumeUse): boolean =>
   !mount.isPerSlot || service.mesh.traffic.scale === null
 
@@ -71,7 +85,10 @@ function needsWake({ body }: BackupSubject, user: VolumeUse, catalog: CatalogRea
   return dump.AtMs <= (parseRfc3339(IdleSince) ?? Infinity) + idleMarginMs
 }
 
-/** The tasks of a service that has just fallen asleep are about to stop. */
+/**
+ * Whether the service has a task on the subject's data, in which a dump can run. A sleeping service
+ * counts as having none, because its tasks are about to stop.
+ */
 const hasTask = (
   { volume, body }: BackupSubject,
   { service }: VolumeUse,

@@ -20,7 +20,13 @@ import { isOnSharedStorage, volumesNamed } from '#model/volumes/volume.ts'
 
 type GapCause = Pick<SkippedMount, 'Reason' | 'Remedy'>
 
-/** @param hasTarget - Default: whether the catalog has one. Without one, every such mount is listed. */
+/**
+ * Lists the writable mounts that no backup holds and no label excludes, each with a reason and a
+ * remedy.
+ *
+ * @param hasTarget - Whether a backup target exists; by default, the catalog says. Without a
+ *   target, every such mount is listed.
+ */
 export function skippedMountsOf(
   catalog: CatalogReader,
   hasTarget: boolean = backupTargetsOf(catalog).length > 0,
@@ -57,7 +63,10 @@ function isExcluded({ labels }: ServiceView, target: string): boolean {
   return cached.map(cleanPath).includes(cleanPath(target))
 }
 
-/** The paths that the nodes have reported for the service's current tasks. */
+/**
+ * Lists the paths at which a service's image declares a `VOLUME`, as the nodes have reported for
+ * its current tasks. Paths that a label excludes are left out.
+ */
 function imageVolumesOf(catalog: CatalogReader, service: ServiceView): string[] {
   const paths = tasksOfService(catalog, service.id).flatMap(({ isRunnable, body }) =>
     isRunnable ? (body.ImageVolumes ?? []) : [],
@@ -65,7 +74,10 @@ function imageVolumesOf(catalog: CatalogReader, service: ServiceView): string[] 
   return [...new Set(paths)].filter((path) => !isExcluded(service, path))
 }
 
-/** Leaves out what a label excludes, and what holds no data: memory, sockets and the kernel's folders. */
+/**
+ * Lists the writable mounts of a service that need a backup. It leaves out what a label excludes,
+ * and what holds no data: memory, sockets and the kernel's folders.
+ */
 function dataMountsOf(service: ServiceView): ClassifiedMount[] {
   const { Spec } = service.body
   return classifyMounts(Spec, 1, service.id).filter((mount, index) => {
@@ -91,12 +103,14 @@ function explainGap(
   const volumes = volumesNamed(catalog, mount.source).filter(({ body }) =>
     body.Services.includes(service.name),
   )
+
   if (mount.class === 'disposable') {
     return gap('it ends with its task', 'give the volume a fixed name')
   }
   if (mount.class === 'shared' || volumes.some(({ body }) => isOnSharedStorage(body))) {
     return gap('it is on shared storage, or has another driver', 'back it up where it is stored')
   }
+
   if (needsInclusion(mount) && !isIncluded({ service, mount })) {
     if (mount.class === 'bind') return gap('it is a bind mount', include)
     return mount.class === 'replicated' && volumes.some(({ home }) => home !== null)
@@ -106,6 +120,7 @@ function explainGap(
   if (needsInclusion(mount) && !hasKnownNode(catalog, { service, mount })) {
     return gap('no task shows which node has it', 'start the service until its first backup')
   }
+
   // The dump of a database is unlikely to contain a second volume, such as one with uploads.
   const dumped = dataMountsOf(service).filter(
     (it) =>
@@ -121,7 +136,11 @@ function explainGap(
 
 const commandOf = ({ labels }: ServiceView): string | null => backupSettingsOf(labels).dump
 
-/** A volume has one backup. If several of its writers have a dump, that of the first is taken. */
+/**
+ * Explains that another service's dump is stored in place of this mount's files, or returns null. A
+ * volume has one backup, so if several of its writers have a dump, only the first writer's is
+ * taken.
+ */
 function explainOtherDump(
   { service, mount }: VolumeUse,
   groups: readonly (readonly VolumeUse[])[],

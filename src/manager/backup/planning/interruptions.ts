@@ -2,9 +2,14 @@
 import { isInFuture } from '#mesh/base/clock.ts'
 import type { BackupAction, BackupRepository, BackupRun } from '#model/backup/repository.ts'
 
-/** Each repeat of a backup may pause a task again. */
+/**
+ * Most repeats of an interrupted run. Few, because each repeat of a backup may pause a task again.
+ */
 const maxRepeats = 3
-/** The first repeat starts at once. Each further repeat waits this much longer. */
+/**
+ * Step of the back-off between repeats of an interrupted run. The first repeat starts at once, and
+ * each further repeat waits this much longer.
+ */
 const repeatStepMs = 15_000
 /** How long a repeat waits for a node that is down. That is enough for a reboot. */
 export const maxOutageMs = 600_000

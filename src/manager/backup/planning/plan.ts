@@ -47,7 +47,7 @@ import { isAbandoned, isBackingOff, withInterruption } from './interruptions.ts'
 import { maxOutageMs, withoutInterruption } from './interruptions.ts'
 import { isStateDue } from './state-backups.ts'
 
-/** What the leader knows. */
+/** The state from which the leader plans backups. */
 export interface BackupPlanInput {
   readonly catalog: CatalogReader
   readonly leader: NodeId
@@ -59,22 +59,31 @@ export interface BackupPlanInput {
 
 const minuteMs = 60_000
 const dayMs = 24 * 60 * minuteMs
-/** Lets the operator read what a new target will pause. */
+/** Delay of a repository's first backup. It lets the operator read what a new target will pause. */
 const firstBackupDelayMs = 15_000
-/** Lets a new volume receive its first data. */
+/** Age that a volume must have at its first backup, so that it has received its first data. */
 const minVolumeAgeMs = minuteMs
-/** After these, a failed backup waits for its schedule, because each attempt may pause a task. */
+/**
+ * Delays of the first, second and third retry of a failed backup. After those, the backup waits for
+ * its schedule, because each attempt may pause a task.
+ */
 const retryDelaysMs = [5 * minuteMs, 30 * minuteMs, 180 * minuteMs]
 const firstTrialDelayMs = 2 * minuteMs
 const trialIntervalMs = 7 * dayMs
 const maxRunMs = 2 * dayMs
 /** A backup that is due on another target this soon joins a run, so that its tasks are paused once. */
 const maxAdvanceMs = minuteMs
-/** The managers run a program for each node that has a run. */
+/** Most nodes that have a run at the same time. The managers run a program for each such node. */
 const maxRunningNodes = 8
-/** A run that lasts longer may be stuck, so the runs of other nodes no longer wait for it. */
+/**
+ * Longest time for which a run makes the runs of other nodes wait. A run that lasts longer may be
+ * stuck.
+ */
 const maxTurnMs = 15 * minuteMs
-/** The turn among the replicas of a service. This head start keeps their pauses apart, which last only seconds. */
+/**
+ * Longest time for which the run of one replica makes the service's other replicas wait. This head
+ * start keeps their pauses apart, which last only seconds.
+ */
 const maxReplicaTurnMs = 2 * minuteMs
 
 /**
@@ -84,6 +93,7 @@ const maxReplicaTurnMs = 2 * minuteMs
 export function planBackups(input: BackupPlanInput): Change[][] {
   const first = [...planStoreNodes(input.catalog, input.nowMs), ...endRestores(input)]
   if (first.length > 0) return first.map((change) => [change])
+
   const subjects = backupSubjectsOf(input.catalog)
   const hasStored = ({ body }: BackupSubject) => recordOfRun(body, input)?.Result === 'stored'
   const updates = subjects.map((subject) => {
@@ -95,6 +105,7 @@ export function planBackups(input: BackupPlanInput): Change[][] {
     )
     return putRepository(subject, isStateStale ? withRequest(body, 'backup') : body)
   })
+
   const changes = [...updates.flat(), ...settleOrphans(subjects, input), ...updateHolds(input)]
   if (changes.length === 0) return startRuns(subjects, input)
   return [...Map.groupBy(changes, (_, index) => index >> 5).values()]
@@ -148,9 +159,11 @@ function withEndedRun(subject: BackupSubject, input: BackupPlanInput): BackupRep
   const { Run: run, Requested, ...idle } = subject.body
   const isBlocked = !subject.isCovered || obstacleOf(subject, catalog) !== null
   const body = isBlocked || !Requested ? idle : { ...idle, Requested }
+
   if (run === undefined) return isBlocked && Requested ? body : subject.body
   // A leader of 0.6 has started it. The backup stays due.
   if (run.Folder === undefined) return body
+
   const fail = (Error: string): BackupRepository =>
     withResult({ ...subject, body }, run, { Result: 'failed', Error }, nowMs)
   const record = recordOfRun(subject.body, input)
@@ -158,11 +171,14 @@ function withEndedRun(subject: BackupSubject, input: BackupPlanInput): BackupRep
   if (!hasEnded && Math.abs(nowMs - run.StartedAtMs) > maxRunMs) {
     return fail('the run did not end within two days')
   }
+
+  // Apply what the run's node has reported.
   if (run.Pruning !== undefined) return afterPruning({ ...subject, body }, run, record, input)
   if (record?.Result === 'failed' && record.IsInterrupted) {
     return withInterruption(body, run, record.Error ?? 'the run was interrupted', nowMs)
   }
   if (hasEnded) return afterReport({ ...subject, body }, run, record, input)
+
   // The backup stays due, and starts again after the move.
   if (volume && (volume.body.Transfer !== undefined || volume.home !== run.Node)) return body
   const node = nodeById(catalog, run.Node)
@@ -180,7 +196,10 @@ function withEndedRun(subject: BackupSubject, input: BackupPlanInput): BackupRep
 const hasHadTurn = ({ StartedAtMs }: BackupRun, nowMs: number, turnMs = maxTurnMs): boolean =>
   Math.abs(nowMs - StartedAtMs) > turnMs
 
-/** The method `stop` keeps a replica down for minutes, so the next replica waits for the whole turn. */
+/**
+ * Returns how long a subject's run makes the service's other replicas wait. The method `stop` keeps
+ * a replica down for minutes, so the next replica waits for the whole turn.
+ */
 const replicaTurnMs = ({ volume, body }: BackupSubject): number =>
   !volume || backupSettingsOf(body.Labels ?? {}).method === 'stop' ? maxTurnMs : maxReplicaTurnMs
 
@@ -225,24 +244,31 @@ function afterReport(
   const end = (result: RunResult, Backups = body.Backups): BackupRepository =>
     withResult({ ...subject, body: { ...body, Backups } }, run, result, nowMs)
   const invalid = { Result: 'failed', Error: 'the node has not reported a valid result' } as const
+
   if (record.Result !== 'stored') {
     const { Upload, Error = invalid.Error } = record
+
+    // After a failed upload, the leader prunes the repository if that may make room.
     const canFreeSpace = Upload === 'full' || hasExpiredBackups(body)
     if (run.Action === 'backup' && Upload !== undefined && canFreeSpace) {
       const { Dump: _, ...step } = run
       return { ...body, Run: { ...step, Node: leader, Pruning: { Error, Upload } } }
     }
+
     if (record.Result !== 'succeeded') return end({ Error: invalid.Error, ...record })
     if (run.Action === 'backup') return end(invalid)
     const mark = record.IsVerified && !isShrunken(body.Backups[0]) && { VerifiedAtMs: nowMs }
     const marked = body.Backups.map((it, index) => (index === 0 ? { ...it, ...mark } : it))
     return end(record, marked)
   }
+
+  // A snapshot was stored, and the leader prunes next.
   const { ID, Bytes, Error } = record
   if (run.Action !== 'backup' || body.Backups.some((it) => it.ID === ID)) return end(invalid)
   const { Dump, Folder = body.Name, ...step } = run
   const Run = { ...step, Folder, Node: leader, Pruning: Error === undefined ? {} : { Error } }
   if (Error !== undefined) return { ...body, Run }
+
   const added = {
     ID,
     AtMs: Math.min(Math.max(record.AtMs, run.StartedAtMs), nowMs),
@@ -273,7 +299,10 @@ function predecessorsOf(
   )
 }
 
-/** Applies the report of the manager that prunes. The leader takes the place of one that is lost. */
+/**
+ * Applies the report of the manager that prunes. If that manager is lost, the leader takes its
+ * place.
+ */
 function afterPruning(
   subject: BackupSubject,
   run: BackupRun,
@@ -286,18 +315,22 @@ function afterPruning(
     const ending: RunResult = Error === undefined ? result : { Result: 'failed', Error }
     return withResult({ ...subject, body }, run, ending, nowMs)
   }
+
   const node = nodeById(catalog, run.Node)
   const isLost = node?.role !== 'manager' || node.state === 'down'
   if (run.Node !== leader && (isLost || (record === undefined && isOverdueElsewhere(run, input)))) {
     const Pruning = { ...run.Pruning, IsRepeated: true }
     return { ...subject.body, Run: { ...run, Node: leader, Pruning } }
   }
+
   if (record === undefined || record.Result === 'needs-stop' || record.Result === 'stored') {
     const isRead = isBeingRead(subject.body, catalog)
     const Run: BackupRun = isRead ? { ...run, Pruning: { ...run.Pruning, IsReadOnly: true } } : run
     return { ...subject.body, Run }
   }
   if (run.Pruning?.Upload !== undefined) return afterFreeingSpace(subject, run, record, nowMs)
+
+  // Bring the list of backups in line with what the manager has found on the target.
   const { Removed = [], Missing, Unreadable, Found } = record
   const { RecoveredFolders: _, ...complete } = subject.body
   const kept = subject.body.Backups.filter(({ ID }) => !Removed.includes(ID)).map((backup) => {
@@ -306,12 +339,16 @@ function afterPruning(
     const cause = Unreadable?.includes(backup.ID) && ({ IsUnreadable: true } as const)
     return Missing.includes(backup.ID) ? { ...present, MissingSinceMs, ...cause } : present
   })
+
   if (Found === undefined) return end({ ...subject.body, Backups: kept }, record)
   const earlier = [...Found, ...kept.slice(1)].toSorted((left, right) => right.AtMs - left.AtMs)
   return end({ ...complete, Backups: cutBackups([...kept.slice(0, 1), ...earlier]) }, record)
 }
 
-/** Repeats the backup at once if backups were removed. The list shrinks each time, so that ends. */
+/**
+ * Applies the result of the pruning that followed a failed upload. The backup is repeated at once
+ * if backups were removed, and fails otherwise. The list shrinks each time, so the repeats end.
+ */
 function afterFreeingSpace(
   subject: BackupSubject,
   run: BackupRun,
@@ -334,6 +371,7 @@ function endRestores({ catalog, nowMs, recordOf }: BackupPlanInput): Change[] {
   return repositoriesOf(catalog).flatMap(({ Restore: run, ...body }): Change[] => {
     if (run === undefined) return []
     const record = recordOf(run.Node, runRecordKey(run, body))
+
     const node = nodeById(catalog, run.Node)
     const isDown = node?.state === 'down'
     const { DownAtMs = nowMs, ...resumed } = run
@@ -344,6 +382,7 @@ function endRestores({ catalog, nowMs, recordOf }: BackupPlanInput): Change[] {
       const Restore = isDown ? { ...run, DownAtMs } : resumed
       return [updateRepository(catalog, { ...body, Restore })]
     }
+
     const silence = isLost
       ? `its node was lost, and ${run.Into} may hold only a part of the backup`
       : 'its node has not reported a result'
@@ -399,7 +438,10 @@ function withNextTime(
   return NextAtMs === storedMs ? body : { ...body, NextAtMs }
 }
 
-/** The repository of a removed volume stays listed while it has backups and a target. */
+/**
+ * Clears the runs and the schedule of the repositories whose volume was removed. Such a repository
+ * stays listed while it has backups and a target, and is deleted otherwise.
+ */
 function settleOrphans(subjects: readonly BackupSubject[], { catalog }: BackupPlanInput): Change[] {
   const current = new Set(subjects.map(({ id }) => id))
   return repositoriesOf(catalog).flatMap(({ Run, Requested, NextAtMs, ...body }): Change[] => {
@@ -414,7 +456,10 @@ function settleOrphans(subjects: readonly BackupSubject[], { catalog }: BackupPl
   })
 }
 
-/** A volume is held for exactly as long as the node of a current run asks for it. */
+/**
+ * Sets and clears `IsHeldForBackup`, which keeps the tasks of a volume stopped. A volume is held
+ * for exactly as long as the node of a current run asks for it.
+ */
 function updateHolds(input: BackupPlanInput): Change[] {
   const requests = repositoriesOf(input.catalog).filter(
     (body) => body.Run?.Action === 'backup' && recordOfRun(body, input)?.Result === 'needs-stop',
@@ -465,8 +510,9 @@ function dueRunsOf(subject: BackupSubject, nowMs: number): DueRun[] {
 }
 
 /**
- * A node performs one run at a time, so only one can create a repository. The same holds for a
- * service, so that its replicas are not paused together, unless a run has lasted for longer than its turn.
+ * Returns a transaction for each due run that can start now. A node performs one run at a time, so
+ * only one run can create a repository. The same holds for a service, so that its replicas are not
+ * paused together, unless a run has lasted for longer than its turn.
  */
 function startRuns(subjects: readonly BackupSubject[], input: BackupPlanInput): Change[][] {
   const { catalog, leader, nowMs } = input
@@ -475,6 +521,8 @@ function startRuns(subjects: readonly BackupSubject[], input: BackupPlanInput): 
     it.volume
       ? [nodeOf(it), ...it.users.map(({ service }) => service.id)]
       : [`state/${it.target.Name}`]
+
+  // Find the nodes and services that the current runs occupy.
   const running = subjects.filter(({ body }) => body.Run !== undefined)
   const recent = running.filter(({ body: { Run } }) => Run && !hasHadTurn(Run, nowMs))
   // A long pruning on a manager does not hold up the other volumes of the home.
@@ -484,10 +532,12 @@ function startRuns(subjects: readonly BackupSubject[], input: BackupPlanInput): 
   )
   const locks = new Set([...inTurn.flatMap(locksOf), ...busy.flatMap((it) => locksOf(it)[0] ?? [])])
   const homes = new Set(recent.flatMap(({ volume }) => volume?.home ?? []))
+
   const ready = subjects
     .filter((it) => it.isCovered && obstacleOf(it, catalog) === null)
     .filter(({ body }) => !isBeingRead(body, catalog))
   const due = ready.flatMap((it) => dueRunsOf(it, nowMs)).toSorted((a, b) => a.dueMs - b.dueMs)
+
   return due.flatMap(({ subject, action }) => {
     if (locksOf(subject).some((lock) => locks.has(lock))) return []
     if (subject.volume && homes.size >= maxRunningNodes) return []
@@ -496,10 +546,12 @@ function startRuns(subjects: readonly BackupSubject[], input: BackupPlanInput): 
         ? groupOnAllTargets(subject, ready, nowMs)
         : groupOf(subject, ready).filter((it) => it === subject || it.body.Backups.length > 0)
     if (group.some((it) => it.body.Run || locksOf(it).some((lock) => locks.has(lock)))) return []
+
     for (const lock of group.flatMap(locksOf)) locks.add(lock)
     if (subject.volume) homes.add(nodeOf(subject))
     const run = { ID: input.newRunId(), Action: action, Node: nodeOf(subject), StartedAtMs: nowMs }
     const { dumps, wakes } = planDumps(action === 'backup' ? group : [], catalog, nowMs)
+
     const start = (member: BackupSubject): Change[] => {
       const { Requested: all = [], ...body } = member.body
       const Requested = all.filter((other) => other !== action)
@@ -532,7 +584,10 @@ function groupOf(first: BackupSubject, subjects: readonly BackupSubject[]): Back
   return [...group]
 }
 
-/** Adds to the group of `first` those on the other targets for which one of its volumes is due. */
+/**
+ * Returns the subjects that are backed up together with `first`: its group, and the groups on other
+ * targets for which one of the same volumes is due.
+ */
 function groupOnAllTargets(
   first: BackupSubject,
   subjects: readonly BackupSubject[],

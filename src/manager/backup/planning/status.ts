@@ -27,7 +27,10 @@ import { isOnSharedStorage, volumesNamed } from '#model/volumes/volume.ts'
 import { skippedMountsOf } from './gaps.ts'
 import { obstacleOf } from './plan.ts'
 
-/** A backup is overdue once it is late by its own interval, within these bounds. */
+/**
+ * Lower bound of how late a backup may be. A backup is overdue once it is late by its own interval,
+ * within this bound and `maxGraceMs`.
+ */
 const minGraceMs = 30_000
 const maxGraceMs = 3_600_000
 
@@ -48,7 +51,10 @@ export function backupReportsOf(catalog: CatalogReader, nowMs: number): BackupRe
   ]
 }
 
-/** Adds to the reports what is less protected than its operator may think. */
+/**
+ * Returns the reports on all repositories, with the volumes, mounts and targets that are less
+ * protected than their operator may think.
+ */
 export function backupOverviewOf(catalog: CatalogReader, nowMs: number): BackupOverview {
   const covered = backupSubjectsOf(catalog).filter(({ isCovered }) => isCovered)
   const storedAtHome = [...Map.groupBy(covered, (it) => it.volume)].flatMap(([volume, subjects]) =>
@@ -56,6 +62,8 @@ export function backupOverviewOf(catalog: CatalogReader, nowMs: number): BackupO
       ? (subjects[0]?.body.Volume?.Name ?? [])
       : [],
   )
+
+  // Find the services whose backup labels have no effect.
   const hasTarget = backupTargetsOf(catalog).length > 0
   const isServed = (service: ServiceView): boolean =>
     covered.some(({ users }) => users.some((user) => user.service.id === service.id)) ||
@@ -70,6 +78,7 @@ export function backupOverviewOf(catalog: CatalogReader, nowMs: number): BackupO
       ({ labels }) => !backupSettingsOf(labels).isOff && Object.keys(labels).some(isBackupLabel),
     )
     .flatMap((service) => (hasTarget && isServed(service) ? [] : service.name))
+
   const reports = backupReportsOf(catalog, nowMs)
   const keptVolumes = keptVolumesOf(catalog).length
   const skipped = skippedMountsOf(catalog)
@@ -83,7 +92,10 @@ export function backupOverviewOf(catalog: CatalogReader, nowMs: number): BackupO
   }
 }
 
-/** A run has the environment of a service, which readers must not see. */
+/**
+ * Returns the fields of a repository that the API shows. A run is cut to its id and action, because
+ * it has the environment of a service, which readers must not see.
+ */
 function publicFields(repository: BackupRepository): Omit<BackupReport, 'Services' | 'Status'> {
   const { Restore, Run = Restore, Labels: _, ...body } = repository
   return { ...body, ...(Run && { Running: { ID: Run.ID, Action: Run.Action } }) }
@@ -124,9 +136,11 @@ function statusOf(
     )
     return { Status: 'failed', Problem }
   }
+
   if (!subject.isCovered) return { Status: 'off' }
   const noStore = explainRemovedStore(catalog, subject.target)
   if (noStore !== null) return { Status: 'failed', Problem: formatProblem(noStore) }
+
   const { Outcomes, Backups } = subject.body
   const { backup, verify } = Outcomes
   if (backup?.Error !== undefined && cleanupErrorOf(subject.body) === undefined) {
@@ -136,13 +150,17 @@ function statusOf(
     const obstacle = obstacleOf(subject, catalog) ?? { what: 'no run has ended since it was due' }
     return { Status: 'overdue', Problem: formatProblem(obstacle) }
   }
+
   const shrinkage = explainShrinkage(subject.body)
   if (shrinkage !== undefined) return { Status: 'shrunken', Problem: shrinkage }
   if (verify?.Error !== undefined) return { Status: 'unrestorable', Problem: verify.Error }
   return { Status: Backups.length === 0 ? 'pending' : 'ok' }
 }
 
-/** While its node works on a run, a backup has until the following one is due. */
+/**
+ * Whether a backup is late by more than its grace period. While its node works on a run, a backup
+ * has until the following backup is due.
+ */
 function isOverdue(subject: BackupSubject, catalog: CatalogReader, nowMs: number): boolean {
   const { NextAtMs: dueMs = Infinity, Run } = subject.body
   if (nowMs < dueMs + minGraceMs) return false

@@ -28,7 +28,11 @@ import { verifyBackups } from './trial-restore.ts'
 /** What the runner needs of the daemon. */
 export interface BackupRunnerDeps extends RunDeps {
   readonly node: Pick<MeshNode, 'publish' | 'watchCatalog' | 'isCurrent'>
-  /** @throws MeshError if this node has no access to the folder. */
+  /**
+   * Returns the driver for a repository on a target.
+   *
+   * @throws MeshError if this node has no access to the folder.
+   */
   readonly openFolder: (target: string, folder: string, signal: AbortSignal) => Restic
 }
 
@@ -47,7 +51,10 @@ export class BackupRunner implements AsyncDisposable {
   readonly #startedAtMs: number
   /** The steps that this daemon has begun and that the catalog still has, with the keys of their records. */
   readonly #runs = new Map<string, { abort: AbortController; keys: Set<RecordKey> }>()
-  /** The end of each queue. Only the steps that use a volume's disk share one. */
+  /**
+   * The last step of each queue of steps, by the queue's name. Only the steps that use a volume's
+   * disk share a queue.
+   */
   readonly #queues = new Map<string, Promise<void>>()
 
   constructor(deps: BackupRunnerDeps) {
@@ -127,6 +134,7 @@ export class BackupRunner implements AsyncDisposable {
         return { [Symbol.dispose]: () => held.forEach((item) => report(item, null)) }
       },
     }
+
     const action = items[0]?.Run.Pruning ? 'prune' : items[0]?.Run.Action
     const results = await performStep(items, context).catch(
       (error: Error) => new Map(items.map((item) => [item, error])),
@@ -135,6 +143,7 @@ export class BackupRunner implements AsyncDisposable {
       .disposeAsync()
       .catch((err: unknown) => log.warn({ err }, 'cannot delete a scratch folder'))
     if (signal.aborted) return
+
     for (const [item, outcome] of results) {
       const result = toResult(outcome)
       const fields = { action, target: item.Target, repository: item.Name, result: result.Result }

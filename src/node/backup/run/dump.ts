@@ -17,13 +17,14 @@ const maxStartWaitMs = 300_000
 const maxDumpMs = 6 * 3_600_000
 const spaceCheckBytes = 4 << 20
 /**
- * A task that has just woken runs before its program is ready, so it gets this long before each attempt.
- * The leader counts a start as traffic, so the first delay also dates the dump clearly after that.
+ * The wait before each attempt to dump a task that has just woken, because it runs before its
+ * program is ready. The leader counts a start as traffic, so the first delay also dates the dump
+ * clearly after that.
  */
 const wakeDelaysMs = [8000, 15_000, 45_000]
 /** The exit code of a shell whose command was ended by SIGPIPE. */
 const brokenPipeCode = 141
-/** No compressed stream without content is longer. */
+/** Greatest length of a compressed stream without content. */
 const maxEmptyStreamBytes = 64
 
 /**
@@ -45,7 +46,8 @@ export const dumpCommand = (command: string): string[] => [
 ]
 
 /**
- * Writes the file `dump` into a scratch folder, `parent`.
+ * Runs a service's dump command in its task, and writes the output to the file `dump` in a new
+ * scratch folder, `parent`.
  *
  * @throws MeshError if the command fails, or prints nothing.
  */
@@ -61,6 +63,7 @@ export async function writeDump(
   const { clock, signal } = context
   const last = item.Backups.find(({ IsDump }) => IsDump)
   await requireSpace(directory, last?.Bytes || 1, 'the dump')
+
   const isUsable = (task: TaskView): boolean =>
     task.serviceId === ServiceID &&
     task.isRunnable &&
@@ -71,6 +74,7 @@ export async function writeDump(
     poll(context, maxStartWaitMs, 'no task runs for mesh.backup.dump', () =>
       tasksOfNode(context.catalog(), context.self).find(isUsable),
     )
+
   const parent = await createScratch(context, volume.name, 'staged')
   let failure: Error | null = null
   for (const delayMs of IsWaking ? wakeDelaysMs : [0]) {
@@ -84,7 +88,10 @@ export async function writeDump(
   throw failure as Error
 }
 
-/** Returns the failure of the command, or null. It throws any other. */
+/**
+ * Runs the dump command once, with its output in the file `path`. Returns the failure of the
+ * command, or null. Any other failure is thrown.
+ */
 async function runDump(
   task: TaskView,
   command: string,
@@ -96,10 +103,12 @@ async function runDump(
   using scope = new DisposableStack()
   const ended = scope.adopt(new AbortController(), (it) => it.abort())
   const signal = AbortSignal.any([limit.signal, ended.signal])
+
   await using file = await open(path, 'w', 0o644)
   const spec = { Cmd: dumpCommand(command), Env: [], User: '', WorkingDir: '' }
   const access = await context.taskAccess(task.id)
   const dump = await access.exec({ ...spec, AttachStdin: false, Terminal: null }, signal)
+
   let bytes = 0
   let checkedBytes = 0
   let errors = ''
@@ -114,6 +123,7 @@ async function runDump(
     checkedBytes = bytes
     await requireSpace(path, spaceCheckBytes, 'the rest of the dump')
   }
+
   signal.throwIfAborted()
   const code = await dump.exitCode()
   // As in a task's status, the output of a task with secrets is withheld.
@@ -144,7 +154,10 @@ const emptyStreams = [
   /^02214c18$/,
 ]
 
-/** Without `pipefail`, a compressor hides a failure before it, and prints only its header. */
+/**
+ * Whether a dump is more than nothing or an empty compressed stream. Without `pipefail`, a
+ * compressor hides a failure before it, and prints only its header.
+ */
 const hasContent = (output: Buffer): boolean =>
   output.length > 0 &&
   !emptyStreams.some((it) => it.test(output.toString('hex'))) &&

@@ -44,7 +44,10 @@ export async function folderOfMount(source: string, context: BackupContext): Pro
   return folder
 }
 
-/** As long as the leader waits for a node that is down. */
+/**
+ * How long a restore repeats an interrupted step: as long as the leader waits for a node that is
+ * down.
+ */
 const patience = { patienceMs: 600_000 }
 
 /**
@@ -68,12 +71,14 @@ export async function restoreMount(
   const note = join(dataRoot, `meshd-restore-${hash('sha256', Into)}`)
   const noted = (await readFile(note, 'utf8').catch(unlessMissing(''))).trim()
   if (noted === `${ID} done`) return
+
   if (!Into.startsWith('/')) await patiently(() => volumes.create(Into, {}))
   const folder = await patiently(() => folderOfMount(Into, context))
   const filling = `${ID} ${await identifyFolder(folder)}`
   const paths = volumePaths(dataRoot, Into)
   // A link or a mount point is not renamed, because the data would leave its disk.
   const isReplaced = folder === paths.data && (await classifyFolder(paths)) === 'plain'
+
   const requireUnused = async (): Promise<void> => {
     const users = await patiently(() => volumes.usersOf([Into]))
     const user = users.find(({ isWriter }) => isWriter || isReplaced)
@@ -82,6 +87,8 @@ export async function restoreMount(
     }
   }
   await requireUnused()
+
+  // Discard what an interrupted attempt at this restore has left in the folder.
   if (noted.startsWith(`${ID} `)) {
     if (noted !== filling) {
       throw backupFault(`${Into} is not the folder that was half filled; is its disk mounted?`)
@@ -92,12 +99,14 @@ export async function restoreMount(
     await replaceFile(note, '')
   }
   if (!isReplaced) await requireEmptyFolder(folder, 'its node')
+
   const restored = await createScratch(context, Into, 'restored')
   const request = { snapshot, folder: restored, idRange: idRangeOf(dataRoot), signal }
   await patiently(() =>
     restoreInto(context.open(item), { ...request, isOfMount: true, onProgress: () => {} }),
   )
   await syncFileSystem(restored, signal)
+
   await requireUnused()
   if (isReplaced) {
     await setAside(paths, copyPath(paths, 'kept', clock.nowMs()), signal)

@@ -48,7 +48,10 @@ async function thaw(id: string, pause: Promise<string | null>): Promise<void> {
   }
 }
 
-/** With `live-restore`, the containers are still paused when the engine is started again. */
+/**
+ * Waits for as long as the engine is stopped, and exits after a week. With `live-restore`, the
+ * containers are still paused when the engine is started again.
+ */
 async function waitWhileEngineIsStopped(): Promise<void> {
   while (process.uptime() < maxWaitSeconds) {
     try {
@@ -60,7 +63,7 @@ async function waitWhileEngineIsStopped(): Promise<void> {
   process.exit(1)
 }
 
-/** Resolves with the engine's error, or null. */
+/** Posts to `/containers/CALL` of the engine, and resolves with its error, or null. */
 async function post(call: string): Promise<string | null> {
   try {
     using limit = deadline(systemClock, requestTimeoutMs)

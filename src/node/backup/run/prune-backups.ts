@@ -9,7 +9,10 @@ import { backupFault, outageAsInterruption } from '../restic-errors.ts'
 import { isInterruption, repeatInterrupted } from './repeat.ts'
 import type { BackupContext, RunItem } from './run-context.ts'
 
-/** A pruning pauses no task, so it can wait for the reboot of a store. */
+/**
+ * How long an interrupted pruning is repeated. A pruning pauses no task, so it can wait for the
+ * reboot of a store.
+ */
 const patienceMs = 300_000
 
 /**
@@ -35,13 +38,20 @@ export async function pruneBackups(
   return results
 }
 
-/** @param errors - Gets the error of each folder that fails. */
+/**
+ * Confirms the new snapshot of one repository, removes the expired snapshots, and reports the
+ * backups that the target lacks.
+ *
+ * @param errors - Gets the error of each folder that fails.
+ */
 async function prune(
   item: RunItem,
   context: BackupContext,
   errors: Map<string, unknown>,
 ): Promise<RunResult> {
   const { Folder: current = item.Name, Pruning: { Upload, IsReadOnly, IsRepeated } = {} } = item.Run
+
+  // List the snapshots in every folder of the repository.
   const snapshots: TargetSnapshot[] = []
   const existing = new Set<string>()
   const reasons = new Map<string, string>()
@@ -63,10 +73,13 @@ async function prune(
         : unconfirmed(item, error)
     }
   }
+
   const ofNewest = reasons.get(item.Backups[0]?.ID ?? '')
   if (ofNewest !== undefined && item.Run.Pruning?.Error === undefined) {
     return unconfirmed(item, backupFault(ofNewest))
   }
+
+  // Choose what to remove, from the backups that could be read.
   const Backups = item.Backups.filter(
     ({ ID, Folder = item.Name }) => !errors.has(Folder) && !reasons.has(ID),
   )
@@ -81,6 +94,7 @@ async function prune(
   if ((Upload === 'full' || IsRepeated) && existing.has(current)) {
     byFolder.getOrInsert(current, [])
   }
+
   for (const [folder, expired] of IsReadOnly ? [] : byFolder) {
     const restic = context.open(item, folder)
     const ids = expired.map(({ id }) => id)
@@ -96,6 +110,7 @@ async function prune(
       errors.set(folder, classify(error))
     }
   }
+
   const Removed = [...removed, ...plan.dropped].slice(0, maxRemovedBackups)
   if (Upload !== undefined) {
     const [cause] = errors.values()
@@ -106,6 +121,7 @@ async function prune(
   if (!plan.isConfirmed) {
     return { Result: 'failed', Error: 'the target does not have the reported snapshot', Removed }
   }
+
   // A backup in a folder that could not be read keeps its state.
   const missing = item.Backups.filter((it) =>
     Backups.includes(it)
@@ -114,6 +130,7 @@ async function prune(
   ).slice(0, maxMissingBackups)
   const Missing = missing.map(({ ID }) => ID)
   const result = { Result: 'succeeded', Removed, Missing, ...(Found && { Found }) } as const
+
   const unreadable = missing.filter(({ ID }) => reasons.has(ID))
   const [first] = unreadable
   if (first !== undefined) {
@@ -129,7 +146,10 @@ async function prune(
   return failed ? withCleanupError(result, failed[1], failed[0]) : result
 }
 
-/** Unlists the reported backup. If its snapshot exists, the next run removes that as a leftover. */
+/**
+ * Returns the failure for a reported snapshot that cannot be confirmed, which unlists its backup.
+ * If the snapshot exists, the next run removes it as a leftover.
+ */
 function unconfirmed({ Run, Backups }: RunItem, error: unknown): RunResult {
   const added = Run.Pruning?.Error === undefined ? Backups.slice(0, 1) : []
   const Error = `the reported snapshot cannot be confirmed: ${describeFault(error)}`

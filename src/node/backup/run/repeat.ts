@@ -19,7 +19,10 @@ interface RepeatOptions {
   readonly isWanted?: () => boolean
 }
 
-/** Every attempt to connect ends sooner, so an attempt that lasts this long has worked. */
+/**
+ * Duration from which an attempt counts as progress. Every attempt that fails to connect ends
+ * sooner.
+ */
 const workingMs = 300_000
 
 /**

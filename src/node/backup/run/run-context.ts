@@ -17,7 +17,7 @@ import { backupFault } from '../restic-errors.ts'
 import type { Restic } from '../restic.ts'
 import type { VolumeEngine } from './volume-engine.ts'
 
-/** One repository of a run. */
+/** A repository that takes part in a backup run, with that run. */
 export type RunItem = BackupRepository & { readonly Run: BackupRun }
 
 /** The backup of the cluster's state. Only managers use it. */
@@ -25,7 +25,11 @@ export interface StateFile {
   readonly name: string
   readonly maxBytes: number
   encode(): Promise<readonly Uint8Array[]>
-  /** @throws If the content is not a snapshot that this meshd can restore. */
+  /**
+   * Checks the content of a restored backup of the state.
+   *
+   * @throws If the content is not a snapshot that this meshd can restore.
+   */
   check(content: Buffer): void
 }
 
@@ -34,7 +38,7 @@ export interface RunDeps {
   readonly self: NodeId
   readonly clusterId: string
   readonly catalog: () => CatalogReader
-  /** Null with the `process` runtime, which has no volumes. */
+  /** The container engine. Null with the `process` runtime, which has no volumes. */
   readonly engine: VolumeEngine | null
   readonly taskAccess: (task: string) => Promise<TaskAccess>
   readonly state: StateFile
@@ -42,7 +46,7 @@ export interface RunDeps {
   readonly log: Log
 }
 
-/** One run. */
+/** The dependencies and the state that the steps of one backup run share. */
 export interface BackupContext extends RunDeps {
   /** Aborts when the leader withdraws the run, or the daemon stops. */
   readonly signal: AbortSignal
@@ -56,7 +60,7 @@ export interface BackupContext extends RunDeps {
    * @throws MeshError if this node has no access to it.
    */
   readonly open: (item: RunItem, folder?: string) => Restic
-  /** Asks the leader to hold these volumes until disposal. */
+  /** Asks the leader to keep the tasks of these volumes stopped until disposal. */
   readonly requestStop: (items: readonly RunItem[]) => Disposable
 }
 
@@ -64,7 +68,11 @@ export interface BackupContext extends RunDeps {
 export const emptyFault = (reason: string, hint?: string): MeshError =>
   new MeshError({ code: 'backup/empty', reason, hint })
 
-/** @throws MeshError with the `process` runtime. */
+/**
+ * Returns the node's container engine.
+ *
+ * @throws MeshError with the `process` runtime, which has none.
+ */
 export function requireEngine({ engine }: RunDeps): VolumeEngine {
   if (engine === null) throw backupFault('this node has no container engine')
   return engine
@@ -112,7 +120,11 @@ export async function createScratch(
 
 const megabytes = (bytes: number): string => `${Math.ceil(Math.max(0, bytes) / 1e6)} MB`
 
-/** @throws MeshError if `bytes` more would take the reserve of the disk that holds `path`. */
+/**
+ * Checks that the disk that holds `path` has room for `bytes` more.
+ *
+ * @throws MeshError if they would take the disk's reserve.
+ */
 export async function requireSpace(
   path: string,
   bytes: number,

@@ -21,9 +21,12 @@ import { maxPauseMs } from './volume-engine.ts'
 /** What restic reads: the entry `name` of the folder `parent`. */
 export interface StagedData {
   readonly parent: string
-  /** `_data` or `dump`. The live folder of a bind mount has its own name. */
+  /** The name of the entry: `_data` or `dump`. The live folder of a bind mount has its own name. */
   readonly name: string
-  /** These are the volume's own files. In a copy, times and inodes do not show what has changed. */
+  /**
+   * Set if restic reads the volume's own files and not a copy. In a copy, times and inodes do not
+   * show what has changed.
+   */
   readonly isLive?: true
   /** When a dump began. It may lack what was written since. */
   readonly startedAtMs?: number
@@ -32,7 +35,10 @@ export interface StagedData {
 interface VolumeSource {
   readonly item: RunItem
   readonly volume: VolumeView
-  /** `volumes/NAME`, or for a bind mount the engine's data root. Its disk takes the copy. */
+  /**
+   * A folder on the disk that takes the copy: `volumes/NAME`, or for a bind mount the engine's data
+   * root.
+   */
   readonly directory: string
   /** The folder with the files. */
   readonly data: string
@@ -71,7 +77,10 @@ export async function stageVolumes(
   return staged
 }
 
-/** Another volume of the same name, or an outdated copy, must not enter the repository. */
+/**
+ * Finds the folder with the files to back up, and checks that it holds the current data. Another
+ * volume of the same name, or an outdated copy, must not enter the repository.
+ */
 async function findSource(item: RunItem, context: BackupContext): Promise<VolumeSource> {
   if (item.Mount !== undefined) {
     const { Source } = item.Mount
@@ -81,6 +90,7 @@ async function findSource(item: RunItem, context: BackupContext): Promise<Volume
     await requireKnownUsers(Source, context)
     return { item, volume: volumeOfMount(item.Mount), directory, data }
   }
+
   const volume = volumeById(context.catalog(), item.Volume?.ID ?? '')
   if (volume?.home !== context.self) throw backupFault('this node is not the home of the volume')
   const paths = volumePaths(await requireEngine(context).volumes.dataRoot(), volume.name)
@@ -91,6 +101,7 @@ async function findSource(item: RunItem, context: BackupContext): Promise<Volume
       volumeRemedies(volume.name).inspect,
     )
   }
+
   // Only this node's engine says where the data is. The catalog may have the path of a former home.
   const found = await requireEngine(context).volumes.inspect(volume.name)
   const fault = findDataFault(volume, (await readFolder(paths, found?.options['device'])).record)
@@ -99,7 +110,10 @@ async function findSource(item: RunItem, context: BackupContext): Promise<Volume
   return { item, volume, directory: paths.directory, data }
 }
 
-/** A task whose container is not found by its mount would be neither paused nor compared with the folder. */
+/**
+ * Waits until the engine lists a container with this mount, if a running task has the mount. A task
+ * whose container is not found by its mount would be neither paused nor compared with the folder.
+ */
 async function requireKnownUsers(source: string, context: BackupContext): Promise<void> {
   const mountsIt = ({ isRunnable, state, spec }: TaskView): boolean =>
     isRunnable &&
@@ -114,7 +128,9 @@ async function requireKnownUsers(source: string, context: BackupContext): Promis
 
 const methodOf = ({ item }: VolumeSource) => backupSettingsOf(item.Labels ?? {}).method
 
-/** Returns null if the volume needs a copy. */
+/**
+ * Stages a volume as a dump or as its live files. Returns null if the volume needs a copy instead.
+ */
 async function stageAlone(
   source: VolumeSource,
   context: BackupContext,
@@ -137,7 +153,10 @@ async function stageAlone(
   return isLive ? { parent: directory, name: '_data', isLive } : null
 }
 
-/** A task keeps what was mounted when it started, so it may have other files than the host has now. */
+/**
+ * Throws unless `folder` has the files that the volume's tasks see. A task keeps what was mounted
+ * when it started, so it may have other files than the host has now.
+ */
 async function requireTaskView(
   { volume }: VolumeSource,
   folder: string,
@@ -163,15 +182,18 @@ async function copyTogether(
   if (isStopping && sources.every(({ item }) => item.Mount !== undefined)) {
     throw backupFault('the method stop needs a kept volume', dataRemedies.pauseOrDump)
   }
+
   let bytes = 0
   for (const { data } of sources) bytes += await diskUsage(`${data}/`, context.signal)
   await requireSpace(first.directory, bytes, 'the copy', dataRemedies.freeSpaceOrDump)
+
   const copies: PreCopy[] = []
   for (const { item, volume, data } of sources) {
     const parent = await createScratch(context, volume.name, 'staged')
     copies.push(await preCopy(data, join(parent, '_data'), context))
     staged.set(item, { parent, name: '_data' })
   }
+
   const finish = async (signal: AbortSignal): Promise<void> => {
     for (const copy of copies) await copy.finish(signal)
   }
@@ -206,6 +228,7 @@ async function whilePaused(
       return found.some(({ isStarting }) => isStarting) ? undefined : found
     },
   )
+
   const ids = writers.filter(({ isPaused }) => !isPaused).map(({ id }) => id)
   const requireUnchanged = async (): Promise<void> => {
     const now = await writersOf(sources, context)
@@ -213,6 +236,7 @@ async function whilePaused(
     throw backupFault('a task was started or stopped during the copy')
   }
   if (ids.length === 0) return finish(context.signal).then(requireUnchanged)
+
   const pause = await requireEngine(context).pause(ids)
   const copied = finish(AbortSignal.any([context.signal, pause.signal])).then(requireUnchanged)
   await copied.catch(() => {})
@@ -237,6 +261,7 @@ async function whileStopped(
     return (await writersOf(kept, context)).length === 0 || undefined
   }
   await poll(context, maxStopWaitMs, 'the tasks of the volume did not stop', isStopped)
+
   using limit = stepDeadline(context, maxStopWaitMs, 'the copy of the stopped volume')
   await finish(limit.signal)
   if (!(await isStopped())) throw backupFault('a task was started during the copy')

@@ -25,6 +25,8 @@ export async function takeBackups(
   const results = new Map<RunItem, BackupResult>()
   const opened = new Map<RunItem, Restic>()
   const targets = [...Map.groupBy(items, ({ Target }) => Target).values()]
+
+  // Make the repositories ready, on all targets at once.
   const prepare = async (ofTarget: readonly RunItem[]): Promise<void> => {
     const attempt = async (): Promise<void> => {
       const all = ofTarget.map((item) => [item, context.open(item)] as const)
@@ -39,6 +41,7 @@ export async function takeBackups(
     }
   }
   await Promise.all(targets.map(prepare))
+
   const ready = items.filter((item) => opened.has(item) && item.Volume !== undefined)
   const byVolume = new Map(ready.map((item) => [item.Volume?.ID, item]))
   const staged = await stageVolumes([...byVolume.values()], context)
@@ -47,6 +50,7 @@ export async function takeBackups(
     it instanceof Error ? [] : (it.startedAtMs ?? []),
   )
   const timeMs = Math.min(context.clock.nowMs(), ...starts)
+
   const upload = async (ofTarget: readonly RunItem[]): Promise<void> => {
     for (const item of ofTarget) {
       const restic = opened.get(item)
@@ -74,7 +78,10 @@ function uploadFailure({ Target }: RunItem, error: unknown): RunResult {
   return { Result: 'failed', Error: text, Upload: 'failed', ...cause }
 }
 
-/** restic sees only a broken stream if a store or a manager has cut the upload for lack of space. */
+/**
+ * Returns the result of a failed upload, after asking whether the target is full. restic sees only
+ * a broken stream if a store or a manager has cut the upload for lack of space.
+ */
 async function explainUpload(item: RunItem, restic: Restic, error: unknown): Promise<RunResult> {
   const refusal = await restic.requireCapacity().then(() => '', describeFault)
   const isFull = findFullError(refusal) !== null
@@ -83,7 +90,11 @@ async function explainUpload(item: RunItem, restic: Restic, error: unknown): Pro
   return uploadFailure(item, isFull ? refusal : error)
 }
 
-/** @param data - Absent for the cluster's state. */
+/**
+ * Uploads one snapshot, and repeats that after an interruption.
+ *
+ * @param data - Absent for the cluster's state.
+ */
 async function store(
   item: RunItem,
   restic: Restic,
@@ -93,6 +104,7 @@ async function store(
 ): Promise<StoredSnapshot> {
   const { state } = context
   const tags = [clusterTag(context.clusterId), runTag(item.Run.ID)]
+
   let maxDoneBytes = 0
   const attempt = async (isRepeat: boolean): Promise<ResticSummary> => {
     if (isRepeat) await restic.prepare()
@@ -107,6 +119,7 @@ async function store(
       onProgress: (doneBytes) => (maxDoneBytes = Math.max(maxDoneBytes, doneBytes)),
     })
   }
+
   const progress = (): number => maxDoneBytes
   const { id, bytes, error } = await repeatInterrupted(
     context,

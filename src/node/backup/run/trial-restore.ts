@@ -45,9 +45,11 @@ export async function verifyBackups(
       complete.add(item)
     }
   }
+
   for (const ofService of Map.groupBy(mounts, ({ check }) => check.ServiceID).values()) {
     await runCheck(ofService, context)
   }
+
   return new Map(
     items.map((item) => [
       item,
@@ -56,7 +58,10 @@ export async function verifyBackups(
   )
 }
 
-/** A failure says something about a backup only if its target still answers. */
+/**
+ * Throws an interruption if the target cannot be reached. A failure says something about a backup
+ * only if its target still answers.
+ */
 async function requireTarget(item: RunItem, context: BackupContext): Promise<void> {
   try {
     await context.open(item).exists()
@@ -77,6 +82,7 @@ async function restore(
     state.check(await restic.readFile(backup.ID, state.name, state.maxBytes))
     return []
   }
+
   const scratch = await createScratch(context, item.Mount?.Source ?? item.Volume.Name, 'restored')
   await requireSpace(scratch, backup.Bytes ?? (await restic.sizeOf(backup.ID)), 'the trial restore')
   await restic.restore(backup.ID, scratch)
@@ -86,6 +92,7 @@ async function restore(
   ) {
     throw backupFault(`backup ${backup.ID} does not hold what was recorded for it`)
   }
+
   // The check of a dump mounts this folder, and may run as any user.
   await chmod(scratch, 0o777)
   const folder = backup.IsDump ? scratch : join(scratch, '_data')

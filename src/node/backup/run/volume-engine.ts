@@ -18,11 +18,11 @@ import { readLastLine } from '../../containers/docker/log.ts'
 import { engineFault } from '../../containers/engine-fault.ts'
 import type { EngineVolumes } from '../../containers/engine-volumes.ts'
 
-/** Containers that are paused. */
+/** A pause of some containers, which `thaw` or a time limit ends. */
 export interface TaskPause {
   /** Aborts when the time limit has thawed them. */
   readonly signal: AbortSignal
-  /** Resolves with whether they were paused until this call. */
+  /** Ends the pause. Resolves with whether the containers were paused until this call. */
   thaw(): Promise<boolean>
 }
 
@@ -31,7 +31,10 @@ export interface CheckRequest extends Omit<TrialCheck, 'Target' | 'IsDump'> {
   readonly mounts: readonly { readonly Source: string; readonly Target: string }[]
 }
 
-/** Every method fails with an `EngineFault`. */
+/**
+ * The operations of the container engine that backups need. Every method fails with an
+ * `EngineFault`.
+ */
 export interface VolumeEngine {
   readonly volumes: Pick<
     EngineVolumes,
@@ -44,9 +47,15 @@ export interface VolumeEngine {
   cleanUp(): Promise<void>
 }
 
-/** Leaves time to thaw within the 10 s that are promised. */
+/**
+ * Longest pause of a container for a backup. It leaves time to thaw within the 10 s that are
+ * promised.
+ */
 export const maxPauseMs = 8000
-/** An inspection that began during a pause may end after it. */
+/**
+ * How long after its thaw a container still counts as paused by a backup. An inspection that began
+ * during a pause may end after it.
+ */
 const pauseMemoryMs = 2000
 const checkLabel = 'mesh.backup-check'
 
@@ -57,7 +66,10 @@ interface DockerVolumeEngineOptions extends ContainerOwner {
   readonly clock: Clock
   /** Gets the ids of the paused containers. The agent keeps those in the routes. */
   readonly paused: Set<string>
-  /** The engine has a pushed image under another name than the spec's. */
+  /**
+   * Finds the id of a pulled image by its reference. The engine has a pushed image under another
+   * name than the spec's.
+   */
   readonly pulls: { idOf(reference: string): string | undefined }
 }
 
@@ -67,7 +79,10 @@ export class DockerVolumeEngine implements VolumeEngine {
   readonly #options: DockerVolumeEngineOptions
   readonly #docker: Docker
   readonly #calls: DockerCalls
-  /** Lists the paused containers, in case both the daemon and the pausing process are killed. */
+  /**
+   * The path of a file that lists the paused containers, in case both the daemon and the pausing
+   * process are killed.
+   */
   readonly #pausedFile: string
   #cancelForgetting = (): void => {}
 
@@ -84,6 +99,8 @@ export class DockerVolumeEngine implements VolumeEngine {
     await writeFile(this.#pausedFile, ids.join('\n'))
     this.#cancelForgetting()
     for (const id of ids) paused.add(id)
+
+    // A process of its own thaws the containers, even if this daemon is killed.
     const args = [entryScripts.backupPause, client.socketPath, String(maxPauseMs), ...ids]
     const child = spawn(process.execPath, args, {
       detached: true,
@@ -91,6 +108,7 @@ export class DockerVolumeEngine implements VolumeEngine {
       env: {},
       stdio: ['pipe', 'pipe', 'ignore'],
     })
+
     const ended = new AbortController()
     const exited = once(child, 'exit')
       .then(
@@ -108,6 +126,7 @@ export class DockerVolumeEngine implements VolumeEngine {
       child.stdin?.on('error', () => {}).end()
       return exited
     }
+
     // Without free descriptors, the child has no pipes.
     const reply = child.pid === undefined ? [] : [once(child.stdout, 'data').then(String, String)]
     const line = await Promise.race([...reply, exited.then(() => 'no response')])
@@ -139,6 +158,7 @@ export class DockerVolumeEngine implements VolumeEngine {
         Binds: mounts.map(({ Source, Target }) => `${Source}:${Target}:z`),
       },
     }
+
     const calls = this.#calls
     const container = await calls.run(() => this.#docker.createContainer(options), 600_000)
     try {
@@ -173,7 +193,7 @@ export class DockerVolumeEngine implements VolumeEngine {
     }
   }
 
-  /** Newest first. */
+  /** Lists the containers that have these labels, newest first. */
   #list(label: string[], all: boolean): Promise<Docker.ContainerInfo[]> {
     return this.#calls.listContainers({ all, filters: { label } })
   }
