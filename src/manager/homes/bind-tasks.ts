@@ -75,7 +75,10 @@ export function reviewTasks(store: HomeStore): TaskView[] {
   return displaced
 }
 
-/** Returns false if the task must stop. */
+/**
+ * Binds an assigned task to its kept volumes, and updates the task's list of them. Returns false if
+ * the task must stop.
+ */
 function review(store: HomeStore, placed: TaskOnNode): boolean {
   const { task, service } = placed
   const listed = store.volumes.ofTask(task).filter(({ body }) => body.IsShared !== true)
@@ -91,7 +94,11 @@ function review(store: HomeStore, placed: TaskOnNode): boolean {
   return true
 }
 
-/** No container is created before a setup has ended, so one that exists has the former data. */
+/**
+ * Whether a task must stop because its volume has another home, is held, or is about to start
+ * empty. No container is created before a setup has ended, so an existing container has the former
+ * data.
+ */
 function mustLeave(volume: VolumeView, { task, node }: TaskOnNode): boolean {
   if (volume.home !== node || isHeld(volume)) return true
   return volume.body.Setup === 'empty' && compareTaskStates(task.state, 'ready') >= 0
@@ -106,12 +113,14 @@ function claim(store: HomeStore, mount: ClassifiedMount, placed: TaskOnNode): Vo
   if (present !== undefined && (own === undefined || own === present)) {
     return present.body.IsShared === true || !mustLeave(present, placed) ? present : null
   }
+
   if (compareTaskStates(task.state, 'starting') < 0) return null
   if (own === undefined) {
     const homeless = volumeFor(store, service, mount)
     const isFree = homeless?.home === null && homeless.body.Setup === undefined
     return isFree ? homeless : startSurvey(store, mount)
   }
+
   // An operator's choice stands, and so does the home of another task of this service.
   const hasChosen = own.body.Transfer !== undefined || own.body.Setup !== undefined
   const isUsed = store
@@ -121,6 +130,8 @@ function claim(store: HomeStore, mount: ClassifiedMount, placed: TaskOnNode): Vo
   if (own.home === null) return own
   const isOtherReplica = !mount.isPerSlot && task.slot !== (own.body.Slots?.[service.id] ?? 1)
   if (isOtherReplica) return null
+
+  // The task has the current data, so the service leaves its former home.
   const Services = own.body.Services.filter((name) => name !== service.name)
   if (present === undefined && Services.length === 0) {
     return store.volumes.replace(own, { ...own.body, Home: null, Epoch: own.epoch + 1 })

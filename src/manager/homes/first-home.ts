@@ -8,7 +8,10 @@ import { findDataFault, isHeld, type VolumeView } from '#model/volumes/volume.ts
 import { usersOf, volumeRecordOf, type HomeReader } from './home-store.ts'
 import { keepsVolumes, volumeFor, type HomeStore } from './kept-mounts.ts'
 
-/** The docker CLI creates the services of a stack one by one, and asks the registry for each. */
+/**
+ * The time without a new service after which a stack counts as complete. The docker CLI creates the
+ * services of a stack one by one, and asks the registry for each.
+ */
 const stackQuietMs = 3000
 const maxStackWaitMs = 30_000
 
@@ -30,8 +33,9 @@ export function stackCompleteAtMs(
 }
 
 /**
- * A service that mounts two volumes needs both on one node. Returns the nodes that allow this for all
- * volumes that share services with this one, directly or through each other.
+ * Returns the nodes that can be the common home of `first` and of all volumes that share services
+ * with it, directly or through each other. A service that mounts two volumes needs both on one
+ * node.
  */
 export function nodesForGroup(reader: HomeReader, first: VolumeView): NodeId[] {
   const volumes = new Map([[first.id, first]])
@@ -47,6 +51,7 @@ export function nodesForGroup(reader: HomeReader, first: VolumeView): NodeId[] {
       }
     }
   }
+
   if (volumes.size === 1) return []
   const homes = [...volumes.values()].flatMap(({ home }) => home ?? [])
   if (homes.length > 0) return homes

@@ -31,14 +31,20 @@ export function followRecords(store: HomeStore, leadsSinceMs: number): void {
   }
 }
 
-/** This also removes a path that version 0.6 has copied from a worker's record. */
+/**
+ * Returns the volume with the `Device` that the specs of its services name. This also removes a
+ * path that version 0.6 has copied from a worker's record.
+ */
 function withDeviceOfSpecs({ catalog }: HomeReader, volume: Volume): Volume {
   const { Device: before, ...body } = volume
   const Device = deviceInSpecs(catalog, volume)
   return Device === before ? volume : { ...body, ...(Device !== undefined && { Device }) }
 }
 
-/** A record from before the current epoch may describe data that an operator has given up. */
+/**
+ * Returns the volume's body with `HasHadData` set once its home reports data in the current epoch.
+ * A record from before the current epoch may describe data that an operator has given up.
+ */
 function withHistory(
   reader: HomeReader,
   { id, name, epoch, body }: VolumeView,
@@ -58,6 +64,7 @@ function followHome(reader: HomeReader, volume: VolumeView, home: NodeId): void 
   const hasKey = marker?.id === id && marker.epoch >= epoch && proof !== undefined
   const keyed = hasKey ? { ...body, MarkerKey: { Epoch: epoch, Key: proof.key } } : body
   const isMarked = marker?.id === id && marker.epoch === epoch && record.isUnconfirmed !== true
+
   if (Setup === undefined) {
     if (hasKey) reader.volumes.replace(volume, keyed)
   } else if (!record.exists) {
@@ -76,7 +83,8 @@ function followHome(reader: HomeReader, volume: VolumeView, home: NodeId): void 
 }
 
 /**
- * A claim without proof neither wins, nor hinders the one that has it.
+ * Makes a node the volume's home if it is the only eligible node with a valid claim. A claim
+ * without proof neither wins, nor hinders the claim that has proof.
  *
  * @returns Whether the volume has a new home.
  */
@@ -99,6 +107,7 @@ function followClaims(
 }
 
 /**
+ * Moves the home to the new entry of a machine that has joined again, and returns whether it did.
  * After `swarm leave` and a join, the machine's former entry stays down. Any other node with the
  * secret has a copy of that disk, which may be old, while the home may only be restarting.
  */
@@ -108,7 +117,10 @@ function followRejoinedHome(reader: HomeReader, volume: VolumeView, home: NodeId
   return followClaims(reader, volume, (node) => isLaterEntryOf(node, former))
 }
 
-/** The machine that had a volume in a Swarm becomes its home once it shows the volume. */
+/**
+ * Gives an imported volume its home: the machine that had it in the Swarm, once that machine
+ * reports the volume.
+ */
 function followImport(reader: HomeReader, volume: VolumeView): void {
   const { FormerHost, ...body } = volume.body
   if (FormerHost === undefined) return

@@ -24,10 +24,13 @@ export interface HomeStore extends HomeReader {
   requeueAt(serviceId: string | null, atMs: number): void
 }
 
-/** Bounds the names that a volume remembers. The oldest go first. */
+/** Most names of services that a volume remembers. The oldest go first. */
 const maxServices = 64
 
-/** False if the operator has asked for Swarm's placement. */
+/**
+ * Whether tasks are kept on the node that has their volumes. False if the operator has asked for
+ * Swarm's placement.
+ */
 export const keepsVolumes = ({ catalog }: HomeReader): boolean =>
   clusterOf(catalog)?.keepsVolumes !== false
 

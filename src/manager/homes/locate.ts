@@ -14,7 +14,7 @@ import { VolumeEdits } from './volume-edits.ts'
 
 /** Why no task can start on a volume now. `reason` is a sentence that names the volume. */
 export interface VolumeProblem extends FilterRejection {
-  /** `searching` and `held` end by themselves. */
+  /** The cause of the wait. `searching` and `held` end by themselves. */
   readonly kind:
     | 'searching'
     | 'held'
@@ -30,7 +30,7 @@ export interface VolumeProblem extends FilterRejection {
 /** Where the data of a volume is. */
 export type VolumeLocation =
   | { readonly kind: 'node'; readonly node: NodeView }
-  /** It has no data yet. */
+  /** The volume has no data yet, so any node can become its home. */
   | { readonly kind: 'anywhere'; readonly preferred: readonly NodeId[] }
   | { readonly kind: 'shared' }
   | { readonly kind: 'wait'; readonly problem: VolumeProblem }
@@ -55,6 +55,7 @@ export function locateVolume(reader: HomeReader, volume: VolumeView): VolumeLoca
   const outdated = locateLaterHome(reader, volume)
   if (outdated !== null) return outdated
   if (home === null) return locateData(reader, volume)
+
   const node = reader.node(home)
   if (node === undefined) {
     return wait(
@@ -63,6 +64,7 @@ export function locateVolume(reader: HomeReader, volume: VolumeView): VolumeLoca
       adviseRestore(reader, volume),
     )
   }
+
   const location = locateOn(reader, volume, node)
   const record = volumeRecordOf(reader, home, name)
   const fault = record === undefined || body.Setup ? null : findDataFault(volume, record)
@@ -71,7 +73,10 @@ export function locateVolume(reader: HomeReader, volume: VolumeView): VolumeLoca
   return wait(fault.kind, `${fault.text} on ${node.name}`, steps.join('; otherwise '))
 }
 
-/** After `--force-new-cluster`, the home that the catalog names may have older data. */
+/**
+ * Makes the tasks wait if another node may have later data than the home, or returns null. After
+ * `--force-new-cluster`, the home that the catalog names may have older data.
+ */
 function locateLaterHome(reader: HomeReader, volume: VolumeView): VolumeLocation | null {
   const later = findLaterHome(reader, volume)
   if (later === null) return null
@@ -120,6 +125,7 @@ function locateData(reader: HomeReader, volume: VolumeView): VolumeLocation {
     const hint = `let ${host} join with its data, or copy the data and run meshctl volume restore ${name} --from NODE`
     return wait('imported', reason, hint)
   }
+
   const result = survey(reader, volume)
   if (result.kind === 'shared') return result
   if (result.kind === 'none') return { kind: 'anywhere', preferred: result.preferred }
@@ -129,6 +135,7 @@ function locateData(reader: HomeReader, volume: VolumeView): VolumeLocation {
     const hint = `make ${result.node.name} available again, or meshctl volume restore ${name} --empty`
     return wait(location.problem.kind, location.problem.reason, hint)
   }
+
   const nodes = listNames(result.nodes)
   if (result.kind === 'awaited') {
     const reason = `looking for existing data of volume ${name}`
@@ -158,7 +165,10 @@ const needsBackup: ReadonlySet<string> = new Set([
   'unmounted',
 ])
 
-/** The reason that a task shows. If the data may be lost, it says what a restore would bring back. */
+/**
+ * Returns the reason that a task shows while it waits for a volume. If the data may be lost, the
+ * text says what a restore would bring back.
+ */
 export function describeWait(
   view: ClusterView,
   volume: VolumeView,

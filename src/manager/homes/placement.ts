@@ -37,6 +37,8 @@ export function placeData(store: HomeStore, task: TaskView): DataPlacement | nul
   if (!store.nodes().some((node) => suitsAll(node, [service]))) return null
   const writer = checkOtherWriters(store, service)
   if (writer !== null) return waitFor(writer)
+
+  // Locate each kept volume. All that have a home must have the same home.
   const kept = keptMountsOf(store, task, service)
   const checks = avoidHomes(store, task, service, kept)
   let preferred = lastNodeOf(store, task, service)
@@ -65,11 +67,13 @@ export function placeData(store: HomeStore, task: TaskView): DataPlacement | nul
       return waitFor({ reason, hint: `meshctl volume move ${volume.name} ${home.node.name}` })
     }
   }
+
   if (settling !== undefined && home === undefined) {
     store.requeueAt(service.id, settling.atMs)
     const reason = `volume ${settling.volume} gets its home when the stack is complete`
     return waitFor({ reason, hint: 'wait a few seconds' })
   }
+
   if (kept.length + checks.length + preferred.length === 0) return null
   const check: NodeCheck = (node) => checks.map((one) => one(node)).find(Boolean) ?? null
   if (home === undefined) return { check, preferred }
@@ -77,7 +81,10 @@ export function placeData(store: HomeStore, task: TaskView): DataPlacement | nul
   return { check, preferred, home: { node: home.node.id, reason, hint: moveHint(home.volume) } }
 }
 
-/** No event tells a waiting service that the task of another has ended. */
+/**
+ * Interval at which a service checks again for another writer of its volume. No event tells a
+ * waiting service that the task of another has ended.
+ */
 const writerRecheckMs = 2000
 
 /** Returns why a service must not begin to write to a volume, or null. */
@@ -106,7 +113,10 @@ const waitFor = ({ reason, hint }: FilterRejection): DataPlacement => ({
   preferred: [],
 })
 
-/** A service joins a volume without a home at once, so that its constraints count for the choice. */
+/**
+ * Returns the volume for a mount, and creates it if it is new. A service joins a volume without a
+ * home at once, so that its constraints count for the choice.
+ */
 function enlist(store: HomeStore, service: ServiceView, mount: ClassifiedMount): VolumeView {
   const volume = volumeFor(store, service, mount) ?? startSurvey(store, mount)
   if (volume.home !== null) return volume
@@ -128,7 +138,10 @@ function checkNewHome(
   return { reason: `another service with volume ${name} does not fit`, hint }
 }
 
-/** A node that lacks the mount or the driver would give the task an empty local volume. */
+/**
+ * Rejects a node on which a shared volume is not available. Without the mount or the driver, that
+ * node would give the task an empty local volume.
+ */
 function checkShared(store: HomeStore, volume: VolumeView, node: NodeView): FilterRejection | null {
   const record = volumeRecordOf(store, node.id, volume.name)
   if (record?.isShared === true || record?.hasData === true) return null
@@ -137,8 +150,8 @@ function checkShared(store: HomeStore, volume: VolumeView, node: NodeView): Filt
 }
 
 /**
- * After a scale-up, a further replica on the home would write to the data of the first. It runs there
- * only if the service has no other node.
+ * Returns the checks that keep further replicas off the home of the first replica's volume, where
+ * they would write to its data. They run there only if the service has no other node.
  */
 function avoidHomes(
   store: HomeStore,

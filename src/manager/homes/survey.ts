@@ -24,7 +24,7 @@ export type SurveyResult =
    */
   | { readonly kind: 'none'; readonly preferred: readonly NodeId[] }
 
-/** A worker that is up and has reported no such volume is awaited for this long. */
+/** How long a survey waits for a worker that is up and has reported no such volume. */
 const responseTimeoutMs = 30_000
 
 /** The nodes whose records count. Once a volume has had a home, a worker needs the marker's secret. */
@@ -70,8 +70,9 @@ export function withSilentNodes(
 }
 
 /**
- * Evaluates the nodes' answers. A node that is down or silent counts as having data if it last
- * reported the volume, or has run a task with it. Any other is not waited for.
+ * Works out from the nodes' answers where a volume without a home has data. A node that is down or
+ * silent counts as having data if it last reported the volume, or has run a task with it. Any other
+ * such node is not waited for.
  */
 export function survey(reader: HomeReader, volume: VolumeView): SurveyResult {
   const recordOf = ({ id }: NodeView) => volumeRecordOf(reader, id, volume.name)
@@ -81,16 +82,19 @@ export function survey(reader: HomeReader, volume: VolumeView): SurveyResult {
   const former = formerNodesOf(reader, volume)
   const sharing = nodes.filter((node) => recordOf(node)?.isShared === true)
   const isShared = confirmsShared(sharing)
+
   const hasData = (node: NodeView): boolean => {
     const record = recordOf(node)
     if (record?.isShared === true && !isShared) return false
     if (!silent.includes(node)) return record?.exists === true && record.hasData
     return record?.exists === true || former.has(node.id)
   }
+
   const awaited = silent
     .filter((node) => !isDown(reader, node))
     .filter((node) => hasData(node) || volume.body.SilentNodes?.includes(node.id) !== true)
   if (awaited.length > 0) return { kind: 'awaited', nodes: awaited }
+
   const users = usersOf(reader, volume)
   const suitable = nodes.filter((node) => suitsAll(node, users))
   if (isShared && sharing.some((node) => suitable.includes(node))) return { kind: 'shared' }
@@ -100,11 +104,13 @@ export function survey(reader: HomeReader, volume: VolumeView): SurveyResult {
       ? { kind: 'several', nodes: [first, ...more] }
       : { kind: 'found', node: first }
   }
+
   // A service that its constraints keep apart from this one has its own volume of that name.
   const excluded = nodes
     .filter(hasData)
     .filter((node) => !others.some((other) => suitsAll(node, usersOf(reader, other))))
   if (excluded.length > 0) return { kind: 'excluded', nodes: excluded }
+
   const filled = suitable.filter(
     (node) => recordOf(node)?.hasData === true || sharing.includes(node),
   )
@@ -112,7 +118,10 @@ export function survey(reader: HomeReader, volume: VolumeView): SurveyResult {
   return { kind: 'none', preferred: (filled.length > 0 ? filled : created).map(({ id }) => id) }
 }
 
-/** A node whose daemon is stopped, or whose engine or disk does not work, cannot look either. */
+/**
+ * Whether a node cannot answer a survey: it is down, its daemon is stopped, or its engine or disk
+ * does not work.
+ */
 function isDown({ observed }: HomeReader, { id, state }: NodeView): boolean {
   if (state === 'down' || observed.contacts.get(id)?.isFollowing === false) return true
   const record = presenceOf(observed, id) === 'alive' ? observed.nodes.get(id) : undefined

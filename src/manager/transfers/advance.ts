@@ -22,23 +22,29 @@ type Step =
   | { readonly kind: 'wait' | 'complete' }
   /** `change` is applied to the transfer of each volume. */
   | { readonly kind: 'update'; readonly change: (transfer: Transfer) => Transfer }
-  /** With `isSourceFault`, no other destination would do better. */
+  /** The transfer fails. With `isSourceFault`, no other destination would do better. */
   | { readonly kind: 'fail'; readonly error: string; readonly isSourceFault?: boolean | undefined }
 
 /** Tasks stay stopped for at most this long, or for twice the time of the pre-copy. */
 const minHoldLimitMs = 15 * 60_000
-/** Into a mount point or a link, an installation copies both the former and the new data. */
+/**
+ * How many times longer the tasks may stay stopped while the data is being installed. Into a mount
+ * point or a link, an installation copies both the former and the new data.
+ */
 const installFactor = 4
 const maxUnbegunMs = 50 * 60_000
 /** A transfer waits this long for a node, which is enough for a reboot. */
 const maxWaitMs = 5 * 60_000
-/** A drain that has another destination waits only this long for one. */
+/** How long a drain waits for its destination if another node could take the volume. */
 const maxDrainWaitMs = 60_000
-/** With the back-off between them, so many attempts without progress take over five minutes. */
+/**
+ * Attempts in a row without progress after which a transfer fails. With the back-off between them,
+ * they take over five minutes.
+ */
 const maxFailures = 15
 const firstResumeMs = 2000
 const maxResumeMs = 30_000
-/** How often the tasks are stopped in vain. */
+/** How often a transfer may stop the tasks in vain before it fails. */
 const maxHolds = 5
 const firstRetryMs = 15_000
 const maxRetryMs = 60 * 60_000
@@ -75,12 +81,14 @@ function nextStep(pass: TransferPass, running: RunningTransfer): Step {
   const destination = store.node(To)
   if (destination === undefined) return fail('the destination was removed')
   if (destination.runtime !== 'docker') return fail(`${nameOf(store, To)} has no container engine`)
+
   const isInterrupted = record?.stage === 'failed' && record.isInterrupted === true
   if (record?.stage === 'failed' && !isInterrupted) return fail(record.error, record.isSourceFault)
   const isInstalled = record?.stage === 'installed' && Phase !== 'copying'
   if (isInstalled && Phase === 'installing' && volumes.some(({ home }) => home === To)) {
     return { kind: 'complete' }
   }
+
   const home = volumes[0]?.home ?? null
   const isDrained = home === null || store.node(home)?.availability === 'drain'
   if (Phase === 'copying' && Cause === 'drain' && !isDrained) return fail('the drain has ended')
@@ -88,6 +96,7 @@ function nextStep(pass: TransferPass, running: RunningTransfer): Step {
   const misfit = Source.Kind === 'node' ? findMisfit(pass, running) : null
   if (misfit !== null && !misfit.isTransient) return fail(misfit.error)
   if (isInstalled) return { kind: 'complete' }
+
   if (Cause !== 'failover' && home !== null && isGone(store, home)) {
     return waitFor(pass, running, home, 'is down')
   }
@@ -99,6 +108,8 @@ function nextStep(pass: TransferPass, running: RunningTransfer): Step {
   if (transfer.WaitingAt !== undefined) {
     return { kind: 'update', change: ({ WaitingAt: _ended, ...own }) => own }
   }
+
+  // Once the copy is there, the tasks stop. A restore is installed when they have ended.
   if (Phase === 'copying') {
     if (record?.stage !== 'copied' || misfit !== null) return { kind: 'wait' }
   } else if (hasHeldTooLong(store, transfer)) {
@@ -110,7 +121,11 @@ function nextStep(pass: TransferPass, running: RunningTransfer): Step {
   return phase === Phase ? { kind: 'wait' } : { kind: 'update', change }
 }
 
-/** Stopped tasks wait for no node. They start again, and the next attempt waits beside them. */
+/**
+ * Returns the step of a transfer that needs a node which is down or has not begun: it waits for a
+ * limited time, and then fails. Stopped tasks wait for no node. They start again, and the next
+ * attempt waits beside them.
+ */
 function waitFor(pass: TransferPass, running: RunningTransfer, id: NodeId, state: string): Step {
   const { store } = pass
   const { To, Phase, WaitingAt, Cause } = running.transfer
@@ -143,6 +158,7 @@ function resume(store: HomeStore, { transfer, volumes }: RunningTransfer, failur
   if (Failures >= maxFailures || Holds >= maxHolds || (isForced && Phase === 'installing')) {
     return failure
   }
+
   const delayMs = backoffMs(Failures, firstResumeMs, maxResumeMs)
   if (!isHeld && earlier && !hasPassed(store, earlier.StartedAt, delayMs)) return { kind: 'wait' }
   const Id = generateId(store.random)
@@ -165,7 +181,10 @@ function hasPassed(store: HomeStore, since: string, limitMs: number): boolean {
   return false
 }
 
-/** The tasks must be able to run at the destination, or the move would only stop them. */
+/**
+ * Returns why the tasks of a moving volume cannot run at its destination, or null. The move would
+ * then only stop them.
+ */
 function findMisfit(
   pass: TransferPass,
   { transfer: { To }, volumes }: RunningTransfer,
@@ -187,13 +206,19 @@ function findMisfit(
   return { error, isTransient: rejection.filter === 'readiness' }
 }
 
-/** A home that is down cannot report the end of its tasks. Only a failover gets here then. */
+/**
+ * Whether all tasks of a volume have ended, or its home is gone. A home that is down cannot report
+ * the end of its tasks. Only a failover gets here then.
+ */
 const isUnused = (store: HomeStore, { id, home }: VolumeView): boolean =>
   home === null ||
   isGone(store, home) ||
   store.tasksOn(home).every(({ hasEnded, body }) => hasEnded || !body.KeptVolumes?.includes(id))
 
-/** A destination that runs other transfers lets this one wait. It ends by itself those that stall. */
+/**
+ * Whether the destination has left a transfer unbegun for too long. A destination that runs other
+ * transfers may let this one wait, because it ends stalled transfers by itself.
+ */
 function isIgnored(store: HomeStore, { To, StartedAt, Resumed }: Transfer): boolean {
   const { nodes, transfers } = store.observed
   // A new leader may not have the records of that node yet.

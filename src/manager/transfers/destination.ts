@@ -9,7 +9,7 @@ import type { HomeStore } from '../homes/kept-mounts.ts'
 import type { NodeRejection } from '../scheduler/explain.ts'
 import type { Scheduler } from '../scheduler/scheduler.ts'
 
-/** What one pass gives the rules. */
+/** The store and the scheduler of one reconciliation pass, for the rules of transfers. */
 export interface TransferPass {
   readonly store: HomeStore
   readonly scheduler: Pick<Scheduler, 'checkNode'>

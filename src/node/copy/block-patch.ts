@@ -8,19 +8,25 @@ import { crc32 } from 'node:zlib'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
 import { copyFault } from './programs.ts'
 
-/** The page size of PostgreSQL, and half that of InnoDB. */
+/**
+ * Size of the blocks that a patch compares. It is the page size of PostgreSQL, and half that of
+ * InnoDB.
+ */
 export const blockBytes = 8192
 
-/** 64 GiB. The rest of a larger file is left to rsync. */
+/**
+ * Most blocks of a file that a patch covers, which is 64 GiB. The rest of a larger file is left to
+ * rsync.
+ */
 const maxBlocks = 8 * 1024 * 1024
 const blocksPerRead = 256
-/** The number of a block, and its content. */
+/** Size of one record of a patch: the number of a block, and its content. */
 const recordBytes = 4 + blockBytes
 const O_PATH = 0o10000000
 
 /**
- * The source's side. It reads the checksums of the copy until the peer ends its direction, and then
- * sends the blocks that differ. A failure destroys the stream.
+ * Sends the blocks of a file that differ from the peer's copy. It first reads the checksums of the
+ * copy, until the peer ends its direction. A failure destroys the stream.
  *
  * @param path - Relative to `root`, one character for each byte.
  */
@@ -36,7 +42,8 @@ export async function sendPatch(stream: Duplex, root: string, path: string): Pro
 }
 
 /**
- * The destination's side. It ends the stream.
+ * Updates the copy of a file: sends its checksums to the source, and writes the blocks that come
+ * back. It ends the stream.
  *
  * @param path - From the peer. Only an existing regular file below `root` is written.
  * @throws MeshError `volume/copy-failed`, or the error of the file or the stream.
@@ -58,7 +65,10 @@ export async function receivePatch(stream: Duplex, root: string, path: string): 
   }
 }
 
-/** A running task can replace any part of the path by a symbolic link, so the open file is checked. */
+/**
+ * Opens a regular file below `root`, and refuses a path with a link in it. A running task can
+ * replace any part of the path by a symbolic link, so the open file is checked.
+ */
 async function openBelow(root: string, path: string, flags: 'r' | 'r+'): Promise<FileHandle> {
   const name = Buffer.from(`${await realpath(root, 'latin1')}/${path}`, 'latin1')
   await using found = await open(name, O_PATH | constants.O_NOFOLLOW)

@@ -11,7 +11,7 @@ import type { CopyPass } from './rsync.ts'
 
 /** The state of a tree just before its pre-copy. */
 export interface CopyBaseline {
-  /** A file with an earlier ctime is unchanged. `-Infinity` if times prove nothing. */
+  /** The time from which a ctime marks a file as changed. `-Infinity` if times prove nothing. */
   readonly sinceMs: number
   /** The wall clock minus the monotonic clock, which changes when the wall clock is set. */
   readonly clockOffsetMs: number
@@ -21,37 +21,55 @@ export interface CopyBaseline {
 
 /** The passes that make a pre-copy exact. Disposal deletes their lists. */
 export interface FinalCopy extends AsyncDisposable {
-  /** In their order, each with the file that has its paths for `--files-from`, if it needs one. */
+  /**
+   * The passes of rsync in their order, each with the file that has its paths for `--files-from`,
+   * if it needs one.
+   */
   readonly passes: ReadonlyMap<CopyPass, string>
   /** The large files of the pass `changed`, for `sendPatch`. */
   readonly largeFiles: readonly string[]
 }
 
-/** Covers file systems that store whole seconds, and the kernel's coarse clock. */
+/**
+ * How long before the pre-copy a ctime already counts as a change. It covers file systems that
+ * store whole seconds, and the kernel's coarse clock.
+ */
 const marginMs = 2000
 const maxClockStepMs = 500
-/** The files of further directories count as changed. */
+/**
+ * Most directories that a baseline remembers. The files of further directories count as changed.
+ */
 const maxDirectories = 500_000
-/** `PATH_MAX`, which includes the final NUL. rsync cannot copy a longer path. */
+/**
+ * Limit on the length of a path: `PATH_MAX`, which includes the final NUL. rsync cannot copy a
+ * longer path.
+ */
 const maxPathLength = 4096
-/** With a longer list, the whole tree counts as changed. */
+/** Most bytes in a list of changed paths. With a longer list, the whole tree counts as changed. */
 const maxListLength = 16 * 1024 * 1024
 /**
- * A denser file keeps its holes in the final copy, but gets no new ones. An earlier move leaves a few
- * in most database files, and looking for more would triple the time for which tasks are stopped.
+ * A file counts as sparse if less than this share of its size is allocated. A denser file keeps its
+ * holes in the final copy, but gets no new ones. An earlier move leaves a few in most database
+ * files, and looking for more would triple the time for which tasks are stopped.
  */
 const maxSparseDensity = 0.9
-/** For a smaller file, the connection of a patch costs more than it saves. */
+/**
+ * Size from which a changed file is updated by a block patch. For a smaller file, the connection of
+ * a patch costs more than it saves.
+ */
 const minLargeBytes = 4 * 1024 * 1024
-/** With the longest paths, their list still fits into a response. */
+/**
+ * Most files that get a block patch. With the longest paths, their list still fits into a response.
+ */
 const maxLargeFiles = 500
 const maxLargePathLength = 300
-/** tmpfs and ramfs, on which a write through a mapping changes no time. */
+/** The statfs(2) types of tmpfs and ramfs, on which a write through a mapping changes no time. */
 const memoryFileSystems: ReadonlySet<number> = new Set([0x01021994, 0x858458f6])
 
 /**
- * Call before the pre-copy reads `root`. It flushes the file system, so that the next write to each
- * mapped page sets the ctime again.
+ * Records the state of a tree, from which its later changes are found. Call it before the pre-copy
+ * reads `root`. It flushes the file system, so that the next write to each mapped page sets the
+ * ctime again.
  *
  * @throws MeshError `volume/copy-failed`.
  */
@@ -93,6 +111,7 @@ export async function planFinalCopy(
 ): Promise<FinalCopy> {
   const stepMs = Math.abs(clock.nowMs() - clock.monotonicMs() - baseline.clockOffsetMs)
   const sinceMs = stepMs > maxClockStepMs ? -Infinity : baseline.sinceMs
+
   /** The directories above the current entry, and whether each is new at its path. */
   const isNewAtDepth: boolean[] = []
   const lists = { changed: newList(), 'changed-sparse': newList() }
@@ -107,10 +126,13 @@ export async function planFinalCopy(
       if (isLarge && largeFiles.length < maxLargeFiles) largeFiles.push(structuredClone(path))
     }
   })
+
+  // If a list has overflowed, the whole tree counts as changed.
   if (Object.values(lists).some(({ length }) => length === maxListLength)) {
     lists.changed.length = 0
     lists['changed-sparse'].length = lists['changed-sparse'].bytes.write('.\0')
   }
+
   await using scope = new AsyncDisposableStack()
   const { path: folder } = scope.use(await mkdtempDisposable(join(tmpdir(), 'meshd-copy-')))
   const passes = new Map<CopyPass, string>()
@@ -135,7 +157,8 @@ interface TreeEntry {
 }
 
 /**
- * Visits each directory before its contents.
+ * Walks a tree with `find`, and visits the entries of the given `types`, each directory before its
+ * contents.
  *
  * @throws MeshError `volume/copy-failed`, also for a path beyond `PATH_MAX`.
  */
@@ -161,6 +184,7 @@ function walk(
       visit({ type, depth: Number(depth), inode, ctimeMs, bytes, isSparse, path })
     }
   }
+
   const format = String.raw`%y %d %i %C@ %b %s/%P\0`
   return runCopyProgram('find', [`${root}/`, '-type', types, '-printf', format], {
     ...options,

@@ -7,7 +7,10 @@ import { localHint } from '../host/system-traits.ts'
 
 interface CopyProgramOptions {
   readonly signal: AbortSignal
-  /** Null for a run that reads no file of a task. */
+  /**
+   * The files and the access to which the program is confined. Null for a run that reads no file of
+   * a task.
+   */
   readonly job: ProgramJob | null
   /** Receives the standard output, one character for each byte. */
   readonly onOutput?: (text: string) => void

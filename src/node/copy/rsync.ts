@@ -6,9 +6,12 @@ import { copyFault, runCopyProgram } from './programs.ts'
 import { checkProgram } from './versions.ts'
 
 /**
+ * One run of rsync within a copy:
+ *
  * - `pre-copy`: everything, while tasks write.
  * - `changed`: the files that `planFinalCopy` has listed, whatever their times.
- * - `changed-sparse`: those of them that have holes. Looking for holes triples the time of an update.
+ * - `changed-sparse`: those of them that have holes. Looking for holes triples the time of an
+ *   update.
  * - `rest`: deletions, links, directories and attributes.
  */
 export type CopyPass = 'pre-copy' | 'changed' | 'changed-sparse' | 'rest'
@@ -32,12 +35,17 @@ interface PassOptions {
   readonly onProgress?: ((bytes: number) => void) | undefined
 }
 
-/** 23 and 24: a file changed or disappeared while it was read. The final copy corrects that. */
+/**
+ * rsync's exit codes for a file that changed or disappeared while it was read. They are accepted
+ * while tasks write, because the final copy corrects that.
+ */
 const liveCodes = [23, 24]
 const blockFlag = `--block-size=${blockBytes}`
 /**
- * With `--sparse --inplace`, an earlier receiver may keep the old bytes where the end of a file has become
- * zeros (findings/rsync-sparse-inplace-keeps-old-bytes.sh). It therefore writes such a file anew.
+ * The first version of rsync that updates a sparse file in place correctly. With
+ * `--sparse --inplace`, an earlier receiver may keep the old bytes where the end of a file has
+ * become zeros (findings/rsync-sparse-inplace-keeps-old-bytes.sh). It therefore writes such a file
+ * anew.
  */
 const minSparseInPlaceVersion = '3.4.1'
 
@@ -54,8 +62,9 @@ const sharedFlags: Readonly<Record<CopyPass, readonly string[]>> = {
 }
 const fidelityFlags = ['-rlptgoDHAX', '--numeric-ids']
 /**
- * SELinux refuses to remove a label, which a copy from a host without labels would do. The engine labels
- * the volume anyway. Any such filter replaces rsync's own, which leaves out `system.*`.
+ * rsync's filters that leave SELinux labels out of a copy between nodes. SELinux refuses to remove
+ * a label, which a copy from a host without labels would do. The engine labels the volume anyway.
+ * Any such filter replaces rsync's own, which leaves out `system.*`.
  */
 const labelFilters = ['--filter=-x security.selinux', '--filter=-x system.*']
 
@@ -80,6 +89,7 @@ export async function runPass(
       job,
     })
   }
+
   const isRemote = 'pipe' in source
   // A part of a file outlasts a power cut only under the file's own name. A new file has no old bytes.
   const isResumable = isRemote && pass === 'pre-copy'
@@ -88,6 +98,7 @@ export async function runPass(
     (isResumable && !isResumed) ||
     ((isResumable || pass === 'changed-sparse') &&
       isAtLeast(await requireRsync(), minSparseInPlaceVersion))
+
   const args = [
     ...fidelityFlags,
     ...sharedFlags[pass],
@@ -106,6 +117,7 @@ export async function runPass(
     ...(isRemote ? [timeoutFlag, '--rsh', source.pipe.command, 'home:./'] : [`${source.folder}/`]),
     `${to}/`,
   ]
+
   const onOutput = (text: string): void => {
     const bytes = [...text.matchAll(/\r\s*(\d+)\s+\d+%/g)].at(-1)?.[1]
     if (bytes !== undefined) onProgress?.(Number(bytes))

@@ -11,7 +11,9 @@ export type ProgramFinding =
   | { readonly problem: Problem }
 
 const runTimeoutMs = 60_000
-/** The doctor waits 10 s for a node. */
+/**
+ * Time limit for a program to state its version to the doctor. The doctor waits 10 s for a node.
+ */
 const probeTimeoutMs = 8000
 const maxDetailLength = 200
 

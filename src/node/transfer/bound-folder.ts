@@ -5,7 +5,8 @@ import { copyFault, diskUsage, emptyFolder, usableBytes } from '../copy/programs
 import { copyContent } from '../volumes/set-aside.ts'
 
 /**
- * A missing folder is not created, because it may be on a disk that is not mounted.
+ * Checks that a folder exists and is empty, apart from `lost+found`. A missing folder is not
+ * created, because it may be on a disk that is not mounted.
  *
  * @throws MeshError `volume/copy-failed` unless `folder` is an empty folder.
  */

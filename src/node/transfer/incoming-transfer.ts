@@ -61,7 +61,10 @@ import {
 export interface BackupFill {
   readonly volume: VolumeView
   readonly source: Extract<TransferSource, { readonly Kind: 'backup' }>
-  /** It becomes `_data`, with its owner and mode. It may hold what an interrupted fill has left. */
+  /**
+   * The folder to fill. It becomes `_data`, with its owner and mode. It may hold what an
+   * interrupted fill has left.
+   */
   readonly folder: string
   /** `UID.GID` of this engine's `userns-remap`; empty without it. */
   readonly idRange: string
@@ -70,7 +73,7 @@ export interface BackupFill {
 }
 
 export interface IncomingTransferDeps extends TransferContext {
-  /** The reason of a rejection is shown to the operator. */
+  /** Restores a backup into a folder. The reason of a rejection is shown to the operator. */
   readonly fillFromBackup: (fill: BackupFill) => Promise<void>
   readonly report: (change: Partial<TransferRecord>) => void
   /** The bytes that other transfers have yet to write to this node. */
@@ -110,7 +113,10 @@ async function requireRealFolder({ volume, paths }: Part): Promise<void> {
   }
 }
 
-/** It touches only `incoming` until the catalog holds the volumes, and deletes no other data. */
+/**
+ * Performs one move or restore of volumes on its destination. It touches only `incoming` until the
+ * catalog holds the volumes, and deletes no other data.
+ */
 export class IncomingTransfer {
   readonly #transfer: Transfer
   readonly #volumes: readonly VolumeView[]
@@ -159,6 +165,8 @@ export class IncomingTransfer {
     await requireRsync().catch((error: unknown) => {
       throw copyFault(`on ${this.#nameOf(this.#deps.self)}, ${describeFault(error)}`)
     })
+
+    // Ask the home what it has, and check that it fits here.
     const sources = []
     for (const part of parts) {
       sources.push({ part, ...(await this.#call(part, 'describe', descriptionSchema)) })
@@ -170,8 +178,11 @@ export class IncomingTransfer {
     const arrivedBytes = isResumed ? Math.min(totalBytes, await this.#sizeOf(parts)) : 0
     await this.#requireCompatible(totalBytes, sources[0]?.idRange ?? '', arrivedBytes)
     report({ totalBytes, copiedBytes: arrivedBytes })
+
     for (const { part, labels } of sources) await this.#prepare(part, labels, isResumed)
     await this.#pullImages()
+
+    // Copy while the tasks still run.
     using scope = new DisposableStack()
     scope.defer(this.#watchSpace())
     const startedMs = this.#deps.clock.monotonicMs()
@@ -189,13 +200,18 @@ export class IncomingTransfer {
     await this.#sync(parts)
     await this.#catchUp(parts, startedMs)
     await this.#requireInstallable(parts)
+
+    // The leader now stops the tasks, for the final copy.
     report({ stage: 'copied', copiedBytes: totalBytes })
     await this.#waitForPhase('stopping')
     await this.#copyChanges(parts, 'stop')
     await this.#install(parts)
   }
 
-  /** What the tasks wrote during a long copy is sent while they still run, as long as that gains time. */
+  /**
+   * Copies what the tasks wrote during a long copy while they still run, in further rounds for as
+   * long as that gains time.
+   */
   async #catchUp(parts: readonly Part[], startedMs: number): Promise<void> {
     const { clock } = this.#deps
     let lastMs = clock.monotonicMs() - startedMs
@@ -218,7 +234,10 @@ export class IncomingTransfer {
     await this.#sync(parts)
   }
 
-  /** A patch fails for a new file, for example. rsync then sends what is missing. */
+  /**
+   * Updates the copy of one large file by a block patch. A failure, as for a new file, is only
+   * logged, because rsync then sends what is missing.
+   */
   async #patch(part: Part, index: number, path: string): Promise<void> {
     const stream = await this.#open(part, { step: 'patch', file: String(index) })
     await receivePatch(stream, part.paths.incoming, path).catch((error: unknown) => {
@@ -249,7 +268,10 @@ export class IncomingTransfer {
     return new Interruption(`meshd on ${this.#nameOf(this.#deps.self)} has restarted`)
   }
 
-  /** Makes what an earlier attempt has left this one's own. It first undoes an installation. */
+  /**
+   * Takes over what an earlier attempt of this transfer has left. It first undoes that attempt's
+   * installation.
+   */
   async #takeOver(parts: readonly Part[]): Promise<void> {
     const { signal, onChanged } = this.#deps
     for (const part of parts) {
@@ -287,6 +309,7 @@ export class IncomingTransfer {
       await this.#prepare(part, {}, part.source.Kind !== 'empty' && (await this.#hasCopies([part])))
     }
     await this.#pullImages()
+
     using scope = new DisposableStack()
     scope.defer(this.#watchSpace())
     report({ stage: 'copying' })
@@ -298,6 +321,7 @@ export class IncomingTransfer {
         doneBytes = before + total
         report({ copiedBytes: before + copied, totalBytes: doneBytes })
       }
+
       if (source.Kind === 'node') throw copyFault('a restore cannot read the live copy')
       if (source.Kind === 'copy') await this.#fillFromCopy(part, source, onProgress)
       if (source.Kind === 'backup') {
@@ -312,13 +336,17 @@ export class IncomingTransfer {
           onProgress,
         })
       }
+
       await requireRealFolder(part)
       await this.#sync([part])
       await this.#save(part, 'copied')
     }
   }
 
-  /** The copy stays as it is, so a restore that fails or was a mistake loses nothing. */
+  /**
+   * Fills `incoming` from a copy of the volume on this node or on another. The copy stays as it is,
+   * so a restore that fails or was a mistake loses nothing.
+   */
   async #fillFromCopy(
     part: Part,
     source: CopyOnNode,
@@ -335,11 +363,13 @@ export class IncomingTransfer {
             idRange: idRangeOf(this.#dataRoot),
             canResume: true,
           }
+
     if (canResume !== true) await emptyFolder(part.paths.incoming, signal)
     const isResumed = await hasEntries(part.paths.incoming)
     const arrivedBytes = isResumed ? Math.min(bytes, await this.#sizeOf([part])) : 0
     await this.#requireCompatible(bytes, idRange, arrivedBytes)
     onProgress(arrivedBytes, bytes)
+
     const options = {
       isResumed,
       isLive: false,
@@ -426,7 +456,10 @@ export class IncomingTransfer {
     }
   }
 
-  /** A task that could not start at its new home would otherwise be found only after the switch. */
+  /**
+   * Pulls the images of the volumes' tasks. A task that could not start at its new home would
+   * otherwise be found only after the switch.
+   */
   async #pullImages(): Promise<void> {
     for (const { Image: image, RegistryAuth } of this.#transfer.Images ?? []) {
       const options = { image, registryAuth: RegistryAuth ?? null }
@@ -439,7 +472,10 @@ export class IncomingTransfer {
     }
   }
 
-  /** Ends the copy before it fills the disk for the tasks of this node. Returns the way to stop. */
+  /**
+   * Watches the free space, and ends the copy before it fills the disk for the tasks of this node.
+   * Returns a function that stops the watch.
+   */
   #watchSpace(): () => void {
     const node = this.#nameOf(this.#deps.self)
     let isChecking = false
@@ -500,6 +536,8 @@ export class IncomingTransfer {
   /** Replaces the data of all volumes, or of none. After an abort or a crash, the sweep undoes it. */
   async #install(parts: readonly Part[]): Promise<void> {
     const { self, signal, onChanged } = this.#deps
+
+    // Check every volume and prepare its undo, before any data changes.
     const steps = await this.#stepsOf(parts)
     const plans = []
     for (const [at, part] of parts.entries()) {
@@ -512,6 +550,7 @@ export class IncomingTransfer {
       await this.#requireUnused(volume)
       const device = await this.#deviceOf(part)
       if (device !== undefined) await requireEmptyFolder(device, this.#nameOf(self))
+
       // The way back needs a copy of each volume of the task, also of one that was empty.
       const { marker, isOtherFolder } = (await readFolder(paths, device)).record
       const isEmptyKept = parts.length > 1 && marker?.id === volume.id && !isOtherFolder
@@ -519,6 +558,7 @@ export class IncomingTransfer {
       const undo = await prepareUndo({ paths, device }, aside, signal, isEmptyKept)
       plans.push({ ...part, undo })
     }
+
     signal.throwIfAborted()
     try {
       // With these markers no task starts, even if the leader ends the transfer now.
@@ -526,6 +566,7 @@ export class IncomingTransfer {
         await this.#save(plan, 'installing', plan.undo)
         await writeMarker(plan.paths, { id: plan.volume.id, epoch: 0 }, { isUnconfirmed: true })
       }
+
       signal.throwIfAborted()
       for (const { paths, undo } of plans) await replaceData(paths, undo, signal)
       for (const { volume, paths, undo } of plans) {
@@ -542,7 +583,11 @@ export class IncomingTransfer {
     }
   }
 
-  /** Data that never was a copy of this volume does not expire, and neither does what an empty start replaces. */
+  /**
+   * Returns the path at which a volume's present data is set aside, as an `old` copy that expires
+   * or as a `kept` copy. Data that never was a copy of this volume does not expire, and neither
+   * does what an empty start replaces.
+   */
   async #asidePathOf({ volume, paths, source }: Part): Promise<string> {
     const { clock, self } = this.#deps
     if (source.Kind === 'empty' && this.#volumes.length === 1) {
@@ -559,7 +604,10 @@ export class IncomingTransfer {
     }
   }
 
-  /** What fails here is left to the sweep. Until that succeeds, the marker keeps the tasks waiting. */
+  /**
+   * Puts back the former data of each volume whose installation has begun. What fails here is left
+   * to the sweep. Until that succeeds, the marker keeps the tasks waiting.
+   */
   async #undo(parts: readonly Part[]): Promise<void> {
     const { signal, log, onChanged } = this.#deps
     // A restart must not take a volume for installed while another is being undone.

@@ -49,7 +49,10 @@ export async function sweepVolume(
   return true
 }
 
-/** Returns `undecided` while an undo waits for its disk. */
+/**
+ * Cleans up after a transfer that has ended, and undoes its installation if it has failed. Returns
+ * `undecided` while an undo waits for its disk.
+ */
 async function endTransfer(
   { view, self, clock, log }: TransferContext,
   { name, state, paths }: { name: string; state: DestinationState; paths: VolumePaths },
@@ -61,6 +64,7 @@ async function endTransfer(
   if (running && (running.Id === state.transferId || firstIdOf(running) === state.firstId)) {
     return 'running'
   }
+
   const last = volume?.body.LastTransfer
   const isEarlier = (volume?.epoch ?? Infinity) < state.epoch
   const hasFailed =
@@ -77,6 +81,7 @@ async function endTransfer(
       log.warn({ volume: name }, 'a transfer that has failed was undone')
     } else return 'undecided'
   }
+
   if (state.undo !== undefined) await rm(statePath(paths))
   for (const path of [paths.incoming, outgoingPath(paths), partialCopyPath(paths)]) {
     await removeTree(path, signal)
@@ -85,7 +90,11 @@ async function endTransfer(
   return 'ended'
 }
 
-/** Only a copy that a move or a restore has replaced while its node was up. After a failover, the old home may have newer data. */
+/**
+ * Sets this node's data aside as an old copy once the volume has another home, and returns whether
+ * it did. That applies only if a move or a restore has replaced the data while this node was up.
+ * After a failover, the old home may have newer data.
+ */
 async function retireMovedCopy(
   { view, self, engine, clock, log }: TransferContext,
   name: string,
@@ -100,6 +109,7 @@ async function retireMovedCopy(
   }
   if (marker === null || !isMoved()) return false
   if ((await engine.usersOf([name])).some(({ isWriter }) => isWriter) || !isMoved()) return false
+
   const path = copyPath(paths, 'old', clock.nowMs())
   // The way back needs a copy of each volume of the task, also of one that was empty.
   const { record } = await readFolder(paths)
@@ -111,6 +121,7 @@ async function retireMovedCopy(
   ) {
     await copyAside(paths, { folder: paths.data, path }, signal)
   }
+
   const hadData = await setAside(paths, path, signal)
   await rm(paths.marker, { force: true })
   if (hadData) log.info({ volume: name, path }, 'the old copy is kept for seven days')
@@ -124,7 +135,11 @@ function hasMovedWithOthers(catalog: CatalogReader, id: string): boolean {
   )
 }
 
-/** While there is no home, or it is down or has lost its data, an old copy may be the only one. */
+/**
+ * Deletes the old copies of a volume after seven days, and returns whether it deleted any. They
+ * stay while there is no home, or the home is down or has lost its data, because an old copy may
+ * then be the only copy.
+ */
 async function expireOldCopies(
   { view, clock, log }: TransferContext,
   name: string,
@@ -136,6 +151,7 @@ async function expireOldCopies(
   const misdated = copies.find(({ atMs }) => atMs - clock.nowMs() > oldCopyKeptMs)
   if (misdated !== undefined) await rename(misdated.path, copyPath(paths, 'old', clock.nowMs()))
   const expired = copies.filter(({ atMs }) => clock.nowMs() - atMs >= oldCopyKeptMs)
+
   const { catalog, observed } = view()
   const isSafe = volumesNamed(catalog, name).every((volume) => {
     const { id, home } = volume
@@ -148,6 +164,7 @@ async function expireOldCopies(
     ({ body: { Transfer } }) => Transfer?.Source.Kind === 'copy' && Transfer.Source.Name === name,
   )
   if (!isSafe || isRead) return false
+
   for (const { path } of expired) {
     await removeTree(path, signal)
     log.info({ volume: name, path }, 'the old copy was removed')

@@ -13,7 +13,11 @@ export interface TransferContext extends WatchedView<ClusterView> {
   readonly self: NodeId
   readonly streams: Pick<NodeStreams, 'open' | 'serve'>
   readonly engine: Omit<EngineVolumes, 'list' | 'watch'>
-  /** @throws EngineFault if the engine cannot get the image. */
+  /**
+   * Pulls an image.
+   *
+   * @throws EngineFault if the engine cannot get the image.
+   */
   readonly pullImage: (image: ImagePullOptions, signal: AbortSignal) => Promise<unknown>
   /** Called with the name of a volume whose data or marker has been replaced. */
   readonly onChanged: (name: string) => void
@@ -22,13 +26,17 @@ export interface TransferContext extends WatchedView<ClusterView> {
 }
 
 /**
- * The service of the source. Its parameters are `transfer`, `volume` (both ids) and `step`: `describe`,
- * `catch-up` or `stop`, which respond with JSON, `patch` with the index of a large `file`, or a
- * `CopyPass`, which starts rsync with `features`.
+ * The name of the stream service with which a source sends its volumes. Its parameters are
+ * `transfer`, `volume` (both ids) and `step`: `describe`, `catch-up` or `stop`, which respond with
+ * JSON, `patch` with the index of a large `file`, or a `CopyPass`, which starts rsync with
+ * `features`.
  */
 export const transferService = 'transfer'
 
-/** The response to `describe`. */
+/**
+ * The source's response to the step `describe`: the size, the user id range and the labels of a
+ * volume.
+ */
 export const descriptionSchema = z.object({
   bytes: z.number(),
   idRange: z.string(),

@@ -30,15 +30,21 @@ const stateSchema = z.object({
   /** The id that all attempts share. Version 0.7 wrote none. */
   firstId: z.string().optional(),
   volumeId: z.string(),
-  /** This node. It has another id in another cluster. */
+  /** The id of this node when it wrote the file. It has another id in another cluster. */
   node: z.string(),
-  /** A catalog with a higher index and without the transfer proves that it has ended. */
+  /**
+   * The catalog's index when the transfer began here. A catalog with a higher index and without the
+   * transfer proves that it has ended.
+   */
   index: z.number(),
   /** The epoch that the transfer begins. */
   epoch: z.number(),
-  /** `copied`: `incoming` is on the disk. `installed`: all volumes of the transfer have their new data. */
+  /**
+   * How far the destination has come. `copied`: `incoming` is on the disk. `installed`: all volumes
+   * of the transfer have their new data.
+   */
   step: z.enum(['copying', 'copied', 'installing', 'installed']),
-  /** From the step `installing` on. Version 0.6 wrote none. */
+  /** What an undo needs, from the step `installing` on. Version 0.6 wrote none. */
   undo: undoSchema.optional(),
 })
 
@@ -47,13 +53,16 @@ export type DestinationState = z.infer<typeof stateSchema>
 
 export const statePath = ({ directory }: VolumePaths): string => join(directory, 'transfer.json')
 
-/** Returns null if the file is missing or malformed. */
+/** Reads a volume's `transfer.json`. Returns null if the file is missing or malformed. */
 export async function readState(paths: VolumePaths): Promise<DestinationState | null> {
   const text = await readFile(statePath(paths), 'utf8').catch(unlessMissing(''))
   return stateSchema.safeParse(parseJsonObject(text)).data ?? null
 }
 
-/** It survives a power cut once this resolves, and so do earlier renames in the directory. */
+/**
+ * Replaces a volume's `transfer.json`. It survives a power cut once this resolves, and so do
+ * earlier renames in the directory.
+ */
 export const writeState = (paths: VolumePaths, state: DestinationState): Promise<void> =>
   replaceFile(statePath(paths), JSON.stringify(state))
 
@@ -61,7 +70,9 @@ export const writeState = (paths: VolumePaths, state: DestinationState): Promise
 export const copyPath = ({ directory }: VolumePaths, kind: 'old' | 'kept', atMs: number): string =>
   join(directory, `${kind}-${new Date(atMs).toISOString().replaceAll(':', '')}`)
 
-/** Holds a former `_data` that had no data, for as long as an undo may need it. */
+/**
+ * Returns the path that holds a former `_data` without data, for as long as an undo may need it.
+ */
 export const outgoingPath = ({ directory }: VolumePaths): string => join(directory, 'outgoing')
 
 /** Lists the `old` copies, with the time at which each was set aside. */
@@ -75,7 +86,7 @@ export async function listOldCopies({
   })
 }
 
-/** False if the folder is missing. */
+/** Whether a folder has any entry. False if the folder is missing. */
 export async function hasEntries(path: string): Promise<boolean> {
   await using folder = await opendir(path).catch(unlessMissing(null))
   return folder !== null && (await folder.read()) !== null

@@ -29,16 +29,21 @@ interface Job {
   record: TransferRecord
   publishedAtMs: number
   readonly startedAtMs: number
-  /** What it has reported last, and when that last differed. */
+  /**
+   * The change that the transfer has reported last. `progressAtMs` is when a report last differed.
+   */
   change: Partial<TransferRecord>
   progressAtMs: number
   /** Resolves once nothing writes for this job any more. */
   done: Promise<void>
 }
 
-/** Further transfers wait, while their tasks keep running. */
+/**
+ * Most transfers that copy to this node at once. Further transfers wait, while their tasks keep
+ * running.
+ */
 const maxCopies = 2
-/** A copy without progress for this long holds up only those from the same source. */
+/** Time without progress after which a copy holds up only the transfers from the same source. */
 const maxIdleMs = 20_000
 const progressPeriodMs = 500
 const sweepPeriodMs = 10 * 60_000
@@ -54,7 +59,7 @@ const anonymousName = /^[0-9a-f]{64}$/
  */
 export class TransferReceiver implements AsyncDisposable {
   readonly #deps: TransferReceiverDeps
-  /** By transfer id. */
+  /** The transfers that this node receives, by transfer id. */
   readonly #jobs = new Map<string, Job>()
   /** The names of the volumes to sweep. */
   readonly #unswept = new Set<string>()
@@ -103,6 +108,7 @@ export class TransferReceiver implements AsyncDisposable {
     for (const [id, job] of this.#jobs) {
       if (!wanted.some(({ transfer }) => transfer.Id === id)) void this.#end(id, job)
     }
+
     for (const { id, name, body } of volumesOf(catalog)) {
       const epoch = body.OldCopies?.[self]
       if (epoch === undefined || this.#oldCopies.get(id) === epoch) continue
@@ -110,6 +116,7 @@ export class TransferReceiver implements AsyncDisposable {
       this.#unswept.add(name)
     }
     if (this.#unswept.size > 0) void this.#sweeps.run()
+
     for (const { transfer, volumes } of wanted) {
       if (this.#jobs.has(transfer.Id) || volumes.some(({ name }) => this.#isBusy(name))) continue
       if (this.#hasSlot(transfer, volumes)) this.#start(transfer, volumes)
@@ -129,7 +136,10 @@ export class TransferReceiver implements AsyncDisposable {
     return ahead.length < maxCopies
   }
 
-  /** The leader limits the phases in which tasks are stopped. It then ends the job with its transfer. */
+  /**
+   * Fails the transfers whose copy has made no progress for too long. The later phases, in which
+   * tasks are stopped, are limited by the leader.
+   */
   #failStalled(): void {
     const { view, clock } = this.#deps
     for (const [id, job] of this.#jobs) {
@@ -216,6 +226,7 @@ export class TransferReceiver implements AsyncDisposable {
         }
       }
     }
+
     for (const name of this.#unswept) {
       this.#unswept.delete(name)
       // The end of its job, or the next listing, brings it back.

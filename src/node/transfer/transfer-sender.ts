@@ -45,16 +45,22 @@ interface Session {
 
 type FinalPlan = z.infer<typeof finalCopySchema>
 
-/** The destination may have received a change of the catalog first. */
+/**
+ * How long a request waits for this node's catalog to show its transfer. The destination may have
+ * received a change of the catalog first.
+ */
 const catalogLagMs = 15_000
-/** The container of a deleted task gets 10 s to stop. */
+/**
+ * Most checks for containers that still write to a volume before its final copy. The container of a
+ * deleted task gets 10 s to stop.
+ */
 const maxUserChecks = 60
 const userCheckPeriodMs = 250
 
 /** Sends the volumes of this node to the destinations that the catalog names. It changes none of them. */
 export class TransferSender implements Disposable {
   readonly #context: TransferContext
-  /** By volume id. */
+  /** The state of each volume that is being sent, by volume id. */
   readonly #sessions = new Map<string, Session>()
   readonly #scope = new DisposableStack()
 
@@ -100,7 +106,10 @@ export class TransferSender implements Disposable {
     return this.#run(request, session, volume.name, serve)
   }
 
-  /** Nothing writes to the source of a restore, so one pass is exact. `stop` only checks that again. */
+  /**
+   * Serves one step of a restore from a copy on this node. Nothing writes to the source of a
+   * restore, so one pass is exact. `stop` only checks that again.
+   */
   async #handleRestore(
     request: StreamRequest,
     source: CopyOnNode,
@@ -207,7 +216,10 @@ export class TransferSender implements Disposable {
     return { bytes, idRange: idRangeOf(dataRoot), labels: found?.labels ?? {}, canResume: true }
   }
 
-  /** A volume that was created again, or whose disk is not mounted, must not become the valid copy elsewhere. */
+  /**
+   * Returns the folder with a volume's data, and throws if the data is missing. A volume that was
+   * created again, or whose disk is not mounted, must not become the valid copy elsewhere.
+   */
   async #validFolder(volume: VolumeView): Promise<string> {
     const { name } = volume
     const paths = volumePaths(await this.#context.engine.dataRoot(), name)

@@ -42,10 +42,16 @@ export function markForDating(
  * because a former home may set its copy aside days after it was last used.
  */
 export class CopyTimes {
-  /** By path. Nothing writes to a folder that was set aside. */
+  /**
+   * The time of the last write to each folder that was set aside, by path. It is cached, because
+   * nothing writes to such a folder.
+   */
   readonly #known = new QuickLRU<string, number>({ maxSize: maxCachedTimes })
 
-  /** Returns `writtenAtMs` for a record, without the folders that cannot be read. */
+  /**
+   * Returns the time of the last write to each copy of a volume, by folder name, as a record's
+   * `writtenAtMs`. Folders that cannot be read are left out.
+   */
   async measure(
     paths: VolumePaths,
     { folders = [], device = '', writtenAtMs }: VolumeRecord,

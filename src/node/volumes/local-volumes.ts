@@ -25,7 +25,11 @@ import { hasData, identifyData, readFolder } from './volume-folder.ts'
 export interface LocalVolumes extends Pick<EngineVolumes, 'list' | 'watch'> {
   /** Creates the volume of a mount, with its labels and options. An existing one is left as it is. */
   create(mount: Mount): Promise<void>
-  /** @param device - Is looked at if the volume does not exist. */
+  /**
+   * Inspects a volume, and returns its record.
+   *
+   * @param device - A folder that is checked for data if the volume does not exist.
+   */
   look(name: string, device?: string): Promise<VolumeRecord>
   /** Writes the marker, with a new secret. */
   mark(name: string, marker: VolumeMarker): Promise<void>
@@ -45,7 +49,10 @@ const maxCachedProofs = 1000
 export class DiskVolumes implements LocalVolumes {
   readonly #engine: EngineVolumes
   readonly #node: NodeId
-  /** By the content of the marker, so that a scan does not sign each one again. */
+  /**
+   * The signed proof of each marker, by the marker's content, so that a scan does not sign it
+   * again.
+   */
   readonly #proofs = new QuickLRU<string, MarkerProof>({ maxSize: maxCachedProofs })
 
   constructor(engine: EngineVolumes, node: NodeId) {
@@ -116,8 +123,9 @@ export class DiskVolumes implements LocalVolumes {
 }
 
 /**
- * The mount table is asked first, because a call on a network file system can block for minutes. A
- * data root belongs to one engine, so its volumes are not shared even if it lies on such a system.
+ * Whether a path is on a file system that other nodes can mount too. The mount table is asked
+ * first, because a call on a network file system can block for minutes. A data root belongs to one
+ * engine, so its volumes are not shared even if it lies on such a system.
  */
 async function isShared(path: string, dataRoot: string): Promise<boolean> {
   const table = await readMountTable()

@@ -11,7 +11,11 @@ const localFuseTypes: ReadonlySet<string> = new Set(['fuse.fuse-overlayfs', 'fus
 export const readMountTable = (): Promise<string> =>
   readFile('/proc/self/mountinfo', 'utf8').catch(() => '')
 
-/** @param path - Absolute, and without links. Its device number would not show a bind mount. */
+/**
+ * Whether the mount table has a mount at `path`. The device number would not show a bind mount.
+ *
+ * @param path - Absolute, and without links.
+ */
 export const isMountPoint = (mountInfo: string, path: string): boolean =>
   parseMountInfo(mountInfo).some(({ point }) => point === path)
 

@@ -33,7 +33,7 @@ export async function classifyFolder({
 export const isFixedFolder = async (paths: VolumePaths): Promise<boolean> =>
   ['mount-point', 'link'].includes(await classifyFolder(paths))
 
-/** Holds the copy of a fixed folder until it is complete. */
+/** Returns the path that holds the copy of a fixed folder until that copy is complete. */
 export const partialCopyPath = ({ directory }: VolumePaths): string =>
   join(directory, 'outgoing.new')
 

@@ -6,18 +6,25 @@ import { ifExists } from '#mesh/storage/fs-disk.ts'
 import type { VolumeMarker } from '#model/observed.ts'
 import { generateMarkerSecret, markerKeyPattern } from '#wire/marker-proof.ts'
 
-/** Absolute paths. The engine removes all of them together with the volume. */
+/**
+ * The absolute paths of a local volume's folders and of its marker. The engine removes all of them
+ * together with the volume.
+ */
 export interface VolumePaths {
-  /** `volumes/NAME`. */
+  /** The volume's own directory, `volumes/NAME` in the engine's data root. */
   readonly directory: string
-  /** What containers mount. */
+  /** The folder `_data`, which containers mount. */
   readonly data: string
   /** Receives a copy, and is then renamed to `data`. */
   readonly incoming: string
   readonly marker: string
 }
 
-/** @param dataRoot - See `EngineVolumes.dataRoot`. */
+/**
+ * Returns the paths of the local volume `name`.
+ *
+ * @param dataRoot - See `EngineVolumes.dataRoot`.
+ */
 export function volumePaths(dataRoot: string, name: string): VolumePaths {
   const directory = join(dataRoot, 'volumes', name)
   const data = join(directory, '_data')
@@ -31,7 +38,10 @@ export interface MarkerFile {
   readonly secret: string | null
   /** The identity of the folder in which the data was last seen; see `identifyFolder`. */
   readonly folder?: string | undefined
-  /** See `VolumeRecord.isUnconfirmed`. */
+  /**
+   * Set while the transfer that wrote the marker is not known to have succeeded. See
+   * `VolumeRecord.isUnconfirmed`.
+   */
   readonly isUnconfirmed?: true | undefined
 }
 
@@ -53,7 +63,10 @@ export async function readMarkerFile(paths: VolumePaths): Promise<MarkerFile | n
   }
 }
 
-/** Like `readMarkerFile`, without the secret. */
+/**
+ * Reads the volume id and the epoch from a volume's marker. Returns null if it is missing or
+ * malformed.
+ */
 export const readMarker = async (paths: VolumePaths): Promise<VolumeMarker | null> =>
   (await readMarkerFile(paths))?.marker ?? null
 
@@ -64,7 +77,7 @@ export const writeMarkerFile = (
 ): Promise<void> =>
   replaceFile(paths.marker, JSON.stringify({ id: marker.id, epoch: marker.epoch, ...more }))
 
-/** Like `writeMarkerFile`, with a new secret. */
+/** Replaces a volume's marker atomically, and gives it a new secret. */
 export const writeMarker = (
   paths: VolumePaths,
   marker: VolumeMarker,

@@ -29,7 +29,10 @@ export async function identifyFolder(path: string, known?: string): Promise<stri
   return identity + String(output).trim()
 }
 
-/** Whether a folder has more than a new file system. What cannot be listed, such as a block device, has. */
+/**
+ * Whether a folder has any entry besides `lost+found`. A path that cannot be listed, such as a
+ * block device, counts as having data.
+ */
 export async function hasData(path: string): Promise<boolean> {
   try {
     for await (const { name } of await opendir(path)) if (name !== 'lost+found') return true
@@ -48,7 +51,8 @@ export async function identifyData(path: string, known?: string): Promise<string
 }
 
 /**
- * Reads what `findDataFault` needs of a volume that exists.
+ * Reads the marker of an existing volume and looks for its data, and returns the record that
+ * `findDataFault` needs.
  *
  * @param device - The `device` option of the volume, which takes the place of `_data`.
  */

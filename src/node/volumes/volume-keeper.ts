@@ -35,16 +35,22 @@ export interface VolumeKeeperDeps extends DriverDeps {
 /** The record of a volume, or why it could not be read or set up. */
 type Inspection = { readonly record: VolumeRecord } | { readonly error: string }
 
-/** A volume's files and disk change without an event. */
+/** Time between two scans of all volumes. A volume's files and disk change without an event. */
 const scanPeriodMs = 30_000
-/** A node without volumes scans only for a lost event of the engine. */
+/**
+ * Time between two scans on a node without volumes, which scans only in case an event of the engine
+ * was lost.
+ */
 const emptyScanPeriodMs = 300_000
 const retryMs = 2_000
 /** After a task has found a volume empty, it is inspected this many times more to see its first data. */
 const maxFirstLooks = 15
-/** A scan continues after this time without a volume whose disk does not respond. */
+/** Longest wait of a scan for one volume, whose disk may not respond. */
 const maxInspectionWaitMs = 2_000
-/** Records of volumes that the catalog does not know. Tasks need the rest of a node's records. */
+/**
+ * Most volumes that a scan reports although the catalog does not know them. Tasks need the rest of
+ * a node's records.
+ */
 const maxUnknownVolumes = 500
 
 /**
@@ -61,7 +67,10 @@ export class VolumeKeeper implements TaskVolumes {
   /** By name: how many more times a volume without an error is inspected, `retryMs` apart. */
   readonly #looksLeft = new Map<string, number>()
   readonly #closed = new AbortController()
-  /** Null until the catalog is current. A saved one could name a setup that has long ended. */
+  /**
+   * The catalog's volumes at the last `follow`. Null until the catalog is current, because a saved
+   * catalog could name a setup that has long ended.
+   */
   #known: readonly StoredObject[] | null = null
   #unwatch = (): void => {}
   #isRetryDue = false
@@ -192,7 +201,11 @@ export class VolumeKeeper implements TaskVolumes {
     }
   }
 
-  /** @param mount - Allows the volume to be created, if its setup is pending. */
+  /**
+   * Inspects a volume, after any inspection of it that is in progress.
+   *
+   * @param mount - Allows the volume to be created, if its setup is pending.
+   */
   #enqueue(name: string, mount?: Mount): Promise<Inspection> {
     const previous = this.#running.get(name)
     this.#queued.add(name)
@@ -246,15 +259,18 @@ export class VolumeKeeper implements TaskVolumes {
       const hint = `docker volume rm ${name} on this node`
       throw new MeshError({ code: 'engine/refused', reason: 'meshd cannot read its data', hint })
     }
+
     let record = found
     if (!record.exists && mount !== undefined) {
       await volumes.create(mount)
       record = await volumes.look(name)
     }
+
     const { marker, isUnconfirmed = false } = record
     const isMarked = marker?.id === id && marker.epoch === epoch && !isUnconfirmed
     if (!record.exists || record.isShared === true || isMarked) return record
     if (record.isOpaque === true) return record
+
     // The directory of `o=bind` belongs to the operator, so it is never renamed.
     if (body.Setup === 'empty' && record.device === undefined) {
       const directory = `replaced-${clock.nowMs()}`
@@ -266,6 +282,7 @@ export class VolumeKeeper implements TaskVolumes {
         log.warn({ volume: name, directory }, 'set the data of a volume aside, to start empty')
       }
     }
+
     await volumes.mark(name, { id, epoch })
     log.info({ volume: name, epoch }, 'this node is now the home of a volume')
     return volumes.look(name)
@@ -285,7 +302,10 @@ export class VolumeKeeper implements TaskVolumes {
     }
   }
 
-  /** Tasks do not need the note, so a failure, as on a full disk, only waits for a scan. */
+  /**
+   * Notes in the marker of a valid copy which folder has the data, and that its transfer has
+   * succeeded. Tasks do not need the note, so a failure, as on a full disk, only waits for a scan.
+   */
   async #confirm(volume: VolumeView, record: VolumeRecord): Promise<VolumeRecord> {
     const { volumes, log } = this.#deps
     const { name, body } = volume

@@ -15,7 +15,7 @@ export interface VolumeSizesDeps {
   readonly measure: (name: string, record: VolumeRecord, signal: AbortSignal) => Promise<number>
   /** Returns the used bytes of the file system that has the volume, or null. It may reject. */
   readonly measureFileSystem: (name: string, record: VolumeRecord) => Promise<number | null>
-  /** Returns `writtenAtMs`. It may reject. */
+  /** Returns the time of the last write to each copy of a volume, by folder name. It may reject. */
   readonly dateCopies: (
     name: string,
     record: VolumeRecord,
@@ -33,7 +33,7 @@ interface Measured {
   sizeBytes: number | null
   writtenAtMs?: Readonly<Record<string, number>>
   dueMs: number
-  /** Doubles while the size stays the same. */
+  /** The time between two measurements. It doubles while the size stays the same. */
   intervalMs: number
   /** The last measurement: when it began, and how full the file system was. */
   last?: { readonly atMs: number; readonly usedBytes: number }
@@ -45,13 +45,22 @@ const minIntervalMs = 4_000
 const maxIdleIntervalMs = 60_000
 /** A volume is left alone this many times as long as its measurement took. */
 const restFactor = 200
-/** The start of a process on a busy machine, which does not count as the cost of a volume. */
+/**
+ * Allowance for starting a process on a busy machine. It does not count as the cost of measuring a
+ * volume.
+ */
 const startupMs = 250
 const maxRestMs = 6 * 3_600_000
-/** An idle volume is not measured while its file system changes by less than this, for at most that long. */
+/**
+ * An idle volume is not measured while its file system's usage changes by less than `bytes`, for at
+ * most `maxMs`.
+ */
 const quiet = { bytes: 2 ** 20, maxMs: 30 * 60_000 }
 
-/** Stands between a `VolumeKeeper` and the gossip. It measures one volume at a time. */
+/**
+ * Adds sizes to the records that a `VolumeKeeper` publishes, and passes them on to the gossip. It
+ * measures one volume at a time.
+ */
 export class VolumeSizes {
   readonly #deps: VolumeSizesDeps
   readonly #volumes = new Map<RecordKey, Measured>()
@@ -128,7 +137,10 @@ export class VolumeSizes {
     this.#schedule()
   }
 
-  /** Whether `du` can be spared. Otherwise it notes the state of the file system for the next time. */
+  /**
+   * Whether a measurement can be skipped, because the volume is idle and its file system has hardly
+   * changed. Otherwise it notes the state of the file system for the next time.
+   */
   async #isQuiet(name: string, volume: Measured): Promise<boolean> {
     const { measureFileSystem, clock } = this.#deps
     const usedBytes = (await measureFileSystem(name, volume.record).catch(() => null)) ?? Number.NaN
@@ -149,6 +161,7 @@ export class VolumeSizes {
     const { signal } = this.#closed
     const name = key.slice(keyPrefix.length)
     if (await this.#isQuiet(name, volume)) return
+
     const startedMs = clock.monotonicMs()
     // Three digits are enough to read, and spare the gossip a record for every write.
     const sizeBytes = await measure(name, volume.record, signal).then(
@@ -157,6 +170,7 @@ export class VolumeSizes {
     )
     const times = await dateCopies(name, volume.record, signal).catch(() => ({}))
     const endedMs = clock.monotonicMs()
+
     const isRedated = !jsonEqual(times, volume.writtenAtMs ?? {})
     if (isRedated) volume.writtenAtMs = times
     const hasChanged = sizeBytes !== volume.sizeBytes || isRedated
@@ -166,6 +180,7 @@ export class VolumeSizes {
       : Math.min(2 * volume.intervalMs, maxIdleIntervalMs)
     const restMs = Math.min((endedMs - startedMs - startupMs) * restFactor, maxRestMs)
     volume.dueMs = endedMs + Math.max(volume.intervalMs, restMs)
+
     if (!hasChanged || signal.aborted || this.#volumes.get(key) !== volume) return
     this.#send(key, volume)
     this.#deps.onChange(name)
