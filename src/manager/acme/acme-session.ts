@@ -40,14 +40,17 @@ const accountSchema = z.object({ contact: z.array(z.string()).nullish() })
 type CaDirectory = z.infer<typeof directorySchema>
 
 const maxDirectoryAgeMs = 24 * 3600 * 1000
-/** A CA may reject any nonce. Five retries would fail too often if half are rejected. */
+/**
+ * Most retries of one request after a `badNonce` error. A CA may reject any nonce. Five retries
+ * would fail too often if half are rejected.
+ */
 const maxBadNonceRetries = 20
 const badNonce = 'urn:ietf:params:acme:error:badNonce'
 
 /** What a session needs. Aborting `signal` ends its requests. */
 export interface AcmeSessionOptions {
   readonly acme: AcmeSettings
-  /** P-256, PKCS#8. */
+  /** The account's private key: P-256, as PKCS#8 in PEM. */
   readonly accountKeyPem: string
   readonly clock: Clock
   readonly signal: AbortSignal
@@ -102,14 +105,14 @@ export class AcmeSession {
     if (!problemOf(response).type?.endsWith(':malformed')) this.#accept(response)
   }
 
-  /** Sends the CSR, which is DER. */
+  /** Finalizes an order by sending its certificate signing request, in DER. */
   async finalize(url: string, csr: Uint8Array): Promise<void> {
     const response = await this.#post(url, { csr: Buffer.from(csr).toString('base64url') })
     // A previous leader's request may have finalized the order since it was read.
     if (!problemOf(response).type?.endsWith(':orderNotReady')) this.#accept(response)
   }
 
-  /** Returns the chain as PEM. */
+  /** Downloads the issued certificate chain, as PEM. */
   async download(url: string): Promise<string> {
     return parse(z.string(), await this.#get(url))
   }
@@ -142,7 +145,7 @@ export class AcmeSession {
     return url
   }
 
-  /** POST-as-GET (§6.3). */
+  /** Reads a resource of the CA by POST-as-GET (§6.3). */
   async #get(url: string): Promise<HttpCallResult> {
     return this.#accept(await this.#post(url, null))
   }
@@ -210,7 +213,10 @@ export class AcmeSession {
     throw orderError(isTransient ? 'unavailable' : 'rejected', message, retryAfterMs)
   }
 
-  /** Retry-After is a number of seconds or a date (RFC 9110 §10.2.3). */
+  /**
+   * Returns the wait that a response asks for, or null. `Retry-After` is a number of seconds or a
+   * date (RFC 9110 §10.2.3).
+   */
   #retryAfterMs({ headers }: HttpCallResult): number | null {
     const text = headers['retry-after'] ?? ''
     const nowMs = this.#options.clock.nowMs()

@@ -31,7 +31,10 @@ export interface CertificateManagerDeps extends ReceiptDeps, Pick<OrderRunDeps, 
 const maxConcurrentOrders = 4
 const maxRemovalsPerPass = 100
 const writeRetryMs = 1000
-/** A run that fails on a bug may have made requests first, and CAs limit those. */
+/**
+ * Wait before a run that failed on a bug is repeated. Long, because the run may have made requests
+ * first, and CAs limit requests.
+ */
 const bugRetryMs = 15 * 60_000
 
 const spec = {
@@ -53,11 +56,11 @@ interface OpenAccount {
   readonly session: AcmeSession
 }
 
-/** The work of one Raft term. */
+/** Starts and cancels certificate orders, and refreshes the edge's keys, during one Raft term. */
 class CertificateLoop {
   readonly #deps: CertificateManagerDeps
   readonly #term: LeaderTerm
-  /** By name. An entry without an account is a cancellation. */
+  /** The runs in progress, by domain name. A run without an account cancels its order. */
   readonly #runs = new Map<string, { abort: AbortController; account: OpenAccount | null }>()
   #account: OpenAccount | null = null
 
@@ -76,10 +79,12 @@ class CertificateLoop {
     const isEnabled = edgeSettingsOf(catalog) !== null
     const needsKeys = isEnabled || haveHoldersChanged(catalog)
     if (!needsKeys && catalog.list(orderKind).length === 0) return
+
     const demand = demandOf(view())
     const plan = planOrders(catalog, demand, clock.nowMs())
     this.#cancelOrders(plan)
     if (!needsKeys) return
+
     if (demand.acme !== null) this.#startOrders(plan, demand.acme, catalog)
     const changes = [
       ...refreshKeys(catalog, clock.nowMs(), keyGenerator),
@@ -131,6 +136,7 @@ class CertificateLoop {
       log,
       signal,
     })
+
     this.#runs.set(name, { abort, account })
     // An aborted run frees its place at once. It writes nothing after its pending request.
     const aborted = new Promise((resolve) => abort.signal.addEventListener('abort', resolve))

@@ -13,7 +13,10 @@ export interface ReceiptDeps extends DriverDeps {
 }
 
 const checkPeriodMs = 100
-/** One node that hangs must not stop all orders. */
+/**
+ * Longest wait for the nodes to confirm a challenge. Bounded, because one node that hangs must not
+ * stop all orders.
+ */
 const maxWaitMs = 30_000
 
 /**
@@ -34,6 +37,7 @@ export async function waitForReceipts(
       else confirmed.delete(writer)
     }
   })
+
   const findMissing = (): string[] => {
     const { catalog, observed } = view()
     const live = nodesOf(catalog).filter(
@@ -41,6 +45,7 @@ export async function waitForReceipts(
     )
     return live.filter(({ id }) => !confirmed.has(id)).map(({ name }) => name)
   }
+
   try {
     for (let waitedMs = 0; waitedMs < maxWaitMs; waitedMs += checkPeriodMs) {
       if (signal.aborted || findMissing().length === 0) return

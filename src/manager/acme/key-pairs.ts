@@ -39,6 +39,7 @@ export function readKeyPair(
   if (chain.length > maxChainLength) {
     return { refused: `the chain has more than ${maxChainLength} certificates` }
   }
+
   const key = orNull(() => createPrivateKey(keyText))
   if (key === null) return { refused: 'the key is not an unencrypted private key in PEM' }
   if (!leaf.checkPrivateKey(key)) {
@@ -47,6 +48,8 @@ export function readKeyPair(
   if ((key.asymmetricKeyDetails?.modulusLength ?? minRsaBits) < minRsaBits) {
     return { refused: `the RSA key has fewer than ${minRsaBits} bits` }
   }
+
+  // Encode both again, which drops any other text, and let OpenSSL judge the result.
   const ChainPem = chain.map(String).join('')
   const KeyPem = key.export({ type: 'pkcs8', format: 'pem' })
   try {
@@ -54,6 +57,7 @@ export function readKeyPair(
   } catch (error) {
     return { refused: `OpenSSL does not accept it: ${errorMessage(error)}` }
   }
+
   return {
     ChainPem,
     KeyPem,
@@ -65,7 +69,10 @@ export function readKeyPair(
   }
 }
 
-/** The common name counts only without DNS names (RFC 6125 §6.4.4). */
+/**
+ * Returns the host names that a certificate covers, sorted and in lower case. The common name
+ * counts only without DNS names (RFC 6125 §6.4.4).
+ */
 function namesOf({ subjectAltName = '', subject }: X509Certificate): string[] {
   const entries = subjectAltName.split(', ').filter((entry) => entry.startsWith('DNS:'))
   const names = entries.length > 0 ? entries.map((dns) => dns.slice(4)) : attribute(subject, 'CN')
@@ -73,7 +80,11 @@ function namesOf({ subjectAltName = '', subject }: X509Certificate): string[] {
   return [...lowerCase].filter((name) => servableName.test(name)).sort()
 }
 
-/** @param name - Node reports an empty distinguished name as undefined, despite its types. */
+/**
+ * Returns the values of one attribute, such as `CN`, in a distinguished name.
+ *
+ * @param name - Node reports an empty distinguished name as undefined, despite its types.
+ */
 const attribute = (name: string | undefined, type: string): string[] =>
   (name ?? '')
     .split('\n')

@@ -38,7 +38,7 @@ export interface OrderRunDeps extends DriverDeps {
   readonly write: (changes: readonly Change[]) => Promise<number>
   /** Resolves when every reachable node serves the challenge with this token. */
   readonly waitForNodes: (token: string, signal: AbortSignal) => Promise<void>
-  /** See `resolveAddresses`. */
+  /** Returns the A and AAAA records of a name, or null if DNS gives no answer. */
   readonly resolve: (name: string) => Promise<readonly string[] | null>
   readonly random: Random
   readonly signal: AbortSignal
@@ -55,7 +55,10 @@ const maxFailedPolls = 3
 export class OrderRun {
   readonly #deps: OrderRunDeps
   readonly #id: string
-  /** Every write requires it, so the writes of two leaders cannot interleave. */
+  /**
+   * The stored order's version; null until it is stored. Every write requires this version, so the
+   * writes of two leaders cannot interleave.
+   */
   #version: number | null
   #order: AcmeOrder
 
@@ -112,6 +115,7 @@ export class OrderRun {
     let hasRequestedValidation = false
     let polls = 0
     let polledMs = 0
+
     for (let steps = 0; steps < maxSteps && polledMs < maxPollingMs; steps++) {
       const atCa = await this.#read(session, attempt.Url)
       const step = nextOrderStep(this.#order, atCa, type, hasRequestedValidation)
@@ -154,6 +158,7 @@ export class OrderRun {
         }
       }
     }
+
     throw orderError('rejected', 'the CA did not complete the order in time')
   }
 
@@ -207,7 +212,10 @@ export class OrderRun {
     await waitForRecord(Fqdn, Value, Dns, { clock, signal })
   }
 
-  /** A record that stays is harmless, so a failure is only logged. */
+  /**
+   * Removes the TXT record of the order's DNS-01 challenge, if it has such a challenge. A record
+   * that stays is harmless, so a failure is only logged.
+   */
   async #removeDnsRecord(): Promise<void> {
     const { Challenge } = this.#order
     if (Challenge?.Type !== 'dns-01') return
@@ -232,6 +240,7 @@ export class OrderRun {
     if (renewalTimeMs(pair) <= clock.nowMs()) {
       throw unusable("it is already due for renewal; check the leader's clock")
     }
+
     await this.#removeDnsRecord()
     const certificate = { ...pair, Source: 'acme', Directory } as const
     const { change } = putCertificate(catalog(), certificate, generateId(random))
@@ -251,7 +260,8 @@ export class OrderRun {
 const unusable = (why: string) => orderError('rejected', `the CA's certificate is unusable: ${why}`)
 
 /**
- * A plain error, such as a failure to load a library, counts as a rejection.
+ * Converts a caught error to the fault that is stored with the order. A plain error, such as a
+ * failure to load a library, counts as a rejection.
  *
  * @throws `error` if it is a bug or a failure to write the catalog.
  */

@@ -13,7 +13,10 @@ interface AddressHistoryDeps extends WhileLeaderDeps {
   readonly watchView: (listener: () => void) => () => void
 }
 
-/** The interval bounds the writes that a node can cause by claiming and releasing an address. */
+/**
+ * When the controller of the addresses' history runs. The minimum interval bounds the writes that a
+ * node can cause by claiming and releasing an address.
+ */
 const spec = { name: 'addresses', kinds: [addressKind], resyncMs: 300_000, minIntervalMs: 500 }
 
 /** While this node leads, it writes each new holder of a floating address to the catalog, and ends moves. */

@@ -20,7 +20,10 @@ export interface LeaderDeps extends WhileLeaderDeps {
   /** Calls the listener after each change of the view. Returns a function that unsubscribes. */
   readonly watchView: (listener: () => void) => () => void
   readonly random: Random
-  /** Called for each term, and after a bug. The simulation supplies one that checks each pass. */
+  /**
+   * Creates the reconciler, for each term and after a bug. The simulation supplies a reconciler
+   * that checks each pass.
+   */
   readonly createReconciler?: () => Reconciler
 }
 
@@ -28,13 +31,18 @@ export interface LeaderDeps extends WhileLeaderDeps {
 const passPeriodMs = 100
 const maxBackoffMs = 2_000
 /**
- * Deadlines are wall-clock times and that clock can jump, so the loop wakes at least this often. The
- * periodic full pass relies on that too.
+ * Longest time between two passes. Deadlines are wall-clock times and that clock can jump, so the
+ * loop must wake by itself. The periodic full pass relies on that too.
  */
 const resyncMs = 60_000
-/** A commit that takes longer, or a pass that is later, shows that this leader was held up. */
+/**
+ * Longest normal delay of a commit or a pass. A longer delay shows that this leader was held up.
+ */
 const maxDelayMs = 2_000
-/** The time for reading what the nodes have sent meanwhile. */
+/**
+ * How long a leader that was held up waits before its next pass, to read what the nodes have sent
+ * meanwhile.
+ */
 const catchUpMs = 1_000
 
 /** Runs the orchestrator and the scheduler whenever this node leads. */
@@ -47,7 +55,10 @@ export class LeaderLoop {
   readonly #deps: LeaderDeps
   #state: LeaderState = initialLeaderState
   #reconciler: Reconciler | null = null
-  /** The view must include the last write before the next pass, or that pass would repeat it. */
+  /**
+   * The Raft index of the last write. The view must include that write before the next pass, or the
+   * pass would repeat it.
+   */
   #writtenIndex = 0
   /** The number of passes in a row that have conflicted with another write. */
   #refusals = 0
@@ -80,12 +91,14 @@ export class LeaderLoop {
     if (clock.monotonicMs() > this.#dueAtMs + maxDelayMs) await this.#catchUp()
     this.#dueAtMs = Infinity
     if (signal.aborted) return
+
     const current = view()
     if (current.catalog.index < this.#writtenIndex) return
     const { changes, hasMoreWork, requeueAtMs } = this.#reconcile(current)
     this.#dueAtMs = clock.monotonicMs() + Math.max(0, (requeueAtMs ?? Infinity) - clock.nowMs())
     const isRefused = changes.length > 0 && !(await this.#commit(changes, current.catalog))
     this.#refusals = isRefused ? this.#refusals + 1 : 0
+
     // Without a refusal, the back-off is `passPeriodMs`. A pause of 0 still lets Raft run.
     const pauseMs = backoffMs(this.#refusals - 1, passPeriodMs, maxBackoffMs)
     await sleep(clock, hasMoreWork && !isRefused ? 0 : pauseMs, signal)
@@ -95,7 +108,10 @@ export class LeaderLoop {
     else if (dueInMs < Infinity && !signal.aborted) this.#cancelRequeue = clock.after(dueInMs, run)
   }
 
-  /** A deadline has passed while this process did not run, so what meets it may still be unread. */
+  /**
+   * Waits for unread reports after a deadline has passed while this process did not run. A report
+   * that meets the deadline may be among them.
+   */
   #catchUp(): Promise<void> {
     return new Promise((resolve) => afterRunning(this.#deps.clock, catchUpMs, resolve))
   }
@@ -107,11 +123,13 @@ export class LeaderLoop {
     const lostMs = Math.max(this.#pauses.take(), this.#blockedMs)
     this.#blockedMs = 0
     if (lostMs > 0) this.#state = postponeTimers(this.#state, lostMs, nowMs)
+
     const reconciler = this.#reconciler ?? createReconciler?.() ?? new Reconciler()
     // A reconciler that throws may have lost track of what has changed, so it is not used again.
     this.#reconciler = null
     const result = reconciler.pass({ view, nowMs, random, state: this.#state })
     this.#reconciler = reconciler
+
     for (const node of result.state.evicted) {
       if (!this.#state.evicted.has(node)) log.warn({ node }, 'node lost; rescheduling its tasks')
     }

@@ -8,7 +8,7 @@ import { pathOf } from '#model/diagnosis/paths.ts'
 import { nodeById, nodeClaims, nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 
-/** What clearing the marks needs of the daemon. */
+/** What `clearOutboundOnlyMarks` needs of the daemon. */
 export interface OutboundOnlyMarksDeps extends DriverDeps {
   readonly node: Pick<MeshNode, 'self' | 'leader' | 'watchLeader' | 'propose'>
   readonly view: () => ClusterView
@@ -17,7 +17,10 @@ export interface OutboundOnlyMarksDeps extends DriverDeps {
   readonly probeTcp: (address: string) => Promise<string | null>
 }
 
-/** Longer than the nodes take to report a detour, so that the absence of a report is evidence. */
+/**
+ * Wait before the first probe of an outbound-only worker's ports. Longer than the nodes take to
+ * report a detour, so that the absence of a report is evidence.
+ */
 const initialWaitMs = 10_000
 const maxWaitMs = 3_600_000
 
@@ -74,7 +77,10 @@ export function clearOutboundOnlyMarks(deps: OutboundOnlyMarksDeps): Disposable 
   return scope
 }
 
-/** A private address may belong to another machine. Only a direct tunnel shows that it is the worker's. */
+/**
+ * Lists the outbound-only nodes to which the managers have a direct tunnel. A private address may
+ * belong to another machine. Only a direct tunnel shows that it is the worker's.
+ */
 function findDirectlyReached(view: ClusterView, self: NodeId): NodeId[] {
   const nodes = nodesOf(view.catalog)
   const isDirect = (to: NodeId): boolean =>

@@ -1,7 +1,10 @@
 import type { Clock } from '#mesh/base/clock.ts'
 
 const periodMs = 1000
-/** A timer that is less late than this shows only a busy process. */
+/**
+ * How late the timer may be before the delay counts as a pause. A shorter delay shows only a busy
+ * process.
+ */
 const toleranceMs = 250
 
 /** Adds up the time in which this process did not run. It needs a timer while it measures. */
@@ -23,7 +26,10 @@ export class PauseMeter implements Disposable {
     this.#cancel = isMeasuring ? this.#clock.every(periodMs, () => this.#look()) : null
   }
 
-  /** Returns the pauses since the last call, each less one second, including one that has just ended. */
+  /**
+   * Returns the milliseconds paused since the last call, and resets the sum. Each pause counts less
+   * one second, and a pause that has just ended is included.
+   */
   take(): number {
     if (this.#cancel !== null) this.#look()
     const pausedMs = this.#pausedMs

@@ -16,7 +16,7 @@ export interface LeaderTerm {
   readonly view: LeaderView
   /** Runs the passes of this term. Its signal aborts when the term ends. */
   readonly controller: Controller
-  /** Is disposed when the term ends. */
+  /** Holds the resources of this term, and is disposed when the term ends. */
   readonly scope: DisposableStack
   /** Puts a read barrier before the next pass. Call it after a write outside a pass. */
   requireBarrier(): void
@@ -57,6 +57,7 @@ export function whileLeader<Loop extends { readonly pass: ControllerPass }>(
         throw error
       }
     }
+
     const scope = new DisposableStack()
     const controller = scope.use(new Controller({ ...spec, pass }, deps))
     const term = { view, controller, scope, requireBarrier: () => void (isCurrent = false) }

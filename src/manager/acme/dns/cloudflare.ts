@@ -17,7 +17,7 @@ const envelope = z.object({
 const listing = z.array(z.object({ id: z.string(), content: z.string().optional() }))
 
 /**
- * Uses Cloudflare's API v4.
+ * Creates a DNS provider that writes TXT records through Cloudflare's API v4.
  *
  * @param token - An API token with the permissions Zone:Read and DNS:Edit.
  */
@@ -32,15 +32,19 @@ export function cloudflareProvider(
     const { status, data } = await callHttp({ method, url, headers, json, clock, signal })
     const body = envelope.safeParse(data).data
     if (body?.success === true) return body.result
+
     const errors = (body?.errors ?? [])
       .map(({ code, message }) => `: ${message} (${code})`)
       .join('')
     const message = `Cloudflare responded with status ${status}${errors.replaceAll(token, '…')}`
     throw orderError(status >= 500 || status === 429 ? 'unavailable' : 'rejected', message)
   }
+
   const list = async (path: string, query: Record<string, string>) =>
     listing.safeParse(await call('GET', `${path}?${new URLSearchParams(query).toString()}`)).data ??
     []
+
+  // The record is in the most specific zone that the token can see.
   const findRecords = async (fqdn: string, value: string) => {
     for (const name of enclosingNames(fqdn).slice(0, -1)) {
       const [zone] = await list('/zones', { name })
@@ -54,6 +58,7 @@ export function cloudflareProvider(
     }
     throw orderError('rejected', `the Cloudflare token has access to no zone that holds ${fqdn}`)
   }
+
   return {
     async present(fqdn, value) {
       const { path, records } = await findRecords(fqdn, value)

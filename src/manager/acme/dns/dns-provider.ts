@@ -6,7 +6,11 @@ import type { Clock } from '#mesh/base/clock.ts'
  * reject with MeshError `acme/failed`, whose message never has the credentials.
  */
 export interface DnsProvider {
-  /** @param fqdn - Without the final dot. */
+  /**
+   * Adds a TXT record with this value.
+   *
+   * @param fqdn - The record's name, without the final dot.
+   */
   present(fqdn: string, value: string): Promise<void>
   cleanUp(fqdn: string, value: string): Promise<void>
 }
@@ -17,7 +21,10 @@ export interface DnsCallContext {
   readonly signal: AbortSignal
 }
 
-/** Short, so that a resolver's cache does not hide the next challenge. */
+/**
+ * TTL of a challenge's TXT record. Short, so that a resolver's cache does not hide the next
+ * challenge.
+ */
 export const recordTtlSeconds = 60
 
 /** Lists a name and its parents, the longest first: the zones that may hold it. */

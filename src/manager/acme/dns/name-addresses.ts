@@ -17,7 +17,10 @@ export async function resolveAddresses(name: string): Promise<string[] | null> {
   return ipv4 && ipv6 ? [...ipv4, ...ipv6] : null
 }
 
-/** Compares the addresses of a name with those of the cluster. Another address may be a router's, and so be right. */
+/**
+ * Returns a sentence that compares the DNS addresses of a name with the cluster's addresses. It
+ * gives no verdict, because a foreign address may be a router's, and so be right.
+ */
 export function describeAddresses(
   name: string,
   found: readonly string[],

@@ -52,11 +52,13 @@ export async function waitForRecord(
   { clock, signal }: DnsCallContext,
 ): Promise<void> {
   if (DelayMs !== undefined) return sleep(clock, DelayMs, signal)
+
   const servers = Resolvers.length > 0 ? Resolvers : await findNameServers(fqdn)
   const hasValue = async (server: string): Promise<boolean> => {
     const records = await orNone(createResolver([server]).resolveTxt(fqdn))
     return records.some((strings) => strings.join('') === value)
   }
+
   const deadlineMs = clock.monotonicMs() + maxWaitMs
   for (let attempt = 0; !signal.aborted; attempt++) {
     const found = await Promise.all(servers.map(hasValue))

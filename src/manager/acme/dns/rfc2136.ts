@@ -37,8 +37,9 @@ interface TsigKey {
 }
 
 /**
- * Updates the zone on its primary name server. The signature of a response is not verified: a forged
- * success gains nothing, because the record is looked up afterwards.
+ * Creates a DNS provider that updates the zone on its primary name server. The signature of a
+ * response is not verified: a forged success gains nothing, because the record is looked up
+ * afterwards.
  *
  * @param server - `HOST[:PORT]`.
  * @param credentials - `[ALGORITHM:]NAME:SECRET` as for `nsupdate -y`. The default is hmac-sha256.
@@ -55,6 +56,7 @@ export function rfc2136Provider(
     throw orderError('rejected', message)
   }
   const key = { hash: hash.toLowerCase(), name, secret: Buffer.from(secret, 'base64') }
+
   const update = async (fqdn: string, value: string, recordClass: number, ttl: number) => {
     const zone = await findZone(server, fqdn, context)
     const text = Buffer.concat([Buffer.of(value.length), Buffer.from(value)])
@@ -64,6 +66,7 @@ export function rfc2136Provider(
       words(types.soa, classes.internet),
       encodeRecord(fqdn, [types.txt, recordClass, 0, ttl], text),
     ])
+
     const response = await exchange(
       server,
       signMessage(message, key, context.clock.nowMs()),
@@ -74,6 +77,7 @@ export function rfc2136Provider(
     const why = responseCodes[code] ?? `response code ${code}`
     throw orderError('rejected', `${server} did not update the zone ${zone}: ${why}`)
   }
+
   return {
     present: (fqdn, value) => update(fqdn, value, classes.internet, recordTtlSeconds),
     // The class NONE deletes one record of a set (RFC 2136 §2.5.4).
@@ -81,7 +85,10 @@ export function rfc2136Provider(
   }
 }
 
-/** An authoritative server names the zone in its SOA record, also if the name does not exist. */
+/**
+ * Asks the server which zone holds `fqdn`. An authoritative server names the zone in its SOA
+ * record, also if the name does not exist.
+ */
 async function findZone(server: string, fqdn: string, context: DnsCallContext): Promise<string> {
   const query = dnsPacket.encode({
     id: randomInt(0x10000),
@@ -111,11 +118,15 @@ function signMessage(message: Buffer, { hash, name, secret }: TsigKey, nowMs: nu
   return signed
 }
 
-/** @param fields - The type, the class, and the two halves of the TTL. */
+/**
+ * Encodes a DNS resource record.
+ *
+ * @param fields - The type, the class, and the two halves of the TTL.
+ */
 const encodeRecord = (name: string, fields: readonly number[], data: Buffer): Buffer =>
   Buffer.concat([encodeName(name), words(...fields, data.length), data])
 
-/** The canonical form: lower case and without compression. */
+/** Encodes a DNS name in its canonical wire form: lower case and without compression. */
 function encodeName(name: string): Buffer {
   const labels = [...name.toLowerCase().split('.').filter(Boolean), '']
   return Buffer.concat(labels.flatMap((label) => [Buffer.of(label.length), Buffer.from(label)]))
