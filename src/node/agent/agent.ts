@@ -26,9 +26,12 @@ export interface AgentOptions extends Omit<NodeStatusOptions, 'runtime'> {
 /** The agent's connections to the engine, gossip and the ingress. */
 export interface AgentDeps extends TaskServices {
   readonly engine: ContainerEngine
-  /** Absent if the node takes no tasks with secrets or configs. */
+  /**
+   * Delivers the files of secrets and configs to tasks. Absent if the node takes no tasks with
+   * secrets or configs.
+   */
   readonly secrets?: Pick<SecretsDir, 'check' | 'deliver' | 'prune'>
-  /** Absent if the engine has no mounts. */
+  /** Keeps the volumes of this node's tasks. Absent if the engine has no mounts. */
   readonly volumes?: TaskVolumes | undefined
 }
 
@@ -59,7 +62,8 @@ export class Agent {
   /** Ids of the orphans that are being removed. */
   readonly #removing = new Set<string>()
   /**
-   * Null until the catalog has been read. Until then, every container would look like an orphan.
+   * The tasks assigned to this node. Null until the catalog has been read; until then, every
+   * container would look like an orphan.
    */
   #tasks: readonly StoredObject[] | null = null
   #unwatch = (): void => {}
@@ -187,6 +191,7 @@ export class Agent {
     const task = taskView(object)
     const existing = this.#controllers.get(task.id)
     if (existing !== undefined) return existing.update(task)
+
     const { cluster, node, hostname } = this.#options
     const targetPorts = [...portsOfTask(task.body).targetPorts]
     const controller = new TaskController(task, {
@@ -207,9 +212,12 @@ export class Agent {
       publish: (key, value) => this.#publish(key, value),
       onStep: (controller) => this.#onTaskStep(controller),
     })
+
     this.#controllers.set(task.id, controller)
     this.#gate.forgetOrphan(task.id)
     controller.checkData()
+
+    // Adopt the task's container, if the last listing had one.
     if (this.#unclaimed === null || !this.#monitor.isReady) return
     controller.onListed(this.#unclaimed.get(task.id) ?? null)
     this.#unclaimed.delete(task.id)
@@ -238,7 +246,10 @@ export class Agent {
     this.#isCheckingData = false
   }
 
-  /** A node that leaves keeps its task records, so that the leader learns that the tasks ended. */
+  /**
+   * Gossips a task's record, and drops the records of ended tasks if there is no room. A node that
+   * leaves keeps its task records, so that the leader learns that the tasks ended.
+   */
   #publish(key: RecordKey, value: Json | null): ReturnType<Publish> {
     const { publish } = this.#deps
     if (value === null && this.#isRetiring) return null
@@ -272,7 +283,10 @@ export class Agent {
     if (this.#tasks !== null && (this.#isRetiring || !this.#isStopping)) this.#removeOrphans()
   }
 
-  /** An engine that stops takes its containers with it, but one that hangs or crashes does not. */
+  /**
+   * Starts to poll the processes of all tasks while the engine is unreachable. An engine that stops
+   * takes its containers with it, but an engine that hangs or crashes does not.
+   */
   #startProcessChecks(): void {
     if (this.#stopProcessChecks !== null) return
     const check = (): void => {
@@ -282,7 +296,10 @@ export class Agent {
     check()
   }
 
-  /** Checks at the start, after an outage of the engine, and repeatedly while the check fails. */
+  /**
+   * Checks that the directory for secrets is usable: at the start, after an outage of the engine,
+   * and repeatedly while the check fails.
+   */
   async #checkSecretsDir(): Promise<void> {
     const { secrets, clock, log } = this.#deps
     if (secrets === undefined || clock.monotonicMs() < this.#secretsCheckDueMs) return

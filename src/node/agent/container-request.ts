@@ -30,9 +30,11 @@ export function containerRequest(task: TaskView, context: NodeContext): Containe
     const cause = `on the host's network, the task and the ingress cannot both listen on port ${looped}`
     return { kind: 'malformed', problem: withRemedy(cause, 'publish it with mode=host') }
   }
+
   const unexpanded = { ...spec.settings, Env: spec.env }
   const expanded = expandContainer(unexpanded, templateContext(task, context))
   if (expanded.kind === 'malformed') return expanded
+
   const { Env, ...settings } = expanded.spec
   const { nanoCpus, memoryBytes, pids, swapBytes, swappiness } = spec.limits
   const request: ContainerRequest = {
@@ -72,7 +74,8 @@ export function containerRequest(task: TaskView, context: NodeContext): Containe
 const wakeProbeIntervalNs = 250e6
 
 /**
- * A client waits for this task, but the first health check would come only after one interval. The
+ * Returns the settings with frequent health checks at the start, for a task that wakes a service. A
+ * client waits for this task, but the first health check would come only after one interval. The
  * start period ends with the first success. It is long, because it replaces that of the image.
  */
 function withEarlyProbes(
@@ -108,7 +111,10 @@ function localNetworksOf({ body }: TaskView): NonNullable<ContainerRequest['loca
     }))
 }
 
-/** Swarm's variables, such as `DOCKER_RESOURCE_GPU=a,b`, which NVIDIA's runtime reads. */
+/**
+ * Returns the environment variables for a task's generic resources. They are Swarm's, such as
+ * `DOCKER_RESOURCE_GPU=a,b`, which NVIDIA's runtime reads.
+ */
 function resourceEnv({ body }: TaskView): string[] {
   const held = (body.GenericResources ?? []).flatMap(
     ({ NamedResourceSpec, DiscreteResourceSpec }) =>
@@ -121,7 +127,10 @@ function resourceEnv({ body }: TaskView): string[] {
 
 const slotOf = ({ body }: TaskView): string => String(visibleSlot(body) ?? 0)
 
-/** The `mesh.*` labels mark ownership. Swarm's labels are set too, because tools filter by them. */
+/**
+ * Returns the labels that meshd puts on a task's container. The `mesh.*` labels mark ownership.
+ * Swarm's labels are set too, because tools filter by them.
+ */
 function systemLabels(task: TaskView, { cluster, node }: NodeContext): Record<string, string> {
   return {
     'mesh.cluster': cluster,

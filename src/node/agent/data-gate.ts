@@ -12,7 +12,7 @@ import {
 /** A task of this node, as far as the gate needs it. `TaskController` implements it. */
 export interface GatedTask {
   readonly id: string
-  /** Its container runs, or that is not known. */
+  /** Whether the task's container runs, or that is not known. */
   readonly mayRun: boolean
   /** The mounts of its spec, with templates expanded. */
   readonly mounts: readonly Mount[]
@@ -43,7 +43,7 @@ export class DataGate {
     for (const { taskId, writesTo } of containers) if (writesTo) this.#orphans.set(taskId, writesTo)
   }
 
-  /** The container has stopped, or has got a controller. */
+  /** Forgets an orphaned container, because it has stopped or has got a controller. */
   forgetOrphan(taskId: string): void {
     this.#orphans.delete(taskId)
   }
@@ -60,8 +60,8 @@ export class DataGate {
   }
 
   /**
-   * Whether its container may be created. That happens while its predecessor still runs, unless the
-   * engine would then copy files into a volume that a stopping container uses.
+   * Whether a task's container may be created. That happens while its predecessor still runs,
+   * unless the engine would then copy files into a volume that a stopping container uses.
    */
   async checkCreate(task: TaskView, mounts: readonly Mount[]): Promise<DataCheck> {
     const check = (await this.#volumes?.prepare(task, mounts)) ?? ready

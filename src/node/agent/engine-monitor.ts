@@ -20,7 +20,7 @@ export interface EngineMonitorEvents {
   onHealthy(description: EngineDescription): void
   /** A health check failed. */
   onUnhealthy(reason: string): void
-  /** The node's containers: periodically, after an outage, and after `resync`. */
+  /** Gets the list of the node's containers: periodically, after an outage, and after `resync`. */
   onListed(containers: readonly ContainerSummary[]): void
 }
 
@@ -33,7 +33,10 @@ type CallResult<T> =
 const initialRetryMs = 250
 const maxRetryMs = 5_000
 const checkPeriodMs = 5_000
-/** The period of the listings while containers change. It grows while none does. */
+/**
+ * The period at which containers are listed while some of them change. The period grows while none
+ * does.
+ */
 const listPeriodMs = 10_000
 const describePeriodMs = 300_000
 
@@ -139,12 +142,14 @@ export class EngineMonitor {
     this.#isChecking = false
     if (this.#isClosed) return
     if (result.kind !== 'done') return this.#markUnhealthy(result.reason)
+
     const wasReady = this.isReady
     this.#health = 'ready'
     this.#failures = 0
     this.#cancelCheck = this.#deps.clock.after(checkPeriodMs, () => void this.#check())
     this.#events.onHealthy(result.value)
     if (wasReady) return
+
     this.#deps.log.info({ version: result.value.version }, 'container engine is ready')
     this.#listTimer ??= new ResyncTimer(this.#deps.clock, listPeriodMs, () => {
       if (!this.#isListing) void this.#list()

@@ -95,7 +95,10 @@ export class NodeStatusReporter {
     this.#update({ hostFaults })
   }
 
-  /** Keeps the last known description, because the node's tasks may still be running. */
+  /**
+   * Reports that the engine is unreachable. It keeps the last known description, because the node's
+   * tasks may still be running.
+   */
   setEngineDown(reason: string): void {
     const message = truncateProblem(engineDownPrefix + reason, maxMessageLength)
     this.#update({ engineReady: false, message })

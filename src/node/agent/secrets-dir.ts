@@ -32,8 +32,9 @@ export interface SecretsDirOptions {
 }
 
 /**
- * The same kind of mount as Swarm's. With the recursive default of Engine 25 and later, a file would
- * inherit the options of `/run`, and a config with mode 0555 could not be an entrypoint script.
+ * The options of the bind mount for a secret or a config, the same as Swarm's. With the recursive
+ * default of Engine 25 and later, a file would inherit the options of `/run`, and a config with
+ * mode 0555 could not be an entrypoint script.
  */
 const readOnlyBind = {
   Type: 'bind',
@@ -41,13 +42,17 @@ const readOnlyBind = {
   BindOptions: { ReadOnlyNonRecursive: true },
 } as const
 
-/** `TMPFS_MAGIC` and `RAMFS_MAGIC`; see statfs(2). */
+/**
+ * The types of the file systems that live in memory: `TMPFS_MAGIC` and `RAMFS_MAGIC`; see
+ * statfs(2).
+ */
 const memoryFileSystems: readonly number[] = [0x01021994, 0x858458f6]
 
 /**
- * The folder `meshd-secrets-<node id>`, with one subfolder per task. Its name keeps the daemons of
- * one machine apart. It exists only while it has content, and it outlives the daemon, so that
- * adopted containers keep their files. Operations run one at a time.
+ * Keeps the secrets and configs of tasks in the folder `meshd-secrets-<node id>`, with one
+ * subfolder per task. Its name keeps the daemons of one machine apart. It exists only while it has
+ * content, and it outlives the daemon, so that adopted containers keep their files. Operations run
+ * one at a time.
  */
 export class SecretsDir {
   readonly #options: SecretsDirOptions
@@ -95,6 +100,7 @@ export class SecretsDir {
   ): Promise<ContainerRequest> {
     const references = referencesByPath(request)
     if (references.size === 0) return request
+
     const source = { request, context, catalog: this.#options.catalog() }
     const files = [...references.values()].map((reference) => () => buildFile(reference, source))
     const folder = await this.#queue
@@ -106,6 +112,7 @@ export class SecretsDir {
           `cannot write secrets or configs: ${describeFault(error)}`,
         )
       })
+
     const kept = (request.settings.Mounts ?? []).filter(
       ({ Target }) => !references.has(targetPath('config', Target)),
     )
@@ -142,7 +149,10 @@ export class SecretsDir {
       })
   }
 
-  /** A new name shows that the engine sees this very folder, and not another of the same path. */
+  /**
+   * Returns why a folder cannot hold secrets, or null. A marker with a new name shows that the
+   * engine sees this very folder, and not another of the same path.
+   */
   async #probe(path: string): Promise<string | null> {
     const { engine } = this.#options
     const parent = join(path, '..')
@@ -160,7 +170,10 @@ export class SecretsDir {
     }
   }
 
-  /** Any user can create a name in `/dev/shm`, so an existing folder is not trusted. */
+  /**
+   * Creates the folder, and checks that it is private and on a tmpfs. Any user can create a name in
+   * `/dev/shm`, so an existing folder is not trusted.
+   */
   async #createFolder(path: string): Promise<void> {
     const { type } = await statfs(join(path, '..'))
     if (!memoryFileSystems.includes(type)) throw new Error(`${path} is no longer on a tmpfs`)
@@ -171,8 +184,9 @@ export class SecretsDir {
   }
 
   /**
-   * Returns the path of the task's subfolder, which appears complete or not at all. Files are built
-   * only if it is missing, because a worker has no data after a restart until a manager responds.
+   * Writes a task's files, and returns the path of its subfolder, which appears complete or not at
+   * all. Files are built only if the subfolder is missing, because a worker has no data after a
+   * restart until a manager responds.
    */
   async #write(taskId: string, files: readonly (() => TaskFile)[]): Promise<string> {
     if (this.#path === null) throw new Error('this node has no usable --secrets-dir')
@@ -197,7 +211,10 @@ export class SecretsDir {
   }
 }
 
-/** A daemon that is not root cannot give files away. That matters only if the mode restricts them. */
+/**
+ * Writes a secret or a config with its owner and mode. A daemon that is not root cannot give files
+ * away. That matters only if the mode restricts them.
+ */
 async function writeTaskFile(path: string, { data, uid, gid, mode }: TaskFile): Promise<void> {
   await rm(path, { force: true })
   await using file = await open(path, 'wx', 0o600)

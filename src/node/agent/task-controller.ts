@@ -41,11 +41,14 @@ export interface TaskServices extends DriverDeps {
   readonly drain: (taskId: string, deadlineMs: number) => Promise<void>
   /** Resolves with whether a TCP connection to `host:port` is accepted. */
   readonly probe: (address: string) => Promise<boolean>
-  /** Returns `TaskSockets.listeners` of a container's process, which has the IPv4 `address`. */
+  /**
+   * Returns the addresses on which a container's process listens, as in `TaskSockets.listeners`.
+   * `address` is the container's IPv4 address.
+   */
   readonly readListeners?: (pid: number, address: string) => Promise<readonly string[] | undefined>
   /** Finds the main process of a running container; null if it is not visible. */
   readonly findProcess?: (pid: number, containerId: string) => Promise<ContainerProcess | null>
-  /** Absent if the engine ignores networks. */
+  /** The overlay networks of this node. Absent if the engine ignores networks. */
   readonly overlays?: TaskOverlays | undefined
 }
 
@@ -66,7 +69,10 @@ export interface TaskControllerDeps extends TaskServices {
 }
 
 const noOverlays: OverlaysResult = { kind: 'ready', overlays: [] }
-/** Listing a task's sockets costs milliseconds, so only every tenth failed probe does it. */
+/**
+ * Failed probes of a task's ports for each listing of its sockets. A listing costs milliseconds, so
+ * not every probe does it.
+ */
 const probesPerListing = 10
 const drainMarginMs = 5_000
 /** Delay before a request is repeated. Retries continue for as long as the task exists. */
@@ -78,7 +84,7 @@ const progressPeriodMs = 1_000
 /** Pauses between the samples of the ports that a running task listens on. */
 const portSamplePausesMs = [0, 500, 1000, 2000, 4000, 8000, 16_000, 32_000, 64_000, 128_000]
 const maxListeningPorts = 16
-/** The attempts to start a container whose network is pruned just before each of them. */
+/** Most attempts to start a container whose network is pruned just before each attempt. */
 const maxStartAttempts = 5
 /** A healthy engine has this long to report the exit code of a process that has ended. */
 const maxExitDelaySeconds = 10
@@ -92,7 +98,7 @@ export class TaskController {
   readonly #task: TaskView
   readonly #deps: TaskControllerDeps
   readonly #machine: TaskMachine
-  /** Null if the task has no overlay network. */
+  /** The node's overlay networks, or null if the task is on none. */
   readonly #overlays: TaskOverlays | null
   /** Aborted when the task is to stop, which ends its waits for overlay networks. */
   readonly #wanted = new AbortController()
@@ -107,7 +113,7 @@ export class TaskController {
   #containerId: string | null = null
   /** Revision of the last inspection; null if it found no container. */
   #revision: string | null = null
-  /** Null unless the last inspection found the container running. */
+  /** The container's main process. Null unless the last inspection found the container running. */
   #process: { readonly pid: number; readonly found: Promise<ContainerProcess | null> } | null = null
   #hasProcessExited = false
   #isAwaitingExit = false
@@ -357,7 +363,8 @@ export class TaskController {
   }
 
   /**
-   * A record that is too large fails the task. If the record store is full, publishing is retried.
+   * Gossips the task's record. A record that is too large fails the task. If the record store is
+   * full, publishing is retried.
    */
   async #publish(): Promise<void> {
     const refusal = this.#deps.publish(this.#key, this.#record as unknown as Json)
@@ -390,7 +397,10 @@ export class TaskController {
     await this.#inspect('created')
   }
 
-  /** Returns false if the task is to stop. */
+  /**
+   * Waits until the task's volumes allow its container to be created. Returns false if the task is
+   * to stop.
+   */
   async #waitForData(signal: AbortSignal): Promise<boolean> {
     while (!signal.aborted) {
       const before = this.#deps.gate.checkStart(this.#latest, this.mounts, false).kind
@@ -408,7 +418,10 @@ export class TaskController {
     return false
   }
 
-  /** Never resolves once the controller is closed, which halts the effect. */
+  /**
+   * Waits until the task's overlay networks are usable. It never resolves once the controller is
+   * closed, which halts the effect.
+   */
   async #prepare(overlays: TaskOverlays): Promise<OverlaysResult> {
     const result = await overlays.prepare(this.#task, this.#wanted.signal)
     if (this.#isClosed) await this.#sleep(0)
@@ -439,6 +452,7 @@ export class TaskController {
       const prepared = await this.#prepare(this.#overlays)
       if (prepared.kind === 'failed') return this.#step({ ...prepared, kind: 'start-failed' })
     }
+
     if (this.#latest.body.KeptVolumes?.length) {
       // A volume that was deleted during the image pull has been created again, without its data.
       const check = await this.#deps.gate.checkCreate(this.#latest, this.mounts)
@@ -451,6 +465,7 @@ export class TaskController {
         return this.#inspect('resync')
       }
     }
+
     const slow = this.#timer(slowStartMs)
     void slow.expired.then(() => this.#step({ kind: 'start-slow' }))
     const result = await this.#deps.monitor.call(async (engine) => {
@@ -462,11 +477,15 @@ export class TaskController {
     slow.cancel()
     if (result.kind === 'no-response') return this.#retry(result.reason)
     if (result.kind === 'failed') return this.#onStartFailed(containerId, result.reason, attempt)
+
     if (this.#overlays !== null) await this.#waitForListening(this.#overlays, containerId)
     await this.#inspect('started')
   }
 
-  /** `docker system prune` removes a container that has not started, and a network without endpoints. */
+  /**
+   * Handles a failed start, and tries again if a prune was the cause. `docker system prune` removes
+   * a container that has not started, and a network without endpoints.
+   */
   async #onStartFailed(containerId: string, reason: string, attempt: number): Promise<void> {
     if (await this.#isRemovedOutside(containerId)) return this.#step({ kind: 'pruned' })
     const isNetworkGone = /\bnetwork \S+ not found/.test(reason) && !this.#wanted.signal.aborted
@@ -479,7 +498,10 @@ export class TaskController {
     return result.kind === 'done' && result.value === null
   }
 
-  /** Without a health check, only its sockets show whether a task can take its share of a VIP. */
+  /**
+   * Waits until a started task without a health check listens on its ports. Only its sockets show
+   * whether such a task can take its share of a VIP.
+   */
   async #waitForListening(overlays: TaskOverlays, containerId: string): Promise<void> {
     const result = await this.#deps.monitor.call((engine) => engine.inspect(containerId))
     const container = result.kind === 'done' ? result.value : null
@@ -508,7 +530,7 @@ export class TaskController {
     await this.#publish()
   }
 
-  /** Runs at most one probe loop, which ends when no port is left to probe. */
+  /** Probes the task's TCP ports until none is left to probe. At most one such loop runs. */
   async #probe(): Promise<void> {
     if (this.#isProbing) return
     this.#isProbing = true
@@ -530,7 +552,10 @@ export class TaskController {
     this.#isProbing = false
   }
 
-  /** The ingress enforces the drain deadline. If it does not respond, the task stops undrained. */
+  /**
+   * Waits until the task's connections have ended, and then tells the machine. The ingress enforces
+   * the drain deadline. If it does not respond, the task stops undrained.
+   */
   async #drain(): Promise<void> {
     const deadlineMs = this.drainMs
     const timeout = this.#timer(deadlineMs + drainMarginMs)
@@ -595,7 +620,10 @@ export class TaskController {
     this.#step({ kind, container })
   }
 
-  /** The process is identified now, because its pid may be reused by the time it is checked. */
+  /**
+   * Remembers the main process of a running container. It is identified now, because its pid may be
+   * reused by the time it is checked.
+   */
   #trackProcess(container: ContainerState | null): void {
     const { findProcess } = this.#deps
     if (container?.running !== true || findProcess === undefined) this.#process = null
@@ -619,7 +647,10 @@ export class TaskController {
     return this.#timer(delayMs).expired
   }
 
-  /** Once the controller is closed its timers never expire, which halts the waiting effects. */
+  /**
+   * Starts a timer that can be awaited and cancelled. Once the controller is closed its timers
+   * never expire, which halts the waiting effects.
+   */
   #timer(delayMs: number): { readonly expired: Promise<void>; readonly cancel: () => void } {
     const { promise: expired, resolve } = Promise.withResolvers<void>()
     if (this.#isClosed) return { expired, cancel: () => {} }

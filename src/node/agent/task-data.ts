@@ -5,11 +5,14 @@ import { holdsSlot, type TaskView } from '#model/task.ts'
 
 /** Whether the container of a task may be created or started. */
 export type DataCheck =
-  /** With `isEmpty`, creating a container would copy files of the image into a kept volume. */
+  /**
+   * The task may go ahead. With `isEmpty`, creating a container would copy files of the image into
+   * a kept volume.
+   */
   | { readonly kind: 'ready'; readonly isEmpty: boolean }
-  /** `reason` is empty for a wait that is short or that the leader explains. */
+  /** The task must wait. `reason` is empty for a wait that is short or that the leader explains. */
   | { readonly kind: 'wait'; readonly reason: string }
-  /** Another node has become the home. This node keeps its copy. */
+  /** The task must stop, because another node has become the home. This node keeps its copy. */
   | { readonly kind: 'stop' }
 
 /** The kept volumes of this node. `VolumeKeeper` implements it. */
@@ -17,9 +20,12 @@ export interface TaskVolumes {
   start(): void
   /** Follows the catalog, which must be current. */
   follow(): void
-  /** Checks a task against the catalog. */
+  /** Checks in the catalog whether a task's kept volumes let it run on this node. */
   check(task: TaskView): DataCheck
-  /** Also checks the markers on disk, and sets up a volume that is new. It never rejects. */
+  /**
+   * Like `check`, but also checks the markers on disk, and sets up a volume that is new. It never
+   * rejects.
+   */
   prepare(task: TaskView, mounts: readonly Mount[]): Promise<DataCheck>
   close(): void
 }
@@ -27,7 +33,7 @@ export interface TaskVolumes {
 /** A container on this node that should stop, and may still run. */
 export interface StoppingContainer {
   readonly taskId: string
-  /** Undefined if the task is no longer in the catalog. */
+  /** The container's task, or undefined if that is no longer in the catalog. */
   readonly task: TaskView | undefined
   /** The volumes and paths that it mounts writable. */
   readonly sources: readonly string[]

@@ -8,7 +8,7 @@ import { expandTemplate, type TemplateContext } from '#model/container-template.
 import { dataById, isTemplate, type DataKind } from '#model/secrets/data-object.ts'
 import { referencesOf, targetPath, type DataReference } from '#model/secrets/data-reference.ts'
 
-/** A reference with a target. */
+/** A reference to a secret or a config that the task gets as a file. */
 export type FileReference = DataReference & { readonly file: FileTarget }
 
 /** The content and attributes of one file. The owner is as the container sees it. */
@@ -21,7 +21,7 @@ export interface TaskFile {
 
 /** What the files of a task are built from. */
 export interface TaskFileSource {
-  /** Its environment is already expanded. */
+  /** The request for the task's container, with its environment already expanded. */
   readonly request: Pick<ContainerRequest, 'settings' | 'env'>
   readonly context: TemplateContext
   readonly catalog: CatalogReader
@@ -71,7 +71,10 @@ function ownerOf({ kind, name, file }: FileReference, field: 'UID' | 'GID'): num
 /** Thrown out of a template that meets data which is not UTF-8. */
 class BinaryDataError extends Error {}
 
-/** Go copies any bytes. Latin-1 does the same here, at the price of counting bytes as characters. */
+/**
+ * Expands the template of a secret or a config, as UTF-8 or else as Latin-1. Go copies any bytes.
+ * Latin-1 does the same here, at the price of counting bytes as characters.
+ */
 function expand(reference: FileReference, template: Buffer, source: TaskFileSource): Buffer {
   try {
     return expandAs('utf8', reference, template, source)
@@ -99,6 +102,7 @@ function expandAs(
     return bytes.toString(encoding)
   }
   const recode = (text: string): string => Buffer.from(text).toString(encoding)
+
   const read = (wanted: DataKind) => (target: unknown) => {
     if (typeof target !== 'string') return null
     const candidates = fileReferences(request).filter((one) => one.kind === wanted)
@@ -114,6 +118,7 @@ function expandAs(
     const entry = request.env.findLast((one) => one.startsWith(`${variable}=`))
     return recode(entry?.slice(variable.length + 1) ?? '')
   }
+
   const text = decode(template)
   const expanded = expandTemplate(text, JSON.parse(recode(JSON.stringify(context))), {
     secret: { arity: 1, call: read('secret') },
@@ -121,6 +126,7 @@ function expandAs(
     env: { arity: 1, call: env },
   })
   if (expanded.kind === 'text') return Buffer.from(expanded.text, encoding)
+
   const { action, message } = expanded.error
   if (action === null) return fail(message)
   const line = text.slice(0, Math.max(0, text.indexOf(action))).split('\n').length

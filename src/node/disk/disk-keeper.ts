@@ -18,14 +18,16 @@ import type { EngineStorage } from './engine-storage.ts'
 
 export interface DiskKeeperDeps extends DriverDeps {
   readonly dataDir: string
-  /** Null with the `process` runtime. */
+  /** The container engine's directories and its cleaner. Null with the `process` runtime. */
   readonly engine: {
     readonly storage: Pick<EngineStorage, 'directories'>
     readonly cleaner: Pick<EngineCleaner, 'clean'>
   } | null
-  /** Resolves with null if this process cannot see the directory. */
+  /**
+   * Measures the disk of a directory. Resolves with null if this process cannot see the directory.
+   */
   readonly measure: (path: string) => Promise<DiskUsage | null>
-  /** The value of `--image-keep`. May be infinite. */
+  /** How long an unused image is kept: the value of `--image-keep`. May be infinite. */
   readonly keepMs: number
   readonly onPressure: (pressure: DiskPressure | null) => void
 }
@@ -34,9 +36,15 @@ type PressureLevel = DiskPressure['level'] | undefined
 
 const checkPeriodMs = 2000
 const cleanupPeriodMs = { normal: 5 * 60_000, short: 60_000, retry: 10_000 }
-/** What was in use this recently may be wanted again, or its log may still be read. */
+/**
+ * Longest time for which unused images and ended containers are spared under high disk pressure.
+ * What was in use this recently may be wanted again, or its log may still be read.
+ */
 const maxSpareMs = 10 * 60_000
-/** A pull can take a disk over the limit for the moment until the next cleanup. */
+/**
+ * How long high disk pressure must last before it is reported. A pull can take a disk over the
+ * limit for the moment until the next cleanup.
+ */
 const minHighMs = 10_000
 const nothing: NodeCleanup = { Images: [], Containers: [], ReclaimedBytes: 0 }
 
@@ -103,7 +111,7 @@ export class DiskKeeper implements Disposable {
     return this.#queue.run(prune).catch((error) => ({ ...nothing, Error: describeFault(error) }))
   }
 
-  /** A removal that the engine has begun goes on. */
+  /** Stops the checks and the cleanups. A removal that the engine has begun goes on. */
   [Symbol.dispose](): void {
     this.#stopChecks()
     this.#stopped.abort()
@@ -169,7 +177,11 @@ export class DiskKeeper implements Disposable {
     this.#error = reason
   }
 
-  /** @param all - The pressure on each of `#paths`. */
+  /**
+   * Logs and reports the worst pressure if it has changed.
+   *
+   * @param all - The pressure on each of `#paths`.
+   */
   #report(all: readonly (DiskPressure | null)[]): void {
     const { clock, log, onPressure } = this.#deps
     for (const [at, path] of this.#paths.entries()) this.#levels.set(path, all[at]?.level)
@@ -188,7 +200,10 @@ export class DiskKeeper implements Disposable {
     return worstPressure(await this.#judge(this.#engineDirs, former))?.level
   }
 
-  /** One at a time, so that a hanging disk holds one thread of the pool. */
+  /**
+   * Returns the disk pressure on each path. It measures one path at a time, so that a hanging disk
+   * holds only one thread of the pool.
+   */
   async #judge(paths: readonly string[], former?: PressureLevel): Promise<(DiskPressure | null)[]> {
     const all: (DiskPressure | null)[] = []
     for (const path of paths) {
@@ -198,7 +213,7 @@ export class DiskKeeper implements Disposable {
     return all
   }
 
-  /** Of the directory that has the images. */
+  /** Returns the free bytes on the disk that has the images. */
   async #measureFree(): Promise<number> {
     return (await this.#deps.measure(this.#engineDirs.at(-1) ?? ''))?.space.free ?? 0
   }

@@ -24,11 +24,20 @@ export interface DiskMonitorDeps extends DriverDeps {
 
 const checkPeriodMs = 1000
 const checksPerProbe = 5
-/** No disk fills this much between two probes, so the checks in between are skipped. */
+/**
+ * Free space from which the checks between two probes are skipped. No disk fills this much in that
+ * time.
+ */
 const ampleBytes = 8 * 2 ** 30
-/** A busy disk can take seconds for a sync. Time in which the daemon gets no CPU does not count. */
+/**
+ * Duration of a check after which the disk counts as hanging. A busy disk can take seconds for a
+ * sync. Time in which the daemon gets no CPU does not count.
+ */
 const hangTimeoutMs = 10_000
-/** Above the limit at which a disk counts as full, so that the state does not flap. */
+/**
+ * Free space at which a full disk counts as usable again. It is above the limit for a full disk, so
+ * that the state does not flap.
+ */
 const recoveredBytes = 1.25 * reserveBytes
 const minBytesForRefill = 2 * reserveBytes
 
@@ -54,7 +63,7 @@ export class DiskMonitor implements AsyncDisposable {
     this.#startCheck()
   }
 
-  /** Waits for a write in progress. */
+  /** Stops the checks, and waits for a write in progress. */
   async [Symbol.asyncDispose](): Promise<void> {
     this.#isStopped = true
     this.#stopChecks()

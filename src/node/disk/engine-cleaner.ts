@@ -26,7 +26,10 @@ export interface EngineCleanerDeps extends DriverDeps {
   readonly pulled: PulledImages
   /** Removes a task's container with its anonymous volumes, as the end of its history would. */
   readonly removeContainer: (id: string) => Promise<void>
-  /** Null while the catalog may be incomplete, so that every image would look unused. */
+  /**
+   * Returns the catalog, or null while it may be incomplete, because every image would then look
+   * unused.
+   */
   readonly catalog: () => CatalogReader | null
   /** Each cleanup calls it for every sleeping service whose last container on this node is gone. */
   readonly onSleeperLost: (serviceId: string) => void
@@ -34,7 +37,10 @@ export interface EngineCleanerDeps extends DriverDeps {
 
 /** What one cleanup is to do. */
 export interface CleanupOrder extends CleanupLimits {
-  /** Asked before each removal that is not due by age, because images share layers. */
+  /**
+   * Whether the disk is still short of space. It is asked before each removal that is not due by
+   * age, because images share layers.
+   */
   readonly isShort: () => Promise<boolean>
   readonly isDryRun?: boolean
   readonly signal: AbortSignal
@@ -81,7 +87,10 @@ export class EngineCleaner {
     }
   }
 
-  /** Compares the list of pulled images with the engine and the catalog, and updates it. */
+  /**
+   * Returns the removals of a cleanup, or null without a current catalog. It also updates the list
+   * of pulled images from the engine and the catalog.
+   */
   async #plan(limits: CleanupLimits): Promise<CleanupStep[] | null> {
     const { storage, pulled, node, clock } = this.#deps
     const entries = pulled.list()
@@ -89,8 +98,11 @@ export class EngineCleaner {
     const containers = await storage.containers()
     const catalog = this.#deps.catalog()
     if (catalog === null) return null
+
     const existing = new Set(containers.map(({ taskId }) => taskId))
     for (const id of sleepersWithoutContainer(catalog, node, existing)) this.#deps.onSleeperLost(id)
+
+    // Find the pulled images that nothing needs, and note since when.
     const images = new Map(listed.map((image) => [image.id, image]))
     const running = new Set(containers.flatMap((one) => (one.isRunning ? one.imageId : [])))
     const needed = neededImageKeys(catalog, node)
@@ -108,6 +120,8 @@ export class EngineCleaner {
         unused.push({ ...image, unusedSinceMs })
       }
     }
+
+    // The last containers of a sleeping service stay.
     const spared = new Set(lastTasksOfSleepers(catalog, node).map(({ id }) => id))
     const users = containers.map((container) =>
       spared.has(container.taskId)

@@ -11,12 +11,15 @@ import { dataRootOf, type DockerClient } from '../containers/docker/docker-clien
 /** A container of the engine. `taskId` is empty if it is no task. */
 export type StoredContainer = Omit<ImageUser, 'endedAtMs'> & { readonly taskId: string }
 
-/** Every method rejects with an `EngineFault`. */
+/**
+ * The engine's images and containers, as the cleanup needs them. Every method rejects with an
+ * `EngineFault`.
+ */
 export interface EngineStorage {
   /** The directories in which the engine keeps containers and images. */
   directories(): Promise<readonly string[]>
   images(): Promise<readonly EngineImage[]>
-  /** Returns null if there is no such image. */
+  /** Inspects an image. Returns null if there is no such image. */
   image(reference: string): Promise<EngineImage | null>
   /** Lists all containers, running or not. */
   containers(): Promise<readonly StoredContainer[]>
@@ -24,7 +27,10 @@ export interface EngineStorage {
   removeImage(image: EngineImage): Promise<boolean>
 }
 
-/** The containerd store measures every image for a listing, and deletes files before it responds. */
+/**
+ * Time limit for listing or removing images. The containerd store measures every image for a
+ * listing, and deletes files before it responds.
+ */
 const slowTimeoutMs = 120_000
 
 interface ImageFields {
@@ -48,14 +54,17 @@ export function dockerStorage({ docker }: DockerClient, clock: Clock): EngineSto
       const isContainerd = info.DriverStatus?.some((row) => row[1]?.startsWith('io.containerd.'))
       return [dataRootOf(info), ...(isContainerd === true ? [await containerdRoot(info)] : [])]
     },
+
     images: async () =>
       (await calls.run((abortSignal) => docker.listImages({ abortSignal }), slowTimeoutMs)).map(
         imageOf,
       ),
+
     async image(reference) {
       const found = await calls.find(() => docker.getImage(encodeURI(reference)).inspect())
       return found && imageOf(found)
     },
+
     async containers() {
       const all = await calls.listContainers({ all: true })
       return all.map(({ Id, Names, ImageID, State, Labels }) => ({
@@ -66,6 +75,7 @@ export function dockerStorage({ docker }: DockerClient, clock: Clock): EngineSto
         taskId: hasTaskName(Labels, Names) ? (Labels['mesh.task'] ?? '') : '',
       }))
     },
+
     async removeImage({ id, names }) {
       try {
         // An image whose tag has moved on may have no name. Otherwise it goes with its last one.
@@ -84,8 +94,9 @@ export function dockerStorage({ docker }: DockerClient, clock: Clock): EngineSto
 }
 
 /**
- * The containerd store lists `name:tag@digest` as a tag, and the bare id as a digest if a pull needed
- * none of the layers. Older engines list `<none>`.
+ * Converts the engine's description of an image, and normalizes its names. The containerd store
+ * lists `name:tag@digest` as a tag, and the bare id as a digest if a pull needed none of the
+ * layers. Older engines list `<none>`.
  */
 function imageOf({ Id, RepoTags, RepoDigests, Size }: ImageFields): EngineImage {
   const names = [...(RepoTags ?? []), ...(RepoDigests ?? [])].filter(
@@ -94,7 +105,10 @@ function imageOf({ Id, RepoTags, RepoDigests, Size }: ImageFields): EngineImage 
   return { id: Id, names: [...new Set(names.map(imageName))], sizeBytes: Size }
 }
 
-/** The engine does not report it. The system's containerd has a root of its own (containerd-config(5)). */
+/**
+ * Returns the directory in which containerd keeps images, which the engine does not report. The
+ * system's containerd has a root of its own (containerd-config(5)).
+ */
 async function containerdRoot(info: StorageInfo): Promise<string> {
   if (info.Containerd?.Address?.replace(/^\/var/, '') !== '/run/containerd/containerd.sock') {
     return join(dataRootOf(info), 'containerd')

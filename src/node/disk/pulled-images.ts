@@ -12,7 +12,10 @@ import type { PullTracker } from '../containers/docker/images.ts'
 import type { EngineStorage } from './engine-storage.ts'
 
 const path = 'pulled-images.json'
-/** Beyond this, the oldest entry is dropped, and its image stays. */
+/**
+ * Most entries in the list of pulled images. Beyond this, the oldest entry is dropped, and its
+ * image stays.
+ */
 const maxEntries = 10_000
 
 const fileSchema: z.ZodType<PulledImage[]> = z.array(
@@ -54,7 +57,7 @@ export class PulledImages implements PullTracker {
     return new PulledImages(deps, entries.data ?? [])
   }
 
-  /** In the order of their first pull. */
+  /** Lists the pulled images, in the order of their first pull. */
   list(): readonly PulledImage[] {
     return [...this.#entries.values()]
   }

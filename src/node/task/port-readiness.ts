@@ -1,12 +1,15 @@
 import { formatPortList, isInPortRange, type PortList } from '#model/port-list.ts'
 
-/** Connects in flight at once for one task. */
+/** Most ports of one task that are probed at once. */
 const maxBatchSize = 64
 const minPauseMs = 100
 /** Longest pause between two sweeps, per batch in a sweep and in total. */
 const maxPausePerBatchMs = 5_000
 const maxPauseMs = 60_000
-/** The pause grows with the task's age, so a port is noticed at most 5 % late. */
+/**
+ * The pause between two sweeps, as a share of the task's age. So an open port is noticed at most 5
+ * % late.
+ */
 const pausePerAge = 1 / 20
 const maxListedLength = 60
 
@@ -20,7 +23,7 @@ const maxListedLength = 60
 export class PortReadiness {
   /** Where the task was last seen to listen; see `TaskSockets.listeners`. */
   listeners: readonly string[] = []
-  /** In the order in which they are probed next. */
+  /** The ports that have not accepted yet, in the order in which they are probed next. */
   readonly #closed: Set<number>
   /** Closed ports that are no longer probed. */
   readonly #onDemand = new Set<number>()
@@ -30,6 +33,8 @@ export class PortReadiness {
   #probedInSweep = 0
 
   /**
+   * Starts with every port closed.
+   *
    * @param probed - All TCP target ports.
    * @param awaited - The ports that must accept before the task is `running`.
    */

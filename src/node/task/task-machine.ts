@@ -67,7 +67,10 @@ export interface TaskMachineOptions {
 
 const slowStartMessage = 'the engine is still starting the container; a volume may be slow to mount'
 
-/** After these retries the task is rejected, because another node may reach the registry. */
+/**
+ * Most retries of a container's creation. The task is then rejected, because another node may reach
+ * the registry.
+ */
 const maxCreateRetries = 4
 const initialCreateRetryMs = 1_000
 /** A task fails if its container is removed this often between its creation and its start. */
@@ -77,7 +80,10 @@ const maxPrunes = 100
 const maxPortWaitMs = 30_000
 /** A starting task reports its closed ports after this time; a running one does so at once. */
 const portWarningAfterMs = 5_000
-/** Bounds the size of a record. The leader takes the remaining ones from the task's spec. */
+/**
+ * Most host-mode ports in a task's record, which bounds its size. The leader takes the remaining
+ * ports from the task's spec.
+ */
 const maxReportedHostPorts = 64
 
 /**
@@ -171,6 +177,7 @@ export class TaskMachine {
       case 'daemon-stopping':
         this.#isDaemonStopping = true
         return this.#reconcile()
+
       case 'resync':
         return this.#resync(input.container, nowMs)
       case 'inspected':
@@ -179,6 +186,7 @@ export class TaskMachine {
         return this.#onProcessExited()
       case 'exit-unreported':
         return this.#onExitUnreported()
+
       case 'created':
         return this.#phase === 'creating' ? this.#onCreated(input.container) : []
       case 'waiting':
@@ -190,6 +198,7 @@ export class TaskMachine {
         return this.#phase === 'creating' ? this.#onCreateFailed(input) : []
       case 'retry-due':
         return this.#phase === 'backing-off' ? this.#create() : []
+
       case 'started':
         return this.#phase === 'starting' ? this.#onStarted(input.container, nowMs) : []
       case 'awaiting-sockets':
@@ -204,6 +213,7 @@ export class TaskMachine {
         return this.#phase === 'starting' ? this.#terminate(failed(input.reason)) : []
       case 'pruned':
         return this.#phase === 'starting' ? this.#onPruned() : []
+
       case 'probed':
         if (!this.shouldProbe) return []
         this.#ports.record(input.accepted, input.refused)
@@ -214,6 +224,7 @@ export class TaskMachine {
         return this.#isUp && this.#isHealthy ? this.#checkPorts(nowMs) : []
       case 'record-too-large':
         return this.#onRecordTooLarge()
+
       case 'drained':
         return this.#phase === 'draining' ? this.#stop() : []
       case 'stopped':
@@ -233,12 +244,12 @@ export class TaskMachine {
     return this.#phase === 'awaiting-ready' || this.#phase === 'running'
   }
 
-  /** Also true without a health check. */
+  /** Whether the container has passed its health check, or has none. */
   get #isHealthy(): boolean {
     return this.#container?.health === 'none' || this.#container?.health === 'healthy'
   }
 
-  /** A starting task already serves the ports that are open. */
+  /** Whether the task takes traffic. A starting task already serves the ports that are open. */
   get #isServing(): boolean {
     if (this.#hasProcessExited) return false
     return (
@@ -277,7 +288,10 @@ export class TaskMachine {
     }
   }
 
-  /** A task that stops with its daemon is reported as failed, so that the leader replaces it. */
+  /**
+   * Returns the result of a task that is stopped on request. A task that stops with its daemon is
+   * reported as failed, so that the leader replaces it.
+   */
   #requestedResult(): TaskResult {
     const needsReplacement =
       this.#isDaemonStopping && !this.#isUnassigned && isRunnable(this.#desired)
@@ -356,7 +370,10 @@ export class TaskMachine {
     return this.#onStarted(container, nowMs)
   }
 
-  /** The former daemon's record stays in force until the first probes show which ports are open. */
+  /**
+   * Takes over a task that was running under the former daemon. The former daemon's record stays in
+   * force until the first probes show which ports are open.
+   */
   #adoptRunning(nowMs: number): TaskEffect[] {
     this.#startedAtMs = nowMs
     this.#phase = 'running'
@@ -366,7 +383,8 @@ export class TaskMachine {
   }
 
   /**
-   * A terminal state is final, so a container that was started again by `docker start` is stopped.
+   * Handles an inspection of a task that has ended. A terminal state is final, so a container that
+   * was started again by `docker start` is stopped.
    */
   #checkTerminated(container: ContainerStatus | null): TaskEffect[] {
     this.#container = container
@@ -375,7 +393,10 @@ export class TaskMachine {
     return [{ kind: 'stop', containerId: container.id }]
   }
 
-  /** There is no container: the task is new, or its container was removed while no daemon ran. */
+  /**
+   * Handles a first inspection that finds no container: the task is new, or its container was
+   * removed while no daemon ran.
+   */
   #adoptMissing(): TaskEffect[] {
     if (this.#shouldStop) return this.#terminate(this.#requestedResult())
     if (compareTaskStates(this.#options.lastState, 'starting') >= 0) return this.#onMissing()
@@ -432,7 +453,10 @@ export class TaskMachine {
     return [...reports, ...this.#checkContainer(container)]
   }
 
-  /** The container runs. The task is ready once it is healthy and its ports have been probed. */
+  /**
+   * Moves a task whose container runs towards `running`. The task is ready once it is healthy and
+   * its ports have been probed.
+   */
   #checkReadiness(): TaskEffect[] {
     if (this.#shouldStop) return this.#reconcile()
     if (this.#isHealthy && !this.shouldProbe) return this.#enterRunning()
@@ -487,8 +511,9 @@ export class TaskMachine {
   }
 
   /**
-   * A task that was being stopped keeps the result that it was stopped for. The container is stopped
-   * too, because until then the engine holds its host ports and addresses.
+   * Ends a task whose process is gone, although the engine has not reported the exit. A task that
+   * was being stopped keeps the result that it was stopped for. The container is stopped too,
+   * because until then the engine holds its host ports and addresses.
    */
   #onExitUnreported(): TaskEffect[] {
     if (!this.isActive || hasEnded(this.#state)) return []
@@ -562,7 +587,10 @@ export class TaskMachine {
     return isDue ? this.#ports.warning : ''
   }
 
-  /** Lets DNS list the task before it is ready, because it may look for its peers first. */
+  /**
+   * What a starting task on an overlay network still waits for: its health check or its ports. It
+   * lets DNS list the task before it is ready, because the task may look for its peers first.
+   */
   get #reportedWait(): Pick<TaskReport, 'awaits'> {
     const isStarting = this.#phase === 'starting' || this.#phase === 'awaiting-ready'
     const runs = this.#container?.running === true && !this.#hasProcessExited

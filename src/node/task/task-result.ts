@@ -11,28 +11,31 @@ export interface TaskResult {
   readonly err: string
 }
 
-/** `service ps` shows the error on one line. */
+/** Longest error in a task's status. `service ps` shows the error on one line. */
 const maxErrLength = 500
 const sigkillExitCode = 137
 
-/** The task was stopped on request. */
+/** The result of a task that was stopped on request. */
 export const shutdown: TaskResult = { state: 'shutdown', message: 'shutdown', err: '' }
 
-/** The task's container could not be created. */
+/** Returns the result of a task whose container could not be created. */
 export const rejected = (reason: string): TaskResult => ({
   state: 'rejected',
   message: 'preparing',
   err: truncateProblem(reason, maxErrLength),
 })
 
-/** The task's container could not be started, or ended abnormally. */
+/** Returns the result of a task whose container could not be started, or ended abnormally. */
 export const failed = (reason: string): TaskResult => ({
   state: 'failed',
   message: 'started',
   err: truncateProblem(reason, maxErrLength),
 })
 
-/** The health check failed too often. The error includes the last line of its output. */
+/**
+ * Returns the result of a task whose health check failed too often. The error includes the last
+ * line of the check's output.
+ */
 export const unhealthy = ({ healthOutput }: ContainerStatus): TaskResult =>
   failed(`unhealthy container${healthOutput === undefined ? '' : `: ${healthOutput}`}`)
 
@@ -46,18 +49,27 @@ export const withoutOutput = (container: ContainerStatus): ContainerStatus => ({
   ...(container.healthOutput !== undefined && { healthOutput: 'see `docker inspect` on its node' }),
 })
 
-/** The container is missing, and the agent did not remove it. */
+/** The result of a task whose container is missing, although the agent did not remove it. */
 export const containerRemoved: TaskResult = failed('its container was removed outside of meshd')
 
-/** The container was started a second time, for example through `docker restart`. */
+/**
+ * The result of a task whose container was started a second time, for example through
+ * `docker restart`.
+ */
 export const restarted: TaskResult = failed('its container was restarted outside of meshd')
 
-/** The container lost its address, for example through `docker network disconnect`. */
+/**
+ * The result of a task whose container lost its address, for example through
+ * `docker network disconnect`.
+ */
 export const disconnected: TaskResult = failed(
   'its container was disconnected from the task network',
 )
 
-/** Only a new container can mount the socket that replaced it. */
+/**
+ * The result of a task whose mounted Docker socket was closed. Only a new container can mount the
+ * socket that replaced it.
+ */
 export const socketLost: TaskResult = failed('the Docker socket that it had mounted was closed')
 
 /**
