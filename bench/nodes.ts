@@ -42,8 +42,8 @@ export async function* measureManyNodes(options: NodesOptions): AsyncGenerator<R
   const [previous] = await measureSizes(join(previousRelease, 'bin/meshd'), options)
   const [compared, small] = await measureSizes(program, options)
   const among = `a quiet worker among ${sizes.compared}`
-  yield ratio(among, 'CPU', [compared, previous], `of ${previousCommit}`, 0.4)
-  yield ratio(among, 'anonymous memory', [compared, previous], `of ${previousCommit}`, 0.7)
+  yield ratio(among, 'CPU', [compared, previous], `of ${previousCommit}`, 1)
+  yield ratio(among, 'anonymous memory', [compared, previous], `of ${previousCommit}`, 1)
 
   await using nodes = new ManyNodes(sizes.large, program)
   printProgress(`${sizes.large} nodes join`)

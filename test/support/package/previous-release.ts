@@ -10,8 +10,8 @@ import { runProgram } from '../daemon.ts'
 import { inRunnerNetwork } from '../namespaces.ts'
 import { architecture } from './documents.ts'
 
-export const previousCommit = '166939fa'
-export const previousVersion = '0.7.0'
+export const previousCommit = '5ee592ae'
+export const previousVersion = '0.8.0'
 const cacheDir = process.env['XDG_CACHE_HOME'] ?? join(homedir(), '.cache')
 const checkout = join(cacheDir, 'meshd-test', previousCommit)
 /** The folder with `bin/meshd` and `bin/meshctl`. */

@@ -33,8 +33,10 @@ async function openDataDir(role: 'manager' | 'worker'): Promise<MemoryDisk> {
   for (const path of Object.keys(files).filter((it) => it.startsWith(`${role}/`))) {
     await disk.replace(path.slice(role.length + 1), fileAt(path))
   }
-  // An upgrade passes through every minor release, and 0.7 need not have rewritten any file.
-  for (const version of ['0.7.0', productVersion]) await checkDataDirVersion(disk, version)
+  // An upgrade passes through every minor release, and none of them need have rewritten a file.
+  for (const version of ['0.7.0', '0.8.0', productVersion]) {
+    await checkDataDirVersion(disk, version)
+  }
   assert.partialDeepStrictEqual(await loadSettings(disk), {
     flags: { name: role, runtime: 'process' },
   })
