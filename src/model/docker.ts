@@ -344,7 +344,7 @@ export interface Service {
   readonly Routing?: ServiceRouting
   /**
    * Extension of a global service, which the API omits: `{{.Task.Slot}}` is the node's id, as in Swarm.
-   * Version 0.7 gives 0, so a service from a cluster with such a node keeps 0, which may name its data.
+   * A service that was created while a node ran 0.7 keeps the slot 0, which may name its data.
    */
   readonly IsSlotNodeId?: true
   /**

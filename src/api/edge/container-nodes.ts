@@ -17,7 +17,6 @@ import { nodeNameOf } from '../cluster/node-role.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { badRequest } from '../server/api-error.ts'
 import { findObject } from '../server/lookup.ts'
-import { requireVersion } from '../server/version-guards.ts'
 
 const maxNodes = 100
 
@@ -44,7 +43,7 @@ export const containerFields = {
 /**
  * Returns the chosen nodes after a change.
  *
- * @throws ApiError 400 or 404 for a wrong node or option, and 409 while a node runs 0.7.
+ * @throws ApiError 400 or 404 for a wrong node or option.
  */
 export function changeProviders(
   catalog: CatalogReader,
@@ -56,7 +55,6 @@ export function changeProviders(
   const find = (name: string) => findObject(catalog, 'node', name, nodeNameOf)
   // A node that has left the cluster has only its id.
   for (const name of removed) if (!providers.delete(name)) providers.delete(find(name).id)
-  if (added.length > 0) requireVersion(catalog, 'a route to a container', { version: '0.8' })
   for (const provider of added) {
     const { id } = find(provider.Node)
     if (nodeById(catalog, id)?.runtime === 'process') {
@@ -91,7 +89,7 @@ export function listingProblemsOf({ catalog, observed }: ClusterView): ListingPr
     }
     const omitted = observed.listings?.get(node.id)?.omitted
     if (omitted === undefined || isDown(observedHealth(observed, node.id))) {
-      const hint = 'check that meshd 0.8 and Docker run on that node'
+      const hint = 'check that meshd and Docker run on that node'
       return { subject, problem: 'their node does not report them', hint }
     }
     const hint = 'run fewer containers there, or move labels to the dynamic file'

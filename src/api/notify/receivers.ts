@@ -20,7 +20,6 @@ import { ApiError, conflict, notFound, toErrorBody } from '../server/api-error.t
 import { decodeBody } from '../server/decode.ts'
 import { createOrUpdate } from '../server/lookup.ts'
 import { sendJson } from '../server/request-context.ts'
-import { requireVersion } from '../server/version-guards.ts'
 import { formatOf, parseReceiverUrl, publicAddressOf, warningsOf } from './receiver-url.ts'
 
 const maxReceivers = 16
@@ -58,9 +57,6 @@ export const addReceiver: ApiHandler<'POST /mesh/notifications/receivers'> = asy
   const url = parseReceiverUrl(wanted.Url)
   const { catalog } = await context.linearizableView()
   const Format = formatOf(url, wanted.Format)
-  if (Format === 'email' && url.searchParams.has('helo')) {
-    requireVersion(catalog, 'the parameter helo', { version: '0.8', role: 'manager' })
-  }
 
   const renewed = withOtherCa(catalog, { ...wanted, Url: url.href })
   if (renewed !== null) {

@@ -29,7 +29,6 @@ import { isGlobal, modeView } from '#model/service-mode.ts'
 import { defaultUpdateConfig, withStoredDefaults, withTaskDefaults } from '#model/task-spec.ts'
 import { findLabelConflict } from '#model/traffic/conflicts.ts'
 import { validateConstraint } from '#model/cluster/constraint.ts'
-import { nodesOlderThan } from '#model/cluster/node-versions.ts'
 import { ApiError, badRequest, conflict, notImplemented, tooLarge } from '../server/api-error.ts'
 import type { ApiDeps } from '../server/deps.ts'
 import type { Stored } from '../server/lookup.ts'
@@ -41,7 +40,6 @@ import {
   rpcError,
   type SwarmError,
 } from '../server/swarm-errors.ts'
-import { requireVersion } from '../server/version-guards.ts'
 import { continueUpdate } from './continue-update.ts'
 import type { SubmittedSpec } from './service-schema.ts'
 
@@ -154,10 +152,7 @@ function draft(
   const endpoint: EndpointSpec = { Mode: 'vip', ...spec.EndpointSpec }
   const { VirtualIPs } = current?.Endpoint ?? {}
   const nowMs = context.deps.clock.nowMs()
-  const isSlotNodeId =
-    current === null
-      ? isGlobal(spec.Mode) && nodesOlderThan(context.view.catalog, '0.8').length === 0
-      : current.IsSlotNodeId
+  const isSlotNodeId = current === null ? isGlobal(spec.Mode) : current.IsSlotNodeId
   const body: Service = {
     Spec: spec,
     ...(isSlotNodeId && { IsSlotNodeId: true }),
@@ -268,7 +263,6 @@ function checkPlacement({ TaskTemplate: { Placement: placement } }: ServiceSpec)
  */
 function checkHostPids({ Labels }: ServiceSpec, { catalog }: ClusterView): void {
   if (Labels?.[pidLabel] !== 'host') return
-  requireVersion(catalog, `label ${pidLabel}`, { version: '0.8' })
   if (clusterOf(catalog)?.allowsPrivileged) return
   throw badRequest(
     `label ${pidLabel} needs a cluster that allows privileged services`,

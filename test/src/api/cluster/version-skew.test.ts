@@ -96,14 +96,18 @@ test('a feature is refused while a node of the required role lacks its version',
   assert.throws(() => requireVersion(catalog(), 'a feature', ofManagers), /on every manager/)
 })
 
-test('a global service from before the upgrade keeps the slot 0, also after an update and a rollback', async () => {
+test('a global service that 0.7 has stored keeps the slot 0, also after an update and a rollback', async () => {
   await using server = await startApi()
   const run = (line: string) => succeeded(meshctl(server.socketPath, `service ${line}`.split(' ')))
   const flags =
     '-d --mode global -l mesh.backup.include=all --mount src=d-{{.Task.Slot}},dst=/d img'
-  setVersions(server, '0.8.0', '0.8.0', '0.7.0')
   await run(`create --name old ${flags}`)
-  setVersions(server, '0.8.0', '0.8.0', '0.8.0')
+  const [stored = assert.fail()] = server.mesh.view().catalog.list('service')
+  const { IsSlotNodeId: _, ...body } = typedBody('service', stored)
+  server.mesh.apply([
+    { kind: 'update', object: { ...stored, body: toJson(body) }, ifVersion: null },
+  ])
+
   await run(`create --name new ${flags}`)
   for (const change of ['update -d --env-add A=1', 'rollback -d']) {
     for (const name of ['old', 'new']) await run(`${change} ${name}`)

@@ -23,14 +23,12 @@ function describeNode(api: ApiServer, at: number, changes: Partial<NodeDescripti
   return node
 }
 
-test('only an admin chooses a node, with valid options, once every node runs 0.8', async () => {
+test('only an admin chooses a node, with valid options', async () => {
   const caller = { kind: 'local' } as const
   await using api = await startApi({}, { caller })
   const { id, name } = describeNode(api, 0, { Runtime: 'docker' })
   const add = `edge update --containers-add ${name}`
-  const other = describeNode(api, 1, { MeshVersion: '0.7.0' })
-  assert.match((await run(api, add)).err, /a route to a container needs meshd 0\.8 on every node/)
-  describeNode(api, 1, { MeshVersion: '0.8.0' })
+  const other = describeNode(api, 1, { Runtime: 'process' })
   for (const [line, error] of [
     [`${add} --containers-opt constraints=Tag("a")`, /the constraints are invalid/],
     [`${add} --containers-opt exposed-by-default=yes`, /lists the keys/],
