@@ -7,10 +7,8 @@ import { sleep, type Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { describeFault, isFault } from '#mesh/base/mesh-error.ts'
 import { shuffled, type Random } from '#mesh/base/random.ts'
-import { isOlderRelease } from '#mesh/base/version-skew.ts'
 import type { ImageBlob } from '#model/images/image.ts'
 import type { BlobInventory } from '#model/images/report.ts'
-import { meshVersionOf } from '#model/cluster/node-versions.ts'
 import type { NodeView } from '#model/node.ts'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
 import { deadline, withDeadline } from '#platform/runtime/deadline.ts'
@@ -21,7 +19,7 @@ import { blobName, parseBlobName } from './blob-store.ts'
 /** The names of the stream services. The parameter `blobs` has names with a dot between them. */
 export const blobServices = {
   /**
-   * Sends the compressed blob. With `offset` alone, a `sizeLine` comes first, except from version 0.7. With
+   * Sends the compressed blob. With `offset` alone, a `sizeLine` comes first. With
    * that `size` too, it sends the rest.
    */
   read: 'image-blob',
@@ -38,10 +36,7 @@ export const blobServices = {
  */
 export const blobAbsent = 'it does not have the blob'
 
-/**
- * Formats the 16-byte line that states a compressed blob's size before its data. A Zstandard frame
- * never begins with a digit.
- */
+/** Formats the 16-byte line that states a compressed blob's size before its data. */
 export const sizeLine = (bytes: number): string => `${String(bytes).padStart(15, '0')}\n`
 
 const inventorySchema = z.object({ blobs: z.array(z.string()), error: z.string().nullable() })
@@ -97,7 +92,7 @@ export class BlobPeers {
       stream.destroy()
       this.#failedAtMs.set(source.id, clock.monotonicMs())
       const range = { offset: String(offset), size: String(size) }
-      ;({ source, stream } = await this.#openAny(blob, sources.filter(canResume), bounded, range))
+      ;({ source, stream } = await this.#openAny(blob, sources, bounded, range))
     }
     const current = () => failOnStall(stream[Symbol.asyncIterator](), clock)
 
@@ -192,9 +187,6 @@ export class BlobPeers {
   }
 }
 
-/** Whether a node can continue a broken transfer. Version 0.7 ignores `offset`. */
-const canResume = ({ body }: NodeView): boolean => !isOlderRelease(meshVersionOf(body), '0.8')
-
 /** The most streams in a row that may bring no data. */
 const maxEmptyParts = 3
 
@@ -211,7 +203,7 @@ async function* joinParts(
   const lineBytes = sizeLine(0).length
   let head = Buffer.alloc(0)
   let offset = 0
-  /** The size of the compressed blob, or zero if the sender has not stated it. */
+  /** The size of the compressed blob, or zero until the sender has stated it. */
   let size = 0
 
   for (let emptyParts = 0; emptyParts < maxEmptyParts; emptyParts++) {
@@ -221,7 +213,8 @@ async function* joinParts(
           head = Buffer.concat([head, chunk])
           if (head.length < lineBytes) continue
           size = Number(/^(\d{15})\n/.exec(head.toString('latin1', 0, lineBytes))?.[1] ?? 0)
-          chunk = head.subarray(size > 0 ? lineBytes : 0)
+          if (size === 0) break
+          chunk = head.subarray(lineBytes)
         }
         if (chunk.length === 0) continue
         offset += chunk.length
@@ -232,8 +225,7 @@ async function* joinParts(
       if (size === 0) throw error
     }
 
-    // A whole blob of 0.7 may be shorter than the line.
-    if (head.length < lineBytes) yield head
+    if (size === 0) throw new Error('the sender did not state the size of the blob')
     if (offset >= size) return
     await resume(offset, size)
   }

@@ -101,7 +101,7 @@ export class BlobServer implements Disposable {
         if (rest.length > 0) await writeInTime(rest)
       }
 
-      if (offset !== undefined && size === undefined) stream.write(sizeLine(storedBytes))
+      if (size === undefined) stream.write(sizeLine(storedBytes))
       store.send(blob, writeRest).then(
         () => finish(stream),
         () => stream.destroy(),

@@ -54,7 +54,7 @@ interface NodeStreamsDeps {
 const pathPrefix = '/mesh/streams/'
 const protocol = 'meshd-stream'
 const switchingProtocols = `HTTP/1.1 101 Switching Protocols\r\nconnection: Upgrade\r\nupgrade: ${protocol}\r\n`
-/** Both sides send this header if they use `FramedSocket`. Version 0.7 sends the bytes as they are. */
+/** Announces `FramedSocket`. Both sides send it, because version 0.8 uses no framing without it. */
 const framingHeader = 'meshd-framing'
 /** The heartbeat of a request whose handler is still at work. */
 const processing = 'HTTP/1.1 102 Processing\r\n\r\n'
@@ -75,11 +75,6 @@ const maxStreamsByRole = { worker: 16, manager: 64 } as const
  */
 const defaultIdleTimeoutMs = 25 * 3_600_000
 const maxErrorBytes = 16 * 1024
-/**
- * The idle time after which TCP keep-alive probes begin. Without framing, only TCP keep-alive
- * notices a dead connection.
- */
-const keepAliveDelayMs = 10_000
 
 /** The other node has declined to serve a stream. Its message gives the reason. */
 export class StreamRefusedError extends Error {
@@ -133,23 +128,15 @@ export class NodeStreams implements Disposable {
 
     return new Promise((resolve, reject) => {
       const request = this.#deps.request(node, path, { method: 'POST', headers, signal })
-      let hasHeartbeats = false
-      // Until the request is sent, silence means that the connection does not open.
-      const bytesRead = (): number | null =>
-        hasHeartbeats ? (request.socket?.bytesRead ?? 0) : request.writableFinished ? null : 0
-      const unwatch = this.#watch(node, bytesRead, request)
+      const unwatch = this.#watch(node, () => request.socket?.bytesRead ?? 0, request)
 
       request
-        .once('socket', (socket) => socket.setKeepAlive(true, keepAliveDelayMs))
-        .once('information', () => (hasHeartbeats = true))
-        .once('upgrade', (response, socket, head) => {
-          const isFramed = framingHeader in response.headers
+        .once('upgrade', (_response, socket, head) => {
           configure(socket).unshift(head)
-          const stream = isFramed ? this.#frame(socket) : socket
+          const stream = this.#frame(node, socket)
           const abort = (): void => void stream.destroy()
           signal.addEventListener('abort', abort, { once: true })
           stream.once('close', () => signal.removeEventListener('abort', abort))
-          this.#watchSocket(node, socket, isFramed)
           resolve(stream)
         })
         .once('response', (response) => void readRefusal(response).then(reject, reject))
@@ -183,26 +170,20 @@ export class NodeStreams implements Disposable {
       }
 
       this.#accepted.set(configure(socket), peer)
-      const isFramed = framingHeader in req.headers
       const params = Object.fromEntries(url.searchParams)
 
       // While the handler authorises the request, heartbeats keep the peer waiting.
       using waiting = new DisposableStack()
       // The peer sends nothing before the response.
       waiting.defer(this.#watch(peer, () => null, socket))
-      if (isFramed) {
-        const beat = (): void => void (socket.writableLength === 0 && socket.write(processing))
-        beat()
-        waiting.defer(this.#deps.clock.every(heartbeatMs, beat))
-      } else {
-        socket.setTimeout(this.#deps.idleTimeoutMs ?? defaultIdleTimeoutMs, () => socket.destroy())
-      }
+      const beat = (): void => void (socket.writableLength === 0 && socket.write(processing))
+      beat()
+      waiting.defer(this.#deps.clock.every(heartbeatMs, beat))
       const receive = await handler({ peer, params, signal: closed.signal })
 
-      socket.write(`${switchingProtocols}${isFramed ? `${framingHeader}: 1\r\n` : ''}\r\n`)
+      socket.write(`${switchingProtocols}${framingHeader}: 1\r\n\r\n`)
       if (socket.destroyed) return receive(socket)
-      this.#watchSocket(peer, socket, isFramed)
-      receive(isFramed ? this.#frame(socket) : socket)
+      receive(this.#frame(peer, socket))
     } catch (error) {
       const body = JSON.stringify({ message: describeFault(error) })
       const fields = `content-length: ${Buffer.byteLength(body)}\r\nconnection: close`
@@ -237,13 +218,11 @@ export class NodeStreams implements Disposable {
     })
   }
 
-  #watchSocket(peer: NodeId, socket: Socket, isFramed: boolean): void {
-    const bytesRead = (): number | null => (isFramed ? socket.bytesRead : null)
-    socket.once('close', this.#watch(peer, bytesRead, socket))
-  }
-
-  #frame(socket: Socket): Duplex {
+  /** Wraps an upgraded socket in a stream that ends once the peer is lost or silent. */
+  #frame(peer: NodeId, socket: Socket): Duplex {
     const { clock, idleTimeoutMs = defaultIdleTimeoutMs } = this.#deps
+    const unwatch = this.#watch(peer, () => socket.bytesRead, socket)
+    socket.once('close', unwatch)
     return new FramedSocket(socket, clock, idleTimeoutMs)
   }
 
@@ -277,10 +256,7 @@ export class NodeStreams implements Disposable {
 
 function configure(socket: Socket): Socket {
   socket.allowHalfOpen = true
-  return socket
-    .setNoDelay(true)
-    .setKeepAlive(true, keepAliveDelayMs)
-    .on('error', () => socket.destroy())
+  return socket.setNoDelay(true).on('error', () => socket.destroy())
 }
 
 async function readRefusal(response: IncomingMessage): Promise<StreamRefusedError> {

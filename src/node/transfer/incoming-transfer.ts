@@ -17,14 +17,7 @@ import { readAtMost } from '#platform/runtime/read-at-most.ts'
 import { isRetryable, isUnreachable } from '../containers/engine-fault.ts'
 import { boundFolderOf, idRangeOf, isPlainVolume } from '../containers/engine-volumes.ts'
 import { receivePatch } from '../copy/block-patch.ts'
-import {
-  copyFault,
-  diskUsage,
-  emptyFolder,
-  removeTree,
-  syncFileSystem,
-  usableBytes,
-} from '../copy/programs.ts'
+import { copyFault, diskUsage, removeTree, syncFileSystem, usableBytes } from '../copy/programs.ts'
 import { featuresOf, requireRsync, runPass, type CopyPass } from '../copy/rsync.ts'
 import { waitForView } from '../state/wait-for-view.ts'
 import { StreamInterruptedError } from '../streams/framed-socket.ts'
@@ -174,7 +167,7 @@ export class IncomingTransfer {
     const totalBytes = sources.reduce((sum, { bytes }) => sum + bytes, 0)
     // Until the home has responded, the copy that an earlier attempt has installed may be the only one.
     await this.#takeOver(parts)
-    const isResumed = sources.every(({ canResume }) => canResume) && (await this.#hasCopies(parts))
+    const isResumed = await this.#hasCopies(parts)
     const arrivedBytes = isResumed ? Math.min(totalBytes, await this.#sizeOf(parts)) : 0
     await this.#requireCompatible(totalBytes, sources[0]?.idRange ?? '', arrivedBytes)
     report({ totalBytes, copiedBytes: arrivedBytes })
@@ -355,16 +348,14 @@ export class IncomingTransfer {
     const signal = this.#signal
     await requireRsync()
     const folder = source.Node === this.#deps.self ? await findSourceCopy(this.#deps, source) : null
-    const { bytes, idRange, canResume } =
+    const { bytes, idRange } =
       folder === null
         ? await this.#call(part, 'describe', descriptionSchema)
         : {
             bytes: await diskUsage(`${folder}/`, signal),
             idRange: idRangeOf(this.#dataRoot),
-            canResume: true,
           }
 
-    if (canResume !== true) await emptyFolder(part.paths.incoming, signal)
     const isResumed = await hasEntries(part.paths.incoming)
     const arrivedBytes = isResumed ? Math.min(bytes, await this.#sizeOf([part])) : 0
     await this.#requireCompatible(bytes, idRange, arrivedBytes)

@@ -41,7 +41,7 @@ export const descriptionSchema = z.object({
   bytes: z.number(),
   idRange: z.string(),
   labels: z.record(z.string(), z.string()),
-  /** The sender's pre-copy suits a receiver that updates files in place. Absent in version 0.7. */
+  /** Always true. A receiver of version 0.8 starts an interrupted copy anew without it. */
   canResume: z.boolean().optional(),
 })
 

@@ -15,8 +15,6 @@ export class StreamNetwork implements Disposable {
   readonly down = new Set<NodeId>()
   /** For the nodes that are added later. */
   clock: Clock = systemClock
-  /** The nodes that serve streams as version 0.7 does, without framing. */
-  readonly unframed = new Set<NodeId>()
   /** The connections that the nodes have accepted. */
   readonly sockets = new Set<Duplex>()
   readonly #ports = new Map<NodeId, number>()
@@ -40,7 +38,6 @@ export class StreamNetwork implements Disposable {
       },
     })
     const server = createServer().on('upgrade', (req, socket) => {
-      if (this.unframed.has(self)) delete req.headers['meshd-framing']
       this.sockets.add(socket.once('close', () => this.sockets.delete(socket)))
       void streams.accept(nodeId(String(req.headers['x-node'])), req, socket)
     })

@@ -106,22 +106,19 @@ test('a stream without data ends at the idle limit, and not before', async () =>
   await assert.rejects(text(near), StreamInterruptedError)
 })
 
-for (const isFramed of [true, false]) {
-  test(`streams and requests end once their peer is lost, ${isFramed ? 'with' : 'without'} framing`, async () => {
-    using network = new StreamNetwork()
-    if (!isFramed) network.unframed.add(two)
-    const { client, near, far, pass } = await openPair(network)
-    const waiting = client.open(two, 'image-copy', {}, signal).catch((error: unknown) => error)
-    await pass(30)
-    network.down.add(two)
-    await pass(14)
-    far.write('alive')
-    assert.equal(String(await once(near, 'data')), 'alive')
-    await pass(1)
-    assert.deepEqual(near.errored, new StreamInterruptedError('the node is down'))
-    assert.deepEqual(await waiting, new StreamInterruptedError('the node is down'))
-  })
-}
+test('streams and requests end once their peer is lost', async () => {
+  using network = new StreamNetwork()
+  const { client, near, far, pass } = await openPair(network)
+  const waiting = client.open(two, 'image-copy', {}, signal).catch((error: unknown) => error)
+  await pass(30)
+  network.down.add(two)
+  await pass(14)
+  far.write('alive')
+  assert.equal(String(await once(near, 'data')), 'alive')
+  await pass(1)
+  assert.deepEqual(near.errored, new StreamInterruptedError('the node is down'))
+  assert.deepEqual(await waiting, new StreamInterruptedError('the node is down'))
+})
 
 test('a connection that stays silent ends although its node is up, and a short silence ends none', async () => {
   using network = new StreamNetwork()
