@@ -11,10 +11,8 @@ import { hostname } from 'node:os'
 import QuickLRU from 'quick-lru'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { DriverDeps } from '#mesh/base/log.ts'
-import { isOlderRelease } from '#mesh/base/version-skew.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
-import { meshVersionOf } from '#model/cluster/node-versions.ts'
 import { nodeById, nodesOf, type NodeView } from '#model/node.ts'
 import { withDeadline } from '#platform/runtime/deadline.ts'
 import type { NodeStreams } from '../streams/node-streams.ts'
@@ -53,8 +51,6 @@ interface RepositoryLocksDeps extends DriverDeps {
 
 /** The stream service that accepts if this node has no writer of the parameter `repository`. */
 const idleService = 'backup-idle'
-/** The first release whose writers hold leases. */
-const leaseRelease = '0.8'
 
 /**
  * How long a write lease lasts without a renewal. It outlasts an election, and ten seconds of
@@ -185,9 +181,6 @@ export class RepositoryLocks implements Disposable {
       other.id !== node.self &&
       (other.role === 'manager' || locks.some((it) => it.isExclusive && isOwner(other, it)))
     const others = nodes.filter(mayWrite)
-    if (others.some(({ body }) => isOlderRelease(meshVersionOf(body), leaseRelease))) {
-      return void (await files.unlock())
-    }
     const answers = others.map((other) => this.#isIdle(other, keyOf(repository), readAtMs))
     const isFenced = (await Promise.all(answers)).every(Boolean)
 

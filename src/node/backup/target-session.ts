@@ -245,7 +245,7 @@ const namesIn = (text: string): string[] => text.match(/^\w[\w.-]*?(?<!\.\d{10,}
  * Lists the repositories of a target.
  *
  * @param root - The target itself, as a repository with an empty name.
- * @throws MeshError `backup/program-missing` or `backup/failed`, also for a store of version 0.7.
+ * @throws MeshError `backup/program-missing` or `backup/failed`.
  */
 export async function listFolders(root: Repository, signal: AbortSignal): Promise<string[]> {
   await using scope = new AsyncDisposableStack()

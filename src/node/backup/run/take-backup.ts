@@ -85,8 +85,6 @@ function uploadFailure({ Target }: RunItem, error: unknown): RunResult {
 async function explainUpload(item: RunItem, restic: Restic, error: unknown): Promise<RunResult> {
   const refusal = await restic.requireCapacity().then(() => '', describeFault)
   const isFull = findFullError(refusal) !== null
-  // A pruning leader of 0.7 cannot tell that the lock of this node's restic is stale.
-  if (isFull) await restic.prepare().catch(() => {})
   return uploadFailure(item, isFull ? refusal : error)
 }
 
