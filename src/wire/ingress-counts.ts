@@ -6,7 +6,7 @@ import { asData, printable } from '#mesh/base/mesh-error.ts'
 import type { IngressError } from '#model/responses/extensions.ts'
 import { maxFigure } from '#model/stats/sum-counts.ts'
 import { clientCells } from '#model/traffic/client-groups.ts'
-import { emptyVersionCount, latencyBuckets } from '#model/traffic/figures.ts'
+import { latencyBuckets } from '#model/traffic/figures.ts'
 import { maxErrorRows } from './ingress-errors.ts'
 import {
   capacityBounds,
@@ -169,16 +169,15 @@ export const versionCountsSchema = seriesList(
     requests: count,
     errors: count,
     latencies: counts(latencyBuckets),
-    // Version 0.6 sends none of these.
-    refused: count.default(0),
-    rejected: count.default(0),
-    noResponse: count.default(0),
-    late: count.default(0),
-    redirected: count.default(0),
-    unfinished: count.default(0),
-    finished: count.default(0),
-    empty: count.default(0),
-    clients: counts(clientCells).default(emptyVersionCount('').clients),
+    refused: count,
+    rejected: count,
+    noResponse: count,
+    late: count,
+    redirected: count,
+    unfinished: count,
+    finished: count,
+    empty: count,
+    clients: counts(clientCells),
   }),
   maxSeries.versions,
 )

@@ -142,7 +142,7 @@ function bufferBodies({ maxRequestBytes: max, buffering }: BufferingMiddleware):
       if (max > 0) request.maxBodyBytes = Math.min(max, request.maxBodyBytes ?? max)
       // Of several such steps, the one with the lowest limit for the response applies.
       const limit = request.buffering?.maxResponseBytes || Infinity
-      if (buffering && (buffering.maxResponseBytes || Infinity) <= limit) {
+      if ((buffering.maxResponseBytes || Infinity) <= limit) {
         request.buffering = buffering
       }
       return null

@@ -52,14 +52,11 @@ export const goawayTask = '.goaway'
 
 /**
  * DRAIN for this name means that the accepting node is short of TCP memory. The dialling side knows the
- * clients, so it chooses the stalled streams that end. Version 0.6 ignores it, like any unknown task.
+ * clients, so it chooses the stalled streams that end.
  */
 export const pressureTask = '.pressure'
 
-/**
- * DRAIN for this name is the greeting of a relay: the accepting side understands SIGNAL. Version 0.6
- * ignores the greeting, but would close the tunnel for a SIGNAL.
- */
+/** DRAIN for this name is the greeting of a relay: the accepting side understands SIGNAL. */
 export const relayTask = '.relay'
 
 /** A value of `frameType`. */

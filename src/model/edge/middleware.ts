@@ -46,8 +46,7 @@ export type Middleware =
 export interface BufferingMiddleware {
   readonly kind: 'body-limit'
   readonly maxRequestBytes: number
-  /** How the bodies are buffered. Absent in a table of version 0.6, which streams the bodies. */
-  readonly buffering?: BufferingPolicy
+  readonly buffering: BufferingPolicy
 }
 
 /** How the bodies of a route are buffered. Beyond its memory, a body goes to a file. */

@@ -3,8 +3,7 @@ import { clientCells } from './client-groups.ts'
 
 /**
  * The requests and TCP connections that one version of a service got during a canary. They are
- * attempts: a request that is retried counts against each version that it was sent to. Version 0.6
- * reports only `requests`, `errors` and `latencies`, and the others are then 0.
+ * attempts: a request that is retried counts against each version that it was sent to.
  */
 export interface VersionCount {
   /** Names the canary and the version that are counted; see `versionSeriesId`. */

@@ -4,7 +4,6 @@ import { assert } from '#mesh/base/assert.ts'
 import { Watchdog, type Clock } from '#mesh/base/clock.ts'
 import type { DriverDeps } from '#mesh/base/log.ts'
 import { orNull } from '#mesh/base/mesh-error.ts'
-import { isOlderRelease } from '#mesh/base/version-skew.ts'
 import { decodeJson, encodeFrame, encodeJson, FrameSplitter, isRefused } from '#mesh/wire/frames.ts'
 import { diffNetworks } from '#wire/tables/network-delta.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
@@ -199,9 +198,7 @@ export class IngressLink {
 
   /** Sends a route table. While the ingress is slow to read, only the newest table is kept. */
   sendRoutes(table: RouteTable): void {
-    this.#pendingTable = isOlderRelease(this.ready.version, '0.7')
-      ? withoutClientAuth(table)
-      : table
+    this.#pendingTable = table
     if (this.#socket.writableLength < highWaterBytes) this.#flushTable()
   }
 
@@ -370,22 +367,4 @@ export function watchForHang(
 function kill(pid: number): void {
   // Other numbers would name groups of processes. The process may have exited already.
   if (pid > 0) orNull(() => process.kill(pid, 'SIGKILL'))
-}
-
-/**
- * Closes the routes that depend on client certificates. A retired ingress of 0.6 still gets tables for
- * its open connections, and would serve those routes to any of them. It outlives two upgrades that follow
- * each other within an hour. Delete this in 0.9.
- */
-export function withoutClientAuth(table: RouteTable): RouteTable {
-  if (table.edge === undefined) return table
-  const { http, tlsOptions = [] } = table.edge
-  const restricted = new Set(tlsOptions.flatMap(({ name, clientAuth }) => (clientAuth ? name : [])))
-  const routes = http.map((route) =>
-    (route.isTls && restricted.has(route.tlsOptions ?? 'default')) ||
-    route.middlewares.some(({ kind }) => kind === 'client-certificate')
-      ? { ...route, middlewares: [], action: { kind: 'respond', status: 503 } as const }
-      : route,
-  )
-  return { ...table, edge: { ...table.edge, http: routes } }
 }

@@ -11,7 +11,7 @@ export interface Confinement {
   readonly landlock: number
   /** The process has meshd's own seccomp filter. */
   readonly hasFilter: boolean
-  /** The only rings that the process can use. Absent in version 0.6, and for root. */
+  /** The only rings that the process can use. Absent for root. */
   readonly rings?: PreparedRings
   /** Why the process is still root, with a remedy. */
   readonly error?: string

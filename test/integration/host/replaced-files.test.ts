@@ -13,7 +13,7 @@ import { relayPidOf, SocketRelay } from '#node/containers/socket-relay/socket-re
 import { entryScripts } from '#platform/runtime/paths.ts'
 import { readReplacedFiles } from '#platform/runtime/replaced-files.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
-import { DaemonCluster, sleep, waitUntilUp } from '#test/support/daemon.ts'
+import { DaemonCluster, waitUntilUp } from '#test/support/daemon.ts'
 import { expectFindings } from '#test/support/doctor.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import { ok } from '#test/support/meshctl.ts'
@@ -33,53 +33,41 @@ async function echoOn(socket: Socket, message: string): Promise<string> {
   return String((await once(socket, 'data'))[0])
 }
 
-/** Like the relay of 0.6, it has no handler for SIGUSR2. */
-const earlierRelay = `require('node:net')
-  .createServer((client) => client.on('error', () => {}).pipe(client))
-  .listen(process.argv[1], () => console.log('listening'))`
+test('a relay hands over its socket, and keeps its connections', async () => {
+  using dir = mkdtempDisposableSync(join(tmpdir(), 'relay-'))
+  const path = join(dir.path, 'relay.sock')
+  const socketPath = join(dir.path, 'meshd')
+  await using daemon = createServer((socket) => socket.on('error', () => {}).pipe(socket))
+  await once(daemon.listen(socketPath), 'listening')
+  const env = { LD_PRELOAD: install(join(dir.path, 'lib.so')) }
+  using old = spawn(process.execPath, [entryScripts.socketRelay, path, socketPath], { env })
+  await once(old.stdout, 'data')
+  const { ino, mtimeNs } = statSync(path, { bigint: true })
+  const users = [{ Id: 'a', Labels: { 'mesh.relay': `${ino}-${mtimeNs}` } }]
+  const paths = { dataDir: dir.path, socketPath, dockerSocket: socketPath }
+  const restart = () => new SocketRelay(paths, systemClock).observe(users)
+  await restart()
+  assert.equal(await relayPidOf(dir.path), old.pid, 'nothing was replaced')
 
-for (const [name, script] of [
-  ['a relay', [entryScripts.socketRelay]],
-  ['a relay of 0.6', ['-e', earlierRelay]],
-] as const) {
-  test(`${name} hands over its socket, and keeps its connections`, async () => {
-    using dir = mkdtempDisposableSync(join(tmpdir(), 'relay-'))
-    const path = join(dir.path, 'relay.sock')
-    const socketPath = join(dir.path, 'meshd')
-    await using daemon = createServer((socket) => socket.on('error', () => {}).pipe(socket))
-    await once(daemon.listen(socketPath), 'listening')
-    const env = { LD_PRELOAD: install(join(dir.path, 'lib.so')) }
-    using old = spawn(process.execPath, [...script, path, socketPath], { env })
-    await once(old.stdout, 'data')
-    const { ino, mtimeNs } = statSync(path, { bigint: true })
-    const users = [{ Id: 'a', Labels: { 'mesh.relay': `${ino}-${mtimeNs}` } }]
-    const paths = { dataDir: dir.path, socketPath, dockerSocket: socketPath }
-    const restart = () => new SocketRelay(paths, systemClock).observe(users)
-    await restart()
-    assert.equal(await relayPidOf(dir.path), old.pid, 'nothing was replaced')
-
-    const held = connect(path)
-    assert.equal(await echoOn(held, 'before'), 'before')
-    install(env.LD_PRELOAD)
-    let requests = 0
-    const load = (async () => {
-      for (; old.exitCode === null && old.signalCode === null; requests++) {
-        assert.equal(await text(connect(path).end('request')), 'request')
-        // The relay of 0.6 ends only at a moment without connections, which a busy machine may never have.
-        if (held.destroyed) await sleep(5)
-      }
-    })()
-    assert.deepEqual(await restart(), [], 'no container has lost its socket')
-    const atHandover = requests
-    await waitFor('requests follow the handover', () => requests > atHandover + 50)
-    assert.equal(await echoOn(held, 'after'), 'after')
-    held.destroy()
-    await load
-    const successor = await relayPidOf(dir.path)
-    assert.deepEqual(readReplacedFiles(successor ?? 0), [])
-    assert.equal(await text(connect(path).end('last')), 'last')
-  })
-}
+  const held = connect(path)
+  assert.equal(await echoOn(held, 'before'), 'before')
+  install(env.LD_PRELOAD)
+  let requests = 0
+  const load = (async () => {
+    for (; old.exitCode === null && old.signalCode === null; requests++) {
+      assert.equal(await text(connect(path).end('request')), 'request')
+    }
+  })()
+  assert.deepEqual(await restart(), [], 'no container has lost its socket')
+  const atHandover = requests
+  await waitFor('requests follow the handover', () => requests > atHandover + 50)
+  assert.equal(await echoOn(held, 'after'), 'after')
+  held.destroy()
+  await load
+  const successor = await relayPidOf(dir.path)
+  assert.deepEqual(readReplacedFiles(successor ?? 0), [])
+  assert.equal(await text(connect(path).end('last')), 'last')
+})
 
 test('the doctor names a replaced library, and a restart replaces the ingress without a lost connection', async () => {
   await using cluster = new DaemonCluster()

@@ -7,7 +7,7 @@ export interface LinkCut {
   readonly to: NodeId
   /** Otherwise `to` can still dial `from`. */
   readonly isBothWays: boolean
-  /** False if no detour replaces the link, as between nodes of 0.6. */
+  /** False if no detour replaces the link. */
   readonly hasDetour: boolean
 }
 

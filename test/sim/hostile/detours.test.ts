@@ -185,7 +185,7 @@ test('a member that sends every signal calls nothing but a daemon, within its li
   peer.close()
 })
 
-test('a member that has not sent a signal gets none, as version 0.6 would close the tunnel', async () => {
+test('a member that has not sent a signal gets none', async () => {
   using scope = new DisposableStack()
   const { caller, relay } = await openCluster(scope)
   const peer = await RawPeer.dial(caller, relay)

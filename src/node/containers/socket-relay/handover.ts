@@ -1,6 +1,5 @@
 // Passes the relay's listening socket to a new process. Its inode stays, and with it every bind mount.
 import { readdirSync, readFileSync, readlinkSync } from 'node:fs'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { orNull } from '#mesh/base/mesh-error.ts'
 
 /** The variable that gives a successor the pid of the relay that it replaces. */
@@ -9,12 +8,6 @@ export const predecessorVariable = 'MESH_RELAY_PREDECESSOR'
 export const inheritedFd = 3
 /** A replaced relay ends its connections after this time, as a replaced ingress does by default. */
 export const drainTimeoutMs = 3_600_000
-
-const idleCheckMs = 1000
-/** Wait after SIGSTOP, within which the signal has taken effect. */
-const stopDelayMs = 50
-/** SIGUSR2, signal 12, in a mask of `/proc/PID/status`. */
-const retireSignalBit = 1n << 11n
 
 const readProc = (pid: number, name: string): string =>
   orNull(() => readFileSync(`/proc/${pid}/${name}`, 'latin1')) ?? ''
@@ -38,30 +31,10 @@ export function findListener(pid: number): number | undefined {
   return [...socketsOf(pid)].find(([, inode]) => listening.has(inode))?.[0]
 }
 
-/**
- * Makes the predecessor exit after its last connection. A successor calls it once it accepts.
- *
- * The relay of 0.6 has no handler for the signal, and goes on accepting. It is killed at a moment
- * without connections. Delete that part in 0.9.
- */
-export async function retirePredecessor(pid: number): Promise<void> {
+/** Makes the predecessor exit after its last connection. A successor calls it once it accepts. */
+export function retirePredecessor(pid: number): void {
   const listener = socketsOf(process.pid).get(inheritedFd) ?? ''
   // This also shows that the pid has not been reused.
-  const isAccepting = (): boolean => [...socketsOf(pid).values()].includes(listener)
-  const isIdle = (): boolean => socketsOf(pid).size === 1
-  const send = (signal: NodeJS.Signals): void =>
-    void (isAccepting() && orNull(() => process.kill(pid, signal)))
-  const caught = /^SigCgt:\s+(\w+)/m.exec(readProc(pid, 'status'))?.[1] ?? '0'
-  if ((BigInt(`0x${caught}`) & retireSignalBit) !== 0n) return send('SIGUSR2')
-  for (let waitedMs = 0; waitedMs < drainTimeoutMs && isAccepting(); waitedMs += idleCheckMs) {
-    if (isIdle()) {
-      // While it is stopped, it accepts no connection that the kill would end.
-      send('SIGSTOP')
-      await sleep(stopDelayMs)
-      if (isIdle()) break
-      send('SIGCONT')
-    }
-    await sleep(idleCheckMs)
-  }
-  send('SIGKILL')
+  const isAccepting = [...socketsOf(pid).values()].includes(listener)
+  if (isAccepting) orNull(() => process.kill(pid, 'SIGUSR2'))
 }

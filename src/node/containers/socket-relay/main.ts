@@ -54,7 +54,7 @@ try {
   setInterval(exitIfReplaced, fileCheckPeriodMs.polled)
 }
 process.stdout.on('error', () => {}).write('listening\n')
-if (predecessor > 0) void retirePredecessor(predecessor)
+if (predecessor > 0) retirePredecessor(predecessor)
 
 async function listen(): Promise<void> {
   if (predecessor > 0) return void (await once(server.listen({ fd: inheritedFd }), 'listening'))

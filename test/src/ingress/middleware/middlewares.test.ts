@@ -253,7 +253,8 @@ test('threads share buckets, which refill, and a full table keeps the emptiest',
 })
 
 test('buffering limits a declared and a chunked body', async () => {
-  edge.use([{ kind: 'body-limit', maxRequestBytes: 4 }])
+  const buffering = { requestMemoryBytes: 4096, responseMemoryBytes: 4096, maxResponseBytes: 0 }
+  edge.use([{ kind: 'body-limit', maxRequestBytes: 4, buffering }])
   const post = (body: string, extra = {}) =>
     edge.statusOf('/', { method: 'POST', body, headers: extra })
   assert.equal(await post('1234'), 200)

@@ -11,7 +11,6 @@ import { endStep } from '#model/traffic/canary.ts'
 import { clientRowOf } from '#model/traffic/client-groups.ts'
 import { storeTrafficState } from '#model/traffic/state.ts'
 import type { VersionCounter } from '#model/traffic/version-counter.ts'
-import { trafficReportSchema } from '#node/usage/traffic-reporter.ts'
 import { idOf } from '#test/support/fakes/fake-cluster.ts'
 import { TrafficCluster } from './traffic-cluster.ts'
 
@@ -203,19 +202,6 @@ test('a step states no rate that it has not seen, and calls connections by that 
     cluster.decisions[3] ?? '',
     /promoted: new: \d+ connections, none refused; old: \d+ connections, none refused$/,
   )
-})
-
-test('a node of version 0.6 still has its errors judged', () => {
-  const cluster = inCanary('auto')
-  cluster.alterReport = (_node, report) =>
-    trafficReportSchema.parse({
-      ...report,
-      versions: report.versions.map(({ id, requests, errors, latencies }) => {
-        return { id, requests, errors, latencies }
-      }),
-    })
-  cluster.run(40, sendErrors(cluster))
-  assert.equal(imageOf(cluster), 'v1')
 })
 
 test('a task that fails rolls it back, also long after the monitor period', () => {

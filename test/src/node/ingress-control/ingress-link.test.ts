@@ -1,11 +1,8 @@
 import assert from 'node:assert/strict'
 import { beforeEach, test } from 'node:test'
 import type { Clock, Watchdog } from '#mesh/base/clock.ts'
-import { nodeId } from '#mesh/base/ids.ts'
-import { closedHandshake } from '#model/edge/route-model.ts'
 import { SeededRandom } from '#mesh/base/random.ts'
-import { watchForHang, withoutClientAuth } from '#node/ingress-control/ingress-link.ts'
-import { buildEdgeTable, httpRoute } from '../../ingress/router/edge-table.ts'
+import { watchForHang } from '#node/ingress-control/ingress-link.ts'
 
 const timeoutMs = 10_000
 
@@ -83,31 +80,4 @@ test('does not kill an ingress that was blocked by the same full log pipe as the
   watchdog.feed()
   for (let ticks = 0; ticks < 5; ticks++) tick()
   assert.deepEqual(events, ['suspect'])
-})
-
-test('closes the routes with client certificates for an ingress of 0.6', () => {
-  const pass = {
-    kind: 'client-certificate',
-    hasPem: true,
-    subject: [],
-    issuer: [],
-    details: [],
-  } as const
-  const http = [
-    httpRoute('a.test', 'app', { isTls: true }),
-    httpRoute('b.test', 'app', { isTls: true, tlsOptions: 'lax' }),
-    httpRoute('c.test', 'app', { middlewares: [pass] }),
-    httpRoute('d.test', 'app'),
-  ]
-  const tlsOptions = [
-    { name: 'default', ...closedHandshake },
-    { name: 'lax', isTls13Only: true },
-  ]
-  const { edge } = withoutClientAuth(
-    buildEdgeTable(nodeId('n1'), { entryPoints: [], http, tlsOptions }),
-  )
-  assert.deepEqual(
-    edge?.http.map(({ action }) => action.kind),
-    ['respond', 'forward', 'respond', 'forward'],
-  )
 })
