@@ -41,8 +41,8 @@ export const knownDataRemedies: readonly string[] = [
 ].flatMap(formsOf)
 
 /**
- * Matches the errors that end with a task's output, which in a record of 0.7 can imitate any
- * remedy.
+ * Matches the errors that end with a task's output. If 0.7 has stored such an error, that output
+ * can imitate any remedy.
  */
 const endsWithOutput = /^(?:the output of )?mesh\.backup\.(?:dump|verify) (?:exited|is empty)/
 

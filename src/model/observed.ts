@@ -270,11 +270,11 @@ export interface NodeRecord extends IngressStatus, NetworkStatus {
    * directory have enough space.
    */
   readonly diskPressure?: DiskPressure
-  /** The validity of its certificate. Absent before 0.7. */
+  /** The validity of its certificate. Absent until the agent has been given the certificate. */
   readonly certificate?: { readonly notBeforeMs: number; readonly notAfterMs: number }
   /**
    * The faults of the host that a person must repair. Each is a `HostFault`, unless the node is
-   * newer. Absent until the node has looked, and before 0.7.
+   * newer. Absent until the node has looked.
    */
   readonly hostFaults?: readonly string[]
 }
@@ -331,7 +331,7 @@ export interface IngressStatus {
   readonly ingressReady: boolean
   /** The I/O engine of the ingress and the reason for that choice, for display. */
   readonly ingressEngine?: string
-  /** The previous ingress still accepts the clients. Absent before 0.8. */
+  /** The previous ingress still accepts the clients. */
   readonly isHandingOver?: boolean
   /** The address of its published ports; absent if they listen on all addresses. */
   readonly publishAddr?: string
@@ -460,7 +460,7 @@ export interface AddressRecord {
   readonly isHolderSilent?: true
   /**
    * The node is cut off from the segment: another claimant of the address is silent there, and its
-   * router was silent too. Absent before 0.8.
+   * router was silent too.
    */
   readonly isCutOff?: true
   /** The ports (`443`, `53/udp`) that its ingress could not open on the address. */

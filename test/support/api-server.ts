@@ -106,6 +106,7 @@ export async function startApi(
       networks: () => null,
       logs: () => ({ daemon: [], ingress: [] }),
       ingressProcess: () => null,
+      processes: () => Promise.resolve([]),
       probeGossipPorts: () => Promise.resolve(new Set()),
     },
     advertiseAddress: '127.0.0.1',

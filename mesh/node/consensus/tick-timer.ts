@@ -7,7 +7,7 @@ export const tickMs = 100
  *
  * - `active`: the log or the leadership has changed in the last second, or a request waits.
  * - `leading`: an idle leader sends half as many heartbeats. Two still fit in the shortest election
- *   timeout, also in that of release 0.6.
+ *   timeout.
  * - `following`: each heartbeat restarts the timer of an idle follower, so it runs only if one is
  *   late. The period is below the election timeout, so after a pause of this process the waiting
  *   heartbeats are read in time.

@@ -197,7 +197,7 @@ export async function applyInitSettings(context: ApiContext, init: InitRequest):
     const listed = spec.CAConfig?.ExternalCAs ?? []
     return changeSwarm(context, view, {
       ...spec,
-      // The meshctl of 0.7 always sends labels, and an empty map would reset the cluster's settings.
+      // A client may send an empty map of labels, which would reset the cluster's settings.
       ...(Object.keys(Labels).length > 0 && { Labels }),
       CAConfig: { ...spec.CAConfig, ExternalCAs: listed.length > 0 ? listed : [...ExternalCAs] },
       ...(isLocked && { EncryptionConfig: { AutoLockManagers: true } }),

@@ -112,16 +112,16 @@ export const observationSchema: z.ZodType<NodeObservation> = z.object({
   standalone: z.object({ error, detached: z.array(containerName).max(32) }).optional(),
   cleanupError: text.optional(),
   snapshotError: text.optional(),
-  pausedMs: figureSchema.optional(),
-  unmeasured: z.array(text).max(32).exactOptional(),
-  traits: z.array(text).max(32).exactOptional(),
+  pausedMs: figureSchema,
+  unmeasured: z.array(text).max(32),
+  traits: z.array(text).max(32),
   failing: z.array(text).max(32).optional(),
   backupProblems: z.array(record).max(16).optional(),
   programProblems: programProblemsSchema.optional(),
   raft: z.object({ isLeader: z.boolean(), appliedIndex: z.number() }),
   certificate: z.object({ notBeforeMs: z.int().min(0), notAfterMs: z.int().min(0).max(8e15) }),
   peers: z.array(peerProbeSchema).max(1024),
-  ownPorts: z.array(peerProbeSchema).max(clusterPortKinds.length).exactOptional(),
+  ownPorts: z.array(peerProbeSchema).max(clusterPortKinds.length),
   ports: z
     .array(
       z.object({
@@ -156,20 +156,18 @@ export const observationSchema: z.ZodType<NodeObservation> = z.object({
       hasNoNewPrivs: z.boolean(),
       hasFilter: z.boolean(),
       hasLandlock: z.boolean(),
-      hasRestrictedRings: z.boolean().exactOptional(),
+      hasRestrictedRings: z.boolean(),
       error: record.nullable(),
     })
     .exactOptional(),
   programs: z
     .object({ hasFilter: z.boolean(), hasLandlock: z.boolean(), hasMounts: z.boolean() })
     .or(z.literal('unknown'))
-    .nullable()
-    .exactOptional(),
+    .nullable(),
   exposedTokenFile: word('FILE').exactOptional(),
   processes: z
     .array(z.object({ name: z.enum(processNames), replaced: z.array(text).max(16).nullable() }))
-    .max(32)
-    .exactOptional(),
+    .max(32),
   accessLog: z
     .object({ path: text, isFailing: z.boolean(), lostLines: z.int(), reason: error })
     .exactOptional(),

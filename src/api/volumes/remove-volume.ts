@@ -352,7 +352,6 @@ async function removeCopy(
   const view = context.localView()
   const what = `volume ${name} was not removed from ${nameOfNode(view, node)}`
   if (!isReachable(view, node)) throw unavailable(what, 'the node is down', 'start the node')
-  // Version 0.6 refuses a folder in the path. It would ignore a query, and remove the whole volume.
   const reference = encodeURIComponent(folder === undefined ? name : `${name}/${folder}`)
   const { status, message } = await context.fanOut.call(node, {
     method: 'DELETE',

@@ -30,7 +30,7 @@ export const confinementCheck: DoctorCheck = {
     ),
     ...gapOf(
       'the programs of',
-      nodesWhere(examination, ({ programs = 'unknown' }) => programs === 'unknown'),
+      nodesWhere(examination, ({ programs }) => programs === 'unknown'),
       'no result',
     ),
   ],
@@ -58,9 +58,10 @@ const checkToken = ({ observation: { exposedTokenFile } }: ObservedNode): Findin
 /** Lists the active protections, for each group of nodes that have the same. */
 function summarize(examination: Examination): CheckSummary {
   const all = privilegesOf(examination)
-  const programs = observedNodes(examination).flatMap(({ name, observation }) =>
-    observation.programs === undefined ? [] : { name, active: observation.programs },
-  )
+  const programs = observedNodes(examination).map(({ name, observation }) => ({
+    name,
+    active: observation.programs,
+  }))
   const text = [
     describeGroups(all, describe) || 'no ingress was observed',
     describeGroups(programs, ({ active }) => describePrograms(active)),
@@ -114,7 +115,7 @@ function describe(ingress: IngressPrivileges): string {
   const capabilities = `${ingress.capabilityCount} ${ingress.capabilityCount === 1 ? 'capability' : 'capabilities'}`
   const missing =
     named(false).length > 0 ? ` (the kernel has no ${named(false).join(', no ')})` : ''
-  const rings = ingress.hasRestrictedRings === true ? ['restricted io_uring'] : []
+  const rings = ingress.hasRestrictedRings ? ['restricted io_uring'] : []
   return `the ingress has its own user, ${[capabilities, ...named(true), ...rings].join(', ')}${missing}`
 }
 

@@ -36,7 +36,7 @@ export function diagnoseMachine(machine: MachineObservation, needs: JoinNeeds): 
     measurements: readonly Measurement[] = [],
   ) => {
     const adapted = [...findings].map((it) => ({ ...it, hint: adaptHint(it.hint, traits) }))
-    const missing = measurements.filter((it) => unmeasured?.includes(it))
+    const missing = measurements.filter((it) => unmeasured.includes(it))
     return resultOf(name, summary, adapted, gapOf('', missing, 'not readable'))
   }
 

@@ -132,7 +132,7 @@ export const kernelCheck: DoctorCheck = {
 /** Names what the check of the kernel covers, and what is lost although no task needs it yet. */
 export const kernelScope = (machines: readonly MachineObservation[]): string =>
   'TAP devices, nftables, forwarding, conntrack' +
-  (machines.some(({ traits }) => traits?.includes('no-header-rewrite'))
+  (machines.some(({ traits }) => traits.includes('no-header-rewrite'))
     ? '; in an unprivileged container, a task cannot route for tasks of other nodes'
     : '')
 
@@ -341,7 +341,7 @@ export function* kernelProblems(
   hasOverlays: boolean,
   tasks?: readonly TaskView[],
 ): Generator<Finding> {
-  const has = (trait: HostTrait) => observation.traits?.includes(trait) === true
+  const has = (trait: HostTrait) => observation.traits.includes(trait)
   for (const [trait, isAffected, what, hint] of losses.filter(([each]) => has(each))) {
     const affected = tasks?.filter((task) => task.isRunnable && isAffected(task))
     const names =

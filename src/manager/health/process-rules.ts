@@ -16,7 +16,7 @@ export const processesCheck: DoctorCheck = {
   needsNodes: true,
   findings: (examination) =>
     checkEachNode(examination, ({ observation }) => {
-      const stale = (observation.processes ?? []).filter(needsRestart)
+      const stale = observation.processes.filter(needsRestart)
       if (stale.length === 0) return []
       const files = listOf(stale.flatMap(({ replaced }) => replaced ?? []))
       const names = listOf(stale.map(({ name }) => `the ${name}`))
@@ -25,23 +25,15 @@ export const processesCheck: DoctorCheck = {
       const reboot = isRelayLeft ? '; without root or Linux 5.6, drain the node and reboot it' : ''
       return [{ severity: 'warning', what, hint: replacedFiles.hint + reboot }]
     }),
-  gaps: (examination) => [
-    ...gapOf(
-      '',
-      nodesWhere(examination, ({ processes }) => processes === undefined),
-      'an earlier version of meshd',
-    ),
-    ...gapOf(
+  gaps: (examination) =>
+    gapOf(
       'a process on',
-      nodesWhere(examination, ({ processes }) => processes?.some((it) => it.replaced === null)),
+      nodesWhere(examination, ({ processes }) => processes.some((it) => it.replaced === null)),
       'its mappings cannot be read',
     ),
-  ],
   summary(examination) {
     const draining = listOf(
-      nodesWhere(examination, ({ processes }) =>
-        processes?.some((it) => it.name === 'old ingress'),
-      ),
+      nodesWhere(examination, ({ processes }) => processes.some((it) => it.name === 'old ingress')),
     )
     const note = draining && `; an old ingress still has connections on ${draining}`
     return `the programs and libraries of meshd on ${countObserved(examination)}${note}`

@@ -92,7 +92,7 @@ export const clusterPortsCheck: DoctorCheck = {
   findings: (_examination, { pathFindings }) => pathFindings,
   summary(examination) {
     const probes = observedNodes(examination).reduce(
-      (sum, { observation: { peers, ownPorts = [] } }) => sum + peers.length + ownPorts.length,
+      (sum, { observation: { peers, ownPorts } }) => sum + peers.length + ownPorts.length,
       0,
     )
     if (probes === 0) return { skipped: 'no node has an address to probe' }
@@ -162,7 +162,7 @@ export function judgeReachability(examination: Examination): Reachability {
   const changing = new Set(observed.flatMap(({ id, transition }) => (transition ? id : [])))
   const paused = pausedNodesOf(observed.filter(({ id }) => !changing.has(id)))
   for (const { name: node, observation } of paused.values()) {
-    const seconds = Math.round((observation.pausedMs ?? 0) / 1000)
+    const seconds = Math.round(observation.pausedMs / 1000)
     const what = `the machine is overloaded: meshd did not run for ${seconds} s and missed pings, so its UDP gossip port was not checked`
     problems.push({ node, severity: 'warning', what, hint: reduceLoad })
   }
@@ -251,7 +251,7 @@ function unboundPortsOf(
     all.some((other) =>
       other.observation.peers.some((it) => it.node === id && it.kind === kind && it.error === null),
     )
-  const { ownPorts = [], ports, pausedMs = 0 } = observation
+  const { ownPorts, ports, pausedMs } = observation
   const isExplained = (kind: ClusterPortKind): boolean =>
     (kind === 'data-path' && ports === null) || (kind === 'gossip-udp' && pausedMs >= minPauseMs)
   const isRefused = (kind: ClusterPortKind): boolean =>
@@ -288,7 +288,7 @@ function pausedNodesOf(observed: readonly ObservedNode[]): Map<string, ObservedN
       peers.some(({ node, kind, error }) => node === id && kind === 'gossip-udp' && error !== null),
     )
   const paused = observed.filter(
-    ({ id, observation: { pausedMs = 0 } }) => pausedMs >= minPauseMs && hasMissedPing(id),
+    ({ id, observation: { pausedMs } }) => pausedMs >= minPauseMs && hasMissedPing(id),
   )
   return new Map(paused.map((node) => [node.id, node]))
 }

@@ -94,8 +94,8 @@ export const reduceImage = (object: StoredObject, viewer: Viewer): StoredObject 
   viewer.isGranted ? object : undefined
 
 /**
- * Returns what a worker receives of a backup grant that names it: only the password, because the
- * object of a leader of 0.6 also has the target's credentials.
+ * Returns what a worker receives of a backup grant that names it: only the password, because an
+ * object that 0.6 has stored also has the target's credentials.
  */
 export function reduceAccess(object: StoredObject, { worker }: Viewer): StoredObject | undefined {
   const { Nodes, Access } = typedBody('backup-access', object)
@@ -206,7 +206,7 @@ export function reduceNode(object: StoredObject, { catalog, worker }: Viewer): S
 /**
  * Returns what a worker receives of a service: only what routing, DNS and the cleanup need. Labels
  * of routes may hold hashes and tokens. During a canary, a worker gets the version that is in
- * effect, so that a worker of 0.6 also serves that version.
+ * effect.
  */
 export function reduceService(object: StoredObject, { catalog, worker }: Viewer): StoredObject {
   const service = serviceView(object)

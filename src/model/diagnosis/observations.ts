@@ -161,11 +161,8 @@ export interface IngressPrivileges {
   /** Whether meshd's seccomp filter is installed. */
   readonly hasFilter: boolean
   readonly hasLandlock: boolean
-  /**
-   * Whether its io_uring rings are restricted so that they cannot open a socket. A node of version
-   * 0.6 omits it.
-   */
-  readonly hasRestrictedRings?: boolean
+  /** Whether its io_uring rings are restricted so that they cannot open a socket. */
+  readonly hasRestrictedRings: boolean
   /** Why it is still root, with a remedy. */
   readonly error: string | null
 }
@@ -209,18 +206,18 @@ export interface StandaloneObservation {
 
 /** Everything that one node observes. */
 export interface NodeObservation {
-  /** The longest pause of the daemon during the probes or just before them. Absent before 0.7. */
-  readonly pausedMs?: number | undefined
+  /** The longest pause of the daemon during the probes or just before them. */
+  readonly pausedMs: number
   /**
    * The measurements that the node could not take. Each is a `Measurement`, unless the node is
-   * newer. Absent before 0.7.
+   * newer.
    */
-  readonly unmeasured?: readonly string[]
+  readonly unmeasured: readonly string[]
   /**
    * The peculiarities of the machine that affect meshd. Each is a `HostTrait`, unless the node is
-   * newer. Absent before 0.8.
+   * newer.
    */
-  readonly traits?: readonly string[]
+  readonly traits: readonly string[]
   readonly version: string
   /** The container engine's version and health. Null with the `process` runtime. */
   readonly engine: {
@@ -256,8 +253,8 @@ export interface NodeObservation {
   readonly raft: { readonly isLeader: boolean; readonly appliedIndex: number }
   readonly certificate: { readonly notBeforeMs: number; readonly notAfterMs: number }
   readonly peers: readonly PeerProbe[]
-  /** The probes of its own cluster ports. Absent in 0.6. */
-  readonly ownPorts?: readonly PeerProbe[]
+  /** The probes of its own cluster ports. */
+  readonly ownPorts: readonly PeerProbe[]
   /** The state of each published port on this node. Null while the ingress is not running. */
   readonly ports: readonly PortObservation[] | null
   /** Connections to the published TCP ports of one other node. */
@@ -269,15 +266,15 @@ export interface NodeObservation {
   readonly overlays: readonly OverlayObservation[]
   /** The privileges of the ingress process. Absent while the ingress is not running. */
   readonly ingress?: IngressPrivileges
-  /** The confinement of rsync, restic and rclone. Null if there is none, `unknown` after a timeout, and absent in 0.6. */
-  readonly programs?:
+  /** The confinement of rsync, restic and rclone. Null if there is none, and `unknown` after a timeout. */
+  readonly programs:
     | Readonly<Record<'hasFilter' | 'hasLandlock' | 'hasMounts', boolean>>
     | 'unknown'
     | null
   /** A configuration file whose join token other users can read. */
   readonly exposedTokenFile?: string
-  /** The long-running processes of meshd. Absent before 0.7. */
-  readonly processes?: readonly ProcessObservation[]
+  /** The long-running processes of meshd. */
+  readonly processes: readonly ProcessObservation[]
   /** The state of the edge's access log file. Absent unless the node writes that file. */
   readonly accessLog?: AccessLogObservation | undefined
   readonly mtu?: MtuObservation
@@ -470,7 +467,7 @@ export const nodesWhere = (
 
 /** Names the nodes that could not take a measurement. */
 export const nodesWithout = (examination: Examination, measurement: Measurement): string[] =>
-  nodesWhere(examination, ({ unmeasured }) => unmeasured?.includes(measurement))
+  nodesWhere(examination, ({ unmeasured }) => unmeasured.includes(measurement))
 
 /** Returns the number of nodes that responded, as `3 nodes`. */
 export const countObserved = (examination: Examination): string =>

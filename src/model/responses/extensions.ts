@@ -18,7 +18,7 @@ export interface IngressReport {
   readonly Ports: readonly ApiIngressPort[]
   /** The request counts of each route. Absent unless the node's edge has had a request. */
   readonly Routes?: readonly ApiRouteTraffic[]
-  /** Only with `errors=true`, and not from version 0.7: the errors since the daemon started. */
+  /** Only with `errors=true`: the errors since the daemon started. */
   readonly Errors?: readonly IngressError[]
 }
 
@@ -133,9 +133,9 @@ export interface RestoreResult {
   readonly Removed: number
   /** Names of nodes that are in the snapshot and not in the cluster. */
   readonly MissingNodes: readonly string[]
-  /** When the snapshot was taken, and the manager's time, in RFC 3339. Version 0.6 sends neither. */
-  readonly TakenAt?: string
-  readonly Now?: string
+  /** When the snapshot was taken, and the manager's time, in RFC 3339. */
+  readonly TakenAt: string
+  readonly Now: string
 }
 
 /** What `POST /mesh/secrets/put` or `POST /mesh/configs/put` did, or would do. */
@@ -161,8 +161,8 @@ export interface CreatedUser extends ApiUser {
   readonly CertificatePem: string
   readonly CaCertificatePem: string
   readonly Managers: readonly string[]
-  /** The user's earlier certificates, which stay valid. Absent before 0.7. */
-  readonly Earlier?: readonly Pick<ApiUser, 'ID' | 'ExpiresAt'>[]
+  /** The user's earlier certificates, which stay valid. */
+  readonly Earlier: readonly Pick<ApiUser, 'ID' | 'ExpiresAt'>[]
 }
 
 /** The audit entries of one node, or why they are missing. */

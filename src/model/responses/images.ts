@@ -43,8 +43,8 @@ export interface ImageOffer {
 /** The response to an `ImageOffer`: the digests of the blobs that the client must upload. */
 export interface MissingBlobs {
   readonly Missing: readonly string[]
-  /** By digest: the compressed bytes that this manager has kept of an interrupted upload. Version 0.7 keeps none. */
-  readonly Offsets?: Readonly<Record<string, number>>
+  /** By digest: the compressed bytes that this manager has kept of an interrupted upload. */
+  readonly Offsets: Readonly<Record<string, number>>
 }
 
 /** The response of `POST /mesh/images/{name}/push`. */

@@ -44,20 +44,20 @@ export interface VolumeRestoreRequest extends BackupFilter {
   readonly Confirmed?: readonly ChosenBackup[] | undefined
 }
 
-/** What a restore will do, or has begun to do. A manager of 0.6 sends none of the optional fields. */
+/** What a restore will do, or has begun to do. */
 export interface VolumeRestorePlan {
   /**
    * The volumes that are restored from a backup. Each volume that shares a task with the named
    * volume is here, in `Copies` or in `Emptied`.
    */
   readonly Backups: readonly ChosenBackup[]
-  readonly Copies?: readonly ChosenCopy[]
-  readonly Emptied?: readonly string[]
+  readonly Copies: readonly ChosenCopy[]
+  readonly Emptied: readonly string[]
   /** The volumes that receive the data. */
-  readonly VolumeIDs?: readonly string[]
+  readonly VolumeIDs: readonly string[]
   /** A transfer copies the data. Otherwise the node continues with what it has, or with nothing. */
-  readonly IsCopied?: boolean
-  readonly IsHomeDown?: boolean
+  readonly IsCopied: boolean
+  readonly IsHomeDown: boolean
   /** The name and id of the node that receives the data. Empty if the scheduler chooses it. */
   readonly Node: string
   readonly NodeID: string
@@ -161,7 +161,7 @@ export interface RecoveryPlan {
   readonly Volumes: readonly LostVolume[]
   /**
    * The lost cluster's bind mounts and per-node volumes that were backed up. Only after a request
-   * with `Confirmed`, and not from a manager of 0.7.
+   * with `Confirmed`.
    */
   readonly Mounts?: readonly LostMount[]
   /** The names of former nodes that no node of this cluster has. */

@@ -20,11 +20,8 @@ export interface ApiTraffic {
 
 /** A canary that is on trial. */
 export interface ApiCanary {
-  /**
-   * The number that identifies the canary, which its tasks have as `Task.Canary`. Version 0.6 sends
-   * none.
-   */
-  readonly Version?: number
+  /** The number that identifies the canary, which its tasks have as `Task.Canary`. */
+  readonly Version: number
   /** The number of the current step, from 1. */
   readonly Step: number
   readonly Steps: number

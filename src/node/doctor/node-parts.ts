@@ -20,7 +20,7 @@ export interface DiagnosticSources {
   readonly routes: () => RouteTable | null
   readonly networks: () => NetworkTable | null
   readonly ingressProcess: () => ActiveIngress | null
-  readonly processes?: () => Promise<ProcessObservation[]>
+  readonly processes: () => Promise<ProcessObservation[]>
   /** Returns the recent JSON lines of each process. */
   readonly logs: () => Readonly<Record<'daemon' | 'ingress', readonly string[]>>
   /** Returns the load of the ingress, or undefined until the ingress has reported. */

@@ -50,7 +50,9 @@ const catchUpPollMs = 100
  * Runs all probes of this node at the same time. Each has a timeout, and together they take at most
  * 10 s.
  */
-export async function observeNode(parts: ObservedParts): Promise<Omit<NodeObservation, 'raft'>> {
+export async function observeNode(
+  parts: ObservedParts,
+): Promise<Omit<NodeObservation, 'raft' | 'pausedMs'>> {
   const programs = probeProtections()
   const refusingTargets = probeRouteTargets(parts)
   const [machine, [peers, ownPorts], ingressPorts, hostPorts, peerPorts, overlays, mtu, firewall] =
@@ -91,7 +93,7 @@ export async function observeNode(parts: ObservedParts): Promise<Omit<NodeObserv
     refusingTargets: await refusingTargets,
     gatewayErrors: observeGatewayErrors(parts),
     load: parts.load?.(),
-    ...(parts.processes && { processes: await parts.processes() }),
+    processes: await parts.processes(),
     accessLog: parts.ingressProcess()?.accessLog,
     ...(ingress && { ingress }),
     ...(exposedTokenFile && { exposedTokenFile }),

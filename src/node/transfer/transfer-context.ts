@@ -41,7 +41,10 @@ export const descriptionSchema = z.object({
   bytes: z.number(),
   idRange: z.string(),
   labels: z.record(z.string(), z.string()),
-  /** Always true. A receiver of version 0.8 starts an interrupted copy anew without it. */
+  /**
+   * Whether the sender can continue an interrupted copy, which is always true. It is still sent,
+   * because a receiver of 0.8 starts anew without it.
+   */
   canResume: z.boolean().optional(),
 })
 

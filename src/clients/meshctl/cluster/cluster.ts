@@ -69,7 +69,7 @@ export async function restoreSnapshot(
     { query: { force: flags.force }, body: file },
   )
   io.out(`Restored ${path}: ${Created} created, ${Updated} changed, ${Removed} removed\n`)
-  if (TakenAt && Now) io.out(`The snapshot is ${describeAge(TakenAt, Now)}.\n`)
+  io.out(`The snapshot is ${describeAge(TakenAt, Now)}.\n`)
   if (MissingNodes.length === 0) return
   io.err(`these nodes are no longer members and must join again: ${MissingNodes.join(', ')}\n`)
 }

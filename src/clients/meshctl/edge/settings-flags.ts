@@ -185,10 +185,7 @@ export async function edgeChangeOf(options: object, io: CliIo): Promise<EdgeChan
   }
 }
 
-/**
- * Reads `--containers-add`, `--containers-opt` and `--containers-rm`. The fields are absent without
- * their flags, because a manager of 0.7 refuses them.
- */
+/** Reads `--containers-add`, `--containers-opt` and `--containers-rm`. */
 function containerChangeOf(flags: FlagValues): EdgeChange {
   const [nodes, texts = [], RemovedContainers] = ['add', 'opt', 'rm'].map((verb) =>
     flags.texts(`containers-${verb}`),

@@ -135,7 +135,7 @@ class BlobUpload implements AsyncDisposable {
   async #missingOf(Blobs: readonly string[]): Promise<ReadonlySet<string>> {
     const offer = { Name: this.#name, Platform: platformOf(this.#local), Blobs }
     const result = await this.#session.client.call('POST /mesh/images/validate', { body: offer })
-    this.#offsets = result.Offsets ?? {}
+    this.#offsets = result.Offsets
     return new Set(result.Missing)
   }
 

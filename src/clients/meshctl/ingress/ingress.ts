@@ -95,7 +95,7 @@ const maxErrorAgeMs = 86_400_000
 /** `ingress errors`: one row for equal errors of one node, and a warning for each node without a list. */
 export async function listErrors({ client, io }: Session, flags: ListingOptions): Promise<void> {
   const nodes = await client.call('GET /mesh/ingress', { query: { errors: true } })
-  for (const { NodeName, Errors, Error: why = 'needs version 0.8 to list errors' } of nodes) {
+  for (const { NodeName, Errors, Error: why = 'sent no list of errors' } of nodes) {
     if (Errors === undefined) io.err(`warning: node ${NodeName} ${why}\n`)
   }
 

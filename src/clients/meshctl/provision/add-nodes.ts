@@ -137,7 +137,7 @@ async function upgradeNode(run: Run, machine: Machine): Promise<void> {
   if (key && Swarm.LocalNodeState === 'locked') {
     await ssh.client.call('POST /swarm/unlock', { body: key })
   }
-  // A manager of the previous release may not report a handover.
+  // An upgraded manager is asked itself, which also shows that its API works again.
   await waitForNode(key ? { io, client: ssh.client } : run, info?.Swarm.NodeID ?? '', version)
 }
 
@@ -149,10 +149,7 @@ async function prepareMachine(run: Run, machine: Machine, needsPackage: boolean)
   }
   if (!machine.hasDaemon) await ssh.grantAccess()
   if (run.flags.force) return
-  await requireHealthy({ ...run, client: ssh.client }, ssh.name).catch((error: unknown) => {
-    if (refusalOf(error)?.status !== 503) throw error
-    ssh.report(`not checked, because meshd ${run.version} checks only members of a cluster`)
-  })
+  await requireHealthy({ ...run, client: ssh.client }, ssh.name)
 }
 
 async function createCluster(run: Run, { ssh, address }: Machine): Promise<void> {

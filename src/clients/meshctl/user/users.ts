@@ -71,7 +71,7 @@ const quoted = (text: string): string =>
   /^[\w@./:=,-]+$/.test(text) ? text : `'${text.replaceAll("'", `'\\''`)}'`
 
 function instructions(
-  { Name, Role, ExpiresAt, Managers, Earlier = [] }: CreatedUser,
+  { Name, Role, ExpiresAt, Managers, Earlier }: CreatedUser,
   directory: string,
   hosts: readonly string[],
 ): string {

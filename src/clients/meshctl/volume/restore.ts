@@ -44,7 +44,7 @@ export async function restoreVolume(
   printWarnings(session, { Warnings: [...plan.Warnings, ...(plan.IsHomeDown ? [isolation] : [])] })
   if (flags.yes !== true) await confirm(session, 'Continue?')
 
-  const { TransferID, VolumeIDs = [] } = await startConfirmed(
+  const { TransferID, VolumeIDs } = await startConfirmed(
     session,
     'restore',
     reference,
@@ -87,19 +87,14 @@ function describeDiskCopy({ Volume, ID, Kind, At, HasData }: ChosenCopy, now: st
 }
 
 /** One line for each volume of a plan, with the age of the data that it gets. */
-export const describeSources = ({
-  Backups,
-  Copies = [],
-  Emptied = [],
-  Now,
-}: VolumeRestorePlan): string[] => [
+export const describeSources = ({ Backups, Copies, Emptied, Now }: VolumeRestorePlan): string[] => [
   ...Backups.map((backup) => describeBackup(backup, Now)),
   ...Copies.map((copy) => describeDiskCopy(copy, Now)),
   ...Emptied.map((name) => `Volume ${name} starts without data.`),
 ]
 
 function describeEffect(plan: VolumeRestorePlan, as: string | undefined): string {
-  const { Node, Home, Backups, Copies = [], IsCopied = true, IsHomeDown } = plan
+  const { Node, Home, Backups, Copies, IsCopied, IsHomeDown } = plan
   const services = plan.Services.join(', ')
   if (Home === '' && IsCopied) {
     const content = Backups[0]?.IsDump ? ', as the file `dump`' : ''

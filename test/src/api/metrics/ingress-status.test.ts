@@ -149,7 +149,7 @@ test('ingress errors names the nodes whose errors it does not know', async () =>
   await using cluster = await startThree()
   const { out, err } = await meshctl(cluster.server.socketPath, ['ingress', 'errors'])
   assert.match(out, /^LAST +NODE .*REASON\n$/)
-  assert.match(err, /^warning: node n2 needs version 0\.8.*\nwarning: node n3 cannot be reached/)
+  assert.match(err, /^warning: node n2 sent no list.*\nwarning: node n3 cannot be reached/)
 })
 
 test('ingress errors names a route that is off, for its own host only', async () => {

@@ -69,6 +69,12 @@ function reportOf({ size = 3, isBlocked, dropsPackets, ...faults }: Faults, chec
         }),
       ),
       ports: [],
+      ownPorts: [],
+      pausedMs: 0,
+      unmeasured: [],
+      traits: [],
+      programs: 'unknown',
+      processes: [],
       peerPorts: [],
       overlays: [{ network: 'net', skipped: null, dnsError: null, vipError: null, paths }],
       ...faults.observations?.[self],
@@ -102,7 +108,13 @@ const findingsOf = (faults: Faults): string[] =>
 function observationOf(text: string): NodeObservation {
   const probe = { node: text, port: text, error: text }
   const port = { port: text, service: text, tasks: 0, closedTarget: null, taskError: text }
-  const rights = { hasNoNewPrivs: false, hasFilter: false, hasLandlock: false, capabilityCount: 0 }
+  const rights = {
+    hasNoNewPrivs: false,
+    hasFilter: false,
+    hasLandlock: false,
+    hasRestrictedRings: false,
+    capabilityCount: 0,
+  }
   return observationSchema.parse({
     version: text,
     engine: { version: text, error: text },
@@ -112,6 +124,10 @@ function observationOf(text: string): NodeObservation {
     cleanupError: text,
     snapshotError: text,
     failing: [text],
+    pausedMs: 0,
+    unmeasured: [text],
+    traits: [text],
+    programs: 'unknown',
     raft: { isLeader: false, appliedIndex: 10 },
     certificate: { notBeforeMs: 0, notAfterMs: 2 * nowMs },
     peers: [text, 'n1'].map((node) => ({ ...probe, node, kind: 'control' })),
@@ -157,7 +173,12 @@ test("a worker's error selects a known remedy, and is quoted", () => {
 })
 
 test('the protections of each ingress are listed, and only an unwanted root is a warning', () => {
-  const active = { hasNoNewPrivs: true, hasFilter: true, hasLandlock: true }
+  const active = {
+    hasNoNewPrivs: true,
+    hasFilter: true,
+    hasLandlock: true,
+    hasRestrictedRings: false,
+  }
   const confined = { isMeantConfined: true, uid: 999, capabilityCount: 2, ...active, error: null }
   const observations = {
     n1: { ingress: { ...confined, hasRestrictedRings: true } },
@@ -171,6 +192,7 @@ test('the protections of each ingress are listed, and only an unwanted root is a
     'n2: the ingress has its own user, 2 capabilities, no_new_privs, seccomp (the kernel has no Landlock)',
     'n3: the ingress is root',
     'n4: the ingress is root, as --ingress-user allows',
+    'the protections of rsync, restic and rclone are not known, because the probe did not finish',
     'not checked: the programs of n1, n2, n3 and n4 (no result)',
   ])
   assert.deepEqual(
@@ -196,7 +218,12 @@ test('the protections of rsync, restic and rclone are listed', () => {
 })
 
 test('programs that a root daemon cannot confine are a warning, and a slow probe is not', () => {
-  const active = { hasNoNewPrivs: false, hasFilter: false, hasLandlock: false }
+  const active = {
+    hasNoNewPrivs: false,
+    hasFilter: false,
+    hasLandlock: false,
+    hasRestrictedRings: false,
+  }
   const ingress = { isMeantConfined: false, uid: 0, capabilityCount: 2, ...active, error: null }
   const observations = {
     n1: { ingress, programs: 'unknown' as const },
@@ -829,7 +856,12 @@ test('an address to listen on is reported only if every node lacks it', () => {
 
 test('no text of a node becomes a remedy, or a line of the report', () => {
   const text = 'broken\nTry: planted (try: run planted)'
-  const protections = { hasNoNewPrivs: false, hasFilter: false, hasLandlock: false }
+  const protections = {
+    hasNoNewPrivs: false,
+    hasFilter: false,
+    hasLandlock: false,
+    hasRestrictedRings: false,
+  }
   const sizes = { mtu: 1500, workingMtu: 1400, deviceMtu: 1400 }
   const n2: Partial<NodeObservation> = {
     engine: { version: '', error: text },

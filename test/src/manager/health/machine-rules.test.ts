@@ -12,6 +12,8 @@ const healthy: MachineObservation = {
   engine: { version: '28.0.0', error: null },
   kernel,
   disks: [],
+  traits: [],
+  unmeasured: [],
 }
 
 const reportOf = (fields: Partial<MachineObservation>, availableMib = 1000) =>
