@@ -53,22 +53,44 @@ export function healthOfService(
   nowMs: number = Date.now(),
   tasks: readonly TaskSummary[] = [],
 ): HealthLabel {
-  const { RunningTasks: running, DesiredTasks: desired, Job } = service
-  const update = service.UpdateStatus?.State
   if (service.IsStopped) return { tone: 'idle', text: 'Stopped' }
   if (service.Traffic?.IsAsleep) return { tone: 'idle', text: 'Asleep' }
+  return (
+    healthOfJob(service, nowMs) ??
+    healthOfRollout(service) ??
+    healthOfReplicas(service, nowMs, tasks)
+  )
+}
 
+/** Returns the state of a job, or null for any other service. */
+function healthOfJob(service: ServiceSummary, nowMs: number): HealthLabel | null {
+  const { Job, RunningTasks: running } = service
+  if (Job === undefined) return null
   if (isOverdue(service, nowMs)) return { tone: 'bad', text: 'Overdue' }
-  if (Job?.Failed !== undefined) return jobStates.failed
-  if (Job?.Skipped !== undefined) return { tone: 'warn', text: 'Skips runs' }
-  if (Job?.State === 'running' && running === 0) return { tone: 'warn', text: 'Waiting' }
-  if (Job !== undefined) return jobStates[Job.State]
+  if (Job.Failed !== undefined) return jobStates.failed
+  if (Job.Skipped !== undefined) return { tone: 'warn', text: 'Skips runs' }
+  if (Job.State === 'running' && running === 0) return { tone: 'warn', text: 'Waiting' }
+  return jobStates[Job.State]
+}
 
-  if (service.Traffic?.IsCanaryHeld) return { tone: 'warn', text: 'Canary waits' }
-  const canaryPercent = service.Traffic?.CanaryPercent
+/** Returns the state of a canary, an update or a rollback in progress, or null if there is none. */
+function healthOfRollout({ Traffic, UpdateStatus }: ServiceSummary): HealthLabel | null {
+  if (Traffic?.IsCanaryHeld) return { tone: 'warn', text: 'Canary waits' }
+  const canaryPercent = Traffic?.CanaryPercent
   if (canaryPercent !== undefined) return { tone: 'busy', text: `Canary ${canaryPercent}%` }
-  if (update === 'updating') return { tone: 'busy', text: 'Updating' }
-  if (update === 'rollback_started') return { tone: 'busy', text: 'Rolling back' }
+  if (UpdateStatus?.State === 'updating') return { tone: 'busy', text: 'Updating' }
+  if (UpdateStatus?.State === 'rollback_started') return { tone: 'busy', text: 'Rolling back' }
+  return null
+}
+
+/** Returns the state of a service from its tasks, and from how its last update has ended. */
+function healthOfReplicas(
+  service: ServiceSummary,
+  nowMs: number,
+  tasks: readonly TaskSummary[],
+): HealthLabel {
+  const { RunningTasks: running, DesiredTasks: desired } = service
+  const update = service.UpdateStatus?.State
 
   const isFailing = failingSlots(service, tasks, nowMs).length > 0
   if (running === 0 && desired > 0) {
@@ -77,6 +99,7 @@ export function healthOfService(
   if (update === 'paused') return { tone: 'warn', text: 'Update paused' }
   if (update === 'rollback_paused') return { tone: 'warn', text: 'Rollback paused' }
   if (isFailing) return { tone: 'bad', text: 'Failing' }
+
   const hasError = tasks.some((task) => task.State === 'running' && isWanted(task) && task.Err)
   if (running < desired || hasError) return { tone: 'warn', text: 'Degraded' }
   if (desired === 0) return { tone: 'idle', text: 'No tasks' }
