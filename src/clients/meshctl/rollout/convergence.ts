@@ -67,15 +67,33 @@ export function convergenceOf(
     isDone && !hasOutdated && completed.length > 0 && completed.length === progress.tasks.length
 
   const hasFailed = progress.hasFailedPermanently && !isUpdating && !wantsNoTasks
-  // As in Swarm, even an exit with code 0 pauses an update. That is harmless after the last slot.
-  const failure =
-    (hasCompleted && update?.State === 'paused' ? null : pausedError(service, tasks)) ??
-    (change === 'update' || change === 'promote' ? rolledBackError(service, tasks) : null) ??
-    (hasFailed ? restartError(Spec.Name, progress) : null)
+  const failure = findFailure(service, tasks, change, { progress, hasCompleted, hasFailed })
 
   const stableMs = isSettling ? 1_000 : 0
   const isWorking = service.Traffic?.Canary?.StartedAt !== undefined
   return { progress, isDone, stableMs, isUpdating, hasCompleted, failure, isWorking }
+}
+
+/**
+ * Returns the error that ends the wait for a service, or null: its update is paused, it was rolled
+ * back, or its failed tasks are not restarted.
+ */
+function findFailure(
+  service: ApiService,
+  tasks: readonly ApiTask[],
+  change: ServiceChange,
+  state: { progress: ServiceProgress; hasCompleted: boolean; hasFailed: boolean },
+): CommandError | null {
+  // As in Swarm, even an exit with code 0 pauses an update. That is harmless after the last slot.
+  const isHarmlessPause = state.hasCompleted && service.UpdateStatus?.State === 'paused'
+  const paused = isHarmlessPause ? null : pausedError(service, tasks)
+  if (paused !== null) return paused
+
+  const wantsNewSpec = change === 'update' || change === 'promote'
+  const rolledBack = wantsNewSpec ? rolledBackError(service, tasks) : null
+  if (rolledBack !== null) return rolledBack
+
+  return state.hasFailed ? restartError(service.Spec.Name, state.progress) : null
 }
 
 /** Evaluates one run of a job. A run that the job's status no longer lists has been replaced. */
