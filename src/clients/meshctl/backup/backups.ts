@@ -153,7 +153,8 @@ export async function requestAndWait(
     const cancelled =
       'it was cancelled, because the volume is being moved, its home or its target is down, or it is no longer backed up'
     const last = report.Interruptions?.[action]
-    const cut = outcome === undefined && last?.Count === 0 ? last.Error : undefined
+    const wasInterrupted = outcome === undefined && last?.Count === 0
+    const cut = wasInterrupted ? last.Error : undefined
     const error = shrinkage ?? outcome?.Error ?? cut ?? report.Problem ?? cancelled
     const what = `the ${run} ${report.Target} ${cut === undefined ? 'failed' : 'was interrupted'}`
     throw new CommandError(exitCodes.error, {
@@ -209,8 +210,8 @@ export async function waitForRun(
     if (report === undefined) return [before, undefined]
     const outcome = report.Outcomes[action]
     if (outcome && !earlierRuns.includes(outcome.RunID)) return [report, outcome]
-    if (report.Running?.Action !== action && !report.Requested?.some((it) => it === action)) {
-      return [report, undefined]
-    }
+    const isPending =
+      report.Running?.Action === action || report.Requested?.some((it) => it === action)
+    if (!isPending) return [report, undefined]
   }
 }

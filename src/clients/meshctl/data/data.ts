@@ -83,7 +83,8 @@ export async function rotateData(
   })
 
   const { Name, Revision, Services, Errors } = result
-  const state = result.Outcome !== 'rotated' ? 'is unchanged at' : isDryRun ? 'would get' : 'has'
+  const rotatedText = isDryRun ? 'would get' : 'has'
+  const state = result.Outcome === 'rotated' ? rotatedText : 'is unchanged at'
   io.out(`${kind} ${Name} ${state} version ${Revision}\n`)
   const verb = isDryRun ? 'would update' : 'updating'
   for (const service of Services) io.out(`${verb} service ${service}\n`)

@@ -265,9 +265,9 @@ async function inlineFiles(
       `${file}: ${key}: cannot read the ${kind} ${path}`,
     )
 
-  if (
+  const isCaList =
     /^(?:tls\.options\..+\.clientauth\.cafiles|http\.serverstransports\..+\.rootcas)$/i.test(key)
-  ) {
+  if (isCaList) {
     const inline = async (entry: Json): Promise<Json> =>
       isPath(entry)
         ? certificatesIn(await read('CA file', entry), `${file}: ${key}: the CA file ${entry}`)

@@ -13,13 +13,9 @@ export const backupTimeHelp =
  * @throws CommandError (usage) if it is malformed.
  */
 export function parseBackupTime(text: string | undefined, nowMs: number): string | undefined {
-  if (
-    text === undefined ||
-    /^[\da-f]{8}(?:[\da-f]{56})?$/.test(text) ||
-    parseRfc3339(text) !== null
-  ) {
-    return text
-  }
+  if (text === undefined) return undefined
+  const isBackupId = /^[\da-f]{8}(?:[\da-f]{56})?$/.test(text)
+  if (isBackupId || parseRfc3339(text) !== null) return text
 
   const agoMs = parseGoDuration(text, { allowDays: true })
   if (agoMs !== null) return formatRfc3339(nowMs - Math.abs(agoMs))

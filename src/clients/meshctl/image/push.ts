@@ -112,8 +112,9 @@ class BlobUpload implements AsyncDisposable {
     const { Id } = this.#local
     const missing = await this.#missingOf([Id, ...this.#layers])
     const present = new Set(this.#layers).difference(missing)
-    for (const layer of this.steps.size === 0 ? present : []) {
-      this.#progress.print(`${labelOf(layer)}: already in the cluster`)
+    const isFirstRun = this.steps.size === 0
+    if (isFirstRun) {
+      for (const layer of present) this.#progress.print(`${labelOf(layer)}: already in the cluster`)
     }
     this.steps.add('offer')
     if (missing.size === 0) return Id

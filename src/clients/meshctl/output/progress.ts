@@ -32,10 +32,10 @@ export function progressOf(
   const finished = current.filter((task) => !isLive(task) && task.Status.State === 'complete')
   const failed = current.filter((task) => !isLive(task) && hasFailed(task))
 
-  const desired =
-    service.Spec.Mode?.Global === undefined && !isStopped(service.Spec.Labels)
-      ? (service.Spec.Mode?.Replicated?.Replicas ?? 1)
-      : (service.ServiceStatus?.DesiredTasks ?? live.length)
+  const hasFixedCount = service.Spec.Mode?.Global === undefined && !isStopped(service.Spec.Labels)
+  const desired = hasFixedCount
+    ? (service.Spec.Mode?.Replicated?.Replicas ?? 1)
+    : (service.ServiceStatus?.DesiredTasks ?? live.length)
   const running = live.filter(
     (task) => task.Status.State === 'running' && upToDate.has(task.ID),
   ).length

@@ -67,8 +67,10 @@ function jobSummary({ Spec, JobStatus: job, ServiceStatus: counts }: ApiService)
   return ` (${parts.join(', ')})`
 }
 
-const trafficSummary = ({ Traffic }: ApiService): string =>
-  Traffic?.Canary ? ` (canary ${Traffic.Canary.Percent}%)` : Traffic?.IsAsleep ? ' (asleep)' : ''
+function trafficSummary({ Traffic }: ApiService): string {
+  if (Traffic?.Canary) return ` (canary ${Traffic.Canary.Percent}%)`
+  return Traffic?.IsAsleep ? ' (asleep)' : ''
+}
 
 const portText = ({ PublishedPort, TargetPort, Protocol }: PortConfig): string =>
   `*:${PublishedPort ?? ''}->${TargetPort}/${Protocol ?? 'tcp'}`

@@ -33,8 +33,8 @@ export function selectContext(flags: ConnectionFlags, env: CliIo['env']): CliCon
   if (flags.host !== undefined && flags.context !== undefined) {
     throw usageError('use either --host or --context, not both')
   }
-  const host =
-    flags.host ?? (flags.context === undefined ? env['MESH_HOST'] || undefined : undefined)
+  const envHost = flags.context === undefined ? env['MESH_HOST'] || undefined : undefined
+  const host = flags.host ?? envHost
   if (host !== undefined) {
     const tlsDir = flags.tlsDir ?? env['MESH_TLS_DIR']
     return { name: '', endpoints: host.split(','), ...(tlsDir && { tls: readCredentials(tlsDir) }) }

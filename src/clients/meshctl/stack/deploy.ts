@@ -41,8 +41,10 @@ export async function deployStack(
   const isDryRun = flags.isOn('dry-run') === true
 
   const { builds, ...loaded } = await loadStack(io, name, flags)
-  for (const { image } of isDryRun ? builds : []) {
-    io.out(`build and push ${image}; the plan lacks the updates that this may cause\n`)
+  if (isDryRun) {
+    for (const { image } of builds) {
+      io.out(`build and push ${image}; the plan lacks the updates that this may cause\n`)
+    }
   }
   const built =
     isDryRun || builds.length === 0
@@ -69,8 +71,10 @@ export async function deployStack(
   const plan = orFail(io, diagnostics, planDeployment(stack, state, { prunes }, diagnostics))
   await validatePlan(session, plan, prunes)
 
-  for (const { Spec } of prunes ? [] : plan.orphans) {
-    io.err(`warning: the files no longer define ${Spec.Name}; --prune removes it\n`)
+  if (!prunes) {
+    for (const { Spec } of plan.orphans) {
+      io.err(`warning: the files no longer define ${Spec.Name}; --prune removes it\n`)
+    }
   }
   // For a service that is submitted, the API gives these warnings.
   const unsubmitted = plan.services.filter(({ action }) => isDryRun || action === 'keep')
@@ -119,7 +123,9 @@ async function warnOfPushedImages(
  * go first, because their ports may now belong to other services.
  */
 async function prepare({ client, io }: Session, plan: StackPlan, prunes: boolean): Promise<void> {
-  for (const { ID } of prunes ? plan.orphans : []) await client.call('DELETE /services/{}', ID)
+  if (prunes) {
+    for (const { ID } of plan.orphans) await client.call('DELETE /services/{}', ID)
+  }
   for (const { spec } of plan.networks) {
     if (spec === null) continue
     const { Warning } = await client.createNetwork({ ...spec, Driver: 'overlay' })
@@ -150,10 +156,14 @@ async function putData(
     const isForeign = former !== null && former.Spec.Labels?.[namespaceLabel] !== stack.name
 
     const isAnnounced = isDryRun && !isForeign && result.Outcome !== 'unchanged'
-    for (const service of isAnnounced ? result.Services : []) {
-      io.err(`warning: ${service} also uses the ${kind} ${name}, and gets its new version\n`)
+    if (isAnnounced) {
+      for (const service of result.Services) {
+        io.err(`warning: ${service} also uses the ${kind} ${name}, and gets its new version\n`)
+      }
     }
-    for (const warning of isDryRun ? [] : (result.Warnings ?? [])) io.err(`warning: ${warning}\n`)
+    if (!isDryRun) {
+      for (const warning of result.Warnings ?? []) io.err(`warning: ${warning}\n`)
+    }
     if (result.Errors.length > 0) {
       const what = `some services did not get the new version of the ${kind} ${name}`
       throw new CommandError(exitCodes.error, { what, why: result.Errors.join('; ') })
@@ -208,10 +218,8 @@ async function resolveImages(
     const wasResolved = pinned.spec.TaskTemplate.ContainerSpec.Image !== Image
     const running = current?.TaskTemplate.ContainerSpec.Image ?? ''
     const isSameName = [running, running.split('@')[0] ?? ''].map(normalizeImage).includes(Image)
-    return withImageOf(
-      current !== undefined && isSameName && !wasResolved ? current : pinned.spec,
-      spec,
-    )
+    const keepsImage = current !== undefined && isSameName && !wasResolved
+    return withImageOf(keepsImage ? current : pinned.spec, spec)
   }
 
   const services = await Promise.all(

@@ -50,7 +50,8 @@ function withIndirectDependencies(steps: readonly ServiceStep[]): ServiceStep[] 
   return steps.map((step) => {
     const reached = new Map(step.dependencies.map((each) => [keyOf(each), each]))
     for (const outer of reached.values()) {
-      for (const inner of isKept(outer) ? (byName.get(outer.service)?.dependencies ?? []) : []) {
+      if (!isKept(outer)) continue
+      for (const inner of byName.get(outer.service)?.dependencies ?? []) {
         const indirect = { ...inner, isRequired: outer.isRequired && inner.isRequired }
         reached.getOrInsert(keyOf(indirect), indirect)
       }
@@ -284,7 +285,8 @@ class Rollout {
     for (const entry of entries) {
       const text = `${entry.step.spec.Name}: ${this.#linesOf(entry).join('; ')}`
       // A crash loop passes through the same states again and again. Only the outcome is repeated.
-      if (isOver ? text === entry.printedText : this.#printed.has(repetitionKey(text))) continue
+      const isPrinted = isOver ? text === entry.printedText : this.#printed.has(repetitionKey(text))
+      if (isPrinted) continue
       this.#session.io.out(`${text}\n`)
       this.#printed.add(repetitionKey(text))
       entry.printedText = text

@@ -35,11 +35,11 @@ export function stateOf(
   change: ServiceChange,
 ): StackServiceState {
   const job = isActiveJob(service) ? service.JobStatus : undefined
-  const hasStarted = tasks.some(
-    ({ ID, JobIteration, Status }) =>
-      (job ? JobIteration?.Index === job.JobIteration.Index : upToDate.has(ID)) &&
-      taskStates.indexOf(Status.State) >= taskStates.indexOf('starting'),
-  )
+  const isCurrent = ({ ID, JobIteration }: ApiTask): boolean =>
+    job ? JobIteration?.Index === job.JobIteration.Index : upToDate.has(ID)
+  const hasStarted = tasks
+    .filter(isCurrent)
+    .some(({ Status }) => taskStates.indexOf(Status.State) >= taskStates.indexOf('starting'))
 
   const stateWith = (convergence: Convergence, text: string): StackServiceState => {
     const { isDone, failure, progress } = convergence

@@ -123,7 +123,9 @@ export async function showOrRotateCa(session: Session, flags: CaFlags): Promise<
  */
 async function startRotation({ client, io }: Session, flags: CaFlags): Promise<void> {
   const { caCert, caKey, externalCa: servers } = flags
-  if ((caCert === undefined) !== (caKey === undefined && servers === undefined)) {
+  const hasCertificate = caCert !== undefined
+  const hasSigner = caKey !== undefined || servers !== undefined
+  if (hasCertificate !== hasSigner) {
     throw usageError(
       '--ca-cert must be used together with --ca-key or --external-ca',
       'give both, or neither to generate a new CA',

@@ -42,8 +42,9 @@ export async function restoreMount(
   const { from } = flags
   if (from !== undefined && !/^[\da-f]{8,64}$/.test(from)) {
     const source = reports[0]?.Mount?.Source ?? ''
-    if (flags.as !== undefined && reference === source && !source.startsWith('/')) return false
-    const copy = source.startsWith('/')
+    const isBindMount = source.startsWith('/')
+    if (flags.as !== undefined && reference === source && !isBindMount) return false
+    const copy = isBindMount
       ? ''
       : `; \`meshctl volume restore ${source} --from ${from} --as NAME\` puts a copy on a disk into a new volume`
     throw usageError(
