@@ -179,7 +179,8 @@ function mergeMappings(
       merged.set(key, shape.merge(old, value, scope))
       continue
     }
-    if (scope.isBetweenFiles && old && !isEmpty(old) && isEmpty(value)) {
+    const clearsValue = old && !isEmpty(old) && isEmpty(value)
+    if (scope.isBetweenFiles && clearsValue) {
       if (scope.isSwarmCompatible) continue
       const message = 'docker stack would keep the value of the earlier file'
       scope.diagnostics.warnOfDifference(positionOf(later, key), message)

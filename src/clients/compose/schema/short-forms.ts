@@ -273,7 +273,8 @@ export const deviceRequest = withShortForm(
 const hostEntry = (name: string, address: string, at: SourcePosition): string => {
   const bare = address.replace(/^\[(.*)\]$/, '$1')
   // Swarm takes an entry without an address, as an unset variable leaves it. The API warns of it.
-  if (name === '' || (!['', 'host-gateway'].includes(bare) && canonicalIp(bare) === null)) {
+  const isAddress = ['', 'host-gateway'].includes(bare) || canonicalIp(bare) !== null
+  if (name === '' || !isAddress) {
     reject(at, 'expected HOST=ADDRESS, with an IP address or host-gateway')
   }
   return `${name}=${bare}`

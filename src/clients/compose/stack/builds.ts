@@ -59,12 +59,11 @@ export function toBuilds(project: ComposeProject, diagnostics: Diagnostics): Ima
     const build = diagnostics.attempt(() => toBuild(service, project, diagnostics))
     if (build === undefined) continue
     const first = builds.getOrInsert(normalizeImage(build.image), build)
-    if (
-      !jsonEqual(
-        [first.args, first.platforms, first.input ?? ''],
-        [build.args, build.platforms, build.input ?? ''],
-      )
-    ) {
+    const isSameBuild = jsonEqual(
+      [first.args, first.platforms, first.input ?? ''],
+      [build.args, build.platforms, build.input ?? ''],
+    )
+    if (!isSameBuild) {
       const message = `another service builds ${build.image} differently; give each its own name`
       diagnostics.error(positionOf(service, 'image'), message)
     }
@@ -87,9 +86,8 @@ function toBuild(
   const keys = withBuildDefaults(service.build)
   const flags = Object.entries(keys).flatMap(([key, value]) => {
     const flag = entryOf(flagsByKey, key)
-    if (flag === undefined && !otherKeys.includes(key) && !key.startsWith('x-') && value) {
-      diagnostics.warn(at, `its key ${key} is ignored`)
-    }
+    const isKnown = flag !== undefined || otherKeys.includes(key) || key.startsWith('x-')
+    if (!isKnown && value) diagnostics.warn(at, `its key ${key} is ignored`)
     if (flag === undefined) return []
     return entriesOf(value).map((entry) => `${flag}=${flagValueOf(key, entry, project, at)}`)
   })

@@ -128,10 +128,10 @@ function checkAttachments(
       if (!address) continue
       const digit = key === 'ipv4_address' ? '\\d' : '[\\da-f:]'
       const pattern = new RegExp(`(?<!${digit})${address.replace(/\W/g, '\\$&')}(?!${digit})`, 'i')
-      const [user] =
-        [...Object.entries(services), ...Object.entries(configs)].find(([, entry]) =>
-          pattern.test(JSON.stringify({ ...entry, networks: null })),
-        ) ?? []
+      const entries = [...Object.entries(services), ...Object.entries(configs)]
+      const namesAddress = (entry: object): boolean =>
+        pattern.test(JSON.stringify({ ...entry, networks: null }))
+      const [user] = entries.find(([, entry]) => namesAddress(entry)) ?? []
       if (user === undefined) continue
       const message = `not supported: the cluster chooses the address of each task, but ${user} relies on ${address}; use the name of the service there, or ${stayInCompose}`
       diagnostics.error(positionOf(attachment, key), message)

@@ -87,11 +87,8 @@ export function planDeployment(
   const names = new Set(stack.services.map(({ spec }) => spec.Name))
   const others = state.services.filter(({ Spec }) => !names.has(Spec.Name))
   const orphans = others.filter(({ Spec }) => Spec.Labels?.[namespaceLabel] === stack.name)
-  checkPorts(
-    stack,
-    options.prunes ? others.filter((each) => !orphans.includes(each)) : others,
-    diagnostics,
-  )
+  const staying = options.prunes ? others.filter((each) => !orphans.includes(each)) : others
+  checkPorts(stack, staying, diagnostics)
 
   for (const { kind, name, spec, at } of stack.data) {
     const stored = state.data.find((each) => each.kind === kind && each.name === name)
@@ -267,7 +264,8 @@ function planService(
   )
   const { State, IsOutdated = false } = current.JobStatus ?? {}
   const needsRun = (State === 'failed' || IsOutdated) && !spec.Labels?.['mesh.schedule']
-  const action = changes.length > 0 ? 'update' : needsRun ? 'rerun' : 'keep'
+  const ifUnchanged = needsRun ? 'rerun' : 'keep'
+  const action = changes.length > 0 ? 'update' : ifUnchanged
   return { ...service, spec, action, id: current.ID, changes }
 }
 

@@ -152,9 +152,13 @@ function toResources(service: ComposeService): TaskSpec['Resources'] {
   const memory = positive(either(service, 'mem_limit', limits.memory))
   const total =
     (memory === undefined ? positive(service.memswap_limit) : service.memswap_limit) || undefined
-  if (total !== undefined && (memory === undefined || (total !== -1 && total < memory))) {
-    reject(positionOf(service, 'memswap_limit'), 'needs a memory limit that is not larger')
+  if (total !== undefined) {
+    const coversMemory = memory !== undefined && (total === -1 || total >= memory)
+    if (!coversMemory) {
+      reject(positionOf(service, 'memswap_limit'), 'needs a memory limit that is not larger')
+    }
   }
+
   return compact({
     Limits: compact({
       NanoCPUs: toNanoCpus(either(service, 'cpus', limits.cpus)),
