@@ -57,6 +57,15 @@ export function App(): JSX.Element {
   )
 }
 
+function ConnectionStatus(): JSX.Element {
+  if (isSignedOut.value || connectionError.value !== null) {
+    return <Status tone="bad">Disconnected</Status>
+  }
+  if (cluster.value === null) return <Status tone="idle">Connecting</Status>
+  if (!cluster.value.HasQuorum) return <Status tone="warn">No leader</Status>
+  return <Status tone="good">Live</Status>
+}
+
 function SessionState(): JSX.Element {
   const isDark = theme.value === 'dark'
   const { User, Role } = caller.value ?? {}
@@ -64,15 +73,7 @@ function SessionState(): JSX.Element {
   return (
     <div class="session">
       <span role="status">
-        {isSignedOut.value || connectionError.value !== null ? (
-          <Status tone="bad">Disconnected</Status>
-        ) : cluster.value === null ? (
-          <Status tone="idle">Connecting</Status>
-        ) : cluster.value.HasQuorum ? (
-          <Status tone="good">Live</Status>
-        ) : (
-          <Status tone="warn">No leader</Status>
-        )}
+        <ConnectionStatus />
       </span>
       {Role !== undefined && (
         <span class="badge user" title={`User ${User}, role ${Role}`}>

@@ -45,13 +45,14 @@ export const countOf = (count: number, noun: string): string =>
 export function formatRelative(atMs: number, nowMs: number): string {
   const minutes = Math.floor(Math.abs(atMs - nowMs) / 60_000)
   if (minutes === 0) return 'just now'
-  const text =
-    minutes < 120
-      ? countOf(minutes, 'minute')
-      : minutes < 48 * 60
-        ? countOf(Math.floor(minutes / 60), 'hour')
-        : countOf(Math.floor(minutes / (24 * 60)), 'day')
+  const text = formatMinutes(minutes)
   return atMs < nowMs ? `${text} ago` : `in ${text}`
+}
+
+function formatMinutes(minutes: number): string {
+  if (minutes < 120) return countOf(minutes, 'minute')
+  if (minutes < 48 * 60) return countOf(Math.floor(minutes / 60), 'hour')
+  return countOf(Math.floor(minutes / (24 * 60)), 'day')
 }
 
 /** Formats the local time of day as `HH:MM:SS`. */
