@@ -34,13 +34,10 @@ export async function observeFirewall(
     ) ?? []
   const clientZone = findBinding(zones, uplink)?.zone ?? defaultZone
 
+  const sourcesOf = (zone: string) =>
+    zones[zone]?.sources.flatMap((source) => parseIpRange(source) ?? []) ?? []
   const zoneOfPeer = (address: string): string =>
-    Object.keys(zones).find((zone) =>
-      isInRanges(
-        address,
-        zones[zone]?.sources.flatMap((source) => parseIpRange(source) ?? []) ?? [],
-      ),
-    ) ?? clientZone
+    Object.keys(zones).find((zone) => isInRanges(address, sourcesOf(zone))) ?? clientZone
   const peers = nodes.filter(({ id }) => id !== parts.node.self)
 
   const closedBridges = (parts.networks()?.networks ?? [])

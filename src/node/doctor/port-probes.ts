@@ -136,19 +136,24 @@ export async function probePublishedPorts(parts: ObservedParts): Promise<PortObs
   const remaining = new Set(parts.routes()?.listeners.map(nameOf))
   return ports
     .filter((port) => remaining.has(nameOf(port)))
-    .map((port) => ({
-      port: nameOf(port),
-      service: listeners.get(nameOf(port))?.entryPoint === undefined ? port.serviceName : '',
-      bindError: port.errors[0] ?? null,
-      ...(port.errors.length > 0 &&
-        port.addresses.some(({ state }) => state === 'bound') && { isPartlyBound: true }),
-      ...(wakesService(listeners.get(nameOf(port))) && { wakesService: true }),
-      ...missingOf(listeners.get(nameOf(port)), missing),
-      connectError: results.get(port)?.[0] ?? null,
-      tasks: port.tasks,
-      closedTarget: port.closedTargets?.targetPort ?? null,
-      taskError: results.get(port)?.[1] ?? null,
-    }))
+    .map((port) => {
+      const listener = listeners.get(nameOf(port))
+      const [connectError = null, taskError = null] = results.get(port) ?? []
+      const isPartlyBound =
+        port.errors.length > 0 && port.addresses.some(({ state }) => state === 'bound')
+      return {
+        port: nameOf(port),
+        service: listener?.entryPoint === undefined ? port.serviceName : '',
+        bindError: port.errors[0] ?? null,
+        ...(isPartlyBound && { isPartlyBound }),
+        ...(wakesService(listener) && { wakesService: true }),
+        ...missingOf(listener, missing),
+        connectError,
+        tasks: port.tasks,
+        closedTarget: port.closedTargets?.targetPort ?? null,
+        taskError,
+      }
+    })
 }
 
 /**

@@ -152,9 +152,10 @@ export class BlobStore {
       const name = `${Digest.slice('sha256:'.length)}.${randomUUID()}${partialSuffix}`
       await this.#write(name, { Digest }, whole(), () => isInterrupted)
     } finally {
-      for (const { name } of (await list()).slice(0, isInterrupted ? -1 : Infinity)) {
-        await this.#removePartial(name)
-      }
+      // After an interruption, the largest file stays for the next attempt.
+      const uploads = await list()
+      const obsolete = isInterrupted ? uploads.slice(0, -1) : uploads
+      for (const { name } of obsolete) await this.#removePartial(name)
     }
   }
 

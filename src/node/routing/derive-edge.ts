@@ -55,7 +55,8 @@ export function edgeAddressesOf(input: RouteInput): string[] | undefined {
   const detours = observed.nodes.get(input.self)?.detours
   const reachable = up.filter(({ id }) => !isUnreachable(input, id) && detours?.[id] === undefined)
   const healthy = reachable.filter(({ id }) => healthIn(input, id) === 'healthy')
-  return ([healthy, reachable, up].find(({ length }) => length > 0) ?? nodes)
+  const best = [healthy, reachable, up].find(({ length }) => length > 0) ?? nodes
+  return best
     .map(({ id, address }) => [observed.nodes.get(id)?.publishAddr ?? '', address])
     .flatMap((hosts) => hosts.find((host) => ipv4ToNumber(host) && !isLoopbackIp(host)) ?? [])
     .slice(0, maxEdgeAddresses)
@@ -144,7 +145,8 @@ export class EdgeDeriver {
       : [...services, anyContainer]
     this.#containerStates = states
 
-    for (const at of new Set([...changed].flatMap((id) => this.#positions.get(id) ?? []))) {
+    const positions = new Set([...changed].flatMap((id) => this.#positions.get(id) ?? []))
+    for (const at of positions) {
       const upstream = compiled.upstreams[at]
       const config = upstream && reuse(before[at], build(upstream, compiled))
       if (config === undefined || config === before[at]) continue

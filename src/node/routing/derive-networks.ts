@@ -98,7 +98,8 @@ export class NetworkDeriver {
     this.#hasOverlays = hasOverlays
 
     let hasChanged = changes === null
-    for (const id of changes === null ? this.#reset(view) : this.#affected(view, changes)) {
+    const affected = changes === null ? this.#reset(view) : this.#affected(view, changes)
+    for (const id of affected) {
       const before = this.#derived.get(id)
       const after = hasOverlays ? this.#deriveNetwork(input, id, changes) : undefined
       if (jsonEqual(before, after)) continue

@@ -82,7 +82,8 @@ export function servingTasksOf(
     const { id, node, generation, slot } = task
     const record = taskRecordOf(observed, task)
     if (node === null || !task.isRunnable || record?.generation !== generation) continue
-    if (!record.serving || record.draining || !hasTargets(record) || id === withdrawn) continue
+    const takesTraffic = record.serving && !record.draining && hasTargets(record)
+    if (!takesTraffic || id === withdrawn) continue
     const health = nodeHealth(node)
     if (isDown(health) || record.isUnconfirmed === true) continue
 

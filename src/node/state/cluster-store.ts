@@ -170,7 +170,10 @@ export class ClusterStore implements Disposable {
   #applyRecord(record: DiscoveryRecord): ObservedKey | null {
     const { node, key } = record
     if (key === 'node/status') return this.#applyNodeRecord(record)
-    if (key === restoringKey) this.#restoring[record.value === null ? 'delete' : 'add'](node)
+    if (key === restoringKey) {
+      if (record.value === null) this.#restoring.delete(node)
+      else this.#restoring.add(node)
+    }
 
     if (key.startsWith(taskPrefix)) {
       const decode = (json: Json): TaskRecord | null => {

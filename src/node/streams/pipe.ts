@@ -95,9 +95,18 @@ function readArguments(client: Socket): Promise<string[]> {
 }
 
 function joinStreams(client: Socket, stream: Duplex, cut: AbortController): void {
-  const onEnd = (): void => void (client.destroyed || client.readableEnded || cut.abort())
-  if (stream.once('end', onEnd).once('close', onEnd).destroyed) onEnd()
-  if (client.destroyed || stream.destroyed) return void [client.destroy(), stream.destroy()]
+  const onEnd = (): void => {
+    const hasClientEnded = client.destroyed || client.readableEnded
+    if (!hasClientEnded) cut.abort()
+  }
+  stream.once('end', onEnd).once('close', onEnd)
+  if (stream.destroyed) onEnd()
+  if (client.destroyed || stream.destroyed) {
+    client.destroy()
+    stream.destroy()
+    return
+  }
+
   client.write('\n')
   client.once('close', () => stream.destroy())
   stream.once('close', () => client.destroySoon())

@@ -94,7 +94,8 @@ export class TrafficReporter {
       const record = taskRecordOf(observed, task)
       if (record?.state !== 'running' || !(sleep || scale || isMoving)) return []
       const isUrgent = isMoving || scale?.targets.connections !== undefined || (sleep && isFresh)
-      const maxAgeMs = isUrgent ? 0 : sleep ? maxSocketAgeMs : null
+      const usualMaxAgeMs = sleep ? maxSocketAgeMs : null
+      const maxAgeMs = isUrgent ? 0 : usualMaxAgeMs
       return { id: task.id, pid: record.pid, maxAgeMs, needsCpu: scale?.targets.cpu !== undefined }
     })
 
