@@ -1,7 +1,7 @@
 /** Switches a node to a new configuration, from a committed conf change or from a snapshot. */
 import { assert } from '../base/assert.ts'
 import { isLeaveJoint, wantsJoint } from './confchange/conf-change.ts'
-import { ConfChanger, restoreMembership } from './confchange/conf-changer.ts'
+import { ConfChanger, type ConfChangeResult, restoreMembership } from './confchange/conf-changer.ts'
 import type { Raft } from './raft.ts'
 import { broadcastAppend, probeAll } from './replication.ts'
 import { describeConfiguration } from './tracker/configuration.ts'
@@ -17,16 +17,19 @@ import type { ConfChange, ConfState, RaftId, Snapshot } from './types.ts'
  */
 export function applyConfChange(raft: Raft, change: ConfChange): ConfState {
   const changer = new ConfChanger(raft.tracker, raft.tracker.limits, raft.log.lastIndex)
-  const joint = wantsJoint(change)
-  const outcome = isLeaveJoint(change)
-    ? changer.leaveJoint()
-    : joint === null
-      ? changer.simple(change.changes)
-      : changer.enterJoint(joint.autoLeave, change.changes)
+  const outcome = computeChange(changer, change)
   // Every node applies the same entry to the same configuration, so all of them fail here or none.
   assert(outcome.kind === 'changed', 'a committed conf change must be applicable')
   switchTo(raft, outcome.membership)
   return raft.tracker.confState
+}
+
+/** Computes the membership after a change, which is simple, or enters or leaves a joint configuration. */
+function computeChange(changer: ConfChanger, change: ConfChange): ConfChangeResult {
+  if (isLeaveJoint(change)) return changer.leaveJoint()
+  const joint = wantsJoint(change)
+  if (joint === null) return changer.simple(change.changes)
+  return changer.enterJoint(joint.autoLeave, change.changes)
 }
 
 function switchTo(raft: Raft, membership: RaftMembership): void {

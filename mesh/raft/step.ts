@@ -62,7 +62,8 @@ function acceptLaterTerm(raft: Raft, message: Message): boolean {
 function handleEarlierTerm(raft: Raft, message: Message): void {
   const { kind, from } = message
   const { isCheckQuorumOn, isPreVoteOn } = raft.options
-  if ((isCheckQuorumOn || isPreVoteOn) && (kind === 'heartbeat' || kind === 'append')) {
+  const isFromOldLeader = kind === 'heartbeat' || kind === 'append'
+  if ((isCheckQuorumOn || isPreVoteOn) && isFromOldLeader) {
     // This node's term advanced during a partition, and the others ignore its vote requests. The
     // term of this response makes the old leader step down, so that this node can rejoin.
     raft.send(makeMessage('append-response', from))

@@ -157,15 +157,12 @@ function nextAddition(view: MembershipView): MembershipStep | null {
 }
 
 function nextPromotion(view: MembershipView): MembershipStep | null {
-  const ready = view.progress.find(
-    ({ id, match, isRecentlyActive }) =>
-      view.learners.has(id) &&
-      view.managers.has(id) &&
-      isRecentlyActive &&
-      // A new learner starts as active, and would count as caught up if the log is short.
-      match > 0 &&
-      match + maxLearnerLag >= view.lastIndex,
-  )
+  const ready = view.progress.find(({ id, match, isRecentlyActive }) => {
+    const isNewManager = view.learners.has(id) && view.managers.has(id)
+    // A new learner starts as active, and would count as caught up if the log is short.
+    const hasCaughtUp = match > 0 && match + maxLearnerLag >= view.lastIndex
+    return isNewManager && isRecentlyActive && hasCaughtUp
+  })
   return ready === undefined ? null : changeStep('add-node', ready.id)
 }
 

@@ -329,7 +329,8 @@ export class Consensus {
     this.#reads.tick(count * tickMs)
     const isIdleLeader = this.#leaderView.isSelf && this.#isIdle
     const isAlone = this.#isConfSettled && this.#group.isAlone
-    this.#timer.set(isIdleLeader ? (isAlone ? 'alone' : 'leading') : 'active')
+    const idlePace = isAlone ? 'alone' : 'leading'
+    this.#timer.set(isIdleLeader ? idlePace : 'active')
     this.#wake()
   }
 

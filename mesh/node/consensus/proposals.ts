@@ -182,7 +182,8 @@ export class Proposals {
     const mayServe = isLeaderPossible(this.#deps)
     const mayElect = this.#deps.isQuorumConnected()
     for (const { wait, isSent, isRefused } of this.#pending.values()) {
-      wait.advance(elapsedMs, isRefused || !(mayServe || (isSent && mayElect)))
+      const mayCommit = mayServe || (isSent && mayElect)
+      wait.advance(elapsedMs, isRefused || !mayCommit)
     }
     this.retryPending()
   }
