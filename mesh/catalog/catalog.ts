@@ -115,7 +115,8 @@ export interface CatalogSnapshot {
 export function* serializeSnapshot(catalog: Catalog): Generator<string> {
   yield `{"index":${catalog.index},"objects":[`
   let separator = '\n'
-  for (const [, table] of [...catalog.parts.tables].sort(([a], [b]) => (a < b ? -1 : 1))) {
+  const tablesByKind = [...catalog.parts.tables].sort(([a], [b]) => (a < b ? -1 : 1))
+  for (const [, table] of tablesByKind) {
     // Sorting a large table at once would take too long. The objects of one time are few.
     const byTime = new Map<number, StoredObject[]>()
     for (const object of table.objects.values()) {

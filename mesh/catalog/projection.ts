@@ -57,7 +57,8 @@ export class Projection {
       const old = before.get(ref.kind, ref.id)
       const current = catalog.get(ref.kind, ref.id)
       for (const [object, step] of [[old, -1] as const, [current, 1] as const]) {
-        for (const granted of object ? this.#rules.grantsOf(object, this.#worker) : []) {
+        if (object === undefined) continue
+        for (const granted of this.#rules.grantsOf(object, this.#worker)) {
           const key = keyOf(granted)
           wasGranted.getOrInsert(key, this.#grants.has(key))
           changed.set(key, granted)

@@ -124,6 +124,7 @@ export function issueCertificate(
   const issuer = new X509Certificate(ca.caCertificatePem)
   const names = [`spiffe://${clusterId}/node/${node}`, `meshd:peer:${peerId}`, `meshd:role:${role}`]
   const uriTag = 6
+  const lifetimeMs = ca.lifetimeMs ?? leafDays * dayMs
 
   return signCertificate({
     signer: createPrivateKey(ca.caKeyPem),
@@ -131,10 +132,9 @@ export function issueCertificate(
     subject: leafName(subject),
     spki: subject.publicKey,
     notBeforeMs: sinceMs - backdatedMs,
-    notAfterMs: Math.min(nowMs + (ca.lifetimeMs ?? leafDays * dayMs), issuer.validToDate.getTime()),
+    notAfterMs: Math.min(nowMs + lifetimeMs, issuer.validToDate.getTime()),
     extensions: [
-      der.criticalExtension(der.oids.basicConstraints, der.sequence()),
-      der.criticalExtension(der.oids.keyUsage, der.bits(Uint8Array.of(0b1000_0000), 7)),
+      ...leafExtensions,
       der.nonCriticalExtension(
         der.oids.extendedKeyUsage,
         der.sequence(der.oid(der.oids.serverAuth), der.oid(der.oids.clientAuth)),
@@ -177,8 +177,7 @@ export function issueTlsCertificate(ca: SigningCa, subject: TlsSubject, nowMs: n
     notBeforeMs: nowMs - backdatedMs,
     notAfterMs: Math.min(subject.notAfterMs, issuer.validToDate.getTime()),
     extensions: [
-      der.criticalExtension(der.oids.basicConstraints, der.sequence()),
-      der.criticalExtension(der.oids.keyUsage, der.bits(Uint8Array.of(0b1000_0000), 7)),
+      ...leafExtensions,
       der.nonCriticalExtension(der.oids.extendedKeyUsage, der.sequence(der.oid(usage))),
       subjectKeyIdentifier(keyIdentifier(publicKey)),
       ...issuerKeyIdentifier(issuer),
@@ -291,6 +290,12 @@ const caExtensions: readonly der.Der[] = [
     der.sequence(der.boolean(true), smallInteger(0)),
   ),
   der.criticalExtension(der.oids.keyUsage, der.bits(Uint8Array.of(0b0000_0110), 1)),
+]
+
+/** The extensions of every leaf certificate: `CA:FALSE`, with the key usage `digitalSignature`. */
+const leafExtensions: readonly der.Der[] = [
+  der.criticalExtension(der.oids.basicConstraints, der.sequence()),
+  der.criticalExtension(der.oids.keyUsage, der.bits(Uint8Array.of(0b1000_0000), 7)),
 ]
 
 const subjectKeyIdentifier = (identifier: Uint8Array): der.Der =>

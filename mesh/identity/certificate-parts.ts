@@ -38,9 +38,9 @@ export function readCertificateParts(certificate: X509Certificate): CertificateP
 /** Returns the parsed value of each extension, keyed by OID. */
 function readExtensions(fields: readonly Der[]): Map<string, Der> {
   const holder = fields.find((field) => contextTag(field) === extensionsTag)
-  const [list] = holder === undefined ? [] : children(holder)
+  const [list] = children(holder)
   const extensions = new Map<string, Der>()
-  for (const extension of list === undefined ? [] : children(list)) {
+  for (const extension of children(list)) {
     const parts = children(extension)
     const [name] = parts
     const value = parts.at(-1)

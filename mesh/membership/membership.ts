@@ -300,7 +300,8 @@ export class Membership {
     const periodMs = this.#health.scale(this.#options.probePeriodMs)
     // Nodes that start together must not probe together.
     this.#nextProbeMs = nowMs + (isFirst ? 1 + this.#random.below(periodMs) : periodMs)
-    if (this.#isCalm && ++this.#periods % periodsPerCalmProbe !== 0) {
+    const skipsRoundRobin = this.#isCalm && ++this.#periods % periodsPerCalmProbe !== 0
+    if (skipsRoundRobin) {
       this.#nextSuccessorProbeMs = nowMs
       return
     }

@@ -298,12 +298,8 @@ export class Prober {
     // It has refuted a suspicion meanwhile. To accuse it again would keep a slow member busy for ever.
     if (entry.incarnation > probe.incarnation && probe.incarnation > 0) return false
     entry.isPingLost = true
-    if (
-      entry.isRedialRefused ||
-      entry.suspectedBy.size > this.#deps.options.expectedConfirmations
-    ) {
-      return true
-    }
+    const isConfirmedByOthers = entry.suspectedBy.size > this.#deps.options.expectedConfirmations
+    if (entry.isRedialRefused || isConfirmedByOthers) return true
     this.#deps.health.penalize(probe.relayCount > 0 ? probe.relayCount - probe.nacks : 1)
     return true
   }

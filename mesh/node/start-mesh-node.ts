@@ -86,10 +86,10 @@ async function start(
   const isOutboundOnly = (id: NodeId): boolean =>
     registry.members.find(({ node }) => node === id)?.isOutboundOnly === true
   // Providers take datagrams to private addresses for a scan, and may lock the server.
-  const datagramAddressOf = (id: NodeId, address: string): string | null =>
-    id !== self && isOutboundOnly(id) && deps.detours?.isDirect(id) === false
-      ? null
-      : registry.addressFrom(self, id, address)
+  const datagramAddressOf = (id: NodeId, address: string): string | null => {
+    const isOutOfReach = id !== self && isOutboundOnly(id) && deps.detours?.isDirect(id) === false
+    return isOutOfReach ? null : registry.addressFrom(self, id, address)
+  }
   const membership = new MembershipDriver(
     { datagrams, transport, signer, isOutboundOnly, datagramAddressOf, peerClock, ...deps },
     { self, meta },

@@ -113,7 +113,8 @@ export class ActiveView {
     const hasManager = hasManagerConnection()
     if (hasManager) this.#checksWithoutManager = 0
     else if (!isSlow()) this.#checksWithoutManager++
-    if (wasAlone !== this.#checksWithoutManager >= maxChecksWithoutManager) onChange()
+    const isAlone = this.#checksWithoutManager >= maxChecksWithoutManager
+    if (isAlone !== wasAlone) onChange()
     return !hasManager
   }
 }

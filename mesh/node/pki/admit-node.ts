@@ -114,7 +114,8 @@ async function admit(
   // Dial the node's ports. A worker may join even if they are closed.
   const unreachable = await findUnreachablePorts(request)
   const isOutboundOnly = unreachable.some(({ protocol }) => protocol === 'tcp')
-  const finding = `the manager ${deps.selfName()} cannot reach ${unreachable.map(({ text }) => text).join(', ')}`
+  const closedPorts = unreachable.map(({ text }) => text).join(', ')
+  const finding = `the manager ${deps.selfName()} cannot reach ${closedPorts}`
   if (isOutboundOnly && role === 'manager') {
     const obstacle = 'a manager must accept connections, and only a worker need not'
     return refuse(`${finding}; open the port, or correct the address; ${obstacle}`)
@@ -142,7 +143,8 @@ async function admit(
 
   // Signed first, so that a failure of an external CA leaves no node in the catalog.
   const certificatePem = await signNodeCertificate(ca, { node, clusterId, role, ...keys }, deps)
-  const result = await deps.propose(deps.policy.admit(joining, deps.clock.nowMs(), deps.catalog()))
+  const changes = deps.policy.admit(joining, deps.clock.nowMs(), deps.catalog())
+  const result = await deps.propose(changes)
   if (result.kind === 'refused') {
     return refuse(`the catalog rejected the node: ${result.refusal.code}`)
   }

@@ -163,18 +163,14 @@ export class CertRenewer {
   async #handleReply(reply: RenewalReply, reason: RenewalReason): Promise<boolean> {
     const { log, onIssued, onRemoved } = this.#deps
     switch (reply.kind) {
-      case 'issued':
+      case 'issued': {
         // The cause may be an overload, and a new certificate would replace the tunnels to all peers.
-        if (
-          reason === 'disconnected' &&
-          this.#deps.isRedundant(reply) &&
-          this.#redundantReplies++ < maxRedundantReplies
-        ) {
-          return true
-        }
+        const isRedundant = reason === 'disconnected' && this.#deps.isRedundant(reply)
+        if (isRedundant && this.#redundantReplies++ < maxRedundantReplies) return true
         await onIssued(reply)
         log.info({ trigger: reason, role: reply.role }, 'certificate renewed')
         return true
+      }
       case 'removed':
         this.stop()
         onRemoved()

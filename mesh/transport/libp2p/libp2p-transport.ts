@@ -436,7 +436,9 @@ export class Libp2pTransport implements ClusterTransport {
     const dial = { ticket, createSocket, isConnected: false }
     using deadline = this.#startDeadline(timeoutMs)
     const { signal } = deadline
-    const onEnded = (): void => void (ticket && detours?.reportEnded(port, target.address))
+    const reportDetourEnded = (): void => {
+      if (ticket !== null) detours?.reportEnded(port, target.address)
+    }
 
     try {
       this.#dials.set(peerId, dial)
@@ -446,17 +448,18 @@ export class Libp2pTransport implements ClusterTransport {
         signal,
         force,
       })
-      connection.addEventListener('close', () => this.#outdated.has(connection) || onEnded())
+      connection.addEventListener('close', () => {
+        if (!this.#outdated.has(connection)) reportDetourEnded()
+      })
       return 'connected'
     } catch (error) {
-      onEnded()
+      reportDetourEnded()
       const reason = errorMessage(error)
       this.#deps.log.debug({ node: target.node, address: target.address, reason }, 'dial failed')
 
       // Tell the detours what the failure shows about the direct path.
-      if (ticket === null && dial.isConnected && signal.aborted) {
-        detours?.reportHandshakeTimeout(node)
-      }
+      const isHandshakeTimeout = dial.isConnected && signal.aborted
+      if (ticket === null && isHandshakeTimeout) detours?.reportHandshakeTimeout(node)
       if (ticket !== null || isOutboundOnly) return 'failed'
       // A firewall that rejects is no sign that the daemon is gone.
       if (isConnectionRefused(error)) return detours?.isNeeded(port) === true ? 'failed' : 'refused'

@@ -76,12 +76,10 @@ function check(socket: Socket, watched: WatchedConnection): void {
 
   watched.silentMs += checkMs
   if (watched.isPinged || bytesWritten !== watched.bytesWritten) watched.unansweredMs += checkMs
+  const isPingDue = watched.unansweredMs >= pingAfterMs || watched.silentMs >= idlePingAfterMs
   if (watched.unansweredMs >= pingAfterMs + pingTimeoutMs) {
     socket.destroy(new Error('read timeout'))
-  } else if (
-    !watched.isPinged &&
-    (watched.unansweredMs >= pingAfterMs || watched.silentMs >= idlePingAfterMs)
-  ) {
+  } else if (isPingDue && !watched.isPinged) {
     watched.isPinged = true
     watched.ping()
   }
