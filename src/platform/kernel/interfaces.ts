@@ -63,7 +63,9 @@ export function listLinks(): EthernetLink[] {
     const attributes = payload.subarray(headerBytes.link)
     const mac = findAttribute(attributes, IFLA_ADDRESS)
     const name = findAttribute(attributes, IFLA_IFNAME)?.subarray(0, -1).toString() ?? ''
-    if (payload.readUInt16LE(2) !== ARPHRD_ETHER || flags & IFF_NOARP || mac === null) return []
+    const isEthernet = payload.readUInt16LE(2) === ARPHRD_ETHER
+    const usesArp = (flags & IFF_NOARP) === 0
+    if (!isEthernet || !usesArp || mac === null) return []
     const hasCarrier = (flags & IFF_LOWER_UP) !== 0
     return { index: payload.readInt32LE(4), name, mac: formatMac(mac), hasCarrier }
   })

@@ -58,10 +58,8 @@ export function openNetlink(options: NetlinkOptions): Disposable | null {
 
   const address = Buffer.alloc(addressBytes)
   address.writeUInt16LE(AF_NETLINK)
-  address.writeInt32LE(
-    options.groups.reduce((mask, group) => mask | (1 << (group - 1)), 0),
-    8,
-  )
+  const groupMask = options.groups.reduce((mask, group) => mask | (1 << (group - 1)), 0)
+  address.writeInt32LE(groupMask, 8)
   if (calls.bind(fd, address, addressBytes) < 0) {
     calls.close(fd)
     return null

@@ -390,7 +390,8 @@ export class Sockets {
   limitReceiveBuffer(fd: number, bytes: number): void {
     if (!this.#readTcpInfo(fd)) return
     // `tcpi_min_rtt` follows `tcpi_notsent_bytes`. Unlike the smoothed RTT, it leaves out a busy peer's delays.
-    if ((this.#info[tcpInfo.notSent] ?? 0n) >> 32n > maxShortLinkRttUs) return
+    const minRttUs = (this.#info[tcpInfo.notSent] ?? 0n) >> 32n
+    if (minRttUs > maxShortLinkRttUs) return
     this.setReceiveBuffer(fd, bytes)
     // Autotuning also raises the clamp, which may still be at its first 64 KiB.
     this.#setOption(fd, IPPROTO_TCP, TCP_WINDOW_CLAMP, bytes)

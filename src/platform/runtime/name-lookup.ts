@@ -63,7 +63,8 @@ export async function resolveWith(
   const withPort = (ip: string): string => (isIP(ip) === 6 ? `[${ip}]:${port}` : `${ip}:${port}`)
   resolver.setServers((servers.length > 0 ? servers : ['127.0.0.1']).map(withPort))
 
-  for (const name of host.includes('.') ? [host, ...searched] : [...searched, host]) {
+  const candidates = host.includes('.') ? [host, ...searched] : [...searched, host]
+  for (const name of candidates) {
     const results = await Promise.allSettled([resolver.resolve4(name), resolver.resolve6(name)])
     const found = results.flatMap((result) => (result.status === 'fulfilled' ? result.value : []))
     if (found.length > 0) return found

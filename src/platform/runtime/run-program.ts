@@ -217,7 +217,9 @@ async function awaitExit(
   child.stderr.setEncoding('utf8').on('data', (text: string) => {
     onErrors?.(text)
     const all = errors + text
-    errors = all.slice(0, keptErrorLength) + all.slice(keptErrorLength).slice(-keptErrorLength)
+    const head = all.slice(0, keptErrorLength)
+    const tail = all.slice(keptErrorLength).slice(-keptErrorLength)
+    errors = head + tail
   })
 
   const chunks: Buffer[] = []

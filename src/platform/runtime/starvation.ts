@@ -35,7 +35,9 @@ export function watchStarvation(
     const periodMs = last.atMs - before.atMs
     const isStarved = [...last.threads].some(([id, { ranMs, waitedMs }]) => {
       const earlier = before.threads.get(id) ?? { ranMs: 0, waitedMs: 0 }
-      return waitedMs - earlier.waitedMs >= periodMs / 2 && ranMs - earlier.ranMs < periodMs / 10
+      const hasMostlyWaited = waitedMs - earlier.waitedMs >= periodMs / 2
+      const hasBarelyRun = ranMs - earlier.ranMs < periodMs / 10
+      return hasMostlyWaited && hasBarelyRun
     })
     return isStarved && ++renewals <= maxRenewals
   }

@@ -46,7 +46,8 @@ export function prepareRings(calls: Syscalls, count: number): PreparedRings {
       const errno = calls.errno()
       // If RLIMIT_MEMLOCK was reached, the buffer rings and the next process need a part of it.
       const surplus = fds.splice(Math.ceil(fds.length / 2))
-      for (const fd of [ring?.fd ?? [], surplus].flat()) calls.close(fd)
+      if (ring !== null) calls.close(ring.fd)
+      for (const fd of surplus) calls.close(fd)
       return { fds, params, errno }
     }
     fds.push(ring.fd)

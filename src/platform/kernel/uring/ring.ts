@@ -214,7 +214,8 @@ export class Ring {
    * first other event, and its last CQE is reported.
    */
   pollWritable(target: OpTarget, reportAs: 'writable' | 'ready'): void {
-    this.#sqes[this.#poll(target, opKind[reportAs], POLLOUT) + 6] = IORING_POLL_ADD_MULTI
+    const sqe = this.#poll(target, opKind[reportAs], POLLOUT)
+    this.#sqes[sqe + 6] = IORING_POLL_ADD_MULTI
   }
 
   /** Waits for data or EOF, and then calls `onReady` or `onTapReadable`. */
@@ -291,7 +292,8 @@ export class Ring {
     if (this.#isActive === isActive) return
     this.#isActive = isActive
     const nowMs = performance.now()
-    this.#briefRuns = isActive && nowMs - this.#idleSinceMs >= afterRest.minMs ? afterRest.runs : 0
+    const isAfterRest = isActive && nowMs - this.#idleSinceMs >= afterRest.minMs
+    this.#briefRuns = isAfterRest ? afterRest.runs : 0
     if (!isActive) this.#idleSinceMs = nowMs
     Atomics.store(this.#words, this.#memory.cqFlags, isActive ? IORING_CQ_EVENTFD_DISABLED : 0)
   }
@@ -345,11 +347,12 @@ export class Ring {
       if (client >= 0) this.calls.tracker?.trackFd(client)
       const at = cq.consume()
       const tag = this.#words[at] ?? 0
-      if (tag >>> 20 < opKind.nodeEvent) {
+      const kind = tag >>> 20
+      if (kind < opKind.nodeEvent) {
         count += 1
         this.#dispatch(tag, at)
-      } else if (tag >>> 20 === opKind.nodeEvent) this.#isNodeWatched = false
-      else if (tag >>> 20 === opKind.tick) this.#isTicking = false
+      } else if (kind === opKind.nodeEvent) this.#isNodeWatched = false
+      else if (kind === opKind.tick) this.#isTicking = false
     }
     cq.advance()
     this.#waitPolicy.countIteration(count)
