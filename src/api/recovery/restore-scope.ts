@@ -129,13 +129,8 @@ export function destinationOf(
   [source]: readonly RestoreSource[],
   reference: string | undefined,
 ): NodeView | null {
-  const upNode = (id: string | null | undefined): NodeView | undefined => {
-    const node = nodeById(view.catalog, id ?? '')
-    return node && !isNodeLost(view, node.id) ? node : undefined
-  }
-
   const isRenamed = source?.owner.id !== group.volumes[0]?.id
-  const partners = isRenamed ? [] : partnersOf(view, group).filter(({ home }) => upNode(home))
+  const partners = isRenamed ? [] : partnersOf(view, group).filter(({ home }) => upNode(view, home))
   if (reference !== undefined) {
     const id = findPlace(view, reference, context.deps.node.self)
     requireBeside(view, partners, id)
@@ -144,15 +139,7 @@ export function destinationOf(
   const beside = partners.find(({ home }) => home === source?.owner.home) ?? partners[0]
   if (beside?.home) return requireUsable(view, group, beside.home)
 
-  // Prefer a node that has the data, or the present home.
-  const copy = source?.kind === 'copy' ? source.copy : undefined
-  const holder = upNode(copy?.NodeID)
-  const fitting = holder && findMisfit(view, group, holder) === null ? holder : undefined
-  const home = upNode(source?.owner.home)
-  const preferred =
-    (copy?.Folder === dataFolder ? fitting : undefined) ??
-    (source?.kind === 'empty' && home?.availability === 'drain' ? undefined : home) ??
-    fitting
+  const preferred = preferredNode(view, group, source)
   if (preferred !== undefined) return preferred
   if (source?.kind === 'empty') return null
 
@@ -167,6 +154,7 @@ export function destinationOf(
     unusable.map(({ id }) => id),
   )
   if (!('reason' in picked)) return picked
+  const holder = source?.kind === 'copy' ? upNode(view, source.copy.NodeID) : undefined
   if (holder !== undefined) return holder
   const names = group.volumes.map(({ name }) => name).join(', ')
   throw conflict(
@@ -174,6 +162,31 @@ export function destinationOf(
     picked.reason,
     'join a node that fits, or name one with --node',
   )
+}
+
+/** Returns the node with this id, unless it is lost or was removed. */
+function upNode(view: ClusterView, id: string | null | undefined): NodeView | undefined {
+  const node = nodeById(view.catalog, id ?? '')
+  return node && !isNodeLost(view, node.id) ? node : undefined
+}
+
+/**
+ * Returns the default destination of a restore: the node that has the copy in the volume's own
+ * folder, else the present home, else the node that has the copy in a folder that was set aside.
+ */
+function preferredNode(
+  view: ClusterView,
+  group: VolumeGroup,
+  source: RestoreSource | undefined,
+): NodeView | undefined {
+  const copy = source?.kind === 'copy' ? source.copy : undefined
+  const holder = upNode(view, copy?.NodeID)
+  const fitting = holder && findMisfit(view, group, holder) === null ? holder : undefined
+  if (fitting !== undefined && copy?.Folder === dataFolder) return fitting
+
+  const home = upNode(view, source?.owner.home)
+  const avoidsHome = source?.kind === 'empty' && home?.availability === 'drain'
+  return home === undefined || avoidsHome ? fitting : home
 }
 
 /**
