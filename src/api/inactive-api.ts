@@ -132,28 +132,36 @@ const stateErrors: Readonly<Record<InactiveState, () => ApiError>> = {
   error: () => unavailable(removedText, undefined, 'use "meshctl swarm leave", then join again'),
 }
 
-async function handleRequest(
+type InactiveRequest = Pick<RequestContext, 'req' | 'res' | 'path' | 'query'>
+
+/** Passes a request to the local engine, unless it needs the cluster's state. */
+async function forwardToEngine(
   node: InactiveNode,
-  { req, res, path, query }: Pick<RequestContext, 'req' | 'res' | 'path' | 'query'>,
+  engine: LocalEngine,
+  { req, res, path }: InactiveRequest,
 ): Promise<void> {
+  const { method } = req
+  // A member that cannot read its catalog does not know which volumes are kept, and which services sleep.
+  if (method === 'POST' && node.state() !== 'inactive') {
+    const prunesVolumes =
+      path === '/volumes/prune' && (await engine.prunesNamedVolumes(req.url ?? '/'))
+    if (prunesVolumes || path === '/containers/prune') throw stateErrors[node.state()]()
+  }
+
+  if (await serveMountRequest(engine, { req, res, path })) return
+  const body = method === 'POST' && path === '/networks/create' ? await readBody(req) : undefined
+  if (body === undefined || !isClusterNetwork(body)) return engine.forward(req, res, body)
+  const refusal = stateErrors[node.state()]()
+  throw node.state() === 'inactive' ? new ApiError({ ...refusal.body, status: 403 }) : refusal
+}
+
+async function handleRequest(node: InactiveNode, request: InactiveRequest): Promise<void> {
+  const { req, res, path, query } = request
   const method = req.method === 'HEAD' ? 'GET' : (req.method ?? 'GET')
   const { engine = null } = node
 
   if (engine === null) checkVersion(req.url ?? '/')
-  else if (isEnginePath(path) || path === '/events') {
-    // A member that cannot read its catalog does not know which volumes are kept, and which services sleep.
-    if (method === 'POST' && node.state() !== 'inactive') {
-      const prunesVolumes =
-        path === '/volumes/prune' && (await engine.prunesNamedVolumes(req.url ?? '/'))
-      if (prunesVolumes || path === '/containers/prune') throw stateErrors[node.state()]()
-    }
-
-    if (await serveMountRequest(engine, { req, res, path })) return
-    const body = method === 'POST' && path === '/networks/create' ? await readBody(req) : undefined
-    if (body === undefined || !isClusterNetwork(body)) return engine.forward(req, res, body)
-    const refusal = stateErrors[node.state()]()
-    throw node.state() === 'inactive' ? new ApiError({ ...refusal.body, status: 403 }) : refusal
-  }
+  else if (isEnginePath(path) || path === '/events') return forwardToEngine(node, engine, request)
 
   switch (`${method} ${path}`) {
     case 'GET /_ping':
