@@ -71,12 +71,7 @@ export function continueUpdate(
 
   if (replacesTasks) {
     const hasFailed = state === 'paused' && (isStuck || hasGivenUp(before, tasks))
-    const isOvertaken = after.mesh.traffic.canary !== null && runsOnlyTarget(before, tasks)
-    const keepsTarget = hasFailed || isOvertaken || isUntried(catalog, before, tasks)
-    const isEarly = awaitsFirstTasks(catalog, before) && awaitsFirstTasks(catalog, after)
-    const targeted = keepsTarget ? withSameTarget(before, next) : next
-    const started = isEarly && !keepsTarget ? startWithoutTasks(next, nowMs) : targeted
-    return beginsCanary(catalog, after, isEarly) ? withStable(catalog, before, started) : started
+    return beginUpdate(catalog, next, { before, after, tasks, hasFailed, nowMs })
   }
 
   // The leader sets the status shortly after the write that begins an update.
@@ -91,6 +86,32 @@ export function continueUpdate(
   const isAmended = !jsonEqual(amendableOf(before.body.Spec), amendableOf(next.Spec))
   if (isAmended && wantsTasks) return amend(before, next)
   return state === 'paused' ? resume(amend(before, next), wantsTasks) : next
+}
+
+/** A write that replaces tasks, and the state in which it finds the service. */
+interface ReplacingWrite {
+  readonly before: ServiceView
+  readonly after: ServiceView
+  /** The runnable tasks of the service. */
+  readonly tasks: TaskView[]
+  /** Whether the previous update has paused, and its tasks have not recovered. */
+  readonly hasFailed: boolean
+  readonly nowMs: number
+}
+
+/** Returns the service to store for a new update, with its rollback target and any stable version. */
+function beginUpdate(
+  catalog: CatalogReader,
+  next: Service,
+  { before, after, tasks, hasFailed, nowMs }: ReplacingWrite,
+): Service {
+  const isOvertaken = after.mesh.traffic.canary !== null && runsOnlyTarget(before, tasks)
+  const keepsTarget = hasFailed || isOvertaken || isUntried(catalog, before, tasks)
+  const targeted = keepsTarget ? withSameTarget(before, next) : next
+
+  const isEarly = awaitsFirstTasks(catalog, before) && awaitsFirstTasks(catalog, after)
+  const started = isEarly && !keepsTarget ? startWithoutTasks(next, nowMs) : targeted
+  return beginsCanary(catalog, after, isEarly) ? withStable(catalog, before, started) : started
 }
 
 const viewWith = (service: ServiceView, body: Service): ServiceView =>
