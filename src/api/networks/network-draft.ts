@@ -58,6 +58,8 @@ const requestSchema = z.strictObject({
   Labels: textMap.exactOptional(),
 })
 
+type SubmittedNetwork = z.infer<typeof requestSchema>
+
 /** A validated request for a network of the cluster. The spec of an overlay has at most one IPAM config, for IPv4. */
 export interface NetworkRequest {
   readonly spec: NetworkSpec
@@ -75,8 +77,24 @@ const maxSpecBytes = 64 * 1024
  */
 export function parseNetworkRequest(body: unknown): NetworkRequest {
   const { value: request, warnings: dropped } = decodeLeniently(requestSchema, body, 'network')
-  const { Name, Labels = {}, Options = {}, Internal, Attachable, Ingress } = request
+  checkName(request.Name)
+  if (Buffer.byteLength(JSON.stringify(request)) > maxSpecBytes) {
+    throw badRequest(`invalid network: its labels and options exceed ${maxSpecBytes / 1024} KB`)
+  }
 
+  // A network of another driver is stored as it was submitted.
+  const { CheckDuplicate: _always, Scope: _swarm, ConfigOnly: _never, ...submitted } = request
+  if ((request.Driver || 'overlay') !== 'overlay') {
+    if (request.Ingress) throw badRequest('only an overlay network can be the ingress network')
+    return { spec: submitted, warnings: dropped }
+  }
+
+  checkOverlaySupport(request)
+  return toOverlayRequest(request, dropped)
+}
+
+/** Refuses a name that is malformed, or belongs to one of Docker's predefined networks. */
+function checkName(Name: string): void {
   const problem = validateServiceName(Name)
   if (problem !== null) {
     throw badRequest(`invalid network: ${problem}`).asInSwarm(
@@ -91,17 +109,10 @@ export function parseNetworkRequest(body: unknown): NetworkRequest {
         : engineError(`operation is not permitted on predefined ${Name} network `, 403),
     )
   }
-  if (Buffer.byteLength(JSON.stringify(request)) > maxSpecBytes) {
-    throw badRequest(`invalid network: its labels and options exceed ${maxSpecBytes / 1024} KB`)
-  }
+}
 
-  // A network of another driver is stored as it was submitted.
-  const { CheckDuplicate: _always, Scope: _swarm, ConfigOnly: _never, ...submitted } = request
-  if ((request.Driver || 'overlay') !== 'overlay') {
-    if (Ingress) throw badRequest('only an overlay network can be the ingress network')
-    return { spec: submitted, warnings: dropped }
-  }
-
+/** Refuses the settings that an overlay network cannot have. */
+function checkOverlaySupport(request: SubmittedNetwork): void {
   if (request.ConfigFrom?.Network || (request.IPAM?.Driver || 'default') !== 'default') {
     const what = 'an overlay network cannot have --config-from or an IPAM driver'
     throw notImplemented(what, 'remove the option: the managers allocate its addresses')
@@ -109,8 +120,16 @@ export function parseNetworkRequest(body: unknown): NetworkRequest {
   if (request.EnableIPv4 === false) {
     throw notImplemented('overlay networks without IPv4 are not supported', 'remove --ipv4=false')
   }
-  if (Ingress && Attachable) throw invalid('ingress network cannot be attachable')
+  if (request.Ingress && request.Attachable) throw invalid('ingress network cannot be attachable')
+}
 
+/**
+ * Builds the spec of an overlay network, with warnings about the settings that have no effect.
+ *
+ * @param dropped - The warnings about unknown fields.
+ */
+function toOverlayRequest(request: SubmittedNetwork, dropped: readonly string[]): NetworkRequest {
+  const { Name, Labels = {}, Options = {}, Internal, Attachable, Ingress } = request
   const configs = (request.IPAM?.Config ?? []).map(withoutEmptyFields)
   const [config, ...unused] = configs.filter((one) => !isIpv6(one) && Object.keys(one).length > 0)
   const IPAM = {
@@ -141,7 +160,7 @@ export function parseNetworkRequest(body: unknown): NetworkRequest {
  * Returns warnings about the options that have no effect on an overlay network. All traffic between
  * nodes is encrypted, so the option `encrypted` is met.
  */
-function optionWarnings({ Options = {}, IPAM, Scope }: z.infer<typeof requestSchema>): string[] {
+function optionWarnings({ Options = {}, IPAM, Scope }: SubmittedNetwork): string[] {
   const names = Object.keys(Options).filter((name) => name !== 'encrypted')
   return [
     names.length === 0
