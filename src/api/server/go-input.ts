@@ -27,6 +27,8 @@ export function isZeroValue(value: unknown): boolean {
   return typeof value === 'object' && Object.values(value).every(isZeroValue)
 }
 
+type Warn = (warning: string) => void
+
 /**
  * Rewrites a JSON value as Go's `encoding/json` would read it into the schema's types. Keys get the
  * schema's capitalisation. A field that is null, or an empty choice, is absent; null in a list or a
@@ -37,33 +39,38 @@ export function isZeroValue(value: unknown): boolean {
 export function readAsGo(
   schema: z.core.$ZodType,
   input: unknown,
-  warn: ((warning: string) => void) | null,
+  warn: Warn | null,
   path = '',
 ): unknown {
   const inner = unwrap(schema)
-  const below = (key: string | number): string => (path === '' ? `${key}` : `${path}.${key}`)
   if (input === null) return zeroValueOf(inner)
   const { choices } = notes.get(inner) ?? {}
-  if (
-    typeof input === 'string' &&
-    input !== '' &&
-    choices?.includes(input.toLowerCase()) === false
-  ) {
+  const isUnknownChoice =
+    typeof input === 'string' && input !== '' && choices?.includes(input.toLowerCase()) === false
+  if (isUnknownChoice) {
     warn?.(`${path} is read as ${choices[0]}, because it is not one of ${choices.join(', ')}`)
   }
 
   if (typeof input !== 'object') return input
   if (Array.isArray(input)) {
     if (!(inner instanceof z.ZodArray)) return input
-    return input.map((item, at) => readAsGo(inner.element, item, warn, below(at)))
+    return input.map((item, at) => readAsGo(inner.element, item, warn, childPath(path, at)))
   }
   if (inner instanceof z.ZodRecord) {
     const zero = zeroValueOf(inner.valueType)
     return Object.fromEntries(Object.entries(input).map(([key, value]) => [key, value ?? zero]))
   }
 
-  if (!(inner instanceof z.ZodObject)) return input
-  const shape = inner.shape as Readonly<Record<string, z.core.$ZodType>>
+  return inner instanceof z.ZodObject ? readStruct(inner, input, warn, path) : input
+}
+
+const childPath = (path: string, key: string | number): string =>
+  path === '' ? `${key}` : `${path}.${key}`
+
+/** Reads an object as Go reads a struct: keys match in any case, and null fields are left out. */
+function readStruct(schema: z.ZodObject, input: object, warn: Warn | null, path: string): object {
+  const below = (key: string): string => childPath(path, key)
+  const shape = schema.shape as Readonly<Record<string, z.core.$ZodType>>
   const fields = new Map<string, unknown>()
   for (const [key, value] of Object.entries(input)) {
     const name = namesByLowerCase(shape).get(key.toLowerCase())
@@ -73,6 +80,7 @@ export function readAsGo(
       else if (value !== null) fields.set(key, value)
       continue
     }
+
     const { reason } = notes.get(unwrap(field)) ?? {}
     if (reason !== undefined) {
       if (!isZeroValue(value)) warn?.(`${below(name)} is ignored, because ${reason}`)
