@@ -68,7 +68,9 @@ export function applyAcmeChange(
   if (change === undefined) return current
   const { Enabled, Removed, ...changed } = change
   const onlyRemoves = Removed.length > 0 && Object.keys(changed).length === 0
-  if (!(Enabled ?? (current !== undefined || !onlyRemoves))) return undefined
+  const isEnabled = Enabled ?? (current !== undefined || !onlyRemoves)
+  if (!isEnabled) return undefined
+
   const kept = Object.entries(current ?? {}).filter(
     ([name]) => !Removed.some((one) => one === name),
   )

@@ -75,15 +75,16 @@ async function leaveAsManager(
       code: 'api/is-manager',
       what: 'You are attempting to leave the swarm on a node that is participating as a manager',
       why: [why, ...warnings].join('; '),
-      hint:
-        remaining.total === 0
-          ? 'use --force to leave anyway'
-          : hasQuorum(remaining)
-            ? 'demote it first, or use --force to demote it and leave'
-            : 'use --force to leave anyway; the swarm will have no quorum afterwards',
+      hint: leaveHint(remaining),
     })
   }
   if (hasQuorum(remaining)) await demoteSelf(context)
+}
+
+function leaveHint(remaining: RemainingManagers): string {
+  if (remaining.total === 0) return 'use --force to leave anyway'
+  if (hasQuorum(remaining)) return 'demote it first, or use --force to demote it and leave'
+  return 'use --force to leave anyway; the swarm will have no quorum afterwards'
 }
 
 function swarmRefusal(remaining: RemainingManagers): string {

@@ -314,6 +314,15 @@ async function examine(context: ApiContext): Promise<Examination> {
   const cluster = clusterOf(catalog)?.body
   // A worker's projection has only parts of services and certificates.
   const services = context.isManager ? servicesOf(catalog) : []
+  const activeServices = (): string[] =>
+    services
+      .filter((one) => {
+        const state = trafficStateOf(catalog, one.id)
+        if (state.Sleep && hasJustWoken(state.Sleep, context.deps.clock.nowMs())) return false
+        return one.mode.kind === 'global' || replicasOf(state, one) > 0
+      })
+      .map(({ name }) => name)
+
   return {
     nowMs,
     self: context.deps.node.self,
@@ -334,13 +343,7 @@ async function examine(context: ApiContext): Promise<Examination> {
     networks: networksOf(catalog).flatMap(({ name, isIngress }) => (isIngress ? [] : name)),
     images: await images,
     view: context.localView(),
-    activeServices: services
-      .filter((one) => {
-        const state = trafficStateOf(catalog, one.id)
-        if (state.Sleep && hasJustWoken(state.Sleep, context.deps.clock.nowMs())) return false
-        return one.mode.kind === 'global' || replicasOf(state, one) > 0
-      })
-      .map(({ name }) => name),
+    activeServices: activeServices(),
   }
 }
 

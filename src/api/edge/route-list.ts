@@ -224,6 +224,7 @@ function renderRouter(
     upstream?.members.map((one) => `${one.container?.name ?? one.serviceName}:${one.port}`) ?? []
   const isTlsDefault =
     settings.TlsDefault && router.protocol === 'http' && entryPoints.includes(httpsEntryPoint)
+  const tls = router.tls === 'none' && isTlsDefault ? 'default' : router.tls
   return {
     Name: name,
     ...serviceFields(service),
@@ -231,11 +232,7 @@ function renderRouter(
     Rule: router.rule,
     Priority: router.priority,
     EntryPoints: entryPoints,
-    TLS: linked.requiredCertificate
-      ? 'mutual'
-      : router.tls === 'none' && isTlsDefault
-        ? 'default'
-        : router.tls,
+    TLS: linked.requiredCertificate ? 'mutual' : tls,
     Middlewares: router.middlewares,
     Targets: [...members, ...servers.map(formatHostPort)],
     Tasks: open.length + servers.length - failing.length,

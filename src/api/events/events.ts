@@ -28,9 +28,8 @@ export const streamEvents: ApiHandler<'GET /events'> = async (context, request) 
   if (isReader && filters.get('event')?.some((action) => /^exec_\w+:/.test(action))) {
     throw forbidden('a reader may not filter by the command of an exec', 'it could hold a secret')
   }
-  if (engine !== null && !isReader && !(context.isManager && canMatchCluster(filters))) {
-    return engine.forward(req, res)
-  }
+  const hasClusterEvents = context.isManager && canMatchCluster(filters)
+  if (engine !== null && !isReader && !hasClusterEvents) return engine.forward(req, res)
 
   const range = { sinceNs: parseTime(query, 'since'), untilNs: parseTime(query, 'until') }
   const { events, clock } = context.deps

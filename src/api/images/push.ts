@@ -167,15 +167,19 @@ function put(catalog: CatalogReader, kind: string, id: string, image: PushedImag
   throw conflict(`the cluster holds at most ${maxImages} pushed images`, undefined, hint)
 }
 
+/** Returns why an image cannot be pushed under this normalised name, or null if it can. */
+function findNameProblem(name: string): string | null {
+  const malformed = validateImageReference(name)
+  if (malformed !== null) return malformed
+  const isDigestOrId = name.includes('@') || /^(?:sha256:)?[0-9a-f]{64}(?::latest)?$/.test(name)
+  if (isDigestOrId) return 'a push needs a name, not a digest or an id'
+  if (name.length > maxNameLength) return `it has more than ${maxNameLength} characters`
+  return isWhoami(name) ? 'it is the name of the built-in image' : null
+}
+
 function checkedName(reference: string): string {
   const name = normalizeImage(reference)
-  const problem =
-    validateImageReference(name) ??
-    (name.includes('@') || /^(?:sha256:)?[0-9a-f]{64}(?::latest)?$/.test(name)
-      ? 'a push needs a name, not a digest or an id'
-      : null) ??
-    (name.length > maxNameLength ? `it has more than ${maxNameLength} characters` : null) ??
-    (isWhoami(name) ? 'it is the name of the built-in image' : null)
+  const problem = findNameProblem(name)
   if (problem === null) return name
   const hint = 'give the image another name with `docker tag`'
   throw badRequest(`cannot push an image as ${reference.slice(0, 300)}`, problem, hint)

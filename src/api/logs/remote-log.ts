@@ -82,9 +82,8 @@ export class RemoteLog {
         yield* this.#reportRestored()
         // A node has no say about a task that it was not asked for, not even in a note.
         const cursor = line && this.#cursors.get(line.task)
-        if (line === null || (cursor && (line.stream === 'note' || cursor.advance(line.at)))) {
-          yield line
-        }
+        const isNew = line && cursor && (line.stream === 'note' || cursor.advance(line.at))
+        if (line === null || isNew) yield line
       }
     } finally {
       response.destroy()

@@ -2,6 +2,7 @@ import { X509Certificate } from 'node:crypto'
 import { capacityOf } from '#manager/allocator/address-space.ts'
 import { countUsedAddresses } from '#manager/allocator/usage.ts'
 import { networksOf } from '#model/network.ts'
+import type { ClusterView } from '#model/observed.ts'
 import { backupMetrics } from '../backup/backup-metrics.ts'
 import { certificateMetrics } from '../certificates/certificate-metrics.ts'
 import type { ApiContext, ApiHandler } from '../server/api-context.ts'
@@ -32,20 +33,21 @@ export const formatNodeMetrics = (context: ApiContext): string =>
   formatMetrics([
     ...daemonGauges(context),
     ...identityGauges(context),
-    ...(context.isManager ? clusterMetrics(context.localView()) : []),
-    ...(context.isManager
-      ? jobMetrics(context.localView().catalog, context.deps.clock.nowMs())
-      : []),
-    ...(context.isManager ? volumeMetrics(context.localView()) : []),
-    ...(context.isManager
-      ? backupMetrics(context.localView().catalog, context.deps.clock.nowMs())
-      : []),
-    ...(context.isManager ? decisionMetrics(context.localView().catalog) : []),
+    ...(context.isManager ? managerMetrics(context.localView(), context.deps.clock.nowMs()) : []),
     ...versionMetrics(context.localView().catalog, context.deps.meter.report()),
     ...addressGauges(context),
     ...certificateMetrics(context.localView().catalog),
     ...context.deps.ingressMetrics(),
   ])
+
+/** Returns the metrics of the whole cluster, for which only a manager has the data. */
+const managerMetrics = (view: ClusterView, nowMs: number): Metric[] => [
+  ...clusterMetrics(view),
+  ...jobMetrics(view.catalog, nowMs),
+  ...volumeMetrics(view),
+  ...backupMetrics(view.catalog, nowMs),
+  ...decisionMetrics(view.catalog),
+]
 
 function daemonGauges(context: ApiContext): Metric[] {
   const { deps } = context

@@ -92,7 +92,9 @@ export const pruneNetworks: ApiHandler<'POST /networks/prune'> = async (context,
   const untilMs = untilMsOf(filters, context.deps.clock.nowMs())
   const view = context.isManager ? await context.linearizableView() : null
   const deleted = await pruneEngine(context, filters, untilMs)
-  for (const network of view === null ? [] : listObjects(view.catalog, 'network')) {
+  if (view === null) return sendJson(request, 200, { NetworksDeleted: deleted })
+
+  for (const network of listObjects(view.catalog, 'network')) {
     const { Name, Labels = {}, Ingress } = network.body.Spec
     if (Ingress || network.createdAtMs > untilMs || !matchesPruneLabels(filters, Labels)) continue
     try {

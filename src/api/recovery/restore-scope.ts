@@ -58,8 +58,9 @@ export function scopeOf(
   const stored = (From || Empty) && waiting.length === 1 ? waiting[0] : onlyHome(view, selection)
   const owner = stored ?? unstoredVolume(generateId(context.deps.random), name)
   const isKnown = listCopies(view, owner).length + repositoriesFor(view, owner).length > 0
-  if (!stored && (selection.node !== null || !(isKnown || usesByName(catalog).has(name)))) {
-    throw notFound('volume', reference)
+  if (!stored) {
+    const isRestorable = selection.node === null && (isKnown || usesByName(catalog).has(name))
+    if (!isRestorable) throw notFound('volume', reference)
   }
 
   if (As !== undefined) {

@@ -56,17 +56,20 @@ export async function chooseSources(
   const [named] = owners
   const copy = From === undefined ? undefined : findDiskCopy(view, named, From)
   const At = From ?? wanted.At
-  if (!isBackupWanted && !isRenamed && !Empty && (At ?? Target ?? Confirmed) === undefined) {
+  const hasChoice = Empty || (At ?? Target ?? Confirmed) !== undefined
+  if (!hasChoice && !isBackupWanted && !isRenamed) {
     for (const owner of owners) rejectNewerCopy(view, owner)
   }
 
-  const { sources, warnings }: ChosenSources = Empty
-    ? { sources: [{ kind: 'empty', owner: named }], warnings: [] }
-    : copy !== undefined
-      ? { sources: owners.map((owner) => diskSource(view, named, copy, owner)), warnings: [] }
-      : Confirmed !== undefined
-        ? { sources: owners.map((it) => confirmedSource(view, it, Confirmed)), warnings: [] }
-        : await chooseBackups(context, view, owners, { At, Target })
+  const namedSources = (): RestoreSource[] | undefined => {
+    if (Empty) return [{ kind: 'empty', owner: named }]
+    if (copy !== undefined) return owners.map((owner) => diskSource(view, named, copy, owner))
+    return Confirmed && owners.map((owner) => confirmedSource(view, owner, Confirmed))
+  }
+  const given = namedSources()
+  const { sources, warnings }: ChosenSources = given
+    ? { sources: given, warnings: [] }
+    : await chooseBackups(context, view, owners, { At, Target })
 
   if (!isRenamed) {
     for (const source of sources) rejectDump(view, source)
@@ -296,8 +299,8 @@ function warnOfNewerCopy(view: ClusterView, source: RestoreSource): string[] {
   const { owner } = source
   const chosen = source.kind === 'copy' ? source.copy : undefined
   if (chosen?.Kind === 'live' || chosen?.Kind === 'current') return []
-  const atMs =
-    source.kind === 'backup' ? Date.parse(source.backup.TakenAt) : chosen ? timeOf(chosen) : -1
+  const copyAtMs = chosen ? timeOf(chosen) : -1
+  const atMs = source.kind === 'backup' ? Date.parse(source.backup.TakenAt) : copyAtMs
   const newer = fallbacksOf(listCopies(view, owner)).find(
     (it) =>
       it.HasData && (it.Kind !== 'backup' || source.kind !== 'backup') && isNewerThan(it, atMs),

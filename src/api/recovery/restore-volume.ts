@@ -188,7 +188,8 @@ function requireEmptiable(view: ClusterView, volume: VolumeView, node: NodeView 
   if (body.IsShared || record?.isShared || classes.includes('shared')) {
     refuse('it is on shared storage')
   }
-  if (home === null && classes.length > 0 && !classes.includes('kept') && volume.version === 0) {
+  const isPerNode = classes.length > 0 && !classes.includes('kept')
+  if (isPerNode && home === null && volume.version === 0) {
     refuse('it has no home, because each node has a copy of its own')
   }
   if (record?.device !== undefined && record.hasData) {

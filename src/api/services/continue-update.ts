@@ -287,8 +287,10 @@ function withChanges(target: Amendable, from: ServiceSpec, to: ServiceSpec): Ame
  * Returns the key of a label's group. Labels that refer to each other change together: all routes,
  * and all ports' options. Any other label is a group of its own.
  */
-const groupOf = (label: string): string =>
-  isEdgeLabel(label) ? routeLabel : label.startsWith(portsGroup) ? portsGroup : label
+function groupOf(label: string): string {
+  if (isEdgeLabel(label)) return routeLabel
+  return label.startsWith(portsGroup) ? portsGroup : label
+}
 
 const portsGroup = 'mesh.ingress.'
 

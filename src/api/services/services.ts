@@ -134,10 +134,12 @@ export async function writeService(
   const attached = attachService(service, view)
   const object = { kind: 'service', id, ...attached.draft }
 
+  const isPaused = service.updateStatus?.State.endsWith('paused') === true
+  const trustedRanges = new Set([...service.mesh.ingress.values()].flatMap(({ trust }) => trust))
   const warnings = [
     ignored,
     startFirstWarning(view, service) ?? [],
-    service.updateStatus?.State.endsWith('paused') === true
+    isPaused
       ? `the update stays paused; \`service update ${service.name}\` without options resumes it`
       : [],
     stableVersionWarnings(view.catalog, service),
@@ -145,9 +147,7 @@ export async function writeService(
     imageWarnings(view, service, context.deps.clock.nowMs()),
     volumeWarnings(view, service),
     routeWarnings(view, service),
-    trustWarningsOf(context, [
-      ...new Set([...service.mesh.ingress.values()].flatMap(({ trust }) => trust)),
-    ]),
+    trustWarningsOf(context, [...trustedRanges]),
     attached.warnings,
   ].flat()
 

@@ -27,8 +27,10 @@ export const findRunningTask: ApiHandler<'GET /mesh/running-task/{}'> = async (
   if (context.deps.node.leader().leader !== null) await context.linearizableView().catch(() => {})
   const view = context.localView()
   const { reference } = request
-  const rank = ({ node, desired }: TaskView): number =>
-    (node !== null && isPresent(presenceOf(view.observed, node)) ? 0 : 2) + +(desired !== 'running')
+  const rank = ({ node, desired }: TaskView): number => {
+    const isReachable = node !== null && isPresent(presenceOf(view.observed, node))
+    return (isReachable ? 0 : 2) + (desired === 'running' ? 0 : 1)
+  }
   const [task] = tasksFor(view, reference, context.deps.node.self)
     .filter(({ body }) => body.IsVacated !== true)
     .filter(

@@ -73,7 +73,8 @@ export class TaskSessions {
     if (caller.kind !== 'peer') this.#context.requireManager()
     const task = taskById(deps.view().catalog, name.slice(name.lastIndexOf('.') + 1))
     const isLocal = task?.node === deps.node.self
-    if (!task?.node || containerName(task) !== name || (caller.kind === 'peer' && !isLocal)) {
+    const wouldRelayAgain = caller.kind === 'peer' && !isLocal
+    if (!task?.node || containerName(task) !== name || wouldRelayAgain) {
       throw notRunning(`task ${name} is not running`)
     }
 

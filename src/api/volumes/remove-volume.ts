@@ -316,11 +316,11 @@ async function removeCopies(
     (a, b) => Number(isReachable(view, a)) - Number(isReachable(view, b)),
   )
   for (const node of downFirst) await removeCopy(context, name, node)
-  if (
-    copiesOf(view, name).some(({ node, record }) => hasCopy(record) && !nodes.includes(node.id))
-  ) {
-    return
-  }
+
+  const hasOtherCopies = copiesOf(view, name).some(
+    ({ node, record }) => hasCopy(record) && !nodes.includes(node.id),
+  )
+  if (hasOtherCopies) return
   await retryOnContention(context, async (current) => {
     const unused = volumesNamed(current.catalog, name).filter(
       (volume) => volume.home === null && !usesOf(current, name, volume).some(wantsTasks),

@@ -10,16 +10,28 @@ import { selectVolumes } from './lookup.ts'
 import { removeDockerVolume } from './remove-volume.ts'
 import { describeVolumes } from './volume-status.ts'
 
+/**
+ * Whether a report holds only the error of a failed restore into a new volume. It is listed only
+ * for the command that waits for that transfer.
+ */
+const isFailedRestore = ({
+  Home,
+  Copies,
+  Services,
+  Transfer,
+  LastTransfer,
+}: VolumeReport): boolean =>
+  Home === '' &&
+  Transfer === undefined &&
+  LastTransfer?.Error !== undefined &&
+  Services.length + Copies.length === 0
+
 export const listVolumes: ApiHandler<'GET /mesh/volumes'> = async (context, request) => {
   const filters = parseFilters(request.query, ['name', 'node', 'service', 'kind', 'transfer'])
-  const volumes = describeVolumes(await context.requestedView(request)).filter(
+  const all = describeVolumes(await context.requestedView(request))
+  const listed = filters.has('transfer') ? all : all.filter((volume) => !isFailedRestore(volume))
+  const volumes = listed.filter(
     ({ Name, Home, Copies, Services, Kind, Transfer, LastTransfer }) =>
-      // A failed restore into a new volume leaves only its error, which the command that waits for it reads.
-      (filters.has('transfer') ||
-        Home !== '' ||
-        Transfer !== undefined ||
-        LastTransfer?.Error === undefined ||
-        Services.length + Copies.length > 0) &&
       matchesFilter(filters, 'name', (part) => Name.includes(part)) &&
       matchesFilter(filters, 'node', (name) =>
         Home === '' ? Copies.some(({ Node }) => Node === name) : Home === name,

@@ -75,16 +75,21 @@ export class WatchCursor {
     yield ['Cluster', this.#ifChanged(cluster)]
 
     let hasChangedNode = false
-    for (const node of candidates.hasNodes ? [...catalog.list('node')] : []) {
-      const json = this.#ifChanged(summarizeNode(node, view, leader))
-      hasChangedNode ||= json !== null
-      yield ['Nodes', json]
+    if (candidates.hasNodes) {
+      const nodes = [...catalog.list('node')]
+      for (const node of nodes) {
+        const json = this.#ifChanged(summarizeNode(node, view, leader))
+        hasChangedNode ||= json !== null
+        yield ['Nodes', json]
+      }
     }
     // The tasks of a node that is down do not count as running.
     if (hasChangedNode) for (const { id } of catalog.list('service')) services.add(id)
 
-    for (const network of candidates.hasNetworks ? networksOf(catalog) : []) {
-      if (!network.isIngress) yield ['Networks', this.#ifChanged(summarizeNetwork(network, view))]
+    if (candidates.hasNetworks) {
+      for (const network of networksOf(catalog)) {
+        if (!network.isIngress) yield ['Networks', this.#ifChanged(summarizeNetwork(network, view))]
+      }
     }
 
     for (const id of tasks) {
