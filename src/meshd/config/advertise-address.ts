@@ -97,7 +97,9 @@ export async function chooseAdvertiseAddress(
   if (preferred !== null && !isLoopbackIp(preferred) && (await network.has(preferred))) {
     return preferred
   }
-  for (const peer of (remotePeers.length > 0 ? remotePeers : peers).slice(0, maxPeersTried)) {
+
+  const targets = remotePeers.length > 0 ? remotePeers : peers
+  for (const peer of targets.slice(0, maxPeersTried)) {
     const source = await network.sourceFor(peer)
     if (source !== null) return source
   }

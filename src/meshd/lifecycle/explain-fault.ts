@@ -258,5 +258,7 @@ function bindRemedyOf(fault: Fault): string | null {
 const missingAddressRemedy = (flag: string): string =>
   `this machine does not have that address; use another ${flag}, or 0.0.0.0 for all addresses`
 
-const asText = (value: unknown): string =>
-  typeof value === 'string' ? value : value === undefined ? 'unknown' : JSON.stringify(value)
+function asText(value: unknown): string {
+  if (typeof value === 'string') return value
+  return value === undefined ? 'unknown' : JSON.stringify(value)
+}
