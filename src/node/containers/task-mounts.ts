@@ -62,9 +62,8 @@ export async function findHiddenFolder(
     const points = mounts.slice(0, maxComparedMounts).map(({ point }) => root + point)
     const [wanted, ...found] = await Promise.all([folder, ...points].map(identityOf))
     const hasEnded = found.every((it) => it === null)
-    return hasEnded || (wanted && found.includes(wanted))
-      ? null
-      : { inTask: target, onHost: folder }
+    const isMounted = wanted && found.includes(wanted)
+    return hasEnded || isMounted ? null : { inTask: target, onHost: folder }
   }
 
   const real = await realpath(folder).catch(() => folder)

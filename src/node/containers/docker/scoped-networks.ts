@@ -34,7 +34,9 @@ export class ScopedNetworks {
         // The engine allows no labels on a network that takes its configuration from another.
         const source = Spec.ConfigFrom?.Network ?? ''
         const owner = existing?.Labels?.[overlayLabel]
-        if (source === '' ? owner === ID : existing?.ConfigFrom?.Network === source) return
+        const isCurrent = source === '' ? owner === ID : existing?.ConfigFrom?.Network === source
+        if (isCurrent) return
+
         if (existing !== undefined && owner === undefined) {
           throw engineFault('engine/refused', `the engine has another network named ${Spec.Name}`)
         }

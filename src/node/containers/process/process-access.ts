@@ -101,7 +101,8 @@ export class ProcessAccess implements TaskAccess {
     const { request, ended, port: ownPort } = this.#task
     const { targetPorts } = request
     const isMapped = targetPorts.length === 0 || targetPorts.includes(port)
-    for (const candidate of isMapped ? [port, ownPort] : [port]) {
+    const candidates = isMapped ? [port, ownPort] : [port]
+    for (const candidate of candidates) {
       const hosts = await this.#processes.findHosts(candidate)
       if (hosts.length > 0) return dialTask(hosts, candidate)
     }

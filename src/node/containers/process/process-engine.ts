@@ -54,8 +54,8 @@ const anyAddress = '0.0.0.0'
 
 /** Returns the `host:port` at which this machine reaches a task that listens on `host`. */
 function dialAddress(host: string, port: number): string {
-  const loopback = host === anyAddress ? taskHost : host === '::' ? '::1' : null
-  return formatHostPort({ host: loopback ?? host, port })
+  if (host === anyAddress) return formatHostPort({ host: taskHost, port })
+  return formatHostPort({ host: host === '::' ? '::1' : host, port })
 }
 
 /**

@@ -43,7 +43,8 @@ export function listingOf(
   const meets = parseConstraints(provider.Constraints ?? '')
   const all = containers.flatMap((container) => {
     const { Id, Labels, Names } = container
-    if (('mesh.task' in Labels || isSwarmTask(Labels)) && hasTaskName(Labels, Names)) return []
+    const isTask = ('mesh.task' in Labels || isSwarmTask(Labels)) && hasTaskName(Labels, Names)
+    if (isTask) return []
 
     const way = wayTo(networkOwnerOf(container, containers), container, bridges, provider)
     // Traefik could not reach a container outside its networks, so only a label exposes that container.

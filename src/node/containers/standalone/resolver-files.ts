@@ -53,7 +53,8 @@ export function withGateway(text: string, settings: ResolverSettings): string {
   // A server that the user chose may be one that only the container reaches.
   const hasOwnServer = dns.some((server) => ![...gateways, ...hostServers].includes(server))
   const [gateway] = gateways
-  if (gateway === undefined || (isForwarded && (hasOtherNetworks || hasOwnServer))) return original
+  const keepsEngineResolver = isForwarded && (hasOtherNetworks || hasOwnServer)
+  if (gateway === undefined || keepsEngineResolver) return original
   const comment = '# Added by meshd, for the names of overlay networks.'
   return original.replace(engineLine, `${comment}\nnameserver ${gateway}\n${engineLine}`)
 }
