@@ -93,8 +93,6 @@ export function taskSpecView(
   ports: readonly PortConfig[] = [],
 ): TaskSpecView {
   const container = spec?.ContainerSpec ?? noContainer
-  const placement = spec?.Placement
-
   return {
     image: container.Image,
     command: container.Command ?? [],
@@ -110,15 +108,7 @@ export function taskSpecView(
     reservations: amountsOf(spec?.Resources?.Reservations),
     genericResources: genericResourcesOf(spec?.Resources),
     restart: restartPolicyOf(spec?.RestartPolicy),
-    constraints: placement?.Constraints ?? [],
-    spreadDescriptors: (placement?.Preferences ?? []).flatMap(
-      ({ Spread: spread }) => spread?.SpreadDescriptor ?? [],
-    ),
-    maxReplicasPerNode: placement?.MaxReplicas ?? 0,
-    platforms: (placement?.Platforms ?? []).map((platform) => ({
-      os: platform.OS ?? '',
-      architecture: platform.Architecture ?? '',
-    })),
+    ...placementOf(spec?.Placement),
     hostPorts: ports.filter(({ PublishMode }) => PublishMode === 'host').map(toHostModePort),
     networks: spec?.Networks ?? [],
     overlayIds: overlayIdsOf(spec),
@@ -148,6 +138,22 @@ export const toHostModePort = (port: PortConfig): HostModePort => ({
  */
 const logDriverOf = (driver: Driver = {}): Driver | null =>
   driver.Name || Object.keys(driver.Options ?? {}).length > 0 ? driver : null
+
+function placementOf(
+  placement: TaskSpec['Placement'],
+): Pick<TaskSpecView, 'constraints' | 'spreadDescriptors' | 'maxReplicasPerNode' | 'platforms'> {
+  return {
+    constraints: placement?.Constraints ?? [],
+    spreadDescriptors: (placement?.Preferences ?? []).flatMap(
+      ({ Spread: spread }) => spread?.SpreadDescriptor ?? [],
+    ),
+    maxReplicasPerNode: placement?.MaxReplicas ?? 0,
+    platforms: (placement?.Platforms ?? []).map((platform) => ({
+      os: platform.OS ?? '',
+      architecture: platform.Architecture ?? '',
+    })),
+  }
+}
 
 function genericResourcesOf(resources: TaskSpec['Resources']): Map<string, number> {
   const counts = new Map<string, number>()
