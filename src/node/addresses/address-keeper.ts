@@ -326,34 +326,47 @@ export class AddressKeeper {
   #step(election: Election): void {
     const { link } = this.#placement
     const intent = intentOf(election, this.#deps.node.self)
-    const { holders, candidates } = election
-    const [holder] = holders
-    this.#lastHolder = holder?.id ?? this.#lastHolder
-
-    // A new intent or another holder starts the probing anew.
-    const key = intent === 'contend' ? intent : [intent, ...holders.map(({ id }) => id)].join()
-    if (key !== this.#probing.key) {
-      this.#segment.clear()
-      this.#probing = { key, rounds: 0, endedAtMs: this.#nowMs }
-    }
-
+    this.#lastHolder = election.holders[0]?.id ?? this.#lastHolder
+    this.#resetProbing(election, intent)
     this.#reviewPredecessor(election, intent)
-    const next = candidates.filter((it) => !holders.includes(it)).slice(0, watchers)
-    const isWatching = intent === 'verify' && next.some(({ id }) => id === this.#deps.node.self)
-    const laterMs = isWatching ? Infinity : verifyPeriodMs
-    this.#segment.watch(isWatching ? (holder?.record?.macs ?? null) : null)
+    const isWatching = this.#watchHolder(election, intent)
     if (link === null || this.#problem === 'failed') return
 
     this.#segment.defend(intent === 'keep' && this.#isContested ? link : null)
     if (intent === 'keep') this.#keep(election, link)
     else if (intent === 'concede') this.#concede(election, link)
-    else if (intent === 'verify') {
-      this.#probe(link, this.#probing.rounds === 0 ? overlapMs : laterMs)
-    } else if (intent === 'contend') this.#contend(election, link)
+    else if (intent === 'verify') this.#verify(link, isWatching)
+    else if (intent === 'contend') this.#contend(election, link)
     else if (intent === 'release') this.#release(election)
     else if (this.#problem === 'taken') this.#searchRival(election, link)
 
-    if (this.#claim.state === 'none') return
+    if (this.#claim.state !== 'none') this.#maintainAddress(election, link, intent)
+  }
+
+  /** Starts the probing anew if the intent has changed, or the holders have while this node does not contend. */
+  #resetProbing({ holders }: Election, intent: AddressIntent): void {
+    const key = intent === 'contend' ? intent : [intent, ...holders.map(({ id }) => id)].join()
+    if (key === this.#probing.key) return
+    this.#segment.clear()
+    this.#probing = { key, rounds: 0, endedAtMs: this.#nowMs }
+  }
+
+  /** Probes the holder every second while this node is among the first candidates. Returns whether it is. */
+  #watchHolder({ holders, candidates }: Election, intent: AddressIntent): boolean {
+    const next = candidates.filter((it) => !holders.includes(it)).slice(0, watchers)
+    const isWatching = intent === 'verify' && next.some(({ id }) => id === this.#deps.node.self)
+    this.#segment.watch(isWatching ? (holders[0]?.record?.macs ?? null) : null)
+    return isWatching
+  }
+
+  /** Checks that the holder responds: soon after its claim, and then periodically unless this node watches it. */
+  #verify(link: SegmentLink, isWatching: boolean): void {
+    const laterMs = isWatching ? Infinity : verifyPeriodMs
+    this.#probe(link, this.#probing.rounds === 0 ? overlapMs : laterMs)
+  }
+
+  /** Renews the lease of the address that the kernel has, and announces it if this node holds it. */
+  #maintainAddress(election: Election, link: SegmentLink, intent: AddressIntent): void {
     this.#seen.checkRouter(link, () => routerOn(link, this.#deps.readLinks()))
     if (this.#isDue(this.#renewedAtMs + periodMs)) this.#renew(link)
     // A node that is cut off may still be able to send, and would take the clients from its rival.
