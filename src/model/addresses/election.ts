@@ -157,9 +157,9 @@ export function intentOf(election: Election, self: NodeId): AddressIntent {
   if (holders.some(({ id }) => id === self)) return 'concede'
   const candidate = candidates.find(({ id }) => id === self)
   const isVacant = holder?.liveness !== 'alive'
-  if (candidate && (isVacant || moveTarget === self || servesMore(candidate, holder))) {
-    return 'contend'
-  }
+  const mayTakeOver =
+    candidate !== undefined && (isVacant || moveTarget === self || servesMore(candidate, holder))
+  if (mayTakeOver) return 'contend'
   if (nodes.some((node) => node.id === self && hasAddress(node))) return 'release'
   return candidate === undefined ? 'idle' : 'verify'
 }

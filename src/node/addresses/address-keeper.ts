@@ -473,7 +473,8 @@ export class AddressKeeper {
     // One late PONG makes a node whose daemon restarts look gone, so that needs a second round.
     const isPreempting =
       election.moveTarget !== self && others.some((it) => isServing(election, it))
-    const goneMs = others.some(isGone) ? (this.#seen.isStranded ? listenMs : 1) : 0
+    const secondRoundMs = this.#seen.isStranded ? listenMs : 1
+    const goneMs = others.some(isGone) ? secondRoundMs : 0
     const waitMs = rank * rankDelayMs + (isPreempting ? preemptMs : goneMs)
     if (!isFree || endedAtMs - (freeSinceMs ?? endedAtMs) < waitMs) return
 
@@ -622,7 +623,8 @@ export class AddressKeeper {
     if (!this.#isDue(claim.announceAtMs)) return
     this.#segment.announce(link)
     const isUnsettled = this.#isContested || this.#nowMs - this.#changedAtMs < 2 * periodMs
-    claim.announceAtMs = this.#nowMs + (claim.burst > 0 ? 200 : isUnsettled ? 1000 : periodMs)
+    const pauseMs = isUnsettled ? 1000 : periodMs
+    claim.announceAtMs = this.#nowMs + (claim.burst > 0 ? 200 : pauseMs)
     claim.burst = Math.max(0, claim.burst - 1)
     this.#isDue(claim.announceAtMs)
   }

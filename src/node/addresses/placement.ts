@@ -87,12 +87,8 @@ export function closedPortsOn({ address }: SegmentLink, states: readonly BindSta
   // UDP has a socket for each address. A program that has both of these has the wildcard.
   const samples = [address, isIpv6 ? '::1' : '127.0.0.1']
   const failed = states.filter(({ state }) => ['taken', 'failed', 'invalid'].includes(state))
-  return [
-    ...Map.groupBy(
-      failed.toSorted((a, b) => a.port - b.port),
-      formatPort,
-    ),
-  ]
+  const sorted = failed.toSorted((a, b) => a.port - b.port)
+  return [...Map.groupBy(sorted, formatPort)]
     .filter(([, group]) => {
       const hasFailed = (host: string): boolean => group.some((each) => each.host === host)
       return wildcards.some(hasFailed) || samples.every(hasFailed)

@@ -397,10 +397,10 @@ export class HostNetworks implements Disposable {
         (network.overlay?.node === table.self || taskBridgeOf(network, table.self) !== null) &&
         !hasDevice(network.device ?? ''),
     )
-    for (const network of keepsBridges
-      ? []
-      : new Set([...outdatedNetworks(table, listed), ...broken])) {
-      if (await this.#remove(network)) existing = existing.filter((other) => other !== network)
+    if (!keepsBridges) {
+      for (const network of new Set([...outdatedNetworks(table, listed), ...broken])) {
+        if (await this.#remove(network)) existing = existing.filter((other) => other !== network)
+      }
     }
 
     const failures = new Map<string, NetworkFailure>()
