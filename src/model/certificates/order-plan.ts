@@ -104,13 +104,10 @@ export function planOrders(
   if (acme === null) return { due: [], obsolete: [...orders.values()], removals }
 
   const directory = directoryOf(acme)
-  const needed = new Set(
-    orderableNames(demand).filter(
-      (name) =>
-        orders.get(name)?.body.IsForced === true ||
-        !certificatesFor(catalog, name).some(({ body }) => isSufficient(body, directory, nowMs)),
-    ),
-  )
+  const needsOrder = (name: string): boolean =>
+    orders.get(name)?.body.IsForced === true ||
+    !certificatesFor(catalog, name).some(({ body }) => isSufficient(body, directory, nowMs))
+  const needed = new Set(orderableNames(demand).filter(needsOrder))
 
   // A failed order waits for its back-off, unless the settings have changed.
   const settingsHash = hashSettings(catalog, acme)

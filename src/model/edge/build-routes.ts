@@ -57,6 +57,10 @@ export interface LinkedRouter {
   readonly conflict?: string
 }
 
+/** Whether a router gets a route, provided that its rule is valid. */
+export const isServed = ({ target, entryPoints, isDuplicate }: LinkedRouter): boolean =>
+  target.kind !== 'none' && entryPoints.length > 0 && !isDuplicate
+
 /** What decides the precedence of a router. */
 export interface RankedRouter {
   readonly linked: LinkedRouter
@@ -106,11 +110,9 @@ const lastBuilt = new WeakMap<RouterDeclaration, BuiltRouter>()
 
 /** Builds the routes of one router, or returns null if the router is not served. */
 function buildRouter(linked: LinkedRouter, settings: EdgeSettings): BuiltRouter | null {
-  const { router, name, entryPoints, target, isDuplicate } = linked
+  const { router, name, entryPoints, target } = linked
   const { matcher, protocol, priority, domains } = router
-  if (matcher === null || target.kind === 'none' || entryPoints.length === 0 || isDuplicate) {
-    return null
-  }
+  if (matcher === null || !isServed(linked)) return null
 
   const last = lastBuilt.get(router)
   if (last?.settings === settings && isSameLink(last.linked, linked)) return last
@@ -119,6 +121,7 @@ function buildRouter(linked: LinkedRouter, settings: EdgeSettings): BuiltRouter 
   const http = protocol === 'http' ? httpRoutes(linked, matcher, settings) : []
   const isUdp = protocol === 'udp' && target.kind === 'forward'
   const isTerminated = router.tls === 'terminate' || http.some(({ isTls }) => isTls)
+  const wantedNames = domains.length > 0 ? domains : hosts
   const built: BuiltRouter = {
     linked,
     settings,
@@ -127,9 +130,7 @@ function buildRouter(linked: LinkedRouter, settings: EdgeSettings): BuiltRouter 
     http,
     tcp: protocol === 'tcp' ? [tcpRoute(linked, matcher)] : [],
     udp: isUdp ? [{ name, entryPoints, upstream: target.upstream.key }] : [],
-    certificateNames: isTerminated
-      ? (domains.length > 0 ? domains : hosts).filter(isCertifiable)
-      : [],
+    certificateNames: isTerminated ? wantedNames.filter(isCertifiable) : [],
   }
   lastBuilt.set(router, built)
   return built

@@ -119,13 +119,14 @@ export class MiddlewareRegistry {
 
       const { definition, owner } = known
       // The other definition could admit users that this service, or its stack, does not want.
-      const isMeant = (loser: EdgeService): boolean =>
-        loser === user ||
+      const isMeant = (loser: EdgeService): boolean => {
+        if (loser === user) return true
         // Containers are created anew in any order, so the older definition is a matter of chance.
-        (owner?.container !== undefined && owner !== user && isSameStack(loser, owner)) ||
-        (isSameStack(loser, user) &&
-          !isSameStack(owner ?? fileOwner, user) &&
-          !isKept(user, router))
+        const isOfOtherContainer = owner?.container !== undefined && owner !== user
+        if (isOfOtherContainer && isSameStack(loser, owner)) return true
+        const isOfOtherStack = !isSameStack(owner ?? fileOwner, user)
+        return isSameStack(loser, user) && isOfOtherStack && !isKept(user, router)
+      }
       if (this.#losers.get(key)?.some(isMeant)) {
         return `middleware ${text} belongs to ${owner?.name}`
       }

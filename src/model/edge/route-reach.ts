@@ -1,5 +1,11 @@
 // Which traffic a served router would get, and which part of that another one takes from it.
-import { byPrecedence, hostsOf, type LinkedRouter, type RankedRouter } from './build-routes.ts'
+import {
+  byPrecedence,
+  hostsOf,
+  isServed,
+  type LinkedRouter,
+  type RankedRouter,
+} from './build-routes.ts'
 import type { RouterDeclaration } from './declarations.ts'
 import { isGuard } from './middleware.ts'
 import type { Matcher } from './route-model.ts'
@@ -36,11 +42,9 @@ const secureInput = `${httpsEntryPoint} tls`
 
 /** Describes the traffic that a router would get, or returns null if the router is not served. */
 export function reachOf(linked: LinkedRouter, settings: EdgeSettings): RouteReach | null {
-  const { router, target, entryPoints, middlewares, isDuplicate } = linked
+  const { router, target, middlewares } = linked
   const { matcher, priority } = router
-  if (matcher === null || target.kind === 'none' || entryPoints.length === 0 || isDuplicate) {
-    return null
-  }
+  if (matcher === null || !isServed(linked)) return null
 
   const { sites, hasExactHosts, pathStart, hasWildcard } = shapes.getOrInsertComputed(router, () =>
     shapeOf(matcher),

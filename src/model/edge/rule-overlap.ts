@@ -170,5 +170,6 @@ function matchesSample(matcher: PatternMatcher, sample: string): boolean {
 
 function overlapOfSamples(matcher: PatternMatcher, samples: readonly string[]): Overlap {
   const matched = samples.filter((sample) => matchesSample(matcher, sample))
-  return matched.length === 0 ? 'none' : matched.length === samples.length ? 'all' : 'some'
+  if (matched.length === 0) return 'none'
+  return matched.length === samples.length ? 'all' : 'some'
 }

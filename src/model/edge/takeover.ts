@@ -109,9 +109,11 @@ class TakeoverCheck {
     const guarded = this.#routes.filter(({ isGuarded }) => isGuarded)
     for (const route of guarded) this.#protectRequests(route)
     this.#protectTasks(guarded)
-    for (const route of locks.size === 0 ? [] : this.#routes) {
-      const problem = locks.get(route.linked)
-      if (problem !== undefined) this.#deactivate(route, problem)
+    if (locks.size > 0) {
+      for (const route of this.#routes) {
+        const problem = locks.get(route.linked)
+        if (problem !== undefined) this.#deactivate(route, problem)
+      }
     }
     for (const route of guarded) if (route.isClosed) this.#confine(route)
 
@@ -179,8 +181,9 @@ class TakeoverCheck {
         guards.set(target.upstream.key, route)
       }
     }
+    if (guards.size === 0) return
 
-    for (const rival of guards.size === 0 ? [] : this.#routes) {
+    for (const rival of this.#routes) {
       const { target, service } = rival.linked
       const route = target.kind === 'forward' ? guards.get(target.upstream.key) : undefined
       if (route === undefined || hasGuardFor(rival, route) || isRedirect(rival)) continue

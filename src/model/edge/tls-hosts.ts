@@ -1,6 +1,6 @@
 // A handshake precedes all requests, so the TLS options of a router apply to its whole host. This
 // reports what follows from that for the host's other routers. The ingress enforces it.
-import type { LinkedRouter } from './build-routes.ts'
+import { isServed, type LinkedRouter } from './build-routes.ts'
 import {
   fileOwner,
   type EdgeService,
@@ -78,7 +78,9 @@ export class TlsHosts {
     this.#routers = routers
     this.#isOlder = ageOrderOf(services)
     this.#hasLeaders = routers.some(isLeader)
-    for (const linked of this.#hasLeaders ? routers : []) {
+    if (!this.#hasLeaders) return
+
+    for (const linked of routers) {
       if (!terminatesTls(linked.router, settings)) continue
       for (const host of servedHostsOf(linked)) {
         if (host.kind === 'host' && host.name === '*') continue
@@ -94,7 +96,9 @@ export class TlsHosts {
   /** Returns the routers that would lock clients out of an older stack's site, each with its problem. */
   findLocks(): ReadonlyMap<LinkedRouter, string> {
     const locks = new Map<LinkedRouter, string>()
-    for (const site of this.#hasLeaders ? this.#routers : []) {
+    if (!this.#hasLeaders) return locks
+
+    for (const site of this.#routers) {
       if (site.target.kind !== 'forward' || this.#isRedirect(site)) continue
       for (const leaders of servedHostsOf(site).map((host) => this.#leadersOfHost(host))) {
         const permitted = [site, ...leaders.filter((one) => this.#mayRestrict(one, site))]
@@ -201,14 +205,10 @@ export class TlsHosts {
   }
 }
 
-const servedHostsOf = ({ router, target, entryPoints, isDuplicate }: LinkedRouter): HostMatcher[] =>
-  router.protocol !== 'http' ||
-  router.matcher === null ||
-  target.kind === 'none' ||
-  entryPoints.length === 0 ||
-  isDuplicate
-    ? []
-    : hostMatchersOf(router.matcher)
+function servedHostsOf(linked: LinkedRouter): HostMatcher[] {
+  const { protocol, matcher } = linked.router
+  return protocol === 'http' && matcher !== null && isServed(linked) ? hostMatchersOf(matcher) : []
+}
 
 const isLeader = ({ router, requiredCertificate }: LinkedRouter): boolean =>
   router.tlsOptions !== undefined || requiredCertificate !== undefined

@@ -20,12 +20,8 @@ export function parseConstraints(text: string): ((labels: Labels) => boolean) | 
  */
 function buildCondition(call: string, values: readonly string[]): Matcher {
   const [name, value] = values
-  if (
-    name === undefined ||
-    value === undefined ||
-    values.length > 2 ||
-    !/^Label(?:Regex)?$/.test(call)
-  ) {
+  const hasTwoValues = name !== undefined && value !== undefined && values.length === 2
+  if (!hasTwoValues || !/^Label(?:Regex)?$/.test(call)) {
     throw new RuleError('only Label(`NAME`, `VALUE`) and LabelRegex(`NAME`, `PATTERN`) are known')
   }
   if (call === 'Label') return { kind: 'header', name, value }

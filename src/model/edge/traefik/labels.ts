@@ -75,10 +75,8 @@ export function readTraefikLabels(service: LabelledService): TraefikLabels {
     if (!roots.has(protocol) && !isDefault) continue
     readProtocol(protocol, roots.get(protocol) ?? [], service, out)
   }
-  if (
-    isEnabled === true &&
-    out.routers.length + out.middlewares.length + out.backends.length === 0
-  ) {
+  const declaresNothing = out.routers.length + out.middlewares.length + out.backends.length === 0
+  if (isEnabled === true && declaresNothing) {
     out.warnings.push(missingPort('http', normalize(service.name)))
   }
 
@@ -146,7 +144,8 @@ function readProtocol(
   const backend = services.length === 1 ? (services[0]?.[0] ?? null) : null
   const defaults = { rule: `Host(\`${defaultName}\`)`, backend }
   const routers = objectsOf('routers')
-  if (routers.length === 0 && protocol === 'http' && backend !== null && withoutPort.size === 0) {
+  const hasDefaultBackend = backend !== null && withoutPort.size === 0
+  if (routers.length === 0 && protocol === 'http' && hasDefaultBackend) {
     routers.push([defaultName, []])
   }
   for (const [name, options] of routers) {
