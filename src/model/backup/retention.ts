@@ -128,12 +128,11 @@ export function planPruning(
     RecoveredFolders !== undefined &&
     (present.some((it) => it.AtMs > AtMs) || others.some((it) => it.timeMs > AtMs))
   // An interrupted pruning removes expired backups without a report, and leaves the others of their folder.
+  const mayBePruned = (it: Backup): boolean =>
+    Run.Pruning?.IsRepeated === true || usedFolders.has(folderOf(repository, it)) || isOutlived(it)
   const isDropped = (it: Backup): boolean =>
     it.MissingSinceMs === undefined
-      ? due.includes(it) &&
-        (Run.Pruning?.IsRepeated === true ||
-          usedFolders.has(folderOf(repository, it)) ||
-          isOutlived(it))
+      ? due.includes(it) && mayBePruned(it)
       : Run.StartedAtMs - it.MissingSinceMs > maxMissingDays * dayMs
 
   return {

@@ -59,10 +59,10 @@ export function planStoreNodes(catalog: CatalogReader, nowMs: number): Change[] 
       ({ name, createdAtMs }) =>
         name === storeNameOf(target) && createdAtMs >= (StoreRemovedAtMs ?? 0),
     )
-    const change =
-      successor !== undefined && others.length === 0
-        ? { StoreNode: successor.id }
-        : StoreRemovedAtMs === undefined && { StoreRemovedAtMs: nowMs }
-    return change === false ? [] : [updateChange(stored, { ...target, ...change })]
+    if (successor !== undefined && others.length === 0) {
+      return [updateChange(stored, { ...target, StoreNode: successor.id })]
+    }
+    if (StoreRemovedAtMs !== undefined) return []
+    return [updateChange(stored, { ...target, StoreRemovedAtMs: nowMs })]
   })
 }

@@ -64,8 +64,8 @@ export function claimsTo(
     const isProven =
       (isKeyCurrent && hasSecret(observed, node, body)) ||
       (node.role === 'manager' && (!isKeyCurrent || epoch > body.Epoch))
-    const kind = !isProven ? 'unproven' : suitsAll(node, users) ? 'valid' : 'excluded'
-    return [{ kind, node, record, epoch }]
+    if (!isProven) return [{ kind: 'unproven', node, record, epoch }]
+    return [{ kind: suitsAll(node, users) ? 'valid' : 'excluded', node, record, epoch }]
   })
 
   // The secret that a snapshot knows may be that of an outdated copy.

@@ -97,7 +97,8 @@ export function listCopies(view: ClusterView, volume: VolumeView): VolumeCopy[] 
   const isForced = volume.body.ForcedRecovery?.Epoch === volume.epoch
   const rankOf = ({ Kind, Epoch = 0, IsOfEarlierVolume }: VolumeCopy): number => {
     if (Kind === 'current') return isForced && Epoch > volume.epoch ? 0 : 2
-    return Kind === 'live' ? 1 : IsOfEarlierVolume ? 4 : 3
+    if (Kind === 'live') return 1
+    return IsOfEarlierVolume ? 4 : 3
   }
 
   const onDisks = diskCopies(view, volume)
@@ -159,10 +160,11 @@ function diskCopies(view: ClusterView, volume: VolumeView): VolumeCopy[] {
   const { catalog, observed } = view
   const { name, home } = volume
   const homes = volumesNamed(catalog, name).map((other) => other.home)
-  const holders = [...new Set([...observed.volumes.keys(), ...(home === null ? [] : [home])])]
-    .filter(
-      (id) => id === home || (observed.volumes.get(id)?.get(name)?.exists && !homes.includes(id)),
-    )
+  const candidates = new Set([...observed.volumes.keys(), ...(home === null ? [] : [home])])
+  const hasCopy = (id: NodeId): boolean =>
+    observed.volumes.get(id)?.get(name)?.exists === true && !homes.includes(id)
+  const holders = [...candidates]
+    .filter((id) => id === home || hasCopy(id))
     .flatMap((id) => nodeById(catalog, id) ?? [])
 
   // The former entry of a machine that has joined again describes the same disk as the new one.
@@ -224,9 +226,9 @@ function classify(
 ): Pick<VolumeCopy, 'Kind'> & Partial<VolumeCopy> {
   const { id, home, epoch, body } = volume
   const isHome = node.id === home
-  if (isHome && (!record || body.Setup !== undefined || findDataFault(volume, record) === null)) {
-    return { Kind: 'live', Epoch: epoch }
-  }
+  const isLive =
+    isHome && (!record || body.Setup !== undefined || findDataFault(volume, record) === null)
+  if (isLive) return { Kind: 'live', Epoch: epoch }
   if (isHome && record?.isOtherFolder && record.marker?.id === id) {
     return { Kind: 'live', Epoch: epoch, HasData: true, Unavailable: 'its disk is not mounted' }
   }

@@ -60,9 +60,10 @@ export function classifyMounts(spec: ServiceSpec, slot = 1, serviceId = ''): Cla
     const isInvalid = storage === 'local' && scope !== 'node' && !volumeNamePattern.test(text)
     const isDisposable = isCached || isInvalid || text === '' || scope === 'task'
     const local = text.length > maxVolumeNameLength ? 'per-node' : localClassOf(spec, scope)
+    const lastingClass = storage === 'local' ? local : storage
     const device = mount.VolumeOptions?.DriverConfig?.Options?.['device']
     return {
-      class: isDisposable ? 'disposable' : storage === 'local' ? local : storage,
+      class: isDisposable ? 'disposable' : lastingClass,
       source: text,
       target: mount.Target,
       isWritable: mount.ReadOnly !== true,

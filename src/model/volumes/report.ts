@@ -160,6 +160,7 @@ function reportHome(
   const uses = usesOfHome(named.uses, volume, named.homes)
   const report = reportWithoutHome(view, name, uses, copies)
   const Home = home === null ? '' : (nodeById(view.catalog, home)?.name ?? home)
+  const uniqueReference = home === null ? id : `${name}@${Home}`
 
   const repositories = repositoriesOfVolume(view.catalog, id)
   const backup = lastBackupOf(repositories)
@@ -173,7 +174,7 @@ function reportHome(
     Problems,
     ...reportTransfers(view, volume),
     ID: id,
-    Reference: named.homes.length < 2 ? name : home === null ? id : `${name}@${Home}`,
+    Reference: named.homes.length < 2 ? name : uniqueReference,
     Kind: body.IsShared ? 'shared' : 'kept',
     Home,
     HomeID: home ?? '',
