@@ -20,8 +20,10 @@ export function formatPortList(ports: Iterable<number>): PortList {
 
 /** @returns The ports, or null if the text is malformed or names more than `maxPortsPerService`. */
 export function parsePortList(list: PortList): number[] | null {
+  if (list === '') return []
+
   const ports: number[] = []
-  for (const range of list === '' ? [] : list.split(',')) {
+  for (const range of list.split(',')) {
     const match = /^([1-9]\d{0,4})(?:-([1-9]\d{0,4}))?$/.exec(range)
     if (match === null) return null
     const first = Number(match[1])

@@ -212,11 +212,12 @@ export function reduceService(object: StoredObject, { catalog, worker }: Viewer)
   const service = serviceView(object)
   const { Spec, Endpoint, SpecVersion, Routing } = servingOf(service).body
   const ruleLabels = extraLabelsOf(catalog)
-  const labels = Object.entries(Spec.Labels ?? {}).filter(([name]) =>
-    isEdgeLabel(name)
-      ? isNetworkLabel(name) || servesEdge(catalog, worker)
-      : name.startsWith('mesh.') || (ruleLabels.includes(name) && servesEdge(catalog, worker)),
-  )
+  const isVisible = (label: string): boolean => {
+    if (isEdgeLabel(label)) return isNetworkLabel(label) || servesEdge(catalog, worker)
+    if (label.startsWith('mesh.')) return true
+    return ruleLabels.includes(label) && servesEdge(catalog, worker)
+  }
+  const labels = Object.entries(Spec.Labels ?? {}).filter(([label]) => isVisible(label))
 
   const networks = networksOfVersions(service)
   const Networks = networks.length === 0 ? undefined : networks

@@ -166,11 +166,13 @@ function findProblems(labels: LabelValues, ingress: MeshLabels['ingress']): Labe
     const port = splitPortLabel(label)?.port ?? 0
     const row = labelRowOf(label)
     const protocolLabel = `mesh.ingress.PORT.protocol=${ingress.get(port)?.protocol}`
+    const hasParent = (parent: string): boolean =>
+      port ? parent === protocolLabel : parent in labels
     if (row === undefined) {
       invalid.push(problem('unknown', label, () => describeUnknown(label)))
     } else if (row.parse(value) === null) {
       invalid.push(problem('malformed', label, () => describeMalformed(row, label, value)))
-    } else if (row.parent && (port ? row.parent !== protocolLabel : !(row.parent in labels))) {
+    } else if (row.parent && !hasParent(row.parent)) {
       const text = `${label}=${value}: has no effect without ${row.parent.replace('PORT', `${port}`)}`
       ineffective.push({ kind: 'no-effect', label, text })
     }
@@ -251,7 +253,8 @@ export function findIneffectiveLabel(
 
     const isLimit = option.startsWith('max-connections') && labels[label] !== 'none'
     const idleTimeout = labels[`mesh.ingress.${digits}.idle-timeout`] ?? ''
-    if (appliesToUdp && isLimit && (idleTimeout === 'none' || isZeroDuration(idleTimeout))) {
+    const hasNoIdleTimeout = idleTimeout === 'none' || isZeroDuration(idleTimeout)
+    if (appliesToUdp && isLimit && hasNoIdleTimeout) {
       return `${label} would block port ${digits}/udp permanently: with idle-timeout=none its flows never end`
     }
   }

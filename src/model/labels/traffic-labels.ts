@@ -232,7 +232,8 @@ const maxSteps = 20
 
 function parseSteps(value: string): CanaryStep[] | null {
   const steps: CanaryStep[] = []
-  for (const part of (value === 'auto' ? '10%:2m,50%:2m' : value).split(',')) {
+  const written = value === 'auto' ? '10%:2m,50%:2m' : value
+  for (const part of written.split(',')) {
     const [, digits, time] = /^(\d{1,3})%(?::(\S+))?$/.exec(part.trim()) ?? []
     const percent = Number(digits)
     const durationMs = time === undefined ? null : parsePeriod(time)

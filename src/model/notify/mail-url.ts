@@ -39,7 +39,8 @@ export function parseMailUrl(url: UrlParts): MailTarget | Required<Cause> {
   const query = orNull(() => parseQuery(url.search))
   const names = query?.map(([name]) => name) ?? []
   const hasRest = url.pathname.length > 1 || url.hash !== ''
-  if (!query || !url.hostname || hasRest || names.some((it) => !parameters.has(it))) {
+  const hasUnknownParameter = names.some((it) => !parameters.has(it))
+  if (!query || !url.hostname || hasRest || hasUnknownParameter) {
     const why = 'it must have a host, no path, and no other parameters than to, from and helo'
     return { why, hint: `${form}; in a password, write / ? # and % as %2F %3F %23 and %25` }
   }

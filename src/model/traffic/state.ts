@@ -192,7 +192,8 @@ export function isAsleep(
 export function replicasOf(state: TrafficState, service: ServiceView): number {
   const own = replicasOfSpec(state, service)
   // A stop or a count of 0 does not wait for the promotion of a canary.
-  return (own > 0 && replicasOfSpec(state, servingOf(service))) || own
+  if (own === 0) return 0
+  return replicasOfSpec(state, servingOf(service)) || own
 }
 
 /** Returns the number of slots that one version of a service asks for now. */
