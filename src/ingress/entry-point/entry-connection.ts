@@ -294,7 +294,7 @@ export class EntryConnection implements StreamHandler {
     onEstablished: (stream: DownstreamTlsStream) => void,
   ): void {
     const stream = new DownstreamTlsStream(this.#rewind(), this.#deps.loop, (events) =>
-      acceptor.accept(protocol, events),
+      acceptor.accept(this.#serverName, protocol, events),
     )
     this.#stream = stream
     stream.handshake({

@@ -51,7 +51,8 @@ export const nodeTlsProvider = (loop: Loop): TlsProvider => ({
     const request = clientAuth && { requestCert: true, rejectUnauthorized: clientAuth.isRequired }
 
     return {
-      accept: (protocol, events) =>
+      // Node itself ties a session to the server name in the ClientHello.
+      accept: (_serverName, protocol, events) =>
         new NodeTlsCodec(
           loop,
           events,

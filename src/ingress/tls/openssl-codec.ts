@@ -17,8 +17,8 @@ export const openSslProvider = (loop: Loop): TlsProvider => ({
   createAcceptor: (options) => {
     const context = new TlsServerContext(edgeTlsPolicy, options)
     return {
-      accept: (protocol, events) => {
-        const session = new TlsSession(context, true, 'shared')
+      accept: (serverName, protocol, events) => {
+        const session = context.accept(serverName)
         return new OpenSslCodec(loop, session, events, () => context.handshake(session, protocol))
       },
       free: () => context.free(),

@@ -73,11 +73,12 @@ export type TlsCodecFactory = (events: TlsCodecEvents) => TlsCodec
 /** Accepts connections with one certificate. */
 export interface TlsAcceptor {
   /**
-   * Creates the server's codec for a new connection.
+   * Creates the server's codec for one connection.
    *
+   * @param serverName - The client's SNI, or empty. A session resumes only under the same name.
    * @param protocol - What ALPN selects. The client must have offered it.
    */
-  accept(protocol: string | null, events: TlsCodecEvents): TlsCodec
+  accept(serverName: string, protocol: string | null, events: TlsCodecEvents): TlsCodec
   /** Frees the TLS context. Open connections are not affected. */
   free(): void
 }

@@ -1,8 +1,10 @@
 // The contexts of the edge: TLS 1.2 and 1.3 with clients, and with tasks that speak HTTPS.
+import { hash } from 'node:crypto'
 import { assert } from '#mesh/base/assert.ts'
 import { lazyNative, type NativeBinder } from '../native.ts'
 import { forEachCertificate, SslContext } from './tls-context.ts'
 import { getOpenSsl } from './openssl-calls.ts'
+import { TlsSession } from './tls-session.ts'
 
 const SSL_CTRL_MODE = 33
 const SSL_CTRL_SET_SESS_CACHE_MODE = 44
@@ -74,6 +76,7 @@ let current: { readonly protocol: string | null; readonly keys: readonly Buffer[
 
 /** An `SSL_CTX` that serves one certificate. */
 export class TlsServerContext extends EdgeContext {
+  readonly #sessionIdContext: string
   readonly #ticketKeys: readonly Buffer[]
 
   /** @throws Error if the certificate or the key is invalid, or if they do not match. */
@@ -82,9 +85,8 @@ export class TlsServerContext extends EdgeContext {
     const { calls, pointer } = this
     const callbacks = getCallbacks()
     assert(callbacks !== null, 'node:ffi is available')
-    const id = Buffer.from(options.sessionIdContext)
+    this.#sessionIdContext = options.sessionIdContext
     this.#ticketKeys = options.ticketKeys
-    calls.SSL_CTX_set_session_id_context(pointer, id, id.length)
     calls.SSL_CTX_set_num_tickets(pointer, 1n)
     calls.SSL_CTX_callback_ctrl(pointer, SSL_CTRL_SET_TLSEXT_TICKET_KEY_CB, callbacks.ticketKey)
     calls.SSL_CTX_set_alpn_select_cb(pointer, callbacks.selectProtocol, 0n)
@@ -108,8 +110,19 @@ export class TlsServerContext extends EdgeContext {
     })
   }
 
+  /**
+   * Creates the session for a client that asks for `serverName`, on the thread's shared BIOs. Only a
+   * ticket that was issued for the same name resumes (RFC 6066 §3). OpenSSL leaves this check to its
+   * caller, and one certificate can serve many names.
+   */
+  accept(serverName: string): TlsSession {
+    const session = new TlsSession(this, true, 'shared')
+    session.setIdContext(hash('sha256', `${this.#sessionIdContext} ${serverName}`, 'buffer'))
+    return session
+  }
+
   /** Advances a handshake, in which ALPN selects `protocol`. The client must have offered it. */
-  handshake(session: { handshake(): boolean }, protocol: string | null): boolean {
+  handshake(session: TlsSession, protocol: string | null): boolean {
     current = { protocol, keys: this.#ticketKeys }
     const isComplete = session.handshake()
     current = null
@@ -153,7 +166,7 @@ function bindCallbacks(binder: NativeBinder) {
       return 0
     }),
 
-    // OpenSSL's own ticket encryption has only one key, and a format that `node:tls` cannot read.
+    // OpenSSL's own ticket encryption has only one key, so a rotation would void all tickets.
     // The result is 0 for no ticket, 1 for a valid one, and 2 for one that should be replaced.
     ticketKey: binder.bindCallback(
       'ticketKey',

@@ -45,6 +45,12 @@ export class TlsSession {
     else calls.SSL_set_connect_state(session)
   }
 
+  /** Makes a server resume only sessions that began with the same `id`, of at most 32 bytes. */
+  setIdContext(id: Uint8Array): void {
+    const result = this.#calls.SSL_set_session_id_context(this.#ssl(), id, id.length)
+    assert(result === 1, 'the session id context has at most 32 bytes')
+  }
+
   /** Makes a client offer these ALPN protocols. Call it before the handshake. */
   offerProtocols(protocols: readonly string[]): void {
     const list = protocolList(protocols).subarray(1)

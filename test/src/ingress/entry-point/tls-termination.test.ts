@@ -50,26 +50,50 @@ for (const maxVersion of versions) {
     await allClosed(edge)
   })
 
-  test(`${maxVersion}: resumes a session on the other engine, for the same name only`, async (t) => {
+  test(`${maxVersion}: resumes a session on another node, for the same name only`, async (t) => {
+    const first = await terminating(t)
+    const second = await terminating(t)
+
+    // The first two names share the wildcard certificate, and the last three the default certificate.
+    const names = ['b.w.test', 'c.w.test', 'a.w.test', 'x.test', 'y.test', '']
+    for (const servername of names) {
+      const session = await sessionOf(first, { maxVersion, servername })
+      const resumedNames = []
+      for (const name of names) {
+        const client = await second.tls(name, { maxVersion, session })
+        if (client.isSessionReused()) resumedNames.push(name)
+      }
+      assert.deepEqual(resumedNames, [servername])
+    }
+  })
+
+  test(`${maxVersion}: serves a client that has a session of the other engine`, async (t) => {
     const first = await terminating(t)
     const second = await terminating(t, echo, { engine: 'node' })
     for (const [from, to] of [
       [first, second],
       [second, first],
     ] as const) {
-      const session = await sessionOf(from, { maxVersion })
-      assert.equal((await to.tls('a.w.test', { maxVersion, session })).isSessionReused(), true)
-      assert.equal((await to.tls('b.w.test', { maxVersion, session })).isSessionReused(), false)
+      const session = await sessionOf(from, { maxVersion, servername: 'b.w.test' })
+      assert.equal(await roundTrip(await to.tls('b.w.test', { maxVersion, session }), 'hi'), 'hi')
+      assert.equal((await to.tls('c.w.test', { maxVersion, session })).isSessionReused(), false)
     }
   })
 }
 
+/** The first bytes of an `SSL_SESSION` in DER: a SEQUENCE with a length of two bytes. */
+const derSequence = Buffer.of(0x30, 0x82)
+
+/**
+ * Makes a full handshake, and returns its session in DER. Node puts the server name before the DER,
+ * and with that prefix the client would decide whether to resume, and not the edge.
+ */
 async function sessionOf(edge: EntryFixture, options: ConnectionOptions = {}): Promise<Buffer> {
   const socket = edge.plain()
   const client = connect({ socket, servername: 'a.w.test', rejectUnauthorized: false, ...options })
   client.on('error', () => {})
   const [session] = (await once(client.resume(), 'session')) as [Buffer]
-  return session
+  return session.subarray(session.indexOf(derSequence))
 }
 
 test('follows a rotation of the ticket keys', async (t) => {
