@@ -1,12 +1,11 @@
 /**
- * Runs the tests: `bin/node test/run.ts [--ci [--rotation N] | --long [--seed N] | --soak NAME]
+ * Runs the tests: `bin/node test/run.ts [--ci | --long [--seed N] | --soak NAME]
  * [--shard I/N] [--verbose] [--record-times] [PATH …]`. `runner/plan.ts` describes the tiers. Paths
  * restrict the run to those files or folders.
  *
  * It prints a line for each folder, then each failure in full, and last `N passed, N failed, N skipped`.
  * With `--verbose`, and in the long tier, whose tests print their figures, it prints all output.
  */
-import { spawnSync } from 'node:child_process'
 import { randomInt } from 'node:crypto'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -18,7 +17,6 @@ import {
   longPlan,
   needsHost,
   root,
-  rotationJobs,
   soakPlan,
   type TestLane,
 } from './runner/plan.ts'
@@ -33,7 +31,6 @@ const { values, positionals } = parseArgs({
   options: {
     ci: { type: 'boolean', default: false },
     long: { type: 'boolean', default: false },
-    rotation: { type: 'string' },
     'record-times': { type: 'boolean', default: false },
     shard: { type: 'string', default: '1/1' },
     verbose: { type: 'boolean', default: false },
@@ -50,23 +47,10 @@ const isVerbose = values.verbose || isLong
 const shard = parseShard(values.shard) ?? exitWithUsage('--shard takes I/N, such as 1/4')
 
 const isWholeCi = values.ci && !isLong && paths.length === 0 && shard.count === 1
-const rotation = chooseRotation()
 
 function exitWithUsage(message: string): never {
   console.error(message)
   process.exit(2)
-}
-
-function chooseRotation(): number | null {
-  if (values.rotation !== undefined) {
-    if (values.ci && /^\d{1,9}$/.test(values.rotation)) return Number(values.rotation)
-    exitWithUsage('--rotation takes a whole number, and needs --ci')
-  }
-  if (!isWholeCi) return null
-  const git = spawnSync('git', ['rev-list', '--count', 'HEAD'], { cwd: root, encoding: 'utf8' })
-  const commits = git.status === 0 ? Number(git.stdout) : 0
-  // Without the history the count would never change, so the day takes its place.
-  return commits > 1 ? commits : Math.floor(Date.now() / 86_400_000)
 }
 
 const isSelected = (file: string): boolean =>
@@ -75,7 +59,7 @@ const isSelected = (file: string): boolean =>
 function plan(): readonly (readonly TestLane[])[] {
   if (values.soak.length > 0) return soakPlan(values.soak, values.seed)
   if (values.long) return longPlan(values.seed, isSelected)
-  return values.ci || paths.length > 0 ? ciPlan(isSelected, rotation) : defaultPlan()
+  return values.ci || paths.length > 0 ? ciPlan(isSelected) : defaultPlan()
 }
 
 const stages = plan()
@@ -85,16 +69,11 @@ const jobs = jobsOfShard(
 )
 const progress = new FolderProgress([...jobs])
 const results: JobResult[] = []
-const leftOut: string[] = []
 
 async function runLane(lane: TestLane): Promise<void> {
   const queue = lane.jobs.filter((job) => jobs.has(job)).values()
   const work = async (): Promise<void> => {
     for (const job of queue) {
-      if (process.uptime() > (job.latestStartSeconds ?? Infinity)) {
-        leftOut.push(job.name)
-        continue
-      }
       const result = await runJob(job)
       if (isVerbose) console.log(`\n# ${formatTiming(result)}\n${result.output}`)
       for (const line of progress.add(result)) console.log(line)
@@ -117,13 +96,6 @@ async function useRelease(): Promise<void> {
 for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => process.exit(1))
 
 if (isLong) console.log(`seed ${values.seed}`)
-if (rotation !== null) {
-  console.log(
-    `rotation ${rotation}: ${rotationJobs(rotation)
-      .map(({ name }) => name)
-      .join(', ')}`,
-  )
-}
 const startsDaemons = [...jobs].some(({ name }) => needsHost(name))
 // Only a run of chosen files uses the sources, whose stack traces are easier to read.
 if (allowsSkips ? paths.length === 0 : startsDaemons) await useRelease()
@@ -165,14 +137,10 @@ for (const { file, name, outcome, reason } of tests) {
   const label = outcome === 'skipped' && !allowsSkips ? 'must not be skipped' : outcome
   console.log(`${label}: ${file}: ${name}${reason === '' ? '' : ` (${reason})`}`)
 }
-for (const name of leftOut) {
-  console.log(`left out of the rotation, because the run was slow: ${name}`)
-}
 
 const outcomes = new Set(tests.map(({ outcome }) => outcome))
 const cpuSeconds = results.reduce((sum, result) => sum + result.cpuSeconds, 0)
 if (isLong && outcomes.has('failed')) console.log(`repeat this run with --seed ${values.seed}`)
-if (rotation !== null) console.log(`repeat this run with --ci --rotation ${rotation}`)
 console.log(`${Math.round(process.uptime())} s, ${Math.round(cpuSeconds)} CPU s`)
 console.log(formatCounts(tests))
 const isGreen =

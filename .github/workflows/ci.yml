@@ -28,26 +28,13 @@ jobs:
     steps: &steps
       - uses: actions/checkout@v4
         with:
-          # The number of commits selects the part of the long tier that runs.
+          # The upgrade tests build the previous release from the history.
           fetch-depth: 0
           persist-credentials: false
       - name: Let root read the history of the runner's checkout
         run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
-      # test/conformance reads etcd's Raft cases from beside the checkout. A skipped test fails CI.
-      - uses: actions/checkout@v4
-        with:
-          repository: etcd-io/raft
-          ref: cdfbeed3149e6dd1c7881853d8ed5993ffcd6be2
-          path: etcd-raft
-          persist-credentials: false
-      - name: Provide etcd's cases, except those for features that meshd leaves out
-        run: |
-          cases=../shared/etcd-raft-testdata
-          mkdir -p "$cases"
-          mv etcd-raft/quorum/testdata "$cases/quorum"
-          mv etcd-raft/confchange/testdata "$cases/confchange"
-          mv etcd-raft/testdata "$cases/interaction"
-          rm -r etcd-raft "$cases"/interaction/async_storage_* "$cases"/interaction/forget_leader*
+      - name: Provide etcd's Raft cases
+        run: test/conformance/etcd-cases.sh fetch
       # Traefik and Compose come from conda-forge.
       - uses: mamba-org/setup-micromamba@v2
         with:

@@ -2,21 +2,24 @@ import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { readdirSync } from 'node:fs'
 import { test } from 'node:test'
-import { allFiles, ciPlan, defaultPlan, longPlan, slowTests } from './plan.ts'
+import { probeRing } from '#platform/kernel/uring/ring-probe.ts'
+import { allFiles, ciPlan, defaultPlan, longFilesInCi, longPlan, slowTests } from './plan.ts'
 import type { Job, TestLane } from './plan.ts'
 import { basicPrograms } from './programs.ts'
+import { findUntestedPromises, promises } from './promises.ts'
 import { FolderProgress } from './report.ts'
 import { jobsOfShard, parseShard } from './shard.ts'
 
 const jobsOf = (plan: readonly (readonly TestLane[])[]): Job[] =>
   plan.flat().flatMap((lane) => lane.jobs)
+const ciJobs = jobsOf(ciPlan(() => true))
 const namesOf = (jobs: readonly Job[]): string[] => jobs.map(({ name }) => name).toSorted()
 const exists = (path: string): boolean => allFiles.some((file) => file.startsWith(`test/${path}`))
 const result = (file: string, outcome: 'passed' | 'failed') =>
   ({ file, root: file, name: 'a test', outcome, reason: '' }) as const
 
 test('every test file runs in CI or in the long tier', () => {
-  const jobs = [...jobsOf(ciPlan(() => true, null)), ...jobsOf(longPlan('1', () => true))]
+  const jobs = [...ciJobs, ...jobsOf(longPlan('1', () => true))]
   assert.deepEqual(new Set(jobs.flatMap(({ files }) => files)), new Set(allFiles))
 })
 
@@ -60,4 +63,32 @@ test('a folder is reported once, after its last job, with the tests of its own f
   assert.deepEqual(progress.add({ job: second, tests: [result('test/b/y.test.ts', 'passed')] }), [
     'FAIL test/b: 1 passed, 1 failed, 0 skipped',
   ])
+})
+
+test('CI runs the listed long files, and no other', () => {
+  const names = namesOf(ciJobs)
+  const longFiles = allFiles.filter((file) => file.startsWith('test/long/'))
+  assert.deepEqual(
+    longFiles.filter((file) => names.includes(file)),
+    longFilesInCi.toSorted(),
+  )
+})
+
+test(
+  'CI runs the tests of the ingress on the node engine too',
+  { skip: probeRing() ?? false },
+  () => {
+    const files = ciJobs
+      .filter(({ env }) => env['MESHD_INGRESS_ENGINE'] === 'node')
+      .flatMap((job) => job.files)
+    assert.ok(files.length >= 40, `only ${files.length} files`)
+    assert.ok(files.includes('test/src/ingress/tcp/relay.test.ts'))
+  },
+)
+
+test('a promise without a passed test is reported', () => {
+  const names = Object.values(promises).map((start) => `${start}, and more`)
+  assert.deepEqual(findUntestedPromises(names), [])
+  const others = names.filter((name) => !name.includes('unlock key'))
+  assert.match(findUntestedPromises(others).join('\n'), /^autolock: [^\n]*$/)
 })

@@ -4,7 +4,7 @@
  * | command             | folders                                             | needs        |
  * | ------------------- | --------------------------------------------------- | ------------ |
  * | `npm test`          | all but the three below, without `slowTests`        | nothing      |
- * | `npm test -- --ci`  | also `integration`, `e2e`, and a part of `long`     | root, Docker |
+ * | `npm test -- --ci`  | also `integration`, `e2e`, and `longFilesInCi`      | root, Docker |
  * | `npm run test:long` | `long`; randomized tests at their full size         | root, Docker |
  *
  * A plan is a list of stages that run in order. The lanes of a stage run at the same time.
@@ -12,7 +12,6 @@
 import { globSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { probeRing } from '#platform/kernel/uring/ring-probe.ts'
-import { filesOfRotation, maxPartSeconds } from './rotation.ts'
 import { recordedSeconds } from './times.ts'
 
 export const root = join(import.meta.dirname, '../..')
@@ -30,8 +29,6 @@ export interface Job {
   readonly testTimeoutMs: number
   /** CPU-bound and independent of real time, so it yields to the tests that have timeouts. */
   readonly isLowPriority: boolean
-  /** If the run is older than this, the job is left out, and the report says so. */
-  readonly latestStartSeconds?: number
 }
 
 export interface TestLane {
@@ -53,12 +50,6 @@ const testTimeoutMs: Partial<Record<Kind, number>> = {
   e2e: 400_000,
   long: 6 * 3_600_000,
 }
-
-/** A long test that hangs in CI must be reported before CI itself is stopped. */
-const rotationTestTimeoutMs = 400_000
-
-/** The rotation starts near minute 10. A run that is this late needs the rest of CI's 30 minutes for the other tests. */
-const rotationLatestStartSeconds = 15 * 60
 
 /** Tests of pure code. They have no hooks and no global state, so one process runs them all. */
 const pureTests =
@@ -170,7 +161,6 @@ export const slowTests: readonly string[] = Object.entries({
   sim: [''],
   'mesh/node/consensus': ['consensus.test', 'disk-quota', 'election-backoff', 'removed-check'],
   'mesh/storage': ['wal-torn-writes'],
-  runner: ['rotation'],
   'mesh/transport/control': ['join-client'],
   'src/api': [
     'auth/roles',
@@ -262,98 +252,31 @@ const needsBothCores = ({ name }: Job): boolean =>
 const slowestFirst = (jobs: readonly Job[]): Job[] =>
   jobs.toSorted((a, b) => (recordedSeconds[b.name] ?? 0) - (recordedSeconds[a.name] ?? 0))
 
-/** Long files that run only in the whole long tier, such as every night, with the reason. */
-export const notInRotation: Readonly<Record<string, string>> = {
-  'test/long/backup/recovery.test.ts': 'it takes several minutes',
-  'test/long/backup/gaps.test.ts': 'it needs a cluster of its own, and takes minutes',
-  'test/long/backup/runs.test.ts': 'it takes more than three minutes',
-  'test/long/backup/versions.test.ts': 'it needs three Debian suites, and takes minutes',
-  'test/long/clients/clients.test.ts': 'it needs Ansible and Terraform, and takes minutes',
-  'test/long/dashboard/browser.test.ts': 'it measures CPU time',
-  'test/long/doctor/hosts.test.ts': 'it waits for the doctor for several minutes',
-  'test/long/edge/bans.test.ts': 'it downloads fail2ban and CrowdSec',
-  'test/long/edge/edge-nodes.test.ts': 'it needs a cluster of its own',
-  'test/long/traffic/canary.test.ts': 'it needs a cluster of its own',
-  'test/long/traffic/scaling.test.ts': 'it needs a cluster of its own',
-  'test/long/swarm/beside.test.ts': 'it starts 45 containers, and takes over a minute',
-  'test/long/engines.test.ts': 'its long scenarios rotate one by one',
-  'test/long/exec-memory.test.ts': 'it needs valgrind, and takes minutes',
-  'test/long/hosts/paths.test.ts': 'it takes more than three minutes',
-  'test/long/scale/active-view.test.ts': 'it needs a cluster of twelve nodes',
-  'test/long/hosts/example-stack.test.ts': 'it builds Debian systems, and takes minutes',
-  'test/long/guides/home-and-cloud.test.ts': 'it needs a cluster of its own, and takes minutes',
-  'test/long/guides/migration.test.ts': 'it builds Debian systems, and takes minutes',
-  'test/long/guides/tutorial.test.ts': 'it builds Debian systems, and takes minutes',
-  'test/long/hosts/confinement.test.ts': 'it needs an emulator, and takes minutes',
-  'test/long/hosts/host-services.test.ts': 'it builds Debian systems, and takes minutes',
-  'test/long/hosts/kernels.test.ts': 'it needs an emulator, and takes minutes',
-  'test/long/hosts/node-add.test.ts': 'it builds Debian systems, and takes minutes',
-  'test/long/hosts/upgrade.test.ts': 'it builds Debian systems, and takes minutes',
-  'test/long/images/processes.test.ts': 'it writes 4 GiB, and needs both cores',
-  'test/long/ingress/growth.test.ts': 'it needs a spare core',
-  'test/long/lifecycle/disk-faults.test.ts': 'it needs loop devices, and takes three minutes',
-  'test/long/lifecycle/disk-space.test.ts': 'it needs loop devices, and takes minutes',
-  'test/long/lifecycle/floating-address.test.ts': 'it measures outages, and takes three minutes',
-  'test/long/lifecycle/slow-manager.test.ts': 'it stalls disks, and takes four minutes',
-  'test/long/lifecycle/upgrade-from-previous.test.ts': 'it needs the npm registry',
-  'test/long/loop-latency.test.ts': 'it measures latency',
-  'test/long/notify/processes.test.ts': 'it waits for alerts for five minutes',
-  'test/long/memory/deploy-rounds.test.ts': 'it needs both cores, and takes minutes',
-  'test/long/outages.test.ts': 'it waits through outages for three minutes',
-  'test/long/package/release.test.ts': 'it needs the npm registry and an emulator',
-  'test/long/planted-bugs.test.ts': 'it takes four minutes',
-  'test/long/scale/leader.test.ts': 'it needs both cores',
-  'test/long/starvation.test.ts': 'it needs both cores',
-  'test/long/suites/networks.test.ts': 'its long scenarios rotate one by one',
-  'test/long/suites/stacks.test.ts': 'its long scenarios rotate one by one',
-  'test/long/swarm.test.ts': 'it takes five minutes',
-  'test/long/swarm/api.test.ts': 'it compares with the exact answers of Engine 28',
-  'test/long/volumes/interruptions.test.ts': 'it needs loop devices, and takes 25 minutes',
-  'test/long/volumes/postgres-moves.test.ts': 'it needs loop devices, and takes minutes',
-  'test/long/volumes/postgres-outages.test.ts': 'it needs loop devices, and takes minutes',
-  'test/long/volumes/postgres-restores.test.ts': 'it needs loop devices, and takes minutes',
-}
-
-const longJobsOf = (files: readonly string[], env: Env): Job[] =>
-  files.flatMap((file) => onBothEngines(jobOf(file, env, 'long')))
-
-const longFiles = allFiles.filter((file) => kindOf(file) === 'long')
-
-/** The jobs of the long tier that take part in the rotation. */
-export const rotatingJobs = (): Job[] =>
-  longJobsOf(
-    [...longFiles, ...slowOnBothEngines].filter((file) => !(file in notInRotation)),
-    {},
-  )
-    // CI always has the first run of the files that are slow on both engines.
-    .filter(({ name }) => !slowOnBothEngines.includes(name))
-    .map((job) => ({
-      ...job,
-      testTimeoutMs: rotationTestTimeoutMs,
-      latestStartSeconds: rotationLatestStartSeconds,
-    }))
-
-/** Returns the jobs of the long tier that CI adds in a rotation. */
-export function rotationJobs(rotation: number): Job[] {
-  const jobs = rotatingJobs()
-  const seconds = new Map(jobs.map(({ name }) => [name, recordedSeconds[name] ?? maxPartSeconds]))
-  const names = filesOfRotation(seconds, rotation)
-  return jobs.filter(({ name }) => names.includes(name))
-}
-
 /**
- * `npm test -- --ci`: everything but the `long` folder, on both ingress engines.
- *
- * @param rotation - Selects a part of the long tier; see `rotation.ts`. Null adds none.
+ * The files of the long tier that CI runs too, in about three minutes. They are chosen by risk: each
+ * guards against a fault that would harm a user, and that no faster test would find.
  */
-export function ciPlan(isSelected: Filter, rotation: number | null): Plan {
+export const longFilesInCi: readonly string[] = [
+  // meshd leaves a Swarm on its engine alone, and creates the same containers.
+  'test/long/swarm/beside.test.ts',
+  // Only the chosen nodes serve the edge and hold its keys.
+  'test/long/edge/edge-nodes.test.ts',
+  // The edge admits and refuses the same requests and handshakes as a real Traefik.
+  'test/long/edge/traefik-requests.test.ts',
+  'test/long/edge/traefik-tls.test.ts',
+  // A manager with a damaged log does not serve from it.
+  'test/long/lifecycle/corrupt-log.test.ts',
+]
+
+/** `npm test -- --ci`: `longFilesInCi`, and all other folders on both ingress engines. */
+export function ciPlan(isSelected: Filter): Plan {
   const files = allFiles.filter(isSelected)
-  const env = rotation === null ? {} : { MESH_ROTATION: String(rotation) }
-  const scenarios = jobsOf(files, 'e2e').flatMap((job) => onEnginesOfCi({ ...job, env }))
+  const scenarios = jobsOf(files, 'e2e').flatMap(onEnginesOfCi)
   const shorter = (kind: Kind): Job[] => inBatches(jobsOf(files, kind).flatMap(onEnginesOfCi))
-  const rotating = rotation === null ? [] : rotationJobs(rotation)
-  const long = rotating.filter((job) => job.files.every(isSelected))
+  // With the timeout of a scenario, a long test that hangs is reported before CI itself is stopped.
+  const long = longFilesInCi.filter(isSelected).map((file) => jobOf(file, {}, 'e2e'))
   const others = scenarios.filter((job) => !needsBothCores(job))
+
   return [
     [
       { jobs: scenarios.filter(needsBothCores), concurrency: 1 },
@@ -366,6 +289,7 @@ export function ciPlan(isSelected: Filter, rotation: number | null): Plan {
   ]
 }
 
+const longFiles = allFiles.filter((file) => kindOf(file) === 'long')
 const fuzzFiles = allFiles.filter((file) => file.startsWith('test/fuzz/'))
 
 /** `npm run test:long`. Tests of the `long` folder measure the machine, so each runs alone. */
@@ -378,7 +302,8 @@ export function longPlan(seed: string, isSelected: Filter): Plan {
     MESH_SIM_ADDRESS_SEEDS: '300',
     MESH_FUZZ_INPUTS: '100000',
   }
-  const jobs = (files: readonly string[]): Job[] => longJobsOf(files.filter(isSelected), env)
+  const jobs = (files: readonly string[]): Job[] =>
+    files.filter(isSelected).flatMap((file) => onBothEngines(jobOf(file, env, 'long')))
   const simulations = ['raft', 'control', 'hostile'].map((name) => `test/sim/${name}.test.ts`)
   const computed = [...simulations, ...fuzzFiles]
   const alone = [...longFiles, ...slowOnBothEngines]

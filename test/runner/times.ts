@@ -1,4 +1,4 @@
-// The seconds that the slower test files take on two cores. They order the jobs, and size the rotation.
+// The seconds that the slower test files take on two cores. They order the jobs, and size the shards.
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 

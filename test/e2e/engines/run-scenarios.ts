@@ -2,7 +2,6 @@ import { spawnSync } from 'node:child_process'
 import { after, before, describe, test } from 'node:test'
 import { dockerUnavailable } from '#test/support/docker/docker-engine.ts'
 import { registryUnavailable } from '#test/support/docker/registry.ts'
-import { scenariosOfRotation } from '#test/runner/rotation.ts'
 import { namespacesUnavailable } from '#test/support/namespaces.ts'
 import type { EngineFixture } from '#test/support/docker/engine-fixture.ts'
 import { containerScenarios } from './container-scenarios.ts'
@@ -23,7 +22,7 @@ const clientMissing = isMissing ? "docker's CLI is not installed" : false
 /** Scenarios mostly wait, and use separate services and ports, so several can run at once. */
 const concurrency = 6
 
-/** Of the scenarios that have a `longReason`, `ci` runs only those that the rotation chooses. */
+/** Which scenarios of a suite run: `long` runs all, and `ci` leaves out each with a `longReason`. */
 export type ScenarioTier = 'ci' | 'long'
 
 /** The scenarios that share one cluster. */
@@ -53,16 +52,9 @@ export function runSuite(
   })
   after(() => fixture?.[Symbol.asyncDispose]())
 
-  const long = [
-    ...Object.values(suite.groups ?? {}).flat(),
-    ...suite.concurrent,
-    ...suite.exclusive,
-  ].filter(({ longReason }) => longReason !== undefined)
-  const rotation = process.env['MESH_ROTATION']
-  const inRotation = rotation === undefined ? [] : scenariosOfRotation(long, Number(rotation))
   const register = (scenarios: readonly Scenario[]): void => {
     for (const scenario of scenarios) {
-      if (tier === 'ci' && long.includes(scenario) && !inRotation.includes(scenario)) continue
+      if (tier === 'ci' && scenario.longReason !== undefined) continue
       const { name, only = runtime, needsDockerCli = false, run } = scenario
       const options = { skip: needsDockerCli && clientMissing }
       if (only === runtime) test(name, options, () => run(fixture as EngineFixture))

@@ -14,8 +14,7 @@ export interface Scenario {
   readonly only?: 'docker' | 'process'
   readonly needsDockerCli?: boolean
   /**
-   * Puts the scenario in the long tier, of which CI runs a part in rotation. The time that CI takes is
-   * no reason by itself.
+   * Puts the scenario in the long tier. The time that CI takes is no reason by itself.
    *
    * - `rule-tested-in-ci`: a simulation, or a test with a fake engine, proves the rule.
    * - `variant-in-ci`: a scenario in CI takes the same path with other settings.
