@@ -3,7 +3,7 @@
 import { globSync, readFileSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { parseSync, Visitor } from 'oxc-parser'
+import { parseSync, Visitor, type Comment } from 'oxc-parser'
 
 /** The root of the checkout. */
 export const root: string = join(import.meta.dirname, '../..')
@@ -12,37 +12,28 @@ export const root: string = join(import.meta.dirname, '../..')
 export interface SourceFile {
   readonly path: string
   readonly text: string
-  readonly lineCount: number
+  /** The number of lines that are neither blank nor only a comment. */
+  readonly codeLineCount: number
   /** Project files that it imports, including type-only imports. */
   readonly imports: readonly string[]
   /** Those of `imports` that it names by a relative path, and not by a subpath such as `#model/…`. */
   readonly relativeImports: readonly string[]
   /** Packages and Node modules that it imports. */
   readonly packages: readonly string[]
-  readonly identifiers: ReadonlySet<string>
-  /** Its comments, its JSX text and the contents of its string and template literals. */
-  readonly prose: readonly string[]
   /** Its declarations that pair a list of names with a list of values: `[a, b] = [x, y]`. */
   readonly pairedDeclarations: readonly string[]
 }
 
-function readSource(path: string): SourceFile {
-  const text = readFileSync(join(root, path), 'utf8')
+/** Describes the TypeScript file at `path`, whose content is `text`. */
+export function parseSource(path: string, text: string): SourceFile {
   const { program, comments } = parseSync(path, text)
-  const identifiers = new Set<string>()
+
   const specifiers: string[] = []
-  const prose = comments.map(({ value }) => value)
   const pairedDeclarations: string[] = []
   const addImport = ({ source }: { readonly source: object | null }): void => {
     if (source !== null && 'value' in source) specifiers.push(String(source.value))
   }
   new Visitor({
-    Identifier: ({ name }) => void identifiers.add(name),
-    PrivateIdentifier: ({ name }) => void identifiers.add(name),
-    JSXIdentifier: ({ name }) => void identifiers.add(name),
-    JSXText: ({ value }) => void prose.push(value),
-    Literal: ({ value }) => void (typeof value === 'string' && prose.push(value)),
-    TemplateElement: ({ value }) => void prose.push(value.raw),
     VariableDeclarator: ({ id, init, start, end }) => {
       if (id.type !== 'ArrayPattern' || init?.type !== 'ArrayExpression') return
       if (init.elements.some((element) => element?.type === 'SpreadElement')) return
@@ -54,19 +45,24 @@ function readSource(path: string): SourceFile {
     ExportNamedDeclaration: addImport,
     ExportAllDeclaration: addImport,
   }).visit(program)
+
   return {
     path,
     text,
-    lineCount: text.trimEnd().split('\n').length,
+    codeLineCount: countCodeLines(text, comments),
     imports: specifiers.filter(isProjectFile).map((specifier) => resolveImport(path, specifier)),
     packages: specifiers.filter((specifier) => !isProjectFile(specifier)),
     relativeImports: specifiers
       .filter(isRelative)
       .map((specifier) => resolveImport(path, specifier)),
-    identifiers,
-    prose,
     pairedDeclarations,
   }
+}
+
+function countCodeLines(text: string, comments: readonly Comment[]): number {
+  const codeStarts = [0, ...comments.map(({ end }) => end)]
+  const code = codeStarts.map((start, index) => text.slice(start, comments[index]?.start)).join('')
+  return code.split('\n').filter((line) => line.trim() !== '').length
 }
 
 const isRelative = (specifier: string): boolean => specifier.startsWith('.')
@@ -77,16 +73,15 @@ const resolveImport = (importer: string, specifier: string): string =>
     ? join(dirname(importer), specifier)
     : relative(root, fileURLToPath(import.meta.resolve(specifier)))
 
-/** Every TypeScript file of the product, the benchmarks and the tests, except the list of banned words. */
+/** Every TypeScript file of the product, the benchmarks and the tests. */
 export const allFiles: readonly SourceFile[] = globSync(
   '{mesh,src,tools,bench,test}/**/*.{ts,tsx}',
   {
     cwd: root,
   },
 )
-  .filter((path) => path !== 'test/tidy/vocabulary.ts')
   .toSorted()
-  .map(readSource)
+  .map((path) => parseSource(path, readFileSync(join(root, path), 'utf8')))
 
 /** The files of `mesh/`, `src/` and `tools/`. */
 export const productFiles: readonly SourceFile[] = allFiles.filter(({ path }) =>

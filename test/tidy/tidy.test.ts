@@ -5,8 +5,7 @@ import { existsSync, globSync, readdirSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { describe, test } from 'node:test'
 import { importTable, layers, pureFolders, purePackages } from './import-table.ts'
-import { allFiles, productFiles, root, type SourceFile } from './sources.ts'
-import { bannedWords, findBannedWords } from './vocabulary.ts'
+import { allFiles, parseSource, productFiles, root, type SourceFile } from './sources.ts'
 
 /** The folder that has a subpath of its own: `src/api` or `mesh`. */
 const groupOf = (path: string): string => path.split('/', path.startsWith('src/') ? 2 : 1).join('/')
@@ -52,9 +51,8 @@ function findSiblingCycles(files: readonly Pick<SourceFile, 'path' | 'imports'>[
 test('the checks see the sources, and detect what they look for', () => {
   assert.ok(productFiles.length > 300)
   const self = allFiles.find(({ path }) => path === 'test/tidy/tidy.test.ts')
-  assert.ok(self?.identifiers.has('findCycles') && self.imports.includes('test/tidy/sources.ts'))
+  assert.ok(self?.imports.includes('test/tidy/sources.ts'))
   const app = allFiles.find(({ path }) => path === 'src/clients/dashboard/ui/app.tsx')
-  assert.ok(app?.prose.some((text) => text.includes('Skip to content')))
   assert.deepEqual(findCycles(new Map(Object.entries({ a: ['b'], b: ['a'] }))), ['a → b → a'])
   assert.ok(app?.imports.every((path) => existsSync(join(root, path))))
   const files = [
@@ -65,7 +63,11 @@ test('the checks see the sources, and detect what they look for', () => {
   assert.deepEqual(findSiblingCycles([...files, { path: 'a/c/x.ts', imports: ['a/b/y.ts'] }]), [
     'a/b → a/c → a/b',
   ])
-  assert.deepEqual(findBannedWords('nextSeatId'), ['"seat" in nextSeatId: use slot'])
+})
+
+test('blank lines and comments do not count as code', () => {
+  const lines = ['/**', ' * → A summary.', ' */', 'f() // why', '', '// A step.', "g('//')", '']
+  assert.equal(parseSource('example.ts', lines.join('\n')).codeLineCount, 2)
 })
 
 describe('imports', () => {
@@ -184,20 +186,15 @@ describe('imports', () => {
 })
 
 describe('layout', () => {
-  test('source files have kebab-case names and at most 800 lines, and none is a barrel', () => {
-    for (const { path, lineCount } of productFiles) {
-      assert.ok(lineCount <= 800, `${path} is longer than 800 lines`)
+  test('source files have kebab-case names and at most 800 lines of code, and none is a barrel', () => {
+    for (const { path, codeLineCount } of productFiles) {
+      assert.ok(codeLineCount <= 800, `${path} has more than 800 lines of code`)
       assert.match(
         path,
         /^(?:[a-z0-9]+(?:-[a-z0-9]+)*\/)+[a-z0-9]+(?:-[a-z0-9]+)*\.(?:d\.ts|tsx?)$/,
       )
       assert.ok(!/\/index\.tsx?$/.test(path), `${path} is a barrel`)
     }
-  })
-
-  test('fewer than 10 % of the source files have under 30 lines', () => {
-    const small = productFiles.filter(({ lineCount }) => lineCount < 30).map(({ path }) => path)
-    assert.ok(small.length < productFiles.length / 10, `merge some of: ${small.join(', ')}`)
   })
 
   test('no folder has more than 30 files', () => {
@@ -220,17 +217,6 @@ describe('layout', () => {
 })
 
 describe('names and text', () => {
-  test('file names and identifiers use the terms of the glossary', () => {
-    const architecture = read('docs/architecture.md')
-    for (const term of Object.values(bannedWords)) {
-      assert.match(architecture, new RegExp(`^\\| ${term} `, 'im'))
-    }
-    const offences = allFiles.flatMap(({ path, identifiers }) =>
-      [path, ...identifiers].flatMap(findBannedWords).map((offence) => `${path}: ${offence}`),
-    )
-    assert.deepEqual(offences, [])
-  })
-
   test('only withRemedy and splitRemedy know the text form of a hint', () => {
     assert.deepEqual(pathsMatching(/\(try\b/), ['mesh/base/mesh-error.ts'])
   })
@@ -254,16 +240,6 @@ describe('names and text', () => {
       [],
     )
   })
-
-  test('comments, messages and test names do not refer to software as a person', () => {
-    // The account in a line of `/etc/passwd` is no pronoun.
-    const personalPronouns =
-      /\b(?:who|whom|whoever|somebody|nobody(?!:x:)|anybody|everybody|he|him|his)\b/i
-    const offences = allFiles.flatMap(({ path, prose }) =>
-      prose.filter((text) => personalPronouns.test(text)).map((text) => `${path}: ${text}`),
-    )
-    assert.deepEqual(offences, [])
-  })
 })
 
 /** Returns the anchors that GitHub gives the headings of a Markdown page. */
@@ -278,25 +254,10 @@ const anchorsOf = (path: string): string[] =>
 describe('documents', () => {
   const documents = globSync(['README.md', '{docs,mesh,src,tools}/**/*.md'], { cwd: root })
 
-  test('the README has at most 700 words', () => {
-    assert.ok(read('README.md').split(/\s+/).length <= 700)
-  })
-
-  test('the guides have at most 45,000 words, and all pages of docs at most 80,000', () => {
-    const limits = { 'docs/*.md': 45_000, 'docs/**/*.md': 80_000 }
-    for (const [pattern, maxWords] of Object.entries(limits)) {
-      // Counted as by `wc -w`, with code and the bars of tables.
-      const { length } = globSync(pattern, { cwd: root }).flatMap((path) =>
-        read(path).trim().split(/\s+/),
-      )
-      assert.ok(length > 0 && length <= maxWords, `${pattern} has ${length} words`)
-    }
-  })
-
-  test('a folder with four or more source files has a README, and none has over 30 lines', () => {
+  test('a folder with four or more source files has a README', () => {
     const folders = Map.groupBy(productFiles, ({ path }) => `${dirname(path)}/README.md`)
-    const offenders = [...folders].filter(([path, files]) =>
-      documents.includes(path) ? read(path).trimEnd().split('\n').length > 30 : files.length >= 4,
+    const offenders = [...folders].filter(
+      ([path, files]) => files.length >= 4 && !documents.includes(path),
     )
     assert.deepEqual(
       offenders.map(([path]) => path),

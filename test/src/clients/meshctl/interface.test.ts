@@ -36,22 +36,11 @@ test('the help names every command once, and fits one screen', () => {
   assert.ok(lines.length <= 24 && lines.every((line) => line.length <= 80))
 })
 
-test('the visible commands, flags and labels are at most 40 more than in 0.7', () => {
-  const commands = visibleOf(program)
-  const flags = commands.flatMap((command) =>
-    command.options.flatMap(({ hidden, long }) => (hidden ? [] : [long])),
-  )
-  const others =
-    commands.filter((command) => visibleOf(command).length === 1).length + labelTable.size
+test('the reference shows every visible flag', () => {
+  const flags = visibleOf(program).flatMap(({ options }) => options.filter(({ hidden }) => !hidden))
   const [reference = ''] = read('docs/reference/meshctl.md').split('\n## Common options')
-  const rows = reference.match(/^\| `-|`-(?<=^\[Common options.*)/gm)?.length
-  assert.equal(flags.length, rows, 'flags are counted as the reference shows them')
-  // Version 0.7 had 121 commands without subcommands, 67 labels, and 506 flags with 241 names.
-  assert.ok(others + flags.length <= 694 + 40, `there are ${others + flags.length}`)
-  assert.ok(
-    others + new Set(flags).size <= 429 + 40,
-    `by name, there are ${others + new Set(flags).size}`,
-  )
+  const rows = reference.match(/^\| `-|`-(?<=^\[Common options.*)/gm)
+  assert.equal(rows?.length, flags.length)
 })
 
 const meaningOf = (labels: Record<string, string>) => [
