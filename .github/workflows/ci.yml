@@ -1,4 +1,4 @@
-# Runs .ci/run, which holds every check. This file only provides what that script needs.
+# Runs .ci/run, which holds every check of a change. Each night, it also checks the pinned Node.
 name: CI
 
 on:
@@ -56,3 +56,14 @@ jobs:
     env:
       RUNNER_ARGUMENTS: --long --shard ${{ matrix.shard }}/${{ strategy.job-total }}
     steps: *steps
+
+  # Fails once Node has a security release that the packages lack.
+  node-security:
+    if: github.event_name == 'schedule'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: npm run check:node
