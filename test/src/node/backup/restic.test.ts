@@ -24,13 +24,15 @@ const resticOf = (target: Repository, options: ResticOptions = {}): Restic =>
     },
   })
 
-/** @returns A function that reads the arguments of all calls. */
+/** The PATH to restore. It is read once, because a test may install several fakes in turn. */
+const originalPath = process.env['PATH']
+
+/** Makes `script` the only restic on the PATH. Returns a function that reads the arguments of all calls. */
 function fakeRestic(t: TestContext, script: string | null, version = '0.14.0'): () => string {
   const dir = mkdtempSync(join(tmpdir(), 'meshd-restic-'))
-  const path = process.env['PATH']
   process.env['PATH'] = dir
   t.after(() => {
-    process.env['PATH'] = path
+    process.env['PATH'] = originalPath
     rmSync(dir, { recursive: true })
   })
   const text = `#!/bin/sh\n[ "$1" != version ] || { echo restic ${version} compiled; exit; }\necho "$@" >> ${dir}/calls\n${script}\n`
