@@ -251,30 +251,66 @@ export class EdgeRouter {
     if (proof !== null) return proof
     if (entryPoint.ownsPing === true && isPing(request)) return this.pingReply
 
-    // A Swarm's Traefik may still serve this host.
-    const fallback = entryPoint.fallback && this.#fallbacks.get(entryPoint.port)
-    if (fallback !== undefined) {
-      const host = request.fields.text(request.hostFrom, request.domainTo).toLowerCase()
-      const isPassed = this.isPassed(entryPoint.port, host)
-      if (!request.isTls && (isPassed || isChallenge)) return fallback
-      // A connection for this very host is older than the host's return, and is being drained.
-      if (isPassed && host !== request.tls?.serverName) return misdirected
-    }
+    const passed = entryPoint.fallback && this.#resolveFallback(request, entryPoint, isChallenge)
+    if (passed !== undefined) return passed
 
-    const indexes = this.#indexes.get(entryPoint.name)
-    const routes = request.isTls ? indexes?.tls : indexes?.cleartext
     const port = entryPoint.redirectToHttpsPort
     if (port === undefined || request.isTls || request.isForwardedHttps) {
-      const found =
-        routes?.find(request, head) ?? (isPing(request) ? this.pingReply : edgeReplies.noRoute)
-      if (!request.isTls) return found
-      const check = this.#checks.getOrInsertComputed(entryPoint.name, this.#createCheck)
-      return check?.review(request, found instanceof CompiledRoute ? found.config : null) ?? found
+      return this.#resolveRoute(request, entryPoint, head)
     }
 
     // A task that orders its own certificate may have none yet with which to answer over HTTPS.
-    const challenged = isChallenge ? routes?.find(request, head) : null
-    if (challenged) return challenged
+    const challenged = isChallenge ? this.#findRoute(request, entryPoint, head) : null
+    return challenged ?? this.#redirectToHttps(request, head, port)
+  }
+
+  /**
+   * Returns the route to a Swarm's Traefik if that still serves the request, or a 421 if the request
+   * needs a TLS connection to that Traefik. Undefined if the edge serves the request itself.
+   */
+  #resolveFallback(
+    request: EdgeRequest,
+    { port }: EntryPoint,
+    isChallenge: boolean,
+  ): CompiledRoute | DirectResponse | undefined {
+    const fallback = this.#fallbacks.get(port)
+    if (fallback === undefined) return undefined
+
+    const host = request.fields.text(request.hostFrom, request.domainTo).toLowerCase()
+    const isPassed = this.isPassed(port, host)
+    if (!request.isTls && (isPassed || isChallenge)) return fallback
+    // A connection for this very host is older than the host's return, and is being drained.
+    return isPassed && host !== request.tls?.serverName ? misdirected : undefined
+  }
+
+  /** Resolves a request by the entry point's routes. Over HTTPS, it must also fit its handshake. */
+  #resolveRoute(
+    request: EdgeRequest,
+    entryPoint: EntryPoint,
+    head: RequestHead,
+  ): CompiledRoute | DirectResponse {
+    const found =
+      this.#findRoute(request, entryPoint, head) ??
+      (isPing(request) ? this.pingReply : edgeReplies.noRoute)
+    if (!request.isTls) return found
+
+    const check = this.#checks.getOrInsertComputed(entryPoint.name, this.#createCheck)
+    return check?.review(request, found instanceof CompiledRoute ? found.config : null) ?? found
+  }
+
+  /** Looks a request up among the entry point's routes for its scheme; see `RouteSet.find`. */
+  #findRoute(
+    request: EdgeRequest,
+    { name }: EntryPoint,
+    head: RequestHead,
+  ): CompiledRoute | DirectResponse | null {
+    const indexes = this.#indexes.get(name)
+    if (indexes === undefined) return null
+    return (request.isTls ? indexes.tls : indexes.cleartext).find(request, head)
+  }
+
+  /** Returns the redirect to HTTPS on `port`. It answers a `/ping` that no HTTPS route would take. */
+  #redirectToHttps(request: EdgeRequest, head: RequestHead, port: number): DirectResponse {
     // This also gives the redirect the path that its target is going to keep.
     const secure = this.#indexes.get(httpsEntryPoint)?.tls.find(request, head)
     if (isPing(request) && !secure) return this.pingReply
