@@ -131,8 +131,10 @@ export class DetourRelay {
         ? new BidirectionalCopy(streams, { onFinished })
         : new ClosingCopy(streams, onFinished, this.#context.clock)
     // The other ports have PINGs, by which their ends notice a dead peer.
-    for (const socket of parties.port === 'control' ? Object.values(streams) : []) {
-      socket.watch(this.#context.clock, () => copy.reset('timed-out'))
+    if (parties.port === 'control') {
+      for (const socket of Object.values(streams)) {
+        socket.watch(this.#context.clock, () => copy.reset('timed-out'))
+      }
     }
     this.#joined.set(copy, parties)
     copy.start()

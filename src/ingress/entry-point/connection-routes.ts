@@ -42,7 +42,8 @@ export class ConnectionRoutes {
     for (const { isTls, entryPoints, matcher } of edge?.http ?? []) {
       if (!isTls || !entryPoints.includes(entryPoint)) continue
       const names = hostNamesOf(matcher)
-      for (const name of names.length === 0 ? ['*'] : names) this.#httpsNames.add(name)
+      if (names.length === 0) this.#httpsNames.add('*')
+      for (const name of names) this.#httpsNames.add(name)
     }
   }
 

@@ -116,9 +116,11 @@ export class WorkerThreads {
       post: (message) => {
         closeSockets(message, this.#freeSlots)
         // After the exit, the slot may already belong to a successor.
-        for (const fd of message.kind === 'detour' ? descriptorsOf(message.message) : []) {
-          if (hasExited) nativeSockets()?.close(fd)
-          else slot.resources.trackInTransit(fd)
+        if (message.kind === 'detour') {
+          for (const fd of descriptorsOf(message.message)) {
+            if (hasExited) nativeSockets()?.close(fd)
+            else slot.resources.trackInTransit(fd)
+          }
         }
         if (!hasExited) worker.postMessage(attachSockets(message, slot), [])
       },
@@ -159,8 +161,10 @@ export class WorkerThreads {
     new Int32Array(limiterMemories[slot.index] ?? SharedCounts.allocateMemory()).fill(0)
     new ConnectionBalancer(balancerMemory, slot.index, systemClock).clear()
     this.#freeSlots.push(slot)
-    for (const address of this.#canHandOffTunnels ? [] : slot.sockets.addresses) {
-      if (isDataPath(address, options)) slot.sockets.close(address)
+    if (!this.#canHandOffTunnels) {
+      for (const address of slot.sockets.addresses) {
+        if (isDataPath(address, options)) slot.sockets.close(address)
+      }
     }
     for (const orphan of this.#reclaim(slot.resources)) this.#rehome(orphan)
     this.#updateStandIns()

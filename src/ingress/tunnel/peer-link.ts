@@ -706,9 +706,9 @@ export class PeerLink {
 
     this.#reportStatus()
     if (!wasReachable && this.isReachable) this.#deps.onReachable()
-    for (const { tunnel, wasSilent } of isFirst ? this.#retiring : []) {
+    if (isFirst) {
       // These dials can go on the new tunnel, before their clients' time is up.
-      if (wasSilent) tunnel?.abortDialsAnd([])
+      for (const { tunnel, wasSilent } of this.#retiring) if (wasSilent) tunnel?.abortDialsAnd([])
     }
 
     if (!this.#wasDialled) this.#becomeIdle()
