@@ -122,7 +122,8 @@ export class DetourBroker<Worker> {
     const { clock } = this.#deps
     const { id, caller, callee, port, affinity, wantsSocket } = request
     const worker = this.#callable.get(callee)?.at(-1)
-    if (worker === undefined || caller === callee || this.#isStopped || !this.#admit(caller)) {
+    const canCall = worker !== undefined && caller !== callee && !this.#isStopped
+    if (!canCall || !this.#admit(caller)) {
       return this.#deps.post(requester, { kind: 'granted', id, token: null })
     }
 

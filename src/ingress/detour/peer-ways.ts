@@ -99,7 +99,8 @@ export class PeerWays {
    */
   forDial({ isDead, isOutboundOnly }: WayHints, failures: number, isStarting: boolean): Way[] {
     const triesAll = failures % unlikelyPeriod === unlikelyPeriod - 1
-    const skipsDetours = (isDead === true || isStarting) && failures >= unlikelyPeriod && !triesAll
+    const isLikelyDown = (isDead === true || isStarting) && failures >= unlikelyPeriod
+    const skipsDetours = isLikelyDown && !triesAll
     const skipsDirect = isOutboundOnly === true && this.#current !== 'direct' && !triesAll
     if (skipsDirect) return this.relays()
     if (skipsDetours) return ['direct']
@@ -125,9 +126,8 @@ export class PeerWays {
       // A call-back would cross the same link. One way at a time, or the nearest would always win.
       const relays = detours.relaysTo(this.#node).filter((it) => !detours.isDraining(it))
       const isDialable = isOutboundOnly !== true && way !== detours.callBack
-      const others = [...relays, ...(isDialable ? ['direct' as const] : [])].filter(
-        (it) => it !== way,
-      )
+      const candidates: Way[] = isDialable ? [...relays, 'direct'] : relays
+      const others = candidates.filter((it) => it !== way)
       return others.length === 0 ? [] : others.splice(random.below(others.length), 1)
     }
     const { callBack } = detours

@@ -152,12 +152,10 @@ export class DnsResolver {
     const response = await forwardQuery({ query, servers, timeoutMs, ...path }, this.#deps)
     this.#forwards.release(address)
 
-    // The client then queries the server in its own namespace, which is next in its resolv.conf.
-    if (
-      pid !== undefined &&
-      (response === null || (transport === 'tcp' && isTruncated(response)))
-    ) {
-      return refused
+    if (pid !== undefined) {
+      const isUnusable = response === null || (transport === 'tcp' && isTruncated(response))
+      // The client then queries the server in its own namespace, which is next in its resolv.conf.
+      if (isUnusable) return refused
     }
     if (response !== null && !isServerFailure(response)) return ['forwarded', response]
 

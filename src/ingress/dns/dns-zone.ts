@@ -143,7 +143,8 @@ export class DnsZone {
     // Start-up scripts wait for a service until its name resolves.
     if (entries.length > 0 && isAddressType) return { kind: 'nxdomain' }
 
-    const other = this.forward(client, qualified.length > 0 || /^(?:tasks\.)?[^.]+$/.test(key))
+    const isLocalName = qualified.length > 0 || /^(?:tasks\.)?[^.]+$/.test(key)
+    const other = this.forward(client, isLocalName)
     if (found === undefined) return other
     // NXDOMAIN would deny the records of every type (RFC 2308 §5).
     if (other.kind === 'nxdomain') return { kind: 'records', type: 'A', data: [], ttlSeconds: 0 }

@@ -38,10 +38,15 @@ export function capacityOf(machine: {
   const byDescriptors = Math.floor(descriptors - reserve)
   const byMemory = Math.floor(memoryBytes / bytesPerUnit)
   const units = Math.min(byDescriptors, byMemory, threads * threadUnits)
+
+  let bound: CapacityBound = 'threads'
+  if (units === byDescriptors) bound = 'descriptors'
+  else if (units === byMemory) bound = 'memory'
+
   return {
     units,
     threadUnits,
-    bound: units === byDescriptors ? 'descriptors' : units === byMemory ? 'memory' : 'threads',
+    bound,
     headBytes: Math.min(maxHeadBytes, Math.floor(memoryBytes / 16)),
   }
 }

@@ -80,8 +80,8 @@ function decodeV1(buffer: Buffer): ProxyDecodeResult {
 function parseV1Fields(fields: readonly string[]): ProxyHeader {
   const [, protocol, sourceHost = '', destinationHost = '', sourcePort, destinationPort] = fields
   if (fields.length !== 6) throw malformed('wrong number of fields')
-  const isValidIp = protocol === 'TCP4' ? isIPv4 : protocol === 'TCP6' ? isIPv6 : null
-  if (isValidIp === null) throw malformed('unknown protocol')
+  if (protocol !== 'TCP4' && protocol !== 'TCP6') throw malformed('unknown protocol')
+  const isValidIp = protocol === 'TCP4' ? isIPv4 : isIPv6
   const hosts = [sourceHost, destinationHost]
   if (!hosts.every((host) => isValidIp(host) && !host.includes('%'))) throw malformed('bad address')
   return {

@@ -69,8 +69,8 @@ export class BucketTable {
     for (let attempt = 0; attempt < maxUpdateAttempts; attempt++) {
       const at = this.#find(first, tag)
       const cell = Atomics.load(this.#cells, at)
-      const fullAt =
-        Math.max(now, cell >> timeBits === tag ? Number(cell & timeMask) : 0) + interval
+      const storedFullAt = cell >> timeBits === tag ? Number(cell & timeMask) : 0
+      const fullAt = Math.max(now, storedFullAt) + interval
       if (fullAt - now > refill + Math.min(interval / 2, maxEarlyMicros)) {
         return (fullAt - now - refill) / 1000
       }

@@ -75,10 +75,11 @@ export class ForwardAuth implements MiddlewareStep {
     ]
 
     const replaced = new Set(forwarded.map(([name]) => fold(name)))
-    const isSent = (name: string): boolean =>
-      (trustsForwardHeaders || dropsForwardHeaders) && isForwardHeader(fold(name))
-        ? trustsForwardHeaders
-        : this.#requestNames.size === 0 || this.#requestNames.has(name.toLowerCase())
+    const hasForwardPolicy = trustsForwardHeaders || dropsForwardHeaders
+    const isSent = (name: string): boolean => {
+      if (hasForwardPolicy && isForwardHeader(fold(name))) return trustsForwardHeaders
+      return this.#requestNames.size === 0 || this.#requestNames.has(name.toLowerCase())
+    }
     return [...received.filter(([name]) => isSent(name) && !replaced.has(fold(name))), ...forwarded]
   }
 
@@ -102,12 +103,9 @@ export class ForwardAuth implements MiddlewareStep {
     }
     for (const [name, value] of fields) {
       if (this.#isCopied(name)) request.fields.add(new FieldName(name), ascii(value))
-      if (
-        fold(name) === 'set-cookie' &&
-        this.#config.responseCookies.includes(cookieNameOf(value))
-      ) {
-        request.authCookies = [...request.authCookies, value]
-      }
+      const isListedCookie =
+        fold(name) === 'set-cookie' && this.#config.responseCookies.includes(cookieNameOf(value))
+      if (isListedCookie) request.authCookies = [...request.authCookies, value]
     }
 
     if (request.authCookies.join('').length <= maxCookieBytes) return null

@@ -50,9 +50,9 @@ export function editHeaders(config: HeadersMiddleware): MiddlewareStep {
     applyEdits(requestEdits, request.fields)
     if (host !== null) request.setHost(host)
     if (hidesPeer) request.hidesPeer = true
-    return (
-      cors?.respondToPreflight(request) ?? (isAllowed?.(request) === false ? hostNotAllowed : null)
-    )
+    const preflight = cors?.respondToPreflight(request)
+    if (preflight) return preflight
+    return isAllowed?.(request) === false ? hostNotAllowed : null
   }
 
   if (responseEdits.length + tlsEdits.length === 0 && cors === undefined) return { onRequest }

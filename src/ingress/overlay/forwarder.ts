@@ -195,7 +195,8 @@ export class Forwarder {
     const isFromRouter =
       !addresses.isInSubnet(source) && !hasBytes(bytes, field.sourceMac, mac.bridge)
     const owner = addresses.ownerOf(source)
-    if (!isFromRouter && (owner === null || !owner.isLocal || owner.isDown)) return 'wrong-source'
+    const isFromEndpoint = owner !== null && owner.isLocal && !owner.isDown
+    if (!isFromRouter && !isFromEndpoint) return 'wrong-source'
 
     setBytes(bytes, field.destinationMac, this.tag)
     const reason =

@@ -210,7 +210,8 @@ export class IngressMain {
 
     // Every socket of the predecessor needs a worker, or the clients in its queue would be reset.
     const sockets = (inherited ?? []).map(({ fds }) => fds.length)
-    this.#pool.growTo(sockets.reduce((a, b) => Math.max(a, b), this.#options.minWorkers ?? 1))
+    const neededWorkers = sockets.reduce((a, b) => Math.max(a, b), this.#options.minWorkers ?? 1)
+    this.#pool.growTo(neededWorkers)
     this.#restartOrphanTimeout()
 
     this.#cancelTimers.push(

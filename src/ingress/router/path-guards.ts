@@ -126,12 +126,11 @@ export class PathGuards<Route extends ReviewedRoute> {
       const isOwn = matches(found)
       // A closed route names no service, so it cannot claim further segments that have their own route.
       const needsTasks = reading === 'script' && isOwn && this.#withPath.has(found)
-      return rivals.find(
-        ({ route }) =>
-          (!isOwn || route.rank < found.rank) &&
-          (!needsTasks || route.config.action.kind === 'forward') &&
-          matches(route),
-      )?.route
+      return rivals.find(({ route }) => {
+        const takesPrecedence = !isOwn || route.rank < found.rank
+        const mayClaim = !needsTasks || route.config.action.kind === 'forward'
+        return takesPrecedence && mayClaim && matches(route)
+      })?.route
     }
 
     // Further segments never take a request from a guard, because the other one may admit more clients.

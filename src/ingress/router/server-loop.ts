@@ -14,12 +14,11 @@ const maxHops = 8
 
 /** Marks a request on its way to a server. Returns false if it has passed too often. */
 export function countHop(fields: EditableFields): boolean {
-  const hops = fields.has(loopName)
-    ? fields
-        .values(loopName)
-        .join()
-        .split(mark, maxHops + 1).length - 1
-    : 0
+  let hops = 0
+  if (fields.has(loopName)) {
+    const listed = fields.values(loopName).join()
+    hops = listed.split(mark, maxHops + 1).length - 1
+  }
   fields.add(loopName, markBytes)
   return hops < maxHops
 }

@@ -150,7 +150,8 @@ export class TcpListener implements PortListener {
 
     const isProxy = this.#proxyProtocolSenders.has(host)
     const admitted = isProxy ? null : this.#admit(host, listener)
-    if (isProxy ? !this.#admitsProxy(host) : admitted === null) return null
+    const isRefused = isProxy ? !this.#admitsProxy(host) : admitted === null
+    if (isRefused) return null
 
     const traffic = listenerStats.of(listener.key)
     const stream = new DownstreamSocket(loop, conn, traffic)

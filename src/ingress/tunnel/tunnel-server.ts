@@ -228,9 +228,9 @@ export class TunnelServer implements Pick<ChannelAcceptor, 'onAccept' | 'onRefus
   /** Whether every tunnel that got DRAIN for the task has answered with DROPPED, or its peer is silent. */
   isDrainAcknowledged(task: string): boolean {
     for (const { pendingDrains, isStalled, peer } of this.#tunnels) {
-      if (pendingDrains.has(task) && !(isStalled && this.#deps.routes.peer(peer)?.isDead)) {
-        return false
-      }
+      if (!pendingDrains.has(task)) continue
+      const isSilent = isStalled && this.#deps.routes.peer(peer)?.isDead
+      if (!isSilent) return false
     }
     return true
   }
@@ -304,7 +304,8 @@ export class TunnelServer implements Pick<ChannelAcceptor, 'onAccept' | 'onRefus
       const { isDead = false, isLost = false } = routes.peer(peer) ?? {}
       tunnel.sampleActivity()
       const isUnused = tunnel.openStreams + tunnel.openFlows + pendingDrains.size === 0
-      inbound.isIdle = isUnused && !isDead && !isLost && nowMs - tunnel.lastActiveAtMs < maxIdleMs
+      const isPeerAlive = !isDead && !isLost
+      inbound.isIdle = isUnused && isPeerAlive && nowMs - tunnel.lastActiveAtMs < maxIdleMs
       if (inbound.isIdle || wasIdle) inbound.idleUntilMs = nowMs
       if (!inbound.isIdle) this.#sweeps?.wake()
 

@@ -54,8 +54,11 @@ function markNodes(lines: Buffer, hosts: ReadonlySet<string | undefined>): Buffe
   for (let at = 0; at < text.length; at = text.indexOf('\n', at) + 1 || Infinity) {
     lineStart.lastIndex = at
     const match = lineStart.exec(text)
-    if (match === null || !(hosts.has(match[3] ?? match[1]) || hosts.has(match[2]))) continue
-    const isJson = match[3] === undefined
+    if (match === null) continue
+    const [, jsonPeer, jsonClient, commonClient] = match
+    if (!hosts.has(commonClient ?? jsonPeer) && !hosts.has(jsonClient)) continue
+
+    const isJson = commonClient === undefined
     marked += text.slice(copied, lineStart.lastIndex - (isJson ? 0 : 1))
     marked += isJson ? '"ClientIsNode":true,' : 'node'
     copied = lineStart.lastIndex

@@ -191,7 +191,8 @@ export class DaemonDetours implements Detours {
     const { address = '', untilMs = -Infinity } = this.#ways.get(node)?.distrusted.get(port) ?? {}
     if (this.#clock.monotonicMs() < untilMs) {
       const probe = probeTcpConnect(address)
-      if ((await withTimeout(this.#clock, directProbeMs, probe, () => 'slow')) === null) return null
+      const failure = await withTimeout(this.#clock, directProbeMs, probe, () => 'slow')
+      if (failure === null) return null
     }
 
     const id = ++this.#lastId
@@ -203,12 +204,11 @@ export class DaemonDetours implements Detours {
     cancelTimeout()
     this.#requests.delete(id)
 
-    const relay = grant && this.#addressOf(grant.relay)
-    const createSocket = grant && this.socketFactoryFor(grant.relay)
-    return (
-      grant &&
-      relay && { relay, preface: encodePreface(grant.token), ...(createSocket && { createSocket }) }
-    )
+    if (grant === null) return null
+    const relay = this.#addressOf(grant.relay)
+    const createSocket = this.socketFactoryFor(grant.relay)
+    if (relay === null) return null
+    return { relay, preface: encodePreface(grant.token), ...(createSocket && { createSocket }) }
   }
 
   reportFailure(target: DaemonPort, address: string): void {

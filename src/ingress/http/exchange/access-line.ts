@@ -131,7 +131,8 @@ function formatJson(request: CapturedRequest, end: FinishedRequest): string {
   const status = end.status || clientClosedRequest
   const duration = Math.round(end.durationMs * 1e6)
   const overhead = Math.round(end.overheadMs * 1e6)
-  const startedAt = `${secondOf(end.startedAtMs).iso}.${String(Math.floor(end.startedAtMs) % 1000).padStart(3, '0')}Z`
+  const millis = String(Math.floor(end.startedAtMs) % 1000).padStart(3, '0')
+  const startedAt = `${secondOf(end.startedAtMs).iso}.${millis}Z`
   const address = endpoint === null ? undefined : addressOf(endpoint)
 
   const line = JSON.stringify({

@@ -67,7 +67,8 @@ export class HostDialer {
 
   #start(waiter: Waiter, context: HostDialerContext): void {
     const { endpoint, request, scheme, mayShare } = waiter.dial
-    const isShared = mayShare && (scheme === 'h2c' || (scheme === 'https' && !this.#isHttp1Only))
+    const mayGetHttp2 = scheme === 'h2c' || (scheme === 'https' && !this.#isHttp1Only)
+    const isShared = mayShare && mayGetHttp2
     const group = (isShared ? this.#shared : null) ?? { waiters: new Set(), cancel: null }
     waiter.group = group
     if (group.waiters.add(waiter).size > 1) return

@@ -17,8 +17,10 @@ const maxWebTrailerBytes = 8192
  */
 const grpcServerErrors: ReadonlySet<string> = new Set(['2', '4', '12', '13', '14', '15'])
 
-const outcomeOfGrpc = (code: string): AttemptOutcome =>
-  code === '0' ? 'ok' : grpcServerErrors.has(code) ? 'error' : 'rejected'
+function outcomeOfGrpc(code: string): AttemptOutcome {
+  if (code === '0') return 'ok'
+  return grpcServerErrors.has(code) ? 'error' : 'rejected'
+}
 
 /** Follows the response to one request. It exists only during a canary. */
 export class OutcomeReader {

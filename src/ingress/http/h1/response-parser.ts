@@ -105,7 +105,8 @@ export class ResponseParser implements ResponseHead {
     const minor = (fields.bytes[at + 2] ?? 0) - 0x30
     this.minorVersion = 10 * major + minor <= 10 ? 0 : 1
     this.#isKnownVersion = major === 1 && minor <= 1
-    return major >= 0 && major <= 9 && fields.bytes[at + 1] === 0x2e && minor >= 0 && minor <= 9
+    const areDigits = major >= 0 && major <= 9 && minor >= 0 && minor <= 9
+    return areDigits && fields.bytes[at + 1] === 0x2e
   }
 
   #readFields(): boolean {
@@ -122,13 +123,13 @@ export class ResponseParser implements ResponseHead {
 
     // The body that such a response announces may still arrive, and pass for the next response.
     const announcesBody = status === 204 && declared !== 'undeclared' && declared !== 0
+    const { connection } = this
+    const isDoubtful = this.#declared.isDoubtful || announcesBody || connection.hasInvalidElement
+    const isStatusLineValid = this.#isKnownVersion && !this.fields.hasInvalidReason
+    const wantsKeepAlive =
+      !connection.hasClose && (this.minorVersion === 1 || connection.hasKeepAlive)
     this.isKeepAlive =
-      this.framing !== 'until-close' &&
-      !(this.#declared.isDoubtful || announcesBody || this.connection.hasInvalidElement) &&
-      this.#isKnownVersion &&
-      !this.fields.hasInvalidReason &&
-      !this.connection.hasClose &&
-      (this.minorVersion === 1 || this.connection.hasKeepAlive)
+      this.framing !== 'until-close' && !isDoubtful && isStatusLineValid && wantsKeepAlive
     return true
   }
 
