@@ -52,6 +52,11 @@ export function isUpdating({ updateStatus }: ServiceView): boolean {
   return updateStatus?.State === 'updating' || updateStatus?.State === 'rollback_started'
 }
 
+/** Whether an update or a rollback has failed, and waits for the operator. */
+export function isUpdatePaused({ updateStatus }: ServiceView): boolean {
+  return updateStatus?.State === 'paused' || updateStatus?.State === 'rollback_paused'
+}
+
 /** Computes the progress of the service's update in one slot. */
 export function slotProgress(slot: SlotTasks, service: ServiceView, nowMs: number): UpdateProgress {
   const { tasks, dirty, successor } = slot
@@ -63,7 +68,9 @@ export function slotProgress(slot: SlotTasks, service: ServiceView, nowMs: numbe
   const isChanging = isWaiting && successor !== null
   // This also holds after a later spec change, such as a scale, that left the successor clean.
   const isStarting = successor?.body.IsUpdate === true && successor.state !== 'running'
-  const hasStarted = created.length > 0 || isVacant || isChanging || isStarting
+  // While the update is paused, a vacant slot gets a plain restart, which must not hold up a drain.
+  const isRefilledByUpdate = isVacant && !isUpdatePaused(service)
+  const hasStarted = created.length > 0 || isRefilledByUpdate || isChanging || isStarting
 
   const pending = pendingSince(slot, service, { hasStarted, isVacant })
   const deadlineAtMs = pending === null ? null : pending.sinceMs + deadlineMs(service)

@@ -5,7 +5,12 @@ import type { ServiceView } from '#model/service.ts'
 import { holdsSlot, taskName } from '#model/task.ts'
 import type { ChangeSet } from './change-set.ts'
 import type { SlotInProgress } from './update-parallelism.ts'
-import { isUpdating, type UpdateFailure, type UpdateProgress } from './update-progress.ts'
+import {
+  isUpdatePaused,
+  isUpdating,
+  type UpdateFailure,
+  type UpdateProgress,
+} from './update-progress.ts'
 
 /**
  * Advances the update status of a service according to the progress of its slots.
@@ -68,9 +73,8 @@ export const describeCause = ({ Reason, Err, Obstacle }: UpdateCause): string =>
  * Whether an update starts, because a slot has a task to replace. A paused update waits for the
  * operator.
  */
-function shouldStart({ updateStatus }: ServiceView, slots: readonly UpdateProgress[]): boolean {
-  const isPaused = updateStatus?.State.endsWith('paused') === true
-  return !isPaused && slots.some((slot) => slot.isWaiting)
+function shouldStart(service: ServiceView, slots: readonly UpdateProgress[]): boolean {
+  return !isUpdatePaused(service) && slots.some((slot) => slot.isWaiting)
 }
 
 /** Sets the status `updating`. */

@@ -136,7 +136,7 @@ function assertInvariants(cluster: FakeCluster, where: string): void {
 }
 
 test('keeps the surge and slot limits under updates, drains, failures and leader changes', () => {
-  for (let seed = 1; seed <= 30; seed++) {
+  for (let seed = 1; seed <= 60; seed++) {
     const random = new SeededRandom(seed)
     const cluster = startCluster(seed)
     for (let step = 0; step < 60; step++) {
