@@ -236,7 +236,7 @@ export function defaultPlan(): Plan {
   )
   const jobs = [...jobsOf(files, 'e2e'), ...inBatches(jobsOf(files, 'unit'))]
   // The low-priority jobs end last, and then have both cores.
-  const compute = { ...computeLane(files, { MESH_SIM_CPU_SECONDS: '2' }), concurrency: 2 }
+  const compute = { ...computeLane(files, { MESH_SIM_RAFT_SEEDS: '2' }), concurrency: 2 }
   return [[{ jobs, concurrency: 3 }, compute]]
 }
 
@@ -280,7 +280,7 @@ export function ciPlan(isSelected: Filter): Plan {
   return [
     [
       { jobs: scenarios.filter(needsBothCores), concurrency: 1 },
-      computeLane(files, { MESH_SIM_CPU_SECONDS: '15' }),
+      computeLane(files, { MESH_SIM_RAFT_SEEDS: '15' }),
     ],
     [
       { jobs: [...slowestFirst(others), ...shorter('unit')], concurrency: 2 },
@@ -296,7 +296,7 @@ const fuzzFiles = allFiles.filter((file) => file.startsWith('test/fuzz/'))
 export function longPlan(seed: string, isSelected: Filter): Plan {
   const env = {
     MESH_SEED: seed,
-    MESH_SIM_CPU_SECONDS: '120',
+    MESH_SIM_RAFT_SEEDS: '150',
     MESH_SIM_CONTROL_SEEDS: '30',
     MESH_SIM_HOSTILE_SEEDS: '100',
     MESH_SIM_ADDRESS_SEEDS: '300',
@@ -305,7 +305,10 @@ export function longPlan(seed: string, isSelected: Filter): Plan {
   const jobs = (files: readonly string[]): Job[] =>
     files.filter(isSelected).flatMap((file) => onBothEngines(jobOf(file, env, 'long')))
   const simulations = ['raft', 'control', 'hostile'].map((name) => `test/sim/${name}.test.ts`)
-  const computed = [...simulations, ...fuzzFiles]
+  const propertyTests = allFiles.filter(
+    (file) => !needsHost(file) && imports(file, 'test/support/fast-check.ts'),
+  )
+  const computed = [...new Set([...simulations, ...fuzzFiles, ...propertyTests])]
   const alone = [...longFiles, ...slowOnBothEngines]
   return [[{ jobs: jobs(computed), concurrency: 2 }], [{ jobs: jobs(alone), concurrency: 1 }]]
 }

@@ -4,10 +4,10 @@ import { failedSeeds, firstSeed, recordFailedSeed } from '../support/failed-seed
 import { RegisterChecker } from './raft/register-checker.ts'
 import { RaftSearch, simulateRaft } from './raft/simulation.ts'
 
-const cpuSeconds = Number(process.env['MESH_SIM_CPU_SECONDS'] ?? 5)
+const seeds = Number(process.env['MESH_SIM_RAFT_SEEDS'] ?? 5)
 
 test('simulated clusters keep all invariants under faults, and recover afterwards', async () => {
-  const search = new RaftSearch({ firstSeed, cpuSeconds, failuresWanted: 1 })
+  const search = new RaftSearch({ firstSeed, seeds, cpuSeconds: Infinity, failuresWanted: 1 })
   await search.run()
   const [failed] = search.failed
   const seed = failed?.seed ?? 0

@@ -137,6 +137,14 @@ describe('imports', () => {
     assert.deepEqual(findSiblingCycles(productFiles), [])
   })
 
+  test('only one file imports fast-check, so that every property test has the seed of the run', () => {
+    const importers = allFiles.filter(({ packages }) => packages.includes('fast-check'))
+    assert.deepEqual(
+      importers.map(({ path }) => path),
+      ['test/support/fast-check.ts'],
+    )
+  })
+
   test('only one file binds native functions', () => {
     const binding = /dlopen\(|dlsym\(|new DynamicLibrary|registerCallback\(/
     assert.deepEqual(pathsMatching(binding), ['src/platform/kernel/native.ts'])

@@ -5,7 +5,7 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'nod
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { test } from 'node:test'
-import * as fc from 'fast-check'
+import * as fc from '#test/support/fast-check.ts'
 import { loadProject } from '#clients/compose/load.ts'
 import { printProject } from '#clients/compose/project.ts'
 import { Diagnostics, formatDiagnostic } from '#clients/compose/syntax/diagnostics.ts'

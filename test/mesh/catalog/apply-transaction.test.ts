@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import * as fc from 'fast-check'
+import * as fc from '#test/support/fast-check.ts'
 import { applyTransaction, type TransactionOutcome } from '#mesh/catalog/apply-transaction.ts'
 import { CatalogView } from '#mesh/catalog/catalog-view.ts'
 import {

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import * as fc from 'fast-check'
+import * as fc from '#test/support/fast-check.ts'
 import type { Json } from '#mesh/base/json.ts'
 import { nodeId, type NodeId } from '#mesh/base/ids.ts'
 import { discoveryDefaults, restoringKey, type DiscoveryOptions } from '#mesh/discovery/limits.ts'

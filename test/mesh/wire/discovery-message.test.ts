@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import * as fc from 'fast-check'
+import * as fc from '#test/support/fast-check.ts'
 import type { Json } from '#mesh/base/json.ts'
 import { nodeId } from '#mesh/base/ids.ts'
 import type { VersionRange } from '#mesh/discovery/types.ts'

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import * as fc from 'fast-check'
+import * as fc from '#test/support/fast-check.ts'
 import { nodeId } from '#mesh/base/ids.ts'
 import type { MemberUpdate, SwimMessage } from '#mesh/membership/message.ts'
 import { isRefused } from '#mesh/wire/frames.ts'

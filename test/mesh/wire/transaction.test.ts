@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import * as fc from 'fast-check'
+import * as fc from '#test/support/fast-check.ts'
 import type { Transaction } from '#mesh/catalog/types.ts'
 import { feedCodec } from '#mesh/wire/catalog-feed-message.ts'
 import { isRefused } from '#mesh/wire/frames.ts'

@@ -6,7 +6,7 @@ import {
   parseRfc3339,
   parseTimestampNs,
 } from '#model/formats/rfc3339.ts'
-import * as fc from 'fast-check'
+import * as fc from '#test/support/fast-check.ts'
 
 const dates = fc.date({
   min: new Date('0001-01-01T00:00:00.000Z'),
