@@ -18,6 +18,7 @@ import { limitRows } from '#model/labels/ingress-options.ts'
 import { nodesOf } from '#model/node.ts'
 import type { ApiSetting, GivenSetting } from '#model/responses/settings.ts'
 import { namespaceLabel, servicesOf, servingOf, type ServiceView } from '#model/service.ts'
+import { plainSettingsOf } from '#model/edge/setting-rows.ts'
 import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import { sendJson } from '../server/request-context.ts'
 import { sectionOf } from './swarm-spec.ts'
@@ -145,10 +146,11 @@ function edgeRows(edge: EdgeSettings): ApiSetting[] {
 
     ...flagRows('edge', 'edge update', [
       ['constraint', edge.Constraints?.join(' && ') ?? '', ''],
-      ['redirect-https', edge.RedirectHttps, false],
-      ['tls-default', edge.TlsDefault, false],
-      ['exposed-by-default', edge.ExposedByDefault, false],
-      ['insecure-skip-verify', edge.InsecureSkipVerify, false],
+      ...plainSettingsOf('switch').map(({ key, flag }): FlagValue => [
+        flag,
+        edge[key] ?? false,
+        false,
+      ]),
       ['trust', edge.Trust.join(','), ''],
       [
         'trust-proxy-protocol',
@@ -156,10 +158,7 @@ function edgeRows(edge: EdgeSettings): ApiSetting[] {
         edge.Trust.join(','),
       ],
       ['access-log', AccessLogFormat ?? share, ''],
-      ['network', edge.Network ?? '', ''],
-      ['ping', edge.PingEntryPoint ?? '', ''],
-      ['default-rule', edge.DefaultRule ?? '', ''],
-      ['service-constraints', edge.ServiceConstraints ?? '', ''],
+      ...plainSettingsOf('text').map(({ key, flag }): FlagValue => [flag, edge[key] ?? '', '']),
       ['acme', edge.Acme !== undefined, false],
       ...(edge.Acme === undefined ? [] : acmeValues(edge.Acme)),
     ]),

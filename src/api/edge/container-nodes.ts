@@ -8,7 +8,7 @@ import { edgeSettingsOf } from '#model/cluster/edge.ts'
 import { isNodeOlderThan } from '#model/cluster/node-versions.ts'
 import type { ListingProblem } from '#model/diagnosis/observations.ts'
 import type { ContainerProvider } from '#model/edge/container-record.ts'
-import { findSettingOf08 } from '#model/edge/settings.ts'
+import { newSettingsOf } from '#model/edge/setting-rows.ts'
 import { parseConstraints } from '#model/edge/traefik/constraints.ts'
 import { nodeById } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
@@ -110,17 +110,18 @@ export function listingProblemsOf({ catalog, observed }: ClusterView): ListingPr
 }
 
 /**
- * Returns a problem for each edge node that is too old for the edge's settings. A worker of 0.7 may
- * join after the settings were made. It then gets no edge, or no containers.
+ * Returns a problem for each edge node that is too old for the edge's settings. An older worker may
+ * join after the settings were made. It then gets no edge.
  */
 function oldNodeProblemsOf(catalog: CatalogReader): ListingProblem[] {
   const settings = edgeSettingsOf(catalog)
-  const feature = settings && findSettingOf08(settings)
-  if (settings === null || !(feature || settings.Containers)) return []
-  const problem = feature
-    ? `it does not serve the edge, because ${feature} needs meshd 0.8`
-    : 'it has no routes to containers, which need meshd 0.8'
-  return selectedNodes(catalog, settings)
-    .filter(({ id }) => isNodeOlderThan(catalog, id, '0.8'))
-    .map(({ name }) => ({ subject: `node ${name}`, problem, hint: 'upgrade that node' }))
+  if (settings === null) return []
+
+  const newSettings = newSettingsOf(settings)
+  return selectedNodes(catalog, settings).flatMap(({ id, name }) => {
+    const unknown = newSettings.find(({ since }) => isNodeOlderThan(catalog, id, since))
+    if (unknown === undefined) return []
+    const problem = `it does not serve the edge, because ${unknown.name} needs meshd ${unknown.since}`
+    return { subject: `node ${name}`, problem, hint: 'upgrade that node' }
+  })
 }

@@ -10,7 +10,6 @@ import { watchVacancies } from '#model/addresses/report.ts'
 import { defaultLimit, findLimitError, type EdgeLimits } from '#model/labels/limits.ts'
 import {
   canonicalEntryPoint,
-  findSettingOf08,
   isBuiltInEntryPoint,
   mergeDefaults,
   trustedRangesOf,
@@ -27,7 +26,9 @@ import { clientAuthOptionsOf, edgeObject, storedEdgeSettings } from '#model/clus
 import { jsonEqual } from '#model/json-equal.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { validatePublishedPort } from '#model/published-ports.ts'
+import type { EdgeChange } from '#model/responses/endpoints/requests.ts'
 import { portClaim, servicesOf } from '#model/service.ts'
+import { newSettingsOf } from '#model/edge/setting-rows.ts'
 import { hasRole } from '../auth/authorize.ts'
 import { acmeChangeSchema, applyAcmeChange } from '../certificates/acme-schema.ts'
 import { retryOnContention, type ApiHandler } from '../server/api-context.ts'
@@ -111,7 +112,7 @@ const changeSchema = z.strictObject({
     })
     .exactOptional(),
   RemovesFallback: z.boolean().exactOptional(),
-})
+} satisfies Record<keyof EdgeChange, z.ZodType>)
 
 type SettingsChange = z.infer<typeof changeSchema>
 
@@ -165,18 +166,7 @@ export const updateEdge: ApiHandler<'POST /mesh/edge'> = async (context, request
     if (change.Constraints !== undefined) checkConstraints(settings, catalog)
     const defaultsError = findDefaultsError(settings)
     if (defaultsError !== null) throw badRequest('the edge was not changed', defaultsError)
-
-    // A node of 0.7 that has joined since must not keep an admin from changing other settings.
-    const isSet =
-      change.EntryPointDefaults ??
-      change.Fallback ??
-      change.DefaultRule ??
-      change.ServiceConstraints ??
-      change.RuleSyntax ??
-      change.ProxyProtocolTrust ??
-      change.TraefikLabels
-    const feature = isSet === undefined ? null : findSettingOf08(settings)
-    if (feature !== null) requireVersion(catalog, feature, { version: '0.8' })
+    checkVersions(current, settings, catalog)
 
     liftWarnings = [
       ...checkLiftedRequirements(current, change.Dynamic),
@@ -214,6 +204,16 @@ export const updateEdge: ApiHandler<'POST /mesh/edge'> = async (context, request
     ...trustWarningsOf(context, trustedRangesOf(change)),
   ]
   sendJson(request, 200, { Settings, Nodes, Warnings })
+}
+
+/**
+ * Refuses a setting that a node's release does not know. Only changed settings count, so that an old node
+ * which has joined since does not keep an admin from changing the other settings.
+ */
+function checkVersions(current: EdgeSettings, next: EdgeSettings, catalog: CatalogReader): void {
+  for (const { key, name, since } of newSettingsOf(next)) {
+    if (!jsonEqual(next[key], current[key])) requireVersion(catalog, name, { version: since })
+  }
 }
 
 function checkConstraints(settings: EdgeSettings, catalog: CatalogReader): void {

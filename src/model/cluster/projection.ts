@@ -4,7 +4,7 @@ import type { Viewer } from '#mesh/catalog/policy.ts'
 import type { CatalogReader, ObjectRef, StoredObject } from '#mesh/catalog/types.ts'
 import { toJson, typedBody } from '../catalog-object.ts'
 import { taskHostname } from '../container-template.ts'
-import { findSettingOf08 } from '../edge/settings.ts'
+import { newSettingsOf } from '../edge/setting-rows.ts'
 import { labelsNamedBy } from '../edge/traefik/default-rule.ts'
 import { isNetworkLabel } from './edge-network.ts'
 import { servesEdge } from './edge-nodes.ts'
@@ -160,8 +160,10 @@ export function reduceCluster(object: StoredObject): StoredObject {
 export function reduceEdge(object: StoredObject, { catalog, worker }: Viewer): StoredObject {
   const stored = typedBody('edge', object)
   const { Acme: _, Dynamic, TraefikLabels, ...settings } = stored
-  // A worker of 0.7 that joins or returns later would serve the routes without their guards.
-  const isTooOld = findSettingOf08(stored) !== null && isNodeOlderThan(catalog, worker, '0.8')
+  // An older worker that joins or returns later would ignore a new setting, which may be a guard.
+  const isTooOld = newSettingsOf(stored).some(({ since }) =>
+    isNodeOlderThan(catalog, worker, since),
+  )
   return withBody(object, {
     ...settings,
     ...(isTooOld && { Enabled: false }),

@@ -159,18 +159,6 @@ export const trustedRangesOf = ({
   ...new Set([...Trust, ...ProxyProtocolTrust]),
 ]
 
-/** Names a setting that a node of 0.7 would ignore, or returns null. */
-export function findSettingOf08(settings: EdgeSettings): string | null {
-  if (settings.EntryPointDefaults !== undefined) return 'a default of an entry point'
-  if (settings.Fallback) return "passing hosts to a Swarm's Traefik"
-  if (settings.ServiceConstraints) return 'a constraint on services'
-  if (settings.RuleSyntax) return "Traefik 3's rule syntax"
-  if (settings.DefaultRule) return 'a default rule'
-  const { Trust, ProxyProtocolTrust = Trust } = settings
-  if (Trust.join() !== ProxyProtocolTrust.join()) return 'separate trust for the PROXY protocol'
-  return Object.keys(settings.TraefikLabels ?? {}).length > 0 ? "keeping Traefik's labels" : null
-}
-
 /** A port that the edge opens on each of its nodes. */
 export interface EntryPointSettings {
   readonly Name: string

@@ -2,6 +2,7 @@
 import { dirname, resolve } from 'node:path'
 import type { ApiRouter } from '#model/responses/extensions.ts'
 import type { EdgeChange } from '#model/responses/endpoints/requests.ts'
+import { edgeSettingKeys } from '#model/edge/setting-rows.ts'
 import { refusalOf } from '../../api-client/client-error.ts'
 import { invalidValue, toCommandError, usageError } from '../session/command-error.ts'
 import type { NamedCertificate } from './dynamic-files.ts'
@@ -64,25 +65,7 @@ export async function inspectEdge(
   { client, io }: Session,
   flags: { readonly format?: string },
 ): Promise<void> {
-  printObjects(io, [await client.call('GET /mesh/edge')], {
-    ...flags,
-    optional: [
-      'AccessLogFormat',
-      'Acme',
-      'Constraints',
-      'Containers',
-      'DefaultRule',
-      'Dynamic',
-      'EntryPointDefaults',
-      'Limits',
-      'Network',
-      'PingEntryPoint',
-      'ProxyProtocolTrust',
-      'RuleSyntax',
-      'ServiceConstraints',
-      'TraefikLabels',
-    ],
-  })
+  printObjects(io, [await client.call('GET /mesh/edge')], { ...flags, optional: edgeSettingKeys })
 }
 
 /** `edge apply`: replaces all `NAME@file` objects with those of a file or a folder, and adds their certificates. */

@@ -11,6 +11,7 @@ import {
 import { splitKeyValue } from '#model/formats/key-value.ts'
 import { limitRows } from '#model/labels/ingress-options.ts'
 import { defaultLimit } from '#model/labels/limits.ts'
+import { plainSettingsOf } from '#model/edge/setting-rows.ts'
 import { acmeChangeOf, acmeDnsKeys, acmeOptions } from '../flags/acme-flags.ts'
 import { booleanOptions, FlagValues, repeatedOption, valueOption } from '../flags/flag-values.ts'
 import { isUnset } from '../flags/value-parsers.ts'
@@ -132,20 +133,6 @@ Examples:
   meshctl edge update --limit body-timeout=2h --limit max-body-size=
   meshctl edge update --acme-dns cloudflare --acme-dns-opt secret=dns-token`
 
-const textFlags = {
-  network: 'Network',
-  ping: 'PingEntryPoint',
-  'default-rule': 'DefaultRule',
-  'service-constraints': 'ServiceConstraints',
-} as const
-
-const switches = {
-  'redirect-https': 'RedirectHttps',
-  'tls-default': 'TlsDefault',
-  'exposed-by-default': 'ExposedByDefault',
-  'insecure-skip-verify': 'InsecureSkipVerify',
-} as const
-
 /**
  * Converts the flags of `edge update` or `edge enable` to a change of the edge's settings. Settings
  * without a flag are absent.
@@ -163,16 +150,17 @@ export async function edgeChangeOf(options: object, io: CliIo): Promise<EdgeChan
   const accessLog = flags.text('access-log')
   const limits = flags.texts('limit')?.map(parseLimit)
   const defaults = flags.texts('entrypoint-opt')
-  const texts = Object.entries(textFlags).map(([flag, key]) => [
+  const texts = plainSettingsOf('text').map(({ key, flag }) => [
     key,
     flags.text(flag)?.replace(/^none$/, ''),
   ])
+  const switches = plainSettingsOf('switch').map(({ key, flag }) => [key, flags.isOn(flag)])
 
   return {
     ...(limits && { Limits: Object.fromEntries(limits) }),
     ...(defaults && { EntryPointDefaults: parseDefaults(defaults) }),
     ...Object.fromEntries(texts),
-    ...Object.fromEntries(Object.entries(switches).map(([flag, key]) => [key, flags.isOn(flag)])),
+    ...Object.fromEntries(switches),
     EntryPoints: listOf('entrypoint-add')?.map(parseEntryPoint) ?? [],
     RemovedEntryPoints: listOf('entrypoint-rm') ?? [],
     ...(flags.isOn('fallback-rm') && { RemovesFallback: true }),

@@ -5,6 +5,7 @@ import type { Viewer } from '#mesh/catalog/policy.ts'
 import { toJson, typedBody } from '#model/catalog-object.ts'
 import { edgeId, storedEdgeSettings } from '#model/cluster/edge.ts'
 import { reduceEdge, reduceService } from '#model/cluster/projection.ts'
+import { edgeSettingRows } from '#model/edge/setting-rows.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
 import { succeeded } from '#test/support/meshctl.ts'
@@ -37,7 +38,8 @@ test('a guard of an entry point outlives other changes, and its removal is repor
   assert.equal((await run(api, 'edge update --entrypoint-opt web.tls=yes')).code, 2)
 })
 
-test('defaults are refused while a node runs 0.7, and such a node that comes later serves no edge', async () => {
+test('a new setting is refused while a node is too old for it, and such a node that comes later serves no edge', async (t) => {
+  t.mock.property(edgeSettingRows.EntryPointDefaults, 'since', '0.9')
   await using api = await startApi()
   const catalog = () => api.mesh.view().catalog
   const [node] = catalog().list('node')
@@ -54,18 +56,23 @@ test('defaults are refused while a node runs 0.7, and such a node that comes lat
   }
   await succeeded(run(api, 'edge apply -', file))
   await succeeded(run(api, 'edge enable'))
-  setVersion('0.7.0')
-  const refused = await run(api, guard)
-  assert.match(refused.err, /a default of an entry point needs meshd 0\.8 on every node/)
-  assert.deepEqual([refused.code, isServed()], [4, true])
   setVersion('0.8.0')
+  const refused = await run(api, guard)
+  assert.match(refused.err, /the edge's setting --entrypoint-opt needs meshd 0\.9 on every node/)
+  assert.deepEqual([refused.code, isServed()], [4, true])
+  setVersion('0.9.0')
   await succeeded(run(api, guard))
   assert.equal(isServed(), true)
-  setVersion('0.7.0')
+  setVersion('0.8.0')
   assert.equal(isServed(), false)
   assert.match((await run(api, 'route ls')).out, /node \S+ .* it does not serve the edge, because/)
 
-  setVersion('0.8.0')
+  // The old node blocks neither another setting nor the removal of the new setting.
+  await succeeded(run(api, 'edge update --redirect-https'))
+  await succeeded(run(api, 'edge update --entrypoint-opt https.middlewares='))
+  assert.equal(isServed(), true)
+
+  setVersion('0.9.0')
   await succeeded(run(api, 'edge update --default-rule Host(`{{.Labels.sub}}.test`)'))
   await succeeded(run(api, 'service create -d --name a --label sub=a --label other=b x'))
   const [service] = catalog().list('service')
