@@ -223,6 +223,28 @@ export interface CompressMiddleware {
   readonly excludedTypes: readonly string[]
 }
 
-/** Whether a middleware restricts access. */
-export const isGuard = ({ kind }: Middleware): boolean =>
-  kind === 'basic-auth' || kind === 'forward-auth' || kind === 'ip-allow-list'
+/** Says for each kind whether it is a guard. There is no default, so a new kind does not compile without a row. */
+const isGuardByKind: Readonly<Record<Middleware['kind'], boolean>> = {
+  'basic-auth': true,
+  'forward-auth': true,
+  'ip-allow-list': true,
+  'add-prefix': false,
+  'body-limit': false,
+  'client-certificate': false,
+  compress: false,
+  'encoded-characters': false,
+  'error-page': false,
+  headers: false,
+  'in-flight': false,
+  'rate-limit': false,
+  'redirect-regex': false,
+  'redirect-scheme': false,
+  'replace-path': false,
+  'replace-path-regex': false,
+  retry: false,
+  'strip-prefix': false,
+  'strip-prefix-regex': false,
+}
+
+/** Whether a middleware is a guard, which decides who may use a route. */
+export const isGuard = ({ kind }: Middleware): boolean => isGuardByKind[kind]
