@@ -159,6 +159,10 @@ export const trustedRangesOf = ({
   ...new Set([...Trust, ...ProxyProtocolTrust]),
 ]
 
+/** Whether `edge import` has run. Only that command sets `RuleSyntax`, and it always does, if only to `''`. */
+export const hasImportedTraefik = (settings: EdgeSettings): boolean =>
+  settings.RuleSyntax !== undefined
+
 /** A port that the edge opens on each of its nodes. */
 export interface EntryPointSettings {
   readonly Name: string

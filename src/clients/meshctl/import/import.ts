@@ -1,5 +1,6 @@
 // `meshctl import`: plans a move in either direction, asks, and performs it.
 import type { ServiceSpec } from '#model/docker.ts'
+import { hasImportedTraefik } from '#model/edge/settings.ts'
 import { parseDurationNs } from '../flags/value-parsers.ts'
 import { showLogs } from '../service/logs.ts'
 import {
@@ -153,8 +154,8 @@ async function select(
     ) ?? proxies[0]
   const phase = proxy && markOf(proxy)?.phase
   const isNamed = proxy !== undefined && stacks.has(stackOf(unmarked(proxy).Spec))
-  // Only `edge import` sets it. Without that command, the edge lacks the guards of Traefik's entry points.
-  const hasSettings = here.edge.RuleSyntax !== undefined
+  // Without `edge import`, the edge lacks the guards of Traefik's entry points.
+  const hasSettings = hasImportedTraefik(here.edge)
   const isReplaced = proxy !== undefined && (hasSettings || !isNamed)
   const traefik = isReplaced ? new SwarmTraefik(proxy, session, swarm, sides) : null
 

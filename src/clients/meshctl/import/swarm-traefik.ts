@@ -3,7 +3,7 @@ import { X509Certificate } from 'node:crypto'
 import { isInRanges, parseIpRange } from '#mesh/base/ip-address.ts'
 import type { PortConfig, ServiceSpec } from '#model/docker.ts'
 import { sectionOf } from '#model/edge/import/deployment.ts'
-import { isBuiltInEntryPoint, type EdgeFallback } from '#model/edge/settings.ts'
+import { hasImportedTraefik, isBuiltInEntryPoint, type EdgeFallback } from '#model/edge/settings.ts'
 import { withoutKeys } from '#model/edge/traefik/dynamic-file.ts'
 import { groupEntries, OptionReader, type OptionEntry } from '#model/edge/traefik/options.ts'
 import { jsonEqual } from '#model/json-equal.ts'
@@ -240,7 +240,7 @@ export class SwarmTraefik {
   /** Reports a difference from the edge's copy of Traefik's guards. A move can take weeks. */
   checkGuards({ risks }: MoveReport): void {
     const { edge } = this.#sides.here
-    if (this.#imported === undefined || edge.RuleSyntax === undefined) return
+    if (this.#imported === undefined || !hasImportedTraefik(edge)) return
     const own = storedFormOf(this.#imported.settings)
     const pairs = {
       'dynamic files': own.Dynamic ? [withoutKeys(own.Dynamic), edge.Dynamic] : [],
