@@ -54,8 +54,14 @@ class InstantMesh extends FakeMesh {
     this.apply(cluster.catalog.all().map((object) => ({ kind: 'create', object })))
     const store = new ClusterStore({
       watchCatalog: (listener) => this.watchCatalog(listener),
-      watchMembers: (listener) => (listener(members), () => {}),
-      watchRecords: (listener) => ((this.#publish = listener), () => {}),
+      watchMembers: (listener) => {
+        listener(members)
+        return () => {}
+      },
+      watchRecords: (listener) => {
+        this.#publish = listener
+        return () => {}
+      },
     })
     this.#publish(statuses)
     this.watchCatalog((delta) => this.#runAgents(delta))

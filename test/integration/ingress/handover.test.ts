@@ -55,7 +55,11 @@ await once(web, 'listening')
 /** The way to the peer's data path. While `isBlocked`, new connections fail, and open ones go on. */
 const gate = { isBlocked: false, refused: 0 }
 const gateServer = createTcpServer((socket) => {
-  if (gate.isBlocked) return void ((gate.refused += 1), socket.destroy())
+  if (gate.isBlocked) {
+    gate.refused += 1
+    socket.destroy()
+    return
+  }
   const upstream = connect(dataPathPort, peer.host)
   for (const [from, to] of [
     [socket, upstream],

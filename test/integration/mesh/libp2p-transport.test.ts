@@ -525,7 +525,10 @@ test('a daemon dials directly if its ingress grants useless tickets', async (t) 
   const own = await cluster.member()
   const peer = await cluster.member()
   let wasted = 0
-  const relay = createServer((socket) => (wasted++, socket.destroy())).listen(0, '127.0.0.1')
+  const relay = createServer((socket) => {
+    wasted++
+    socket.destroy()
+  }).listen(0, '127.0.0.1')
   t.after(() => relay.close())
   await once(relay, 'listening')
   const dataPath = { host: '127.0.0.1', port: (relay.address() as AddressInfo).port }

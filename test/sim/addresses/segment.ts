@@ -124,7 +124,10 @@ export class SegmentMachine {
         get view() {
           return view()
         },
-        onChange: (listener) => (listeners.push(listener), store.onChange(listener)),
+        onChange: (listener) => {
+          listeners.push(listener)
+          return store.onChange(listener)
+        },
       },
       host: this.#kernel(clock),
       publishAddr: '0.0.0.0',
@@ -196,7 +199,10 @@ export class SegmentMachine {
   #kernel(clock: MachineClock): AddressHost {
     const world = this.#world
     return {
-      events: (listener) => ((this.#listener = listener), { [Symbol.dispose]() {} }),
+      events: (listener) => {
+        this.#listener = listener
+        return { [Symbol.dispose]() {} }
+      },
       read: () => ({
         links: [{ index: 2, name: 'eth0', mac: this.mac, hasCarrier: this.isPlugged }],
         addresses: [

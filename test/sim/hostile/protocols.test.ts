@@ -138,7 +138,10 @@ test('a worker changes neither the leader nor the catalog, and reads only its pr
     })
     clock.after(30_000, () => feed.stop())
     const membership = {
-      watch: (listener: (all: Member[]) => void) => (listener(members), () => {}),
+      watch: (listener: (all: Member[]) => void) => {
+        listener(members)
+        return () => {}
+      },
     }
     new ManagerProbe({
       self: idOf(name),

@@ -51,11 +51,14 @@ export function startReaders(deps: ReaderDeps): RecordReaders {
     ...gossip,
     barrier: async () => {},
     watchCatalog: () => () => {},
-    watchLeader: (listener) => (listener({ leader: self, isSelf: true, term: 1 }), () => {}),
-    propose: async (changes) => (
-      cluster.apply(changes),
-      { kind: 'applied', index: cluster.catalog.index }
-    ),
+    watchLeader: (listener) => {
+      listener({ leader: self, isSelf: true, term: 1 })
+      return () => {}
+    },
+    propose: async (changes) => {
+      cluster.apply(changes)
+      return { kind: 'applied', index: cluster.catalog.index }
+    },
   }
   const random = new SeededRandom(1)
   const atCatalogTime = Object.assign(Object.create(null) as Clock, {

@@ -91,7 +91,10 @@ export async function startImageCluster() {
       return keeper.run()
     }
     scope.use(blobs)
-    scope.defer(() => ((skippedMs += 200), keeper?.[Symbol.asyncDispose]()))
+    scope.defer(() => {
+      skippedMs += 200
+      return keeper?.[Symbol.asyncDispose]()
+    })
     const files = () => readdirSync(directory).sort()
     nodes.push({ id, blobs, streams, directory, space, files, pass })
   }

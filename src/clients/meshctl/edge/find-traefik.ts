@@ -1,5 +1,5 @@
 // Describes the Traefik that a Compose file, a container or a service defines.
-import { type ContainerInspectInfo, type PortMap } from 'dockerode'
+import type { ContainerInspectInfo, PortMap } from 'dockerode'
 import { existsSync, statSync } from 'node:fs'
 import { posix } from 'node:path'
 import type { TraefikDeployment, TraefikPort } from '#model/edge/import/deployment.ts'
@@ -80,7 +80,10 @@ export async function findTraefik(
   // Try a container, then a service of the engine's Swarm, then a service of the cluster.
   const id = encodeURIComponent(name ?? '')
   const reasons = new Set<string>()
-  const orNull = (error: unknown): null => (reasons.add(toCommandError(error).text.what), null)
+  const orNull = (error: unknown): null => {
+    reasons.add(toCommandError(error).text.what)
+    return null
+  }
   const container = await get<ContainerInspectInfo>(engine, `/containers/${id}/json`).catch(orNull)
   if (container !== null) return fromContainer(engine, container)
 

@@ -108,13 +108,18 @@ export async function readStatic(
  * `NAME_FILE` names.
  */
 async function readVariables(traefik: FoundTraefik, notes: string[]): Promise<FoundTraefik['env']> {
+  const noteFailure = (error: unknown): string => {
+    notes.push(reasonOf(error))
+    return ''
+  }
+
   const env = { ...traefik.env }
   for (const [name, path] of Object.entries(traefik.env)) {
     if (!isProviderVariable(name) || !name.endsWith('_FILE') || path === '') continue
+    const variable = name.replace(/_FILE$/, '')
+    if (env[variable]) continue
     const read = readRequired(traefik.files, posix.resolve(traefik.workingDirectory, path), name)
-    env[name.replace(/_FILE$/, '')] ||= (
-      await read.catch((error) => (notes.push(reasonOf(error)), ''))
-    ).trim()
+    env[variable] = (await read.catch(noteFailure)).trim()
   }
   return env
 }

@@ -116,7 +116,8 @@ async function withNode(
 
   if (chosen.length > 0 && (container === null || Node === null)) {
     const text = "Traefik's container is on no known node, so the chosen nodes keep their options"
-    return (session.io.err(`warning: ${text}\n`), plan)
+    session.io.err(`warning: ${text}\n`)
+    return plan
   }
   if (chosen[0] !== undefined && !chosen.some((it) => it.Node === Node)) {
     throw new CommandError(exitCodes.conflict, {

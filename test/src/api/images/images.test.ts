@@ -130,7 +130,10 @@ test('an upload continues after the bytes that have arrived, and the digest cove
     body.write(part)
     const hasArrived = async () => (await kept())?.[Digest] === offset + part.length
     await waitFor('the part has arrived', hasArrived)
-    return () => (body.destroy(new Error('cut off')), assert.rejects(upload, /cut off/))
+    return () => {
+      body.destroy(new Error('cut off'))
+      return assert.rejects(upload, /cut off/)
+    }
   }
   const idle = () => waitFor('the uploads have ended', () => blobs.store.writeCount === 0)
   const finish = () => client.uploadBlob(Digest, Readable.from([frame.subarray(600)]), 600)

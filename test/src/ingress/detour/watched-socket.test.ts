@@ -10,7 +10,10 @@ async function watch(unackedSegments: number, unsentBytes: number, bytesPerCheck
   const seen = { checks: 0, isDead: false }
   const loop = {
     shutdown() {},
-    congestionState: () => (seen.checks++, { unackedSegments }),
+    congestionState: () => {
+      seen.checks++
+      return { unackedSegments }
+    },
     ackedBytes: () => seen.checks * bytesPerCheck,
     unsentBytes: () => unsentBytes,
   }

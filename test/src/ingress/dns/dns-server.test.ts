@@ -79,7 +79,8 @@ async function bindUdp(address: string, at = 0) {
 /** Sends the messages from one socket, and returns the first response. */
 async function overUdp(messages: Buffer | Buffer[], source: string = clients[0]): Promise<Buffer> {
   const socket = await bindUdp(source)
-  await once((socket.connect(port, gateway), socket), 'connect')
+  socket.connect(port, gateway)
+  await once(socket, 'connect')
   for (const message of [messages].flat()) socket.send(message)
   return (await once(socket, 'message'))[0] as Buffer
 }

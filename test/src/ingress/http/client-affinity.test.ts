@@ -244,7 +244,11 @@ test('a client keeps at most eight idle connections to a task', async (t) => {
     (_request, response) => {
       if (held.push(() => response.end()) === 20) for (const end of held) end()
     },
-    (server) => server.on('connection', (socket) => (open++, socket.on('close', () => open--))),
+    (server) =>
+      server.on('connection', (socket) => {
+        open++
+        socket.on('close', () => open--)
+      }),
   )
   edge.route({ http: [httpRoute('*', 'site')], upstreams: { site: { tasks: { many: address } } } })
   const client = connect(t, edgeUrl, 'HTTP/2')

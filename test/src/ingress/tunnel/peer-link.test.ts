@@ -534,7 +534,10 @@ test('an idle link sends a PING only when it is probed, and stays reachable', as
 for (const [name, use] of Object.entries({
   'a stream': () => link.dial(request, noopDialHandler),
   'a flow': () => link.dialFlow({ ...request, protocol: 'udp' }, noopDialHandler),
-  'overlay packets': () => ((hasLanes = true), link.probe()),
+  'overlay packets': () => {
+    hasLanes = true
+    link.probe()
+  },
   'a manager': () => link.setStatus({ isAlwaysProbed: true }),
   'a dead daemon': () => link.setStatus({ isDead: true }),
 })) {

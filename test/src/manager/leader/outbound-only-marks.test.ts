@@ -30,8 +30,14 @@ test('the mark goes once the leader has a direct tunnel and the other ports are 
         },
       },
       view: () => cluster.view,
-      watchView: (listener) => ((onChange = listener), () => {}),
-      probeTcp: async () => (ports.probes++, ports.isOpen ? null : 'no response'),
+      watchView: (listener) => {
+        onChange = listener
+        return () => {}
+      },
+      probeTcp: async () => {
+        ports.probes++
+        return ports.isOpen ? null : 'no response'
+      },
       clock,
       log: silentLog,
     }),

@@ -13,8 +13,14 @@ async function startIdle() {
   const describe = engine.describe.bind(engine)
   let counts = { ping: 0, describe: 0, list: 0 }
   Object.assign(engine, {
-    ping: () => (counts.ping++, describe()),
-    describe: () => (counts.describe++, describe()),
+    ping: () => {
+      counts.ping++
+      return describe()
+    },
+    describe: () => {
+      counts.describe++
+      return describe()
+    },
   })
   const events = { onHealthy: () => {}, onUnhealthy: () => {}, onListed: () => counts.list++ }
   const monitor = new EngineMonitor({ engine, clock, log: silentLog }, events)

@@ -23,13 +23,19 @@ async function isRestored(name: string, type: keyof typeof create): Promise<bool
     prepareRestore: async () => void (isPrepared = true),
     snapshots: async () => [{ id: 'a', tags: [] }],
     sizeOf: async () => 0,
-    restore: () => (assert.ok(isPrepared), create[type](join(folder, name))),
+    restore: () => {
+      assert.ok(isPrepared)
+      return create[type](join(folder, name))
+    },
   }
   const { signal } = new AbortController()
   const request = { snapshot: 'a', folder, idRange: '', signal, onProgress: () => {} }
   return await restoreInto(restic as unknown as Restic, request).then(
     () => true,
-    (error: Error) => (assert.match(error.message, /is not that of a volume/), false),
+    (error: Error) => {
+      assert.match(error.message, /is not that of a volume/)
+      return false
+    },
   )
 }
 

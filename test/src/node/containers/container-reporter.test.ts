@@ -47,7 +47,10 @@ test('a node lists its containers only while it is chosen, and only after an eve
     get view() {
       return cluster.view
     },
-    onChange: (listener: () => void) => (listeners.add(listener), () => listeners.delete(listener)),
+    onChange: (listener: () => void) => {
+      listeners.add(listener)
+      return () => listeners.delete(listener)
+    },
   }
   const choose = (...names: string[]): void => {
     const Containers = names.map((name) => ({ Node: idOf(name) }))

@@ -48,7 +48,10 @@ test('reports a write that does not return, and starts no second one', async () 
   const harness = new Harness()
   const { promise, resolve } = Promise.withResolvers<void>()
   let probes = 0
-  harness.probe = () => (probes++, promise)
+  harness.probe = () => {
+    probes++
+    return promise
+  }
   await harness.clock.run(8000)
   assert.equal(harness.reports.length, 0)
   await harness.clock.run(60_000)

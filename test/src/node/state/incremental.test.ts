@@ -156,9 +156,18 @@ class Mirror {
 
   constructor() {
     this.store = new ClusterStore({
-      watchCatalog: (listener) => ((this.#emitDelta = listener), noop),
-      watchMembers: (listener) => ((this.#emitMembers = listener), noop),
-      watchRecords: (listener) => ((this.#emitRecords = listener), noop),
+      watchCatalog: (listener) => {
+        this.#emitDelta = listener
+        return noop
+      },
+      watchMembers: (listener) => {
+        this.#emitMembers = listener
+        return noop
+      },
+      watchRecords: (listener) => {
+        this.#emitRecords = listener
+        return noop
+      },
     })
   }
 

@@ -18,12 +18,21 @@ function restart() {
   const published: unknown[] = []
   finishRestoring({
     clock,
-    node: { self, publish: (key, value) => (published.push([key, value]), null) },
+    node: {
+      self,
+      publish: (key, value) => {
+        published.push([key, value])
+        return null
+      },
+    },
     store: {
       get view() {
         return cluster.view
       },
-      onChange: (listener) => (listeners.add(listener), () => void listeners.delete(listener)),
+      onChange: (listener) => {
+        listeners.add(listener)
+        return () => void listeners.delete(listener)
+      },
     },
   })
   const reportOne = (): void => {

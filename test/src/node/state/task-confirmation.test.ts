@@ -37,7 +37,10 @@ class Observer {
     this.#cluster.converge()
     const node = {
       self,
-      publish: (_key: string, value: Json) => (this.published.push(value), null),
+      publish: (_key: string, value: Json) => {
+        this.published.push(value)
+        return null
+      },
       watchCatalog: watch([] as unknown[]),
       watchMembers: watch(this.#onMembers),
       watchRecords: watch(this.#onRecords),

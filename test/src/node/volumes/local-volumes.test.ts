@@ -94,7 +94,10 @@ test('a marker of version 0.6 gets a secret on the home, and on no other node', 
       node: self,
       volumes,
       catalog: () => cluster.catalog,
-      publish: (_key, value) => (published.push(value), null),
+      publish: (_key, value) => {
+        published.push(value)
+        return null
+      },
       clock: systemClock,
       log: silentLog,
     })

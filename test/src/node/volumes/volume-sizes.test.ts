@@ -17,7 +17,10 @@ function start(bytes: Record<string, number>) {
   const published: [string, Json | null][] = []
   const sizes = new VolumeSizes({
     clock,
-    publish: (key, value) => (published.push([key, value]), null),
+    publish: (key, value) => {
+      published.push([key, value])
+      return null
+    },
     onChange: () => {},
     measureFileSystem: () => Promise.resolve(Object.values(bytes).reduce((sum, it) => sum + it)),
     dateCopies: async () => ({}),
