@@ -38,10 +38,18 @@ export async function updateEdge(session: Session, options: object): Promise<voi
   await changeEdge(session, await edgeChangeOf(options, session.io))
 }
 
-/** Changes the settings, and prints the warnings and the state of the edge. */
-export async function changeEdge(session: Session, change: EdgeChange): Promise<void> {
+/**
+ * Changes the settings, and prints the warnings and the state of the edge.
+ *
+ * @param printed - Warnings that the command has printed already, and does not repeat.
+ */
+export async function changeEdge(
+  session: Session,
+  change: EdgeChange,
+  printed: ReadonlySet<string> = new Set(),
+): Promise<void> {
   const result = await session.client.call('POST /mesh/edge', { body: change })
-  printWarnings(session, result)
+  printWarnings(session, { Warnings: result.Warnings.filter((text) => !printed.has(text)) })
   const { Enabled, EntryPoints, Constraints } = result.Settings
   const ports = EntryPoints.map(({ Name, Port, Protocol }) => `${Name} ${Port}/${Protocol}`)
   const nodes = Constraints?.length ? result.Nodes.join(', ') || 'no node' : 'every node'

@@ -214,9 +214,12 @@ async function saveSettings(
  */
 async function apply(session: Session, plan: ImportPlan, opens: boolean): Promise<string[]> {
   const { client, io } = session
-  const warnings = await saveSettings(session, plan)
-  // Enabling repeats the warnings about routes, proxies and nodes, and the plan has those of the files.
-  for (const text of warnings.filter((it) => it.includes('no longer'))) io.err(`warning: ${text}\n`)
+  // The plan's notes have the warnings about the files, and enabling repeats the warnings about routes.
+  const printed = new Set(plan.notes)
+  for (const text of await saveSettings(session, plan)) {
+    if (!printed.has(text)) io.err(`warning: ${text}\n`)
+    printed.add(text)
+  }
   await addCertificates(session, plan.certificates)
 
   if (!opens) {
@@ -227,9 +230,7 @@ async function apply(session: Session, plan: ImportPlan, opens: boolean): Promis
   }
 
   try {
-    const { Trust, ProxyProtocolTrust = [], Constraints } = plan.settings
-    const repeated = { Trust, ProxyProtocolTrust, ...(Constraints && { Constraints }) }
-    await changeEdge(session, { Enabled: true, ...repeated })
+    await changeEdge(session, { Enabled: true }, printed)
   } catch (error) {
     const { exitCode, text } = toCommandError(error)
     if (exitCode !== exitCodes.conflict) throw error

@@ -647,3 +647,24 @@ test('a dynamic file may name containers without a Docker provider, and their la
   const task = { 'com.docker.swarm.service.id': 'b' }
   assert.doesNotMatch(await planFor('http://app:8080', task), /containers:/)
 })
+
+test("prints each warning once, also the warning about the edge's keys if the edge stays closed", async () => {
+  await using api = await startApi()
+  const deploy = { placement: { constraints: ['node.hostname!=n2'] } }
+  const hostPorts = [80, 443].map((port) => ({ target: port, published: port, mode: 'host' }))
+  const files = composeWith({ command: [...base, '--providers.swarm'], ports: hostPorts, deploy })
+  const run = (line: string) => succeeded(meshctl(api.socketPath, line.split(' ')))
+  await run('service create -d --name holder -p 80:80 x')
+  const closed = await runImport(api, files)
+  assert.equal(settingsOf(api).Enabled, false)
+  assert.equal(closed.err.match(/gets the edge's keys/g)?.length, 1, closed.err)
+
+  await run('service rm holder')
+  await run('edge enable')
+  const Labels = labelsOf('app', { 'r.app.middlewares': 'absent' })
+  const TaskTemplate = { ContainerSpec: { Image: 'x' } }
+  await api.call('POST', '/services/create', { Name: 'app', Labels, TaskTemplate })
+  const { err } = await runImport(api, files)
+  assert.equal(err.match(/gets the edge's keys/g)?.length, 1, err)
+  assert.equal(err.match(/^warning: .*absent/gm)?.length, 1, err)
+})
