@@ -14,6 +14,8 @@ export const maxJoinRequestBytes = 64 * 1024
 export const maxJoinReplyBytes = 1024 * 1024
 /** Most managers that a joining node dials to check its path to them. It dials them all at once. */
 export const maxManagersProbed = 9
+/** The reason for refusing a wrong token. A joining node recognises the refusal by this text, so the text cannot change. */
+export const wrongTokenReason = 'the token is not valid (wrong, or rotated since)'
 const maxDescriptionBytes = 16 * 1024
 const maxDescriptionLevels = 32
 

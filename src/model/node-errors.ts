@@ -5,6 +5,7 @@ import { explainVersion, programNeeds, type ProgramNeed } from './backup/program
 import { adaptHint } from './host-traits.ts'
 import { dnsPort } from './network.ts'
 import { bindRemedies, dataRemedies, hostRemedies, volumeRemedies } from './remedies.ts'
+import { commandFailurePhrases } from './phrases.ts'
 
 /**
  * Every non-empty subset of the packages that overlay networks need, each as the arguments of an
@@ -41,10 +42,11 @@ export const knownDataRemedies: readonly string[] = [
 ].flatMap(formsOf)
 
 /**
- * Matches the errors that end with a task's output. If 0.7 has stored such an error, that output
+ * Whether an error ends with a task's output. If 0.7 has stored such an error, that output
  * can imitate any remedy.
  */
-const endsWithOutput = /^(?:the output of )?mesh\.backup\.(?:dump|verify) (?:exited|is empty)/
+const endsWithOutput = (error: string): boolean =>
+  Object.values(commandFailurePhrases).some((phrase) => error.startsWith(phrase))
 
 function read(error: string, known: readonly string[], fallback: string): Required<Cause> {
   const { why, hint } = selectRemedy(error, known)
@@ -86,7 +88,7 @@ export function readDataError(
   named: readonly string[] = [],
 ): Required<Cause> {
   const ofDump = [dataRemedies.readAllInput, dataRemedies.writeToStdout]
-  const known = endsWithOutput.test(error) ? ofDump : [...knownDataRemedies, ...named]
+  const known = endsWithOutput(error) ? ofDump : [...knownDataRemedies, ...named]
   return read(error, known, fallback)
 }
 

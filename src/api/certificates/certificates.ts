@@ -17,6 +17,7 @@ import {
 } from '#model/certificates/certificate.ts'
 import { forceOrder, isBackingOff } from '#model/certificates/order-machine.ts'
 import { demandOf } from '#model/certificates/order-plan.ts'
+import { apiPhrases } from '#model/phrases.ts'
 import { retryOnContention, type ApiContext, type ApiHandler } from '../server/api-context.ts'
 import { badRequest, conflict, notFound } from '../server/api-error.ts'
 import { decodeBody } from '../server/decode.ts'
@@ -91,7 +92,7 @@ export const addCertificate: ApiHandler<'POST /mesh/certificates'> = async (cont
     throw badRequest(what, 'it has no DNS name', 'add --default to serve it to all other clients')
   }
   if (pair.NotAfterMs <= clock.nowMs()) {
-    throw badRequest(what, `it expired at ${formatRfc3339(pair.NotAfterMs)}`)
+    throw badRequest(what, `${apiPhrases.expiredCertificate} at ${formatRfc3339(pair.NotAfterMs)}`)
   }
 
   const ID = await retryOnContention(context, async ({ catalog }) => {

@@ -25,6 +25,7 @@ import type { RouteExamination, UnservedRoute } from '#model/diagnosis/observati
 import type { ClusterView } from '#model/observed.ts'
 import { servicesOf, servingById, servingOf, type ServiceView } from '#model/service.ts'
 import type { ApiRouter } from '#model/responses/extensions.ts'
+import { apiPhrases } from '#model/phrases.ts'
 import { servingContainersOf, type ServingContainers } from '#node/routing/derive-containers.ts'
 import { endpointsOf, serverId } from '#node/routing/derive-edge.ts'
 import { observedHealth } from '#node/routing/node-health.ts'
@@ -342,7 +343,9 @@ function describeProblems(linked: LinkedRouter): string[] {
   const state = stateOf(linked)
   const closed = closedBehaviour[router.protocol]
   const effect = { active: '', off: ' is not served', inactive: ' is inactive', closed }[state]
-  return problems.map((problem) => `route ${router.name}${effect}: ${shorten(problem)}`)
+  return problems.map(
+    (problem) => `${apiPhrases.routeWarning}${router.name}${effect}: ${shorten(problem)}`,
+  )
 }
 
 const problemsWithOwner = (linked: LinkedRouter): string[] =>

@@ -21,6 +21,7 @@ import { nodeById, nodesOf, type NodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { isWhoami } from '#model/process-runtime.ts'
 import type { ImageOffer, ImagePlatform } from '#model/responses/images.ts'
+import { apiPhrases } from '#model/phrases.ts'
 import { failOnStall } from '#node/images/blob-codec.ts'
 import type { LocatedBlob } from '#node/images/cluster-blobs.ts'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
@@ -126,7 +127,11 @@ async function assemble(context: ApiContext, name: string, config: string, signa
   const find = (located: ReadonlyMap<string, LocatedBlob>, kind: string, Digest: string) => {
     const blob = located.get(Digest)
     if (blob !== undefined) return { Digest, Size: blob.Size }
-    throw conflict(`the cluster lacks the ${kind} ${Digest} of ${name}`, undefined, 'push again')
+    throw conflict(
+      `${apiPhrases.missingBlob} the ${kind} ${Digest} of ${name}`,
+      undefined,
+      'push again',
+    )
   }
   const Config = find(await blobs.locate([config]), 'config', config)
   const text = await blobs.read(Config, signal, (content) => readAtMost(content, maxConfigBytes))

@@ -25,6 +25,7 @@ import { describeMovesFrom } from '#model/volumes/transfer-report.ts'
 import { volumeById } from '#model/volumes/volume.ts'
 import { describeWait, findVolumeProblem } from '#manager/homes/locate.ts'
 import { describePathsTo, detourWarning, handoverNote } from '#model/diagnosis/paths.ts'
+import { taskPhrases } from '#model/phrases.ts'
 import { dataPathWarning } from '#manager/orchestrator/node-health.ts'
 import { statusFrom } from '#manager/orchestrator/task-status.ts'
 import type { Stored } from './lookup.ts'
@@ -167,7 +168,9 @@ const lostReason = ({ IsLost, DesiredState }: Task): Partial<TaskStatus> =>
  */
 function restartReason({ PreviousErr, DesiredState, Status }: Task): Partial<TaskStatus> {
   const isWaiting = DesiredState === 'ready' && Status.Err === undefined
-  return isWaiting && PreviousErr !== undefined ? { Err: `restarting: ${PreviousErr}` } : {}
+  return isWaiting && PreviousErr !== undefined
+    ? { Err: `${taskPhrases.restarting}${PreviousErr}` }
+    : {}
 }
 
 /**

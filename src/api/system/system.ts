@@ -8,6 +8,7 @@ import type { ClusterView } from '#model/observed.ts'
 import { tasksOfNode } from '#model/task.ts'
 import type { ApiInfo, MeshInfo } from '#model/responses/system.ts'
 import { findPushedImage, manifestMediaType, manifestOf } from '#model/images/image.ts'
+import { entryWarningPhrases } from '#model/phrases.ts'
 import { specWarnings } from '../cluster/swarm-spec.ts'
 import { findCluster, renderCluster } from '../cluster/swarm.ts'
 import { mergedInfo, mergedVersion, sendPing } from './system-info.ts'
@@ -111,14 +112,14 @@ function clusterWarnings(view: ClusterView, self: string): readonly string[] | n
     warnings.push(
       cutOff === null
         ? outboundOnlyWarning
-        : `WARNING: this node is outbound only and ${cutOff.problem}: ${cutOff.remedy}`,
+        : `WARNING: ${entryWarningPhrases.outboundOnly} and ${cutOff.problem}: ${cutOff.remedy}`,
     )
   }
   return warnings.length === 0 ? null : warnings
 }
 
 const outboundOnlyWarning =
-  'WARNING: this node is outbound only, because the manager could not dial it when it joined. It is reached ' +
+  `WARNING: ${entryWarningPhrases.outboundOnly}, because the manager could not dial it when it joined. It is reached ` +
   'through connections that it opens, and cannot be promoted. If it is not behind NAT, check --advertise-addr and the firewall'
 
 const udpWarning = (name: string, address: string): string =>

@@ -4,6 +4,7 @@ import { isGuard } from '#model/edge/middleware.ts'
 import { sanitizePathLabel, separatorsLabel } from '#model/edge/ownership.ts'
 import type { EdgeRoutes, EntryPoint, HttpRoute } from '#model/edge/route-model.ts'
 import { httpsEntryPoint } from '#model/edge/settings.ts'
+import { apiPhrases } from '#model/phrases.ts'
 import { unroutedId } from '#wire/ingress-series.ts'
 import { ascii } from '../http/message/char-classes.ts'
 import type { EdgeRequest } from '../http/message/edge-request.ts'
@@ -47,7 +48,7 @@ export const edgeReplies = {
     status: 400,
     reason: `the path has empty or dot segments that could lead past a rule or a guard, so ${sanitizePathLabel}=false does not pass it`,
   },
-  noRoute: { status: 404, reason: 'no route matches this request' },
+  noRoute: { status: 404, reason: apiPhrases.noRoute },
   needsTls: { status: 403, reason: 'this host needs HTTPS with a client certificate' },
   pong: { status: 200, reason: '', body: 'OK' },
   draining: { status: 503, reason: 'this node is draining' },

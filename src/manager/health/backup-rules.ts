@@ -10,6 +10,7 @@ import { countOf, listOf, namesOf, type Finding } from '#model/diagnosis/report.
 import { readDataError } from '#model/node-errors.ts'
 import { dataRemedies } from '#model/remedies.ts'
 import type { BackupOverview, BackupReport, BackupStatus } from '#model/responses/backups.ts'
+import { backupPhrases } from '#model/phrases.ts'
 import { backupOverviewOf, backupReportsOf } from '../backup/planning/status.ts'
 import { gapOf, type CheckSummary, type DoctorCheck } from './check.ts'
 import { defaultHoldMs, detailOfError, type Condition } from './condition.ts'
@@ -136,7 +137,7 @@ function checkNodes(examination: Examination): Finding[] {
   return [...Map.groupBy(problems, ({ text }) => text)].map(([text, affected]) => {
     const names = namesOf(affected)
     const target = backupTargetsOf(catalog).find((it) =>
-      text.startsWith(`backup target ${it.Name} `),
+      text.startsWith(`${backupPhrases.target} ${it.Name} `),
     )
     const store = target && examination.nodes.find(({ id }) => id === target.StoreNode)?.name
     const fallback = store

@@ -7,6 +7,7 @@ import { suitsAll } from '#model/volumes/claims.ts'
 import { isNodeLost, listCopies } from '#model/volumes/copies.ts'
 import { findLaterHome } from '#model/volumes/forced-recovery.ts'
 import { findDataFault, isHeld, type DataFault, type VolumeView } from '#model/volumes/volume.ts'
+import { volumeWaitPhrases } from '#model/phrases.ts'
 import type { FilterRejection } from '../scheduler/filters.ts'
 import { usersOf, volumeRecordOf, type HomeReader } from './home-store.ts'
 import { survey } from './survey.ts'
@@ -43,7 +44,7 @@ const wait = (kind: VolumeProblem['kind'], reason: string, hint: string): Volume
 const held = (name: string): VolumeLocation =>
   wait(
     'held',
-    `volume ${name} is being moved, restored or backed up`,
+    `volume ${name} ${volumeWaitPhrases.held}, restored or backed up`,
     `meshctl volume inspect ${name} shows the progress`,
   )
 
@@ -138,7 +139,7 @@ function locateData(reader: HomeReader, volume: VolumeView): VolumeLocation {
 
   const nodes = listNames(result.nodes)
   if (result.kind === 'awaited') {
-    const reason = `looking for existing data of volume ${name}`
+    const reason = `${volumeWaitPhrases.searching} of volume ${name}`
     return wait('searching', reason, `wait for the answer of ${nodes}; its log says what delays it`)
   }
   if (result.kind === 'several') {

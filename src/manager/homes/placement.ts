@@ -8,6 +8,7 @@ import { suitsAll } from '#model/volumes/claims.ts'
 import { classifyTaskMounts, writesData, type ClassifiedMount } from '#model/volumes/mounts.ts'
 import type { VolumeView } from '#model/volumes/volume.ts'
 import { findWriterConflict } from '#model/volumes/writers.ts'
+import { volumeWaitPhrases } from '#model/phrases.ts'
 import type { DataPlacement, FilterRejection } from '../scheduler/filters.ts'
 import { nodesForGroup, stackCompleteAtMs } from './first-home.ts'
 import { nameOf, usersOf, volumeRecordOf } from './home-store.ts'
@@ -70,7 +71,7 @@ export function placeData(store: HomeStore, task: TaskView): DataPlacement | nul
 
   if (settling !== undefined && home === undefined) {
     store.requeueAt(service.id, settling.atMs)
-    const reason = `volume ${settling.volume} gets its home when the stack is complete`
+    const reason = `volume ${settling.volume} ${volumeWaitPhrases.settling} when the stack is complete`
     return waitFor({ reason, hint: 'wait a few seconds' })
   }
 

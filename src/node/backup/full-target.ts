@@ -2,10 +2,13 @@
 import { MeshError, selectRemedy } from '#mesh/base/mesh-error.ts'
 import { dataRemedies } from '#model/remedies.ts'
 import { knownDataRemedies } from '#model/node-errors.ts'
+import { backupPhrases } from '#model/phrases.ts'
 
 const signs = [
-  // A disk, and the store of a `node:` target.
-  /no space left on device|disk quota exceeded|too big for remaining disk space|is nearly full/i,
+  // A disk.
+  /no space left on device|disk quota exceeded|too big for remaining disk space/i,
+  // The store of a `node:` target.
+  new RegExp(backupPhrases.storeFull),
   // MinIO, Ceph and Backblaze.
   /XMinioStorageFull|minimum free (?:disk|drive) threshold|Insufficient Storage|quota ?exceeded|storage cap exceeded/i,
   // Version 3 of SFTP has no status for a full disk. OpenSSH answers such a write with this one.

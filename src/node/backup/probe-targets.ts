@@ -7,6 +7,7 @@ import { accessTo } from '#model/backup/planning/grants.ts'
 import { stateRepositoryName } from '#model/backup/repository.ts'
 import { explainRemovedStore } from '#model/backup/store-node.ts'
 import { backupTargetsOf } from '#model/backup/target.ts'
+import { backupPhrases } from '#model/phrases.ts'
 import { deadline } from '#platform/runtime/deadline.ts'
 import type { NodeStreams } from '../streams/node-streams.ts'
 import { repositoryPassword, toRepository, type Repository } from './repository.ts'
@@ -35,10 +36,10 @@ export async function probeTargets(
       const access = accessTo(catalog, target, stateRepositoryName, repositoryPassword)
       try {
         if (await hasRepository(toRepository(access, streams), limit.signal)) return []
-        return `backup target ${target.Name} does not have its repository ${stateRepositoryName}`
+        return `${backupPhrases.target} ${target.Name} does not have its repository ${stateRepositoryName}`
       } catch (error) {
         if (isFault(error, 'backup/program-missing')) return []
-        return `backup target ${target.Name} cannot be reached: ${describeFault(error)}`
+        return `${backupPhrases.target} ${target.Name} cannot be reached: ${describeFault(error)}`
       }
     }),
   )

@@ -11,6 +11,7 @@ import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import { accessTo, allowedUse, type FolderUse } from '#model/backup/planning/grants.ts'
 import { addLimits, classifyRequest } from '#model/backup/proxy-rules.ts'
 import type { AddedFileType, ProxyRequest } from '#model/backup/proxy-rules.ts'
+import { interruptionPhrases } from '#model/phrases.ts'
 import { deadline, withDeadline } from '#platform/runtime/deadline.ts'
 import type { NodeStreams, StreamRequest } from '../streams/node-streams.ts'
 import { relayRequest, respondEmpty, serveRequests } from './relay.ts'
@@ -81,7 +82,7 @@ async function admit(
 
   // The worker may have heard of its run before this manager.
   await node.barrier().catch(() => {
-    throw interruption('the manager is cut off from the cluster')
+    throw interruption(`the manager ${interruptionPhrases.cutOff} from the cluster`)
   })
   const currentUse = (): FolderUse | null => allowedUse(catalog(), target, folder, peer)
   const allowed = currentUse()
@@ -94,7 +95,9 @@ async function admit(
 
   closed.throwIfAborted()
   const release = sessions.enter(`${peer}/${target}`)
-  if (release === null) throw interruption('the calling node has too many streams to this target')
+  if (release === null) {
+    throw interruption(`the calling node has ${interruptionPhrases.tooManyStreams} to this target`)
+  }
   closed.addEventListener('abort', release)
 
   const access = accessTo(catalog(), allowed.target, folder, repositoryPassword)
@@ -103,7 +106,9 @@ async function admit(
   const runRestic = async (action: 'prepare' | 'repairIndex'): Promise<void> => {
     const key = `${target}/${folder}`
     if (access.IsReadOnly) throw new Error('the target is read-only')
-    if (preparing.has(key)) throw new Error('the repository is being prepared already')
+    if (preparing.has(key)) {
+      throw new Error(`the repository is ${interruptionPhrases.preparing} already`)
+    }
     preparing.add(key)
     const restic = new Restic(repository, { signal: limit.signal, locks: deps.locks })
     await restic[action]().finally(() => preparing.delete(key))

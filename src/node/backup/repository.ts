@@ -22,6 +22,7 @@ import {
 } from '#model/backup/address.ts'
 import { dataRemedies } from '#model/remedies.ts'
 import { knownDataRemedies } from '#model/node-errors.ts'
+import { interruptionPhrases } from '#model/phrases.ts'
 import { StreamRefusedError, type NodeStreams } from '../streams/node-streams.ts'
 import { openPipe } from '../streams/pipe.ts'
 import { findFullError } from './full-target.ts'
@@ -84,7 +85,8 @@ export function toRepository(access: RepositoryAccess, streams: StreamOpener): R
     const params = { repository: name, ...(use === 'add' && { adds: '1' }) }
     const opening = streams.open(StoreNode, storeService, params, signal)
     return withDeadline(systemClock, storeTimeoutMs, () => opening).catch((error: unknown) => {
-      const state = error instanceof StreamRefusedError ? 'is not usable' : 'does not respond'
+      const state =
+        error instanceof StreamRefusedError ? 'is not usable' : interruptionPhrases.silent
       const reason = `the target ${address} ${state}: ${describeFault(error)}`
       throw soundsInterrupted(reason) ? interruption(reason) : backupFault(reason)
     })
@@ -124,7 +126,8 @@ export function throughManagers(
 
         const { why: reason, hint: remedy } = selectRemedy(describeFault(error), knownDataRemedies)
         const isRefusal = error instanceof StreamRefusedError
-        refusals.push(`${manager.name}${isRefusal ? '' : ' does not respond'}: ${reason}`)
+        const subject = isRefusal ? manager.name : `${manager.name} ${interruptionPhrases.silent}`
+        refusals.push(`${subject}: ${reason}`)
         hint ||= remedy
         // Every manager reaches the same target.
         if (isRefusal && findFullError(reason) !== null) throw backupFault(reason)

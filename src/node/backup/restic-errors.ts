@@ -4,6 +4,7 @@ import * as z from 'zod'
 import { tryParseJson } from '#mesh/base/json.ts'
 import { describeFault, isFault, MeshError } from '#mesh/base/mesh-error.ts'
 import { isAtLeast } from '#model/backup/programs.ts'
+import { interruptionPhrases } from '#model/phrases.ts'
 import type { ProgramExit } from '#platform/runtime/run-program.ts'
 
 type Ending = Pick<ProgramExit, 'code' | 'errors'>
@@ -56,7 +57,7 @@ const interruptionSigns = [
   // Go's network library, ssh, and the status of a proxy that has lost its target.
   /connection (?:reset|lost|timed out)|broken pipe|i\/o timeout|no route to host|network is unreachable|502 Bad Gateway/i,
   // The refusals of another node, which reach this node only as text.
-  /does not respond|is cut off|was cut|the connection ended|has locked the repository|being prepared|too many streams|does not serve this kind/,
+  new RegExp(Object.values(interruptionPhrases).join('|')),
 ]
 
 /** Whether an error's text shows an interruption. A wrong guess costs some repeats, and hides no failure. */
@@ -157,7 +158,7 @@ export const explainAction = (command = ''): string =>
 
 const causeByKind = {
   'no-repository': 'the target does not have the repository',
-  locked: 'another run has locked the repository',
+  locked: `another run ${interruptionPhrases.locked}`,
   'wrong-password': "the password is not the repository's",
 }
 

@@ -11,6 +11,7 @@ import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { ifExists } from '#mesh/storage/fs-disk.ts'
 import { stateRepositoryName } from '#model/backup/repository.ts'
 import { nodeById } from '#model/node.ts'
+import { backupPhrases } from '#model/phrases.ts'
 import { deadline } from '#platform/runtime/deadline.ts'
 import { runProgram } from '#platform/runtime/run-program.ts'
 import { runCopyProgram, usableBytes } from '../copy/programs.ts'
@@ -89,7 +90,7 @@ async function admit(
   const isLimited = adds !== undefined && repository !== stateRepositoryName
   const isFull = async (): Promise<boolean> => isLimited && (await usableBytes(root)) < 0
   const wasCut = adds !== undefined && filled.has(repository) && filled.delete(repository)
-  if (wasCut || (await isFull())) throw new Error(`the disk of ${root} is nearly full`)
+  if (wasCut || (await isFull())) throw new Error(`the disk of ${root} ${backupPhrases.storeFull}`)
 
   const folder = join(root, repository)
   const isNew = (await mkdir(folder, { recursive: true, mode: 0o700 })) !== undefined

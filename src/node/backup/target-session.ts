@@ -7,6 +7,7 @@ import { userInfo } from 'node:os'
 import { duplexPair, PassThrough, type Duplex } from 'node:stream'
 import { describeFault } from '#mesh/base/mesh-error.ts'
 import type { S3Address, SftpAddress } from '#model/backup/address.ts'
+import { interruptionPhrases } from '#model/phrases.ts'
 import { deadline, untilAborted, withDeadline } from '#platform/runtime/deadline.ts'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
 import { runProgram } from '#platform/runtime/run-program.ts'
@@ -171,7 +172,7 @@ async function readNames(request: ClientHttp2Stream): Promise<FileNames> {
   })
   const closed = new Promise((resolve) => request.once('close', resolve))
   const [status] = await Promise.all([responseStatus(request), closed])
-  if (status !== 200) throw new Error(status === 0 ? 'the connection ended' : `status ${status}`)
+  if (status !== 200) throw new Error(status === 0 ? interruptionPhrases.ended : `status ${status}`)
   if (names.size > maxListedFiles) throw new Error('the repository has too many files')
   if (!tail.trimEnd().endsWith(']')) throw new Error('the list of files is incomplete')
   return names

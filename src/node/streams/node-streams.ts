@@ -6,6 +6,7 @@ import type { NodeId } from '#mesh/base/ids.ts'
 import { parseJsonObject } from '#mesh/base/json.ts'
 import { describeFault } from '#mesh/base/mesh-error.ts'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
+import { interruptionPhrases } from '#model/phrases.ts'
 import { FramedSocket, heartbeatMs, StreamInterruptedError } from './framed-socket.ts'
 
 /** The services that a node can serve. Any worker can open each of them. */
@@ -166,7 +167,7 @@ export class NodeStreams implements Disposable {
       }
       this.#requireShare(peer)
       if (handler === undefined) {
-        throw new StreamInterruptedError('the node does not serve this kind of stream')
+        throw new StreamInterruptedError(`the node ${interruptionPhrases.notServed} of stream`)
       }
 
       this.#accepted.set(configure(socket), peer)
@@ -243,7 +244,7 @@ export class NodeStreams implements Disposable {
     }
     if (held >= Math.min(maxStreamsByRole[role], free)) {
       throw new StreamInterruptedError(
-        `the node serves too many streams, ${held} of them to the caller`,
+        `the node serves ${interruptionPhrases.tooManyStreams}, ${held} of them to the caller`,
       )
     }
   }

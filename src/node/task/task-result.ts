@@ -1,6 +1,7 @@
 import { truncateProblem } from '#mesh/base/mesh-error.ts'
 import type { ContainerStatus } from '#model/container-status.ts'
 import { interruptedErr } from '#model/task.ts'
+import { taskPhrases } from '#model/phrases.ts'
 
 /**
  * The terminal status of a task. States and messages are Swarm's, because users search for them.
@@ -37,7 +38,9 @@ export const failed = (reason: string): TaskResult => ({
  * line of the check's output.
  */
 export const unhealthy = ({ healthOutput }: ContainerStatus): TaskResult =>
-  failed(`unhealthy container${healthOutput === undefined ? '' : `: ${healthOutput}`}`)
+  failed(
+    `${taskPhrases.unhealthy} container${healthOutput === undefined ? '' : `: ${healthOutput}`}`,
+  )
 
 /**
  * Replaces what a container printed by a note on where to read it. A task's status reaches events
@@ -82,7 +85,7 @@ export function resultOfExit(container: ContainerStatus): TaskResult {
   if (container.exitCode === 0) return { state: 'complete', message: 'finished', err: '' }
   const reason = exitReason(container)
   const suffix = reason === undefined ? '' : `: ${reason}`
-  return failed(`task: non-zero exit (${container.exitCode})${suffix}`)
+  return failed(`task: ${taskPhrases.nonZeroExit} (${container.exitCode})${suffix}`)
 }
 
 /**

@@ -2,6 +2,7 @@
 import { parseAcmeJson } from '#model/formats/acme-json.ts'
 import type { CertificateReport } from '#model/certificates/certificate-report.ts'
 import { humanDuration } from '#model/formats/units.ts'
+import { apiPhrases } from '#model/phrases.ts'
 import { CommandError, exitCodes, toCommandError, usageError } from '../session/command-error.ts'
 import { shortId } from '../output/format.ts'
 import { printListing, printObjects, type ListingOptions } from '../output/listing.ts'
@@ -13,6 +14,7 @@ import {
   removeEach,
   type Session,
 } from '../session/session.ts'
+import { refusalOf } from '../../api-client/client-error.ts'
 
 /**
  * `cert add`: uploads a certificate and its key from PEM files. A file that begins with a brace is
@@ -69,7 +71,7 @@ async function addFromAcmeJson(session: Session, file: string, text: string): Pr
       io.out(`imported ${Names.join(', ')}\n`)
     } catch (error) {
       const { exitCode, text: details } = toCommandError(error)
-      if (details.why?.startsWith('it expired')) return io.out(`skipped ${name}: ${details.why}\n`)
+      if (isExpiredCertificate(error)) return io.out(`skipped ${name}: ${details.why}\n`)
       throw new CommandError(exitCode, { ...details, what: `${name}: ${details.what}` })
     }
   })
@@ -77,6 +79,12 @@ async function addFromAcmeJson(session: Session, file: string, text: string): Pr
   const { Acme } = await client.call('GET /mesh/edge', { query: { brief: true } })
   if (Acme !== undefined) return
   io.err('warning: ACME is off; to renew them, run: meshctl edge enable --acme-email ADDRESS\n')
+}
+
+/** Whether the API has refused an uploaded certificate as expired. An expired user gets another code. */
+function isExpiredCertificate(error: unknown): boolean {
+  const { code, why = '' } = refusalOf(error) ?? {}
+  return code === 'api/bad-request' && why.startsWith(apiPhrases.expiredCertificate)
 }
 
 const columns = {

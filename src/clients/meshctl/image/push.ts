@@ -9,6 +9,7 @@ import { createZstdCompress } from 'node:zlib'
 import { humanBytes } from '#model/formats/units.ts'
 import { normalizeImage } from '#model/formats/image-reference.ts'
 import type { ImagePlatform } from '#model/responses/images.ts'
+import { apiPhrases } from '#model/phrases.ts'
 import { refusalOf } from '../../api-client/client-error.ts'
 import { CommandError, exitCodes, toCommandError } from '../session/command-error.ts'
 import { createRepeat } from '../session/repeat.ts'
@@ -73,11 +74,11 @@ export async function pushImage(
  * Whether a failed push is worth repeating. A missing blob is, because a manager that was lost may
  * have had its only copy. A lack of space is not, because free space does not return by itself.
  */
-function isInterruption(error: unknown): boolean {
-  const { exitCode, text } = toCommandError(error)
-  return exitCode === exitCodes.unreachable
-    ? !/too little space/.test(text.why ?? '')
-    : text.what.startsWith('the cluster lacks')
+export function isInterruption(error: unknown): boolean {
+  const refusal = refusalOf(error)
+  if (refusal?.code === 'api/conflict') return refusal.what.startsWith(apiPhrases.missingBlob)
+  if (refusal?.why?.includes(apiPhrases.noBlobSpace)) return false
+  return toCommandError(error).exitCode === exitCodes.unreachable
 }
 
 class BlobUpload implements AsyncDisposable {

@@ -2,6 +2,7 @@ import type { ApiIngress, ApiIngressPort, ApiRouter } from '#model/responses/ext
 import { withCause } from '#model/diagnosis/report.ts'
 import { humanDuration } from '#model/formats/units.ts'
 import { showPortWarning } from '#model/node-errors.ts'
+import { apiPhrases } from '#model/phrases.ts'
 import {
   printListing,
   withDashes,
@@ -110,7 +111,7 @@ export async function listErrors({ client, io }: Session, flags: ListingOptions)
     .map(({ LastAtMs, Count, Reason, Detail, ...others }) => {
       const Last = `${humanDuration(io.nowMs() - LastAtMs)} ago`
       const cause =
-        (Reason.startsWith('no route') && explainMiss(others.Target, unserved)) || Detail
+        (Reason === apiPhrases.noRoute && explainMiss(others.Target, unserved)) || Detail
       const fields = { ...others, Last, Count: String(Count), Reason: withCause(Reason, cause) }
       return withDashes(fields, ['Target'])
     })

@@ -1,6 +1,7 @@
 import type { ApiService, ApiTask } from '#model/responses/objects.ts'
 import { isStopped } from '#model/labels/service-labels.ts'
 import { readPortWarning } from '#model/task-ports.ts'
+import { taskPhrases, volumeWaitPhrases } from '#model/phrases.ts'
 import { bySlot, slotOf } from './task-listing.ts'
 
 /** A service's progress towards its desired state, at one poll. */
@@ -101,24 +102,32 @@ function isNewer(task: ApiTask, other: ApiTask): boolean {
   return task.Version.Index > other.Version.Index
 }
 
-/** The scheduler's reasons that are part of a healthy deploy, and end by themselves. */
-const routineReason =
-  /^no suitable node \((looking for existing data of volume \S+|volume \S+ (?:gets its home|is being moved)[^)]*)\)/
+/** Returns the scheduler's reason in a task's error if the reason ends by itself, or else null. */
+function routineReasonOf(error: string): string | null {
+  const [, summary, reason = ''] = /^([^(]*) \(([^)]*)\)/.exec(error) ?? []
+  const isRoutine = Object.values(volumeWaitPhrases).some((phrase) => reason.includes(phrase))
+  return summary === taskPhrases.unscheduled && isRoutine ? reason : null
+}
 
 /**
  * Returns what a task waits for, if its error is only a normal wait for a volume or for its port.
  * Otherwise returns null.
  */
 export function routineWaitOf({ Status: { State, Err = '' }, NodeID }: ApiTask): string | null {
-  if (NodeID === undefined) return routineReason.exec(Err)?.[1] ?? null
+  if (NodeID === undefined) return routineReasonOf(Err)
   const { closed, listeners } = readPortWarning(Err) ?? {}
   if (closed === undefined || State !== 'starting') return null
   return `waiting for port ${closed}${listeners ? `; it listens on ${listeners}` : ''}`
 }
 
+/** The words of an error after which a task's output follows, as a pattern. */
+const beforeOutput = String.raw`${taskPhrases.nonZeroExit} \(\d+\)|${taskPhrases.unhealthy}`
+const numberInOutput = new RegExp(String.raw`(?<=(?:${beforeOutput}).*)\b\w*\d\w*`, 'g')
+const objectId = /\b(?=[a-z]*\d)[a-z\d]{25,}/g
+
 /** Returns a line without what differs when an error recurs: ids, the prefix of a restart, and numbers, such as times, in a task's output. */
 export const repetitionKey = (line: string): string =>
-  line.replaceAll(
-    /\b(?=[a-z]*\d)[a-z\d]{25,}|restarting: |(?<=(?:exit \(\d+\)|unhealthy).*)\b\w*\d\w*/g,
-    '',
-  )
+  line
+    .replaceAll(objectId, '')
+    .replaceAll(taskPhrases.restarting, '')
+    .replaceAll(numberInOutput, '')

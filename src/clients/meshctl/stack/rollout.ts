@@ -2,6 +2,7 @@
 import { retryOutOfSequence } from '../../api-client/client-error.ts'
 import type { ApiService, WriteResult } from '#model/responses/objects.ts'
 import { namespaceLabel } from '#model/service.ts'
+import { apiPhrases } from '#model/phrases.ts'
 import type { ServiceStep } from '../../compose/stack/plan.ts'
 import type { ServiceDependency } from '../../compose/stack/stack.ts'
 import { CommandError, exitCodes, formatError, toCommandError } from '../session/command-error.ts'
@@ -176,7 +177,7 @@ class Rollout {
     try {
       const { Warnings } = await this.#submit(entry)
       for (const warning of Warnings ?? []) {
-        if (warning.startsWith('route ')) this.#routeWarnings.push([entry, warning])
+        if (warning.startsWith(apiPhrases.routeWarning)) this.#routeWarnings.push([entry, warning])
         else this.#warn(`${entry.step.spec.Name}: ${warning}`)
       }
     } catch (error) {

@@ -1,6 +1,7 @@
 // `swarm init`, `join` and `update`, and the flags that change the swarm's spec.
 import { formatHostPort } from '#mesh/base/host-port.ts'
 import type { ApiSwarm } from '#model/responses/objects.ts'
+import { entryWarningPhrases } from '#model/phrases.ts'
 import { invalidValue, usageError } from '../session/command-error.ts'
 import {
   ifGiven,
@@ -75,8 +76,9 @@ export function printEntryWarnings(
   { io }: Session,
   warnings: readonly string[] | null | undefined,
 ): void {
+  const phrases = Object.values(entryWarningPhrases)
   for (const warning of warnings ?? []) {
-    if (/swarm setting|engine is rootless|is outbound only/.test(warning)) io.err(`${warning}\n`)
+    if (phrases.some((phrase) => warning.includes(phrase))) io.err(`${warning}\n`)
   }
 }
 

@@ -2,7 +2,11 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { newClusterOf, parseInitRequest, parseJoinRequest } from '#api/cluster/join-request.ts'
 import { meshPolicy } from '#model/cluster/mesh-policy.ts'
+import { toJson, typedBody } from '#model/catalog-object.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
+import type { Session } from '#clients/meshctl/session/session.ts'
+import { printEntryWarnings } from '#clients/meshctl/swarm/swarm-settings.ts'
+import { rootlessWarning } from '#node/containers/dockerd-settings.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
 
@@ -84,4 +88,21 @@ test("a manager's address may have Swarm's tcp:// scheme, and no other", () => {
   for (const text of ['http://a:1', 'a:x', 'a:0', '']) {
     assert.throws(() => parse(text), /invalid remote address/)
   }
+})
+
+test('a node that enters a cluster hears of unused settings, NAT and a rootless engine, and of nothing else', async () => {
+  await using server = await startApi()
+  const { mesh } = server
+  await meshctl(server.socketPath, ['swarm', 'update', '--max-snapshots', '3'])
+  const object = mesh.view().catalog.get('node', mesh.self) ?? assert.fail()
+  const node = typedBody('node', object)
+  const body = toJson({ ...node, Mesh: { ...node.Mesh, OutboundOnly: true } })
+  mesh.apply([{ kind: 'update', object: { ...object, body }, ifVersion: null }])
+  const { Warnings } = (await server.call('GET', '/info')).json as { Warnings: string[] }
+  assert.equal(Warnings.length, 2)
+
+  const printed: string[] = []
+  const session = { io: { err: (text: string): void => void printed.push(text.trim()) } } as Session
+  printEntryWarnings(session, [...Warnings, rootlessWarning, 'WARNING: No swap limit support'])
+  assert.deepEqual(printed, [...Warnings, rootlessWarning])
 })

@@ -415,3 +415,18 @@ test("edge update --fallback-rm stops passing hosts to a Swarm's Traefik", async
   await succeeded(run(api, 'edge update --fallback-rm'))
   assert.equal(stored(), null)
 })
+
+const serviceWith = (labels: object) => ({ image: 'x', deploy: { labels } })
+
+test('stack deploy drops a warning about a route that a later service of the stack resolves', async () => {
+  await using api = await startApi()
+  await succeeded(run(api, 'edge enable'))
+  const office = { 'traefik.http.middlewares.office.ipallowlist.sourcerange': '192.0.2.0/24' }
+  const services = {
+    a: serviceWith(labelsOf('a', { 'r.a.middlewares': 'office' })),
+    b: serviceWith({ ...labelsOf('b', { 'r.b.middlewares': 'absent' }), ...office }),
+  }
+  const { err } = await run(api, 'stack deploy -d -c - s', JSON.stringify({ services }))
+  assert.match(err, /s_b: route .*absent/)
+  assert.doesNotMatch(err, /office/)
+})

@@ -5,6 +5,7 @@ import { PassThrough, Readable } from 'node:stream'
 import { test } from 'node:test'
 import { zstdCompressSync } from 'node:zlib'
 import { ClientError } from '#clients/api-client/client-error.ts'
+import { isInterruption } from '#clients/meshctl/image/push.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import { startImageCluster } from '#test/support/images/image-cluster.ts'
 import { blobOf, compressed, pushTestImage, testImage } from '#test/support/images/test-image.ts'
@@ -191,6 +192,20 @@ test('a push needs a majority of the managers, and the doctor names the one that
   await cluster.createService('web', 'app')
   for (const { directory } of cluster.nodes) rmSync(directory, { recursive: true })
   assert.match(await findings(), /^error: no manager has all layers of app:latest, so web cannot/)
+})
+
+test('meshctl repeats a push after the loss of a blob or of managers, but not for lack of space', async () => {
+  await using cluster = await startImageCluster()
+  const { client, mesh } = cluster
+  const [, n2, n3] = cluster.nodes
+  const body = { Config: blobOf(first.config).Digest }
+  await assert.rejects(client.call('POST /mesh/images/{*}/push', 'app', { body }), isInterruption)
+
+  mesh.setMember(n2.id, 'dead')
+  n3.space.freeBytes = 0
+  await assert.rejects(pushTestImage(client, 'app', first), (error) => !isInterruption(error))
+  mesh.setMember(n3.id, 'dead')
+  await assert.rejects(pushTestImage(client, 'app', first), isInterruption)
 })
 
 test('an image that no node can run is refused, and one for some nodes gets a warning', async () => {

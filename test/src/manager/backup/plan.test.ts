@@ -12,8 +12,10 @@ import { meshPolicy } from '#model/cluster/mesh-policy.ts'
 import { rowOf } from '#model/kinds.ts'
 import type { Transfer } from '#model/volumes/transfer.ts'
 import { isHeld, volumesOf } from '#model/volumes/volume.ts'
+import { probeTargets } from '#node/backup/probe-targets.ts'
 import { BackupCluster } from '#test/support/backup/backup-cluster.ts'
 import { examinationOf } from '#test/support/fakes/examination.ts'
+import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 
 const minute = 60_000
 const hour = 60 * minute
@@ -318,11 +320,13 @@ describe('doctor', () => {
     )
   })
 
-  test('points to the node of a target that cannot be reached, and not to a secret', () => {
+  test('points to the node of a target that cannot be reached, and not to a secret', async () => {
     const cluster = backedUp()
-    cluster.addTarget('spare', { StoreNode: cluster.node(2) })
+    cluster.addTarget('spare', { Address: 'node:n3', StoreNode: cluster.node(2) })
     const base = examinationOf({ view: cluster.mesh.view(), nowMs: cluster.nowMs })
-    const observation = { backupProblems: ['backup target spare cannot be reached: timeout'] }
+    const streams = { open: () => Promise.reject(new Error('timeout')) }
+    const problems = await probeTargets(base.view.catalog, streams, new FakeClock())
+    const observation = { backupProblems: problems.filter((text) => text.includes('spare')) }
     const nodes = [
       {
         id: cluster.node(0),

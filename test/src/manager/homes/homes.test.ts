@@ -7,9 +7,12 @@ import { toJson } from '#model/catalog-object.ts'
 import { volumePlacementLabel } from '#model/cluster/cluster.ts'
 import type { Mount } from '#model/container-spec.ts'
 import type { VolumeRecord } from '#model/observed.ts'
+import type { ApiTask } from '#model/responses/objects.ts'
 import { adoptedVolume, volumesOf } from '#model/volumes/volume.ts'
+import { namespaceLabel } from '#model/service.ts'
 import { idOf } from '#test/support/fakes/fake-cluster.ts'
 import { generateMarkerSecret } from '#wire/marker-proof.ts'
+import { routineWaitOf } from '#clients/meshctl/output/progress.ts'
 import { statefulSpec, HomeCluster, volumeMount, type StatefulOptions } from './home-cluster.ts'
 
 const filled = { exists: true, hasData: true }
@@ -454,4 +457,27 @@ describe('one writer', () => {
     cluster.converge()
     assert.deepEqual([cluster.placeOf('db'), cluster.running.length], ['b', 1])
   })
+})
+
+test('meshctl shows the waits that end by themselves as progress, and a lost home as an error', () => {
+  const cluster = new HomeCluster()
+  const shownWait = () => routineWaitOf({ Status: { Err: cluster.placeOf('db') } } as ApiTask)
+  cluster.slow.add('b')
+  cluster.deploy('db', { Labels: { [namespaceLabel]: 'shop' } })
+  assert.equal(shownWait(), 'looking for existing data of volume data')
+  cluster.slow.clear()
+  cluster.converge()
+  assert.equal(shownWait(), 'volume data gets its home when the stack is complete')
+
+  cluster.wait(10_000)
+  const { body, home } = cluster.volume
+  cluster.setVolume({ ...body, IsHeldForBackup: true })
+  cluster.converge()
+  assert.equal(shownWait(), 'volume data is being moved, restored or backed up')
+
+  lose(cluster, cluster.nameOf(home))
+  cluster.setVolume(body)
+  cluster.converge()
+  assert.match(cluster.placeOf('db'), /which is down/)
+  assert.equal(shownWait(), null)
 })

@@ -1,7 +1,14 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { MeshError } from '#mesh/base/mesh-error.ts'
-import { explainFault } from '#meshd/lifecycle/explain-fault.ts'
+import { silentLog } from '#mesh/base/log.ts'
+import { admitNode, type AdmitDeps } from '#mesh/node/pki/admit-node.ts'
+import type { JoinRequest } from '#mesh/wire/join-message.ts'
+import { explainFault, explainToClient } from '#meshd/lifecycle/explain-fault.ts'
+import { meshPolicy } from '#model/cluster/mesh-policy.ts'
+import { toErrorBody } from '#api/server/api-error.ts'
+import { FakeClock } from '#test/support/fakes/fake-clock.ts'
+import { FakeMesh } from '#test/support/fakes/fake-mesh.ts'
 
 test("gives a failed bind of the daemon's own ports the remedy for its errno", () => {
   const control = {
@@ -39,4 +46,24 @@ test('explains an unreadable Raft log with its path and a remedy', () => {
 test('gives a remedy for a damaged file whose fault names none', () => {
   const fault = { code: 'storage/corrupt', path: 'catalog', what: 'not an encrypted file' } as const
   assert.match(explainFault(new MeshError(fault)), /try: restore the file/)
+})
+
+const messageOf = (reason: string) =>
+  toErrorBody(explainToClient(new MeshError({ code: 'join/refused', reason })))?.message
+
+test("gives a manager's refusal of a wrong token Swarm's message", async () => {
+  const { catalog } = new FakeMesh(new FakeClock()).view()
+  const deps = {
+    policy: meshPolicy,
+    catalog: () => catalog,
+    barrier: async () => {},
+    log: silentLog,
+  }
+  const at = '192.0.2.1:2377'
+  const request = { secret: 'wrong', controlAddress: at, gossipAddress: at, dataPathAddress: at }
+  const reply = await admitNode(request as JoinRequest, '192.0.2.1', deps as AdmitDeps)
+  assert.ok(reply.kind === 'refused')
+
+  assert.match(messageOf(reply.reason) ?? '', /A valid join token is necessary/)
+  assert.equal(messageOf('another reason'), undefined)
 })

@@ -8,6 +8,7 @@ import { silentLog } from '#mesh/base/log.ts'
 import { addLimits } from '#model/backup/proxy-rules.ts'
 import { maxSessions, serveBackupProxy } from '#node/backup/proxy.ts'
 import { proxyService, storeService } from '#node/backup/repository.ts'
+import { soundsInterrupted } from '#node/backup/restic-errors.ts'
 import { BackupCluster } from '#test/support/backup/backup-cluster.ts'
 import { locksOf } from '#test/support/backup/locks.ts'
 import { eventually, waitFor } from '#test/support/eventually.ts'
@@ -232,6 +233,7 @@ test('a worker has only a few sessions with a target at once', async () => {
   using setup = await start()
   const sessions = await Promise.all(Array.from({ length: maxSessions }, () => setup.open()))
   await assert.rejects(setup.open('read'), /too many streams/)
+  await assert.rejects(setup.open('read'), (error) => soundsInterrupted(String(error)))
   sessions[0]?.destroy()
   await eventually(() => setup.open())
 })

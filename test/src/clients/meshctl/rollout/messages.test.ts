@@ -4,6 +4,8 @@ import { test } from 'node:test'
 import type { Json } from '#mesh/base/json.ts'
 import { explainVolume, formatPendingError } from '#manager/scheduler/explain.ts'
 import type { Task } from '#model/docker.ts'
+import { repetitionKey } from '#clients/meshctl/output/progress.ts'
+import { resultOfExit, unhealthy } from '#node/task/task-result.ts'
 import { startApi } from '#test/support/api-server.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
 
@@ -79,3 +81,17 @@ for (const [name, command] of Object.entries(commands)) {
     assert.match(err, /warning: no task serves https:\/\/a.test, http:\/\/127.0.0.1:81/)
   })
 }
+
+const containerOf = (exitCode: number, output: string) =>
+  ({ exitCode, lastLine: output, healthOutput: output }) as Parameters<typeof resultOfExit>[0]
+
+test("recognises a node's error again if only numbers in the task's output differ", () => {
+  for (const resultOf of [resultOfExit, unhealthy]) {
+    const first = resultOf(containerOf(1, 'failed at 10:00')).err
+    const second = resultOf(containerOf(1, 'failed at 10:05')).err
+    assert.notEqual(first, second)
+    assert.equal(repetitionKey(first), repetitionKey(second))
+  }
+  const keys = [1, 2].map((code) => repetitionKey(resultOfExit(containerOf(code, 'failed')).err))
+  assert.notEqual(keys[0], keys[1])
+})
