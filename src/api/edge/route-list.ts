@@ -296,7 +296,7 @@ function effectsOnOtherStacks(
       .filter(({ service, conflict }) => conflict !== undefined || !isSameStack(service, changed))
       .flatMap(problemsWithOwner)
   const known = new Set([...problemsIn(before), ...before.exposures])
-  const exposures = after.exposures.filter((text) => !text.startsWith(`service ${changed.name}:`))
+  const exposures = after.exposures.filter((text) => !text.startsWith(`${describeOwner(changed)}:`))
   return [...problemsIn(after), ...exposures].filter((text) => !known.has(text))
 }
 

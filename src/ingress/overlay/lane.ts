@@ -1,6 +1,6 @@
 import type { Clock } from '#mesh/base/clock.ts'
 import type { Loop } from '#platform/io/loop.ts'
-import type { SecureChannel } from '../tls/secure-channel.ts'
+import { connectionTimedOut, type SecureChannel } from '../tls/secure-channel.ts'
 import { bulkBacklogBytes } from '../balancing/bulk-traffic.ts'
 import { LaneQueue } from './lane-queue.ts'
 import { PacketFrameDecoder, packetFrameType, type PacketFrameHandler } from './packet-frame.ts'
@@ -108,7 +108,7 @@ export class Lane implements PacketFrameHandler {
   tick(nowMs: number): void {
     if (!this.#isOpen || this.#isClosed) return
     if (!this.isUsable && ++this.#ticksSinceRetired >= retiredTicks) return this.close(null)
-    if (++this.#silentTicks > maxSilentTicks) return this.close('timed out')
+    if (++this.#silentTicks > maxSilentTicks) return this.close(connectionTimedOut)
     if (++this.#idleTicks > maxIdleTicks || nowMs > this.#notAfterMs) this.retire()
     if (!this.#hasWrittenSinceTick) this.#keepAlive()
     this.#hasWrittenSinceTick = false

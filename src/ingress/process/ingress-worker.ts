@@ -6,7 +6,7 @@ import type { NodeId } from '#mesh/base/ids.ts'
 import { errorMessage, withRemedy } from '#mesh/base/mesh-error.ts'
 import type { Random } from '#mesh/base/random.ts'
 import { LogThrottle } from '#mesh/base/rate-limit.ts'
-import type { Loop } from '#platform/io/loop.ts'
+import type { CloseCause, Loop } from '#platform/io/loop.ts'
 import { exhaustionAdvice, type ResourceExhaustion } from '#platform/io/resource-exhaustion.ts'
 import type { TcpMemory } from '#platform/io/tcp-memory.ts'
 import { Overlay } from '../overlay/overlay.ts'
@@ -42,7 +42,12 @@ import type { BucketTable } from '../middleware/bucket-table.ts'
 import { PeerStatsMap, TrafficStatsMap } from '../stats/traffic-stats.ts'
 import { TcpListener } from '../tcp/tcp-listener.ts'
 import { CredentialStore } from '../tls/credential-store.ts'
-import { bulkProtocol, packetProtocol, type SecureChannels } from '../tls/secure-channel.ts'
+import {
+  bulkProtocol,
+  connectionTimedOut,
+  packetProtocol,
+  type SecureChannels,
+} from '../tls/secure-channel.ts'
 import { TlsAcceptors } from '../tls/tls-acceptors.ts'
 import type { TlsProvider } from '../tls/tls-codec.ts'
 import { WindowPool } from '../tunnel/flow-control.ts'
@@ -92,7 +97,14 @@ export interface IngressWorkerDeps {
 }
 
 /** The reasons of a dial that got no TCP connection, on either engine. Overload causes none of them. */
-const connectFailures = /^(?:timed out|refused|unreachable|ECONNREFUSED|E(?:HOST|NET)UNREACH)$/
+const connectFailures: ReadonlySet<string> = new Set([
+  connectionTimedOut,
+  'refused' satisfies CloseCause,
+  'unreachable' satisfies CloseCause,
+  'ECONNREFUSED',
+  'EHOSTUNREACH',
+  'ENETUNREACH',
+])
 const countersIntervalMs = 1000
 const slowdownMs = 60_000
 const wakeIntervalMs = 250
@@ -465,7 +477,7 @@ export class IngressWorker {
         return this.#detours.dialer.connect(route, lane, packetProtocol)
       },
       onPeerFailed: (node, reason) => {
-        if (connectFailures.test(reason)) this.#tunnelPool.linkTo(node)?.recheckWay()
+        if (connectFailures.has(reason)) this.#tunnelPool.linkTo(node)?.recheckWay()
         this.#warn('cannot send overlay packets to a peer', node, reason)
       },
 

@@ -31,6 +31,7 @@ import {
   acceptTimeoutMs,
   channelProtocolOf,
   channelProtocols,
+  connectionTimedOut,
   handshakeRefusals,
   handshakeTimedOut,
   handshakeTimeoutMs,
@@ -124,7 +125,7 @@ export class NodeTlsChannels implements SecureChannels {
         if (reason === handshakeTimedOut && !('fd' in to)) to.onHandshakeTimeout?.()
         socket.destroy(new Error(reason))
       })
-    let cancelTimeout = failAfter(openTimeoutMs, 'timed out')
+    let cancelTimeout = failAfter(openTimeoutMs, connectionTimedOut)
     const onConnected = (): void => {
       cancelTimeout()
       if (socket.destroyed) return

@@ -20,13 +20,14 @@ import type {
 } from '#platform/io/loop.ts'
 import { headroom, slabBytes } from '#platform/kernel/arena.ts'
 import { TlsContext } from '#platform/kernel/tls/tls-context.ts'
-import { TlsSession } from '#platform/kernel/tls/tls-session.ts'
+import { closedByPeer, TlsSession } from '#platform/kernel/tls/tls-session.ts'
 import { detourMarker } from '#wire/detour-preface.ts'
 import type { TunnelIdentity } from '#wire/ingress-message.ts'
 import {
   acceptTimeoutMs,
   channelProtocolOf,
   channelProtocols,
+  connectionTimedOut,
   handshakeRefusals,
   handshakeTimedOut,
   handshakeTimeoutMs,
@@ -134,7 +135,7 @@ export class OpenSslChannels implements SecureChannels {
     const remote = this.#loop.remoteAddress(conn).host
     const channel = this.#serve(remote, acceptor, (reason) => {
       // A joining node checks the port by connecting and closing. That is not a refusal.
-      if (reason !== 'closed by the peer') acceptor.onRefused(remote, `no handshake: ${reason}`)
+      if (reason !== closedByPeer) acceptor.onRefused(remote, `no handshake: ${reason}`)
     })
     channel?.adopt(conn, (bytes) =>
       acceptor.onPreface?.(remote, bytes, () => this.#loop.detach?.(conn) ?? null),
@@ -204,7 +205,7 @@ export class OpenSslChannels implements SecureChannels {
     let cancelTimeout: (() => void) | undefined
     const channel = new OpenSslChannel(this.#loop, session, handler, {
       onConnected: () => {
-        const reason = options.offered === null ? 'timed out' : handshakeTimedOut
+        const reason = options.offered === null ? connectionTimedOut : handshakeTimedOut
         cancelTimeout = afterRunning(this.#clock, options.onConnected(), () => {
           options.onTimeout?.()
           channel.fail(reason)
@@ -369,14 +370,14 @@ class OpenSslChannel implements SecureChannel, ConnectionHandler, SlabOwner {
   }
 
   onEnd(): void {
-    this.fail('closed by the peer')
+    this.fail(closedByPeer)
   }
 
   /** Does nothing, because `onWritten` paces the writes, one at a time. */
   onDrained(): void {}
 
   onClosed(_conn: Conn, cause: CloseCause): void {
-    if (this.#close()) this.#handler.onClosed(cause === 'timed-out' ? 'timed out' : cause)
+    if (this.#close()) this.#handler.onClosed(cause === 'timed-out' ? connectionTimedOut : cause)
   }
 
   get isWaiting(): boolean {

@@ -14,6 +14,8 @@ export const channelProtocols = [tunnelProtocol, bulkProtocol, packetProtocol] a
 export type ChannelProtocol = (typeof channelProtocols)[number]
 /** The time limit for an outbound TCP connection. The kernel accepts at once, however busy the peer is. */
 export const openTimeoutMs = 2000
+/** The close reason of a connection that did not open in time, or that has gone silent. */
+export const connectionTimedOut = 'timed out'
 /** The default time limit for the TLS handshake of an outbound connection. */
 export const handshakeTimeoutMs = 4000
 /** The close reason of an outbound channel whose handshake has missed its time limit. */

@@ -98,7 +98,8 @@ export const clusterPortsCheck: DoctorCheck = {
     if (probes === 0) return { skipped: 'no node has an address to probe' }
     const paths = examination.nodes.flatMap(({ id, name }) => {
       const text = describePathsTo(examination.view, nodeId(id))
-      return text === '' ? [] : `${name} is ${text.startsWith('from') ? 'reached ' : ''}${text}`
+      const verb = isOutboundOnly(examination.view, id) ? 'is' : 'is reached'
+      return text === '' ? [] : `${name} ${verb} ${text}`
     })
     const more = paths.length > maxDescribedNodes ? ['`meshctl node ls` shows the others'] : []
     return [

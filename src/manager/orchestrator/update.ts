@@ -157,7 +157,7 @@ function completeUpdate(changeSet: ChangeSet, service: ServiceView): ServiceView
 
 /** Returns the final message of a rollback. An automatic rollback keeps its reason in it. */
 const rollbackCompleted = (message: string): string =>
-  message.startsWith('update') ? `rollback completed: ${message}` : 'rollback completed'
+  message.startsWith(rolledBackPrefix) ? `rollback completed: ${message}` : 'rollback completed'
 
 const statusOf = ({ updateStatus }: ServiceView, { timestamp }: ChangeSet): UpdateStatus =>
   updateStatus ?? { State: 'updating', StartedAt: timestamp, Message: '' }

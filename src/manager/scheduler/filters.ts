@@ -118,6 +118,12 @@ export const filters: readonly Filter[] = [
 /** The hint for a cluster that needs more nodes. */
 export const joinHint = 'add a node: meshctl swarm join-token worker prints the command for it'
 
+/** The reasons of the readiness filter that name a part of the node. Its other reasons complete "the node is". */
+export const brokenPartReasons = {
+  dataPath: 'data path does not work',
+  engine: 'container engine does not respond',
+}
+
 /** The rejection of a node that is not ready. */
 export const notReady = (reason: string): FilterRejection => ({
   reason,
@@ -143,11 +149,11 @@ function checkReadiness({ node, presence, record, isFollowing }: Candidate): Che
       if (!isFollowing) return notReady('not connected to the managers')
       if (record === undefined) return notReady('still starting')
       if (record.engineReady) {
-        return node.state === 'down' ? notReady('data path does not work') : null
+        return node.state === 'down' ? notReady(brokenPartReasons.dataPath) : null
       }
       return record.message === nodeStoppingMessage
         ? notReady('being stopped')
-        : notReady('container engine does not respond')
+        : notReady(brokenPartReasons.engine)
   }
 }
 

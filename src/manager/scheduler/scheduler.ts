@@ -15,6 +15,7 @@ import {
   type NodeRejection,
 } from './explain.ts'
 import {
+  brokenPartReasons,
   claimOnNode,
   filters,
   notReady,
@@ -283,7 +284,7 @@ export class Scheduler {
 /** Says why the home of a volume cannot take its task. */
 function atHome(home: FilterRejection, { filter, reason, hint }: NodeRejection): NodeRejection {
   const isState = filter === 'availability' || filter === 'readiness'
-  const text = isState && !reason.includes(' does not ') ? ', which is' : ':'
+  const text = isState && !Object.values(brokenPartReasons).includes(reason) ? ', which is' : ':'
   return { filter, reason: `${home.reason}${text} ${reason}`, hint: `${home.hint}; or ${hint}` }
 }
 

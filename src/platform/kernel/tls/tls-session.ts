@@ -2,6 +2,9 @@ import { assert } from '#mesh/base/assert.ts'
 import type { OpenSsl } from './openssl-calls.ts'
 import { protocolList, takeError, type SslContext } from './tls-context.ts'
 
+/** The error of a session that the peer has closed in an orderly way. */
+export const closedByPeer = 'closed by the peer'
+
 const SSL_CTRL_SET_TLSEXT_HOSTNAME = 55
 const SSL_ERROR_WANT_READ = 2
 const SSL_ERROR_ZERO_RETURN = 6
@@ -200,7 +203,7 @@ export class TlsSession {
     // Without its entry, a fatal alert looks like close_notify. But it leaves the session "in init".
     const hasFailed = reason !== null && calls.SSL_in_init(session) === 1
     if (code === SSL_ERROR_ZERO_RETURN && !hasFailed) this.hasCloseNotify = true
-    if (this.hasCloseNotify) this.error ??= 'closed by the peer'
+    if (this.hasCloseNotify) this.error ??= closedByPeer
     else this.error ??= this.#describeError(session, reason ?? 'no reason given')
   }
 
