@@ -430,3 +430,25 @@ test('stack deploy drops a warning about a route that a later service of the sta
   assert.match(err, /s_b: route .*absent/)
   assert.doesNotMatch(err, /office/)
 })
+
+test('a service that lets requests past a guard is warned once', async () => {
+  await using api = await startApi()
+  await succeeded(run(api, 'edge enable'))
+  const createInStack = (Name: string, labels: object) => {
+    const Labels = {
+      'com.docker.stack.namespace': 's',
+      'traefik.enable': 'true',
+      [`traefik.http.routers.${Name}.rule`]: `Host(\`${Name}.test\`)`,
+      'traefik.http.services.app.loadbalancer.server.port': '80',
+      ...labels,
+    }
+    const TaskTemplate = { ContainerSpec: { Image: 'x' } }
+    return api.call('POST', '/services/create', { Name, Labels, TaskTemplate })
+  }
+  await createInStack('guarded', {
+    'traefik.http.routers.guarded.middlewares': 'login',
+    'traefik.http.middlewares.login.basicauth.users': htpasswd,
+  })
+  const { text } = await createInStack('open', {})
+  assert.equal(text.match(/past its guard/g)?.length, 1, text)
+})

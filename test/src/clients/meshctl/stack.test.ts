@@ -69,6 +69,20 @@ test('errors and a dry run change nothing', async () => {
   assert.equal(server.mesh.view().catalog.index, index)
 })
 
+test('an error of the API points to the key that it is about', async () => {
+  await using server = await startApi()
+  await meshctl(server.socketPath, ['edge', 'enable'])
+  for (const key of [
+    'ports: [80:80]',
+    'mem_limit: 1k',
+    'deploy: {labels: {mesh.drain: soon}}',
+    'deploy: {placement: {constraints: [nonsense]}}',
+  ]) {
+    const { err } = await deploy(server, `services:\n  a:\n    image: i\n    ${key}`)
+    assert.match(err, /^error: -:4: /m, err)
+  }
+})
+
 test('a login that cannot be read leaves the stored credentials alone', async (t) => {
   await using server = await startApi()
   const dir = mkdtempSync(join(tmpdir(), 'stack-'))

@@ -98,6 +98,7 @@ test('a detour to any other node is a warning, and explains no other failure', (
   assert.match(detourWarning(cluster.view, idOf('n3')) ?? '', /from n2 only by a detour/)
   const report = examine(cluster, ['n2 n3'])
   assert.match(report.text, /^warning: .* blocked from n2 to n3 .* a detour, through n1$/)
+  assert.match(report.summary, /n3 is reached from n1 directly/)
   assert.equal(report.isBlocked('data-path', idOf('n2'), idOf('n3')), false)
 })
 
