@@ -38,6 +38,16 @@ interface ReceivedProbe extends PeerProbe {
   readonly sender: string
 }
 
+/** A probe that has failed, with the node that sent it. */
+interface SentProbe extends PeerProbe {
+  readonly sender: ObservedNode
+  /** The way that the traffic takes instead, such as `through n1`. Null if there is none. */
+  readonly detour: string | null
+}
+
+/** Whether the path between two nodes, given by their ids, loses packets. */
+type IsLossy = (one: string, other: string) => boolean
+
 /** A failed probe of a cluster port. `from` and `to` are the names of nodes. */
 interface FailedProbe {
   readonly from: string
@@ -115,8 +125,62 @@ export const clusterPortsCheck: DoctorCheck = {
  * blocked.
  */
 export function judgeReachability(examination: Examination): Reachability {
+  const { view, nodes } = examination
   const observed = observedNodes(examination)
-  const { view } = examination
+
+  const smallMtu = faultyPathsOf(examination, (it) => it.lossyPaths)
+  const packetLoss = faultyPathsOf(examination, (it) => it.packetLoss)
+  const isLossy: IsLossy = (one, other) =>
+    hasPath(smallMtu, one, other) || hasPath(packetLoss, one, other)
+
+  // Find what is wrong with single nodes.
+  const { down, problems } = findSilentNodes(examination, isLossy)
+  const changing = new Set(observed.flatMap(({ id, transition }) => (transition ? id : [])))
+  const paused = pausedNodesOf(observed.filter(({ id }) => !changing.has(id)))
+  const unbound = new Map(
+    observed.map((node) => [node.id, unboundPortsOf(node, observed, nodes.length === 1)]),
+  )
+
+  // A failed probe points to a firewall only if nothing else explains it.
+  const failed = observed.flatMap((sender) => failedProbesOf(sender, view))
+  const isLostPacket = ({ sender, node, error }: SentProbe): boolean =>
+    error === noResponse && hasPath(packetLoss, sender.id, node)
+  const unexplained = failed.filter(
+    (probe) => !down.has(probe.node) && !changing.has(probe.node) && !isLostPacket(probe),
+  )
+  const blocked = findBlockedProbes(unexplained, examination, unbound, paused)
+  const withoutDetour = blocked.filter(({ detour }) => detour === null)
+  const withDetour = blocked.filter(({ detour }) => detour !== null)
+
+  const hasFailed = indexFailures(failed, view)
+  return {
+    nodeProblems: [...problems, ...Array.from(paused.values(), describePause)],
+    pathFindings: [
+      ...observed.flatMap((node) => describeUnbound(node, unbound.get(node.id) ?? [], examination)),
+      ...blockedPorts(withoutDetour, examination),
+      ...describeFamilyGaps(unexplained, examination),
+      ...describeCutOff(examination, isLossy),
+      ...nodes.flatMap((node) => describeMissingDetours(node, view)),
+      ...blockedPorts(withDetour, examination),
+      ...describeLossyPaths(smallMtu),
+      ...describePacketLoss(packetLoss),
+    ],
+    down,
+    isBlocked: (kind, one, other) =>
+      hasFailed(kind, one, other) || hasFailed(kind, other, one) || isLossy(one, other),
+  }
+}
+
+const hasPath = (paths: readonly { ids: string[] }[], one: string, other: string): boolean =>
+  paths.some(({ ids }) => ids.includes(one) && ids.includes(other))
+
+/** Explains each node that gave no observation, and returns the ids of the nodes that are down. */
+function findSilentNodes(
+  examination: Examination,
+  isLossy: IsLossy,
+): { readonly down: Set<string>; readonly problems: NodeProblem[] } {
+  const { view, self } = examination
+  const observed = observedNodes(examination)
   const observedIds = new Set(observed.map(({ id }) => id))
   // A healthy cluster of 100 nodes has 40,000 probes, so they are filtered before they are copied.
   const byTarget = Map.groupBy(
@@ -126,117 +190,108 @@ export function judgeReachability(examination: Examination): Reachability {
     ({ node }) => node,
   )
 
-  const lossy = faultyPathsOf(examination, (it) => it.lossyPaths)
-  const packetLoss = faultyPathsOf(examination, (it) => it.packetLoss)
-  const isLossy = (one: string, other: string, paths = [...lossy, ...packetLoss]): boolean =>
-    paths.some(({ ids }) => ids.includes(one) && ids.includes(other))
-
   const problems: NodeProblem[] = []
   const down = new Set<string>()
   for (const node of examination.nodes) {
     const received = byTarget.get(node.id) ?? []
     const outage = node.result.kind === 'observed' ? null : explainOutage(node, received, view)
     if (outage !== null) down.add(node.id)
+
     const isExplained =
-      isLossy(examination.self, node.id) ||
+      isLossy(self, node.id) ||
       isCutOff(view, node.id) ||
-      (isCutOff(view, examination.self) && isOutboundOnly(view, node.id))
+      (isCutOff(view, self) && isOutboundOnly(view, node.id))
     const problem = outage ?? (isExplained ? null : explainUnchecked(node, received, examination))
     if (problem !== null) problems.push({ node: node.name, ...problem })
   }
+  return { down, problems }
+}
 
-  const withoutIngress = new Set(
-    observed.filter(({ observation }) => observation.ports === null).map(({ id }) => id),
-  )
-  const names = new Map(examination.nodes.map(({ id, name }) => [id, name]))
-  const unbound = new Map(
-    observed.map((node) => [
-      node.id,
-      unboundPortsOf(node, observed, examination.nodes.length === 1),
-    ]),
-  )
-  const slow = new Set(
-    examination.nodes.flatMap(({ id, result }) =>
-      result.kind === 'silent' && result.isSlow ? [id] : [],
-    ),
-  )
-  const changing = new Set(observed.flatMap(({ id, transition }) => (transition ? id : [])))
-  const paused = pausedNodesOf(observed.filter(({ id }) => !changing.has(id)))
-  for (const { name: node, observation } of paused.values()) {
-    const seconds = Math.round(observation.pausedMs / 1000)
-    const what = `the machine is overloaded: meshd did not run for ${seconds} s and missed pings, so its UDP gossip port was not checked`
-    problems.push({ node, severity: 'warning', what, hint: reduceLoad })
+/** Reports a node whose daemon has missed pings because it did not run. */
+function describePause({ name: node, observation }: ObservedNode): NodeProblem {
+  const seconds = Math.round(observation.pausedMs / 1000)
+  const what = `the machine is overloaded: meshd did not run for ${seconds} s and missed pings, so its UDP gossip port was not checked`
+  return { node, severity: 'warning', what, hint: reduceLoad }
+}
+
+function failedProbesOf(sender: ObservedNode, view: ClusterView): SentProbe[] {
+  return sender.observation.peers
+    .filter(({ error }) => error !== null)
+    .map((probe) => {
+      const path = pathOf(view, nodeId(sender.id), nodeId(probe.node))
+      return { ...probe, sender, detour: isDetour(path) ? formatPath(path) : null }
+    })
+}
+
+/** Returns the ids of a probe's two nodes, in the same order for both directions. */
+const endsOf = ({ sender, node }: SentProbe) => [sender.id, node].sort() as [string, string]
+
+/** Reports the pairs of nodes that have no address family in common, and no relay between them. */
+function describeFamilyGaps(failed: readonly SentProbe[], { view, nodes }: Examination): Finding[] {
+  const gaps = new Map<string, { gap: string; ids: string[] }>()
+  for (const probe of failed) {
+    if (probe.detour !== null) continue
+    const ids = endsOf(probe)
+    const gap = describeFamilyGap(view, ...ids)
+    if (gap !== null) gaps.set(ids.join(), { gap, ids })
   }
 
-  const failed: FailedProbe[] = []
-  const familyGaps = new Map<string, { gap: string; ids: string[] }>()
-  const failedBySender = new Map<string, Map<string, PeerProbe[]>>()
-  for (const { id, name: from, observation } of observed) {
-    const own = observation.peers.filter(({ error }) => error !== null)
-    const detourTo = (node: string): string | null => {
-      const path = pathOf(view, nodeId(id), nodeId(node))
-      return isDetour(path) ? formatPath(path) : null
-    }
-    // What fails although a detour works is not explained by a blocked port.
-    const blocking = own.filter(({ node }) => detourTo(node) === null)
-    failedBySender.set(
-      id,
-      Map.groupBy(blocking, ({ node }) => node),
-    )
-    for (const { node, kind, port, error } of own) {
-      if (down.has(node) || changing.has(node)) continue
-      if (error === noResponse && isLossy(id, node, packetLoss)) continue
-      const ids = [id, node].sort() as [string, string]
-      const gap = describeFamilyGap(view, ...ids)
-      if (gap !== null && detourTo(node) === null) familyGaps.set(ids.join(), { gap, ids })
-      if (gap !== null) continue
-      if (kind === 'data-path' && withoutIngress.has(node)) continue
-      if (kind === 'data-path' && isCutOff(view, id)) continue
-      if (unbound.get(node)?.some((probe) => probe.kind === kind)) continue
-      if (kind === 'gossip-udp' && (paused.has(node) || slow.has(node))) continue
-      failed.push({
-        from,
-        to: names.get(node) ?? asArgument(node, 'NODE'),
-        kind,
-        port: asArgument(port, 'PORT'),
-        error: error ?? '',
-        detour: detourTo(node),
-      })
-    }
+  return [...gaps.values()].slice(0, maxDescribedNodes).map(({ gap, ids }) => ({
+    severity: 'error',
+    nodes: ids.flatMap((id) => nodes.find((node) => node.id === id)?.name ?? []),
+    what: `${gap}, and no node relays between them; needed for ${uses['data-path']}`,
+    hint: familyRemedy,
+  }))
+}
+
+/**
+ * Selects the failed probes that point to a firewall, because their port should have answered.
+ *
+ * @param unbound - The ports on which each node does not listen, by node id.
+ * @param paused - The nodes whose daemon has paused during the probes, by id.
+ */
+function findBlockedProbes(
+  failed: readonly SentProbe[],
+  { view, nodes }: Examination,
+  unbound: ReadonlyMap<string, readonly PeerProbe[]>,
+  paused: ReadonlyMap<string, ObservedNode>,
+): FailedProbe[] {
+  const nodesById = new Map(nodes.map((node) => [node.id, node]))
+  const hasOtherCause = (probe: SentProbe): boolean => {
+    const { sender, node, kind } = probe
+    if (describeFamilyGap(view, ...endsOf(probe)) !== null) return true
+    if (unbound.get(node)?.some((own) => own.kind === kind)) return true
+
+    const result = nodesById.get(node)?.result
+    const lacksIngress = result?.kind === 'observed' && result.observation.ports === null
+    if (kind === 'data-path') return lacksIngress || isCutOff(view, sender.id)
+    const isSlow = result?.kind === 'silent' && result.isSlow === true
+    return kind === 'gossip-udp' && (paused.has(node) || isSlow)
   }
 
-  const hasFailed = (kind: ClusterPortKind, from: string, to: string): boolean =>
-    failedBySender
-      .get(from)
-      ?.get(to)
-      ?.some((probe) => probe.kind === kind) === true ||
+  return failed
+    .filter((probe) => !hasOtherCause(probe))
+    .map(({ sender, node, kind, port, error, detour }) => ({
+      from: sender.name,
+      to: nodesById.get(node)?.name ?? asArgument(node, 'NODE'),
+      kind,
+      port: asArgument(port, 'PORT'),
+      error: error ?? '',
+      detour,
+    }))
+}
+
+/** Returns a lookup of whether the node `from` cannot reach a port of `to`, not even by a detour. */
+function indexFailures(
+  failed: readonly SentProbe[],
+  view: ClusterView,
+): (kind: ClusterPortKind, from: string, to: string) => boolean {
+  // What fails although a detour works is not explained by a blocked port.
+  const blocking = failed.filter(({ detour }) => detour === null)
+  const keys = new Set(blocking.map(({ kind, sender, node }) => `${kind} ${sender.id} ${node}`))
+  return (kind, from, to) =>
+    keys.has(`${kind} ${from} ${to}`) ||
     (isOutboundOnly(view, to) && pathOf(view, nodeId(from), nodeId(to))?.kind === 'none')
-  return {
-    nodeProblems: problems,
-    pathFindings: [
-      ...observed.flatMap((node) => describeUnbound(node, unbound.get(node.id) ?? [], examination)),
-      ...blockedPorts(
-        failed.filter(({ detour }) => detour === null),
-        examination,
-      ),
-      ...[...familyGaps.values()].slice(0, maxDescribedNodes).map(({ gap, ids }): Finding => {
-        const what = `${gap}, and no node relays between them; needed for ${uses['data-path']}`
-        const nodes = ids.flatMap((id) => names.get(id) ?? [])
-        return { severity: 'error', nodes, what, hint: familyRemedy }
-      }),
-      ...describeCutOff(examination, isLossy),
-      ...examination.nodes.flatMap((node) => describeMissingDetours(node, view)),
-      ...blockedPorts(
-        failed.filter(({ detour }) => detour !== null),
-        examination,
-      ),
-      ...describeLossyPaths(lossy),
-      ...describePacketLoss(packetLoss),
-    ],
-    down,
-    isBlocked: (kind, one, other) =>
-      hasFailed(kind, one, other) || hasFailed(kind, other, one) || isLossy(one, other),
-  }
 }
 
 /**
@@ -392,10 +447,7 @@ const isCutOff = (view: ClusterView, id: string): boolean =>
   explainCutOff(view, nodeId(id)) !== null
 
 /** Reports the outbound-only nodes that reach no manager. They all miss the same ports, so it is one finding. */
-function describeCutOff(
-  { nodes, view }: Examination,
-  isLossy: (one: string, other: string) => boolean,
-): Finding[] {
+function describeCutOff({ nodes, view }: Examination, isLossy: IsLossy): Finding[] {
   const cutOff = nodes.filter(
     ({ id }) =>
       isCutOff(view, id) &&
