@@ -377,21 +377,37 @@ function healthOfSlot(
     return newest.state === 'complete' ? 'healthy' : { title, error }
   }
 
-  const ended = newest.hasEnded ? history : history.slice(1)
-  const end = ended.findIndex((task) => !isCrash(task, service))
-  const crashes = end < 0 ? ended : ended.slice(0, end)
   // The history may be shorter than the count that the orchestrator keeps.
-  if (Math.max(crashes.length, newest.body.Restarts ?? 0) < minFailures) {
-    const isLate = newest.isRunnable && newest.state !== 'running'
-    const error = isLate ? (taskRecordOf(view.observed, newest)?.err ?? '') : ''
-    const isStuck = error !== '' && nowMs - newest.createdAtMs > maxStartMs
-    return isStuck ? { title: 'has a task that does not start', error } : 'healthy'
-  }
+  const crashes = latestCrashes(newest.hasEnded ? history : history.slice(1), service)
+  const hasLooped = Math.max(crashes.length, newest.body.Restarts ?? 0) >= minFailures
+  return hasLooped ? healthAfterCrashes(newest, crashes, nowMs) : healthOfStart(view, newest, nowMs)
+}
 
+/** Returns the unbroken series of crashes with which `ended`, newest first, begins. */
+function latestCrashes(ended: readonly TaskView[], service: ServiceView): readonly TaskView[] {
+  const end = ended.findIndex((task) => !isCrash(task, service))
+  return end < 0 ? ended : ended.slice(0, end)
+}
+
+/** Judges a slot without a crash loop. It fails only if an error keeps its task from starting. */
+function healthOfStart(view: ClusterView, newest: TaskView, nowMs: number): SlotHealth {
+  const isLate = newest.isRunnable && newest.state !== 'running'
+  const error = isLate ? (taskRecordOf(view.observed, newest)?.err ?? '') : ''
+  const isStuck = error !== '' && nowMs - newest.createdAtMs > maxStartMs
+  return isStuck ? { title: 'has a task that does not start', error } : 'healthy'
+}
+
+/** Judges a slot with a crash loop, by how far its newest task has outlived the crashed tasks. */
+function healthAfterCrashes(
+  newest: TaskView,
+  crashes: readonly TaskView[],
+  nowMs: number,
+): SlotHealth {
   const runMs = newest.state === 'running' ? nowMs - (runningAtMs(newest) ?? nowMs) : 0
   const expectedMs = 2 * Math.max(0, ...crashes.slice(0, minFailures).map(runTimeMs))
   if (runMs > Math.max(expectedMs, minStableRunMs)) return 'healthy'
   if (runMs > expectedMs) return 'recovering'
+
   const error = crashes[0]?.body.Status.Err ?? newest.body.PreviousErr ?? 'its tasks exit at once'
   const isRejected = crashes[0]?.state === 'rejected'
   return { title: isRejected ? 'cannot start its tasks' : 'keeps crashing', error }
