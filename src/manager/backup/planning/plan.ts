@@ -153,6 +153,7 @@ const recordOfRun = (
 const isBeingRead = (body: BackupRepository, catalog: CatalogReader): boolean =>
   restoreGrantsOf(catalog).some(([, folder]) => hasFolder(body, folder))
 
+/** Returns a repository with the end of its run applied, if that run has ended or cannot go on. */
 function withEndedRun(subject: BackupSubject, input: BackupPlanInput): BackupRepository {
   const { catalog, nowMs } = input
   const { volume } = subject
@@ -180,17 +181,22 @@ function withEndedRun(subject: BackupSubject, input: BackupPlanInput): BackupRep
   if (hasEnded) return afterReport({ ...subject, body }, run, record, input)
 
   // The backup stays due, and starts again after the move.
-  if (volume && (volume.body.Transfer !== undefined || volume.home !== run.Node)) return body
-  const node = nodeById(catalog, run.Node)
-  if (node === undefined || node.state === 'down' || (!volume && isOverdueElsewhere(run, input))) {
-    return withInterruption(
-      body,
-      run,
-      `node ${node?.name ?? run.Node} was lost during the run`,
-      nowMs,
-    )
-  }
-  return subject.body
+  const hasMoved = volume && (volume.body.Transfer !== undefined || volume.home !== run.Node)
+  if (hasMoved) return body
+  const loss = explainLostNode(subject, run, input)
+  return loss === null ? subject.body : withInterruption(body, run, loss, nowMs)
+}
+
+/** Returns the error of a run whose node is removed, down or stuck, or null if the run goes on. */
+function explainLostNode(
+  { volume }: BackupSubject,
+  run: BackupRun,
+  input: BackupPlanInput,
+): string | null {
+  const node = nodeById(input.catalog, run.Node)
+  const isGone = node === undefined || node.state === 'down'
+  const isStuck = !volume && isOverdueElsewhere(run, input)
+  return isGone || isStuck ? `node ${node?.name ?? run.Node} was lost during the run` : null
 }
 
 const hasHadTurn = ({ StartedAtMs }: BackupRun, nowMs: number, turnMs = maxTurnMs): boolean =>
