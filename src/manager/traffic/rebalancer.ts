@@ -151,32 +151,58 @@ export class Rebalancer {
 
 /** Takes a move to its next phase, or ends it. Until `stopping`, that leaves the old task as it was. */
 function followMove(
-  { view: { catalog }, figures, nowMs }: ControlRound,
+  round: ControlRound,
   service: ServiceView,
   state: TrafficState,
   move: TaskMove,
 ): TrafficState {
+  const { view, nowMs } = round
   const { Move: _move, ...rest } = state.Rebalance ?? {}
-  const giveUp = (why: string): TrafficState => {
-    const resting = { ...state, Rebalance: { NotBefore: formatRfc3339(nowMs + budget.restMs) } }
-    return withDecision(resting, 'move-failed', `did not move ${move.Text}: ${why}`, nowMs)
-  }
-  const enter = (Phase: TaskMove['Phase']): TrafficState => ({
-    ...state,
-    Rebalance: { ...rest, Move: { ...move, Phase, At: formatRfc3339(nowMs) } },
-  })
-
-  const old = taskById(catalog, move.Task)
-  const successor = tasksOfService(catalog, service.id).find(({ body }) => body.Move === move.Index)
+  const old = taskById(view.catalog, move.Task)
+  const successor = tasksOfService(view.catalog, service.id).find(
+    ({ body }) => body.Move === move.Index,
+  )
   if (old?.isRunnable !== true || isUpdating(service)) {
     const ended = { ...state, Rebalance: rest }
     const hasMoved = move.Phase === 'stopping' && successor?.isRunnable === true
     return hasMoved ? withDecision(ended, 'move', `moved ${move.Text}`, nowMs) : ended
   }
 
+  const step = nextMoveStep(round, service, move, successor, rest.IsRequested === true)
+  if (step.kind === 'wait') return state
+  if (step.kind === 'enter') {
+    const Move = { ...move, Phase: step.phase, At: formatRfc3339(nowMs) }
+    return { ...state, Rebalance: { ...rest, Move } }
+  }
+  const resting = { ...state, Rebalance: { NotBefore: formatRfc3339(nowMs + budget.restMs) } }
+  return withDecision(resting, 'move-failed', `did not move ${move.Text}: ${step.why}`, nowMs)
+}
+
+type MoveStep =
+  | { readonly kind: 'wait' }
+  | { readonly kind: 'enter'; readonly phase: TaskMove['Phase'] }
+  | { readonly kind: 'give-up'; readonly why: string }
+
+const wait: MoveStep = { kind: 'wait' }
+const enter = (phase: TaskMove['Phase']): MoveStep => ({ kind: 'enter', phase })
+const giveUp = (why: string): MoveStep => ({ kind: 'give-up', why })
+
+/**
+ * Decides whether a move whose old task still runs waits, enters its next phase, or is given up.
+ *
+ * @param isRequested - An operator asked for the move, so it skips the phase `withdrawn`.
+ */
+function nextMoveStep(
+  { figures, nowMs }: ControlRound,
+  service: ServiceView,
+  move: TaskMove,
+  successor: TaskView | undefined,
+  isRequested: boolean,
+): MoveStep {
+  // The new task must run on the chosen node.
   const ageMs = Math.abs(nowMs - (parseRfc3339(move.At) ?? 0))
   if (successor === undefined || successor.node === null) {
-    return ageMs < maxPendingMs ? state : giveUp('the node no longer takes it')
+    return ageMs < maxPendingMs ? wait : giveUp('the node no longer takes it')
   }
   if (successor.node !== nodeId(move.To)) return giveUp('the node no longer takes it')
   if (!successor.isRunnable || successor.body.IsLost) {
@@ -184,17 +210,19 @@ function followMove(
   }
   const sinceMs = runningAtMs(successor)
   if (sinceMs === null) {
-    return ageMs < deadlineMs(service) ? state : giveUp('the new task did not run in time')
+    return ageMs < deadlineMs(service) ? wait : giveUp('the new task did not run in time')
   }
 
   if (move.Phase === 'starting') {
-    if (Math.abs(nowMs - sinceMs) < service.rollout.monitorMs) return state
-    return enter(rest.IsRequested ? 'stopping' : 'withdrawn')
+    if (Math.abs(nowMs - sinceMs) < service.rollout.monitorMs) return wait
+    return enter(isRequested ? 'stopping' : 'withdrawn')
   }
-  if (move.Phase === 'stopping' || ageMs < reportDelayMs) return state
-  const load = figures.tasks.get(old.id)
+
+  // A withdrawn task stops once its connections have ended.
+  if (move.Phase === 'stopping' || ageMs < reportDelayMs) return wait
+  const load = figures.tasks.get(move.Task)
   if (load?.ingressConnections === 0 && !hasDirectClients(load)) return enter('stopping')
   const drainMs = service.mesh.drainMs ?? defaultDrainMs
-  if (ageMs < reportDelayMs + drainMs) return state
+  if (ageMs < reportDelayMs + drainMs) return wait
   return giveUp(`a connection may have outlasted the drain of ${formatGoDuration(drainMs)}`)
 }
