@@ -84,21 +84,13 @@ export class ClusterFigures {
 
       const increase = before && report && increaseOf(before, report)
       hasBaseline ||= report !== undefined && !increase
-      if ((report?.isComplete !== true || increase === null) && !isLost(view, node)) {
-        missing.push(node.name)
-      }
-      nodes.push({
-        id: node.id,
-        name: node.name,
-        loads: summed(increase?.loads.map((load) => perRound(load, rounds)) ?? []),
-        versions: summed(increase?.versions ?? []),
-        versionTotals: summed(known?.versions ?? []),
-      })
+      const isLoadUnknown = report?.isComplete !== true || increase === null
+      if (isLoadUnknown && !isLost(view, node)) missing.push(node.name)
+      nodes.push({ id: node.id, name: node.name, ...seriesOf(increase, known, rounds) })
 
-      for (const task of report?.tasks ?? []) {
-        if (taskById(view.catalog, task.id)?.node === node.id) tasks.set(task.id, task)
-      }
-      for (const { id, idleMs } of report?.virtualIps ?? []) {
+      if (report === undefined) continue
+      for (const task of ownTaskLoads(view, node.id, report)) tasks.set(task.id, task)
+      for (const { id, idleMs } of report.virtualIps) {
         virtualIpIdleMs.set(id, Math.min(idleMs, virtualIpIdleMs.get(id) ?? idleMs))
       }
     }
@@ -109,6 +101,28 @@ export class ClusterFigures {
     return { missing, isComplete, nodes, tasks, virtualIpIdleMs }
   }
 }
+
+/**
+ * Sums the figures of one node by series id.
+ *
+ * @param increase - What the node has counted in the last `rounds` rounds, if that is known.
+ * @param known - The node's latest report, which may be from an earlier round.
+ */
+function seriesOf(
+  increase: ReturnType<typeof increaseOf> | undefined,
+  known: TrafficReport | undefined,
+  rounds: number,
+): Omit<NodeFigures, 'id' | 'name'> {
+  return {
+    loads: summed(increase?.loads.map((load) => perRound(load, rounds)) ?? []),
+    versions: summed(increase?.versions ?? []),
+    versionTotals: summed(known?.versions ?? []),
+  }
+}
+
+/** Returns the loads of the reported tasks that the catalog assigns to the reporting node. */
+const ownTaskLoads = ({ catalog }: ClusterView, node: NodeId, report: TrafficReport): TaskLoad[] =>
+  report.tasks.filter(({ id }) => taskById(catalog, id)?.node === node)
 
 /**
  * Whether the figures of a series can be true. An attempt and its error are counted together, so no
