@@ -61,7 +61,8 @@ export async function relayRequest(
   const fail = (error: unknown) => discard().then(() => Promise.reject(error))
 
   // Packs are nearly all of the data. A second HTTP/2 hop to rclone would double a store's CPU time.
-  if (folder?.write && isUpload && file.startsWith('data/') && head['content-length']) {
+  const isPackUpload = isUpload && file.startsWith('data/')
+  if (isPackUpload && folder?.write && head['content-length']) {
     await folder.write(file + suffix, request, Number(head['content-length'])).catch(fail)
     await commitFile(folder, file + suffix, file).catch(fail)
     respondEmpty(request, 200)
@@ -84,17 +85,28 @@ export async function relayRequest(
   if (folder && method === 'DELETE' && status === 200) await commitRemoval(folder, file)
 
   // rclone 1.60 reports a failed listing as 404, which restic would take for an empty folder.
-  if (!status || (path.endsWith('/') && status !== 200)) respondEmpty(request, 502)
+  const isFailedListing = path.endsWith('/') && status !== 200
+  if (!status || isFailedListing) respondEmpty(request, 502)
   else if (isUpload || method === 'DELETE') respondEmpty(request, status)
-  else if (!request.destroyed && !request.closed) {
-    const passed = pick(response, ['content-length', 'content-range', 'content-type'])
-    request.respond({ ':status': status, ...passed })
-    const requireEnd = (): void => void (upstream.readableEnded || respondEmpty(request, 502))
-    if (method === 'HEAD') upstream.resume()
-    else if (upstream.destroyed && !upstream.readableEnded) requireEnd()
-    else upstream.once('close', requireEnd).pipe(request)
-  }
+  else download(request, upstream, response, method)
   return status
+}
+
+/** Starts to pass the response to a read back. If its body is cut, the client's stream is reset. */
+function download(
+  request: ServerHttp2Stream,
+  upstream: ClientHttp2Stream,
+  response: IncomingHttpHeaders,
+  method: string,
+): void {
+  if (request.destroyed || request.closed) return
+  const passed = pick(response, ['content-length', 'content-range', 'content-type'])
+  request.respond({ ':status': Number(response[':status']), ...passed })
+
+  const requireEnd = (): void => void (upstream.readableEnded || respondEmpty(request, 502))
+  if (method === 'HEAD') upstream.resume()
+  else if (upstream.destroyed && !upstream.readableEnded) requireEnd()
+  else upstream.once('close', requireEnd).pipe(request)
 }
 
 /**
