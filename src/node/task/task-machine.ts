@@ -46,6 +46,28 @@ type Phase =
   | 'removing'
   | 'removed'
 
+/** The phase that waits for each event of an effect. In any other phase, the event is stale. */
+const awaitingPhases = {
+  progress: 'creating',
+  created: 'creating',
+  'create-failed': 'creating',
+  'retry-due': 'backing-off',
+  'awaiting-sockets': 'starting',
+  'start-slow': 'starting',
+  started: 'starting',
+  'start-cancelled': 'starting',
+  'start-failed': 'starting',
+  pruned: 'starting',
+  drained: 'draining',
+  stopped: 'stopping',
+  removed: 'removing',
+} as const satisfies Partial<Record<TaskInput['kind'], Phase>>
+
+/** An event that reports the progress or the result of an effect. */
+type EffectEvent = Extract<TaskInput, { readonly kind: keyof typeof awaitingPhases }>
+
+const isEffectEvent = (input: TaskInput): input is EffectEvent => input.kind in awaitingPhases
+
 /** What a `TaskMachine` needs to know of its task. */
 export interface TaskMachineOptions {
   readonly desired: DesiredState
@@ -165,6 +187,10 @@ export class TaskMachine {
    * ended is ignored.
    */
   step(input: TaskInput, nowMs: number): TaskEffect[] {
+    if (isEffectEvent(input)) {
+      return this.#phase === awaitingPhases[input.kind] ? this.#onEffectEvent(input, nowMs) : []
+    }
+
     switch (input.kind) {
       case 'desired':
         this.#desired = input.desired
@@ -177,6 +203,9 @@ export class TaskMachine {
       case 'daemon-stopping':
         this.#isDaemonStopping = true
         return this.#reconcile()
+      case 'waiting':
+        this.#waitReason = input.reason
+        return this.#isUnstarted ? this.#report(this.#state, this.#message) : []
 
       case 'resync':
         return this.#resync(input.container, nowMs)
@@ -186,33 +215,6 @@ export class TaskMachine {
         return this.#onProcessExited()
       case 'exit-unreported':
         return this.#onExitUnreported()
-
-      case 'created':
-        return this.#phase === 'creating' ? this.#onCreated(input.container) : []
-      case 'waiting':
-        this.#waitReason = input.reason
-        return this.#isUnstarted ? this.#report(this.#state, this.#message) : []
-      case 'progress':
-        return this.#phase === 'creating' ? this.#report('preparing', input.text) : []
-      case 'create-failed':
-        return this.#phase === 'creating' ? this.#onCreateFailed(input) : []
-      case 'retry-due':
-        return this.#phase === 'backing-off' ? this.#create() : []
-
-      case 'started':
-        return this.#phase === 'starting' ? this.#onStarted(input.container, nowMs) : []
-      case 'awaiting-sockets':
-        if (this.#phase !== 'starting') return []
-        this.#container = input.container
-        return this.#report('starting', 'starting')
-      case 'start-slow':
-        return this.#phase === 'starting' ? this.#report('starting', slowStartMessage) : []
-      case 'start-cancelled':
-        return this.#phase === 'starting' ? this.#terminate(shutdown) : []
-      case 'start-failed':
-        return this.#phase === 'starting' ? this.#terminate(failed(input.reason)) : []
-      case 'pruned':
-        return this.#phase === 'starting' ? this.#onPruned() : []
 
       case 'probed':
         if (!this.shouldProbe) return []
@@ -224,13 +226,43 @@ export class TaskMachine {
         return this.#isUp && this.#isHealthy ? this.#checkPorts(nowMs) : []
       case 'record-too-large':
         return this.#onRecordTooLarge()
+      default:
+        return unreachable(input)
+    }
+  }
+
+  /** Handles the progress or the result of the effect that the current phase waits for. */
+  #onEffectEvent(input: EffectEvent, nowMs: number): TaskEffect[] {
+    switch (input.kind) {
+      case 'progress':
+        return this.#report('preparing', input.text)
+      case 'created':
+        return this.#onCreated(input.container)
+      case 'create-failed':
+        return this.#onCreateFailed(input)
+      case 'retry-due':
+        return this.#create()
+
+      case 'awaiting-sockets':
+        this.#container = input.container
+        return this.#report('starting', 'starting')
+      case 'start-slow':
+        return this.#report('starting', slowStartMessage)
+      case 'started':
+        return this.#onStarted(input.container, nowMs)
+      case 'start-cancelled':
+        return this.#terminate(shutdown)
+      case 'start-failed':
+        return this.#terminate(failed(input.reason))
+      case 'pruned':
+        return this.#onPruned()
 
       case 'drained':
-        return this.#phase === 'draining' ? this.#stop() : []
+        return this.#stop()
       case 'stopped':
-        return this.#phase === 'stopping' ? this.#onStopped(input.container) : []
+        return this.#onStopped(input.container)
       case 'removed':
-        return this.#phase === 'removing' ? this.#withdraw() : []
+        return this.#withdraw()
       default:
         return unreachable(input)
     }
