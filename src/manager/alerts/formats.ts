@@ -47,7 +47,8 @@ export const renderMail = (message: NotifyMessage): { subject: string; text: str
 
 function worstOf({ events }: NotifyMessage): NotifyEvent['severity'] {
   const severities = new Set(events.map(({ severity }) => severity))
-  return severities.has('error') ? 'error' : severities.has('warning') ? 'warning' : 'info'
+  if (severities.has('error')) return 'error'
+  return severities.has('warning') ? 'warning' : 'info'
 }
 
 /**

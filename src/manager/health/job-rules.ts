@@ -105,10 +105,8 @@ export function jobConditions(
   const lastEnd = JobStatus && runsOf(JobStatus).find((run) => !isRunning(run))?.State
   if (failed === null && lastEnd === 'completed') return late
   const isRetrying = lastEnd !== 'failed' && lastEnd !== 'replaced'
-  if (
-    failed === null ||
-    (isRetrying && tasks.every((it) => !it.isRunnable || it.state === 'running'))
-  ) {
+  const mayRecover = isRetrying && tasks.every((it) => !it.isRunnable || it.state === 'running')
+  if (failed === null || mayRecover) {
     return [undecided('job-failed', service.id), ...late]
   }
   return [{ ...failed, holdMs: isRetrying ? defaultHoldMs : 0 }, ...late]

@@ -44,10 +44,13 @@ export function describeLossyPaths(paths: readonly LossyPath[]): Finding[] {
     const device = asArgument(same.find(({ from }) => from === node)?.device ?? '', 'DEVICE')
     const either = others.length === 1 ? ` (or do that on ${others[0]})` : ''
     const isWorking = workingMtu >= minWorkingMtu && same.every(({ isObserved }) => isObserved)
+    const effect = isWorking
+      ? 'connections hang for seconds, until meshd dials again with smaller segments'
+      : 'connections open and then hang'
     return {
       severity: isWorking ? 'warning' : 'error',
       nodes: [node, ...others],
-      what: `the path between ${node} and ${listOf(others)} has a smaller MTU than their interfaces: packets of ${mtu} bytes are lost and those of ${workingMtu} arrive, so ${isWorking ? 'connections hang for seconds, until meshd dials again with smaller segments' : 'connections open and then hang'}`,
+      what: `the path between ${node} and ${listOf(others)} has a smaller MTU than their interfaces: packets of ${mtu} bytes are lost and those of ${workingMtu} arrive, so ${effect}`,
       hint: `on ${node}, run \`ip link set ${device} mtu ${workingMtu}\` for the interface that leads to the other nodes, and set that MTU in its network configuration${either}; or let ICMP "fragmentation needed" pass`,
     }
   })

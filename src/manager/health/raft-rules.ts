@@ -48,10 +48,11 @@ function checkRaft(examination: Examination, reachability: Reachability): Findin
   const leader = leaderOf(examination)
   const isLedElsewhere = leader !== undefined && leader.id !== self
 
-  if (managers.length - missing.length < needed || (hasQuorum === false && !isLedElsewhere)) {
+  const present = managers.length - missing.length
+  const isLeaderless = hasQuorum === false && !isLedElsewhere
+  if (present < needed || isLeaderless) {
     if (hasQuorum === true) return []
     const faulty = managers.filter(({ diskFault }) => diskFault !== undefined)
-    const present = managers.length - missing.length
     if (present >= needed && present - faulty.length < needed) return [stalled(namesOf(faulty))]
     return [noQuorum(managers.length, namesOf(missing), hasQuorum === null)]
   }

@@ -127,15 +127,12 @@ export function closedEdge(view: ClusterView): Condition[] {
   const compiled = servedEdgeOf(view)
   if (compiled === null) return []
   const about = { kind: 'edge', severity: 'error' } as const
-  const closed = compiled.routers.filter(
-    ({ target, problems, entryPoints, isDuplicate, isInactive }) =>
-      !isDuplicate &&
-      !isInactive &&
-      problems.length > 0 &&
-      (entryPoints.length === 0 ||
-        target.kind === 'none' ||
-        (target.kind === 'respond' && target.status === 503)),
-  )
+  const closed = compiled.routers.filter((router) => {
+    const { target, problems, entryPoints, isDuplicate, isInactive } = router
+    if (isDuplicate || isInactive || problems.length === 0) return false
+    const isUnavailable = target.kind === 'respond' && target.status === 503
+    return entryPoints.length === 0 || target.kind === 'none' || isUnavailable
+  })
   const ofRoutes = [...Map.groupBy(closed, (it) => it.service)].map(([{ id, name }, routers]) => {
     const what = `the edge does not serve a route of ${name}`
     const why = `a label of ${listOf(namesOf(routers))} is wrong, or names something that was removed`

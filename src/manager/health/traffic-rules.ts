@@ -215,18 +215,19 @@ const probedNetworks = (examination: Examination): Set<string> =>
     ),
   )
 
+/** Whether a node has no known fault that would explain a failure of its overlay networks. */
+function shouldCarryOverlays({ diskFault, observation }: ObservedNode): boolean {
+  // A node with a disk fault may lack the addresses of new tasks.
+  if (diskFault !== undefined) return false
+  if (observation.routingFaults?.some(({ kind }) => kind === 'misrouted')) return false
+  const hasIngress = observation.ports !== null
+  return hasIngress && !hasBrokenEngine(observation) && observation.kernel.overlayError === null
+}
+
 /** Checks traffic and DNS on the overlay networks, where no other finding explains a failure. */
 function checkNetworks(examination: Examination, reachability: Reachability): Finding[] {
   const observed = observedNodes(examination)
-  // A node with a disk fault may lack the addresses of new tasks.
-  const usable = observed.filter(
-    ({ diskFault, observation }) =>
-      !observation.routingFaults?.some(({ kind }) => kind === 'misrouted') &&
-      diskFault === undefined &&
-      observation.ports !== null &&
-      !hasBrokenEngine(observation) &&
-      observation.kernel.overlayError === null,
-  )
+  const usable = observed.filter(shouldCarryOverlays)
   const names = new Map(examination.nodes.map(({ id, name }) => [id, name]))
   for (const id of reachability.down) names.delete(id)
   for (const node of observed) if (!usable.includes(node)) names.delete(node.id)
@@ -282,11 +283,13 @@ function brokenPaths(failed: readonly FailedPath[], hasWorkingPath: boolean): Fi
     const nodes = [...new Set([...distinct(paths, 'from'), ...distinct(paths, 'to')])]
     const others = nodes.filter((name) => name !== node)
     const pair = others.length > 0 ? `${node} and those on ${listOf(others)}` : node
+    const ends = node === null ? `any of ${listOf(nodes)}` : pair
+    const suspect = node === null ? 'every node' : `${node} first`
     return {
       severity: 'error',
       nodes: node === null ? nodes : [node, ...others],
-      what: `on ${listOf(distinct(paths, 'network'))}, no traffic passes between the containers on ${node === null ? `any of ${listOf(nodes)}` : pair} (${listOf(distinct(paths, 'error'))})`,
-      hint: `on ${node === null ? 'every node' : `${node} first`}, look in \`nft list ruleset\` for a rule that drops forwarded packets of the interfaces mb-*; after a firewall reload, restart the engine`,
+      what: `on ${listOf(distinct(paths, 'network'))}, no traffic passes between the containers on ${ends} (${listOf(distinct(paths, 'error'))})`,
+      hint: `on ${suspect}, look in \`nft list ruleset\` for a rule that drops forwarded packets of the interfaces mb-*; after a firewall reload, restart the engine`,
     }
   }
   if (groups.length > 1 && !hasWorkingPath) return [describe(null, failed)]

@@ -38,7 +38,8 @@ export function unservedFindings(
   )
   return [...groups].flatMap(([service, group]): Finding | [] => {
     if (group.some((it) => 'port' in it) !== (kind === 'port')) return []
-    const what = `nothing serves ${listOf(group.map((it) => ('port' in it ? it.port : `route ${it.route}`)))}`
+    const portsAndRoutes = group.map((it) => ('port' in it ? it.port : `route ${it.route}`))
+    const what = `nothing serves ${listOf(portsAndRoutes)}`
 
     const closed = formatPortList(group.flatMap(({ closedTarget }) => closedTarget ?? []))
     if (closed !== '') {

@@ -234,11 +234,10 @@ function syncStable(changeSet: ChangeSet, service: ServiceView): ServiceView {
     canary?.Version === service.updateVersion && service.updateStatus?.State === 'updating'
   const spec = isCurrent ? rollbackSpecOf(service.body) : undefined
   const isOwn = (claim: string): boolean => changeSet.catalog.holder(claim)?.id === service.id
+  const isSuperseded = before === undefined || before.IsSuperseded || canary?.IsPromoted
   const Stable: StableVersion | undefined = spec && {
     Ports: stablePortsOf(spec, [...(before?.Ports ?? []), ...(rest.Endpoint.Ports ?? [])], isOwn),
-    ...((before === undefined || before.IsSuperseded || canary?.IsPromoted) && {
-      IsSuperseded: true,
-    }),
+    ...(isSuperseded && { IsSuperseded: true }),
   }
   if (jsonEqual(Stable, before)) return service
   const body = { ...rest, ...(Stable && { Stable }) }

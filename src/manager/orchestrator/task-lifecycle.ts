@@ -45,14 +45,15 @@ export function createTask(
   const RoutePorts = routePortsOf(changeSet.catalog, service)
   const LocalNetworks = scopedNetworksOf(changeSet.catalog, service.body.Spec.TaskTemplate)
   const Canary = changeSet.trafficOf(service.id).Canary?.Version
+  const isPrivileged =
+    traitsOf(service).needsPrivileges && clusterOf(changeSet.catalog)?.allowsPrivileged
 
   const body: Task = {
     ServiceID: service.id,
     ...(slot > 0 && { Slot: slot }),
     ...(service.body.IsSlotNodeId && { IsSlotNodeId: true }),
     Labels: meshLabels(service),
-    ...(traitsOf(service).needsPrivileges &&
-      clusterOf(changeSet.catalog)?.allowsPrivileged && { AllowsPrivileged: true }),
+    ...(isPrivileged && { AllowsPrivileged: true }),
     Spec: service.body.Spec.TaskTemplate,
     Status: { Timestamp: changeSet.timestamp, State: 'new', Message: 'created' },
     DesiredState: 'ready',

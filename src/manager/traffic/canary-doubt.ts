@@ -72,10 +72,9 @@ export function findDoubt(counts: VersionPair, scope: DoubtScope): CanaryDoubt |
 
   const { Requests, Connections, Refused } = toVersionFigures(counts.canary)
   const minSent = scope.isPart ? minRequests : 1
-  if (
-    Requests > 0 &&
-    applies(({ canary }) => canary.responses === 0 && countSent(canary) >= minSent)
-  ) {
+  const servesNothing = ({ canary }: OutcomePair): boolean =>
+    canary.responses === 0 && countSent(canary) >= minSent
+  if (Requests > 0 && applies(servesNothing)) {
     return doubt('the new version has served none of its requests', false)
   }
   if (Connections >= minSent && Refused === Connections) {

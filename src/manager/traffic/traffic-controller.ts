@@ -203,6 +203,7 @@ export class TrafficController {
       if (load !== undefined) loads.set(node.id, load)
     }
 
+    const isInUpdate = isUpdating(service) || isPausedWithOldTasks(service, tasks)
     const autoscaler = this.#autoscalers.getOrInsertComputed(id, () => new Autoscaler())
     const result = autoscaler.scale({
       ...scale,
@@ -212,11 +213,7 @@ export class TrafficController {
       cpus: isUpdating(service) ? null : cpusOf(round, running),
       replicas,
       targets: { ...scale.targets, ...(cpu !== undefined && { cpu: cpu * cores }) },
-      mayShrink:
-        figures.isComplete &&
-        knowsConnections &&
-        !isUpdating(service) &&
-        !isPausedWithOldTasks(service, tasks),
+      mayShrink: figures.isComplete && knowsConnections && !isInUpdate,
       mayGrow: tasks.every(({ node }) => node !== null),
     })
     if (result === null) return state

@@ -137,7 +137,8 @@ function waitFor(pass: TransferPass, running: RunningTransfer, id: NodeId, state
   }
   if (hasPassed(store, WaitingAt, maxWaitMs)) return failure
   const [first] = running.volumes
-  if (Cause !== 'drain' || id !== To || !first || !hasPassed(store, WaitingAt, maxDrainWaitMs)) {
+  const isDrainDestination = Cause === 'drain' && id === To
+  if (!isDrainDestination || !first || !hasPassed(store, WaitingAt, maxDrainWaitMs)) {
     return { kind: 'wait' }
   }
   const tried = [To, ...(first.body.Drain?.Tried ?? [])]
@@ -155,9 +156,8 @@ function resume(store: HomeStore, { transfer, volumes }: RunningTransfer, failur
   const CopiedBytes = Math.max(before, transferRecordOf(store.observed, transfer)?.copiedBytes ?? 0)
   const Failures = CopiedBytes > before ? 0 : (earlier?.Failures ?? 0) + 1
   const Holds = (earlier?.Holds ?? 0) + Number(isHeld)
-  if (Failures >= maxFailures || Holds >= maxHolds || (isForced && Phase === 'installing')) {
-    return failure
-  }
+  const isExhausted = Failures >= maxFailures || Holds >= maxHolds
+  if (isExhausted || (isForced && Phase === 'installing')) return failure
 
   const delayMs = backoffMs(Failures, firstResumeMs, maxResumeMs)
   if (!isHeld && earlier && !hasPassed(store, earlier.StartedAt, delayMs)) return { kind: 'wait' }

@@ -122,10 +122,10 @@ function explainGap(
   }
 
   // The dump of a database is unlikely to contain a second volume, such as one with uploads.
+  const isBackedUp = (it: ClassifiedMount): boolean =>
+    it.class === 'kept' || (needsInclusion(it) && isIncluded({ service, mount: it }))
   const dumped = dataMountsOf(service).filter(
-    (it) =>
-      (it.class === 'kept' || (needsInclusion(it) && isIncluded({ service, mount: it }))) &&
-      isDumped({ service, mount: it }),
+    (it) => isBackedUp(it) && isDumped({ service, mount: it }),
   )
   if (dumped.length < 2 || !dumped.some((it) => it.target === target)) return null
   return {

@@ -98,11 +98,8 @@ export function planBackups(input: BackupPlanInput): Change[][] {
   const hasStored = ({ body }: BackupSubject) => recordOfRun(body, input)?.Result === 'stored'
   const updates = subjects.map((subject) => {
     const isStateStale = !subject.volume && isStateDue(subject, subjects, input, hasStored)
-    const body = withNextTime(
-      subject,
-      withRepeats(subject, withEndedRun(subject, input), input),
-      input,
-    )
+    const afterRun = withEndedRun(subject, input)
+    const body = withNextTime(subject, withRepeats(subject, afterRun, input), input)
     return putRepository(subject, isStateStale ? withRequest(body, 'backup') : body)
   })
 
@@ -324,7 +321,8 @@ function afterPruning(
 
   const node = nodeById(catalog, run.Node)
   const isLost = node?.role !== 'manager' || node.state === 'down'
-  if (run.Node !== leader && (isLost || (record === undefined && isOverdueElsewhere(run, input)))) {
+  const isStuck = record === undefined && isOverdueElsewhere(run, input)
+  if (run.Node !== leader && (isLost || isStuck)) {
     const Pruning = { ...run.Pruning, IsRepeated: true }
     return { ...subject.body, Run: { ...run, Node: leader, Pruning } }
   }
@@ -392,14 +390,11 @@ function endRestores({ catalog, nowMs, recordOf }: BackupPlanInput): Change[] {
     const silence = isLost
       ? `its node was lost, and ${run.Into} may hold only a part of the backup`
       : 'its node has not reported a result'
+    const error = (record?.Result === 'failed' && record.Error) || silence
     const result =
       record?.Result === 'succeeded'
         ? ({ Result: 'succeeded', Failures: 0 } as const)
-        : ({
-            Result: 'failed',
-            Failures: 1,
-            Error: (record?.Result === 'failed' && record.Error) || silence,
-          } as const)
+        : ({ Result: 'failed', Failures: 1, Error: error } as const)
     const Outcomes = { ...body.Outcomes, restore: { ...result, RunID: run.ID, EndedAtMs: nowMs } }
     return [updateRepository(catalog, { ...body, Outcomes })]
   })
@@ -544,14 +539,15 @@ function startRuns(subjects: readonly BackupSubject[], input: BackupPlanInput): 
     .filter(({ body }) => !isBeingRead(body, catalog))
   const due = ready.flatMap((it) => dueRunsOf(it, nowMs)).toSorted((a, b) => a.dueMs - b.dueMs)
 
+  const isLocked = (it: BackupSubject): boolean => locksOf(it).some((lock) => locks.has(lock))
   return due.flatMap(({ subject, action }) => {
-    if (locksOf(subject).some((lock) => locks.has(lock))) return []
+    if (isLocked(subject)) return []
     if (subject.volume && homes.size >= maxRunningNodes) return []
     const group =
       action === 'backup'
         ? groupOnAllTargets(subject, ready, nowMs)
         : groupOf(subject, ready).filter((it) => it === subject || it.body.Backups.length > 0)
-    if (group.some((it) => it.body.Run || locksOf(it).some((lock) => locks.has(lock)))) return []
+    if (group.some((it) => it.body.Run || isLocked(it))) return []
 
     for (const lock of group.flatMap(locksOf)) locks.add(lock)
     if (subject.volume) homes.add(nodeOf(subject))

@@ -109,16 +109,12 @@ export function reportOf(
 ): BackupReport {
   const { volume, users, settings } = subject
   const home = nodeById(catalog, volume?.home ?? '')
+  const isDump = settings.dump !== null && (users.length === 0 || users.some(isDumped))
   return {
     ...publicFields(subject.body),
     ...(home && { Node: home.name }),
     Services: users.map(({ service }) => service.name),
-    ...(volume && {
-      Method:
-        settings.dump !== null && (users.length === 0 || users.some(isDumped))
-          ? 'dump'
-          : settings.method,
-    }),
+    ...(volume && { Method: isDump ? 'dump' : settings.method }),
     ...statusOf(subject, catalog, nowMs),
   }
 }
