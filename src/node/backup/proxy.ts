@@ -130,12 +130,11 @@ async function admit(
 
   // The session checks its permit again with each request.
   const lease = run ? scope.use(await deps.locks.lease(repository)) : null
-  const isAllowed = (): boolean =>
-    lease
-      ? currentUse()?.appendsTo?.Run?.ID === run &&
-        !filled.has(`${run}/${target}`) &&
-        !lease.signal.aborted
-      : !!currentUse()
+  const isAllowed = (): boolean => {
+    if (!lease) return currentUse() !== null
+    const isSameRun = currentUse()?.appendsTo?.Run?.ID === run
+    return isSameRun && !filled.has(`${run}/${target}`) && !lease.signal.aborted
+  }
   const mayAdd = (type: AddedFileType, name: string): boolean => {
     const key = `${run}/${folder}/${type}`
     const count = (added.get(key) ?? 0) + 1

@@ -6,6 +6,12 @@ import { describeFault } from '#mesh/base/mesh-error.ts'
 import { commitFile, commitRemoval, type DurableFolder } from './durable-folder.ts'
 
 const requests = { init: 1, open: 3, close: 4, lstat: 7, remove: 13, rename: 18, extended: 200 }
+const interceptedRequests = new Set([
+  requests.init,
+  requests.remove,
+  requests.rename,
+  requests.extended,
+])
 const responses = { version: 2, status: 101, handle: 102, attrs: 105 }
 const statuses = { ok: 0, denied: 3, failure: 4, unsupported: 8 }
 const openModes = { read: 1, write: 2 }
@@ -144,13 +150,7 @@ export class SftpFolder implements DurableFolder {
     if (this.#server.destroyed) client.end()
     client.once('end', () => this.#server.end())
     onPackets(client, (packet) => {
-      if (
-        ![requests.init, requests.remove, requests.rename, requests.extended].includes(
-          packet[4] ?? 0,
-        )
-      ) {
-        return forward(packet, client, this.#server)
-      }
+      if (!interceptedRequests.has(packet[4] ?? 0)) return forward(packet, client, this.#server)
       void this.#intercept(packet)
         .catch((error: unknown) =>
           encode(responses.status, idOf(packet), statuses.failure, describeFault(error), ''),

@@ -93,11 +93,10 @@ export async function runPass(
   const isRemote = 'pipe' in source
   // A part of a file outlasts a power cut only under the file's own name. A new file has no old bytes.
   const isResumable = isRemote && pass === 'pre-copy'
+  const isAlwaysInPlace = pass === 'changed' || (isResumable && !isResumed)
+  const prefersInPlace = isResumable || pass === 'changed-sparse'
   const isInPlace =
-    pass === 'changed' ||
-    (isResumable && !isResumed) ||
-    ((isResumable || pass === 'changed-sparse') &&
-      isAtLeast(await requireRsync(), minSparseInPlaceVersion))
+    isAlwaysInPlace || (prefersInPlace && isAtLeast(await requireRsync(), minSparseInPlaceVersion))
 
   const args = [
     ...fidelityFlags,
@@ -108,7 +107,8 @@ export async function runPass(
     // Compares nanoseconds, and replaces a directory that has become a file.
     '--modify-window=-1',
     '--force',
-    ...(isInPlace ? ['--inplace'] : isResumable ? ['--partial'] : []),
+    ...(isInPlace ? ['--inplace'] : []),
+    ...(isResumable && !isInPlace ? ['--partial'] : []),
     ...(isResumed ? ['--ignore-times'] : []),
     // On one machine, writing a whole file is faster than reading both.
     ...(hasList(pass) && isRemote ? [blockFlag] : []),

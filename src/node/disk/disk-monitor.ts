@@ -105,7 +105,8 @@ export class DiskMonitor implements AsyncDisposable {
   #report(): void {
     const { disk, log, stallError, onChange } = this.#deps
     const stall = stallError()?.fault.code
-    const kind = this.#measured ?? (stall ? (stall === 'storage/full' ? 'full' : 'hanging') : null)
+    const kindOfStall = stall === 'storage/full' ? 'full' : 'hanging'
+    const kind = this.#measured ?? (stall ? kindOfStall : null)
     if (kind === this.#reported || this.#isStopped) return
     this.#reported = kind
     const fault = kind && { kind, path: disk.path }

@@ -79,7 +79,8 @@ export function dockerStorage({ docker }: DockerClient, clock: Clock): EngineSto
     async removeImage({ id, names }) {
       try {
         // An image whose tag has moved on may have no name. Otherwise it goes with its last one.
-        for (const name of names.length > 0 ? names : [id]) {
+        const references = names.length > 0 ? names : [id]
+        for (const name of references) {
           // Without `noprune`, the engine also removes parents that have no name.
           const remove = () => docker.getImage(encodeURI(name)).remove({ noprune: true })
           await calls.find(remove, slowTimeoutMs)

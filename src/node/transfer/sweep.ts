@@ -113,12 +113,9 @@ async function retireMovedCopy(
   const path = copyPath(paths, 'old', clock.nowMs())
   // The way back needs a copy of each volume of the task, also of one that was empty.
   const { record } = await readFolder(paths)
-  if (
-    !record.hasData &&
-    !record.isOtherFolder &&
-    hasMovedWithOthers(view().catalog, marker.id) &&
-    (await stat(paths.data).catch(() => null))
-  ) {
+  const isEmpty = !record.hasData && !record.isOtherFolder
+  const needsEmptyCopy = isEmpty && hasMovedWithOthers(view().catalog, marker.id)
+  if (needsEmptyCopy && (await stat(paths.data).catch(() => null))) {
     await copyAside(paths, { folder: paths.data, path }, signal)
   }
 

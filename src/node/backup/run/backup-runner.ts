@@ -103,8 +103,8 @@ export class BackupRunner implements AsyncDisposable {
       this.#perform(items, abort.signal, report).catch((error: unknown) =>
         this.#controller.report(error),
       )
-    const [{ Run, Volume, Target }] = items as [RunItem]
-    const name = Run.Pruning ? Run.ID : Volume ? volumeQueue : `state/${Target}`
+    const [first] = items as [RunItem]
+    const name = queueOf(first)
     const end = (this.#queues.get(name) ?? Promise.resolve()).then(perform).then(() => {
       if (this.#queues.get(name) === end) this.#queues.delete(name)
     })
@@ -167,6 +167,12 @@ export class BackupRunner implements AsyncDisposable {
       log.debug({ err }, 'cannot look for what an interrupted backup has left')
     }
   }
+}
+
+/** Returns the name of the queue in which a step waits for its turn. */
+function queueOf({ Run, Volume, Target }: RunItem): string {
+  if (Run.Pruning) return Run.ID
+  return Volume ? volumeQueue : `state/${Target}`
 }
 
 async function performStep(

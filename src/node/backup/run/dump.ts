@@ -78,7 +78,8 @@ export async function writeDump(
 
   const parent = await createScratch(context, volume.name, 'staged')
   let failure: Error | null = null
-  for (const delayMs of IsWaking ? wakeDelaysMs : [0]) {
+  const delaysMs = IsWaking ? wakeDelaysMs : [0]
+  for (const delayMs of delaysMs) {
     await findTask()
     await sleep(clock, delayMs, signal)
     const task = await findTask()

@@ -57,12 +57,8 @@ export async function takeBackups(
       if (restic === undefined) return
       const data = staged.get(byVolume.get(item.Volume?.ID) ?? item)
       const explain = (error: unknown) => explainUpload(item, restic, error)
-      results.set(
-        item,
-        data instanceof Error
-          ? data
-          : await store(item, restic, data, timeMs, context).catch(explain),
-      )
+      if (data instanceof Error) results.set(item, data)
+      else results.set(item, await store(item, restic, data, timeMs, context).catch(explain))
     }
   }
   await Promise.all(targets.map(upload))

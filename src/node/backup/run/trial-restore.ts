@@ -87,10 +87,8 @@ async function restore(
   const scratch = await createScratch(context, item.Mount?.Source ?? item.Volume.Name, 'restored')
   await requireSpace(scratch, backup.Bytes ?? (await restic.sizeOf(backup.ID)), 'the trial restore')
   await restic.restore(backup.ID, scratch)
-  if (
-    (await restoredEntryOf(scratch, backup.ID, item.Mount !== undefined)) !==
-    (backup.IsDump ? 'dump' : '_data')
-  ) {
+  const entry = await restoredEntryOf(scratch, backup.ID, item.Mount !== undefined)
+  if (entry !== (backup.IsDump ? 'dump' : '_data')) {
     throw backupFault(`backup ${backup.ID} does not hold what was recorded for it`)
   }
 
