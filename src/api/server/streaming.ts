@@ -17,6 +17,9 @@ export class StreamLimiter {
    * @throws ApiError 503 if the limit is reached.
    */
   acquire(res: ServerResponse): void {
+    // A client can leave while its handler waits for the leader. No `close` event would follow.
+    if (res.destroyed) return
+
     if (this.#activeStreams >= maxStreams) {
       throw unavailable(
         'too many open streams on this node',
@@ -32,7 +35,7 @@ export class StreamLimiter {
 /** Returns a signal that aborts when the client disconnects or the response is complete. */
 export function closingSignal(req: IncomingMessage, res: ServerResponse): AbortSignal {
   const controller = new AbortController()
-  if (req.destroyed && !req.complete) controller.abort()
+  if (res.destroyed || (req.destroyed && !req.complete)) controller.abort()
   res.once('close', () => controller.abort())
   return controller.signal
 }
