@@ -73,6 +73,7 @@ const fail = (error: string, isSourceFault = false): Step => ({
   isSourceFault,
 })
 
+// oxlint-disable-next-line complexity -- The order of its checks guards data.
 function nextStep(pass: TransferPass, running: RunningTransfer): Step {
   const { store } = pass
   const { transfer, volumes } = running

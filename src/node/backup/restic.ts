@@ -476,6 +476,7 @@ export class Restic {
     throw backupFault(explainFailure(args[0], 'failed', 'its output is not valid JSON'))
   }
 
+  // oxlint-disable-next-line complexity -- The order of its checks guards data.
   async #run(args: readonly string[], call: ResticCall = {}): Promise<Buffer> {
     // The lease of a worker's restic is held by its proxy.
     const isWriter = this.#repository.address !== null && lockingCommands.has(args[0] ?? '')

@@ -276,6 +276,7 @@ async function fromService(
   }
 }
 
+// oxlint-disable-next-line complexity -- It is split when the imports get a typed plan.
 async function fromFiles(
   io: CliIo,
   engine: HttpClient,

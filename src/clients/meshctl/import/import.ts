@@ -125,6 +125,7 @@ async function readSides({ client }: Session, swarm: SwarmClient): Promise<BothS
 }
 
 /** Finds the services that move, Traefik's part in that, and the stacks that are missing from `names`. */
+// oxlint-disable-next-line complexity -- It is split when the imports get a typed plan.
 async function select(
   session: Session,
   swarm: SwarmClient,

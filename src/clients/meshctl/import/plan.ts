@@ -191,6 +191,7 @@ export function checkLinks(
  *
  * @param imageVolumes - The paths that the service's image declares as volumes.
  */
+// oxlint-disable-next-line complexity -- It is split when the imports get a typed plan.
 export function checkImport(
   { ID, Spec, UpdateStatus, order, places, phase, counterpart }: MovingService,
   { there, here }: BothSides,

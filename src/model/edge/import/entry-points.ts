@@ -115,6 +115,7 @@ const escapes = Object.keys(escapeOptions)
  * @param entries - The whole static configuration.
  * @param chosen - The ports that the operator has named, by Traefik's names or the edge's.
  */
+// oxlint-disable-next-line complexity -- It is split when the imports get a typed plan.
 export function translateEntryPoints(
   entries: readonly OptionEntry[],
   deployment: TraefikDeployment,

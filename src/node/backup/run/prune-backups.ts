@@ -44,6 +44,7 @@ export async function pruneBackups(
  *
  * @param errors - Gets the error of each folder that fails.
  */
+// oxlint-disable-next-line complexity -- The order of its checks guards data.
 async function prune(
   item: RunItem,
   context: BackupContext,
