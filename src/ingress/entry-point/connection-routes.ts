@@ -103,7 +103,7 @@ function compileRoute(route: TcpRoute): CompiledTcpRoute {
   const allowLists = route.allowLists.map(parseRanges)
   return {
     route,
-    matches: compileMatcher(route.matcher),
+    matches: compileTcpMatcher(route.matcher),
     admits: (host) => allowLists.every((ranges) => isInRanges(host, ranges)),
   }
 }
@@ -115,14 +115,14 @@ const parseRanges = (ranges: readonly string[]) =>
  * Compiles a TCP route's rule into a predicate on connections. Matchers for HTTP requests never
  * match a connection.
  */
-function compileMatcher(matcher: Matcher): CompiledTcpRoute['matches'] {
+export function compileTcpMatcher(matcher: Matcher): CompiledTcpRoute['matches'] {
   if ('operands' in matcher) {
-    const operands = matcher.operands.map(compileMatcher)
+    const operands = matcher.operands.map(compileTcpMatcher)
     if (matcher.kind === 'and') return (facts) => operands.every((matches) => matches(facts))
     return (facts) => operands.some((matches) => matches(facts))
   }
   if (matcher.kind === 'not') {
-    const matches = compileMatcher(matcher.operand)
+    const matches = compileTcpMatcher(matcher.operand)
     return (facts) => !matches(facts)
   }
   if (matcher.kind === 'host') {

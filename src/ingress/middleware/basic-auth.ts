@@ -73,7 +73,9 @@ export function basicAuth(
  * Returns a request's Basic credentials, or null. Two Authorization fields give null, because the
  * task might read the field that was not checked.
  */
-function readCredentials({ fields }: EdgeRequest): { user: string; password: string } | null {
+export function readCredentials({
+  fields,
+}: EdgeRequest): { user: string; password: string } | null {
   const [value = '', ...others] = fields.values(authorizationName)
   const bytes = Buffer.from(credentialsPattern.exec(value)?.[1] ?? '', 'base64')
   const at = bytes.indexOf(':')

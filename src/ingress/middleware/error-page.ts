@@ -26,13 +26,12 @@ export function errorPage(
   send: SubrequestSender,
   clock: Clock,
 ): MiddlewareStep {
-  const { statuses, rewrites, target, upstream } = config
+  const { target, upstream } = config
   const listed = config.requestHeaders?.map((name) => name.toLowerCase())
   const isSent = (name: string): boolean =>
     !conditionalName.test(name) && listed?.includes(name.toLowerCase()) !== false
 
-  const fetchPage = (original: number, request: EdgeRequest): PendingStep => {
-    const status = rewrites.find(([range]) => contains(range, original))?.[1] ?? original
+  const fetchPage = (original: number, status: number, request: EdgeRequest): PendingStep => {
     const fallback = { status, reason: 'the error page is not available' }
 
     const host = request.publicHost
@@ -57,12 +56,23 @@ export function errorPage(
 
   return {
     onRequest: () => null,
-    replaceResponse(status, request) {
-      for (const range of statuses) if (contains(range, status)) return fetchPage(status, request)
-      return null
+    replaceResponse(original, request) {
+      const status = statusOfPage(config, original)
+      return status === null ? null : fetchPage(original, status, request)
     },
   }
 }
+
+/** Returns the status of the page that replaces a response, or null if the response stays. */
+export function statusOfPage(config: ErrorPageMiddleware, original: number): number | null {
+  for (const range of config.statuses) {
+    if (contains(range, original)) return rewriteStatus(config, original)
+  }
+  return null
+}
+
+const rewriteStatus = ({ rewrites }: ErrorPageMiddleware, original: number): number =>
+  rewrites.find(([range]) => contains(range, original))?.[1] ?? original
 
 const contains = (range: StatusRange, status: number): boolean =>
   status >= range[0] && status <= range[1]

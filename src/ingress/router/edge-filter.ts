@@ -260,14 +260,8 @@ export class EdgeFilter {
       return handler.onDirectResponse(edgeReplies.headTooLarge)
     }
 
-    if (action.kind === 'ping') return handler.onDirectResponse(this.#context.edge.pingReply)
-    if (action.kind === 'respond') {
-      const { status } = action
-      if (status === edgeReplies.needsTls.status) {
-        return handler.onDirectResponse(edgeReplies.needsTls)
-      }
-      const reason = status >= 500 ? edgeReplies.invalidRoute.reason : 'this route has no service'
-      return handler.onDirectResponse({ status, reason })
+    if (action.kind !== 'forward') {
+      return handler.onDirectResponse(this.#context.edge.replyOf(action))
     }
 
     if (this.#lacksCertificate) return handler.onDirectResponse(edgeReplies.needsTls)

@@ -2,7 +2,13 @@ import { InvariantError } from '#mesh/base/assert.ts'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
 import { isGuard } from '#model/edge/middleware.ts'
 import { sanitizePathLabel, separatorsLabel } from '#model/edge/ownership.ts'
-import type { EdgeRoutes, EntryPoint, HttpRoute } from '#model/edge/route-model.ts'
+import type {
+  EdgeRoutes,
+  EntryPoint,
+  HttpRoute,
+  PingAction,
+  RespondAction,
+} from '#model/edge/route-model.ts'
 import { httpsEntryPoint } from '#model/edge/settings.ts'
 import { apiPhrases } from '#model/phrases.ts'
 import { unroutedId } from '#wire/ingress-series.ts'
@@ -63,6 +69,10 @@ const challengePrefix = ascii('/.well-known/acme-challenge/')
 const pingPath = ascii('/ping')
 const invalidRouteStep: MiddlewareStep = { onRequest: () => edgeReplies.invalidRoute }
 
+/** Whether a route has a guard, or is closed. */
+export const isGuardedRoute = ({ middlewares, action }: HttpRoute): boolean =>
+  (action.kind === 'respond' && action.status === 503) || middlewares.some(isGuard)
+
 /** An HTTP route in a worker. Its rule and its middlewares are compiled when they are first used. */
 export class CompiledRoute implements IndexedRoute {
   readonly config: HttpRoute
@@ -92,6 +102,11 @@ export class CompiledRoute implements IndexedRoute {
     return this.#steps
   }
 
+  /** Whether one of its middlewares cannot be built. */
+  get isInvalid(): boolean {
+    return this.steps[0] === invalidRouteStep
+  }
+
   get counters(): HttpCounters {
     this.#counters ??= this.#router.countersOf(this.config.name)
     return this.#counters
@@ -99,9 +114,7 @@ export class CompiledRoute implements IndexedRoute {
 
   #compilePredicate(): RequestPredicate {
     try {
-      const { matcher, middlewares, action } = this.config
-      const isClosed = action.kind === 'respond' && action.status === 503
-      return compileMatcher(matcher, isClosed || middlewares.some(isGuard))
+      return compileMatcher(this.config.matcher, isGuardedRoute(this.config))
     } catch (cause) {
       this.#router.reportFailure(this, cause)
       return () => false
@@ -345,6 +358,15 @@ export class EdgeRouter {
    */
   get pingReply(): DirectResponse {
     return this.#deps.routes.table?.isDraining === true ? edgeReplies.draining : edgeReplies.pong
+  }
+
+  /** Returns the response of a route that has no upstream. */
+  replyOf(action: RespondAction | PingAction): DirectResponse {
+    if (action.kind === 'ping') return this.pingReply
+    const { status } = action
+    if (status === edgeReplies.needsTls.status) return edgeReplies.needsTls
+    const reason = status >= 500 ? edgeReplies.invalidRoute.reason : 'this route has no service'
+    return { status, reason }
   }
 
   countersOf(name: string): HttpCounters {

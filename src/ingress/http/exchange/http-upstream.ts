@@ -14,7 +14,7 @@ import {
   type LoadBalancerDeps,
 } from '../../upstream/load-balancer.ts'
 import type { RouteIndex, Upstream } from '../../upstream/route-index.ts'
-import { ascii } from '../message/char-classes.ts'
+import { viaOf } from '../message/forwarding.ts'
 import { ConnectionPool } from './connection-pool.ts'
 import { HttpCounters } from '../../stats/counters.ts'
 import type { ClientAffinity } from '../message/client-affinity.ts'
@@ -105,7 +105,7 @@ export class HttpUpstream implements HostStats {
    */
   constructor({ key, serviceId, port }: Upstream, deps: LoadBalancerDeps, nowMs: () => number) {
     this.key = key
-    this.via = ascii(`mesh-${serviceId.toLowerCase().replaceAll(/[^a-z0-9]/g, '-')}-${port}`)
+    this.via = viaOf({ serviceId, port })
     this.balancer = new LoadBalancer(deps, this)
     this.#routes = deps.routes
     this.#nowMs = nowMs

@@ -99,6 +99,10 @@ export function forwardedAddressOf(element: string): string {
   return parseHostPort(text)?.host ?? text.replace(/^\[(.*)\]$/, '$1')
 }
 
+/** Returns the proxy's pseudonym in Via for the requests to an upstream. */
+export const viaOf = ({ serviceId, port }: { serviceId: string; port: number }): Uint8Array =>
+  ascii(`mesh-${serviceId.toLowerCase().replaceAll(/[^a-z0-9]/g, '-')}-${port}`)
+
 /** Whether a Via field already contains the pseudonym `via`, which means that the request is looping. */
 export function isForwardingLoop(fields: HeaderFields, via: Uint8Array): boolean {
   for (let index = 0; index < fields.fieldCount; index++) {

@@ -1,0 +1,108 @@
+// Runs the middlewares of a route, as far as they act on nothing but the request.
+import type { Middleware } from '#model/edge/middleware.ts'
+import type { ExplainedStep } from '#model/responses/route-explanation.ts'
+import { assert } from '#mesh/base/assert.ts'
+import type { EdgeRequest } from '../http/message/edge-request.ts'
+import type { DirectResponse } from '../http/message/local-reply.ts'
+import { readCredentials } from '../middleware/basic-auth.ts'
+import { statusOfPage } from '../middleware/error-page.ts'
+import { edgeReplies, type CompiledRoute } from '../router/edge-router.ts'
+
+/** What each middleware has done, and the edge's answer. Null if a task gets the request. */
+export interface DryRun {
+  readonly steps: readonly ExplainedStep[]
+  readonly reply: DirectResponse | null
+}
+
+/**
+ * Whether each kind of middleware is run, or else the effect that it is reported to have. A new kind
+ * does not compile until it has a row, so none is run by accident.
+ */
+const treatments: Readonly<Record<Middleware['kind'], 'run' | 'undecided' | 'limits'>> = {
+  'basic-auth': 'undecided',
+  'forward-auth': 'undecided',
+  'rate-limit': 'limits',
+  'in-flight': 'limits',
+  'add-prefix': 'run',
+  'body-limit': 'run',
+  'client-certificate': 'run',
+  compress: 'run',
+  'encoded-characters': 'run',
+  'error-page': 'run',
+  headers: 'run',
+  'ip-allow-list': 'run',
+  'redirect-regex': 'run',
+  'redirect-scheme': 'run',
+  'replace-path': 'run',
+  'replace-path-regex': 'run',
+  retry: 'run',
+  'strip-prefix': 'run',
+  'strip-prefix-regex': 'run',
+}
+
+/**
+ * Passes a request through the middlewares of a route, which change it.
+ *
+ * @param act - Returns the edge's answer to a request that has passed them all, or null.
+ */
+export function runSteps(
+  route: CompiledRoute,
+  request: EdgeRequest,
+  act: () => DirectResponse | null,
+): DryRun {
+  const { middlewares } = route.config
+  const steps: ExplainedStep[] = []
+  let reply: DirectResponse | null = route.isInvalid ? edgeReplies.invalidRoute : null
+
+  for (const [at, { kind }] of middlewares.entries()) {
+    // Without credentials, the step answers 401 and checks no password.
+    const isAnonymous = kind === 'basic-auth' && readCredentials(request) === null
+    const treatment = isAnonymous ? 'run' : treatments[kind]
+    if (reply !== null) steps.push({ Kind: kind, Effect: 'not-reached' })
+    else if (treatment === 'run') {
+      const findChanges = watchChanges(request)
+      const result = route.steps[at]?.onRequest(request) ?? null
+      assert(result === null || 'status' in result, 'a step that is run decides at once')
+      reply = result
+      steps.push({ Kind: kind, Effect: result === null ? 'passes' : 'answers', ...findChanges() })
+    } else steps.push({ Kind: kind, Effect: treatment })
+  }
+
+  reply ??= act()
+  return reply === null ? { steps, reply } : withErrorPages(middlewares, steps, reply)
+}
+
+/** Passes the edge's own answer back through the `errors` middlewares that the request has passed. */
+function withErrorPages(
+  middlewares: readonly Middleware[],
+  passed: readonly ExplainedStep[],
+  answer: DirectResponse,
+): DryRun {
+  const steps = [...passed]
+  let reply = answer
+  for (const [at, config] of [...middlewares.entries()].toReversed()) {
+    if (config.kind !== 'error-page' || steps[at]?.Effect !== 'passes') continue
+    const status = statusOfPage(config, reply.status)
+    if (status === null) continue
+    steps[at] = { Kind: config.kind, Effect: 'shows-page' }
+    reply = { status, reason: reply.reason }
+  }
+  return { steps, reply }
+}
+
+/** Returns a function that tells what has changed in a request since this call. */
+function watchChanges(request: EdgeRequest): () => Pick<ExplainedStep, 'Path' | 'Fields'> {
+  const listFields = (): Set<string> =>
+    new Set([['Host', request.host], ...request.fields.toList()].map((field) => field.join(':')))
+  const { path } = request
+  const before = listFields()
+
+  return () => {
+    const changed = [...listFields().symmetricDifference(before)]
+    const names = new Set(changed.map((line) => line.slice(0, line.indexOf(':'))))
+    return {
+      ...(request.path !== path && { Path: request.path }),
+      ...(names.size > 0 && { Fields: [...names] }),
+    }
+  }
+}
