@@ -70,6 +70,22 @@ export function isInRanges(host: string, ranges: readonly IpRange[]): boolean {
 /** Whether the text is an address in 127.0.0.0/8, or `::1`. */
 export const isLoopbackIp = (text: string): boolean => parseHost(text)?.range() === 'loopback'
 
+/** Returns the canonical text of an address in any form that a resolver accepts, such as `0x7f.1`, or null. */
+export function lenientIp(host: string): string | null {
+  const text = host.replace(/\.$/, '')
+  return ipaddr.isValid(text) ? ipaddr.process(text).toString() : null
+}
+
+/**
+ * Whether a connection to this host arrives on the loopback interface, as far as that is known without
+ * DNS: an address of it in any form, an unspecified address, or a name that is reserved for it (RFC 6761).
+ */
+export function leadsToLoopback(host: string): boolean {
+  const ip = lenientIp(host)
+  if (ip !== null) return isLoopbackIp(ip) || ip === '0.0.0.0' || ip === '::'
+  return /(?:^|\.)(?:localhost(?:\.localdomain)?|ip6-localhost|ip6-loopback)\.?$/i.test(host)
+}
+
 /**
  * Whether the text is an address that clients can connect to, or a wildcard. Multicast and broadcast
  * addresses are not, and an IPv6 link-local address cannot be bound without a zone.

@@ -135,7 +135,13 @@ const endpoint = z.object({
   isCanary: z.boolean().exactOptional(),
   slot: count.exactOptional(),
   network: z.string().exactOptional(),
-  server: z.object({ host: z.string(), authority: z.string().exactOptional() }).exactOptional(),
+  server: z
+    .object({
+      host: z.string(),
+      authority: z.string().exactOptional(),
+      avoidsLoopback: z.boolean().exactOptional(),
+    })
+    .exactOptional(),
 })
 
 const control = z.object({

@@ -113,6 +113,8 @@ const edgeContainerRecord: z.ZodType<EdgeContainerRecord> = z.object({
     .max(2),
   labels: z.record(z.string(), z.string()).exactOptional(),
   obstacle: z.enum(containerObstacles).exactOptional(),
+  reach: z.enum(['outside', 'unknown']).exactOptional(),
+  isOnHostNetwork: z.boolean().exactOptional(),
 })
 
 /** Decodes the value of an `edge/container/<id>` record. Returns null if it is invalid. */

@@ -170,6 +170,8 @@ function edgeRows(edge: EdgeSettings): ApiSetting[] {
     ...(edge.Fallback
       ? [edgeRow('fallback', "the Swarm's Traefik", true, 'update --fallback-rm')]
       : []),
+    ...(edge.TraefikReach?.Networks ?? []).map((name) => edgeRow('reach', name, true, 'import')),
+    ...(edge.Reach ?? []).map((target) => edgeRow('reach', target, true, 'update --reach-add')),
     ...(edge.RuleSyntax ? [edgeRow('rule-syntax', edge.RuleSyntax, true, 'import')] : []),
     ...Object.entries(edge.EntryPointDefaults ?? {}).map(([name, defaults]) =>
       edgeRow(`entrypoint.${name}`, JSON.stringify(defaults), true, 'update --entrypoint-opt'),

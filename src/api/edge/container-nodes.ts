@@ -62,7 +62,7 @@ export function changeProviders(
     }
     const problem = parseConstraints(provider.Constraints ?? '')
     if (typeof problem === 'string') throw badRequest('the constraints are invalid', problem)
-    providers.set(id, { ...provider, Node: id })
+    providers.set(id, { ...provider, Node: id, IsNetworkLimit: true })
   }
   return [...providers.values()]
 }

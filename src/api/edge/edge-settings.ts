@@ -39,6 +39,7 @@ import { queryFlag, sendJson } from '../server/request-context.ts'
 import { requireVersion } from '../server/version-guards.ts'
 import { awaitListings, changeProviders, containerFields } from './container-nodes.ts'
 import { defaultsSchema, entryPointName, findLiftedDefaults } from './entry-point-defaults.ts'
+import { changeReach, checkReach, reachFields } from './reach-settings.ts'
 import { allRouteWarnings, trustWarningsOf } from './route-list.ts'
 import { createOrUpdate } from '../server/lookup.ts'
 
@@ -82,6 +83,7 @@ const changeSchema = z.strictObject({
   Network: z.string().max(255).exactOptional(),
   PingEntryPoint: z.union([z.literal(''), entryPointName]).exactOptional(),
   ...containerFields,
+  ...reachFields,
   /** A change that is merged into the current ACME settings. */
   Acme: acmeChangeSchema.exactOptional(),
   Dynamic: z.custom<JsonObject>(isJsonObject, 'must be an object').exactOptional(),
@@ -167,6 +169,7 @@ export const updateEdge: ApiHandler<'POST /mesh/edge'> = async (context, request
     const defaultsError = findDefaultsError(settings)
     if (defaultsError !== null) throw badRequest('the edge was not changed', defaultsError)
     checkVersions(current, settings, catalog)
+    checkReach(catalog, settings, change)
 
     liftWarnings = [
       ...checkLiftedRequirements(current, change.Dynamic),
@@ -242,6 +245,8 @@ function applyChange(
     Containers: chosen,
     RemovedContainers,
     RemovesFallback,
+    Reach,
+    RemovedReach,
     ...others
   } = change
   const {
@@ -269,6 +274,8 @@ function applyChange(
     ...(AccessLogFormat && others.AccessLogEvery === undefined && { AccessLogFormat }),
     ...(others.AccessLogFormat && { AccessLogEvery: 0 }),
     ...others,
+    ...changeReach(current, Reach, RemovedReach),
+    ...(others.ExposedByDefault && { IsNetworkLimit: true }),
     ...(RemovesFallback && { Fallback: null }),
     ...(others.Dynamic && { Dynamic: withoutKeys(others.Dynamic) }),
     ...(others.Limits && { Limits: mergeLimits(current.Limits, others.Limits) }),

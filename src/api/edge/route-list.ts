@@ -8,6 +8,7 @@ import type { CompiledEdge } from '#model/edge/compile.ts'
 import { fileOwner, type EdgeService, type RouteProtocol } from '#model/edge/declarations.ts'
 import { routeLabel } from '#model/edge/mesh-route.ts'
 import { describeOwner, isSameStack } from '#model/edge/ownership.ts'
+import { TargetLimit } from '#model/edge/reach/target-limit.ts'
 import { httpsEntryPoint, trustedRangesOf, type EdgeSettings } from '#model/edge/settings.ts'
 import { isTraefikLabel } from '#model/edge/traefik/labels.ts'
 import { servedEdgeOf, withContainers } from '#model/cluster/edge-containers.ts'
@@ -18,6 +19,7 @@ import {
   declaresRoutes,
   edgeServiceOf,
   edgeSettingsOf,
+  networkNamesOf,
 } from '#model/cluster/edge.ts'
 import { findNetworkProblem } from '#model/cluster/edge-network.ts'
 import { containerSourcesOf, trustWarnings } from '#model/cluster/proxy-trust.ts'
@@ -140,7 +142,19 @@ export function examineRoutes(
     failingServers: [...failures].map(([server, reason]) => `${server} (${reason})`),
     listings: listingProblemsOf(view),
     unserved: unservedRoutes(view, compiled),
+    unlimited: unlimitedRoutes(compiled),
   }
+}
+
+function unlimitedRoutes({ settings, services, networkNames, routers }: CompiledEdge): string[] {
+  const limit = new TargetLimit(settings, services, networkNames)
+  return routers
+    .filter((linked) => stateOf(linked) === 'active')
+    .flatMap((linked) =>
+      limit
+        .unknownTargetsOf(linked)
+        .map((target) => shorten(`route ${linked.name} leads to ${target}`)),
+    )
 }
 
 function unservedRoutes(view: ClusterView, { routers }: CompiledEdge): UnservedRoute[] {
@@ -275,7 +289,7 @@ export function routeWarnings(view: ClusterView, service: ServiceView): string[]
   const at = services.findIndex(({ id }) => id === service.id)
   const before = servedEdgeOf(view)
   const changed = at < 0 ? [...services, service] : services.with(at, service)
-  const compiled = withContainers(view, compileServices(settings, changed))
+  const compiled = withContainers(view, compileServices(settings, changed, networkNamesOf(catalog)))
   return boundWarnings([
     ...problemsOf(compiled, service.id),
     ...findNetworkProblem(catalog, service),
@@ -314,7 +328,7 @@ export function allRouteWarnings(view: ClusterView, settings: EdgeSettings): str
   const { catalog } = view
   const compiled = withContainers(
     view,
-    compileServices(settings, servicesOf(catalog).map(servingOf)),
+    compileServices(settings, servicesOf(catalog).map(servingOf), networkNamesOf(catalog)),
   )
   return boundWarnings([
     ...withOwners(compiled, compiled.problems).flatMap(([owner, texts]) =>

@@ -2,7 +2,8 @@ import { connect, isIP, type Socket } from 'node:net'
 import { connect as connectTls } from 'node:tls'
 import type { Clock } from '#mesh/base/clock.ts'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
-import { socketLookup } from '#platform/runtime/name-lookup.ts'
+import type { ForwardAuthMiddleware } from '#model/edge/middleware.ts'
+import { remoteSocketLookup, socketLookup } from '#platform/runtime/name-lookup.ts'
 import { listsConnectionAuth, type ClientAffinity } from '../http/message/client-affinity.ts'
 import type { TextFields } from '../http/message/message.ts'
 import { SocketPool, type ServerResponse, type SocketSender } from '../upstream/server-sockets.ts'
@@ -64,7 +65,9 @@ export function startSubrequest(
   return { response, cancel: () => abort.abort() }
 }
 
-/** Connection pools, by the server's origin and whether its certificate is verified. */
+type AuthDialOptions = Pick<ForwardAuthMiddleware, 'skipsVerification' | 'avoidsLoopback'>
+
+/** Connection pools, by the server's origin and the options with which it is dialled. */
 type Pools = Map<string, SocketPool>
 
 /** Sends subrequests to servers outside the cluster. Redirects are not followed. */
@@ -78,9 +81,9 @@ export class AuthClient {
     this.#send = send
   }
 
-  async send(subrequest: Subrequest, skipsVerification: boolean): Promise<SubrequestResponse> {
+  async send(subrequest: Subrequest, dial: AuthDialOptions): Promise<SubrequestResponse> {
     const { url, fields, affinity, signal } = subrequest
-    const pool = this.#poolOf(subrequest, skipsVerification)
+    const pool = this.#poolOf(subrequest, dial)
     const socket = await pool.acquire(signal)
     const readBefore = socket.bytesRead
     try {
@@ -101,7 +104,7 @@ export class AuthClient {
       const isStale = readBefore > 0 && socket.bytesRead === readBefore && !signal.aborted
       socket.destroy()
       if (!isStale) throw error
-      return this.send(subrequest, skipsVerification)
+      return this.send(subrequest, dial)
     }
   }
 
@@ -120,20 +123,23 @@ export class AuthClient {
     })
   }
 
-  #poolOf({ url, fields, affinity }: Subrequest, skipsVerification: boolean): SocketPool {
+  #poolOf({ url, fields, affinity }: Subrequest, dial: AuthDialOptions): SocketPool {
     if (affinity.isClosed) throw new Error('the client has left')
     this.#noteConnectionAuth(affinity, fields)
     const pools = this.#private.get(affinity) ?? this.#shared
-    const key = `${url.origin} ${skipsVerification}`
-    const open = (): Socket => connectTo(url, skipsVerification)
+    const key = `${url.origin} ${dial.skipsVerification} ${dial.avoidsLoopback}`
+    const open = (): Socket => connectTo(url, dial)
     return pools.getOrInsertComputed(key, () => new SocketPool(open, () => pools.delete(key)))
   }
 }
 
-function connectTo({ protocol, hostname, port }: URL, skipsVerification: boolean): Socket {
+function connectTo({ protocol, hostname, port }: URL, dial: AuthDialOptions): Socket {
   const host = hostname.replace(/^\[(.*)\]$/, '$1')
-  const options = { host, lookup: socketLookup }
+  const options = { host, lookup: dial.avoidsLoopback ? remoteSocketLookup : socketLookup }
   if (protocol === 'http:') return connect({ ...options, port: Number(port || 80) })
-  const tls = { servername: isIP(host) === 0 ? host : '', rejectUnauthorized: !skipsVerification }
+  const tls = {
+    servername: isIP(host) === 0 ? host : '',
+    rejectUnauthorized: !dial.skipsVerification,
+  }
   return connectTls({ ...options, ...tls, port: Number(port || 443) })
 }

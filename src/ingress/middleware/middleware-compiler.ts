@@ -111,10 +111,10 @@ export class MiddlewareCompiler {
   }
 
   #forwardAuth(config: ForwardAuthMiddleware): MiddlewareStep {
-    const { upstream, skipsVerification } = config
+    const { upstream } = config
     const send = (subrequest: Subrequest): Promise<SubrequestResponse> =>
       upstream === undefined
-        ? this.#authClient.send(subrequest, skipsVerification)
+        ? this.#authClient.send(subrequest, config)
         : this.#sendToUpstream(upstream, subrequest)
     return new ForwardAuth(config, send, this.#deps.clock)
   }

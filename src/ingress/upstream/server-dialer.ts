@@ -5,7 +5,7 @@ import { errorMessage } from '#mesh/base/mesh-error.ts'
 import type { DialHandler } from '#platform/io/byte-stream.ts'
 import type { Address } from '#platform/io/loop.ts'
 import { UpstreamSocket } from '#platform/io/socket-stream.ts'
-import { lookUpHost } from '#platform/runtime/name-lookup.ts'
+import { lookUpHost, lookUpRemoteHost } from '#platform/runtime/name-lookup.ts'
 import { keepAliveFor } from '#platform/kernel/sockets.ts'
 import { defaultOutageTimeoutMs } from '#model/labels/ingress-options.ts'
 import type { Endpoint } from '#wire/tables/route-table.ts'
@@ -47,6 +47,12 @@ const renewAfterMs = 30_000
 const retryAfterMs = 1000
 const noop: CancelDial = () => {}
 
+type NamedServer = NonNullable<Endpoint['server']>
+
+/** Returns the key of a server's lookup. A name has other addresses if it avoids the loopback. */
+const keyOf = ({ host, avoidsLoopback }: NamedServer): string =>
+  avoidsLoopback ? `${host} remote` : host
+
 /** Dials the endpoints that are servers outside the cluster, and leaves tasks to another dialer. */
 export class ServerDialer implements Dialer {
   readonly isReachable: Dialer['isReachable']
@@ -69,15 +75,15 @@ export class ServerDialer implements Dialer {
   dial(endpoint: Endpoint, request: DialRequest, handler: DialHandler): CancelDial {
     if (endpoint.server === undefined) return this.#inner.dial(endpoint, request, handler)
     const { loop, onExhausted } = this.#deps
-    const { host } = endpoint.server
-    return this.#withAddress(host, request, handler, (address) => {
+    const { server } = endpoint
+    return this.#withAddress(server, request, handler, (address) => {
       const timeoutMs = request.connectTimeoutMs ?? defaultConnectTimeoutMs
       const preface = proxyHeaderOf(request)
       const options = { address, timeoutMs, preface, traffic: this.#traffic, onExhausted }
       const socket = new UpstreamSocket(loop, options, {
         onOpen: (stream) => handler.onOpen(stream),
         onFailed: (failure) => {
-          const name = this.#names.peek(host)
+          const name = this.#names.peek(keyOf(server))
           if (name !== undefined && addressOf(name) === address.host) name.failures += 1
           handler.onFailed(failure)
         },
@@ -90,7 +96,7 @@ export class ServerDialer implements Dialer {
 
   dialFlow(endpoint: Endpoint, request: DialRequest, handler: FlowDialHandler): CancelDial {
     if (endpoint.server === undefined) return this.#inner.dialFlow(endpoint, request, handler)
-    return this.#withAddress(endpoint.server.host, request, handler, (address) => {
+    return this.#withAddress(endpoint.server, request, handler, (address) => {
       const { datagrams, maxFlows } = this.#deps
       // The flows to tasks have the same limit, and connections need descriptors too.
       if (this.#openFlows >= maxFlows / 2) handler.onFailed({ kind: 'failed', cause: 'overflow' })
@@ -105,13 +111,14 @@ export class ServerDialer implements Dialer {
 
   /** Calls `dial` once the host has an address. Only the first dials of a name wait for that. */
   #withAddress(
-    host: string,
+    server: NamedServer,
     { targetPort: port }: DialRequest,
     handler: Pick<DialHandler, 'onFailed'>,
     dial: (address: Address) => CancelDial,
   ): CancelDial {
+    const { host } = server
     if (isIP(host) !== 0) return dial({ host, port })
-    const name = this.#resolve(host)
+    const name = this.#resolve(server)
     const start = (): CancelDial => {
       const address = addressOf(name)
       if (address !== undefined) return dial({ host: address, port })
@@ -124,21 +131,23 @@ export class ServerDialer implements Dialer {
     return () => (cancel ??= noop)()
   }
 
-  #resolve(host: string): ResolvedName {
+  #resolve(server: NamedServer): ResolvedName {
+    const { host, avoidsLoopback } = server
     const { clock } = this.#deps
-    const name = this.#names.get(host) ?? {
+    const name = this.#names.get(keyOf(server)) ?? {
       addresses: [],
       failures: 0,
       renewAtMs: 0,
       pending: null,
     }
-    this.#names.set(host, name)
+    this.#names.set(keyOf(server), name)
     if (name.pending !== null || clock.monotonicMs() < name.renewAtMs) return name
     const finish = (delayMs: number): void => {
       name.pending = null
       name.renewAtMs = clock.monotonicMs() + delayMs
     }
-    name.pending = lookUpHost(host).then(
+    const lookUp = avoidsLoopback ? lookUpRemoteHost : lookUpHost
+    name.pending = lookUp(host).then(
       (found) => {
         name.addresses = found.map(({ address }) => address)
         return finish(renewAfterMs)

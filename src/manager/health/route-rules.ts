@@ -72,7 +72,17 @@ function checkRoutes({ routes }: Examination): Finding[] {
   for (const { subject, problem, hint } of listings.slice(0, maxBrokenRoutes)) {
     findings.push(finding(`${subject}: ${problem}`, hint))
   }
-  return [...selectionFindings(routes), ...findings]
+  return [...selectionFindings(routes), ...findings, ...reachFindings(routes)]
+}
+
+function reachFindings({ unlimited = [] }: RouteExamination): Finding[] {
+  const why = "the edge dials from the host, and does not know the proxy's networks"
+  const hint =
+    'repeat `meshctl edge import`, which closes what Traefik could not reach; if the route is meant, run `meshctl edge update --reach-add` with its network, or with localhost'
+  const texts = unlimited.slice(0, maxBrokenRoutes).map((text) => `${text}, which may be private`)
+  const more = unlimited.length - texts.length
+  if (more > 0) texts.push(`${countOf(more, 'more route')} may lead to private targets`)
+  return texts.map((what) => ({ ...finding(what, hint), why }))
 }
 
 function selectionFindings({ selection }: RouteExamination): Finding[] {

@@ -63,7 +63,7 @@ export function containerServiceOf(input: ContainerInput): EdgeService {
     name: `${name} on ${nodeName}`,
     stack: `@${node}`,
     aliases: compose === undefined ? [] : [compose.service],
-    container: { node, shortId, name, defaultName },
+    container: { node, shortId, name, defaultName, ...(input.reach && { reach: input.reach }) },
     isOnHostNetwork: input.isOnHostNetwork,
     isEnabled: input.labels !== undefined && (traefik.isEnabled ?? wantsTraefik),
     hasTraefikLabels,

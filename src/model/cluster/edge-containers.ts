@@ -48,7 +48,7 @@ const readListing = memoize(({ records }: ContainerListing) =>
     const sorted = [...records].sort(([left], [right]) => (left < right ? -1 : 1))
     for (const [shortId, record] of sorted.slice(0, maxEdgeContainers)) {
       const { isReady: _, address, ...fields } = record
-      const input = { ...fields, shortId, node, nodeName, isOnHostNetwork: address === '127.0.0.1' }
+      const input = { isOnHostNetwork: address === '127.0.0.1', ...fields, shortId, node, nodeName }
       const last = lastRead.get(records)?.get(shortId)
       read.set(
         shortId,

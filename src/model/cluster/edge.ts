@@ -11,6 +11,7 @@ import { compileEdge, type CompiledEdge } from '../edge/compile.ts'
 import { hasSameItems, noDeclarations, type EdgeService } from '../edge/declarations.ts'
 import { declareMeshRoutes, routeLabel } from '../edge/mesh-route.ts'
 import { fingerprintOf, sanitizePathLabel, separatorsLabel, shareLabel } from '../edge/ownership.ts'
+import type { NetworkNames } from '../edge/reach/reach.ts'
 import type { NamedTlsOptions } from '../edge/route-model.ts'
 import { defaultEdgeSettings, type EdgeSettings } from '../edge/settings.ts'
 import { readDynamicFile } from '../edge/traefik/dynamic-file.ts'
@@ -202,13 +203,30 @@ function lastOrder(catalog: CatalogReader): number {
 
 const byOrder = (left: EdgeService, right: EdgeService): number => left.order - right.order
 
+const noNetworkNames: NetworkNames = new Map()
+
+const namesOfNetworks = memoize(
+  (networks: readonly StoredObject[]): NetworkNames =>
+    new Map(networks.map((it) => [it.id, typedBody('network', it).Spec.Name])),
+)
+
+/**
+ * Returns the names of the cluster's networks. A name never changes, and a network is older than its
+ * services, so a new network needs no compilation.
+ */
+export const networkNamesOf = (catalog: CatalogReader): NetworkNames =>
+  namesOfNetworks(catalog.list('network'))
+
 /** Returns the compiler for these settings, which reuses its last result for the same input. */
 const compilerFor = memoize((settings: EdgeSettings) => {
   const file = readDynamicFile(settings.Dynamic ?? {})
   let last: { readonly services: readonly EdgeService[]; readonly result: CompiledEdge } | undefined
-  return (services: readonly EdgeService[]): CompiledEdge => {
-    if (last === undefined || !hasSameItems(last.services, services)) {
-      last = { services, result: compileEdge(settings, file, services.toSorted(byOrder)) }
+  return (services: readonly EdgeService[], names: NetworkNames): CompiledEdge => {
+    if (last?.result.networkNames !== names || !hasSameItems(last.services, services)) {
+      last = {
+        services,
+        result: compileEdge(settings, file, services.toSorted(byOrder), undefined, names),
+      }
     }
     return last.result
   }
@@ -218,7 +236,8 @@ const compilerFor = memoize((settings: EdgeSettings) => {
 export const compileServices = (
   settings: EdgeSettings,
   services: readonly ServiceView[],
-): CompiledEdge => compilerFor(settings)(services.map(edgeServiceOf))
+  names: NetworkNames = noNetworkNames,
+): CompiledEdge => compilerFor(settings)(services.map(edgeServiceOf), names)
 
 interface StoredCompilation {
   readonly settings: EdgeSettings
@@ -228,11 +247,13 @@ interface StoredCompilation {
 }
 
 const compileStored = memoize((settings: EdgeSettings) =>
-  memoize((objects: readonly StoredObject[]): StoredCompilation => {
-    const services = objects.map(storedEdgeServiceOf)
-    const result = compilerFor(settings)(services)
-    return { settings, services: new Map(services.map((one) => [one.id, one])), result }
-  }),
+  memoize((names: NetworkNames) =>
+    memoize((objects: readonly StoredObject[]): StoredCompilation => {
+      const services = objects.map(storedEdgeServiceOf)
+      const result = compilerFor(settings)(services, names)
+      return { settings, services: new Map(services.map((one) => [one.id, one])), result }
+    }),
+  ),
 )
 
 /** For each replica, the last compilation and the revision up to which it is known to hold. */
@@ -263,7 +284,7 @@ export function compiledEdgeOf(catalog: CatalogReader): CompiledEdge | null {
 
   const compilation = isCurrent
     ? last.compilation
-    : compileStored(settings)(catalog.list('service'))
+    : compileStored(settings)(networkNamesOf(catalog))(catalog.list('service'))
   lastCompiled.set(catalog, { revision, compilation })
   return compilation.result
 }

@@ -1,5 +1,5 @@
 // Links the declarations of all services into the routes of the edge.
-import { isLoopbackIp } from '#mesh/base/ip-address.ts'
+import { leadsToLoopback } from '#mesh/base/ip-address.ts'
 import { memoize } from '../catalog-object.ts'
 import { buildRoutes, type LinkedRouter } from './build-routes.ts'
 import { findCertificateGaps } from './certificate-gaps.ts'
@@ -17,6 +17,8 @@ import { parseHttpUrl } from './http-url.ts'
 import { MiddlewareRegistry } from './middleware-registry.ts'
 import { isGuard, type Middleware } from './middleware.ts'
 import { describeOwner, isKept } from './ownership.ts'
+import type { NetworkNames } from './reach/reach.ts'
+import { TargetLimit } from './reach/target-limit.ts'
 import type { EdgeRoutes } from './route-model.ts'
 import { findIntruders, keepServiceRoutes } from './service-hosts.ts'
 import { entryPointsFor, withDefaults } from './router-defaults.ts'
@@ -37,6 +39,7 @@ export interface CompiledEdge {
   readonly settings: EdgeSettings
   readonly file: FileDeclarations
   readonly services: readonly EdgeService[]
+  readonly networkNames: NetworkNames
   readonly routes: EdgeRoutes
   readonly upstreams: readonly EdgeUpstream[]
   /** Every declared router, including those that are not served. */
@@ -82,6 +85,7 @@ export function compileEdge(
   file: FileDeclarations,
   services: readonly EdgeService[],
   base?: CompiledEdge,
+  networkNames: NetworkNames = base?.networkNames ?? new Map(),
 ): CompiledEdge {
   const defaultTransport = settings.InsecureSkipVerify ? unverifiedTransport : verifiedTransport
   const upstreams = new UpstreamRegistry(services, file.transports, defaultTransport)
@@ -139,9 +143,15 @@ export function compileEdge(
   }
 
   // Resolve the routers' references, and settle the conflicts between them.
-  const linked = closeUnguarded(linkRouters(declared, { settings, file, upstreams, middlewares }))
+  const limit = new TargetLimit(settings, services, networkNames)
+  const unlimited = linkRouters(declared, { settings, file, upstreams, middlewares })
+  const linked = closeUnguarded(limit.limitRouters(unlimited, upstreams.used, report))
   const { routers: resolved, services: open } = resolveConflicts(settings, services, linked, base)
-  const full = { settings, routers: resolved, upstreams: upstreams.used }
+  const full = {
+    settings,
+    routers: resolved,
+    upstreams: upstreams.used.map((it) => limit.limitUpstream(it)),
+  }
   const served = base === undefined ? full : keepServiceRoutes(base, full)
   for (const [service, problem] of open) {
     report(service, problem)
@@ -161,6 +171,7 @@ export function compileEdge(
     certificateNames,
     file,
     services,
+    networkNames,
     ...served,
     ...(fallback && { upstreams: [...served.upstreams, ...fallback.upstreams] }),
     problems,
@@ -360,7 +371,7 @@ function findLoop(
   const transport = backend.protocol === 'udp' ? 'udp' : 'tcp'
   const onHost = [
     ...members.filter(({ isOnHostNetwork }) => isOnHostNetwork),
-    ...servers.filter(({ host }) => host === 'localhost' || isLoopbackIp(host)),
+    ...servers.filter(({ host }) => leadsToLoopback(host)),
   ]
   return onHost.find(({ port }) =>
     settings.EntryPoints.some(({ Protocol, Port }) => Protocol === transport && Port === port),

@@ -12,9 +12,14 @@ export interface ContainerProvider {
    * dialled on the first of them that it is on.
    */
   readonly Network?: string
+  /** Only containers on `Network` are exposed by default. Absent if 0.8 has chosen the node. */
+  readonly IsNetworkLimit?: true
   /** An expression of `Label` and `LabelRegex`. A container that fails it is not exposed. */
   readonly Constraints?: string
 }
+
+/** Whether a target is within the edge's reach. An `unknown` target is served, and `doctor` names it. */
+export type ReachVerdict = 'inside' | 'outside' | 'unknown'
 
 /** Why a container cannot be dialled, or has no routes. `container-services.ts` words each. */
 export const containerObstacles = ['no-network', 'several-networks', 'too-large'] as const
@@ -39,6 +44,10 @@ export interface EdgeContainerRecord {
   /** The labels that the edge reads. Without them it is not exposed, but a URL may name it. */
   readonly labels?: Readonly<Record<string, string>>
   readonly obstacle?: ContainerObstacle
+  /** Absent if it is within the edge's reach. */
+  readonly reach?: Exclude<ReachVerdict, 'inside'>
+  /** A node of 0.8 shows this only by the address 127.0.0.1. */
+  readonly isOnHostNetwork?: boolean
 }
 
 /**

@@ -1,6 +1,7 @@
 // What the labels of one service declare, before names are resolved across services.
 import type { HostPort } from '#mesh/base/host-port.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
+import type { ReachVerdict } from './container-record.ts'
 import type { Middleware } from './middleware.ts'
 import type {
   Matcher,
@@ -163,6 +164,8 @@ export interface EdgeContainer {
    * share it.
    */
   readonly defaultName: string
+  /** Its node's verdict on its networks. Absent if it is within the edge's reach. */
+  readonly reach?: ReachVerdict
 }
 
 /** A service or a stand-alone container, as far as the edge reads it. */

@@ -101,6 +101,8 @@ export interface ForwardAuthMiddleware {
   readonly url: string
   /** Set if the URL's host is a service of the cluster: the key of the upstream to dial. */
   readonly upstream?: string
+  /** The loopback addresses of the URL's host are not dialled. */
+  readonly avoidsLoopback?: true
   readonly trustsForwardHeaders: boolean
   readonly skipsVerification: boolean
   /** The client's header fields that are sent to the authentication server. Empty means all. */

@@ -32,6 +32,12 @@ export interface EdgeSettings {
   readonly Limits?: Readonly<Record<string, string>>
   /** The network to dial from, for services without `traefik.swarm.network`. Empty or absent: none. */
   readonly Network?: string
+  /** Only services on `Network` are exposed by default. Absent if 0.8 has set `ExposedByDefault`. */
+  readonly IsNetworkLimit?: true
+  /** What the imported Traefik could dial. Absent without an import, and after an import by 0.8. */
+  readonly TraefikReach?: TraefikReach
+  /** The targets of `--reach-add`: names of networks, `localhost[:PORT]` or `unlimited`. */
+  readonly Reach?: readonly string[]
   /** The entry point that answers `/ping` ahead of its routes. Empty or absent: none. */
   readonly PingEntryPoint?: string
   /** The nodes whose stand-alone containers get routes. Only an admin changes them. */
@@ -67,6 +73,20 @@ export interface EdgeSettings {
    * it while the edge stands in front of that Traefik.
    */
   readonly Fallback?: EdgeFallback | null
+}
+
+/** Where an imported Traefik ran, which limits the targets of its labels and files. */
+export interface TraefikReach {
+  /** The names of its networks. `host` is the host's network. */
+  readonly Networks: readonly string[]
+  /** Whether it routed to stand-alone containers, and to services. */
+  readonly Providers: readonly ('docker' | 'swarm')[]
+  /** The subnets of its engine's other bridge networks, at the time of the import. */
+  readonly OtherBridges: readonly {
+    readonly Name: string
+    readonly Subnet: string
+    readonly Gateway: string
+  }[]
 }
 
 /** The Traefik that gets every host which no service of the cluster has. */

@@ -8,6 +8,7 @@ import type { CompiledEdge } from '#model/edge/compile.ts'
 import { changeOptions, limitedOptions } from '#model/labels/limits.ts'
 import { hasSameItems } from '#model/edge/declarations.ts'
 import { fallbackSuffix } from '#model/edge/fallback.ts'
+import { judgeLoopback } from '#model/edge/reach/reach.ts'
 import { isBuiltInEntryPoint, type EdgeSettings } from '#model/edge/settings.ts'
 import type { EdgeUpstream } from '#model/edge/upstreams.ts'
 import { memoize } from '#model/catalog-object.ts'
@@ -271,6 +272,7 @@ function serverEndpoints(upstream: EdgeUpstream, settings: EdgeSettings, self: N
     preferred: local === undefined || local === server.host,
     server: {
       host: server.host,
+      ...(judgeLoopback(settings, server.port) === 'outside' && { avoidsLoopback: true }),
       ...(!backend.passesHostHeader && {
         authority: formatHostPort(server).replace(defaultPort, ''),
       }),

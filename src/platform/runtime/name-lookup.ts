@@ -7,6 +7,7 @@ import { lookup, Resolver } from 'node:dns/promises'
 import { closeSync, openSync, readFileSync } from 'node:fs'
 import { isIP, type LookupFunction } from 'node:net'
 import { basename, join } from 'node:path'
+import { leadsToLoopback } from '#mesh/base/ip-address.ts'
 import { orNull } from '#mesh/base/mesh-error.ts'
 import { nameCopiesVariable, nameFiles } from '../kernel/confinement.ts'
 
@@ -30,14 +31,29 @@ export async function lookUpHost(host: string): Promise<LookupAddress[]> {
     .toSorted((a, b) => a.family - b.family)
 }
 
-/** `lookUpHost` as the option `lookup` of Node's sockets. */
-export const socketLookup: LookupFunction = (host, { all }, done) => {
-  void lookUpHost(host).then(
-    (found) =>
-      all === true ? done(null, found) : done(null, found[0]?.address ?? '', found[0]?.family),
-    (error: NodeJS.ErrnoException) => done(error, ''),
+/** Like `lookUpHost`, but without loopback addresses. The host's own name often has such an address. */
+export async function lookUpRemoteHost(host: string): Promise<LookupAddress[]> {
+  const found = (await lookUpHost(host)).filter(({ address }) => !leadsToLoopback(address))
+  if (found.length > 0) return found
+  throw new Error(
+    `${host} is the host's loopback, which needs \`meshctl edge update --reach-add localhost:PORT\``,
   )
 }
+
+const forSockets =
+  (lookUp: typeof lookUpHost): LookupFunction =>
+  (host, { all }, done) => {
+    void lookUp(host).then(
+      (found) =>
+        all === true ? done(null, found) : done(null, found[0]?.address ?? '', found[0]?.family),
+      (error: NodeJS.ErrnoException) => done(error, ''),
+    )
+  }
+
+/** `lookUpHost` as the option `lookup` of Node's sockets. */
+export const socketLookup: LookupFunction = forSockets(lookUpHost)
+/** `lookUpRemoteHost` as the option `lookup` of Node's sockets. */
+export const remoteSocketLookup: LookupFunction = forSockets(lookUpRemoteHost)
 
 /**
  * Looks a name up in the text of hosts(5), and then with the servers and the search list of

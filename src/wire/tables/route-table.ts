@@ -172,6 +172,8 @@ export interface Endpoint {
     readonly host: string
     /** Replaces the Host field of requests. */
     readonly authority?: string
+    /** The loopback addresses of the name are not dialled. */
+    readonly avoidsLoopback?: boolean
   }
 }
 

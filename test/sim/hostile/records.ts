@@ -156,6 +156,8 @@ export class HostileRecords {
       address: '10.6.6.6',
       ports: [{ protocol: 'tcp', targetPort: 80 }],
       labels: Object.fromEntries(labels.map(([name, value = '']) => [`traefik.${name}`, value])),
+      reach: 'unknown',
+      isOnHostNetwork: false,
       obstacle: this.#pick(containerObstacles),
     }
     return this.#pick([record, record, { ...record, obstacle }])

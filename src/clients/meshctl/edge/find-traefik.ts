@@ -1,10 +1,12 @@
 // Describes the Traefik that a Compose file, a container or a service defines.
-import type { ContainerInspectInfo, PortMap } from 'dockerode'
+import type { ContainerInspectInfo, NetworkInspectInfo, PortMap } from 'dockerode'
 import { existsSync, statSync } from 'node:fs'
 import { posix } from 'node:path'
 import type { TraefikDeployment, TraefikPort } from '#model/edge/import/deployment.ts'
+import type { TraefikReach } from '#model/edge/settings.ts'
 import { keyValueMap } from '#model/formats/key-value.ts'
 import type { ApiData, ApiService } from '#model/responses/objects.ts'
+import { engineRange } from '#model/task-addresses.ts'
 import { parseDaemonAddress } from '../../api-client/daemon-address.ts'
 import { HttpClient } from '../../api-client/http-client.ts'
 import { loadProject } from '../../compose/load.ts'
@@ -34,11 +36,14 @@ export interface FoundTraefik extends TraefikDeployment {
   readonly files: ConfigFiles
   /** Returns the container of this Traefik on the engine, running or not. */
   readonly findContainer: () => Promise<ListedContainer | null>
+  /** Returns its networks, and the other bridges of the engine. */
+  readonly findNetworks: () => Promise<Omit<TraefikReach, 'Providers'>>
 }
 
 interface ListedContainer {
   readonly Id: string
   readonly Labels?: Readonly<Record<string, string>>
+  readonly HostConfig?: { readonly NetworkMode?: string | undefined }
   readonly NetworkSettings?: { readonly Networks: Readonly<Record<string, unknown>> | null }
 }
 
@@ -178,6 +183,43 @@ async function isOpenOnEngine(engine: HttpClient, name: string): Promise<boolean
   return isOpenNetwork((await get<{ Driver: string }>(engine, path).catch(() => null))?.Driver)
 }
 
+/** Lists the networks of a container, or of the container whose network stack it uses. */
+async function networksOfContainer(
+  engine: HttpClient,
+  container: ListedContainer,
+): Promise<string[]> {
+  const [, id] = /^container:(.+)$/.exec(container.HostConfig?.NetworkMode ?? '') ?? []
+  const owner = id
+    ? await get<ListedContainer>(engine, `/containers/${id}/json`).catch(() => null)
+    : container
+  return Object.keys(owner?.NetworkSettings?.Networks ?? {})
+}
+
+/** Lists the networks that a Compose file gives a service, by the engine's names. */
+function networksInFile(service: ComposeService, project: ComposeProject): string[] {
+  const [, key] = /^service:(.+)$/.exec(service.network_mode ?? '') ?? []
+  const { network_mode: mode, networks = {} } = project.services[key ?? ''] ?? service
+  if (mode) return mode.includes(':') ? [] : [mode]
+  return Object.keys(networks).map((it) => project.networks[it]?.name ?? it)
+}
+
+/** Returns Traefik's networks with the subnets of the engine's other bridges. */
+async function withOtherBridges(
+  engine: HttpClient,
+  names: readonly string[],
+): ReturnType<FoundTraefik['findNetworks']> {
+  const all = await get<NetworkInspectInfo[]>(engine, '/networks').catch(() => [])
+  const OtherBridges = all
+    .filter(({ Name, Driver }) => Driver === 'bridge' && !names.includes(Name))
+    .flatMap(({ Name, IPAM }) =>
+      (IPAM?.Config ?? []).flatMap(({ Subnet, Gateway }) => {
+        const first = Subnet?.includes('.') ? engineRange(Subnet).gateway : ''
+        return Subnet ? { Name, Subnet, Gateway: Gateway || first } : []
+      }),
+    )
+  return { Networks: names.filter((name) => name !== 'ingress' && name !== 'none'), OtherBridges }
+}
+
 async function fromContainer(
   engine: HttpClient,
   container: ContainerInspectInfo,
@@ -216,6 +258,8 @@ async function fromContainer(
     workingDirectory: Config.WorkingDir || '/',
     files: containerFiles(engine, Id),
     findContainer: async () => container,
+    findNetworks: async () =>
+      withOtherBridges(engine, await networksOfContainer(engine, container)),
   }
 }
 
@@ -246,7 +290,9 @@ async function fromService(
   }
 
   const networks = await Promise.all(
-    Networks.map(({ Target }) => fetch(`/networks/${Target}`).catch(() => ({ Driver: Target }))),
+    Networks.map(({ Target }) =>
+      fetch(`/networks/${Target}`).catch(() => ({ Name: Target, Driver: Target })),
+    ),
   )
   const isOpen = networks.some((it) => isOpenNetwork((it as { Driver: string }).Driver))
   const ports = (Spec.EndpointSpec?.Ports ?? []).filter(({ PublishedPort }) => PublishedPort)
@@ -273,6 +319,11 @@ async function fromService(
     workingDirectory: spec.Dir || '/',
     files: filesOf(engine, spec.Image, mounts, findContainer),
     findContainer,
+    findNetworks: () =>
+      withOtherBridges(
+        engine,
+        networks.map((it) => (it as { Name: string }).Name),
+      ),
   }
 }
 
@@ -347,7 +398,10 @@ async function fromFiles(
       [`com.docker.compose.project=${project.name}`, `com.docker.compose.service=${key}`],
       [`com.docker.swarm.service.name=${project.name}_${key}`],
     )
-  checkAllFilesNamed(files, await findContainer())
+  const container = await findContainer()
+  checkAllFilesNamed(files, container)
+  // A container may have been connected to more networks than its file names.
+  const connected = container ? await networksOfContainer(engine, container) : []
 
   return {
     name: `service ${key} of ${files.join(', ')}`,
@@ -367,6 +421,8 @@ async function fromFiles(
     workingDirectory: service.working_dir || '/',
     files: filesOf(engine, service.build ? '' : image, mountsOf(service, project), findContainer),
     findContainer,
+    findNetworks: () =>
+      withOtherBridges(engine, connected.length > 0 ? connected : networksInFile(service, project)),
   }
 }
 

@@ -9,6 +9,7 @@ import {
 } from '#model/edge/import/deployment.ts'
 import { isProviderVariable } from '#model/edge/import/resolvers.ts'
 import { translateTraefik, type TraefikTranslation } from '#model/edge/import/translate.ts'
+import { findAddressProblems } from '#model/edge/reach/target-limit.ts'
 import {
   defaultEdgeSettings,
   mergeDefaults,
@@ -191,8 +192,15 @@ export async function planImport(
       certificatesIn(await read(path, "the ACME server's CA"), path),
     ),
   )
+  const containers = translation.containers ?? (await namedContainersOf(traefik, dynamic.document))
+  const readsServices = translation.settings.ServiceConstraints !== undefined
+  const Providers = [
+    ...(containers ? ['docker' as const] : []),
+    ...(readsServices ? ['swarm' as const] : []),
+  ]
   const settings = {
     ...translation.settings,
+    TraefikReach: { ...(await traefik.findNetworks()), Providers },
     TraefikLabels: Object.fromEntries(labels),
     ...(translation.dynamic && { Dynamic: dynamic.document }),
     ...(Acme && roots.length > 0 && { Acme: { ...Acme, CaPem: roots.join('') } }),
@@ -208,7 +216,7 @@ export async function planImport(
     failures.push(`middleware ${name}: ${definition.problem}, so its routes are closed`)
     warnings = warnings.filter((text) => !text.endsWith(definition.problem))
   }
-  notes.push(...warnings)
+  notes.push(...warnings, ...findAddressProblems(stored, [file, imported]))
   if (JSON.stringify([settings.Dynamic, settings.TraefikLabels]).includes('host.docker.internal')) {
     failures.push(
       "host.docker.internal exists only in containers, and the edge dials from each node; write the machine's address",
@@ -229,15 +237,14 @@ export async function planImport(
     }
   }
 
-  const plan = {
+  return {
     ...translation,
     settings,
     source,
     dynamicFiles: [...contents.keys()],
     certificates,
+    ...(containers && { containers }),
   }
-  if (plan.containers || !(await dialsContainers(traefik, dynamic.document))) return plan
-  return { ...plan, containers: { ExposedByDefault: false, Network: '', Constraints: optIn } }
 }
 
 /**
@@ -247,13 +254,17 @@ export async function planImport(
 export const optIn = 'Label(`edge`,`true`)'
 
 /**
- * Whether the dynamic `document` dials containers by their names. Even without a Docker provider, a
- * stand-alone Traefik reaches `http://app:80` by Docker's DNS.
+ * Returns a provider that exposes nothing, if the dynamic `document` dials containers by their names.
+ * Even without a Docker provider, a stand-alone Traefik reaches `http://app:80` by Docker's DNS.
  */
-async function dialsContainers(traefik: FoundTraefik, document: object): Promise<boolean> {
+async function namedContainersOf(
+  traefik: FoundTraefik,
+  document: object,
+): Promise<ImportPlan['containers']> {
   const shortName = /"(?:url|address)":"(?:\w+:\/\/)?(?!localhost)[\w-]+(?::\d+)?["/]/i
   const container = shortName.test(JSON.stringify(document)) && (await traefik.findContainer())
-  return !!container && container.Labels?.['com.docker.swarm.service.id'] === undefined
+  if (!container || container.Labels?.['com.docker.swarm.service.id']) return undefined
+  return { ExposedByDefault: false, Network: '', Constraints: optIn }
 }
 
 /** The settings that a new cluster has after the import. */

@@ -98,12 +98,17 @@ async function withNode(
   plan: ImportPlan,
 ): Promise<ImportPlan> {
   const query = { brief: true }
-  const { Containers: chosen = [] } = await session.client.call('GET /mesh/edge', { query })
+  const { Containers: chosen = [], TraefikReach } = await session.client.call('GET /mesh/edge', {
+    query,
+  })
   const container = await traefik.findContainer()
   const { ExposedByDefault = false, Network: named = '', Constraints = '' } = plan.containers ?? {}
   // Of a container's networks, Traefik could reach only its own.
-  const networks = Object.keys(container?.NetworkSettings?.Networks ?? {})
-  const Network = [...new Set([named, ...networks])].filter((it) => it && it !== 'host').join(',')
+  const networks = plan.settings.TraefikReach?.Networks ?? []
+  const preferred = networks.includes(named) || networks.includes('host') ? named : ''
+  const Network = [...new Set([preferred, ...networks])]
+    .filter((it) => it && it !== 'host')
+    .join(',')
 
   // The command that does the same by hand, for the messages below.
   const flags = Object.entries({
@@ -117,7 +122,7 @@ async function withNode(
   if (chosen.length > 0 && (container === null || Node === null)) {
     const text = "Traefik's container is on no known node, so the chosen nodes keep their options"
     session.io.err(`warning: ${text}\n`)
-    return plan
+    return { ...plan, settings: { ...plan.settings, ...(TraefikReach && { TraefikReach }) } }
   }
   if (chosen[0] !== undefined && !chosen.some((it) => it.Node === Node)) {
     throw new CommandError(exitCodes.conflict, {
@@ -150,6 +155,7 @@ function describe({ settings, containers, dynamicFiles, certificates }: ImportPl
     'rule-syntax': settings.RuleSyntax,
     'service-constraints': settings.ServiceConstraints,
     network: settings.Network,
+    reach: settings.TraefikReach?.Networks.join(',') || 'no network',
     trust: settings.Trust.join(','),
     'trust-proxy-protocol': settings.ProxyProtocolTrust?.join(','),
     ping: settings.PingEntryPoint,

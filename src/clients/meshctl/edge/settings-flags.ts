@@ -23,7 +23,10 @@ export const updateOptions = (): Option[] => [
   ...acmeOptions(),
   ...booleanOptions('--redirect-https', 'Redirect every request on web to HTTPS'),
   ...booleanOptions('--tls-default', 'Use TLS on websecure for routers without a tls label'),
-  ...booleanOptions('--exposed-by-default', 'Expose services without traefik.enable=true'),
+  ...booleanOptions(
+    '--exposed-by-default',
+    'Expose services without traefik.enable=true; with --network, only the services on it',
+  ),
   ...booleanOptions('--insecure-skip-verify', 'Do not verify the certificates of HTTPS tasks'),
 
   repeatedOption(
@@ -64,6 +67,12 @@ export const updateOptions = (): Option[] => [
     'Dial tasks from this network if they are on it (none: from any)',
   ),
   valueOption('--ping <entrypoint>', 'Answer /ping there even if a route matches (none: nowhere)'),
+
+  repeatedOption(
+    '--reach-add <target>',
+    "Let routes lead beyond Traefik's networks: to a network, to localhost[:PORT], or anywhere (unlimited)",
+  ),
+  repeatedOption('--reach-rm <target>', 'Remove a target of --reach-add'),
 
   repeatedOption('--containers-add <node>', "Route to a node's stand-alone containers"),
   repeatedOption('--containers-opt <name=value>', 'Set an option of --containers-add; see below'),
@@ -117,7 +126,7 @@ ${entryPointKeysHelp.join('\n')}
 
 Keys of --containers-opt, as in Traefik's Docker provider:
   exposed-by-default=true|false
-      Expose containers without traefik.enable=true (default: false)
+      Expose the network's containers without traefik.enable=true (default: false)
   network=NAME
       Dial containers on this network, unless traefik.docker.network names another
   constraints=EXPRESSION
@@ -147,6 +156,7 @@ export async function edgeChangeOf(options: object, io: CliIo): Promise<EdgeChan
     listOf(flag)?.filter((range) => !isUnset(range)),
   )
   const Constraints = flags.texts('constraint')?.filter((text) => !isUnset(text))
+  const [Reach, RemovedReach] = ['reach-add', 'reach-rm'].map(listOf)
   const accessLog = flags.text('access-log')
   const limits = flags.texts('limit')?.map(parseLimit)
   const defaults = flags.texts('entrypoint-opt')
@@ -166,6 +176,8 @@ export async function edgeChangeOf(options: object, io: CliIo): Promise<EdgeChan
     ...(flags.isOn('fallback-rm') && { RemovesFallback: true }),
     ...containerChangeOf(flags),
     ...(Constraints && { Constraints }),
+    ...(Reach && { Reach }),
+    ...(RemovedReach && { RemovedReach }),
     ...(Trust && { Trust }),
     ...(ProxyProtocolTrust && { ProxyProtocolTrust }),
     ...(accessLog !== undefined && parseAccessLog(accessLog)),

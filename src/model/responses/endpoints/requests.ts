@@ -101,7 +101,7 @@ export interface UserRequest {
 export type NewAddress = { readonly Address: string; readonly Constraints: readonly string[] }
 
 /** The body of `POST /mesh/edge`. `EntryPoints` and `Acme` are merged into the current ones. */
-export type EdgeChange = Partial<Omit<EdgeSettings, 'Acme'>> & {
+export type EdgeChange = Partial<Omit<EdgeSettings, 'Acme' | 'IsNetworkLimit'>> & {
   /**
    * The ACME settings to change. `Enabled: false` turns ACME off, and `Removed` names the fields to
    * clear.
@@ -115,6 +115,8 @@ export type EdgeChange = Partial<Omit<EdgeSettings, 'Acme'>> & {
    * as an absent field.
    */
   readonly RemovesFallback?: boolean
+  /** The targets to remove from `Reach`, whose other targets stay. */
+  readonly RemovedReach?: readonly string[]
   readonly RemovedEntryPoints?: readonly string[]
   /**
    * The names or ids of the nodes whose containers no longer get routes. `Containers` may use names

@@ -2,13 +2,16 @@
 import type { ContainerInfo } from 'dockerode'
 import type { Json } from '#mesh/base/json.ts'
 import { jsonBytes } from '#mesh/discovery/limits.ts'
-import { isEdgeLabel } from '#model/cluster/edge.ts'
+import { declaresRoutes, isEdgeLabel } from '#model/cluster/edge.ts'
 import {
   maxEdgeContainers,
   type ContainerProvider,
   type EdgeContainerRecord,
+  type ReachVerdict,
 } from '#model/edge/container-record.ts'
 import { routeLabel } from '#model/edge/mesh-route.ts'
+import { containerReachOf, type ContainerReach } from '#model/edge/reach/reach.ts'
+import { defaultEdgeSettings } from '#model/edge/settings.ts'
 import { parseConstraints } from '#model/edge/traefik/constraints.ts'
 import { parseGoBool } from '#model/edge/traefik/options.ts'
 import { besideSwarmSuffix } from '#model/network.ts'
@@ -33,12 +36,15 @@ const namePattern = /^[\w.-]{1,255}$/
  * @param containers - Those that run, are paused or are restarting.
  * @param bridges - The names of the engine's bridge networks. The host reaches no container on others, such as macvlan.
  * @param ruleLabels - The labels that the default rule reads.
+ * @param gateways - The host's IPv4 address on each bridge network, by the network's name.
  */
 export function listingOf(
   containers: readonly ContainerInfo[],
   bridges: ReadonlySet<string>,
   provider: ContainerProvider,
   ruleLabels: readonly string[],
+  reach: ContainerReach = containerReachOf(defaultEdgeSettings, provider),
+  gateways: ReadonlyMap<string, string> = new Map(),
 ): { readonly records: ReadonlyMap<string, EdgeContainerRecord>; readonly omitted: number } {
   const meets = parseConstraints(provider.Constraints ?? '')
   const all = containers.flatMap((container) => {
@@ -46,9 +52,16 @@ export function listingOf(
     const isTask = ('mesh.task' in Labels || isSwarmTask(Labels)) && hasTaskName(Labels, Names)
     if (isTask) return []
 
-    const way = wayTo(networkOwnerOf(container, containers), container, bridges, provider)
-    // Traefik could not reach a container outside its networks, so only a label exposes that container.
-    const isPrivate = way.isElsewhere && !Object.keys(Labels).some(isEdgeLabel)
+    const owner = networkOwnerOf(container, containers)
+    const isOnHostNetwork = owner.HostConfig.NetworkMode === 'host'
+    const way = isOnHostNetwork
+      ? wayToHost(reach, gateways)
+      : wayTo(owner, container, bridges, provider, reach)
+    // Outside the reach, a container's middlewares still count, and its routers keep their hosts.
+    const isPrivate =
+      way.verdict === 'outside'
+        ? !declaresRoutes(Labels)
+        : way.needsLabel && !Object.keys(Labels).some(isEdgeLabel)
     const isExposed =
       !isPrivate && typeof meets !== 'string' && meets(Labels) && isEnabled(container, provider)
     const labels = Object.entries(Labels).filter(
@@ -57,6 +70,8 @@ export function listingOf(
     const record = {
       ...recordOf(container),
       ...(isExposed && { labels: Object.fromEntries(labels) }),
+      ...(way.verdict !== 'inside' && { reach: way.verdict }),
+      ...(isOnHostNetwork && { isOnHostNetwork }),
     }
 
     // As in Docker's DNS, a container outside the proxy's network has no name there.
@@ -134,17 +149,40 @@ function networkOwnerOf(container: ContainerInfo, all: readonly ContainerInfo[])
   return named ?? all.find(({ Id }) => Id.startsWith(owner)) ?? container
 }
 
+/** The address at which the edge dials a container, or why it cannot. */
+interface ContainerWay extends Pick<EdgeContainerRecord, 'address' | 'obstacle'> {
+  readonly verdict: ReachVerdict
+  /** It shares no network with the proxy. */
+  readonly isElsewhere?: boolean
+  /** It is not exposed by default. */
+  readonly needsLabel?: boolean
+}
+
 /**
- * Returns the address at which the edge dials a container, or why it cannot. It chooses the network
- * of the label, else one of the provider's, else the only one. Traefik picks at random instead.
+ * Returns the way to a container on the host's network. A program may trust its loopback peers, so
+ * the edge dials the gateway of a bridge, unless the loopback is within its reach.
+ */
+function wayToHost(
+  { networks, ofLoopback }: ContainerReach,
+  gateways: ReadonlyMap<string, string>,
+): ContainerWay {
+  const way = { isElsewhere: true, needsLabel: true }
+  if (ofLoopback !== 'outside') return { ...way, address: '127.0.0.1', verdict: ofLoopback }
+  const [address] = [...networks, 'bridge'].flatMap((name) => gateways.get(name) ?? [])
+  return { ...way, verdict: 'inside', ...(address ? { address } : { obstacle: 'no-network' }) }
+}
+
+/**
+ * Returns the way to a container on bridge networks. It chooses the network of the label, else a
+ * network within the reach, else the only network. Traefik picks at random instead.
  */
 function wayTo(
   owner: ContainerInfo,
   container: ContainerInfo,
   bridges: ReadonlySet<string>,
-  { Network = '' }: ContainerProvider,
-): Pick<EdgeContainerRecord, 'address' | 'obstacle'> & { readonly isElsewhere?: boolean } {
-  if (owner.HostConfig.NetworkMode === 'host') return { address: '127.0.0.1', isElsewhere: true }
+  provider: ContainerProvider,
+  reach: ContainerReach,
+): ContainerWay {
   const networks = Object.entries(owner.NetworkSettings?.Networks ?? {})
   const addresses = new Map(
     networks.flatMap(([name, { IPAddress }]) =>
@@ -155,20 +193,43 @@ function wayTo(
   const label =
     labelOf(owner, 'traefik.docker.network') ?? labelOf(container, 'traefik.docker.network')
   const project = owner.Labels['com.docker.compose.project']
-  const chosen = [label, `${project}_${label}`, ...Network.split(',')].flatMap(
-    (name = '') => addresses.get(name) ?? addresses.get(name + besideSwarmSuffix) ?? [],
-  )
+  const addressesOn = (names: readonly (string | undefined)[]): string[] =>
+    names.flatMap(
+      (name = '') => addresses.get(name) ?? addresses.get(name + besideSwarmSuffix) ?? [],
+    )
+  const shared = addressesOn(reach.networks)
+  const chosen = [...addressesOn([label, `${project}_${label}`]), ...shared]
   const [address] = [...chosen, ...addresses.values()]
 
   // A container has no address between two restarts.
   if (address === undefined) {
-    return container.State === 'restarting' ? {} : { obstacle: 'no-network' }
+    return {
+      verdict: 'inside',
+      ...(container.State !== 'restarting' && { obstacle: 'no-network' }),
+    }
   }
-  if (chosen.length > 0) return { address }
-  const isAmbiguous = addresses.size > 1
+  if (shared.includes(address)) return { address, verdict: 'inside' }
+
+  const verdict = judgeElsewhere(container, provider, reach)
+  if (verdict === 'outside' && !(routeLabel in container.Labels)) return { verdict }
+  if (chosen.length > 0) return { address, verdict }
+  const isElsewhere = Boolean(provider.Network) || reach.ofEnabled === 'outside'
   return {
     address,
-    isElsewhere: Network !== '',
-    ...(isAmbiguous && { obstacle: 'several-networks' }),
+    verdict,
+    isElsewhere,
+    needsLabel: isElsewhere && !reach.hasAllBridges,
+    ...(addresses.size > 1 && { obstacle: 'several-networks' }),
   }
+}
+
+/** Judges a container that is dialled on none of the proxy's networks. */
+function judgeElsewhere(
+  container: ContainerInfo,
+  provider: ContainerProvider,
+  reach: ContainerReach,
+): ReachVerdict {
+  if (reach.hasAllBridges) return 'inside'
+  const isDefault = provider.ExposedByDefault && labelOf(container, 'traefik.enable') === undefined
+  return isDefault ? reach.ofDefault : reach.ofEnabled
 }

@@ -1,4 +1,6 @@
 // Reports the containers of a node that an admin has chosen, so that the edge routes to them.
+import { isIPv4 } from 'node:net'
+import type { NetworkInspectInfo } from 'dockerode'
 import { backoffMs } from '#mesh/base/backoff.ts'
 import type { Json } from '#mesh/base/json.ts'
 import type { DriverDeps } from '#mesh/base/log.ts'
@@ -12,8 +14,11 @@ import {
   listedRecordKey,
   type ContainerProvider,
 } from '#model/edge/container-record.ts'
+import { containerReachOf, type ContainerReach } from '#model/edge/reach/reach.ts'
 import { labelsNamedBy } from '#model/edge/traefik/default-rule.ts'
 import { jsonEqual } from '#model/json-equal.ts'
+import { overlayLabel } from '#model/network.ts'
+import { engineRange } from '#model/task-addresses.ts'
 import { SerialLoop } from '#platform/runtime/serial-loop.ts'
 import type { ClusterStore } from '../../state/cluster-store.ts'
 import { DockerCalls } from '../docker/calls.ts'
@@ -50,6 +55,7 @@ export class ContainerReporter implements Disposable {
   readonly #published = new Map<RecordKey, unknown>()
   #provider: ContainerProvider | undefined
   #rule: string | undefined
+  #reach: ContainerReach | undefined
   #events: DockerEvents | undefined
   #cancelRecheck = (): void => {}
   #failures = 0
@@ -76,7 +82,9 @@ export class ContainerReporter implements Disposable {
     const { store, node, clock, log } = this.#deps
     const provider = providerOf(store.view.catalog, node.self)
     const rule = provider && storedEdgeSettings(store.view.catalog).DefaultRule
-    if (jsonEqual(provider, this.#provider) && rule === this.#rule) return
+    const reach = provider && containerReachOf(storedEdgeSettings(store.view.catalog), provider)
+    if (jsonEqual([provider, rule, reach], [this.#provider, this.#rule, this.#reach])) return
+    this.#reach = reach
     this.#provider = provider
     this.#rule = rule
     this.#events?.close()
@@ -119,7 +127,14 @@ export class ContainerReporter implements Disposable {
     if (this.#isClosed || provider !== this.#provider) return
     const bridges = networks.flatMap(({ Name, Driver }) => (Driver === 'bridge' ? Name : []))
     const ruleLabels = labelsNamedBy(this.#rule)
-    const { records, omitted } = listingOf(containers, new Set(bridges), provider, ruleLabels)
+    const { records, omitted } = listingOf(
+      containers,
+      new Set(bridges),
+      provider,
+      ruleLabels,
+      this.#reach,
+      bridgeGatewaysOf(networks),
+    )
     const wanted = new Map<RecordKey, unknown>(
       [...records].map(([id, record]) => [`${edgeContainerPrefix}${id}`, record]),
     )
@@ -143,4 +158,16 @@ export class ContainerReporter implements Disposable {
     else this.#published.set(key, value)
     return !isRefused
   }
+}
+
+/** Returns the host's IPv4 address on each bridge that is not part of an overlay, by the network's name. */
+function bridgeGatewaysOf(networks: readonly NetworkInspectInfo[]): Map<string, string> {
+  const gateways = new Map<string, string>()
+  for (const { Name, Driver, Labels, IPAM } of networks) {
+    const config = IPAM?.Config?.find(({ Subnet = '' }) => isIPv4(Subnet.replace(/\/.*/, '')))
+    if (Driver !== 'bridge' || Labels?.[overlayLabel] || !config?.Subnet) continue
+    // The engine may omit a gateway that it has chosen itself.
+    gateways.set(Name, config.Gateway || engineRange(config.IPRange || config.Subnet).gateway)
+  }
+  return gateways
 }

@@ -32,6 +32,7 @@ test('only an admin chooses a node, with valid options', async () => {
   for (const [line, error] of [
     [`${add} --containers-opt constraints=Tag("a")`, /the constraints are invalid/],
     [`${add} --containers-opt exposed-by-default=yes`, /lists the keys/],
+    [`${add} --containers-opt exposed-by-default=true`, /exposed-by-default needs a network/],
     ['edge update --containers-opt network=proxy', /needs --containers-add/],
     ['edge update --containers-add nowhere', /nowhere/],
     [`edge update --containers-add ${other.name}`, /runs tasks as processes/],
@@ -43,7 +44,9 @@ test('only an admin chooses a node, with valid options', async () => {
   await succeeded(
     run(api, `${add} --containers-opt network=proxy --containers-opt constraints=Label("a","b")`),
   )
-  const chosen = [{ Node: id, Network: 'proxy', Constraints: 'Label("a","b")' }]
+  const chosen = [
+    { Node: id, Network: 'proxy', Constraints: 'Label("a","b")', IsNetworkLimit: true },
+  ]
   const admin = await userCallerOf(api, 'admin')
   Object.assign(caller, await userCallerOf(api, 'deployer'))
   for (const line of [add, `edge update --containers-rm ${name}`]) {

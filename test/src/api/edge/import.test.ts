@@ -30,7 +30,10 @@ function folderWith(files: Readonly<Record<string, string | object>>) {
 const ports = ['80:80', '443:443']
 const base = ['--entrypoints.web.address=:80', '--entrypoints.websecure.address=:443']
 const composeWith = (traefik: object) => ({
-  'compose.yaml': { services: { proxy: { image: 'traefik:v3.7', ports, ...traefik } } },
+  'compose.yaml': {
+    name: 'proxy',
+    services: { proxy: { image: 'traefik:v3.7', ports, ...traefik } },
+  },
 })
 const settingsOf = (api: ApiServer) => storedEdgeSettings(api.mesh.view().catalog)
 const noEngine = { DOCKER_HOST: 'unix:///nonexistent' }
@@ -375,7 +378,10 @@ test("the import chooses the node that has Traefik's container, with the Docker 
     '--providers.docker.network=proxy',
     `--providers.docker.constraints=${Constraints}`,
   ]
-  using folder = folderWith(composeWith({ command }))
+  const { services } = composeWith({ command, networks: ['proxy'] })['compose.yaml']
+  using folder = folderWith({
+    'compose.yaml': { services, networks: { proxy: { external: true } } },
+  })
   const env = { DOCKER_HOST: `unix://${engine.socketPath}` }
   const run = () =>
     meshctl(api.socketPath, ['edge', 'import', join(folder.path, 'compose.yaml')], { env })
@@ -395,7 +401,13 @@ test("the import chooses the node that has Traefik's container, with the Docker 
   await succeeded(run())
   const imported = settingsOf(api)
   assert.deepEqual(imported.Containers, [
-    { Node: node.id, ExposedByDefault: true, Network: 'proxy,auth', Constraints },
+    {
+      Node: node.id,
+      ExposedByDefault: true,
+      Network: 'proxy,auth',
+      Constraints,
+      IsNetworkLimit: true,
+    },
   ])
 
   engine.responses.set('GET /info', { Name: withDocker(0).Hostname })
@@ -667,4 +679,37 @@ test("prints each warning once, also the warning about the edge's keys if the ed
   const { err } = await runImport(api, files)
   assert.equal(err.match(/gets the edge's keys/g)?.length, 1, err)
   assert.equal(err.match(/^warning: .*absent/gm)?.length, 1, err)
+})
+
+test('the import closes a route to the loopback, until an operator adds that target', async () => {
+  await using api = await startApi()
+  const http = {
+    routers: { own: { rule: 'Host(`own.test`)', service: 'own' } },
+    services: { own: { loadBalancer: { servers: [{ url: 'http://127.0.0.1:8080' }] } } },
+  }
+  const files = { ...filesWith(), 'd.yml': { http } }
+  const run = (line: string) => succeeded(meshctl(api.socketPath, line.split(' ')))
+  assert.match((await runImport(api, files, '--dry-run')).out, /127.0.0.1:8080 is private/)
+  assert.match((await runImport(api, files)).err, /own@file is closed.*--reach-add localhost:8080/)
+
+  await run('edge update --reach-add localhost:8080')
+  await succeeded(runImport(api, files))
+  await run('edge update --reach-rm localhost:8080')
+  assert.equal((await run('route ls --format {{.State}}')).out, 'closed\n')
+})
+
+test("after the import, only the services on Traefik's networks are served", async () => {
+  await using api = await startApi()
+  await succeeded(runImport(api, composeWith({ command: [...base, '--providers.swarm'] })))
+  for (const [Name, Target] of Object.entries({ a: 'proxy_default', b: 'back' })) {
+    await api.call('POST', '/networks/create', { Name: Target, Driver: 'overlay' })
+    const TaskTemplate = { ContainerSpec: { Image: 'x' }, Networks: [{ Target }] }
+    await api.call('POST', '/services/create', {
+      Name,
+      Labels: labelsOf(Name, { [`r.${Name}.rule`]: `Host(\`${Name}.test\`)` }),
+      TaskTemplate,
+    })
+  }
+  const { out } = await meshctl(api.socketPath, ['route', 'ls', '--format', '{{.Name}} {{.State}}'])
+  assert.equal(out, 'a active\nb closed\n')
 })

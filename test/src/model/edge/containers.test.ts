@@ -4,10 +4,12 @@ import { test } from 'node:test'
 import type { ContainerInfo } from 'dockerode'
 import { hash } from 'node:crypto'
 import type { Json } from '#mesh/base/json.ts'
+import { examineRoutes } from '#api/edge/route-list.ts'
 import { demandOf } from '#model/certificates/order-plan.ts'
 import { servedEdgeOf } from '#model/cluster/edge-containers.ts'
 import { compiledEdgeOf, edgeObject, storedEdgeSettings } from '#model/cluster/edge.ts'
 import type { ContainerProvider } from '#model/edge/container-record.ts'
+import { containerReachOf } from '#model/edge/reach/reach.ts'
 import { overlapOf } from '#model/edge/rule-overlap.ts'
 import { defaultEdgeSettings, type EdgeSettings } from '#model/edge/settings.ts'
 import { parseConstraints } from '#model/edge/traefik/constraints.ts'
@@ -83,6 +85,8 @@ class Site extends FakeCluster {
       bridges,
       { Node: idOf(node), ...this.#options },
       labelsNamedBy(storedEdgeSettings(this.catalog).DefaultRule),
+      containerReachOf(storedEdgeSettings(this.catalog), { Node: idOf(node), ...this.#options }),
+      new Map([['proxy', '172.20.0.1']]),
     )
     const records = (this.listings.get(idOf(node))?.records ?? new Map()) as Map<string, unknown>
     records.clear()
@@ -338,6 +342,56 @@ test("outside the provider's networks, a container without labels is not exposed
   const site = new Site({ ExposedByDefault: true, Network: 'proxy' })
   site.run({ a: {}, adminer: { networks: { back: '172.21.0.2' } } })
   assert.deepEqual([site.get('a'), site.get('adminer')], [first, '404'])
+})
+
+const back = { networks: { back: '172.21.0.2' } }
+const beyondProxy: Record<string, ContainerSpec> = {
+  plain: back,
+  cache: { ...back, rawLabels: { 'traefik.docker.network': 'proxy' } },
+  queue: { ...back, rawLabels: { 'traefik.http.services.q.loadbalancer.server.port': '80' } },
+  a: { ...back, labels: host('a') },
+  own: { ...back, rawLabels: { 'mesh.route': 'own.test:80' } },
+  h: { labels: host('h'), mode: 'host', networks: { host: '' }, ports: ['9100/tcp'] },
+}
+const importedFrom = (...Networks: string[]): Partial<EdgeSettings> => ({
+  TraefikReach: { Networks, Providers: ['docker'], OtherBridges: [] },
+})
+const byDefault = { ExposedByDefault: true, Network: 'proxy' }
+
+/** Says where the hosts of `beyondProxy` lead. */
+const reachedBy = (site: Site): string =>
+  ['plain', 'cache', 'queue', 'a.test', 'own.test', 'h.test']
+    .map((name) => site.run(beyondProxy).get(name).replace('172.21.0.2:80', 'back'))
+    .join(' ')
+
+test('imported and default routes reach only the containers that Traefik could', () => {
+  const rows = [
+    [importedFrom('proxy'), '404 404 404 503 back 172.20.0.1:9100'],
+    [importedFrom('host'), 'back back back back back 127.0.0.1:9100'],
+    [{ ...importedFrom('proxy'), Reach: ['back'] }, 'back back back back back 172.20.0.1:9100'],
+    [{ ...importedFrom('proxy'), Reach: ['localhost'] }, '404 404 404 503 back 127.0.0.1:9100'],
+    [{}, '404 404 404 back back 172.20.0.1:9100'],
+  ] as const
+  for (const [settings, expected] of rows) {
+    assert.equal(reachedBy(new Site({ ...byDefault, IsNetworkLimit: true }, settings)), expected)
+  }
+  const unknown = new Site({ ExposedByDefault: true }, importedFrom())
+  assert.equal(reachedBy(unknown), '404 404 404 503 back 503')
+})
+
+const doubtedIn = (site: Site) =>
+  examineRoutes(site.run(beyondProxy).view, new Map(), idOf('n1'))?.unlimited?.map(
+    (it) => it.split(' ')[1],
+  )
+
+test('after an import by 0.8, containers keep their routes, and doctor names them', () => {
+  const site = new Site(byDefault, { RuleSyntax: 'v3' })
+  assert.equal(reachedBy(site), '404 back back back back 127.0.0.1:9100')
+  assert.deepEqual(doubtedIn(site), ['cache@docker', 'queue@docker', 'a@docker', 'h@docker'])
+  assert.deepEqual(
+    doubtedIn(new Site(byDefault, { RuleSyntax: 'v3', Reach: ['back', 'localhost'] })),
+    [],
+  )
 })
 
 test('the default rule reads the names and the labels of a container', () => {

@@ -1,0 +1,71 @@
+// The fields of `POST /mesh/edge` that limit the targets of routes.
+import * as z from 'zod'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { containerReachOf, reachTargetPattern } from '#model/edge/reach/reach.ts'
+import type { EdgeSettings } from '#model/edge/settings.ts'
+import { badRequest } from '../server/api-error.ts'
+import { requireVersion } from '../server/version-guards.ts'
+
+const maxTargets = 1024
+const text = z.string().max(255)
+const targets = z
+  .array(text.regex(reachTargetPattern, 'must be a network, localhost[:PORT] or unlimited'))
+  .max(maxTargets)
+
+export const reachFields = {
+  TraefikReach: z
+    .strictObject({
+      Networks: z.array(text).max(maxTargets),
+      Providers: z.array(z.enum(['docker', 'swarm'])).max(2),
+      OtherBridges: z
+        .array(z.strictObject({ Name: text, Subnet: text, Gateway: text }))
+        .max(maxTargets),
+    })
+    .exactOptional(),
+  /** The targets to add to the current targets. */
+  Reach: targets.default([]),
+  RemovedReach: targets.default([]),
+}
+
+/**
+ * Returns the operator's targets after a change.
+ *
+ * @throws ApiError 400 for the removal of a target that was never added.
+ */
+export function changeReach(
+  { Reach: current }: EdgeSettings,
+  added: readonly string[],
+  removed: readonly string[],
+): Pick<EdgeSettings, 'Reach'> {
+  if (added.length + removed.length === 0) return {}
+  const all = new Set(current)
+  for (const target of removed) {
+    if (!all.delete(target)) throw badRequest(`${target} was not added with --reach-add`)
+  }
+  for (const target of added) all.add(target)
+  if (all.size > maxTargets) throw badRequest(`the edge can have at most ${maxTargets} targets`)
+  return { Reach: [...all] }
+}
+
+/**
+ * Refuses a limit that a node would ignore, and default routes of containers without a limit.
+ *
+ * @param settings - The settings after the change.
+ */
+export function checkReach(
+  catalog: CatalogReader,
+  settings: EdgeSettings,
+  { TraefikReach, Containers = [] }: Pick<EdgeSettings, 'TraefikReach' | 'Containers'>,
+): void {
+  const exposing = Containers.filter(({ ExposedByDefault }) => ExposedByDefault)
+  if (TraefikReach !== undefined || exposing.length > 0) {
+    requireVersion(catalog, "keeping routes to the proxy's networks", { version: '0.9' })
+  }
+  if (TraefikReach !== undefined) return
+  if (exposing.every((it) => containerReachOf(settings, it).networks.length > 0)) return
+  throw badRequest(
+    'exposed-by-default needs a network',
+    'the edge dials from the host, so it would publish the containers of private networks too',
+    'add --containers-opt network=NAME',
+  )
+}

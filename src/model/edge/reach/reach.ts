@@ -1,0 +1,128 @@
+// Judges whether the edge may dial a service, a container or an address.
+import type { HostPort } from '#mesh/base/host-port.ts'
+import { isInRanges, leadsToLoopback, lenientIp, parseIpRange } from '#mesh/base/ip-address.ts'
+import { memoize } from '../../catalog-object.ts'
+import type { ContainerProvider, ReachVerdict } from '../container-record.ts'
+import type { EdgeService } from '../declarations.ts'
+import type { EdgeSettings } from '../settings.ts'
+
+/** The names of the cluster's networks, by id. */
+export type NetworkNames = ReadonlyMap<string, string>
+
+/** The target of `--reach-add` that lifts the limit. */
+const unlimited = 'unlimited'
+/** The target of `--reach-add` for the host's loopback. A port may follow it. */
+const loopback = 'localhost'
+
+/** Matches a target of `--reach-add`: a network's name, `localhost[:PORT]` or `unlimited`. */
+export const reachTargetPattern: RegExp = /^(?:\w[\w.-]{0,254}|localhost:[1-9]\d{0,4})$/
+
+/** Returns Traefik's networks, and the targets that an operator has added. */
+export const reachOf: (settings: EdgeSettings) => ReadonlySet<string> = memoize(
+  ({ TraefikReach, Reach = [] }: EdgeSettings) => {
+    const targets = new Set([...(TraefikReach?.Networks ?? []), ...Reach])
+    return targets.has('host') || targets.has(unlimited) ? targets.add(loopback) : targets
+  },
+)
+
+/** Whether 0.8 has imported a Traefik. It saved the rule syntax, but not where Traefik ran. */
+const isFormerImport = ({ RuleSyntax, TraefikReach }: EdgeSettings): boolean =>
+  RuleSyntax !== undefined && TraefikReach === undefined
+
+/** Judges a port of the host's loopback. Without an import, an operator has named it for the edge. */
+export function judgeLoopback(settings: EdgeSettings, port: number): ReachVerdict {
+  const reach = reachOf(settings)
+  if (reach.has(loopback) || reach.has(`${loopback}:${port}`)) return 'inside'
+  if (settings.TraefikReach !== undefined) return 'outside'
+  return isFormerImport(settings) ? 'unknown' : 'inside'
+}
+
+/**
+ * Judges a server of the dynamic file, or the address of a forward authentication.
+ *
+ * @returns The verdict, and the target of `--reach-add` that admits the address.
+ */
+export function judgeAddress(
+  settings: EdgeSettings,
+  { host, port }: HostPort,
+): { readonly verdict: ReachVerdict; readonly target: string } {
+  if (leadsToLoopback(host)) {
+    return { verdict: judgeLoopback(settings, port), target: `${loopback}:${port}` }
+  }
+
+  // The engine isolates its bridges from each other, but a gateway is the host itself.
+  const ip = lenientIp(host) ?? ''
+  const bridge = settings.TraefikReach?.OtherBridges.find(
+    ({ Subnet, Gateway }) => ip !== Gateway && isInRanges(ip, [parseIpRange(Subnet) ?? []].flat()),
+  )
+  const reach = reachOf(settings)
+  const isInside = !bridge || [bridge.Name, 'host', unlimited].some((it) => reach.has(it))
+  return { verdict: isInside ? 'inside' : 'outside', target: bridge?.Name ?? '' }
+}
+
+/** Judges a service or a container as the target of Traefik's labels or files. */
+export function judgeService(
+  settings: EdgeSettings,
+  service: EdgeService,
+  networkNames: NetworkNames,
+): ReachVerdict {
+  if (service.container) return service.container.reach ?? 'inside'
+  const isImported = settings.TraefikReach?.Providers.includes('swarm') === true
+  const isDefault = settings.ExposedByDefault && service.isEnabled === null
+  const reach = reachOf(settings)
+  const mayBeLimited = isImported || isDefault || isFormerImport(settings)
+  if (reach.has(unlimited) || !mayBeLimited) return 'inside'
+
+  // A service that was created here without any network was written for the edge, not for Traefik.
+  if (service.isEnabled && service.networks.length === 0 && service.kept.size === 0) return 'inside'
+
+  const names = service.networks.map((id) => networkNames.get(id) ?? id)
+  const named = (name = ''): string | undefined =>
+    names.find((it) => it === name || it === `${service.stack}_${name}`)
+  const labelled = named(networkLabelOf(service))
+  const dialled = labelled === undefined ? names : [labelled]
+  if (dialled.some((name) => reach.has(name === 'host' ? loopback : name))) return 'inside'
+  if (isImported) return 'outside'
+
+  if (named(settings.Network) !== undefined) return 'inside'
+  return isDefault && settings.IsNetworkLimit && settings.Network ? 'outside' : 'unknown'
+}
+
+const networkLabelOf = ({ traefik }: EdgeService): string | undefined =>
+  Object.entries(traefik.ruleFields?.Labels ?? {})
+    .find(([label]) => /^traefik\.(?:swarm|docker)\.network$/i.test(label))?.[1]
+    .trim()
+
+/** What a node needs to judge its stand-alone containers. */
+export interface ContainerReach {
+  /** The networks within the reach, the preferred first. */
+  readonly networks: readonly string[]
+  /** Every bridge is within the reach, as for a Traefik on the host's network. */
+  readonly hasAllBridges: boolean
+  /** The verdict on a container of another network that has `traefik.enable=true`. */
+  readonly ofEnabled: ReachVerdict
+  /** The verdict on a container of another network that is only exposed by default. */
+  readonly ofDefault: ReachVerdict
+  /** The verdict on dialling a container on the host's network at 127.0.0.1. */
+  readonly ofLoopback: ReachVerdict
+}
+
+/** Returns the reach of the edge on the node of `provider`. */
+export function containerReachOf(
+  settings: EdgeSettings,
+  { Network = '', IsNetworkLimit }: ContainerProvider,
+): ContainerReach {
+  const reach = reachOf(settings)
+  const isImported = settings.TraefikReach?.Providers.includes('docker') === true
+  const isLimited = isImported || IsNetworkLimit === true
+  const kept = isFormerImport(settings) ? 'unknown' : 'inside'
+  const ofLoopback = isLimited ? 'outside' : kept
+  const networks = [...Network.split(','), ...(isImported ? reach : (settings.Reach ?? []))]
+  return {
+    networks: networks.filter(Boolean),
+    hasAllBridges: networks.includes('host') || reach.has(unlimited),
+    ofEnabled: isImported ? 'outside' : kept,
+    ofDefault: isLimited ? 'outside' : 'unknown',
+    ofLoopback: reach.has(loopback) ? 'inside' : ofLoopback,
+  }
+}
