@@ -1,6 +1,8 @@
 import { orNull } from '#mesh/base/mesh-error.ts'
 import type { UserRole } from '#model/cluster/user.ts'
 import type { EndpointName } from '#model/responses/endpoints/endpoints.ts'
+import { listAccess } from './access/access.ts'
+import { previewAccess } from './access/preview.ts'
 import { addAddress, listAddresses, moveAddress, removeAddress } from './addresses/addresses.ts'
 import { listAudit, reportAudit } from './auth/audit.ts'
 import { enginePermission, readerOr, roleOn, type Permission } from './auth/permissions.ts'
@@ -156,6 +158,8 @@ const table: { readonly [Name in Exclude<EndpointName, EngineEndpoint>]: Row<Nam
   'GET /mesh/running-task/{}': ['deployer', 'no-audit', findRunningTask],
   'GET /mesh/logs': ['admin', 'no-audit', nodeLogs],
   'POST /mesh/gossip-key/rotate': ['admin', 'audit', rotateGossipKey],
+  'GET /mesh/access': ['reader', 'no-audit', listAccess],
+  'POST /mesh/access/validate': ['deployer', 'no-audit', previewAccess],
   'GET /mesh/edge': ['reader', 'no-audit', inspectEdge],
   'POST /mesh/edge': ['deployer', 'audit', updateEdge],
   'GET /mesh/routes': ['reader', 'no-audit', listRoutes],

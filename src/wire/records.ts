@@ -6,7 +6,11 @@ import type { Json } from '#mesh/base/json.ts'
 import { printable } from '#mesh/base/mesh-error.ts'
 import { imageVolumePattern, maxImageVolumes } from '#model/container-status.ts'
 import { taskStates, type HostModePort, type NodeDescription, type TlsInfo } from '#model/docker.ts'
-import { containerObstacles, type EdgeContainerRecord } from '#model/edge/container-record.ts'
+import {
+  maxAccessItems,
+  containerObstacles,
+  type EdgeContainerRecord,
+} from '#model/edge/container-record.ts'
 import {
   claimObstacles,
   claimStates,
@@ -102,6 +106,19 @@ const containerRecord: z.ZodType<ContainerRecord> = z.object({
 
 const containerName = z.string().regex(/^[\w.-]{1,255}$/)
 
+const publishedContainerPort = z.object({
+  protocol: z.enum(['tcp', 'udp']),
+  targetPort: portNumber,
+  publishedPort: portNumber,
+  address: z.string().max(64),
+})
+
+const containerAccess = z.object({
+  published: z.array(publishedContainerPort).max(maxAccessItems),
+  networks: z.array(z.string()).max(maxAccessItems),
+  openWays: z.array(z.string()).max(maxAccessItems),
+})
+
 const edgeContainerRecord: z.ZodType<EdgeContainerRecord> = z.object({
   name: containerName,
   compose: z.object({ project: containerName, service: containerName }).exactOptional(),
@@ -112,6 +129,7 @@ const edgeContainerRecord: z.ZodType<EdgeContainerRecord> = z.object({
     .array(z.object({ protocol: z.enum(['tcp', 'udp']), targetPort: portNumber.min(1) }))
     .max(2),
   labels: z.record(z.string(), z.string()).exactOptional(),
+  access: containerAccess.exactOptional(),
   obstacle: z.enum(containerObstacles).exactOptional(),
   reach: z.enum(['outside', 'unknown']).exactOptional(),
   isOnHostNetwork: z.boolean().exactOptional(),

@@ -1,3 +1,4 @@
+import { accessCheck } from '#manager/health/access-rules.ts'
 import { addressesCheck } from '#manager/health/address-rules.ts'
 import { backupsCheck } from '#manager/health/backup-rules.ts'
 import { certificatesCheck } from '#manager/health/certificate-rules.ts'
@@ -38,6 +39,7 @@ export const doctorChecks: readonly DoctorCheck[] = [
   publishedPortsCheck,
   addressesCheck,
   routesCheck,
+  accessCheck,
   networksCheck,
   volumesCheck,
   imagesCheck,

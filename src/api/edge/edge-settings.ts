@@ -144,13 +144,7 @@ export const inspectEdge: ApiHandler<'GET /mesh/edge'> = async (context, request
  */
 export const updateEdge: ApiHandler<'POST /mesh/edge'> = async (context, request) => {
   context.requireManager()
-  const change = decode(changeSchema, await readJson(request.req), 'edge settings')
-  const fileWarnings = change.Dynamic === undefined ? [] : checkDynamicFile(change.Dynamic)
-  const ruleError = change.DefaultRule && findDefaultRuleError(change.DefaultRule)
-  if (ruleError) throw badRequest('the default rule is invalid', ruleError)
-  if (JSON.stringify(change.TraefikLabels ?? {}).length > maxDynamicFileBytes) {
-    throw badRequest(`Traefik's labels are larger than ${maxDynamicFileBytes / 1024} KB`)
-  }
+  const { change, fileWarnings } = decodeChange(await readJson(request.req))
 
   let liftWarnings: readonly string[] = []
   const write = async ({ catalog }: ClusterView): Promise<EdgeSettings> => {
@@ -218,6 +212,26 @@ function checkVersions(current: EdgeSettings, next: EdgeSettings, catalog: Catal
     if (!jsonEqual(next[key], current[key])) requireVersion(catalog, name, { version: since })
   }
 }
+
+/** Decodes the body of `POST /mesh/edge`, with the checks that need no catalog. */
+function decodeChange(body: unknown): { change: SettingsChange; fileWarnings: readonly string[] } {
+  const change = decode(changeSchema, body, 'edge settings')
+  const fileWarnings = change.Dynamic === undefined ? [] : checkDynamicFile(change.Dynamic)
+  const ruleError = change.DefaultRule && findDefaultRuleError(change.DefaultRule)
+  if (ruleError) throw badRequest('the default rule is invalid', ruleError)
+  if (JSON.stringify(change.TraefikLabels ?? {}).length > maxDynamicFileBytes) {
+    throw badRequest(`Traefik's labels are larger than ${maxDynamicFileBytes / 1024} KB`)
+  }
+  return { change, fileWarnings }
+}
+
+/**
+ * Returns the settings that a body of `POST /mesh/edge` would lead to.
+ *
+ * @throws ApiError 400 if the body is malformed.
+ */
+export const settingsAfter = (catalog: CatalogReader, body: unknown): EdgeSettings =>
+  applyChange(storedEdgeSettings(catalog), decodeChange(body).change, catalog)
 
 function checkConstraints(settings: EdgeSettings, catalog: CatalogReader): void {
   const { Constraints = [] } = settings

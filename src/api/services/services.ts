@@ -11,6 +11,7 @@ import { modeView } from '#model/service-mode.ts'
 import { explainPending, startFirstWarning } from '#manager/orchestrator/dry-run/dry-run.ts'
 import { withRenewedRollbackAuth } from '#model/rollback.ts'
 import { neededRollbackSpecOf } from '#model/traffic/stable-version.ts'
+import { accessWarnings } from './access-warnings.ts'
 import { routeWarnings, trustWarningsOf } from '../edge/route-list.ts'
 import { attachService, resolveServiceNetworks } from './service-networks.ts'
 import { checkReferences } from './references.ts'
@@ -93,7 +94,7 @@ export const createService: ApiHandler<'POST /services/create'> = async (context
     body,
     'service spec',
   )
-  const isImported = queryFlag(request.query, 'imported')
+  const flags = writeFlagsOf(request.query)
   const id = generateId(context.deps.random)
   const named = { ...submitted, Name: submitted.Name || `service-${id.slice(0, 8)}` }
   const { spec, warnings: authWarnings } = withRegistryAuth(named, registryAuthOf(request.req))
@@ -101,7 +102,7 @@ export const createService: ApiHandler<'POST /services/create'> = async (context
   const create = async (view: ClusterView): Promise<string[] | null> => {
     const resolved = await resolveServiceNetworks(context, view, spec)
     const draft = draftService(resolved, { view, deps: context.deps })
-    return writeService(context, view, { id, draft, ifVersion: null, warnings, isImported })
+    return writeService(context, view, { id, draft, ifVersion: null, warnings, ...flags })
   }
   const Warnings = await retryOnPortConflict(spec, () => retryOnContention(context, create))
   sendJson(request, 201, { ID: id, Warnings })
@@ -116,7 +117,16 @@ interface ServiceWrite {
   readonly warnings?: readonly string[]
   /** The parameter `imported`, an extension: the service's routes were active in a Swarm. */
   readonly isImported?: boolean
+  /** The parameter `previewed`, an extension: the client has the warnings about its whole stack's access. */
+  readonly isPreviewed?: boolean
 }
+
+const writeFlagsOf = (
+  query: URLSearchParams,
+): Pick<ServiceWrite, 'isImported' | 'isPreviewed'> => ({
+  isImported: queryFlag(query, 'imported'),
+  isPreviewed: queryFlag(query, 'previewed'),
+})
 
 /**
  * Stores a service, in one transaction with the networks, secrets and configs that it needs.
@@ -126,7 +136,7 @@ interface ServiceWrite {
 export async function writeService(
   context: ApiContext,
   view: ClusterView,
-  { id, draft, ifVersion, warnings: ignored = [], isImported = false }: ServiceWrite,
+  { id, draft, ifVersion, warnings: ignored = [], isImported = false, isPreviewed }: ServiceWrite,
 ): Promise<string[] | null> {
   const drafted = viewOfDraft(id, draft)
   const Routing = routingOf(view.catalog, drafted, isImported)
@@ -147,6 +157,7 @@ export async function writeService(
     imageWarnings(view, service, context.deps.clock.nowMs()),
     volumeWarnings(view, service),
     routeWarnings(view, service),
+    isPreviewed ? [] : accessWarnings(view, service),
     trustWarningsOf(context, [...trustedRanges]),
     attached.warnings,
   ].flat()
@@ -201,8 +212,7 @@ export const updateService: ApiHandler<'POST /services/{}/update'> = async (cont
     const draft = next
       ? draftUpdate(old, next.spec, draftContext)
       : draftRollback(old, draftContext)
-    const isImported = queryFlag(request.query, 'imported')
-    const write = { id: old.id, draft, ifVersion: old.version, isImported }
+    const write = { id: old.id, draft, ifVersion: old.version, ...writeFlagsOf(request.query) }
     return writeService(context, view, {
       ...write,
       warnings: [...warnings, ...(counted?.warnings ?? []), ...(next?.warnings ?? [])],

@@ -3,7 +3,7 @@
 /** Every top-level command, by the task that it serves. */
 export const commandsByTask: Readonly<Record<string, readonly string[]>> = {
   'Run applications': ['stack', 'service', 'image', 'secret', 'config', 'network'],
-  'Publish them': ['edge', 'route', 'cert', 'ingress', 'address'],
+  'Publish them': ['edge', 'route', 'cert', 'ingress', 'address', 'access'],
   'Keep their data': ['volume', 'backup'],
   'Look at them': ['dashboard', 'top', 'exec', 'port-forward'],
   'Find problems': ['doctor', 'notify', 'events', 'audit', 'info', 'version'],

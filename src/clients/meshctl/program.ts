@@ -25,6 +25,7 @@ const commandModules: readonly CommandModule[] = [
   [['swarm'], async () => (await import('./swarm/commands.ts')).addSwarmCommands],
   [['cluster'], async () => (await import('./cluster/commands.ts')).addClusterCommands],
   [['edge', 'route'], async () => (await import('./edge/commands.ts')).addEdgeCommands],
+  [['access'], async () => (await import('./access/commands.ts')).addAccessCommand],
   [['cert'], async () => (await import('./cert/commands.ts')).addCertCommands],
   [['ingress'], async () => (await import('./ingress/commands.ts')).addIngressCommands],
   [['address'], async () => (await import('./address/commands.ts')).addAddressCommands],

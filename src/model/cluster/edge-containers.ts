@@ -88,7 +88,8 @@ const compilerFor = memoize((base: CompiledEdge) => {
 /** Adds the routes of containers to those of services. Without containers, it returns `base` itself. */
 export function withContainers(view: ClusterView, base: CompiledEdge): CompiledEdge {
   if (!base.settings.Containers?.length) return base
-  return compilerFor(base)(containerNodesOf(view.catalog).map((node) => containersOn(view, node)))
+  const nodes = base.settings.Containers.flatMap(({ Node }) => nodeById(view.catalog, Node) ?? [])
+  return compilerFor(base)(nodes.map((node) => containersOn(view, node)))
 }
 
 /**

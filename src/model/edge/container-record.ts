@@ -43,12 +43,32 @@ export interface EdgeContainerRecord {
   readonly ports: readonly { readonly protocol: 'tcp' | 'udp'; readonly targetPort: number }[]
   /** The labels that the edge reads. Without them it is not exposed, but a URL may name it. */
   readonly labels?: Readonly<Record<string, string>>
+  /** Absent if its node runs 0.8. */
+  readonly access?: ContainerAccess
   readonly obstacle?: ContainerObstacle
   /** Absent if it is within the edge's reach. */
   readonly reach?: Exclude<ReachVerdict, 'inside'>
   /** A node of 0.8 shows this only by the address 127.0.0.1. */
   readonly isOnHostNetwork?: boolean
 }
+
+/** The ways to a container that bypass the edge. They are only shown, and decide no route. */
+export interface ContainerAccess {
+  readonly published: readonly {
+    readonly protocol: 'tcp' | 'udp'
+    readonly targetPort: number
+    readonly publishedPort: number
+    /** The host's address on which the port listens. Empty: all addresses. */
+    readonly address: string
+  }[]
+  /** The names of its networks on its engine. */
+  readonly networks: readonly string[]
+  /** The value of its label `mesh.open`. */
+  readonly openWays: readonly string[]
+}
+
+/** The most items in each list of a `ContainerAccess`. */
+export const maxAccessItems = 32
 
 /**
  * The stand-alone containers that one node reports. The object is replaced at each change, but its

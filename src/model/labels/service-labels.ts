@@ -16,6 +16,9 @@ export const defaultUpdateDeadlineMs = 600_000
  */
 export const stoppedLabel = 'mesh.stopped'
 
+/** The label that names the unguarded ways to a service that are open on purpose. */
+export const openLabel = 'mesh.open'
+
 /** The label that limits the time of a job's run. */
 export const jobTimeoutLabel = 'mesh.job.timeout'
 
@@ -36,6 +39,7 @@ interface ServiceLabelValues {
   readonly 'mesh.job.timeout': number
   readonly 'mesh.reschedule': number
   readonly 'mesh.discovery': 'healthy' | 'started'
+  readonly 'mesh.open': readonly string[]
   readonly 'mesh.prefer': 'any' | 'local' | { readonly nodeLabel: string }
   readonly 'mesh.route': readonly MeshRoute[]
   readonly 'mesh.route.share-with': readonly string[]
@@ -78,6 +82,13 @@ export const serviceLabels: LabelRows<ServiceLabelValues> = {
     description:
       'With started, tasks.NAME and task names also list tasks that are not yet healthy. Default: healthy.',
     ...oneOf('healthy', 'started'),
+  },
+  [openLabel]: {
+    section: 'Services',
+    description:
+      'These unguarded ways to a guarded port are open on purpose, and get no warning. The label itself opens nothing.',
+    values: 'routers, sites of mesh.route, published ports or networks, separated by commas',
+    parse: (text) => parseList(text, /^\S+$/),
   },
   'mesh.prefer': {
     section: 'Services',

@@ -149,6 +149,11 @@ export class HostileRecords {
       ['tcp.routers.web.entrypoints', 'web'],
     ].filter(() => this.#random.below(4) > 0)
     const { obstacle, ...record }: Required<EdgeContainerRecord> = {
+      access: {
+        published: [{ protocol: 'tcp', targetPort: 80, publishedPort: 80, address: '' }],
+        networks: ['host'],
+        openWays: [],
+      },
       name: this.#pick(['web', 'auth']),
       compose: { project: 'web', service: 'web' },
       createdAt: -1,

@@ -4,6 +4,7 @@ import type { ApiRouter } from '#model/responses/extensions.ts'
 import type { EdgeChange } from '#model/responses/endpoints/requests.ts'
 import { edgeSettingKeys } from '#model/edge/setting-rows.ts'
 import { refusalOf } from '../../api-client/client-error.ts'
+import { previewAccess, printPreview } from '../access/preview.ts'
 import { invalidValue, toCommandError, usageError } from '../session/command-error.ts'
 import type { NamedCertificate } from './dynamic-files.ts'
 import { edgeChangeOf } from './settings-flags.ts'
@@ -87,7 +88,10 @@ export async function applyDynamicFile(session: Session, path: string): Promise<
   const contents = folder ?? new Map([[path, await readText(path, io)]])
   const context = { files, env: io.env, directory: resolve(folder ? path : dirname(path)) }
   const { document, certificates, warnings } = await mergeDynamicFiles(contents, context, !!folder)
+
+  const preview = await previewAccess(session, { Edge: { Dynamic: document } })
   const { Warnings } = await client.call('POST /mesh/edge', { body: { Dynamic: document } })
+  printPreview(session, preview)
   printWarnings(session, { Warnings: [...warnings, ...Warnings] })
   await addCertificates(session, certificates)
   io.out(`Applied ${path === '-' ? 'standard input' : path}\n`)

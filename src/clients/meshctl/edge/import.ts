@@ -5,13 +5,14 @@ import { directoryOf } from '#model/edge/acme-settings.ts'
 import { defaultsOf } from '#model/edge/settings.ts'
 import { parseGoBool } from '#model/edge/traefik/options.ts'
 import type { EdgeChange } from '#model/responses/endpoints/requests.ts'
-import { nullIfNotFound, refusalOf } from '../../api-client/client-error.ts'
+import { ClientError, nullIfNotFound, refusalOf } from '../../api-client/client-error.ts'
 import type { HttpClient } from '../../api-client/http-client.ts'
 import { FlagValues } from '../flags/flag-values.ts'
 import { CommandError, exitCodes, toCommandError } from '../session/command-error.ts'
 import type { Session } from '../session/session.ts'
 import { addCertificates, changeEdge } from './edge.ts'
 import { findNodeOf, findTraefik, openEngine, type FoundTraefik } from './find-traefik.ts'
+import { reviewAccess } from './import-access.ts'
 import { optIn, planImport, storedFormOf, type ImportPlan } from './import-plan.ts'
 import { formatDefaults, parseEntryPoint } from './settings-flags.ts'
 
@@ -23,7 +24,7 @@ import { formatDefaults, parseEntryPoint } from './settings-flags.ts'
 export async function importTraefik(
   session: Session,
   words: readonly string[],
-  options: { readonly dryRun?: boolean },
+  options: { readonly dryRun?: boolean; readonly force?: boolean },
 ): Promise<void> {
   const { io } = session
   const flags = new FlagValues(options, io.env)
@@ -49,12 +50,27 @@ export async function importTraefik(
     })
   }
 
-  if (isDryRun) io.out('This was a dry run, so nothing was changed.\n')
-  const whole = isDryRun || !plan.containers ? plan : await withNode(session, engine, traefik, plan)
   // An edge that waits for Traefik's ports would take them at Traefik's next restart, without its sites.
   const opens = traefik.isInSwarm !== true || chosen.length > 0
-  const limited = isDryRun ? whole : await withoutNewServices(session, whole, traefik)
-  const failures = [...whole.failures, ...(isDryRun ? [] : await apply(session, limited, opens))]
+  const fitToCluster = async (): Promise<ImportPlan> => {
+    const whole = plan.containers ? await withNode(session, engine, traefik, plan) : plan
+    const limited = await withoutNewServices(session, whole, traefik)
+    await reviewAccess(session, engine, limited, { opens, isForced: options.force === true })
+    return limited
+  }
+
+  let { failures } = plan
+  if (isDryRun) {
+    // A dry run also works before there is a cluster.
+    await fitToCluster().catch((error: unknown) => {
+      if (!(error instanceof ClientError)) throw error
+      io.out(`What opens and closes is not known: ${toCommandError(error).text.what}\n`)
+    })
+    io.out('This was a dry run, so nothing was changed.\n')
+  } else {
+    const fitted = await fitToCluster()
+    failures = [...fitted.failures, ...(await apply(session, fitted, opens))]
+  }
 
   if (failures.length === 0) return
   const hint = 'keep Traefik running until these are solved; the import can be repeated'

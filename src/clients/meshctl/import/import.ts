@@ -1,6 +1,7 @@
 // `meshctl import`: plans a move in either direction, asks, and performs it.
 import type { ServiceSpec } from '#model/docker.ts'
 import { hasImportedTraefik } from '#model/edge/settings.ts'
+import { printAccessChanges } from '../access/preview.ts'
 import { parseDurationNs } from '../flags/value-parsers.ts'
 import { showLogs } from '../service/logs.ts'
 import {
@@ -11,6 +12,7 @@ import {
   usageError,
 } from '../session/command-error.ts'
 import { confirm, type Session } from '../session/session.ts'
+import { compareAccess } from './access.ts'
 import { Handover, type HandoverDeps } from './handover.ts'
 import { routedHostsOf, stackOf } from './links.ts'
 import { ObjectImporter, type CredentialFlags } from './objects.ts'
@@ -82,6 +84,10 @@ export async function importStacks(
   const side = flags.back ? 'the Swarm' : 'meshd'
   print(`To move ${stacks} to ${side}, this will:`, steps)
   print('What will differ:', flags.force ? [...notes, ...risks] : notes)
+
+  const access = compareAccess(move.sides, move.services, move.traefik?.spec, flags.back === true)
+  printAccessChanges(io, access.changes)
+  risks.push(...access.openings.map((text) => `the move ${text}`))
 
   const errors = [
     ...obstacles,

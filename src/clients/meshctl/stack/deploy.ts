@@ -17,6 +17,8 @@ import { pushedImageNotice } from '#model/images/image.ts'
 import { findListedImage } from '#model/images/report.ts'
 import { formerLabelWarnings } from '#model/labels/mesh-labels.ts'
 import { normalizeImage } from '#model/formats/image-reference.ts'
+import type { AccessProposal } from '#model/responses/access.ts'
+import { previewAccess, printPreview } from '../access/preview.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
 import type { PinnedImage } from '../image/push.ts'
 import { pinImage, withPinnedImage, type PinnedSpec } from '../rollout/image-pin.ts'
@@ -87,6 +89,8 @@ export async function deployStack(
 
   const lines = describePlan(plan, { prunes })
   if (isDryRun || !wait.isQuiet) io.out(`${lines.join('\n') || 'no changes'}\n`)
+  const preview = await previewAccess(session, proposalOf(plan, prunes))
+  printPreview(session, isDryRun || !wait.isQuiet ? preview : { ...preview, Changes: [] })
   if (isDryRun) return
 
   await prepare(session, plan, prunes)
@@ -103,6 +107,23 @@ export async function deployStack(
   const isDetached = flags.isOn('detach') === true
   await rollOut(session, stack.name, final.services, { ...wait, isDetached, registryAuths })
 }
+
+/** Reduces a plan to the parts that decide access. */
+const proposalOf = (
+  { services, orphans, networks }: StackPlan,
+  prunes: boolean,
+): AccessProposal => ({
+  Services: services.map(({ spec: { Name, Labels = {}, EndpointSpec = {}, TaskTemplate } }) => {
+    const { ContainerSpec, Networks = [] } = TaskTemplate
+    const task = { ContainerSpec: { Image: ContainerSpec.Image }, Networks }
+    return { Name, Labels, EndpointSpec, TaskTemplate: task }
+  }),
+  RemovedServices: prunes ? orphans.map(({ Spec }) => Spec.Name) : [],
+  NewNetworks: networks.map(({ name, spec }) => ({
+    Name: name,
+    Attachable: spec?.Attachable === true,
+  })),
+})
 
 async function warnOfPushedImages(
   { client, io }: Session,

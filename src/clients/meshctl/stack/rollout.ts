@@ -218,14 +218,17 @@ class Rollout {
       }
       return { Warnings: null }
     }
+
+    const request = { body: spec, registryAuth, query: { previewed: true } }
     if (action === 'create') {
-      const created = await client.call('POST /services/create', { body: spec, registryAuth })
+      const created = await client.call('POST /services/create', request)
       entry.id = created.ID
       return created
     }
     return retryOutOfSequence(async () => {
       const { Version } = await client.call('GET /services/{}', entry.id)
-      return client.updateService(entry.id, Version.Index, { spec, registryAuth })
+      const query = { ...request.query, version: Version.Index }
+      return client.call('POST /services/{}/update', entry.id, { ...request, query })
     })
   }
 

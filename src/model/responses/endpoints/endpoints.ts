@@ -16,6 +16,7 @@ import type { ClusterStats, ServiceHistory } from '../../stats/stats-api.ts'
 import type { TrafficReport } from '../../traffic/figures.ts'
 import type { VolumeReport } from '../../volumes/report.ts'
 import type { MoveStarted } from '../../volumes/transfer-report.ts'
+import type * as access from '../access.ts'
 import type * as backups from '../backups.ts'
 import type * as extensions from '../extensions.ts'
 import type * as images from '../images.ts'
@@ -89,14 +90,20 @@ export interface Endpoints extends DataEndpoints {
 
   'GET /services': { query: Filtered & { status?: Flag }; response: objects.ApiService[] }
   'POST /services/create': {
-    query: { imported?: Flag }
+    /** `previewed`: the client has shown the warnings of `POST /mesh/access/validate`. */
+    query: { imported?: Flag; previewed?: Flag }
     body: ServiceSpec
     response: CreateResult & WriteResult
   }
   'GET /services/{}': { query: { insertDefaults?: Flag }; response: objects.ApiService }
   'DELETE /services/{}': { response: null }
   'POST /services/{}/update': {
-    query: Versioned & { imported?: Flag; rollback?: 'previous'; registryAuthFrom?: string }
+    query: Versioned & {
+      imported?: Flag
+      previewed?: Flag
+      rollback?: 'previous'
+      registryAuthFrom?: string
+    }
     body: ServiceSpec
     response: WriteResult
   }
@@ -129,6 +136,10 @@ export interface Endpoints extends DataEndpoints {
   'POST /networks/{}/connect': { body: requests.NetworkConnection; response: null }
   'POST /networks/{}/disconnect': { body: { Container: string; Force: boolean }; response: null }
   'POST /mesh/networks/validate': { body: requests.NetworkCreateBody; response: EmptyResult }
+
+  'GET /mesh/access': { query: Stale & { name?: string }; response: access.AccessReport }
+  /** Tells what a change would open and close, and stores nothing. */
+  'POST /mesh/access/validate': { body: access.AccessProposal; response: access.AccessPreview }
 
   /** Returns the edge's settings. `brief` omits the dynamic file, whose reads are audited. */
   'GET /mesh/edge': { query: Stale & { brief?: Flag }; response: EdgeSettings }

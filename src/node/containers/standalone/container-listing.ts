@@ -17,6 +17,7 @@ import { parseGoBool } from '#model/edge/traefik/options.ts'
 import { besideSwarmSuffix } from '#model/network.ts'
 import { hasTaskName } from '../docker/container-state.ts'
 import { isSwarmTask } from '../swarm-mode.ts'
+import { containerAccessOf } from './container-access.ts'
 
 /**
  * Size limit of one container's record. Gossip takes 16 KiB for a record, and 512 KiB for a node,
@@ -69,6 +70,7 @@ export function listingOf(
     )
     const record = {
       ...recordOf(container),
+      access: containerAccessOf(container, networkOwnerOf(container, containers)),
       ...(isExposed && { labels: Object.fromEntries(labels) }),
       ...(way.verdict !== 'inside' && { reach: way.verdict }),
       ...(isOnHostNetwork && { isOnHostNetwork }),

@@ -419,6 +419,72 @@ test("the import chooses the node that has Traefik's container, with the Docker 
   assert.match(invalid.err, /providers\.docker\.constraints is invalid/)
 })
 
+const onProxyNetwork = (Id: string, Labels: object | null, Ports: object[] | null = null) => ({
+  Id,
+  Names: [`/${Id}`],
+  Labels,
+  Ports,
+  NetworkSettings: { Networks: { proxy: { IPAddress: '172.18.0.2' } } },
+})
+
+test('the import lists the sites of containers, and stops before one that Traefik kept closed', async () => {
+  await using api = await startApi()
+  await using engine = await startEngine()
+  const object = api.mesh.view().catalog.list('node')[0] ?? assert.fail()
+  const node = typedBody('node', object)
+  const body = toJson({ ...node, Description: { ...node.Description, Runtime: 'docker' } })
+  api.mesh.apply([{ kind: 'update', object: { ...object, body }, ifVersion: null }])
+  const login = labelsOf('wiki', {
+    'r.wiki.middlewares': 'pw',
+    'm.pw.basicauth.users': htpasswd,
+    's.wiki.loadbalancer.server.port': '80',
+  })
+  engine.responses.set('GET /info', { Name: node.Description.Hostname })
+  engine.responses.set('GET /networks', [{ Name: 'proxy', Driver: 'bridge' }])
+  engine.responses.set('GET /containers/json', [
+    onProxyNetwork('traefik', null),
+    onProxyNetwork('wiki', login, [{ Type: 'tcp', IP: '::', PrivatePort: 80, PublicPort: 9000 }]),
+    onProxyNetwork('draft', { 'traefik.enable': 'false', 'mesh.route': 'draft.test:80' }),
+  ])
+  using folder = folderWith(composeWith({ command: [...base, '--providers.docker'] }))
+  const env = { DOCKER_HOST: `unix://${engine.socketPath}` }
+  const run = (...flags: string[]) =>
+    meshctl(api.socketPath, ['edge', 'import', join(folder.path, 'compose.yaml'), ...flags], {
+      env,
+    })
+
+  const refused = await run()
+  assert.match(refused.err, /the import opens https:..draft.test .* does not read mesh.route/)
+  assert.deepEqual([refused.code, settingsOf(api)], [4, defaultEdgeSettings])
+  const { out, err } = await succeeded(run('--force', '--dry-run'))
+  assert.match(out, /opens http:..wiki\S* to wiki on \S+:80, guarded by password/)
+  assert.match(err, /wiki on \S+ anyone can reach it through host port 9000/)
+})
+
+const fileWith = (middlewares: string[]) => ({
+  http: {
+    routers: { nas: { rule: 'Host(`nas.test`)', service: 'nas', middlewares } },
+    services: { nas: { loadBalancer: { servers: [{ url: 'http://192.0.2.7' }] } } },
+    middlewares: { login: { basicAuth: { users: [htpasswd] } } },
+  },
+})
+
+test('a repeated import removes a guard only with --force', async () => {
+  await using api = await startApi()
+  const command = [...base, '--providers.file.directory=/rules']
+  const files = {
+    ...composeWith({ command, volumes: ['./rules:/rules'] }),
+    'rules/a.yml': fileWith([]),
+  }
+  await succeeded(runImport(api, files))
+  await succeeded(apply(api, { 'a.yml': fileWith(['login']) }))
+  const guarded = settingsOf(api)
+
+  assert.match((await runImport(api, files)).err, /opens http:..nas.test .* without the password/)
+  assert.deepEqual(settingsOf(api), guarded)
+  await succeeded(runImport(api, files, '--force'))
+})
+
 test('the import refuses a Compose file without the other files that made its Traefik', async () => {
   const alone = await dryRun({ command: base }, { 'compose.override.yml': {} })
   assert.match(alone.err, /reads more files .*compose\.yaml .*compose\.override\.yml/)

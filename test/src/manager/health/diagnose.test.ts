@@ -692,7 +692,7 @@ test('the names and the order of the checks stay, because scripts rely on them',
     reportOf({})
       .Checks.map(({ Name }) => Name)
       .join(' '),
-    'nodes engine kernel confinement processes cluster-ports clocks disk raft certificates services published-ports addresses routes networks volumes images jobs traffic backups notifications',
+    'nodes engine kernel confinement processes cluster-ports clocks disk raft certificates services published-ports addresses routes access networks volumes images jobs traffic backups notifications',
   )
 })
 
@@ -742,7 +742,7 @@ test('a worker skips the checks that need a manager', () => {
   )
   assert.equal(
     skipped.map(({ Name }) => Name).join(' '),
-    'raft services volumes images jobs traffic backups notifications',
+    'raft services access volumes images jobs traffic backups notifications',
   )
 })
 

@@ -232,6 +232,53 @@ test("Traefik must trust the nodes and their bridges, and a static file is the o
   assert.match(out, /network back: direct traffic to and from blog_web breaks/)
 })
 
+const routed = {
+  'traefik.enable': 'true',
+  'traefik.http.services.shop.loadbalancer.server.port': '80',
+}
+const onProxyNetwork = { Networks: [{ Target: 'net' }] }
+
+for (const [name, spec, pattern] of [
+  [
+    'a path that another stack guards on all hosts',
+    specOf('gate_web', {}, onProxyNetwork, {
+      'traefik.enable': 'true',
+      'traefik.http.services.gate.loadbalancer.server.port': '80',
+      'traefik.http.routers.gate.rule': 'PathPrefix(`/admin`)',
+      'traefik.http.routers.gate.middlewares': 'office',
+      'traefik.http.middlewares.office.ipallowlist.sourcerange': '10.0.0.0/8',
+    }),
+    /opens http:..a.test.admin to shop_web:80, for anyone, without the allow list 10.0.0.0.8 of route gate of service gate_web/,
+  ],
+  [
+    "a service outside Traefik's networks",
+    specOf('shop_web', {}, {}, router('Host(`a.test`)', routed)),
+    /opens http:..a.test to shop_web:80.*Traefik is on none of its networks/,
+  ],
+  [
+    'a site that Traefik has not read',
+    specOf('shop_api', {}, onProxyNetwork, { 'mesh.route': 'api.test:80' }),
+    /opens https:..api.test to shop_api:80.*does not read mesh.route/,
+  ],
+  [
+    'a router that Traefik has dropped for its name',
+    specOf('blog_web', {}, onProxyNetwork, router('Host(`b.test`)', { 'traefik.enable': 'true' })),
+    /opens http:..a.test to shop_web:80.*drops the http router r@swarm/,
+  ],
+] as const) {
+  test(`an import stops before it opens ${name}, unless it is forced`, async (t) => {
+    const sides = behindTraefik(t, { Args: ['--entrypoints.web.address=:8000'] })
+    sides.swarm.put(specOf('shop_web', {}, onProxyNetwork, router('Host(`a.test`)', routed)))
+    assert.doesNotMatch((await sides.run('shop --dry-run')).out, /opens|closes/)
+
+    sides.swarm.put(spec)
+    await assertRefused(sides, 'shop', pattern)
+    const forced = await sides.run('shop --force --dry-run')
+    assert.match(forced.out, /^ {2}opens http/m)
+    assert.equal(forced.code, 0)
+  })
+}
+
 test('Traefik moves last, with what it needs and with the routers that have no host', async (t) => {
   const Args = ['--entrypoints.web.address=:8000']
   const sides = behindTraefik(t, { Args })

@@ -1,0 +1,53 @@
+// `GET /mesh/access`: who can reach what.
+import { accessStateOf } from '#model/access/access-state.ts'
+import { findBypasses, isOpenOnPurpose, bypassWarnings } from '#model/access/bypasses.ts'
+import { listWays } from '#model/access/list-ways.ts'
+import { describeClients, restrictedPartsOf, withoutRepeats } from '#model/access/way.ts'
+import type { AccessTarget, AccessWay } from '#model/access/way.ts'
+import type { ApiWay } from '#model/responses/access.ts'
+import { namespaceLabel } from '#model/service.ts'
+import type { ApiHandler } from '../server/api-context.ts'
+import { notFound } from '../server/api-error.ts'
+import { sendJson } from '../server/request-context.ts'
+
+/**
+ * `GET /mesh/access`: every way, or with `name` the ways to one service, container, stack or
+ * Compose project.
+ *
+ * @throws ApiError 404 if nothing has that name.
+ */
+export const listAccess: ApiHandler<'GET /mesh/access'> = async (context, request) => {
+  context.requireManager()
+  const state = accessStateOf(await context.requestedView(request))
+  const wanted = request.query.get('name') ?? ''
+  const isWanted = ({ name, stack }: AccessTarget): boolean =>
+    ['', name, stack].includes(wanted) || name.startsWith(`${wanted} on `)
+
+  const all = listWays(state)
+  const ways = all.filter(({ target }) => isWanted(target))
+  const isService = state.services.some((it) =>
+    [it.name, it.labels[namespaceLabel]].includes(wanted),
+  )
+  if (wanted !== '' && ways.length === 0 && !isService) {
+    throw notFound('service, stack or routed container', wanted)
+  }
+
+  const bypasses = findBypasses(all, state.edge).filter(({ target }) => isWanted(target))
+  const Ways = withoutRepeats(ways, (way) => way).map(renderWay)
+  sendJson(request, 200, { Ways, Warnings: bypassWarnings(bypasses) })
+}
+
+const renderWay = (way: AccessWay): ApiWay => ({
+  Target: way.target.name,
+  TargetKind: way.target.kind,
+  Stack: way.target.stack,
+  Port: way.port,
+  Kind: way.kind,
+  Name: way.name,
+  Address: way.address,
+  Except: restrictedPartsOf(way),
+  ClientKind: way.clients.kind,
+  Clients: describeClients(way),
+  Guards: way.guards.map(({ text }) => text),
+  IsOpenOnPurpose: isOpenOnPurpose(way),
+})

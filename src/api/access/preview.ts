@@ -1,0 +1,103 @@
+// `POST /mesh/access/validate`: what a change would open and close.
+import { setImmediate } from 'node:timers/promises'
+import * as z from 'zod'
+import { accessStateOf, plannedService, withServices } from '#model/access/access-state.ts'
+import type { AccessState } from '#model/access/access-state.ts'
+import { bypassWarnings, findBypasses, type GuardBypass } from '#model/access/bypasses.ts'
+import { describeWayChange, diffWays } from '#model/access/changes.ts'
+import { listWays } from '#model/access/list-ways.ts'
+import { traefikRefusalOf } from '#model/access/traefik-refusals.ts'
+import { recordOfContainer, withContainers } from '#model/cluster/edge-containers.ts'
+import { compileServices, networkNamesOf, storedEdgeSettings } from '#model/cluster/edge.ts'
+import type { ClusterView } from '#model/observed.ts'
+import { settingsAfter } from '../edge/edge-settings.ts'
+import type { ApiHandler } from '../server/api-context.ts'
+import { decode } from '../server/decode.ts'
+import { readJson } from '../server/request-body.ts'
+import { sendJson } from '../server/request-context.ts'
+import { serviceSpecSchema } from '../services/service-schema.ts'
+import { engineSchema, withEngineListing } from './engine-listing.ts'
+
+const proposalSchema = z.strictObject({
+  Services: z.array(serviceSpecSchema).default([]),
+  RemovedServices: z.array(z.string()).default([]),
+  NewNetworks: z.array(z.strictObject({ Name: z.string(), Attachable: z.boolean() })).default([]),
+  Edge: z.unknown().optional(),
+  Engine: engineSchema.optional(),
+})
+
+type DecodedProposal = z.infer<typeof proposalSchema>
+
+/**
+ * Compares the ways of the cluster with the ways that it would have after an `AccessProposal`.
+ *
+ * @throws ApiError 400 if the change of the edge would be refused as malformed.
+ */
+export const previewAccess: ApiHandler<'POST /mesh/access/validate'> = async (context, request) => {
+  context.requireManager()
+  const proposal = decode(proposalSchema, await readJson(request.req), 'request')
+  const view = await context.linearizableView()
+  const current = accessStateOf(view)
+  const proposed = proposedState(view, current, proposal)
+
+  // Each step visits all services, so other work runs between the steps.
+  await setImmediate()
+  const before = listWays(current)
+  await setImmediate()
+  const after = listWays(proposed)
+  await setImmediate()
+  // The edge's settings open only routes. A container had its ports before it got a route.
+  const changes = diffWays(before, after).filter(
+    ({ way }) => way.kind === 'route' || way.target.kind !== 'container',
+  )
+  await setImmediate()
+
+  const known = new Set(findBypasses(before, current.edge).map(bypassKeyOf))
+  const names = new Set(proposal.Services.map(({ Name }) => Name))
+  const bypasses = findBypasses(after, proposed.edge).filter(
+    (it) => names.has(it.target.name) || !known.has(bypassKeyOf(it)),
+  )
+
+  const refusalOf = proposal.Engine && proposed.edge && traefikRefusalOf(proposed.edge)
+  const Changes = changes.map((change) => {
+    const { effect, way, lifted } = change
+    const opensContainer =
+      effect === 'opens' && way.clients.kind === 'anyone' && way.target.kind === 'container'
+    return {
+      Effect: effect,
+      Text: describeWayChange(change),
+      LiftsGuard: lifted !== undefined,
+      TraefikRefusal: (opensContainer && refusalOf?.(way)) || '',
+    }
+  })
+  sendJson(request, 200, { Changes, Warnings: bypassWarnings(bypasses) })
+}
+
+const bypassKeyOf = ({ target, what }: GuardBypass): string => `${target.name} ${what}`
+
+function proposedState(
+  view: ClusterView,
+  current: AccessState,
+  proposal: DecodedProposal,
+): AccessState {
+  const { catalog } = view
+  const { Services, RemovedServices, NewNetworks, Edge, Engine } = proposal
+  const removed = new Set(RemovedServices)
+  const services = withServices(
+    current.services.filter(({ name }) => !removed.has(name)),
+    Services.map((spec) => plannedService(catalog, { ...spec, Name: spec.Name ?? '' })),
+  )
+  const created = NewNetworks.map((it) => ({ ...it, Id: it.Name, Driver: 'overlay' }))
+
+  const settings = Edge === undefined ? storedEdgeSettings(catalog) : settingsAfter(catalog, Edge)
+  const listed = Engine === undefined ? view : withEngineListing(view, settings, Engine)
+  const base = settings.Enabled
+    ? compileServices(settings, services, networkNamesOf(catalog))
+    : null
+  return {
+    services,
+    networks: [...current.networks, ...created],
+    edge: base && withContainers(listed, base),
+    recordOf: (container) => recordOfContainer(listed, container),
+  }
+}

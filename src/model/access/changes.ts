@@ -1,0 +1,122 @@
+// The difference between two lists of ways: what opens, and what closes.
+import { describeOwner } from '../edge/ownership.ts'
+import { overlapOf } from '../edge/rule-overlap.ts'
+import { findBypassed } from './bypasses.ts'
+import { coversGuards } from './guards.ts'
+import { allPorts, describeClients, describeGuards, isOpenToAnyone, wayKeyOf } from './way.ts'
+import { withoutRepeats, type AccessWay } from './way.ts'
+
+/** A change of one way. */
+export interface WayChange {
+  /** `opens`: a client gets through that did not before. `restricts`: the way stays, for fewer clients. */
+  readonly effect: 'opens' | 'restricts' | 'closes'
+  /** The way after the change, or the way that closes. */
+  readonly way: AccessWay
+  /** The guarded or refusing way that has kept those clients out until now. */
+  readonly lifted?: AccessWay
+}
+
+/** Compares the ways before and after a change. The result is empty if no client would notice it. */
+export function diffWays(before: readonly AccessWay[], after: readonly AccessWay[]): WayChange[] {
+  const old = usableWays(before)
+  const next = usableWays(after)
+  addLostExceptions(old, next)
+  addLostExceptions(next, old)
+  const guarded = Map.groupBy(
+    before.filter(({ guards }) => guards.length > 0),
+    ({ target }) => target.name,
+  )
+
+  const changes: WayChange[] = []
+  for (const [key, way] of next) {
+    const former = old.get(key)
+    if (former === undefined) {
+      const lifted = isOpenToAnyone(way) && findBypassed(way, guarded.get(way.target.name))
+      changes.push({ effect: 'opens', way, ...(lifted && { lifted }) })
+    } else if (admitsMore(way, former)) {
+      const wasGuarded = former.guards.length > 0 || former.clients.kind === 'nobody'
+      changes.push({ effect: 'opens', way, ...(wasGuarded && { lifted: former }) })
+    } else if (admitsMore(former, way)) {
+      changes.push({ effect: way.clients.kind === 'nobody' ? 'closes' : 'restricts', way })
+    }
+  }
+  for (const [key, way] of old) if (!next.has(key)) changes.push({ effect: 'closes', way })
+
+  // That a service comes and goes with its stack's own network is no news.
+  const staying = targetNamesOf(before).intersection(targetNamesOf(after))
+  const news = changes.filter(({ way }) => !isPrivateNetwork(way) || staying.has(way.target.name))
+  const byEffect = Map.groupBy(news, ({ effect }) => effect)
+  return [...byEffect.values()].flatMap((group) => withoutRepeats(group, ({ way }) => way))
+}
+
+const targetNamesOf = (ways: readonly AccessWay[]) => new Set(ways.map(({ target }) => target.name))
+
+const isPrivateNetwork = ({ clients }: AccessWay): boolean =>
+  clients.kind === 'network' && clients.isPrivate
+
+const usableWays = (ways: readonly AccessWay[]): Map<string, AccessWay> =>
+  new Map(ways.filter((it) => it.clients.kind !== 'nobody').map((way) => [wayKeyOf(way), way]))
+
+/** Orders the clients that one address can have, from none to the most. */
+function breadthOf(way: AccessWay): number {
+  if (way.clients.kind === 'nobody') return 0
+  return way.clients.kind === 'proxies' || isPrivateNetwork(way) ? 1 : 2
+}
+
+const admitsMore = (way: AccessWay, other: AccessWay): boolean =>
+  breadthOf(way) > breadthOf(other) ||
+  (breadthOf(way) > 0 && !coversGuards(way.guards, other.guards))
+
+/** The most routes that are tried as the successor of a route that has restricted a path. */
+const maxWiderRoutes = 16
+
+/**
+ * Adds a way to both maps for each path that another route restricts only in `from`. When the router
+ * of a guarded `/admin` is removed, that path does not close: the site's route gets its requests.
+ */
+function addLostExceptions(from: Map<string, AccessWay>, to: Map<string, AccessWay>): void {
+  for (const [key, way] of from) {
+    const counterpart = to.get(key)
+    if (way.route === undefined || counterpart?.route === undefined) continue
+    const { exceptions: remaining } = counterpart.route
+    const addresses = new Set(remaining.map(({ address }) => address))
+    const wider = remaining.slice(0, maxWiderRoutes).flatMap((it) => it.linked.router.matcher ?? [])
+
+    for (const { linked, term, address, guards, isRestricted } of way.route.exceptions) {
+      if (!isRestricted || addresses.has(address)) continue
+      if (wider.some((matcher) => overlapOf(matcher, term) === 'all')) continue
+
+      const usualAddress = way.route.usualAddress && withOriginOf(way.route.usualAddress, address)
+      const route = { linked, term, exceptions: [], ...(usualAddress && { usualAddress }) }
+      const clients = guards.length > 0 ? way.clients : ({ kind: 'nobody' } as const)
+      const part = { ...way, address, guards, clients, route }
+      from.getOrInsert(wayKeyOf(part), part)
+      const open = {
+        ...counterpart,
+        address,
+        route: { ...route, linked: counterpart.route.linked },
+      }
+      to.getOrInsert(wayKeyOf(part), open)
+    }
+  }
+}
+
+const originPattern = /^\w+:\/\/[^/ ]*/
+
+const withOriginOf = (source: string, address: string): string =>
+  address.replace(originPattern, () => originPattern.exec(source)?.[0] ?? '')
+
+/** Describes a change in one line, such as `opens port 8080 to web:80, for anyone`. */
+export function describeWayChange({ effect, way, lifted }: WayChange): string {
+  const port = way.port === allPorts ? '' : `:${way.port.replace('/tcp', '')}`
+  const subject = `${effect} ${way.address} to ${way.target.name}${port}`
+  if (effect === 'closes') return subject
+
+  const guards = describeGuards(way.guards)
+  const text = `${subject}, ${guards ? `guarded by ${guards}` : `for ${describeClients(way)}`}`
+  if (lifted?.route === undefined) return text
+  const former = describeGuards(lifted.guards)
+  if (former !== '' && former === guards) return `${text}, which now admits other clients`
+  const { router, service } = lifted.route.linked
+  return `${text}, without the ${former || 'refusal'} of route ${router.name} of ${describeOwner(service)}`
+}

@@ -1,0 +1,182 @@
+// Lists every way to each service and routed container.
+import { formatHostPort } from '#mesh/base/host-port.ts'
+import { isLoopbackIp } from '#mesh/base/ip-address.ts'
+import { memoize } from '../catalog-object.ts'
+import type { CompiledEdge } from '../edge/compile.ts'
+import { containerOptionsOf, isSameHostPort } from '../labels/container-options.ts'
+import { openLabel, readLabel } from '../labels/service-labels.ts'
+import { besideSwarmSuffix } from '../network.ts'
+import { namespaceLabel, type PortView, type ServiceView } from '../service.ts'
+import type { AccessNetwork, AccessState } from './access-state.ts'
+import { RouteWays } from './route-ways.ts'
+import { allPorts, type AccessClients, type AccessTarget, type AccessWay } from './way.ts'
+
+/** A service or a container, with the ways to it that bypass the edge. */
+interface Workload {
+  /** The id by which upstreams name it. */
+  readonly id: string
+  readonly target: AccessTarget
+  readonly ports: readonly AccessWay[]
+  /** The ids or names of its networks. */
+  readonly networks: readonly string[]
+  /** The node of a container. */
+  readonly node?: string
+}
+
+type TargetFilter = (target: AccessTarget) => boolean
+
+/**
+ * Lists the routes, then the published and host-mode ports, and then the networks. A way counts
+ * whether or not a task runs behind it now.
+ *
+ * @param isWanted - Selects the targets, which saves the work for the other targets.
+ */
+export function listWays(state: AccessState, isWanted: TargetFilter = () => true): AccessWay[] {
+  const workloads = [...state.services.map(serviceWorkloadOf), ...routedContainersOf(state)]
+  const wanted = workloads.filter(({ target }) => isWanted(target))
+  return [
+    ...(state.edge === null ? [] : edgeWays(state.edge, wanted, isWanted)),
+    ...wanted.flatMap(({ ports }) => ports),
+    ...networkWays(state.networks, workloads, isWanted),
+  ]
+}
+
+const serviceWorkloadOf = memoize((service: ServiceView): Workload => {
+  const { id, name, labels, mesh, template } = service
+  const openWays = readLabel(labels, openLabel) ?? []
+  const target = { kind: 'service', name, stack: labels[namespaceLabel] ?? '', openWays } as const
+
+  const { bindings = [] } = containerOptionsOf(labels)
+  const fixed = new Set(service.body.Spec.EndpointSpec?.Ports?.map((it) => it.PublishedPort))
+  const ports = service.ports.flatMap((port) => {
+    const addresses =
+      port.publishMode === 'host'
+        ? bindings.filter((it) => isSameHostPort(it, port)).map(({ address }) => address)
+        : (mesh.ingress.get(port.publishedPort)?.listen ?? [])
+    const ways = (addresses.length > 0 ? addresses : ['']).map((host) =>
+      portWay(target, port, host),
+    )
+    // A label cannot name a number that the cluster chooses.
+    return fixed.has(port.publishedPort)
+      ? ways
+      : ways.map((way) => ({ ...way, name: String(port.targetPort) }))
+  })
+  return { id, target, ports, networks: template.networks.map(({ Target }) => Target) }
+})
+
+function routedContainersOf({ edge, recordOf }: AccessState): Workload[] {
+  const routed = new Set([
+    ...(edge?.upstreams ?? []).flatMap(({ members }) => members.map((it) => it.serviceId)),
+    ...(edge?.routers ?? []).map(({ service }) => service.id),
+  ])
+  return (edge?.services ?? []).flatMap(({ id, name, container, isOnHostNetwork }) => {
+    if (container === undefined || !routed.has(id)) return []
+    const { compose, access } = recordOf?.(container) ?? {}
+    const { published = [], networks = [], openWays = [] } = access ?? {}
+    const target = { kind: 'container', name, stack: compose?.project ?? '', openWays } as const
+    const ports = published.map((it) => portWay(target, { ...it, publishMode: 'host' }, it.address))
+    return {
+      id,
+      target,
+      ports,
+      networks: isOnHostNetwork ? ['host'] : networks,
+      node: container.node,
+    }
+  })
+}
+
+/** Builds the way of a port that listens on `host`. An empty `host` stands for all addresses. */
+function portWay(target: AccessTarget, port: PortView, host: string): AccessWay {
+  const { protocol, targetPort, publishedPort, publishMode } = port
+  const listener = host ? formatHostPort({ host, port: publishedPort }) : String(publishedPort)
+  const noun = publishMode === 'host' ? 'host port' : 'port'
+  const suffix = protocol === 'tcp' ? '' : `/${protocol}`
+  return {
+    target,
+    port: `${targetPort}/${protocol}`,
+    kind: publishMode === 'host' ? 'host-port' : 'published-port',
+    name: String(publishedPort || targetPort),
+    address: listener === '0' ? `a free ${noun}` : `${noun} ${listener}${suffix}`,
+    clients: { kind: host && isLoopbackIp(host) ? 'node' : 'anyone' },
+    guards: [],
+  }
+}
+
+const serverTarget = (name: string): AccessTarget => ({
+  kind: 'server',
+  name,
+  stack: '',
+  openWays: [],
+})
+
+function edgeWays(
+  edge: CompiledEdge,
+  wanted: readonly Workload[],
+  isWanted: TargetFilter,
+): AccessWay[] {
+  const targets = new Map(wanted.map(({ id, target }) => [id, target]))
+  let routeWays: RouteWays | undefined
+
+  return edge.routers.flatMap((linked) => {
+    if (linked.target.kind !== 'forward') return []
+    const { members, servers = [] } = linked.target.upstream
+    const ends = [
+      ...members.flatMap(({ serviceId, port, isIdle }) => {
+        const target = targets.get(serviceId)
+        return target === undefined || isIdle ? [] : { target, port }
+      }),
+      ...servers.map(({ host, port }) => ({ target: serverTarget(host), port })),
+    ].filter(({ target }) => isWanted(target))
+    if (ends.length === 0) return []
+
+    const transport = linked.router.protocol === 'udp' ? 'udp' : 'tcp'
+    routeWays ??= new RouteWays(edge)
+    return routeWays
+      .of(linked)
+      .flatMap((way) =>
+        ends.map(({ target, port }) => ({ ...way, target, port: `${port}/${transport}` })),
+      )
+  })
+}
+
+function networkWays(
+  networks: readonly AccessNetwork[],
+  workloads: readonly Workload[],
+  isWanted: TargetFilter,
+): AccessWay[] {
+  const known = new Map(
+    networks.flatMap((it) => [it.Id, it.Name, it.Name + besideSwarmSuffix].map((key) => [key, it])),
+  )
+
+  // A network that the cluster does not know belongs to one engine, where any container can join it.
+  const groups = new Map<string, { network: AccessNetwork; members: AccessTarget[] }>()
+  for (const { target, networks: references, node = '' } of workloads) {
+    for (const Name of references) {
+      const network = known.get(Name) ?? {
+        Id: `${node}/${Name}`,
+        Name,
+        Driver: '',
+        Attachable: true,
+      }
+      if (network.Name === 'none') continue
+      groups.getOrInsert(network.Id, { network, members: [] }).members.push(target)
+    }
+  }
+
+  return [...groups.values()].flatMap(({ network, members }) => {
+    const { Name: name } = network
+    const clients = clientsOfNetwork(network, members)
+    const way = { kind: 'network', name, address: `network ${name}`, port: allPorts } as const
+    return members.filter(isWanted).map((target) => ({ ...way, target, clients, guards: [] }))
+  })
+}
+
+function clientsOfNetwork(
+  { Name, Driver, Attachable }: AccessNetwork,
+  members: readonly AccessTarget[],
+): AccessClients {
+  if (Name === 'host' || Driver === 'macvlan' || Driver === 'ipvlan') return { kind: 'anyone' }
+  const owners = new Set(members.map(({ stack, name }) => stack || name))
+  const isAttachable = Attachable || Driver !== 'overlay'
+  return { kind: 'network', members, isAttachable, isPrivate: owners.size === 1 && !isAttachable }
+}

@@ -1,0 +1,152 @@
+// The ways through the edge: one for each alternative of a router's rule, on each of its entry points.
+import { byPrecedence, type LinkedRouter } from '../edge/build-routes.ts'
+import type { CompiledEdge } from '../edge/compile.ts'
+import { RivalIndex } from '../edge/rival-index.ts'
+import { reachOf, type RouteReach } from '../edge/route-reach.ts'
+import { redirectOf } from '../edge/router-defaults.ts'
+import { overlapOf, type RuleTerm } from '../edge/rule-overlap.ts'
+import { httpEntryPoint, httpsEntryPoint, isBuiltInEntryPoint } from '../edge/settings.ts'
+import type { EdgeSettings } from '../edge/settings.ts'
+import { TlsHosts } from '../edge/tls-hosts.ts'
+import { certificateGuard, guardsOf, redirectsAll } from './guards.ts'
+import { routeAddressOf } from './route-address.ts'
+import type { AccessWay, WayException } from './way.ts'
+
+/** A way through the edge, which all targets of its router share. */
+type RouterWay = Omit<AccessWay, 'target' | 'port'>
+
+/** The traffic of one entry point, with or without TLS. */
+interface WayInput {
+  readonly entryPoint: string
+  readonly scheme: string
+  readonly port: number
+  /** The routes with a higher priority that may take some of it. */
+  readonly ahead: readonly RouteReach[]
+}
+
+/**
+ * The budget for comparisons between the alternatives of rules: each alternative gets this many, and
+ * all share a reserve. Beyond it, a way is listed as if no other route took its requests.
+ */
+const comparisonsPerTerm = 8
+const maxFurtherComparisons = 50_000
+const maxRivals = 256
+
+/** Finds the ways of the routers of a compiled edge. */
+export class RouteWays {
+  readonly #settings: EdgeSettings
+  readonly #index: RivalIndex
+  readonly #verifiedHosts: TlsHosts
+  #reserve = maxFurtherComparisons
+
+  constructor({ settings, services, routers }: CompiledEdge) {
+    this.#settings = settings
+    this.#index = new RivalIndex(routers.flatMap((linked) => reachOf(linked, settings) ?? []))
+    const verifying = routers.filter((it) => it.requiredCertificate?.isVerified !== false)
+    this.#verifiedHosts = new TlsHosts(settings, services, verifying)
+  }
+
+  /**
+   * Lists the ways of a router. A way that nobody can use is listed only if it has a guard, and the
+   * router has no usual way in use: the operator may rely on that guard.
+   */
+  of(linked: LinkedRouter): RouterWay[] {
+    const route = reachOf(linked, this.#settings)
+    if (route === null) return []
+
+    const rivals = this.#routesAheadOf(route)
+    const ways = route.inputs.flatMap((input) => {
+      const [entryPoint = '', tls] = input.split(' ')
+      // The cleartext half of `mesh.route` is a redirect with the same guards.
+      if (linked.router.tls === 'redirect' && tls === undefined) return []
+      const { protocol } = linked.router
+      const scheme = tls === undefined ? protocol : protocol === 'http' ? 'https' : 'tls'
+      const ahead = rivals.filter(({ inputs }) => inputs.includes(input))
+      const from = { entryPoint, scheme, port: this.#portOf(entryPoint), ahead }
+      return route.sites.flat().map((term) => this.#wayOf(linked, term, from))
+    })
+
+    const isUsable = ({ clients }: RouterWay): boolean => clients.kind !== 'nobody'
+    const isInUse = ways.some((way) => isUsable(way) && way.route?.usualAddress === undefined)
+    return ways.filter((way) => isUsable(way) || (!isInUse && way.guards.length > 0))
+  }
+
+  #portOf(entryPoint: string): number {
+    return this.#settings.EntryPoints.find(({ Name }) => Name === entryPoint)?.Port ?? 0
+  }
+
+  #routesAheadOf(route: RouteReach): RouteReach[] {
+    const found = this.#index.rivalsOf({ ...route, isGuarded: false })
+    if (found.length > maxRivals) return []
+    const rivals = [...new Set(found)].filter(
+      ({ linked }) =>
+        linked !== route.linked && linked.router.protocol === route.linked.router.protocol,
+    )
+    const rivalTerms = rivals.reduce((sum, rival) => sum + termCountOf(rival), 0)
+    const cost = termCountOf(route) * Math.max(0, rivalTerms - comparisonsPerTerm)
+    if (cost > this.#reserve) return []
+    this.#reserve -= cost
+    return rivals.filter((rival) => !isLastResort(rival) && byPrecedence(rival, route) < 0)
+  }
+
+  #wayOf(linked: LinkedRouter, term: RuleTerm, input: WayInput): RouterWay {
+    const { entryPoint, scheme, port } = input
+    const guards = guardsOf(linked, term)
+    if (!linked.requiredCertificate && this.#verifiedHosts.hasOnlyProtectedHosts(linked)) {
+      guards.unshift(certificateGuard)
+    }
+    const lacksTls = scheme === 'http' && guards.some(({ kind }) => kind === 'certificate')
+
+    const usual = scheme === 'http' ? httpEntryPoint : httpsEntryPoint
+    const isUnusual = isBuiltInEntryPoint(entryPoint) && entryPoint !== usual
+    return {
+      kind: 'route',
+      name: (linked.router.declared ?? linked.router).name.replace(/@(?:mesh|docker)$/, ''),
+      address: routeAddressOf(scheme, port, term),
+      clients: { kind: lacksTls ? 'nobody' : this.#clientsOf(linked, term, input) },
+      guards,
+      route: {
+        linked,
+        term,
+        exceptions: exceptionsOf(term, input),
+        ...(isUnusual && { usualAddress: routeAddressOf(scheme, this.#portOf(usual), term) }),
+      },
+    }
+  }
+
+  #clientsOf(linked: LinkedRouter, term: RuleTerm, { entryPoint, scheme, ahead }: WayInput) {
+    const isTaken = ahead.some(({ matcher }) => overlapOf(matcher, term) === 'all')
+    if (isTaken || redirectsAll(linked, term, scheme)) return 'nobody'
+
+    const redirectsToHttps =
+      redirectOf(this.#settings, entryPoint) !== undefined ||
+      linked.middlewares.some((it) => it.kind === 'redirect-scheme' && it.scheme === 'https')
+    if (scheme !== 'http' || !redirectsToHttps) return 'anyone'
+    // A request passes the redirect if a trusted proxy has received it over HTTPS.
+    return this.#settings.Trust.length > 0 ? 'proxies' : 'nobody'
+  }
+}
+
+const termCountOf = ({ sites }: RouteReach): number =>
+  sites.reduce((sum, terms) => sum + terms.length, 0)
+
+/** Whether it is a TLS route with HostSNI(`*`), which is the last at any priority. */
+const isLastResort = ({ linked: { router }, matcher }: RouteReach): boolean =>
+  router.protocol === 'tcp' &&
+  router.tls !== 'none' &&
+  matcher.kind === 'host' &&
+  matcher.name === '*'
+
+function exceptionsOf(own: RuleTerm, { scheme, port, ahead }: WayInput): WayException[] {
+  return ahead.flatMap(({ linked, sites }) =>
+    sites.flat().flatMap((theirs) => {
+      if (overlapOf({ kind: 'and', operands: theirs.conditions }, own) === 'none') return []
+      const isForAllHosts = theirs.host === null || overlapOf(theirs.host, own) === 'all'
+      const term = isForAllHosts ? { ...theirs, host: own.host } : theirs
+      // A client that fails a condition of the rule goes on to the next route, so that is no guard.
+      const guards = guardsOf(linked, { ...term, conditions: [] })
+      const isRestricted = guards.length > 0 || linked.target.kind !== 'forward'
+      return { linked, term, address: routeAddressOf(scheme, port, term), guards, isRestricted }
+    }),
+  )
+}

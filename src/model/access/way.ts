@@ -1,0 +1,138 @@
+// A way: one address at which clients reach a service, a container or a server, and what guards it.
+import { listOf } from '../diagnosis/report.ts'
+import type { LinkedRouter } from '../edge/build-routes.ts'
+import type { RuleTerm } from '../edge/rule-overlap.ts'
+import { isFieldCondition } from './route-address.ts'
+
+/** What a way leads to. A server is an address outside the cluster that the dynamic file names. */
+export interface AccessTarget {
+  readonly kind: 'service' | 'container' | 'server'
+  /** The name for operators. It is unique, and known before a service is created. */
+  readonly name: string
+  /** Its stack or Compose project, or an empty string. */
+  readonly stack: string
+  /** The names of the ways that are open on purpose, from the label `mesh.open`. */
+  readonly openWays: readonly string[]
+}
+
+/** A check that a client must pass. */
+export interface AccessGuard {
+  readonly kind: 'password' | 'login' | 'addresses' | 'certificate'
+  /** The guard for operators. It holds no secret. */
+  readonly text: string
+  /** Whom it admits: users with their hashes, ranges, a URL or CAs. It must never be shown. */
+  readonly admitted: readonly string[]
+}
+
+/** Who can connect to a way, before its guards. */
+export type AccessClients =
+  /** `node`: the programs of a node. `proxies`: the edge's trusted proxies. */
+  | { readonly kind: 'anyone' | 'node' | 'proxies' | 'nobody' }
+  | {
+      readonly kind: 'network'
+      /** All that is known to be on the network, including the target. */
+      readonly members: readonly AccessTarget[]
+      /** Whether containers that are not among `members` can be on it. */
+      readonly isAttachable: boolean
+      /** Whether only the services of one stack can use it. */
+      readonly isPrivate: boolean
+    }
+
+/** A part of a way's requests that a route with a higher priority takes. */
+export interface WayException {
+  readonly linked: LinkedRouter
+  readonly term: RuleTerm
+  readonly address: string
+  readonly guards: readonly AccessGuard[]
+  /** Whether that route has a guard, or passes the requests to no task. */
+  readonly isRestricted: boolean
+}
+
+/** What only a way through the edge has. */
+export interface WayRoute {
+  readonly linked: LinkedRouter
+  /** The alternative of the router's rule that the way stands for. */
+  readonly term: RuleTerm
+  readonly exceptions: readonly WayException[]
+  /** For cleartext on the HTTPS port, and TLS on the HTTP port: the address with the usual port. */
+  readonly usualAddress?: string
+}
+
+/** One way to a target. */
+export interface AccessWay {
+  readonly target: AccessTarget
+  /** The target's port, such as `80/tcp`, or `allPorts`. */
+  readonly port: string
+  readonly kind: 'route' | 'published-port' | 'host-port' | 'network'
+  /** What `mesh.open` calls it: the name of a router or a network, a site, or a published port. */
+  readonly name: string
+  /** Where clients connect, such as `https://a.test/admin`, `port 8080` or `network back`. */
+  readonly address: string
+  readonly clients: AccessClients
+  /** A client must pass all of them. */
+  readonly guards: readonly AccessGuard[]
+  readonly route?: WayRoute
+}
+
+/** The `port` of a way that leads to every port of its target. */
+export const allPorts = 'all'
+
+/** Identifies a way among the ways of two states. The name of its router does not count. */
+export function wayKeyOf({ target, port, address, route }: AccessWay): string {
+  const fields = route?.term.conditions.filter(isFieldCondition) ?? []
+  return `${target.name} ${port} ${address} ${fields.map((it) => JSON.stringify(it)).join()}`
+}
+
+/** Whether any client outside the cluster can use a way. */
+export const isOpenToAnyone = ({ clients, guards }: AccessWay): boolean =>
+  clients.kind === 'anyone' && guards.length === 0
+
+/** Lists guards for operators. The result is empty without guards. */
+export const describeGuards = (guards: readonly AccessGuard[]): string =>
+  guards.map(({ text }) => text).join(' + ')
+
+const clientTexts = {
+  anyone: 'anyone',
+  node: 'programs on the node',
+  proxies: 'trusted proxies',
+  nobody: 'nobody',
+}
+const maxNamedMembers = 4
+
+/** Says who can connect to a way. */
+export function describeClients({ clients, target }: AccessWay): string {
+  if (clients.kind !== 'network') return clientTexts[clients.kind]
+  const { members, isAttachable } = clients
+  const named = members.slice(0, maxNamedMembers).filter(({ name }) => name !== target.name)
+  const more = members.length - 1 - named.length
+  const names = [
+    ...named.map(({ name }) => name),
+    ...(more > 0 ? [`${more} more`] : []),
+    ...(isAttachable ? ['attached containers'] : []),
+  ]
+  return listOf(names) || 'its own tasks'
+}
+
+/** Lists the addresses within a way that another route guards or refuses. */
+export const restrictedPartsOf = ({ route }: AccessWay): string[] => [
+  ...new Set(route?.exceptions.flatMap((it) => (it.isRestricted ? it.address : []))),
+]
+
+const repeatKeyOf = (way: AccessWay): string =>
+  [wayKeyOf(way), way.clients.kind, describeGuards(way.guards), way.route?.exceptions.length].join()
+
+/**
+ * Leaves out each item for an address such as `http://a.test:443` that only repeats the item for
+ * the usual port. A router that names no entry point has both.
+ */
+export function withoutRepeats<Item>(
+  items: readonly Item[],
+  wayOf: (item: Item) => AccessWay,
+): Item[] {
+  const keys = new Set(items.map(wayOf).map(repeatKeyOf))
+  return items.filter((item) => {
+    const way = wayOf(item)
+    const address = way.route?.usualAddress
+    return address === undefined || !keys.has(repeatKeyOf({ ...way, address }))
+  })
+}

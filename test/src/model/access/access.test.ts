@@ -1,0 +1,248 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { Catalog } from '#mesh/catalog/catalog.ts'
+import { plannedService } from '#model/access/access-state.ts'
+import { findBypasses } from '#model/access/bypasses.ts'
+import { describeWayChange, diffWays } from '#model/access/changes.ts'
+import { listWays } from '#model/access/list-ways.ts'
+import { describeClients, describeGuards, withoutRepeats } from '#model/access/way.ts'
+import type { PortConfig } from '#model/docker.ts'
+import type { EdgeSettings } from '#model/edge/settings.ts'
+import type { ServiceView } from '#model/service.ts'
+import { compileViews } from '../edge/compile-labels.ts'
+import { htpasswd } from '../edge/label-cases.ts'
+
+/** Builds a service of the stack that its name begins with. It serves port 80. */
+function service(
+  labels: object,
+  { Name = 's_web', Ports = [] as PortConfig[], network = '' } = {},
+) {
+  const hasRouters = Object.keys(labels).some((label) => label.includes('.routers.'))
+  const Labels = {
+    'com.docker.stack.namespace': Name.slice(0, 1),
+    'traefik.enable': String(hasRouters),
+    [`traefik.http.services.${Name}.loadbalancer.server.port`]: '80',
+    ...labels,
+  }
+  const TaskTemplate = {
+    ContainerSpec: { Image: 'x' },
+    Networks: network ? [{ Target: network }] : [],
+  }
+  return plannedService(Catalog.empty, { Name, Labels, TaskTemplate, EndpointSpec: { Ports } })
+}
+
+const router = (name: string, rule: string, options: object = { tls: 'true' }) =>
+  Object.fromEntries(
+    Object.entries({ rule, ...options }).map(([key, value]) => [
+      `traefik.http.routers.${name}.${key}`,
+      value,
+    ]),
+  )
+const password = { 'traefik.http.middlewares.pw.basicauth.users': htpasswd }
+const guarded = (name: string, rule: string, options: object = { tls: 'true' }) => ({
+  ...password,
+  ...router(name, rule, { ...options, middlewares: 'pw' }),
+})
+const allowing = (ranges: string) => ({
+  ...router('site', host, { tls: 'true', middlewares: 'ip' }),
+  'traefik.http.middlewares.ip.ipallowlist.sourcerange': ranges,
+})
+const redirected = (rule: string, regex: string) => ({
+  ...router('www', rule, { tls: 'true', middlewares: 'www' }),
+  'traefik.http.middlewares.www.redirectregex.regex': regex,
+  'traefik.http.middlewares.www.redirectregex.replacement': 'https://${1}',
+})
+
+const host = 'Host(`a.test`)'
+const site = router('site', host)
+const login = guarded('site', host)
+const admin = guarded('admin', `${host} && PathPrefix(\`/admin\`)`)
+const hook = router('hook', `${host} && Path(\`/hook\`)`)
+const toHttps = {
+  ...router('plain', host, { middlewares: 'https' }),
+  'traefik.http.middlewares.https.redirectscheme.scheme': 'https',
+}
+const Ports = [{ PublishedPort: 8081, TargetPort: 80 }]
+const hostPorts = [{ PublishedPort: 8082, TargetPort: 80, PublishMode: 'host' } as const]
+const networks = [{ Id: 'back', Name: 'back', Driver: 'overlay', Attachable: false }]
+
+const stateOf = (services: ServiceView[], settings: Partial<EdgeSettings> = {}) => ({
+  services,
+  networks,
+  edge: compileViews(services, settings),
+})
+
+test('lists routes, published ports, host-mode ports and networks, with clients and guards', () => {
+  const labels = { ...login, ...toHttps, 'mesh.ingress.8081.listen': '127.0.0.1' }
+  const web = service(labels, { Ports: [...Ports, ...hostPorts], network: 'back' })
+  const state = stateOf([web, service({}, { Name: 't_db', network: 'back' })], {
+    Trust: ['10.0.0.1'],
+  })
+  assert.deepEqual(
+    withoutRepeats(listWays(state), (way) => way)
+      .map((way) =>
+        [way.target.name, way.address, describeClients(way), describeGuards(way.guards)].join('|'),
+      )
+      .sort(),
+    [
+      's_web|host port 8082|anyone|',
+      's_web|http://a.test|trusted proxies|',
+      's_web|https://a.test|anyone|password',
+      's_web|network back|t_db|',
+      's_web|port 127.0.0.1:8081|programs on the node|',
+      't_db|network back|s_web|',
+    ],
+  )
+})
+
+/** By case: the services, and the address of the way that gets a warning. */
+const bypassCases: Record<string, [ServiceView[], string?]> = {
+  'a published port': [[service(login, { Ports })], 'port 8081'],
+  'a host-mode port': [[service(login, { Ports: hostPorts })], 'host port 8082'],
+  "the host's network": [
+    [
+      service(
+        { ...login, 'traefik.http.services.s_web.loadbalancer.server.port': '81' },
+        { network: 'host' },
+      ),
+    ],
+    'network host',
+  ],
+  'mesh.route beside a login without TLS': [
+    [service({ ...guarded('site', host, {}), 'mesh.route': 'a.test:80' })],
+    'https://a.test',
+  ],
+  'mesh.route that takes all requests of a login': [
+    [
+      service({
+        ...guarded('site', host, { tls: 'true', entrypoints: 'websecure' }),
+        'mesh.route': 'a.test:80',
+      }),
+    ],
+    'https://a.test',
+  ],
+  'mesh.route with a prefix': [
+    [service({ ...login, 'mesh.route': 'a.test/api:80' })],
+    'https://a.test/api',
+  ],
+  'mesh.route with a prefix on another service': [
+    [service(login), service({ 'mesh.route': 'a.test/api:80' }, { Name: 's_api' })],
+    'https://a.test/api',
+  ],
+  'a password that no router uses': [[service({ ...site, ...password })], 'https://a.test'],
+  'a webhook': [[service({ ...login, ...hook })], 'https://a.test/hook$'],
+  'a second host without the guarded path': [
+    [service({ ...admin, ...router('site', `${host} || Host(\`b.test\`)`) })],
+    'https://b.test',
+  ],
+  'cleartext without the guarded path': [
+    [service({ ...admin, ...site, ...router('plain', host, {}) })],
+    'http://a.test',
+  ],
+  'a site that outranks its guarded path': [
+    [service({ ...admin, ...router('site', host, { tls: 'true', priority: '999' }) })],
+    'https://a.test',
+  ],
+  'a path with ClientIP that falls through': [
+    [
+      service({
+        ...site,
+        ...router('lan', `${host} && PathPrefix(\`/admin\`) && ClientIP(\`10.0.0.0/8\`)`),
+      }),
+    ],
+    'https://a.test',
+  ],
+  'a redirect that leaves the URL as it is': [
+    [service({ ...login, ...redirected('Host(`b.test`)', '^https://(?:www\\.)?(.+)') })],
+    'https://b.test',
+  ],
+  'a port beside a declared webhook': [
+    [service({ ...login, ...hook, 'mesh.open': 'hook' }, { Ports })],
+    'port 8081',
+  ],
+  'declared ways': [
+    [
+      service(
+        { ...login, 'mesh.route': 'a.test/api:80', 'mesh.open': 'a.test/api,8081' },
+        { Ports },
+      ),
+    ],
+  ],
+  'a public site with a guarded path': [[service({ ...site, ...admin })]],
+  'separate paths': [[service({ ...hook, ...admin })]],
+  'a redirect to HTTPS': [[service({ ...login, ...toHttps })]],
+  'a redirect from www': [
+    [service({ ...login, ...redirected('Host(`www.a.test`)', '^https://www\\.(.+)') })],
+  ],
+  'another port of the task': [
+    [service(login, { Ports: [{ PublishedPort: 22, TargetPort: 22 }] })],
+  ],
+  'a port on the loopback interface': [
+    [service({ ...login, 'mesh.ingress.8081.listen': '127.0.0.1' }, { Ports })],
+  ],
+}
+
+for (const [name, [services, address]] of Object.entries(bypassCases)) {
+  test(`${address ? 'warns' : 'does not warn'} of ${name}`, () => {
+    const state = stateOf(services)
+    const found = findBypasses(listWays(state), state.edge)
+    assert.deepEqual(
+      found.map(({ what }) => /through (.+?), without/.exec(what)?.[1]),
+      address ? [address] : [],
+    )
+  })
+}
+
+const db = service({}, { Name: 's_db', network: 'back' })
+
+/** By case: the services before and after, and the changes. */
+const changeCases: Record<string, [ServiceView[], ServiceView[], ...string[]]> = {
+  'a renamed router': [[service(login)], [service(guarded('other', host))]],
+  "a new stack's own network": [[], [db, service({}, { network: 'back' })]],
+  'a new site': [[], [service(login)], 'opens https://a.test to s_web:80, guarded by password'],
+  'another key in a rule, without showing it': [
+    [service(router('r', 'Query(`key`,`old`)'))],
+    [service(router('r', 'Query(`key`,`new`)'))],
+    'opens https://* if query key to s_web:80, for anyone',
+    'closes https://* if query key to s_web:80',
+  ],
+  'a removed port': [[service({}, { Ports })], [service({})], 'closes port 8081 to s_web:80'],
+  'a removed password': [
+    [service(login)],
+    [service(site)],
+    'opens https://a.test to s_web:80, for anyone, without the password of route site of service s_web',
+  ],
+  'a removed router of a guarded path': [
+    [service({ ...site, ...admin })],
+    [service(site)],
+    'opens https://a.test/admin to s_web:80, for anyone, without the password of route admin of service s_web',
+  ],
+  'a new router of a guarded path': [
+    [service(site)],
+    [service({ ...site, ...admin })],
+    'restricts https://a.test/admin to s_web:80, guarded by password',
+  ],
+  'a shorter allow list': [
+    [service(allowing('10.0.0.1,10.0.0.2'))],
+    [service(allowing('10.0.0.1'))],
+    'restricts https://a.test to s_web:80, guarded by allow list 10.0.0.1',
+  ],
+  'an allow list for all': [
+    [service(allowing('10.0.0.1'))],
+    [service(allowing('0.0.0.0/0'))],
+    'opens https://a.test to s_web:80, for anyone, without the allow list 10.0.0.1 of route site of service s_web',
+  ],
+  'another stack on a network': [
+    [db],
+    [db, service({}, { Name: 't_web', network: 'back' })],
+    'opens network back to s_db, for t_web',
+    'opens network back to t_web, for s_db',
+  ],
+}
+
+for (const [name, [before, after, ...expected]] of Object.entries(changeCases)) {
+  test(`tells what opens and closes with ${name}`, () => {
+    const changes = diffWays(listWays(stateOf(before)), listWays(stateOf(after)))
+    assert.deepEqual(changes.map(describeWayChange), expected)
+  })
+}
