@@ -283,7 +283,10 @@ function applyChange(
     if (!entryPoints.has(name)) throw badRequest(`there is no entry point ${name}`)
   }
 
+  // Where 0.8 has stored only `Trust`, its proxies may rely on the PROXY protocol, and keep it.
+  const isFirstTrust = current.Trust.length === 0 && Boolean(others.Trust?.length)
   return {
+    ...(isFirstTrust && { ProxyProtocolTrust: [] }),
     ...kept,
     ...(AccessLogFormat && others.AccessLogEvery === undefined && { AccessLogFormat }),
     ...(others.AccessLogFormat && { AccessLogEvery: 0 }),

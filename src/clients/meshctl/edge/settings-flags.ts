@@ -51,11 +51,11 @@ export const updateOptions = (): Option[] => [
 
   repeatedOption(
     '--trust <cidr>',
-    'Accept client addresses from these proxies, and from containers only if their subnet is named exactly (none: from no proxy)',
+    'Accept X-Forwarded-* fields from these proxies, and from containers only if their subnet is named exactly (none: from no proxy)',
   ),
   repeatedOption(
     '--trust-proxy-protocol <cidr>',
-    'Accept PROXY headers from these proxies instead of the proxies of --trust (none: from no proxy)',
+    'Accept PROXY headers from these proxies (none: from no proxy)',
   ),
 
   valueOption(

@@ -63,6 +63,7 @@ test('edge update changes only the named settings, and edge enable and disable k
     ...defaultEdgeSettings,
     RedirectHttps: true,
     Trust: ['10.0.0.0/8', '::1'],
+    ProxyProtocolTrust: [],
     EntryPoints: [
       { Name: 'web', Protocol: 'tcp', Port: 8000 },
       { Name: 'websecure', Protocol: 'tcp', Port: 8443 },
