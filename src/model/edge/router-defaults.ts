@@ -14,9 +14,10 @@ import { withDefaultRule } from './traefik/default-rule.ts'
 
 /**
  * Lists the existing entry points on which a router is served. A router that names none gets the
- * default entry points, or else all.
+ * default entry points, or else all. A `mesh.route` always gets those of HTTP and HTTPS.
  */
 export function entryPointsFor(router: RouterDeclaration, settings: EdgeSettings): string[] {
+  if (router.tls === 'redirect') return [httpEntryPoint, httpsEntryPoint]
   const transport = router.protocol === 'udp' ? 'udp' : 'tcp'
   const all = settings.EntryPoints.flatMap((one) => (one.Protocol === transport ? one.Name : []))
   const wanted =
