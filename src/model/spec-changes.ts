@@ -89,7 +89,7 @@ export const describeSpecChange = ({ kind, field, detail }: SpecChange): string 
  * options are often interpolated from passwords.
  */
 const publicFields =
-  /^(?:Image$|User$|Dir$|Hostname$|StopSignal$|Isolation$|Runtime$|Capability|Placement\.|Ports\.|EndpointMode|RestartPolicy\.|(?:Update|Rollback)Config\.|Networks\..*\.Aliases$|Mounts\..*\.(?:Source|Type)$|Labels\.mesh\.(?!backup\.(?:dump|verify)$))/
+  /^(?:Image$|User$|Dir$|Hostname$|StopSignal$|Isolation$|Runtime$|Capability|Placement\.|Ports\.|EndpointMode|RestartPolicy\.|(?:Update|Rollback)Config\.|Networks\..*\.Aliases$|Mounts\..*\.(?:Source|Type)$|Labels\.mesh\.(?!backup\.(?:dump|verify)$|route\.password$))/
 
 const durationFields = /(?:Delay|Monitor|Window|Interval|Timeout|Period)$/
 

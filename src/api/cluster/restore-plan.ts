@@ -8,9 +8,11 @@ import { withNextExecution } from '#model/jobs/job.ts'
 import { scheduleOf } from '#model/labels/schedule-labels.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { isInternalKind, kindsWhere } from '#model/kinds.ts'
+import { guardLabelsIn } from '#model/labels/route-declarations.ts'
 import { serviceClaims, serviceView, servingOf } from '#model/service.ts'
 import { volumesNamed } from '#model/volumes/volume.ts'
 import type { ClusterSnapshot } from './snapshot-file.ts'
+import { requireVersion } from '../server/version-guards.ts'
 
 /** The kinds that a restore creates and deletes. It never adds or removes a node. */
 export const restoredKinds = kindsWhere(({ snapshot }) => snapshot === 'restored')
@@ -34,6 +36,8 @@ export interface RestorePlan {
 /**
  * Computes the changes that make the catalog match a snapshot. Changes that free names and ports
  * come first, so that no batch conflicts with an existing claim.
+ *
+ * @throws ApiError 409 if a manager would serve a restored site without its guard.
  */
 export function planRestore(
   catalog: CatalogReader,
@@ -41,6 +45,7 @@ export function planRestore(
   { clusterId, nowMs }: { readonly clusterId: string; readonly nowMs: number },
 ): RestorePlan {
   const saved = snapshot.objects.filter(isRestored).map((one) => withCurrentAddresses(one, catalog))
+  checkManagersKnowGuards(catalog, saved)
   const isSameCluster = snapshot.clusterId === clusterId
   const removals = restoredKinds.flatMap((kind) => removalsOf(kind, catalog, saved))
   const additions = snapshot.objects.flatMap((object) =>
@@ -80,6 +85,16 @@ export function planRestore(
     removed: countVisible(removals),
     missingNodes: nodes.filter(({ id }) => catalog.get('node', id) === undefined).map(nameOfNode),
   }
+}
+
+/** An older worker needs no check, because its projection turns its edge off. */
+function checkManagersKnowGuards(catalog: CatalogReader, saved: readonly NewObject[]): void {
+  const [guard] = saved
+    .filter(({ kind }) => kind === 'service')
+    .map((object) => typedBody('service', object))
+    .flatMap(({ Spec, PreviousSpec }) => guardLabelsIn({ ...PreviousSpec?.Labels, ...Spec.Labels }))
+  if (guard === undefined) return
+  requireVersion(catalog, `restoring the label ${guard}`, { version: '0.9', role: 'manager' })
 }
 
 const countVisible = (changes: readonly Change[]): number =>

@@ -19,6 +19,7 @@ import { nodesOf } from '#model/node.ts'
 import type { ApiSetting, GivenSetting } from '#model/responses/settings.ts'
 import { namespaceLabel, servicesOf, servingOf, type ServiceView } from '#model/service.ts'
 import { plainSettingsOf } from '#model/edge/setting-rows.ts'
+import { labelRowOf } from '#model/labels/mesh-labels.ts'
 import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import { sendJson } from '../server/request-context.ts'
 import { sectionOf } from './swarm-spec.ts'
@@ -152,11 +153,7 @@ function edgeRows(edge: EdgeSettings): ApiSetting[] {
         false,
       ]),
       ['trust', edge.Trust.join(','), ''],
-      [
-        'trust-proxy-protocol',
-        (edge.ProxyProtocolTrust ?? edge.Trust).join(','),
-        edge.Trust.join(','),
-      ],
+      ['trust-proxy-protocol', (edge.ProxyProtocolTrust ?? edge.Trust).join(','), ''],
       ['access-log', AccessLogFormat ?? share, ''],
       ...plainSettingsOf('text').map(({ key, flag }): FlagValue => [flag, edge[key] ?? '', '']),
       ['acme', edge.Acme !== undefined, false],
@@ -235,6 +232,11 @@ function portRows(catalog: CatalogReader): ApiSetting[] {
  */
 const withheldLabel = /^mesh\.backup\.(?:dump|verify)$/
 
+function shownValueOf(label: string, value: string): string {
+  if (labelRowOf(label)?.isSecret) return '[hidden; see service inspect]'
+  return withheldLabel.test(label) ? '[a command; see service inspect]' : value
+}
+
 /**
  * Returns a row for each `mesh.*` label of a service. During a canary, the labels of the stable
  * version come first, and then the canary's labels that differ.
@@ -249,7 +251,7 @@ function serviceRows(service: ServiceView): ApiSetting[] {
       .map(([Name, value]) => ({
         Scope,
         Name,
-        Value: withheldLabel.test(Name) ? '[a command; see service inspect]' : value,
+        Value: shownValueOf(Name, value),
         Source: 'label',
         Place: stack ? `the file of the stack ${stack}` : 'meshctl service update --label-add',
       }))

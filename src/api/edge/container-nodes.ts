@@ -4,13 +4,15 @@ import { sleep } from '#mesh/base/clock.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { containerNodesOf, providerOf } from '#model/cluster/edge-containers.ts'
 import { selectedNodes } from '#model/cluster/edge-nodes.ts'
-import { edgeSettingsOf } from '#model/cluster/edge.ts'
+import { edgeSettingsOf, ignoresGuards } from '#model/cluster/edge.ts'
 import { isNodeOlderThan } from '#model/cluster/node-versions.ts'
 import type { ListingProblem } from '#model/diagnosis/observations.ts'
 import type { ContainerProvider } from '#model/edge/container-record.ts'
+import { routeLabel } from '#model/edge/mesh-route.ts'
 import { newSettingsOf } from '#model/edge/setting-rows.ts'
 import { parseConstraints } from '#model/edge/traefik/constraints.ts'
-import { nodeById } from '#model/node.ts'
+import { guardLabelsIn } from '#model/labels/route-declarations.ts'
+import { nodeById, type NodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { isDown, observedHealth } from '#node/routing/node-health.ts'
 import { nodeNameOf } from '../cluster/node-role.ts'
@@ -79,7 +81,8 @@ export async function awaitListings(context: ApiContext): Promise<void> {
 }
 
 /** Lists the chosen nodes without a full report, and the labelled containers on the overlay networks of other nodes. */
-export function listingProblemsOf({ catalog, observed }: ClusterView): ListingProblem[] {
+export function listingProblemsOf(view: ClusterView): ListingProblem[] {
+  const { catalog, observed } = view
   const ofChosen = (edgeSettingsOf(catalog)?.Containers ?? []).flatMap(({ Node }) => {
     const node = nodeById(catalog, Node)
     const subject = `the containers on ${node?.name ?? Node}`
@@ -106,7 +109,7 @@ export function listingProblemsOf({ catalog, observed }: ClusterView): ListingPr
         hint: 'if you trust the node with routes, run `meshctl edge update --containers-add NODE`',
       })),
   )
-  return [...ofChosen, ...ofOthers, ...oldNodeProblemsOf(catalog)]
+  return [...ofChosen, ...ofOthers, ...oldNodeProblemsOf(catalog), ...ignoredGuardsOf(view)]
 }
 
 /**
@@ -124,4 +127,34 @@ function oldNodeProblemsOf(catalog: CatalogReader): ListingProblem[] {
     const problem = `it does not serve the edge, because ${unknown.name} needs meshd ${unknown.since}`
     return { subject: `node ${name}`, problem, hint: 'upgrade that node' }
   })
+}
+
+/** Returns a problem for each node of 0.8 that has to do with a guard of `mesh.route`, or may have. */
+function ignoredGuardsOf({ catalog, observed }: ClusterView): ListingProblem[] {
+  const settings = edgeSettingsOf(catalog)
+  if (settings === null) return []
+  const isOld = ({ id }: NodeView): boolean => isNodeOlderThan(catalog, id, '0.9')
+  const labelsOn = ({ id }: NodeView) =>
+    [...(observed.listings?.get(id)?.records.values() ?? [])].map(({ labels = {} }) => labels)
+  const problems: ListingProblem[] = []
+  const report = ({ name }: NodeView, problem: string): void => {
+    problems.push({ subject: `node ${name}`, problem, hint: 'upgrade that node to meshd 0.9' })
+  }
+
+  const chosen = containerNodesOf(catalog)
+  for (const node of chosen.filter(isOld)) {
+    if (!labelsOn(node).some((labels) => routeLabel in labels)) continue
+    report(node, `if its containers have guards beside ${routeLabel}, they have no effect`)
+  }
+
+  for (const node of selectedNodes(catalog, settings).filter(isOld)) {
+    if (ignoresGuards(catalog, node.id)) {
+      const effect =
+        node.role === 'manager' ? 'serves their sites to anyone' : 'does not serve the edge'
+      report(node, `it does not know the guards of ${routeLabel}, so it ${effect}`)
+    } else if (chosen.flatMap(labelsOn).some((labels) => guardLabelsIn(labels).length > 0)) {
+      report(node, `it answers 503 for the containers whose ${routeLabel} has a guard`)
+    }
+  }
+  return problems
 }

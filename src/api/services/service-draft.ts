@@ -29,6 +29,9 @@ import { isGlobal, modeView } from '#model/service-mode.ts'
 import { defaultUpdateConfig, withStoredDefaults, withTaskDefaults } from '#model/task-spec.ts'
 import { findLabelConflict } from '#model/traffic/conflicts.ts'
 import { validateConstraint } from '#model/cluster/constraint.ts'
+import { declaresRoutes } from '#model/cluster/edge.ts'
+import { guardLabelsIn, redirectsOf } from '#model/labels/route-declarations.ts'
+import { routeOptionsIn } from '#model/labels/route-options.ts'
 import { ApiError, badRequest, conflict, notImplemented, tooLarge } from '../server/api-error.ts'
 import type { ApiDeps } from '../server/deps.ts'
 import type { Stored } from '../server/lookup.ts'
@@ -40,6 +43,7 @@ import {
   rpcError,
   type SwarmError,
 } from '../server/swarm-errors.ts'
+import { requireVersion } from '../server/version-guards.ts'
 import { continueUpdate } from './continue-update.ts'
 import type { SubmittedSpec } from './service-schema.ts'
 
@@ -130,6 +134,7 @@ export function draftRollback(old: Stored<Service>, context: DraftContext): Serv
   if (rolledBack.kind === 'refused') {
     throw conflict(`service ${name} cannot be rolled back`, rolledBack.problem)
   }
+  checkNodesKnowOptions(rolledBack.body.Spec, old.body, context.view)
   return { claims: rolledBack.claims, body: toJson(rolledBack.body) }
 }
 
@@ -148,6 +153,8 @@ function draft(
   const ports = allocatePorts(spec, current, context)
   checkPortRanges(ports)
   checkLabels(spec, ports)
+  checkRouteOptions(spec)
+  checkNodesKnowOptions(spec, current, context.view)
 
   const endpoint: EndpointSpec = { Mode: 'vip', ...spec.EndpointSpec }
   const { VirtualIPs } = current?.Endpoint ?? {}
@@ -233,6 +240,29 @@ function checkPortRanges(ports: readonly PortConfig[]): void {
 function checkLabels({ Labels: labels = {} }: ServiceSpec, ports: readonly PortConfig[]): void {
   const text = parseMeshLabels(labels).problems[0]?.text ?? findIneffectiveLabel(labels, ports)
   if (text !== null) throw notImplemented(`label ${text}`)
+}
+
+function checkRouteOptions({ Labels: labels = {}, TaskTemplate }: ServiceSpec): void {
+  const redirects = redirectsOf(labels)
+  if (typeof redirects === 'string') throw badRequest(`label ${redirects}`)
+
+  const misplaced = guardLabelsIn(TaskTemplate.ContainerSpec.Labels).find((it) => !(it in labels))
+  if (misplaced === undefined || !declaresRoutes(labels)) return
+  throw badRequest(
+    `${misplaced} is a label of the containers, not of the service`,
+    'the site would be served without this guard',
+    'move it under deploy.labels, or set it with --label',
+  )
+}
+
+/** Refuses a new option of `mesh.route` while a node would ignore it. */
+function checkNodesKnowOptions(
+  spec: ServiceSpec,
+  current: Service | null,
+  view: ClusterView,
+): void {
+  const added = routeOptionsIn(spec.Labels).find((it) => current?.Spec.Labels?.[it] === undefined)
+  if (added !== undefined) requireVersion(view.catalog, `the label ${added}`, { version: '0.9' })
 }
 
 function checkTrafficLabels(service: Service): void {

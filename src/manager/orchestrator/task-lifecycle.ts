@@ -9,6 +9,7 @@ import { privilegedLabelsIn } from '#model/labels/container-options.ts'
 import { scopedNetworksOf } from '#model/network.ts'
 import { formatPortList } from '#model/port-list.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { isRouteOption } from '#model/labels/route-options.ts'
 import { dataById, isTemplate } from '#model/secrets/data-object.ts'
 import { referencesOf } from '#model/secrets/data-reference.ts'
 import type { ServiceView } from '#model/service.ts'
@@ -123,11 +124,11 @@ function labelsForTemplates(
 
 /**
  * Returns the `mesh.*` labels that a task gets. It needs its own copy, because it outlives its
- * service while it drains. It does not need the routes, which can be long.
+ * service while it drains. It does not need the routes, which can be long and hold password hashes.
  */
 const meshLabels = memoize((service: ServiceView): Record<string, string> => {
   const entries = Object.entries(service.labels).filter(
-    ([label]) => label.startsWith('mesh.') && label !== routeLabel,
+    ([label]) => label.startsWith('mesh.') && label !== routeLabel && !isRouteOption(label),
   )
   return Object.fromEntries(entries)
 })

@@ -1,5 +1,7 @@
 // Reads the record of a stand-alone container as the edge reads a service.
 import type { NodeId } from '#mesh/base/ids.ts'
+import { withoutClosingRouter } from '../labels/guards-for-08.ts'
+import { besideGuards, declareSites } from '../labels/route-declarations.ts'
 import { readLabel } from '../labels/service-labels.ts'
 import type { ContainerObstacle, EdgeContainerRecord } from '../edge/container-record.ts'
 import {
@@ -8,7 +10,7 @@ import {
   type Declarations,
   type EdgeService,
 } from '../edge/declarations.ts'
-import { declareMeshRoutes, routeLabel } from '../edge/mesh-route.ts'
+import { routeLabel } from '../edge/mesh-route.ts'
 import { sanitizePathLabel, separatorsLabel, shareLabel } from '../edge/ownership.ts'
 import { hostMatchersOf } from '../edge/tls-requirement.ts'
 import { readTraefikLabels } from '../edge/traefik/labels.ts'
@@ -40,18 +42,20 @@ export type ContainerInput = Omit<EdgeContainerRecord, 'isReady' | 'address'> & 
  * containers of one node are one stack, because one Traefik had served them.
  */
 export function containerServiceOf(input: ContainerInput): EdgeService {
-  const { shortId, node, nodeName, name, compose, ports, labels = {}, obstacle } = input
+  const { shortId, node, nodeName, name, compose, ports, obstacle } = input
+  const labels = withoutClosingRouter(input.labels ?? {})
   const defaultName = compose === undefined ? name : `${compose.service}_${compose.project}`
 
   const routes = readLabel(labels, routeLabel)
   const hasTraefikLabels = Object.keys(labels).some((key) =>
     /^traefik\.(?:http|tcp|udp)\./i.test(key),
   )
-  const traefik = readTraefikLabels({ name: defaultName, labels, ports })
-  const mesh = routes === null ? noDeclarations : declareMeshRoutes(`${defaultName}@docker`, routes)
+  const traefik = besideGuards(labels, readTraefikLabels({ name: defaultName, labels, ports }))
+  const mesh = declareSites(`${defaultName}@docker`, labels)
 
   const isMalformed = routes === null && labels[routeLabel] !== undefined
   const problems = [
+    ...mesh.problems,
     ...(obstacle === undefined ? [] : [obstacleTexts[obstacle]]),
     ...(isMalformed ? [`${routeLabel} must be HOST[/PREFIX]:PORT`] : []),
   ]

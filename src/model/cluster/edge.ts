@@ -9,7 +9,7 @@ import type {
 } from '#mesh/catalog/types.ts'
 import { compileEdge, type CompiledEdge } from '../edge/compile.ts'
 import { hasSameItems, noDeclarations, type EdgeService } from '../edge/declarations.ts'
-import { declareMeshRoutes, routeLabel } from '../edge/mesh-route.ts'
+import { isBelowRouteLabel, routeLabel } from '../edge/mesh-route.ts'
 import { fingerprintOf, sanitizePathLabel, separatorsLabel, shareLabel } from '../edge/ownership.ts'
 import type { NetworkNames } from '../edge/reach/reach.ts'
 import type { NamedTlsOptions } from '../edge/route-model.ts'
@@ -21,6 +21,7 @@ import { upstreamKey } from '../edge/upstreams.ts'
 import { getBody, memoize, newObject, typedBody } from '../catalog-object.ts'
 import type { RoutePort, ServiceRouting } from '../docker.ts'
 import { jsonEqual } from '../json-equal.ts'
+import { besideGuards, declareSites, guardLabelsIn } from '../labels/route-declarations.ts'
 import { readLabel, serviceLabels } from '../labels/service-labels.ts'
 import {
   namespaceLabel,
@@ -31,6 +32,7 @@ import {
   servingOf,
   type ServiceView,
 } from '../service.ts'
+import { isNodeOlderThan } from './node-versions.ts'
 
 /** The id of the only `edge` object. */
 export const edgeId = 'default'
@@ -74,16 +76,23 @@ export function describePortHolder(catalog: CatalogReader, claim: string): strin
 const meshEdgeLabels = new Set([
   routeLabel,
   namespaceLabel,
-  shareLabel,
-  separatorsLabel,
-  sanitizePathLabel,
   serviceLabels[shareLabel].formerName,
   serviceLabels[separatorsLabel].formerName,
 ])
 
 /** Whether the edge reads a service label. Workers that serve it get these labels. */
 export const isEdgeLabel = (label: string): boolean =>
-  meshEdgeLabels.has(label) || isTraefikLabel(label)
+  meshEdgeLabels.has(label) || isBelowRouteLabel(label) || isTraefikLabel(label)
+
+const servicesByGuard: CatalogIndex = {
+  kind: 'service',
+  keyOf: (service) =>
+    guardLabelsIn(servingOf(serviceView(service)).labels).length > 0 ? 'guarded' : 'open',
+}
+
+/** Whether a node is too old to know a guard that the `mesh.route` of some service has. */
+export const ignoresGuards = (catalog: CatalogReader, node: string): boolean =>
+  isNodeOlderThan(catalog, node, '0.9') && catalog.lookup(servicesByGuard, 'guarded').length > 0
 
 /** Whether the labels of a container ask for a route, as they would on a service. */
 export function declaresRoutes(labels: Readonly<Record<string, string>>): boolean {
@@ -143,7 +152,7 @@ function readService(service: ServiceView): EdgeService {
   const { id, name, labels, template } = service
   const routes = readLabel(labels, routeLabel)
   const problems = service.mesh.problems.flatMap((it) => (it.label === routeLabel ? it.text : []))
-  const { isEnabled, declarations } = readTraefikLabels(service)
+  const { isEnabled, declarations } = besideGuards(labels, readTraefikLabels(service))
   const { Routing } = service.body
   return {
     id,
@@ -151,7 +160,7 @@ function readService(service: ServiceView): EdgeService {
     stack: labels[namespaceLabel] ?? '',
     networks: template.networks.map(({ Target }) => Target),
     aliases: template.networks.flatMap(({ Aliases = [] }) => Aliases),
-    mesh: routes === null ? { ...noDeclarations, problems } : declareMeshRoutes(name, routes),
+    mesh: routes === null ? { ...noDeclarations, problems } : declareSites(name, labels),
     isOnHostNetwork: template.networks.some(({ Target }) => Target === 'host'),
     publishedTargets: service.ports.flatMap((it) => (it.protocol === 'tcp' ? it.targetPort : [])),
     isEnabled,

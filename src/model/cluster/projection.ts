@@ -8,7 +8,7 @@ import { newSettingsOf } from '../edge/setting-rows.ts'
 import { labelsNamedBy } from '../edge/traefik/default-rule.ts'
 import { isNetworkLabel } from './edge-network.ts'
 import { servesEdge } from './edge-nodes.ts'
-import { edgeSettingsOf, isEdgeLabel } from './edge.ts'
+import { edgeSettingsOf, ignoresGuards, isEdgeLabel } from './edge.ts'
 import { constrainedAddressesOf, isSelectedFor } from './floating-address.ts'
 import { isNodeOlderThan } from './node-versions.ts'
 import { siteOf } from './sites.ts'
@@ -70,7 +70,8 @@ export const scopeOf = (catalog: CatalogReader, worker: NodeId): string =>
     servesEdge(catalog, worker),
     edgeSettingsOf(catalog)?.Constraints ?? [],
     extraLabelsOf(catalog),
-    isNodeOlderThan(catalog, worker, '0.8'),
+    isNodeOlderThan(catalog, worker, '0.9'),
+    ignoresGuards(catalog, worker),
     constrainedAddressesOf(catalog).map(({ Address, Constraints }) => [Address, Constraints]),
     nodeById(catalog, worker)?.labels,
   ])
@@ -161,9 +162,9 @@ export function reduceEdge(object: StoredObject, { catalog, worker }: Viewer): S
   const stored = typedBody('edge', object)
   const { Acme: _, Dynamic, TraefikLabels, ...settings } = stored
   // An older worker that joins or returns later would ignore a new setting, which may be a guard.
-  const isTooOld = newSettingsOf(stored).some(({ since }) =>
-    isNodeOlderThan(catalog, worker, since),
-  )
+  const isTooOld =
+    ignoresGuards(catalog, worker) ||
+    newSettingsOf(stored).some(({ since }) => isNodeOlderThan(catalog, worker, since))
   return withBody(object, {
     ...settings,
     ...(isTooOld && { Enabled: false }),

@@ -71,6 +71,8 @@ export interface RouterDeclaration {
   readonly isUnlogged?: true
   /** The router's middlewares in order, as references such as `auth` or `auth@file`. */
   readonly middlewares: readonly string[]
+  /** The definitions of those of `middlewares` that options of `mesh.route` give. No other router can use them. */
+  readonly ownMiddlewares?: Readonly<Record<string, MiddlewareDefinition>>
   /** A reference to a backend of any service. */
   readonly backend: string
   /** Why the router must not forward. */

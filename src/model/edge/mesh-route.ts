@@ -5,6 +5,9 @@ import type { Matcher } from './route-model.ts'
 /** The label that publishes a service as a site over HTTPS. */
 export const routeLabel = 'mesh.route'
 
+/** Whether a label has the form `mesh.route.OPTION`, or nearly so. The option need not exist. */
+export const isBelowRouteLabel = (label: string): boolean => /^mesh\.routes?[._-]/i.test(label)
+
 /** One entry of `mesh.route`: a host and path prefix, and the task's port that serves them. */
 export interface MeshRoute {
   /** The host name, in lower case. It may start with `*.`. */
@@ -13,6 +16,8 @@ export interface MeshRoute {
   readonly prefix: string
   readonly port: number
 }
+
+type Site = Pick<MeshRoute, 'host' | 'prefix'>
 
 /** The entries of a label, or what is wrong with it. */
 export type MeshRoutesResult =
@@ -63,7 +68,7 @@ function parseEntry(entry: string): MeshRoute | null {
 }
 
 /** The host and prefix of an entry, which identify it in the cluster. */
-export const siteOf = ({ host, prefix }: MeshRoute): string => host + prefix
+export const siteOf = ({ host, prefix }: Site): string => host + prefix
 
 /** Declares a router for each entry, and a backend for each distinct port. */
 export function declareMeshRoutes(serviceName: string, routes: readonly MeshRoute[]): Declarations {
@@ -78,23 +83,42 @@ export function declareMeshRoutes(serviceName: string, routes: readonly MeshRout
       scheme: 'http',
       passesHostHeader: true,
     }))
-    return {
-      protocol: 'http',
-      name: `${siteOf(route)}@mesh`,
-      rule: siteOf(route),
-      matcher: matcherOf(route),
-      priority: equivalentRule(route).length,
-      entryPoints: [],
-      tls: 'redirect',
-      domains: [],
-      middlewares: [],
-      backend: backend.name,
-    }
+    return routerOf(route, backend.name)
   })
   return { routers, backends: [...backends.values()], middlewares: [], problems: [] }
 }
 
-function matcherOf({ host, prefix }: MeshRoute): Matcher {
+/** Declares the router that redirects one host to another. It keeps the port, the path and the query. */
+export function declareRedirect(host: string, target: string): RouterDeclaration {
+  const step = {
+    kind: 'redirect-regex',
+    pattern: '^https?://[^/:]*(:[0-9]+)?[^/]*(.*)$',
+    replacement: `https://${target}$1$2`,
+    isPermanent: true,
+  } as const
+  return {
+    ...routerOf({ host, prefix: '' }, 'noop@internal'),
+    middlewares: ['redirect@mesh'],
+    ownMiddlewares: { 'redirect@mesh': { kind: 'steps', steps: [step] } },
+  }
+}
+
+function routerOf(site: Site, backend: string): RouterDeclaration {
+  return {
+    protocol: 'http',
+    name: `${siteOf(site)}@mesh`,
+    rule: siteOf(site),
+    matcher: matcherOf(site),
+    priority: equivalentRule(site).length,
+    entryPoints: [],
+    tls: 'redirect',
+    domains: [],
+    middlewares: [],
+    backend,
+  }
+}
+
+function matcherOf({ host, prefix }: Site): Matcher {
   const byHost: Matcher = { kind: 'host', name: host }
   if (prefix === '') return byHost
   return { kind: 'and', operands: [byHost, { kind: 'path-segments', path: prefix }] }
@@ -104,5 +128,5 @@ function matcherOf({ host, prefix }: MeshRoute): Matcher {
  * Returns the Traefik rule that is equivalent to an entry. Its length is the entry's priority among
  * Traefik's routers.
  */
-const equivalentRule = ({ host, prefix }: MeshRoute): string =>
+const equivalentRule = ({ host, prefix }: Site): string =>
   `Host(\`${host}\`)${prefix === '' ? '' : ` && PathPrefix(\`${prefix}\`)`}`

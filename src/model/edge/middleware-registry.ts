@@ -108,6 +108,13 @@ export class MiddlewareRegistry {
       if (next === undefined) return found
 
       const { text } = next
+      const own = router.ownMiddlewares?.[text]
+      if (own?.kind === 'invalid') return own.problem
+      if (own?.kind === 'steps') {
+        found.push({ text, key: `${user.id}/${text}`, steps: own.steps, owner: user })
+        continue
+      }
+
       const { provider } = splitReference(text, next.from)
       const keys = meaningsOf(text, next.from).map((one) => `${router.protocol}/${one}`)
       const key = keys.find((one) => this.#byKey.has(one)) ?? ''

@@ -85,6 +85,10 @@ export interface CorsPolicy {
   readonly addsVary: boolean
 }
 
+/** The formats of htpasswd that Traefik verifies: MD5, SHA-1, and bcrypt up to its cost of 17. */
+export const passwordHashPattern: RegExp =
+  /^(?:\$(?:apr1|1)\$[^$]{0,8}\$[\w./]{22}|\$2[abxy]\$(?:0[4-9]|1[0-7])\$[\w./]{53}|\{SHA\}[\w+/]{27}=)$/
+
 /** HTTP Basic authentication (RFC 7617) against htpasswd hashes. */
 export interface BasicAuthMiddleware {
   readonly kind: 'basic-auth'

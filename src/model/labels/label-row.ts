@@ -36,6 +36,8 @@ export interface LabelRow<Value = unknown> extends ValueParser<Value> {
   readonly description: string
   /** The label without which it has no effect. For a port, it is `mesh.ingress.PORT.protocol=VALUE`. */
   readonly parent?: string
+  /** Its value may hold a password, so no message or list shows it. */
+  readonly isSecret?: true
   /** Its name in 0.6, which counts if the label itself is absent. */
   readonly formerName?: string
 }

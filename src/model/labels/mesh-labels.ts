@@ -23,6 +23,7 @@ import {
   type LabelRow,
   type LabelValues,
 } from './label-row.ts'
+import { routeOptionLabels } from './route-options.ts'
 import { scheduleLabels, scheduleOf, type Schedule } from './schedule-labels.ts'
 import { isStopped, jobTimeoutLabel, readLabel, serviceLabels } from './service-labels.ts'
 import { trafficLabels, trafficSettingsOf, type TrafficSettings } from './traffic-labels.ts'
@@ -80,6 +81,7 @@ export interface LabelProblem {
 export const labelTable: ReadonlyMap<string, LabelRow> = new Map<string, LabelRow>([
   ...Object.entries({
     ...serviceLabels,
+    ...routeOptionLabels,
     ...containerLabelRows,
     ...scheduleLabels,
     ...backupLabels,
@@ -173,14 +175,18 @@ function findProblems(labels: LabelValues, ingress: MeshLabels['ingress']): Labe
     } else if (row.parse(value) === null) {
       invalid.push(problem('malformed', label, () => describeMalformed(row, label, value)))
     } else if (row.parent && !hasParent(row.parent)) {
-      const text = `${label}=${value}: has no effect without ${row.parent.replace('PORT', `${port}`)}`
+      const text = `${quote(row, label, value)}: has no effect without ${row.parent.replace('PORT', `${port}`)}`
       ineffective.push({ kind: 'no-effect', label, text })
     }
   }
   return [...invalid, ...ineffective]
 }
 
-function describeUnknown(label: string): string {
+const quote = ({ isSecret }: LabelRow, label: string, value: string): string =>
+  isSecret ? label : `${label}=${value}`
+
+/** Returns the error message for an unknown label, with the closest valid label. */
+export function describeUnknown(label: string): string {
   const port = portDigits.exec(label)?.[0] ?? '<published port>'
   const prefix = label.startsWith('mesh.ingress.') ? 'mesh.ingress.' : ''
   const valid = [...labelTable.keys()]
@@ -190,7 +196,7 @@ function describeUnknown(label: string): string {
 }
 
 function describeMalformed(row: LabelRow, label: string, value: string): string {
-  const text = `${label}=${value}: ${explainMalformed(row, value)}`
+  const text = `${quote(row, label, value)}: ${explainMalformed(row, value)}`
   if (typeof row.values === 'string') return text
   return `${text}; did you mean ${label}=${closestMatch(value, row.values)}?`
 }

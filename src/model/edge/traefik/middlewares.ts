@@ -2,12 +2,13 @@
 import { closestMatch } from '../../formats/did-you-mean.ts'
 import type { MiddlewareDefinition, RouteProtocol } from '../declarations.ts'
 import { parseHttpUrl } from '../http-url.ts'
-import type {
-  CompressMiddleware,
-  IpStrategy,
-  Middleware,
-  SourceCriterion,
-  StatusRange,
+import {
+  passwordHashPattern,
+  type CompressMiddleware,
+  type IpStrategy,
+  type Middleware,
+  type SourceCriterion,
+  type StatusRange,
 } from '../middleware.ts'
 import { qualifyReference } from '../reference.ts'
 import { readHeaders } from './headers.ts'
@@ -194,10 +195,6 @@ function readRetry(options: OptionReader): Middleware[] {
   return waitMs > 0 ? [{ kind: 'retry', waitMs }] : []
 }
 
-/** The formats of htpasswd that Traefik verifies: MD5, SHA-1, and bcrypt up to its cost of 17. */
-const hashPattern =
-  /^(?:\$(?:apr1|1)\$[^$]{0,8}\$[\w./]{22}|\$2[abxy]\$(?:0[4-9]|1[0-7])\$[\w./]{53}|\{SHA\}[\w+/]{27}=)$/
-
 function readBasicAuth(options: OptionReader): Middleware[] {
   if (options.text('usersfile') !== '') {
     options.reject('usersfile', 'is not supported; list the lines of that file in users')
@@ -205,7 +202,7 @@ function readBasicAuth(options: OptionReader): Middleware[] {
   const entries = options.list('users')
   const users = entries.flatMap((entry): [string, string][] => {
     const [name = '', hash = '', ...rest] = entry.split(':')
-    return rest.length === 0 && hashPattern.test(hash) ? [[name, hash]] : []
+    return rest.length === 0 && passwordHashPattern.test(hash) ? [[name, hash]] : []
   })
 
   const advice =

@@ -104,6 +104,21 @@ test('a worker gets the ports and routes of the stable version', () => {
   assert.deepEqual([seen.ports[0]?.publishedPort, seen.labels['mesh.route']], [8080, 'old.test:80'])
 })
 
+test('a change of a guard needs no canary and no new task, and no task has the hash', () => {
+  const hash = '{SHA}GpHWL3ymc5liWkNopqtdSjuqYHM='
+  const site = { 'mesh.route': 'a.test:80', 'mesh.route.password': `ann:${hash}` }
+  const cluster = withEdge(site)
+  const before = cluster.running.map(({ id }) => id)
+  cluster.patchSpec('web', { Labels: { ...canary, ...site, 'mesh.route.allow': '::1' } })
+  cluster.converge()
+  assert.deepEqual(hostsOf(cluster), ['a.test,allow@mesh,password@mesh'])
+  assert.deepEqual(
+    cluster.running.map(({ id }) => id),
+    before,
+  )
+  assert.ok(before.length > 0 && !JSON.stringify(cluster.catalog.list('task')).includes(hash))
+})
+
 const traefik = (name: string, host: string, target: number) => ({
   'traefik.enable': 'true',
   [`traefik.http.routers.${name}.rule`]: host,
