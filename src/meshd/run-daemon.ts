@@ -23,6 +23,7 @@ import { repositoryPassword } from '#node/backup/repository.ts'
 import { serveBackupStore } from '#node/backup/store.ts'
 import { DockerClient } from '#node/containers/docker/docker-client.ts'
 import { DockerdSettingsReader } from '#node/containers/dockerd-settings.ts'
+import { findContainerProcess, sharesPidsWithEngine } from '#node/agent/container-process.ts'
 import { ContainerReporter } from '#node/containers/standalone/container-reporter.ts'
 import { StandaloneContainers } from '#node/containers/standalone/standalone-containers.ts'
 import { startImages } from '#node/images/start-images.ts'
@@ -384,7 +385,10 @@ async function startTasks(context: AfterDataPlane) {
   if (runtime === 'docker') {
     const deps = { clock, log: log.child('containers'), node, view: () => store.view, dockerd }
     scope.use(new StandaloneContainers(docker, deps))
-    scope.use(new ContainerReporter(docker, { ...deps, store }))
+    const sharesPids = () => sharesPidsWithEngine(config.dockerSocket, dockerd)
+    const isOwnPid = async (pid: number, id: string) =>
+      (await findContainerProcess(pid, id, sharesPids)) !== null || (await sharesPids())
+    scope.use(new ContainerReporter(docker, { ...deps, store, isOwnPid }))
   }
 
   const { controlAddress } = describeNode()

@@ -20,6 +20,7 @@ import { heldAddressSchema } from './ingress-handover.ts'
 import { startupSettingsSchema } from './ingress-settings.ts'
 import { networkDeltaSchema, networkTableSchema, validItems } from './network-table-schema.ts'
 import { maxAccessTextLength } from './access-text.ts'
+import { addressHolder } from './address-holder-schema.ts'
 
 /**
  * The revision of the control protocol between the daemon and the ingress. It increases when the
@@ -268,6 +269,7 @@ const tableFields = z.object({
       generation: count,
       draining: z.boolean(),
       targets: z.record(z.string(), z.string()),
+      holder: addressHolder.exactOptional(),
       edgeHost: z.ipv4().exactOptional(),
       gateways: z.record(z.string(), z.string()).exactOptional(),
       transparent: z.object({ ports: z.array(port), subnets: z.array(z.string()) }).exactOptional(),

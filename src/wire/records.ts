@@ -31,6 +31,7 @@ import {
 import { parsePortList } from '#model/port-list.ts'
 import { maxListedFolders, setAsideAtMs } from '#model/volumes/folders.ts'
 import { markerKeyPattern } from './marker-proof.ts'
+import { addressHolder } from './address-holder-schema.ts'
 
 const maxTextLength = 1024
 const maxLabels = 256
@@ -125,6 +126,7 @@ const edgeContainerRecord: z.ZodType<EdgeContainerRecord> = z.object({
   createdAt: z.int(),
   isReady: z.boolean(),
   address: z.ipv4().exactOptional(),
+  holder: addressHolder.exactOptional(),
   ports: z
     .array(z.object({ protocol: z.enum(['tcp', 'udp']), targetPort: portNumber.min(1) }))
     .max(2),

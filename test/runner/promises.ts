@@ -38,6 +38,8 @@ export const promises: Readonly<Record<string, string>> = {
   'images without a registry': 'a stack is built on each kind of engine',
   'a database loses no write': 'PostgreSQL keeps every confirmed write and never runs twice',
   'the dashboard in Chromium': 'scaling a service in the browser makes its tiles appear',
+  'an address is not an identity':
+    'no connection goes to the address of a container that has ended',
   'an unprivileged ingress': 'cannot use the data directory, a unix socket',
   'one source cannot use up a node': 'a node that is nearly full refuses its heaviest source',
   'no request waits behind a download': 'no stream of a tunnel waits for the connection',

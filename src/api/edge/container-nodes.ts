@@ -7,7 +7,7 @@ import { selectedNodes } from '#model/cluster/edge-nodes.ts'
 import { edgeSettingsOf, ignoresGuards } from '#model/cluster/edge.ts'
 import { isNodeOlderThan } from '#model/cluster/node-versions.ts'
 import type { ListingProblem } from '#model/diagnosis/observations.ts'
-import type { ContainerProvider } from '#model/edge/container-record.ts'
+import type { ContainerProvider, EdgeContainerRecord } from '#model/edge/container-record.ts'
 import { routeLabel } from '#model/edge/mesh-route.ts'
 import { newSettingsOf } from '#model/edge/setting-rows.ts'
 import { parseConstraints } from '#model/edge/traefik/constraints.ts'
@@ -109,7 +109,30 @@ export function listingProblemsOf(view: ClusterView): ListingProblem[] {
         hint: 'if you trust the node with routes, run `meshctl edge update --containers-add NODE`',
       })),
   )
-  return [...ofChosen, ...ofOthers, ...oldNodeProblemsOf(catalog), ...ignoredGuardsOf(view)]
+  return [
+    ...ofChosen,
+    ...ofOthers,
+    ...oldNodeProblemsOf(catalog),
+    ...ignoredGuardsOf(view),
+    ...uncheckedAddressesOf(view),
+  ]
+}
+
+/** Whether a record has an address without a holder, or an address on a bridge without a link. */
+const isUnchecked = ({ address, holder, isOnHostNetwork }: EdgeContainerRecord): boolean =>
+  address !== undefined && (!holder || (holder.links.length === 0 && !isOnHostNetwork))
+
+/** Returns a problem for each chosen node whose ingress cannot tell whether a container still has its address. */
+function uncheckedAddressesOf({ catalog, observed }: ClusterView): ListingProblem[] {
+  return containerNodesOf(catalog).flatMap(({ id, name }) => {
+    const unchecked = [...(observed.listings?.get(id)?.records.values() ?? [])].find(isUnchecked)
+    if (unchecked === undefined) return []
+    return {
+      subject: `the containers on ${name}`,
+      problem: `meshd cannot check that ${unchecked.name} keeps its address, so a request may reach another container while Docker restarts`,
+      hint: "run meshd 0.9 or later on that node, as root and in the engine's PID namespace",
+    }
+  })
 }
 
 /**

@@ -8,6 +8,8 @@ import type { DatagramStream, FlowHandler } from './datagram-stream.ts'
 export interface TaskFlowOptions {
   readonly datagrams: DatagramLoop
   readonly address: Address
+  /** Whether the task still has the address. Unlike a connection, a flow would reach its next holder. */
+  readonly hasAddress?: (() => boolean) | undefined
   readonly source?: TransparentSource | undefined
   readonly traffic: TrafficStats
   readonly onClosed: () => void
@@ -21,12 +23,14 @@ export class TaskFlow implements DatagramStream, DatagramHandler {
   readonly #socket: DatagramSocket
   readonly #traffic: TrafficStats
   readonly #onClosed: () => void
+  readonly #hasAddress: (() => boolean) | undefined
   #handler: FlowHandler | null = null
   #isOpen = true
 
-  constructor({ datagrams, address, source, traffic, onClosed }: TaskFlowOptions) {
+  constructor({ datagrams, address, hasAddress, source, traffic, onClosed }: TaskFlowOptions) {
     this.#traffic = traffic
     this.#onClosed = onClosed
+    this.#hasAddress = hasAddress
     traffic.opened += 1
     traffic.open += 1
     this.#socket = datagrams.connect(address, this, source)
@@ -37,7 +41,7 @@ export class TaskFlow implements DatagramStream, DatagramHandler {
   }
 
   send(bytes: Uint8Array): boolean {
-    const isSent = this.#socket.send(bytes)
+    const isSent = this.#closeUnlessHeld() && this.#socket.send(bytes)
     if (isSent) this.#traffic.bytesIn += bytes.length
     else this.#traffic.dropped += 1
     return isSent
@@ -51,6 +55,7 @@ export class TaskFlow implements DatagramStream, DatagramHandler {
   onBound(): void {}
 
   onDatagram(bytes: Uint8Array): void {
+    if (!this.#closeUnlessHeld()) return
     this.#traffic.bytesOut += bytes.length
     this.#handler?.onDatagram(bytes)
   }
@@ -62,6 +67,16 @@ export class TaskFlow implements DatagramStream, DatagramHandler {
   onFailed(): void {
     this.#markClosed()
     this.#handler?.onClosed()
+  }
+
+  /** Closes the flow if its task has lost the address. Returns whether the task still has it. */
+  #closeUnlessHeld(): boolean {
+    if (this.#hasAddress?.() !== false) return true
+    if (this.#isOpen) {
+      this.close()
+      this.#handler?.onClosed()
+    }
+    return false
   }
 
   #markClosed(): void {

@@ -176,6 +176,7 @@ export class IngressWorker {
 
     const localDialer = new LocalDialer({
       loop,
+      clock,
       datagrams,
       routes,
       maxFlows: options.maxFlows,

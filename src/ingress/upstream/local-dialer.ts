@@ -1,3 +1,5 @@
+import type { Clock } from '#mesh/base/clock.ts'
+import type { AddressHolder } from '#model/edge/container-record.ts'
 import type { DialHandler } from '#platform/io/byte-stream.ts'
 import type { Address, Loop, TransparentSource } from '#platform/io/loop.ts'
 import type { ResourceExhaustion } from '#platform/io/resource-exhaustion.ts'
@@ -7,6 +9,7 @@ import type { FlowDialHandler } from '../datagram/datagram-stream.ts'
 import { TaskFlow } from '../datagram/task-flow.ts'
 import { encodeProxyHeader } from '../listener/proxy-protocol.ts'
 import type { TrafficStatsMap } from '../stats/traffic-stats.ts'
+import { createHolderCheck } from './holder-check.ts'
 import type { RouteIndex } from './route-index.ts'
 
 /** How to speak TLS to a task. */
@@ -65,6 +68,7 @@ const edgeConnectTimeoutMs = 130_000
 
 export interface LocalDialerDeps {
   readonly loop: Loop
+  readonly clock: Clock
   readonly datagrams: DatagramLoop
   /** The limit on concurrent UDP flows. */
   readonly maxFlows: number
@@ -77,6 +81,7 @@ export interface LocalDialerDeps {
 /** Connects to tasks on this node, for local clients and for streams that peers open. */
 export class LocalDialer {
   readonly #deps: LocalDialerDeps
+  readonly #holderChecks = new WeakMap<AddressHolder, () => boolean>()
   #openFlows = 0
 
   constructor(deps: LocalDialerDeps) {
@@ -88,16 +93,18 @@ export class LocalDialer {
     return this.#openFlows
   }
 
-  /** Opens a TCP connection. If the task is unknown or draining, it fails before returning. */
+  /** Opens a TCP connection. If the task is unknown, gone or draining, it fails before returning. */
   dial(request: DialRequest, handler: DialHandler): CancelDial {
     const { loop, routes, traffic, onExhausted } = this.#deps
     const address = routes.localAddressOf(request)
-    if (address === null) {
+    const hasAddress = this.#holderCheckOf(request)
+    if (address === null || hasAddress?.() === false) {
       handler.onFailed({ kind: 'gone' })
       return () => {}
     }
     const options = {
       address,
+      hasAddress,
       isLocal: true,
       timeoutMs:
         request.connectTimeoutMs ??
@@ -115,7 +122,8 @@ export class LocalDialer {
   dialFlow(request: DialRequest, handler: FlowDialHandler): CancelDial {
     const { datagrams, routes } = this.#deps
     const address = routes.localAddressOf(request)
-    if (address === null) handler.onFailed({ kind: 'gone' })
+    const hasAddress = this.#holderCheckOf(request)
+    if (address === null || hasAddress?.() === false) handler.onFailed({ kind: 'gone' })
     else if (this.#openFlows >= this.#deps.maxFlows) {
       handler.onFailed({ kind: 'failed', cause: 'overflow' })
     } else {
@@ -123,9 +131,22 @@ export class LocalDialer {
       const traffic = this.#deps.traffic.of(request.task)
       const onClosed = (): void => void (this.#openFlows -= 1)
       const source = this.#sourceOf(request, address)
-      handler.onOpen(new TaskFlow({ datagrams, address, source, traffic, onClosed }))
+      handler.onOpen(new TaskFlow({ datagrams, address, hasAddress, source, traffic, onClosed }))
     }
     return () => {}
+  }
+
+  /**
+   * Returns the check that a stand-alone container still has its address. A task needs none: meshd
+   * chooses its address, and does not reuse an address that a route table may hold.
+   */
+  #holderCheckOf({ task }: DialRequest): (() => boolean) | undefined {
+    const { routes, clock } = this.#deps
+    const holder = routes.holderOf(task)
+    return (
+      holder &&
+      this.#holderChecks.getOrInsertComputed(holder, () => createHolderCheck(holder, clock))
+    )
   }
 
   /**

@@ -1,4 +1,5 @@
 // A worker's model of the route table: listener → route → upstream → endpoints.
+import type { AddressHolder } from '#model/edge/container-record.ts'
 import type { EntryPoint } from '#model/edge/route-model.ts'
 import { hash32 } from '#mesh/base/hash.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
@@ -224,6 +225,11 @@ export class RouteIndex {
     const hasOwnHost = isEdge && local.edgeHost !== undefined && target !== ''
     const address = hasOwnHost ? `${local.edgeHost}:${targetPort}` : target
     return this.#addresses.getOrInsertComputed(address, parseAddress)
+  }
+
+  /** Returns what holds the address of a local stand-alone container. Undefined for a task. */
+  holderOf(task: string): AddressHolder | undefined {
+    return this.#localTasks.get(task)?.holder
   }
 
   /**

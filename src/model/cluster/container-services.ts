@@ -30,7 +30,7 @@ const obstacleTexts: Readonly<Record<ContainerObstacle, string>> = {
 export const containerIdOf = (node: string, shortId: string): string => `${shortId}.${node}`
 
 /** The part of a record that routes depend on. A change of health or address compiles nothing anew. */
-export type ContainerInput = Omit<EdgeContainerRecord, 'isReady' | 'address'> & {
+export type ContainerInput = Omit<EdgeContainerRecord, 'isReady' | 'address' | 'holder'> & {
   readonly shortId: string
   readonly node: NodeId
   readonly nodeName: string

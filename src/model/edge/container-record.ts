@@ -25,6 +25,25 @@ export type ReachVerdict = 'inside' | 'outside' | 'unknown'
 export const containerObstacles = ['no-network', 'several-networks', 'too-large'] as const
 export type ContainerObstacle = (typeof containerObstacles)[number]
 
+/**
+ * What identifies the container behind an address to its node's kernel. The engine gives a free
+ * address to the next container, so the address is dialled only while all of this exists.
+ */
+export interface AddressHolder {
+  /** The start of the kernel's boot id, because pids repeat after a reboot. */
+  readonly bootId: string
+  /** The container's main process. A link alone can outlive its container after a crash of the engine. */
+  readonly pid: number
+  /**
+   * The host's ends of its veth pairs, usually only the pair with the address. The engine names each
+   * pair at random, and deletes it before it frees the address. Empty on the host's network.
+   */
+  readonly links: readonly string[]
+}
+
+/** The most links of an `AddressHolder`. */
+export const maxHolderLinks = 8
+
 /** The value of the gossiped record `edge/container/<short container id>`. Field names are wire names. */
 export interface EdgeContainerRecord {
   readonly name: string
@@ -39,6 +58,8 @@ export interface EdgeContainerRecord {
   readonly isReady: boolean
   /** The IPv4 address that its own node dials. No other node uses it. */
   readonly address?: string
+  /** Absent if its node runs 0.8, or cannot see the engine's processes. The address is then not checked. */
+  readonly holder?: AddressHolder
   /** Its lowest exposed or published port of each protocol. */
   readonly ports: readonly { readonly protocol: 'tcp' | 'udp'; readonly targetPort: number }[]
   /** The labels that the edge reads. Without them it is not exposed, but a URL may name it. */

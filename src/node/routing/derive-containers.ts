@@ -72,14 +72,14 @@ function localContainersOf(view: ClusterView, node: NodeView): LocalTask[] {
   const used = Map.groupBy(members, ({ serviceId }) => serviceId)
   const gateways = overlayGatewaysOf(view, node.id)
   return containersOn(view, node).flatMap(({ id, container, mesh, traefik, isEnabled }) => {
-    const address = container && recordOfContainer(view, container)?.address
+    const { address, holder } = (container && recordOfContainer(view, container)) ?? {}
     // A node outside the edge lacks the dynamic file, and so cannot link all routers.
     const declared = [...mesh.backends, ...(isEnabled ? traefik.backends : [])]
     const ports = [...declared, ...(used.get(id) ?? [])].map(({ port }) => port)
     if (address === undefined || ports.length === 0) return []
     const targets = Object.fromEntries(ports.map((port) => [port, `${address}:${port}`]))
     const gateway = gateways.get(`${container?.shortId} ${address}`)
-    const task = { task: id, generation: 0, draining: false, targets }
+    const task = { task: id, generation: 0, draining: false, targets, ...(holder && { holder }) }
     return gateway === undefined ? task : { ...task, gateways: { [address]: gateway } }
   })
 }

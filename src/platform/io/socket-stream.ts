@@ -222,6 +222,11 @@ export class DownstreamSocket extends SocketStream implements ClientStream {
 /** How to connect to a task. */
 export interface UpstreamDialOptions {
   readonly address: Address
+  /**
+   * Whether the intended peer still has the address. It is asked once connected and before anything
+   * is sent, because a repeated SYN may have reached the next holder of the address.
+   */
+  readonly hasAddress?: (() => boolean) | undefined
   readonly source?: TransparentSource | undefined
   /** The peer is on this machine, and can send megabytes before the first read is handled. */
   readonly isLocal?: boolean
@@ -240,6 +245,7 @@ export class UpstreamSocket extends SocketStream {
   protected readonly conn: Conn
   readonly #preface: Uint8Array | null
   readonly #isLocal: boolean
+  readonly #hasAddress: (() => boolean) | undefined
   readonly #onExhausted: (resource: ResourceExhaustion) => void
   /**
    * Receives the result of the dial. Null once the dial has succeeded, failed or been cancelled.
@@ -250,6 +256,7 @@ export class UpstreamSocket extends SocketStream {
     super(loop, options.traffic)
     this.#preface = options.preface
     this.#isLocal = options.isLocal === true
+    this.#hasAddress = options.hasAddress
     this.#onExhausted = options.onExhausted
     this.#dialHandler = dialHandler
     this.conn = loop.connect(options.address, this, options.timeoutMs, options.source)
@@ -263,13 +270,19 @@ export class UpstreamSocket extends SocketStream {
   }
 
   override onConnected(): void {
+    const dial = this.#dialHandler
+    this.#dialHandler = null
+    if (this.#hasAddress?.() === false) {
+      this.reset()
+      dial?.onFailed({ kind: 'gone' })
+      return
+    }
+
     if (this.#isLocal) this.loop.setReceiveBuffer(this.conn, receiveBufferSteps[0].bufferBytes)
     const preface = this.#preface
     if (preface !== null) {
       this.loop.send(this.conn, this.loop.wrap(preface), 0, preface.length)
     }
-    const dial = this.#dialHandler
-    this.#dialHandler = null
     dial?.onOpen(this)
   }
 

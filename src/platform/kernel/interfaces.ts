@@ -1,7 +1,9 @@
 // The links and addresses of this network namespace (rtnetlink(7)). Every function throws `KernelError`.
 
 import { ipFromBytes, ipToBytes } from '#mesh/base/ip-address.ts'
+import { orNull } from '#mesh/base/mesh-error.ts'
 import { encodeAttribute, findAttribute, requestRouting } from './netlink.ts'
+import { inNetworkNamespace } from './network-namespace.ts'
 import { KernelError } from './syscalls.ts'
 
 const AF_INET = 2
@@ -18,6 +20,7 @@ const IFF_NOARP = 0x80
 const IFF_LOWER_UP = 0x10000
 const IFLA_ADDRESS = 1
 const IFLA_IFNAME = 3
+const IFLA_LINK = 5
 const IFA_ADDRESS = 1
 const IFA_LOCAL = 2
 const IFA_CACHEINFO = 6
@@ -62,12 +65,48 @@ export function listLinks(): EthernetLink[] {
     const flags = payload.readUInt32LE(8)
     const attributes = payload.subarray(headerBytes.link)
     const mac = findAttribute(attributes, IFLA_ADDRESS)
-    const name = findAttribute(attributes, IFLA_IFNAME)?.subarray(0, -1).toString() ?? ''
+    const { index, name } = parseLink(payload)
     const isEthernet = payload.readUInt16LE(2) === ARPHRD_ETHER
     const usesArp = (flags & IFF_NOARP) === 0
     if (!isEthernet || !usesArp || mac === null) return []
     const hasCarrier = (flags & IFF_LOWER_UP) !== 0
-    return { index: payload.readInt32LE(4), name, mac: formatMac(mac), hasCarrier }
+    return { index, name, mac: formatMac(mac), hasCarrier }
+  })
+}
+
+/** Reads a link's index and name, and the index of its other end, which is 0 if it has none. */
+function parseLink(payload: Buffer): { index: number; name: string; peer: number } {
+  const attributes = payload.subarray(headerBytes.link)
+  return {
+    index: payload.readInt32LE(4),
+    name: findAttribute(attributes, IFLA_IFNAME)?.subarray(0, -1).toString() ?? '',
+    peer: findAttribute(attributes, IFLA_LINK)?.readInt32LE() ?? 0,
+  }
+}
+
+/**
+ * Lists the veth pairs between this network namespace and that of a process: the name of the end
+ * here, and the addresses of the end there.
+ *
+ * @throws As `inNetworkNamespace`.
+ */
+export function listVethsOf(pid: number): { hostName: string; addresses: string[] }[] {
+  const inside = inNetworkNamespace(pid, () => ({
+    links: requestRouting(RTM_GETLINK, 'dump', Buffer.alloc(headerBytes.link)).map(parseLink),
+    addresses: listAddresses(),
+  }))
+
+  return inside.links.flatMap(({ index, peer }) => {
+    if (peer === 0) return []
+    const header = Buffer.alloc(headerBytes.link)
+    header.writeInt32LE(peer, 4)
+    const [here] = orNull(() => requestRouting(RTM_GETLINK, 'single', header).map(parseLink)) ?? []
+    // The parent of a macvlan link, or an unrelated link with that index, does not point back.
+    if (here?.peer !== index) return []
+    const addresses = inside.addresses.flatMap(({ link, address }) =>
+      link === index ? address : [],
+    )
+    return { hostName: here.name, addresses }
   })
 }
 

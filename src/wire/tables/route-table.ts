@@ -3,6 +3,7 @@ import type { EdgeRoutes, ServerHealthCheck } from '#model/edge/route-model.ts'
 import type { IngressOptions } from '#model/labels/ingress-options.ts'
 import type { IgnoredRequests, SleepSettings } from '#model/labels/traffic-labels.ts'
 import type { ClientAddressMode } from '#model/observed.ts'
+import type { AddressHolder } from '#model/edge/container-record.ts'
 
 /**
  * The configuration of one node's ingress. It is derived from the cluster state and is immutable.
@@ -213,6 +214,8 @@ export interface LocalTask {
   readonly draining: boolean
   /** Target port → `host:port`. */
   readonly targets: Readonly<Record<string, string>>
+  /** For a stand-alone container: what must exist for `targets` to lead to it. */
+  readonly holder?: AddressHolder
   /** Its address on the network that the edge dials from. Absent: the edge dials `targets` too. */
   readonly edgeHost?: string
   /** Its addresses on overlay networks → their gateways, from which alone the host reaches them. */

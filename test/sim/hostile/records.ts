@@ -157,6 +157,7 @@ export class HostileRecords {
       name: this.#pick(['web', 'auth']),
       compose: { project: 'web', service: 'web' },
       createdAt: -1,
+      holder: { bootId: '00000000', pid: 1, links: ['lo'] },
       isReady: true,
       address: '10.6.6.6',
       ports: [{ protocol: 'tcp', targetPort: 80 }],

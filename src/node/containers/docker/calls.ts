@@ -91,8 +91,14 @@ export class DockerCalls {
   }
 
   /** Inspects a container. Returns null if the engine has no such container. */
-  inspectContainer(idOrName: string): Promise<Docker.ContainerInspectInfo | null> {
-    return this.find((abortSignal) => this.docker.getContainer(idOrName).inspect({ abortSignal }))
+  inspectContainer(
+    idOrName: string,
+    timeoutMs?: number,
+  ): Promise<Docker.ContainerInspectInfo | null> {
+    return this.find(
+      (abortSignal) => this.docker.getContainer(idOrName).inspect({ abortSignal }),
+      timeoutMs,
+    )
   }
 
   /** Removes a container with its anonymous volumes, also while it runs. It may be gone already. */

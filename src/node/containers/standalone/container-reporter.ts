@@ -24,9 +24,11 @@ import type { ClusterStore } from '../../state/cluster-store.ts'
 import { DockerCalls } from '../docker/calls.ts'
 import type { DockerClient } from '../docker/docker-client.ts'
 import { DockerEvents } from '../docker/events.ts'
+import { engineFault } from '../engine-fault.ts'
+import { AddressHolders, type AddressHoldersDeps } from './address-holders.ts'
 import { listingOf } from './container-listing.ts'
 
-export interface ContainerReporterDeps extends DriverDeps {
+export interface ContainerReporterDeps extends DriverDeps, AddressHoldersDeps {
   readonly node: Pick<MeshNode, 'self' | 'publish'>
   readonly store: Pick<ClusterStore, 'view' | 'onChange'>
 }
@@ -44,12 +46,14 @@ const event = 'start die destroy rename pause unpause health_status connect disc
 /**
  * Lists the engine's containers after each of its events, and never by the clock: an event is lost only
  * with its stream, and a new stream causes a listing. A node that is not chosen asks its engine nothing.
- * Records are kept while the engine does not respond, since its containers may still run.
+ * Records are kept while the engine does not respond, since its containers may still run. The
+ * ingress finds out by each record's `AddressHolder`.
  */
 export class ContainerReporter implements Disposable {
   readonly #deps: ContainerReporterDeps
   readonly #client: DockerClient
   readonly #calls: DockerCalls
+  readonly #holders: AddressHolders
   readonly #loop: SerialLoop
   readonly #unsubscribe: () => void
   readonly #published = new Map<RecordKey, unknown>()
@@ -65,6 +69,7 @@ export class ContainerReporter implements Disposable {
     this.#deps = deps
     this.#client = client
     this.#calls = new DockerCalls(client.docker, deps.clock)
+    this.#holders = new AddressHolders(this.#calls, deps)
     this.#loop = new SerialLoop(deps.clock, minIntervalMs, () => this.#sync())
     this.#unsubscribe = deps.store.onChange(() => this.#followSettings())
     this.#followSettings()
@@ -124,10 +129,9 @@ export class ContainerReporter implements Disposable {
     }
     const containers = await this.#calls.listContainers()
     const networks = await this.#calls.listNetworks()
-    if (this.#isClosed || provider !== this.#provider) return
     const bridges = networks.flatMap(({ Name, Driver }) => (Driver === 'bridge' ? Name : []))
     const ruleLabels = labelsNamedBy(this.#rule)
-    const { records, omitted } = listingOf(
+    const listing = listingOf(
       containers,
       new Set(bridges),
       provider,
@@ -135,6 +139,9 @@ export class ContainerReporter implements Disposable {
       this.#reach,
       bridgeGatewaysOf(networks),
     )
+    const { records, isComplete } = await this.#holders.addTo(listing.records)
+    if (this.#isClosed || provider !== this.#provider) return
+
     const wanted = new Map<RecordKey, unknown>(
       [...records].map(([id, record]) => [`${edgeContainerPrefix}${id}`, record]),
     )
@@ -142,7 +149,8 @@ export class ContainerReporter implements Disposable {
       if (key !== listedRecordKey && !wanted.has(key)) this.#publish(key, null)
     }
     const refused = [...wanted].filter(([key, record]) => !this.#publish(key, record))
-    this.#publish(listedRecordKey, omitted + refused.length)
+    this.#publish(listedRecordKey, listing.omitted + refused.length)
+    if (!isComplete) throw engineFault('engine/refused', 'a container cannot be inspected')
   }
 
   /**

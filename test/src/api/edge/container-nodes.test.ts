@@ -90,6 +90,13 @@ test('route ls and doctor name a container that cannot be dialled, and a node th
   const records = new Map([['a'.repeat(12), { ...web, isReady: false }]])
   api.mesh.listings.set(id, { records, omitted: 0 })
   assert.match(alerts().join(), /^container web.* is not ready/)
+  for (const links of [undefined, [], ['veth1']]) {
+    const holder = links && { holder: { bootId: '', pid: 1, links } }
+    const record = { ...web, address: '172.20.0.2', ...holder }
+    api.mesh.listings.set(id, { records: new Map([['a'.repeat(12), record]]), omitted: 0 })
+    const expected = links?.length ? /^$/ : /cannot check that web keeps its address/
+    assert.match(examine()?.listings[0]?.problem ?? '', expected)
+  }
   api.mesh.listings.clear()
   assert.equal(examine()?.listings[0]?.problem, 'their node does not report them')
 })

@@ -67,6 +67,7 @@ export class TestHttpListener {
       setImmediate(() => this.#accessLog.acknowledge())
     })
     const dialer = new LocalDialer({
+      clock,
       loop,
       datagrams: new NetDatagrams(loop),
       maxFlows: 0,

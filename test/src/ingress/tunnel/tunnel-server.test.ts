@@ -71,6 +71,7 @@ beforeEach(() => {
     windows: WindowPool.forWorker(),
     dialer: new LocalDialer({
       loop,
+      clock,
       datagrams: new NetDatagrams(loop),
       routes,
       traffic,

@@ -34,6 +34,7 @@ test('a node lists its containers only while it is chosen, and only after an eve
   const docker = {
     getEvents: () => respond(events),
     listContainers: () => respond(engine.containers),
+    getContainer: () => ({ inspect: () => respond({ State: { Pid: process.pid } }) }),
     listNetworks: () => respond([]),
   }
   const records = new Map<string, Json>()
@@ -65,7 +66,10 @@ test('a node lists its containers only while it is chosen, and only after an eve
     return engine.calls
   }
   const deps = { node: { self: idOf('n1'), publish }, store, clock, log: silentLog }
-  using _ = new ContainerReporter({ docker } as unknown as DockerClient, deps)
+  using _ = new ContainerReporter({ docker } as unknown as DockerClient, {
+    ...deps,
+    isOwnPid: async () => true,
+  })
   const all = ['edge/container/aaaaaaaaaaaa', 'edge/listed']
 
   choose('n2')
