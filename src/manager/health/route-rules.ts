@@ -2,6 +2,8 @@ import { fallbackSuffix } from '#model/edge/fallback.ts'
 import { quote } from '#mesh/base/mesh-error.ts'
 import { recordOfContainer, servedEdgeOf } from '#model/cluster/edge-containers.ts'
 import { selectedNodes } from '#model/cluster/edge-nodes.ts'
+import { storedEdgeSettings } from '#model/cluster/edge.ts'
+import { isNodeOlderThan } from '#model/cluster/node-versions.ts'
 import {
   observedNodes,
   type Examination,
@@ -9,6 +11,7 @@ import {
 } from '#model/diagnosis/observations.ts'
 import { countOf, listOf, namesOf, withCause, type Finding } from '#model/diagnosis/report.ts'
 import { readHostError } from '#model/node-errors.ts'
+import { nodeById } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { asArgument, checkEachNode, distinct, gapOf, type DoctorCheck } from './check.ts'
 import type { Condition } from './condition.ts'
@@ -27,6 +30,7 @@ export const routesCheck: DoctorCheck = {
   findings: (examination, { down }) => [
     ...unservedFindings(examination, down.size > 0, 'route'),
     ...checkRoutes(examination),
+    ...checkFallbackPorts(examination),
     ...checkResponses(examination),
     ...checkAccessLogs(examination),
   ],
@@ -83,6 +87,22 @@ function reachFindings({ unlimited = [] }: RouteExamination): Finding[] {
   const more = unlimited.length - texts.length
   if (more > 0) texts.push(`${countOf(more, 'more route')} may lead to private targets`)
   return texts.map((what) => ({ ...finding(what, hint), why }))
+}
+
+/** Reports the nodes that may not have closed the ports of a Swarm's Traefik to outsiders. */
+function checkFallbackPorts({ view: { catalog, observed } }: Examination): Finding[] {
+  const { Servers = [], Ports = {} } = storedEdgeSettings(catalog).Fallback ?? {}
+  return Servers.flatMap(({ Node, Address }) => {
+    const node = nodeById(catalog, Node)
+    const hasRules =
+      node &&
+      !isNodeOlderThan(catalog, node.id, '0.9') &&
+      !observed.nodes.get(node.id)?.networkError
+    if (hasRules) return []
+    const what = `ports ${Object.values(Ports).join(', ')} of the Swarm's Traefik on ${node?.name ?? Address} may be open to outsiders`
+    const why = 'only a node with meshd 0.9 and working nftables closes them'
+    return { ...finding(what, 'upgrade or repair that node, or close them in your firewall'), why }
+  })
 }
 
 function selectionFindings({ selection }: RouteExamination): Finding[] {

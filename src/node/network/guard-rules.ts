@@ -1,8 +1,9 @@
-// The nftables rules that keep containers away from their own node. Pure.
+// The nftables rules that keep containers away from their own node, and outsiders from a Swarm's Traefik. Pure.
 import type { NodeId } from '#mesh/base/ids.ts'
+import type { FallbackPorts } from '#wire/tables/network-table.ts'
 import { bridgeNameOf, replyBridgeNameOf } from '../containers/docker/container-state.ts'
 import type { EngineNetwork } from '../containers/engine-networks.ts'
-import type { Ruleset } from './nft-script.ts'
+import type { NftChain, Ruleset } from './nft-script.ts'
 
 /** The ports that only other nodes need. The API's port stays open, because it also serves users. */
 export interface PeerPorts {
@@ -33,6 +34,45 @@ const onlyReplies = [
 const isEngineBridge = ({ id, device }: EngineNetwork): boolean =>
   device === 'docker0' || device === `br-${id.slice(0, 12)}`
 
+/** Returns a match for each family that has one of these addresses. */
+function addressMatches(field: 'saddr' | 'daddr', addresses: readonly string[]): string[] {
+  const byFamily = Map.groupBy(new Set(addresses), (it) => (it.includes(':') ? 'ip6' : 'ip'))
+  return [...byFamily].map(([family, all]) => `${family} ${field} { ${all.join(', ')} }`)
+}
+
+/**
+ * Builds the chains that close the ports of a Swarm's Traefik to all but the nodes. Traefik believes
+ * the PROXY header of a node, and the engine makes other clients look like a node: it masquerades
+ * containers, and its userland proxy relays IPv6 from a bridge's gateway.
+ */
+function fallbackChains({
+  ports,
+  isLocal,
+  servers,
+  clients,
+}: FallbackPorts): Record<string, NftChain> {
+  if (ports.length === 0) return {}
+  // The engine's DNAT has changed the port of a forwarded packet.
+  const toPorts = `meta l4proto tcp ct direction original ct original proto-dst { ${ports.join(', ')} }`
+  const forwarded = [
+    ...addressMatches('daddr', servers),
+    // A virtual IP may have the same port.
+    ...(isLocal ? [`ct status dnat oifname != ${anyOverlay}`] : []),
+  ]
+  const fromNodes = ['iifname "lo"', ...addressMatches('saddr', clients)]
+  return {
+    only_nodes: { rules: [...fromNodes.map((match) => `${match} accept`), 'goto refuse'] },
+    fallback_input: {
+      hook: 'type filter hook input priority -12',
+      rules: isLocal ? [`${toPorts} goto only_nodes`] : [],
+    },
+    fallback_forward: {
+      hook: 'type filter hook forward priority -12',
+      rules: forwarded.map((match) => `${toPorts} ${match} goto only_nodes`),
+    },
+  }
+}
+
 /**
  * Builds the nftables table `inet mesh_guard`, which keeps containers away from their own node's
  * cluster ports. It does not exist while the engine has no bridge.
@@ -43,6 +83,7 @@ export function guardRules(
   self: NodeId,
   networks: readonly EngineNetwork[],
   { gossipPort, dataPathPort }: PeerPorts,
+  fallback?: FallbackPorts,
 ): Ruleset {
   const taskBridge = bridgeNameOf({ node: self })
   const bridges = networks.filter(
@@ -50,7 +91,7 @@ export function guardRules(
       network.name === taskBridge || network.overlay !== undefined || isEngineBridge(network),
   )
   const replyBridges = networks.filter(({ name }) => name === replyBridgeNameOf({ node: self }))
-  if (bridges.length + replyBridges.length === 0) return { 'inet mesh_guard': null }
+  if (bridges.length + replyBridges.length === 0 && !fallback) return { 'inet mesh_guard': null }
 
   const devices = bridges.flatMap(({ device }) => (device === null ? [] : `"${device}"`))
   const subnets = replyBridges.flatMap((network) => network.subnets)
@@ -78,6 +119,7 @@ export function guardRules(
           hook: 'type filter hook forward priority -11',
           rules: [isReply, ...onlyReplies],
         },
+        ...(fallback && fallbackChains(fallback)),
       },
     },
   }

@@ -1,7 +1,7 @@
 // The edge's part of a route table: its listeners, and the tasks behind its upstreams.
 import { formatHostPort, type HostPort } from '#mesh/base/host-port.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
-import { isLoopbackIp } from '#mesh/base/ip-address.ts'
+import { canonicalIp, isLoopbackIp } from '#mesh/base/ip-address.ts'
 import { ipv4ToNumber } from '#mesh/base/ipv4.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import type { CompiledEdge } from '#model/edge/compile.ts'
@@ -14,9 +14,11 @@ import type { EdgeUpstream } from '#model/edge/upstreams.ts'
 import { memoize } from '#model/catalog-object.ts'
 import { selectedNodes, servesEdge } from '#model/cluster/edge-nodes.ts'
 import { containerNodesOf, servedEdgeOf } from '#model/cluster/edge-containers.ts'
-import { edgeSettingsOf } from '#model/cluster/edge.ts'
+import { edgeSettingsOf, storedEdgeSettings } from '#model/cluster/edge.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { IngressOptions } from '#model/labels/ingress-options.ts'
+import { nodeById } from '#model/node.ts'
+import type { FallbackPorts } from '#wire/tables/network-table.ts'
 import { healthIn, isUnreachable, reuse, type RouteInput } from './change-tracker.ts'
 import { servingContainersOf, type ServingContainers } from './derive-containers.ts'
 import { isDown } from './node-health.ts'
@@ -61,6 +63,26 @@ export function edgeAddressesOf(input: RouteInput): string[] | undefined {
     .map(({ id, address }) => [observed.nodes.get(id)?.publishAddr ?? '', address])
     .flatMap((hosts) => hosts.find((host) => ipv4ToNumber(host) && !isLoopbackIp(host)) ?? [])
     .slice(0, maxEdgeAddresses)
+}
+
+/** Returns `NetworkTable.fallbackPorts`. Traefik keeps those ports while the edge is disabled too. */
+export function fallbackPortsOf({
+  view: { catalog },
+  self,
+}: RouteInput): FallbackPorts | undefined {
+  const { Fallback } = storedEdgeSettings(catalog)
+  if (!Fallback) return undefined
+  const addressesOf = (id: string): string[] => {
+    const node = nodeById(catalog, id)
+    return [node?.address, node?.mesh.SecondaryHost].flatMap((host = '') => canonicalIp(host) ?? [])
+  }
+  const servers = Fallback.Servers.map(({ Node }) => Node)
+  return {
+    ports: Object.values(Fallback.Ports),
+    isLocal: servers.includes(self),
+    servers: servers.flatMap(addressesOf),
+    clients: Fallback.Nodes.flatMap(addressesOf),
+  }
 }
 
 /**

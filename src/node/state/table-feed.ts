@@ -5,7 +5,7 @@ import { jsonEqual } from '#model/json-equal.ts'
 import { nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { RouteInput } from '../routing/change-tracker.ts'
-import { edgeAddressesOf } from '../routing/derive-edge.ts'
+import { edgeAddressesOf, fallbackPortsOf } from '../routing/derive-edge.ts'
 import { NetworkDeriver, refreshNetworks } from '../routing/derive-networks.ts'
 import { RouteDeriver } from '../routing/derive-routes.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
@@ -170,13 +170,20 @@ export class TableFeed implements Disposable {
     const input = { view, self, version: 0, health: this.#health }
 
     // Networks come first: a route may lead to a task on a network that is new to this node.
-    const { nameServers: _servers, edgeAddresses: _edge, ...derived } = this.#deriveNetworks(input)
+    const {
+      nameServers: _servers,
+      edgeAddresses: _edge,
+      fallbackPorts: _ports,
+      ...derived
+    } = this.#deriveNetworks(input)
     const edgeAddresses = edgeAddressesOf(input)
+    const fallbackPorts = fallbackPortsOf(input)
     const nameServers = this.#nameServers
     const networks = this.#ifChanged<NetworkTable>('networks', {
       ...derived,
       ...(nameServers.length > 0 && { nameServers }),
       ...(edgeAddresses && { edgeAddresses }),
+      ...(fallbackPorts && { fallbackPorts }),
     })
     if (networks !== null) {
       this.#networks = networks

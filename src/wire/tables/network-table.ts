@@ -26,11 +26,24 @@ export interface NetworkTable {
    * this one.
    */
   readonly edgeAddresses?: readonly string[]
+  /** Present while the edge stands in front of a Swarm's Traefik. Only the daemon reads it. */
+  readonly fallbackPorts?: FallbackPorts
   /**
    * The networks that this node needs, sorted by name: the networks of its tasks, and all
    * attachable networks.
    */
   readonly networks: readonly OverlayNetwork[]
+}
+
+/** The TCP ports of a Swarm's Traefik, which only nodes may reach. */
+export interface FallbackPorts {
+  readonly ports: readonly number[]
+  /** Traefik runs on this node. */
+  readonly isLocal: boolean
+  /** The IP addresses of the nodes that run Traefik. */
+  readonly servers: readonly string[]
+  /** The IP addresses of the nodes that may connect. */
+  readonly clients: readonly string[]
 }
 
 /** One overlay network with all its members, on any node. */

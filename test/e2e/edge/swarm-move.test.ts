@@ -2,7 +2,9 @@
 // test/long/guides/migration.test.ts has three machines and PostgreSQL.
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
+import { once } from 'node:events'
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
+import { connect } from 'node:net'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { condaProgram } from '#test/support/conda-program.ts'
@@ -134,6 +136,10 @@ test(
         /name conflicts/,
       )
       assert.equal(log(), 'start\nstop\nstart\n')
+      for (const port of [18_080, 18_443]) {
+        const outsider = connect(port, site.address).unref()
+        await assert.rejects(once(outsider, 'connect'), /ECONNREFUSED/)
+      }
       await run('import shop --back --yes')
     }
     const move = moveInAndBack()
