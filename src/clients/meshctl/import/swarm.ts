@@ -11,8 +11,13 @@ import { CommandError, exitCodes, invalidValue, toCommandError } from '../sessio
 import { readCredentials } from '../session/connection.ts'
 import type { CliIo } from '../session/session.ts'
 
-/** The temporary service that reads secrets. A killed import leaves it, and the next import removes it. */
+/**
+ * The temporary service that reads secrets, and its network. A killed import leaves both, and the next
+ * import removes them.
+ */
 const readerName = 'meshd-read-secrets'
+const maxRemovalAttempts = 40
+const removalRetryMs = 250
 
 /** A network as Docker's API lists it. */
 export type SwarmNetwork = ApiNetwork & Pick<NetworkSpec, 'ConfigFrom'>
@@ -80,7 +85,7 @@ export class SwarmClient implements Disposable {
       .sort((left, right) => left.Spec.Name.localeCompare(right.Spec.Name))
 
     const networks = (await this.get<SwarmNetwork[]>('/networks')).filter(
-      (it) => it.Scope === 'swarm',
+      (it) => it.Scope === 'swarm' && it.Name !== readerName,
     )
     // The Swarm's own ids of `host` and `bridge` are not in the list.
     const used = new Set(services.flatMap(({ Spec }) => networksOf(Spec)))
@@ -151,27 +156,9 @@ export class SwarmClient implements Disposable {
    * gets them on this manager. They are read by `exec`, whose output reaches no log.
    */
   async readSecrets(secrets: readonly ApiData[], Image: string): Promise<Map<string, string>> {
-    const { NodeID } = (await this.get<{ Swarm: { NodeID: string } }>('/info')).Swarm
-    const Secrets = secrets.map(({ ID, Spec }) => ({
-      SecretID: ID,
-      SecretName: Spec.Name,
-      File: { Name: ID, UID: '0', GID: '0', Mode: 0o400 },
-    }))
-    const process = { Command: ['sleep', '300'], User: '0', StopSignal: 'SIGKILL' }
-    const remove = (id: string) =>
-      this.engine.call({ method: 'DELETE', path: `/services/${id}`, isUnversioned: true })
-
-    await remove(readerName).catch(nullIfNotFound)
-    const { ID } = await this.post<ApiService>('/services/create', {
-      Name: readerName,
-      TaskTemplate: {
-        ContainerSpec: { Image, Secrets, Healthcheck: { Test: ['NONE'] }, ...process },
-        Placement: { Constraints: [`node.id==${NodeID}`] },
-        RestartPolicy: { Condition: 'none' },
-      },
-    })
-
+    await this.#removeReader()
     try {
+      const { ID } = await this.#createReader(secrets, Image)
       let container: string | undefined
       await this.wait("cannot read the Swarm's secrets", async () => {
         const { State, Err, ContainerStatus } = (await this.tasksOf(ID))[0]?.Status ?? {}
@@ -192,7 +179,49 @@ export class SwarmClient implements Disposable {
       }
       return values
     } finally {
-      await remove(ID)
+      await this.#removeReader()
+    }
+  }
+
+  /**
+   * Creates the service that gets the secrets, without a way to send them anywhere. A Swarm has no
+   * network `none`, so the task is alone on an internal overlay.
+   */
+  async #createReader(secrets: readonly ApiData[], Image: string): Promise<ApiService> {
+    const { NodeID } = (await this.get<{ Swarm: { NodeID: string } }>('/info')).Swarm
+    const Secrets = secrets.map(({ ID, Spec }) => ({
+      SecretID: ID,
+      SecretName: Spec.Name,
+      File: { Name: ID, UID: '0', GID: '0', Mode: 0o400 },
+    }))
+    const process = { Command: ['sleep', '300'], User: '0', StopSignal: 'SIGKILL' }
+    // Before 26.0, the engine forwards the queries of an internal network to the host's resolver.
+    const DNSConfig = { Nameservers: ['192.0.2.1'] }
+
+    const network = { Name: readerName, Driver: 'overlay', Internal: true }
+    const { Id } = await this.post<{ Id: string }>('/networks/create', network)
+    return this.post('/services/create', {
+      Name: readerName,
+      TaskTemplate: {
+        ContainerSpec: { Image, Secrets, DNSConfig, Healthcheck: { Test: ['NONE'] }, ...process },
+        Networks: [{ Target: Id }],
+        Placement: { Constraints: [`node.id==${NodeID}`] },
+        RestartPolicy: { Condition: 'none' },
+      },
+      EndpointSpec: { Mode: 'dnsrr' },
+    })
+  }
+
+  /** Removes the reader of secrets, and waits a while for its network, which lasts as long as its task. */
+  async #removeReader(): Promise<void> {
+    const remove = (kind: string) =>
+      this.engine.call({ method: 'DELETE', path: `/${kind}/${readerName}`, isUnversioned: true })
+    await remove('services').catch(nullIfNotFound)
+
+    for (let attempt = 0; attempt < maxRemovalAttempts; attempt++) {
+      if ((await this.get(`/networks/${readerName}`).catch(nullIfNotFound)) === null) return
+      await remove('networks').catch(() => null)
+      await this.#io.sleep(removalRetryMs)
     }
   }
 
