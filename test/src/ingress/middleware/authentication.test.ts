@@ -243,3 +243,17 @@ test('forwardauth verifies an HTTPS server, also after another route has skipped
   }
   assert.match(JSON.stringify(edge.node.messages), /forwardauth to localhost[^"]*certificate/)
 })
+
+test('forwardauth avoids a name of the loopback, also after another route has used it', async (t) => {
+  const { chainPem: cert, keyPem: key } = testCertificate('auth', 'localhost')
+  const server = createHttpsServer({ cert, key }, (_, response) => response.end())
+  t.after(() => server.close().closeAllConnections())
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  const url = `https://localhost:${(server.address() as AddressInfo).port}/`
+  const lists = { requestHeaders: [], responseHeaders: [], responseCookies: [] }
+  const login = { url, ...lists, trustsForwardHeaders: false, skipsVerification: true }
+  edge.use([{ kind: 'forward-auth', ...login }])
+  assert.equal(await edge.statusOf('/'), 200)
+  edge.use([{ kind: 'forward-auth', ...login, avoidsLoopback: true }])
+  assert.equal(await edge.statusOf('/'), 500)
+})
