@@ -51,9 +51,11 @@ function fallbackChains({
   servers,
   clients,
 }: FallbackPorts): Record<string, NftChain> {
-  if (ports.length === 0) return {}
-  // The engine's DNAT has changed the port of a forwarded packet.
-  const toPorts = `meta l4proto tcp ct direction original ct original proto-dst { ${ports.join(', ')} }`
+  // The engine's DNAT has changed the port of a forwarded packet. Each port has its own rule, because
+  // nft cannot read its own listing of such a set (findings/nft-lists-invalid-ct-ports.sh).
+  const toPorts = ports.map(
+    (port) => `meta l4proto tcp ct direction original ct original proto-dst ${port}`,
+  )
   const forwarded = [
     ...addressMatches('daddr', servers),
     // A virtual IP may have the same port.
@@ -64,11 +66,13 @@ function fallbackChains({
     only_nodes: { rules: [...fromNodes.map((match) => `${match} accept`), 'goto refuse'] },
     fallback_input: {
       hook: 'type filter hook input priority -12',
-      rules: isLocal ? [`${toPorts} goto only_nodes`] : [],
+      rules: isLocal ? toPorts.map((toPort) => `${toPort} goto only_nodes`) : [],
     },
     fallback_forward: {
       hook: 'type filter hook forward priority -12',
-      rules: forwarded.map((match) => `${toPorts} ${match} goto only_nodes`),
+      rules: toPorts.flatMap((toPort) =>
+        forwarded.map((match) => `${toPort} ${match} goto only_nodes`),
+      ),
     },
   }
 }
