@@ -32,6 +32,7 @@ export const promises: Readonly<Record<string, string>> = {
   'encryption between nodes': 'a request from node to node is encrypted on the wire',
   "a stack with Traefik's labels": "a stack with Traefik's labels is served on every node",
   'one command replaces Traefik': 'a Compose project behind a real Traefik is moved by one command',
+  'routes reach no more than Traefik did': 'imported and default routes reach only the containers',
   'a site moves in from Swarm, and back': 'a stack moves in from a live Swarm and back',
   'the example stack': 'the example stack is deployed and updated with both CLIs',
   'a container that manages the cluster': 'a stand-alone container sees the cluster',
