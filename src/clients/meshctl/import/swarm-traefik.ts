@@ -232,7 +232,7 @@ export class SwarmTraefik {
       `give ports ${moved.map(({ from }) => from).join(', ')} to the edge, and restart ${Name} behind it on ${to}${lines && `, with${lines}`}`,
     )
     report.notes.push(
-      `ports ${to} of ${hosts.join(', ')} must be open to the nodes; meshd closes them to everyone else`,
+      `ports ${to} of ${hosts.join(', ')} must be open to the nodes; meshd refuses everyone else`,
       restartNote,
     )
   }
