@@ -8,7 +8,7 @@ import { newSettingsOf } from '../edge/setting-rows.ts'
 import { labelsNamedBy } from '../edge/traefik/default-rule.ts'
 import { isNetworkLabel } from './edge-network.ts'
 import { servesEdge } from './edge-nodes.ts'
-import { edgeSettingsOf, ignoresGuards, isEdgeLabel } from './edge.ts'
+import { edgeSettingsOf, ignoresGuards, isEdgeLabel, storedEdgeSettings } from './edge.ts'
 import { constrainedAddressesOf, isSelectedFor } from './floating-address.ts'
 import { isNodeOlderThan } from './node-versions.ts'
 import { siteOf } from './sites.ts'
@@ -61,17 +61,27 @@ function extraLabelsOf(catalog: CatalogReader): string[] {
 }
 
 /**
+ * Whether the edge has a setting or a guard label that a worker's release does not know. Such a worker
+ * serves no edge, because it would ignore a guard.
+ */
+function isTooOldForEdge(catalog: CatalogReader, worker: NodeId): boolean {
+  if (ignoresGuards(catalog, worker)) return true
+
+  const newSettings = newSettingsOf(storedEdgeSettings(catalog))
+  return newSettings.some(({ since }) => isNodeOlderThan(catalog, worker, since))
+}
+
+/**
  * Returns a key that changes whenever a worker's whole projection must be recomputed. It covers
  * what the reducers read beyond their own object: the nodes of the edge and of addresses, and the
- * worker's labels.
+ * worker's labels and version.
  */
 export const scopeOf = (catalog: CatalogReader, worker: NodeId): string =>
   JSON.stringify([
     servesEdge(catalog, worker),
     edgeSettingsOf(catalog)?.Constraints ?? [],
     extraLabelsOf(catalog),
-    isNodeOlderThan(catalog, worker, '0.9'),
-    ignoresGuards(catalog, worker),
+    isTooOldForEdge(catalog, worker),
     constrainedAddressesOf(catalog).map(({ Address, Constraints }) => [Address, Constraints]),
     nodeById(catalog, worker)?.labels,
   ])
@@ -159,15 +169,10 @@ export function reduceCluster(object: StoredObject): StoredObject {
  * tokens.
  */
 export function reduceEdge(object: StoredObject, { catalog, worker }: Viewer): StoredObject {
-  const stored = typedBody('edge', object)
-  const { Acme: _, Dynamic, TraefikLabels, ...settings } = stored
-  // An older worker that joins or returns later would ignore a new setting, which may be a guard.
-  const isTooOld =
-    ignoresGuards(catalog, worker) ||
-    newSettingsOf(stored).some(({ since }) => isNodeOlderThan(catalog, worker, since))
+  const { Acme: _, Dynamic, TraefikLabels, ...settings } = typedBody('edge', object)
   return withBody(object, {
     ...settings,
-    ...(isTooOld && { Enabled: false }),
+    ...(isTooOldForEdge(catalog, worker) && { Enabled: false }),
     ...(Dynamic && servesEdge(catalog, worker) && { Dynamic }),
     ...(TraefikLabels && servesEdge(catalog, worker) && { TraefikLabels }),
   })

@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import type { Viewer } from '#mesh/catalog/policy.ts'
 import { toJson, typedBody } from '#model/catalog-object.ts'
 import { edgeId, storedEdgeSettings } from '#model/cluster/edge.ts'
-import { reduceEdge, reduceService } from '#model/cluster/projection.ts'
+import { reduceEdge, reduceService, scopeOf } from '#model/cluster/projection.ts'
 import { edgeSettingRows } from '#model/edge/setting-rows.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
@@ -63,8 +63,10 @@ test('a new setting is refused while a node is too old for it, and such a node t
   setVersion('0.9.0')
   await succeeded(run(api, guard))
   assert.equal(isServed(), true)
+  const scope = scopeOf(catalog(), viewer().worker)
   setVersion('0.8.0')
   assert.equal(isServed(), false)
+  assert.notEqual(scopeOf(catalog(), viewer().worker), scope, 'the edge is projected again')
   assert.match((await run(api, 'route ls')).out, /node \S+ .* it does not serve the edge, because/)
 
   // The old node blocks neither another setting nor the removal of the new setting.
