@@ -32,6 +32,16 @@ export const taskPhrases = {
   unhealthy: 'unhealthy',
 } as const
 
+/** Phrases in a task's warning about closed ports, from which an alert takes the numbers. */
+export const portPhrases = {
+  port: 'target port',
+  closed: 'closed: ',
+  listeners: '; it listens on ',
+} as const
+
+/** Names a volume in the scheduler's reason for a wait, by which `doctor` finds the tasks that wait for the volume. */
+export const volumePhrase = (name: string): string => `volume ${name}`
+
 /** Phrases in the scheduler's reasons that are part of a healthy deploy, and end by themselves. */
 export const volumeWaitPhrases = {
   searching: 'looking for existing data',

@@ -8,7 +8,7 @@ import { suitsAll } from '#model/volumes/claims.ts'
 import { classifyTaskMounts, writesData, type ClassifiedMount } from '#model/volumes/mounts.ts'
 import type { VolumeView } from '#model/volumes/volume.ts'
 import { findWriterConflict } from '#model/volumes/writers.ts'
-import { volumeWaitPhrases } from '#model/phrases.ts'
+import { volumePhrase, volumeWaitPhrases } from '#model/phrases.ts'
 import type { DataPlacement, FilterRejection } from '../scheduler/filters.ts'
 import { nodesForGroup, stackCompleteAtMs } from './first-home.ts'
 import { nameOf, usersOf, volumeRecordOf } from './home-store.ts'
@@ -64,21 +64,21 @@ export function placeData(store: HomeStore, task: TaskView): DataPlacement | nul
     } else if (home === undefined || home.node.id === location.node.id) {
       home ??= { node: location.node, volume: volume.name }
     } else {
-      const reason = `volume ${home.volume} is on ${home.node.name}, but volume ${volume.name} is on ${location.node.name}`
+      const reason = `${volumePhrase(home.volume)} is on ${home.node.name}, but ${volumePhrase(volume.name)} is on ${location.node.name}`
       return waitFor({ reason, hint: `meshctl volume move ${volume.name} ${home.node.name}` })
     }
   }
 
   if (settling !== undefined && home === undefined) {
     store.requeueAt(service.id, settling.atMs)
-    const reason = `volume ${settling.volume} ${volumeWaitPhrases.settling} when the stack is complete`
+    const reason = `${volumePhrase(settling.volume)} ${volumeWaitPhrases.settling} when the stack is complete`
     return waitFor({ reason, hint: 'wait a few seconds' })
   }
 
   if (kept.length + checks.length + preferred.length === 0) return null
   const check: NodeCheck = (node) => checks.map((one) => one(node)).find(Boolean) ?? null
   if (home === undefined) return { check, preferred }
-  const reason = `volume ${home.volume} is on ${home.node.name}`
+  const reason = `${volumePhrase(home.volume)} is on ${home.node.name}`
   return { check, preferred, home: { node: home.node.id, reason, hint: moveHint(home.volume) } }
 }
 
@@ -131,12 +131,15 @@ function checkNewHome(
 ): FilterRejection | null {
   const { name } = volume
   if (store.volumes.named(name).some(({ home }) => home === node.id)) {
-    return { reason: `volume ${name} belongs to other services`, hint: 'rename one of the volumes' }
+    return {
+      reason: `${volumePhrase(name)} belongs to other services`,
+      hint: 'rename one of the volumes',
+    }
   }
   const users = usersOf(store, volume)
   if (suitsAll(node, users) || !store.nodes().some((other) => suitsAll(other, users))) return null
   const hint = `the services that share it must fit one node: ${users.map((user) => user.name).join(', ')}`
-  return { reason: `another service with volume ${name} does not fit`, hint }
+  return { reason: `another service with ${volumePhrase(name)} does not fit`, hint }
 }
 
 /**
@@ -147,7 +150,7 @@ function checkShared(store: HomeStore, volume: VolumeView, node: NodeView): Filt
   const record = volumeRecordOf(store, node.id, volume.name)
   if (record?.isShared === true || record?.hasData === true) return null
   const hint = `mount its storage on the node, or create it there with its options; after meshctl volume rm ${volume.name}, a local one is used`
-  return { reason: `shared volume ${volume.name} is not available`, hint }
+  return { reason: `shared ${volumePhrase(volume.name)} is not available`, hint }
 }
 
 /**
@@ -169,7 +172,7 @@ function avoidHomes(
     const isOther = (node: NodeView): boolean =>
       node.id !== home && node.availability === 'active' && suitsAll(node, [service])
     if (!home || !store.nodes().some(isOther)) return []
-    const reason = `volume ${source} belongs to the first replica`
+    const reason = `${volumePhrase(source)} belongs to the first replica`
     const hint = `add a node besides ${nameOf(store, home)}, or set mesh.volume.cache if the replicas may share it`
     return [(node) => (node.id === home ? { reason, hint } : null)]
   })

@@ -1,4 +1,5 @@
 // What an operator should know about one home. The doctor, listings and the dashboard show it.
+import { volumePhrase } from '../phrases.ts'
 import type { ClusterView } from '../observed.ts'
 import { tasksOfService } from '../task.ts'
 import { adviseOnStray, restoreCommand } from './advice.ts'
@@ -113,7 +114,7 @@ function checkStart(
       .flatMap(({ id }) => tasksOfService(view.catalog, id))
       .find(
         ({ isRunnable, node, body }) =>
-          isRunnable && node === null && body.Status.Err?.includes(`volume ${volume.name} `),
+          isRunnable && node === null && body.Status.Err?.includes(`${volumePhrase(volume.name)} `),
       )
     if (pending === undefined) return []
     const Problem = `a task of ${pending.serviceName} waits: ${pending.body.Status.Err}`

@@ -1,3 +1,4 @@
+import { portPhrases } from '#model/phrases.ts'
 import { formatPortList, isInPortRange, type PortList } from '#model/port-list.ts'
 
 /** Most ports of one task that are probed at once. */
@@ -75,13 +76,13 @@ export class PortReadiness {
     const list = this.closedPorts
     // A port may have opened between its probe and the look at the sockets.
     const others = this.listeners.filter((it) => !this.#closed.has(Number(it)))
-    const instead = others.length > 0 ? `; it listens on ${others.join(', ')}` : ''
+    const instead = others.length > 0 ? `${portPhrases.listeners}${others.join(', ')}` : ''
     if (this.#closed.size === 1) {
-      return `target port ${list} is closed: nothing in the task listens on 0.0.0.0:${list}${instead}`
+      return `${portPhrases.port} ${list} is ${portPhrases.closed}nothing in the task listens on 0.0.0.0:${list}${instead}`
     }
     const cut = list.lastIndexOf(',', maxListedLength)
     const listed = list.length <= maxListedLength ? list : `${list.slice(0, cut)},…`
-    return `target ports ${listed} are closed: nothing in the task listens on them${instead}`
+    return `${portPhrases.port}s ${listed} are ${portPhrases.closed}nothing in the task listens on them${instead}`
   }
 
   /** Follows a change of the spec: ports that are no longer published are not probed or awaited. */
