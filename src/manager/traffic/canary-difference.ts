@@ -27,7 +27,10 @@ interface Symptom {
   readonly shareOf: (outcomes: OutcomeCounts, isCanary: boolean) => Share
   /** By how much the shares of the two versions must differ. It replaces `minDifferences`. */
   readonly minDifference?: number
-  /** Whether `weakEvidence` in the figures of all clients is enough to hold a step. */
+  /**
+   * Whether a few such outcomes are enough to keep the canary from going to its next step by itself.
+   * The lower limit `weakEvidence` then applies to the requests of all clients together.
+   */
   readonly isSevere?: boolean
 }
 

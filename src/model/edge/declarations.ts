@@ -192,8 +192,8 @@ export interface EdgeService {
   /** Its position in the order of creation; see `ServiceRouting`. */
   readonly order: number
   /**
-   * The fingerprints of the routers and backends that it had at its import. The rules between
-   * stacks leave these as they are.
+   * The fingerprints of the routers and backends that the service had when `meshctl import` moved it
+   * from a Swarm. They stay active even if they overlap another stack's routes, as behind Traefik.
    */
   readonly kept: ReadonlySet<number>
   /** The stacks and services that may share its routes, or `*`, from `mesh.route.share-with`. */
