@@ -63,7 +63,7 @@ import {
   updateData,
 } from './secrets/data-objects.ts'
 import { putData } from './secrets/rotate.ts'
-import type { ApiContext, ApiHandler } from './server/api-context.ts'
+import { lazily, type ApiContext, type ApiHandler } from './server/api-context.ts'
 import type { RequestContext } from './server/request-context.ts'
 import { runJob } from './services/jobs.ts'
 import {
@@ -163,6 +163,11 @@ const table: { readonly [Name in Exclude<EndpointName, EngineEndpoint>]: Row<Nam
   'GET /mesh/edge': ['reader', 'no-audit', inspectEdge],
   'POST /mesh/edge': ['deployer', 'audit', updateEdge],
   'GET /mesh/routes': ['reader', 'no-audit', listRoutes],
+  'GET /mesh/routes/explain': [
+    'reader',
+    'no-audit',
+    lazily(async () => (await import('./edge/route-explanation.ts')).explainRoute),
+  ],
   'GET /mesh/ingress': ['reader', 'no-audit', listIngress],
   'GET /mesh/ingress/self': ['admin', 'no-audit', reportIngress],
   'GET /mesh/addresses': ['reader', 'no-audit', listAddresses],

@@ -34,6 +34,7 @@ export const promises: Readonly<Record<string, string>> = {
   'one command replaces Traefik': 'a Compose project behind a real Traefik is moved by one command',
   'routes reach no more than Traefik did': 'imported and default routes reach only the containers',
   'a site moves in from Swarm, and back': 'a stack moves in from a live Swarm and back',
+  'an explanation agrees with the edge': 'route explain predicts what a real ingress answers',
   'the example stack': 'the example stack is deployed and updated with both CLIs',
   'a container that manages the cluster': 'a stand-alone container sees the cluster',
   'images without a registry': 'a stack is built on each kind of engine',

@@ -1,10 +1,4 @@
-import type { EndpointName } from '#model/responses/endpoints/endpoints.ts'
-import type { ApiHandler } from '../server/api-context.ts'
-
-const lazily =
-  <Name extends EndpointName>(load: () => Promise<ApiHandler<Name>>): ApiHandler<Name> =>
-  async (context, request) =>
-    (await load())(context, request)
+import { lazily } from '../server/api-context.ts'
 
 /** The handlers of this folder. Their code is loaded on first use, so an idle node stays small. */
 export const doctorHandlers = {

@@ -55,7 +55,8 @@ export const listRoutes: ApiHandler<'GET /mesh/routes'> = async (context, reques
 
 type ServerFailures = ReadonlyMap<string, string>
 
-const targetsOf = (
+/** Returns the lookups of the tasks and the containers that may get traffic. */
+export const targetsOf = (
   view: ClusterView,
 ): { serving: ServingTasks; containers: ServingContainers } => ({
   serving: (id) => servingTasksOf(view, id, (node) => observedHealth(view.observed, node)),
@@ -212,7 +213,8 @@ function findContainerLabels({ labels, template: { containerLabels } }: ServiceV
   ]
 }
 
-function renderRouter(
+/** Describes a router as `route ls` shows it. */
+export function renderRouter(
   linked: LinkedRouter,
   settings: EdgeSettings,
   { serving, containers }: { serving: ServingTasks; containers: ServingContainers },

@@ -287,3 +287,9 @@ export type ApiHandler<Name extends EndpointName> = (
   context: ApiContext,
   request: EndpointRequest<Name>,
 ) => Promise<void> | void
+
+/** Returns a handler whose code is loaded on first use. */
+export const lazily =
+  <Name extends EndpointName>(load: () => Promise<ApiHandler<Name>>): ApiHandler<Name> =>
+  async (context, request) =>
+    (await load())(context, request)

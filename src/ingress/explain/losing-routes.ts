@@ -50,16 +50,20 @@ export function losingRoutes(
     hostMatchersOf(matcher).some((host) => matchesRequest(host, request, true))
 
   const losersOf = (Protocol: RouteName['Protocol']): LosingRoute[] => {
-    const routes: readonly (HttpRoute | TcpRoute)[] = edge[Protocol]
-    const winnerRank = winner === undefined ? -1 : routes.indexOf(winner)
-    return routes.flatMap((route, rank): LosingRoute[] => {
-      if (route === winner || !isForHost(route)) return []
+    const all: readonly (HttpRoute | TcpRoute)[] = edge[Protocol]
+    const routes = all.filter(isForHost)
+    const hasWinner = winner !== undefined && all.includes(winner)
+    // Only `PathGuards` gives a request to another route than the first that matches.
+    const firstMatch = routes.find((route) => findMismatch(route, routing) === null)
+
+    return routes.flatMap((route): LosingRoute[] => {
+      if (route === winner) return []
       const verdict = findMismatch(route, routing)
       // A route for all hosts on another port has nothing to do with this request.
       if (verdict?.Reason === 'entry-point' && isForAnyHost(route.matcher)) return []
 
-      const order = Protocol === 'http' && rank < winnerRank ? 'path-guard' : 'precedence'
-      const Reason = winnerRank < 0 ? 'preempted' : order
+      const order = Protocol === 'http' && route === firstMatch ? 'path-guard' : 'precedence'
+      const Reason = hasWinner ? order : 'preempted'
       return [{ Name: route.name, Protocol, Reason, ...verdict }]
     })
   }

@@ -77,6 +77,7 @@ export class MiddlewareRegistry {
       const linked = this.#linked.getOrInsertComputed(key, () => this.#link(steps, owner))
       if (typeof linked === 'string') return `middleware ${text}: ${linked}`
       all.push(...linked)
+      for (const step of linked) stepKeys.set(step, key)
     }
     return all
   }
@@ -168,6 +169,13 @@ export class MiddlewareRegistry {
     return upstream === null ? steps : [{ ...step, upstream: upstream.key }]
   }
 }
+
+/** The key of the middleware that each resolved step comes from. Steps have no name, because they are compared by value. */
+const stepKeys = new WeakMap<Middleware, string>()
+
+/** Returns the name of a linked router's step, such as `staff@file`. Undefined for a step that meshd has added. */
+export const nameOfStep = (step: Middleware): string | undefined =>
+  stepKeys.get(step)?.replace(/^\w+\//, '')
 
 /** The permanent redirect to HTTPS on `port`. */
 export const redirectToHttps = (port: number): Middleware => ({

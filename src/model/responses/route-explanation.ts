@@ -129,6 +129,7 @@ export interface ApiRouteExplanation extends RouteExplanation {
   readonly Node: string
   readonly Route?: RouteExplanation['Route'] & { readonly Router?: ApiRouter }
   readonly OtherRoutes: readonly (LosingRoute & { readonly Router?: ApiRouter })[]
+  readonly Middlewares: readonly (ExplainedStep & { readonly Name?: string })[]
   /** How many further routes `OtherRoutes` leaves out. */
   readonly OmittedRoutes: number
   /** The certificate that the client gets. Absent without `TLS`, and for the self-signed default. */

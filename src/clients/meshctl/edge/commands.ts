@@ -7,6 +7,7 @@ import {
   listRoutes,
   updateEdge,
 } from './edge.ts'
+import { explainRoute } from './explain.ts'
 import { enableOptions, updateHelp, updateOptions } from './settings-flags.ts'
 import { objectFormatHelp, withListFlags, withOptions } from '../flags/common-flags.ts'
 import { repeatedOption } from '../flags/flag-values.ts'
@@ -20,6 +21,14 @@ machine, which has the mounted files. Traefik itself is not changed.
 Examples:
   meshctl edge import compose.yaml --dry-run
   meshctl edge import traefik --entrypoint-add web=8080,websecure=8443`
+
+const explainHelp = `
+The URL's port selects the entry point. No password is checked, and no task or
+login server is asked.
+
+Examples:
+  meshctl route explain https://app.example.com/admin --client 10.0.0.7
+  meshctl route explain https://app.example.com/api -X POST --header 'X-Beta: 1'`
 
 /** Declares `meshctl edge` and `meshctl route` with their subcommands. */
 export function addEdgeCommands(program: Command, withSession: WithSession): void {
@@ -70,4 +79,13 @@ export function addEdgeCommands(program: Command, withSession: WithSession): voi
     .description('List routes, with any problems of their labels')
     .option('--traffic', 'Show the requests of each route instead, summed over all nodes')
     .action(withSession(listRoutes))
+  route
+    .command('explain <url>')
+    .description('Show what the edge does with a request, without sending it')
+    .option('-X, --method <method>', 'Method of the request (default: GET)')
+    .addOption(repeatedOption('--header <name: value>', 'Add a header field to the request'))
+    .option('--client <address>', 'IP address of the client (default: an address on the internet)')
+    .option('-f, --format <format>', objectFormatHelp)
+    .addHelpText('after', explainHelp)
+    .action(withSession(explainRoute))
 }

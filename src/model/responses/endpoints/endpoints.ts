@@ -23,6 +23,7 @@ import type * as images from '../images.ts'
 import type * as objects from '../objects.ts'
 import type { CreateResult, EmptyResult, WriteResult } from '../objects.ts'
 import type * as recovery from '../recovery.ts'
+import type { ApiRouteExplanation, RouteQuestion } from '../route-explanation.ts'
 import type { ApiSettings, GivenSetting } from '../settings.ts'
 import type { ApiInfo, ApiVersion, ImageDistribution } from '../system.ts'
 import type { ApiPreview, ApiTrafficStatus } from '../traffic.ts'
@@ -145,6 +146,8 @@ export interface Endpoints extends DataEndpoints {
   'GET /mesh/edge': { query: Stale & { brief?: Flag }; response: EdgeSettings }
   'POST /mesh/edge': { body: requests.EdgeChange; response: extensions.EdgeResult }
   'GET /mesh/routes': { query: Stale; response: extensions.ApiRouter[] }
+  /** Says what the edge does with a request. It needs no quorum. */
+  'GET /mesh/routes/explain': { query: { request: RouteQuestion }; response: ApiRouteExplanation }
   'GET /mesh/ingress': { query: { errors?: boolean }; response: extensions.ApiIngress[] }
   /** Lists the floating addresses. It needs no quorum, and no manager. */
   'GET /mesh/addresses': { response: readonly AddressReport[] }

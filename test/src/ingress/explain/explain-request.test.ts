@@ -209,6 +209,9 @@ test('an explanation says why each other route of the host loses', () => {
     'lan rule client',
   ])
   assert.ok(reasons('/ADMIN').includes('public path-guard'))
+
+  const { OtherRoutes } = explain(tableOf({ http }), { URL: 'https://a.test/ADMIN' })
+  assert.equal(OtherRoutes.find(({ Name }) => Name === 'site')?.Reason, 'path-guard')
 })
 
 test('an explanation checks no password, asks no login server, and has no value of a field', () => {
