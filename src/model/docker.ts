@@ -366,6 +366,8 @@ export interface ServiceRouting {
   readonly Order: number
   /** Fingerprints of the routers and backends that it had at its import. */
   readonly Kept?: readonly number[]
+  /** It was created by 0.9 or later; see `EdgeService.isScoped`. */
+  readonly IsScoped?: true
 }
 
 /**

@@ -17,6 +17,7 @@ import {
   type EntryPointSettings,
 } from '#model/edge/settings.ts'
 import { readDynamicFile, withoutKeys } from '#model/edge/traefik/dynamic-file.ts'
+import { withoutNames, type EdgeBindings } from '#model/edge/scope/bindings.ts'
 import { findDefaultsError } from '#model/edge/check-defaults.ts'
 import { parseConstraints } from '#model/edge/traefik/constraints.ts'
 import { findDefaultRuleError } from '#model/edge/traefik/default-rule.ts'
@@ -113,6 +114,8 @@ const changeSchema = z.strictObject({
       Services: z.array(z.string().max(255)).max(10_000),
     })
     .exactOptional(),
+  /** The names and hosts to release from their owners. */
+  RemovedBindings: z.array(z.string().max(1024)).max(256).exactOptional(),
   RemovesFallback: z.boolean().exactOptional(),
 } satisfies Record<keyof EdgeChange, z.ZodType>)
 
@@ -126,7 +129,7 @@ type SettingsChange = z.infer<typeof changeSchema>
 export const inspectEdge: ApiHandler<'GET /mesh/edge'> = async (context, request) => {
   const { catalog } = await context.requestedView(request)
   const settings = storedEdgeSettings(catalog)
-  const { Dynamic = {}, TraefikLabels, ...withoutFile } = settings
+  const { Dynamic = {}, TraefikLabels, Bindings: _, ...withoutFile } = settings
   const { caller, query, actor, res } = request
   if (queryFlag(query, 'brief') || !hasRole(catalog, caller, 'deployer')) {
     return sendJson(request, 200, withoutFile)
@@ -258,6 +261,7 @@ function applyChange(
     EntryPointDefaults: defaults,
     Containers: chosen,
     RemovedContainers,
+    RemovedBindings,
     RemovesFallback,
     Reach,
     RemovedReach,
@@ -293,6 +297,7 @@ function applyChange(
     ...others,
     ...changeReach(current, Reach, RemovedReach),
     ...(others.ExposedByDefault && { IsNetworkLimit: true }),
+    ...(RemovedBindings && { Bindings: releaseNames(current, RemovedBindings) }),
     ...(RemovesFallback && { Fallback: null }),
     ...(others.Dynamic && { Dynamic: withoutKeys(others.Dynamic) }),
     ...(others.Limits && { Limits: mergeLimits(current.Limits, others.Limits) }),
@@ -301,6 +306,17 @@ function applyChange(
     ...(Acme && { Acme }),
     ...mergeDefaults(current, defaults ?? {}, [...entryPoints.keys()]),
   }
+}
+
+function releaseNames({ Bindings }: EdgeSettings, names: readonly string[]): EdgeBindings {
+  const bound = [...(Bindings?.Names ?? []), ...(Bindings?.Hosts ?? [])].map(({ Name }) => Name)
+  const unknown = names.filter((name) => !bound.includes(name))
+  if (Bindings !== undefined && unknown.length === 0) return withoutNames(Bindings, names)
+  throw badRequest(
+    `no owner has the name ${unknown.join(', ')}`,
+    undefined,
+    '`meshctl edge inspect` lists the names under Bindings',
+  )
 }
 
 function mergeLimits(current: EdgeLimits | undefined, change: EdgeLimits): EdgeLimits {

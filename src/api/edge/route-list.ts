@@ -9,6 +9,8 @@ import { fileOwner, type EdgeService, type RouteProtocol } from '#model/edge/dec
 import { routeLabel } from '#model/edge/mesh-route.ts'
 import { describeOwner, isSameStack } from '#model/edge/ownership.ts'
 import { TargetLimit } from '#model/edge/reach/target-limit.ts'
+import { describeRouteOwner } from '#model/edge/scope/bindings.ts'
+import { hostNamesOf } from '#model/edge/scope/name-scope.ts'
 import { httpsEntryPoint, trustedRangesOf, type EdgeSettings } from '#model/edge/settings.ts'
 import { isTraefikLabel } from '#model/edge/traefik/labels.ts'
 import { servedEdgeOf, withContainers } from '#model/cluster/edge-containers.ts'
@@ -130,6 +132,7 @@ export function examineRoutes(
     ],
     conflicts: [
       ...compiled.exposures.map(shorten),
+      ...nameProblemsOf(compiled),
       ...servicesOf(view.catalog).flatMap((service) =>
         findContainerLabels(service).map((text) => `service ${service.name}: ${shorten(text)}`),
       ),
@@ -283,21 +286,50 @@ export function routeWarnings(view: ClusterView, service: ServiceView): string[]
   )
   // A router of the dynamic file may require a certificate for a port that the service publishes.
   const mayBeProtected = service.ports.length > 0 && clientAuthOptionsOf(settings).length > 0
-  if (!hasRoutes && !mayBeProtected && !settings.ExposedByDefault) {
+  const before = servedEdgeOf(view)
+  const names = hostNamesOf(edgeServiceOf(service))
+  const isNamed = [...(before?.names.values() ?? [])].some(({ name }) =>
+    names.has(name.replace(/^tasks\./, '')),
+  )
+  if (!hasRoutes && !mayBeProtected && !isNamed && !settings.ExposedByDefault) {
     return findContainerLabels(service)
   }
 
   const services = servicesOf(catalog).map(servingOf)
   const at = services.findIndex(({ id }) => id === service.id)
-  const before = servedEdgeOf(view)
   const changed = at < 0 ? [...services, service] : services.with(at, service)
   const compiled = withContainers(view, compileServices(settings, changed, networkNamesOf(catalog)))
   return boundWarnings([
+    ...(before === null ? [] : describeMoves(before, compiled)),
     ...problemsOf(compiled, service.id),
     ...findNetworkProblem(catalog, service),
     ...findContainerLabels(service),
     ...(before === null ? [] : effectsOnOtherStacks(before, compiled, edgeServiceOf(service))),
   ])
+}
+
+const nameProblemsOf = ({ names }: CompiledEdge): string[] =>
+  [...names.values()].flatMap(({ user, problem }) =>
+    problem === undefined ? [] : shorten(`in ${describeOwner(user)}, ${problem}`),
+  )
+
+/** Says which hosts and names of other owners lead elsewhere after the change of a service. */
+function describeMoves(before: CompiledEdge, after: CompiledEdge): string[] {
+  const held = new Set(after.heldHosts.map(({ Name }) => Name))
+  const hosts = before.heldHosts
+    .filter(({ Name }) => !held.has(Name))
+    .map(({ Name, Owner }) => `it takes over ${Name} from ${describeRouteOwner(Owner)}`)
+
+  const names = [...after.names].flatMap(([key, { user, name, target }]) => {
+    const old = before.names.get(key)
+    if (!old || !target || old.target?.id === target.id || isSameStack(user, target)) return []
+    const former = old.target ? `, and no longer to ${describeOwner(old.target)}` : ''
+    return `in ${describeOwner(user)}, ${name} now leads to ${describeOwner(target)}${former}`
+  })
+
+  const known = new Set(nameProblemsOf(before))
+  const problems = nameProblemsOf(after).filter((text) => !known.has(text))
+  return [...[...hosts, ...names].map(shorten), ...problems]
 }
 
 /** Lists the problems that the change of a service causes outside its stack, and conflicts within it. */
@@ -337,6 +369,7 @@ export function allRouteWarnings(view: ClusterView, settings: EdgeSettings): str
       texts.map((text) => `${describeOwner(owner)}: ${shorten(text)}`),
     ),
     ...compiled.routers.flatMap(problemsWithOwner),
+    ...nameProblemsOf(compiled),
     ...listingProblemsOf(view).map(
       ({ subject, problem, hint }) => `${subject}: ${problem}; ${hint}`,
     ),

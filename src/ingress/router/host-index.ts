@@ -1,7 +1,7 @@
 import type { Matcher } from '#model/edge/route-model.ts'
-import { ascii, foldedByte } from '../http/message/char-classes.ts'
+import { ascii } from '../http/message/char-classes.ts'
 import type { EdgeRequest } from '../http/message/edge-request.ts'
-import { bracketed, endOfFirstLabel } from './matcher.ts'
+import { bracketed, endOfFirstLabel, hashHost } from './matcher.ts'
 
 /** What `HostIndex` needs to know of a route. */
 export interface IndexedRoute {
@@ -78,16 +78,4 @@ function possibleHosts(matcher: Matcher): readonly string[] | null {
   const lists = matcher.operands.map(possibleHosts)
   if (matcher.kind === 'and') return lists.find((names) => names !== null) ?? null
   return lists.includes(null) ? null : lists.flatMap((names) => names ?? [])
-}
-
-/**
- * Hashes a host name with FNV-1a, ignoring case. The result is cut to 30 bits, so that V8 stores it
- * without a heap number.
- */
-function hashHost(bytes: Uint8Array, from: number, to: number): number {
-  let hash = 0x811c9dc5 | 0
-  for (let at = from; at < to; at++) {
-    hash = Math.imul(hash ^ (foldedByte[bytes[at] ?? 0] ?? 0), 0x01000193)
-  }
-  return hash & 0x3fffffff
 }

@@ -2,7 +2,7 @@ import { RE2JS } from 're2js'
 import { unreachable } from '#mesh/base/assert.ts'
 import { isInRanges } from '#mesh/base/ip-address.ts'
 import type { Matcher } from '#model/edge/route-model.ts'
-import { ascii, slash } from '../http/message/char-classes.ts'
+import { ascii, foldedByte, slash } from '../http/message/char-classes.ts'
 import type { EdgeRequest } from '../http/message/edge-request.ts'
 import { FieldName } from '../http/message/editable-fields.ts'
 import { decodePath, encodePath, escapeRawBytes } from '../http/message/request-path.ts'
@@ -23,11 +23,12 @@ const dot = 0x2e
 export function compileMatcher(matcher: Matcher, isGuarded = false): RequestPredicate {
   switch (matcher.kind) {
     case 'and':
-    case 'or':
       return matchOperands(
         matcher.operands.map((operand) => compileMatcher(operand, isGuarded)),
-        matcher.kind === 'or',
+        false,
       )
+    case 'or':
+      return matchAny(matcher.operands, isGuarded)
     case 'not': {
       const operand = compileMatcher(matcher.operand, isGuarded)
       return (request) => !operand(request)
@@ -84,6 +85,31 @@ function matchOperands(operands: readonly RequestPredicate[], decisive: boolean)
   return (request) => {
     for (const operand of operands) if (operand(request) === decisive) return decisive
     return !decisive
+  }
+}
+
+/** The number of exact hosts in one `or` from which they are looked up by their hash. */
+const minIndexedHosts = 8
+
+/** Compiles an `or`. A container's rule for all hosts may exclude the hosts of thousands of services. */
+function matchAny(operands: readonly Matcher[], isGuarded: boolean): RequestPredicate {
+  const compile = (list: readonly Matcher[]): RequestPredicate =>
+    matchOperands(
+      list.map((operand) => compileMatcher(operand, isGuarded)),
+      true,
+    )
+  const groups = Map.groupBy(operands, (one) => {
+    if (one.kind !== 'host' || one.name.startsWith('*')) return null
+    const name = ascii(bracketed(one.name))
+    return hashHost(name, 0, name.length)
+  })
+  if (groups.size < minIndexedHosts) return compile(operands)
+
+  const byHash = new Map([...groups].map(([hash, list]) => [hash, compile(list)]))
+  const others = byHash.get(null)
+  return (request) => {
+    const exact = byHash.get(hashHost(request.fields.bytes, request.hostFrom, request.domainTo))
+    return exact?.(request) === true || others?.(request) === true
   }
 }
 
@@ -149,4 +175,16 @@ function queryValues(request: EdgeRequest, name: string): string[] {
   const query = escapeRawBytes(request.query)
   const readings = query.includes('#') ? [query, query.slice(0, query.indexOf('#'))] : [query]
   return readings.flatMap((reading) => new URLSearchParams(reading).getAll(name))
+}
+
+/**
+ * Hashes a host name with FNV-1a, ignoring case. The result is cut to 30 bits, so that V8 stores it
+ * without a heap number.
+ */
+export function hashHost(bytes: Uint8Array, from: number, to: number): number {
+  let hash = 0x811c9dc5 | 0
+  for (let at = from; at < to; at++) {
+    hash = Math.imul(hash ^ (foldedByte[bytes[at] ?? 0] ?? 0), 0x01000193)
+  }
+  return hash & 0x3fffffff
 }

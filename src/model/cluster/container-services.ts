@@ -39,7 +39,7 @@ export type ContainerInput = Omit<EdgeContainerRecord, 'isReady' | 'address' | '
 
 /**
  * Describes a stand-alone container as a service of the edge, with the routes of its labels. The
- * containers of one node are one stack, because one Traefik had served them.
+ * containers of one node are one stack, until `rankContainers` tells their owners apart.
  */
 export function containerServiceOf(input: ContainerInput): EdgeService {
   const { shortId, node, nodeName, name, compose, ports, obstacle } = input
@@ -67,7 +67,14 @@ export function containerServiceOf(input: ContainerInput): EdgeService {
     name: `${name} on ${nodeName}`,
     stack: `@${node}`,
     aliases: compose === undefined ? [] : [compose.service],
-    container: { node, shortId, name, defaultName, ...(input.reach && { reach: input.reach }) },
+    container: {
+      node,
+      shortId,
+      name,
+      defaultName,
+      project: compose?.project,
+      ...(input.reach && { reach: input.reach }),
+    },
     isOnHostNetwork: input.isOnHostNetwork,
     isEnabled: input.labels !== undefined && (traefik.isEnabled ?? wantsTraefik),
     hasTraefikLabels,

@@ -1,6 +1,6 @@
 // The stand-alone containers of the nodes that an admin has chosen, and the edge with their routes.
 import type { NodeId } from '#mesh/base/ids.ts'
-import type { CatalogReader } from '#mesh/catalog/types.ts'
+import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { memoize } from '../catalog-object.ts'
 import { compileEdge, type CompiledEdge } from '../edge/compile.ts'
 import {
@@ -11,10 +11,12 @@ import {
 } from '../edge/container-record.ts'
 import { containerServiceOf, withinLimits, type ContainerInput } from './container-services.ts'
 import { hasSameItems, type EdgeContainer, type EdgeService } from '../edge/declarations.ts'
+import { rankContainers } from '../edge/scope/bindings.ts'
+import { nextBindings } from '../edge/scope/next-bindings.ts'
 import { jsonEqual } from '../json-equal.ts'
 import { nodeById, type NodeView } from '../node.ts'
 import type { ClusterView } from '../observed.ts'
-import { compiledEdgeOf, edgeSettingsOf } from './edge.ts'
+import { compiledEdgeOf, edgeId, edgeObject, edgeSettingsOf } from './edge.ts'
 
 /** Returns the options with which a node reports its containers, if it is chosen and the edge is enabled. */
 export const providerOf = (catalog: CatalogReader, node: string): ContainerProvider | undefined =>
@@ -70,16 +72,19 @@ export function containersOn({ observed }: ClusterView, node: NodeView): readonl
 const noContainers: readonly EdgeService[] = []
 
 const compilerFor = memoize((base: CompiledEdge) => {
-  let last = { lists: [noContainers], containers: noContainers, result: base }
+  const { settings, file, services } = base
+  const compile = (containers: readonly EdgeService[]): CompiledEdge => {
+    if (containers.length === 0 && !settings.Bindings?.Owners.length) return base
+    const all = [...services, ...rankContainers(containers, settings.Bindings)]
+    return compileEdge(settings, file, all, base)
+  }
+
+  let last: { lists: unknown[]; containers: EdgeService[]; result: CompiledEdge } | undefined
   return (lists: (readonly EdgeService[])[]): CompiledEdge => {
-    if (hasSameItems(last.lists, lists)) return last.result
+    if (last && hasSameItems(last.lists, lists)) return last.result
     const containers = lists.flat()
-    const { settings, file, services } = base
-    const compile = (): CompiledEdge =>
-      containers.length === 0
-        ? base
-        : compileEdge(settings, file, [...services, ...containers], base)
-    const result = hasSameItems(last.containers, containers) ? last.result : compile()
+    const result =
+      last && hasSameItems(last.containers, containers) ? last.result : compile(containers)
     last = { lists, containers, result }
     return result
   }
@@ -99,4 +104,19 @@ export function withContainers(view: ClusterView, base: CompiledEdge): CompiledE
 export function servedEdgeOf(view: ClusterView): CompiledEdge | null {
   const base = compiledEdgeOf(view.catalog)
   return base && withContainers(view, base)
+}
+
+/** Returns the write that brings the edge's bindings up to date, if they are not. */
+export function bindingChangesOf(view: ClusterView, nowMs: number): Change[] {
+  const edge = servedEdgeOf(view)
+  const stored = view.catalog.get('edge', edgeId)
+  if (edge === null || stored === undefined) return []
+
+  const listedNodes = containerNodesOf(view.catalog)
+    .map(({ id }) => id)
+    .filter((id) => view.observed.listings?.get(id)?.omitted !== undefined)
+  const Bindings = nextBindings(edge, listedNodes, nowMs)
+  if (jsonEqual(Bindings, edge.settings.Bindings)) return []
+  const object = edgeObject({ ...edge.settings, Bindings })
+  return [{ kind: 'update', object, ifVersion: stored.version }]
 }

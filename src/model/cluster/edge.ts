@@ -161,12 +161,16 @@ function readService(service: ServiceView): EdgeService {
     networks: template.networks.map(({ Target }) => Target),
     aliases: template.networks.flatMap(({ Aliases = [] }) => Aliases),
     mesh: routes === null ? { ...noDeclarations, problems } : declareSites(name, labels),
+    aliasesByNetwork: new Map(
+      template.networks.map(({ Target, Aliases = [] }) => [Target, Aliases]),
+    ),
     isOnHostNetwork: template.networks.some(({ Target }) => Target === 'host'),
     publishedTargets: service.ports.flatMap((it) => (it.protocol === 'tcp' ? it.targetPort : [])),
     isEnabled,
     hasTraefikLabels: Object.keys(labels).some((key) => /^traefik\.(?:http|tcp|udp)\./i.test(key)),
     traefik: declarations,
     order: Routing?.Order ?? 0,
+    isScoped: Routing?.IsScoped === true,
     kept: new Set(Routing?.Kept),
     sharedWith: readLabel(labels, shareLabel) ?? [],
     allowsSeparators: readLabel(labels, separatorsLabel) === 'allow',
@@ -184,14 +188,16 @@ export function routingOf(
   service: ServiceView,
   isImported: boolean,
 ): ServiceRouting {
-  const stored = serviceById(catalog, service.id)?.body.Routing
+  const known = serviceById(catalog, service.id)
+  const stored = known?.body.Routing
+  const scope = (known === undefined || stored?.IsScoped) && ({ IsScoped: true } as const)
   const Order = stored?.Order ?? lastOrder(catalog) + 1
-  if (!isImported) return stored ?? { Order }
+  if (!isImported) return stored ?? { Order, ...scope }
   const { mesh, traefik, isEnabled } = edgeServiceOf(service)
   const Kept = (isEnabled === false ? [mesh] : [mesh, traefik])
     .flatMap(({ routers, backends }) => [...routers, ...backends])
     .map(fingerprintOf)
-  return { Order, ...(Kept.length > 0 && { Kept }) }
+  return { Order, ...scope, ...(Kept.length > 0 && { Kept }) }
 }
 
 const orderOf = (service: StoredObject): number => typedBody('service', service).Routing?.Order ?? 0

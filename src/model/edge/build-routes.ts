@@ -50,11 +50,28 @@ export interface LinkedRouter {
   readonly isDuplicate?: true
   /** It is not served, so that another stack's route stays in effect. */
   readonly isInactive?: true
+  /** It leads to a service, but is inactive because containers have one of its hosts. */
+  readonly isWaiting?: true
   /**
    * The entry of `problems` that describes a conflict: the router is served, but has lost its
    * requests, or leads past another router's guard.
    */
   readonly conflict?: string
+  /** The requests that its route leaves out although its rule matches them, because of a conflict. */
+  readonly excluded?: readonly Matcher[]
+}
+
+/** Returns the router without the requests that any of `matchers` matches. */
+export const withoutRequests = (linked: LinkedRouter, matchers: readonly Matcher[]): LinkedRouter =>
+  matchers.length === 0
+    ? linked
+    : { ...linked, excluded: [...new Set([...(linked.excluded ?? []), ...matchers])] }
+
+/** Returns the rule of a router's route: `matcher` without the excluded requests. */
+export function servedMatcherOf({ excluded }: LinkedRouter, matcher: Matcher): Matcher {
+  if (excluded === undefined) return matcher
+  const others: Matcher = { kind: 'not', operand: { kind: 'or', operands: excluded } }
+  return { kind: 'and', operands: [matcher, others] }
 }
 
 /** Whether a router gets a route, provided that its rule is valid. */
@@ -118,7 +135,8 @@ function buildRouter(linked: LinkedRouter, settings: EdgeSettings): BuiltRouter 
   if (last?.settings === settings && isSameLink(last.linked, linked)) return last
 
   const hosts = hostsOf(matcher)
-  const http = protocol === 'http' ? httpRoutes(linked, matcher, settings) : []
+  const served = servedMatcherOf(linked, matcher)
+  const http = protocol === 'http' ? httpRoutes(linked, served, settings) : []
   const isUdp = protocol === 'udp' && target.kind === 'forward'
   const isTerminated = router.tls === 'terminate' || http.some(({ isTls }) => isTls)
   const wantedNames = domains.length > 0 ? domains : hosts
@@ -128,7 +146,7 @@ function buildRouter(linked: LinkedRouter, settings: EdgeSettings): BuiltRouter 
     priority,
     hasWildcard: hosts.some((host) => host.startsWith('*')),
     http,
-    tcp: protocol === 'tcp' ? [tcpRoute(linked, matcher)] : [],
+    tcp: protocol === 'tcp' ? [tcpRoute(linked, served)] : [],
     udp: isUdp ? [{ name, entryPoints, upstream: target.upstream.key }] : [],
     certificateNames: isTerminated ? wantedNames.filter(isCertifiable) : [],
   }
@@ -138,6 +156,7 @@ function buildRouter(linked: LinkedRouter, settings: EdgeSettings): BuiltRouter 
 
 const isSameLink = (left: LinkedRouter, right: LinkedRouter): boolean =>
   left.name === right.name &&
+  hasSameItems(left.excluded ?? [], right.excluded ?? []) &&
   left.tlsOptions === right.tlsOptions &&
   destinationOf(left) === destinationOf(right) &&
   upstreamKeyOf(left) === upstreamKeyOf(right) &&

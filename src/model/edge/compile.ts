@@ -20,7 +20,15 @@ import { describeOwner, isKept } from './ownership.ts'
 import type { NetworkNames } from './reach/reach.ts'
 import { TargetLimit } from './reach/target-limit.ts'
 import type { EdgeRoutes } from './route-model.ts'
-import { findIntruders, keepServiceRoutes } from './service-hosts.ts'
+import type { HostBinding } from './scope/bindings.ts'
+import { findHeldHosts, spareHeldHosts } from './scope/held-hosts.ts'
+import { NameScope, type NameUse } from './scope/name-scope.ts'
+import {
+  belongsToService,
+  confineContainers,
+  keepServiceRoutes,
+  type ConfinedRouter,
+} from './service-hosts.ts'
 import { entryPointsFor, withDefaults } from './router-defaults.ts'
 import { entryPointNamed, httpsPortOf, isBuiltInEntryPoint, type EdgeSettings } from './settings.ts'
 import { BackendSharing, type OwnedRouter } from './shared-backends.ts'
@@ -40,6 +48,10 @@ export interface CompiledEdge {
   readonly file: FileDeclarations
   readonly services: readonly EdgeService[]
   readonly networkNames: NetworkNames
+  /** What the names of hosts, middlewares and backends have led to, by `nameKey`. */
+  readonly names: ReadonlyMap<string, NameUse>
+  /** The bindings of the hosts that no service has taken over. */
+  readonly heldHosts: readonly HostBinding[]
   readonly routes: EdgeRoutes
   readonly upstreams: readonly EdgeUpstream[]
   /** Every declared router, including those that are not served. */
@@ -88,8 +100,14 @@ export function compileEdge(
   networkNames: NetworkNames = base?.networkNames ?? new Map(),
 ): CompiledEdge {
   const defaultTransport = settings.InsecureSkipVerify ? unverifiedTransport : verifiedTransport
-  const upstreams = new UpstreamRegistry(services, file.transports, defaultTransport)
-  const middlewares = new MiddlewareRegistry(file.middlewares, upstreams, httpsPortOf(settings))
+  const scope = new NameScope(settings, services, networkNames)
+  const upstreams = new UpstreamRegistry(scope, file.transports, defaultTransport)
+  const middlewares = new MiddlewareRegistry(
+    file.middlewares,
+    upstreams,
+    scope,
+    httpsPortOf(settings),
+  )
   const problems = new Map<string, string[]>()
   const report = (service: EdgeService, problem: string | null | undefined): void => {
     if (problem) problems.getOrInsert(service.id, []).push(problem)
@@ -146,13 +164,16 @@ export function compileEdge(
   const limit = new TargetLimit(settings, services, networkNames)
   const unlimited = linkRouters(declared, { settings, file, upstreams, middlewares })
   const linked = closeUnguarded(limit.limitRouters(unlimited, upstreams.used, report))
-  const { routers: resolved, services: open } = resolveConflicts(settings, services, linked, base)
+  const apart = base && separateContainers(base, services, linked)
+  const confined = apart?.confined ?? linked.map((one) => [withPlaceKept(one, settings)] as const)
+  const { routers: resolved, services: open } = resolveConflicts(settings, services, confined)
   const full = {
     settings,
     routers: resolved,
     upstreams: upstreams.used.map((it) => limit.limitUpstream(it)),
   }
-  const served = base === undefined ? full : keepServiceRoutes(base, full)
+  const served =
+    apart === undefined ? full : spareHeldHosts(keepServiceRoutes(apart.base, full), apart.held)
   for (const [service, problem] of open) {
     report(service, problem)
     exposures.push(`${describeOwner(service)}: ${problem}`)
@@ -172,11 +193,60 @@ export function compileEdge(
     file,
     services,
     networkNames,
+    names: scope.uses,
+    heldHosts: [...(apart?.held.values() ?? [])],
     ...served,
     ...(fallback && { upstreams: [...served.upstreams, ...fallback.upstreams] }),
     problems,
     exposures,
   }
+}
+
+/**
+ * Serves a router of the file with 404 in the compilation without containers, if its backend is that of a
+ * container. No new service can then take its requests.
+ */
+function withPlaceKept(linked: LinkedRouter, { Bindings, Containers }: EdgeSettings): LinkedRouter {
+  const { service, router, target } = linked
+  if (service !== fileOwner || target.kind !== 'none' || !Containers?.length) return linked
+  const isBound = Bindings?.Names.some(
+    ({ User, Name, Owner }) => User.Name === '' && Name === router.backend && Owner.Node,
+  )
+  return isBound ? { ...linked, target: { kind: 'respond', status: 404 } } : linked
+}
+
+/** Returns the routers of containers as they are served while they keep all their hosts. */
+function beforeTakeovers(
+  base: CompiledEdge,
+  services: readonly EdgeService[],
+  linked: readonly LinkedRouter[],
+): LinkedRouter[] {
+  const held = new Map(base.settings.Bindings?.Hosts.map((one) => [one.Name, one]))
+  const confined = confineContainers(base, linked, held).filter(([one]) => !belongsToService(one))
+  return resolveConflicts(base.settings, services, confined).routers.filter(
+    ({ service }) => service.container,
+  )
+}
+
+/** Divides the hosts between the services of `base` and the containers among `linked`. */
+function separateContainers(
+  base: CompiledEdge,
+  all: readonly EdgeService[],
+  linked: readonly LinkedRouter[],
+) {
+  const { settings, services } = base
+  const { held, locks } = findHeldHosts(base, linked, () => beforeTakeovers(base, all, linked))
+  const settled =
+    locks.size === 0 ? base.routers : resolveTakeovers(settings, services, base.routers, locks)
+  const routers = base.routers.map((one, at): LinkedRouter => {
+    const result = settled[at] ?? one
+    return locks.has(one) ? { ...result, isWaiting: true } : result
+  })
+
+  // A waiting router must not decide on the TLS options of the containers' host.
+  const active = linked.map((one, at) => (routers[at]?.isWaiting ? routers[at] : one))
+  const confined = confineContainers({ ...base, routers }, active, held)
+  return { base: { ...base, routers }, confined, held }
 }
 
 /**
@@ -186,10 +256,10 @@ export function compileEdge(
 function resolveConflicts(
   settings: EdgeSettings,
   services: readonly EdgeService[],
-  linked: readonly LinkedRouter[],
-  base?: CompiledEdge,
+  confined: readonly ConfinedRouter[],
 ): ReturnType<typeof findCertificateGaps> {
-  const intruders = base ? findIntruders(base, linked) : []
+  const linked = confined.map(([one]) => one)
+  const intruders = confined.flatMap(([one, problem]) => (problem ? [[one, problem] as const] : []))
   const locks = new Map([...new TlsHosts(settings, services, linked).findLocks(), ...intruders])
   const hosts = new TlsHosts(
     settings,

@@ -168,6 +168,8 @@ export interface EdgeContainer {
   readonly defaultName: string
   /** Its node's verdict on its networks. Absent if it is within the edge's reach. */
   readonly reach?: ReachVerdict
+  /** Its Compose project. */
+  readonly project?: string | undefined
 }
 
 /** A service or a stand-alone container, as far as the edge reads it. */
@@ -181,6 +183,13 @@ export interface EdgeService {
   readonly networks: readonly string[]
   /** Its aliases on its networks. */
   readonly aliases: readonly string[]
+  /** The aliases of a service, by the entries of `networks`. */
+  readonly aliasesByNetwork?: ReadonlyMap<string, readonly string[]>
+  /**
+   * It takes no site and joins no backend of an older owner, with or without a guard. False for what
+   * 0.8 or a Traefik has served, which may rely on doing so.
+   */
+  readonly isScoped?: boolean
   /** Whether its tasks run on the host's network, where they share their ports with the ingress. */
   readonly isOnHostNetwork: boolean
   /** The TCP ports of its tasks that it publishes. */

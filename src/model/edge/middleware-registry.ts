@@ -1,4 +1,6 @@
 // Resolves references to middlewares across services and the dynamic file.
+import { hash32 } from '#mesh/base/hash.ts'
+import { memoize } from '../catalog-object.ts'
 import {
   fileOwner,
   isSameDeclaration,
@@ -11,6 +13,13 @@ import { parseHttpUrl } from './http-url.ts'
 import { isGuard, type Middleware } from './middleware.ts'
 import { isKept, isSameStack, labelProviderOf } from './ownership.ts'
 import { meaningsOf, splitReference } from './reference.ts'
+import { ownerKeyOf } from './scope/bindings.ts'
+import {
+  needsBindings,
+  type NameCandidate,
+  type NameReference,
+  type NameScope,
+} from './scope/name-scope.ts'
 import type { UpstreamRegistry } from './upstreams.ts'
 
 /** Bounds a route's middlewares, including chains, which could otherwise grow exponentially. */
@@ -21,6 +30,19 @@ interface Registered {
   /** The service that defines the middleware, or null for the dynamic file. */
   readonly owner: EdgeService | null
 }
+
+/** A definition in labels. */
+interface Definition extends NameCandidate {
+  readonly key: string
+  readonly definition: MiddlewareDefinition
+}
+
+const traitsOf = memoize((definition: MiddlewareDefinition) => ({
+  digest: hash32(JSON.stringify(definition)),
+  isSelfContained:
+    definition.kind === 'steps' &&
+    definition.steps.every(({ kind }) => kind !== 'forward-auth' && kind !== 'error-page'),
+}))
 
 /**
  * One middleware of a router after its chains are expanded. `text` is the reference that named it.
@@ -39,9 +61,18 @@ export class MiddlewareRegistry {
    */
   readonly #losers = new Map<string, EdgeService[]>()
   readonly #linked = new Map<string, readonly Middleware[] | string>()
+  /** By a middleware's key: all its definitions in labels, oldest first. */
+  readonly #definitions = new Map<string, Definition[]>()
   readonly #upstreams: UpstreamRegistry
+  readonly #scope: NameScope
 
-  constructor(file: readonly MiddlewareDeclaration[], upstreams: UpstreamRegistry, port: number) {
+  constructor(
+    file: readonly MiddlewareDeclaration[],
+    upstreams: UpstreamRegistry,
+    scope: NameScope,
+    port: number,
+  ) {
+    this.#scope = scope
     this.#upstreams = upstreams
     for (const { protocol, name, definition } of file) {
       this.#byKey.set(`${protocol}/${name}@file`, { definition, owner: null })
@@ -61,6 +92,7 @@ export class MiddlewareRegistry {
   add(owner: EdgeService, { protocol, name, definition }: MiddlewareDeclaration): string | null {
     const key = `${protocol}/${name}@${labelProviderOf(owner)}`
     const known = this.#byKey.getOrInsert(key, { definition, owner })
+    this.#definitions.getOrInsert(key, []).push({ key, owner, definition, ...traitsOf(definition) })
     // No container replaces the login of an imported Traefik, not even for other containers.
     if (owner === fileOwner) this.#byKey.set(`${protocol}/${name}@docker`, known)
     if (isSameDeclaration(known.definition, definition)) return null
@@ -74,7 +106,9 @@ export class MiddlewareRegistry {
     if (typeof expanded === 'string') return expanded
     const all: Middleware[] = []
     for (const { text, key, steps, owner } of expanded) {
-      const linked = this.#linked.getOrInsertComputed(key, () => this.#link(steps, owner))
+      const linked = this.#linked.getOrInsertComputed(`${key} ${owner?.id}`, () =>
+        this.#link(steps, owner),
+      )
       if (typeof linked === 'string') return `middleware ${text}: ${linked}`
       all.push(...linked)
       for (const step of linked) stepKeys.set(step, key)
@@ -103,7 +137,11 @@ export class MiddlewareRegistry {
 
   #expand(user: EdgeService, router: RouterDeclaration): Expanded[] | string {
     const found: Expanded[] = []
-    const pending = router.middlewares.map((text) => ({ text, from: labelProviderOf(user) }))
+    const pending = router.middlewares.map((text) => ({
+      text,
+      from: labelProviderOf(user),
+      holder: user,
+    }))
     for (let count = 0; count <= maxReferences; count++) {
       const next = pending.shift()
       if (next === undefined) return found
@@ -118,16 +156,18 @@ export class MiddlewareRegistry {
 
       const { provider } = splitReference(text, next.from)
       const keys = meaningsOf(text, next.from).map((one) => `${router.protocol}/${one}`)
-      const key = keys.find((one) => this.#byKey.has(one)) ?? ''
-      const known = this.#byKey.get(key)
+      const kind = `${router.protocol} middleware`
+      const known = this.#find({ user: next.holder, kind, name: text }, keys)
+      if (typeof known === 'string') return `middleware ${known}`
       if (known === undefined) {
         const hint = provider === 'file' ? '; define it with `meshctl edge apply`' : ''
         return `middleware ${text} does not exist${hint}`
       }
 
-      const { definition, owner } = known
+      const { key, definition, owner } = known
       // The other definition could admit users that this service, or its stack, does not want.
       const isMeant = (loser: EdgeService): boolean => {
+        if (loser === owner) return isSameStack(loser, this.#byKey.get(key)?.owner ?? fileOwner)
         if (loser === user) return true
         // Containers are created anew in any order, so the older definition is a matter of chance.
         const isOfOtherContainer = owner?.container !== undefined && owner !== user
@@ -144,10 +184,35 @@ export class MiddlewareRegistry {
       else {
         const chained = definition.references.slice(0, maxReferences)
         const from = owner === null ? provider : labelProviderOf(owner)
-        pending.unshift(...chained.map((one) => ({ text: one, from })))
+        pending.unshift(...chained.map((one) => ({ text: one, from, holder: owner ?? fileOwner })))
       }
     }
     return `its middlewares form a cycle, or number more than ${maxReferences}`
+  }
+
+  /** Finds the definition that a reference means among those with `keys`, or returns a problem. */
+  #find(
+    reference: NameReference,
+    keys: readonly string[],
+  ): (Registered & { readonly key: string }) | string | undefined {
+    const key = keys.find((one) => this.#byKey.has(one)) ?? ''
+    const first = this.#byKey.get(key)
+    const isOfFile = !first?.owner || first.owner === fileOwner
+    if (isOfFile || !needsBindings(reference.user)) return first && { ...first, key }
+
+    const candidates = keys.flatMap((one) => this.#definitions.get(one) ?? [])
+    const chosen = this.#scope.choose(reference, candidates)
+    if (typeof chosen !== 'object') return chosen
+
+    // Two projects may both ask `http://auth`, and each mean its own container.
+    const { user } = reference
+    const own = candidates.find(
+      ({ owner, definition }) =>
+        ownerKeyOf(owner) === ownerKeyOf(user) && isSameDeclaration(definition, chosen.definition),
+    )
+    const isConflict = own === undefined && candidates.some(({ owner }) => owner === user)
+    if (!isConflict) this.#scope.bind(reference, own ?? chosen)
+    return own ?? chosen
   }
 
   /**

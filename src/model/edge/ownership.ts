@@ -62,13 +62,18 @@ export const describeOwner = (service: EdgeService): string =>
 export const labelProviderOf = ({ container }: EdgeService): string =>
   container === undefined ? 'swarm' : 'docker'
 
-/** Whether the `mesh.route.share-with` label of `owner` names `other`, or its stack. */
-export const isSharedWith = (owner: EdgeService, other: EdgeService): boolean =>
-  owner.sharedWith.some((name) => name === '*' || name === other.stack || name === other.name)
+const shareNameOf = ({ container, stack, name }: EdgeService): string =>
+  container ? (container.project ?? container.name) : stack || name
 
-/** The label with which an owner would allow `other`. The dynamic file and containers have no name to list. */
+/** Whether the `mesh.route.share-with` label of `owner` names `other`, its stack or its project. */
+export const isSharedWith = (owner: EdgeService, other: EdgeService): boolean =>
+  owner.sharedWith.some(
+    (name) => name === '*' || name === shareNameOf(other) || name === other.name,
+  )
+
+/** The label with which an owner would allow `other`. The dynamic file has no name to list. */
 export const shareLabelFor = (other: EdgeService): string =>
-  `${shareLabel}=${other === fileOwner || other.container ? '*' : other.stack || other.name}`
+  `${shareLabel}=${other === fileOwner ? '*' : shareNameOf(other)}`
 
 /**
  * Hashes a router or a backend. The hash changes with whatever decides which requests a router
@@ -87,3 +92,9 @@ export const isKept = (
   { kept }: EdgeService,
   declaration: RouterDeclaration | BackendDeclaration,
 ): boolean => kept.size > 0 && kept.has(fingerprintOf(declaration))
+
+/** Whether a declaration must leave all that older owners have as it is; see `EdgeService.isScoped`. */
+export const isConfined = (
+  service: EdgeService,
+  declaration: RouterDeclaration | BackendDeclaration,
+): boolean => service.isScoped === true && !isKept(service, declaration)

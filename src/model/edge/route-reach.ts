@@ -136,3 +136,9 @@ function takenByHttps(https: RouteReach, tcp: RouteReach, term: RuleTerm): Overl
   const ahead = isCatchAll(tcp) ? names : names.filter((name) => !name.startsWith('*'))
   return overlapOf({ kind: 'or', operands: ahead.map((name) => ({ kind: 'host', name })) }, term)
 }
+
+/** Whether a route sends every client to HTTPS, and so passes no request to a task. */
+export const isRedirect = ({ linked: { middlewares }, inputs }: RouteReach): boolean =>
+  middlewares[0]?.kind === 'redirect-scheme' &&
+  middlewares[0].scheme === 'https' &&
+  !inputs.some((input) => input.endsWith(' tls'))

@@ -1,11 +1,14 @@
 // Keeps stand-alone containers away from the hosts and the guards of services. A node reports its own
 // containers, so no label lifts these rules.
-import { hostsOf, type LinkedRouter } from './build-routes.ts'
+import { memoize } from '../catalog-object.ts'
+import { hostsOf, withoutRequests, type LinkedRouter } from './build-routes.ts'
 import { fileOwner } from './declarations.ts'
 import { describeOwner } from './ownership.ts'
+import type { Matcher } from './route-model.ts'
 import { reachOf, takenBy } from './route-reach.ts'
-import { matchesName, overlapOf, termsOf } from './rule-overlap.ts'
-import type { EdgeSettings } from './settings.ts'
+import { matchesName, overlapOf, termsOf, type RuleTerm } from './rule-overlap.ts'
+import type { HostBinding } from './scope/bindings.ts'
+import { isBuiltInEntryPoint, type EdgeSettings } from './settings.ts'
 import { hostMatchersOf, type HostMatcher } from './tls-requirement.ts'
 import type { EdgeUpstream } from './upstreams.ts'
 
@@ -17,10 +20,54 @@ export interface LinkedEdge {
 }
 
 /** Whether a service declares the router, or the dynamic file does for the tasks of a service. */
-export function belongsToService({ service, target }: LinkedRouter): boolean {
+export function belongsToService({ service, target, isWaiting }: LinkedRouter): boolean {
+  if (isWaiting) return true
   if (service !== fileOwner) return service.container === undefined
   return target.kind === 'forward' && target.upstream.members.some((one) => !one.container)
 }
+
+/** Whether a router keeps containers from its hosts. That of a new service does not while it is inactive. */
+export const claimsHosts = (linked: LinkedRouter): boolean =>
+  belongsToService(linked) && !(linked.isInactive && linked.service.isScoped)
+
+/**
+ * Names the sites that one alternative of a router's rule occupies: its host or pattern, or for any host
+ * its path. TCP and UDP on other ports than those of HTTP add `:ENTRYPOINT`. A redirect for any host
+ * occupies nothing.
+ */
+export function siteNamesOf(linked: LinkedRouter, { host, path }: RuleTerm): string[] {
+  const { router, entryPoints } = linked
+  const name = host === null ? '' : host.kind === 'host' ? host.name : host.pattern
+  if (router.protocol !== 'http') {
+    return entryPoints.map((one) => (name && isBuiltInEntryPoint(one) ? name : `${name}:${one}`))
+  }
+  return host === null && redirectsScheme(linked) ? [] : [name || path?.path || '/']
+}
+
+const redirectsScheme = ({ router, middlewares }: LinkedRouter): boolean =>
+  router.tls === 'none' && middlewares[0]?.kind === 'redirect-scheme'
+
+const cachedTermsOf = memoize(termsOf)
+const termsIn = ({ router: { matcher } }: LinkedRouter): RuleTerm[] =>
+  matcher === null ? [] : cachedTermsOf(matcher)
+
+/** Lists the sites that a router occupies; see `siteNamesOf`. */
+export const sitesOf = (linked: LinkedRouter): string[] => [
+  ...new Set(termsIn(linked).flatMap((term) => siteNamesOf(linked, term))),
+]
+
+/** Whether containers had all sites of a router before the service of `other` was created. */
+export function isHeldAgainst(
+  linked: LinkedRouter,
+  other: LinkedRouter,
+  held: ReadonlyMap<string, HostBinding>,
+): boolean {
+  const isOlder = (site: string) => (held.get(site)?.Order ?? Infinity) < other.service.order
+  return termsIn(linked).every((term) => hasOnly(siteNamesOf(linked, term), isOlder))
+}
+
+const hasOnly = (sites: readonly string[], test: (site: string) => boolean): boolean =>
+  sites.length > 0 && sites.every(test)
 
 /** Returns the exact name of a host condition, or an empty string for a wildcard or a pattern. */
 const exactNameOf = (host: HostMatcher): string =>
@@ -53,58 +100,91 @@ function outranks(linked: LinkedRouter, hostless: LinkedRouter, settings: EdgeSe
   const ours = reachOf(linked, settings)
   const theirs = reachOf(hostless, settings)
   if (ours === null || theirs === null) return false
-  const { priority, rule, tls } = hostless.router
+  const { priority, rule } = hostless.router
   if (linked.router.protocol !== 'http' && linked.router.tls === 'none') {
     return competes(linked, hostless)
   }
-  const isRedirect = tls === 'none' && hostless.middlewares[0]?.kind === 'redirect-scheme'
-  const isFallback = priority !== rule.length || isRedirect
+  const isFallback = priority !== rule.length || redirectsScheme(hostless)
   return !(isFallback && ours.hasExactHosts) && takenBy(ours, theirs, true) !== 'none'
 }
 
+/** One alternative of the rule of a service's router. */
+interface ServiceTerm {
+  readonly host: HostMatcher | null
+  readonly owner: LinkedRouter
+}
+
+/** A router, with the problem for which it must be inactive. */
+export type ConfinedRouter = readonly [linked: LinkedRouter, problem?: string]
+
 /**
- * Returns the routers of containers that must be inactive, each with its problem. A service keeps the hosts
- * that its routers name on all paths, also while those routers are not served.
+ * Keeps the routers of containers from the hosts of services. A service keeps the hosts that its routers
+ * name on all paths, also while those routers are not served. A rule for many hosts yields only those,
+ * because it may guard or serve other sites.
  *
  * @param base - The compilation without containers.
+ * @param held - The hosts that containers had first, by name.
  */
-export function findIntruders(
+export function confineContainers(
   base: LinkedEdge,
   routers: readonly LinkedRouter[],
-): [LinkedRouter, string][] {
+  held: ReadonlyMap<string, HostBinding>,
+): ConfinedRouter[] {
   // A router of the file may lead to a service only with the middleware of a container.
   const all = [...base.routers, ...routers.filter(({ service }) => service === fileOwner)]
-  const terms = all.filter(belongsToService).flatMap((owner) =>
-    (owner.router.matcher ? termsOf(owner.router.matcher) : []).map(({ host }) => ({
-      host,
-      owner,
-    })),
+  const terms = all.filter(claimsHosts).flatMap((owner) =>
+    termsIn(owner)
+      .filter((term) => !hasOnly(siteNamesOf(owner, term), (site) => held.has(site)))
+      .map(({ host }) => ({ host, owner })),
   )
   const byName = Map.groupBy(terms, ({ host }) => host && exactNameOf(host))
-  const rivalsOf = (name: string) =>
+  const rivalsOf = (name: string): ServiceTerm[] =>
     name === '' ? terms : [name, ''].flatMap((key) => byName.get(key) ?? [])
 
-  return routers.flatMap((linked): [LinkedRouter, string][] => {
-    const { matcher } = linked.router
-    if (!linked.service.container || matcher === null) return []
+  return routers.map((linked): ConfinedRouter => {
+    const { matcher, protocol } = linked.router
+    if (!linked.service.container || matcher === null) return [linked]
+
     // A handshake goes by every name in a rule, also by one that no request can have.
     const named = hostsOf(matcher).map((name): HostMatcher => ({ kind: 'host', name }))
-    const taken = [...hostMatchersOf(matcher), ...named].flatMap(
-      (own) =>
-        rivalsOf(exactNameOf(own)).find(
-          ({ host, owner }) => host && competes(linked, owner) && mayOverlap(own, host),
-        ) ?? [],
-    )
+    const hosts = [...hostMatchersOf(matcher), ...named]
+    const excluded: Matcher[] = []
+    for (const own of hosts) {
+      for (const { host, owner } of rivalsOf(exactNameOf(own))) {
+        if (!host || !competes(linked, owner) || !mayOverlap(own, host)) continue
+        const isUnderWider = exactNameOf(host) === '' && held.has(exactNameOf(own))
+        if (isUnderWider && isHeldAgainst(linked, owner, held)) continue
+        if (protocol !== 'http' || !isWider(own, host, linked)) {
+          return [
+            linked,
+            `a container cannot have a host of ${describe(owner)}; name only other hosts in its rule`,
+          ]
+        }
+        excluded.push(host)
+      }
+    }
 
-    const rival =
-      taken[0] ?? byName.get(null)?.find(({ owner }) => outranks(linked, owner, base.settings))
-    if (rival === undefined) return []
-    const route = `route ${rival.owner.router.name} of ${describeOwner(rival.owner.service)}`
-    const problem = rival.host
-      ? `a container cannot have a host of ${route}; name only other hosts in its rule`
-      : `it would take requests of ${route}; if that route is a fallback, give it a low priority`
-    return [[linked, problem]]
+    const hostless = byName
+      .get(null)
+      ?.find(
+        ({ owner }) =>
+          outranks(linked, owner, base.settings) && !isHeldAgainst(linked, owner, held),
+      )
+    if (hostless === undefined) return [withoutRequests(linked, excluded)]
+    return [
+      linked,
+      `it would take requests of ${describe(hostless.owner)}; if that route is a fallback, give it a low priority`,
+    ]
   })
+}
+
+const describe = ({ router, service }: LinkedRouter): string =>
+  `route ${router.name} of ${describeOwner(service)}`
+
+/** Whether `own` is so much wider than `host` that it has no say in the handshakes for `host`. */
+function isWider(own: HostMatcher, host: HostMatcher, { router }: LinkedRouter): boolean {
+  if (own.kind === 'host' && own.name === '*') return true
+  return exactNameOf(own) === '' && exactNameOf(host) !== '' && router.tlsOptions === undefined
 }
 
 /**

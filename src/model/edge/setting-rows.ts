@@ -56,6 +56,7 @@ export const edgeSettingRows: {
   RuleSyntax: { kind: 'custom', flag: null, since: '0.8' },
   TraefikLabels: { kind: 'custom', flag: null, since: '0.8' },
   Fallback: { kind: 'custom', flag: null, since: '0.8' },
+  Bindings: { kind: 'custom', flag: 'binding-rm', since: '0.9' },
 }
 
 /** All keys of `EdgeSettings`, in the order of the table. */
@@ -95,6 +96,8 @@ export interface NewEdgeSetting {
 export function newSettingsOf(settings: EdgeSettings): NewEdgeSetting[] {
   return edgeSettingKeys.flatMap((key) => {
     const { flag, since } = edgeSettingRows[key]
+    // Every edge has bindings, and a node that ignores them serves as it did before the upgrade.
+    if (key === 'Bindings') return []
     if (!settings[key] || isOlderRelease(since, firstCheckedRelease)) return []
     return { key, name: `the edge's setting ${flag === null ? key : `--${flag}`}`, since }
   })

@@ -3,6 +3,7 @@ import type { JsonObject } from '#mesh/base/json.ts'
 import type { AcmeSettings } from './acme-settings.ts'
 import type { ContainerProvider } from './container-record.ts'
 import type { AccessLogFormat } from './route-model.ts'
+import { noBindings, type EdgeBindings } from './scope/bindings.ts'
 
 /** What `meshctl edge update` and `edge apply` set. It corresponds to Traefik's static settings. */
 export interface EdgeSettings {
@@ -73,6 +74,8 @@ export interface EdgeSettings {
    * it while the edge stands in front of that Traefik.
    */
   readonly Fallback?: EdgeFallback | null
+  /** Which owner has which name, as the leader has recorded it. Absent in settings of 0.8. */
+  readonly Bindings?: EdgeBindings
 }
 
 /** Where an imported Traefik ran, which limits the targets of its labels and files. */
@@ -219,6 +222,7 @@ export const defaultEdgeSettings: EdgeSettings = {
   ExposedByDefault: false,
   InsecureSkipVerify: false,
   Trust: [],
+  Bindings: noBindings,
 }
 
 /** The port of `websecure`, to which redirects lead. */

@@ -6,7 +6,8 @@ import {
   type EdgeService,
   type RouterDeclaration,
 } from './declarations.ts'
-import { isKept, isSameStack, isSharedWith, shareLabelFor } from './ownership.ts'
+import { isConfined, isKept, isSameStack, isSharedWith, shareLabelFor } from './ownership.ts'
+import { routeOwnerOf } from './scope/bindings.ts'
 import { keysOfReference, upstreamKey } from './upstreams.ts'
 
 /** A router with the service that declares it. */
@@ -47,6 +48,13 @@ export class BackendSharing {
     if (oldest === service) return shared
 
     const isOneStack = isSameStack(oldest, service)
+    const subject = `${backend.protocol} service ${backend.name} is also declared by ${oldest.name}`
+    const isStranger = routeOwnerOf(oldest).Name !== routeOwnerOf(service).Name
+    if (isStranger && isConfined(service, backend) && !isSharedWith(oldest, service)) {
+      const problem = `${subject}; they do not share their requests; rename it, or give ${oldest.name} the label ${shareLabelFor(service)}`
+      return { isSeparate: true, problem }
+    }
+
     // Names such as `app` are common, so two nodes share one only for the same site.
     if (service.container && !isOneStack) {
       return { isSeparate: !isSameDeclaration(oldest.traefik.routers, service.traefik.routers) }
@@ -65,7 +73,6 @@ export class BackendSharing {
       ...(own.some(this.#isGuarded) ? [[service, oldest] as const] : []),
     ].filter(([owner, other]) => !isSharedWith(owner, other))
     const [owner, other] = objections[0] ?? [oldest, service]
-    const subject = `${backend.protocol} service ${backend.name} is also declared by ${oldest.name}`
     const remedy = `rename it, or give ${owner.name} the label ${shareLabelFor(other)}`
 
     const hasSameRouters = isSameDeclaration(

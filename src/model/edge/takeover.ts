@@ -1,10 +1,11 @@
 // Keeps one stack from taking the requests of another, or from reaching its tasks past their guard.
-import type { LinkedRouter } from './build-routes.ts'
+import { withoutRequests, type LinkedRouter } from './build-routes.ts'
 import { fileOwner, type EdgeService } from './declarations.ts'
 import { isGuard } from './middleware.ts'
 import {
   ageOrderOf,
   describeOwner,
+  isConfined,
   isKept,
   isSameStack,
   isSharedWith,
@@ -12,18 +13,36 @@ import {
   type AgeOrder,
 } from './ownership.ts'
 import { RivalIndex } from './rival-index.ts'
-import { reachOf, takenBy, type RouteReach } from './route-reach.ts'
+import { isRedirect, reachOf, takenBy, type RouteReach } from './route-reach.ts'
+import type { Matcher } from './route-model.ts'
+import { overlapOf, type RuleTerm } from './rule-overlap.ts'
+import { hasGuardsOf } from './scope/guard-strength.ts'
+import { belongsToService } from './service-hosts.ts'
 import type { EdgeSettings } from './settings.ts'
 import { coversClientAuth } from './tls-requirement.ts'
 
 /**
- * The budget for comparisons that can only lead to a warning: each route gets this many, and all
+ * The budget for comparisons that protect no guard: each route gets this many, and all
  * share a reserve.
  */
 const comparisonsPerRoute = 16
 const maxFurtherComparisons = 10_000
 /** The most conflicts that are reported for one router. */
 const maxConflicts = 3
+/** The most guards whose requests are taken out of one route. Each makes its rule longer. */
+const maxRefusals = 32
+
+/** Counts the comparisons beyond those that each route gets. */
+class Budget {
+  #left = maxFurtherComparisons
+
+  /** Returns whether one route may be compared with `count` others. */
+  take(count: number): boolean {
+    if (count <= comparisonsPerRoute) return true
+    this.#left -= count - comparisonsPerRoute
+    return this.#left >= 0
+  }
+}
 
 /**
  * Returns the routers with the conflicts between stacks resolved or reported.
@@ -54,22 +73,54 @@ function remedy(route: RouteReach, rival: RouteReach): string {
   return `; if that is intended, give ${serviceOf(route).name} the label ${shareLabelFor(serviceOf(rival))}`
 }
 
+const withoutProvider = (name: string): string => name.replace(/@(?:swarm|docker)$/, '')
+
+const isNewcomer = ({ linked }: RouteReach): boolean => isConfined(linked.service, linked.router)
+
 /** Whether both routes can lead to the tasks of one service. */
 function reachesSameTasks(closed: RouteReach, { linked: { target } }: RouteReach): boolean {
   if (target.kind !== 'forward') return false
   const { service, router } = closed.linked
   const { members, backend } = target.upstream
-  return (
-    members.some(({ serviceId }) => serviceId === service.id) ||
-    router.backend.replace(/@(?:swarm|docker)$/, '') === backend.name.replace(/@docker$/, '')
-  )
+  if (members.some(({ serviceId }) => serviceId === service.id)) return true
+  const isKeptApart =
+    service.isScoped &&
+    service.traefik.backends.some(
+      ({ name }) => withoutProvider(name) === withoutProvider(backend.name),
+    )
+  return !isKeptApart && withoutProvider(router.backend) === withoutProvider(backend.name)
 }
 
-/** Whether a route sends every client to HTTPS, and so passes no request to a task. */
-const isRedirect = ({ linked: { middlewares }, inputs }: RouteReach): boolean =>
-  middlewares[0]?.kind === 'redirect-scheme' &&
-  middlewares[0].scheme === 'https' &&
-  !inputs.some((input) => input.endsWith(' tls'))
+const hostsIn = ({ sites }: RouteReach) => sites.map(([term]) => term?.host ?? null)
+
+/** Whether both routes forward, and to the same upstream. */
+const hasSameTarget = ({ linked: left }: RouteReach, { linked: right }: RouteReach): boolean =>
+  left.target.kind === 'forward' &&
+  right.target.kind === 'forward' &&
+  left.target.upstream.key === right.target.upstream.key
+
+/**
+ * Whether `rival` takes what a new owner must leave to `route`: all its requests for a host, or some
+ * requests of a guarded site. A new owner may add a guard, a path to an open site, and a host under a
+ * wildcard.
+ */
+export function displaces(rival: RouteReach, route: RouteReach): boolean {
+  const taken = takenBy(rival, route, true)
+  if (taken === 'none' || isRedirect(route)) return false
+  if (hasSameTarget(rival, route) && hasGuardsOf(rival.linked, route.linked)) return false
+  if (taken === 'all') return true
+  if (!route.isGuarded) return false
+
+  const coversHost = (host: RuleTerm['host']): boolean =>
+    hostsIn(rival).some(
+      (own) => own === null || overlapOf(own, { conditions: [], host, path: null }) === 'all',
+    )
+  return hostsIn(route).some(coversHost)
+}
+
+/** Whether a route answers in place of a task without a middleware, which is how operators block a path. */
+const isBlock = ({ linked: { router, middlewares } }: RouteReach): boolean =>
+  router.backend === 'noop@internal' && middlewares.length === 0
 
 /**
  * Whether the first route has a guard that lets it lead to the tasks of the guarded `route`. Only
@@ -77,6 +128,7 @@ const isRedirect = ({ linked: { middlewares }, inputs }: RouteReach): boolean =>
  * because a client can sign its own.
  */
 function hasGuardFor({ linked }: RouteReach, route: RouteReach): boolean {
+  if (isConfined(linked.service, linked.router)) return hasGuardsOf(linked, route.linked)
   const { requiredCertificate: has, middlewares } = linked
   const wanted = route.linked.requiredCertificate
   if (!coversClientAuth(has, wanted)) return false
@@ -86,6 +138,11 @@ function hasGuardFor({ linked }: RouteReach, route: RouteReach): boolean {
   return wanted !== undefined && !route.linked.middlewares.some(isGuard)
 }
 
+/** Whether the routes are those of a service and a container, which `service-hosts.ts` keeps apart. */
+const isSettled = ({ linked: left }: RouteReach, { linked: right }: RouteReach): boolean =>
+  (belongsToService(left) && right.service.container !== undefined) ||
+  (belongsToService(right) && left.service.container !== undefined)
+
 class TakeoverCheck {
   readonly #services: readonly EdgeService[]
   /** The served routes: first those of the dynamic file, and then by the age of their services. */
@@ -93,6 +150,8 @@ class TakeoverCheck {
   readonly #index: RivalIndex
   readonly #changed = new Map<LinkedRouter, LinkedRouter>()
   readonly #inactive = new Set<RouteReach>()
+  readonly #refusals = new Map<RouteReach, number>()
+  readonly #refusalBudget = new Budget()
   readonly #ageOrder: AgeOrder
   #byId: ReadonlyMap<string, EdgeService> | undefined
   #withTls: ReadonlySet<EdgeService> | undefined
@@ -107,7 +166,12 @@ class TakeoverCheck {
   /** @returns The replacements of the routers that have a conflict. */
   run(locks: ReadonlyMap<LinkedRouter, string>): ReadonlyMap<LinkedRouter, LinkedRouter> {
     const guarded = this.#routes.filter(({ isGuarded }) => isGuarded)
-    for (const route of guarded) this.#protectRequests(route)
+    const budget = new Budget()
+    for (const route of this.#routes) {
+      if (locks.has(route.linked)) continue
+      if (route.isGuarded || budget.take(this.#index.rivalsOf(route).length))
+        this.#protectRequests(route)
+    }
     this.#protectTasks(guarded)
     if (locks.size > 0) {
       for (const route of this.#routes) {
@@ -116,6 +180,8 @@ class TakeoverCheck {
       }
     }
     for (const route of guarded) if (route.isClosed) this.#confine(route)
+    for (const route of this.#inactive) this.#protectInactive(route)
+    for (const route of guarded) this.#protectYielded(route)
 
     let comparisons = 0
     for (const route of new Set([...guarded, ...this.#routes])) {
@@ -137,6 +203,7 @@ class TakeoverCheck {
         (rival) =>
           !isSameStack(owner, serviceOf(rival)) &&
           !this.#inactive.has(rival) &&
+          !isSettled(route, rival) &&
           !isSharedWith(owner, serviceOf(rival)) &&
           !(isRedirect(rival) && this.#servesTls(owner)),
       )
@@ -159,11 +226,30 @@ class TakeoverCheck {
     return this.#isOlder(route, rival) && !isKept(serviceOf(rival), rival.linked.router)
   }
 
+  #takesTooMuch(rival: RouteReach, route: RouteReach): boolean {
+    if (!isNewcomer(rival)) return route.isGuarded && takenBy(rival, route, true) === 'all'
+    if (displaces(rival, route)) return true
+
+    // The guard may stand before any site, so a route to another owner's tasks must not outrank it.
+    const isForeign = rival.linked.target.kind === 'forward' && !this.#ownsTarget(rival)
+    const isOutranked = route.isGuarded && !route.isClosed && takenBy(rival, route) !== 'none'
+    return isForeign && isOutranked && !hasGuardsOf(rival.linked, route.linked)
+  }
+
   #protectRequests(route: RouteReach): void {
     for (const rival of this.#rivalsOf(route)) {
-      if (!this.#mustYield(rival, route) || takenBy(rival, route, true) !== 'all') continue
-      const problem = `it would take the requests of the guarded route ${describe(route)}`
-      this.#deactivate(rival, problem + remedy(route, rival))
+      if (!this.#mustYield(rival, route) || !this.#takesTooMuch(rival, route)) continue
+      const problem = `it would take the requests of the ${route.isGuarded ? 'guarded ' : ''}route ${describe(route)}`
+      // A guard for a path on all hosts stays for the other sites.
+      const isWideGuard = rival.isGuarded && !rival.isClosed && !rival.hasExactHosts
+      if (isWideGuard && takenBy(rival, route, true) === 'some') {
+        this.#warn(
+          rival,
+          `it leaves out the requests of the guarded route ${describe(route)}`,
+          false,
+        )
+        this.#exclude(rival, route.matcher)
+      } else this.#deactivate(rival, problem + remedy(route, rival))
     }
   }
 
@@ -188,9 +274,13 @@ class TakeoverCheck {
       const route = target.kind === 'forward' ? guards.get(target.upstream.key) : undefined
       if (route === undefined || hasGuardFor(rival, route) || isRedirect(rival)) continue
       if (this.#ownsTarget(rival) || isSharedWith(serviceOf(route), service)) continue
-      const guard = route.linked.requiredCertificate ? 'its client certificate' : 'a guard'
+      const guard = route.linked.requiredCertificate
+        ? 'its client certificate'
+        : rival.isGuarded
+          ? 'its guards'
+          : 'a guard'
       const tasks = `the tasks of the guarded route ${describe(route)} without ${guard}${remedy(route, rival)}`
-      if (serviceOf(route) !== fileOwner && this.#mustYield(rival, route)) {
+      if ((serviceOf(route) !== fileOwner || isNewcomer(rival)) && this.#mustYield(rival, route)) {
         this.#deactivate(rival, `it would reach ${tasks}`)
       } else this.#warn(rival, `it reaches ${tasks}`, true)
     }
@@ -212,7 +302,9 @@ class TakeoverCheck {
    */
   #confine(closed: RouteReach): void {
     if (this.#inactive.has(closed)) return
-    const rivals = this.#index.rivalsOf(closed).filter((route) => !this.#inactive.has(route))
+    const rivals = this.#index
+      .rivalsOf(closed)
+      .filter((route) => !this.#inactive.has(route) && !isSettled(closed, route))
     const others = rivals.filter((route) => !isSameStack(serviceOf(route), serviceOf(closed)))
     const victim = others.find(
       (route) =>
@@ -228,18 +320,16 @@ class TakeoverCheck {
   }
 
   /**
-   * Stops serving a route. If it is guarded, the unguarded routes to the same tasks that would get
-   * its requests are deactivated too.
+   * Stops serving a route. If it is guarded, the unguarded routes of its stack that would pass its
+   * requests to the same tasks are deactivated too.
    */
   #deactivate(route: RouteReach, problem: string): void {
     if (this.#inactive.has(route)) return
     this.#inactive.add(route)
     this.#change(route, problem, { middlewares: [], target: { kind: 'none' }, isInactive: true })
-    if (!route.isGuarded) return
-    for (const lower of this.#index.rivalsOf(route)) {
-      if (lower.isGuarded || !reachesSameTasks(route, lower) || takenBy(route, lower) === 'none') {
-        continue
-      }
+    for (const lower of this.#exposedBy(route)) {
+      const isOwn = isSameStack(serviceOf(route), serviceOf(lower))
+      if (!isOwn || lower.isGuarded || !reachesSameTasks(route, lower)) continue
       this.#deactivate(
         lower,
         `it could get the requests of the guarded route ${describe(route)}, which is inactive`,
@@ -247,9 +337,89 @@ class TakeoverCheck {
     }
   }
 
+  /** Keeps the requests of an inactive guard from all other routes that lack its guards. */
+  #protectInactive(guard: RouteReach): void {
+    const problem = `it does not get the requests of the guarded route ${describe(guard)}, which is inactive`
+    for (const lower of this.#exposedBy(guard)) this.#refuse(lower, guard.matcher, problem)
+  }
+
+  #exposedBy(guard: RouteReach): RouteReach[] {
+    if (!guard.isGuarded && !isBlock(guard)) return []
+    const rivals = new Set(this.#index.rivalsOf({ ...guard, isGuarded: true }))
+    return [...rivals].filter((lower) => this.#wouldExpose(guard, lower))
+  }
+
+  /**
+   * Whether `lower` would serve what the inactive `guard` is meant to keep from some clients. A site of
+   * another stack that the guard had no right to displace keeps its requests.
+   */
+  #wouldExpose(guard: RouteReach, lower: RouteReach): boolean {
+    const isLive = !this.#inactive.has(lower) && lower.linked.target.kind === 'forward'
+    if (!isLive || isRedirect(lower) || takenBy(guard, lower) === 'none') return false
+    if (guard.linked.router.protocol !== lower.linked.router.protocol) {
+      return !lower.isGuarded && reachesSameTasks(guard, lower)
+    }
+    const isKnown = !guard.isClosed && !isBlock(guard)
+    if (isKnown && hasGuardsOf(lower.linked, guard.linked)) return false
+
+    if (isSameStack(serviceOf(guard), serviceOf(lower))) return true
+    if (!isNewcomer(guard) && !lower.isGuarded && reachesSameTasks(guard, lower)) return true
+    const mayDisplace = isKnown && !this.#isOlder(lower, guard) && !isSettled(guard, lower)
+    return mayDisplace || !displaces(guard, lower)
+  }
+
+  /** Keeps the file's routes from the requests that a container's guard has yielded with a service's host. */
+  #protectYielded(guard: RouteReach): void {
+    const { excluded, service } = guard.linked
+    if (excluded === undefined || !service.container || this.#inactive.has(guard)) return
+    const hosts: Matcher = { kind: 'or', operands: excluded }
+    const yielded: Matcher = { kind: 'and', operands: [guard.matcher, hosts] }
+    for (const lower of this.#exposedBy(guard)) {
+      if (serviceOf(lower) !== fileOwner) continue
+      if (lower.sites.flat().every((term) => overlapOf(hosts, term) === 'none')) continue
+      this.#refuse(
+        lower,
+        yielded,
+        `it does not get the requests of the guarded route ${describe(guard)}, which has yielded the host to a service`,
+      )
+    }
+  }
+
+  /** Takes requests out of a route, and out of the routes that would get them next. Beyond the limits, it closes the route. */
+  #refuse(route: RouteReach, requests: Matcher, problem: string): void {
+    const count = (this.#refusals.get(route) ?? 0) + 1
+    if (count === Infinity) return
+    const rivals = this.#index.rivalsOf(route)
+    const isAffordable = count <= maxRefusals && this.#refusalBudget.take(rivals.length)
+    this.#refusals.set(route, isAffordable ? count : Infinity)
+    if (!isAffordable) {
+      this.#change(route, problem, { middlewares: [], target: { kind: 'respond', status: 503 } })
+      return
+    }
+
+    this.#warn(route, problem, false)
+    this.#exclude(route, requests)
+    const lost: Matcher = { kind: 'and', operands: [requests, route.matcher] }
+    for (const next of rivals) {
+      const isAlike = next.linked.router.protocol === route.linked.router.protocol
+      if (!isAlike || next === route || this.#leavesOut(route, next) || isSettled(route, next)) {
+        continue
+      }
+      if (takenBy(route, next) !== 'none') this.#exclude(next, lost)
+    }
+  }
+
+  #leavesOut({ linked }: RouteReach, other: RouteReach): boolean {
+    return this.#changed.get(linked)?.excluded?.includes(other.matcher) === true
+  }
+
+  #exclude({ linked }: RouteReach, requests: Matcher): void {
+    this.#changed.set(linked, withoutRequests(this.#changed.get(linked) ?? linked, [requests]))
+  }
+
   #report(route: RouteReach, rival: RouteReach): void {
     const taken = takenBy(rival, route)
-    if (taken === 'none') return
+    if (taken === 'none' || this.#leavesOut(rival, route)) return
     const name = `the ${route.isGuarded ? 'guarded ' : ''}route ${describe(route)}`
     if (taken === 'all') {
       this.#warn(rival, `it takes the requests of ${name}${remedy(route, rival)}`, false)

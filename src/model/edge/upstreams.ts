@@ -1,6 +1,7 @@
 // Resolves references to backends, and collects the upstreams that routes use.
 import { formatHostPort, type HostPort } from '#mesh/base/host-port.ts'
 import {
+  fileOwner,
   isSameDeclaration,
   type BackendDeclaration,
   type EdgeContainer,
@@ -11,6 +12,7 @@ import {
 import type { HttpOrigin } from './http-url.ts'
 import { labelProviderOf, stackKeyOf } from './ownership.ts'
 import { meaningsOf, splitReference } from './reference.ts'
+import { needsBindings, type NameReference, type NameScope } from './scope/name-scope.ts'
 
 /** One port of one service behind an upstream. */
 export interface UpstreamMember {
@@ -61,6 +63,8 @@ const notForContainers = "leads to the tasks of a service, which a container's l
 interface Backend {
   readonly backend: BackendDeclaration
   readonly members: UpstreamMember[]
+  /** The services of `members`, or the dynamic file. */
+  readonly owners: EdgeService[]
 }
 
 /**
@@ -72,19 +76,16 @@ export class UpstreamRegistry {
   /** `SERVICE_ID KEY` of the backends that lost to an older service. */
   readonly #rejected = new Set<string>()
   #hasSeparate = false
-  readonly #services: readonly EdgeService[]
-  readonly #containers: readonly EdgeService[]
+  readonly #scope: NameScope
   readonly #transports: ReadonlyMap<string, ServersTransport>
   readonly #defaultTransport: ServersTransport
 
-  /** @param services - All services, oldest first, including those that are not exposed. */
   constructor(
-    services: readonly EdgeService[],
+    scope: NameScope,
     transports: ReadonlyMap<string, ServersTransport>,
     defaultTransport: ServersTransport,
   ) {
-    this.#services = services.filter(({ container }) => !container)
-    this.#containers = services.filter(({ container }) => container)
+    this.#scope = scope
     this.#transports = transports
     this.#defaultTransport = defaultTransport
   }
@@ -104,7 +105,11 @@ export class UpstreamRegistry {
     const common = upstreamKey(backend.protocol, backend.name)
     const key = isSeparate ? separateKey(common, service) : this.#keyFor(service, common)
     this.#hasSeparate ||= isSeparate
-    const known = this.#backends.getOrInsertComputed(key, () => ({ backend, members: [] }))
+    const known = this.#backends.getOrInsertComputed(key, () => ({
+      backend,
+      members: [],
+      owners: [],
+    }))
     const [oldest] = known.members
     if (
       oldest !== undefined &&
@@ -113,6 +118,7 @@ export class UpstreamRegistry {
       this.#rejected.add(`${service.id} ${key}`)
       return `${backend.protocol} service ${backend.name} is defined differently by ${oldest.serviceName}; rename it`
     }
+    known.owners.push(service)
     known.members.push({
       ...memberOf(service, backend.port),
       ...(backend.isIdle && { isIdle: true }),
@@ -122,7 +128,11 @@ export class UpstreamRegistry {
 
   /** Registers a backend of the dynamic file. */
   addFromFile(backend: BackendDeclaration): void {
-    this.#backends.set(upstreamKey(backend.protocol, backend.name), { backend, members: [] })
+    this.#backends.set(upstreamKey(backend.protocol, backend.name), {
+      backend,
+      members: [],
+      owners: [fileOwner],
+    })
   }
 
   /** Returns the upstream that a router of `user` names, or a problem. */
@@ -138,7 +148,9 @@ export class UpstreamRegistry {
   #resolve(user: EdgeService, protocol: RouteProtocol, reference: string): EdgeUpstream | string {
     const { name } = splitReference(reference)
     const keys = keysOfReference(user, protocol, reference).map((one) => this.#keyFor(user, one))
-    const key = keys.find((one) => this.#backends.has(one)) ?? ''
+    const chosen = this.#choose({ user, kind: `${protocol} service`, name: reference }, keys)
+    if (typeof chosen === 'string') return `its service ${chosen}`
+    const { key = '' } = chosen ?? {}
     const known = this.#backends.get(key)
     if (known === undefined) return `its service ${reference} does not exist`
     if (this.#rejected.size > 0 && this.#rejected.has(`${user.id} ${key}`)) {
@@ -164,7 +176,7 @@ export class UpstreamRegistry {
     owner: EdgeService | null,
     skipsVerification: boolean,
   ): EdgeUpstream | string | null {
-    const service = this.#findService(host, owner)
+    const service = this.#scope.findHost(host, owner ?? fileOwner)
     if (typeof service !== 'object') return service ?? null
     if (owner?.container && !service.container) return `${host} ${notForContainers}`
     const name = `${scheme}://${host}:${port}/${service.container ? service.id : service.name}${skipsVerification ? '?insecure' : ''}`
@@ -175,6 +187,20 @@ export class UpstreamRegistry {
       transport: { skipsVerification, serverName: host },
       members: [memberOf(service, port)],
     }))
+  }
+
+  /** Picks one of the backends that a reference may mean, or returns a problem. */
+  #choose(reference: NameReference, keys: readonly string[]): { key: string } | string | undefined {
+    if (!needsBindings(reference.user)) {
+      return { key: keys.find((one) => this.#backends.has(one)) ?? '' }
+    }
+    const candidates = keys.flatMap(
+      (key) => this.#backends.get(key)?.owners.map((owner) => ({ key, owner })) ?? [],
+    )
+    const chosen = this.#scope.choose(reference, candidates)
+    const isOwn = candidates.some(({ owner }) => owner === reference.user)
+    if (typeof chosen === 'object' && !isOwn) this.#scope.bind(reference, chosen)
+    return chosen
   }
 
   #keyFor(user: EdgeService, key: string): string {
@@ -195,7 +221,7 @@ export class UpstreamRegistry {
     const members = new Map<string, UpstreamMember>()
     const servers = new Map<string, HostPort>()
     for (const server of upstream.backend.servers ?? []) {
-      const service = this.#findService(server.host, null)
+      const service = this.#scope.findHost(server.host, fileOwner)
       if (typeof service === 'string') return service
       if (service === undefined) servers.set(formatHostPort(server), server)
       else members.set(service.id, memberOf(service, server.port))
@@ -204,57 +230,6 @@ export class UpstreamRegistry {
     // The routes of services keep the upstream without containers, so the two need different keys.
     const key = found.members.some((one) => one.container) ? `${upstream.key}@docker` : upstream.key
     return this.#used.getOrInsert(key, { ...upstream, ...found, key })
-  }
-
-  /**
-   * Finds the service or container that a host name means. Returns a problem if several have the
-   * name.
-   */
-  #findService(host: string, owner: EdgeService | null): EdgeService | string | undefined {
-    const services = this.#findServices(host.replace(/^tasks\./, ''), owner)
-    const containers =
-      services.length > 0 && !owner?.container ? [] : this.#findContainers(host, owner)
-    const found = containers.length > 0 ? containers : services
-    if (found.length <= 1) return found[0]
-    return `${host} may be ${found.map(({ name }) => name).join(' or ')}; use the full name`
-  }
-
-  /**
-   * Lists the stand-alone containers that a host name may mean. A name with a dot is left to the
-   * DNS. Of the replicas of a Compose service, only the oldest counts.
-   */
-  #findContainers(host: string, owner: EdgeService | null): EdgeService[] {
-    if (/\.|^localhost$/.test(host) || (owner !== null && !owner.container)) return []
-    const isNamed = ({ container }: EdgeService): boolean => container?.name.toLowerCase() === host
-    const found = this.#containers
-      .filter((one) => isNamed(one) || one.aliases.some((alias) => alias.toLowerCase() === host))
-      .filter(({ stack }) => owner === null || stack === owner.stack)
-    return [...Map.groupBy(found, ({ stack }) => stack).values()].flatMap((ofNode) => {
-      const replicas = Map.groupBy(ofNode, ({ container }) => container?.defaultName)
-      return ofNode.find(isNamed) ?? [...replicas.values()].flatMap((all) => all.slice(0, 1))
-    })
-  }
-
-  /**
-   * Lists the services that a host name may mean, by full name, alias or name within their stack. A
-   * short name of an unrelated stack does not count: that service must not decide on access.
-   */
-  #findServices(host: string, owner: EdgeService | null): EdgeService[] {
-    const isHost = (name: string): boolean => name.toLowerCase() === host
-    const byShortName = this.#services.filter(
-      (service) =>
-        service.aliases.some(isHost) ||
-        (service.name.startsWith(`${service.stack}_`) &&
-          isHost(service.name.slice(service.stack.length + 1))),
-    )
-    const candidates = [
-      byShortName.filter((service) => service.stack !== '' && service.stack === owner?.stack),
-      this.#services.filter(({ name }) => isHost(name)),
-      byShortName.filter(
-        ({ networks }) => owner?.networks.some((id) => networks.includes(id)) ?? true,
-      ),
-    ]
-    return candidates.find((services) => services.length > 0) ?? []
   }
 
   #transportOf({ transport }: BackendDeclaration): ServersTransport | undefined {

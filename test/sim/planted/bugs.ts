@@ -229,8 +229,8 @@ export const plantedBugs: readonly PlantedBug[] = [
   {
     name: 'a container may have the host of a service',
     file: 'src/model/edge/compile.ts',
-    find: 'base ? findIntruders(base, linked) : []',
-    replace: '[]',
+    find: 'confineContainers({ ...base, routers }, active, held)',
+    replace: 'active.map((one) => [one])',
     isAboutTrust: true,
   },
   {

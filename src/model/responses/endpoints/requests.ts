@@ -101,7 +101,7 @@ export interface UserRequest {
 export type NewAddress = { readonly Address: string; readonly Constraints: readonly string[] }
 
 /** The body of `POST /mesh/edge`. `EntryPoints` and `Acme` are merged into the current ones. */
-export type EdgeChange = Partial<Omit<EdgeSettings, 'Acme' | 'IsNetworkLimit'>> & {
+export type EdgeChange = Partial<Omit<EdgeSettings, 'Bindings' | 'Acme' | 'IsNetworkLimit'>> & {
   /**
    * The ACME settings to change. `Enabled: false` turns ACME off, and `Removed` names the fields to
    * clear.
@@ -117,6 +117,8 @@ export type EdgeChange = Partial<Omit<EdgeSettings, 'Acme' | 'IsNetworkLimit'>> 
   readonly RemovesFallback?: boolean
   /** The targets to remove from `Reach`, whose other targets stay. */
   readonly RemovedReach?: readonly string[]
+  /** The names and hosts to release from their owners. */
+  readonly RemovedBindings?: readonly string[]
   readonly RemovedEntryPoints?: readonly string[]
   /**
    * The names or ids of the nodes whose containers no longer get routes. `Containers` may use names

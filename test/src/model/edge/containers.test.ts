@@ -474,11 +474,8 @@ const intrusions: Record<string, Labels> = {
   'the same host': { 'routers.x.rule': 'Host(`web.test`)' },
   'a path of it': { 'routers.x.rule': 'Host(`web.test`) && PathPrefix(`/other`)' },
   'another entry point': { 'routers.x.rule': 'Host(`web.test`)', 'routers.x.tls': 'true' },
-  'a wildcard': { 'routers.x.rule': 'Host(`*.test`)' },
   'a pattern': { 'routers.x.rule': 'HostRegexp(`^w.b`)' },
   'a trailing dot': { 'routers.x.rule': 'HostRegexp(`^web[.]test[.]$`)' },
-  'a negation': { 'routers.x.rule': '!Host(`own.test`)' },
-  'no host': { 'routers.x.rule': 'PathPrefix(`/`)' },
   'a name under its wildcard': { 'routers.x.rule': 'Host(`a.apps.test`)' },
   'a TCP router': {
     'traefik.tcp.routers.x.rule': 'HostSNI(`*`)',
@@ -519,6 +516,19 @@ for (const [name, labels] of Object.entries(intrusions)) {
       site.problems,
       /a container cannot have a host of route web|a container's labels cannot name/,
     )
+  })
+}
+
+for (const rule of ['Host(`*.test`)', '!Host(`own.test`)', 'PathPrefix(`/`)']) {
+  test(`a container's rule ${rule} gets no path of a service's hosts, and keeps the others`, () => {
+    const labels = { 'routers.x.rule': rule, 'routers.x.priority': '900' }
+    const site = new Site().run({ x: { labels } }).deploy('web', {
+      'routers.web.rule': '(Host(`web.test`) || Host(`*.apps.test`)) && PathPrefix(`/app`)',
+    })
+    for (const name of ['web.test', 'a.apps.test']) {
+      assert.deepEqual([site.get(name, '/app'), site.get(name)], ['task', '404'])
+    }
+    assert.equal(site.get('other.test'), first)
   })
 }
 

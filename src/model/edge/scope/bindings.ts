@@ -1,0 +1,116 @@
+// The record of which owner has which name. It is stored as JSON, so field names are wire names.
+import { fileOwner, type EdgeService } from '../declarations.ts'
+
+/** A stack, a Compose project, a lone service or container, or the dynamic file. */
+export interface RouteOwner {
+  /** The stack or project, `/NAME` for a lone service or container, or empty for the file. */
+  readonly Name: string
+  /** The node of a project or container. */
+  readonly Node?: string
+}
+
+/** Says which owner a name in the labels of `User`, or in the file, leads to. */
+export interface NameBinding {
+  readonly User: RouteOwner
+  /** `host` for the host of a URL, or such as `http middleware` and `tcp service`. */
+  readonly Kind: string
+  readonly Name: string
+  readonly Owner: RouteOwner
+  /** The hash of a container's middleware, by which the same definition is known elsewhere. */
+  readonly Digest?: number
+}
+
+/** Says that containers had a host before any service named it. */
+export interface HostBinding {
+  /** See `sitesOf`. */
+  readonly Name: string
+  readonly Owner: RouteOwner
+  /** The `order` of the newest service at that time. */
+  readonly Order: number
+}
+
+/** An owner of containers with routes or middlewares. */
+export interface RecordedOwner extends RouteOwner {
+  /** It was there before its node was chosen, or before the upgrade from 0.8. */
+  readonly IsOriginal?: true
+}
+
+/** What the leader has recorded about the names of the edge. */
+export interface EdgeBindings {
+  readonly Names: readonly NameBinding[]
+  readonly Hosts: readonly HostBinding[]
+  /** Oldest first. */
+  readonly Owners: readonly RecordedOwner[]
+  /** By node: when its containers were first recorded, in seconds since 1970. */
+  readonly ListedAt: Readonly<Record<string, number>>
+}
+
+/** The bindings of a new edge. */
+export const noBindings: EdgeBindings = { Names: [], Hosts: [], Owners: [], ListedAt: {} }
+
+/** Returns the owner of a service or a container. */
+export function routeOwnerOf(service: EdgeService): RouteOwner {
+  const { container, stack, name } = service
+  if (container) return { Name: container.project ?? `/${container.name}`, Node: container.node }
+  return { Name: service === fileOwner ? '' : stack || `/${name}` }
+}
+
+/** Identifies an owner. */
+export const ownerKey = ({ Name, Node = '' }: RouteOwner): string => `${Node}/${Name}`
+
+/** Identifies the owner of a service or a container. */
+export const ownerKeyOf = (service: EdgeService): string => ownerKey(routeOwnerOf(service))
+
+/** Identifies the use of a name. */
+export const nameKey = ({ User, Kind, Name }: Omit<NameBinding, 'Owner'>): string =>
+  `${ownerKey(User)} ${Kind} ${Name}`
+
+/** Whether a service belongs to the stack that has the name of a Compose project. */
+export const isSuccessorOf = ({ container, stack }: EdgeService, project: RouteOwner): boolean =>
+  container === undefined && stack !== '' && stack === project.Name
+
+/** Names an owner for operators. */
+export function describeRouteOwner({ Name, Node }: RouteOwner): string {
+  if (Name === '') return 'the dynamic file'
+  if (Name.startsWith('/')) return `${Node ? 'container' : 'service'} ${Name.slice(1)}`
+  return `${Node ? 'Compose project' : 'stack'} ${Name}`
+}
+
+/** The command that releases a name. A container may have chosen the name, so only a plain one is shown. */
+export const releaseCommand = (name: string): string =>
+  `\`meshctl edge update --binding-rm ${/^[\w:/][\w.:@/-]*$/.test(name) ? name : 'NAME'}\``
+
+/** Removes the bindings of some names, which then go to whatever has them now. */
+export const withoutNames = (bindings: EdgeBindings, names: readonly string[]): EdgeBindings => ({
+  ...bindings,
+  Names: bindings.Names.filter(({ Name }) => !names.includes(Name)),
+  Hosts: bindings.Hosts.filter(({ Name }) => !names.includes(Name)),
+})
+
+/** Caches the copies of `asOwnStack`, because what is derived from a container is cached by identity. */
+const copies = new WeakMap<EdgeService, EdgeService>()
+
+const asOwnStack = (container: EdgeService): EdgeService =>
+  copies.getOrInsertComputed(container, () => ({
+    ...container,
+    stack: `@${ownerKeyOf(container)}`,
+    isScoped: true,
+  }))
+
+/**
+ * Orders containers by the age of their owners, and makes each later owner a stack of its own. The
+ * original containers of a node stay one stack, because one Traefik had served them.
+ */
+export function rankContainers(
+  containers: readonly EdgeService[],
+  { Owners, ListedAt }: EdgeBindings = noBindings,
+): EdgeService[] {
+  const ranks = new Map(Owners.map((one, at) => [ownerKey(one), one.IsOriginal ? -1 : at]))
+  const ranked = containers.map((one) => {
+    const isOriginal = one.order < (ListedAt[one.container?.node ?? ''] ?? Infinity)
+    return { one, rank: ranks.getOrInsert(ownerKeyOf(one), isOriginal ? -1 : ranks.size) }
+  })
+  return ranked
+    .sort((left, right) => left.rank - right.rank)
+    .map(({ one, rank }) => (rank < 0 ? one : asOwnStack(one)))
+}

@@ -1,0 +1,225 @@
+// Keeps services from the hosts that containers had first. The stack with a Compose project's name takes
+// the project's hosts over, once its guards are no weaker.
+import { servedMatcherOf, withoutRequests, type LinkedRouter } from '../build-routes.ts'
+import { fileOwner } from '../declarations.ts'
+import { describeOwner, isSameStack, isSharedWith, shareLabelFor } from '../ownership.ts'
+import { isRedirect, reachOf, takenBy, type RouteReach } from '../route-reach.ts'
+import { overlapOf, type RuleTerm } from '../rule-overlap.ts'
+import {
+  belongsToService,
+  isHeldAgainst,
+  siteNamesOf,
+  sitesOf,
+  type LinkedEdge,
+} from '../service-hosts.ts'
+import { displaces } from '../takeover.ts'
+import {
+  describeRouteOwner,
+  isSuccessorOf,
+  ownerKey,
+  ownerKeyOf,
+  releaseCommand,
+  type HostBinding,
+} from './bindings.ts'
+import { hasGuardsOf } from './guard-strength.ts'
+
+/** The result of comparing the routes of services with the hosts of containers. */
+export interface HeldHosts {
+  /** The bindings that still hold, by their name. */
+  readonly held: ReadonlyMap<string, HostBinding>
+  /** The routers of services that must be inactive, each with its problem. */
+  readonly locks: ReadonlyMap<LinkedRouter, string>
+}
+
+function bySite(routes: readonly RouteReach[]): Map<string, RouteReach[]> {
+  const found = new Map<string, RouteReach[]>()
+  for (const route of routes) {
+    for (const site of sitesOf(route.linked)) found.getOrInsert(site, []).push(route)
+  }
+  return found
+}
+
+/**
+ * Decides which hosts stay with their containers.
+ *
+ * @param base - The compilation without containers.
+ * @param routers - The routers of the compilation with containers, before conflicts are settled.
+ * @param settle - Returns the routers of containers as they are served while they keep all their hosts.
+ */
+export function findHeldHosts(
+  base: LinkedEdge,
+  routers: readonly LinkedRouter[],
+  settle: () => LinkedRouter[],
+): HeldHosts {
+  const { settings } = base
+  const bindings = settings.Bindings?.Hosts ?? []
+  const routesOf = (all: LinkedRouter[]) => all.flatMap((one) => reachOf(one, settings) ?? [])
+  const ofServices = routesOf(base.routers.filter(belongsToService))
+  const wideRoutes = ofServices.filter(({ hasExactHosts }) => !hasExactHosts)
+  const claimants = bySite(ofServices)
+
+  // An inactive guard still counts for a takeover, but an inactive route without a guard does not.
+  const isDisputed = bindings.some(({ Name }) => claimants.has(Name))
+  const served = new Set(routesOf(isDisputed ? settle() : []).map(({ linked }) => linked.router))
+  const ofContainers = routesOf(routers.filter(({ service }) => service.container)).filter(
+    ({ isGuarded, linked }) => isGuarded || served.has(linked.router),
+  )
+  const wideGuards = ofContainers.filter((one) => one.isGuarded && !one.hasExactHosts)
+  const holders = bySite(ofContainers)
+
+  const held = new Map<string, HostBinding>()
+  const locks = new Map<LinkedRouter, string>()
+  const judge = (binding: HostBinding): void => {
+    const own = holders.get(binding.Name) ?? []
+    const all = claimants.get(binding.Name) ?? []
+    const entitled = all.filter((one) => mayTakeOver(one, binding, own))
+    const successors = entitled.filter(({ linked }) => !locks.has(linked))
+    const guards = [...own.filter(({ isGuarded }) => isGuarded), ...wideGuards]
+    const wider = wideRoutes.filter(({ linked }) => isSuccessorOf(linked.service, binding.Owner))
+    const serving = all.length === 0 ? [] : [...successors, ...wider]
+    const lost = guards.find((guard) => isWeakened(guard, binding.Name, own, serving))
+    // After a takeover, a stack that has waited for the host would be the older one.
+    const isUndisputed = entitled.length === all.length
+    if (isUndisputed && lost === undefined && successors.some((one) => !isRedirect(one))) return
+
+    held.set(binding.Name, binding)
+    for (const route of all) {
+      locks.getOrInsert(
+        route.linked,
+        describeHold(binding, route, own, entitled.includes(route), lost),
+      )
+    }
+  }
+  // A router with two hosts that must wait for the second cannot take over the first either.
+  for (let known = -1; known < locks.size;) {
+    known = locks.size
+    for (const binding of bindings) {
+      if (!held.has(binding.Name)) judge(binding)
+    }
+  }
+
+  return { held, locks }
+}
+
+/**
+ * Takes the requests of containers out of the rules for many hosts of newer services, where those would
+ * displace the containers' routes.
+ */
+export function spareHeldHosts(edge: LinkedEdge, held: HeldHosts['held']): LinkedEdge {
+  const { settings } = edge
+  const holders = edge.routers.flatMap(
+    (one) => (one.service.container && reachOf(one, settings)) ?? [],
+  )
+  const routers = edge.routers.map((linked) => {
+    const { isScoped, container } = linked.service
+    const route = isScoped && !container ? reachOf(linked, settings) : null
+    if (route === null || route.hasExactHosts || isRedirect(route)) return linked
+    const spared = holders.filter(
+      (one) =>
+        one.linked.router.protocol === linked.router.protocol &&
+        isDisplacedBy(one, route) &&
+        isHeldAgainst(one.linked, linked, held),
+    )
+    return withoutRequests(
+      linked,
+      spared.map((one) => servedMatcherOf(one.linked, one.matcher)),
+    )
+  })
+  return { ...edge, routers }
+}
+
+const isDisplacedBy = (holder: RouteReach, route: RouteReach): boolean =>
+  displaces(route, holder) && !isSharedWith(holder.linked.service, route.linked.service)
+
+/** Whether a route's owner may have the host. That needs the containers, whose guards it must match. */
+function mayTakeOver(
+  { linked: { service } }: RouteReach,
+  { Owner }: HostBinding,
+  holders: readonly RouteReach[],
+): boolean {
+  const isEntitled = service === fileOwner || isSuccessorOf(service, Owner)
+  return holders
+    .map(({ linked }) => linked.service)
+    .some(
+      (one) => ownerKeyOf(one) === ownerKey(Owner) && (isEntitled || isSharedWith(one, service)),
+    )
+}
+
+/** The alternatives of a rule that are for one site. */
+const termsFor = ({ sites, linked }: RouteReach, site: string): RuleTerm[] =>
+  sites.flat().filter((term) => siteNamesOf(linked, term).includes(site))
+
+const hasInputsOf = (route: RouteReach, other: RouteReach): boolean =>
+  other.inputs.every(
+    (input) =>
+      route.inputs.includes(input) ||
+      (other.linked.router.tls === 'redirect' && !input.endsWith(' tls')),
+  )
+
+/** Whether a route has the guards of `model`. The guards of a closed route are not known. */
+const isAsGuarded = (route: RouteReach, model: RouteReach): boolean =>
+  model.isClosed ? route.isGuarded : hasGuardsOf(route.linked, model.linked, true)
+
+/** Whether `successors` would serve a request of a site with less than `guard` asks of it now. */
+function isWeakened(
+  guard: RouteReach,
+  site: string,
+  holders: readonly RouteReach[],
+  successors: readonly RouteReach[],
+): boolean {
+  if (successors.length === 0) return false
+  const isOwn = holders.includes(guard)
+  if (!isOwn && holders.every((one) => takenBy(guard, one) === 'none')) return false
+  const host = holders.flatMap((one) => termsFor(one, site))[0]?.host ?? null
+  const termsOn = (route: RouteReach): RuleTerm[] => {
+    const named = termsFor(route, site)
+    return named.length > 0 ? named : route.sites.flat().map((term) => ({ ...term, host }))
+  }
+  const terms = termsOn(guard)
+
+  // The containers have this route too, and the guard does not apply to it: a webhook beside a login.
+  const isException = (route: RouteReach): boolean =>
+    holders.some(
+      (old) =>
+        old !== guard &&
+        isSameStack(old.linked.service, guard.linked.service) &&
+        takenBy(guard, old) === 'none' &&
+        hasInputsOf(old, route) &&
+        isAsGuarded(route, old) &&
+        termsOn(route).every((term) => overlapOf(old.matcher, term) === 'all'),
+    )
+  const strict = successors.filter((one) => isAsGuarded(one, guard))
+  const isShielded = (route: RouteReach, term: RuleTerm): boolean =>
+    strict.some(
+      (one) =>
+        overlapOf(one.matcher, term) === 'all' &&
+        takenBy(one, route) !== 'none' &&
+        hasInputsOf(one, route),
+    )
+
+  return successors
+    .filter((one) => !strict.includes(one) && !isRedirect(one) && !isException(one))
+    .some((one) =>
+      terms.some((it) => overlapOf(one.matcher, it) !== 'none' && !isShielded(one, it)),
+    )
+}
+
+function describeHold(
+  { Name, Owner }: HostBinding,
+  { linked }: RouteReach,
+  holders: readonly RouteReach[],
+  isSuccessor: boolean,
+  lost: RouteReach | undefined,
+): string {
+  const start = `${Name} stays with ${describeRouteOwner(Owner)}`
+  const release = `run ${releaseCommand(Name)}`
+  if (holders.length === 0) return `${start}, which does not serve it now; to move it, ${release}`
+  if (!isSuccessor) {
+    return `${start}; to move it, give that container the label ${shareLabelFor(linked.service)}, or ${release}`
+  }
+  if (lost === undefined) {
+    return `${start}, while another stack names it too, or this stack only redirects it`
+  }
+  const guard = `route ${lost.linked.router.name} of ${describeOwner(lost.linked.service)}`
+  return `${start}, because it would lose a guard of ${guard}; add the same guard, or ${release}`
+}

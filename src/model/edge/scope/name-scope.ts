@@ -1,0 +1,239 @@
+// Decides which service or container a name means to the owner that uses it.
+import { memoize } from '../../catalog-object.ts'
+import { fileOwner, type EdgeService } from '../declarations.ts'
+import { describeOwner } from '../ownership.ts'
+import type { NetworkNames } from '../reach/reach.ts'
+import type { EdgeSettings } from '../settings.ts'
+import {
+  describeRouteOwner,
+  isSuccessorOf,
+  nameKey,
+  ownerKey,
+  ownerKeyOf,
+  releaseCommand,
+  routeOwnerOf,
+  type NameBinding,
+} from './bindings.ts'
+
+/** A name in the labels of `user`, or in the dynamic file. */
+export interface NameReference {
+  readonly user: EdgeService
+  readonly kind: string
+  readonly name: string
+}
+
+/** What a compilation has made of a name. */
+export interface NameUse extends NameReference {
+  readonly target?: EdgeService
+  /** The binding to store. Absent if the name leads to no service or container. */
+  readonly binding?: NameBinding
+  /** A sentence for the operator, with its remedy. */
+  readonly problem?: string
+}
+
+/** Something that has the name. */
+export interface NameCandidate {
+  readonly owner: EdgeService
+  /** The hash of a middleware's definition. */
+  readonly digest?: number
+  /** The definition names nothing, so it means the same for every owner. */
+  readonly isSelfContained?: boolean
+}
+
+/**
+ * Whether the middlewares and backends that an owner names get bindings. A service sees only those of
+ * services, whose ages are stable.
+ */
+export const needsBindings = (user: EdgeService): boolean =>
+  user === fileOwner || user.container !== undefined
+
+const fieldsOf = ({ user, kind, name }: NameReference) => ({
+  User: routeOwnerOf(user),
+  Kind: kind,
+  Name: name,
+})
+
+const keyOf = (reference: NameReference): string => nameKey(fieldsOf(reference))
+
+const nameInStack = ({ name, stack }: EdgeService): string =>
+  stack !== '' && name.startsWith(`${stack}_`) ? name.slice(stack.length + 1) : name
+
+const ownName = ({ container, name }: EdgeService): string =>
+  (container?.name ?? name).toLowerCase()
+
+/** The names that a URL may have for a service: its full name, its name in its stack, and its aliases. */
+export const hostNamesOf: (service: EdgeService) => ReadonlySet<string> = memoize(
+  (one: EdgeService) =>
+    new Set([ownName(one), nameInStack(one), ...one.aliases].map((it) => it.toLowerCase())),
+)
+
+const isInReach = ({ container }: EdgeService): boolean => container?.reach !== 'outside'
+
+const firstFilled = <Item>(...lists: Item[][]): Item[] => lists.find((it) => it.length > 0) ?? []
+
+/** Lists the names and ids of the networks on which the dynamic file sees the short names of services. */
+function edgeNetworksOf(settings: EdgeSettings, networkNames: NetworkNames): string[] {
+  const { Containers = [], TraefikReach, Reach = [] } = settings
+  const preferred = [settings, ...Containers].flatMap(({ Network }) => Network?.split(',') ?? [])
+  const names = [...(TraefikReach?.Networks ?? preferred), ...Reach]
+  return [...names, ...[...networkNames].flatMap(([id, name]) => (names.includes(name) ? id : []))]
+}
+
+/** Resolves the names of one compilation. A name that has a binding leads only to that owner. */
+export class NameScope {
+  /** The names that have been resolved, by `nameKey`. */
+  readonly uses = new Map<string, NameUse>()
+  readonly #services: readonly EdgeService[]
+  readonly #edgeNetworks: readonly string[]
+  readonly #bindings: ReadonlyMap<string, NameBinding>
+  /** The settings are still as 0.8 stored them, where the file saw the short names of all stacks. */
+  readonly #isUnscoped: boolean
+  #byName: Map<string, EdgeService[]> | undefined
+
+  /** @param services - All services and containers, oldest first. */
+  constructor(
+    settings: EdgeSettings,
+    services: readonly EdgeService[],
+    networkNames: NetworkNames,
+  ) {
+    const { Bindings: bindings } = settings
+    this.#services = services
+    this.#edgeNetworks = edgeNetworksOf(settings, networkNames)
+    this.#bindings = new Map(bindings?.Names.map((one) => [nameKey(one), one]))
+    this.#isUnscoped = bindings === undefined
+  }
+
+  /**
+   * Picks the definition of a middleware or a backend. If the user's owner has one, the binding does
+   * not count.
+   *
+   * @param candidates - The likeliest first.
+   * @returns A problem if the name is bound to an owner that has no definition now.
+   */
+  choose<Candidate extends NameCandidate>(
+    reference: NameReference,
+    candidates: readonly Candidate[],
+  ): Candidate | string | undefined {
+    const binding = this.#bindings.get(keyOf(reference))
+    const ownedBy = (key: string) => candidates.find(({ owner }) => ownerKeyOf(owner) === key)
+    if (!binding || candidates.length === 0 || ownedBy(ownerKeyOf(reference.user))) {
+      return candidates[0]
+    }
+
+    const standsIn = ({ owner, digest, isSelfContained }: Candidate): boolean =>
+      digest === binding.Digest && (isSelfContained || isSuccessorOf(owner, binding.Owner))
+    return ownedBy(ownerKey(binding.Owner)) ?? candidates.find(standsIn) ?? describeLoss(binding)
+  }
+
+  /** Notes the definition that a name has led to, so that the name gets a binding. */
+  bind(reference: NameReference, { owner, digest }: NameCandidate): void {
+    if (owner === reference.user || owner === fileOwner) return
+    // The labels of a service are not for every node, so neither is their hash.
+    const Digest = owner.container && digest !== undefined && { Digest: digest }
+    const binding = { ...fieldsOf(reference), Owner: routeOwnerOf(owner), ...Digest }
+    this.uses.set(keyOf(reference), { ...reference, target: owner, binding })
+  }
+
+  /**
+   * Finds the service or container that the host of a URL means to `user`.
+   *
+   * @returns Undefined if the name is left to the DNS, or a problem if it is ambiguous.
+   */
+  findHost(host: string, user: EdgeService): EdgeService | string | undefined {
+    const reference = { user, kind: 'host', name: host }
+    const key = keyOf(reference)
+    const bound = this.#bindings.get(key)
+    const name = host.replace(/^tasks\./, '')
+    const named = this.#named(name).filter((one) => !one.container || mayName(user, one, host))
+
+    const isOwn = (one: EdgeService): boolean => ownerKeyOf(one) === ownerKeyOf(user)
+    const isAllowed = (one: EdgeService): boolean =>
+      bound
+        ? ownerKeyOf(one) === ownerKey(bound.Owner) || isSuccessorOf(one, bound.Owner)
+        : this.#isVisible(one, name, user) || (this.#isUnscoped && user === fileOwner)
+    // A container outside the edge's reach comes last. `TargetLimit` then refuses it, and says why.
+    const tiers = [named.filter(isOwn), named.filter(isAllowed)]
+    const reachable = tiers.map((tier) => tier.filter(isInReach))
+    const found = likeliest(firstFilled(...reachable, ...tiers), name, user)
+    if (found.length > 1) {
+      this.uses.set(key, reference)
+      return `${host} may be ${found.map((one) => one.name).join(' or ')}; use the full name`
+    }
+
+    const [target] = found
+    if (target === undefined) {
+      const [other] = named
+      const problem = other && (bound ? describeLoss(bound) : describeMiss(reference, other))
+      this.uses.set(key, { ...reference, ...(problem && { problem }) })
+      return undefined
+    }
+
+    if (!isInReach(target)) return target
+
+    // After a takeover the name stays with the project, to which the site may return.
+    const isKept = bound !== undefined && !isOwn(target)
+    const binding = isKept ? bound : { ...fieldsOf(reference), Owner: routeOwnerOf(target) }
+    const isOutside = !isOwn(target) && !binding.Owner.Node && !this.#isVisible(target, name, user)
+    const problem = `${host} still leads to ${describeOwner(target)}, which is on none of ${networksOf(user)}; if that is meant, write ${target.name}, and otherwise run ${releaseCommand(host)}`
+    this.uses.set(key, { ...reference, target, binding, ...(isOutside && { problem }) })
+    return target
+  }
+
+  /** Lists the services and containers that have a name. */
+  #named(name: string): EdgeService[] {
+    if (this.#byName === undefined) {
+      this.#byName = new Map()
+      for (const one of this.#services) {
+        for (const key of hostNamesOf(one)) this.#byName.getOrInsert(key, []).push(one)
+      }
+    }
+    return this.#byName.get(name) ?? []
+  }
+
+  /**
+   * Whether `user` sees a name of another owner. A service's full name counts everywhere, and its
+   * other names only on a common network, as in Docker's DNS.
+   */
+  #isVisible(other: EdgeService, name: string, user: EdgeService): boolean {
+    if (other.container || ownName(other) === name) return true
+    // An alias such as `login.example.com` would take the place of a server outside the cluster.
+    if (name.includes('.') && other.isScoped && other.kept.size === 0) return false
+    const networks = user === fileOwner ? this.#edgeNetworks : user.networks
+    return other.networks
+      .filter((id) => networks.includes(id))
+      .flatMap((id) => [nameInStack(other), ...(other.aliasesByNetwork?.get(id) ?? [])])
+      .some((one) => one.toLowerCase() === name)
+  }
+}
+
+/** Whether a host may mean a container: only to the file and on its node, and only without a dot. */
+const mayName = (user: EdgeService, { container }: EdgeService, host: string): boolean =>
+  !/\.|^localhost$/.test(host) && (user === fileOwner || user.container?.node === container?.node)
+
+/**
+ * Narrows the bearers of a name. A full name precedes an alias, and only for a container do containers
+ * precede services. Of the replicas of a Compose service, only the oldest counts.
+ */
+function likeliest(all: readonly EdgeService[], name: string, user: EdgeService): EdgeService[] {
+  const groups = Map.groupBy(all, ({ container }) => container?.node)
+  const found = [...groups.values()].flatMap((group) => {
+    const replicas = Map.groupBy(group, ({ container, id }) => container?.defaultName ?? id)
+    const oldest = [...replicas.values()].flatMap((list) => list.slice(0, 1))
+    return group.find((one) => ownName(one) === name) ?? oldest
+  })
+  const containers = found.filter(({ container }) => container)
+  const services = found.filter(({ container }) => !container)
+  return user.container ? firstFilled(containers, services) : firstFilled(services, containers)
+}
+
+const networksOf = (user: EdgeService): string =>
+  user === fileOwner ? "the edge's networks" : 'its networks'
+
+const describeLoss = ({ Name, Owner }: NameBinding): string =>
+  `${Name} is bound to ${describeRouteOwner(Owner)}, which does not have it now; to let another owner have it, run ${releaseCommand(Name)}`
+
+/** Explains why the file does not see a service. A router warns of such a name in labels. */
+function describeMiss({ user, name }: NameReference, other: EdgeService): string | undefined {
+  if (user !== fileOwner || /^(?!tasks\.).*\./.test(name)) return undefined
+  return `${name} is left to the DNS, because ${describeOwner(other)} has that name on none of ${networksOf(user)}; if that service is meant, write ${other.name}, or add its network with \`meshctl edge update --reach-add\``
+}

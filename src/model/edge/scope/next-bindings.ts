@@ -1,0 +1,115 @@
+// Derives the bindings to store from what the edge serves.
+import { isServed } from '../build-routes.ts'
+import type { CompiledEdge } from '../compile.ts'
+import { splitReference } from '../reference.ts'
+import { claimsHosts, sitesOf } from '../service-hosts.ts'
+import {
+  nameKey,
+  noBindings,
+  ownerKey,
+  ownerKeyOf,
+  routeOwnerOf,
+  type RecordedOwner,
+  type EdgeBindings,
+  type HostBinding,
+  type NameBinding,
+} from './bindings.ts'
+
+/** The share of each list that one node's containers may fill, as JSON. It holds some 400 entries. */
+const maxBytesPerNode = 48 * 1024
+
+/**
+ * Returns the bindings after a compilation. An owner of containers keeps its age and its names while
+ * it is absent, because it may be created anew.
+ *
+ * @param listedNodes - The chosen nodes whose containers are known.
+ */
+export function nextBindings(
+  edge: CompiledEdge,
+  listedNodes: readonly string[],
+  nowMs: number,
+): EdgeBindings {
+  const last = edge.settings.Bindings ?? noBindings
+  const chosen = edge.settings.Containers?.map(({ Node }) => Node) ?? []
+  const listedAt = chosen
+    .filter((node) => node in last.ListedAt || listedNodes.includes(node))
+    .map((node) => [node, last.ListedAt[node] ?? Math.floor(nowMs / 1000)] as const)
+
+  const present = new Set(edge.services.map(ownerKeyOf))
+  /** Drops the entries beyond the share of their node, first those of absent owners. */
+  function bounded<Entry>(entries: Entry[], ownerOf: (entry: Entry) => RecordedOwner): Entry[] {
+    const isPresent = (entry: Entry): boolean => present.has(ownerKey(ownerOf(entry)))
+    const bytesLeft = new Map(chosen.map((node) => [node, maxBytesPerNode]))
+    const fits = (entry: Entry): boolean => {
+      const { Node } = ownerOf(entry)
+      if (Node === undefined) return true
+      const left = (bytesLeft.get(Node) ?? 0) - JSON.stringify(entry).length
+      bytesLeft.set(Node, left)
+      return left >= 0
+    }
+    const absent = entries.filter((entry) => !isPresent(entry))
+    const kept = new Set([...entries.filter(isPresent), ...absent].filter(fits))
+    return entries.filter((entry) => kept.has(entry))
+  }
+
+  return {
+    Names: bounded(nextNames(edge, last), ({ User }) => User),
+    Hosts: bounded(nextHosts(edge, listedNodes), ({ Owner }) => Owner),
+    Owners: bounded(nextOwners(edge, last), (owner) => owner),
+    ListedAt: Object.fromEntries(listedAt),
+  }
+}
+
+function nextNames({ names, settings }: CompiledEdge, last: EdgeBindings): NameBinding[] {
+  // A login of the file is resolved only while a route uses it, so its text is searched instead.
+  const { Dynamic, TraefikLabels, EntryPointDefaults } = settings
+  const text = JSON.stringify([Dynamic, TraefikLabels, EntryPointDefaults]).toLowerCase()
+  const isNeeded = (one: NameBinding): boolean =>
+    names.has(nameKey(one)) ||
+    one.User.Node !== undefined ||
+    (one.User.Name === '' && text.includes(splitReference(one.Name).name.toLowerCase()))
+
+  const next = new Map(last.Names.filter(isNeeded).map((one) => [nameKey(one), one]))
+  for (const [key, { binding }] of names) if (binding) next.set(key, binding)
+  return [...next.values()]
+}
+
+/**
+ * A host is released when its containers no longer name it. That does not apply while a service waits
+ * for the host, which would otherwise get it at the next restart of a container.
+ */
+function nextHosts(edge: CompiledEdge, listedNodes: readonly string[]): HostBinding[] {
+  if (!edge.settings.Containers?.length) return []
+  const claimed = new Set(edge.routers.filter(claimsHosts).flatMap(sitesOf))
+  const awaited = new Set(edge.routers.filter(({ isWaiting }) => isWaiting).flatMap(sitesOf))
+  const routers = edge.routers.filter(({ service }) => service.container)
+  const named = new Set(
+    routers.flatMap((one) => sitesOf(one).map((site) => `${ownerKeyOf(one.service)} ${site}`)),
+  )
+  const isNeeded = ({ Name, Owner }: HostBinding): boolean =>
+    awaited.has(Name) ||
+    named.has(`${ownerKey(Owner)} ${Name}`) ||
+    !listedNodes.includes(Owner.Node ?? '')
+  const next = new Map(edge.heldHosts.filter(isNeeded).map((one) => [one.Name, one]))
+
+  const Order = edge.services.findLast(({ container }) => !container)?.order ?? 0
+  for (const linked of routers.filter(isServed)) {
+    const Owner = routeOwnerOf(linked.service)
+    for (const Name of sitesOf(linked)) {
+      if (!claimed.has(Name)) next.getOrInsert(Name, { Name, Owner, Order })
+    }
+  }
+  return [...next.values()]
+}
+
+function nextOwners({ services }: CompiledEdge, last: EdgeBindings): RecordedOwner[] {
+  const next = new Map(last.Owners.map((one) => [ownerKey(one), one]))
+  for (const one of services) {
+    if (!one.container || !(one.isEnabled || one.mesh.routers.length > 0)) continue
+    next.getOrInsert(ownerKeyOf(one), {
+      ...routeOwnerOf(one),
+      ...(!one.isScoped && { IsOriginal: true }),
+    })
+  }
+  return [...next.values()]
+}

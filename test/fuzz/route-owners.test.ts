@@ -1,0 +1,241 @@
+// Adds generated owners with clashing names to an edge, and compares where each request leads.
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { SeededRandom, shuffled, type Random } from '#mesh/base/random.ts'
+import { hostsOf } from '#model/edge/build-routes.ts'
+import { withFuzzSeeds } from '#test/support/fuzz.ts'
+import { OwnedEdge, type RequestFate, type ShortLabels } from '#test/support/owned-edge.ts'
+
+const hosts = ['a.test', 'b.test', 'c.test', 'file.test']
+const urls = ['http', 'https'].flatMap((scheme) =>
+  hosts.flatMap((host) =>
+    ['/', '/admin', '/admin/x', '/api'].map((path) => `${scheme}://${host}${path}`),
+  ),
+)
+const definitions = [
+  ['ipallowlist.sourcerange', '192.0.2.0/24'],
+  ['ipallowlist.sourcerange', '198.51.100.0/24'],
+  ['forwardauth.address', 'http://auth/'],
+  ['compress', 'true'],
+] as const
+
+interface GeneratedRule {
+  /** Empty for all hosts. */
+  readonly hosts: readonly string[]
+  readonly path: string
+}
+
+interface GeneratedOwner {
+  readonly isContainer: boolean
+  /** The stack or project. Empty for a lone service or container. */
+  readonly name: string
+  readonly network: 'proxy' | 'back'
+  readonly members: Record<string, ShortLabels>
+  readonly rules: readonly GeneratedRule[]
+}
+
+const pick = <Item>(random: Random, items: readonly Item[]): Item =>
+  items[random.below(items.length)] as Item
+
+function generateRule(random: Random): GeneratedRule {
+  const path = pick(random, ['', '', '/admin', '/admin/x', '/api'])
+  const count = pick(random, [0, 1, 1, 1, 1, 2])
+  return { hosts: shuffled(hosts, random).slice(0, count), path }
+}
+
+function textOf({ hosts: names, path }: GeneratedRule): string {
+  const byHost = names.map((name) => `Host(\`${name}\`)`).join(' || ')
+  if (byHost === '') return `PathPrefix(\`${path || '/'}\`)`
+  return path === '' ? byHost : `(${byHost}) && PathPrefix(\`${path}\`)`
+}
+
+/** Generates an owner whose references all exist, because the first bearer of a name gets it. */
+function generateOwner(random: Random, name: string, isContainer: boolean): GeneratedOwner {
+  const network = pick(random, ['proxy', 'back'] as const)
+  if (name === '') return { isContainer, name, network, members: { web: {}, auth: {} }, rules: [] }
+
+  const unique = `${name}${isContainer ? 'c' : 's'}`
+  const backend = pick(random, ['app', unique])
+  const middleware = pick(random, ['office', unique, unique])
+  const [option, value] = pick(random, definitions)
+  const web: ShortLabels = {
+    [`s.${backend}.loadbalancer.server.port`]: '80',
+    [`m.${middleware}.${option}`]: value,
+  }
+
+  const rules = Array.from({ length: 1 + random.below(2) }, () => generateRule(random))
+  for (const [at, rule] of rules.entries()) {
+    const options = {
+      rule: textOf(rule),
+      priority: pick(random, ['', '', '1', '900']),
+      middlewares: pick(random, ['', '', middleware, middleware, 'lan@file']),
+      service: pick(random, ['', '', '', '', 'nas@file']),
+      'tls.options': pick(random, ['', '', '', '', 'default', 'modern@file']),
+    }
+    const router = `${pick(random, ['site', unique, unique])}${at}`
+    for (const [key, text] of Object.entries(options)) if (text) web[`r.${router}.${key}`] = text
+  }
+  return { isContainer, name, network, members: { auth: {}, web }, rules }
+}
+
+function add(site: OwnedEdge, { isContainer, name, network, members }: GeneratedOwner): void {
+  for (const [member, labels] of Object.entries(members)) {
+    if (isContainer) site.run(name, member, labels)
+    else site.deploy(name, member, labels, network)
+  }
+}
+
+/** Creates an edge whose dynamic file names the hosts, the backend and the middleware of a first owner. */
+function createSite(random: Random): OwnedEdge {
+  const site = new OwnedEdge()
+  const web = {
+    'r.first.rule': 'Host(`first.test`)',
+    's.app.loadbalancer.server.port': '80',
+    'm.office.ipallowlist.sourcerange': '192.0.2.0/24',
+  }
+  const isContainer = random.below(2) === 0
+  site.run('', 'traefik')
+  add(site, { isContainer, name: 'first', network: 'proxy', members: { auth: {}, web }, rules: [] })
+
+  const file = {
+    rule: 'Host(`file.test`)',
+    service: pick(random, ['named', 'app@docker']),
+    middlewares: pick(random, [[], ['login'], ['office@docker']]),
+  }
+  const http = {
+    routers: { file },
+    services: {
+      named: { loadBalancer: { servers: [{ url: 'http://web' }] } },
+      nas: { loadBalancer: { servers: [{ url: 'http://192.0.2.7' }] } },
+    },
+    middlewares: {
+      login: { forwardAuth: { address: 'http://auth/' } },
+      lan: { ipAllowList: { sourceRange: ['10.0.0.0/8'] } },
+    },
+  }
+  const tls = { options: { modern: { minVersion: 'VersionTLS13' } } }
+  return site.configure({ Dynamic: { http, tls } })
+}
+
+const isRefused = ({ target }: RequestFate): boolean => target === '404' || target === '503'
+const isSiteOf = ({ route }: RequestFate, url: URL): boolean =>
+  route !== undefined && hostsOf(route.matcher).includes(url.host)
+const show = ({ guards, target }: RequestFate): string => [...guards, target].join(' ')
+
+/** Whether `docs/reference/edge.md` allows a new owner to change the fate of a request in this way. */
+function isAllowed(
+  url: URL,
+  before: RequestFate,
+  after: RequestFate,
+  owner: GeneratedOwner,
+): boolean {
+  if (before.route === undefined || (isRefused(before) && isRefused(after))) return true
+  const keepsGuards = before.guards.every((one) => after.guards.includes(one))
+  if (after.target === before.target && keepsGuards) return true
+
+  const isOwn = after.target.startsWith(owner.name) || after.target === 'dns' || isRefused(after)
+  const namesHost = owner.rules.some((rule) => rule.hosts.includes(url.host))
+  const addsPath = owner.rules.some(({ path }) => path !== '' && url.pathname.startsWith(path))
+  const isFallback = !isSiteOf(before, url)
+  const isOpen = before.guards.length === 0 && !isRefused(before)
+  // A host that gets a site leaves the rules for all hosts, but none of its older sites may gain by that.
+  const isOlderSite = !isOwn && isSiteOf(after, url)
+  if (isFallback && namesHost && !isOlderSite) return true
+
+  // A closed rule for all hosts closes no route of another stack.
+  if (isFallback && isRefused(before)) return isOwn
+  return isOpen && addsPath
+}
+
+/** Runs one set-up, and returns the number of requests that had a target to lose. */
+function checkSetUp(seed: number): number {
+  const random = new SeededRandom(seed)
+  const site = createSite(random)
+  const owners: GeneratedOwner[] = []
+  let served = 0
+
+  const compare = (
+    step: string,
+    change: () => void,
+    accepts: (url: URL, before: RequestFate, after: RequestFate) => boolean,
+  ): void => {
+    const fates = urls.map((url) => [url, site.fateOf(url)] as const)
+    change()
+    for (const [url, before] of fates) {
+      const after = site.fateOf(url)
+      if (!isRefused(before)) served++
+      if (accepts(new URL(url), before, after)) continue
+      const routes = site.edge.routers.map(({ service, name, router, problems }) =>
+        [
+          service.name,
+          name,
+          router.rule,
+          router.priority,
+          router.tls,
+          router.middlewares,
+          router.backend,
+          ...problems,
+        ].join(' | '),
+      )
+      assert.fail(
+        `seed ${seed}, ${step}: ${url} went from "${show(before)}" to "${show(after)}"\n${routes.join('\n')}`,
+      )
+    }
+  }
+
+  for (const name of shuffled(['', 'p', 'q', 'r', 's'], random).slice(0, 4)) {
+    const owner = generateOwner(random, name, random.below(2) === 0)
+    owners.push(owner)
+    compare(
+      `adding ${name}`,
+      () => add(site, owner),
+      (...fates) => isAllowed(...fates, owner),
+    )
+  }
+
+  const project = owners.find(({ isContainer, name }) => isContainer && name !== '')
+  if (project === undefined) return served
+  compare(
+    `creating ${project.name} anew`,
+    () => add(site, project),
+    (_, before, after) => show(before) === show(after),
+  )
+
+  // The stack of the project's name has its routes, but may have lost some of their guards.
+  const labels = Object.entries(project.members['web'] ?? {}).filter(
+    ([label]) => !label.endsWith('.middlewares') || random.below(2) === 0,
+  )
+  const members = { auth: {}, web: Object.fromEntries(labels) }
+  compare(
+    `taking over ${project.name}`,
+    () => add(site, { ...project, isContainer: false, members }),
+    (url, before, after) => {
+      const isServedBySite =
+        after.target.startsWith(`${project.name}_`) || (!isRefused(after) && isSiteOf(after, url))
+      const keepsGuards = before.guards.every((one) =>
+        after.guards.some((other) => other.replace('_', '-') === one.replace('_', '-')),
+      )
+      const isSite = isSiteOf(before, url)
+      return !isSite || isRefused(before) || !isServedBySite || keepsGuards
+    },
+  )
+  return served
+}
+
+test('a new owner never changes where a request or its login leads, nor weakens its guards', (t) =>
+  withFuzzSeeds('route owners', (inputs, seed) => {
+    const count = inputs / 20
+    const failures: unknown[] = []
+    let served = 0
+    for (let at = 0; at < count; at++) {
+      try {
+        served += checkSetUp(seed + at)
+      } catch (error) {
+        failures.push(error)
+      }
+    }
+    const first = failures.slice(0, 3).join('\n\n')
+    assert.ok(failures.length === 0, `${failures.length} of ${count} set-ups fail:\n${first}`)
+    assert.ok(served > 20 * count)
+    t.diagnostic(`${count} set-ups, ${served} served requests compared`)
+  }))

@@ -1,0 +1,151 @@
+// Names and hosts stay with their owners. `test/fuzz/route-owners.test.ts` generates further cases.
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { examineRoutes } from '#api/edge/route-list.ts'
+import { withoutNames } from '#model/edge/scope/bindings.ts'
+import { defaultEdgeSettings } from '#model/edge/settings.ts'
+import { idOf } from '#test/support/fakes/fake-cluster.ts'
+import { OwnedEdge, type ShortLabels } from '#test/support/owned-edge.ts'
+
+const Dynamic = {
+  http: {
+    routers: { blog: { rule: 'Host(`blog.test`)', service: 'blog', middlewares: ['login'] } },
+    services: { blog: { loadBalancer: { servers: [{ url: 'http://web' }] } } },
+    middlewares: { login: { forwardAuth: { address: 'http://auth/' } } },
+  },
+}
+const office = '192.0.2.0/24'
+const open = (name: string, rule = `Host(\`${name}.test\`)`): ShortLabels => ({
+  [`r.${name}.rule`]: rule,
+  [`s.${name}.loadbalancer.server.port`]: '80',
+})
+const guarded = (name: string, rule?: string, range = office): ShortLabels => ({
+  ...open(name, rule),
+  [`r.${name}.middlewares`]: name,
+  [`m.${name}.ipallowlist.sourcerange`]: range,
+})
+const admin = 'Host(`shop.test`) && PathPrefix(`/admin`)'
+
+const findingsOf = ({ view }: OwnedEdge): string =>
+  examineRoutes(view, new Map(), idOf('n1'))?.conflicts.join('\n') ?? ''
+const release = (site: OwnedEdge, name: string): OwnedEdge =>
+  site.configure({ Bindings: withoutNames(site.edge.settings.Bindings ?? assert.fail(), [name]) })
+const blog = (): OwnedEdge =>
+  new OwnedEdge().run('blog', 'web').run('sso', 'auth').configure({ Dynamic })
+
+test('no stack or container takes a name of the dynamic file, not even while its owner is absent', () => {
+  const site = blog()
+  assert.equal(site.deploy('payroll', 'web') + site.deploy('payroll', 'auth', {}, 'proxy'), '')
+  site.run('', 'web').run('other', 'auth').run('sso', 'auth')
+  assert.equal(site.get('blog.test'), 'login(sso-auth) blog-web')
+  assert.equal(findingsOf(site), '')
+
+  assert.equal(site.removeContainer('sso-auth').get('blog.test'), 'login(dns) blog-web')
+  assert.match(findingsOf(site), /auth is bound to Compose project sso.*--binding-rm auth/)
+  assert.equal(release(site, 'auth').get('blog.test'), 'login(payroll_auth) blog-web')
+})
+
+test("the file sees a short name only on the edge's networks", () => {
+  const site = new OwnedEdge().configure({ Dynamic })
+  assert.match(site.deploy('payroll', 'auth'), /auth is left to the DNS.*write payroll_auth/)
+  assert.match(site.deploy('blog', 'web', {}, 'proxy'), /web now leads to service blog_web/)
+  assert.equal(site.get('blog.test'), 'login(dns) blog_web')
+})
+
+test("a stack gets the names of the project that it replaces, also after the project's removal", () => {
+  const site = blog().removeContainer('sso-auth')
+  assert.match(site.deploy('blog', 'web'), /blog_web, and no longer to container blog-web/)
+  site.deploy('sso', 'auth')
+  assert.deepEqual([site.get('blog.test'), findingsOf(site)], ['login(sso_auth) blog_web', ''])
+})
+
+test('an upgrade from 0.8 keeps every target, and doctor names those outside the scope', () => {
+  const { Bindings: _, ...stored } = defaultEdgeSettings
+  const site = new OwnedEdge({ ...stored, Dynamic })
+  site.isBinding = false
+  site.deploy('sso', 'auth')
+  site.run('shop', 'web1', guarded('shop')).run('hook', 'web2', open('hook', admin))
+  const fates = () => [site.get('blog.test'), site.get('shop.test/admin')]
+  assert.deepEqual(fates(), ['login(sso_auth) dns', 'hook-web2'])
+
+  site.isBinding = true
+  site.configure({}).run('hook', 'web2', open('hook', admin)).deploy('payroll', 'web')
+  site.deploy('payroll', 'auth', {}, 'proxy')
+  assert.deepEqual(fates(), ['login(sso_auth) dns', 'hook-web2'])
+  assert.match(findingsOf(site), /auth still leads to service sso_auth.*write sso_auth/)
+})
+
+test("a project's error pages and middlewares stay those that it had", () => {
+  const site = new OwnedEdge().run('pages', 'web', open('pages'))
+  site.deploy('sso', 'web', guarded('sso'))
+  const errors = { 'm.e.errors.service': 'pages', 'm.e.errors.status': '404' }
+  site.run('shop', 'web', { ...open('shop'), ...errors, 'r.shop.middlewares': 'sso,e' })
+  site.run('other', 'web', { ...open('pages', 'Host(`o.test`)'), 'm.sso.compress': 'true' })
+  assert.equal(site.get('shop.test'), `${office} shop-web`)
+  assert.equal(site.removeContainer('pages-web').get('shop.test'), '503')
+})
+
+test('an unrelated stack gets the host of a project only if it is shared or released', () => {
+  const site = new OwnedEdge().run('shop', 'web', open('shop'))
+  assert.match(site.deploy('copy', 'web', open('shop')), /stays with Compose project shop/)
+  assert.equal(site.get('shop.test'), 'shop-web')
+  assert.equal(site.removeContainer('shop-web').get('shop.test'), '404')
+  assert.equal(
+    release(site, 'shop.test').run('shop', 'web', open('shop')).get('shop.test'),
+    'copy_web',
+  )
+
+  site.run('wiki', 'web', { ...open('wiki'), 'mesh.route.share-with': 'copy' })
+  assert.match(site.deploy('copy', 'wiki', open('wiki')), /it takes over wiki.test/)
+})
+
+test('a stack takes over its project once it has all its guards', () => {
+  for (const [range, expected] of [
+    ['192.0.2.0/25', ['shop_web', '192.0.2.0/25 shop_admin']],
+    ['192.0.0.0/16', ['shop-web', `${office} shop-admin`]],
+  ] as const) {
+    const site = new OwnedEdge().run('shop', 'web', open('shop'))
+    site.run('shop', 'admin', guarded('admin', admin))
+    assert.match(
+      site.deploy('shop', 'web', open('shop')),
+      /would lose a guard of route admin@docker/,
+    )
+    const warnings = site.deploy('shop', 'admin', guarded('admin', admin, range))
+    assert.equal(
+      /takes over shop.test from Compose project shop/.test(warnings),
+      expected[0] === 'shop_web',
+    )
+    assert.deepEqual([site.get('shop.test'), site.get('shop.test/admin')], expected)
+  }
+})
+
+test('a takeover keeps a path that was open beside a guard', () => {
+  const labels = { ...guarded('shop'), 'r.hook.rule': admin }
+  const site = new OwnedEdge().run('shop', 'web', labels)
+  site.deploy('shop', 'web', labels)
+  assert.deepEqual(
+    [site.get('shop.test'), site.get('shop.test/admin')],
+    [`${office} shop_web`, 'shop_web'],
+  )
+})
+
+test("a container's guard for a path on all hosts yields only the hosts of services", () => {
+  const site = new OwnedEdge().run('shop', 'web', open('shop'))
+  site.run('', 'gate', {
+    ...guarded('gate', 'PathPrefix(`/admin`)'),
+    'r.own.rule': 'Host(`own.test`)',
+  })
+  for (let at = 0; at < 12; at++) site.deploy('', `s${at}`, open(`s${at}`))
+  assert.deepEqual(
+    ['shop.test/admin', 'own.test', 's0.test/admin', 's11.test./admin'].map((url) => site.get(url)),
+    [`${office} gate`, 'gate', 's0', 's11'],
+  )
+  assert.match(site.deploy('shop', 'web', open('shop')), /would lose a guard of route gate@docker/)
+})
+
+test("the requests of an inactive guard reach no other owner's site", () => {
+  const site = new OwnedEdge().run('shop', 'web', open('shop'))
+  site.deploy('', 'wiki', open('wiki'))
+  site.run('', 'gate', guarded('gate', `Host(\`wiki.test\`) || ${admin}`))
+  assert.deepEqual([site.get('shop.test'), site.get('shop.test/admin')], ['shop-web', '404'])
+})

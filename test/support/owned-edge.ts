@@ -1,0 +1,166 @@
+// An edge with stacks and Compose projects, which answers requests with the ingress's own matching.
+import assert from 'node:assert/strict'
+import { routeWarnings } from '#api/edge/route-list.ts'
+import { EdgeRequest } from '#ingress/http/message/edge-request.ts'
+import { compileMatcher } from '#ingress/router/matcher.ts'
+import { memoize, toJson } from '#model/catalog-object.ts'
+import { bindingChangesOf, servedEdgeOf } from '#model/cluster/edge-containers.ts'
+import { edgeId, edgeObject, routingOf, storedEdgeSettings } from '#model/cluster/edge.ts'
+import type { CompiledEdge } from '#model/edge/compile.ts'
+import type { EdgeContainerRecord } from '#model/edge/container-record.ts'
+import { isGuard } from '#model/edge/middleware.ts'
+import type { HttpRoute } from '#model/edge/route-model.ts'
+import { defaultEdgeSettings, type EdgeSettings } from '#model/edge/settings.ts'
+import { serviceView } from '#model/service.ts'
+import { FakeCluster, idOf } from './fakes/fake-cluster.ts'
+
+/** Labels in which `r.`, `s.` and `m.` stand for Traefik's HTTP routers, services and middlewares. */
+export type ShortLabels = Record<string, string>
+
+/** Where a request leads. */
+export interface RequestFate {
+  readonly route: HttpRoute | undefined
+  /** The names of the services, containers or servers, or a status. */
+  readonly target: string
+  /** The ranges of each allow list, and the target of each login. */
+  readonly guards: readonly string[]
+}
+
+const sections: ShortLabels = { r: 'routers', s: 'services', m: 'middlewares' }
+
+function expand(short: ShortLabels): ShortLabels {
+  const entries = Object.entries(short).map(([label, value]) => [
+    label.replace(/^[rsm](?=\.)/, (key) => `traefik.http.${sections[key]}`),
+    value,
+  ])
+  return entries.length === 0 ? {} : { 'traefik.enable': 'true', ...Object.fromEntries(entries) }
+}
+
+const predicateOf = memoize(({ matcher }: HttpRoute) => compileMatcher(matcher))
+const request = new EdgeRequest()
+
+/** One chosen node, and the edge's network `proxy`. Each change ends with a pass of the leader. */
+export class OwnedEdge extends FakeCluster {
+  readonly #networks = {
+    proxy: this.addNetwork('proxy', '10.0.1.0/24'),
+    back: this.addNetwork('back', '10.0.2.0/24'),
+  }
+  #containers: EdgeContainerRecord[] = []
+  #seconds = 1
+  /** False while the leader runs 0.8. */
+  isBinding = true
+
+  constructor(base: EdgeSettings = defaultEdgeSettings) {
+    super()
+    this.addNode('n1')
+    const Containers = [{ Node: idOf('n1'), Network: 'proxy' }]
+    this.apply([{ kind: 'create', object: edgeObject({ ...base, Enabled: true, Containers }) }])
+  }
+
+  get edge(): CompiledEdge {
+    return servedEdgeOf(this.view) ?? assert.fail()
+  }
+
+  configure(change: Partial<EdgeSettings>): this {
+    const object = edgeObject({ ...storedEdgeSettings(this.catalog), ...change })
+    const { version } = this.catalog.get('edge', edgeId) ?? assert.fail()
+    this.apply([{ kind: 'update', object, ifVersion: version }])
+    return this.#bind()
+  }
+
+  /** Creates a service, outside of a stack if `stack` is empty. Returns the API's warnings. */
+  deploy(
+    stack: string,
+    name: string,
+    labels: ShortLabels = {},
+    network: 'proxy' | 'back' = 'back',
+  ): string {
+    const Name = stack ? `${stack}_${name}` : name
+    const Labels = { ...expand(labels), ...(stack && { 'com.docker.stack.namespace': stack }) }
+    const Networks = [{ Target: this.#networks[network], Aliases: [name] }]
+    const Spec = { Name, Labels, TaskTemplate: { ContainerSpec: { Image: 'x' }, Networks } }
+    const body = { Spec, Endpoint: { Ports: [] }, SpecVersion: { Index: 1 } }
+    const draft = { kind: 'service', id: Name, claims: [], body: toJson(body) }
+    const times = { version: 1, createdAtMs: 0, updatedAtMs: 0 }
+
+    const Routing = routingOf(this.catalog, serviceView({ ...draft, ...times }), false)
+    const object = { ...draft, body: toJson({ ...body, Routing }) }
+    const warnings = routeWarnings(this.view, serviceView({ ...object, ...times }))
+    this.apply([{ kind: 'create', object }])
+    this.#bind()
+    return warnings.join('\n')
+  }
+
+  /** Creates a container, or creates it anew; outside of a Compose project if `project` is empty. */
+  run(project: string, service: string, labels: ShortLabels = {}): this {
+    const name = project ? `${project}-${service}` : service
+    this.#containers = this.#containers.filter((one) => one.name !== name)
+    this.#containers.push({
+      name,
+      ...(project && { compose: { project, service } }),
+      createdAt: ++this.#seconds,
+      isReady: true,
+      address: '172.20.0.2',
+      ports: [{ protocol: 'tcp', targetPort: 80 }],
+      ...(Object.keys(labels).length > 0 && { labels: expand(labels) }),
+    })
+    return this.#list()
+  }
+
+  removeContainer(name: string): this {
+    this.#containers = this.#containers.filter((one) => one.name !== name)
+    return this.#list()
+  }
+
+  fateOf(url: string): RequestFate {
+    const { routes, upstreams } = this.edge
+    const isTls = url.startsWith('https:')
+    request.loadGet(new URL(url), [])
+    const route = routes.http.find(
+      (one) =>
+        one.isTls === isTls &&
+        one.entryPoints.includes(isTls ? 'websecure' : 'web') &&
+        predicateOf(one)(request),
+    )
+    if (route === undefined) return { route, target: '404', guards: [] }
+
+    const dial = (key?: string): string => {
+      const { members = [] } = upstreams.find((one) => one.key === key) ?? {}
+      return (
+        members
+          .map((one) => one.container?.name ?? one.serviceName)
+          .sort()
+          .join() || 'dns'
+      )
+    }
+    const { action, middlewares } = route
+    const guards = middlewares.filter(isGuard).map((step) => {
+      if (step.kind === 'forward-auth') return `login(${dial(step.upstream)})`
+      return step.kind === 'ip-allow-list' ? step.ranges.join() : step.kind
+    })
+    const target = action.kind === 'forward' ? dial(action.upstream) : '503'
+    return { route, target, guards }
+  }
+
+  /** The guards and the target of a cleartext request. */
+  get(hostAndPath: string): string {
+    const { guards, target } = this.fateOf(`http://${hostAndPath}`)
+    return [...guards, target].join(' ')
+  }
+
+  #list(): this {
+    const records = new Map(this.#containers.map((one) => [String(one.createdAt), one]))
+    this.listings.set(idOf('n1'), { records, omitted: 0 })
+    return this.#bind()
+  }
+
+  #bind(): this {
+    for (let pass = 0; this.isBinding; pass++) {
+      const changes = bindingChangesOf(this.view, this.#seconds * 1000)
+      if (changes.length === 0) break
+      assert.ok(pass < 3, 'the bindings do not settle')
+      this.apply(changes)
+    }
+    return this
+  }
+}
