@@ -229,8 +229,10 @@ const namesOfNetworks = memoize(
  * Returns the names of the cluster's networks. A name never changes, and a network is older than its
  * services, so a new network needs no compilation.
  */
-export const networkNamesOf = (catalog: CatalogReader): NetworkNames =>
-  namesOfNetworks(catalog.list('network'))
+export function networkNamesOf(catalog: CatalogReader): NetworkNames {
+  const networks = catalog.list('network')
+  return networks.length === 0 ? noNetworkNames : namesOfNetworks(networks)
+}
 
 /** Returns the compiler for these settings, which reuses its last result for the same input. */
 const compilerFor = memoize((settings: EdgeSettings) => {
