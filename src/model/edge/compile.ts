@@ -28,6 +28,7 @@ import {
   confineContainers,
   keepServiceRoutes,
   type ConfinedRouter,
+  type LinkedEdge,
 } from './service-hosts.ts'
 import { entryPointsFor, withDefaults } from './router-defaults.ts'
 import { entryPointNamed, httpsPortOf, isBuiltInEntryPoint, type EdgeSettings } from './settings.ts'
@@ -164,16 +165,12 @@ export function compileEdge(
   const limit = new TargetLimit(settings, services, networkNames)
   const unlimited = linkRouters(declared, { settings, file, upstreams, middlewares })
   const linked = closeUnguarded(limit.limitRouters(unlimited, upstreams.used, report))
-  const apart = base && separateContainers(base, services, linked)
-  const confined = apart?.confined ?? linked.map((one) => [withPlaceKept(one, settings)] as const)
-  const { routers: resolved, services: open } = resolveConflicts(settings, services, confined)
-  const full = {
+  const unsettled = {
     settings,
-    routers: resolved,
+    routers: linked,
     upstreams: upstreams.used.map((it) => limit.limitUpstream(it)),
   }
-  const served =
-    apart === undefined ? full : spareHeldHosts(keepServiceRoutes(apart.base, full), apart.held)
+  const { served, open, heldHosts } = settle(unsettled, services, base)
   for (const [service, problem] of open) {
     report(service, problem)
     exposures.push(`${describeOwner(service)}: ${problem}`)
@@ -194,12 +191,26 @@ export function compileEdge(
     services,
     networkNames,
     names: scope.uses,
-    heldHosts: [...(apart?.held.values() ?? [])],
+    heldHosts,
     ...served,
     ...(fallback && { upstreams: [...served.upstreams, ...fallback.upstreams] }),
     problems,
     exposures,
   }
+}
+
+/** Settles all conflicts of a compilation. With `base`, those between services and containers come first. */
+function settle(edge: LinkedEdge, services: readonly EdgeService[], base?: CompiledEdge) {
+  const { settings } = edge
+  const apart = base && separateContainers(base, services, edge.routers)
+  const confined =
+    apart?.confined ?? edge.routers.map((one) => [withPlaceKept(one, settings)] as const)
+  const { routers, services: open } = resolveConflicts(settings, services, confined)
+  const full = { ...edge, routers }
+  if (apart === undefined) return { served: full, open, heldHosts: [] }
+
+  const served = spareHeldHosts(keepServiceRoutes(apart.base, full), apart.held)
+  return { served, open, heldHosts: [...apart.held.values()] }
 }
 
 /**

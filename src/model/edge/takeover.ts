@@ -169,8 +169,9 @@ class TakeoverCheck {
     const budget = new Budget()
     for (const route of this.#routes) {
       if (locks.has(route.linked)) continue
-      if (route.isGuarded || budget.take(this.#index.rivalsOf(route).length))
+      if (route.isGuarded || budget.take(this.#index.rivalsOf(route).length)) {
         this.#protectRequests(route)
+      }
     }
     this.#protectTasks(guarded)
     if (locks.size > 0) {
