@@ -98,6 +98,19 @@ test('lists routes, published ports, host-mode ports and networks, with clients 
 /** By case: the services, and the address of the way that gets a warning. */
 const bypassCases: Record<string, [ServiceView[], string?]> = {
   'a published port': [[service(login, { Ports })], 'port 8081'],
+  'only the port beside the options of mesh.route': [
+    [
+      service(
+        {
+          'mesh.route': 'a.test:80',
+          'mesh.route.password': htpasswd,
+          'mesh.route.redirect-from': 'www.a.test',
+        },
+        { Ports },
+      ),
+    ],
+    'port 8081',
+  ],
   'a host-mode port': [[service(login, { Ports: hostPorts })], 'host port 8082'],
   "the host's network": [
     [
