@@ -49,6 +49,8 @@ export class OwnedEdge extends FakeCluster {
   #seconds = 1
   /** False while the leader runs 0.8. */
   isBinding = true
+  /** New services come from a Swarm. */
+  isImporting = false
 
   constructor(base: EdgeSettings = defaultEdgeSettings) {
     super()
@@ -83,7 +85,7 @@ export class OwnedEdge extends FakeCluster {
     const draft = { kind: 'service', id: Name, claims: [], body: toJson(body) }
     const times = { version: 1, createdAtMs: 0, updatedAtMs: 0 }
 
-    const Routing = routingOf(this.catalog, serviceView({ ...draft, ...times }), false)
+    const Routing = routingOf(this.catalog, serviceView({ ...draft, ...times }), this.isImporting)
     const object = { ...draft, body: toJson({ ...body, Routing }) }
     const warnings = routeWarnings(this.view, serviceView({ ...object, ...times }))
     this.apply([{ kind: 'create', object }])

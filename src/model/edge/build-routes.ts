@@ -50,6 +50,8 @@ export interface LinkedRouter {
   readonly isDuplicate?: true
   /** It is not served, so that another stack's route stays in effect. */
   readonly isInactive?: true
+  /** It is closed only because its target or login is outside the edge's reach. */
+  readonly isOutOfReach?: true
   /** It leads to a service, but is inactive because containers have one of its hosts. */
   readonly isWaiting?: true
   /**

@@ -22,6 +22,7 @@ import { TargetLimit } from './reach/target-limit.ts'
 import type { EdgeRoutes } from './route-model.ts'
 import type { HostBinding } from './scope/bindings.ts'
 import { findHeldHosts, spareHeldHosts } from './scope/held-hosts.ts'
+import { keepImportedGuards } from './scope/imported-guards.ts'
 import { NameScope, type NameUse } from './scope/name-scope.ts'
 import {
   belongsToService,
@@ -31,7 +32,7 @@ import {
   type LinkedEdge,
 } from './service-hosts.ts'
 import { entryPointsFor, withDefaults } from './router-defaults.ts'
-import { entryPointNamed, httpsPortOf, isBuiltInEntryPoint, type EdgeSettings } from './settings.ts'
+import { entryPointNamed, isBuiltInEntryPoint, type EdgeSettings } from './settings.ts'
 import { BackendSharing, type OwnedRouter } from './shared-backends.ts'
 import { resolveTakeovers } from './takeover.ts'
 import { requiredCertificateOf, TlsHosts } from './tls-hosts.ts'
@@ -103,12 +104,7 @@ export function compileEdge(
   const defaultTransport = settings.InsecureSkipVerify ? unverifiedTransport : verifiedTransport
   const scope = new NameScope(settings, services, networkNames)
   const upstreams = new UpstreamRegistry(scope, file.transports, defaultTransport)
-  const middlewares = new MiddlewareRegistry(
-    file.middlewares,
-    upstreams,
-    scope,
-    httpsPortOf(settings),
-  )
+  const middlewares = new MiddlewareRegistry(file.middlewares, upstreams, scope, settings)
   const problems = new Map<string, string[]>()
   const report = (service: EdgeService, problem: string | null | undefined): void => {
     if (problem) problems.getOrInsert(service.id, []).push(problem)
@@ -209,7 +205,8 @@ function settle(edge: LinkedEdge, services: readonly EdgeService[], base?: Compi
   const full = { ...edge, routers }
   if (apart === undefined) return { served: full, open, heldHosts: [] }
 
-  const served = spareHeldHosts(keepServiceRoutes(apart.base, full), apart.held)
+  const joined = spareHeldHosts(keepServiceRoutes(apart.base, full), apart.held)
+  const served = keepImportedGuards(joined, edge.routers)
   return { served, open, heldHosts: [...apart.held.values()] }
 }
 

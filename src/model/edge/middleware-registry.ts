@@ -20,6 +20,7 @@ import {
   type NameReference,
   type NameScope,
 } from './scope/name-scope.ts'
+import { httpsPortOf, type EdgeSettings } from './settings.ts'
 import type { UpstreamRegistry } from './upstreams.ts'
 
 /** Bounds a route's middlewares, including chains, which could otherwise grow exponentially. */
@@ -65,20 +66,23 @@ export class MiddlewareRegistry {
   readonly #definitions = new Map<string, Definition[]>()
   readonly #upstreams: UpstreamRegistry
   readonly #scope: NameScope
+  /** The imported Traefik read both services and containers, so `@docker` never meant a service. */
+  readonly #hasBothProviders: boolean
 
   constructor(
     file: readonly MiddlewareDeclaration[],
     upstreams: UpstreamRegistry,
     scope: NameScope,
-    port: number,
+    settings: EdgeSettings,
   ) {
+    this.#hasBothProviders = settings.TraefikReach?.Providers.length === 2
     this.#scope = scope
     this.#upstreams = upstreams
     for (const { protocol, name, definition } of file) {
       this.#byKey.set(`${protocol}/${name}@file`, { definition, owner: null })
     }
     // Traefik generates this middleware for the redirect of an entry point, and labels refer to it.
-    const definition = { kind: 'steps', steps: [redirectToHttps(port)] } as const
+    const definition = { kind: 'steps', steps: [redirectToHttps(httpsPortOf(settings))] } as const
     for (const name of ['redirect-web-to-websecure', 'redirect-http-to-https']) {
       this.#byKey.set(`http/${name}@internal`, { definition, owner: null })
     }
@@ -155,7 +159,10 @@ export class MiddlewareRegistry {
       }
 
       const { provider } = splitReference(text, next.from)
-      const keys = meaningsOf(text, next.from).map((one) => `${router.protocol}/${one}`)
+      const isOfContainer =
+        this.#hasBothProviders && text.endsWith('@docker') && isKept(user, router)
+      const meanings = isOfContainer ? [text] : meaningsOf(text, next.from)
+      const keys = meanings.map((one) => `${router.protocol}/${one}`)
       const kind = `${router.protocol} middleware`
       const known = this.#find({ user: next.holder, kind, name: text }, keys)
       if (typeof known === 'string') return `middleware ${known}`

@@ -299,10 +299,10 @@ class TakeoverCheck {
 
   /**
    * Deactivates a route that answers 503 because it cannot be built, if it would close the site of
-   * another stack.
+   * another stack. A route that only cannot reach its target keeps its requests, as it did in Traefik.
    */
   #confine(closed: RouteReach): void {
-    if (this.#inactive.has(closed)) return
+    if (this.#inactive.has(closed) || closed.linked.isOutOfReach) return
     const rivals = this.#index
       .rivalsOf(closed)
       .filter((route) => !this.#inactive.has(route) && !isSettled(closed, route))
@@ -310,6 +310,8 @@ class TakeoverCheck {
     const victim = others.find(
       (route) =>
         !route.isClosed &&
+        // No new owner lifts a guard of the dynamic file.
+        !(serviceOf(closed) === fileOwner && serviceOf(route).isScoped) &&
         (!closed.hasExactHosts || this.#isOlder(route, closed)) &&
         !isSharedWith(serviceOf(route), serviceOf(closed)) &&
         !reachesSameTasks(closed, route) &&
@@ -363,6 +365,8 @@ class TakeoverCheck {
     const isKnown = !guard.isClosed && !isBlock(guard)
     if (isKnown && hasGuardsOf(lower.linked, guard.linked)) return false
 
+    // A guard that has only yielded some hosts has displaced `lower` on those hosts until then.
+    if (!this.#inactive.has(guard)) return !this.#leavesOut(guard, lower)
     if (isSameStack(serviceOf(guard), serviceOf(lower))) return true
     if (!isNewcomer(guard) && !lower.isGuarded && reachesSameTasks(guard, lower)) return true
     const mayDisplace = isKnown && !this.#isOlder(lower, guard) && !isSettled(guard, lower)

@@ -91,7 +91,8 @@ export class TargetLimit {
         return []
       }
       if (isEmpty || ofLogins.length > 0) {
-        return { ...linked, problems, middlewares: [], target: { kind: 'respond', status: 503 } }
+        const closed = { kind: 'respond', status: 503 } as const
+        return { ...linked, problems, middlewares: [], target: closed, isOutOfReach: true }
       }
       return {
         ...linked,

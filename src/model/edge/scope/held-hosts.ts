@@ -22,6 +22,7 @@ import {
   type HostBinding,
 } from './bindings.ts'
 import { hasGuardsOf } from './guard-strength.ts'
+import { isImportedWithContainers } from './imported-guards.ts'
 
 /** The result of comparing the routes of services with the hosts of containers. */
 export interface HeldHosts {
@@ -112,7 +113,8 @@ export function spareHeldHosts(edge: LinkedEdge, held: HeldHosts['held']): Linke
   )
   const routers = edge.routers.map((linked) => {
     const { isScoped, container } = linked.service
-    const route = isScoped && !container ? reachOf(linked, settings) : null
+    const isNewer = isScoped && !container && !isImportedWithContainers(linked, settings)
+    const route = isNewer ? reachOf(linked, settings) : null
     if (route === null || route.hasExactHosts || isRedirect(route)) return linked
     const spared = holders.filter(
       (one) =>
