@@ -1,6 +1,6 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { createServer } from 'node:http'
+import { createServer, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { after } from 'node:test'
 import { labelsOf, type ServiceLabels } from '#test/src/model/edge/label-cases.ts'
@@ -26,21 +26,33 @@ export async function startTraefik(
   flags: readonly string[] = [],
 ): Promise<TraefikSwarm> {
   let deployed: ServiceLabels = {}
+  const proxy = await startTraefikOn(
+    (url, response) => response.end(JSON.stringify(respond(url, deployed, addressOf))),
+    ['swarm'],
+    ['--providers.swarm.exposedByDefault=false', ...flags],
+  )
+  return { proxy, deploy: (services) => void (deployed = services) }
+}
+
+/** Starts Traefik 3 with providers that ask `answer` in place of the Docker API, until the tests end. */
+export async function startTraefikOn(
+  answer: (url: URL, response: ServerResponse) => void,
+  providers: readonly ('swarm' | 'docker')[],
+  flags: readonly string[],
+): Promise<ProxyAddress> {
   const docker = createServer((request, response) => {
     response.writeHead(200, { 'content-type': 'application/json', 'api-version': '1.47' })
-    response.end(
-      JSON.stringify(respond(new URL(request.url ?? '', 'http://docker'), deployed, addressOf)),
-    )
+    answer(new URL(request.url ?? '', 'http://docker'), response)
   })
   await once(docker.listen(0, '127.0.0.1'), 'listening')
+  const endpoint = `tcp://127.0.0.1:${(docker.address() as AddressInfo).port}`
   const proxy = { host: '127.0.0.1', web: await freePort(), websecure: await freePort() }
   const traefik = spawn(
     await condaProgram('traefik'),
     [
       `--entryPoints.web.address=${proxy.host}:${proxy.web}`,
       `--entryPoints.websecure.address=${proxy.host}:${proxy.websecure}`,
-      `--providers.swarm.endpoint=tcp://127.0.0.1:${(docker.address() as AddressInfo).port}`,
-      '--providers.swarm.exposedByDefault=false',
+      ...providers.map((name) => `--providers.${name}.endpoint=${endpoint}`),
       '--providers.swarm.refreshSeconds=100ms',
       '--providers.providersThrottleDuration=10ms',
       '--global.checkNewVersion=false',
@@ -52,7 +64,7 @@ export async function startTraefik(
     traefik.kill('SIGKILL')
     docker.close().closeAllConnections()
   })
-  return { proxy, deploy: (services) => void (deployed = services) }
+  return proxy
 }
 
 function respond(
