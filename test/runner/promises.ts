@@ -42,6 +42,7 @@ export const promises: Readonly<Record<string, string>> = {
   'the dashboard in Chromium': 'scaling a service in the browser makes its tiles appear',
   'an address is not an identity':
     'no connection goes to the address of a container that has ended',
+  'a deploy says what opens': 'a deploy says what opens and closes',
   'a name has a scope': 'a new owner never changes where a request or its login leads',
   'an unprivileged ingress': 'cannot use the data directory, a unix socket',
   'one source cannot use up a node': 'a node that is nearly full refuses its heaviest source',
