@@ -16,6 +16,7 @@ const definitions = [
   ['ipallowlist.sourcerange', '192.0.2.0/24'],
   ['ipallowlist.sourcerange', '198.51.100.0/24'],
   ['forwardauth.address', 'http://auth/'],
+  ['forwardauth.address', 'http://sso/'],
   ['compress', 'true'],
 ] as const
 
@@ -49,10 +50,12 @@ function textOf({ hosts: names, path }: GeneratedRule): string {
   return path === '' ? byHost : `(${byHost}) && PathPrefix(\`${path}\`)`
 }
 
-/** Generates an owner whose references all exist, because the first bearer of a name gets it. */
+/** Generates an owner whose middlewares and backends all exist. The host `sso` may be left to the DNS. */
 function generateOwner(random: Random, name: string, isContainer: boolean): GeneratedOwner {
   const network = pick(random, ['proxy', 'back'] as const)
-  if (name === '') return { isContainer, name, network, members: { web: {}, auth: {} }, rules: [] }
+  if (name === '') {
+    return { isContainer, name, network, members: { web: {}, auth: {}, sso: {} }, rules: [] }
+  }
 
   const unique = `${name}${isContainer ? 'c' : 's'}`
   const backend = pick(random, ['app', unique])

@@ -171,6 +171,7 @@ function readService(service: ServiceView): EdgeService {
     traefik: declarations,
     order: Routing?.Order ?? 0,
     isScoped: Routing?.IsScoped === true,
+    isImported: Routing?.Kept !== undefined,
     kept: new Set(Routing?.Kept),
     sharedWith: readLabel(labels, shareLabel) ?? [],
     allowsSeparators: readLabel(labels, separatorsLabel) === 'allow',
@@ -197,7 +198,7 @@ export function routingOf(
   const Kept = (isEnabled === false ? [mesh] : [mesh, traefik])
     .flatMap(({ routers, backends }) => [...routers, ...backends])
     .map(fingerprintOf)
-  return { Order, ...scope, ...(Kept.length > 0 && { Kept }) }
+  return { Order, ...scope, Kept }
 }
 
 const orderOf = (service: StoredObject): number => typedBody('service', service).Routing?.Order ?? 0

@@ -24,6 +24,7 @@ import type { HostBinding } from './scope/bindings.ts'
 import { findHeldHosts, spareHeldHosts } from './scope/held-hosts.ts'
 import { keepImportedGuards } from './scope/imported-guards.ts'
 import { NameScope, type NameUse } from './scope/name-scope.ts'
+import { confineSubrequests } from './scope/subrequests.ts'
 import {
   belongsToService,
   confineContainers,
@@ -159,7 +160,10 @@ export function compileEdge(
 
   // Resolve the routers' references, and settle the conflicts between them.
   const limit = new TargetLimit(settings, services, networkNames)
-  const unlimited = linkRouters(declared, { settings, file, upstreams, middlewares })
+  const unlimited = confineSubrequests(
+    linkRouters(declared, { settings, file, upstreams, middlewares }),
+    services,
+  )
   const linked = closeUnguarded(limit.limitRouters(unlimited, upstreams.used, report))
   const unsettled = {
     settings,

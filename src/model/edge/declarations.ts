@@ -190,6 +190,8 @@ export interface EdgeService {
    * 0.8 or a Traefik has served, which may rely on doing so.
    */
   readonly isScoped?: boolean
+  /** It comes from a Swarm. */
+  readonly isImported?: boolean
   /** Whether its tasks run on the host's network, where they share their ports with the ingress. */
   readonly isOnHostNetwork: boolean
   /** The TCP ports of its tasks that it publishes. */

@@ -15,13 +15,13 @@ import { isKept, isSameStack, labelProviderOf } from './ownership.ts'
 import { meaningsOf, splitReference } from './reference.ts'
 import { ownerKeyOf } from './scope/bindings.ts'
 import {
-  needsBindings,
+  hasOwnBindings,
   type NameCandidate,
   type NameReference,
   type NameScope,
 } from './scope/name-scope.ts'
 import { httpsPortOf, type EdgeSettings } from './settings.ts'
-import type { UpstreamRegistry } from './upstreams.ts'
+import type { EdgeUpstream, UpstreamRegistry } from './upstreams.ts'
 
 /** Bounds a route's middlewares, including chains, which could otherwise grow exponentially. */
 const maxReferences = 100
@@ -64,6 +64,8 @@ export class MiddlewareRegistry {
   readonly #linked = new Map<string, readonly Middleware[] | string>()
   /** By a middleware's key: all its definitions in labels, oldest first. */
   readonly #definitions = new Map<string, Definition[]>()
+  /** `KEY OWNER` of all definitions in labels. */
+  readonly #defined = new Set<string>()
   readonly #upstreams: UpstreamRegistry
   readonly #scope: NameScope
   /** The imported Traefik read both services and containers, so `@docker` never meant a service. */
@@ -97,6 +99,7 @@ export class MiddlewareRegistry {
     const key = `${protocol}/${name}@${labelProviderOf(owner)}`
     const known = this.#byKey.getOrInsert(key, { definition, owner })
     this.#definitions.getOrInsert(key, []).push({ key, owner, definition, ...traitsOf(definition) })
+    this.#defined.add(`${key} ${ownerKeyOf(owner)}`)
     // No container replaces the login of an imported Traefik, not even for other containers.
     if (owner === fileOwner) this.#byKey.set(`${protocol}/${name}@docker`, known)
     if (isSameDeclaration(known.definition, definition)) return null
@@ -133,7 +136,7 @@ export class MiddlewareRegistry {
   findAmbiguous(user: EdgeService, router: RouterDeclaration): string[] {
     const expanded = this.#losers.size === 0 ? [] : this.#expand(user, router)
     return (typeof expanded === 'string' ? [] : expanded).flatMap(({ text, key, owner }) => {
-      const loser = this.#losers.get(key)?.[0]
+      const loser = this.#losers.get(key)?.find((one) => one !== owner)
       if (loser === undefined || owner === null || isSameStack(owner, user)) return []
       return `it uses the middleware ${text} of ${owner.name}, not that of ${loser.name}`
     })
@@ -154,7 +157,7 @@ export class MiddlewareRegistry {
       const own = router.ownMiddlewares?.[text]
       if (own?.kind === 'invalid') return own.problem
       if (own?.kind === 'steps') {
-        found.push({ text, key: `${user.id}/${text}`, steps: own.steps, owner: user })
+        found.push({ text, key: `${router.protocol}/${text}`, steps: own.steps, owner: user })
         continue
       }
 
@@ -204,15 +207,23 @@ export class MiddlewareRegistry {
   ): (Registered & { readonly key: string }) | string | undefined {
     const key = keys.find((one) => this.#byKey.has(one)) ?? ''
     const first = this.#byKey.get(key)
-    const isOfFile = !first?.owner || first.owner === fileOwner
-    if (isOfFile || !needsBindings(reference.user)) return first && { ...first, key }
+    const { user } = reference
+    const isService = !hasOwnBindings(user)
+    const isOfFile = first?.owner === null || first?.owner === fileOwner
+    const isOfOwnStack = isService && this.#defined.has(`${key} ${ownerKeyOf(user)}`)
+    if (isOfFile || isOfOwnStack) return first && { ...first, key }
 
     const candidates = keys.flatMap((one) => this.#definitions.get(one) ?? [])
     const chosen = this.#scope.choose(reference, candidates)
     if (typeof chosen !== 'object') return chosen
+    if (isService) {
+      const { definition } = chosen
+      const mayGuard = definition.kind !== 'steps' || definition.steps.some(isGuard)
+      if (mayGuard) this.#scope.bind(reference, chosen)
+      return chosen
+    }
 
     // Two projects may both ask `http://auth`, and each mean its own container.
-    const { user } = reference
     const own = candidates.find(
       ({ owner, definition }) =>
         ownerKeyOf(owner) === ownerKeyOf(user) && isSameDeclaration(definition, chosen.definition),
@@ -229,18 +240,45 @@ export class MiddlewareRegistry {
    */
   #link(steps: readonly Middleware[], owner: EdgeService | null): readonly Middleware[] | string {
     const [step] = steps
+    const definer = owner ?? fileOwner
     if (step?.kind === 'error-page') {
-      const pages = this.#upstreams.resolve(owner ?? fileOwner, 'http', step.upstream)
-      return typeof pages === 'string' ? pages : [{ ...step, upstream: pages.key }]
+      const pages = this.#upstreams.resolve(definer, 'http', step.upstream)
+      return typeof pages === 'string'
+        ? pages
+        : [withSubrequest(step, { definer, upstream: pages })]
     }
     if (step?.kind !== 'forward-auth') return steps
     const url = parseHttpUrl(step.url)
     const user = owner === fileOwner ? null : owner
-    const upstream = url && this.#upstreams.resolveAddress(url, user, step.skipsVerification)
-    if (typeof upstream === 'string') return upstream
-    return upstream === null ? steps : [{ ...step, upstream: upstream.key }]
+    const found = url && this.#upstreams.resolveAddress(url, user, step.skipsVerification)
+    if (typeof found === 'string') return found
+    return found === null ? steps : [withSubrequest(step, { definer, ...found })]
   }
 }
+
+/** Where an error page or a login sends its own request. */
+interface Subrequest {
+  /** The service that defines the middleware, or the dynamic file. */
+  readonly definer: EdgeService
+  readonly upstream: EdgeUpstream
+  /** The service or container that a login asks. */
+  readonly server?: EdgeService
+}
+
+/** Kept beside the steps, because those are sent to the ingress. */
+const subrequests = new WeakMap<Middleware, Subrequest>()
+
+function withSubrequest(
+  step: Extract<Middleware, { kind: 'error-page' | 'forward-auth' }>,
+  subrequest: Subrequest,
+): Middleware {
+  const linked = { ...step, upstream: subrequest.upstream.key }
+  subrequests.set(linked, subrequest)
+  return linked
+}
+
+/** Returns the subrequest of a linked router's step, if the step has an upstream. */
+export const subrequestOf = (step: Middleware): Subrequest | undefined => subrequests.get(step)
 
 /** The key of the middleware that each resolved step comes from. Steps have no name, because they are compared by value. */
 const stepKeys = new WeakMap<Middleware, string>()

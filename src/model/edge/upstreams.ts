@@ -12,7 +12,7 @@ import {
 import type { HttpOrigin } from './http-url.ts'
 import { labelProviderOf, stackKeyOf } from './ownership.ts'
 import { meaningsOf, splitReference } from './reference.ts'
-import { needsBindings, type NameReference, type NameScope } from './scope/name-scope.ts'
+import { hasOwnBindings, type NameReference, type NameScope } from './scope/name-scope.ts'
 
 /** One port of one service behind an upstream. */
 export interface UpstreamMember {
@@ -166,7 +166,7 @@ export class UpstreamRegistry {
   }
 
   /**
-   * Returns the upstream for the address of a forward authentication, if its host is a service.
+   * Returns the upstream and the server for the address of a forward authentication, if its host is a service.
    *
    * @param owner - The service that defines the middleware, or null for the dynamic file.
    * @returns Null if no service has that name, or a problem if several have it.
@@ -175,23 +175,24 @@ export class UpstreamRegistry {
     { host, port, scheme }: HttpOrigin,
     owner: EdgeService | null,
     skipsVerification: boolean,
-  ): EdgeUpstream | string | null {
+  ): { upstream: EdgeUpstream; server: EdgeService } | string | null {
     const service = this.#scope.findHost(host, owner ?? fileOwner)
     if (typeof service !== 'object') return service ?? null
     if (owner?.container && !service.container) return `${host} ${notForContainers}`
     const name = `${scheme}://${host}:${port}/${service.container ? service.id : service.name}${skipsVerification ? '?insecure' : ''}`
     const key = upstreamKey('http', name)
-    return this.#used.getOrInsertComputed(key, () => ({
+    const upstream = this.#used.getOrInsertComputed(key, () => ({
       key,
       backend: { protocol: 'http', name, port, scheme, passesHostHeader: true },
       transport: { skipsVerification, serverName: host },
       members: [memberOf(service, port)],
     }))
+    return { upstream, server: service }
   }
 
   /** Picks one of the backends that a reference may mean, or returns a problem. */
   #choose(reference: NameReference, keys: readonly string[]): { key: string } | string | undefined {
-    if (!needsBindings(reference.user)) {
+    if (!hasOwnBindings(reference.user)) {
       return { key: keys.find((one) => this.#backends.has(one)) ?? '' }
     }
     const candidates = keys.flatMap(

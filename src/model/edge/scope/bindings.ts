@@ -18,7 +18,15 @@ export interface NameBinding {
   readonly Owner: RouteOwner
   /** The hash of a container's middleware, by which the same definition is known elsewhere. */
   readonly Digest?: number
+  /** When the name was left to the DNS, in seconds since 1970. */
+  readonly Since?: number
 }
+
+/** The `Owner` of a host that no service or container had. */
+export const dnsOwner: RouteOwner = { Name: '(dns)' }
+
+/** The `User` of a middleware that services name. They share its binding, so the record stays small. */
+export const allServices: RouteOwner = { Name: '(services)' }
 
 /** Says that containers had a host before any service named it. */
 export interface HostBinding {

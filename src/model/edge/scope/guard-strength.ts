@@ -2,13 +2,15 @@
 import { isInRanges, parseIpRange } from '#mesh/base/ip-address.ts'
 import { jsonEqual } from '../../json-equal.ts'
 import type { LinkedRouter } from '../build-routes.ts'
+import { subrequestOf } from '../middleware-registry.ts'
 import { isGuard, type Middleware } from '../middleware.ts'
 import { coversClientAuth } from '../tls-requirement.ts'
+import { isSuccessorOf, routeOwnerOf } from './bindings.ts'
 
 /**
  * Whether `router` is known to refuse every client that `model` refuses.
  *
- * @param isTakeover - The same address of a login counts, although it now leads to the stack's tasks.
+ * @param isTakeover - A login also counts if its server has moved from a project to the stack of that name.
  */
 export const hasGuardsOf = (
   router: LinkedRouter,
@@ -25,7 +27,9 @@ function isAsStrict(step: Middleware, wanted: Middleware, isTakeover: boolean): 
     return step.users.every((user) => wanted.users.some((other) => jsonEqual(user, other)))
   }
   if (step.kind === 'forward-auth' && wanted.kind === 'forward-auth') {
-    return step.url === wanted.url && (isTakeover || step.upstream === wanted.upstream)
+    const [server, former] = [step, wanted].map((one) => subrequestOf(one)?.server)
+    const hasMoved = isTakeover && server && former && isSuccessorOf(server, routeOwnerOf(former))
+    return step.url === wanted.url && (hasMoved || step.upstream === wanted.upstream)
   }
   if (step.kind === 'ip-allow-list' && wanted.kind === 'ip-allow-list') {
     const isListed = (range: string) => wanted.ranges.some((outer) => isWithin(range, outer))

@@ -5,7 +5,9 @@ import { describeOwner } from '../ownership.ts'
 import type { NetworkNames } from '../reach/reach.ts'
 import type { EdgeSettings } from '../settings.ts'
 import {
+  allServices,
   describeRouteOwner,
+  dnsOwner,
   isSuccessorOf,
   nameKey,
   ownerKey,
@@ -25,7 +27,7 @@ export interface NameReference {
 /** What a compilation has made of a name. */
 export interface NameUse extends NameReference {
   readonly target?: EdgeService
-  /** The binding to store. Absent if the name leads to no service or container. */
+  /** The binding to store. If absent, a stored binding stays. */
   readonly binding?: NameBinding
   /** A sentence for the operator, with its remedy. */
   readonly problem?: string
@@ -40,15 +42,12 @@ export interface NameCandidate {
   readonly isSelfContained?: boolean
 }
 
-/**
- * Whether the middlewares and backends that an owner names get bindings. A service sees only those of
- * services, whose ages are stable.
- */
-export const needsBindings = (user: EdgeService): boolean =>
+/** Whether an owner has bindings of its own for the middlewares and backends that it names. */
+export const hasOwnBindings = (user: EdgeService): boolean =>
   user === fileOwner || user.container !== undefined
 
 const fieldsOf = ({ user, kind, name }: NameReference) => ({
-  User: routeOwnerOf(user),
+  User: kind === 'host' || hasOwnBindings(user) ? routeOwnerOf(user) : allServices,
   Kind: kind,
   Name: name,
 })
@@ -99,7 +98,12 @@ export class NameScope {
     const { Bindings: bindings } = settings
     this.#services = services
     this.#edgeNetworks = edgeNetworksOf(settings, networkNames)
-    this.#bindings = new Map(bindings?.Names.map((one) => [nameKey(one), one]))
+    // A stack starts with the hosts of the Compose project of its name.
+    const stored = bindings?.Names ?? []
+    const inherited = stored
+      .filter(({ User, Kind }) => Kind === 'host' && User.Node && !User.Name.startsWith('/'))
+      .map((one) => ({ ...one, User: { Name: one.User.Name } }))
+    this.#bindings = new Map([...inherited, ...stored].map((one) => [nameKey(one), one]))
     this.#isUnscoped = bindings === undefined
   }
 
@@ -115,6 +119,7 @@ export class NameScope {
     candidates: readonly Candidate[],
   ): Candidate | string | undefined {
     const binding = this.#bindings.get(keyOf(reference))
+    if (binding) this.uses.getOrInsert(keyOf(reference), reference)
     const ownedBy = (key: string) => candidates.find(({ owner }) => ownerKeyOf(owner) === key)
     if (!binding || candidates.length === 0 || ownedBy(ownerKeyOf(reference.user))) {
       return candidates[0]
@@ -142,15 +147,18 @@ export class NameScope {
   findHost(host: string, user: EdgeService): EdgeService | string | undefined {
     const reference = { user, kind: 'host', name: host }
     const key = keyOf(reference)
-    const bound = this.#bindings.get(key)
+    const stored = this.#bindings.get(key)
+    const bound = stored?.Owner.Name === dnsOwner.Name ? undefined : stored
     const name = host.replace(/^tasks\./, '')
     const named = this.#named(name).filter((one) => !one.container || mayName(user, one, host))
 
     const isOwn = (one: EdgeService): boolean => ownerKeyOf(one) === ownerKeyOf(user)
+    const isSeen = (one: EdgeService): boolean =>
+      this.#isVisible(one, name, user) || (this.#isUnscoped && user === fileOwner)
     const isAllowed = (one: EdgeService): boolean =>
       bound
         ? ownerKeyOf(one) === ownerKey(bound.Owner) || isSuccessorOf(one, bound.Owner)
-        : this.#isVisible(one, name, user) || (this.#isUnscoped && user === fileOwner)
+        : isSeen(one) && (!stored || mayReplaceDns(one, stored))
     // A container outside the edge's reach comes last. `TargetLimit` then refuses it, and says why.
     const tiers = [named.filter(isOwn), named.filter(isAllowed)]
     const reachable = tiers.map((tier) => tier.filter(isInReach))
@@ -162,9 +170,13 @@ export class NameScope {
 
     const [target] = found
     if (target === undefined) {
-      const [other] = named
-      const problem = other && (bound ? describeLoss(bound) : describeMiss(reference, other))
-      this.uses.set(key, { ...reference, ...(problem && { problem }) })
+      const problem = bound
+        ? named[0] && describeLoss(bound)
+        : describeDnsUse(reference, named, isSeen)
+      // No new owner can have a name with a dot, or an address.
+      const isNew = !stored && !/[.:]/.test(host)
+      const binding = isNew && { binding: { ...fieldsOf(reference), Owner: dnsOwner } }
+      this.uses.set(key, { ...reference, ...binding, ...(problem && { problem }) })
       return undefined
     }
 
@@ -206,6 +218,17 @@ export class NameScope {
   }
 }
 
+/**
+ * Whether a name that was left to the DNS has meant `other` all along: it is a full name that includes
+ * the owner, or `other` existed already, in a Swarm or on a node that had not reported it yet.
+ */
+function mayReplaceDns(other: EdgeService, { Name, Since = 0 }: NameBinding): boolean {
+  const owner = routeOwnerOf(other).Name.toLowerCase()
+  const hasOwner = Name.startsWith(`${owner}_`) || Name.startsWith(`${owner}-`)
+  if (hasOwner && Name === ownName(other)) return true
+  return other.container ? other.order <= Since : !other.isScoped || other.isImported === true
+}
+
 /** Whether a host may mean a container: only to the file and on its node, and only without a dot. */
 const mayName = (user: EdgeService, { container }: EdgeService, host: string): boolean =>
   !/\.|^localhost$/.test(host) && (user === fileOwner || user.container?.node === container?.node)
@@ -230,10 +253,21 @@ const networksOf = (user: EdgeService): string =>
   user === fileOwner ? "the edge's networks" : 'its networks'
 
 const describeLoss = ({ Name, Owner }: NameBinding): string =>
-  `${Name} is bound to ${describeRouteOwner(Owner)}, which does not have it now; to let another owner have it, run ${releaseCommand(Name)}`
+  `${Name} is bound to ${describeRouteOwner(Owner)}, where it cannot be reached now; to let another owner have it, run ${releaseCommand(Name)}`
 
-/** Explains why the file does not see a service. A router warns of such a name in labels. */
-function describeMiss({ user, name }: NameReference, other: EdgeService): string | undefined {
-  if (user !== fileOwner || /^(?!tasks\.).*\./.test(name)) return undefined
+/** Explains why a name is left to the DNS, although the services or containers in `named` have it. */
+function describeDnsUse(
+  { user, name }: NameReference,
+  named: readonly EdgeService[],
+  isSeen: (one: EdgeService) => boolean,
+): string | undefined {
+  const newcomer = named.find((one) => isSeen(one) && isInReach(one))
+  if (newcomer) {
+    return `${name} stays with the DNS, because it was in use before ${describeOwner(newcomer)} had that name; to lead it there, run ${releaseCommand(name)}, and otherwise write the server's full domain name`
+  }
+
+  // A router warns of such a name in labels.
+  const other = named.find((one) => !isSeen(one))
+  if (!other || user !== fileOwner || /^(?!tasks\.).*\./.test(name)) return undefined
   return `${name} is left to the DNS, because ${describeOwner(other)} has that name on none of ${networksOf(user)}; if that service is meant, write ${other.name}, or add its network with \`meshctl edge update --reach-add\``
 }

@@ -4,6 +4,8 @@ import type { CompiledEdge } from '../compile.ts'
 import { splitReference } from '../reference.ts'
 import { claimsHosts, sitesOf } from '../service-hosts.ts'
 import {
+  allServices,
+  dnsOwner,
   nameKey,
   noBindings,
   ownerKey,
@@ -53,24 +55,34 @@ export function nextBindings(
   }
 
   return {
-    Names: bounded(nextNames(edge, last), ({ User }) => User),
+    Names: bounded(nextNames(edge, last, nowMs), ({ User }) => User),
     Hosts: bounded(nextHosts(edge, listedNodes), ({ Owner }) => Owner),
     Owners: bounded(nextOwners(edge, last), (owner) => owner),
     ListedAt: Object.fromEntries(listedAt),
   }
 }
 
-function nextNames({ names, settings }: CompiledEdge, last: EdgeBindings): NameBinding[] {
+function nextNames(
+  { names, settings, routers }: CompiledEdge,
+  last: EdgeBindings,
+  nowMs: number,
+): NameBinding[] {
   // A login of the file is resolved only while a route uses it, so its text is searched instead.
   const { Dynamic, TraefikLabels, EntryPointDefaults } = settings
   const text = JSON.stringify([Dynamic, TraefikLabels, EntryPointDefaults]).toLowerCase()
+  // The middlewares after a missing one are not resolved either.
+  const named = new Set(routers.flatMap(({ router }) => router.middlewares))
   const isNeeded = (one: NameBinding): boolean =>
     names.has(nameKey(one)) ||
     one.User.Node !== undefined ||
+    (one.User.Name === allServices.Name && named.has(one.Name)) ||
     (one.User.Name === '' && text.includes(splitReference(one.Name).name.toLowerCase()))
 
   const next = new Map(last.Names.filter(isNeeded).map((one) => [nameKey(one), one]))
-  for (const [key, { binding }] of names) if (binding) next.set(key, binding)
+  for (const [key, { binding }] of names) {
+    const since = binding?.Owner === dnsOwner && { Since: Math.floor(nowMs / 1000) }
+    if (binding) next.set(key, { ...binding, ...since })
+  }
   return [...next.values()]
 }
 

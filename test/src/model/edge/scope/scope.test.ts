@@ -48,8 +48,8 @@ test('no stack or container takes a name of the dynamic file, not even while its
 test("the file sees a short name only on the edge's networks", () => {
   const site = new OwnedEdge().configure({ Dynamic })
   assert.match(site.deploy('payroll', 'auth'), /auth is left to the DNS.*write payroll_auth/)
-  assert.match(site.deploy('blog', 'web', {}, 'proxy'), /web now leads to service blog_web/)
-  assert.equal(site.get('blog.test'), 'login(dns) blog_web')
+  assert.match(site.deploy('blog', 'web', {}, 'proxy'), /service blog_web.*--binding-rm web/)
+  assert.equal(release(site, 'web').get('blog.test'), 'login(dns) blog_web')
 })
 
 test("a stack gets the names of the project that it replaces, also after the project's removal", () => {
