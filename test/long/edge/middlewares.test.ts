@@ -48,8 +48,8 @@ before(async () => {
   const flags = labels.flatMap((label) => ['--label', label])
   // A UDP port starts all workers without load.
   flags.push('--publish', `${httpsPort + 1000}:53/udp`)
-  await ok(manager, 'service', 'create', '--name', 'web', ...flags, 'meshd/whoami')
   await ok(manager, 'service', 'create', '--name', 'auth', 'meshd/whoami')
+  await ok(manager, 'service', 'create', '--name', 'web', ...flags, 'meshd/whoami')
 })
 
 after(() => cluster[Symbol.asyncDispose]())
