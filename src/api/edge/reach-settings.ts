@@ -1,7 +1,7 @@
 // The fields of `POST /mesh/edge` that limit the targets of routes.
 import * as z from 'zod'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
-import { containerReachOf, reachTargetPattern } from '#model/edge/reach/reach.ts'
+import { containerReachOf, reachOf, reachTargetPattern } from '#model/edge/reach/reach.ts'
 import type { EdgeSettings } from '#model/edge/settings.ts'
 import { badRequest } from '../server/api-error.ts'
 import { requireVersion } from '../server/version-guards.ts'
@@ -48,24 +48,39 @@ export function changeReach(
 }
 
 /**
- * Refuses a limit that a node would ignore, and default routes of containers without a limit.
+ * Refuses a limit that a node would ignore, and default routes without a limit.
  *
  * @param settings - The settings after the change.
  */
 export function checkReach(
   catalog: CatalogReader,
   settings: EdgeSettings,
-  { TraefikReach, Containers = [] }: Pick<EdgeSettings, 'TraefikReach' | 'Containers'>,
+  change: Partial<
+    Pick<EdgeSettings, 'TraefikReach' | 'Containers' | 'ExposedByDefault' | 'Network'>
+  >,
 ): void {
+  const { TraefikReach, Containers = [] } = change
   const exposing = Containers.filter(({ ExposedByDefault }) => ExposedByDefault)
   if (TraefikReach !== undefined || exposing.length > 0) {
     requireVersion(catalog, "keeping routes to the proxy's networks", { version: '0.9' })
   }
   if (TraefikReach !== undefined) return
-  if (exposing.every((it) => containerReachOf(settings, it).networks.length > 0)) return
-  throw badRequest(
-    'exposed-by-default needs a network',
-    'the edge dials from the host, so it would publish the containers of private networks too',
-    'add --containers-opt network=NAME',
-  )
+
+  if (exposing.some((it) => containerReachOf(settings, it).networks.length === 0)) {
+    throw missingNetworkError('containers', '--containers-opt network=NAME')
+  }
+
+  // Settings from 0.8 may lack a network, which must not block other changes.
+  const changesExposure = change.ExposedByDefault === true || change.Network !== undefined
+  const hasNetwork = Boolean(settings.Network) || reachOf(settings).size > 0
+  if (changesExposure && settings.ExposedByDefault && !hasNetwork) {
+    throw missingNetworkError('services', '--network NAME')
+  }
 }
+
+const missingNetworkError = (targets: string, flag: string): Error =>
+  badRequest(
+    'exposed-by-default needs a network',
+    `the edge dials from the host, so it would publish the ${targets} of private networks too`,
+    `add ${flag}`,
+  )

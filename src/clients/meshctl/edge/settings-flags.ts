@@ -25,7 +25,7 @@ export const updateOptions = (): Option[] => [
   ...booleanOptions('--tls-default', 'Use TLS on websecure for routers without a tls label'),
   ...booleanOptions(
     '--exposed-by-default',
-    'Expose services without traefik.enable=true; with --network, only the services on it',
+    'Expose the services on --network without traefik.enable=true',
   ),
   ...booleanOptions('--insecure-skip-verify', 'Do not verify the certificates of HTTPS tasks'),
 

@@ -85,7 +85,7 @@ export function judgeService(
   if (isImported) return 'outside'
 
   if (named(settings.Network) !== undefined) return 'inside'
-  return isDefault && settings.IsNetworkLimit && settings.Network ? 'outside' : 'unknown'
+  return isDefault && settings.IsNetworkLimit ? 'outside' : 'unknown'
 }
 
 const networkLabelOf = ({ traefik }: EdgeService): string | undefined =>

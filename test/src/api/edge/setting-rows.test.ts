@@ -44,3 +44,13 @@ test('the flag of each plain setting changes its key and its row in cluster sett
     assert.ok(rows.split('\n').includes(`${flag}=${value}`), flag)
   }
 })
+
+test('services are exposed by default only with a limit, or if the operator lifts it', async () => {
+  await using api = await startApi()
+  const update = (flags: string) => meshctl(api.socketPath, `edge update ${flags}`.split(' '))
+  const refusal = /exposed-by-default needs a network.*--network NAME/s
+  assert.match((await update('--exposed-by-default')).err, refusal)
+  await succeeded(update('--exposed-by-default --network proxy'))
+  assert.match((await update('--network none')).err, refusal)
+  await succeeded(update('--network none --reach-add unlimited'))
+})

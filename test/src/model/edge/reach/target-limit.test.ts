@@ -96,11 +96,13 @@ test('imported and default routes reach only the services that Traefik could', (
   assert.equal(servedWith({ ...imported, Reach: ['back'] }), 'admin db site')
   assert.equal(servedWith({ ...imported, Reach: ['unlimited'] }), 'admin db moved site')
   assert.equal(servedWith({ IsNetworkLimit: true }), 'admin moved site')
+  assert.equal(servedWith({ IsNetworkLimit: true, Network: '' }), 'admin moved site')
   const explicit = serviceWith('own', { 'mesh.route': 'own.test:80' }, { network: 'back' })
   assert.equal(forwarding(compileViews([explicit], imported)).length, 1)
 })
 
 test('settings from 0.8 lose no target, and only an import makes the loopback doubtful', () => {
+  assert.equal(servedWith({ Network: '' }), 'admin db moved site')
   const former = { ...byDefault, RuleSyntax: 'v3' } as const
   assert.equal(servedWith(former), 'admin db moved site')
   assert.deepEqual(doubted(compileViews(services, former)), ['admin', 'moved', 'db'])
