@@ -9,18 +9,28 @@ const reasons: Readonly<Record<number, string>> = {
   413: 'the change is too large',
 }
 
-/** Asks the API what a change would open and close. If the API cannot tell, a warning says so. */
+/**
+ * Asks the API what a change would open and close.
+ *
+ * @param onUnknown - Gets the reason if the API cannot tell. By default, a warning says so.
+ */
 export async function previewAccess(
   { client }: Session,
   body: AccessProposal,
+  onUnknown: (reason: string) => AccessPreview = unknownPreview,
 ): Promise<AccessPreview> {
   try {
     return await client.call('POST /mesh/access/validate', { body })
   } catch (error) {
     const reason = reasons[refusalOf(error)?.status ?? 0]
     if (reason === undefined) throw error
-    return { Changes: [], Warnings: [`what opens and closes is not known, because ${reason}`] }
+    return onUnknown(reason)
   }
+}
+
+/** Returns a preview that only warns that the changes are not known. */
+export function unknownPreview(reason: string): AccessPreview {
+  return { Changes: [], Warnings: [`what opens and closes is not known, because ${reason}`] }
 }
 
 /** Prints the changes and the warnings of a preview. */

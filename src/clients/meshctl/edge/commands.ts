@@ -60,7 +60,7 @@ export function addEdgeCommands(program: Command, withSession: WithSession): voi
       "Take over a Traefik's settings, dynamic files and certificates, and enable the edge",
     )
     .option('--dry-run', 'Report what would be imported and what would differ, and change nothing')
-    .option('--force', 'Accept that the import opens what a guard or Traefik has kept closed')
+    .option('--force', 'Accept that the import may open what a guard or Traefik has kept closed')
     .addOption(
       repeatedOption(
         '--entrypoint-add <name=port[/udp]>',

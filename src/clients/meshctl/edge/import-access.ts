@@ -1,7 +1,7 @@
 // What `edge import` opens and closes.
-import type { AccessProposal } from '#model/responses/access.ts'
+import type { AccessPreview, AccessProposal } from '#model/responses/access.ts'
 import type { HttpClient } from '../../api-client/http-client.ts'
-import { previewAccess, printPreview } from '../access/preview.ts'
+import { previewAccess, printPreview, unknownPreview } from '../access/preview.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
 import type { Session } from '../session/session.ts'
 import type { ImportPlan } from './import-plan.ts'
@@ -10,7 +10,8 @@ import type { ImportPlan } from './import-plan.ts'
  * Prints what the plan's settings open and close.
  *
  * @param opens - The import also enables the edge.
- * @throws CommandError (conflict) if they open what a guard or Traefik has kept closed, unless `isForced`.
+ * @throws CommandError (conflict) if they open what a guard or Traefik has kept closed, or if that
+ *   is not known, unless `isForced`.
  */
 export async function reviewAccess(
   session: Session,
@@ -18,17 +19,22 @@ export async function reviewAccess(
   plan: ImportPlan,
   { opens, isForced }: { readonly opens: boolean; readonly isForced: boolean },
 ): Promise<void> {
+  const onUnknown = (reason: string): AccessPreview => {
+    const unknown = unknownPreview(reason)
+    if (isForced) return unknown
+    throw new CommandError(exitCodes.conflict, {
+      what: [...unknown.Warnings, 'nothing was changed'].join('\nerror: '),
+      hint: 'correct that, or import with --force and then check `meshctl access`',
+    })
+  }
+
   const { Acme: _, ...settings } = plan.settings
   const node = settings.Containers?.[0]?.Node
   const Engine = node === undefined ? undefined : await readEngine(engine, node).catch(() => null)
-  if (Engine === null) {
-    session.io.err(
-      'warning: the engine does not list its containers, so the ways to them are not known; check `meshctl access` after the import\n',
-    )
-  }
+  if (Engine === null) printPreview(session, onUnknown('the engine does not list its containers'))
 
   const Edge = { ...settings, ...(opens && { Enabled: true }) }
-  const preview = await previewAccess(session, { Edge, ...(Engine && { Engine }) })
+  const preview = await previewAccess(session, { Edge, ...(Engine && { Engine }) }, onUnknown)
   printPreview(session, preview)
 
   const errors = preview.Changes.flatMap(({ Text, LiftsGuard, TraefikRefusal }) => {

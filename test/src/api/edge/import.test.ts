@@ -398,6 +398,8 @@ test("the import chooses the node that has Traefik's container, with the Docker 
   engine.responses.set('GET /containers/json', [
     { Id: 'a', NetworkSettings: { Networks: { auth: {}, proxy: {} } } },
   ])
+  assert.match((await run()).err, /not known, because the engine.*nothing was changed/s)
+  engine.responses.set('GET /networks', [])
   await succeeded(run())
   const imported = settingsOf(api)
   assert.deepEqual(imported.Containers, [
