@@ -6,7 +6,7 @@ import { afterRunning, type Clock } from '#mesh/base/clock.ts'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
 import type { ServerHealthCheck } from '#model/edge/route-model.ts'
 import { jsonEqual } from '#model/json-equal.ts'
-import { socketLookup as lookup } from '#platform/runtime/name-lookup.ts'
+import { remoteSocketLookup, socketLookup } from '#platform/runtime/name-lookup.ts'
 import type { EdgeUpstreamConfig } from '#wire/tables/route-table.ts'
 import type { ServerRequest, ServerResponse, SocketSender } from './server-sockets.ts'
 
@@ -21,6 +21,7 @@ export interface HealthCheckerDeps {
 interface CheckTarget extends Pick<EdgeUpstreamConfig, 'verification' | 'serverName'> {
   readonly host: string
   readonly port: number
+  readonly avoidsLoopback: boolean
   readonly check: ServerHealthCheck
 }
 
@@ -46,7 +47,8 @@ export class HealthChecker {
       for (const { task, server, targetPort } of endpoints) {
         if (server === undefined) continue
         const tls = { ...(verification && { verification }), ...(serverName && { serverName }) }
-        targets.set(task, { host: server.host, port: check.port ?? targetPort, check, ...tls })
+        const { host, avoidsLoopback = false } = server
+        targets.set(task, { host, port: check.port ?? targetPort, avoidsLoopback, check, ...tls })
       }
     }
 
@@ -118,6 +120,7 @@ async function probe(
   redirects = 0,
 ): Promise<string | null> {
   const { host, port, check, verification } = target
+  const lookup = target.avoidsLoopback ? remoteSocketLookup : socketLookup
   if (check.request === undefined) {
     const socket = connect({ host, port, signal, lookup })
     await once(socket, 'connect')

@@ -57,3 +57,27 @@ test('a health check takes the responses that a request takes', async (t) => {
   lengths = [0, 0]
   await eventually(() => assert.equal(changes[1], null))
 })
+
+test('a health check avoids a name of the loopback if requests do', async (t) => {
+  const server = createServer((socket) => {
+    socket.on('error', () => {}).resume()
+    socket.end('HTTP/1.1 204 No Content\r\n\r\n')
+  })
+  await once(server.listen(0, '127.0.0.1').unref(), 'listening')
+  const { port: targetPort } = server.address() as AddressInfo
+  const checker = new HealthChecker({ clock: systemClock, send: sendOnSocket, onChanged() {} })
+  t.after(() => checker.stop())
+
+  const tcp = { intervalMs: 60_000, unhealthyIntervalMs: 60_000, timeoutMs: 60_000 }
+  const request = { isTls: false, method: 'GET', path: '/', headers: {}, status: 0 }
+  for (const healthCheck of [tcp, { ...tcp, request }]) {
+    const check = (avoidsLoopback: boolean): void => {
+      const endpoints = [{ task: 'own', server: { host: 'localhost', avoidsLoopback }, targetPort }]
+      checker.setUpstreams([{ healthCheck, endpoints } as unknown as EdgeUpstreamConfig])
+    }
+    check(true)
+    await eventually(() => assert.match(checker.failures.get('own') ?? '', /the host's loopback/))
+    check(false)
+    await eventually(() => assert.equal(checker.failures.size, 0))
+  }
+})

@@ -347,3 +347,20 @@ test('the senders of PROXY headers leave out containers too', () => {
   change(cluster, { Trust: [], ProxyProtocolTrust: ['10.232.0.0/23'] })
   assert.deepEqual(tableOf(cluster).listeners[0]?.options.proxyProtocolTrust, ['10.232.1.0/24'])
 })
+
+test("after an import, a server's DNS name avoids the loopback until an operator adds its port", () => {
+  const cluster = enable(createCluster({}))
+  const http = {
+    routers: { nas: { rule: 'Host(`nas.test`)', service: 'nas' } },
+    services: { nas: { loadBalancer: { servers: [{ url: 'http://nas.example:8080' }] } } },
+  }
+  const serverAfter = (settings: Partial<EdgeSettings>) => {
+    change(cluster, settings)
+    return tableOf(cluster).edgeUpstreams?.[0]?.endpoints[0]?.server
+  }
+  const host = 'nas.example'
+  const TraefikReach = { Networks: ['proxy'], Providers: [], OtherBridges: [] }
+  assert.deepEqual(serverAfter({ Dynamic: { http } }), { host })
+  assert.deepEqual(serverAfter({ TraefikReach }), { host, avoidsLoopback: true })
+  assert.deepEqual(serverAfter({ Reach: ['localhost:8080'] }), { host })
+})
