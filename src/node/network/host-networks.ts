@@ -8,7 +8,7 @@ import { jsonEqual } from '#model/json-equal.ts'
 import { overlayRoutingTable } from '#model/network.ts'
 import type { NetworkStatus } from '#model/observed.ts'
 import { hostRemedies } from '#model/remedies.ts'
-import type { FallbackPorts, NetworkTable, OverlayNetwork } from '#wire/tables/network-table.ts'
+import type { NetworkTable, OverlayNetwork } from '#wire/tables/network-table.ts'
 import { legacyFilterChecksum } from '#platform/kernel/legacy-iptables.ts'
 import { isMarkPrivileged } from '#platform/kernel/sockets.ts'
 import { readHostRoutes, readPolicyRoutes, type HostRoute } from '#platform/runtime/host-routes.ts'
@@ -24,6 +24,7 @@ import {
   taskBridgeOf,
   type NetworkFailure,
 } from './engine-plan.ts'
+import { ClosedFallbackPorts } from './closed-fallback-ports.ts'
 import { syncDnsAccess, warnOfInputPolicy } from './dns-access.ts'
 import { Firewall } from './firewall.ts'
 import { FirewalldBridges } from './firewalld.ts'
@@ -68,8 +69,6 @@ const checkPeriodMs = 4000
  * of CPU time.
  */
 const minPassIntervalMs = 100
-/** How long the ports of a Swarm's Traefik stay closed after the edge has left it, because it stops later. */
-const fallbackLingerMs = 60_000
 
 /**
  * Makes this node's engine and kernel match its network table, and repairs them.
@@ -119,8 +118,7 @@ export class HostNetworks implements Disposable {
   #isCheckDue = false
   #watch: HostWatch | null = null
   #cancelRelist = (): void => {}
-  #fallbackPorts: FallbackPorts | undefined
-  #cancelReopen = (): void => {}
+  readonly #fallbackPorts: ClosedFallbackPorts
   /** The networks of the last pass over the kernel. */
   #bridged: readonly OverlayNetwork[] = []
   /**
@@ -150,6 +148,7 @@ export class HostNetworks implements Disposable {
     this.#returnLoop = loopOf(() => this.#returnPass())
     this.#engineLoop = loopOf(() => this.#enginePass())
     this.#kernelLoop = loopOf(() => this.#kernelPass())
+    this.#fallbackPorts = new ClosedFallbackPorts(deps.clock, () => void this.#kernelLoop.run())
   }
 
   /** The latest table, or null before the first. */
@@ -172,21 +171,9 @@ export class HostNetworks implements Disposable {
   setTable(table: NetworkTable): void {
     if (this.#isLeaving) return
     if (engineKey(table) !== engineKey(this.#table)) void this.#engineLoop.run()
-    this.#followFallback(table)
+    this.#fallbackPorts.follow(table.fallbackPorts)
     this.#table = table
     void this.#kernelLoop.run()
-  }
-
-  #followFallback({ fallbackPorts }: NetworkTable): void {
-    if (fallbackPorts !== undefined) {
-      this.#cancelReopen()
-      this.#fallbackPorts = fallbackPorts
-    } else if (this.#table?.fallbackPorts !== undefined) {
-      this.#cancelReopen = this.#deps.clock.after(fallbackLingerMs, () => {
-        this.#fallbackPorts = undefined
-        void this.#kernelLoop.run()
-      })
-    }
   }
 
   /**
@@ -228,7 +215,6 @@ export class HostNetworks implements Disposable {
   async leave(): Promise<void> {
     this.setTable({ version: 0, self: this.#deps.self, networks: [] })
     this.#isLeaving = true
-    this.#fallbackPorts = undefined
     await this.#engineLoop.run()
     // The rest goes even if the engine is down.
     this.#existing = []
@@ -242,7 +228,7 @@ export class HostNetworks implements Disposable {
     for (const stop of this.#stops.splice(0)) stop()
     this.#watch?.[Symbol.dispose]()
     this.#cancelRelist()
-    this.#cancelReopen()
+    this.#fallbackPorts.cancelReopen()
     this.#lock?.close()
     this.#lock = null
   }
@@ -580,7 +566,7 @@ export class HostNetworks implements Disposable {
       self,
       this.#isLeaving ? [] : (this.#existing ?? []),
       config,
-      this.#fallbackPorts,
+      this.#isLeaving ? undefined : this.#fallbackPorts.current,
     )
     const wasReplaced = await this.#firewall.apply({ ...overlayRules(input), ...guards })
 
