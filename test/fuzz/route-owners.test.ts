@@ -140,14 +140,13 @@ function isAllowed(
   const namesHost = owner.rules.some((rule) => rule.hosts.includes(url.host))
   const addsPath = owner.rules.some(({ path }) => path !== '' && url.pathname.startsWith(path))
   const isFallback = !isSiteOf(before, url)
-  const isOpen = before.guards.length === 0 && !isRefused(before)
   // A host that gets a site leaves the rules for all hosts, but none of its older sites may gain by that.
   const isOlderSite = !isOwn && isSiteOf(after, url)
   if (isFallback && namesHost && !isOlderSite) return true
 
   // A closed rule for all hosts closes no route of another stack.
   if (isFallback && isRefused(before)) return isOwn
-  return isOpen && addsPath
+  return addsPath && keepsGuards && !isRefused(before)
 }
 
 /** Runs one set-up, and returns the number of requests that had a target to lose. */
@@ -208,7 +207,13 @@ function checkSetUp(seed: number): number {
   const labels = Object.entries(project.members['web'] ?? {}).filter(
     ([label]) => !label.endsWith('.middlewares') || random.below(2) === 0,
   )
-  const members = { auth: {}, web: Object.fromEntries(labels) }
+  // Its first service may serve only a path that no request here asks for.
+  const early = {
+    'r.early.rule': textOf({ hosts: project.rules[0]?.hosts ?? [], path: '/early' }),
+    'r.early.middlewares': 'lan@file',
+    's.early.loadbalancer.server.port': '80',
+  }
+  const members = { ...pick(random, [{}, { early }]), auth: {}, web: Object.fromEntries(labels) }
   compare(
     `taking over ${project.name}`,
     () => add(site, { ...project, isContainer: false, members }),

@@ -115,7 +115,7 @@ export function examineRoutes(
   const compiled = servedEdgeOf(view)
   if (compiled === null) return null
 
-  const broken = compiled.routers.filter((linked) => stateOf(linked) !== 'active')
+  const broken = compiled.routers.filter((one) => stateOf(one) !== 'active' && !one.isTakenOver)
   const { Constraints: constraints = [] } = compiled.settings
   const nodes = selectedNodes(view.catalog, compiled.settings).map(({ id, name }) => {
     return { name, isDown: observedHealth(view.observed, id) === 'silent' }
@@ -146,6 +146,7 @@ export function examineRoutes(
     failingServers: [...failures].map(([server, reason]) => `${server} (${reason})`),
     listings: listingProblemsOf(view),
     unserved: unservedRoutes(view, compiled),
+    takenOver: takenOverContainers(compiled),
     unlimited: unlimitedRoutes(compiled),
   }
 }
@@ -159,6 +160,14 @@ function unlimitedRoutes({ settings, services, networkNames, routers }: Compiled
         .unknownTargetsOf(linked)
         .map((target) => shorten(`route ${linked.name} leads to ${target}`)),
     )
+}
+
+/** Names the containers all of whose routes a stack has taken over. */
+function takenOverContainers({ routers }: CompiledEdge): string[] {
+  const ofContainers = routers.filter(({ service }) => service.container)
+  return [...Map.groupBy(ofContainers, ({ service }) => service.name)]
+    .filter(([, own]) => own.every(({ isTakenOver }) => isTakenOver))
+    .map(([name]) => name)
 }
 
 function unservedRoutes(view: ClusterView, { routers }: CompiledEdge): UnservedRoute[] {

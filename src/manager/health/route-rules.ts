@@ -56,7 +56,7 @@ export const routesCheck: DoctorCheck = {
 
 function checkRoutes({ routes }: Examination): Finding[] {
   if (!routes) return []
-  const { broken, conflicts, trust, failingServers, listings } = routes
+  const { broken, conflicts, trust, failingServers, listings, takenOver = [] } = routes
   const correct = 'correct the label or the file; `meshctl route ls` lists all problems'
   const findings = [
     ...broken.map((what): Finding => ({ severity: 'error', what, hint: correct })),
@@ -65,6 +65,10 @@ function checkRoutes({ routes }: Examination): Finding[] {
 
   for (const text of trust.slice(0, maxBrokenRoutes)) {
     findings.push(finding(text, 'list the proxies exactly with `meshctl edge update --trust`'))
+  }
+  if (takenOver.length > 0) {
+    const what = `a stack has taken over the routes of ${listOf(takenOver)}`
+    findings.push(finding(what, 'remove the old containers, such as with `docker compose down`'))
   }
   if (failingServers.length > 0) {
     const problem = `the health check fails for ${listOf(failingServers)}`

@@ -11,7 +11,7 @@ import {
 } from '../edge/container-record.ts'
 import { containerServiceOf, withinLimits, type ContainerInput } from './container-services.ts'
 import { hasSameItems, type EdgeContainer, type EdgeService } from '../edge/declarations.ts'
-import { rankContainers } from '../edge/scope/bindings.ts'
+import { rankContainers } from '../edge/scope/container-order.ts'
 import { nextBindings } from '../edge/scope/next-bindings.ts'
 import { jsonEqual } from '../json-equal.ts'
 import { nodeById, type NodeView } from '../node.ts'

@@ -365,6 +365,8 @@ export interface RouteExamination {
   readonly unserved?: readonly UnservedRoute[]
   /** The routes with a target that may be private, because the edge's reach is not known. */
   readonly unlimited?: readonly string[]
+  /** The containers whose hosts a stack has taken over. */
+  readonly takenOver?: readonly string[]
 }
 
 /**

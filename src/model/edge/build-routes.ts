@@ -54,6 +54,8 @@ export interface LinkedRouter {
   readonly isOutOfReach?: true
   /** It leads to a service, but is inactive because containers have one of its hosts. */
   readonly isWaiting?: true
+  /** It belongs to a container, and is inactive because a stack has taken over all its hosts. */
+  readonly isTakenOver?: true
   /**
    * The entry of `problems` that describes a conflict: the router is served, but has lost its
    * requests, or leads past another router's guard.

@@ -22,6 +22,7 @@ import { TargetLimit } from './reach/target-limit.ts'
 import type { EdgeRoutes } from './route-model.ts'
 import type { HostBinding } from './scope/bindings.ts'
 import { findHeldHosts, spareHeldHosts } from './scope/held-hosts.ts'
+import { findLateClaims } from './scope/host-claims.ts'
 import { keepImportedGuards } from './scope/imported-guards.ts'
 import { NameScope, type NameUse } from './scope/name-scope.ts'
 import { confineSubrequests } from './scope/subrequests.ts'
@@ -55,6 +56,8 @@ export interface CompiledEdge {
   readonly names: ReadonlyMap<string, NameUse>
   /** The bindings of the hosts that no service has taken over. */
   readonly heldHosts: readonly HostBinding[]
+  /** The bindings of the hosts that services have taken over. */
+  readonly takenHosts: readonly HostBinding[]
   readonly routes: EdgeRoutes
   readonly upstreams: readonly EdgeUpstream[]
   /** Every declared router, including those that are not served. */
@@ -170,7 +173,7 @@ export function compileEdge(
     routers: linked,
     upstreams: upstreams.used.map((it) => limit.limitUpstream(it)),
   }
-  const { served, open, heldHosts } = settle(unsettled, services, base)
+  const { served, open, heldHosts, takenHosts } = settle(unsettled, services, base)
   for (const [service, problem] of open) {
     report(service, problem)
     exposures.push(`${describeOwner(service)}: ${problem}`)
@@ -192,6 +195,7 @@ export function compileEdge(
     networkNames,
     names: scope.uses,
     heldHosts,
+    takenHosts,
     ...served,
     ...(fallback && { upstreams: [...served.upstreams, ...fallback.upstreams] }),
     problems,
@@ -207,11 +211,11 @@ function settle(edge: LinkedEdge, services: readonly EdgeService[], base?: Compi
     apart?.confined ?? edge.routers.map((one) => [withPlaceKept(one, settings)] as const)
   const { routers, services: open } = resolveConflicts(settings, services, confined)
   const full = { ...edge, routers }
-  if (apart === undefined) return { served: full, open, heldHosts: [] }
+  if (apart === undefined) return { served: full, open, heldHosts: [], takenHosts: [] }
 
   const joined = spareHeldHosts(keepServiceRoutes(apart.base, full), apart.held)
   const served = keepImportedGuards(joined, edge.routers)
-  return { served, open, heldHosts: [...apart.held.values()] }
+  return { served, open, heldHosts: [...apart.held.values()], takenHosts: apart.taken }
 }
 
 /**
@@ -227,6 +231,18 @@ function withPlaceKept(linked: LinkedRouter, { Bindings, Containers }: EdgeSetti
   return isBound ? { ...linked, target: { kind: 'respond', status: 404 } } : linked
 }
 
+/** Keeps the routers of containers from the hosts of services, and from those of other containers. */
+function confine(
+  base: LinkedEdge,
+  linked: readonly LinkedRouter[],
+  held: ReadonlyMap<string, HostBinding>,
+): ConfinedRouter[] {
+  const confined = confineContainers(base, linked, held)
+  const remaining = confined.flatMap(([one, problem]) => (problem ? [] : one))
+  const locks = findLateClaims(remaining, held, base.settings)
+  return confined.map(([one, problem = locks.get(one)]) => (problem ? [one, problem] : [one]))
+}
+
 /** Returns the routers of containers as they are served while they keep all their hosts. */
 function beforeTakeovers(
   base: CompiledEdge,
@@ -234,7 +250,7 @@ function beforeTakeovers(
   linked: readonly LinkedRouter[],
 ): LinkedRouter[] {
   const held = new Map(base.settings.Bindings?.Hosts.map((one) => [one.Name, one]))
-  const confined = confineContainers(base, linked, held).filter(([one]) => !belongsToService(one))
+  const confined = confine(base, linked, held).filter(([one]) => !belongsToService(one))
   return resolveConflicts(base.settings, services, confined).routers.filter(
     ({ service }) => service.container,
   )
@@ -247,7 +263,9 @@ function separateContainers(
   linked: readonly LinkedRouter[],
 ) {
   const { settings, services } = base
-  const { held, locks } = findHeldHosts(base, linked, () => beforeTakeovers(base, all, linked))
+  const { held, taken, locks } = findHeldHosts(base, linked, () =>
+    beforeTakeovers(base, all, linked),
+  )
   const settled =
     locks.size === 0 ? base.routers : resolveTakeovers(settings, services, base.routers, locks)
   const routers = base.routers.map((one, at): LinkedRouter => {
@@ -257,8 +275,8 @@ function separateContainers(
 
   // A waiting router must not decide on the TLS options of the containers' host.
   const active = linked.map((one, at) => (routers[at]?.isWaiting ? routers[at] : one))
-  const confined = confineContainers({ ...base, routers }, active, held)
-  return { base: { ...base, routers }, confined, held }
+  const confined = confine({ ...base, routers }, active, held)
+  return { base: { ...base, routers }, confined, held, taken }
 }
 
 /**

@@ -45,8 +45,10 @@ export function ageOrderOf(services: readonly EdgeService[]): AgeOrder {
     )
     return ages.get(key) ?? -1
   }
+  // `rankContainers` has already ordered the containers by their owners.
   return (left, right) =>
-    ageOf(left) < ageOf(right) || ageOf(stackKeyOf(left)) < ageOf(stackKeyOf(right))
+    ageOf(left) < ageOf(right) ||
+    (!left.container && ageOf(stackKeyOf(left)) < ageOf(stackKeyOf(right)))
 }
 
 /** Names a service, a container or the dynamic file for operators. */

@@ -3,11 +3,11 @@
 import { memoize } from '../catalog-object.ts'
 import { hostsOf, withoutRequests, type LinkedRouter } from './build-routes.ts'
 import { fileOwner } from './declarations.ts'
-import { describeOwner } from './ownership.ts'
+import { describeOwner, isSharedWith } from './ownership.ts'
 import type { Matcher } from './route-model.ts'
 import { reachOf, takenBy } from './route-reach.ts'
 import { matchesName, overlapOf, termsOf, type RuleTerm } from './rule-overlap.ts'
-import type { HostBinding } from './scope/bindings.ts'
+import { isSuccessorOf, routeOwnerOf, type HostBinding } from './scope/bindings.ts'
 import { isBuiltInEntryPoint, type EdgeSettings } from './settings.ts'
 import { hostMatchersOf, type HostMatcher } from './tls-requirement.ts'
 import type { EdgeUpstream } from './upstreams.ts'
@@ -155,10 +155,11 @@ export function confineContainers(
         const isUnderWider = exactNameOf(host) === '' && held.has(exactNameOf(own))
         if (isUnderWider && isHeldAgainst(linked, owner, held)) continue
         if (protocol !== 'http' || !isWider(own, host, linked)) {
-          return [
+          return withoutHost(
             linked,
-            `a container cannot have a host of ${describe(owner)}; name only other hosts in its rule`,
-          ]
+            owner,
+            hosts.flatMap((one) => rivalsOf(exactNameOf(one))),
+          )
         }
         excluded.push(host)
       }
@@ -176,6 +177,24 @@ export function confineContainers(
       `it would take requests of ${describe(hostless.owner)}; if that route is a fallback, give it a low priority`,
     ]
   })
+}
+
+/** Explains why a container's router has lost a host to `winner`, which is no fault after a takeover. */
+function withoutHost(
+  linked: LinkedRouter,
+  winner: LinkedRouter,
+  rivals: readonly ServiceTerm[],
+): ConfinedRouter {
+  const isSuccessor = ({ owner: { service } }: ServiceTerm): boolean =>
+    isSuccessorOf(service, routeOwnerOf(linked.service)) || isSharedWith(linked.service, service)
+  const moved = new Set(rivals.filter(isSuccessor).flatMap(({ owner }) => sitesOf(owner)))
+  if (hasOnly(sitesOf(linked), (site) => moved.has(site))) {
+    return [{ ...linked, isTakenOver: true }, `${describe(winner)} has taken over its host`]
+  }
+  return [
+    linked,
+    `a container cannot have a host of ${describe(winner)}; name only other hosts in its rule`,
+  ]
 }
 
 const describe = ({ router, service }: LinkedRouter): string =>

@@ -27,6 +27,12 @@ export interface SharingResult {
 
 const shared: SharingResult = { isSeparate: false }
 
+/** Whether two containers outside of Compose projects declare the same routers and middlewares. */
+const areReplicas = (left: EdgeService, right: EdgeService): boolean =>
+  [left, right].every(({ container }) => container && container.project === undefined) &&
+  isSameDeclaration(left.traefik.routers, right.traefik.routers) &&
+  isSameDeclaration(left.traefik.middlewares, right.traefik.middlewares)
+
 /**
  * Decides whether services that declare the same backend name share their requests. The backends
  * must be judged oldest first.
@@ -49,7 +55,8 @@ export class BackendSharing {
 
     const isOneStack = isSameStack(oldest, service)
     const subject = `${backend.protocol} service ${backend.name} is also declared by ${oldest.name}`
-    const isStranger = routeOwnerOf(oldest).Name !== routeOwnerOf(service).Name
+    const isStranger =
+      routeOwnerOf(oldest).Name !== routeOwnerOf(service).Name && !areReplicas(oldest, service)
     if (isStranger && isConfined(service, backend) && !isSharedWith(oldest, service)) {
       const problem = `${subject}; they do not share their requests; rename it, or give ${oldest.name} the label ${shareLabelFor(service)}`
       return { isSeparate: true, problem }

@@ -101,8 +101,8 @@ const hasSameTarget = ({ linked: left }: RouteReach, { linked: right }: RouteRea
 
 /**
  * Whether `rival` takes what a new owner must leave to `route`: all its requests for a host, or some
- * requests of a guarded site. A new owner may add a guard, a path to an open site, and a host under a
- * wildcard.
+ * requests of a guarded site. A new owner may add a guard, a path that has the guards of its site,
+ * and a host under a wildcard.
  */
 export function displaces(rival: RouteReach, route: RouteReach): boolean {
   const taken = takenBy(rival, route, true)
@@ -110,6 +110,8 @@ export function displaces(rival: RouteReach, route: RouteReach): boolean {
   if (hasSameTarget(rival, route) && hasGuardsOf(rival.linked, route.linked)) return false
   if (taken === 'all') return true
   if (!route.isGuarded) return false
+  const addsPath = rival.hasExactHosts && rival.pathStart.length > route.pathStart.length
+  if (addsPath && !route.isClosed && hasGuardsOf(rival.linked, route.linked)) return false
 
   const coversHost = (host: RuleTerm['host']): boolean =>
     hostsIn(rival).some(
@@ -128,7 +130,9 @@ const isBlock = ({ linked: { router, middlewares } }: RouteReach): boolean =>
  * because a client can sign its own.
  */
 function hasGuardFor({ linked }: RouteReach, route: RouteReach): boolean {
-  if (isConfined(linked.service, linked.router)) return hasGuardsOf(linked, route.linked)
+  const isNewer =
+    linked.service.container !== undefined && serviceOf(route).container && isNewcomer(route)
+  if (isNewer || isConfined(linked.service, linked.router)) return hasGuardsOf(linked, route.linked)
   const { requiredCertificate: has, middlewares } = linked
   const wanted = route.linked.requiredCertificate
   if (!coversClientAuth(has, wanted)) return false
@@ -281,10 +285,16 @@ class TakeoverCheck {
           ? 'its guards'
           : 'a guard'
       const tasks = `the tasks of the guarded route ${describe(route)} without ${guard}${remedy(route, rival)}`
-      if ((serviceOf(route) !== fileOwner || isNewcomer(rival)) && this.#mustYield(rival, route)) {
+      if (this.#mustLeaveTasks(rival, route)) {
         this.#deactivate(rival, `it would reach ${tasks}`)
       } else this.#warn(rival, `it reaches ${tasks}`, true)
     }
+  }
+
+  /** Whether `rival` may not lead to the tasks of `route`. A project's age gives it no right to them. */
+  #mustLeaveTasks(rival: RouteReach, route: RouteReach): boolean {
+    if (serviceOf(rival).container && serviceOf(route).container && isNewcomer(route)) return true
+    return (serviceOf(route) !== fileOwner || isNewcomer(rival)) && this.#mustYield(rival, route)
   }
 
   /** Whether the stack of a route declares its backend. */

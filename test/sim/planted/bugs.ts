@@ -221,7 +221,7 @@ export const plantedBugs: readonly PlantedBug[] = [
   {
     name: 'the containers of a node that is not chosen get routes',
     file: 'src/model/cluster/edge-containers.ts',
-    find: 'compilerFor(base)(containerNodesOf(view.catalog)',
+    find: 'compilerFor(base)(nodes',
     replace:
       'compilerFor(base)([...view.observed.members.keys()].flatMap((id) => nodeById(view.catalog, id) ?? [])',
     isAboutTrust: true,
@@ -229,7 +229,7 @@ export const plantedBugs: readonly PlantedBug[] = [
   {
     name: 'a container may have the host of a service',
     file: 'src/model/edge/compile.ts',
-    find: 'confineContainers({ ...base, routers }, active, held)',
+    find: 'confine({ ...base, routers }, active, held)',
     replace: 'active.map((one) => [one])',
     isAboutTrust: true,
   },

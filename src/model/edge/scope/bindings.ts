@@ -35,6 +35,12 @@ export interface HostBinding {
   readonly Owner: RouteOwner
   /** The `order` of the newest service at that time. */
   readonly Order: number
+  /** The hashes of the containers' routes that have been served on the host. */
+  readonly Claims?: readonly number[]
+  /** For a guarded host: the result of `digestGuards`, and the hashes of its containers' ids. */
+  readonly Guards?: { readonly Digest: number; readonly Containers: readonly number[] }
+  /** After a takeover: the ids of the services whose guards have been compared. */
+  readonly TakenBy?: readonly string[]
 }
 
 /** An owner of containers with routes or middlewares. */
@@ -69,6 +75,9 @@ export const ownerKey = ({ Name, Node = '' }: RouteOwner): string => `${Node}/${
 /** Identifies the owner of a service or a container. */
 export const ownerKeyOf = (service: EdgeService): string => ownerKey(routeOwnerOf(service))
 
+/** Whether an owner is a service or container outside of stacks and projects. */
+export const isLoneOwner = ({ Name }: RouteOwner): boolean => Name.startsWith('/')
+
 /** Identifies the use of a name. */
 export const nameKey = ({ User, Kind, Name }: Omit<NameBinding, 'Owner'>): string =>
   `${ownerKey(User)} ${Kind} ${Name}`
@@ -94,31 +103,3 @@ export const withoutNames = (bindings: EdgeBindings, names: readonly string[]): 
   Names: bindings.Names.filter(({ Name }) => !names.includes(Name)),
   Hosts: bindings.Hosts.filter(({ Name }) => !names.includes(Name)),
 })
-
-/** Caches the copies of `asOwnStack`, because what is derived from a container is cached by identity. */
-const copies = new WeakMap<EdgeService, EdgeService>()
-
-const asOwnStack = (container: EdgeService): EdgeService =>
-  copies.getOrInsertComputed(container, () => ({
-    ...container,
-    stack: `@${ownerKeyOf(container)}`,
-    isScoped: true,
-  }))
-
-/**
- * Orders containers by the age of their owners, and makes each later owner a stack of its own. The
- * original containers of a node stay one stack, because one Traefik had served them.
- */
-export function rankContainers(
-  containers: readonly EdgeService[],
-  { Owners, ListedAt }: EdgeBindings = noBindings,
-): EdgeService[] {
-  const ranks = new Map(Owners.map((one, at) => [ownerKey(one), one.IsOriginal ? -1 : at]))
-  const ranked = containers.map((one) => {
-    const isOriginal = one.order < (ListedAt[one.container?.node ?? ''] ?? Infinity)
-    return { one, rank: ranks.getOrInsert(ownerKeyOf(one), isOriginal ? -1 : ranks.size) }
-  })
-  return ranked
-    .sort((left, right) => left.rank - right.rank)
-    .map(({ one, rank }) => (rank < 0 ? one : asOwnStack(one)))
-}

@@ -5,13 +5,7 @@ import { fileOwner } from '../declarations.ts'
 import { describeOwner, isSameStack, isSharedWith, shareLabelFor } from '../ownership.ts'
 import { isRedirect, reachOf, takenBy, type RouteReach } from '../route-reach.ts'
 import { overlapOf, type RuleTerm } from '../rule-overlap.ts'
-import {
-  belongsToService,
-  isHeldAgainst,
-  siteNamesOf,
-  sitesOf,
-  type LinkedEdge,
-} from '../service-hosts.ts'
+import { belongsToService, isHeldAgainst, type LinkedEdge } from '../service-hosts.ts'
 import { displaces } from '../takeover.ts'
 import {
   describeRouteOwner,
@@ -19,25 +13,21 @@ import {
   ownerKey,
   ownerKeyOf,
   releaseCommand,
+  routeOwnerOf,
   type HostBinding,
 } from './bindings.ts'
 import { hasGuardsOf } from './guard-strength.ts'
+import { bySite, describeAbsence, digestGuards, termsFor } from './host-claims.ts'
 import { isImportedWithContainers } from './imported-guards.ts'
 
 /** The result of comparing the routes of services with the hosts of containers. */
 export interface HeldHosts {
   /** The bindings that still hold, by their name. */
   readonly held: ReadonlyMap<string, HostBinding>
+  /** The bindings of the hosts that services have taken over. */
+  readonly taken: readonly HostBinding[]
   /** The routers of services that must be inactive, each with its problem. */
   readonly locks: ReadonlyMap<LinkedRouter, string>
-}
-
-function bySite(routes: readonly RouteReach[]): Map<string, RouteReach[]> {
-  const found = new Map<string, RouteReach[]>()
-  for (const route of routes) {
-    for (const site of sitesOf(route.linked)) found.getOrInsert(site, []).push(route)
-  }
-  return found
 }
 
 /**
@@ -70,25 +60,45 @@ export function findHeldHosts(
 
   const held = new Map<string, HostBinding>()
   const locks = new Map<LinkedRouter, string>()
-  const judge = (binding: HostBinding): void => {
-    const own = holders.get(binding.Name) ?? []
-    const all = claimants.get(binding.Name) ?? []
-    const entitled = all.filter((one) => mayTakeOver(one, binding, own))
+  const taken = new Map<string, HostBinding>()
+  const judge = ({ TakenBy: compared, ...binding }: HostBinding): void => {
+    const { Name } = binding
+    const own = holders.get(Name) ?? []
+    const all = claimants.get(Name) ?? []
+    const active = own.filter(({ linked }) => served.has(linked.router))
+    const isOwners = ({ linked }: RouteReach) =>
+      ownerKeyOf(linked.service) === ownerKey(binding.Owner)
+    const isPresent = own.some(isOwners)
+    const givers = [...own.filter(isOwners), ...active]
+    const isHeir = ({ linked }: RouteReach) => isSuccessorOf(linked.service, binding.Owner)
+    const entitled = all.filter((one) => isHeir(one) || givers.some((old) => mayReplace(one, old)))
     const successors = entitled.filter(({ linked }) => !locks.has(linked))
-    const guards = [...own.filter(({ isGuarded }) => isGuarded), ...wideGuards]
-    const wider = wideRoutes.filter(({ linked }) => isSuccessorOf(linked.service, binding.Owner))
-    const serving = all.length === 0 ? [] : [...successors, ...wider]
-    const lost = guards.find((guard) => isWeakened(guard, binding.Name, own, serving))
-    // After a takeover, a stack that has waited for the host would be the older one.
-    const isUndisputed = entitled.length === all.length
-    if (isUndisputed && lost === undefined && successors.some((one) => !isRedirect(one))) return
 
-    held.set(binding.Name, binding)
+    // The services of a stack arrive one by one, so each is compared once, also after the takeover.
+    const serving = all.length === 0 ? [] : [...successors, ...wideRoutes.filter(isHeir)]
+    const fresh = serving.filter(({ linked }) => !compared?.includes(linked.service.id))
+    const guards = [...own.filter(({ isGuarded }) => isGuarded), ...wideGuards]
+    const lost = guards.find((guard) => isWeakened(guard, Name, own, serving, fresh))
+    const stranded = active.find((old) => !successors.some((one) => mayReplace(one, old)))
+
+    // Without the containers, only the hash of their guards is known.
+    const isComparable = isPresent || digestGuards(successors, Name) === binding.Guards?.Digest
+    // After a takeover, a stack that has waited for the host would be the older one.
+    const isUndisputed = entitled.length === all.length && stranded === undefined
+    const mayStart = isComparable && isUndisputed && successors.some((one) => !isRedirect(one))
+    if (lost === undefined && (compared ? all.length > 0 : mayStart)) {
+      const TakenBy = [...new Set([...all, ...serving].map(({ linked }) => linked.service.id))]
+      taken.set(Name, { ...binding, TakenBy })
+      return
+    }
+
+    taken.delete(Name)
+    held.set(Name, binding)
     for (const route of all) {
-      locks.getOrInsert(
-        route.linked,
-        describeHold(binding, route, own, entitled.includes(route), lost),
-      )
+      const problem = isPresent
+        ? describeHold(binding, route, entitled.includes(route), lost, stranded)
+        : describeAbsence(binding)
+      locks.getOrInsert(route.linked, problem)
     }
   }
   // A router with two hosts that must wait for the second cannot take over the first either.
@@ -99,7 +109,7 @@ export function findHeldHosts(
     }
   }
 
-  return { held, locks }
+  return { held, taken: [...taken.values()], locks }
 }
 
 /**
@@ -133,23 +143,11 @@ export function spareHeldHosts(edge: LinkedEdge, held: HeldHosts['held']): Linke
 const isDisplacedBy = (holder: RouteReach, route: RouteReach): boolean =>
   displaces(route, holder) && !isSharedWith(holder.linked.service, route.linked.service)
 
-/** Whether a route's owner may have the host. That needs the containers, whose guards it must match. */
-function mayTakeOver(
-  { linked: { service } }: RouteReach,
-  { Owner }: HostBinding,
-  holders: readonly RouteReach[],
-): boolean {
-  const isEntitled = service === fileOwner || isSuccessorOf(service, Owner)
-  return holders
-    .map(({ linked }) => linked.service)
-    .some(
-      (one) => ownerKeyOf(one) === ownerKey(Owner) && (isEntitled || isSharedWith(one, service)),
-    )
-}
-
-/** The alternatives of a rule that are for one site. */
-const termsFor = ({ sites, linked }: RouteReach, site: string): RuleTerm[] =>
-  sites.flat().filter((term) => siteNamesOf(linked, term).includes(site))
+/** Whether the owner of a service's route may take the place of a container's route. */
+const mayReplace = ({ linked: { service } }: RouteReach, { linked: old }: RouteReach): boolean =>
+  service === fileOwner ||
+  isSuccessorOf(service, routeOwnerOf(old.service)) ||
+  isSharedWith(old.service, service)
 
 const hasInputsOf = (route: RouteReach, other: RouteReach): boolean =>
   other.inputs.every(
@@ -162,14 +160,15 @@ const hasInputsOf = (route: RouteReach, other: RouteReach): boolean =>
 const isAsGuarded = (route: RouteReach, model: RouteReach): boolean =>
   model.isClosed ? route.isGuarded : hasGuardsOf(route.linked, model.linked, true)
 
-/** Whether `successors` would serve a request of a site with less than `guard` asks of it now. */
+/** Whether the `fresh` routes among `successors` would serve a request of a site with less than `guard` asks of it now. */
 function isWeakened(
   guard: RouteReach,
   site: string,
   holders: readonly RouteReach[],
   successors: readonly RouteReach[],
+  fresh: readonly RouteReach[],
 ): boolean {
-  if (successors.length === 0) return false
+  if (fresh.length === 0) return false
   const isOwn = holders.includes(guard)
   if (!isOwn && holders.every((one) => takenBy(guard, one) === 'none')) return false
   const host = holders.flatMap((one) => termsFor(one, site))[0]?.host ?? null
@@ -199,7 +198,7 @@ function isWeakened(
         hasInputsOf(one, route),
     )
 
-  return successors
+  return fresh
     .filter((one) => !strict.includes(one) && !isRedirect(one) && !isException(one))
     .some((one) =>
       terms.some((it) => overlapOf(one.matcher, it) !== 'none' && !isShielded(one, it)),
@@ -209,15 +208,17 @@ function isWeakened(
 function describeHold(
   { Name, Owner }: HostBinding,
   { linked }: RouteReach,
-  holders: readonly RouteReach[],
   isSuccessor: boolean,
   lost: RouteReach | undefined,
+  stranded: RouteReach | undefined,
 ): string {
   const start = `${Name} stays with ${describeRouteOwner(Owner)}`
   const release = `run ${releaseCommand(Name)}`
-  if (holders.length === 0) return `${start}, which does not serve it now; to move it, ${release}`
   if (!isSuccessor) {
     return `${start}; to move it, give that container the label ${shareLabelFor(linked.service)}, or ${release}`
+  }
+  if (lost === undefined && stranded !== undefined) {
+    return `${start}, because ${describeOwner(stranded.linked.service)} would lose its route; move it to a stack too, or give it the label ${shareLabelFor(linked.service)}`
   }
   if (lost === undefined) {
     return `${start}, while another stack names it too, or this stack only redirects it`

@@ -16,8 +16,9 @@ import {
   type HostBinding,
   type NameBinding,
 } from './bindings.ts'
+import { containerRoutesOf, withClaims } from './host-claims.ts'
 
-/** The share of each list that one node's containers may fill, as JSON. It holds some 400 entries. */
+/** The share of each list that one node's containers may fill, as JSON. It holds 200 to 400 entries. */
 const maxBytesPerNode = 48 * 1024
 
 /**
@@ -87,8 +88,8 @@ function nextNames(
 }
 
 /**
- * A host is released when its containers no longer name it. That does not apply while a service waits
- * for the host, which would otherwise get it at the next restart of a container.
+ * A host is released when its containers no longer name it. That does not apply to a guarded host, nor
+ * while a service waits for the host, which would otherwise get it at the next restart of a container.
  */
 function nextHosts(edge: CompiledEdge, listedNodes: readonly string[]): HostBinding[] {
   if (!edge.settings.Containers?.length) return []
@@ -98,11 +99,12 @@ function nextHosts(edge: CompiledEdge, listedNodes: readonly string[]): HostBind
   const named = new Set(
     routers.flatMap((one) => sitesOf(one).map((site) => `${ownerKeyOf(one.service)} ${site}`)),
   )
-  const isNeeded = ({ Name, Owner }: HostBinding): boolean =>
-    awaited.has(Name) ||
-    named.has(`${ownerKey(Owner)} ${Name}`) ||
-    !listedNodes.includes(Owner.Node ?? '')
-  const next = new Map(edge.heldHosts.filter(isNeeded).map((one) => [one.Name, one]))
+  const isNamed = ({ Name, Owner }: HostBinding): boolean =>
+    named.has(`${ownerKey(Owner)} ${Name}`) || !listedNodes.includes(Owner.Node ?? '')
+  const isNeeded = (one: HostBinding): boolean =>
+    isNamed(one) || one.Guards !== undefined || awaited.has(one.Name)
+  const kept = [...edge.heldHosts.filter(isNeeded), ...edge.takenHosts.filter(isNamed)]
+  const next = new Map(kept.map((one) => [one.Name, one]))
 
   const Order = edge.services.findLast(({ container }) => !container)?.order ?? 0
   for (const linked of routers.filter(isServed)) {
@@ -111,7 +113,9 @@ function nextHosts(edge: CompiledEdge, listedNodes: readonly string[]): HostBind
       if (!claimed.has(Name)) next.getOrInsert(Name, { Name, Owner, Order })
     }
   }
-  return [...next.values()]
+
+  const routes = containerRoutesOf(routers, edge.settings)
+  return [...next.values()].map((one) => withClaims(one, routes.get(one.Name) ?? []))
 }
 
 function nextOwners({ services }: CompiledEdge, last: EdgeBindings): RecordedOwner[] {

@@ -149,3 +149,91 @@ test("the requests of an inactive guard reach no other owner's site", () => {
   site.run('', 'gate', guarded('gate', `Host(\`wiki.test\`) || ${admin}`))
   assert.deepEqual([site.get('shop.test'), site.get('shop.test/admin')], ['shop-web', '404'])
 })
+
+const shop = (): OwnedEdge =>
+  new OwnedEdge().run('first', 'web').run('shop', 'web', guarded('shop'))
+
+test('each service of a stack is compared with the project, in whichever order they come', () => {
+  const site = shop()
+  site.deploy('shop', 'admin', guarded('admin', admin))
+  assert.match(site.deploy('shop', 'web', open('shop')), /would lose a guard/)
+  assert.equal(site.get('shop.test'), `${office} shop-web`)
+  assert.equal(site.removeContainer('shop-web').get('shop.test'), '404')
+})
+
+test('a takeover waits for the other projects on the host', () => {
+  const site = new OwnedEdge().run('shop', 'web', open('shop')).run('api', 'web', open('a', admin))
+  assert.match(site.deploy('shop', 'web', open('shop')), /api-web on n1.*share-with=shop/)
+  assert.equal(site.get('shop.test/admin'), 'api-web')
+  site.deploy('api', 'web', open('a', admin))
+  assert.deepEqual([site.get('shop.test'), site.get('shop.test/admin')], ['shop_web', 'api_web'])
+})
+
+test('after a takeover, doctor only advises removing the containers, and none gets the host back', () => {
+  const site = shop()
+  site.deploy('shop', 'web', guarded('shop'))
+  const { broken, takenOver } = examineRoutes(site.view, new Map(), idOf('n1')) ?? assert.fail()
+  assert.deepEqual([broken, takenOver], [[], ['shop-web on n1']])
+
+  site.run('shop', 'admin', guarded('admin', admin, '10.0.0.0/8'))
+  assert.equal(site.get('shop.test/admin'), `${office} shop_web`)
+  site.removeContainer('shop-web').removeContainer('shop-admin')
+  assert.equal(site.get('shop.test'), `${office} shop_web`)
+})
+
+test("a new container of an older project does not get past a newer project's guard", () => {
+  const claim = open('two', 'Host(`shop.test`)')
+  for (const labels of [
+    { ...claim, 'r.two.priority': '999' },
+    { ...claim, 'r.two.priority': '1' },
+    guarded('shop', undefined, '0.0.0.0/0'),
+    { 'r.two.rule': 'Host(`two.test`)', 'r.two.service': 'shop' },
+  ]) {
+    const site = new OwnedEdge().run('first', 'web').run('old', 'web', open('old'))
+    site.run('shop', 'web', guarded('shop')).run('old', 'two', labels)
+    assert.deepEqual([site.get('shop.test'), site.get('two.test')], [`${office} shop-web`, '404'])
+  }
+})
+
+test('a new route takes no guarded path among the projects that one Traefik had served', () => {
+  const site = new OwnedEdge()
+  site.isBinding = false
+  site.run('old', 'web', open('old')).run('shop', 'web', guarded('shop')).run('last', 'web')
+  site.isBinding = true
+  site.configure({}).run('old', 'two', open('two', admin))
+  assert.equal(site.get('shop.test/admin'), `${office} shop-web`)
+})
+
+test('a guarded host stays with an absent project until it is released', () => {
+  for (const stack of ['shop', 'copy']) {
+    const site = shop().removeContainer('shop-web')
+    assert.match(site.deploy(stack, 'web', open('shop')), /--binding-rm shop.test/)
+    assert.equal(site.get('shop.test'), '404')
+    assert.equal(site.run('shop', 'web', guarded('shop')).get('shop.test'), `${office} shop-web`)
+  }
+
+  const site = shop().run('other', 'web', open('other', 'Host(`shop.test`)'))
+  assert.equal(site.removeContainer('shop-web').get('shop.test'), '404')
+  assert.equal(release(site, 'shop.test').get('shop.test'), 'other-web')
+})
+
+test('a stack with the same routes and guards takes over from an absent project', () => {
+  const site = new OwnedEdge().run('shop', 'web', open('shop'))
+  site.run('shop', 'admin', guarded('admin', admin))
+  site.removeContainer('shop-admin').removeContainer('shop-web').deploy('shop', 'web', open('shop'))
+  assert.equal(site.get('shop.test/admin'), '404')
+  assert.match(site.deploy('shop', 'admin', guarded('admin', admin)), /it takes over shop.test/)
+  assert.equal(site.get('shop.test/admin'), `${office} shop_admin`)
+})
+
+test('another project may add a path with the guards of the site', () => {
+  const site = shop().run('api', 'web', { ...open('api', admin), 'r.api.middlewares': 'shop' })
+  assert.equal(site.get('shop.test/admin'), `${office} api-web`)
+})
+
+test('containers outside of projects are replicas if their labels are the same', () => {
+  const site = shop().run('', 'w1', guarded('w')).run('', 'w2', guarded('w'))
+  assert.equal(site.get('w.test'), `${office} w1,w2`)
+  assert.equal(site.removeContainer('w1').get('w.test'), `${office} w2`)
+  assert.equal(site.removeContainer('w2').run('', 'w3', guarded('w')).get('w.test'), `${office} w3`)
+})
