@@ -42,7 +42,7 @@ test('gets a certificate with an empty subject, and renews it at two thirds', as
   const first = await cluster.waitFor('a.test', { Status: 'valid', Issuer: 'Stub CA' })
   await waitFor('it is served', () => cluster.credentials?.certificates.length === 1)
   const [served] = cluster.credentials?.certificates ?? []
-  assert.equal(new X509Certificate(served?.chainPem ?? '').subject, undefined)
+  assert.equal(new X509Certificate(served?.chainPem ?? '').subject, '')
   assert.deepEqual(cluster.credentials?.httpChallenges, [])
 
   clock.aheadMs = 59 * dayMs
