@@ -154,6 +154,7 @@ function readService(service: ServiceView): EdgeService {
   const problems = service.mesh.problems.flatMap((it) => (it.label === routeLabel ? it.text : []))
   const { isEnabled, declarations } = besideGuards(labels, readTraefikLabels(service))
   const { Routing } = service.body
+
   return {
     id,
     name,

@@ -130,14 +130,7 @@ export function compileEdge(
 
   const backends: [EdgeService, BackendDeclaration][] = []
   for (const service of services) {
-    if (service.hasTraefikLabels && !meetsConstraints(service, settings)) {
-      report(
-        service,
-        `its traefik.* labels have no effect, because it does not meet the edge's --service-constraints ${settings.ServiceConstraints}`,
-      )
-    } else if (lacksEnableLabel(service, settings)) {
-      report(service, 'its traefik.* labels have no effect without traefik.enable=true')
-    }
+    report(service, explainIgnoredLabels(service, settings))
     for (const declarations of activeDeclarations(service, settings)) {
       for (const problem of declarations.problems) report(service, problem)
       for (const one of declarations.middlewares) report(service, middlewares.add(service, one))
@@ -201,6 +194,15 @@ export function compileEdge(
     problems,
     exposures,
   }
+}
+
+/** Returns why a service's `traefik.*` labels have no effect, or null if there is nothing to report. */
+function explainIgnoredLabels(service: EdgeService, settings: EdgeSettings): string | null {
+  const ignored = 'its traefik.* labels have no effect'
+  if (service.hasTraefikLabels && !meetsConstraints(service, settings)) {
+    return `${ignored}, because it does not meet the edge's --service-constraints ${settings.ServiceConstraints}`
+  }
+  return lacksEnableLabel(service, settings) ? `${ignored} without traefik.enable=true` : null
 }
 
 /** Settles all conflicts of a compilation. With `base`, those between services and containers come first. */

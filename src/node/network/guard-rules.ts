@@ -62,6 +62,7 @@ function fallbackChains({
     ...(isLocal ? [`ct status dnat oifname != ${anyOverlay}`] : []),
   ]
   const fromNodes = ['iifname "lo"', ...addressMatches('saddr', clients)]
+
   return {
     only_nodes: { rules: [...fromNodes.map((match) => `${match} accept`), 'goto refuse'] },
     fallback_input: {

@@ -128,9 +128,7 @@ function whyLost(
     case 'rule':
       return `${Router?.Rule ?? 'its rule'} does not match ${Unmet.map((part) => partNames[part]).join(' and ')}`
     case 'precedence':
-      return (Router?.Priority ?? 0) < (winner?.Router?.Priority ?? 0)
-        ? `matches, but has the lower priority ${Router?.Priority}`
-        : `matches with priority ${Router?.Priority}, but exact hosts come first, and then the routers by name`
+      return describePrecedence(Router?.Priority, winner?.Router?.Priority)
     case 'path-guard':
       return `matches, but its task could read the path as one that ${winner?.Name} guards`
     case 'preempted':
@@ -139,6 +137,12 @@ function whyLost(
       return `is not served: ${Router?.Problems.at(-1) ?? 'see `meshctl route ls`'}`
   }
 }
+
+/** Says why a matching router with `priority` comes after the winner. */
+const describePrecedence = (priority = 0, winningPriority = 0): string =>
+  priority < winningPriority
+    ? `matches, but has the lower priority ${priority}`
+    : `matches with priority ${priority}, but exact hosts come first, and then the routers by name`
 
 /** Traefik's names of the kinds of middleware, where they differ by more than hyphens. */
 const traefikKinds: Partial<Record<ExplainedStep['Kind'], string>> = {

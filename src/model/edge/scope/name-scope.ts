@@ -81,7 +81,7 @@ function edgeNetworksOf(settings: EdgeSettings, networkNames: NetworkNames): str
 /** Resolves the names of one compilation. A name that has a binding leads only to that owner. */
 export class NameScope {
   /** The names that have been resolved, by `nameKey`. */
-  readonly uses = new Map<string, NameUse>()
+  readonly uses: Map<string, NameUse> = new Map()
   readonly #services: readonly EdgeService[]
   readonly #edgeNetworks: readonly string[]
   readonly #bindings: ReadonlyMap<string, NameBinding>
