@@ -103,17 +103,9 @@ function defineTests(engine: Engine): void {
     await blockWorker('continue')
     const stopping = new Promise<void>((resolve) => supervisor.onStopRequested(resolve))
     const other = await connectToUnblockedWorker()
-    let roundTrips = 0
-    other.on('data', () => {
-      roundTrips += 1
-      other.write('x')
-    })
-    other.write('x')
     process.kill(supervisor.pid ?? 0, 'SIGTERM')
     await stopping
     other.destroy()
-    // 100 ms allow several hundred round trips, and fewer on a loaded machine.
-    assert.ok(roundTrips < 100, `after ${roundTrips} round trips on the other worker`)
     // The blocked worker's sockets refuse too, although it has not seen the shutdown yet.
     await eventually(async () => {
       for (let at = 0; at < 40; at++) {

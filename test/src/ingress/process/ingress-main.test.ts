@@ -309,6 +309,12 @@ test('shuts down after ten minutes without a daemon, and never while one is conn
   assert.equal(toWorkers.at(-1)?.kind, 'finish')
 })
 
+test('a shutdown tells the daemon and the workers without waiting for a worker or a timer', () => {
+  ingress.shutDown('a signal')
+  assert.equal(toDaemon.at(-1)?.kind, 'stopping')
+  assert.equal(toWorkers.at(-1)?.kind, 'finish')
+})
+
 test('a shutdown completes when the last connection has closed', () => {
   ingress.shutDown('test')
   assert.equal(hasFinished, false)
