@@ -4,7 +4,7 @@ import { isInRanges, leadsToLoopback, lenientIp, parseIpRange } from '#mesh/base
 import { memoize } from '../../catalog-object.ts'
 import type { ContainerProvider, ReachVerdict } from '../container-record.ts'
 import type { EdgeService } from '../declarations.ts'
-import type { EdgeSettings } from '../settings.ts'
+import { hasImportedTraefik, type EdgeSettings } from '../settings.ts'
 
 /** The names of the cluster's networks, by id. */
 export type NetworkNames = ReadonlyMap<string, string>
@@ -26,8 +26,8 @@ export const reachOf: (settings: EdgeSettings) => ReadonlySet<string> = memoize(
 )
 
 /** Whether 0.8 has imported a Traefik. It saved the rule syntax, but not where Traefik ran. */
-const isFormerImport = ({ RuleSyntax, TraefikReach }: EdgeSettings): boolean =>
-  RuleSyntax !== undefined && TraefikReach === undefined
+const isFormerImport = (settings: EdgeSettings): boolean =>
+  hasImportedTraefik(settings) && settings.TraefikReach === undefined
 
 /** Judges a port of the host's loopback. Without an import, an operator has named it for the edge. */
 export function judgeLoopback(settings: EdgeSettings, port: number): ReachVerdict {
