@@ -181,8 +181,8 @@ async function select(
       isRouted(Spec) ||
       networksOf(Spec).some((id) => traefik && networksOf(traefik.spec).includes(id)),
   )
-  const includesTraefik =
-    isReplaced && isNamed && (isBehindProxy || phase !== (flags.back ? undefined : 'moved'))
+  const hasArrived = phase === (flags.back ? undefined : 'moved') && !here.edge.Fallback
+  const includesTraefik = isReplaced && isNamed && (isBehindProxy || !hasArrived)
   // With nothing left to move, an import still repairs the way to Traefik.
   const isRepair = !flags.back && services.length === 0 && Boolean(here.edge.Fallback)
   const usesEdge = isBehindProxy || includesTraefik || isRepair

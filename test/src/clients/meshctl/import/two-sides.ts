@@ -2,9 +2,10 @@
 // a scheduler picks the worst node that it may.
 import assert from 'node:assert/strict'
 import type { TestContext } from 'node:test'
+import { isDeepStrictEqual } from 'node:util'
 import { ClientError } from '#clients/api-client/client-error.ts'
 import { HttpClient, type ApiCall } from '#clients/api-client/http-client.ts'
-import type { ServiceSpec } from '#model/docker.ts'
+import type { PortConfig, ServiceSpec } from '#model/docker.ts'
 import { defaultEdgeSettings, type EdgeSettings } from '#model/edge/settings.ts'
 import { meshctl, type MeshctlResult } from '#test/support/fakes/fake-io.ts'
 
@@ -18,7 +19,10 @@ interface SideTask {
   NodeID: string
   Slot: number
   DesiredState: string
-  readonly Status: { State: string }
+  readonly Spec: ServiceSpec['TaskTemplate']
+  readonly Status: { State: string; readonly PortStatus: { Ports: readonly PortConfig[] } }
+  /** All its published ports. `PortStatus` has only those in host mode. */
+  readonly ports: readonly PortConfig[]
   stopsIn: number
 }
 
@@ -69,21 +73,52 @@ class Side {
       wanted.set(ID, /hostname==(\w+)/.exec(constraints)?.[1] ?? homeOf(ID) ?? 'n1')
     }
     for (const task of this.tasks) {
-      if (task.DesiredState === 'running' && wanted.delete(task.ServiceID)) continue
+      if (this.#isCurrent(task) && wanted.delete(task.ServiceID)) continue
       task.DesiredState = 'shutdown'
       if (!this.isSilent && --task.stopsIn <= 0) task.Status.State = 'shutdown'
     }
     for (const [ServiceID, NodeID] of wanted) {
-      const state = { DesiredState: 'running', Status: { State: 'running' }, stopsIn: stopRequests }
+      const { Spec } = this.services.get(ServiceID) ?? assert.fail()
+      if (Spec.UpdateConfig?.Order === 'stop-first' && this.runs(ServiceID)) continue
+      const ports = Spec.EndpointSpec?.Ports ?? []
+      const PortStatus = { Ports: ports.filter((it) => it.PublishMode === 'host') }
       this.tasks.push({
         ID: `t${this.tasks.length}`,
         ServiceID,
         ServiceName: ServiceID,
         NodeID,
         Slot: 1,
-        ...state,
+        DesiredState: 'running',
+        Spec: Spec.TaskTemplate,
+        Status: { State: 'running', PortStatus },
+        ports,
+        stopsIn: stopRequests,
       })
     }
+  }
+
+  /** Whether a task of this service runs. */
+  runs(name: string): boolean {
+    return this.running.some((it) => it.startsWith(`${name}@`))
+  }
+
+  /** Whether a running task has this published port. */
+  publishes(port: number): boolean {
+    return this.tasks.some(
+      (it) => it.Status.State === 'running' && it.ports.some((to) => to.PublishedPort === port),
+    )
+  }
+
+  /** Whether a task is meant to run, and has the ports and the options of its service. */
+  #isCurrent({ DesiredState, ServiceID, Spec, ports }: SideTask): boolean {
+    const wanted = this.services.get(ServiceID)?.Spec
+    const optionsOf = ({ ContainerSpec: { Args, Configs } }: typeof Spec) => [Args, Configs]
+    return (
+      DesiredState === 'running' &&
+      wanted !== undefined &&
+      isDeepStrictEqual(ports, wanted.EndpointSpec?.Ports ?? []) &&
+      isDeepStrictEqual(optionsOf(Spec), optionsOf(wanted.TaskTemplate))
+    )
   }
 
   respond({ method, path, query, body }: ApiCall): unknown {
@@ -162,14 +197,43 @@ export class TwoSides {
       async (call: ApiCall) => {
         assert.ok(this.writes.length < limit, 'killed')
         this.onRequest(call)
-        if (call.method !== 'GET' && !call.path.endsWith('/validate')) this.writes.push(call.path)
+        if (call.method !== 'GET' && !/\/(?:validate|stop)$/.test(call.path))
+          this.writes.push(call.path)
         const response = structuredClone(this.#respond(call))
         this.#advance()
         return response
       },
     )
-    const args = ['import', '--yes', '--timeout=20s', ...line.split(' ')]
+    const args = ['import', '--yes', '--timeout=20s', ...line.split(' ').filter(Boolean)]
     return meshctl('/missing.sock', args, { hasVirtualTime: true }).finally(() => mock.restore())
+  }
+
+  /** Lists the proxies that want this port. */
+  holdersOf(port: number): string[] {
+    const isEdge = this.edge.Enabled && this.edge.EntryPoints.some(({ Port }) => Port === port)
+    return [...(isEdge ? ['edge'] : []), ...(this.swarm.publishes(port) ? ['traefik'] : [])]
+  }
+
+  /** Returns the side that gets the requests for a service's host, or null if no proxy answers. */
+  sideOf(name: string): 'swarm' | 'meshd' | null {
+    const { Enabled, Fallback } = this.edge
+    if (this.swarm.publishes(80)) return 'swarm'
+    if (!Enabled) return null
+    if (!Fallback || (this.meshd.services.has(name) && !Fallback.Services.includes(name))) {
+      return 'meshd'
+    }
+    return this.swarm.publishes(Fallback.Ports['web'] ?? 0) ? 'swarm' : null
+  }
+
+  /** Returns the side whose task answers for a service's host, or null if the site is down. */
+  serverOf(name: string): 'swarm' | 'meshd' | null {
+    const side = this.sideOf(name)
+    return side !== null && this[side].runs(name) ? side : null
+  }
+
+  #changeEdge({ RemovesFallback, ...change }: { RemovesFallback?: boolean }): object {
+    this.edge = { ...this.edge, ...change, ...(RemovesFallback && { Fallback: null }) }
+    return { Settings: this.edge, Nodes: hosts, Warnings: [] }
   }
 
   #advance(): void {
@@ -193,7 +257,7 @@ export class TwoSides {
     if (path === '/configs/static') return { Spec: { Data: btoa(this.staticFile) } }
     if (/^\/containers\/.+\/json/.test(path)) return null
     if (isUnversioned) return this.swarm.respond(call)
-    if (path === '/mesh/edge') return this.edge
+    if (path === '/mesh/edge') return body ? this.#changeEdge(body) : this.edge
     if (path === '/nodes') {
       return this.meshd.nodes.map((it) => ({ ...it, Mesh: { BridgeSubnets: ['172.18.0.0/16'] } }))
     }
