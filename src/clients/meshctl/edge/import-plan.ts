@@ -31,10 +31,22 @@ import {
 } from './dynamic-files.ts'
 import type { FoundTraefik } from './find-traefik.ts'
 
+/** Where Traefik's static configuration comes from. */
+export type StaticSource =
+  | { readonly kind: 'file'; readonly path: string }
+  | { readonly kind: 'flags' | 'env' }
+
+/** Names a source in a message. */
+export function describeSource(source: StaticSource): string {
+  if (source.kind === 'file') return source.path
+  return source.kind === 'flags' ? 'its flags' : 'its variables'
+}
+
 /** All that an import would do. `settings` includes the content of the files. */
 export interface ImportPlan extends TraefikTranslation {
-  /** Where the static configuration comes from: the file's path, `its flags` or `its variables`. */
-  readonly source: string
+  readonly source: StaticSource
+  /** A sentence for each file that may hold settings or certificates, but could not be read. */
+  readonly unreadFiles: readonly string[]
   readonly dynamicFiles: readonly string[]
   readonly certificates: readonly NamedCertificate[]
 }
@@ -51,12 +63,12 @@ const reasonOf = (error: unknown): string => {
 export async function readStatic(
   traefik: FoundTraefik,
   notes: string[],
-): Promise<{ source: string; entries: OptionEntry[] }> {
+): Promise<{ source: StaticSource; entries: OptionEntry[]; unreadFiles: string[] }> {
   const flags = flagEntriesOf(traefik.args)
   const named = flags.find(([path]) => /^configfile$/i.test(path))
-  const sources: [string, OptionEntry[]][] = [
-    ['its flags', flags.filter((flag) => flag !== named)],
-    ['its variables', variableEntriesOf(traefik.env)],
+  const sources: [StaticSource, OptionEntry[]][] = [
+    [{ kind: 'flags' }, flags.filter((flag) => flag !== named)],
+    [{ kind: 'env' }, variableEntriesOf(traefik.env)],
   ]
 
   // The first candidate that exists is the static file.
@@ -77,31 +89,30 @@ export async function readStatic(
       notes.push(`--configFile names ${path}, which does not exist, so Traefik ignores it`)
     }
     if (content === null) continue
-    sources.unshift([path, flatten(await parseConfig(path, content))])
+    sources.unshift([{ kind: 'file', path }, flatten(await parseConfig(path, content))])
     break
   }
 
   const [first, ...ignored] = sources.filter(
-    ([name, entries]) => name.startsWith('/') || entries.length > 0,
+    ([{ kind }, entries]) => kind === 'file' || entries.length > 0,
   )
   if (unreadable !== undefined && first === undefined) throw unreadable
-  if (unreadable !== undefined) {
-    notes.push(
-      `${reasonOf(unreadable)}; if a static file is there, Traefik reads it in place of ${first?.[0]}`,
-    )
-  }
   if (first === undefined || /[:/]v?1\.\d[^/]*$/.test(traefik.image)) {
     throw usageError(
       `${traefik.name} has no static configuration of Traefik 2 or 3 in a file, flags or variables`,
     )
   }
 
-  for (const [name, entries] of ignored) {
+  const used = describeSource(first[0])
+  for (const [source, entries] of ignored) {
     notes.push(
-      `Traefik reads only ${first[0]}, and ignores ${name}: ${entries.map(([path]) => path).join(', ')}`,
+      `Traefik reads only ${used}, and ignores ${describeSource(source)}: ${entries.map(([path]) => path).join(', ')}`,
     )
   }
-  return { source: first[0], entries: first[1] }
+  const unreadFiles = unreadable
+    ? [`${reasonOf(unreadable)}; if a static file is there, Traefik reads it in place of ${used}`]
+    : []
+  return { source: first[0], entries: first[1], unreadFiles }
 }
 
 /**
@@ -153,7 +164,7 @@ export async function planImport(
     readRequired(files, posix.resolve(directory, path), `cannot read ${key}`)
 
   const early: string[] = []
-  const { source, entries } = await readStatic(traefik, early)
+  const { source, entries, unreadFiles } = await readStatic(traefik, early)
   const env = await readVariables(traefik, early)
   const translation = translateTraefik(
     entries.filter((it) => !isMisplaced(it)),
@@ -165,7 +176,7 @@ export async function planImport(
 
   const contents = await readDynamic(traefik, translation)
   const misplaced = entries.find(isMisplaced)?.[0]
-  if (misplaced !== undefined && !contents.has(source)) {
+  if (misplaced !== undefined && !(source.kind === 'file' && contents.has(source.path))) {
     errors.push(
       `${misplaced} has no effect in the static configuration; move it to a dynamic file, or remove it`,
     )
@@ -231,7 +242,7 @@ export async function planImport(
         ...acmeCertificates(await read(path, `the certificates of ${resolver}`), path, resolver),
       )
     } catch (error) {
-      notes.push(
+      unreadFiles.push(
         `${reasonOf(error)}; the certificates are ordered anew, unless you add them with \`meshctl cert add\``,
       )
     }
@@ -241,6 +252,7 @@ export async function planImport(
     ...translation,
     settings,
     source,
+    unreadFiles,
     dynamicFiles: [...contents.keys()],
     certificates,
     ...(containers && { containers }),

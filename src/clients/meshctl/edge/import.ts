@@ -13,7 +13,7 @@ import type { Session } from '../session/session.ts'
 import { addCertificates, changeEdge } from './edge.ts'
 import { findNodeOf, findTraefik, openEngine, type FoundTraefik } from './find-traefik.ts'
 import { reviewAccess } from './import-access.ts'
-import { optIn, planImport, storedFormOf, type ImportPlan } from './import-plan.ts'
+import { describeSource, optIn, planImport, storedFormOf, type ImportPlan } from './import-plan.ts'
 import { formatDefaults, parseEntryPoint } from './settings-flags.ts'
 
 /**
@@ -39,11 +39,14 @@ export async function importTraefik(
 
   const section = (title: string, lines: readonly string[]): void =>
     io.out(lines.length === 0 ? '' : `${title}\n${lines.map((line) => `  ${line}\n`).join('')}`)
-  section(`The edge takes from ${traefik.name}, configured by ${plan.source}:`, describe(plan))
-  section('Without a counterpart:', plan.notes)
+  section(
+    `The edge takes from ${traefik.name}, configured by ${describeSource(plan.source)}:`,
+    describe(plan),
+  )
+  section('Without a counterpart:', [...plan.notes, ...plan.unreadFiles])
   if (plan.errors.length > 0) {
     const errors = plan.errors.map(
-      (text) => `${plan.source.startsWith('/') ? plan.source : traefik.name}: ${text}`,
+      (text) => `${plan.source.kind === 'file' ? plan.source.path : traefik.name}: ${text}`,
     )
     throw new CommandError(exitCodes.error, {
       what: [...errors, ...plan.failures, 'nothing was changed'].join('\nerror: '),

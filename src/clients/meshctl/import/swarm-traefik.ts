@@ -12,7 +12,13 @@ import { engineRange } from '#model/task-addresses.ts'
 import { defaultUpdateConfig } from '#model/task-spec.ts'
 import { addCertificates } from '../edge/edge.ts'
 import { findTraefik, isTraefikImage } from '../edge/find-traefik.ts'
-import { planImport, readStatic, storedFormOf, type ImportPlan } from '../edge/import-plan.ts'
+import {
+  describeSource,
+  planImport,
+  readStatic,
+  storedFormOf,
+  type ImportPlan,
+} from '../edge/import-plan.ts'
 import { errorsOf } from '../rollout/convergence.ts'
 import { nodeName, type Session } from '../session/session.ts'
 import { referencesIn, referencesTo } from './links.ts'
@@ -115,9 +121,7 @@ export class SwarmTraefik {
     this.#imported = await planImport(found, [])
 
     const phase = markOf(this.#service)?.phase
-    const unread = this.#imported.notes.filter((it) =>
-      /if a static file is there|ordered anew/.test(it),
-    )
+    const unread = this.#imported.unreadFiles
     if (phase !== 'moved') report.risks.push(...unread.map((text) => `${Name}: ${text}`))
     if (
       this.#imported.certificates.some(({ ChainPem }) =>
@@ -163,7 +167,7 @@ export class SwarmTraefik {
       report,
     )
 
-    const isEditable = !source.startsWith('/')
+    const isEditable = source.kind !== 'file'
     const options = new OptionReader('', entries)
     const refresh = options.section('providers.swarm')
       ? 'providers.swarm.refreshSeconds'
@@ -189,12 +193,12 @@ export class SwarmTraefik {
     const lines = [...missing].map(([path, value]) => `\n    ${path}=${value}`).join('')
     if (!isEditable && missing.size > 0) {
       report.obstacles.push(
-        `${Name} would see the edge in place of its clients, or keep their connections; add the options above to ${source}`,
+        `${Name} would see the edge in place of its clients, or keep their connections; add the options above to ${describeSource(source)}`,
       )
     }
 
     // Build Traefik's spec for its time behind the edge.
-    const field = source === 'its flags' ? 'Args' : 'Env'
+    const field = source.kind === 'flags' ? 'Args' : 'Env'
     const added = [...missing].map(([path, value]) =>
       field === 'Args'
         ? `--${path}=${value}`
