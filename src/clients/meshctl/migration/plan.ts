@@ -1,0 +1,58 @@
+// The plan of a move, which `import` and `edge import` share. It is pure.
+
+/** One change. It describes, applies and undoes itself. `Context` has the clients that it needs. */
+export interface Step<Context> {
+  /** Its lines in the plan, each of which completes "this will". */
+  readonly describe: readonly string[]
+  apply(context: Context): Promise<void>
+  /** Reverts the step, also if `apply` has failed halfway. Absent: there is nothing to revert. */
+  undo?(context: Context): Promise<void>
+  /**
+   * Returns why the step may no longer be undone, or null if it may. A service must never start on
+   * older data, for example. The steps before such a step stay too.
+   */
+  whyFinal?(context: Context): Promise<string | null>
+}
+
+/** The kinds of risk. They are part of the command line, so they stay as they are. */
+export type RiskKind = 'access' | 'anonymous-volume' | 'firewall' | 'link' | 'port' | 'site'
+
+/** What `--accept` takes: a kind and its subject, such as `anonymous-volume:shop_redis`. */
+export type RiskId = `${RiskKind}:${string}`
+
+/** A possible loss, which stops the move unless the operator accepts it. */
+export interface Risk {
+  readonly id: RiskId
+  readonly text: string
+}
+
+/** What the operator must know before a move. */
+export interface Concerns {
+  /** Reasons for which the move cannot be made. */
+  readonly obstacles: readonly string[]
+  readonly risks: readonly Risk[]
+  /** Harmless differences. */
+  readonly notes: readonly string[]
+}
+
+/** A move: its steps in order, and its concerns. */
+export interface Plan<Context> extends Concerns {
+  readonly steps: readonly Step<Context>[]
+}
+
+/** Joins the concerns that several rules have found, without duplicates. */
+export function mergeConcerns(parts: readonly Partial<Concerns>[]): Concerns {
+  const risks = parts.flatMap((part) => part.risks ?? [])
+  return {
+    obstacles: [...new Set(parts.flatMap((part) => part.obstacles ?? []))],
+    risks: [...new Map(risks.map((risk) => [`${risk.id} ${risk.text}`, risk])).values()],
+    notes: [...new Set(parts.flatMap((part) => part.notes ?? []))],
+  }
+}
+
+/** Returns the flags that accept risks, quoted for a shell. */
+export const acceptFlagsOf = (ids: readonly RiskId[]): string =>
+  [...new Set(ids)].map((id) => `--accept ${quoted(id)}`).join(' ')
+
+const quoted = (word: string): string =>
+  /^[\w:./@,+=-]+$/.test(word) ? word : `'${word.replaceAll("'", String.raw`'\''`)}'`

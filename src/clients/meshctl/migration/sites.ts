@@ -1,0 +1,112 @@
+// Derives the hosts, paths and ports that a move probes. It is pure.
+import type { EdgeRoutes, HttpRoute, Matcher, TcpRoute } from '#model/edge/route-model.ts'
+import { exactHostOf, termsOf, type RuleTerm } from '#model/edge/rule-overlap.ts'
+import type { RiskId } from './plan.ts'
+
+/** What one probe asks: a URL with a GET, a server name with a handshake, or a port with a dial. */
+export type Site = {
+  readonly port: number
+  /** The address to connect to, if only a certain node serves the site. */
+  readonly address?: string
+} & (
+  | { readonly kind: 'http' | 'https'; readonly host: string; readonly path: string }
+  | { readonly kind: 'tls'; readonly host: string }
+  | { readonly kind: 'tcp' }
+)
+
+/** The sites of a move. */
+export interface SiteList {
+  readonly sites: readonly Site[]
+  /** What cannot be probed, each with the reason. */
+  readonly unchecked: readonly string[]
+}
+
+/** A published port. */
+export interface SitePort {
+  readonly port: number
+  readonly protocol: string
+  readonly address?: string
+}
+
+/** A site, or why there is none. */
+type Candidate = Site | string
+
+const defaultPorts = { http: 80, https: 443 }
+const noUdpProbe = 'only TCP can be probed'
+
+/** Lists the sites of routes and of published ports. */
+export function sitesOf(routes: EdgeRoutes | null, ports: readonly SitePort[] = []): SiteList {
+  const candidates = [...(routes ? candidatesOfRoutes(routes) : []), ...ports.map(candidateOfPort)]
+  const sites = candidates.filter((it) => typeof it !== 'string')
+  return {
+    sites: [...new Map(sites.map((site) => [describeSite(site), site])).values()],
+    unchecked: [...new Set(candidates.filter((it) => typeof it === 'string'))],
+  }
+}
+
+/** Names a site, such as `https://a.test/admin` or `port 5432`. The name is unique. */
+export function describeSite(site: Site): string {
+  const place = site.address ? ` at ${site.address}` : ''
+  if (site.kind === 'tcp') return `port ${site.port}${place}`
+  if (site.kind === 'tls') return `tls://${site.host}:${site.port}${place}`
+  const port = site.port === defaultPorts[site.kind] ? '' : `:${site.port}`
+  return `${site.kind}://${site.host}${port}${site.path}${place}`
+}
+
+/** Returns the id that accepts a different answer of a site. */
+export const riskIdOf = (site: Site): RiskId =>
+  site.kind === 'tcp' ? `port:${site.port}` : `site:${site.host}`
+
+const candidateOfPort = ({ protocol, port, address }: SitePort): Candidate =>
+  protocol === 'tcp'
+    ? { kind: 'tcp', port, ...(address && { address }) }
+    : `port ${port}/${protocol}: ${noUdpProbe}`
+
+function candidatesOfRoutes({ entryPoints, http, tcp, udp }: EdgeRoutes): Candidate[] {
+  return entryPoints.flatMap(({ name, port, protocol, redirectToHttpsPort }) => {
+    const isHere = (route: Pick<HttpRoute, 'entryPoints'>) => route.entryPoints.includes(name)
+    if (protocol === 'udp') return udp.some(isHere) ? [candidateOfPort({ port, protocol })] : []
+
+    // An entry point that redirects to HTTPS answers for hosts that have no route on it.
+    const redirected = redirectToHttpsPort === undefined ? [] : http.filter(({ isTls }) => isTls)
+    const hosts = redirected.flatMap(({ matcher }) => termsOf(matcher).map(exactHostOf))
+    return [
+      ...hosts.flatMap((host): Site[] => (host ? [{ kind: 'http', host, port, path: '/' }] : [])),
+      ...http.filter(isHere).flatMap((route) => candidatesOfHttp(route, port)),
+      ...tcp.filter(isHere).flatMap((route) => candidatesOfTcp(route, port)),
+    ]
+  })
+}
+
+/** The host that is sent to a route for all hosts. No other route has it (RFC 6761). */
+const anyHost = 'any-host.invalid'
+
+function candidatesOfHttp({ name, matcher, isTls }: HttpRoute, port: number): Candidate[] {
+  return termsOf(matcher).flatMap((term): Candidate[] => {
+    const host = term.host === null ? anyHost : exactHostOf(term)
+    if (host === null) return [`route ${name}: its host is a pattern`]
+
+    const site: Site = { kind: isTls ? 'https' : 'http', host, port, path: term.path?.path ?? '/' }
+    return isMetByGet(term) ? [site] : [site, `route ${name}: a plain GET may not match its rule`]
+  })
+}
+
+const plainKinds = new Set<Matcher['kind']>([
+  'host',
+  'host-regexp',
+  'path',
+  'path-prefix',
+  'path-segments',
+  'not',
+])
+
+const isMetByGet = ({ conditions }: RuleTerm): boolean =>
+  conditions.every((it) => (it.kind === 'method' ? it.method === 'GET' : plainKinds.has(it.kind)))
+
+function candidatesOfTcp({ name, matcher, tls }: TcpRoute, port: number): Candidate[] {
+  return termsOf(matcher).map((term) => {
+    if (tls === 'none' || term.host === null) return { kind: 'tcp', port }
+    const host = exactHostOf(term)
+    return host === null ? `route ${name}: its host is a pattern` : { kind: 'tls', host, port }
+  })
+}

@@ -1,0 +1,120 @@
+// Compares what a site answered before and after a switch. It is pure.
+import type { Site } from './sites.ts'
+
+/** What a probe has observed. */
+export type Answer = {
+  /** Whether the certificate is trusted and names the host. Absent without TLS. */
+  readonly hasValidCertificate?: boolean
+} & (
+  | { readonly kind: 'response'; readonly status: number; readonly location?: string }
+  /** The 404 with which Traefik and the edge say that no route matches. */
+  | { readonly kind: 'no-route' }
+  /** The port accepts a connection, and keeps it or sends data. */
+  | { readonly kind: 'open' }
+  /** The port accepts a connection and closes it, as a proxy without an upstream does. */
+  | { readonly kind: 'closed' }
+  | { readonly kind: 'needs-certificate' }
+  /** `code` is a system error code, such as `ETIMEDOUT`. */
+  | { readonly kind: 'failed'; readonly code: string }
+)
+
+/** `unknown`: the answers say nothing about the switch, for example because the site never worked. */
+export type Verdict = 'ok' | 'unknown' | 'lost' | 'opened' | 'certificate'
+
+/** What an answer means for an anonymous client. */
+type Outcome =
+  | 'down'
+  | 'throttled'
+  | 'admitted'
+  | 'client-error'
+  | 'redirect'
+  | (typeof refusals)[number]
+
+/**
+ * The refusals, in the order in which a request meets them. A later refusal in the place of an
+ * earlier refusal means that the request has passed a guard.
+ */
+const refusals = [
+  'needs-certificate',
+  'to-https',
+  'forbidden',
+  'to-other-host',
+  'unauthorized',
+  'to-login',
+] as const
+
+const outcomesByStatus: Readonly<Record<number, Outcome>> = {
+  401: 'unauthorized',
+  403: 'forbidden',
+  407: 'unauthorized',
+  429: 'throttled',
+}
+const loginPath = /log[-_]?[io]n|sign[-_]?in|auth|sso|saml|oidc/i
+
+/** Whether an answer shows how a site treats clients. A refusal does. */
+export const isConclusive = (site: Site, answer: Answer): boolean =>
+  !['down', 'throttled'].includes(outcomeOf(site, answer))
+
+/** Whether a verdict fails a move. */
+export const isHarmful = (verdict: Verdict): boolean => verdict !== 'ok' && verdict !== 'unknown'
+
+/** Judges a switch by two answers of a site. */
+export function verdictOf(site: Site, before: Answer, after: Answer): Verdict {
+  const [was, is] = [outcomeOf(site, before), outcomeOf(site, after)]
+  if (was === 'throttled' || is === 'throttled') return 'unknown'
+  // A TCP route's allow list refuses by closing the connection.
+  if (before.kind === 'closed' && after.kind === 'open') return 'opened'
+  if (was === 'down') return is === 'down' ? 'unknown' : 'ok'
+  if (is === 'down') return 'lost'
+
+  if (depthOf(is) > depthOf(was)) return 'opened'
+  if (depthOf(is) < depthOf(was)) return 'lost'
+  // A page that now redirects leads to an installer or into a loop.
+  if (is !== was && is !== 'admitted' && was !== 'client-error') return 'lost'
+  return before.hasValidCertificate && after.hasValidCertificate === false ? 'certificate' : 'ok'
+}
+
+/** Returns how many kinds of refusal a request has passed. */
+function depthOf(outcome: Outcome): number {
+  const index = refusals.findIndex((refusal) => refusal === outcome)
+  return index === -1 ? refusals.length : index
+}
+
+function outcomeOf(site: Site, answer: Answer): Outcome {
+  if (answer.kind === 'open') return 'admitted'
+  if (answer.kind === 'needs-certificate') return answer.kind
+  if (answer.kind !== 'response' || answer.status >= 500) return 'down'
+  if (answer.status >= 400) return outcomesByStatus[answer.status] ?? 'client-error'
+  if (answer.status < 300 || !('path' in site)) return 'admitted'
+
+  const target = URL.parse(answer.location ?? '', `${site.kind}://${site.host}${site.path}`)
+  if (target === null) return 'redirect'
+  if (target.hostname !== site.host) return 'to-other-host'
+  if (target.pathname !== site.path)
+    return loginPath.test(target.pathname) ? 'to-login' : 'redirect'
+  return target.protocol === 'https:' ? 'to-https' : 'redirect'
+}
+
+const answerTexts = {
+  'no-route': '404 (no route)',
+  open: 'open',
+  closed: 'closes at once',
+  'needs-certificate': 'needs a client certificate',
+}
+const failureTexts: Readonly<Record<string, string>> = {
+  ETIMEDOUT: 'timed out',
+  ECONNREFUSED: 'connection refused',
+  ECONNRESET: 'connection reset',
+  EHOSTUNREACH: 'no route to host',
+}
+const maxLocationLength = 48
+
+/** Describes an answer in a few words. It omits a redirect's query, which may hold a token. */
+export function describeAnswer(answer: Answer): string {
+  if (answer.kind === 'failed') return failureTexts[answer.code] ?? answer.code
+  const certificate = answer.hasValidCertificate === false ? ', untrusted' : ''
+  if (answer.kind !== 'response') return answerTexts[answer.kind] + certificate
+
+  const target = answer.location?.replace(/[?#;].*/, '').slice(0, maxLocationLength)
+  return `${answer.status}${target ? ` to ${target}` : ''}${certificate}`
+}
