@@ -75,7 +75,7 @@ export class MiddlewareCompiler {
       case 'in-flight':
         return inFlightLimit(config, route)
       case 'compress':
-        return compress(config)
+        return compress(config, route)
       case 'ip-allow-list':
         return ipAllowList(config)
       case 'client-certificate':

@@ -10,7 +10,7 @@ import { localReplies, type DirectResponse } from '../http/message/local-reply.t
 import type { BodyData, BodyFormat, RequestHead, ResponseHead } from '../http/message/message.ts'
 import type { DownstreamStream } from '../http/message/streams.ts'
 import type { Permit } from '../limits/permit.ts'
-import { BodyCompressor } from '../middleware/body-compressor.ts'
+import { BodyCompressor } from '../compression/body-compressor.ts'
 import type { MiddlewareStep, PendingStep } from '../middleware/middleware-step.ts'
 import type { Route, RouteIndex } from '../upstream/route-index.ts'
 import { addDate, hasDate } from './date-field.ts'
@@ -203,9 +203,10 @@ export class EdgeFilter {
   sendHead(head: ResponseHead, task: string): BodyFormat {
     const edited = this.editHead(head, task)
     const format = this.#downstream.sendHead(edited)
-    if (edited !== response || response.encoding === null) return format
-    this.#compressor = new BodyCompressor(response.encoding, format, {
+    if (edited !== response || response.compression === null) return format
+    this.#compressor = new BodyCompressor(response.compression, format, {
       loop: this.#context.deps.loop,
+      clock: this.#context.deps.clock,
       downstream: this.#downstream,
       onDrained: () => this.#handler.onDownstreamDrained(),
     })
@@ -219,6 +220,11 @@ export class EdgeFilter {
   end(): void {
     if (this.#compressor === null) this.#downstream.end()
     else this.#compressor.end()
+  }
+
+  /** Sends compressed output that has waited for the client. This may end the response. */
+  resumeOutput(): void {
+    this.#compressor?.resumeOutput()
   }
 
   /** The compressor has more input than it should hold, so the task must stay paused. */

@@ -85,6 +85,26 @@ export const nativeFunctions = {
     },
   },
 
+  /** The zlib, Brotli and Zstandard that are linked into Node. */
+  codecs: {
+    deflateInit2_: {
+      return: 'int32',
+      arguments: ['pointer', 'int32', 'int32', 'int32', 'int32', 'int32', 'string', 'int32'],
+    },
+    deflateReset: { return: 'int32', arguments: ['pointer'] },
+    deflate: { return: 'int32', arguments: ['pointer', 'int32'] },
+    BrotliEncoderCompress: {
+      return: 'int32',
+      arguments: ['int32', 'int32', 'int32', 'uint64', 'pointer', 'pointer', 'pointer'],
+    },
+    ZSTD_createCCtx: { return: 'pointer', arguments: [] },
+    /** The result is a `size_t`, which is negative as an `int64` if it is an error code. */
+    ZSTD_compressCCtx: {
+      return: 'int64',
+      arguments: ['pointer', 'pointer', 'uint64', 'pointer', 'uint64', 'int32'],
+    },
+  },
+
   /** The OpenSSL that is linked into Node. */
   openssl: {
     TLS_method: { return: 'pointer', arguments: [] },

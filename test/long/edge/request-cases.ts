@@ -374,10 +374,15 @@ export const requestCases: readonly RequestCase[] = [
     requests: [
       ...['gzip', 'br', 'zstd', 'gzip;q=0.5, br'].map((each) => accepting(each)),
       accepting('gzip', '/?size=1023&content-type=text/plain'),
-      accepting('gzip', '/?size=2000&content-type=image/png&accept-ranges=bytes'),
+      accepting('gzip', '/?size=2000&content-type=image/bmp&accept-ranges=bytes'),
+      accepting('gzip, deflate, br, zstd'),
       {
-        ...accepting('gzip, deflate, br, zstd'),
-        differences: { 'response content-encoding': ['zstd', 'gzip'] },
+        ...accepting('gzip', '/?size=2000&content-type=image/png'),
+        differences: {
+          'response content-encoding': ['gzip', undefined],
+          'response content-length': [undefined, '2000'],
+          'response vary': ['Accept-Encoding', undefined],
+        },
       },
       // meshd sends Vary exactly if another Accept-Encoding could change the response.
       {

@@ -261,6 +261,7 @@ export class Exchange
 
   onDownstreamDrained(): void {
     if (this.#edge?.isBacklogged !== true) (this.#download ?? this.#stream)?.resume()
+    this.#edge?.resumeOutput()
   }
 
   /** Handles the client's FIN, which is how an HTTP/1.1 client gives up. */
@@ -648,7 +649,9 @@ export class Exchange
   get #waitState(): WaitState {
     const { isSendBlocked, isHalfClosed, requestBody } = this.#downstream
     if (this.#upload?.isCollecting === true) return 'request-body'
-    if (this.#stream === null && !(this.#download !== null && this.#hasResponded)) return 'connect'
+    // A buffered or compressed response can outlast the task's stream.
+    const hasOutput = this.#hasResponded && (this.#download !== null || isSendBlocked)
+    if (this.#stream === null && !hasOutput) return 'connect'
     if (isSendBlocked || this.#stream === null) return 'downstream-drain'
     if (this.#isUpstreamBlocked) return 'upstream-drain'
     // The client of a streaming gRPC call may be silent for as long as that of a WebSocket.

@@ -6,6 +6,13 @@ import type { Framing, ResponseHead } from './message.ts'
 /** The field with which the edge adds a cookie to a response. */
 export const setCookieName = new FieldName('Set-Cookie')
 
+/** How to compress a response's body. */
+export interface Compression {
+  readonly encoding: 'gzip' | 'br' | 'zstd'
+  /** Set for a static file whose output may be cached. The name includes the route; the length is in bytes. */
+  readonly file: { readonly name: string; readonly length: number } | null
+}
+
 /** A copy of a response head that middlewares change. It is reused for each response. */
 export class EdgeResponse implements ResponseHead {
   readonly fields = new EditableFields()
@@ -14,11 +21,8 @@ export class EdgeResponse implements ResponseHead {
   readonly reasonFrom = 0
   reasonTo = 0
   upgrade = ''
-  /**
-   * The content coding with which the body must be compressed, because a middleware has declared
-   * it. Otherwise null.
-   */
-  encoding: 'gzip' | 'br' | 'zstd' | null = null
+  /** How the body must be compressed, because a middleware has declared a coding. Otherwise null. */
+  compression: Compression | null = null
 
   load(head: ResponseHead): void {
     const { fields } = this
@@ -47,6 +51,6 @@ export class EdgeResponse implements ResponseHead {
     this.framing = framing
     this.upgrade = upgrade
     this.reasonTo = 0
-    this.encoding = null
+    this.compression = null
   }
 }

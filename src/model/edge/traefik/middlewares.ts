@@ -376,7 +376,8 @@ function readSource(options: OptionReader): SourceCriterion | null {
   return isByIp ? { kind: 'ip', ...strategy } : null
 }
 
-const allEncodings: CompressMiddleware['encodings'] = ['gzip', 'br', 'zstd']
+/** The codings in their default order of preference, which is the order of their cost. */
+const allEncodings: CompressMiddleware['encodings'] = ['zstd', 'gzip', 'br']
 
 function readCompress(options: OptionReader): Middleware[] {
   const named = options.list('encodings')

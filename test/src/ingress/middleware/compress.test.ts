@@ -15,7 +15,7 @@ const compress: CompressMiddleware = {
   encodings: ['gzip', 'br', 'zstd'],
   minBytes: 1024,
   includedTypes: [],
-  excludedTypes: ['image/png'],
+  excludedTypes: ['text/csv'],
 }
 const gzip = { headers: { 'accept-encoding': 'gzip' } }
 /** The path is the size of the body, and the query holds the header fields. */
@@ -56,7 +56,9 @@ test('leaves alone what is small, encoded, excluded, gRPC or not accepted', asyn
   for (const path of [
     '/1023',
     '/2000?content-encoding=identity',
-    '/2000?content-type=image/png;a=b',
+    '/2000?content-type=text/csv;a=b',
+    '/2000?content-type=image/JPEG',
+    '/2000?content-type=font/woff2',
     '/2000?content-type=application/grpc%2Bproto',
     '/2000?cache-control=no-transform',
   ]) {
@@ -68,6 +70,22 @@ test('leaves alone what is small, encoded, excluded, gRPC or not accepted', asyn
   }
   const { headers } = await edge.send('/2000?content-length=2000', { ...gzip, method: 'HEAD' })
   assert.deepEqual([headers['content-length'], headers['content-encoding']], ['2000', undefined])
+})
+
+test('compresses pictures that can shrink, and any type that is included by name', async () => {
+  const codingOf = async (type: string) =>
+    (await edge.send(`/2000?content-type=${type}`, gzip)).headers['content-encoding']
+
+  edge.use([compress], sized)
+  assert.equal(await codingOf('image/svg%2Bxml'), 'gzip')
+  edge.use([{ ...compress, includedTypes: ['image/png'] }], sized)
+  assert.equal(await codingOf('image/png'), 'gzip')
+})
+
+test('takes a wildcard for gzip, whatever the order', async () => {
+  edge.use([{ ...compress, encodings: ['zstd', 'gzip'] }], sized)
+  const { headers } = await edge.send('/2000', { headers: { 'accept-encoding': '*' } })
+  assert.equal(headers['content-encoding'], 'gzip')
 })
 
 test('sends no chunks to an HTTP/1.0 client', async () => {
