@@ -23,6 +23,7 @@ import { listNodePresets, putNodePreset } from './cluster/node-presets.ts'
 import { inspectNode, listNodes, removeNode, updateNode } from './cluster/nodes.ts'
 import { pruneNodes, pruneOwnNode } from './cluster/prune-nodes.ts'
 import { listSettings, reportSettings } from './cluster/settings.ts'
+import { listImportFacts, reportImportFacts } from './cluster/import-facts.ts'
 import {
   listKeptSnapshots,
   readKeptSnapshot,
@@ -189,6 +190,8 @@ const table: { readonly [Name in Exclude<EndpointName, EngineEndpoint>]: Row<Nam
   'POST /mesh/prune/self': ['admin', 'audit', pruneOwnNode],
   'GET /mesh/settings': ['admin', 'no-audit', listSettings],
   'GET /mesh/settings/self': ['admin', 'no-audit', reportSettings],
+  'GET /mesh/import': ['admin', 'no-audit', listImportFacts],
+  'GET /mesh/import/self': ['admin', 'no-audit', reportImportFacts],
   'GET /mesh/node-presets': ['admin', 'no-audit', listNodePresets],
   'POST /mesh/node-presets/{}': ['admin', 'audit', putNodePreset],
   'GET /mesh/watch': ['reader', 'no-audit', watchCluster],

@@ -10,6 +10,7 @@ import { updateChange } from '#model/catalog-object.ts'
 import { withUnlockKey } from '#model/cluster/cluster.ts'
 import { beginKeyChange } from '#model/cluster/keyring.ts'
 import { withNewSpec } from '#model/cluster/spec-version.ts'
+import { swarmIdLabel } from '#model/cluster/swarm-import.ts'
 import type { Cluster, TlsInfo } from '#model/docker.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { ApiCluster } from '#model/responses/objects.ts'
@@ -24,6 +25,7 @@ import { queryFlag, requiredVersion, sendJson, sendUpdated } from '../server/req
 import { updateCa } from './ca.ts'
 import {
   mergeSwarmSpec,
+  sectionOf,
   specWarnings,
   swarmSpecSchema,
   type SubmittedSwarmSpec,
@@ -37,8 +39,10 @@ export function findCluster(view: ClusterView): Stored<Cluster> | null {
 /** Renders the public part of the cluster object. It contains no secrets. */
 export function renderCluster(stored: Stored<Cluster>, deps: ApiDeps): ApiCluster {
   const { Pools, SubnetSize } = addressPoolsOf(stored.body)
+  const swarmId = sectionOf(stored.body.Spec, 'Labels')[swarmIdLabel] as string | undefined
   return {
     ...renderMeta(stored),
+    ...(swarmId && { ID: swarmId }),
     Spec: { Name: 'default', ...stored.body.Spec },
     TLSInfo: renderTlsInfo(stored.body),
     RootRotationInProgress: stored.body.CaRotation !== undefined,

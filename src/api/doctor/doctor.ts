@@ -10,6 +10,7 @@ import { demandOf } from '#model/certificates/order-plan.ts'
 import { clusterOf } from '#model/cluster/cluster.ts'
 import { diskFaultOf } from '#model/cluster/disk-fault.ts'
 import { refusedNameOf } from '#model/cluster/node-names.ts'
+import { maxObservedSwarmServices } from '#model/cluster/swarm-import.ts'
 import {
   clusterPortKinds,
   engineDefects,
@@ -110,6 +111,16 @@ export const observationSchema: z.ZodType<NodeObservation> = z.object({
     }),
   ),
   standalone: z.object({ error, detached: z.array(containerName).max(32) }).optional(),
+  swarmServices: z
+    .array(
+      z.object({
+        name: word('SERVICE'),
+        stack: word('STACK'),
+        state: z.enum(['running', 'moving', 'returning']),
+      }),
+    )
+    .max(maxObservedSwarmServices)
+    .optional(),
   cleanupError: text.optional(),
   snapshotError: text.optional(),
   pausedMs: figureSchema,

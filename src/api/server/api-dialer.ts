@@ -178,6 +178,7 @@ export type NodeRequestKind =
   | '/mesh/audit/self'
   | '/mesh/debug/nodes/'
   | '/mesh/doctor/self'
+  | '/mesh/import/self'
   | '/mesh/ingress/self'
   | '/mesh/logs'
   | '/mesh/programs/self'

@@ -4,6 +4,7 @@ import { edgeSettingsOf, usedRoutePorts } from '#model/cluster/edge.ts'
 import { nodesOfServices, unservedOf, type Examination } from '#model/diagnosis/observations.ts'
 import { summarizeError } from '#model/diagnosis/redaction.ts'
 import { countOf } from '#model/diagnosis/report.ts'
+import { findUnfinishedMoves } from '#model/diagnosis/unfinished-moves.ts'
 import { parseRfc3339 } from '#model/formats/rfc3339.ts'
 import { problemsOfJob } from '#model/jobs/job-problems.ts'
 import { nodeById, nodesOf } from '#model/node.ts'
@@ -95,7 +96,8 @@ export const servicesCheck: DoctorCheck = {
     })
     // The finding about a port or a route without a task names the cause.
     const unserved = new Set(unservedOf(examination).map(({ service }) => service))
-    return [...failingServices(examination).filter((it) => !unserved.has(it.subject)), ...dangling]
+    const failing = failingServices(examination).filter((it) => !unserved.has(it.subject))
+    return [...findUnfinishedMoves(examination), ...failing, ...dangling]
   },
   gaps({ view }) {
     const names = lastingServices(view).flatMap((it) => (isConfirmed(view, it) ? [] : it.name))

@@ -1,5 +1,6 @@
 // Turns the mounts of an unassigned task into rules for the scheduler.
 import { nodeId, type NodeId } from '#mesh/base/ids.ts'
+import { formerHostOf } from '#model/cluster/swarm-import.ts'
 import type { NodeView } from '#model/node.ts'
 import type { ServiceView } from '#model/service.ts'
 import { newestFirst, runningAtMs, tasksOfService, type TaskView } from '#model/task.ts'
@@ -190,4 +191,20 @@ function lastNodeOf(store: HomeStore, task: TaskView, service: ServiceView): rea
   const { Sleep } = trafficStateOf(store.catalog, service.id)
   const node = newestFirst(earlier)[0]?.node ?? Sleep?.Nodes[task.slot - 1]
   return node ? [nodeId(node)] : []
+}
+
+/**
+ * Returns the node on which a Swarm ran the slot of an imported service, unless the slot has been
+ * on another node since. No other node may have the image, or be able to pull it.
+ */
+export function formerNodeOf(store: HomeStore, task: TaskView): NodeId | undefined {
+  const service = store.service(task.serviceId)
+  const host = service && formerHostOf(service.body.Spec, task.slot)
+  if (host === undefined) return undefined
+
+  const former = store.nodes().findLast(({ hostname }) => hostname.toLowerCase() === host)?.id
+  const hasLeft = store
+    .tasksOf(task.serviceId)
+    .some(({ slot, node }) => slot === task.slot && node !== null && node !== former)
+  return hasLeft ? undefined : former
 }

@@ -21,7 +21,7 @@ import {
   type TrafficState,
 } from '#model/traffic/state.ts'
 import { bindVolumes } from '../homes/bind-tasks.ts'
-import { placeData } from '../homes/placement.ts'
+import { formerNodeOf, placeData } from '../homes/placement.ts'
 import { VolumeEdits } from '../homes/volume-edits.ts'
 import type { ClusterLoad } from '../scheduler/cluster-load.ts'
 import type { DataPlacement } from '../scheduler/filters.ts'
@@ -235,9 +235,9 @@ export class ChangeSet {
 
   placeData(task: TaskView): DataPlacement | null {
     const data = placeData(this, task)
-    const { PreferredNode } = task.body
-    if (PreferredNode === undefined || data?.preferred.length) return data
-    return { check: () => null, ...data, preferred: [nodeId(PreferredNode)] }
+    const preferred = task.body.PreferredNode ?? formerNodeOf(this, task)
+    if (preferred === undefined || data?.preferred.length) return data
+    return { check: () => null, ...data, preferred: [nodeId(preferred)] }
   }
 
   bindVolumes(task: TaskView, node: NodeId): readonly string[] {

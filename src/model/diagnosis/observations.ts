@@ -1,6 +1,7 @@
 // What nodes observe for `meshctl doctor`. `NodeObservation` travels between nodes as JSON, so its
 // field names are wire names. In every probe, `error` is null after a success, and otherwise an
 // errno name or a short phrase.
+import type { SwarmServiceObservation } from '../cluster/swarm-import.ts'
 import type { ProgramProblems } from '../backup/programs.ts'
 import type { CertificateReport } from '../certificates/certificate-report.ts'
 import type { Node } from '../docker.ts'
@@ -219,6 +220,8 @@ export interface NodeObservation {
    */
   readonly traits: readonly string[]
   readonly version: string
+  /** Absent unless the node is a manager, and its engine manages a Swarm. */
+  readonly swarmServices?: readonly SwarmServiceObservation[] | undefined
   /** The container engine's version and health. Null with the `process` runtime. */
   readonly engine: {
     readonly version: string

@@ -28,6 +28,7 @@ import { probeMtu } from './mtu-probes.ts'
 import type { ObservedParts } from './node-parts.ts'
 import { observeFirewall } from './observe-firewall.ts'
 import { observeGatewayErrors, observeIngress } from './observe-ingress.ts'
+import { observeSwarm } from './observe-swarm.ts'
 import { probeOverlays } from './overlay-probes.ts'
 import {
   maxProbedPorts,
@@ -53,6 +54,7 @@ const catchUpPollMs = 100
 export async function observeNode(
   parts: ObservedParts,
 ): Promise<Omit<NodeObservation, 'raft' | 'pausedMs'>> {
+  const swarmServices = parts.node.role === 'manager' ? observeSwarm(parts) : undefined
   const programs = probeProtections()
   const refusingTargets = probeRouteTargets(parts)
   const [machine, [peers, ownPorts], ingressPorts, hostPorts, peerPorts, overlays, mtu, firewall] =
@@ -92,6 +94,7 @@ export async function observeNode(
     programs: await programs,
     refusingTargets: await refusingTargets,
     gatewayErrors: observeGatewayErrors(parts),
+    swarmServices: await swarmServices,
     load: parts.load?.(),
     processes: await parts.processes(),
     accessLog: parts.ingressProcess()?.accessLog,

@@ -1,11 +1,14 @@
 // Finds the file system of a path in `/proc/self/mountinfo` (proc_pid_mountinfo(5)).
 import { readFile } from 'node:fs/promises'
+import type { SwarmHostFacts } from '#model/cluster/swarm-import.ts'
 import { parseMountInfo } from '#model/formats/mount-info.ts'
 
 const networkTypes =
   /^(?:nfs4?|cifs|smb3|ceph|glusterfs|lustre|gfs2|ocfs2|afs|beegfs|gpfs|pvfs2|fuse(?:\..+)?)$/
 /** FUSE file systems that combine local disks. */
 const localFuseTypes: ReadonlySet<string> = new Set(['fuse.fuse-overlayfs', 'fuse.mergerfs'])
+
+const isSharedType = (type: string): boolean => networkTypes.test(type) && !localFuseTypes.has(type)
 
 /** Returns the mounts that this process sees, or none if they cannot be read. */
 export const readMountTable = (): Promise<string> =>
@@ -29,5 +32,15 @@ export function isOnSharedFileSystem(mountInfo: string, path: string): boolean {
       best = { length: point.length, type: mount.type }
     }
   }
-  return networkTypes.test(best.type) && !localFuseTypes.has(best.type)
+  return isSharedType(best.type)
+}
+
+/** Lists the mount points of network file systems, and of the local file systems below them. */
+export function sharedMountPointsOf(mountInfo: string): SwarmHostFacts['MountPoints'] {
+  // Of two mounts on one point, the later hides the earlier.
+  const types = new Map(parseMountInfo(mountInfo).map(({ point, type }) => [point, type]))
+  const all = [...types].map(([Path, type]) => ({ Path, IsShared: isSharedType(type) }))
+  // A root file system belongs to one machine, wherever it is stored.
+  const shared = all.filter(({ Path, IsShared }) => IsShared && Path !== '/')
+  return all.filter(({ Path }) => shared.some((it) => `${Path}/`.startsWith(`${it.Path}/`)))
 }

@@ -85,6 +85,10 @@ const probes: Readonly<Record<NodeRequestKind, ResponseProbe | string>> = {
       Object.keys((json as { Files?: object }).Files ?? {}).filter((name) => name.includes('/')),
   },
   '/mesh/doctor/self': { request: 'GET /mesh/doctor' },
+  '/mesh/import/self': {
+    request: 'GET /mesh/import',
+    others: ({ json }) => (json as { NodeID: string }[]).filter(({ NodeID }) => NodeID !== worker),
+  },
   '/mesh/ingress/self': { request: 'GET /mesh/ingress', others: ofManager },
   '/mesh/logs': {
     request: 'GET /services/web/logs?stdout=1&stderr=1',

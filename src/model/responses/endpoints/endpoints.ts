@@ -2,6 +2,7 @@ import type { AddressReport, AddressResult } from '../../addresses/report.ts'
 import type { ProgramProblems } from '../../backup/programs.ts'
 import type { CertificateReport } from '../../certificates/certificate-report.ts'
 import type { NodeLabels } from '../../cluster/node-preset.ts'
+import type { ApiSwarmHostFacts, SwarmHostFacts } from '../../cluster/swarm-import.ts'
 import type { AuditEntry } from '../../cluster/user.ts'
 import type { CallerIdentity } from '../../cluster/watch.ts'
 import type { NodeObservation } from '../../diagnosis/observations.ts'
@@ -84,6 +85,7 @@ export interface Endpoints extends DataEndpoints {
   'GET /nodes/{}': { response: objects.ApiNode }
   'DELETE /nodes/{}': { query: { force?: Flag }; response: WriteResult | null }
   'POST /nodes/{}/update': { query: Versioned; body: NodeSpec; response: WriteResult | null }
+  'GET /mesh/import': { response: ApiSwarmHostFacts }
   'GET /mesh/node-presets': { response: extensions.NodePresets }
   'POST /mesh/node-presets/{}': { body: { Labels: NodeLabels }; response: EmptyResult }
   /** Removes unused images and the containers of ended tasks. */
@@ -247,6 +249,7 @@ export interface Endpoints extends DataEndpoints {
     query: { index?: number }
     response: { startedAtMs: number; endedAtMs: number; observation: NodeObservation }
   }
+  'GET /mesh/import/self': { response: SwarmHostFacts }
   'GET /mesh/ingress/self': { query: { errors?: boolean }; response: extensions.IngressReport }
   'GET /mesh/logs': object
   'GET /mesh/programs/self': { response: ProgramProblems }

@@ -56,6 +56,8 @@ const expected = {
     'GET /mesh/users',
     'GET /mesh/audit',
     'GET /mesh/logs',
+    'GET /mesh/import',
+    'GET /mesh/import/self',
     'GET /mesh/programs/self',
     'GET /mesh/doctor/self',
     'GET /mesh/debug/state',

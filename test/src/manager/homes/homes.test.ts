@@ -481,3 +481,12 @@ test('meshctl shows the waits that end by themselves as progress, and a lost hom
   assert.match(cluster.placeOf('db'), /which is down/)
   assert.equal(shownWait(), null)
 })
+
+test('imported slots start on their former machines, unless these cannot take them', () => {
+  const cluster = new HomeCluster()
+  const Labels = { 'meshd.import.hosts': 'c,b,c' }
+  cluster.burden('c')
+  cluster.deploy('web', { Labels, mounts: [], replicas: 3 })
+  cluster.deploy('api', { Labels, mounts: [], on: 'a' })
+  assert.deepEqual([cluster.placesOf('web'), cluster.placeOf('api')], [['c', 'b', 'c'], 'a'])
+})

@@ -1,0 +1,54 @@
+// Handlers for `/mesh/import`: what `meshctl import` cannot learn from a manager of the Swarm.
+import * as z from 'zod'
+import type { SwarmHostFacts } from '#model/cluster/swarm-import.ts'
+import { readMountTable, sharedMountPointsOf } from '#node/volumes/mount-table.ts'
+import type { ApiContext, ApiHandler } from '../server/api-context.ts'
+import { sendJson } from '../server/request-context.ts'
+
+const engineTimeoutMs = 8000
+const nodeTimeoutMs = 10_000
+
+const text = z.string().max(4096)
+const factsSchema: z.ZodType<SwarmHostFacts> = z.object({
+  Containers: z.array(z.object({ ID: text, VolumeTargets: z.array(text).max(256) })),
+  MountPoints: z.array(z.object({ Path: text, IsShared: z.boolean() })),
+})
+
+interface ContainerMounts {
+  readonly Id: string
+  readonly Mounts?: readonly { Type: string; Destination: string }[] | null
+}
+
+/** Reads this machine's facts. If the engine fails, no container is listed, so none counts as known. */
+async function readFacts({ engine }: ApiContext): Promise<SwarmHostFacts> {
+  const filters = encodeURIComponent(JSON.stringify({ label: ['com.docker.swarm.task.id'] }))
+  const containers = await engine
+    ?.jsonWithin<ContainerMounts[]>(`/containers/json?filters=${filters}`, engineTimeoutMs)
+    .catch(() => [])
+
+  const Containers = (containers ?? []).map(({ Id, Mounts }) => ({
+    ID: Id,
+    VolumeTargets: (Mounts ?? []).flatMap((it) => (it.Type === 'volume' ? it.Destination : [])),
+  }))
+  return { Containers, MountPoints: sharedMountPointsOf(await readMountTable()) }
+}
+
+/** `GET /mesh/import/self`: this machine's facts. Managers call it on every node. */
+export const reportImportFacts: ApiHandler<'GET /mesh/import/self'> = async (context, request) => {
+  sendJson(request, 200, await readFacts(context))
+}
+
+/** `GET /mesh/import`: the facts of each node that responds. */
+export const listImportFacts: ApiHandler<'GET /mesh/import'> = async (context, request) => {
+  context.requireManager()
+  const outcomes = await context.fanOut.queryAll({
+    path: '/mesh/import/self',
+    schema: factsSchema,
+    timeoutMs: nodeTimeoutMs,
+    local: () => readFacts(context),
+  })
+  const facts = outcomes.flatMap(([{ id }, outcome]) =>
+    'value' in outcome ? { ...outcome.value, NodeID: id } : [],
+  )
+  sendJson(request, 200, facts)
+}
