@@ -160,6 +160,7 @@ export class Handover {
   async #startThere(service: MovingService, release?: () => Promise<void>): Promise<void> {
     const { swarm, sides, session } = this.#deps
     const { ID, Spec, places } = service
+    await swarm.setProtected(ID, false)
     if (!markOf(await swarm.get(`/services/${ID}`))) return release?.()
 
     // A drain or a failover may have moved a volume since the plan.
@@ -169,6 +170,7 @@ export class Handover {
       places,
       volumes,
       await session.client.call('GET /nodes'),
+      sides.machines,
     )
     if (obstacles.length > 0) throw new Error(obstacles.join('; '))
 

@@ -4,30 +4,17 @@ import { hasImportedTraefik } from '#model/edge/settings.ts'
 import { printAccessChanges } from '../access/preview.ts'
 import { parseDurationNs } from '../flags/value-parsers.ts'
 import { showLogs } from '../service/logs.ts'
-import {
-  CommandError,
-  exitCodes,
-  formatError,
-  toCommandError,
-  usageError,
-} from '../session/command-error.ts'
+import { CommandError, exitCodes, formatError, toCommandError } from '../session/command-error.ts'
 import { confirm, type Session } from '../session/session.ts'
 import { compareAccess } from './access.ts'
 import { Handover, type HandoverDeps } from './handover.ts'
 import { routedHostsOf, stackOf } from './links.ts'
 import { ObjectImporter, type CredentialFlags } from './objects.ts'
-import {
-  checkImport,
-  checkLinks,
-  checkNodes,
-  checkReturn,
-  describeLink,
-  describeService,
-  hasMoved,
-  type BothSides,
-  type MoveReport,
-  type MovingService,
-} from './plan.ts'
+import { describeService, hasMoved, type MoveReport, type MovingService } from './plan.ts'
+import type { Concerns } from '../migration/plan.ts'
+import { checkLinks, describeLink } from './link-rules.ts'
+import { checkImport, checkNodes, checkReturn } from './rules.ts'
+import { readSides } from './sides.ts'
 import { markOf, unmarked } from '../swarm/import-mark.ts'
 import { isTraefik, restartNote, SwarmTraefik } from './swarm-traefik.ts'
 import { networksOf, SwarmClient } from './swarm.ts'
@@ -111,23 +98,10 @@ export async function importStacks(
   io.out(`Now in ${side}: ${stacks}. From now on, deploy only there.\n`)
 }
 
-async function readSides({ client }: Session, swarm: SwarmClient): Promise<BothSides> {
-  const there = await swarm.read()
-  const [nodes, networks, services, tasks, volumes, edge] = await Promise.all([
-    client.call('GET /nodes'),
-    client.call('GET /networks'),
-    client.services(),
-    client.call('GET /tasks'),
-    client.call('GET /mesh/volumes'),
-    client.call('GET /mesh/edge'),
-  ])
-  if (there.nodes.some((node) => 'Mesh' in node)) {
-    throw usageError(
-      'the Docker host is meshd, and not the Swarm',
-      'add --from unix:///var/run/docker.sock',
-    )
-  }
-  return { there, here: { nodes, networks, services, tasks, volumes, edge } }
+function addTo(report: MoveReport, { obstacles, risks, notes }: Concerns): void {
+  report.obstacles.push(...obstacles)
+  report.risks.push(...risks.map(({ text }) => text))
+  report.notes.push(...notes)
 }
 
 /** Finds the services that move, Traefik's part in that, and the stacks that are missing from `names`. */
@@ -199,7 +173,7 @@ async function select(
 
   const leaving = flags.back ? here.services : all.filter((it) => !hasMoved(it))
   const specs = leaving.map(({ Spec }) => Spec)
-  checkLinks(sides, stacks, specs, traefik, report)
+  addTo(report, checkLinks(sides, stacks, specs, traefik))
   const deps = { session, swarm, sides, isForced: flags.force === true }
   return { ...deps, traefik: usesEdge ? traefik : null, stacks, services, includesTraefik, report }
 }
@@ -224,19 +198,14 @@ async function planTakeOver(
   takesAll: boolean,
 ): Promise<() => Promise<void>> {
   const { session, swarm, sides, services, traefik, includesTraefik, report } = move
-  checkNodes(sides, report)
+  addTo(report, checkNodes(sides))
   if (includesTraefik || services.some((it) => !it.phase)) traefik?.checkGuards(report)
-  for (const service of services) {
-    checkImport(
-      service,
-      sides,
-      await swarm.volumesOfImage(service.Spec.TaskTemplate.ContainerSpec.Image),
-      report,
-    )
-  }
+  for (const service of services) addTo(report, checkImport(service, sides))
 
-  const objects = new ObjectImporter(session, sides, flags, report)
-  await objects.plan(services, takesAll)
+  const objects = new ObjectImporter(session, sides, flags)
+  const planned = await objects.plan(services, takesAll)
+  addTo(report, planned)
+  report.steps.push(...planned.steps)
   describeSteps(move, 'in the Swarm', 'here')
   if (includesTraefik) {
     report.steps.push(`let the edge serve every host, and stop ${traefik?.spec.Name}`)
@@ -293,7 +262,7 @@ async function planTakeOver(
 /** Completes the report of a move to the Swarm, and returns the function that performs it. */
 function planReturn(move: StackMove): () => Promise<void> {
   const { sides, stacks, services, traefik, includesTraefik, report } = move
-  for (const service of services) checkReturn(service, sides, report)
+  for (const service of services) addTo(report, checkReturn(service, sides))
   for (const { Spec } of sides.here.services) {
     if (stacks.has(stackOf(Spec)) && !services.some((it) => it.Spec.Name === Spec.Name)) {
       report.obstacles.push(`the Swarm has no service ${Spec.Name}; remove it here first`)

@@ -1,16 +1,18 @@
 // Creates in meshd what the moving services need, and the services themselves, stopped.
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { swarmIdLabel } from '#model/cluster/swarm-import.ts'
 import type { ServiceSpec } from '#model/docker.ts'
-import { isStopped } from '#model/labels/service-labels.ts'
-import type { ApiData } from '#model/responses/objects.ts'
+import type { ApiData, ApiService } from '#model/responses/objects.ts'
 import type { DataKind } from '#model/secrets/data-object.ts'
 import { mapReferences, referencesOf } from '#model/secrets/data-reference.ts'
 import { refusalOf, retryOutOfSequence } from '../../api-client/client-error.ts'
+import type { Concerns, Risk } from '../migration/plan.ts'
 import { registryLogin } from '../rollout/image-pin.ts'
 import { toCommandError } from '../session/command-error.ts'
 import type { Session } from '../session/session.ts'
-import type { BothSides, MoveReport, MovingService } from './plan.ts'
+import type { BothSides, MovingService } from './plan.ts'
+import { isStarted } from './rules.ts'
 import { hostOf, isReady, networksOf, type SwarmClient } from './swarm.ts'
 import { isImported, translateNetwork, translateService } from './translate.ts'
 import { homesOf } from './volumes.ts'
@@ -22,6 +24,9 @@ export interface CredentialFlags {
   readonly withRegistryAuth?: boolean
 }
 
+const isPortainer = ({ Spec }: ApiService): boolean =>
+  /(?:^|\/)portainer\//.test(Spec.TaskTemplate.ContainerSpec.Image)
+
 /**
  * Creates in meshd the moving services and the objects that they need. `plan` has the cluster
  * validate each object, and collects the writes that `create` performs.
@@ -30,27 +35,34 @@ export class ObjectImporter {
   readonly #session: Session
   readonly #sides: BothSides
   readonly #flags: CredentialFlags
-  readonly #report: MoveReport
-  readonly #writes: (() => Promise<unknown>)[] = []
+  readonly #report = {
+    steps: [] as string[],
+    obstacles: [] as string[],
+    risks: [] as Risk[],
+    notes: [] as string[],
+  }
+  readonly #writes: ((swarm: SwarmClient) => Promise<unknown>)[] = []
   /** meshd's ids of secrets and configs, by the Swarm's. */
   readonly #dataIds = new Map<string, string>()
   readonly #unreadSecrets: ApiData[] = []
   #secretValues = new Map<string, string>()
 
-  constructor(session: Session, sides: BothSides, flags: CredentialFlags, report: MoveReport) {
+  constructor(session: Session, sides: BothSides, flags: CredentialFlags) {
     this.#session = session
     this.#sides = sides
     this.#flags = flags
-    this.#report = report
   }
 
   /**
-   * Plans the node labels, networks, configs, secrets and services, and adds them to the report. It
+   * Plans the node labels, networks, configs, secrets and services, and describes these steps. It
    * writes nothing.
    *
    * @param takesAll - Also imports the networks, configs and secrets that no service uses.
    */
-  async plan(services: readonly MovingService[], takesAll: boolean): Promise<void> {
+  async plan(
+    services: readonly MovingService[],
+    takesAll: boolean,
+  ): Promise<Concerns & { readonly steps: readonly string[] }> {
     const { client } = this.#session
     const { there, here } = this.#sides
     const used = services.flatMap(({ Spec }) => [
@@ -59,6 +71,7 @@ export class ObjectImporter {
     ])
 
     this.#planNodeLabels()
+    if (services.length > 0) this.#planClusterId(services)
 
     const networks = there.networks
       .filter((it) => isImported(it) && (takesAll || used.includes(it.Id)))
@@ -89,6 +102,7 @@ export class ObjectImporter {
         networks.map(({ Name }) => Name),
       )
     }
+    return this.#report
   }
 
   async create(swarm: SwarmClient): Promise<void> {
@@ -96,7 +110,7 @@ export class ObjectImporter {
     if (image !== undefined && this.#unreadSecrets.length > 0) {
       this.#secretValues = await swarm.readSecrets(this.#unreadSecrets, image)
     }
-    for (const write of this.#writes) await write()
+    for (const write of this.#writes) await write(swarm)
   }
 
   #add(step: string, write: () => Promise<unknown>): void {
@@ -111,6 +125,33 @@ export class ObjectImporter {
       this.#report.obstacles.push(`${subject}: ${[what, why, hint].filter(Boolean).join('; ')}`)
       return null
     })
+  }
+
+  /** Lets the cluster report the Swarm's id, unless a Portainer here has its stacks under the present id. */
+  #planClusterId(services: readonly MovingService[]): void {
+    const {
+      there: { id },
+      here,
+    } = this.#sides
+    if (id === undefined || id === here.id) return
+
+    const isOwn = ({ Spec }: ApiService): boolean =>
+      !this.#sides.there.services.some((it) => it.Spec.Name === Spec.Name)
+    if (here.services.filter(isPortainer).some(isOwn)) {
+      for (const { Spec } of services.filter(isPortainer)) {
+        this.#report.notes.push(
+          `service ${Spec.Name}: Portainer loses control of its stacks, because the cluster keeps its id for the Portainer that runs here`,
+        )
+      }
+      return
+    }
+
+    this.#add("report the Swarm's cluster id, by which Portainer finds its stacks", () =>
+      this.#session.client.updateSwarm(async (spec) => ({
+        ...spec,
+        Labels: { ...spec.Labels, [swarmIdLabel]: id },
+      })),
+    )
   }
 
   #planNodeLabels(): void {
@@ -160,7 +201,8 @@ export class ObjectImporter {
           ? same.Spec.Data !== Spec.Data
           : Date.parse(same.CreatedAt) < Date.parse(data.CreatedAt)
       if (isUsed && mayDiffer) {
-        risks.push(`${kind} ${Spec.Name} exists here and is kept, but the Swarm's may differ`)
+        const text = `${kind} ${Spec.Name} exists here and is kept, but the Swarm's may differ`
+        risks.push({ id: `${kind}:${Spec.Name}`, text })
       }
       return
     }
@@ -194,7 +236,7 @@ export class ObjectImporter {
     const { client, io } = this.#session
     const { Spec, places, counterpart: same, phase } = service
     // From the moment that it may have run here, meshd knows its spec and its homes better.
-    if (same !== undefined && (phase !== undefined || !isStopped(same.Spec.Labels))) return
+    if (same !== undefined && (phase !== undefined || isStarted(same.Spec))) return
 
     const translated = translateService(service, this.#sides)
     const body = { Spec: this.#withDataIds(translated.spec), NewNetworks, ChangedServices: [] }
@@ -230,6 +272,7 @@ export class ObjectImporter {
           }))
       for (const text of result.Warnings ?? []) io.err(`warning: ${subject}: ${text}\n`)
     })
+    if (service.order === 'idle') this.#writes.push((swarm) => swarm.setProtected(service.ID, true))
   }
 
   #withDataIds(spec: ServiceSpec): ServiceSpec {

@@ -1,7 +1,10 @@
 // The Swarm, through the Docker host of one of its managers.
 import { quote } from '#mesh/base/mesh-error.ts'
 import type { NetworkSpec, ServiceSpec } from '#model/docker.ts'
+import { isJob } from '#model/jobs/job.ts'
+import { jsonEqual } from '#model/json-equal.ts'
 import type { ApiData, ApiNetwork, ApiNode, ApiService, ApiTask } from '#model/responses/objects.ts'
+import type { ApiInfo } from '#model/responses/system.ts'
 import { nullIfNotFound, retryOutOfSequence } from '../../api-client/client-error.ts'
 import { parseDaemonAddress } from '../../api-client/daemon-address.ts'
 import { HttpClient } from '../../api-client/http-client.ts'
@@ -10,6 +13,7 @@ import { nullIfTransient, pollUntil } from '../rollout/wait.ts'
 import { CommandError, exitCodes, invalidValue, toCommandError } from '../session/command-error.ts'
 import { readCredentials } from '../session/connection.ts'
 import type { CliIo } from '../session/session.ts'
+import { markOf, outOfStack, unmarked } from '../swarm/import-mark.ts'
 
 /**
  * The temporary service that reads secrets, and its network. A killed import leaves both, and the next
@@ -24,6 +28,8 @@ export type SwarmNetwork = ApiNetwork & Pick<NetworkSpec, 'ConfigFrom'>
 
 /** What an import needs of a Swarm. */
 export interface SwarmState {
+  /** The id of the cluster. */
+  readonly id: string | undefined
   readonly nodes: readonly ApiNode[]
   /** The networks of the Swarm scope, and any other network that a service uses. */
   readonly networks: readonly SwarmNetwork[]
@@ -95,7 +101,8 @@ export class SwarmClient implements Disposable {
 
     const secrets = await this.get<ApiData[]>('/secrets')
     const configs = await this.get<ApiData[]>('/configs')
-    return { nodes, networks, services, secrets, configs, tasks: await this.get('/tasks') }
+    const id = (await this.get<ApiInfo>('/info')).Swarm.Cluster?.ID
+    return { id, nodes, networks, services, secrets, configs, tasks: await this.get('/tasks') }
   }
 
   tasksOf(serviceId: string): Promise<ApiTask[]> {
@@ -112,11 +119,16 @@ export class SwarmClient implements Disposable {
     })
   }
 
-  /** Lists the `VOLUME` paths of an image. It is empty if the manager does not have the image. */
-  async volumesOfImage(image: string): Promise<string[]> {
-    type Image = { Config?: { Volumes?: object | null } | null }
-    const found = await this.get<Image>(`/images/${image}/json`).catch(nullIfNotFound)
-    return Object.keys(found?.Config?.Volumes ?? {})
+  /**
+   * Takes a service that has ended out of its stack, or puts it back, so that a mistaken deploy does
+   * not run it in the Swarm. A job stays as it is, because any update runs a job again.
+   */
+  setProtected(id: string, isProtected: boolean): Promise<void> {
+    return this.update(id, (current) => {
+      if (isJob(current.Spec.Mode) || markOf(current)) return undefined
+      const spec = isProtected ? outOfStack(current.Spec) : unmarked(current).Spec
+      return jsonEqual(spec, current.Spec) ? undefined : spec
+    })
   }
 
   /**

@@ -1,11 +1,13 @@
 // Turns the objects of a Swarm into specs for meshd. Ids become names, because no id carries over.
 import type { ApiService } from '#model/responses/objects.ts'
 import type { NetworkCreateBody } from '#model/responses/endpoints/requests.ts'
+import { formerHostsLabel } from '#model/cluster/swarm-import.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import { stoppedLabel } from '#model/labels/service-labels.ts'
+import { betweenRuns } from '../swarm/cronjob.ts'
 import type { BothSides, MovingService } from './plan.ts'
-import { attachmentsOf, hostnameOf, type SwarmNetwork, type SwarmState } from './swarm.ts'
-import { hostsIn, localDataOf, pinTo } from './volumes.ts'
+import { attachmentsOf, hostnameOf, hostOf, type SwarmNetwork, type SwarmState } from './swarm.ts'
+import { hostsIn, hostsSharing, localDataOf, pinTo } from './volumes.ts'
 
 /** A spec, and what will differ from the Swarm, as phrases for the operator. */
 export interface Translated<Spec> {
@@ -45,9 +47,11 @@ export function translateNetwork(network: SwarmNetwork): Translated<NetworkCreat
  */
 export function translateService(
   service: MovingService,
-  { there: state, here }: BothSides,
+  sides: BothSides,
 ): Translated<ServiceSpec> {
-  const { Networks: _, ...spec } = service.Spec as ServiceSpec & { readonly Networks?: unknown }
+  const { there: state } = sides
+  const resting = service.places.length === 0 ? betweenRuns(service.Spec) : service.Spec
+  const { Networks: _, ...spec } = resting as ServiceSpec & { readonly Networks?: unknown }
   const notes: string[] = []
   const Networks = attachmentsOf(service.Spec).map((one) => ({
     ...one,
@@ -58,13 +62,18 @@ export function translateService(
     withHostname(text, state, notes),
   )
   // Only a kept volume has a home, which holds its task.
-  const homeless = localDataOf(spec).flatMap((it) => (it.class === 'kept' ? [] : it.source))
-  const pins = pinTo(homeless.length > 0 ? hostsIn(service.places) : [], spec, here.nodes).filter(
-    (it) => !constraints.includes(it),
-  )
+  const homeless = localDataOf(spec).filter((it) => it.class !== 'kept')
+  const sharing = hostsSharing(homeless, service.places, sides.machines)
+  const hosts = sharing.length > 0 ? sharing : hostsIn(service.places)
+  const isEverywhere = sides.here.nodes.every((it) => sharing.includes(hostOf(it)))
+  const pins = pinTo(
+    homeless.length === 0 || isEverywhere ? [] : hosts,
+    spec,
+    sides.here.nodes,
+  ).filter((it) => !constraints.includes(it))
   if (pins.length > 0) {
     notes.push(
-      `it gets the constraint ${pins.join(', ')} to stay with ${homeless.join(', ')}; add that to its stack file`,
+      `it gets the constraint ${pins.join(', ')} to stay with ${homeless.map(({ source }) => source).join(', ')}; add that to its stack file`,
     )
   }
   const Constraints = [...constraints, ...pins]
@@ -76,11 +85,16 @@ export function translateService(
     return PublishedPort ? { ...port, PublishedPort } : port
   })
 
+  const formerHosts = spec.Mode?.Replicated && service.places.map((it) => it.hostname).join()
   return {
     notes,
     spec: {
       ...spec,
-      Labels: { ...spec.Labels, [stoppedLabel]: 'true' },
+      Labels: {
+        ...spec.Labels,
+        ...(formerHosts && { [formerHostsLabel]: formerHosts }),
+        [stoppedLabel]: 'true',
+      },
       ...(Ports && { EndpointSpec: { ...spec.EndpointSpec, Ports } }),
       TaskTemplate: {
         ...spec.TaskTemplate,

@@ -1,4 +1,6 @@
 // The rules that keep a service on its data, on the way in and on the way back. They are pure.
+import { normalize } from 'node:path/posix'
+import type { SwarmHostFacts } from '#model/cluster/swarm-import.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import type { ApiNode, ApiTask } from '#model/responses/objects.ts'
 import { hasEnded } from '#model/task.ts'
@@ -15,6 +17,33 @@ export const localDataOf = (spec: ServiceSpec): ReturnType<typeof classifyMounts
   classifyMounts(spec).filter((it) =>
     it.class === 'bind' ? writesData(it) : it.class !== 'shared' && it.class !== 'disposable',
   )
+
+/** The facts of each machine that has reported them, by lower-case host name. */
+export type FactsByHost = ReadonlyMap<string, SwarmHostFacts>
+
+function isSharedPath({ MountPoints }: SwarmHostFacts, path: string): boolean {
+  const [deepest] = MountPoints.filter(({ Path }) =>
+    normalize(`${path}/`).startsWith(`${Path}/`),
+  ).sort((left, right) => right.Path.length - left.Path.length)
+  return deepest?.IsShared === true
+}
+
+/**
+ * Lists the machines that have all of `mounts` on a network file system. It is empty unless the
+ * machines of `places` are among them, because the data is there.
+ */
+export function hostsSharing(
+  mounts: ReturnType<typeof localDataOf>,
+  places: readonly TaskPlace[],
+  machines: FactsByHost,
+): string[] {
+  const paths = mounts.map((it) => (it.class === 'bind' ? it.source : it.device))
+  // A template may give each machine another folder.
+  const isShared = (facts: SwarmHostFacts): boolean =>
+    paths.every((path) => path !== undefined && !path.includes('{{') && isSharedPath(facts, path))
+  const hosts = [...machines].flatMap(([host, facts]) => (isShared(facts) ? host : []))
+  return hostsIn(places).every((host) => hosts.includes(host)) ? hosts : []
+}
 
 /** Whether a task may have or get a process. Only its node can say that it has ended, and `orphaned` is a guess. */
 export const mayRun = ({ DesiredState, Status: { State } }: ApiTask): boolean =>
@@ -71,12 +100,14 @@ export const homesOf = (
  * not.
  *
  * @param nodes - The nodes of meshd.
+ * @param machines - They show data that every node can reach, which needs no particular machine.
  */
 export function locateData(
   spec: ServiceSpec,
   places: readonly TaskPlace[],
   volumes: readonly VolumeReport[],
   nodes: readonly ApiNode[],
+  machines: FactsByHost = new Map(),
 ): { readonly hosts: string[]; readonly obstacles: string[] } {
   const former = localDataOf(spec).length === 0 ? [] : hostsIn(places)
   const obstacles: string[] = []
@@ -112,5 +143,9 @@ export function locateData(
       `${spec.Name} has volumes on ${hosts.join(', ')}, and the Swarm cannot keep a slot on its node; bring them to one node with \`meshctl volume move\``,
     )
   }
-  return { hosts: hosts.length > 0 ? hosts : former, obstacles }
+  if (hosts.length > 0) return { hosts, obstacles }
+
+  const sharing = hostsSharing(localDataOf(spec), places, machines)
+  const isEverywhere = nodes.every((it) => sharing.includes(hostOf(it)))
+  return { hosts: isEverywhere ? [] : former, obstacles }
 }

@@ -15,7 +15,23 @@ export interface Step<Context> {
 }
 
 /** The kinds of risk. They are part of the command line, so they stay as they are. */
-export type RiskKind = 'access' | 'anonymous-volume' | 'firewall' | 'link' | 'port' | 'site'
+export type RiskKind =
+  | 'access'
+  | 'anonymous-volume'
+  | 'both-sides'
+  | 'changed'
+  | 'config'
+  | 'firewall'
+  | 'left-data'
+  | 'link'
+  | 'network'
+  | 'no-task'
+  | 'port'
+  | 'schedule'
+  | 'secret'
+  | 'site'
+  | 'slots'
+  | 'unread-volumes'
 
 /** What `--accept` takes: a kind and its subject, such as `anonymous-volume:shop_redis`. */
 export type RiskId = `${RiskKind}:${string}`
@@ -35,6 +51,20 @@ export interface Concerns {
   readonly notes: readonly string[]
 }
 
+/** What one rule has found. */
+export type Concern = Partial<Concerns>
+
+/** Returns a concern that forbids the move. */
+export const obstacle = (text: string): Concern => ({ obstacles: [text] })
+
+/** Returns a concern that `--accept KIND:SUBJECT` overrides. */
+export const risk = (kind: RiskKind, subject: string, text: string): Concern => ({
+  risks: [{ id: `${kind}:${subject}`, text }],
+})
+
+/** Returns a concern that only informs. */
+export const note = (text: string): Concern => ({ notes: [text] })
+
 /** A move: its steps in order, and its concerns. */
 export interface Plan<Context> extends Concerns {
   readonly steps: readonly Step<Context>[]
@@ -45,7 +75,7 @@ export function mergeConcerns(parts: readonly Partial<Concerns>[]): Concerns {
   const risks = parts.flatMap((part) => part.risks ?? [])
   return {
     obstacles: [...new Set(parts.flatMap((part) => part.obstacles ?? []))],
-    risks: [...new Map(risks.map((risk) => [`${risk.id} ${risk.text}`, risk])).values()],
+    risks: [...new Map(risks.map((it) => [`${it.id} ${it.text}`, it])).values()],
     notes: [...new Set(parts.flatMap((part) => part.notes ?? []))],
   }
 }

@@ -1,20 +1,16 @@
 // The label with which the import marks a service of the Swarm. It is written together with the change
 // that it describes, so an interrupted command finds all that it needs in the Swarm.
+import { markLabel, movedStackSuffix } from '#model/cluster/swarm-import.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import type { ApiService } from '#model/responses/objects.ts'
 import { namespaceLabel } from '#model/service.ts'
+import { betweenRuns } from './cronjob.ts'
 
-const markLabel = 'meshd.import'
 /**
  * The placement constraint that keeps a moved service stopped in the Swarm. No node meets it, so
  * `docker service scale` starts no task either.
  */
 const stopConstraint = 'node.id==moved-to-meshd'
-/**
- * The suffix that the import adds to the stack label of a service that it stops.
- * `docker stack deploy` then fails on the service's name, and does not start a second writer.
- */
-const stackSuffix = '.moved-to-meshd'
 
 /** Where the task of one slot runs. The host name is in lower case. */
 export interface TaskPlace {
@@ -58,14 +54,21 @@ export function withMark(
   return { ...changed, Labels }
 }
 
+function withStackSuffix(spec: ServiceSpec, suffix: string): ServiceSpec {
+  const stack = spec.Labels?.[namespaceLabel]?.replace(movedStackSuffix, '')
+  return stack ? { ...spec, Labels: { ...spec.Labels, [namespaceLabel]: stack + suffix } } : spec
+}
+
+/** Returns a spec that `docker stack deploy` does not find in its stack. Its tasks stay the same. */
+export const outOfStack = (spec: ServiceSpec): ServiceSpec =>
+  withStackSuffix(spec, movedStackSuffix)
+
 /** Returns a service as it was before the import changed it. */
 export function unmarked(service: ApiService): ApiService {
   const mark = markOf(service)
-  if (mark === undefined) return service
-  const { [markLabel]: _, ...Labels }: Record<string, string> = service.Spec.Labels ?? {}
-  if (Labels[namespaceLabel]) {
-    Labels[namespaceLabel] = Labels[namespaceLabel].replace(stackSuffix, '')
-  }
+  const restored = withStackSuffix(service.Spec, '')
+  if (mark === undefined) return { ...service, Spec: restored }
+  const { [markLabel]: _, ...Labels }: Record<string, string> = restored.Labels ?? {}
 
   const { Placement = {}, UpdateConfig, ...original } = mark.original
   const { TaskTemplate: task, UpdateConfig: _changed, ...spec } = service.Spec
@@ -98,9 +101,9 @@ export function stoppedSpec(
   phase: SwarmMark['phase'],
   places: readonly TaskPlace[],
 ): ServiceSpec {
-  const { Spec } = unmarked(service)
+  // A service that had tasks keeps its replicas, because its schedule only restarts it.
+  const { Spec: original } = unmarked(service)
+  const Spec = places.length === 0 ? betweenRuns(original) : original
   const scaled = Spec.Mode?.Replicated ? { ...Spec, Mode: { Replicated: { Replicas: 0 } } } : Spec
-  const Labels = { ...Spec.Labels }
-  if (Labels[namespaceLabel]) Labels[namespaceLabel] += stackSuffix
-  return withMark({ ...Spec, Labels }, withConstraints(scaled, [stopConstraint]), { phase, places })
+  return withMark(outOfStack(Spec), withConstraints(scaled, [stopConstraint]), { phase, places })
 }

@@ -5,6 +5,7 @@ import type { TestContext } from 'node:test'
 import { isDeepStrictEqual } from 'node:util'
 import { ClientError } from '#clients/api-client/client-error.ts'
 import { HttpClient, type ApiCall } from '#clients/api-client/http-client.ts'
+import type { ApiSwarmHostFacts, SwarmHostFacts } from '#model/cluster/swarm-import.ts'
 import type { PortConfig, ServiceSpec } from '#model/docker.ts'
 import { defaultEdgeSettings, type EdgeSettings } from '#model/edge/settings.ts'
 import { meshctl, type MeshctlResult } from '#test/support/fakes/fake-io.ts'
@@ -20,7 +21,11 @@ interface SideTask {
   Slot: number
   DesiredState: string
   readonly Spec: ServiceSpec['TaskTemplate']
-  readonly Status: { State: string; readonly PortStatus: { Ports: readonly PortConfig[] } }
+  readonly Status: {
+    State: string
+    readonly ContainerStatus: { ContainerID: string }
+    readonly PortStatus: { Ports: readonly PortConfig[] }
+  }
   /** All its published ports. `PortStatus` has only those in host mode. */
   readonly ports: readonly PortConfig[]
   stopsIn: number
@@ -33,7 +38,7 @@ class Side {
     { ID: string; Version: { Index: number }; Spec: ServiceSpec }
   >()
   readonly tasks: SideTask[] = []
-  /** Further tasks, which stay as they are until their service is updated. */
+  /** Further tasks, which stay as they are until their template is updated. */
   fixedTasks: { readonly ServiceID: string }[] = []
   readonly nodes = hosts.map((ID) => ({
     ID,
@@ -53,7 +58,9 @@ class Side {
   }
 
   put(Spec: ServiceSpec): object {
-    this.fixedTasks = this.fixedTasks.filter((it) => it.ServiceID !== Spec.Name)
+    if (!isDeepStrictEqual(this.services.get(Spec.Name)?.Spec.TaskTemplate, Spec.TaskTemplate)) {
+      this.fixedTasks = this.fixedTasks.filter((it) => it.ServiceID !== Spec.Name)
+    }
     const Index = (this.services.get(Spec.Name)?.Version.Index ?? 0) + 1
     this.services.set(Spec.Name, { ID: Spec.Name, Version: { Index }, Spec })
     return {}
@@ -66,6 +73,7 @@ class Side {
       if (
         Spec.Labels?.['mesh.stopped'] ||
         constraints.includes('node.id==moved') ||
+        Spec.Mode?.Replicated?.Replicas === 0 ||
         this.broken.has(ID)
       ) {
         continue
@@ -90,7 +98,7 @@ class Side {
         Slot: 1,
         DesiredState: 'running',
         Spec: Spec.TaskTemplate,
-        Status: { State: 'running', PortStatus },
+        Status: { State: 'running', PortStatus, ContainerStatus: { ContainerID: ServiceID } },
         ports,
         stopsIn: stopRequests,
       })
@@ -166,6 +174,13 @@ export class TwoSides {
   /** The home of the volume `data`. */
   home: string | undefined
   edge: EdgeSettings = defaultEdgeSettings
+  /** The driver of the Swarm's network `back`. */
+  networkDriver = 'overlay'
+  swarmId: string | undefined
+  /** The labels of meshd's cluster. */
+  clusterLabels: Record<string, string> = {}
+  /** The mount points of each machine that reports its facts. */
+  mountPoints: Record<string, SwarmHostFacts['MountPoints']> = { n1: [], n2: [] }
   /** The content of the Swarm's config `static`. */
   staticFile = ''
   /** Every request that has changed something. */
@@ -197,8 +212,9 @@ export class TwoSides {
       async (call: ApiCall) => {
         assert.ok(this.writes.length < limit, 'killed')
         this.onRequest(call)
-        if (call.method !== 'GET' && !/\/(?:validate|stop)$/.test(call.path))
+        if (call.method !== 'GET' && !/\/(?:validate|stop)$/.test(call.path)) {
           this.writes.push(call.path)
+        }
         const response = structuredClone(this.#respond(call))
         this.#advance()
         return response
@@ -236,6 +252,28 @@ export class TwoSides {
     return { Settings: this.edge, Nodes: hosts, Warnings: [] }
   }
 
+  /** Each machine knows only its own containers. The image `redis` declares a volume. */
+  #machineFacts(): ApiSwarmHostFacts {
+    return Object.entries(this.mountPoints).map(([NodeID, MountPoints]) => {
+      const tasks = this.swarm.tasks.filter((it) => it.NodeID === NodeID)
+      const Containers = tasks.map(
+        ({
+          ServiceID,
+          Spec: {
+            ContainerSpec: { Image, Mounts = [] },
+          },
+        }) => ({
+          ID: ServiceID,
+          VolumeTargets: [
+            ...Mounts.flatMap((it) => (it.Type === 'volume' ? it.Target : [])),
+            ...(Image === 'redis' ? ['/data'] : []),
+          ],
+        }),
+      )
+      return { NodeID, MountPoints, Containers }
+    })
+  }
+
   #advance(): void {
     this.swarm.reconcile(() => undefined)
     this.meshd.reconcile((name) => (name === 'shop_db' ? this.home : undefined))
@@ -250,10 +288,19 @@ export class TwoSides {
   #respond(call: ApiCall): unknown {
     const { path, body, isUnversioned } = call
     if (isUnversioned && path === '/networks') {
-      return [{ Id: 'net', Name: 'back', Driver: 'overlay', Scope: 'swarm', IPAM: {} }]
+      return [{ Id: 'net', Name: 'back', Driver: this.networkDriver, Scope: 'swarm', IPAM: {} }]
     }
     if (isUnversioned && path === '/secrets') return [{ ID: 's', Spec: { Name: 'token' } }]
-    if (path === '/images/redis/json') return { Config: { Volumes: { '/data': {} } } }
+    if (path === '/mesh/import') return this.#machineFacts()
+    if (path === '/info') {
+      return {
+        Swarm: {
+          Cluster: { ID: isUnversioned ? this.swarmId : this.clusterLabels['mesh.swarm-id'] },
+        },
+      }
+    }
+    if (path === '/swarm') return { Version: { Index: 1 }, Spec: { Labels: this.clusterLabels } }
+    if (path === '/swarm/update') this.clusterLabels = { ...(body as ServiceSpec).Labels }
     if (path === '/configs/static') return { Spec: { Data: btoa(this.staticFile) } }
     if (/^\/containers\/.+\/json/.test(path)) return null
     if (isUnversioned) return this.swarm.respond(call)
