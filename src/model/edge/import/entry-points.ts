@@ -35,6 +35,15 @@ interface Declared {
   readonly address: string
 }
 
+/** An entry point that the edge opens, with the edge's name and port. */
+interface KeptEntryPoint extends Declared {
+  readonly Name: string
+  readonly Port: number
+  readonly AsDefault: boolean
+  /** The operator has named its port. */
+  readonly isChosen: boolean
+}
+
 const isAnyAddress = (host: string): boolean => ['', '0.0.0.0', '::', '[::]'].includes(host)
 
 function declare(name: string, entries: OptionEntry[], { ports }: TraefikDeployment): Declared {
@@ -115,7 +124,6 @@ const escapes = Object.keys(escapeOptions)
  * @param entries - The whole static configuration.
  * @param chosen - The ports that the operator has named, by Traefik's names or the edge's.
  */
-// oxlint-disable-next-line complexity -- It is split when the imports get a typed plan.
 export function translateEntryPoints(
   entries: readonly OptionEntry[],
   deployment: TraefikDeployment,
@@ -127,41 +135,18 @@ export function translateEntryPoints(
   const all = groups.map(([name, group]) => declare(name, group, deployment))
   const names = assignNames(all)
 
-  // Choose a port for each entry point, and drop those that get none.
-  const unused = new Set(chosen)
-  const kept = all.flatMap((one) => {
-    const Name = names.get(one.name) ?? ''
-    const AsDefault = one.options.flag('asdefault')
-    const choice = chosen.find((it) => [one.name, Name].includes(canonicalEntryPoint(it.Name)))
-    if (choice !== undefined) unused.delete(choice)
-    // Without `https`, the routers that name it would be served on `websecure`.
-    const isShadowed = Name !== one.name && Name.startsWith(`${one.name}-`)
-    const isNeeded = AsDefault || isBuiltInEntryPoint(Name) || isShadowed
-    const Port = choice?.Port ?? choosePort(one, isShadowed ? Name : one.name, isNeeded, remarks)
-    if (Port === null) names.delete(one.name)
-    return Port === null ? [] : { ...one, Name, Port, AsDefault, isChosen: choice !== undefined }
-  })
+  const { kept, unused } = assignPorts(all, names, chosen, remarks)
   const absent = [httpEntryPoint, httpsEntryPoint].filter((it) => ![...names.values()].includes(it))
   const hasDefault = kept.some(({ AsDefault }) => AsDefault)
   const hasOthers = absent.length > 0 || names.has('traefik')
 
   const labels: Record<string, string> = {}
   const defaults = new Map<string, EntryPointDefaults>()
-  const trusted = { forwardedheaders: new Set<string>(), proxyprotocol: new Set<string>() }
-  const limits = new Map<string, number>()
   let resolver = ''
-  for (const { name, Name, options, protocol, AsDefault } of kept) {
+  for (const entryPoint of kept) {
+    const { name, Name, options, protocol, AsDefault } = entryPoint
     options.section('http')
-    const to = options.text('http.redirections.entrypoint.to')
-    const target = kept.find((one) => one.name === to)
-    if (to !== '' && target === undefined && !/^:\d+$/.test(to)) {
-      options.reject('http.redirections.entrypoint.to', 'names no entry point that the edge gets')
-    }
-    // Traefik redirects to the port in its container, which a router in front may forward.
-    const isSamePort = target !== undefined && (target.isChosen || target.port === target.Port)
-    const port = target === undefined ? to.slice(1) : `${isSamePort ? target.Port : target.port}`
-    const isRouter = to !== '' && addRedirectRouter(name, Name, port, options, labels)
-
+    const RedirectTo = translateRedirect(entryPoint, kept, labels)
     const Tls = options.section('http.tls')
     resolver = options.text('http.tls.certresolver') || resolver
     defaults.set(Name, {
@@ -179,49 +164,25 @@ export function translateEntryPoints(
       Domains: options
         .indexed('http.tls.domains')
         .flatMap((path) => [...options.list(`${path}.main`), ...options.list(`${path}.sans`)]),
-      RedirectTo:
-        to === '' || isRouter || !/^\d+$/.test(port) ? '' : isSamePort ? target.Name : `:${port}`,
+      RedirectTo,
     })
-
-    // The edge has one list of trusted proxies and one set of limits for all entry points.
-    for (const [section, ranges] of Object.entries(trusted)) {
-      options.section(section)
-      for (const range of options.ranges(`${section}.trustedips`)) ranges.add(range)
-      if (!options.flag(`${section}.insecure`)) continue
-      // Without trust, the edge refuses the connections that begin with a PROXY header.
-      remarks[section === 'proxyprotocol' ? 'failures' : 'notes'].push(
-        `entryPoints.${name}.${section}.insecure lets any client state its address, and is left out; name the proxies with \`meshctl edge update --trust${section === 'proxyprotocol' ? '-proxy-protocol' : ''}\``,
-      )
-    }
-
-    for (const [path, limit] of Object.entries(limitByOption)) {
-      const ms = options.durationMs(path)
-      if (ms !== null) limits.set(limit, Math.max(limits.get(limit) ?? 0, ms || Infinity))
-    }
-
-    // Report the options that have no counterpart.
-    if (options.section('http3')) options.warn('http3', 'is not supported; clients use HTTP/2')
-    if (!options.flag('http.sanitizepath', true)) {
-      options.warn(
-        'http.sanitizepath',
-        'needs the label mesh.route.sanitize-path=false on each service',
-      )
-    }
-    options.skip('http3', 'reuseport', 'transport.lifecycle', 'http.redirections')
-    options.ignore('transport.respondingtimeouts.writetimeout', 'transport', 'udp', 'http2')
-    options.ignore('observability', 'allowacmebypass', 'forwardedheaders', 'http.maxheaderbytes')
-    options.ignore('http.encodequerysemicolons')
-    // As in Traefik, an unknown option is fatal. It could be a guard.
-    remarks.errors.push(...options.finish())
-    remarks.notes.push(...options.warnings)
   }
 
-  for (const name of remarks.errors.length === 0 ? absent : []) {
+  // The edge has one list of trusted proxies and one set of limits for all entry points.
+  const Trust = translateTrust(kept, 'forwardedheaders', remarks)
+  const ProxyProtocolTrust = translateTrust(kept, 'proxyprotocol', remarks)
+  const Limits = translateLimits(kept)
+
+  for (const { options } of kept) reportRest(options, remarks)
+  if (remarks.errors.length === 0) {
     remarks.notes.push(
-      `entryPoints has no ${name}, which the edge always opens; only routers that name it are served there`,
+      ...absent.map(
+        (name) =>
+          `entryPoints has no ${name}, which the edge always opens; only routers that name it are served there`,
+      ),
     )
   }
-  if (Object.values(trusted).some(({ size }) => size > 0)) {
+  if (Trust.length + ProxyProtocolTrust.length > 0) {
     remarks.notes.push('trustedIPs count on every entry point')
   }
 
@@ -233,9 +194,6 @@ export function translateEntryPoints(
   }
   if (TlsDefault) defaults.set(httpsEntryPoint, { ...defaults.get(httpsEntryPoint), Tls: false })
 
-  const Limits = Object.values(limitByOption).map(
-    (name) => [name, formatLimit(limits.get(name))] as const,
-  )
   const settings = {
     EntryPoints: [
       ...kept.map(({ Name, protocol, Port }) => ({ Name, Protocol: protocol, Port })),
@@ -244,11 +202,109 @@ export function translateEntryPoints(
     EntryPointDefaults: Object.fromEntries(defaults),
     RedirectHttps,
     TlsDefault,
-    Trust: [...trusted.forwardedheaders],
-    ProxyProtocolTrust: [...trusted.proxyprotocol],
-    Limits: Object.fromEntries(Limits),
+    Trust,
+    ProxyProtocolTrust,
+    Limits,
   }
   return { settings, names, labels, resolver }
+}
+
+/**
+ * Chooses a port for each entry point, and removes the entry points that get none from `names`.
+ * `unused` has the operator's choices that name no entry point of Traefik.
+ */
+function assignPorts(
+  all: readonly Declared[],
+  names: Map<string, string>,
+  chosen: readonly EntryPointSettings[],
+  remarks: ImportRemarks,
+): { kept: KeptEntryPoint[]; unused: Set<EntryPointSettings> } {
+  const unused = new Set(chosen)
+  const kept = all.flatMap((one) => {
+    const Name = names.get(one.name) ?? ''
+    const AsDefault = one.options.flag('asdefault')
+    const choice = chosen.find((it) => [one.name, Name].includes(canonicalEntryPoint(it.Name)))
+    if (choice !== undefined) unused.delete(choice)
+    // Without `https`, the routers that name it would be served on `websecure`.
+    const isShadowed = Name !== one.name && Name.startsWith(`${one.name}-`)
+    const isNeeded = AsDefault || isBuiltInEntryPoint(Name) || isShadowed
+    const Port = choice?.Port ?? choosePort(one, isShadowed ? Name : one.name, isNeeded, remarks)
+    if (Port === null) names.delete(one.name)
+    return Port === null ? [] : { ...one, Name, Port, AsDefault, isChosen: choice !== undefined }
+  })
+  return { kept, unused }
+}
+
+/** Returns an entry point's `RedirectTo`. It is empty if the redirect becomes a router in `labels`. */
+function translateRedirect(
+  { name, Name, options }: KeptEntryPoint,
+  kept: readonly KeptEntryPoint[],
+  labels: Record<string, string>,
+): string {
+  const to = options.text('http.redirections.entrypoint.to')
+  if (to === '') return ''
+  const target = kept.find((one) => one.name === to)
+  if (target === undefined && !/^:\d+$/.test(to)) {
+    options.reject('http.redirections.entrypoint.to', 'names no entry point that the edge gets')
+  }
+
+  // Traefik redirects to the port in its container, which a router in front may forward.
+  const isSamePort = target !== undefined && (target.isChosen || target.port === target.Port)
+  const port = target === undefined ? to.slice(1) : `${isSamePort ? target.Port : target.port}`
+  const isRouter = addRedirectRouter(name, Name, port, options, labels)
+  if (isRouter || !/^\d+$/.test(port)) return ''
+  return isSamePort ? target.Name : `:${port}`
+}
+
+/** Returns the ranges that any entry point trusts in one section. */
+function translateTrust(
+  kept: readonly KeptEntryPoint[],
+  section: 'forwardedheaders' | 'proxyprotocol',
+  remarks: ImportRemarks,
+): string[] {
+  const ranges = new Set<string>()
+  for (const { name, options } of kept) {
+    options.section(section)
+    for (const range of options.ranges(`${section}.trustedips`)) ranges.add(range)
+    if (!options.flag(`${section}.insecure`)) continue
+
+    const flag = section === 'proxyprotocol' ? '--trust-proxy-protocol' : '--trust'
+    const text = `entryPoints.${name}.${section}.insecure lets any client state its address, and is left out; name the proxies with \`meshctl edge update ${flag}\``
+    // Without trust, the edge refuses the connections that begin with a PROXY header.
+    if (section === 'proxyprotocol') remarks.failures.push(text)
+    else remarks.notes.push(text)
+  }
+  return [...ranges]
+}
+
+/** Returns the longest timeout of each kind that any entry point has. */
+function translateLimits(kept: readonly KeptEntryPoint[]): Record<string, string> {
+  const limits = Object.entries(limitByOption).map(([path, limit]) => {
+    const all = kept
+      .flatMap(({ options }) => options.durationMs(path) ?? [])
+      .map((ms) => ms || Infinity)
+    return [limit, formatLimit(all.length > 0 ? Math.max(...all) : undefined)] as const
+  })
+  return Object.fromEntries(limits)
+}
+
+/** Adds a remark for each option of an entry point that has no counterpart. */
+function reportRest(options: OptionReader, remarks: ImportRemarks): void {
+  if (options.section('http3')) options.warn('http3', 'is not supported; clients use HTTP/2')
+  if (!options.flag('http.sanitizepath', true)) {
+    options.warn(
+      'http.sanitizepath',
+      'needs the label mesh.route.sanitize-path=false on each service',
+    )
+  }
+  options.skip('http3', 'reuseport', 'transport.lifecycle', 'http.redirections')
+  options.ignore('transport.respondingtimeouts.writetimeout', 'transport', 'udp', 'http2')
+  options.ignore('observability', 'allowacmebypass', 'forwardedheaders', 'http.maxheaderbytes')
+  options.ignore('http.encodequerysemicolons')
+
+  // As in Traefik, an unknown option is fatal. It could be a guard.
+  remarks.errors.push(...options.finish())
+  remarks.notes.push(...options.warnings)
 }
 
 /** Formats a timeout for `Limits`. Traefik's 0, which means none, has become `Infinity`. */
