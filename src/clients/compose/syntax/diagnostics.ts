@@ -13,6 +13,8 @@ export interface SourcePosition {
 /** An error or a warning. It never quotes the value of a variable, which may be a password. */
 export interface Diagnostic extends SourcePosition {
   readonly message: string
+  /** Marks the warnings that a caller treats apart. */
+  readonly kind?: 'unset-variable'
 }
 
 /**
@@ -61,8 +63,8 @@ export class Diagnostics {
     add(this.#errors, at, message)
   }
 
-  warn(at: SourcePosition, message: string): void {
-    add(this.#warnings, at, message)
+  warn(at: SourcePosition, message: string, kind?: Diagnostic['kind']): void {
+    add(this.#warnings, at, message, kind)
   }
 
   /** Warns of a value that `docker stack` accepts with another meaning. */
@@ -82,10 +84,15 @@ export class Diagnostics {
   }
 }
 
-function add(to: Map<string, Diagnostic>, at: SourcePosition, message: string): void {
+function add(
+  to: Map<string, Diagnostic>,
+  at: SourcePosition,
+  message: string,
+  kind?: Diagnostic['kind'],
+): void {
   const { file, line, key } = at
   const id = [file, line, key.split('.').at(-1), message].join('\n')
-  if (!to.has(id)) to.set(id, { file, line, key, message })
+  if (!to.has(id)) to.set(id, { file, line, key, message, ...(kind && { kind }) })
 }
 
 const inFileOrder = (diagnostics: ReadonlyMap<string, Diagnostic>): Diagnostic[] =>

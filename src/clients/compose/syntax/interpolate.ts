@@ -97,7 +97,11 @@ function evaluate(body: string, at: SourcePosition, scope: VariableScope, depth:
   if (operator === '?') {
     reject(at, `the required variable ${name} has no value${operand && `: ${alternative()}`}`)
   }
-  scope.diagnostics.warn(at, `the variable ${name} is not set, and is read as an empty string`)
+  scope.diagnostics.warn(
+    at,
+    `the variable ${name} is not set, and is read as an empty string`,
+    'unset-variable',
+  )
   return ''
 }
 

@@ -327,13 +327,15 @@ async function fromService(
   }
 }
 
-// oxlint-disable-next-line complexity -- It is split when the imports get a typed plan.
-async function fromFiles(
+/**
+ * Loads a Compose project with the services of all its profiles.
+ *
+ * @throws CommandError if a file is missing or invalid.
+ */
+export async function loadComposeFiles(
   io: CliIo,
-  engine: HttpClient,
   files: readonly string[],
-  wanted: string | undefined,
-): Promise<FoundTraefik> {
+): Promise<{ project: ComposeProject; warnings: readonly Diagnostic[] }> {
   const diagnostics = new Diagnostics({ omitsDifferences: true })
   const envFiles = io.env['COMPOSE_ENV_FILES']?.split(',')
   const readFile = await openProjectFiles(io, { files, envFiles }, diagnostics)
@@ -353,8 +355,15 @@ async function fromFiles(
     const hint = "name the Compose or stack file that defines Traefik, or Traefik's container"
     throw new CommandError(exitCodes.error, { what: what.join('\nerror: '), hint })
   }
+  return { project, warnings: diagnostics.warnings }
+}
 
-  // Choose Traefik's service: by the given name, else by its image, else by the name `traefik`.
+/** Chooses Traefik's service: by the given name, else by its image, else by the name `traefik`. */
+function chooseService(
+  project: ComposeProject,
+  files: readonly string[],
+  wanted: string | undefined,
+): [string, ComposeService] {
   const all = Object.entries(project.services)
   const byImage = all.filter(([, { image = '' }]) => isTraefikImage(image))
   const [found, ...others] =
@@ -368,11 +377,22 @@ async function fromFiles(
       hint,
     )
   }
-  const [key, service] = found
+  return found
+}
+
+/** Describes the Traefik that Compose files define. */
+async function fromFiles(
+  io: CliIo,
+  engine: HttpClient,
+  files: readonly string[],
+  wanted: string | undefined,
+): Promise<FoundTraefik> {
+  const { project, warnings } = await loadComposeFiles(io, files)
+  const [key, service] = chooseService(project, files, wanted)
 
   // The other warnings concern the file as a stack.
-  for (const warning of diagnostics.warnings) {
-    if (warning.key.startsWith(`services.${key}.`) && warning.message.includes('is not set')) {
+  for (const warning of warnings) {
+    if (warning.key.startsWith(`services.${key}.`) && warning.kind === 'unset-variable') {
       io.err(`warning: ${formatDiagnostic(warning, process.cwd())}\n`)
     }
   }

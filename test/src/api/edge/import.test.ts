@@ -310,6 +310,12 @@ const cases: readonly (readonly [string, object, number, RegExp])[] = [
     1,
     /providers.swarm.constraints is invalid/,
   ],
+  [
+    'an unset variable is named',
+    { command: [...base, '--log.level=$LEVEL'] },
+    0,
+    /warning: .*variable LEVEL/,
+  ],
   ['an empty section passes', { command: [...base, '--entrypoints.web.http'] }, 0, /web: 80/],
   [
     'a PROXY header from any client fails',
