@@ -48,6 +48,8 @@ export function accessOfMove(move: SwarmMove): MoveAccess {
     const { effect, way, lifted } = change
     // On the side that lacks a service, its name in the dynamic file looks like that of a server.
     if (way.target.kind === 'server' && !lifted) continue
+    // Every move splits Traefik's network. The plan names only the services that call each other on it.
+    if (way.kind === 'network' && effect === 'restricts') continue
     const text = describeWayChange(change)
     changes.push(text)
     if (effect !== 'opens' || way.clients.kind !== 'anyone' || (isBack && !lifted)) continue

@@ -229,6 +229,7 @@ test("Traefik must trust the nodes and their bridges, and a static file is the o
   assert.equal(err, '')
   assert.match(out, /restart proxy_traefik behind it on 18080\n/)
   assert.match(out, /start shop_web here, switch a.test, and then stop it in the Swarm/)
+  assert.doesNotMatch(out, /blog_web/)
 })
 
 const routed = {

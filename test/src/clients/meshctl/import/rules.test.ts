@@ -46,7 +46,7 @@ test("an application is not separated from its database on Traefik's network", a
 
   const text = await refusalOf(sides, 'app')
   assert.match(text, /data must move too.*app_web names data_pg in variable URL.*network back/)
-  assert.doesNotMatch(text, /hunter2|blog must/)
+  assert.doesNotMatch(text, /hunter2|blog/)
   assert.match(await refusalOf(sides, 'data'), /app must move too/)
   for (const line of ['app data', 'blog', 'app --force']) {
     await assertPasses(sides, `${line} --dry-run`)
