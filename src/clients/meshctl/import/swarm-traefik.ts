@@ -80,6 +80,7 @@ export class SwarmTraefik {
   readonly #swarm: SwarmClient
   readonly #sides: BothSides
   readonly #places: readonly TaskPlace[]
+  #staticOptions: readonly unknown[] = []
   #imported: ImportPlan | undefined
   /**
    * Traefik's new spec and the edge's fallback, which `moveBehindEdge` applies. Absent if Traefik
@@ -108,7 +109,12 @@ export class SwarmTraefik {
   needs(spec: ServiceSpec): boolean {
     const http = this.#imported?.settings.Dynamic?.['http'] as { middlewares?: object } | undefined
     const { edge } = this.#sides.here
-    const needed = referencesIn([this.spec, http?.middlewares, edge.EntryPointDefaults])
+    const needed = referencesIn([
+      this.spec,
+      this.#staticOptions,
+      http?.middlewares,
+      edge.EntryPointDefaults,
+    ])
     return referencesTo(spec, edge).some((it) => needed.includes(it))
   }
 
@@ -118,6 +124,7 @@ export class SwarmTraefik {
     const { there, here } = this.#sides
     const found = await findTraefik(this.#session, this.#swarm.engine, [this.#service.ID])
     const { source, entries } = await readStatic(found, [])
+    this.#staticOptions = entries
     this.#imported = await planImport(found, [])
 
     const phase = markOf(this.#service)?.phase

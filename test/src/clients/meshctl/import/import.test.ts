@@ -232,6 +232,16 @@ test("Traefik must trust the nodes and their bridges, and a static file is the o
   assert.doesNotMatch(out, /blog_web/)
 })
 
+test("a socket proxy that only Traefik's static file names moves with Traefik", async (t) => {
+  const sides = behindTraefik(t, {
+    Configs: [{ ConfigID: 'static', File: { Name: '/etc/traefik/traefik.yml' } }],
+  })
+  sides.staticFile = `entryPoints: { web: { address: ":8000" } }
+providers: { swarm: { endpoint: "tcp://socket_proxy:2375" } }`
+  sides.swarm.put(specOf('socket_proxy', {}, { Networks: [{ Target: 'net' }] }))
+  await assertRefused(sides, 'socket', /proxy must move too.*Traefik needs socket_proxy/)
+})
+
 const routed = {
   'traefik.enable': 'true',
   'traefik.http.services.shop.loadbalancer.server.port': '80',
