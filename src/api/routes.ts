@@ -38,6 +38,7 @@ import {
   updateSwarm,
 } from './cluster/swarm.ts'
 import { doctorHandlers } from './doctor/handlers.ts'
+import { listAliases } from './edge/alias-status.ts'
 import { inspectEdge, updateEdge } from './edge/edge-settings.ts'
 import { listRoutes } from './edge/route-list.ts'
 import { streamEvents } from './events/events.ts'
@@ -162,6 +163,7 @@ const table: { readonly [Name in Exclude<EndpointName, EngineEndpoint>]: Row<Nam
   'GET /mesh/access': ['reader', 'no-audit', listAccess],
   'POST /mesh/access/validate': ['deployer', 'no-audit', previewAccess],
   'GET /mesh/edge': ['reader', 'no-audit', inspectEdge],
+  'GET /mesh/edge/aliases': ['reader', 'no-audit', listAliases],
   'POST /mesh/edge': ['deployer', 'audit', updateEdge],
   'GET /mesh/routes': ['reader', 'no-audit', listRoutes],
   'GET /mesh/routes/explain': [

@@ -32,6 +32,12 @@ import { TaskNetworks } from '#node/network/tasks/task-networks.ts'
 import { readTaskSockets } from '#node/network/tasks/task-sockets.ts'
 import { isServedElsewhere } from '#node/routing/serving-tasks.ts'
 import { DiskVolumes } from '#node/volumes/local-volumes.ts'
+import { DockerCalls } from '#node/containers/docker/calls.ts'
+import type { EngineNetworks } from '#node/containers/engine-networks.ts'
+import { systemAliasHost } from '#node/edge-aliases/alias-host.ts'
+import { AliasKeeper } from '#node/edge-aliases/alias-keeper.ts'
+import { Placeholders } from '#node/edge-aliases/placeholders.ts'
+import type { NetworkTable } from '#wire/tables/network-table.ts'
 import { VolumeKeeper } from '#node/volumes/volume-keeper.ts'
 import { diskMeasures, VolumeSizes } from '#node/volumes/volume-sizes.ts'
 import { productVersion } from '#platform/runtime/paths.ts'
@@ -177,11 +183,16 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
     onFaults: (faults) => agent.status.setHostFaults(faults),
   })
 
+  const isOwnPid = async (pid: number, id: string) =>
+    (await findProcess(pid, id)) !== null || (await sharesPids())
+  const aliases = engine.networks && startAliases(options, engine.networks, agent, isOwnPid)
+
   const stopped = new AbortController()
   let hasCatalog = false
-  void feedAgent(agent, { node, store, clock, signal: stopped.signal }).then(
-    () => (hasCatalog = true),
-  )
+  void feedAgent(agent, { node, store, clock, signal: stopped.signal }).then(() => {
+    hasCatalog = true
+    return aliases?.keeper.confirm()
+  })
 
   const diskKeeper = startDiskKeeper({
     node: node.self,
@@ -213,10 +224,13 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
       return agent.drainMs + Math.max(0, ...tasks.map(({ spec }) => spec.stopGraceMs))
     },
     withdraw: () => agent.withdraw((task) => isServedElsewhere(store.view, task)),
-    retire: () => agent.retire(),
+    async retire() {
+      await Promise.all([agent.retire(), aliases?.keeper.leave()])
+    },
     async [Symbol.asyncDispose]() {
       diskKeeper[Symbol.dispose]()
       hostMonitor[Symbol.dispose]()
+      aliases?.stop()
       stopWatching()
       stopHandOvers()
       stopped.abort()
@@ -259,4 +273,35 @@ function createEngine(
       relay: new SocketRelay(config, clock),
     },
   )
+}
+
+/** Starts the keeper of the edge's aliases, and feeds it the catalog and the network table. */
+function startAliases(
+  { node, config, ingressUser, docker, store, tables, log }: StartAgentOptions,
+  networks: EngineNetworks,
+  agent: Agent,
+  isOwnPid: (pid: number, containerId: string) => Promise<boolean>,
+) {
+  const keeper = new AliasKeeper({
+    self: node.self,
+    publishAddr: config.publishAddr,
+    ingressUid: ingressUser?.uid || undefined,
+    host: systemAliasHost(),
+    placeholders: new Placeholders(new DockerCalls(docker.docker, clock), isOwnPid),
+    watchEngine: (onChange) => networks.watch(onChange),
+    report: (records) => agent.status.setEdgeAliases(records),
+    clock,
+    log: log.child('aliases'),
+  })
+
+  let latest: NetworkTable | undefined
+  const update = (table = latest): void => {
+    latest = table
+    if (table !== undefined) keeper.update(store.view.catalog, table)
+  }
+  const scope = new DisposableStack()
+  scope.use(keeper)
+  scope.defer(tables.onNetworks(update))
+  scope.defer(store.onChange(() => update()))
+  return { keeper, stop: () => scope.dispose() }
 }

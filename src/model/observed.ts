@@ -6,6 +6,7 @@ import type { CatalogReader } from '#mesh/catalog/types.ts'
 import type { RecordKey } from '#mesh/discovery/types.ts'
 import type { Member } from '#mesh/membership/types.ts'
 import type { HostModePort, NodeDescription, TaskState } from './docker.ts'
+import type { AliasRecord } from './edge/aliases/alias.ts'
 import type { ContainerListing } from './edge/container-record.ts'
 
 declare module '#mesh/discovery/types.ts' {
@@ -263,6 +264,8 @@ export interface NodeRecord extends IngressStatus, NetworkStatus {
   readonly message: string
   /** Why the node takes no tasks with secrets or configs; empty if it does. */
   readonly secretsError: string
+  /** The state of the edge's aliases on the node. */
+  readonly edgeAliases?: readonly AliasRecord[]
   /** Why the node cannot write to its data directory. Absent while that disk is usable. */
   readonly diskFault?: DiskFault
   /**

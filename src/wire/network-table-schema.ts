@@ -65,6 +65,9 @@ export const networkTableSchema: z.ZodType<NetworkTable> = z.object({
   signature: z.string().exactOptional(),
   nameServers: z.array(z.string()).exactOptional(),
   edgeAddresses: validItems(z.ipv4()).exactOptional(),
+  edgeNames: validItems(
+    z.object({ network: z.string(), names: z.array(z.string()) }),
+  ).exactOptional(),
   networks: validItems(network),
 })
 

@@ -4,6 +4,7 @@
 import * as z from 'zod'
 import type { Json } from '#mesh/base/json.ts'
 import { printable } from '#mesh/base/mesh-error.ts'
+import { aliasObstacles, maxAliases, type AliasRecord } from '#model/edge/aliases/alias.ts'
 import { imageVolumePattern, maxImageVolumes } from '#model/container-status.ts'
 import { taskStates, type HostModePort, type NodeDescription, type TlsInfo } from '#model/docker.ts'
 import {
@@ -240,11 +241,20 @@ const nodeDescription: z.ZodType<NodeDescription> = z.object({
  */
 const timeMs = count.max(253_402_300_799_000)
 
+const aliasRecord: z.ZodType<AliasRecord> = z.object({
+  network: containerName,
+  isOverlay: z.literal(true).exactOptional(),
+  addresses: z.array(z.union([z.ipv4(), z.ipv6()])).max(2),
+  obstacle: z.enum(aliasObstacles).exactOptional(),
+  detail: line.exactOptional(),
+})
+
 const nodeRecord: z.ZodType<NodeRecord> = z.object({
   description: nodeDescription,
   engineReady: z.boolean(),
   message: line,
   secretsError: line,
+  edgeAliases: z.array(aliasRecord).max(maxAliases).exactOptional(),
   diskFault: z.object({ kind: z.enum(['full', 'hanging', 'failing']), path: line }).exactOptional(),
   diskPressure: z
     .object({

@@ -12,7 +12,7 @@ import {
 import { storedEdgeSettings } from '#model/cluster/edge.ts'
 import { defaultClusterSpec } from '#model/cluster/mesh-policy.ts'
 import { challengeTypeFor, directoryOf, type AcmeSettings } from '#model/edge/acme-settings.ts'
-import { defaultEdgeSettings, type EdgeSettings } from '#model/edge/settings.ts'
+import { defaultEdgeSettings, formatEntryPort, type EdgeSettings } from '#model/edge/settings.ts'
 import { formatDuration } from '#model/formats/units.ts'
 import { limitRows } from '#model/labels/ingress-options.ts'
 import { nodesOf } from '#model/node.ts'
@@ -124,7 +124,7 @@ function clusterRows(cluster: ClusterSettings): ApiSetting[] {
 }
 
 const formatEntryPoints = ({ EntryPoints }: EdgeSettings): string[] =>
-  EntryPoints.map(({ Name, Port, Protocol }) => `${Name}=${Port}/${Protocol}`)
+  EntryPoints.map((it) => `${it.Name}=${formatEntryPort(it)}`)
 
 const edgeRow = (Name: string, Value: string, isSet: boolean, command: string): ApiSetting => ({
   Scope: 'edge',
@@ -172,6 +172,9 @@ function edgeRows(edge: EdgeSettings): ApiSetting[] {
     ...(edge.RuleSyntax ? [edgeRow('rule-syntax', edge.RuleSyntax, true, 'import')] : []),
     ...Object.entries(edge.EntryPointDefaults ?? {}).map(([name, defaults]) =>
       edgeRow(`entrypoint.${name}`, JSON.stringify(defaults), true, 'update --entrypoint-opt'),
+    ),
+    ...(edge.Aliases ?? []).map((it) =>
+      edgeRow('alias', JSON.stringify(it), true, 'update --alias-add'),
     ),
     ...(edge.Containers ?? []).map((one) =>
       edgeRow('containers', JSON.stringify(one), true, 'update --containers-add'),

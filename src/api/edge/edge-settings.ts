@@ -38,6 +38,7 @@ import { decode } from '../server/decode.ts'
 import { readJson } from '../server/request-body.ts'
 import { queryFlag, sendJson } from '../server/request-context.ts'
 import { requireVersion } from '../server/version-guards.ts'
+import { aliasFields, bridgeAliasesOf, changeAliases } from './alias-settings.ts'
 import { awaitListings, changeProviders, containerFields } from './container-nodes.ts'
 import { defaultsSchema, entryPointName, findLiftedDefaults } from './entry-point-defaults.ts'
 import { changeReach, checkReach, reachFields } from './reach-settings.ts'
@@ -59,6 +60,7 @@ const changeSchema = z.strictObject({
         Name: entryPointName,
         Protocol: z.enum(['tcp', 'udp']).default('tcp'),
         Port: z.int().min(1).max(65_535),
+        IsInternal: z.literal(true).exactOptional(),
       }),
     )
     .max(maxEntryPoints)
@@ -85,6 +87,7 @@ const changeSchema = z.strictObject({
   PingEntryPoint: z.union([z.literal(''), entryPointName]).exactOptional(),
   ...containerFields,
   ...reachFields,
+  ...aliasFields,
   /** A change that is merged into the current ACME settings. */
   Acme: acmeChangeSchema.exactOptional(),
   Dynamic: z.custom<JsonObject>(isJsonObject, 'must be an object').exactOptional(),
@@ -158,6 +161,13 @@ export const updateEdge: ApiHandler<'POST /mesh/edge'> = async (context, request
       throw forbidden(
         'only an admin may choose the nodes whose containers get routes',
         'root on such a node can then add routes',
+      )
+    }
+    const hasSameAliases = jsonEqual(bridgeAliasesOf(settings), bridgeAliasesOf(current))
+    if (!hasSameAliases && !hasRole(catalog, request.caller, 'admin')) {
+      throw forbidden(
+        "only an admin may change the edge's aliases on a node's own networks",
+        "an alias takes names and addresses from that node's containers",
       )
     }
 
@@ -265,6 +275,8 @@ function applyChange(
     RemovesFallback,
     Reach,
     RemovedReach,
+    Aliases,
+    RemovedAliases,
     ...others
   } = change
   const {
@@ -303,6 +315,9 @@ function applyChange(
     ...(others.Limits && { Limits: mergeLimits(current.Limits, others.Limits) }),
     EntryPoints: [...entryPoints.values()],
     ...(Containers.length > 0 && { Containers }),
+    ...changeAliases(catalog, current, { added: Aliases, removed: RemovedAliases }, [
+      ...entryPoints.values(),
+    ]),
     ...(Acme && { Acme }),
     ...mergeDefaults(current, defaults ?? {}, [...entryPoints.keys()]),
   }

@@ -37,6 +37,7 @@ import { servingTasksOf, type ServingTasks } from '#node/routing/serving-tasks.t
 import { routeKey } from '#wire/ingress-series.ts'
 import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import { sendList } from '../server/streaming.ts'
+import { aliasProblemsOf } from './alias-status.ts'
 import { listingProblemsOf } from './container-nodes.ts'
 
 /**
@@ -144,7 +145,7 @@ export function examineRoutes(
     ],
     trust: trustWarnings(trustedRangesOf(compiled.settings), containerSourcesOf(view, self)),
     failingServers: [...failures].map(([server, reason]) => `${server} (${reason})`),
-    listings: listingProblemsOf(view),
+    listings: [...aliasProblemsOf(view), ...listingProblemsOf(view)],
     unserved: unservedRoutes(view, compiled),
     takenOver: takenOverContainers(compiled),
     unlimited: unlimitedRoutes(compiled),

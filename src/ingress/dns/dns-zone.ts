@@ -77,7 +77,7 @@ export class DnsZone {
    * @param publishAddr - The address on which the node's entry points listen.
    */
   constructor(
-    { self, networks, nameServers = [], edgeAddresses }: NetworkTable,
+    { self, networks, nameServers = [], edgeAddresses, edgeNames = [] }: NetworkTable,
     earlier: DnsZone | null = null,
     publishAddr = '::',
   ) {
@@ -88,7 +88,13 @@ export class DnsZone {
     const known = new Map(earlier && earlier.#networks.map((names) => [names.network, names]))
     this.#networks = networks
       .toSorted((left, right) => Number(left.isInternal) - Number(right.isInternal))
-      .map((network) => known.get(network) ?? new NetworkNames(network, self))
+      .map((network) => {
+        const ofEdge = edgeNames.find((it) => it.network === network.name)?.names ?? []
+        const kept = known.get(network)
+        return kept?.edgeNames.join() === ofEdge.join()
+          ? kept
+          : new NetworkNames(network, self, ofEdge)
+      })
     const networksById = new Map<string, NetworkNames[]>()
     for (const names of this.#networks) {
       for (const endpoint of names.network.endpoints) {
@@ -207,12 +213,15 @@ interface NameEntry {
 /** The names of one network. They are indexed on first use, because tables change often. */
 class NetworkNames {
   readonly network: OverlayNetwork
+  /** The names of the edge's alias on this network. */
+  readonly edgeNames: readonly string[]
   readonly #self: NodeId
   readonly #suffix: string
   #byName: ReadonlyMap<string, NameEntry> | null = null
   #byAddress: ReadonlyMap<string, NetworkEndpoint> | null = null
 
-  constructor(network: OverlayNetwork, self: NodeId) {
+  constructor(network: OverlayNetwork, self: NodeId, edgeNames: readonly string[]) {
+    this.edgeNames = edgeNames
     this.network = network
     this.#self = self
     this.#suffix = `.${network.name.toLowerCase()}`
@@ -240,7 +249,7 @@ class NetworkNames {
    * @param ownService - The client's service. In mode `dnsrr`, its own name gives it all its peers.
    */
   lookUp(name: string, ownService: string | undefined): NameEntry | undefined {
-    this.#byName ??= indexNames(this.network)
+    this.#byName ??= indexNames(this.network, this.edgeNames)
     const entry = this.#byName.get(name)
     const isPeer = ownService !== undefined && entry?.dnsrrServices.has(ownService) === true
     return isPeer ? this.#byName.get(`tasks.${name}`) : entry
@@ -284,7 +293,7 @@ const isListed = (endpoint: NetworkEndpoint, { services }: OverlayNetwork): bool
 const addressesOf = (endpoints: readonly NetworkEndpoint[]): string[] =>
   endpoints.map(({ address }) => address)
 
-function indexNames(network: OverlayNetwork): Map<string, NameEntry> {
+function indexNames(network: OverlayNetwork, edgeNames: readonly string[]): Map<string, NameEntry> {
   const entries = new Map<string, NameEntry>()
   const add = (name: string, addresses: readonly string[], ttlSeconds: number): NameEntry => {
     const entry = entries.getOrInsertComputed(name.toLowerCase(), () => ({
@@ -316,6 +325,12 @@ function indexNames(network: OverlayNetwork): Map<string, NameEntry> {
       if (vip === undefined) add(each, balanced, taskTtlSeconds).dnsrrServices.add(id)
       else add(each, up.length > 0 || sleepsAfterMs !== undefined ? [vip] : [], vipTtlSeconds)
     }
+  }
+
+  // The edge keeps its names, so that a new service cannot take the requests of a tunnel.
+  for (const name of edgeNames.flatMap((each) => [each, `tasks.${each}`])) {
+    entries.delete(name.toLowerCase())
+    add(name, [network.gateway], taskTtlSeconds)
   }
   return entries
 }

@@ -5,12 +5,17 @@ import { RivalIndex } from '../edge/rival-index.ts'
 import { reachOf, type RouteReach } from '../edge/route-reach.ts'
 import { redirectOf } from '../edge/router-defaults.ts'
 import { overlapOf, type RuleTerm } from '../edge/rule-overlap.ts'
-import { httpEntryPoint, httpsEntryPoint, isBuiltInEntryPoint } from '../edge/settings.ts'
+import {
+  httpEntryPoint,
+  httpsEntryPoint,
+  isBuiltInEntryPoint,
+  publicEntryPointsOf,
+} from '../edge/settings.ts'
 import type { EdgeSettings } from '../edge/settings.ts'
 import { TlsHosts } from '../edge/tls-hosts.ts'
 import { certificateGuard, guardsOf, redirectsAll } from './guards.ts'
 import { routeAddressOf } from './route-address.ts'
-import type { AccessWay, WayException } from './way.ts'
+import type { AccessClients, AccessWay, WayException } from './way.ts'
 
 /** A way through the edge, which all targets of its router share. */
 type RouterWay = Omit<AccessWay, 'target' | 'port'>
@@ -103,7 +108,7 @@ export class RouteWays {
       kind: 'route',
       name: (linked.router.declared ?? linked.router).name.replace(/@(?:mesh|docker)$/, ''),
       address: routeAddressOf(scheme, port, term),
-      clients: { kind: lacksTls ? 'nobody' : this.#clientsOf(linked, term, input) },
+      clients: this.#within(entryPoint, lacksTls ? 'nobody' : this.#clientsOf(linked, term, input)),
       guards,
       route: {
         linked,
@@ -112,6 +117,14 @@ export class RouteWays {
         ...(isUnusual && { usualAddress: routeAddressOf(scheme, this.#portOf(usual), term) }),
       },
     }
+  }
+
+  /** Limits the clients of an internal entry point to those that reach it. */
+  #within(entryPoint: string, kind: 'anyone' | 'proxies' | 'nobody'): AccessClients {
+    const isPublic = publicEntryPointsOf(this.#settings).some(({ Name }) => Name === entryPoint)
+    if (isPublic || kind === 'nobody') return { kind }
+    const through = [...new Set(this.#settings.Aliases?.map(({ Network }) => Network))]
+    return through.length > 0 ? { kind, through } : { kind: 'node' }
   }
 
   #clientsOf(linked: LinkedRouter, term: RuleTerm, { entryPoint, scheme, ahead }: WayInput) {

@@ -27,7 +27,14 @@ export interface AccessGuard {
 /** Who can connect to a way, before its guards. */
 export type AccessClients =
   /** `node`: the programs of a node. `proxies`: the edge's trusted proxies. */
-  | { readonly kind: 'anyone' | 'node' | 'proxies' | 'nobody' }
+  | {
+      readonly kind: 'anyone' | 'node' | 'proxies' | 'nobody'
+      /**
+       * For an internal entry point: the networks of the edge's aliases. It counts as open to anyone
+       * all the same, because a tunnel on such a network usually brings the internet's requests.
+       */
+      readonly through?: readonly string[]
+    }
   | {
       readonly kind: 'network'
       /** All that is known to be on the network, including the target. */
@@ -101,7 +108,10 @@ const maxNamedMembers = 4
 
 /** Says who can connect to a way. */
 export function describeClients({ clients, target }: AccessWay): string {
-  if (clients.kind !== 'network') return clientTexts[clients.kind]
+  if (clients.kind !== 'network') {
+    const { kind, through } = clients
+    return clientTexts[kind] + (through ? ` through network ${through.join(' or ')}` : '')
+  }
   const { members, isAttachable } = clients
   const named = members.slice(0, maxNamedMembers).filter(({ name }) => name !== target.name)
   const more = members.length - 1 - named.length

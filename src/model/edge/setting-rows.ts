@@ -48,6 +48,7 @@ export const edgeSettingRows: {
   Reach: { kind: 'custom', flag: 'reach-add', since: '0.9' },
   PingEntryPoint: { kind: 'text', flag: 'ping', since: '0.6' },
   Containers: { kind: 'custom', flag: 'containers-add', since: '0.8' },
+  Aliases: { kind: 'custom', flag: 'alias-add', since: '0.9' },
   Acme: { kind: 'custom', flag: 'acme', since: '0.6' },
   Dynamic: { kind: 'custom', flag: null, since: '0.6' },
   EntryPointDefaults: { kind: 'custom', flag: 'entrypoint-opt', since: '0.8' },

@@ -1,5 +1,6 @@
 // The cluster's edge settings. They are stored and served as JSON, so field names are wire names.
 import type { JsonObject } from '#mesh/base/json.ts'
+import type { EdgeAlias } from './aliases/alias.ts'
 import type { AcmeSettings } from './acme-settings.ts'
 import type { ContainerProvider } from './container-record.ts'
 import type { AccessLogFormat } from './route-model.ts'
@@ -43,6 +44,11 @@ export interface EdgeSettings {
   readonly PingEntryPoint?: string
   /** The nodes whose stand-alone containers get routes. Only an admin changes them. */
   readonly Containers?: readonly ContainerProvider[]
+  /**
+   * The names and addresses at which containers reach the edge. Absent until the first alias or
+   * internal entry point. An empty list tells the nodes that there may be something to remove.
+   */
+  readonly Aliases?: readonly EdgeAlias[]
   /** How certificates are ordered. Absent while ACME is off. Workers do not get it. */
   readonly Acme?: AcmeSettings
   /** A document in Traefik's dynamic file format, which defines the `NAME@file` objects. */
@@ -191,7 +197,19 @@ export interface EntryPointSettings {
   readonly Name: string
   readonly Protocol: 'tcp' | 'udp'
   readonly Port: number
+  /** It is open only at the edge's aliases, like a port of Traefik that was not published. */
+  readonly IsInternal?: true
 }
+
+/** Lists the entry points that are open at the nodes' own addresses. */
+export const publicEntryPointsOf = ({
+  EntryPoints,
+}: Pick<EdgeSettings, 'EntryPoints'>): EntryPointSettings[] =>
+  EntryPoints.filter(({ IsInternal }) => !IsInternal)
+
+/** Formats an entry point's port as `--entrypoint-add` takes it, such as `80/tcp/internal`. */
+export const formatEntryPort = ({ Port, Protocol, IsInternal }: EntryPointSettings): string =>
+  `${Port}/${Protocol}${IsInternal ? '/internal' : ''}`
 
 /** The entry point for cleartext HTTP. */
 export const httpEntryPoint = 'web'

@@ -100,6 +100,20 @@ export interface ApiRouter {
 /** What the dashboard's proxy passes on of `GET /mesh/edge`. */
 export type EdgeSummary = Pick<EdgeSettings, 'Enabled' | 'EntryPoints' | 'Constraints'>
 
+/** An item of `GET /mesh/edge/aliases`: the state of one alias on one node. */
+export interface ApiAliasStatus {
+  readonly Network: string
+  readonly Node: string
+  /**
+   * `waiting`: another container still has its name or address, or the edge's port is not open yet.
+   * `releasing`: it has been removed, but the node has not finished that.
+   */
+  readonly State: 'active' | 'waiting' | 'failed' | 'unknown' | 'releasing'
+  readonly Addresses: readonly string[]
+  readonly Problem?: string
+  readonly Hint?: string
+}
+
 /** The response of the dashboard's own `POST /session`. */
 export interface SignInResult {
   readonly Session: string

@@ -1,6 +1,7 @@
 import type { Json } from '#mesh/base/json.ts'
 import { truncateProblem } from '#mesh/base/mesh-error.ts'
 import type { RecordKey } from '#mesh/discovery/types.ts'
+import type { AliasRecord } from '#model/edge/aliases/alias.ts'
 import type { EngineDescription } from '../containers/container-engine.ts'
 import type { NodeDescription, TlsInfo } from '#model/docker.ts'
 import { jsonEqual } from '#model/json-equal.ts'
@@ -89,6 +90,10 @@ export class NodeStatusReporter {
   /** Sets the trust root, the issuer and the validity of the node's current certificate. */
   setCertificate(TLSInfo: TlsInfo, certificate: NonNullable<NodeRecord['certificate']>): void {
     this.#update({ description: { ...this.#record.description, TLSInfo }, certificate })
+  }
+
+  setEdgeAliases(edgeAliases: readonly AliasRecord[]): void {
+    this.#update({ edgeAliases })
   }
 
   setHostFaults(hostFaults: readonly HostFault[]): void {

@@ -12,7 +12,7 @@ export interface CommandResult {
 
 /** Runs a program with `input` on its standard input. Never rejects. */
 export type RunCommand = (
-  program: keyof typeof hostPrograms | 'iptables' | 'iptables-legacy' | 'busctl',
+  program: keyof typeof hostPrograms | 'iptables' | 'ip6tables' | 'iptables-legacy' | 'busctl',
   args: readonly string[],
   input?: string,
 ) => Promise<CommandResult>

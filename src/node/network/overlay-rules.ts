@@ -18,7 +18,7 @@ import {
 } from '#wire/tables/network-table.ts'
 import type { BridgeMember } from '../containers/engine-networks.ts'
 import type { NftChain, NftTable, Ruleset } from './nft-script.ts'
-import { overlayMark } from './route-plan.ts'
+import { aliasMark, overlayMark } from './route-plan.ts'
 import {
   copyChain,
   divertRule,
@@ -342,6 +342,7 @@ const filterChains: NftTable['chains'] = {
       `iifname != "lo" ip daddr @gateways ${toPort(dnsPort)} goto dns_clients`,
       dropForged,
       `${isReply} accept`,
+      `iifname @internal ct mark & ${aliasMark} != 0 accept`,
       'iifname @internal ip daddr @gateways icmp type echo-request accept',
       'iifname @internal goto refuse',
     ],

@@ -10,6 +10,8 @@ import type { HostLink, WantedLinks } from './link-plan.ts'
 
 /** The bit of the packet mark that selects the overlays' routing table. */
 export const overlayMark = '0x1000'
+/** The bit of a connection's mark which says that its client has dialled an alias of the edge. */
+export const aliasMark = '0x2000'
 
 /** The `ip -batch` script whose output `planRoutes` reads. It fails if the last table is absent. */
 export const routeListing: string = `rule show

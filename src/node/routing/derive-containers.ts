@@ -18,6 +18,12 @@ import { isDown, type NodeHealth } from './node-health.ts'
 /** Returns the endpoint of a member that is a container, if it may get traffic. */
 export type ServingContainers = (member: UpstreamMember) => Endpoint | undefined
 
+/** Returns a text that changes with the addresses of a node's aliases on bridge networks. */
+export const aliasAddressesOf = ({ observed }: ClusterView, node: NodeId): string =>
+  (observed.nodes.get(node)?.edgeAliases ?? [])
+    .map(({ isOverlay, addresses: [first] }) => (isOverlay || !first ? '' : ` ${first}`))
+    .join('')
+
 /**
  * Returns the lookup of the endpoints of stand-alone containers. A container gets traffic while it
  * is ready, and its node is not down.
@@ -31,7 +37,9 @@ export const servingContainersOf =
     const health = healthOf(node)
     if (isDown(health)) return undefined
     const preferred = health === 'healthy'
-    return { task, node, generation: 0, targetPort, preferred, network: record.address }
+    // A pooled connection would keep the source address that it had before an alias came or went.
+    const network = record.address + aliasAddressesOf(view, node)
+    return { task, node, generation: 0, targetPort, preferred, network }
   }
 
 /**

@@ -4,6 +4,7 @@ import type { NodeId } from '#mesh/base/ids.ts'
 import { canonicalIp, isLoopbackIp } from '#mesh/base/ip-address.ts'
 import { ipv4ToNumber } from '#mesh/base/ipv4.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { internalEdgeAddress } from '#model/edge/aliases/alias.ts'
 import type { CompiledEdge } from '#model/edge/compile.ts'
 import { changeOptions, limitedOptions } from '#model/labels/limits.ts'
 import { hasSameItems } from '#model/edge/declarations.ts'
@@ -18,9 +19,13 @@ import { edgeSettingsOf, storedEdgeSettings } from '#model/cluster/edge.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { IngressOptions } from '#model/labels/ingress-options.ts'
 import { nodeById } from '#model/node.ts'
-import type { FallbackPorts } from '#wire/tables/network-table.ts'
+import type { FallbackPorts, NetworkTable } from '#wire/tables/network-table.ts'
 import { healthIn, isUnreachable, reuse, type RouteInput } from './change-tracker.ts'
-import { servingContainersOf, type ServingContainers } from './derive-containers.ts'
+import {
+  aliasAddressesOf,
+  servingContainersOf,
+  type ServingContainers,
+} from './derive-containers.ts'
 import { isDown } from './node-health.ts'
 import type {
   EdgeUpstreamConfig,
@@ -63,6 +68,12 @@ export function edgeAddressesOf(input: RouteInput): string[] | undefined {
     .map(({ id, address }) => [observed.nodes.get(id)?.publishAddr ?? '', address])
     .flatMap((hosts) => hosts.find((host) => ipv4ToNumber(host) && !isLoopbackIp(host)) ?? [])
     .slice(0, maxEdgeAddresses)
+}
+
+/** Returns `NetworkTable.edgeNames`. */
+export function edgeNamesOf({ view }: RouteInput): NetworkTable['edgeNames'] {
+  const aliases = edgeSettingsOf(view.catalog)?.Aliases?.filter(({ Node }) => Node === undefined)
+  return aliases?.map(({ Network, Names }) => ({ network: Network, names: Names }))
 }
 
 /** Returns `NetworkTable.fallbackPorts`. Traefik keeps those ports while the edge is disabled too. */
@@ -110,15 +121,17 @@ const listenersOf = memoize((settings: EdgeSettings) => {
   const { limited, http } = optionsFor(settings)
   // The Swarm's Traefik keeps its other ports, and could not restart if the edge took one meanwhile.
   const opened = EntryPoints.filter(({ Name }) => !settings.Fallback || isBuiltInEntryPoint(Name))
-  return opened.map(({ Name, Protocol, Port }): ListenerConfig => ({
+  return opened.map(({ Name, Protocol, Port, IsInternal }): ListenerConfig => ({
     protocol: Protocol,
     port: Port,
     serviceId: '',
     serviceName: 'edge',
-    options:
-      Protocol === 'tcp'
+    options: {
+      ...(Protocol === 'tcp'
         ? { ...http, ...proxies, accessLogEvery: AccessLogEvery || null }
-        : limited,
+        : limited),
+      ...(IsInternal && { listen: [internalEdgeAddress] }),
+    },
     endpoints: [],
     entryPoint: Name,
   }))
@@ -161,6 +174,7 @@ export class EdgeDeriver {
     let configs: EdgeUpstreamConfig[] | undefined
     const states = containerNodesOf(catalog).flatMap(({ id }) => [
       view.observed.listings?.get(id),
+      aliasAddressesOf(view, id),
       healthIn(input, id),
     ])
     const changed = hasSameItems(states, this.#containerStates)

@@ -5,7 +5,7 @@ import { jsonEqual } from '#model/json-equal.ts'
 import { nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { RouteInput } from '../routing/change-tracker.ts'
-import { edgeAddressesOf, fallbackPortsOf } from '../routing/derive-edge.ts'
+import { edgeAddressesOf, edgeNamesOf, fallbackPortsOf } from '../routing/derive-edge.ts'
 import { NetworkDeriver, refreshNetworks } from '../routing/derive-networks.ts'
 import { RouteDeriver } from '../routing/derive-routes.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
@@ -173,16 +173,19 @@ export class TableFeed implements Disposable {
     const {
       nameServers: _servers,
       edgeAddresses: _edge,
+      edgeNames: _names,
       fallbackPorts: _ports,
       ...derived
     } = this.#deriveNetworks(input)
     const edgeAddresses = edgeAddressesOf(input)
+    const edgeNames = edgeNamesOf(input)
     const fallbackPorts = fallbackPortsOf(input)
     const nameServers = this.#nameServers
     const networks = this.#ifChanged<NetworkTable>('networks', {
       ...derived,
       ...(nameServers.length > 0 && { nameServers }),
       ...(edgeAddresses && { edgeAddresses }),
+      ...(edgeNames && { edgeNames }),
       ...(fallbackPorts && { fallbackPorts }),
     })
     if (networks !== null) {

@@ -9,6 +9,7 @@ import { KernelError } from './syscalls.ts'
 const AF_INET = 2
 const AF_INET6 = 10
 const RTM_GETLINK = 18
+const RTM_SETLINK = 19
 const RTM_NEWADDR = 20
 const RTM_DELADDR = 21
 const RTM_GETADDR = 22
@@ -16,6 +17,7 @@ const RTM_GETROUTE = 26
 /** The sizes of `struct ifinfomsg`, `struct ifaddrmsg` and `struct rtmsg`. */
 const headerBytes = { link: 16, address: 8, route: 12 } as const
 const ARPHRD_ETHER = 1
+const IFF_UP = 1
 const IFF_NOARP = 0x80
 const IFF_LOWER_UP = 0x10000
 const IFLA_ADDRESS = 1
@@ -33,6 +35,8 @@ const RTA_GATEWAY = 5
  * after its last renewal.
  */
 export const leaseMs = 30_000
+/** Lifetime of a pinned address: 60 years. Unlike "forever", it tells the address from an operator's. */
+const pinnedSeconds = 60 * 365 * 86_400
 
 /** An Ethernet interface that resolves its neighbours by ARP and NDP. */
 export interface EthernetLink {
@@ -54,6 +58,8 @@ export interface LinkAddress {
    * address of meshd.
    */
   readonly isLeased: boolean
+  /** Present if the address has the form that `pinAddress` gives it. */
+  readonly isPinned?: true
 }
 
 /** Formats the six bytes of a MAC address. */
@@ -119,11 +125,17 @@ export function listAddresses(): LinkAddress[] {
     if (bytes === null || ![AF_INET, AF_INET6].includes(payload.readUInt8())) return []
     const prefixLength = payload.readUInt8(1)
     const lifetimes = findAttribute(attributes, IFA_CACHEINFO)
-    const isLeased =
-      prefixLength === bytes.length * 8 &&
-      lifetimes?.readUInt32LE() === 0 &&
-      lifetimes.readUInt32LE(4) <= leaseMs / 1000
-    return { link: payload.readUInt32LE(4), address: ipFromBytes(bytes), prefixLength, isLeased }
+    const isOwnForm = prefixLength === bytes.length * 8 && lifetimes?.readUInt32LE() === 0
+    const validSeconds = isOwnForm ? lifetimes.readUInt32LE(4) : Infinity
+    const isLeased = validSeconds <= leaseMs / 1000
+    const isPinned = validSeconds > pinnedSeconds / 2 && validSeconds <= pinnedSeconds
+    return {
+      link: payload.readUInt32LE(4),
+      address: ipFromBytes(bytes),
+      prefixLength,
+      isLeased,
+      ...(isPinned && { isPinned }),
+    }
   })
 }
 
@@ -148,15 +160,33 @@ export function findRouter(target: string): string | null {
  * fail for good while the previous holder still has it.
  */
 export function leaseAddress(link: number, address: string): void {
+  addAddress(link, address, leaseMs / 1000)
+}
+
+/** Adds an address like `leaseAddress`, but it stays without renewal, also while the daemon is down. */
+export function pinAddress(link: number, address: string): void {
+  addAddress(link, address, pinnedSeconds)
+}
+
+function addAddress(link: number, address: string, validSeconds: number): void {
   const lifetimes = Buffer.alloc(16)
-  lifetimes.writeUInt32LE(leaseMs / 1000, 4)
+  lifetimes.writeUInt32LE(validSeconds, 4)
   const cacheInfo = encodeAttribute(IFA_CACHEINFO, lifetimes)
   requestRouting(RTM_NEWADDR, 'replace', ...addressMessage(link, address), cacheInfo)
 }
 
-/** Removes an address that `leaseAddress` has added. */
-export function removeAddress(link: number, address: string): void {
-  requestRouting(RTM_DELADDR, 'single', ...addressMessage(link, address))
+/** Removes an address. A leased or pinned address needs no prefix length. */
+export function removeAddress(link: number, address: string, prefixLength?: number): void {
+  requestRouting(RTM_DELADDR, 'single', ...addressMessage(link, address, prefixLength))
+}
+
+/** Sets an interface down. */
+export function setLinkDown(link: number): void {
+  const header = Buffer.alloc(headerBytes.link)
+  header.writeInt32LE(link, 4)
+  // `ifi_change` selects the flag, which is 0 in `ifi_flags`.
+  header.writeUInt32LE(IFF_UP, 12)
+  requestRouting(RTM_SETLINK, 'single', header)
 }
 
 /**
@@ -169,9 +199,10 @@ function headerOf(address: Uint8Array, length: number): Buffer {
   return header
 }
 
-function addressMessage(link: number, address: string): Buffer[] {
+function addressMessage(link: number, address: string, prefixLength?: number): Buffer[] {
   const bytes = ipToBytes(address)
   const header = headerOf(bytes, headerBytes.address)
+  if (prefixLength !== undefined) header.writeUInt8(prefixLength, 1)
   header.writeUInt8(bytes.length === 4 ? 0 : IFA_F_NODAD, 2)
   header.writeUInt32LE(link, 4)
   return [header, encodeAttribute(IFA_LOCAL, bytes), encodeAttribute(IFA_ADDRESS, bytes)]

@@ -26,6 +26,8 @@ export interface NetworkTable {
    * this one.
    */
   readonly edgeAddresses?: readonly string[]
+  /** The names of the edge's aliases, each with the name of its overlay network. */
+  readonly edgeNames?: readonly { readonly network: string; readonly names: readonly string[] }[]
   /** Present while the edge stands in front of a Swarm's Traefik. Only the daemon reads it. */
   readonly fallbackPorts?: FallbackPorts
   /**

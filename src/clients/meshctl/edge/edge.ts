@@ -1,5 +1,6 @@
 // `meshctl edge` and `meshctl route`.
 import { dirname, resolve } from 'node:path'
+import { formatEntryPort } from '#model/edge/settings.ts'
 import type { ApiRouter } from '#model/responses/extensions.ts'
 import type { EdgeChange } from '#model/responses/endpoints/requests.ts'
 import { edgeSettingKeys } from '#model/edge/setting-rows.ts'
@@ -52,7 +53,7 @@ export async function changeEdge(
   const result = await session.client.call('POST /mesh/edge', { body: change })
   printWarnings(session, { Warnings: result.Warnings.filter((text) => !printed.has(text)) })
   const { Enabled, EntryPoints, Constraints } = result.Settings
-  const ports = EntryPoints.map(({ Name, Port, Protocol }) => `${Name} ${Port}/${Protocol}`)
+  const ports = EntryPoints.map((it) => `${it.Name} ${formatEntryPort(it)}`)
   const nodes = Constraints?.length ? result.Nodes.join(', ') || 'no node' : 'every node'
   const state = Enabled
     ? 'The edge is enabled'
@@ -74,7 +75,10 @@ export async function inspectEdge(
   { client, io }: Session,
   flags: { readonly format?: string },
 ): Promise<void> {
-  printObjects(io, [await client.call('GET /mesh/edge')], { ...flags, optional: edgeSettingKeys })
+  const settings = await client.call('GET /mesh/edge')
+  const status = settings.Aliases && { AliasStatus: await client.call('GET /mesh/edge/aliases') }
+  const optional = [...edgeSettingKeys, 'AliasStatus']
+  printObjects(io, [{ ...settings, ...status }], { ...flags, optional })
 }
 
 /** `edge apply`: replaces all `NAME@file` objects with those of a file or a folder, and adds their certificates. */

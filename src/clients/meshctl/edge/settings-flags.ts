@@ -17,6 +17,7 @@ import { booleanOptions, FlagValues, repeatedOption, valueOption } from '../flag
 import { isUnset } from '../flags/value-parsers.ts'
 import { invalidValue, usageError } from '../session/command-error.ts'
 import type { CliIo } from '../session/session.ts'
+import { aliasChangeOf, aliasKeysHelp } from './alias-flags.ts'
 
 /** Creates the flags of `edge update`. */
 export const updateOptions = (): Option[] => [
@@ -35,7 +36,7 @@ export const updateOptions = (): Option[] => [
   ),
   repeatedOption(
     '--entrypoint-add <name=port[/udp]>',
-    'Add an entry point, or change its port (default: web=80,websecure=443)',
+    'Add an entry point, or change its port (default: web=80,websecure=443); a final /internal opens it only at aliases',
   ),
   repeatedOption('--entrypoint-rm <name>', 'Remove an entry point'),
   repeatedOption('--entrypoint-opt <name.key=value>', 'Set a default of an entry point; see below'),
@@ -73,6 +74,12 @@ export const updateOptions = (): Option[] => [
     "Let routes lead beyond Traefik's networks: to a network, to localhost[:PORT], or anywhere (unlimited)",
   ),
   repeatedOption('--reach-rm <target>', 'Remove a target of --reach-add'),
+
+  repeatedOption(
+    '--alias-add <key=value,...>',
+    'Answer at names and addresses on a network, or replace them; see below',
+  ),
+  repeatedOption('--alias-rm <key=value,...>', 'Remove the alias with this network and node'),
 
   repeatedOption('--containers-add <node>', "Route to a node's stand-alone containers"),
   repeatedOption('--containers-opt <name=value>', 'Set an option of --containers-add; see below'),
@@ -128,6 +135,9 @@ ${limitsHelp.join('\n')}
 Keys of --entrypoint-opt:
 ${entryPointKeysHelp.join('\n')}
 
+Keys of --alias-add:
+${aliasKeysHelp}
+
 Keys of --containers-opt, as in Traefik's Docker provider:
   exposed-by-default=true|false
       Expose the network's containers without traefik.enable=true (default: false)
@@ -143,6 +153,7 @@ Examples:
   meshctl edge update --constraint node.labels.edge==true
   meshctl edge update --entrypoint-add web=8080,websecure=8443
   meshctl edge update --entrypoint-opt websecure.middlewares=login@file
+  meshctl edge update --alias-add network=proxy,node=web1,name=traefik
   meshctl edge update --limit body-timeout=2h --limit max-body-size=
   meshctl edge update --acme-dns cloudflare --acme-dns-opt secret=dns-token`
 
@@ -181,6 +192,7 @@ export async function edgeChangeOf(options: object, io: CliIo): Promise<EdgeChan
     ...(flags.isOn('fallback-rm') && { RemovesFallback: true }),
     ...(RemovedBindings && { RemovedBindings }),
     ...containerChangeOf(flags),
+    ...aliasChangeOf(flags),
     ...(Constraints && { Constraints }),
     ...(Reach && { Reach }),
     ...(RemovedReach && { RemovedReach }),
@@ -253,17 +265,23 @@ export const formatDefaults = (defaults: EntryPointDefaults): string[] =>
 /**
  * Parses a value of `--entrypoint-add`. `NAME=` gives a built-in entry point its default port.
  *
- * @throws CommandError (usage) unless the value is `NAME=PORT[/udp]`.
+ * @throws CommandError (usage) unless the value is `NAME=PORT[/udp][/internal]`.
  */
 export function parseEntryPoint(value: string): EntryPointSettings {
   const name = canonicalEntryPoint(/^([^=]+)=$/.exec(value)?.[1] ?? '')
   const builtIn = defaultEdgeSettings.EntryPoints.find(({ Name }) => Name === name)
   if (builtIn !== undefined) return builtIn
-  const [, Name, port, protocol] = /^([^=]+)=:?(\d{1,5})(?:\/(tcp|udp))?$/.exec(value) ?? []
+  const [, Name, port, protocol, internal] =
+    /^([^=]+)=:?(\d{1,5})(?:\/(tcp|udp))?(\/internal)?$/.exec(value) ?? []
   if (Name === undefined) {
     throw invalidValue('--entrypoint-add', value, 'write it as postgres=5432 or syslog=514/udp')
   }
-  return { Name, Protocol: protocol === 'udp' ? 'udp' : 'tcp', Port: Number(port) }
+  return {
+    Name,
+    Protocol: protocol === 'udp' ? 'udp' : 'tcp',
+    Port: Number(port),
+    ...(internal && { IsInternal: true }),
+  }
 }
 
 function parseAccessLog(value: string): EdgeChange {

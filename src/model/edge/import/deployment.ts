@@ -20,6 +20,8 @@ export interface TraefikDeployment {
    * Its published ports. Null on the host's network or a macvlan, where clients reach every port.
    */
   readonly ports: readonly TraefikPort[] | null
+  /** The edge gets its names as aliases, where the ports that it did not publish stay open. */
+  readonly hasAliases?: boolean
   /** The placement constraints, if its ports are open only where it runs. */
   readonly constraints: readonly string[]
   readonly serviceLabels: Readonly<Record<string, string>>

@@ -1,6 +1,7 @@
 // Translates Traefik's `entryPoints`.
 import {
   canonicalEntryPoint,
+  defaultEdgeSettings,
   httpEntryPoint,
   httpsEntryPoint,
   isBuiltInEntryPoint,
@@ -17,6 +18,8 @@ export interface ImportedEntryPoints {
   readonly settings: Omit<EdgeSettings, 'Enabled' | 'ExposedByDefault' | 'InsecureSkipVerify'>
   /** Maps Traefik's name of each imported entry point to the edge's name. */
   readonly names: ReadonlyMap<string, string>
+  /** The port of each entry point in Traefik's container, by the edge's name. */
+  readonly innerPorts: Readonly<Record<string, number>>
   /** The routers and middlewares that stand for options, as labels. */
   readonly labels: Readonly<Record<string, string>>
   /** The certificate resolver that an entry point names, or an empty string. */
@@ -33,6 +36,8 @@ interface Declared {
   readonly published: number | undefined
   /** The only address at which clients reach it, or an empty string. */
   readonly address: string
+  /** It is to be open only at the edge's aliases. */
+  readonly isInternal: boolean
 }
 
 /** An entry point that the edge opens, with the edge's name and port. */
@@ -46,7 +51,11 @@ interface KeptEntryPoint extends Declared {
 
 const isAnyAddress = (host: string): boolean => ['', '0.0.0.0', '::', '[::]'].includes(host)
 
-function declare(name: string, entries: OptionEntry[], { ports }: TraefikDeployment): Declared {
+function declare(
+  name: string,
+  entries: OptionEntry[],
+  { ports, hasAliases = false }: TraefikDeployment,
+): Declared {
   const options = new OptionReader(`entryPoints.${name}`, entries)
   options.text('')
   const [, host = '', number, udp] =
@@ -60,7 +69,9 @@ function declare(name: string, entries: OptionEntry[], { ports }: TraefikDeploym
       ? { published: port, address: host }
       : (all.find(({ address }) => isAnyAddress(address)) ?? all[0])
   const address = mapping === undefined || isAnyAddress(mapping.address) ? '' : mapping.address
-  return { name, options, protocol, port, published: mapping?.published, address }
+  // An entry point on one address of the container, such as its loopback, was not open to every network.
+  const isInternal = hasAliases && mapping === undefined && isAnyAddress(host)
+  return { name, options, protocol, port, published: mapping?.published, address, isInternal }
 }
 
 /**
@@ -98,6 +109,7 @@ function choosePort(
   const { name, options, port, published, address } = one
   if (name === 'traefik' && !isNeeded) return null
   if (published !== undefined && address === '') return published
+  if (one.isInternal) return port
   if (isNeeded && options.has('http.redirections')) return published ?? port
   const reach = address === '' ? 'is not published' : `is open only on ${address}`
   const flag = `--entrypoint-add ${flagName}=${published ?? port}${one.protocol === 'udp' ? '/udp' : ''}`
@@ -195,10 +207,7 @@ export function translateEntryPoints(
   if (TlsDefault) defaults.set(httpsEntryPoint, { ...defaults.get(httpsEntryPoint), Tls: false })
 
   const settings = {
-    EntryPoints: [
-      ...kept.map(({ Name, protocol, Port }) => ({ Name, Protocol: protocol, Port })),
-      ...unused,
-    ],
+    EntryPoints: [...entryPointsOf(kept, absent), ...unused],
     EntryPointDefaults: Object.fromEntries(defaults),
     RedirectHttps,
     TlsDefault,
@@ -206,7 +215,29 @@ export function translateEntryPoints(
     ProxyProtocolTrust,
     Limits,
   }
-  return { settings, names, labels, resolver }
+  const innerPorts = Object.fromEntries(kept.map(({ Name, port }) => [Name, port]))
+  return { settings, names, innerPorts, labels, resolver }
+}
+
+/**
+ * Returns the settings of the entry points. If Traefik published no port, the `absent` built-in
+ * entry points become internal too.
+ */
+function entryPointsOf(
+  kept: readonly KeptEntryPoint[],
+  absent: readonly string[],
+): EntryPointSettings[] {
+  const internal = { IsInternal: true } as const
+  const own = kept.map(({ Name, protocol, Port, isInternal }) => ({
+    Name,
+    Protocol: protocol,
+    Port,
+    ...(isInternal && internal),
+  }))
+  if (kept.length === 0 || !kept.every(({ isInternal }) => isInternal)) return own
+
+  const builtIn = defaultEdgeSettings.EntryPoints.filter(({ Name }) => absent.includes(Name))
+  return [...own, ...builtIn.map((it) => ({ ...it, ...internal }))]
 }
 
 /**
@@ -230,7 +261,10 @@ function assignPorts(
     const isNeeded = AsDefault || isBuiltInEntryPoint(Name) || isShadowed
     const Port = choice?.Port ?? choosePort(one, isShadowed ? Name : one.name, isNeeded, remarks)
     if (Port === null) names.delete(one.name)
-    return Port === null ? [] : { ...one, Name, Port, AsDefault, isChosen: choice !== undefined }
+    const isInternal = choice === undefined ? one.isInternal : choice.IsInternal === true
+    return Port === null
+      ? []
+      : { ...one, Name, Port, AsDefault, isInternal, isChosen: choice !== undefined }
   })
   return { kept, unused }
 }

@@ -16,6 +16,8 @@ type ProviderOptions = Required<Omit<ContainerProvider, 'Node' | 'IsNetworkLimit
 export interface TraefikTranslation extends ImportRemarks, Omit<ImportedResolvers, 'acme'> {
   /** The edge's settings. `ServiceConstraints` is present only if Traefik has a Swarm provider. */
   readonly settings: Omit<EdgeSettings, 'Enabled'>
+  /** The port of each entry point in Traefik's container, by the edge's name. */
+  readonly innerPorts: Readonly<Record<string, number>>
   /**
    * The options of the provider for containers. Present if Traefik routes to the stand-alone
    * containers of its machine.
@@ -102,6 +104,7 @@ export function translateTraefik(
     ...remarks,
     ...resolvers,
     settings,
+    innerPorts: entryPoints.innerPorts,
     ...(containers && { containers }),
     ...(dynamic && { dynamic }),
   }

@@ -146,6 +146,7 @@ export interface Endpoints extends DataEndpoints {
 
   /** Returns the edge's settings. `brief` omits the dynamic file, whose reads are audited. */
   'GET /mesh/edge': { query: Stale & { brief?: Flag }; response: EdgeSettings }
+  'GET /mesh/edge/aliases': { query: Stale; response: extensions.ApiAliasStatus[] }
   'POST /mesh/edge': { body: requests.EdgeChange; response: extensions.EdgeResult }
   'GET /mesh/routes': { query: Stale; response: extensions.ApiRouter[] }
   /** Says what the edge does with a request. It needs no quorum. */

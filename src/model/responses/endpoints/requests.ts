@@ -1,4 +1,5 @@
 // The queries and bodies of `Endpoints` that are not declared beside their responses.
+import type { AliasKey } from '../../edge/aliases/alias.ts'
 import type { UserRole } from '../../cluster/user.ts'
 import type { NetworkSpec, ServiceSpec } from '../../docker.ts'
 import type { AcmeSettings } from '../../edge/acme-settings.ts'
@@ -119,6 +120,8 @@ export type EdgeChange = Partial<Omit<EdgeSettings, 'Bindings' | 'Acme' | 'IsNet
   readonly RemovedReach?: readonly string[]
   /** The names and hosts to release from their owners. */
   readonly RemovedBindings?: readonly string[]
+  /** The aliases to remove. An item of `Aliases` is added, or replaces the alias on its network. */
+  readonly RemovedAliases?: readonly AliasKey[]
   readonly RemovedEntryPoints?: readonly string[]
   /**
    * The names or ids of the nodes whose containers no longer get routes. `Containers` may use names

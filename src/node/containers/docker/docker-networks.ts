@@ -118,7 +118,8 @@ export class DockerNetworks implements EngineNetworks {
   }
 }
 
-function networkOf(info: NetworkInspectInfo): EngineNetwork {
+/** Converts an item of the engine's list of networks. */
+export function networkOf(info: NetworkInspectInfo): EngineNetwork {
   const { Id: id, Name: name, Labels: labels, Options: options } = info
   const configs = info.IPAM?.Config ?? []
   const device =

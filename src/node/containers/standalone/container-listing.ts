@@ -2,6 +2,7 @@
 import type { ContainerInfo } from 'dockerode'
 import type { Json } from '#mesh/base/json.ts'
 import { jsonBytes } from '#mesh/discovery/limits.ts'
+import { placeholderLabel } from '#model/edge/aliases/alias.ts'
 import { declaresRoutes, isEdgeLabel } from '#model/cluster/edge.ts'
 import {
   maxEdgeContainers,
@@ -52,7 +53,7 @@ export function listingOf(
   const all = containers.flatMap((container) => {
     const { Id, Labels, Names } = container
     const isTask = ('mesh.task' in Labels || isSwarmTask(Labels)) && hasTaskName(Labels, Names)
-    if (isTask) return []
+    if (isTask || placeholderLabel in Labels) return []
 
     const owner = networkOwnerOf(container, containers)
     const isOnHostNetwork = owner.HostConfig.NetworkMode === 'host'

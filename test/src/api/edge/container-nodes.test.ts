@@ -1,6 +1,7 @@
 // `meshctl edge update --containers-add` against the API of a fake cluster.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { aliasProblemsOf } from '#api/edge/alias-status.ts'
 import { examineRoutes } from '#api/edge/route-list.ts'
 import { unreadyContainers } from '#manager/health/route-rules.ts'
 import { toJson } from '#model/catalog-object.ts'
@@ -99,4 +100,39 @@ test('route ls and doctor name a container that cannot be dialled, and a node th
   }
   api.mesh.listings.clear()
   assert.equal(examine()?.listings[0]?.problem, 'their node does not report them')
+})
+
+test("only an admin changes a node's aliases, and the doctor names an alias without a report", async () => {
+  const caller = { kind: 'local' } as const
+  await using api = await startApi({}, { caller })
+  const { id, name } = describeNode(api, 0, { Runtime: 'docker' })
+  const key = `network=proxy,node=${name}`
+  for (const [value, error] of [
+    [key, /neither a name nor an address/],
+    [`${key},name=a;b`, /only letters/],
+    [`${key},name=a,port=mail:25`, /no entry point mail/],
+    [`${key},address=10.0.0.2,address=10.0.0.3`, /two addresses of one family/],
+    ['network=proxy,address=10.0.0.2', /needs a bridge network/],
+    ['name=a', /write it as/],
+  ] as const) {
+    assert.match((await run(api, `edge update --alias-add ${value}`)).err, error)
+  }
+
+  const aliases = () => storedEdgeSettings(api.mesh.view().catalog).Aliases
+  await succeeded(run(api, 'edge enable'))
+  assert.equal(aliases(), undefined)
+  await succeeded(run(api, `edge update --alias-add ${key},name=old`))
+  await succeeded(run(api, `edge update --alias-add ${key},name=traefik,port=http:8000`))
+  assert.deepEqual(aliases(), [
+    { Network: 'proxy', Node: id, Names: ['traefik'], Ports: { web: 8000 } },
+  ])
+  assert.match((await run(api, 'edge inspect')).out, /"State": "unknown"/)
+  assert.equal(aliasProblemsOf(api.mesh.view())[0]?.problem, 'its node does not report it')
+
+  const admin = await userCallerOf(api, 'admin')
+  Object.assign(caller, await userCallerOf(api, 'deployer'))
+  assert.match((await run(api, `edge update --alias-rm ${key}`)).err, /only an admin/)
+  Object.assign(caller, admin)
+  await succeeded(run(api, `edge update --alias-rm ${key}`))
+  assert.deepEqual(aliases(), [])
 })

@@ -341,3 +341,24 @@ test("other names go to a container's own servers, or else to the engine's", () 
   }
   assert.deepEqual(['10.0.1.2', '10.0.1.3'].map(serversOf), [['192.0.2.53'], ['192.0.2.1']])
 })
+
+test("the edge's alias leads to the gateway of its own network, and no service takes its names", () => {
+  const rival = { 5: { node: self, serviceId: 'id-traefik' } }
+  const networks = [
+    network('a', 1, rival, { traefik: { vip: 2 } }),
+    network('b', 2, { 5: { node: self } }),
+  ]
+  const table = { version: 1, self, networks }
+  const zone = new DnsZone(
+    { ...table, edgeNames: [{ network: 'a', names: ['Traefik'] }] },
+    new DnsZone(table),
+  )
+  const lookUp = (from: string, name: string) => {
+    const found = zone.resolve(zone.clientAt(from) ?? assert.fail(), name, 'A')
+    return found.kind === 'records' ? found.data.join() : found.kind
+  }
+  for (const name of ['traefik', 'tasks.traefik', 'traefik.a']) {
+    assert.equal(lookUp('10.0.1.5', name), '10.0.1.1')
+  }
+  assert.equal(lookUp('10.0.2.5', 'traefik'), 'forward')
+})

@@ -259,3 +259,13 @@ for (const [name, [before, after, ...expected]] of Object.entries(changeCases)) 
     assert.deepEqual(changes.map(describeWayChange), expected)
   })
 }
+
+test("an internal entry point is reached through the networks of the edge's aliases", () => {
+  const EntryPoints = [{ Name: 'websecure', Protocol: 'tcp', Port: 443, IsInternal: true }] as const
+  const clientsOf = (settings: Partial<EdgeSettings>) =>
+    listWays(stateOf([service(site)], { EntryPoints, ...settings })).map(describeClients)
+  assert.deepEqual(clientsOf({}), ['programs on the node'])
+  assert.deepEqual(clientsOf({ Aliases: [{ Network: 'proxy', Names: ['traefik'] }] }), [
+    'anyone through network proxy',
+  ])
+})

@@ -1,0 +1,118 @@
+// What aliases need of the kernel.
+import { existsSync } from 'node:fs'
+import { formatHostPort } from '#mesh/base/host-port.ts'
+import { internalEdgeAddress } from '#model/edge/aliases/alias.ts'
+import {
+  listAddresses,
+  listLinks,
+  pinAddress,
+  removeAddress,
+  setLinkDown,
+} from '#platform/kernel/interfaces.ts'
+import { inNetworkNamespace } from '#platform/kernel/network-namespace.ts'
+import { openPacketSocket } from '#platform/kernel/packet-socket.ts'
+import { hostEvents, type HostEvents } from '#platform/runtime/host-watch.ts'
+import { neighbourFrames } from '../addresses/neighbour-frames.ts'
+import { probe } from '../agent/port-probe.ts'
+import { Firewall } from '../network/firewall.ts'
+import { runCommand } from '../network/host-command.ts'
+import {
+  aliasRules,
+  hasInternalListener,
+  planAliasAccess,
+  translationsOf,
+  type AliasAddress,
+  type EdgeLocation,
+} from './alias-rules.ts'
+import type { Placeholder } from './placeholders.ts'
+
+/** The kernel operations that aliases need. They throw the error of the kernel or of a program. */
+export interface AliasHost {
+  readonly events: HostEvents
+  /** Makes the firewall's rules and the internal entry points' address match. */
+  setRules(addresses: readonly AliasAddress[], edge: EdgeLocation): Promise<void>
+  /** Moves a placeholder's addresses to the host's side of its bridge, and announces them. */
+  takeAddresses(placeholder: Placeholder): void
+  /** Removes all addresses of aliases, except those of the given placeholders that still run. */
+  keepAddresses(placeholders: readonly Placeholder[]): void
+  /** Whether the first TCP port of an address accepts a connection. */
+  accepts(address: AliasAddress, edge: EdgeLocation): Promise<boolean>
+}
+
+const loopbackIndex = 1
+const iptablesByFamily = [
+  ['ip', 'iptables'],
+  ['ip6', 'ip6tables'],
+] as const
+
+const isPinnedOn = (link: number, address: string): boolean =>
+  listAddresses().some((it) => it.isPinned && it.link === link && it.address === address)
+
+/** Returns the `AliasHost` of this network namespace. */
+export function systemAliasHost(): AliasHost {
+  const firewall = new Firewall(runCommand)
+  return {
+    events: hostEvents('addresses', 'nftables'),
+    takeAddresses,
+
+    async setRules(addresses, edge) {
+      await firewall.verify()
+      await firewall.apply(aliasRules(addresses, edge))
+
+      const hasAddress = isPinnedOn(loopbackIndex, internalEdgeAddress)
+      if (hasAddress !== hasInternalListener(edge)) {
+        const change = hasAddress ? removeAddress : pinAddress
+        change(loopbackIndex, internalEdgeAddress)
+      }
+      await syncAccess(addresses, edge)
+    },
+
+    keepAddresses(placeholders) {
+      const running = placeholders.filter(({ pid }) => existsSync(`/proc/${pid}`))
+      const kept = new Set([internalEdgeAddress, ...running.flatMap((it) => it.addresses)])
+      for (const { isPinned, link, address } of listAddresses()) {
+        if (isPinned && !kept.has(address)) removeAddress(link, address)
+      }
+    },
+
+    async accepts(from, edge) {
+      const port = translationsOf(from, edge).find(({ protocol }) => protocol === 'tcp')?.port
+      return port !== undefined && (await probe(formatHostPort({ host: from.address, port })))
+    },
+  }
+}
+
+async function syncAccess(addresses: readonly AliasAddress[], edge: EdgeLocation): Promise<void> {
+  for (const [family, program] of iptablesByFamily) {
+    const listing = await runCommand(program, ['-w', '5', '-S', 'INPUT'])
+    // A host without the program has no such chain.
+    if (listing.error !== null) continue
+    for (const change of planAliasAccess(family, listing.output, addresses, edge)) {
+      const { error } = await runCommand(program, ['-w', '5', ...change.split(' ')])
+      if (error !== null) throw new Error(error)
+    }
+  }
+}
+
+function takeAddresses({ pid, device, addresses }: Placeholder): void {
+  const bridge = listLinks().find(({ name }) => name === device)
+  if (bridge === undefined) throw new Error(`the host has no bridge ${device}`)
+
+  // The link goes down too, because Engine 28 announces a new container's address for some seconds.
+  const wasInside = inNetworkNamespace(pid, () => {
+    const found = listAddresses().filter(({ address }) => addresses.includes(address))
+    for (const { link, address, prefixLength } of found) removeAddress(link, address, prefixLength)
+    for (const { link } of found) setLinkDown(link)
+    return found.length > 0
+  })
+
+  for (const address of addresses) {
+    if (!wasInside && isPinnedOn(bridge.index, address)) continue
+    pinAddress(bridge.index, address)
+
+    // The neighbours remember the MAC address of Traefik, or of the placeholder.
+    const { announcement, responses } = neighbourFrames(address, bridge.mac, address)
+    using socket = openPacketSocket(bridge.index, responses, () => {})
+    socket.send(announcement)
+  }
+}

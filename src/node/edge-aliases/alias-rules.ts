@@ -1,0 +1,140 @@
+// The firewall rules that lead from the ports of an alias to the edge's entry points. Pure.
+import { formatHostPort, type HostPort } from '#mesh/base/host-port.ts'
+import { internalEdgeAddress, type EdgeAlias } from '#model/edge/aliases/alias.ts'
+import type { EntryPointSettings } from '#model/edge/settings.ts'
+import type { NftTable, Ruleset } from '../network/nft-script.ts'
+import { aliasMark } from '../network/route-plan.ts'
+
+/** One address of an alias on this node. On an overlay network, it is the gateway. */
+export interface AliasAddress {
+  readonly alias: EdgeAlias
+  /** The name of the network's Linux bridge. */
+  readonly device: string
+  readonly address: string
+  readonly subnet: string
+}
+
+/** Where and how the edge runs. */
+export interface EdgeLocation {
+  readonly entryPoints: readonly EntryPointSettings[]
+  /** Whether this node serves the edge. */
+  readonly isLocal: boolean
+  /** The edge's address. Undefined if it listens on all addresses of this node. */
+  readonly host: string | undefined
+  /** Undefined if the ingress runs as root, as the engine's proxy for published ports does too. */
+  readonly ingressUid: number | undefined
+}
+
+/** A port of an alias, and the listener to which it leads. */
+interface PortTranslation {
+  readonly protocol: 'tcp' | 'udp'
+  readonly port: number
+  readonly to: HostPort
+}
+
+/** The two address families, by their names in nftables. */
+type NftFamily = 'ip' | 'ip6'
+
+const familyOf = (address: string): NftFamily => (address.includes(':') ? 'ip6' : 'ip')
+
+/** Whether the node listens on `internalEdgeAddress`. */
+export const hasInternalListener = ({ isLocal, entryPoints }: EdgeLocation): boolean =>
+  isLocal && entryPoints.some(({ IsInternal }) => IsInternal)
+
+/** Lists the ports of an address. Those that the alias names come first, and so win a conflict. */
+export function translationsOf(
+  { alias, address }: AliasAddress,
+  edge: EdgeLocation,
+): PortTranslation[] {
+  const ports = new Map(Object.entries(alias.Ports ?? {}))
+  return edge.entryPoints
+    .toSorted((a, b) => Number(ports.has(b.Name)) - Number(ports.has(a.Name)))
+    .flatMap(({ Name, Protocol, Port, IsInternal }) => {
+      const host = IsInternal ? internalEdgeAddress : (edge.host ?? address)
+      if ((IsInternal && !edge.isLocal) || familyOf(host) !== familyOf(address)) return []
+      return { protocol: Protocol, port: ports.get(Name) ?? Port, to: { host, port: Port } }
+    })
+}
+
+/** Builds the tables `ip mesh_alias` and `ip6 mesh_alias`. A table that has no purpose does not exist. */
+export const aliasRules = (addresses: readonly AliasAddress[], edge: EdgeLocation): Ruleset => ({
+  'ip mesh_alias': tableOf('ip', addresses, edge),
+  'ip6 mesh_alias': tableOf('ip6', addresses, edge),
+})
+
+function tableOf(
+  family: NftFamily,
+  all: readonly AliasAddress[],
+  edge: EdgeLocation,
+): NftTable | null {
+  const addresses = all.filter(({ address }) => familyOf(address) === family)
+  const internal = family === 'ip' && hasInternalListener(edge) ? [internalEdgeAddress] : []
+  if (addresses.length + internal.length === 0) return null
+
+  const onBridges = addresses.filter(({ alias }) => alias.Node !== undefined)
+  const fixed = onBridges.filter(({ alias, address }) => alias.Addresses?.includes(address))
+  const dnatRules = (from: AliasAddress): string[] =>
+    translationsOf(from, edge).map(
+      ({ protocol, port, to }) =>
+        `${family} daddr ${from.address} ${protocol} dport ${port} ct mark set ct mark | ${aliasMark} dnat to ${formatHostPort(to)}`,
+    )
+  const snatRule = ({ subnet, address }: AliasAddress): string =>
+    `${family} daddr ${subnet} meta skuid ${edge.ingressUid} snat to ${address}`
+
+  // The NAT chains run after those of the overlay networks, and before the engine's.
+  const chains = {
+    refuse: { rules: ['meta l4proto tcp reject with tcp reset', 'meta l4proto udp reject'] },
+    input: {
+      hook: 'type filter hook input priority -9',
+      rules: [
+        'ct state established,related accept',
+        `ct mark & ${aliasMark} != 0 accept`,
+        ...onBridges.map(({ address }) => `${family} daddr ${address} goto refuse`),
+        ...internal.map((address) => `iifname != "lo" ip daddr ${address} goto refuse`),
+      ],
+    },
+    prerouting: {
+      hook: 'type nat hook prerouting priority -104',
+      rules: addresses.flatMap((it) =>
+        dnatRules(it).map((rule) => `iifname "${it.device}" ${rule}`),
+      ),
+    },
+    output: { hook: 'type nat hook output priority -104', rules: onBridges.flatMap(dnatRules) },
+    postrouting: {
+      hook: 'type nat hook postrouting priority 96',
+      rules: edge.ingressUid === undefined ? [] : fixed.map(snatRule),
+    },
+  }
+  return { sets: {}, chains }
+}
+
+const acceptSuffix = '-m comment --comment meshd-edge-alias -j ACCEPT'
+
+/**
+ * Plans the changes to iptables' INPUT chain, in which ufw would drop what an alias's network sends
+ * to the edge. An `accept` in another table does not override that.
+ *
+ * @param listing - The output of `iptables -S INPUT`, or of `ip6tables`.
+ */
+export function planAliasAccess(
+  family: NftFamily,
+  listing: string,
+  addresses: readonly AliasAddress[],
+  edge: EdgeLocation,
+): string[] {
+  const bits = family === 'ip' ? 32 : 128
+  const rulesOf = (from: AliasAddress): string[] =>
+    translationsOf(from, edge).map(
+      ({ protocol, to }) =>
+        `INPUT -d ${to.host}/${bits} -i ${from.device} -p ${protocol} -m ${protocol} --dport ${to.port} ${acceptSuffix}`,
+    )
+  const local = addresses.filter(({ address }) => edge.isLocal && familyOf(address) === family)
+  const wanted = new Set(local.flatMap(rulesOf))
+
+  const ownLines = listing.split('\n').filter((line) => line.endsWith(acceptSuffix))
+  const present = new Set(ownLines.map((line) => line.slice('-A '.length)))
+  return [
+    ...[...wanted.difference(present)].map((rule) => `-I ${rule}`),
+    ...[...present.difference(wanted)].map((rule) => `-D ${rule}`),
+  ]
+}

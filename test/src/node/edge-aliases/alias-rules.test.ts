@@ -1,0 +1,49 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import {
+  aliasRules,
+  planAliasAccess,
+  translationsOf,
+  type EdgeLocation,
+} from '#node/edge-aliases/alias-rules.ts'
+
+const address = '172.30.0.200'
+const alias = { Network: 'proxy', Node: 'n1', Names: [], Addresses: [address], Ports: { web: 80 } }
+const fixed = { alias, address, device: 'br0', subnet: '172.30.0.0/24' }
+const edge: EdgeLocation = {
+  entryPoints: [
+    { Name: 'private', Protocol: 'tcp', Port: 9000, IsInternal: true },
+    { Name: 'web', Protocol: 'tcp', Port: 8080 },
+  ],
+  isLocal: true,
+  host: undefined,
+  ingressUid: 999,
+}
+
+test("an alias's ports lead to where the edge listens", () => {
+  const portsOf = (location: EdgeLocation, from = fixed) =>
+    translationsOf(from, location).map(({ port, to }) => `${port} ${to.host} ${to.port}`)
+  assert.deepEqual(portsOf(edge), [`80 ${address} 8080`, '9000 169.254.109.1 9000'])
+  assert.deepEqual(portsOf({ ...edge, isLocal: false, host: '10.0.0.2' }), ['80 10.0.0.2 8080'])
+  assert.deepEqual(portsOf(edge, { ...fixed, address: 'fd00::2' }), ['80 fd00::2 8080'])
+})
+
+test('only an ingress with its own user dials from an address, and only from a fixed address', () => {
+  const snatOf = (location: EdgeLocation, from = fixed) =>
+    aliasRules([from], location)['ip mesh_alias']?.chains['postrouting']?.rules
+  assert.deepEqual(snatOf(edge), [`ip daddr 172.30.0.0/24 meta skuid 999 snat to ${address}`])
+  assert.deepEqual(snatOf({ ...edge, ingressUid: undefined }), [])
+  assert.deepEqual(snatOf(edge, { ...fixed, address: '172.30.0.2' }), [])
+})
+
+test("the host's firewall admits only the alias's bridge, and keeps the operator's rules", () => {
+  const added = planAliasAccess('ip', '', [fixed], edge)
+  assert.deepEqual(
+    added.map((rule) => / -i br0 .* --dport (\d+)/.exec(rule)?.[1]),
+    ['8080', '9000'],
+  )
+  const withVerb = (verb: string) => added.map((rule) => rule.replace('-I', verb))
+  const listing = ['-A INPUT -i br0 -j ACCEPT', ...withVerb('-A')].join('\n')
+  assert.deepEqual(planAliasAccess('ip', listing, [fixed], edge), [])
+  assert.deepEqual(planAliasAccess('ip', listing, [], edge), withVerb('-D'))
+})
