@@ -117,7 +117,7 @@ export class OwnedEdge extends FakeCluster {
   fateOf(url: string): RequestFate {
     const { routes, upstreams } = this.edge
     const isTls = url.startsWith('https:')
-    request.loadGet(new URL(url), [])
+    request.loadGet(new URL(url))
     const route = routes.http.find(
       (one) =>
         one.isTls === isTls &&

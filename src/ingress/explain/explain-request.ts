@@ -195,7 +195,7 @@ function createRouter(routes: RouteIndex): EdgeRouter {
     keyAuthorizationOf: () => undefined,
     onRouteError: () => {},
   }
-  const router = new EdgeRouter(deps, refuseToSend, refuseToSend)
+  const router = new EdgeRouter(deps, refuseToSend)
   router.onRoutesChanged()
   return router
 }

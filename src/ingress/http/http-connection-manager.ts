@@ -4,9 +4,8 @@ import { routeKey } from '#wire/ingress-series.ts'
 import type { WaitingDownload } from '../limits/stalled-downloads.ts'
 import { EdgeRouter } from '../router/edge-router.ts'
 import { HttpContext, type HttpDeps } from './exchange/http-context.ts'
-import { sendToUpstream } from './exchange/upstream-subrequest.ts'
+import { createSubrequestSender } from './exchange/upstream-subrequest.ts'
 import { DownstreamConnection } from './h1/downstream-connection.ts'
-import { sendOnSocket } from './h1/socket-client.ts'
 import { h1UpstreamCodec } from './h1/upstream-connection.ts'
 import { Http2DownstreamConnection } from './h2/downstream-connection.ts'
 import { defaultHttp2Limits, type Http2Limits } from './h2/limits.ts'
@@ -35,8 +34,7 @@ export class HttpConnectionManager {
     }
     const edge = new EdgeRouter(
       deps,
-      (key, request) => sendToUpstream(this.context, key, request),
-      sendOnSocket,
+      createSubrequestSender(() => this.context),
     )
     this.context = new HttpContext(deps, codec, edge)
   }

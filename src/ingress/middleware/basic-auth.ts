@@ -64,7 +64,11 @@ export function basicAuth(
       const source = sourceKeyOf(request.peerAddress)
       const result = verifier.verify(credentials.user, check, { source, route })
       if (result === 'busy') return busy
-      return result === true ? decide(true) : { result: result.then(decide), cancel: () => {} }
+      if (result === true) return decide(true)
+      return {
+        wait: (onResult, onFailed) => void result.then(decide).then(onResult, onFailed),
+        cancel: () => {},
+      }
     },
   }
 }

@@ -1,9 +1,11 @@
-import type { Clock } from '#mesh/base/clock.ts'
 import type { ErrorPageMiddleware, StatusRange } from '#model/edge/middleware.ts'
 import type { EdgeRequest } from '../http/message/edge-request.ts'
-import { FieldName } from '../http/message/editable-fields.ts'
-import { startSubrequest, type SubrequestSender } from './auth-client.ts'
-import type { MiddlewareStep, PendingStep } from './middleware-step.ts'
+import type {
+  MiddlewareStep,
+  PendingStep,
+  Subrequest,
+  SubrequestSender,
+} from './middleware-step.ts'
 
 /**
  * Matches Range and the `If-…` fields, which the request for an error page omits. They refer to
@@ -21,11 +23,7 @@ const maxTargetLength = 64 * 1024
  * task, a later middleware or the proxy has made the response. The client gets its status with the
  * fields and the body of the page, which is fetched with the client's own fields.
  */
-export function errorPage(
-  config: ErrorPageMiddleware,
-  send: SubrequestSender,
-  clock: Clock,
-): MiddlewareStep {
+export function errorPage(config: ErrorPageMiddleware, send: SubrequestSender): MiddlewareStep {
   const { target, upstream } = config
   const listed = config.requestHeaders?.map((name) => name.toLowerCase())
   const isSent = (name: string): boolean =>
@@ -41,17 +39,24 @@ export function errorPage(
       .replaceAll('{originalStatus}', String(original))
       .replaceAll('{url}', () => escapeQuery(`${scheme}://${host}${request.target}`))
     const url = path.length > maxTargetLength ? null : URL.parse(`http://${host}${path}`)
-    if (url === null) return { result: Promise.resolve(fallback), cancel: () => {} }
+    if (url === null) {
+      return { wait: (onResult) => queueMicrotask(() => onResult(fallback)), cancel: () => {} }
+    }
 
-    const fields = request.fields.toList().filter(([name]) => isSent(name))
-    const purpose = `the error page of ${upstream}`
-    const { affinity } = request
-    const { response, cancel } = startSubrequest(send, { url, fields, affinity, purpose }, clock)
-    const result = response.then(({ fields: all, body }) => {
-      const kept = all.filter(([name]) => !new FieldName(name).isReserved)
-      return { status, reason: '', fields: kept, body }
-    })
-    return { result, fallback, cancel }
+    const page: Subrequest = {
+      upstream,
+      purpose: `the error page of ${upstream}`,
+      fallback,
+      writeHead(head, { fields }) {
+        head.loadGet(url)
+        head.fields.copyFrom(fields)
+        for (let index = 0; index < fields.fieldCount; index++) {
+          if (!fields.isPlain(index) || !isSent(fields.nameAt(index))) head.fields.removeAt(index)
+        }
+      },
+      decide: ({ fields, body }) => ({ status, reason: '', fields: fields.toList(), body }),
+    }
+    return send(page, request)
   }
 
   return {

@@ -1,14 +1,19 @@
 import { RE2JS } from 're2js'
-import type { Clock } from '#mesh/base/clock.ts'
 import type { ForwardAuthMiddleware } from '#model/edge/middleware.ts'
 import { ascii } from '../http/message/char-classes.ts'
-import type { EdgeRequest } from '../http/message/edge-request.ts'
+import { forwardedNames, type EdgeRequest } from '../http/message/edge-request.ts'
 import { setCookieName, type EdgeResponse } from '../http/message/edge-response.ts'
-import { FieldName } from '../http/message/editable-fields.ts'
+import { FieldName, type EditableFields } from '../http/message/editable-fields.ts'
 import type { DirectResponse } from '../http/message/local-reply.ts'
 import type { TextFields } from '../http/message/message.ts'
-import { startSubrequest, type SubrequestResponse, type SubrequestSender } from './auth-client.ts'
-import type { MiddlewareStep, PendingStep } from './middleware-step.ts'
+import { loginUpstreamKey } from '../upstream/login-servers.ts'
+import type {
+  MiddlewareStep,
+  PendingStep,
+  Subrequest,
+  SubrequestResponse,
+  SubrequestSender,
+} from './middleware-step.ts'
 
 /**
  * Limit on the total size of the authentication server's cookies that are added to one response.
@@ -18,98 +23,134 @@ const responseTooLarge = {
   status: 401,
   reason: 'the authentication server sent too large a response',
 }
-/** Whether a name from `fold` is X-Real-Ip or an X-Forwarded field. */
-const isForwardHeader = (name: string): boolean => /^x-(?:forwarded-|real-ip$)/.test(name)
+const methodName = new FieldName('X-Forwarded-Method')
+const uriName = new FieldName('X-Forwarded-Uri')
+const forwardedPrefix = ascii('x-forwarded-')
+const schemes = { http: ascii('http'), https: ascii('https') }
+const listSeparator = ascii(', ')
 
 /**
  * Traefik's `forwardauth`. It sends the request's header fields to another server. A 2xx response
  * lets the request pass, and the client gets any other response. If there is none, it gets a 500.
  */
-export class ForwardAuth implements MiddlewareStep {
+export class ForwardAuth implements MiddlewareStep, Subrequest {
+  readonly upstream: string
+  readonly purpose: string
   readonly onResponse?: (response: EdgeResponse, request: EdgeRequest) => void
   readonly #config: ForwardAuthMiddleware
   readonly #send: SubrequestSender
-  readonly #clock: Clock
   readonly #url: URL
   /** The names of the request fields that the server gets, in lower case. If empty, it gets all. */
-  readonly #requestNames: ReadonlySet<string>
-  readonly #responseNames: ReadonlySet<string>
+  readonly #requestNames: readonly Uint8Array[]
+  readonly #responseNames: readonly Uint8Array[]
   readonly #responsePattern: RE2JS | null
 
-  constructor(config: ForwardAuthMiddleware, send: SubrequestSender, clock: Clock) {
+  constructor(config: ForwardAuthMiddleware, send: SubrequestSender) {
     const { requestHeaders, responseHeaders, responseHeaderPattern: pattern } = config
+    const upstream = loginUpstreamKey(config)
+    if (upstream === undefined) throw new Error('the address of forwardauth is no HTTP URL')
+
+    this.upstream = upstream
     this.#config = config
     this.#send = send
-    this.#clock = clock
     this.#url = new URL(config.url)
-    this.#requestNames = new Set(requestHeaders.map((name) => name.toLowerCase()))
-    this.#responseNames = new Set(responseHeaders.map(fold))
+    this.purpose = `forwardauth to ${this.#url.host}`
+    this.#requestNames = requestHeaders.map((name) => ascii(name.toLowerCase()))
+    this.#responseNames = responseHeaders.map((name) => ascii(fold(name)))
     this.#responsePattern = pattern ? RE2JS.compile(pattern, RE2JS.CASE_INSENSITIVE) : null
     if (config.responseCookies.length > 0) this.onResponse = addCookies
   }
 
   onRequest(request: EdgeRequest): PendingStep {
-    const url = this.#url
-    const fields = this.#fieldsOf(request)
-    const purpose = `forwardauth to ${url.host}`
-    const subrequest = { url, fields, affinity: request.affinity, purpose }
-    const { response, cancel } = startSubrequest(this.#send, subrequest, this.#clock)
-    return { result: response.then((reply) => this.#decide(request, reply)), cancel }
+    return this.#send(this, request)
   }
 
-  #fieldsOf(request: EdgeRequest): TextFields {
-    const { trustsForwardHeaders, dropsForwardHeaders } = this.#config
-    const received = request.fields.toList()
-    const trusted = (name: string): string[] =>
-      trustsForwardHeaders
-        ? received.filter(([each]) => fold(each) === fold(name)).map(([, value]) => value)
-        : []
-    const orTrusted = (name: string, value: string) => [name, trusted(name)[0] ?? value] as const
-    const forwarded: TextFields = [
-      ['X-Forwarded-For', [...trusted('X-Forwarded-For'), request.peerAddress].join(', ')],
-      orTrusted('X-Forwarded-Method', request.method),
-      orTrusted('X-Forwarded-Proto', request.isTls ? 'https' : 'http'),
-      orTrusted('X-Forwarded-Host', request.host),
-      orTrusted('X-Forwarded-Uri', request.target),
-      ...(dropsForwardHeaders ? [['X-Forwarded-Port', portOf(request)] as const] : []),
-    ]
-
-    const replaced = new Set(forwarded.map(([name]) => fold(name)))
-    const hasForwardPolicy = trustsForwardHeaders || dropsForwardHeaders
-    const isSent = (name: string): boolean => {
-      if (hasForwardPolicy && isForwardHeader(fold(name))) return trustsForwardHeaders
-      return this.#requestNames.size === 0 || this.#requestNames.has(name.toLowerCase())
+  writeHead(head: EdgeRequest, request: EdgeRequest): void {
+    const { fields } = head
+    const received = request.fields
+    head.loadGet(this.#url)
+    fields.copyFrom(received)
+    for (let index = 0; index < received.fieldCount; index++) {
+      if (!this.#isSent(received, index)) fields.removeAt(index)
     }
-    return [...received.filter(([name]) => isSent(name) && !replaced.has(fold(name))), ...forwarded]
+
+    const { bytes } = received
+    this.#setForwardedFor(fields, request.peerAddress)
+    this.#setForwarded(fields, methodName, bytes.subarray(request.methodFrom, request.methodTo))
+    this.#setForwarded(fields, forwardedNames.proto, request.isTls ? schemes.https : schemes.http)
+    this.#setForwarded(
+      fields,
+      forwardedNames.host,
+      bytes.subarray(request.hostFrom, request.hostTo),
+    )
+    this.#setForwarded(fields, uriName, bytes.subarray(request.targetFrom, request.targetTo))
+    if (this.#config.dropsForwardHeaders) fields.set(forwardedNames.port, ascii(portOf(request)))
   }
 
-  #decide(request: EdgeRequest, response: SubrequestResponse): DirectResponse | null {
-    const { status, body } = response
-    const fields = response.fields.filter(([name]) => !new FieldName(name).isReserved)
+  decide(response: SubrequestResponse, request: EdgeRequest): DirectResponse | null {
+    const { status, fields, body } = response
     if (status < 200 || status > 599) throw new Error(`forwardauth got the status ${status}`)
-    const { maxResponseBytes = Infinity, signInUrl, userHeader } = this.#config
-    const user = fields.find(([name]) => name.toLowerCase() === userHeader?.toLowerCase())?.[1]
+    const { maxResponseBytes = Infinity, signInUrl, userHeader, responseCookies } = this.#config
+    const user = userHeader && valueOf(fields.toList(), userHeader)
     if (user) request.userName = Buffer.from(user, 'latin1').toString()
 
     if (body.length > maxResponseBytes) return responseTooLarge
     if (status === 401 && signInUrl !== undefined) {
       return { status: 302, reason: 'see the Location header', fields: [['Location', signInUrl]] }
     }
-    if (status >= 300) return { status, reason: '', fields: this.#resolveLocation(fields), body }
+    if (status >= 300) {
+      return { status, reason: '', fields: this.#resolveLocation(fields.toList()), body }
+    }
 
     // The client's own values go even if the server sends none, or it could claim to be anyone.
     for (let index = 0; index < request.fields.fieldCount; index++) {
-      if (this.#isCopied(request.fields.nameAt(index))) request.fields.removeAt(index)
+      if (this.#isCopied(request.fields, index)) request.fields.removeAt(index)
     }
-    for (const [name, value] of fields) {
-      if (this.#isCopied(name)) request.fields.add(new FieldName(name), ascii(value))
-      const isListedCookie =
-        fold(name) === 'set-cookie' && this.#config.responseCookies.includes(cookieNameOf(value))
-      if (isListedCookie) request.authCookies = [...request.authCookies, value]
+    for (let index = 0; index < fields.fieldCount; index++) {
+      if (fields.isRemoved(index)) continue
+      if (this.#isCopied(fields, index)) request.fields.addFrom(fields, index)
     }
+    if (responseCookies.length === 0) return null
 
+    const isListed = (cookie: string): boolean => responseCookies.includes(cookieNameOf(cookie))
+    request.authCookies = [...request.authCookies, ...fields.values(setCookieName).filter(isListed)]
     if (request.authCookies.join('').length <= maxCookieBytes) return null
     throw new Error(`forwardauth got more than ${maxCookieBytes} bytes of cookies`)
+  }
+
+  /** Whether the server gets this field of the client's request. */
+  #isSent(fields: EditableFields, index: number): boolean {
+    if (!fields.isPlain(index)) return false
+    const { trustsForwardHeaders, dropsForwardHeaders } = this.#config
+    const hasForwardPolicy = trustsForwardHeaders || dropsForwardHeaders
+    if (hasForwardPolicy && isForwardHeader(fields, index)) return trustsForwardHeaders
+
+    for (const name of this.#requestNames) {
+      if (fields.equalsIgnoreCase(fields.nameFrom(index), fields.nameTo(index), name)) return true
+    }
+    return this.#requestNames.length === 0
+  }
+
+  /** Replaces all X-Forwarded-For fields by the list of their trusted values and the peer. */
+  #setForwardedFor(fields: EditableFields, peerAddress: string): void {
+    fields.beginField(forwardedNames.for)
+    for (let index = 0; index < fields.fieldCount; index++) {
+      if (!fields.isNamed(index, forwardedNames.for.bytes) || fields.isRemoved(index)) continue
+      fields.removeAt(index)
+      if (!this.#config.trustsForwardHeaders) continue
+      fields.writeValueOf(fields, index)
+      fields.write(listSeparator, 0, listSeparator.length)
+    }
+    fields.write(ascii(peerAddress), 0, peerAddress.length)
+    fields.endField()
+  }
+
+  /** Replaces all fields of a name by the first trusted value, or else by `value`. */
+  #setForwarded(fields: EditableFields, name: FieldName, value: Uint8Array): void {
+    const trusted = this.#config.trustsForwardHeaders ? fields.indexOf(name) : -1
+    fields.remove(name)
+    if (trusted < 0) fields.add(name, value)
+    else fields.addFrom(fields, trusted)
   }
 
   /**
@@ -124,12 +165,22 @@ export class ForwardAuth implements MiddlewareStep {
     })
   }
 
-  #isCopied(name: string): boolean {
-    if (this.#responseNames.has(fold(name))) return true
+  /** Whether fields of this name are copied from the server's response to the request. */
+  #isCopied(fields: EditableFields, index: number): boolean {
+    for (const name of this.#responseNames) if (fields.isNamed(index, name)) return true
     const pattern = this.#responsePattern
-    return pattern !== null && (pattern.test(name) || pattern.test(fold(name)))
+    if (pattern === null) return false
+    const name = fields.nameAt(index)
+    return pattern.test(name) || pattern.test(fold(name))
   }
 }
+
+/** Whether a field is X-Real-Ip or an X-Forwarded field. */
+const isForwardHeader = (fields: EditableFields, index: number): boolean =>
+  fields.hasPrefix(index, forwardedPrefix) || fields.isNamed(index, forwardedNames.realIp.bytes)
+
+const valueOf = (fields: TextFields, wanted: string): string | undefined =>
+  fields.find(([name]) => name.toLowerCase() === wanted.toLowerCase())?.[1]
 
 /**
  * Adds the authentication server's cookies to a response, in place of the task's cookies of the

@@ -1,12 +1,6 @@
 import { unreachable } from '#mesh/base/assert.ts'
 import type { Clock } from '#mesh/base/clock.ts'
-import type {
-  BufferingMiddleware,
-  ForwardAuthMiddleware,
-  Middleware,
-} from '#model/edge/middleware.ts'
-import type { SocketSender } from '../upstream/server-sockets.ts'
-import { AuthClient, type Subrequest, type SubrequestResponse } from './auth-client.ts'
+import type { BufferingMiddleware, Middleware } from '#model/edge/middleware.ts'
 import { basicAuth } from './basic-auth.ts'
 import { passClientCertificate } from './client-certificate.ts'
 import { compress } from './compress.ts'
@@ -14,7 +8,7 @@ import { errorPage } from './error-page.ts'
 import { ForwardAuth } from './forward-auth.ts'
 import { editHeaders } from './headers.ts'
 import { ipAllowList } from './ip-allow-list.ts'
-import type { MiddlewareStep } from './middleware-step.ts'
+import type { MiddlewareStep, SubrequestSender } from './middleware-step.ts'
 import { PasswordVerifier } from './password-verifier.ts'
 import { inFlightLimit, rateLimit } from './rate-limit.ts'
 import type { BucketTable } from './bucket-table.ts'
@@ -33,21 +27,16 @@ export interface MiddlewareDeps {
   readonly buckets: BucketTable
 }
 
-/** Sends a subrequest to a task of the edge upstream with this key. */
-export type UpstreamClient = (key: string, subrequest: Subrequest) => Promise<SubrequestResponse>
-
 /** Builds one worker's middlewares, and holds the state that outlives a route table. */
 export class MiddlewareCompiler {
   readonly #deps: MiddlewareDeps
-  readonly #sendToUpstream: UpstreamClient
+  readonly #sendSubrequest: SubrequestSender
   readonly #passwords: PasswordVerifier
-  readonly #authClient: AuthClient
 
-  constructor(deps: MiddlewareDeps, sendToUpstream: UpstreamClient, sendOnSocket: SocketSender) {
+  constructor(deps: MiddlewareDeps, sendSubrequest: SubrequestSender) {
     this.#deps = deps
-    this.#sendToUpstream = sendToUpstream
+    this.#sendSubrequest = sendSubrequest
     this.#passwords = new PasswordVerifier(deps.clock)
-    this.#authClient = new AuthClient(sendOnSocket)
   }
 
   /**
@@ -63,13 +52,9 @@ export class MiddlewareCompiler {
       case 'basic-auth':
         return basicAuth(config, route, this.#passwords)
       case 'forward-auth':
-        return this.#forwardAuth(config)
+        return new ForwardAuth(config, this.#sendSubrequest)
       case 'error-page':
-        return errorPage(
-          config,
-          (page) => this.#sendToUpstream(config.upstream, page),
-          this.#deps.clock,
-        )
+        return errorPage(config, this.#sendSubrequest)
       case 'rate-limit':
         return rateLimit(config, route, this.#deps)
       case 'in-flight':
@@ -107,16 +92,6 @@ export class MiddlewareCompiler {
 
   stop(): void {
     this.#passwords.stop()
-    this.#authClient.stop()
-  }
-
-  #forwardAuth(config: ForwardAuthMiddleware): MiddlewareStep {
-    const { upstream } = config
-    const send = (subrequest: Subrequest): Promise<SubrequestResponse> =>
-      upstream === undefined
-        ? this.#authClient.send(subrequest, config)
-        : this.#sendToUpstream(upstream, subrequest)
-    return new ForwardAuth(config, send, this.#deps.clock)
   }
 }
 

@@ -1,5 +1,6 @@
 import type { EdgeRequest } from '../http/message/edge-request.ts'
 import type { EdgeResponse } from '../http/message/edge-response.ts'
+import type { EditableFields } from '../http/message/editable-fields.ts'
 import type { DirectResponse } from '../http/message/local-reply.ts'
 
 /** A compiled middleware. It is shared by all requests of its route. */
@@ -15,11 +16,38 @@ export interface MiddlewareStep {
 /** A decision that takes time. The request body is not read meanwhile. */
 export interface PendingStep {
   /**
-   * Resolves to null if the request passes, or to the response that it gets instead. If it rejects,
-   * the request gets `fallback` or a 500.
+   * Calls one of the functions later. The result is null if the request passes, or the response that
+   * it gets instead. After a failure, the request gets `fallback` or a 500.
+   *
+   * It is no promise, because a busy ring runs Node's microtasks only once in a tick.
    */
-  readonly result: Promise<DirectResponse | null>
-  readonly fallback?: DirectResponse
+  wait(onResult: (result: DirectResponse | null) => void, onFailed: (cause: unknown) => void): void
+  readonly fallback?: DirectResponse | undefined
   /** Abandons the decision, because the client has gone. */
   cancel(): void
 }
+
+/** A GET without a body, whose response decides about a client's request. */
+export interface Subrequest {
+  /** The key of the upstream that gets it. */
+  readonly upstream: string
+  /** Begins the message of a failure. */
+  readonly purpose: string
+  readonly fallback?: DirectResponse
+  /** Fills `head` with `loadGet`, and adds its fields. An exception fails the subrequest. */
+  writeHead(head: EdgeRequest, request: EdgeRequest): void
+  /** Returns the result of the step. An exception fails the step. */
+  decide(response: SubrequestResponse, request: EdgeRequest): DirectResponse | null
+}
+
+/** The complete response to a `Subrequest`. It is valid only during `decide`. */
+export interface SubrequestResponse {
+  readonly status: number
+  /** The header fields, without the fields of the framing and the connection. */
+  readonly fields: EditableFields
+  /** The body, with one character for each byte. */
+  readonly body: string
+}
+
+/** Returns the step that sends a subrequest on behalf of `request`. Redirects are not followed. */
+export type SubrequestSender = (subrequest: Subrequest, request: EdgeRequest) => PendingStep

@@ -252,7 +252,7 @@ export class EdgeFilter {
       this.#passed += 1
       this.run()
     }
-    void pending.result.then(resume, (cause: unknown) => {
+    pending.wait(resume, (cause: unknown) => {
       const route = this.#resolved
       if (this.#pending !== pending || !(route instanceof CompiledRoute)) return
       this.#failure = `: ${this.#context.edge.reportFailure(route, cause)}`

@@ -17,17 +17,12 @@ import type { EdgeRequest } from '../http/message/edge-request.ts'
 import type { DirectResponse } from '../http/message/local-reply.ts'
 import type { RequestHead } from '../http/message/message.ts'
 import { unsanitisedPathOf } from '../http/message/request-path.ts'
-import {
-  MiddlewareCompiler,
-  type MiddlewareDeps,
-  type UpstreamClient,
-} from '../middleware/middleware-compiler.ts'
-import type { MiddlewareStep } from '../middleware/middleware-step.ts'
+import { MiddlewareCompiler, type MiddlewareDeps } from '../middleware/middleware-compiler.ts'
+import type { MiddlewareStep, SubrequestSender } from '../middleware/middleware-step.ts'
 import { redirectToScheme } from '../middleware/redirect.ts'
 import { HttpCounters } from '../stats/counters.ts'
 import { requiredCertificateOfHost, requiresCertificates } from '../tls/tls-requirements.ts'
 import type { RouteIndex } from '../upstream/route-index.ts'
-import type { SocketSender } from '../upstream/server-sockets.ts'
 import { ConnectionCheck, misdirected } from './connection-check.ts'
 import { HostIndex, type IndexedRoute } from './host-index.ts'
 import { compileMatcher, type RequestPredicate } from './matcher.ts'
@@ -201,9 +196,9 @@ export class EdgeRouter {
   readonly #checks = new Map<string, ConnectionCheck | null>()
   readonly #createCheck = (name: string) => ConnectionCheck.of(this.#edge, name)
 
-  constructor(deps: EdgeRouterDeps, sendToUpstream: UpstreamClient, sendOnSocket: SocketSender) {
+  constructor(deps: EdgeRouterDeps, sendSubrequest: SubrequestSender) {
     this.#deps = deps
-    this.middlewares = new MiddlewareCompiler(deps, sendToUpstream, sendOnSocket)
+    this.middlewares = new MiddlewareCompiler(deps, sendSubrequest)
   }
 
   /**

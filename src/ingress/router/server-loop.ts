@@ -12,6 +12,13 @@ const markBytes = ascii(mark)
  */
 const maxHops = 8
 
+/** Like `countHop` for a subrequest, which carries the marks of the client's request in any case. */
+export function countSubrequestHop(fields: EditableFields, received: EditableFields): boolean {
+  fields.remove(loopName)
+  for (const value of received.values(loopName)) fields.add(loopName, ascii(value))
+  return countHop(fields)
+}
+
 /** Marks a request on its way to a server. Returns false if it has passed too often. */
 export function countHop(fields: EditableFields): boolean {
   let hops = 0

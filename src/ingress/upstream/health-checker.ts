@@ -1,5 +1,5 @@
 import { once } from 'node:events'
-import { connect, isIP } from 'node:net'
+import { connect, isIP, type Socket } from 'node:net'
 import { connect as connectTls } from 'node:tls'
 import { formatHostPort } from '#mesh/base/host-port.ts'
 import { afterRunning, type Clock } from '#mesh/base/clock.ts'
@@ -8,7 +8,26 @@ import type { ServerHealthCheck } from '#model/edge/route-model.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { remoteSocketLookup, socketLookup } from '#platform/runtime/name-lookup.ts'
 import type { EdgeUpstreamConfig } from '#wire/tables/route-table.ts'
-import type { ServerRequest, ServerResponse, SocketSender } from './server-sockets.ts'
+
+type Fields = readonly (readonly [name: string, value: string])[]
+
+/** The request of a health check, which has no body. Text has one character for each byte. */
+export interface ServerRequest {
+  readonly method: string
+  readonly target: string
+  /** The header fields, including Host. */
+  readonly fields: Fields
+  readonly signal: AbortSignal
+}
+
+/** The head of the final response to a `ServerRequest`. */
+export interface ServerResponse {
+  readonly status: number
+  readonly fields: Fields
+}
+
+/** Sends a request on a socket, which it leaves open. It rejects unless a valid head arrives. */
+type SocketSender = (socket: Socket, request: ServerRequest) => Promise<ServerResponse>
 
 export interface HealthCheckerDeps {
   readonly clock: Clock
@@ -137,7 +156,7 @@ async function probe(
     servername: isIP(name) === 0 ? name : '',
   }
 
-  const request = { ...requestOf(target, check.request), maxHeadBytes, maxBodyBytes: null, signal }
+  const request = { ...requestOf(target, check.request), signal }
   const options = { host, port, lookup }
   const socket = isTls ? connectTls({ ...options, ...tls }) : connect(options)
   socket.on('error', () => {})
@@ -156,7 +175,6 @@ async function probe(
 }
 
 const maxRedirects = 10
-const maxHeadBytes = 1024 * 1024
 
 function requestOf(
   { host, port }: CheckTarget,

@@ -20,6 +20,7 @@ import {
 } from '#wire/tables/route-table.ts'
 import { edgeUpstreamKey, listenerKey, type ListenerKey } from '#wire/ingress-series.ts'
 import { ControlStats } from '../stats/control-stats.ts'
+import { loginServersOf } from './login-servers.ts'
 import { SourcePolicy } from './source-address.ts'
 
 /** A published port and its route. It is replaced when its entry in the route table changes. */
@@ -129,6 +130,7 @@ export class RouteIndex {
   #upstreams: ReadonlyMap<string, Upstream> = new Map()
   /** The routes to the edge's upstreams, by upstream key. */
   #edgeRoutes: ReadonlyMap<string, Route> = new Map()
+  #loginServers: readonly EdgeUpstreamConfig[] = []
   #localTasks: ReadonlyMap<string, LocalTask> = new Map()
   #peers: ReadonlyMap<string, Peer> = new Map()
   /** A cache of the parsed addresses of local tasks. */
@@ -155,6 +157,9 @@ export class RouteIndex {
   replace(table: RouteTable): void {
     const before = this.#table
     this.#table = table
+    if (table.edge !== before?.edge || table.self !== before?.self) {
+      this.#loginServers = loginServersOf(table.edge?.http ?? [], table.self)
+    }
     this.#updateListeners(table)
     this.#addresses.clear()
     this.#sourcePolicies.clear()
@@ -179,7 +184,7 @@ export class RouteIndex {
     return this.#upstreams.get(key)
   }
 
-  /** Returns the route to one of the table's `edgeUpstreams`. */
+  /** Returns the route to one of the table's `edgeUpstreams`, or to a login's server. */
   routeTo(upstreamKey: string): Route | undefined {
     return this.#edgeRoutes.get(upstreamKey)
   }
@@ -275,7 +280,7 @@ export class RouteIndex {
     }
 
     const edgeRoutes = new Map<string, Route>()
-    for (const config of edgeUpstreams) {
+    for (const config of [...edgeUpstreams, ...this.#loginServers]) {
       const upstream = this.#upstreams.get(config.key)?.update(config) ?? new Upstream(config)
       upstreams.set(config.key, upstream)
       edgeRoutes.set(config.key, { options: config.options, upstream })

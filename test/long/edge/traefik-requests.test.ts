@@ -72,8 +72,9 @@ after(() => {
   for (const server of [task, auth]) server.close().closeAllConnections()
 })
 
-/** Each proxy frames and dates its messages. Only meshd adds request ids, and only Traefik X-Retry-In. */
-const ignored = /^\w+ (connection|keep-alive|date|transfer-encoding|x-request-id|x-retry-in)$/
+/** Each proxy frames and dates its messages. Only meshd adds request ids and CDN-Loop, and only Traefik X-Retry-In. */
+const ignored =
+  /^\w+ (connection|keep-alive|date|transfer-encoding|x-request-id|x-retry-in)$|^auth cdn-loop$/
 /** The proxy's own responses differ in their text. */
 const ownBody = /^response (content-type|content-length|cache-control|x-content-type-options)$/
 

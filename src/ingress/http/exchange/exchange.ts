@@ -162,6 +162,11 @@ export class Exchange
     return upload === null || upload.isSent ? this.#stream !== null : upload.isCollecting
   }
 
+  /** Why the request's last dial has failed, for the operator. */
+  get dialError(): string | undefined {
+    return this.#dialFailure?.cause
+  }
+
   /** Starts a request. `head` is not used after the call returns. */
   onRequestHead(head: RequestHead, listener: RequestListener): void {
     this.#begin(head, listener)
@@ -229,7 +234,6 @@ export class Exchange
       isRepeatable && (head.isIdempotent || this.#upstreamScheme !== 'http')
     this.#attempts = 1
     this.#interims = 0
-    this.#dialFailure = null
     this.#connect()
   }
 
@@ -549,6 +553,7 @@ export class Exchange
     this.#forwarding.requestNumber = this.#context.nextRequestNumber()
     this.#clientAddress = head === null ? peer.address : resolveClientAddress(head.fields, peer)
     this.#hasResponded = false
+    this.#dialFailure = null
     this.#connector.stickyTask = null
     this.#connector.waitMs = 0
     this.#record.begin()
@@ -714,7 +719,9 @@ export class Exchange
   }
 
   #sendLocalReply(reply: DirectResponse, mayShowPage = true): void {
-    if (reply.status >= 400 && reply.reason !== '') this.#recordError(reply.status, reply.reason)
+    // No client gets the reply to a subrequest, which has no port. Its middleware reports the failure.
+    const isOwnError = reply.status >= 400 && reply.reason !== ''
+    if (isOwnError && this.#listener.port !== 0) this.#recordError(reply.status, reply.reason)
     if (mayShowPage && this.#edge?.showErrorPage(reply.status) === true) {
       return this.#downstream.restartTimeout()
     }

@@ -1,31 +1,34 @@
+import { errorMessage } from '#mesh/base/mesh-error.ts'
 import type { ByteStream } from '#platform/io/byte-stream.ts'
 import type { Slab } from '#platform/io/loop.ts'
+import { ObjectPool } from '#platform/io/object-pool.ts'
 import { defaultIngressOptions } from '#model/labels/ingress-options.ts'
-import {
-  maxSubrequestBodyBytes,
-  maxSubrequestHeadBytes,
-  type Subrequest,
-  type SubrequestResponse,
-} from '../../middleware/auth-client.ts'
-import type { RequestListener } from '../../upstream/route-index.ts'
+import type { PendingStep, Subrequest, SubrequestSender } from '../../middleware/middleware-step.ts'
+import { countSubrequestHop } from '../../router/server-loop.ts'
+import { latin1 } from '../message/char-classes.ts'
+import type { ClientAffinity } from '../message/client-affinity.ts'
 import { EdgeRequest } from '../message/edge-request.ts'
+import { EditableFields, isReservedName } from '../message/editable-fields.ts'
 import { describePeer, type DownstreamPeer } from '../message/forwarding.ts'
+import { field } from '../message/known-headers.ts'
 import type { DirectResponse } from '../message/local-reply.ts'
-import {
-  listFields,
-  type BodyData,
-  type BodyFormat,
-  type TextFields,
-  type ResponseHead,
-} from '../message/message.ts'
+import { plainBody, type BodyData, type BodyFormat, type ResponseHead } from '../message/message.ts'
 import type { DownstreamStream } from '../message/streams.ts'
 import { Exchange } from './exchange.ts'
 import type { HttpContext } from './http-context.ts'
 
+/** Longest wait for a subrequest's response, as in Traefik. */
+const timeoutMs = 30_000
+/** Limit on the body of a response. A larger response fails the subrequest. */
+const maxBodyBytes = 1024 * 1024
+/** Limit on the head of a response, in which single sign-on sends tokens and cookies. */
+const maxHeadBytes = 1024 * 1024
+const maxFreeStreams = 256
+
 const noAddress = { host: '0.0.0.0', port: 0 }
 const connection = { remoteAddress: noAddress, localAddress: noAddress, ackedBytes: 0 }
-const peer = describePeer({ ...connection, scheme: 'http' }, { has: () => false })
-const options = { ...defaultIngressOptions, maxHeadBytes: maxSubrequestHeadBytes }
+const noProxies = { has: () => false }
+const options = { ...defaultIngressOptions, maxHeadBytes }
 const noBody: BodyData = { ranges: [], trailer: null, dataBytes: 0, isDone: true }
 /**
  * Scratch space for the head of a subrequest. It is copied before the call that fills it returns.
@@ -33,76 +36,182 @@ const noBody: BodyData = { ranges: [], trailer: null, dataBytes: 0, isDone: true
 const requestHead = new EdgeRequest()
 
 /**
- * Sends a subrequest to a service of the cluster. It runs through an `Exchange`, so it is balanced,
- * pooled, retried and drained like a client's request. The result rejects if no task responds.
+ * Returns one worker's sender of subrequests. A subrequest runs through an `Exchange`, so it is
+ * balanced, pooled, retried and drained like a client's request.
  */
-export async function sendToUpstream(
-  context: HttpContext,
-  upstreamKey: string,
-  subrequest: Subrequest,
-): Promise<SubrequestResponse> {
-  const route = context.deps.routes.routeTo(upstreamKey)
-  if (route === undefined) throw new Error('its service has no route')
-  const listener = { port: 0, options, route, entryPoint: null }
-  return new SubrequestStream(context, listener, subrequest).send(subrequest)
+export function createSubrequestSender(getContext: () => HttpContext): SubrequestSender {
+  const streams = new ObjectPool(() => new SubrequestStream(getContext()), maxFreeStreams)
+  return (subrequest, request) => new SubrequestStep(subrequest, request, streams, getContext())
+}
+
+/**
+ * One subrequest in progress. It starts and ends in deferred actions, because a codec is on the stack
+ * at both times, and another request would overwrite the codec's scratch buffers.
+ */
+class SubrequestStep implements PendingStep {
+  readonly #subrequest: Subrequest
+  readonly #request: EdgeRequest
+  readonly #streams: ObjectPool<SubrequestStream>
+  readonly #context: HttpContext
+  /** Null once the step has ended. */
+  #stream: SubrequestStream | null = null
+
+  constructor(
+    subrequest: Subrequest,
+    request: EdgeRequest,
+    streams: ObjectPool<SubrequestStream>,
+    context: HttpContext,
+  ) {
+    this.#subrequest = subrequest
+    this.#request = request
+    this.#streams = streams
+    this.#context = context
+  }
+
+  get fallback(): DirectResponse | undefined {
+    return this.#subrequest.fallback
+  }
+
+  wait(
+    onResult: (result: DirectResponse | null) => void,
+    onFailed: (cause: unknown) => void,
+  ): void {
+    const stream = this.#streams.acquire()
+    this.#stream = stream
+
+    const onEnded = (): void => {
+      if (this.#stream === null) return
+      this.#stream = null
+      let result: DirectResponse | null
+      try {
+        result = this.#decide(stream)
+      } catch (cause) {
+        return onFailed(cause)
+      }
+      onResult(result)
+    }
+    this.#context.deps.loop.defer(() =>
+      this.#stream?.send(this.#subrequest, this.#request, onEnded),
+    )
+  }
+
+  cancel(): void {
+    this.#stream?.fail('it was cancelled')
+    this.#stream = null
+  }
+
+  /** Returns the step's result, or throws. Only a stream that has got its response is used again. */
+  #decide(stream: SubrequestStream): DirectResponse | null {
+    const { failure } = stream
+    if (failure !== null) throw new Error(`${this.#subrequest.purpose} failed: ${failure}`)
+    const result = this.#subrequest.decide(stream, this.#request)
+    stream.clear()
+    this.#streams.release(stream)
+    return result
+  }
 }
 
 /** Takes the place of a client, and collects the response. */
 class SubrequestStream implements DownstreamStream {
   readonly connection = connection
-  readonly peer: DownstreamPeer
+  readonly peer: DownstreamPeer & { affinity: ClientAffinity } = describePeer(
+    { ...connection, scheme: 'http' },
+    noProxies,
+  )
   readonly requestBody = noBody
   readonly isHalfClosed = false
   readonly isSendBlocked = false
+  readonly fields = new EditableFields()
+  status = 0
+  body = ''
+  /** Why there is no response, or null. */
+  failure: string | null = null
   readonly #context: HttpContext
-  readonly #listener: RequestListener
-  readonly #exchange: Exchange
-  readonly #result = Promise.withResolvers<SubrequestResponse>()
-  #status = 0
-  #fields: TextFields = []
-  #body = ''
+  readonly #onTimeout = (): void => this.fail(`no response within ${timeoutMs} ms`)
+  #exchange: Exchange | null = null
+  #cancelTimeout: (() => void) | null = null
+  #onEnded: (() => void) | null = null
 
-  constructor(context: HttpContext, listener: RequestListener, { affinity }: Subrequest) {
-    this.peer = { ...peer, affinity }
+  constructor(context: HttpContext) {
     this.#context = context
-    this.#listener = listener
-    this.#exchange = new Exchange(this, listener, context)
   }
 
-  send({ url, fields, signal }: Subrequest): Promise<SubrequestResponse> {
-    signal.addEventListener('abort', () => this.#fail('it was cancelled'))
-    requestHead.loadGet(url, fields)
-    this.#exchange.onRequestHead(requestHead, this.#listener)
-    return this.#result.promise
+  /** Sends a subrequest, and defers `onEnded` once it has a response or a failure. */
+  send(subrequest: Subrequest, request: EdgeRequest, onEnded: () => void): void {
+    const { routes, clock } = this.#context.deps
+    this.#onEnded = onEnded
+    this.#cancelTimeout = clock.after(timeoutMs, this.#onTimeout)
+    this.peer.affinity = request.affinity
+
+    const route = routes.routeTo(subrequest.upstream)
+    if (route === undefined) return this.fail('its service has no route')
+    const listener = { port: 0, options, route, entryPoint: null }
+    this.#exchange ??= new Exchange(this, listener, this.#context)
+
+    try {
+      subrequest.writeHead(requestHead, request)
+      if (route.upstream.hasServers && !countSubrequestHop(requestHead.fields, request.fields)) {
+        return this.fail('its address leads back to this route')
+      }
+      this.#exchange.onRequestHead(requestHead, listener)
+    } catch (cause) {
+      this.fail(errorMessage(cause))
+    }
   }
+
+  fail(reason: string): void {
+    this.failure ??= reason
+    this.#exchange?.abort('client-gone')
+    this.#exchange?.onDownstreamClosed(false)
+    this.end()
+  }
+
+  /** Forgets the response. */
+  clear(): void {
+    this.status = 0
+    this.fields.clear()
+    this.body = ''
+  }
+
+  // Called by the exchange.
 
   sendHead(head: ResponseHead): BodyFormat {
-    this.#status = head.status
-    this.#fields = listFields(head)
-    return { keepsChunks: false, keepsTrailers: false }
+    const { fields } = this
+    this.status = head.status
+    fields.copyFrom(head.fields)
+    for (let index = 0; index < fields.fieldCount; index++) {
+      const isReserved = isReservedName(fields.bytes, fields.nameFrom(index), fields.nameTo(index))
+      if (isReserved || head.isHopByHop(index)) fields.removeAt(index)
+      else fields.setCode(index, field.other)
+    }
+    return plainBody
   }
 
   sendData(slab: Slab, { ranges }: BodyData): boolean {
     const { loop } = this.#context.deps
     const bytes = loop.bytesOf(slab)
     for (let at = 0; at < ranges.length; at += 2) {
-      this.#body += Buffer.from(bytes.subarray(ranges[at], ranges[at + 1])).toString('latin1')
+      this.body += latin1(bytes, ranges[at], ranges[at + 1])
     }
     loop.release(slab)
-    if (this.#body.length > maxSubrequestBodyBytes) this.#fail('the response is too large')
+    if (this.body.length > maxBodyBytes) this.fail('the response is too large')
     return true
   }
 
   end(): void {
-    this.#result.resolve({ status: this.#status, fields: this.#fields, body: this.#body })
+    this.#cancelTimeout?.()
+    if (this.#onEnded !== null) this.#context.deps.loop.defer(this.#onEnded)
+    this.#cancelTimeout = null
+    this.#onEnded = null
   }
 
   sendLocalReply({ reason }: DirectResponse): void {
-    this.#fail(reason)
+    const dialError = this.#exchange?.dialError
+    this.fail(dialError === undefined ? reason : `connect: ${dialError}`)
   }
 
   reset(): void {
-    this.#fail('the response is incomplete')
+    this.fail('the response is incomplete')
   }
 
   resetAfterFlush(): void {
@@ -114,7 +223,7 @@ class SubrequestStream implements DownstreamStream {
     this.reset()
   }
 
-  // There is no request body to pace, and the caller's signal is the only timeout.
+  // There is no request body to pace, and `timeoutMs` is the only timeout.
 
   sendInterim(): void {}
 
@@ -125,10 +234,4 @@ class SubrequestStream implements DownstreamStream {
   resume(): void {}
 
   restartTimeout(): void {}
-
-  #fail(reason: string): void {
-    this.#exchange.abort('client-gone')
-    this.#exchange.onDownstreamClosed(false)
-    this.#result.reject(new Error(reason))
-  }
 }

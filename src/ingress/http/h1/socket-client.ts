@@ -1,16 +1,16 @@
 import { on } from 'node:events'
 import { validateHeaderName, validateHeaderValue } from 'node:http'
 import type { Socket } from 'node:net'
-import type { ServerRequest, ServerResponse } from '../../upstream/server-sockets.ts'
-import { listFields, plainBody } from '../message/message.ts'
-import { BodyReader } from './body-reader.ts'
+import type { ServerRequest, ServerResponse } from '../../upstream/health-checker.ts'
+import { listFields } from '../message/message.ts'
 import { HeadBuffer } from './head-buffer.ts'
 import { ResponseParser } from './response-parser.ts'
 
+const maxHeadBytes = 1024 * 1024
+
 /**
- * Sends one HTTP/1.1 request on a Node socket and returns its response, as a `SocketSender`. It
- * reads the response with the parsers for tasks, because Node's client refuses mistakes that
- * Traefik tolerates.
+ * Sends the request of a health check on a Node socket, and returns the head of the response. It uses
+ * the parser for tasks, because Node's client refuses mistakes that Traefik tolerates.
  */
 export async function sendOnSocket(
   socket: Socket,
@@ -25,8 +25,7 @@ export async function sendOnSocket(
       if (response !== null) return response
     }
   }
-  if (socket.errored !== null) throw socket.errored
-  return reader.end()
+  throw socket.errored ?? new Error('the connection closed without a response')
 }
 
 /**
@@ -45,62 +44,32 @@ function encodeHead({ method, target, fields }: ServerRequest): string {
   return `${method} ${target} HTTP/1.1\r\n${lines.join('')}\r\n`
 }
 
-/** Collects one final response. Its methods throw if that is invalid, too large or incomplete. */
+/** Reads the head of the final response. */
 class ResponseReader {
   readonly #request: ServerRequest
   readonly #parser = new ResponseParser()
   readonly #headBuffer = new HeadBuffer()
-  readonly #bodyReader = new BodyReader('tolerant')
-  #head: Pick<ServerResponse, 'status' | 'fields'> | null = null
-  #body = ''
 
   constructor(request: ServerRequest) {
     this.#request = request
     this.#beginHead()
   }
 
-  /** Takes the next received bytes. Returns the response, or null while it is incomplete. */
+  /** Takes the next received bytes. Returns null while the head is incomplete, and throws if it is invalid. */
   read(bytes: Buffer): ServerResponse | null {
-    const { maxBodyBytes } = this.#request
-    let from = 0
-    while (this.#head === null) {
+    const parser = this.#parser
+    for (let from = 0; ; this.#beginHead()) {
       const progress = this.#headBuffer.feed(bytes, from, bytes.length)
       if (progress === 'incomplete') return null
-      if (progress !== 'complete') throw new Error(this.#parser.error)
+      if (progress !== 'complete') throw new Error(parser.error)
+      if (!parser.isInterim) return { status: parser.status, fields: listFields(parser) }
       from = this.#headBuffer.endsAt
-      if (this.#parser.isInterim) this.#beginHead()
-      else this.#head = this.#beginBody()
     }
-
-    if (maxBodyBytes === null) return { ...this.#head, body: '', isReusable: false }
-    const reader = this.#bodyReader
-    const end = reader.read(bytes, from, bytes.length)
-    if (end === null) throw new Error('invalid chunked encoding')
-    if (reader.dataBytes > maxBodyBytes) throw new Error('the response is too large')
-    for (let at = 0; at < reader.ranges.length; at += 2) {
-      this.#body += bytes.toString('latin1', reader.ranges[at], reader.ranges[at + 1])
-    }
-    if (!reader.isDone) return null
-    const isInStep = end === bytes.length && !reader.isDoubtful && this.#head.status !== 101
-    return { ...this.#head, body: this.#body, isReusable: isInStep && this.#parser.isKeepAlive }
-  }
-
-  /** Returns the response whose body the server has ended by closing the connection. */
-  end(): ServerResponse {
-    if (this.#head === null) throw new Error('the connection closed without a response')
-    if (!this.#bodyReader.isCloseDelimited) throw new Error('the response is incomplete')
-    return { ...this.#head, body: this.#body, isReusable: false }
   }
 
   #beginHead(): void {
-    const { maxHeadBytes, method } = this.#request
+    const { method } = this.#request
     this.#parser.begin(maxHeadBytes, method === 'HEAD')
     this.#headBuffer.begin(this.#parser, maxHeadBytes)
-  }
-
-  #beginBody(): Pick<ServerResponse, 'status' | 'fields'> {
-    const { status, framing } = this.#parser
-    this.#bodyReader.begin(framing, plainBody)
-    return { status, fields: listFields(this.#parser) }
   }
 }

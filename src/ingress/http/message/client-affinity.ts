@@ -1,14 +1,13 @@
 // NTLM and Negotiate authenticate a connection, not a request (RFC 4559 §6). The server takes every
 // later request on that connection for the same user's, so no other client may ever get it.
 import { ascii } from './char-classes.ts'
-import type { HeaderFields, TextFields } from './message.ts'
+import type { HeaderFields } from './message.ts'
 
 /**
  * The authentication schemes that log in a connection. They are matched as prefixes, because
  * servers differ in what may follow. `nego` covers `Nego2` too.
  */
-const schemes = ['ntlm', 'nego', 'kerberos']
-const encodedSchemes = schemes.map(ascii)
+const encodedSchemes = ['ntlm', 'nego', 'kerberos'].map(ascii)
 const encodedNames = { request: ascii('authorization'), response: ascii('www-authenticate') }
 
 /**
@@ -28,16 +27,6 @@ export function hasConnectionAuth(fields: HeaderFields, kind: 'request' | 'respo
   return false
 }
 
-const namePattern = /^(?:authorization|www-authenticate)$/i
-const schemePattern = new RegExp(`^(?:${schemes.join('|')})`, 'i')
-
-/**
- * Whether text fields have credentials or a challenge of NTLM, Negotiate or Kerberos; see
- * `hasConnectionAuth`.
- */
-export const listsConnectionAuth = (fields: TextFields): boolean =>
-  fields.some(([name, value]) => namePattern.test(name) && schemePattern.test(value))
-
 /**
  * Identifies one client connection as the owner of private upstream connections, and remembers the
  * tasks at which it authenticates. Its subrequests share it.
@@ -47,7 +36,6 @@ export class ClientAffinity {
   isClosed = false
   /** The id of the task that the client is bound to, by upstream key. Null for most clients. */
   #tasks: Map<string, string> | null = null
-  #onClosed: (() => void)[] | null = null
 
   /**
    * Returns the task that the client is bound to, or null unless it uses connection-based
@@ -62,14 +50,7 @@ export class ClientAffinity {
     this.#tasks.set(upstreamKey, task)
   }
 
-  /** Registers a function that `close` calls. */
-  onClosed(listener: () => void): void {
-    this.#onClosed ??= []
-    this.#onClosed.push(listener)
-  }
-
   close(): void {
     this.isClosed = true
-    this.#onClosed?.forEach((listener) => listener())
   }
 }

@@ -8,7 +8,7 @@ import { EditableFields, FieldName } from './editable-fields.ts'
 import { capitaliseName } from './field-spelling.ts'
 import type { DownstreamPeer, ForwardingInfo } from './forwarding.ts'
 import { field } from './known-headers.ts'
-import type { EncodedFields, TextFields, Framing, RequestHead } from './message.ts'
+import type { EncodedFields, Framing, RequestHead } from './message.ts'
 import { normalisePath } from './request-path.ts'
 
 /** The fields in which Traefik tells a task about the client. */
@@ -119,8 +119,8 @@ export class EdgeRequest implements RequestHead {
     return true
   }
 
-  /** Makes a new instance a GET without a body. It may be called again. */
-  loadGet({ host, pathname, search }: URL, list: TextFields): void {
+  /** Makes a new instance a GET without a body or fields. It may be called again. */
+  loadGet({ host, pathname, search }: URL): void {
     const { fields } = this
     fields.clear()
     fields.write(getMethod, 0, getMethod.length)
@@ -128,7 +128,6 @@ export class EdgeRequest implements RequestHead {
     this.isIdempotent = true
     this.setHost(ascii(host))
     this.setPath(pathname, search)
-    for (const [name, value] of list) fields.add(new FieldName(name, 'as-given'), ascii(value))
   }
 
   isHopByHop(index: number): boolean {

@@ -37,9 +37,14 @@ export class FieldName {
       throw new Error(`${JSON.stringify(name)} is not a valid header name`)
     }
     if (spelling === 'capitalised') capitaliseName(this.bytes, 0, length)
-    const code = fieldCode(this.bytes, 0, length) & 0x7f
-    this.isReserved = code >= field.host && code <= field.http2Settings
+    this.isReserved = isReservedName(this.bytes, 0, length)
   }
+}
+
+/** Whether only a codec may write the field with this name; see `FieldName.isReserved`. */
+export function isReservedName(bytes: Uint8Array, from: number, to: number): boolean {
+  const code = fieldCode(bytes, from, to) & 0x7f
+  return code >= field.host && code <= field.http2Settings
 }
 
 /**
@@ -199,12 +204,41 @@ export class EditableFields implements HeaderFields {
    */
   remove({ bytes: name }: FieldName): void {
     for (let index = 0; index < this.fieldCount; index++) {
-      const from = this.nameFrom(index)
-      if (this.nameTo(index) - from !== name.length) continue
-      let at = 0
-      while (at < name.length && isSameFolded(this.bytes[from + at], name[at])) at++
-      if (at === name.length) this.removeAt(index)
+      if (this.isNamed(index, name)) this.removeAt(index)
     }
+  }
+
+  /** Whether a field has this name, in any case and with any punctuation for `-`. */
+  isNamed(index: number, name: Uint8Array): boolean {
+    return this.nameTo(index) - this.nameFrom(index) === name.length && this.hasPrefix(index, name)
+  }
+
+  /** Like `isNamed`, but for the start of the name. */
+  hasPrefix(index: number, prefix: Uint8Array): boolean {
+    const from = this.nameFrom(index)
+    if (this.nameTo(index) - from < prefix.length) return false
+    let at = 0
+    while (at < prefix.length && isSameFolded(this.bytes[from + at], prefix[at])) at++
+    return at === prefix.length
+  }
+
+  /** Whether a field is forwarded as it is: it is not removed, and the proxy does not interpret it. */
+  isPlain(index: number): boolean {
+    return this.#slot(index, 3) === field.other
+  }
+
+  /** Appends a copy of a field, with its name capitalised. */
+  addFrom(source: HeaderFields, index: number): void {
+    const from = this.length
+    this.#beginField(source.bytes, source.nameFrom(index), source.nameTo(index))
+    capitaliseName(this.bytes, from, this.length - 2)
+    this.writeValueOf(source, index)
+    this.endField()
+  }
+
+  /** Appends a field's value to the field that has been begun. */
+  writeValueOf(source: HeaderFields, index: number): void {
+    this.write(source.bytes, source.valueFrom(index), source.valueTo(index))
   }
 
   /** Appends a field. `value` must be free of control characters. */
@@ -279,7 +313,7 @@ export class EditableFields implements HeaderFields {
   toList(): TextFields {
     const list: [string, string][] = []
     for (let index = 0; index < this.fieldCount; index++) {
-      if (this.#slot(index, 3) !== field.other) continue
+      if (!this.isPlain(index)) continue
       list.push([this.nameAt(index), this.text(this.valueFrom(index), this.valueTo(index))])
     }
     return list

@@ -73,7 +73,7 @@ test("the reason names a login server that is down, and a task's untrusted certi
   })
   await getOnce(addressOf(edge), 'b.test')
   await expectErrors(edge, [
-    '500 https://a.test a middleware of this route has failed [route a@file: forwardauth to 127.0.0.1:1 failed: connect ECONNREFUSED 127.0.0.1:1]',
+    '500 https://a.test a middleware of this route has failed [route a@file: forwardauth to 127.0.0.1:1 failed: connect: refused]',
     '502 app:80 no task accepts a connection [connect: TLS: self-signed certificate]',
   ])
 })

@@ -127,6 +127,14 @@ const respondWith = (text: string): RequestSpec => ({
   headers: { cookie: `raw ${btoa(text)}` },
 })
 
+/** Sends a request that the server admits or refuses with this two-digit number, and checks the result. */
+const ask = async (at: number): Promise<void> => {
+  const status = at % 3 === 0 ? 403 : 200
+  const answer = `HTTP/1.1 ${status} X\r\nX-User: u${at}\r\nConnection: close\r\nContent-Length: 2\r\n\r\n${at}`
+  const { body } = await edge.send('/', respondWith(answer))
+  assert.match(String(body), new RegExp(status === 403 ? `^${at}$` : `"x-user":"u${at}"`))
+}
+
 for (const [where, target] of Object.entries({
   'a URL': { url: `http://${authServer}/verify?a=1` },
   'a service': { url: 'http://auth:9091/verify?a=1', upstream: 'auth' },
@@ -218,6 +226,13 @@ for (const [where, target] of Object.entries({
     assert.ok(second?.destroyed)
   })
 
+  test(`forwardauth keeps the answers of ${where} to concurrent clients apart`, async () => {
+    use()
+    for (const first of [10, 30]) {
+      await Promise.all(Array.from({ length: 20 }, (_, at) => ask(first + at)))
+    }
+  })
+
   test(`forwardauth stops waiting for ${where} when the client leaves`, async () => {
     use()
     const socket = connect(edge.port, edge.node.address)
@@ -228,6 +243,21 @@ for (const [where, target] of Object.entries({
     assert.equal((await edge.seen('/next', { headers: { cookie: 'user' } })).url, '/next')
   })
 }
+
+test('forwardauth ends a loop through its own route, also if it sends only chosen fields', async () => {
+  const login: ForwardAuthMiddleware = {
+    kind: 'forward-auth',
+    url: `http://${edge.node.address}:${edge.port}/`,
+    trustsForwardHeaders: false,
+    skipsVerification: false,
+    requestHeaders: ['Cookie'],
+    responseHeaders: [],
+    responseCookies: [],
+  }
+  edge.route({ http: [{ ...httpRoute('*', 'app', { middlewares: [login] }), name: 'loop' }] })
+  assert.equal(await edge.statusOf('/'), 500)
+  assert.match(JSON.stringify(edge.node.messages), /leads back to this route/)
+})
 
 test('forwardauth verifies an HTTPS server, also after another route has skipped that', async (t) => {
   const { chainPem: cert, keyPem: key } = testCertificate('auth', 'localhost')

@@ -22,7 +22,7 @@ test('tests one rule for a request among 5,000 host routes, and none for an unkn
   }
   const request = new EdgeRequest()
   const rankOf = (host: string): number | undefined => {
-    request.loadGet(new URL(`http://${host}/`), [])
+    request.loadGet(new URL(`http://${host}/`))
     return index.find(request)?.rank
   }
   assert.deepEqual(['www.site-4998.test', 'x.site-4999.test', 'a.test'].map(rankOf), [

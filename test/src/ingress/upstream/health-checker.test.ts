@@ -1,37 +1,12 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { createServer, Socket, type AddressInfo } from 'node:net'
+import { createServer, type AddressInfo } from 'node:net'
 import { test } from 'node:test'
 import { sendOnSocket } from '#ingress/http/h1/socket-client.ts'
 import { HealthChecker } from '#ingress/upstream/health-checker.ts'
-import { SocketPool } from '#ingress/upstream/server-sockets.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import type { EdgeUpstreamConfig } from '#wire/tables/route-table.ts'
 import { eventually } from '#test/support/eventually.ts'
-
-test('a full pool serves those that still wait, in order', async (t) => {
-  const pool = new SocketPool(
-    () => new Socket(),
-    () => {},
-  )
-  t.after(() => pool.destroy())
-  const { signal } = new AbortController()
-  const acquire = (): Promise<Socket> => pool.acquire(AbortSignal.any([signal]))
-  const sockets = await Promise.all(Array.from({ length: 256 }, acquire))
-  const leaving = new AbortController()
-  const left = pool.acquire(leaving.signal)
-  const first = acquire()
-  const second = acquire()
-  const last = acquire()
-  leaving.abort()
-  await assert.rejects(left)
-  pool.release(sockets[0] ?? assert.fail())
-  assert.ok((await first) === sockets[0])
-  sockets[1]?.destroy()
-  assert.ok(!sockets.includes(await second))
-  pool.destroy()
-  await assert.rejects(last)
-})
 
 test('a health check takes the responses that a request takes', async (t) => {
   let lengths = [0, 1]
