@@ -43,6 +43,7 @@ export const promises: Readonly<Record<string, string>> = {
   'an address is not an identity':
     'no connection goes to the address of a container that has ended',
   'a deploy says what opens': 'a deploy says what opens and closes',
+  'a move is judged by its sites': 'a lost site fails the move at its deadline',
   'a name has a scope': 'a new owner never changes where a request or its login leads',
   'an unprivileged ingress': 'cannot use the data directory, a unix socket',
   'one source cannot use up a node': 'a node that is nearly full refuses its heaviest source',

@@ -2,7 +2,7 @@
 import { after, describe, test } from 'node:test'
 import { enginesUnavailable } from '#test/e2e/engines/run-scenarios.ts'
 import { interrupt, type Interruption } from '#test/support/interruptions/interrupt.ts'
-import { Site } from '#test/support/interruptions/site.ts'
+import { DatabaseSite } from '#test/support/interruptions/site.ts'
 
 /** These cover each operation, each phase and each role. The simulations run every combination. */
 const interruptions: readonly Interruption[] = [
@@ -37,14 +37,14 @@ const interruptions: readonly Interruption[] = [
 ]
 
 describe('long operations', { skip: enginesUnavailable() }, () => {
-  let site: Site | undefined
+  let site: DatabaseSite | undefined
   after(() => site?.[Symbol.asyncDispose]())
 
   for (const interruption of interruptions) {
     const [operation, phase, role, fault] = interruption
     test(`${operation}, ${phase}: survives ${fault} (${role})`, async (t) => {
       try {
-        site ??= await Site.start(3)
+        site ??= await DatabaseSite.start(3)
         await interrupt(site, interruption)
       } catch (error) {
         t.diagnostic(`${String(error)}\n${site?.describeLogs()}`)

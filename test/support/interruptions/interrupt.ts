@@ -7,7 +7,7 @@ import { meshctl } from '../fakes/fake-io.ts'
 import { ok, outputOf } from '../meshctl.ts'
 import { shapeLinks } from '../volumes/shaped-link.ts'
 import { operations } from './operations.ts'
-import { settleTimeoutMs, type Site } from './site.ts'
+import { settleTimeoutMs, type DatabaseSite } from './site.ts'
 
 /** One combination. `operations.ts` has the phases and the roles of each operation. */
 export type Interruption = readonly [
@@ -27,7 +27,7 @@ function receivedBytesOf({ daemon }: Machine): number {
 }
 
 /** Asserts that the command succeeds despite the fault, without being repeated, and that nothing is lost. */
-export async function interrupt(site: Site, interruption: Interruption): Promise<void> {
+export async function interrupt(site: DatabaseSite, interruption: Interruption): Promise<void> {
   const [operation, phase, role, fault] = interruption
   const { fixture, managers } = site
   await using scope = new AsyncDisposableStack()

@@ -6,11 +6,11 @@ import { join } from 'node:path'
 import type { Machine } from '../docker/engine-fixture.ts'
 import { importImage } from '../docker/program-image.ts'
 import { ok } from '../meshctl.ts'
-import type { Site } from './site.ts'
+import type { DatabaseSite } from './site.ts'
 
 /** What an operation is given. */
 export interface OperationContext {
-  readonly site: Site
+  readonly site: DatabaseSite
   /** The machine of the database before the operation. */
   readonly home: Machine
   /** The manager on which the command runs. It is not the leader, unless it is the only manager. */

@@ -27,7 +27,7 @@ const fileBytes = 500_000
  * Managers and two workers, on disks that lose unsynced data in a power cut. The first worker is the home of
  * the database, and the second is the `node:` target, so that each role has a machine of its own.
  */
-export class Site implements AsyncDisposable {
+export class DatabaseSite implements AsyncDisposable {
   readonly fixture: EngineFixture
   readonly database: Database
   readonly managers: readonly [Machine, ...Machine[]]
@@ -52,7 +52,7 @@ export class Site implements AsyncDisposable {
   }
 
   /** Starts the machines and the database, and takes two backups. */
-  static async start(managerCount: 1 | 3): Promise<Site> {
+  static async start(managerCount: 1 | 3): Promise<DatabaseSite> {
     await using scope = new AsyncDisposableStack()
     const more = Array.from({ length: managerCount - 1 }, () => 'system' as const)
     const fixture = scope.use(
@@ -65,7 +65,7 @@ export class Site implements AsyncDisposable {
     for (const { name } of fixture.machines.toSpliced(-2, 1)) {
       await ok(first, 'node', 'update', '--availability=pause', name)
     }
-    const site = new Site(fixture, scope.use(await Database.start(fixture, 'db', 15_432)))
+    const site = new DatabaseSite(fixture, scope.use(await Database.start(fixture, 'db', 15_432)))
     await site.change()
     await ok(first, 'node', 'update', '--availability=active', site.store.name)
     // The verified backup stays, and each backup after the second removes its predecessor.

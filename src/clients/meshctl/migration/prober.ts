@@ -4,12 +4,15 @@ import { request, type IncomingMessage } from 'node:http'
 import { connect, isIP, type Socket } from 'node:net'
 import { text } from 'node:stream/consumers'
 import { checkServerIdentity, connect as connectTls, TLSSocket } from 'node:tls'
+import { apiPhrases } from '#model/phrases.ts'
 import type { Site } from './sites.ts'
-import type { Answer } from './verdict.ts'
+import type { SiteAnswer } from './verdict.ts'
 
 /** How long a silent connection must last to count as open. A proxy accepts before it dials. */
 const holdMs = 300
-const noRouteBody = '404 page not found\n'
+/** The longest body of a 404 that is read, to see whether the proxy has sent it. */
+const maxNoRouteBytes = 256
+const traefikNoRouteBody = '404 page not found\n'
 const certificateAlert = /ALERT_(CERTIFICATE_REQUIRED|BAD_CERTIFICATE)/
 
 /** The network, as the probes use it. Tests replace `ask`. */
@@ -18,7 +21,7 @@ export const prober = {
    * Asks a site at `address`, whatever DNS says about its host. It sends no credentials, follows no
    * redirect, and never rejects.
    */
-  async ask(site: Site, address: string, timeoutMs = 5000): Promise<Answer> {
+  async ask(site: Site, address: string, timeoutMs = 5000): Promise<SiteAnswer> {
     const socket = open(site, address).on('error', () => null)
     const timeout = Object.assign(new Error('timed out'), { code: 'ETIMEDOUT' })
     const timer = setTimeout(() => socket.destroy(timeout), timeoutMs)
@@ -47,12 +50,12 @@ function open(site: Site, address: string): Socket {
   })
 }
 
-function failureOf(error: unknown): Answer {
+function failureOf(error: unknown): SiteAnswer {
   const code = error instanceof Error && 'code' in error ? String(error.code) : 'EPROTO'
   return certificateAlert.test(code) ? { kind: 'needs-certificate' } : { kind: 'failed', code }
 }
 
-async function get(site: Extract<Site, { path: string }>, socket: Socket): Promise<Answer> {
+async function get(site: Extract<Site, { path: string }>, socket: Socket): Promise<SiteAnswer> {
   const response = await new Promise<IncomingMessage>((resolve, reject) => {
     const options = {
       createConnection: () => socket,
@@ -67,12 +70,13 @@ async function get(site: Extract<Site, { path: string }>, socket: Socket): Promi
   })
 
   const { statusCode: status = 0, headers } = response
-  const mayLackRoute = status === 404 && Number(headers['content-length']) === noRouteBody.length
-  if (mayLackRoute && (await text(response)) === noRouteBody) return { kind: 'no-route' }
+  const mayLackRoute = status === 404 && Number(headers['content-length']) <= maxNoRouteBytes
+  const body = mayLackRoute ? await text(response) : ''
+  if (body === traefikNoRouteBody || body.includes(apiPhrases.noRoute)) return { kind: 'no-route' }
   return { kind: 'response', status, ...(headers.location && { location: headers.location }) }
 }
 
-const hold = (socket: Socket): Promise<Answer> =>
+const hold = (socket: Socket): Promise<SiteAnswer> =>
   new Promise((resolve) => {
     socket.setTimeout(holdMs, () => resolve({ kind: 'open' }))
     socket.once('data', () => resolve({ kind: 'open' }))

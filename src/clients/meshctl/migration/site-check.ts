@@ -10,8 +10,8 @@ import {
   isConclusive,
   isHarmful,
   verdictOf,
-  type Answer,
-  type Verdict,
+  type SiteAnswer,
+  type SiteVerdict,
 } from './verdict.ts'
 
 /** Where and how long the sites are asked. */
@@ -25,13 +25,13 @@ export interface SiteCheckOptions {
 }
 
 /** What is known about a site after a switch. */
-interface Comparison {
+interface SiteComparison {
   readonly site: Site
-  readonly before: Answer
-  after: Answer
-  verdict: Verdict
+  readonly before: SiteAnswer
+  after: SiteAnswer
+  verdict: SiteVerdict
   /** How many answers had this verdict. */
-  readonly counts: Map<Verdict, number>
+  readonly counts: Map<SiteVerdict, number>
 }
 
 /** How often a difference must be seen. One answer may come from a proxy that is reloading. */
@@ -39,7 +39,7 @@ const minRepeats = 3
 const retryIntervalMs = 500
 const maxParallelProbes = 16
 
-const verdictTexts: Readonly<Record<Verdict, string>> = {
+const verdictTexts: Readonly<Record<SiteVerdict, string>> = {
   ok: 'ok',
   unknown: 'not checked',
   lost: 'no longer works',
@@ -52,7 +52,7 @@ export class SiteCheck {
   readonly #io: CliIo
   readonly #list: SiteList
   readonly #options: SiteCheckOptions
-  readonly #before = new Map<Site, Answer>()
+  readonly #before = new Map<Site, SiteAnswer>()
   #hasListedUnchecked = false
 
   constructor(io: CliIo, list: SiteList, options: SiteCheckOptions) {
@@ -82,7 +82,7 @@ export class SiteCheck {
    *   a site no longer refuses, and otherwise at the deadline.
    */
   async verify(isSelected: (site: Site) => boolean = () => true): Promise<void> {
-    const comparisons = this.#list.sites.filter(isSelected).flatMap((site): Comparison[] => {
+    const comparisons = this.#list.sites.filter(isSelected).flatMap((site): SiteComparison[] => {
       const before = this.#before.get(site)
       return before ? [{ site, before, after: before, verdict: 'unknown', counts: new Map() }] : []
     })
@@ -98,7 +98,7 @@ export class SiteCheck {
   }
 
   /** Repeats the probes that differ, and returns the comparisons that fail the move. */
-  async #settle(comparisons: readonly Comparison[]): Promise<readonly Comparison[]> {
+  async #settle(comparisons: readonly SiteComparison[]): Promise<readonly SiteComparison[]> {
     const io = this.#io
     const interrupt = io.watchInterrupt()
     const deadlineMs = io.nowMs() + this.#options.timeoutMs
@@ -118,7 +118,7 @@ export class SiteCheck {
     throw new CommandError(exitCodes.interrupted, { what: 'interrupted while asking the sites' })
   }
 
-  async #update(comparison: Comparison): Promise<void> {
+  async #update(comparison: SiteComparison): Promise<void> {
     const { site, before, counts } = comparison
     const after = await this.#ask(site)
     const verdict = verdictOf(site, before, after)
@@ -131,7 +131,7 @@ export class SiteCheck {
     counts.set(comparison.verdict, (counts.get(comparison.verdict) ?? 0) + 1)
   }
 
-  #print(comparisons: readonly Comparison[]): void {
+  #print(comparisons: readonly SiteComparison[]): void {
     const rows = comparisons.map(({ site, before, after, verdict }) => [
       describeSite(site),
       describeAnswer(before),
@@ -148,7 +148,7 @@ export class SiteCheck {
     this.#io.out(formatTable(this.#list.unchecked.map((text) => [`not checked: ${text}`])))
   }
 
-  #ask(site: Site): Promise<Answer> {
+  #ask(site: Site): Promise<SiteAnswer> {
     return prober.ask(site, site.address ?? this.#options.address)
   }
 
@@ -157,7 +157,7 @@ export class SiteCheck {
   }
 }
 
-const describeFailure = ({ site, before, after, verdict }: Comparison): string =>
+const describeFailure = ({ site, before, after, verdict }: SiteComparison): string =>
   `${describeSite(site)} ${verdictTexts[verdict]} (before: ${describeAnswer(before)}; after: ${describeAnswer(after)})`
 
 async function inParallel<T>(

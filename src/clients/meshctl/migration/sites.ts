@@ -8,6 +8,8 @@ export type Site = {
   readonly port: number
   /** The address to connect to, if only a certain node serves the site. */
   readonly address?: string
+  /** Its route is for certain addresses, and refuses others by a 404 or by closing the connection. */
+  readonly selectsClients?: true
 } & (
   | { readonly kind: 'http' | 'https'; readonly host: string; readonly path: string }
   | { readonly kind: 'tls'; readonly host: string }
@@ -29,7 +31,7 @@ export interface SitePort {
 }
 
 /** A site, or why there is none. */
-type Candidate = Site | string
+type SiteCandidate = Site | string
 
 const defaultPorts = { http: 80, https: 443 }
 const noUdpProbe = 'only TCP can be probed'
@@ -57,12 +59,12 @@ export function describeSite(site: Site): string {
 export const riskIdOf = (site: Site): RiskId =>
   site.kind === 'tcp' ? `port:${site.port}` : `site:${site.host}`
 
-const candidateOfPort = ({ protocol, port, address }: SitePort): Candidate =>
+const candidateOfPort = ({ protocol, port, address }: SitePort): SiteCandidate =>
   protocol === 'tcp'
     ? { kind: 'tcp', port, ...(address && { address }) }
     : `port ${port}/${protocol}: ${noUdpProbe}`
 
-function candidatesOfRoutes({ entryPoints, http, tcp, udp }: EdgeRoutes): Candidate[] {
+function candidatesOfRoutes({ entryPoints, http, tcp, udp }: EdgeRoutes): SiteCandidate[] {
   return entryPoints.flatMap(({ name, port, protocol, redirectToHttpsPort }) => {
     const isHere = (route: Pick<HttpRoute, 'entryPoints'>) => route.entryPoints.includes(name)
     if (protocol === 'udp') return udp.some(isHere) ? [candidateOfPort({ port, protocol })] : []
@@ -81,12 +83,18 @@ function candidatesOfRoutes({ entryPoints, http, tcp, udp }: EdgeRoutes): Candid
 /** The host that is sent to a route for all hosts. No other route has it (RFC 6761). */
 const anyHost = 'any-host.invalid'
 
-function candidatesOfHttp({ name, matcher, isTls }: HttpRoute, port: number): Candidate[] {
-  return termsOf(matcher).flatMap((term): Candidate[] => {
+function candidatesOfHttp({ name, matcher, isTls }: HttpRoute, port: number): SiteCandidate[] {
+  return termsOf(matcher).flatMap((term): SiteCandidate[] => {
     const host = term.host === null ? anyHost : exactHostOf(term)
     if (host === null) return [`route ${name}: its host is a pattern`]
 
-    const site: Site = { kind: isTls ? 'https' : 'http', host, port, path: term.path?.path ?? '/' }
+    const site: Site = {
+      kind: isTls ? 'https' : 'http',
+      host,
+      port,
+      path: term.path?.path ?? '/',
+      ...(namesClients(term) && { selectsClients: true }),
+    }
     return isMetByGet(term) ? [site] : [site, `route ${name}: a plain GET may not match its rule`]
   })
 }
@@ -100,13 +108,24 @@ const plainKinds = new Set<Matcher['kind']>([
   'not',
 ])
 
+const namesClients = ({ conditions }: RuleTerm): boolean =>
+  conditions.some(({ kind }) => kind === 'client-ip')
+
 const isMetByGet = ({ conditions }: RuleTerm): boolean =>
   conditions.every((it) => (it.kind === 'method' ? it.method === 'GET' : plainKinds.has(it.kind)))
 
-function candidatesOfTcp({ name, matcher, tls }: TcpRoute, port: number): Candidate[] {
+function candidatesOfTcp(
+  { name, matcher, tls, allowLists }: TcpRoute,
+  port: number,
+): SiteCandidate[] {
   return termsOf(matcher).map((term) => {
-    if (tls === 'none' || term.host === null) return { kind: 'tcp', port }
+    const selection = (allowLists.length > 0 || namesClients(term)) && {
+      selectsClients: true as const,
+    }
+    if (tls === 'none' || term.host === null) return { kind: 'tcp', port, ...selection }
     const host = exactHostOf(term)
-    return host === null ? `route ${name}: its host is a pattern` : { kind: 'tls', host, port }
+    return host === null
+      ? `route ${name}: its host is a pattern`
+      : { kind: 'tls', host, port, ...selection }
   })
 }

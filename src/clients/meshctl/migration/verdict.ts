@@ -2,7 +2,7 @@
 import type { Site } from './sites.ts'
 
 /** What a probe has observed. */
-export type Answer = {
+export type SiteAnswer = {
   /** Whether the certificate is trusted and names the host. Absent without TLS. */
   readonly hasValidCertificate?: boolean
 } & (
@@ -19,10 +19,10 @@ export type Answer = {
 )
 
 /** `unknown`: the answers say nothing about the switch, for example because the site never worked. */
-export type Verdict = 'ok' | 'unknown' | 'lost' | 'opened' | 'certificate'
+export type SiteVerdict = 'ok' | 'unknown' | 'lost' | 'opened' | 'certificate'
 
 /** What an answer means for an anonymous client. */
-type Outcome =
+type SiteOutcome =
   | 'down'
   | 'throttled'
   | 'admitted'
@@ -43,7 +43,7 @@ const refusals = [
   'to-login',
 ] as const
 
-const outcomesByStatus: Readonly<Record<number, Outcome>> = {
+const outcomesByStatus: Readonly<Record<number, SiteOutcome>> = {
   401: 'unauthorized',
   403: 'forbidden',
   407: 'unauthorized',
@@ -52,18 +52,21 @@ const outcomesByStatus: Readonly<Record<number, Outcome>> = {
 const loginPath = /log[-_]?[io]n|sign[-_]?in|auth|sso|saml|oidc/i
 
 /** Whether an answer shows how a site treats clients. A refusal does. */
-export const isConclusive = (site: Site, answer: Answer): boolean =>
+export const isConclusive = (site: Site, answer: SiteAnswer): boolean =>
   !['down', 'throttled'].includes(outcomeOf(site, answer))
 
 /** Whether a verdict fails a move. */
-export const isHarmful = (verdict: Verdict): boolean => verdict !== 'ok' && verdict !== 'unknown'
+export const isHarmful = (verdict: SiteVerdict): boolean =>
+  verdict !== 'ok' && verdict !== 'unknown'
 
 /** Judges a switch by two answers of a site. */
-export function verdictOf(site: Site, before: Answer, after: Answer): Verdict {
-  const [was, is] = [outcomeOf(site, before), outcomeOf(site, after)]
+export function verdictOf(site: Site, before: SiteAnswer, after: SiteAnswer): SiteVerdict {
+  const was = outcomeOf(site, before)
+  const is = outcomeOf(site, after)
   if (was === 'throttled' || is === 'throttled') return 'unknown'
-  // A TCP route's allow list refuses by closing the connection.
-  if (before.kind === 'closed' && after.kind === 'open') return 'opened'
+  const wasExcluded =
+    site.selectsClients && (before.kind === 'closed' || before.kind === 'no-route')
+  if (wasExcluded && is !== 'down' && is !== 'forbidden') return 'opened'
   if (was === 'down') return is === 'down' ? 'unknown' : 'ok'
   if (is === 'down') return 'lost'
 
@@ -75,12 +78,12 @@ export function verdictOf(site: Site, before: Answer, after: Answer): Verdict {
 }
 
 /** Returns how many kinds of refusal a request has passed. */
-function depthOf(outcome: Outcome): number {
+function depthOf(outcome: SiteOutcome): number {
   const index = refusals.findIndex((refusal) => refusal === outcome)
   return index === -1 ? refusals.length : index
 }
 
-function outcomeOf(site: Site, answer: Answer): Outcome {
+function outcomeOf(site: Site, answer: SiteAnswer): SiteOutcome {
   if (answer.kind === 'open') return 'admitted'
   if (answer.kind === 'needs-certificate') return answer.kind
   if (answer.kind !== 'response' || answer.status >= 500) return 'down'
@@ -90,8 +93,9 @@ function outcomeOf(site: Site, answer: Answer): Outcome {
   const target = URL.parse(answer.location ?? '', `${site.kind}://${site.host}${site.path}`)
   if (target === null) return 'redirect'
   if (target.hostname !== site.host) return 'to-other-host'
-  if (target.pathname !== site.path)
+  if (target.pathname !== site.path) {
     return loginPath.test(target.pathname) ? 'to-login' : 'redirect'
+  }
   return target.protocol === 'https:' ? 'to-https' : 'redirect'
 }
 
@@ -110,7 +114,7 @@ const failureTexts: Readonly<Record<string, string>> = {
 const maxLocationLength = 48
 
 /** Describes an answer in a few words. It omits a redirect's query, which may hold a token. */
-export function describeAnswer(answer: Answer): string {
+export function describeAnswer(answer: SiteAnswer): string {
   if (answer.kind === 'failed') return failureTexts[answer.code] ?? answer.code
   const certificate = answer.hasValidCertificate === false ? ', untrusted' : ''
   if (answer.kind !== 'response') return answerTexts[answer.kind] + certificate

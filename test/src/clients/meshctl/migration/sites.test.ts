@@ -1,0 +1,136 @@
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { test, type TestContext } from 'node:test'
+import { prober } from '#clients/meshctl/migration/prober.ts'
+import { SiteCheck } from '#clients/meshctl/migration/site-check.ts'
+import { describeSite, sitesOf } from '#clients/meshctl/migration/sites.ts'
+import { describeAnswer, verdictOf, type SiteAnswer } from '#clients/meshctl/migration/verdict.ts'
+import type { CliIo } from '#clients/meshctl/session/session.ts'
+import type { HttpRoute, Matcher } from '#model/edge/route-model.ts'
+
+const site = { kind: 'https', host: 'a.test', port: 443, path: '/' } as const
+const http = (status: number): SiteAnswer => ({ kind: 'response', status })
+const to = (location: string): SiteAnswer => ({ kind: 'response', status: 302, location })
+
+const routeOf = (name: string, ...operands: Matcher[]): HttpRoute => ({
+  name,
+  matcher: { kind: 'and', operands },
+  entryPoints: ['websecure'],
+  isTls: true,
+  middlewares: [],
+  action: { kind: 'ping' },
+})
+
+test('lists the hosts, paths and ports to probe, and what cannot be probed', () => {
+  const entryPoints = [
+    { name: 'web', protocol: 'tcp', port: 80, redirectToHttpsPort: 443 },
+    { name: 'websecure', protocol: 'tcp', port: 443 },
+  ] as const
+  const routes = [
+    routeOf('admin', { kind: 'host', name: 'a.test' }, { kind: 'path-prefix', path: '/admin' }),
+    routeOf('tenants', { kind: 'host', name: '*.b.test' }),
+  ]
+  const ports = ['tcp', 'udp'].map((protocol) => ({ port: 53, protocol }))
+  const { sites, unchecked } = sitesOf({ entryPoints, http: routes, tcp: [], udp: [] }, ports)
+  assert.deepEqual(sites.map(describeSite), ['http://a.test/', 'https://a.test/admin', 'port 53'])
+  assert.match(unchecked.join('\n'), /^route tenants: .*\nport 53\/udp: /)
+})
+
+for (const [before, after, verdict] of [
+  [http(200), http(204), 'ok'],
+  [to('https://sso.test/?state=1'), to('https://sso.test/?state=2'), 'ok'],
+  [http(502), http(503), 'unknown'],
+  [http(200), http(404), 'lost'],
+  [http(200), http(403), 'lost'],
+  [http(200), to('/install'), 'lost'],
+  [http(200), to('https://a.test/'), 'lost'],
+  [http(401), http(500), 'lost'],
+  [http(404), { kind: 'no-route' }, 'lost'],
+  [http(401), http(200), 'opened'],
+  [http(401), to('/login'), 'opened'],
+  [http(403), http(401), 'opened'],
+  [to('https://sso.test/'), to('/login'), 'opened'],
+  [to('/oauth2/start'), to('/home'), 'opened'],
+  [{ kind: 'needs-certificate' }, http(200), 'opened'],
+  [
+    { ...http(200), hasValidCertificate: true },
+    { ...http(200), hasValidCertificate: false },
+    'certificate',
+  ],
+] as const) {
+  test(`${describeAnswer(before)}, and then ${describeAnswer(after)}: ${verdict}`, () => {
+    assert.equal(verdictOf(site, before, after), verdict)
+  })
+}
+
+test('a missing route is a refusal only if the route selects its clients', () => {
+  assert.equal(verdictOf(site, { kind: 'no-route' }, http(200)), 'ok')
+  assert.equal(
+    verdictOf({ ...site, selectsClients: true }, { kind: 'no-route' }, http(200)),
+    'opened',
+  )
+})
+
+/** Checks a site that answers with `statuses` in turn, and then repeats the last status. */
+async function check(t: TestContext, statuses: number[], accept: string[] = []) {
+  t.mock.method(prober, 'ask', async () =>
+    http((statuses.length > 1 ? statuses.shift() : statuses[0]) ?? 0),
+  )
+  const run = { out: '', elapsedMs: 0, error: '' }
+  const io = {
+    out: (text) => void (run.out += text),
+    nowMs: () => run.elapsedMs,
+    sleep: async (ms) => void (run.elapsedMs += ms),
+    watchInterrupt: () => t.signal,
+  } as CliIo
+  const sites = new SiteCheck(
+    io,
+    { sites: [site], unchecked: [] },
+    { address: '', timeoutMs: 60_000, accept },
+  )
+  await sites.before()
+  await sites.verify().catch((error: Error) => (run.error = error.message))
+  return run
+}
+
+test('a lost site fails the move at its deadline, also behind a rate limit', async (t) => {
+  const { error, elapsedMs, out } = await check(t, [200, 502, 429])
+  assert.match(error, /a.test\/ no longer works/)
+  assert.match(out, /https:\/\/a.test\/ +200 +502 +no longer works/)
+  assert.equal(elapsedMs, 60_000)
+})
+
+test('a site that no longer refuses fails the move at the third answer', async (t) => {
+  const { error, elapsedMs } = await check(t, [401, 200])
+  assert.match(error, /no longer refuses/)
+  assert.equal(elapsedMs, 1000)
+})
+
+test('a passing difference does not fail the move', async (t) => {
+  assert.equal((await check(t, [401, 200, 502, 502, 502, 401])).error, '')
+})
+
+test('an accepted difference does not fail the move', async (t) => {
+  const { error, out } = await check(t, [200, 502], ['site:a.test'])
+  assert.equal(error, '')
+  assert.match(out, /no longer works \(accepted\)/)
+})
+
+test('a probe names the host to the given address, and ends at its timeout', async () => {
+  await using server = createServer(({ url, headers }, res) => {
+    if (url === '/') res.writeHead(302, { location: `//${headers.host}` }).end()
+    res.statusCode = 404
+    if (url === '/none') res.end('404 page not found\n')
+  })
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  const { port } = server.address() as AddressInfo
+  const ask = (path: string, timeoutMs?: number) =>
+    prober.ask({ ...site, kind: 'http', port, path }, '127.0.0.1', timeoutMs)
+
+  assert.deepEqual(await ask('/'), to(`//a.test:${port}`))
+  assert.deepEqual(await ask('/none'), { kind: 'no-route' })
+  assert.deepEqual(await ask('/silent', 50), { kind: 'failed', code: 'ETIMEDOUT' })
+  assert.deepEqual(await prober.ask({ kind: 'tcp', port }, '127.0.0.1'), { kind: 'open' })
+})
