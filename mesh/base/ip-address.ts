@@ -70,6 +70,9 @@ export function isInRanges(host: string, ranges: readonly IpRange[]): boolean {
 /** Whether the text is an address in 127.0.0.0/8, or `::1`. */
 export const isLoopbackIp = (text: string): boolean => parseHost(text)?.range() === 'loopback'
 
+/** Whether `text` is an address that the internet routes. */
+export const isPublicIp = (text: string): boolean => parseHost(text)?.range() === 'unicast'
+
 /** Returns the canonical text of an address in any form that a resolver accepts, such as `0x7f.1`, or null. */
 export function lenientIp(host: string): string | null {
   const text = host.replace(/\.$/, '')

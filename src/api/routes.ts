@@ -186,6 +186,8 @@ const table: { readonly [Name in Exclude<EndpointName, EngineEndpoint>]: Row<Nam
   'GET /mesh/doctor': ['reader', 'no-audit', doctorHandlers.report],
   'GET /mesh/programs/self': ['admin', 'no-audit', sendProgramProblems],
   'GET /mesh/doctor/self': ['admin', 'no-audit', doctorHandlers.observation],
+  'GET /mesh/doctor/firewall': ['reader', 'no-audit', doctorHandlers.firewalls],
+  'GET /mesh/doctor/firewall/self': ['admin', 'no-audit', doctorHandlers.ownFirewall],
   'GET /mesh/debug/state': ['admin', 'audit', doctorHandlers.state],
   'GET /mesh/debug/nodes/{}': ['admin', 'audit', doctorHandlers.nodeFiles],
   'POST /mesh/prune': ['admin', 'audit', pruneNodes],

@@ -39,6 +39,7 @@ import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import type { QueryOutcome } from '../server/fan-out.ts'
 import { sendJson, sendSlowJson } from '../server/request-context.ts'
 import { doctorChecks } from './checks.ts'
+import { filteredPortsSchema } from './firewall.ts'
 import { observedPartsOf, slowQueryLimits } from './node-access.ts'
 
 /**
@@ -98,6 +99,7 @@ export const observationSchema: z.ZodType<NodeObservation> = z.object({
     conntrackUsage: z.number(),
   }),
   firewall: firewallSchema.optional(),
+  filteredPorts: filteredPortsSchema.nullable().optional(),
   load: loadCountsSchema.optional(),
   refusingTargets: z.array(text).max(256).exactOptional(),
   gatewayErrors: ingressErrorsSchema.optional(),

@@ -177,6 +177,7 @@ const maxErrorBodyBytes = 16 * 1024
 export type NodeRequestKind =
   | '/mesh/audit/self'
   | '/mesh/debug/nodes/'
+  | '/mesh/doctor/firewall/self'
   | '/mesh/doctor/self'
   | '/mesh/import/self'
   | '/mesh/ingress/self'

@@ -23,7 +23,7 @@ const plainAgent = (keepAlive: boolean): Agent =>
 
 /** The connections to one daemon. */
 export class DaemonEndpoint implements Disposable {
-  readonly #address: DaemonAddress
+  readonly address: DaemonAddress
   /** Selects the socket or the host of a request. */
   readonly #target: RequestOptions
   readonly #agents: Readonly<Record<'call' | 'stream', Agent>>
@@ -35,7 +35,7 @@ export class DaemonEndpoint implements Disposable {
     create: (keepAlive: boolean) => Agent,
     tunnel: SshTunnel | null,
   ) {
-    this.#address = address
+    this.address = address
     this.#target = target
     this.#agents = { call: create(true), stream: create(false) }
     this.#tunnel = tunnel
@@ -103,7 +103,7 @@ export class DaemonEndpoint implements Disposable {
 
   /** Explains a failure of the connection. */
   toClientError(error: Error & { readonly code?: string }): ClientError {
-    const address = this.#address
+    const address = this.address
     const code = error.code ?? ''
     const isCutOff = code === 'ECONNRESET' || code === 'EPIPE' || code.startsWith('HPE_')
     if (isCutOff && address.kind === 'ssh') {

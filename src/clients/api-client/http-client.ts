@@ -132,6 +132,11 @@ export class HttpClient implements Disposable {
     return promise
   }
 
+  /** Returns the address of the daemon in use. */
+  async address(): Promise<DaemonAddress> {
+    return (await this.#endpoint()).address
+  }
+
   [Symbol.dispose](): void {
     this.#isDisposed = true
     this.#current?.[Symbol.dispose]()

@@ -9,6 +9,7 @@ import {
   type ObservedNode,
 } from '#model/diagnosis/observations.ts'
 import { countOf, listOf, type Finding } from '#model/diagnosis/report.ts'
+import { describeClosed } from '#model/diagnosis/filtered-port.ts'
 import { dnsPort } from '#model/network.ts'
 import { readHostError } from '#model/node-errors.ts'
 import type { NodeView } from '#model/node.ts'
@@ -41,7 +42,13 @@ export const publishedPortsCheck: DoctorCheck = {
     const spared = observedNodes(examination).flatMap(({ observation }) =>
       (observation.ports ?? []).filter(({ wakesService }) => wakesService),
     )
+    const unread = nodesWhere(
+      examination,
+      ({ filteredPorts }) =>
+        filteredPorts === null || filteredPorts?.some(({ state }) => state === 'unknown'),
+    )
     return [
+      ...gapOf('the firewall of', unread, 'its rules could not be read or understood'),
       ...gapOf(
         'connections to',
         distinct(spared, 'port'),
@@ -144,14 +151,33 @@ function* portProblems(
   const filtered = bound.filter((it) => it.connectError === null && closedToPeer.has(it.port))
   if (filtered.length > 0) {
     const numbers = filtered.map(({ port }) => asArgument(port, 'PORT'))
+    const ruled = observation.filteredPorts?.filter(
+      (it) => it.state === 'blocked' && closedToPeer.has(it.port),
+    )
+    const byRules = ruled?.length ? `: ${describeClosed(ruled).remedy}` : ''
     const how = firewall
       ? `${firewall.name} with \`${openPortsCommand(firewall, numbers, true)}\``
-      : 'the firewall'
+      : `the firewall${byRules}`
     yield {
       severity: 'warning',
       what: `connections to ${labels(filtered)} succeed from the node itself, but not from another node`,
       hint: `unless that is intended, allow them in ${how}; unlike Swarm's, published ports pass the INPUT chain`,
     }
+  }
+
+  // A single node has no peer to probe it, and a firewall may admit the peers alone.
+  const unreported = new Set(
+    bound
+      .filter((it) => it.connectError === null && !closedToPeer.has(it.port))
+      .map((it) => it.port),
+  )
+  const blocked = observation.filteredPorts?.filter(
+    (it) => it.state === 'blocked' && unreported.has(it.port),
+  )
+  if (blocked?.length) {
+    const { what, remedy } = describeClosed(blocked)
+    const hint = `${remedy}; if a port is not for everyone, add a rule for it that names its clients`
+    yield { severity: 'warning', what: `${what}, so clients cannot connect`, hint }
   }
 
   const cutOff = bound.filter(({ taskError }) => taskError !== null)

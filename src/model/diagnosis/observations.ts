@@ -5,6 +5,7 @@ import type { SwarmServiceObservation } from '../cluster/swarm-import.ts'
 import type { ProgramProblems } from '../backup/programs.ts'
 import type { CertificateReport } from '../certificates/certificate-report.ts'
 import type { Node } from '../docker.ts'
+import type { FilteredPort } from './filtered-port.ts'
 import type { ManagerInventory } from '../images/report.ts'
 import { nodeById } from '../node.ts'
 import type { ClusterView, DiskFault, DiskPressure } from '../observed.ts'
@@ -238,6 +239,8 @@ export interface NodeObservation {
     readonly conntrackUsage: number
   }
   readonly firewall?: FirewallObservation | undefined
+  /** What its firewall does with the ports of the ingress. Null after a timeout, and absent before 0.9. */
+  readonly filteredPorts?: readonly FilteredPort[] | null | undefined
   readonly disks: readonly DiskObservation[]
   readonly standalone?: StandaloneObservation | undefined
   /** Why its last cleanup of unused images failed. */

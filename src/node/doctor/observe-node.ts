@@ -23,6 +23,7 @@ import {
 } from '../containers/docker/containerd-probe.ts'
 import { dataRootOf } from '../containers/docker/docker-client.ts'
 import { hasLostRules, type EngineLists } from './engine-rules.ts'
+import { observeFilteredPorts } from './filtered-ports.ts'
 import { probeHostPorts } from './host-port-probes.ts'
 import { probeMtu } from './mtu-probes.ts'
 import type { ObservedParts } from './node-parts.ts'
@@ -57,6 +58,12 @@ export async function observeNode(
   const swarmServices = parts.node.role === 'manager' ? observeSwarm(parts) : undefined
   const programs = probeProtections()
   const refusingTargets = probeRouteTargets(parts)
+  const filteredPorts = withTimeout(
+    parts.clock,
+    firewallTimeoutMs,
+    observeFilteredPorts(parts),
+    () => null,
+  )
   const [machine, [peers, ownPorts], ingressPorts, hostPorts, peerPorts, overlays, mtu, firewall] =
     await Promise.all([
       observeMachine(parts, parts.view().observed.nodes.get(parts.node.self)),
@@ -90,6 +97,7 @@ export async function observeNode(
     overlays,
     mtu,
     firewall,
+    filteredPorts: await filteredPorts,
     routingFaults,
     programs: await programs,
     refusingTargets: await refusingTargets,

@@ -110,7 +110,7 @@ const nameOf = ({ port, protocol }: IngressPort | ListenerConfig): string => `${
  * Whether a TCP connection to this listener would wake its service, or keep it awake. On an HTTP
  * port, only a request does.
  */
-const wakesService = (listener: ListenerConfig | undefined): boolean =>
+export const wakesService = (listener: ListenerConfig | undefined): boolean =>
   listener?.control?.sleep !== undefined &&
   listener.protocol === 'tcp' &&
   listener.options.protocol !== 'http'

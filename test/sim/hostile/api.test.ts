@@ -84,6 +84,11 @@ const probes: Readonly<Record<NodeRequestKind, ResponseProbe | string>> = {
     others: ({ json }) =>
       Object.keys((json as { Files?: object }).Files ?? {}).filter((name) => name.includes('/')),
   },
+  '/mesh/doctor/firewall/self': {
+    request: 'GET /mesh/doctor/firewall?ports=80/tcp',
+    others: ({ json }) =>
+      (json as readonly { NodeID: string }[]).filter(({ NodeID }) => NodeID === manager),
+  },
   '/mesh/doctor/self': { request: 'GET /mesh/doctor' },
   '/mesh/import/self': {
     request: 'GET /mesh/import',

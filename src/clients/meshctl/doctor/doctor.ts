@@ -1,10 +1,16 @@
 import { printable } from '#mesh/base/mesh-error.ts'
 import { ClientError, isTransient } from '../../api-client/client-error.ts'
-import { countOf, describeCleanReport, describeStatus } from '#model/diagnosis/report.ts'
+import {
+  countOf,
+  describeCleanReport,
+  describeStatus,
+  toApiFinding,
+} from '#model/diagnosis/report.ts'
 import type { DoctorReport } from '#model/diagnosis/report.ts'
 import { CommandError, exitCodes, toCommandError } from '../session/command-error.ts'
 import { formatTable } from '../output/format.ts'
-import type { Session } from '../session/session.ts'
+import { dialFindings, observeReach, remoteAddressOf } from '../session/reachability.ts'
+import { nodeName, type Session } from '../session/session.ts'
 
 export interface DoctorFlags {
   readonly format?: 'text' | 'json'
@@ -25,17 +31,44 @@ export async function runDoctor(session: Session, flags: DoctorFlags): Promise<v
         ? `${JSON.stringify(report, null, 2)}\n`
         : formatReport(report, flags),
     )
-  const report = await session.client.call('GET /mesh/doctor').catch((error: unknown) => {
+  const fromNodes = await session.client.call('GET /mesh/doctor').catch((error: unknown) => {
     if (!isTransient(error)) throw error
     print(reportOfFailure(error))
     throw new CommandError(exitCodes.unreachable, { what: 'no node was checked' })
   })
+  const report = await withDials(session, fromNodes)
   print(report)
   const errors = report.Findings.filter(({ Severity }) => Severity === 'error').length
   const warnings = report.Findings.length - errors
   const what = `found ${countOf(errors, 'error')} and ${countOf(warnings, 'warning')}`
   if (errors > 0 || (flags.strict === true && warnings > 0)) {
     throw new CommandError(exitCodes.unhealthy, { what })
+  }
+}
+
+/** Adds the published ports that do not answer this machine. No node sees a provider's firewall. */
+async function withDials(session: Session, report: DoctorReport): Promise<DoctorReport> {
+  if ((await remoteAddressOf(session)) === null) return report
+
+  // A worker, or a manager without a quorum, lists no nodes.
+  const nodes = await session.client.call('GET /nodes').catch(() => [])
+  const Check = 'published-ports'
+  const explained = report.Findings.filter(
+    (it) => it.Check === Check && it.Severity === 'error',
+  ).flatMap(({ Nodes }) => Nodes)
+  const others = nodes.filter((node) => !explained.includes(nodeName(node)))
+  const found = others.length > 0 ? dialFindings(await observeReach(session, others, [])) : []
+  if (found.length === 0) return report
+
+  return {
+    ...report,
+    Status: report.Status === 'error' ? 'error' : 'warning',
+    Checks: report.Checks.map((it) =>
+      it.Name === Check && it.Status !== 'error'
+        ? { Name: Check, Status: 'warning', Summary: it.Summary }
+        : it,
+    ),
+    Findings: [...report.Findings, ...found.map((it) => ({ Check, ...toApiFinding(it) }))],
   }
 }
 

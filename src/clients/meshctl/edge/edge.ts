@@ -7,6 +7,7 @@ import { edgeSettingKeys } from '#model/edge/setting-rows.ts'
 import { refusalOf } from '../../api-client/client-error.ts'
 import { previewAccess, printPreview } from '../access/preview.ts'
 import { invalidValue, toCommandError, usageError } from '../session/command-error.ts'
+import { observeReach, warnOfUnreachable } from '../session/reachability.ts'
 import type { NamedCertificate } from './dynamic-files.ts'
 import { edgeChangeOf } from './settings-flags.ts'
 import {
@@ -64,6 +65,11 @@ export async function changeEdge(
       'Each node writes /var/log/meshd/access.log, or without systemd access.log in its data directory.\n',
     )
   }
+
+  if (!Enabled) return
+  const members = await session.client.call('GET /nodes')
+  const opened = EntryPoints.map(({ Port, Protocol }) => `${Port}/${Protocol}`)
+  warnOfUnreachable(session.io, await observeReach(session, members, opened))
 }
 
 export async function disableEdge({ client, io }: Session): Promise<void> {

@@ -1,37 +1,108 @@
+import { isLoopbackIp } from '#mesh/base/ip-address.ts'
 import type { ApiNode, ApiService, ApiTask } from '#model/responses/objects.ts'
 import { listOf } from '#model/diagnosis/report.ts'
 import { routeLabel } from '#model/edge/mesh-route.ts'
+import { portStates, type PortState } from '#model/diagnosis/filtered-port.ts'
 import { isStopped, readLabel } from '#model/labels/service-labels.ts'
 import { httpsPortOf } from '#model/edge/settings.ts'
 import { showHostError } from '#model/node-errors.ts'
 import { parsePortList } from '#model/port-list.ts'
 import { readPortWarning } from '#model/task-ports.ts'
-import { nodeName, type Session } from '../session/session.ts'
+import { observeReach, warnOfUnreachable, type PortReach } from '../session/reachability.ts'
+import { nodeName, type CliIo, type Session } from '../session/session.ts'
 
 const maxUrls = 10
 
+/** A service that has converged. */
+interface DeployedService {
+  readonly service: ApiService
+  readonly tasks: readonly ApiTask[] | undefined
+}
+
+/** Where a service is published. */
+interface Publication {
+  readonly tasks: readonly ApiTask[]
+  readonly bindings: readonly PortBinding[]
+  readonly destinations: readonly Destination[]
+}
+
+/** The headings of served URLs, best first. */
+const titles: ReadonlyMap<PortState, string> = new Map([
+  ['open', 'reachable at'],
+  ['unknown', 'published, but the firewall was not checked'],
+  ['restricted', 'published, and restricted by the firewall'],
+  ['blocked', 'published, but not reachable'],
+])
+
 /**
  * Prints a URL for each site and for each published port on each ready node, and warns of ports that
- * are not bound or not served. A host-mode port is open only on the nodes of `tasks`.
+ * are not bound, not served or not reachable. A host-mode port is open only on the nodes of its tasks.
  */
 export async function printUrls(
   session: Session,
-  service: ApiService,
+  deployed: readonly DeployedService[],
   nodes: readonly ApiNode[],
-  tasks: readonly ApiTask[] = [],
 ): Promise<void> {
-  if (isStopped(service.Spec.Labels) || service.Spec.Mode?.Replicated?.Replicas === 0) return
+  const publications: Publication[] = []
+  for (const { service, tasks = [] } of deployed) {
+    if (isStopped(service.Spec.Labels) || service.Spec.Mode?.Replicated?.Replicas === 0) continue
+    const taskNodes = new Set(tasks.map(({ NodeID }) => NodeID))
+    const bindings = bindingsOf(service, nodes).filter(
+      (it) => !it.isHostMode || taskNodes.has(it.nodeId),
+    )
+    const bound = bindings.filter(({ conflict }) => conflict === undefined)
+    publications.push({
+      tasks,
+      bindings,
+      destinations: [...(await sitesOf(session, service)), ...bound],
+    })
+  }
 
-  const { io } = session
-  const all = bindingsOf(service, nodes)
-  const taskNodes = new Set(tasks.map(({ NodeID }) => NodeID))
-  const bindings = all.filter(({ isHostMode, nodeId }) => !isHostMode || taskNodes.has(nodeId))
+  // One query serves all services.
+  const published = publications
+    .flatMap((it) => it.destinations)
+    .flatMap((it) => it.ingressPort ?? [])
+  const ports = [...(await edgePortsOf(session, deployed)), ...published]
+  const reaches = ports.length > 0 ? await observeReach(session, nodes, ports) : []
+  const byPort = Map.groupBy(reaches, ({ port }) => port)
+  for (const publication of publications) printService(session.io, publication, byPort)
+  warnOfUnreachable(session.io, reaches)
+}
 
+/** Lists the ports of the edge, if it routes to one of the services. */
+async function edgePortsOf(
+  { client }: Session,
+  deployed: readonly DeployedService[],
+): Promise<string[]> {
+  const isRouted = ({ service: { Spec } }: DeployedService): boolean =>
+    readLabel(Spec.Labels, routeLabel) !== null ||
+    Object.keys(Spec.Labels ?? {}).some((key) => key.startsWith('traefik.'))
+  if (!deployed.some(isRouted)) return []
+  const settings = await client.call('GET /mesh/edge', { query: { brief: true } })
+  return settings.Enabled ? settings.EntryPoints.map((it) => `${it.Port}/${it.Protocol}`) : []
+}
+
+type ReachByPort = ReadonlyMap<string, readonly PortReach[]>
+
+/** Returns whether clients reach a destination. For a site, one node of the edge is enough. */
+function stateOf({ ingressPort = '', nodeId }: Destination, byPort: ReachByPort): PortState {
+  const states = (byPort.get(ingressPort) ?? [])
+    .filter(({ node }) => nodeId === undefined || node.ID === nodeId)
+    .map(({ node, state, dial }): PortState => {
+      if (dial) return dial.isAnswered ? 'open' : 'blocked'
+      return state === 'unknown' && isLoopbackIp(node.Status.Addr) ? 'open' : state
+    })
+  return portStates.findLast((state) => states.includes(state)) ?? 'unknown'
+}
+
+function printService(
+  io: CliIo,
+  { tasks, bindings, destinations }: Publication,
+  byPort: ReachByPort,
+): void {
   const closed = tasks.map(({ Status }) => parsePortList(readPortWarning(Status.Err)?.closed ?? ''))
   const isClosed = ({ probedPort = 0 }: Destination): boolean =>
     closed.length > 0 && closed.every((ports) => ports?.includes(probedPort))
-  const bound = bindings.filter(({ conflict }) => conflict === undefined)
-  const destinations = [...(await sitesOf(session, service)), ...bound]
 
   const print = (title: string, group: readonly Destination[]): void => {
     const urls = [...new Set(group.flatMap((it) => it.urls))]
@@ -42,7 +113,8 @@ export async function printUrls(
   const open = destinations.filter((it) => it.probedPort !== undefined && !isClosed(it))
   const unprobed = destinations.filter((it) => it.probedPort === undefined)
   const unserved = destinations.filter(isClosed)
-  print('reachable at', open)
+  const byState = Map.groupBy(open, (it) => stateOf(it, byPort))
+  for (const [state, title] of titles) print(title, byState.get(state) ?? [])
   print('published, but not checked (UDP or host mode)', unprobed)
   // A task runs as soon as its first port is open, so its other ports may still follow.
   if (open.length > 0) print('waiting for the target port to open', unserved)
@@ -71,7 +143,11 @@ async function sitesOf({ client }: Session, { ID, Spec }: ApiService): Promise<D
   const broken = routers.filter(({ ServiceID, State }) => ServiceID === ID && State !== 'active')
   return routes
     .filter(({ host, prefix }) => !broken.some(({ Name }) => Name?.startsWith(`${host}${prefix}@`)))
-    .map((it) => ({ urls: [`https://${it.host}${port}${it.prefix}`], probedPort: it.port }))
+    .map((it) => ({
+      urls: [`https://${it.host}${port}${it.prefix}`],
+      probedPort: it.port,
+      ingressPort: `${httpsPortOf(settings)}/tcp`,
+    }))
 }
 
 /** Formats the published ports that nodes could not bind, with the reasons. */
@@ -96,6 +172,7 @@ function bindingsOf(service: ApiService, nodes: readonly ApiNode[]): PortBinding
         nodeId: node.ID,
         port: name,
         probedPort: isUdp || PublishMode === 'host' ? undefined : TargetPort,
+        ingressPort: PublishMode === 'host' ? undefined : `${port}/${isUdp ? 'udp' : 'tcp'}`,
         isHostMode: PublishMode === 'host',
         urls: hostsOf(node, listen).map((host) => `${scheme}://${host}:${port}`),
         conflict: node.Mesh?.PortConflicts?.[name],
@@ -109,6 +186,10 @@ interface Destination {
   readonly urls: readonly string[]
   /** The target port, unless the node does not probe it. */
   readonly probedPort: number | undefined
+  /** The port that clients dial, such as `443/tcp`, unless the engine forwards it. */
+  readonly ingressPort: string | undefined
+  /** The node of the URLs. Absent for a site. */
+  readonly nodeId?: string
 }
 
 interface PortBinding extends Destination {

@@ -163,7 +163,7 @@ class ServiceWatcher {
     if (this.#options.isQuiet) return
     io.out(`service ${this.#name} ${isStopped(service.Spec.Labels) ? 'is stopped' : 'converged'}\n`)
     if (service.ServiceStatus?.DesiredTasks !== 0) {
-      await printUrls(this.#session, service, await client.call('GET /nodes'), running)
+      await printUrls(this.#session, [{ service, tasks: running }], await client.call('GET /nodes'))
     }
   }
 

@@ -143,11 +143,10 @@ class Rollout {
     if (this.#options.isQuiet || this.#options.isDetached) return
     io.out(`stack ${this.#stack} converged\n`)
     const nodes = await client.call('GET /nodes')
-    for (const { service, state } of entries) {
-      if (service !== null) {
-        await printUrls(this.#session, service, nodes, state?.convergence?.progress.tasks)
-      }
-    }
+    const deployed = entries.flatMap(({ service, state }) =>
+      service === null ? [] : { service, tasks: state?.convergence?.progress.tasks },
+    )
+    await printUrls(this.#session, deployed, nodes)
   }
 
   /**

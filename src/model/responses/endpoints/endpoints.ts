@@ -8,6 +8,7 @@ import type { CallerIdentity } from '../../cluster/watch.ts'
 import type { NodeObservation } from '../../diagnosis/observations.ts'
 import type { RedactedObject } from '../../diagnosis/redaction.ts'
 import type { DoctorReport } from '../../diagnosis/report.ts'
+import type { FilteredPort, NodeFirewall } from '../../diagnosis/filtered-port.ts'
 import type { JobRun, NodeSpec, ServiceSpec } from '../../docker.ts'
 import type { EdgeSettings } from '../../edge/settings.ts'
 import type { AddedReceiver, NewReceiver, NotifyReport } from '../../notify/report.ts'
@@ -176,6 +177,7 @@ export interface Endpoints extends DataEndpoints {
   'GET /mesh/stats/services/{}': { response: ServiceHistory }
   'GET /mesh/watch': object
   'GET /mesh/doctor': { response: DoctorReport }
+  'GET /mesh/doctor/firewall': { query: { ports?: string }; response: readonly NodeFirewall[] }
   'GET /mesh/debug/state': { response: RedactedObject[] }
   'GET /mesh/debug/nodes/{}': { response: extensions.NodeFiles }
   'GET /mesh/settings': { response: ApiSettings }
@@ -246,6 +248,7 @@ export interface Endpoints extends DataEndpoints {
 
   // Nodes call these endpoints on each other, and check each response with a schema.
   'GET /mesh/audit/self': { query: requests.AuditQuery; response: readonly AuditEntry[] }
+  'GET /mesh/doctor/firewall/self': { query: { ports?: string }; response: readonly FilteredPort[] }
   'GET /mesh/doctor/self': {
     query: { index?: number }
     response: { startedAtMs: number; endedAtMs: number; observation: NodeObservation }
