@@ -18,8 +18,9 @@ import { Firewall } from '../network/firewall.ts'
 import { runCommand } from '../network/host-command.ts'
 import {
   aliasRules,
+  exceptionsOf,
   hasInternalListener,
-  planAliasAccess,
+  planExceptions,
   translationsOf,
   type AliasAddress,
   type EdgeLocation,
@@ -64,7 +65,7 @@ export function systemAliasHost(): AliasHost {
         const change = hasAddress ? removeAddress : pinAddress
         change(loopbackIndex, internalEdgeAddress)
       }
-      await syncAccess(addresses, edge)
+      await syncExceptions(addresses, edge)
     },
 
     keepAddresses(placeholders) {
@@ -82,14 +83,21 @@ export function systemAliasHost(): AliasHost {
   }
 }
 
-async function syncAccess(addresses: readonly AliasAddress[], edge: EdgeLocation): Promise<void> {
+async function syncExceptions(
+  addresses: readonly AliasAddress[],
+  edge: EdgeLocation,
+): Promise<void> {
   for (const [family, program] of iptablesByFamily) {
-    const listing = await runCommand(program, ['-w', '5', '-S', 'INPUT'])
-    // A host without the program has no such chain.
-    if (listing.error !== null) continue
-    for (const change of planAliasAccess(family, listing.output, addresses, edge)) {
-      const { error } = await runCommand(program, ['-w', '5', ...change.split(' ')])
-      if (error !== null) throw new Error(error)
+    for (const exceptions of exceptionsOf(family, addresses, edge)) {
+      const run = (line: string) =>
+        runCommand(program, `-w 5 -t ${exceptions.table} ${line}`.split(' '))
+      const listing = await run(`-S ${exceptions.chain}`)
+      // Without the program or the table, nothing is dropped there.
+      if (listing.error !== null) continue
+      for (const change of planExceptions(exceptions, listing.output)) {
+        const { error } = await run(change)
+        if (error !== null) throw new Error(error)
+      }
     }
   }
 }

@@ -78,8 +78,6 @@ function tableOf(
       ({ protocol, port, to }) =>
         `${family} daddr ${from.address} ${protocol} dport ${port} ct mark set ct mark | ${aliasMark} dnat to ${formatHostPort(to)}`,
     )
-  const snatRule = ({ subnet, address }: AliasAddress): string =>
-    `${family} daddr ${subnet} meta skuid ${edge.ingressUid} snat to ${address}`
 
   // The NAT chains run after those of the overlay networks, and before the engine's.
   const chains = {
@@ -102,35 +100,73 @@ function tableOf(
     output: { hook: 'type nat hook output priority -104', rules: onBridges.flatMap(dnatRules) },
     postrouting: {
       hook: 'type nat hook postrouting priority 96',
-      rules: edge.ingressUid === undefined ? [] : fixed.map(snatRule),
+      rules: snatRules(family, fixed, edge.ingressUid),
     },
   }
   return { sets: {}, chains }
 }
 
+/**
+ * Returns the rules that give the ingress's connections a fixed address as their source: on its network,
+ * and towards the host's own programs, which saw a proxy's container with that address too.
+ */
+function snatRules(
+  family: NftFamily,
+  fixed: readonly AliasAddress[],
+  uid: number | undefined,
+): string[] {
+  const [first] = fixed
+  if (first === undefined || uid === undefined) return []
+  const loopback = family === 'ip' ? '127.0.0.0/8' : '::1'
+  return [
+    ...fixed.map(({ subnet, address }) => `${family} daddr ${subnet} snat to ${address}`),
+    `oifname "lo" meta l4proto tcp ${family} daddr != ${loopback} snat to ${first.address}`,
+  ].map((rule) => `meta skuid ${uid} ${rule}`)
+}
+
 const acceptSuffix = '-m comment --comment meshd-edge-alias -j ACCEPT'
 
-/**
- * Plans the changes to iptables' INPUT chain, in which ufw would drop what an alias's network sends
- * to the edge. An `accept` in another table does not override that.
- *
- * @param listing - The output of `iptables -S INPUT`, or of `ip6tables`.
- */
-export function planAliasAccess(
+/** The packets that one chain of iptables must accept. */
+interface ChainExceptions {
+  readonly table: string
+  readonly chain: string
+  /** Written as `iptables -S` prints them. */
+  readonly matches: readonly string[]
+}
+
+/** Lists the exceptions in other programs' chains, whose `drop` no `accept` of another table overrides. */
+export function exceptionsOf(
   family: NftFamily,
-  listing: string,
-  addresses: readonly AliasAddress[],
+  all: readonly AliasAddress[],
   edge: EdgeLocation,
-): string[] {
+): ChainExceptions[] {
   const bits = family === 'ip' ? 32 : 128
-  const rulesOf = (from: AliasAddress): string[] =>
+  const addresses = all.filter(({ address }) => edge.isLocal && familyOf(address) === family)
+
+  // ufw drops what a container sends to the host.
+  const toEdge = addresses.flatMap((from) =>
     translationsOf(from, edge).map(
       ({ protocol, to }) =>
-        `INPUT -d ${to.host}/${bits} -i ${from.device} -p ${protocol} -m ${protocol} --dport ${to.port} ${acceptSuffix}`,
-    )
-  const local = addresses.filter(({ address }) => edge.isLocal && familyOf(address) === family)
-  const wanted = new Set(local.flatMap(rulesOf))
+        `-d ${to.host}/${bits} -i ${from.device} -p ${protocol} -m ${protocol} --dport ${to.port}`,
+    ),
+  )
+  // Engine 28 drops a packet for a container's address unless it comes from that container's bridge.
+  const fromHost = addresses.flatMap(({ alias, address }) =>
+    alias.Node ? `-d ${address}/${bits} -i lo` : [],
+  )
+  return [
+    { table: 'filter', chain: 'INPUT', matches: toEdge },
+    { table: 'raw', chain: 'PREROUTING', matches: fromHost },
+  ]
+}
 
+/**
+ * Plans the changes to one chain.
+ *
+ * @param listing - The output of `iptables -S` for it.
+ */
+export function planExceptions({ chain, matches }: ChainExceptions, listing: string): string[] {
+  const wanted = new Set(matches.map((match) => `${chain} ${match} ${acceptSuffix}`))
   const ownLines = listing.split('\n').filter((line) => line.endsWith(acceptSuffix))
   const present = new Set(ownLines.map((line) => line.slice('-A '.length)))
   return [

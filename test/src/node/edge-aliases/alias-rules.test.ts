@@ -2,7 +2,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import {
   aliasRules,
-  planAliasAccess,
+  exceptionsOf,
+  planExceptions,
   translationsOf,
   type EdgeLocation,
 } from '#node/edge-aliases/alias-rules.ts'
@@ -31,19 +32,25 @@ test("an alias's ports lead to where the edge listens", () => {
 test('only an ingress with its own user dials from an address, and only from a fixed address', () => {
   const snatOf = (location: EdgeLocation, from = fixed) =>
     aliasRules([from], location)['ip mesh_alias']?.chains['postrouting']?.rules
-  assert.deepEqual(snatOf(edge), [`ip daddr 172.30.0.0/24 meta skuid 999 snat to ${address}`])
+  assert.deepEqual(snatOf(edge), [
+    `meta skuid 999 ip daddr 172.30.0.0/24 snat to ${address}`,
+    `meta skuid 999 oifname "lo" meta l4proto tcp ip daddr != 127.0.0.0/8 snat to ${address}`,
+  ])
   assert.deepEqual(snatOf({ ...edge, ingressUid: undefined }), [])
   assert.deepEqual(snatOf(edge, { ...fixed, address: '172.30.0.2' }), [])
 })
 
 test("the host's firewall admits only the alias's bridge, and keeps the operator's rules", () => {
-  const added = planAliasAccess('ip', '', [fixed], edge)
+  const [input = assert.fail(), raw] = exceptionsOf('ip', [fixed], edge)
+  assert.deepEqual(raw?.matches, [`-d ${address}/32 -i lo`])
+
+  const added = planExceptions(input, '')
   assert.deepEqual(
     added.map((rule) => / -i br0 .* --dport (\d+)/.exec(rule)?.[1]),
     ['8080', '9000'],
   )
   const withVerb = (verb: string) => added.map((rule) => rule.replace('-I', verb))
   const listing = ['-A INPUT -i br0 -j ACCEPT', ...withVerb('-A')].join('\n')
-  assert.deepEqual(planAliasAccess('ip', listing, [fixed], edge), [])
-  assert.deepEqual(planAliasAccess('ip', listing, [], edge), withVerb('-D'))
+  assert.deepEqual(planExceptions(input, listing), [])
+  assert.deepEqual(planExceptions({ ...input, matches: [] }, listing), withVerb('-D'))
 })
