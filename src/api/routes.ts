@@ -13,6 +13,7 @@ import { addTarget, listTargets, removeTarget, updateTarget } from './backup/tar
 import { reinitSwarm, rejectJoin } from './cluster/join-request.ts'
 import {
   addCertificate,
+  exportCertificate,
   inspectCertificate,
   listCertificates,
   removeCertificate,
@@ -208,6 +209,7 @@ const table: { readonly [Name in Exclude<EndpointName, EngineEndpoint>]: Row<Nam
   'GET /mesh/certificates': ['reader', 'no-audit', listCertificates],
   'POST /mesh/certificates': ['deployer', 'audit', addCertificate],
   'GET /mesh/certificates/{}': [certificateReader, 'no-audit', inspectCertificate],
+  'GET /mesh/certificates/{}/export': ['admin', 'audit', exportCertificate],
   'DELETE /mesh/certificates/{}': ['deployer', 'audit', removeCertificate],
   'POST /mesh/certificates/{}/renew': ['deployer', 'audit', renewCertificate],
   'GET /mesh/volumes': ['reader', 'no-audit', listVolumes],

@@ -1,4 +1,4 @@
-// Handlers for `/mesh/certificates`. No response has a private key.
+// Handlers for `/mesh/certificates`. Only an export has a private key.
 import * as z from 'zod'
 import { generateId } from '#mesh/base/ids.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
@@ -12,9 +12,11 @@ import {
 import {
   certificatesOf,
   deleteCertificate,
+  isValidAt,
   putCertificate,
   wildcardOf,
 } from '#model/certificates/certificate.ts'
+import { servedCertificate } from '#model/certificates/derive-credentials.ts'
 import { forceOrder, isBackingOff } from '#model/certificates/order-machine.ts'
 import { demandOf } from '#model/certificates/order-plan.ts'
 import { apiPhrases } from '#model/phrases.ts'
@@ -73,6 +75,30 @@ export const inspectCertificate: ApiHandler<'GET /mesh/certificates/{}'> = async
   const found = findReport(report(context, catalog), request.reference)
   const ChainPem = certificatesOf(catalog).find(({ id }) => id === found.ID)?.body.ChainPem
   sendJson(request, 200, ChainPem === undefined ? found : { ...found, ChainPem })
+}
+
+/**
+ * `GET /mesh/certificates/{id or name}/export`: responds with a certificate and its private key. A name
+ * means the certificate that the edge serves for it.
+ */
+export const exportCertificate: ApiHandler<'GET /mesh/certificates/{}/export'> = async (
+  context,
+  request,
+) => {
+  context.requireManager()
+  const { reference } = request
+  const { catalog } = await context.linearizableView()
+  const nowMs = context.deps.clock.nowMs()
+  const served = servedCertificate(catalog, reference.toLowerCase(), nowMs)
+  const id = served?.id ?? findReport(report(context, catalog), reference).ID
+
+  const found = certificatesOf(catalog).find((it) => it.id === id)?.body
+  if (found === undefined || !isValidAt(found, nowMs)) {
+    const why = found ? 'it has expired, or is not valid yet' : 'it has not been issued'
+    throw conflict(`certificate ${reference} cannot be exported`, why, 'see `meshctl cert ls`')
+  }
+  const { Names, ChainPem, KeyPem, NotAfterMs } = found
+  sendJson(request, 200, { Names, ChainPem, KeyPem, NotAfter: formatRfc3339(NotAfterMs) })
 }
 
 /**

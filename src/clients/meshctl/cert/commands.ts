@@ -8,6 +8,7 @@ import {
   removeCertificates,
   renewCertificates,
 } from './cert.ts'
+import { exportCertificate } from './export.ts'
 
 const addHelp = `
 One PEM file may hold both the certificate and its key. It replaces your earlier
@@ -16,6 +17,13 @@ certificate for the same names. meshd renews only those of an acme.json.
 Examples:
   meshctl cert add fullchain.pem privkey.pem
   meshctl cert add acme.json`
+
+const exportHelp = `
+A host name selects the certificate that the edge serves for it. Without a key
+file, the one file gets both parts. Files that are up to date are not touched.
+
+Example:
+  meshctl cert export mail.example.com fullchain.pem privkey.pem`
 
 /** Declares `meshctl cert` and its subcommands. */
 export function addCertCommands(program: Command, withSession: WithSession): void {
@@ -36,6 +44,11 @@ export function addCertCommands(program: Command, withSession: WithSession): voi
     .description('Show details of certificates, by ID or name')
     .option('-f, --format <format>', objectFormatHelp)
     .action(withSession(inspectCertificates))
+  cert
+    .command('export <certificate> <chain-file> [key-file]')
+    .description('Write a certificate and its private key to PEM files (admins only)')
+    .addHelpText('after', exportHelp)
+    .action(withSession(exportCertificate))
   cert
     .command('renew <certificate...>')
     .description('Order certificates now, also before they are due or after a failure')

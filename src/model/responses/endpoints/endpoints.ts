@@ -165,6 +165,10 @@ export interface Endpoints extends DataEndpoints {
   }
   /** Returns one certificate, by its id, a DNS name, or an id prefix. */
   'GET /mesh/certificates/{}': { response: CertificateReport }
+  /** Returns a valid certificate with its private key. */
+  'GET /mesh/certificates/{}/export': {
+    response: { Names: readonly string[]; NotAfter: string; ChainPem: string; KeyPem: string }
+  }
   'DELETE /mesh/certificates/{}': { response: null }
   /** Orders a certificate again. It does not wait for the CA. */
   'POST /mesh/certificates/{}/renew': { response: extensions.RenewalResult }

@@ -114,6 +114,7 @@ test('the reads that reveal keys or the logs of a daemon are the only audited on
     [
       '/mesh/debug/state',
       '/mesh/debug/nodes/{}',
+      '/mesh/certificates/{}/export',
       '/mesh/backups/passwords',
       '/mesh/volumes/{}/dump',
       '/mesh/snapshot',

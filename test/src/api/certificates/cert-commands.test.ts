@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { X509Certificate } from 'node:crypto'
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { chmodSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
@@ -146,4 +146,32 @@ test('validates, merges and removes the ACME settings', async () => {
   assert.deepEqual(await acmeAfter('--acme-email= --acme-directory= --acme-challenge='), {})
   assert.equal(await acmeAfter('--acme=false'), null)
   assert.equal(await acmeAfter('--acme-email='), null, 'an empty value does not accept the terms')
+})
+
+test('exports the served pair, keeps the key private, and rewrites it only after a renewal', async () => {
+  await using cluster = await AcmeCluster.start()
+  const add = async () => {
+    const pair = selfSigned(['*.a.test'])
+    await cluster.ok('cert', 'add', fileWith(pair.key + pair.cert))
+    return [pair.cert.trim(), pair.key.trim()]
+  }
+  const chain = join(dir, 'chain.pem')
+  const key = fileWith('readable by all')
+  const command = ['cert', 'export', 'mail.a.test']
+  const written = () => [chain, key].map((path) => readFileSync(path, 'utf8').trim())
+  assert.equal((await cluster.meshctl(...command, chain, key)).code, 3)
+
+  const first = await add()
+  assert.match(await cluster.ok(...command, chain, key), /^Exported \*\.a\.test/)
+  const { ino, mode } = statSync(key)
+  assert.equal(mode & 0o777, 0o600)
+  assert.match(await cluster.ok(...command, chain, key), /^Unchanged/)
+  assert.equal(statSync(key).ino, ino)
+
+  const second = await add()
+  assert.equal((await cluster.meshctl(...command, join(dir, 'missing/chain.pem'), key)).code, 2)
+  assert.deepEqual(written(), first)
+  chmodSync(key, 0o640)
+  await cluster.ok(...command, chain, key)
+  assert.deepEqual([written(), statSync(key).mode & 0o777], [second, 0o640])
 })
