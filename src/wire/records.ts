@@ -9,6 +9,7 @@ import { imageVolumePattern, maxImageVolumes } from '#model/container-status.ts'
 import { taskStates, type HostModePort, type NodeDescription, type TlsInfo } from '#model/docker.ts'
 import {
   maxAccessItems,
+  maxContainerAliases,
   containerObstacles,
   type EdgeContainerRecord,
 } from '#model/edge/container-record.ts'
@@ -127,6 +128,9 @@ const edgeContainerRecord: z.ZodType<EdgeContainerRecord> = z.object({
   createdAt: z.int(),
   isReady: z.boolean(),
   address: z.ipv4().exactOptional(),
+  isUnhealthy: z.boolean().exactOptional(),
+  isOneOff: z.boolean().exactOptional(),
+  aliases: z.array(containerName).max(maxContainerAliases).exactOptional(),
   holder: addressHolder.exactOptional(),
   ports: z
     .array(z.object({ protocol: z.enum(['tcp', 'udp']), targetPort: portNumber.min(1) }))

@@ -183,9 +183,10 @@ export function closedEdge(view: ClusterView): Condition[] {
 export function unreadyContainers(view: ClusterView): Condition[] {
   const unready = (servedEdgeOf(view)?.routers ?? []).flatMap(({ target, isInactive }) => {
     const members = target.kind === 'forward' && !isInactive ? target.upstream.members : []
-    const isUnserved = members.every(
-      ({ container }) => container && recordOfContainer(view, container)?.isReady === false,
-    )
+    const isUnserved = members.every(({ container, isNamedByUrl }) => {
+      const record = container && recordOfContainer(view, container)
+      return record?.isReady === false && !(isNamedByUrl && record.isUnhealthy)
+    })
     return isUnserved ? members.map(({ serviceName }) => serviceName) : []
   })
   return [...new Set(unready)].map((name) => ({

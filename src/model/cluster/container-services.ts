@@ -30,7 +30,10 @@ const obstacleTexts: Readonly<Record<ContainerObstacle, string>> = {
 export const containerIdOf = (node: string, shortId: string): string => `${shortId}.${node}`
 
 /** The part of a record that routes depend on. A change of health or address compiles nothing anew. */
-export type ContainerInput = Omit<EdgeContainerRecord, 'isReady' | 'address' | 'holder'> & {
+export type ContainerInput = Omit<
+  EdgeContainerRecord,
+  'isReady' | 'isUnhealthy' | 'address' | 'holder'
+> & {
   readonly shortId: string
   readonly node: NodeId
   readonly nodeName: string
@@ -60,19 +63,22 @@ export function containerServiceOf(input: ContainerInput): EdgeService {
     ...(isMalformed ? [`${routeLabel} must be HOST[/PREFIX]:PORT`] : []),
   ]
 
+  const service = input.isOneOff ? undefined : compose?.service
   const wantsTraefik = hasTraefikLabels || labels[routeLabel] === undefined
   return {
     ...fileOwner,
     id: containerIdOf(node, shortId),
     name: `${name} on ${nodeName}`,
     stack: `@${node}`,
-    aliases: compose === undefined ? [] : [compose.service],
+    aliases: [...(service === undefined ? [] : [service]), ...(input.aliases ?? [])],
     container: {
       node,
       shortId,
       name,
       defaultName,
       project: compose?.project,
+      ...(service && { service }),
+      ...(input.access && { networks: input.access.networks }),
       ...(input.reach && { reach: input.reach }),
     },
     isOnHostNetwork: input.isOnHostNetwork,

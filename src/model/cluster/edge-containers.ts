@@ -49,7 +49,7 @@ const readListing = memoize(({ records }: ContainerListing) =>
     // Sorted first, so that all nodes keep the same ones.
     const sorted = [...records].sort(([left], [right]) => (left < right ? -1 : 1))
     for (const [shortId, record] of sorted.slice(0, maxEdgeContainers)) {
-      const { isReady: _, holder: _holder, address, ...fields } = record
+      const { isReady: _, isUnhealthy: _health, holder: _holder, address, ...fields } = record
       const input = { isOnHostNetwork: address === '127.0.0.1', ...fields, shortId, node, nodeName }
       const last = lastRead.get(records)?.get(shortId)
       read.set(

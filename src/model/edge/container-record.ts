@@ -41,6 +41,9 @@ export interface AddressHolder {
   readonly links: readonly string[]
 }
 
+/** The most aliases of an `EdgeContainerRecord`. */
+export const maxContainerAliases = 16
+
 /** The most links of an `AddressHolder`. */
 export const maxHolderLinks = 8
 
@@ -56,6 +59,12 @@ export interface EdgeContainerRecord {
   readonly createdAt: number
   /** It runs, and is neither paused nor waiting for a good health check. */
   readonly isReady: boolean
+  /** It runs, and only its health check keeps it from being ready. */
+  readonly isUnhealthy?: boolean
+  /** It comes from `compose run`, so it is no replica of its service. */
+  readonly isOneOff?: boolean
+  /** Its aliases and its `hostname` in Docker's DNS, on the networks that the edge uses. */
+  readonly aliases?: readonly string[]
   /** The IPv4 address that its own node dials. No other node uses it. */
   readonly address?: string
   /** Absent if its node runs 0.8, or cannot see the engine's processes. The address is then not checked. */
@@ -73,7 +82,7 @@ export interface EdgeContainerRecord {
   readonly isOnHostNetwork?: boolean
 }
 
-/** The ways to a container that bypass the edge. They are only shown, and decide no route. */
+/** The ways to a container that bypass the edge. Of these, routes read only `networks`, for `NAME.NETWORK`. */
 export interface ContainerAccess {
   readonly published: readonly {
     readonly protocol: 'tcp' | 'udp'

@@ -170,6 +170,10 @@ export interface EdgeContainer {
   readonly reach?: ReachVerdict
   /** Its Compose project. */
   readonly project?: string | undefined
+  /** The Compose service of which it is a replica. */
+  readonly service?: string
+  /** The names of its networks on its engine. */
+  readonly networks?: readonly string[]
 }
 
 /** A service or a stand-alone container, as far as the edge reads it. */

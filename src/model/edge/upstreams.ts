@@ -22,6 +22,8 @@ export interface UpstreamMember {
   readonly isOnHostNetwork: boolean
   /** Its weight is 0, so its tasks get no requests. */
   readonly isIdle?: true
+  /** A URL names it. Traefik dials such a container whatever its health. */
+  readonly isNamedByUrl?: true
   /** Set if it is no service but a stand-alone container. */
   readonly container?: EdgeContainer
 }
@@ -176,8 +178,9 @@ export class UpstreamRegistry {
     owner: EdgeService | null,
     skipsVerification: boolean,
   ): { upstream: EdgeUpstream; server: EdgeService } | string | null {
-    const service = this.#scope.findHost(host, owner ?? fileOwner)
-    if (typeof service !== 'object') return service ?? null
+    const replicas = this.#scope.findHost(host, owner ?? fileOwner)
+    if (typeof replicas !== 'object') return replicas ?? null
+    const [service] = replicas
     if (owner?.container && !service.container) return `${host} ${notForContainers}`
     const name = `${scheme}://${host}:${port}/${service.container ? service.id : service.name}${skipsVerification ? '?insecure' : ''}`
     const key = upstreamKey('http', name)
@@ -185,7 +188,7 @@ export class UpstreamRegistry {
       key,
       backend: { protocol: 'http', name, port, scheme, passesHostHeader: true },
       transport: { skipsVerification, serverName: host },
-      members: [memberOf(service, port)],
+      members: replicas.map((one) => memberOfUrl(one, port)),
     }))
     return { upstream, server: service }
   }
@@ -222,10 +225,10 @@ export class UpstreamRegistry {
     const members = new Map<string, UpstreamMember>()
     const servers = new Map<string, HostPort>()
     for (const server of upstream.backend.servers ?? []) {
-      const service = this.#scope.findHost(server.host, fileOwner)
-      if (typeof service === 'string') return service
-      if (service === undefined) servers.set(formatHostPort(server), server)
-      else members.set(service.id, memberOf(service, server.port))
+      const replicas = this.#scope.findHost(server.host, fileOwner)
+      if (typeof replicas === 'string') return replicas
+      if (replicas === undefined) servers.set(formatHostPort(server), server)
+      for (const one of replicas ?? []) members.set(one.id, memberOfUrl(one, server.port))
     }
     const found = { members: [...members.values()], servers: [...servers.values()] }
     // The routes of services keep the upstream without containers, so the two need different keys.
@@ -269,4 +272,9 @@ const memberOf = (
   isOnHostNetwork,
   port,
   ...(container && { container }),
+})
+
+const memberOfUrl = (service: EdgeService, port: number): UpstreamMember => ({
+  ...memberOf(service, port),
+  ...(service.container && { isNamedByUrl: true }),
 })

@@ -16,7 +16,10 @@ import { reuse, type RouteInput } from './change-tracker.ts'
 import { isDown, type NodeHealth } from './node-health.ts'
 
 /** Returns the endpoint of a member that is a container, if it may get traffic. */
-export type ServingContainers = (member: UpstreamMember) => Endpoint | undefined
+export type ServingContainers = (
+  member: UpstreamMember,
+  ignoresHealth?: boolean,
+) => Endpoint | undefined
 
 /** Returns a text that changes with the addresses of a node's aliases on bridge networks. */
 export const aliasAddressesOf = ({ observed }: ClusterView, node: NodeId): string =>
@@ -30,9 +33,10 @@ export const aliasAddressesOf = ({ observed }: ClusterView, node: NodeId): strin
  */
 export const servingContainersOf =
   (view: ClusterView, healthOf: (node: NodeId) => NodeHealth): ServingContainers =>
-  ({ serviceId: task, port: targetPort, container }) => {
+  ({ serviceId: task, port: targetPort, container }, ignoresHealth = false) => {
     const record = container && recordOfContainer(view, container)
-    if (!container || !record?.isReady || record.address === undefined) return undefined
+    if (!container || record?.address === undefined) return undefined
+    if (!record.isReady && !(ignoresHealth && record.isUnhealthy)) return undefined
     const { node } = container
     const health = healthOf(node)
     if (isDown(health)) return undefined

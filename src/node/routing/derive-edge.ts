@@ -253,7 +253,11 @@ export function endpointsOf(
       endpoints[state].push({ ...endpoint, targetPort, ...(network !== undefined && { network }) })
     }
   }
-  return endpoints
+  if (endpoints.open.length > 0) return endpoints
+
+  // Without a healthy replica, a URL leads to those that run.
+  const running = members.flatMap((it) => (it.isNamedByUrl && containers(it, true)) || [])
+  return { ...endpoints, open: running }
 }
 
 /** Returns an upstream as the ingress of the node `self` gets it. */

@@ -33,6 +33,9 @@ export interface NameUse extends NameReference {
   readonly problem?: string
 }
 
+/** A service, or the containers of one owner that share a name, oldest first. */
+type Replicas = readonly [EdgeService, ...EdgeService[]]
+
 /** Something that has the name. */
 export interface NameCandidate {
   readonly owner: EdgeService
@@ -84,9 +87,11 @@ export class NameScope {
   readonly uses: Map<string, NameUse> = new Map()
   readonly #services: readonly EdgeService[]
   readonly #edgeNetworks: readonly string[]
+  readonly #networkNames: NetworkNames
   readonly #bindings: ReadonlyMap<string, NameBinding>
   /** The settings are still as 0.8 stored them, where the file saw the short names of all stacks. */
   readonly #isUnscoped: boolean
+  readonly #hasTraefikReach: boolean
   #byName: Map<string, EdgeService[]> | undefined
 
   /** @param services - All services and containers, oldest first. */
@@ -97,6 +102,7 @@ export class NameScope {
   ) {
     const { Bindings: bindings } = settings
     this.#services = services
+    this.#networkNames = networkNames
     this.#edgeNetworks = edgeNetworksOf(settings, networkNames)
     // A stack starts with the hosts of the Compose project of its name.
     const stored = bindings?.Names ?? []
@@ -105,6 +111,7 @@ export class NameScope {
       .map((one) => ({ ...one, User: { Name: one.User.Name } }))
     this.#bindings = new Map([...inherited, ...stored].map((one) => [nameKey(one), one]))
     this.#isUnscoped = bindings === undefined
+    this.#hasTraefikReach = settings.TraefikReach !== undefined
   }
 
   /**
@@ -140,47 +147,51 @@ export class NameScope {
   }
 
   /**
-   * Finds the service or container that the host of a URL means to `user`.
+   * Finds the service, or the replicas of a container, that the host of a URL means to `user`.
    *
    * @returns Undefined if the name is left to the DNS, or a problem if it is ambiguous.
    */
-  findHost(host: string, user: EdgeService): EdgeService | string | undefined {
+  findHost(host: string, user: EdgeService): Replicas | string | undefined {
     const reference = { user, kind: 'host', name: host }
     const key = keyOf(reference)
     const stored = this.#bindings.get(key)
     const bound = stored?.Owner.Name === dnsOwner.Name ? undefined : stored
-    const name = host.replace(/^tasks\./, '')
-    const named = this.#named(name).filter((one) => !one.container || mayName(user, one, host))
+    const { name, named } = this.#bearersOf(host, user)
 
     const isOwn = (one: EdgeService): boolean => ownerKeyOf(one) === ownerKeyOf(user)
     const isSeen = (one: EdgeService): boolean =>
       this.#isVisible(one, name, user) || (this.#isUnscoped && user === fileOwner)
+    // Without a new import, a name that 0.8 has left to the DNS stays there.
+    const keepsDns = this.#isUnscoped || (stored !== undefined && !this.#hasTraefikReach)
+    const mayTake = (one: EdgeService): boolean =>
+      !(keepsDns && isNameSince09(one, host)) && (!stored || mayReplaceDns(one, stored))
     const isAllowed = (one: EdgeService): boolean =>
       bound
         ? ownerKeyOf(one) === ownerKey(bound.Owner) || isSuccessorOf(one, bound.Owner)
-        : isSeen(one) && (!stored || mayReplaceDns(one, stored))
+        : isSeen(one) && mayTake(one)
     // A container outside the edge's reach comes last. `TargetLimit` then refuses it, and says why.
     const tiers = [named.filter(isOwn), named.filter(isAllowed)]
     const reachable = tiers.map((tier) => tier.filter(isInReach))
     const found = likeliest(firstFilled(...reachable, ...tiers), name, user)
     if (found.length > 1) {
       this.uses.set(key, reference)
-      return `${host} may be ${found.map((one) => one.name).join(' or ')}; use the full name`
+      return `${host} may be ${found.map(([one]) => one.name).join(' or ')}; use the full name`
     }
 
-    const [target] = found
-    if (target === undefined) {
+    const [replicas] = found
+    if (replicas === undefined) {
       const problem = bound
         ? named[0] && describeLoss(bound)
         : describeDnsUse(reference, named, isSeen)
-      // No new owner can have a name with a dot, or an address.
-      const isNew = !stored && !/[.:]/.test(host)
+      // No new owner can have a domain name, or an address.
+      const isNew = !stored && !/[.:]/.test(this.#splitNetwork(host).name)
       const binding = isNew && { binding: { ...fieldsOf(reference), Owner: dnsOwner } }
       this.uses.set(key, { ...reference, ...binding, ...(problem && { problem }) })
       return undefined
     }
 
-    if (!isInReach(target)) return target
+    const [target] = replicas
+    if (!isInReach(target)) return replicas
 
     // After a takeover the name stays with the project, to which the site may return.
     const isKept = bound !== undefined && !isOwn(target)
@@ -188,7 +199,31 @@ export class NameScope {
     const isOutside = !isOwn(target) && !binding.Owner.Node && !this.#isVisible(target, name, user)
     const problem = `${host} still leads to ${describeOwner(target)}, which is on none of ${networksOf(user)}; if that is meant, write ${target.name}, and otherwise run ${releaseCommand(host)}`
     this.uses.set(key, { ...reference, target, binding, ...(isOutside && { problem }) })
-    return target
+    return replicas
+  }
+
+  /** Splits `NAME.NETWORK`. Only the edge's networks count, because anybody may name a network `com`. */
+  #splitNetwork(host: string): { name: string; network?: string } {
+    const [name = '', ...rest] = host.split('.')
+    const suffix = name === 'tasks' ? '' : rest.join('.')
+    const network = this.#edgeNetworks.find((it) => it.toLowerCase() === suffix)
+    return network ? { name, network } : { name: host }
+  }
+
+  /** Lists what a host may mean to `user`, with the part of the host that is their name. */
+  #bearersOf(host: string, user: EdgeService): { name: string; named: EdgeService[] } {
+    const whole = host.replace(/^tasks\./, '')
+    const named = this.#named(whole).filter((one) => !one.container || mayName(user, one, host))
+    const { name, network } = this.#splitNetwork(host)
+    const counts = (one: EdgeService): boolean =>
+      ownerKeyOf(one) === ownerKeyOf(user) || this.#isVisible(one, whole, user)
+    if (network === undefined || named.some(counts)) return { name: whole, named }
+
+    const isOnNetwork = (one: EdgeService): boolean =>
+      one.container
+        ? mayName(user, one, name) && one.container.networks?.includes(network) === true
+        : one.networks.some((id) => (this.#networkNames.get(id) ?? id) === network)
+    return { name, named: this.#named(name).filter(isOnNetwork) }
   }
 
   /** Lists the services and containers that have a name. */
@@ -229,23 +264,36 @@ function mayReplaceDns(other: EdgeService, { Name, Since = 0 }: NameBinding): bo
   return other.container ? other.order <= Since : !other.isScoped || other.isImported === true
 }
 
+/** Whether a host means `other` only as `NAME.NETWORK` or as a container's alias, which 0.8 did not resolve. */
+const isNameSince09 = (other: EdgeService, host: string): boolean =>
+  other.container
+    ? host !== ownName(other) && host !== other.container.service?.toLowerCase()
+    : !hostNamesOf(other).has(host.replace(/^tasks\./, ''))
+
 /** Whether a host may mean a container: only to the file and on its node, and only without a dot. */
 const mayName = (user: EdgeService, { container }: EdgeService, host: string): boolean =>
   !/\.|^localhost$/.test(host) && (user === fileOwner || user.container?.node === container?.node)
 
 /**
- * Narrows the bearers of a name. A full name precedes an alias, and only for a container do containers
- * precede services. Of the replicas of a Compose service, only the oldest counts.
+ * Narrows the bearers of a name, and groups the replicas. A full name precedes a Compose service, and that
+ * an alias. Only for a container do containers precede services.
  */
-function likeliest(all: readonly EdgeService[], name: string, user: EdgeService): EdgeService[] {
+function likeliest(all: readonly EdgeService[], name: string, user: EdgeService): Replicas[] {
   const groups = Map.groupBy(all, ({ container }) => container?.node)
-  const found = [...groups.values()].flatMap((group) => {
-    const replicas = Map.groupBy(group, ({ container, id }) => container?.defaultName ?? id)
-    const oldest = [...replicas.values()].flatMap((list) => list.slice(0, 1))
-    return group.find((one) => ownName(one) === name) ?? oldest
-  })
-  const containers = found.filter(({ container }) => container)
-  const services = found.filter(({ container }) => !container)
+  const closest = [...groups.values()].flatMap((group) =>
+    firstFilled(
+      group.filter((one) => ownName(one) === name).slice(0, 1),
+      group.filter(({ container }) => container?.service?.toLowerCase() === name),
+      group,
+    ),
+  )
+
+  const byOwner = Map.groupBy(closest, (one) => (one.container ? ownerKeyOf(one) : one.id))
+  const found = [...byOwner.values()].flatMap(([oldest, ...others]): Replicas[] =>
+    oldest ? [[oldest, ...others]] : [],
+  )
+  const containers = found.filter(([{ container }]) => container)
+  const services = found.filter(([{ container }]) => !container)
   return user.container ? firstFilled(containers, services) : firstFilled(services, containers)
 }
 

@@ -108,6 +108,7 @@ function bypassesGuard(linked: LinkedRouter, step: Middleware, port: RoutedPort)
 function mayBeLoginServer({ owner, routers }: RoutedPort): boolean {
   const isOtherLogin = (step: Middleware): boolean =>
     step.kind === 'basic-auth' ||
-    (step.kind === 'forward-auth' && subrequestOf(step)?.server !== owner)
+    (step.kind === 'forward-auth' &&
+      !subrequestOf(step)?.upstream.members.some(({ serviceId }) => serviceId === owner.id))
   return routers.some(({ middlewares }) => !middlewares.some(isOtherLogin))
 }

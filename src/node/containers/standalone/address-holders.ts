@@ -9,6 +9,7 @@ import {
 import { currentBootId, isHolderPresent } from '#platform/kernel/address-holder.ts'
 import { listVethsOf } from '#platform/kernel/interfaces.ts'
 import type { DockerCalls } from '../docker/calls.ts'
+import { networkAliasesOf, type NetworkAliases } from './container-listing.ts'
 
 export interface AddressHoldersDeps {
   /** Whether the pid that the engine reports for a container means the same to this daemon. */
@@ -30,6 +31,8 @@ const inspectTimeoutMs = 5000
 
 /** Adds an `AddressHolder` to records. A container is inspected again only when its holder has ended. */
 export class AddressHolders {
+  /** The aliases that the last inspection of each container has shown, by short id. */
+  readonly aliases: Map<string, NetworkAliases> = new Map()
   readonly #calls: DockerCalls
   readonly #deps: AddressHoldersDeps
   #last: Records = new Map()
@@ -68,6 +71,7 @@ export class AddressHolders {
     await Promise.all(Array.from({ length: maxConcurrentLookups }, work))
 
     this.#last = records
+    for (const id of this.aliases.keys()) if (!records.has(id)) this.aliases.delete(id)
     return { records, isComplete }
   }
 
@@ -81,6 +85,7 @@ export class AddressHolders {
     const { isOwnPid, listVeths = listVethsOf } = this.#deps
     const info = await this.#inspect(id)
     if (!info?.State.Pid) return 'gone'
+    this.aliases.set(id, networkAliasesOf(info))
     const pid = info.State.Pid
     if (!this.#seesProcesses && (await isOwnPid(pid, info.Id))) this.#seesProcesses = true
     if (!this.#seesProcesses || currentBootId === null) return 'hidden'

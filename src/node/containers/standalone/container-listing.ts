@@ -1,10 +1,11 @@
 // Turns the engine's list of containers into the records for the edge, by the rules of Traefik's Docker provider. Pure.
-import type { ContainerInfo } from 'dockerode'
+import type { ContainerInfo, ContainerInspectInfo } from 'dockerode'
 import type { Json } from '#mesh/base/json.ts'
 import { jsonBytes } from '#mesh/discovery/limits.ts'
 import { placeholderLabel } from '#model/edge/aliases/alias.ts'
 import { declaresRoutes, isEdgeLabel } from '#model/cluster/edge.ts'
 import {
+  maxContainerAliases,
   maxEdgeContainers,
   type ContainerProvider,
   type EdgeContainerRecord,
@@ -126,14 +127,47 @@ function recordOf(container: ContainerInfo): EdgeContainerRecord {
     )
     return own.length === 0 ? [] : { protocol, targetPort: own.reduce((a, b) => Math.min(a, b)) }
   })
+  const isUnhealthy = State === 'running' && /\((?:unhealthy|health: starting)\)/.test(Status)
   return {
     name: name ?? Id.slice(0, 12),
     ...(namePattern.test(project) &&
       namePattern.test(service) && { compose: { project, service } }),
     createdAt: Created,
-    isReady: State === 'running' && !/\((?:unhealthy|health: starting)\)/.test(Status),
+    isReady: State === 'running' && !isUnhealthy,
+    ...(isUnhealthy && { isUnhealthy }),
+    ...(Labels['com.docker.compose.oneoff'] === 'True' && { isOneOff: true }),
     ports,
   }
+}
+
+/** The names of a container on each of its networks. The engine's listing lacks them. */
+export type NetworkAliases = ReadonlyMap<string, { address: string; aliases: readonly string[] }>
+
+/** Reads the aliases of an inspected container. The engine counts its `hostname` among them. */
+export function networkAliasesOf({ Id, NetworkSettings }: ContainerInspectInfo): NetworkAliases {
+  type Attachment = { IPAddress: string; Aliases?: string[] | null; DNSNames?: string[] | null }
+  return new Map(
+    Object.entries<Attachment>(NetworkSettings?.Networks ?? {}).map(([name, it]) => {
+      const all = [...(it.Aliases ?? []), ...(it.DNSNames ?? [])]
+      const aliases = all.filter((alias) => alias !== Id.slice(0, 12) && namePattern.test(alias))
+      return [name, { address: it.IPAddress, aliases }]
+    }),
+  )
+}
+
+/** Adds to a record its aliases on the network of its address, and on the edge's `networks`. */
+export function withAliases(
+  record: EdgeContainerRecord,
+  found: NetworkAliases = new Map(),
+  networks: readonly string[] = [],
+): EdgeContainerRecord {
+  const visible = [...found]
+    .filter(([name, { address }]) => address === record.address || networks.includes(name))
+    .flatMap(([, it]) => it.aliases)
+    .filter((alias) => alias !== record.name && alias !== record.compose?.service)
+  if (visible.length === 0) return record
+  const extended = { ...record, aliases: [...new Set(visible)].slice(0, maxContainerAliases) }
+  return jsonBytes(extended as unknown as Json) <= maxRecordBytes ? extended : record
 }
 
 function withinLimit(record: EdgeContainerRecord): EdgeContainerRecord {

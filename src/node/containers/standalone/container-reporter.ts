@@ -26,7 +26,7 @@ import type { DockerClient } from '../docker/docker-client.ts'
 import { DockerEvents } from '../docker/events.ts'
 import { engineFault } from '../engine-fault.ts'
 import { AddressHolders, type AddressHoldersDeps } from './address-holders.ts'
-import { listingOf } from './container-listing.ts'
+import { listingOf, withAliases } from './container-listing.ts'
 
 export interface ContainerReporterDeps extends DriverDeps, AddressHoldersDeps {
   readonly node: Pick<MeshNode, 'self' | 'publish'>
@@ -143,7 +143,10 @@ export class ContainerReporter implements Disposable {
     if (this.#isClosed || provider !== this.#provider) return
 
     const wanted = new Map<RecordKey, unknown>(
-      [...records].map(([id, record]) => [`${edgeContainerPrefix}${id}`, record]),
+      [...records].map(([id, record]) => [
+        `${edgeContainerPrefix}${id}`,
+        withAliases(record, this.#holders.aliases.get(id), this.#reach?.networks),
+      ]),
     )
     for (const key of this.#published.keys()) {
       if (key !== listedRecordKey && !wanted.has(key)) this.#publish(key, null)
