@@ -1,23 +1,62 @@
 import { MeshError } from '#mesh/base/mesh-error.ts'
+import type { Change } from '#mesh/catalog/types.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
-import { bindingChangesOf } from '#model/cluster/edge-containers.ts'
+import { bindingChangesOf, servedEdgeOf, vacancyChangesOf } from '#model/cluster/edge-containers.ts'
+import { servesEdge } from '#model/cluster/edge-nodes.ts'
 import { hasSameItems } from '#model/edge/declarations.ts'
+import { vacantNamesOf } from '#model/edge/scope/vacant-names.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { whileLeader, type WhileLeaderDeps } from './while-leader.ts'
 
 interface EdgeBindingsDeps extends WhileLeaderDeps {
-  readonly node: WhileLeaderDeps['node'] & Pick<MeshNode, 'propose'>
+  readonly node: WhileLeaderDeps['node'] & Pick<MeshNode, 'propose' | 'self'>
   readonly view: () => ClusterView
   readonly watchView: (listener: () => void) => () => void
 }
 
 /** When the controller runs. The minimum interval bounds the writes that a node's containers can cause. */
-const spec = { name: 'bindings', kinds: ['edge', 'service'], resyncMs: 300_000, minIntervalMs: 500 }
+const spec = { kinds: ['edge', 'service'], resyncMs: 300_000, minIntervalMs: 500 }
 
 /** While this node leads, it records which owner each name of the edge leads to. */
 export function recordBindings(deps: EdgeBindingsDeps): Disposable {
-  const { node, view, clock } = deps
-  return whileLeader(spec, deps, ({ controller, scope }) => {
+  return followEdge('bindings', deps, () => bindingChangesOf(deps.view(), deps.clock.nowMs()))
+}
+
+/**
+ * While this node leads, it looks up the file's vacant names. It is a controller of its own, so that a slow
+ * name server delays no binding.
+ *
+ * @param lookUp - Rejects if a host has no address.
+ */
+export function checkVacantNames(
+  deps: EdgeBindingsDeps,
+  lookUp: (host: string) => Promise<unknown>,
+): Disposable {
+  const { node, view } = deps
+  return followEdge('vacant-names', deps, async () => {
+    const edge = servedEdgeOf(view())
+    const names = edge ? vacantNamesOf(edge) : []
+    // A node outside the edge may have other name servers.
+    if (names.length === 0 || !servesEdge(view().catalog, node.self)) return []
+
+    // One at a time, because a lookup holds a thread of the pool that also writes the Raft log.
+    const hasAddress = new Map<string, boolean>()
+    for (const name of names) {
+      const [{ status }] = await Promise.allSettled([lookUp(name)])
+      hasAddress.set(name, status === 'fulfilled')
+    }
+    return vacancyChangesOf(view(), hasAddress)
+  })
+}
+
+/** Proposes the result of `decide` after each change of the edge, a service or a container. */
+function followEdge(
+  name: string,
+  deps: EdgeBindingsDeps,
+  decide: () => Change[] | Promise<Change[]>,
+): Disposable {
+  const { node, view } = deps
+  return whileLeader({ ...spec, name }, deps, ({ controller, scope }) => {
     let lastListings: readonly unknown[] = []
     const followListings = (): void => {
       const listings = [...(view().observed.listings?.values() ?? [])]
@@ -27,9 +66,9 @@ export function recordBindings(deps: EdgeBindingsDeps): Disposable {
     scope.defer(deps.watchView(followListings))
 
     return {
-      async pass() {
-        const changes = bindingChangesOf(view(), clock.nowMs())
-        if (changes.length === 0) return
+      async pass(signal) {
+        const changes = await decide()
+        if (changes.length === 0 || signal.aborted) return
         const result = await node.propose(changes)
         if (result.kind === 'refused') throw new MeshError({ code: result.refusal.code })
       },

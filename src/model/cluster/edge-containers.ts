@@ -13,6 +13,7 @@ import { containerServiceOf, withinLimits, type ContainerInput } from './contain
 import { hasSameItems, type EdgeContainer, type EdgeService } from '../edge/declarations.ts'
 import { rankContainers } from '../edge/scope/container-order.ts'
 import { nextBindings } from '../edge/scope/next-bindings.ts'
+import { settleVacantNames } from '../edge/scope/vacant-names.ts'
 import { jsonEqual } from '../json-equal.ts'
 import { nodeById, type NodeView } from '../node.ts'
 import type { ClusterView } from '../observed.ts'
@@ -116,6 +117,21 @@ export function bindingChangesOf(view: ClusterView, nowMs: number): Change[] {
     .map(({ id }) => id)
     .filter((id) => view.observed.listings?.get(id)?.omitted !== undefined)
   const Bindings = nextBindings(edge, listedNodes, nowMs)
+  if (jsonEqual(Bindings, edge.settings.Bindings)) return []
+  const object = edgeObject({ ...edge.settings, Bindings })
+  return [{ kind: 'update', object, ifVersion: stored.version }]
+}
+
+/** Returns the write that follows from a lookup of the file's vacant names, if any does. */
+export function vacancyChangesOf(
+  view: ClusterView,
+  hasAddress: ReadonlyMap<string, boolean>,
+): Change[] {
+  const edge = servedEdgeOf(view)
+  const stored = view.catalog.get('edge', edgeId)
+  if (!edge?.settings.Bindings || stored === undefined) return []
+
+  const Bindings = settleVacantNames(edge, hasAddress)
   if (jsonEqual(Bindings, edge.settings.Bindings)) return []
   const object = edgeObject({ ...edge.settings, Bindings })
   return [{ kind: 'update', object, ifVersion: stored.version }]

@@ -20,6 +20,8 @@ export interface NameBinding {
   readonly Digest?: number
   /** When the name was left to the DNS, in seconds since 1970. */
   readonly Since?: number
+  /** The file's name is left to the DNS, where it has had no address so far; see `vacant-names.ts`. */
+  readonly IsVacant?: true
 }
 
 /** The `Owner` of a host that no service or container had. */

@@ -29,6 +29,8 @@ export interface NameUse extends NameReference {
   readonly target?: EdgeService
   /** The binding to store. If absent, a stored binding stays. */
   readonly binding?: NameBinding
+  /** Only its binding to the DNS keeps the name from a service or container. */
+  readonly hasNewcomer?: boolean
   /** A sentence for the operator, with its remedy. */
   readonly problem?: string
 }
@@ -182,11 +184,12 @@ export class NameScope {
     if (replicas === undefined) {
       const problem = bound
         ? named[0] && describeLoss(bound)
-        : describeDnsUse(reference, named, isSeen)
+        : describeDnsUse(reference, named, isSeen, stored)
       // No new owner can have a domain name, or an address.
       const isNew = !stored && !/[.:]/.test(this.#splitNetwork(host).name)
-      const binding = isNew && { binding: { ...fieldsOf(reference), Owner: dnsOwner } }
-      this.uses.set(key, { ...reference, ...binding, ...(problem && { problem }) })
+      const binding = isNew && { binding: this.#dnsBindingOf(reference) }
+      const hasNewcomer = !bound && named.some((one) => isSeen(one) && isInReach(one))
+      this.uses.set(key, { ...reference, hasNewcomer, ...binding, ...(problem && { problem }) })
       return undefined
     }
 
@@ -200,6 +203,12 @@ export class NameScope {
     const problem = `${host} still leads to ${describeOwner(target)}, which is on none of ${networksOf(user)}; if that is meant, write ${target.name}, and otherwise run ${releaseCommand(host)}`
     this.uses.set(key, { ...reference, target, binding, ...(isOutside && { problem }) })
     return replicas
+  }
+
+  /** Returns the binding of a name that nothing has. Where a name has led under 0.8 is not known. */
+  #dnsBindingOf(reference: NameReference): NameBinding {
+    const isVacant = reference.user === fileOwner && !this.#isUnscoped
+    return { ...fieldsOf(reference), Owner: dnsOwner, ...(isVacant && { IsVacant: true }) }
   }
 
   /** Splits `NAME.NETWORK`. Only the edge's networks count, because anybody may name a network `com`. */
@@ -308,8 +317,12 @@ function describeDnsUse(
   { user, name }: NameReference,
   named: readonly EdgeService[],
   isSeen: (one: EdgeService) => boolean,
+  stored: NameBinding | undefined,
 ): string | undefined {
   const newcomer = named.find((one) => isSeen(one) && isInReach(one))
+  if (newcomer && stored?.IsVacant) {
+    return `${name} goes to ${describeOwner(newcomer)} once the leader has found that the DNS does not know it and no login asks it; if this takes over a few seconds, run ${releaseCommand(name)}`
+  }
   if (newcomer) {
     return `${name} stays with the DNS, because it was in use before ${describeOwner(newcomer)} had that name; to lead it there, run ${releaseCommand(name)}, and otherwise write the server's full domain name`
   }
