@@ -20,6 +20,7 @@ export const reachFields = {
       OtherBridges: z
         .array(z.strictObject({ Name: text, Subnet: text, Gateway: text }))
         .max(maxTargets),
+      DockerHost: z.strictObject({ Address: z.ipv4(), Node: text.exactOptional() }).exactOptional(),
     })
     .exactOptional(),
   /** The targets to add to the current targets. */

@@ -96,6 +96,18 @@ export interface TraefikReach {
     readonly Subnet: string
     readonly Gateway: string
   }[]
+  /** Absent unless its `extra_hosts` had `host.docker.internal`. */
+  readonly DockerHost?: DockerHost
+}
+
+/** The name by which a container usually knows its machine. */
+export const dockerHostName = 'host.docker.internal'
+
+/** What `host.docker.internal` has meant to the imported Traefik. */
+export interface DockerHost {
+  readonly Address: string
+  /** The id of Traefik's node, if the address is that of a bridge there. Other nodes dial the node's own address. */
+  readonly Node?: string
 }
 
 /** The Traefik that gets every host which no service of the cluster has. */

@@ -13,6 +13,7 @@ import type { HttpOrigin } from './http-url.ts'
 import { labelProviderOf, stackKeyOf } from './ownership.ts'
 import { meaningsOf, splitReference } from './reference.ts'
 import { hasOwnBindings, type NameReference, type NameScope } from './scope/name-scope.ts'
+import { dockerHostName } from './settings.ts'
 
 /** One port of one service behind an upstream. */
 export interface UpstreamMember {
@@ -168,7 +169,8 @@ export class UpstreamRegistry {
   }
 
   /**
-   * Returns the upstream and the server for the address of a forward authentication, if its host is a service.
+   * Returns the upstream and the server for the address of a forward authentication, if its host is a service
+   * or `host.docker.internal`.
    *
    * @param owner - The service that defines the middleware, or null for the dynamic file.
    * @returns Null if no service has that name, or a problem if several have it.
@@ -177,20 +179,23 @@ export class UpstreamRegistry {
     { host, port, scheme }: HttpOrigin,
     owner: EdgeService | null,
     skipsVerification: boolean,
-  ): { upstream: EdgeUpstream; server: EdgeService } | string | null {
-    const replicas = this.#scope.findHost(host, owner ?? fileOwner)
+  ): { upstream: EdgeUpstream; server?: EdgeService } | string | null {
+    const replicas = host === dockerHostName ? [] : this.#scope.findHost(host, owner ?? fileOwner)
     if (typeof replicas !== 'object') return replicas ?? null
     const [service] = replicas
-    if (owner?.container && !service.container) return `${host} ${notForContainers}`
-    const name = `${scheme}://${host}:${port}/${service.container ? service.id : service.name}${skipsVerification ? '?insecure' : ''}`
+    if (owner?.container && service && !service.container) return `${host} ${notForContainers}`
+
+    const target = service?.container ? service.id : (service?.name ?? '')
+    const name = `${scheme}://${host}:${port}/${target}${skipsVerification ? '?insecure' : ''}`
     const key = upstreamKey('http', name)
     const upstream = this.#used.getOrInsertComputed(key, () => ({
       key,
       backend: { protocol: 'http', name, port, scheme, passesHostHeader: true },
       transport: { skipsVerification, serverName: host },
       members: replicas.map((one) => memberOfUrl(one, port)),
+      ...(service === undefined && { servers: [{ host, port }] }),
     }))
-    return { upstream, server: service }
+    return { upstream, ...(service && { server: service }) }
   }
 
   /** Picks one of the backends that a reference may mean, or returns a problem. */

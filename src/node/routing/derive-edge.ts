@@ -1,6 +1,5 @@
 // The edge's part of a route table: its listeners, and the tasks behind its upstreams.
 import { formatHostPort, type HostPort } from '#mesh/base/host-port.ts'
-import type { NodeId } from '#mesh/base/ids.ts'
 import { canonicalIp, isLoopbackIp } from '#mesh/base/ip-address.ts'
 import { ipv4ToNumber } from '#mesh/base/ipv4.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
@@ -10,7 +9,7 @@ import { changeOptions, limitedOptions } from '#model/labels/limits.ts'
 import { hasSameItems } from '#model/edge/declarations.ts'
 import { fallbackSuffix } from '#model/edge/fallback.ts'
 import { judgeLoopback } from '#model/edge/reach/reach.ts'
-import { isBuiltInEntryPoint, type EdgeSettings } from '#model/edge/settings.ts'
+import { dockerHostName, isBuiltInEntryPoint, type EdgeSettings } from '#model/edge/settings.ts'
 import type { EdgeUpstream } from '#model/edge/upstreams.ts'
 import { memoize } from '#model/catalog-object.ts'
 import { selectedNodes, servesEdge } from '#model/cluster/edge-nodes.ts'
@@ -147,6 +146,7 @@ type BuildConfig = (upstream: EdgeUpstream, edge: CompiledEdge) => EdgeUpstreamC
 export class EdgeDeriver {
   #compiled: CompiledEdge | null = null
   #part: EdgePart = {}
+  #dockerHost: string | null = null
   /** By service id: the positions of the upstreams that have it as a member. */
   #positions = new Map<string, number[]>()
   /** What the endpoints of containers depend on: the listing and the health of each chosen node. */
@@ -163,9 +163,14 @@ export class EdgeDeriver {
     const compiled = servesEdge(catalog, self) ? servedEdgeOf(view) : null
     const containers = servingContainersOf(view, (node) => healthIn(input, node))
     const build: BuildConfig = (upstream, edge) => ({
-      ...configOf(upstream, edge, serving, containers, self),
+      ...configOf(upstream, edge, serving, containers, input),
       ...controlOfMembers(catalog, upstream),
     })
+
+    // A new address of Traefik's node changes no route, but all upstreams are then built anew.
+    const dockerHost = compiled && dockerHostFor(compiled.settings, input)
+    if (compiled !== null && dockerHost !== this.#dockerHost) this.#compiled = null
+    this.#dockerHost = dockerHost
     if (compiled !== this.#compiled) this.#adopt(compiled, build)
     if (compiled === null) return this.#part
 
@@ -260,13 +265,13 @@ export function endpointsOf(
   return { ...endpoints, open: running }
 }
 
-/** Returns an upstream as the ingress of the node `self` gets it. */
+/** Returns an upstream as the ingress of this node gets it. */
 function configOf(
   upstream: EdgeUpstream,
   { settings }: CompiledEdge,
   serving: ServingTasks,
   containers: ServingContainers,
-  self: NodeId,
+  input: RouteInput,
 ): EdgeUpstreamConfig {
   const { open, closed } = endpointsOf(upstream, serving, containers)
   const { key, backend, transport, members } = upstream
@@ -290,7 +295,10 @@ function configOf(
     ...(skipsVerification && serverName && { serverName }),
     ...(healthCheck && { healthCheck }),
     options: optionsOf(upstream, settings, prefersLocal),
-    endpoints: [...(open.length > 0 ? open : closed), ...serverEndpoints(upstream, settings, self)],
+    endpoints: [
+      ...(open.length > 0 ? open : closed),
+      ...serverEndpoints(upstream, settings, input),
+    ],
   }
 }
 
@@ -298,7 +306,12 @@ function configOf(
 export const serverId = ({ key }: EdgeUpstream, server: HostPort): string =>
   `${formatHostPort(server)} of ${key}`
 
-function serverEndpoints(upstream: EdgeUpstream, settings: EdgeSettings, self: NodeId): Endpoint[] {
+function serverEndpoints(
+  upstream: EdgeUpstream,
+  settings: EdgeSettings,
+  input: RouteInput,
+): Endpoint[] {
+  const { self } = input
   const { servers = [], backend } = upstream
   const fallback = backend.name.endsWith(fallbackSuffix) ? settings.Fallback : null
   if (fallback?.Nodes.includes(self) === false) return []
@@ -311,13 +324,19 @@ function serverEndpoints(upstream: EdgeUpstream, settings: EdgeSettings, self: N
     targetPort: server.port,
     preferred: local === undefined || local === server.host,
     server: {
-      host: server.host,
+      host: server.host === dockerHostName ? dockerHostFor(settings, input) : server.host,
       ...(judgeLoopback(settings, server.port) === 'outside' && { avoidsLoopback: true }),
       ...(!backend.passesHostHeader && {
         authority: formatHostPort(server).replace(defaultPort, ''),
       }),
     },
   }))
+}
+
+/** Returns what this node dials for `host.docker.internal`. If that is not known, the name is left to the DNS. */
+function dockerHostFor({ TraefikReach }: EdgeSettings, { view, self }: RouteInput): string {
+  const { Address = dockerHostName, Node = self } = TraefikReach?.DockerHost ?? {}
+  return Node === self ? Address : (nodeById(view.catalog, Node)?.address ?? dockerHostName)
 }
 
 function optionsOf(

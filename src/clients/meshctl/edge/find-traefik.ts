@@ -25,6 +25,7 @@ import { readCredentials } from '../session/connection.ts'
 import type { CliIo, Session } from '../session/session.ts'
 import { openProjectFiles } from '../stack/project-files.ts'
 import { containerFiles, mountedFiles, type ConfigFiles, type ConfigMount } from './config-files.ts'
+import { findDockerHost } from './docker-host.ts'
 
 /** A Traefik with the means to read its files. */
 export interface FoundTraefik extends TraefikDeployment {
@@ -74,6 +75,23 @@ const isFile = (word: string): boolean =>
  * @throws CommandError if there is no such Traefik.
  */
 export async function findTraefik(
+  session: Session,
+  engine: HttpClient,
+  words: readonly string[],
+): Promise<FoundTraefik> {
+  const traefik = await locateTraefik(session, engine, words)
+  const findNode = () => findNodeOf(session, engine, traefik)
+  return {
+    ...traefik,
+    async findNetworks() {
+      const container = await traefik.findContainer()
+      const DockerHost = container && (await findDockerHost(engine, container.Id, findNode))
+      return { ...(await traefik.findNetworks()), ...(DockerHost && { DockerHost }) }
+    },
+  }
+}
+
+async function locateTraefik(
   { io, client }: Session,
   engine: HttpClient,
   words: readonly string[],

@@ -228,9 +228,12 @@ export async function planImport(
     warnings = warnings.filter((text) => !text.endsWith(definition.problem))
   }
   notes.push(...warnings, ...findAddressProblems(stored, [file, imported]))
-  if (JSON.stringify([settings.Dynamic, settings.TraefikLabels]).includes('host.docker.internal')) {
+  if (
+    JSON.stringify([settings.Dynamic, settings.TraefikLabels]).includes('host.docker.internal') &&
+    !settings.TraefikReach.DockerHost
+  ) {
     failures.push(
-      "host.docker.internal exists only in containers, and the edge dials from each node; write the machine's address",
+      "host.docker.internal exists only in containers, and no Traefik container with that name in its extra_hosts was found on a node; write the machine's address",
     )
   }
   errors.push(...[findDefaultsError(stored) ?? []].flat())

@@ -4,7 +4,7 @@ import { isInRanges, leadsToLoopback, lenientIp, parseIpRange } from '#mesh/base
 import { memoize } from '../../catalog-object.ts'
 import type { ContainerProvider, ReachVerdict } from '../container-record.ts'
 import type { EdgeService } from '../declarations.ts'
-import { hasImportedTraefik, type EdgeSettings } from '../settings.ts'
+import { dockerHostName, hasImportedTraefik, type EdgeSettings } from '../settings.ts'
 
 /** The names of the cluster's networks, by id. */
 export type NetworkNames = ReadonlyMap<string, string>
@@ -44,8 +44,9 @@ export function judgeLoopback(settings: EdgeSettings, port: number): ReachVerdic
  */
 export function judgeAddress(
   settings: EdgeSettings,
-  { host, port }: HostPort,
+  { host: name, port }: HostPort,
 ): { readonly verdict: ReachVerdict; readonly target: string } {
+  const host = (name === dockerHostName && settings.TraefikReach?.DockerHost?.Address) || name
   if (leadsToLoopback(host)) {
     return { verdict: judgeLoopback(settings, port), target: `${loopback}:${port}` }
   }
@@ -105,12 +106,14 @@ export interface ContainerReach {
   readonly ofDefault: ReachVerdict
   /** The verdict on dialling a container on the host's network at 127.0.0.1. */
   readonly ofLoopback: ReachVerdict
+  /** The gateway at which Traefik has dialled the containers on this node's host network. */
+  readonly hostGateway?: string
 }
 
 /** Returns the reach of the edge on the node of `provider`. */
 export function containerReachOf(
   settings: EdgeSettings,
-  { Network = '', IsNetworkLimit }: ContainerProvider,
+  { Node, Network = '', IsNetworkLimit }: ContainerProvider,
 ): ContainerReach {
   const reach = reachOf(settings)
   const isImported = settings.TraefikReach?.Providers.includes('docker') === true
@@ -118,7 +121,9 @@ export function containerReachOf(
   const kept = isFormerImport(settings) ? 'unknown' : 'inside'
   const ofLoopback = isLimited ? 'outside' : kept
   const networks = [...Network.split(','), ...(isImported ? reach : (settings.Reach ?? []))]
+  const dockerHost = settings.TraefikReach?.DockerHost
   return {
+    ...(dockerHost?.Node === Node && { hostGateway: dockerHost.Address }),
     networks: networks.filter(Boolean),
     hasAllBridges: networks.includes('host') || reach.has(unlimited),
     ofEnabled: isImported ? 'outside' : kept,

@@ -201,10 +201,13 @@ interface ContainerWay extends Pick<EdgeContainerRecord, 'address' | 'obstacle'>
  * the edge dials the gateway of a bridge, unless the loopback is within its reach.
  */
 function wayToHost(
-  { networks, ofLoopback }: ContainerReach,
+  { networks, ofLoopback, hostGateway }: ContainerReach,
   gateways: ReadonlyMap<string, string>,
 ): ContainerWay {
   const way = { isElsewhere: true, needsLabel: true }
+  if (hostGateway !== undefined && [...gateways.values()].includes(hostGateway)) {
+    return { ...way, address: hostGateway, verdict: 'inside' }
+  }
   if (ofLoopback !== 'outside') return { ...way, address: '127.0.0.1', verdict: ofLoopback }
   const [address] = [...networks, 'bridge'].flatMap((name) => gateways.get(name) ?? [])
   return { ...way, verdict: 'inside', ...(address ? { address } : { obstacle: 'no-network' }) }

@@ -6,6 +6,7 @@ import { CatalogView } from '#mesh/catalog/catalog-view.ts'
 import { defaultEdgeSettings, type EdgeSettings } from '#model/edge/settings.ts'
 import { edgeId, edgeObject, edgeSettingsOf, storedEdgeSettings } from '#model/cluster/edge.ts'
 import { meshPolicy } from '#model/cluster/mesh-policy.ts'
+import { nodeById } from '#model/node.ts'
 import { portsOfTask } from '#model/task-ports.ts'
 import { RouteDeriver } from '#node/routing/derive-routes.ts'
 import { deriveRoutes } from '#test/support/derive-tables.ts'
@@ -363,4 +364,20 @@ test("after an import, a server's DNS name avoids the loopback until an operator
   assert.deepEqual(serverAfter({ Dynamic: { http } }), { host })
   assert.deepEqual(serverAfter({ TraefikReach }), { host, avoidsLoopback: true })
   assert.deepEqual(serverAfter({ Reach: ['localhost:8080'] }), { host })
+})
+
+test("host.docker.internal means Traefik's machine on every node", () => {
+  const cluster = enable(createCluster({}))
+  const http = {
+    routers: { a: { rule: 'Host(`a.test`)', service: 'a' } },
+    services: { a: { loadBalancer: { servers: [{ url: 'http://host.docker.internal:81' }] } } },
+  }
+  const dialledFor = (node: string) => {
+    const DockerHost = { Address: '172.17.0.1', Node: idOf(node) }
+    const TraefikReach = { Networks: [], Providers: [], OtherBridges: [], DockerHost }
+    change(cluster, { Dynamic: { http }, TraefikReach })
+    return tableOf(cluster).edgeUpstreams?.[0]?.endpoints[0]?.server?.host
+  }
+  const { address } = nodeById(cluster.catalog, idOf('n2')) ?? assert.fail()
+  assert.deepEqual(['n1', 'n2'].map(dialledFor), ['172.17.0.1', address])
 })
