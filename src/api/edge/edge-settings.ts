@@ -91,6 +91,7 @@ const changeSchema = z.strictObject({
   /** A change that is merged into the current ACME settings. */
   Acme: acmeChangeSchema.exactOptional(),
   Dynamic: z.custom<JsonObject>(isJsonObject, 'must be an object').exactOptional(),
+  UnappliedPath: z.string().max(4096).exactOptional(),
   /**
    * Changes to the defaults of entry points, by name. They are merged field by field, and an empty
    * or false value removes a field.
@@ -312,6 +313,7 @@ function applyChange(
     ...(RemovedBindings && { Bindings: releaseNames(current, RemovedBindings) }),
     ...(RemovesFallback && { Fallback: null }),
     ...(others.Dynamic && { Dynamic: withoutKeys(others.Dynamic) }),
+    ...(others.Dynamic && current.UnappliedPath && { UnappliedPath: '' }),
     ...(others.Limits && { Limits: mergeLimits(current.Limits, others.Limits) }),
     EntryPoints: [...entryPoints.values()],
     ...(Containers.length > 0 && { Containers }),

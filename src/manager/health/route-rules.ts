@@ -30,6 +30,7 @@ export const routesCheck: DoctorCheck = {
   findings: (examination, { down }) => [
     ...unservedFindings(examination, down.size > 0, 'route'),
     ...checkRoutes(examination),
+    ...checkWatchedFiles(examination),
     ...checkFallbackPorts(examination),
     ...checkResponses(examination),
     ...checkAccessLogs(examination),
@@ -81,6 +82,16 @@ function checkRoutes({ routes }: Examination): Finding[] {
     findings.push(finding(`${subject}: ${problem}`, hint))
   }
   return [...selectionFindings(routes), ...findings, ...reachFindings(routes)]
+}
+
+/** Reports files that `edge apply --watch` could not apply. They may hold a new guard. */
+function checkWatchedFiles({ view }: Examination): Finding[] {
+  const { UnappliedPath } = storedEdgeSettings(view.catalog)
+  if (!UnappliedPath) return []
+  const what = `the latest change of ${quote(UnappliedPath)} is not in effect`
+  const why = 'a dynamic file is broken or missing, so the edge keeps the last good routes'
+  const hint = 'correct the mistake that the log of `meshctl edge apply --watch` names'
+  return [{ ...finding(what, hint), why }]
 }
 
 function reachFindings({ unlimited = [] }: RouteExamination): Finding[] {

@@ -51,6 +51,7 @@ export const edgeSettingRows: {
   Aliases: { kind: 'custom', flag: 'alias-add', since: '0.9' },
   Acme: { kind: 'custom', flag: 'acme', since: '0.6' },
   Dynamic: { kind: 'custom', flag: null, since: '0.6' },
+  UnappliedPath: { kind: 'custom', flag: null, since: '0.9' },
   EntryPointDefaults: { kind: 'custom', flag: 'entrypoint-opt', since: '0.8' },
   DefaultRule: { kind: 'text', flag: 'default-rule', since: '0.8' },
   ServiceConstraints: { kind: 'text', flag: 'service-constraints', since: '0.8' },

@@ -53,6 +53,8 @@ export interface EdgeSettings {
   readonly Acme?: AcmeSettings
   /** A document in Traefik's dynamic file format, which defines the `NAME@file` objects. */
   readonly Dynamic?: JsonObject
+  /** The file or folder that `edge apply --watch` has found broken since `Dynamic` was set. Empty or absent: none. */
+  readonly UnappliedPath?: string
   /**
    * The defaults that routers inherit, by the name of their entry point. Absent if no entry point
    * has any.

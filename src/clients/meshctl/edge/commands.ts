@@ -1,12 +1,5 @@
 import type { Command } from 'commander'
-import {
-  applyDynamicFile,
-  disableEdge,
-  enableEdge,
-  inspectEdge,
-  listRoutes,
-  updateEdge,
-} from './edge.ts'
+import { disableEdge, enableEdge, inspectEdge, listRoutes, updateEdge } from './edge.ts'
 import { explainRoute } from './explain.ts'
 import { enableOptions, updateHelp, updateOptions } from './settings-flags.ts'
 import { objectFormatHelp, withListFlags, withOptions } from '../flags/common-flags.ts'
@@ -53,7 +46,12 @@ export function addEdgeCommands(program: Command, withSession: WithSession): voi
     .description(
       "Replace the NAME@file routers, services and middlewares with those of Traefik's dynamic files",
     )
-    .action(withSession(applyDynamicFile))
+    .option('--watch', 'Keep running, and apply each change; a broken file keeps the last routes')
+    .action(
+      withSession(async (session, path: string, flags: object) =>
+        (await import('./apply.ts')).applyDynamicFiles(session, path, flags),
+      ),
+    )
   edge
     .command('import <traefik...>')
     .description(

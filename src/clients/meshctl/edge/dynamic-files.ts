@@ -22,8 +22,8 @@ export interface DynamicContext {
   /** The folder against which relative paths in the files are resolved. */
   readonly directory: string
   /**
-   * Whether the files are read for an import. Some mistakes then only get a warning, because
-   * passing over them as Traefik does changes nothing for clients.
+   * Whether the files are read for an import, or followed after it. Some mistakes then only get a warning,
+   * because passing over them as Traefik does changes nothing for clients.
    */
   readonly isImport?: boolean
 }
@@ -66,12 +66,15 @@ export async function parseConfig(file: string, content: string): Promise<JsonOb
 
 const maxFiles = 1000
 
+/** Whether Traefik reads a file of this name in its folder. */
+export const isDynamicFile = (name: string): boolean => /\.(?:ya?ml|toml)$/i.test(name)
+
 /** Reads the files that Traefik reads in a folder, in its order. Returns null if there is no such folder. */
 export async function readFolder(
   files: ConfigFiles,
   folder: string,
 ): Promise<Map<string, string> | null> {
-  const names = (await files.list(folder))?.filter((name) => /\.(?:ya?ml|toml)$/i.test(name))
+  const names = (await files.list(folder))?.filter(isDynamicFile)
   if (names === undefined) return null
   if (names.length > maxFiles) throw usageError(`${folder} has more than ${maxFiles} dynamic files`)
   const contents = new Map<string, string>()

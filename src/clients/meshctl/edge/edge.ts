@@ -1,11 +1,9 @@
 // `meshctl edge` and `meshctl route`.
-import { dirname, resolve } from 'node:path'
 import { formatEntryPort } from '#model/edge/settings.ts'
 import type { ApiRouter } from '#model/responses/extensions.ts'
 import type { EdgeChange } from '#model/responses/endpoints/requests.ts'
 import { edgeSettingKeys } from '#model/edge/setting-rows.ts'
 import { refusalOf } from '../../api-client/client-error.ts'
-import { previewAccess, printPreview } from '../access/preview.ts'
 import { invalidValue, toCommandError, usageError } from '../session/command-error.ts'
 import { observeReach, warnOfUnreachable } from '../session/reachability.ts'
 import type { NamedCertificate } from './dynamic-files.ts'
@@ -17,7 +15,7 @@ import {
   type ListingOptions,
   type ListingRow,
 } from '../output/listing.ts'
-import { parseFilterFlags, printWarnings, readText, type Session } from '../session/session.ts'
+import { parseFilterFlags, printWarnings, type Session } from '../session/session.ts'
 import { listRouteTraffic } from '../output/route-traffic.ts'
 
 /** `edge enable`: opens the entry points of the edge. */
@@ -85,26 +83,6 @@ export async function inspectEdge(
   const status = settings.Aliases && { AliasStatus: await client.call('GET /mesh/edge/aliases') }
   const optional = [...edgeSettingKeys, 'AliasStatus']
   printObjects(io, [{ ...settings, ...status }], { ...flags, optional })
-}
-
-/** `edge apply`: replaces all `NAME@file` objects with those of a file or a folder, and adds their certificates. */
-export async function applyDynamicFile(session: Session, path: string): Promise<void> {
-  const { client, io } = session
-  const { mergeDynamicFiles, readFolder } = await import('./dynamic-files.ts')
-  const { localFiles: files } = await import('./config-files.ts')
-  const folder = path === '-' ? null : await readFolder(files, path)
-  // An empty folder is usually the wrong one, and would remove every route of the file.
-  if (folder?.size === 0) throw usageError(`${path} has no .yml, .yaml or .toml file`)
-  const contents = folder ?? new Map([[path, await readText(path, io)]])
-  const context = { files, env: io.env, directory: resolve(folder ? path : dirname(path)) }
-  const { document, certificates, warnings } = await mergeDynamicFiles(contents, context, !!folder)
-
-  const preview = await previewAccess(session, { Edge: { Dynamic: document } })
-  const { Warnings } = await client.call('POST /mesh/edge', { body: { Dynamic: document } })
-  printPreview(session, preview)
-  printWarnings(session, { Warnings: [...warnings, ...Warnings] })
-  await addCertificates(session, certificates)
-  io.out(`Applied ${path === '-' ? 'standard input' : path}\n`)
 }
 
 /**
