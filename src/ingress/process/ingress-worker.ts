@@ -554,7 +554,8 @@ export class IngressWorker {
 
   #setRoutes(table: RouteTable): void {
     this.#routes.replace(table)
-    this.#health.setUpstreams(table.edgeUpstreams ?? [])
+    this.#health.setUpstreams(table.edgeUpstreams ?? [], table.localTasks)
+    this.#routes.excludeFailingContainers(this.#health.failures)
     this.#listenerStats.keepOnly(new Set(table.listeners.map(listenerKey)))
     this.#taskStats.keepOnly(new Set(table.localTasks.map((task) => task.task)))
     this.#peerStats.keepOnly(new Set(table.peers.map((peer) => peer.node)))
@@ -567,6 +568,7 @@ export class IngressWorker {
   }
 
   #onServerHealth(server: string, failure: string | null): void {
+    this.#routes.excludeFailingContainers(this.#health.failures)
     this.#routes.setServerHealth(server, failure === null)
     this.#onRoutesChanged()
     if (failure !== null) this.#warn('a server fails its health check', server, failure)

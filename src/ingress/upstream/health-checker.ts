@@ -4,10 +4,12 @@ import { connect as connectTls } from 'node:tls'
 import { formatHostPort } from '#mesh/base/host-port.ts'
 import { afterRunning, type Clock } from '#mesh/base/clock.ts'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
+import type { AddressHolder } from '#model/edge/container-record.ts'
 import type { ServerHealthCheck } from '#model/edge/route-model.ts'
 import { jsonEqual } from '#model/json-equal.ts'
+import { isHolderPresent } from '#platform/kernel/address-holder.ts'
 import { remoteSocketLookup, socketLookup } from '#platform/runtime/name-lookup.ts'
-import type { EdgeUpstreamConfig } from '#wire/tables/route-table.ts'
+import type { EdgeUpstreamConfig, LocalTask } from '#wire/tables/route-table.ts'
 
 type Fields = readonly (readonly [name: string, value: string])[]
 
@@ -42,11 +44,17 @@ interface CheckTarget extends Pick<EdgeUpstreamConfig, 'verification' | 'serverN
   readonly port: number
   readonly avoidsLoopback: boolean
   readonly check: ServerHealthCheck
+  /** Set for a stand-alone container. */
+  readonly holder?: AddressHolder
 }
 
+/** Identifies the check of a container. A failure concerns only that one upstream. */
+export const containerCheckId = (upstreamKey: string, task: string): string =>
+  `container ${task.slice(0, 12)} of ${upstreamKey}`
+
 /**
- * Runs the active health checks of the servers outside the cluster. As in Traefik, a server counts
- * as healthy until a check fails, and again once one passes.
+ * Runs the active health checks of the servers outside the cluster, and of this node's stand-alone
+ * containers. As in Traefik, a server counts as healthy until a check fails, and again once one passes.
  */
 export class HealthChecker {
   /** The reason of each failing server, by the id of its endpoint. */
@@ -59,15 +67,26 @@ export class HealthChecker {
   }
 
   /** Starts and stops checks. A server whose check is unchanged keeps its state and its schedule. */
-  setUpstreams(upstreams: readonly EdgeUpstreamConfig[]): void {
+  setUpstreams(
+    upstreams: readonly EdgeUpstreamConfig[],
+    localTasks: readonly LocalTask[] = [],
+  ): void {
+    // An overlay address answers only its gateway, from which these sockets cannot dial.
+    const containers = localTasks.filter(({ holder, gateways }) => holder && !gateways)
+    const holders = new Map(containers.map(({ task, holder }) => [task, holder]))
+
     const targets = new Map<string, CheckTarget>()
-    for (const { healthCheck: check, endpoints, verification, serverName } of upstreams) {
+    for (const { key, healthCheck: check, endpoints, verification, serverName } of upstreams) {
       if (check === undefined) continue
-      for (const { task, server, targetPort } of endpoints) {
-        if (server === undefined) continue
-        const tls = { ...(verification && { verification }), ...(serverName && { serverName }) }
-        const { host, avoidsLoopback = false } = server
-        targets.set(task, { host, port: check.port ?? targetPort, avoidsLoopback, check, ...tls })
+      const tls = { ...(verification && { verification }), ...(serverName && { serverName }) }
+      for (const { task, server, targetPort, network } of endpoints) {
+        const avoidsLoopback = server?.avoidsLoopback ?? false
+        const common = { port: check.port ?? targetPort, avoidsLoopback, check, ...tls }
+        const holder = holders.get(task)
+        if (server !== undefined) targets.set(task, { ...common, host: server.host })
+        else if (holder && network) {
+          targets.set(containerCheckId(key, task), { ...common, host: network, holder })
+        }
       }
     }
 
@@ -138,7 +157,8 @@ async function probe(
   signal: AbortSignal,
   redirects = 0,
 ): Promise<string | null> {
-  const { host, port, check, verification } = target
+  const { host, port, check, verification, holder } = target
+  if (holder && !isHolderPresent(holder)) return 'it no longer has its address'
   const lookup = target.avoidsLoopback ? remoteSocketLookup : socketLookup
   if (check.request === undefined) {
     const socket = connect({ host, port, signal, lookup })

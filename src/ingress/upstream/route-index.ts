@@ -21,6 +21,7 @@ import {
 import { edgeUpstreamKey, listenerKey, type ListenerKey } from '#wire/ingress-series.ts'
 import { ControlStats } from '../stats/control-stats.ts'
 import { loginServersOf } from './login-servers.ts'
+import { containerCheckId } from './health-checker.ts'
 import { SourcePolicy } from './source-address.ts'
 
 /** A published port and its route. It is replaced when its entry in the route table changes. */
@@ -215,6 +216,19 @@ export class RouteIndex {
     if (isHealthy) this.#draining.delete(server)
     else this.#draining.add(server)
     this.notifyWaiters()
+  }
+
+  /**
+   * Takes the containers that fail their health check out of their upstreams. If all of an upstream fail,
+   * all stay, as in Envoy's panic mode: 0.8 has served them without a check.
+   */
+  excludeFailingContainers(failures: ReadonlyMap<string, string>): void {
+    for (const { key, healthCheck, endpoints } of this.#table?.edgeUpstreams ?? []) {
+      const upstream = healthCheck && this.#upstreams.get(key)
+      if (upstream === undefined) continue
+      const passing = endpoints.filter(({ task }) => !failures.has(containerCheckId(key, task)))
+      upstream.endpoints = passing.length > 0 ? passing : endpoints
+    }
   }
 
   isDraining(task: string): boolean {

@@ -48,12 +48,17 @@ export function containerServiceOf(input: ContainerInput): EdgeService {
   const { shortId, node, nodeName, name, compose, ports, obstacle } = input
   const labels = withoutClosingRouter(input.labels ?? {})
   const defaultName = compose === undefined ? name : `${compose.service}_${compose.project}`
+  const service = input.isOneOff ? undefined : compose?.service
+  const aliases = [...(service === undefined ? [] : [service]), ...(input.aliases ?? [])]
 
   const routes = readLabel(labels, routeLabel)
   const hasTraefikLabels = Object.keys(labels).some((key) =>
     /^traefik\.(?:http|tcp|udp)\./i.test(key),
   )
-  const traefik = besideGuards(labels, readTraefikLabels({ name: defaultName, labels, ports }))
+  const traefik = besideGuards(
+    labels,
+    readTraefikLabels({ name: defaultName, labels, ports, containerNames: [name, ...aliases] }),
+  )
   const mesh = declareSites(`${defaultName}@docker`, labels)
 
   const isMalformed = routes === null && labels[routeLabel] !== undefined
@@ -63,14 +68,13 @@ export function containerServiceOf(input: ContainerInput): EdgeService {
     ...(isMalformed ? [`${routeLabel} must be HOST[/PREFIX]:PORT`] : []),
   ]
 
-  const service = input.isOneOff ? undefined : compose?.service
   const wantsTraefik = hasTraefikLabels || labels[routeLabel] === undefined
   return {
     ...fileOwner,
     id: containerIdOf(node, shortId),
     name: `${name} on ${nodeName}`,
     stack: `@${node}`,
-    aliases: [...(service === undefined ? [] : [service]), ...(input.aliases ?? [])],
+    aliases,
     container: {
       node,
       shortId,

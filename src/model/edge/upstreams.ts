@@ -247,9 +247,13 @@ export class UpstreamRegistry {
   }
 }
 
-/** What the services that are balanced together must agree on. */
-const sharedPartOf = ({ port: _port, isIdle: _isIdle, ...shared }: BackendDeclaration): object =>
-  shared
+/** What the services that are balanced together must agree on. The oldest decides on the health check. */
+const sharedPartOf = ({
+  port: _port,
+  isIdle: _isIdle,
+  healthCheck: _check,
+  ...shared
+}: BackendDeclaration): object => shared
 
 const lastUpstreams = new WeakMap<BackendDeclaration, EdgeUpstream>()
 

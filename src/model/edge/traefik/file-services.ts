@@ -70,7 +70,8 @@ function readServer(
   return { host, port: origin.port, scheme: isH2c ? 'h2c' : origin.scheme }
 }
 
-function readHealthCheck(
+/** Reads a service's `loadBalancer.healthCheck`, or returns null if it has none. */
+export function readHealthCheck(
   protocol: RouteProtocol,
   scheme: BackendDeclaration['scheme'],
   options: OptionReader,

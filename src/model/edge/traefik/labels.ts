@@ -7,6 +7,8 @@ import type {
   RouterDeclaration,
 } from '../declarations.ts'
 import { nearMatch } from '../../formats/did-you-mean.ts'
+import { parseHttpUrl } from '../http-url.ts'
+import { readHealthCheck } from './file-services.ts'
 import { readMiddleware } from './middlewares.ts'
 import { groupEntries, OptionReader, parseGoBool, type OptionEntry } from './options.ts'
 import { readBackend, readRouter } from './routers.ts'
@@ -17,6 +19,8 @@ export interface LabelledService {
   readonly labels: Readonly<Record<string, string>>
   /** Its published ports. If there is only one, its target is the default `server.port`. */
   readonly ports: readonly { readonly protocol: string; readonly targetPort: number }[]
+  /** Only for a stand-alone container: the names that it has in Docker's DNS. */
+  readonly containerNames?: readonly string[]
 }
 
 /** The result of reading the labels of a service. */
@@ -133,11 +137,15 @@ function readProtocol(
   const withoutPort = new Set<string>()
   for (const [name, options] of services) {
     const port = onlyTargetPort(service, protocol)
-    const backend = read(`services.${name}`, options, (one) =>
+    const checkOptions = service.containerNames ? options.filter(isHealthCheckOption) : []
+    const others = options
+      .filter((it) => !checkOptions.includes(it))
+      .flatMap((it) => expandOwnUrl(it, service))
+    const backend = read(`services.${name}`, others, (one) =>
       readBackend(protocol, name, one, port),
     )
     if (backend === null) withoutPort.add(name)
-    else out.backends.push(backend)
+    else out.backends.push(withHealthCheck(backend, checkOptions, out))
   }
 
   // Routers default to the only backend. Without a declared router, HTTP gets a default router.
@@ -168,6 +176,35 @@ function readProtocol(
     out.warnings.push(...problems.map((text) => `middleware ${name}: ${text}`))
     out.middlewares.push({ protocol, name, definition })
   }
+}
+
+const isHealthCheckOption = ([path]: OptionEntry): boolean =>
+  /^loadbalancer\.healthcheck\./i.test(path)
+
+/** Adds a health check to a container's backend. An invalid check is only a warning, because 0.8 has ignored it. */
+function withHealthCheck(
+  backend: BackendDeclaration,
+  entries: readonly OptionEntry[],
+  out: Collected,
+): BackendDeclaration {
+  const { protocol, name, scheme } = backend
+  if (entries.length === 0 || protocol === 'udp') return backend
+  const options = new OptionReader(`traefik.${protocol}.services.${name}`, entries)
+  const healthCheck = readHealthCheck(protocol, scheme, options)
+  const errors = options.finish()
+  out.warnings.push(...options.warnings, ...errors.map((it) => `${it}, so the check is ignored`))
+  return healthCheck && errors.length === 0 ? { ...backend, healthCheck } : backend
+}
+
+/** Turns a `server.url` that names the container itself into a scheme and a port. Other options stay. */
+function expandOwnUrl(entry: OptionEntry, { containerNames = [] }: LabelledService): OptionEntry[] {
+  const [path, value] = entry
+  const url = path.toLowerCase() === 'loadbalancer.server.url' && parseHttpUrl(String(value))
+  if (!url || !containerNames.some((name) => name.toLowerCase() === url.host)) return [entry]
+  return [
+    ['loadbalancer.server.scheme', url.scheme],
+    ['loadbalancer.server.port', String(url.port)],
+  ]
 }
 
 /**

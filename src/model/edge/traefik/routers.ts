@@ -136,7 +136,13 @@ export function readBackend(
   options: OptionReader,
   defaultPort: number | null,
 ): BackendDeclaration | null {
-  options.refuse('weighted', 'mirroring', 'failover', 'middlewares', 'loadbalancer.server.url')
+  options.refuse('weighted', 'mirroring', 'failover', 'middlewares')
+  if (options.skip('loadbalancer.server.url')) {
+    // Labels could otherwise lead every node to another owner's tasks, past their guards.
+    const reason =
+      'is not supported for another server; define the service in the dynamic file, and name it as NAME@file'
+    options.reject('loadbalancer.server.url', reason)
+  }
   options.ignore('loadbalancer.healthcheck')
   const isIdle = readWeight(options, 'loadbalancer.server.weight') === 0
   const port = options.port('loadbalancer.server.port') ?? defaultPort
