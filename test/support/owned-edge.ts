@@ -94,8 +94,13 @@ export class OwnedEdge extends FakeCluster {
   }
 
   /** Creates a container, or creates it anew; outside of a Compose project if `project` is empty. */
-  run(project: string, service: string, labels: ShortLabels = {}): this {
-    const name = project ? `${project}-${service}` : service
+  run(
+    project: string,
+    service: string,
+    labels: ShortLabels = {},
+    fields: Partial<EdgeContainerRecord> = {},
+  ): this {
+    const { name = project ? `${project}-${service}` : service } = fields
     this.#containers = this.#containers.filter((one) => one.name !== name)
     this.#containers.push({
       name,
@@ -105,6 +110,7 @@ export class OwnedEdge extends FakeCluster {
       address: '172.20.0.2',
       ports: [{ protocol: 'tcp', targetPort: 80 }],
       ...(Object.keys(labels).length > 0 && { labels: expand(labels) }),
+      ...fields,
     })
     return this.#list()
   }
