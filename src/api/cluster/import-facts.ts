@@ -1,6 +1,8 @@
 // Handlers for `/mesh/import`: what `meshctl import` cannot learn from a manager of the Swarm.
+import { isIPv4 } from 'node:net'
 import * as z from 'zod'
 import type { SwarmHostFacts } from '#model/cluster/swarm-import.ts'
+import type { ApiNetwork } from '#model/responses/objects.ts'
 import { readMountTable, sharedMountPointsOf } from '#node/volumes/mount-table.ts'
 import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import { sendJson } from '../server/request-context.ts'
@@ -12,6 +14,7 @@ const text = z.string().max(4096)
 const factsSchema: z.ZodType<SwarmHostFacts> = z.object({
   Containers: z.array(z.object({ ID: text, VolumeTargets: z.array(text).max(256) })),
   MountPoints: z.array(z.object({ Path: text, IsShared: z.boolean() })),
+  GatewayBridge: z.ipv4().optional(),
 })
 
 interface ContainerMounts {
@@ -30,7 +33,12 @@ async function readFacts({ engine }: ApiContext): Promise<SwarmHostFacts> {
     ID: Id,
     VolumeTargets: (Mounts ?? []).flatMap((it) => (it.Type === 'volume' ? it.Destination : [])),
   }))
-  return { Containers, MountPoints: sharedMountPointsOf(await readMountTable()) }
+
+  const bridge = await engine
+    ?.jsonWithin<Partial<ApiNetwork>>('/networks/docker_gwbridge', engineTimeoutMs)
+    .catch(() => null)
+  const GatewayBridge = bridge?.IPAM?.Config?.map(({ Gateway = '' }) => Gateway).find(isIPv4)
+  return { Containers, GatewayBridge, MountPoints: sharedMountPointsOf(await readMountTable()) }
 }
 
 /** `GET /mesh/import/self`: this machine's facts. Managers call it on every node. */

@@ -116,6 +116,7 @@ const changeSchema = z.strictObject({
       Ports: z.record(entryPointName, z.int().min(1).max(65_535)),
       Nodes: z.array(z.string().max(64)).max(1000),
       Services: z.array(z.string().max(255)).max(10_000),
+      IsDraining: z.boolean().exactOptional(),
     })
     .exactOptional(),
   /** The names and hosts to release from their owners. */

@@ -3,7 +3,7 @@
 import { formatHostPort } from '#mesh/base/host-port.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
-import type { LinkedRouter } from '#model/edge/build-routes.ts'
+import { stateOf, type LinkedRouter } from '#model/edge/build-routes.ts'
 import type { CompiledEdge } from '#model/edge/compile.ts'
 import { fileOwner, type EdgeService, type RouteProtocol } from '#model/edge/declarations.ts'
 import { routeLabel } from '#model/edge/mesh-route.ts'
@@ -269,13 +269,6 @@ export function renderRouter(
     State: stateOf(linked),
     Problems: [...problems, ...failing],
   }
-}
-
-function stateOf(linked: LinkedRouter): Required<ApiRouter>['State'] {
-  const { router, target, entryPoints, isInactive } = linked
-  if (isInactive) return 'inactive'
-  if (router.matcher === null || target.kind === 'none' || entryPoints.length === 0) return 'off'
-  return target.kind === 'respond' && target.status === 503 ? 'closed' : 'active'
 }
 
 const shorten = (text: string): string =>

@@ -35,6 +35,8 @@ export interface SwarmHostFacts {
   }[]
   /** The mount points of network file systems, and of the local file systems below them. */
   readonly MountPoints: readonly { readonly Path: string; readonly IsShared: boolean }[]
+  /** The machine's address on `docker_gwbridge`, through which it reaches the Swarm's tasks. */
+  readonly GatewayBridge?: string | undefined
 }
 
 /** The response of `GET /mesh/import`. A node that did not respond is left out. */

@@ -82,6 +82,14 @@ export function servedMatcherOf({ excluded }: LinkedRouter, matcher: Matcher): M
 export const isServed = ({ target, entryPoints, isDuplicate }: LinkedRouter): boolean =>
   target.kind !== 'none' && entryPoints.length > 0 && !isDuplicate
 
+/** Returns the state of a router, as `route ls` shows it. */
+export function stateOf(linked: LinkedRouter): 'active' | 'closed' | 'off' | 'inactive' {
+  const { router, target, entryPoints, isInactive } = linked
+  if (isInactive) return 'inactive'
+  if (router.matcher === null || target.kind === 'none' || entryPoints.length === 0) return 'off'
+  return target.kind === 'respond' && target.status === 503 ? 'closed' : 'active'
+}
+
 /** What decides the precedence of a router. */
 export interface RankedRouter {
   readonly linked: LinkedRouter

@@ -174,7 +174,9 @@ export function compileEdge(
 
   const { routes, certificateNames } = buildRoutes(settings, served.routers)
   const fallback =
-    settings.Fallback && compileFallback(settings.Fallback, routes.entryPoints, served.routers)
+    settings.Fallback && !settings.Fallback.IsDraining
+      ? compileFallback(settings.Fallback, routes.entryPoints, served.routers)
+      : undefined
   return {
     routes: {
       ...routes,
@@ -484,7 +486,7 @@ function findLoop(
  * Warns if a forward authentication asks a host that is no service of the cluster. A name without a
  * dot was most likely meant to be a service.
  */
-function findUnknownAuthService(step: Middleware): string[] {
+export function findUnknownAuthService(step: Middleware): string[] {
   if (step.kind !== 'forward-auth' || step.upstream !== undefined) return []
   const host = parseHttpUrl(step.url)?.host ?? ''
   if (/[.:]|^localhost$/.test(host)) return []

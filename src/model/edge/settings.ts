@@ -128,6 +128,8 @@ export interface EdgeFallback {
    * Traefik too.
    */
   readonly Services: readonly string[]
+  /** Traefik is about to stop, and gets no new clients. Its ports stay closed to outsiders. */
+  readonly IsDraining?: boolean
 }
 
 /** What the HTTP routers of an entry point get from it. A stored field is never empty or false. */
