@@ -29,7 +29,7 @@ export interface SwarmMove {
 export interface MoveAccess {
   readonly changes: readonly string[]
   /** The changes that let in clients from outside whom the former side has kept out. */
-  readonly openings: readonly string[]
+  readonly openings: readonly { readonly way: AccessWay; readonly text: string }[]
 }
 
 /** Compares the ways of both sides before and after a move. */
@@ -43,7 +43,7 @@ export function accessOfMove(move: SwarmMove): MoveAccess {
   ]
 
   const changes: string[] = []
-  const openings: string[] = []
+  const openings: MoveAccess['openings'][number][] = []
   for (const change of isBack ? diffWays(onCluster, onSwarm) : diffWays(onSwarm, onCluster)) {
     const { effect, way, lifted } = change
     // On the side that lacks a service, its name in the dynamic file looks like that of a server.
@@ -54,7 +54,10 @@ export function accessOfMove(move: SwarmMove): MoveAccess {
     changes.push(text)
     if (effect !== 'opens' || way.clients.kind !== 'anyone' || (isBack && !lifted)) continue
     const refusal = swarm.refusalOf(way)
-    openings.push(refusal === null ? text : `${text}; it was closed, because ${refusal}`)
+    openings.push({
+      way,
+      text: refusal === null ? text : `${text}; it was closed, because ${refusal}`,
+    })
   }
   return { changes, openings }
 }

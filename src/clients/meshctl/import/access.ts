@@ -1,21 +1,28 @@
 // Finds what a move opens and closes. It is pure.
-import { accessOfMove, type MoveAccess } from '#model/access/swarm-move.ts'
+import { Catalog } from '#mesh/catalog/catalog.ts'
+import { plannedService } from '#model/access/access-state.ts'
+import { accessOfMove, type SwarmMove } from '#model/access/swarm-move.ts'
+import { compileServices } from '#model/cluster/edge.ts'
 import type { ServiceSpec } from '#model/docker.ts'
+import type { CompiledEdge } from '#model/edge/compile.ts'
+import { exactHostOf } from '#model/edge/rule-overlap.ts'
+import type { EdgeSettings } from '#model/edge/settings.ts'
+import { risk, type Concern } from '../migration/plan.ts'
 import { markOf, unmarked } from '../swarm/import-mark.ts'
 import type { BothSides, MovingService } from './plan.ts'
 import { attachmentsOf, networksOf } from './swarm.ts'
 
 /**
- * Compares access before and after `services` change sides.
+ * Describes the services of both sides before `services` change sides.
  *
  * @param traefik - The Swarm's Traefik, if the edge takes its place for these services.
  */
-export function compareAccess(
+export function swarmMoveOf(
   { there, here }: BothSides,
   services: readonly MovingService[],
   traefik: ServiceSpec | undefined,
   isBack: boolean,
-): MoveAccess {
+): SwarmMove {
   const networks = [...there.networks, ...here.networks]
   const nameOf = (id: string): string => networks.find(({ Id }) => Id === id)?.Name ?? id
   const specOf = ({ Spec }: { readonly Spec: ServiceSpec }): ServiceSpec => {
@@ -26,7 +33,7 @@ export function compareAccess(
   const leftOut = new Set([traefik?.Name, ...services.map(({ Spec }) => Spec.Name)])
   const stays = ({ Name }: ServiceSpec): boolean => !leftOut.has(Name)
   const running = there.services.filter((it) => markOf(it)?.phase !== 'moved').map(unmarked)
-  return accessOfMove({
+  return {
     inSwarm: running.map(specOf).filter(stays),
     inCluster: here.services.map(specOf).filter(stays),
     moving: {
@@ -37,5 +44,28 @@ export function compareAccess(
     networks,
     edge: here.edge,
     traefikNetworks: traefik ? networksOf(traefik).map(nameOf) : null,
-  })
+  }
 }
+
+/** Compiles the edge for the specs of a `SwarmMove`. */
+export const compileSpecs = (settings: EdgeSettings, specs: readonly ServiceSpec[]): CompiledEdge =>
+  compileServices(
+    settings,
+    specs.map((spec) => plannedService(Catalog.empty, spec, true)),
+  )
+
+/** Compares access before and after a move. Each way that opens to outsiders is a risk. */
+export function compareAccess(move: SwarmMove): {
+  readonly changes: readonly string[]
+  readonly risks: readonly Concern[]
+} {
+  const { changes, openings } = accessOfMove(move)
+  const risks = openings.map(({ way: { route, target }, text }) =>
+    risk('access', (route && exactHostOf(route.term)) ?? target.name, `the move ${text}`),
+  )
+  return { changes, risks }
+}
+
+/** Adds the site of each accepted opening to the values of `--accept`, because its probe will see that opening. */
+export const withAcceptedSites = (accept: readonly string[]): string[] =>
+  accept.flatMap((id) => [id, id.replace(/^access:/, 'site:')])

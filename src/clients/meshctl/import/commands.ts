@@ -1,4 +1,5 @@
 import type { Command } from 'commander'
+import { collect } from '../flags/common-flags.ts'
 import type { WithSession } from '../session/session.ts'
 import type { ImportFlags } from './import.ts'
 
@@ -31,8 +32,15 @@ export function addImportCommand(program: Command, withSession: WithSession): vo
       '--with-registry-auth',
       'Pass your registry credentials to the nodes that pull the images',
     )
-    .option('--timeout <duration>', 'Maximum time to stop, and to become healthy (default 2m)')
-    .option('--force', 'Accept the risks that the plan names')
+    .option(
+      '--timeout <duration>',
+      'Maximum time to stop, to become healthy, and for a site to answer (default 2m)',
+    )
+    .option(
+      '--accept <risk>',
+      'Accept a risk that the command has named, such as site:old.example.com',
+      collect,
+    )
     .option('-y, --yes', 'Do not ask for confirmation')
     .addHelpText('after', help)
     .action(

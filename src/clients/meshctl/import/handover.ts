@@ -1,13 +1,17 @@
 // Stops services on one side and starts them on the other. Each step looks at the current state, so
 // either direction can follow an interruption at any point.
+import type { ServiceSpec } from '#model/docker.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { isStopped, stoppedLabel } from '#model/labels/service-labels.ts'
+import type { ApiRouter } from '#model/responses/extensions.ts'
 import type { ApiNode, ApiService, ApiTask } from '#model/responses/objects.ts'
 import { nullIfNotFound, retryOutOfSequence } from '../../api-client/client-error.ts'
+import { acceptFlagsOf } from '../migration/plan.ts'
 import { errorsOf } from '../rollout/convergence.ts'
-import type { Session } from '../session/session.ts'
-import { fileRoutersOf } from './links.ts'
-import type { BothSides, MovingService } from './plan.ts'
+import { stackOf } from './links.ts'
+import type { MovingService } from './plan.ts'
+import { servicesOnHostsOf, type MoveRoute } from './routes.ts'
+import { isTraefik } from './selection.ts'
 import {
   markOf,
   stoppedSpec,
@@ -15,8 +19,9 @@ import {
   withConstraints,
   type SwarmMark,
 } from '../swarm/import-mark.ts'
-import type { SwarmTraefik } from './swarm-traefik.ts'
-import { hostnameOf, isReady, type SwarmClient } from './swarm.ts'
+import { changeFallback, propagationMs, type MoveClients } from './swarm-traefik.ts'
+import { hostnameOf, isReady } from './swarm.ts'
+import { defaultPollMs, type TraefikPlan } from './traefik-plan.ts'
 import {
   homesOf,
   hostsIn,
@@ -30,45 +35,80 @@ import {
   placesOf,
 } from './volumes.ts'
 
-/** The time for a change of the routes to reach every node. */
-const propagationMs = 1000
 /**
  * How long the same tasks must run to count as healthy, so that a task that exits soon after its
  * start is noticed.
  */
 const monitorMs = 3000
+/** Longest wait for services before a proxy starts without them. */
+const maxHeadStartMs = defaultPollMs
 
-/** What a `Handover` works with. `traefik` is null unless the edge switches hosts for these services. */
-export interface HandoverDeps {
-  readonly session: Session
-  readonly swarm: SwarmClient
-  readonly sides: BothSides
-  readonly traefik: SwarmTraefik | null
-  /**
-   * Whether `--force` is given, so that a route that the edge cannot serve does not end the move.
-   */
-  readonly isForced: boolean
+type MoveSide = 'swarm' | 'meshd'
+
+/** What a `Handover` works with. */
+export interface HandoverDeps extends MoveClients {
+  /** Null unless the edge switches hosts for these services. */
+  readonly traefik: TraefikPlan | null
+  readonly routes: readonly MoveRoute[]
+  /** The names of the routes that need not work here. */
+  readonly excused: ReadonlySet<string>
+}
+
+/** What was last seen of a service on its new side. */
+interface Readiness {
+  /** Why it is not ready. */
+  readonly problems: readonly string[]
+  /** The errors of its earlier tasks. */
+  readonly errors: readonly string[]
+  /** The ids of its running tasks, and since when it has been ready with them. */
+  readonly taskIds: string
+  readonly sinceMs: number
 }
 
 /** Moves some services between the Swarm and meshd. */
 export class Handover {
   readonly #deps: HandoverDeps
   readonly #services: readonly MovingService[]
-  readonly #names: readonly string[]
   readonly #stopFirst: readonly MovingService[]
   readonly #startFirst: readonly MovingService[]
   readonly #active: readonly MovingService[]
-  /** The names of the services that had a running task in the Swarm. */
-  readonly #monitored: readonly string[]
+  readonly #readiness = new Map<MovingService, Readiness>()
+  /** The services whose hosts have yet to switch, each with the services that it waits for. */
+  #unswitched = new Map<MovingService, readonly MovingService[]>()
+  #lastSwitchMs = 0
+  /** The services that this import has started here, and that the Swarm still serves. */
+  #onBothSides: readonly MovingService[] = []
 
   constructor(services: readonly MovingService[], deps: HandoverDeps) {
     this.#deps = deps
     this.#services = services
-    this.#names = services.map(({ Spec }) => Spec.Name)
     this.#stopFirst = services.filter(({ order }) => order === 'stop-first')
     this.#startFirst = services.filter(({ order }) => order === 'start-first')
     this.#active = [...this.#stopFirst, ...this.#startFirst]
-    this.#monitored = this.#active.flatMap((it) => (it.places.length > 0 ? it.Spec.Name : []))
+  }
+
+  /** Keeps the hosts of the services with Traefik, which they would leave when the services are created. */
+  holdHosts(): Promise<void> {
+    return this.#route(
+      this.#services.filter((it) => !it.counterpart),
+      'swarm',
+    )
+  }
+
+  /** Checks, before anything stops, that the created services have their routes and their data. */
+  async checkCreated(): Promise<void> {
+    const routers = await this.#readRouters()
+    const closed = this.#active
+      .flatMap((it) => routersOf(it, routers))
+      .find(({ State }) => State !== 'active')
+    if (closed !== undefined) throw new Error(describeFailingRoute(closed))
+    await this.#deps.swarm.wait('meshd does not find the volumes', () => this.#findMissingHomes())
+  }
+
+  /** Starts the services that may run on both sides, and gives them a moment to become ready. */
+  async startEarly(): Promise<void> {
+    for (const service of this.#startFirst) await this.#setStopped(service, false)
+    await this.#giveHeadStart(this.#startFirst, 'meshd')
   }
 
   /**
@@ -77,59 +117,105 @@ export class Handover {
    */
   async takeOver(): Promise<void> {
     const { swarm, traefik, session } = this.#deps
-    if (this.#active.length === 0) return traefik?.route(this.#names, 'meshd')
-
-    const [closed] = await this.#findRouteProblems(false)
-    if (closed !== undefined) throw new Error(`${closed}; correct it, or add --force`)
-    await swarm.wait('meshd does not find the volumes', () => this.#findMissingHomes())
+    this.#planSwitches()
+    this.#onBothSides = this.#startFirst.filter(({ phase }) => phase === undefined)
 
     for (const service of this.#stopFirst) await this.#stopThere(service)
     for (const service of this.#startFirst) await this.#setStopped(service, false)
-    await this.#forEachStopped(this.#stopFirst, 'swarm', async (service) => {
+    await this.#startWhenStopped(this.#stopFirst, 'meshd', async (service) => {
       const current = await swarm.get<ApiService>(`/services/${service.ID}`)
       if (markOf(current)?.phase !== 'moving') throw changedMeanwhile(service)
       await this.#setStopped(service, false)
       session.io.out(`${service.Spec.Name} has stopped in the Swarm, and starts here\n`)
     })
 
-    if (traefik === null) return this.#awaitHealthy(monitorMs)
-    // While the whole stack still runs in the Swarm, there is no hurry.
-    await this.#awaitHealthy(this.#stopFirst.length > 0 ? 0 : monitorMs)
-    await traefik.route(this.#names, 'meshd')
-    await this.#awaitHealthy(Math.max(monitorMs, propagationMs + traefik.drainMs))
+    const drainMs = traefik ? propagationMs + traefik.drainMs : 0
+    await this.#awaitReady('meshd', 'the services did not become healthy here', monitorMs, drainMs)
   }
 
   /** Stops what still runs in the Swarm, and records that the move is complete. */
   async finish(): Promise<void> {
+    this.#onBothSides = []
     for (const service of this.#startFirst) await this.#stopThere(service)
+    // The Swarm keeps a published port until the last task has ended.
+    const published = this.#startFirst.filter(({ Spec }) => Spec.EndpointSpec?.Ports?.length)
+    await this.#forEachStopped(published, 'meshd', async () => {})
     for (const service of this.#active) await this.#setPhase(service, 'moved')
   }
 
   /** Starts the services in the Swarm, and removes them here, so that no command can start a second writer. */
   async giveBack(): Promise<void> {
-    const { swarm, traefik, session } = this.#deps
+    const { traefik, session } = this.#deps
+    this.#planSwitches()
+    await this.#route(this.#onBothSides, 'swarm')
+
     for (const service of this.#active) await this.#setPhase(service, 'returning')
     const others = this.#services.filter(({ order }) => order !== 'start-first')
     for (const service of others) await this.#setStopped(service, true)
     for (const service of this.#startFirst) await this.#startThere(service)
-    await this.#forEachStopped(others, 'both', async (service) => {
+    await this.#startWhenStopped(others, 'swarm', async (service) => {
       await this.#startThere(service, () => this.#remove(service))
       session.io.out(`${service.Spec.Name} is removed here, and back in the Swarm\n`)
     })
 
-    await swarm.wait('the Swarm does not run the services', async () => {
-      const tasks = await swarm.get<ApiTask[]>('/tasks')
-      return this.#active.flatMap((it) => findShortfall(it, replicasOf(it), tasks))
-    })
-    if (traefik !== null) {
-      await swarm.pause(traefik.refreshMs + propagationMs)
-      await traefik.route(this.#names, 'swarm')
-      // The edge ends its connections for these hosts meanwhile.
-      await swarm.pause(2 * propagationMs)
-    }
-
+    // The edge ends its connections for a host soon after the switch.
+    const drainMs = traefik ? 2 * propagationMs : 0
+    await this.#awaitReady(
+      'swarm',
+      'the Swarm does not run the services',
+      this.#switchDelayMs('swarm'),
+      drainMs,
+    )
     for (const service of this.#startFirst) await this.#remove(service)
-    await traefik?.route(this.#names, 'meshd')
+    await this.#route(this.#services, 'meshd')
+  }
+
+  /**
+   * Decides what each host waits for. A stopped service gains nothing by waiting, so only the
+   * start-first services count. While nothing has stopped, a host also waits for its whole stack.
+   */
+  #planSwitches(): void {
+    const awaitedBy = ({ Spec }: MovingService): MovingService[] => {
+      const names = [Spec.Name, ...servicesOnHostsOf(Spec.Name, this.#deps.routes)]
+      const stack = this.#stopFirst.length === 0 ? stackOf(Spec) : null
+      return this.#startFirst.filter(
+        (it) => names.includes(it.Spec.Name) || stackOf(it.Spec) === stack,
+      )
+    }
+    this.#unswitched = new Map(this.#services.map((it) => [it, awaitedBy(it)]))
+    this.#readiness.clear()
+  }
+
+  /** Returns how long a service must be ready on a side before its hosts switch to that side. */
+  #switchDelayMs(side: MoveSide): number {
+    const { traefik } = this.#deps
+    if (side === 'swarm') return traefik ? traefik.refreshMs + propagationMs : 0
+    // The Swarm's tasks may need a service that has stopped.
+    return this.#stopFirst.length > 0 ? 0 : monitorMs
+  }
+
+  /** Looks at the services on their new side, and switches the hosts that are ready. */
+  async #switchReadyHosts(side: MoveSide): Promise<void> {
+    await this.#observe(side)
+    const delayMs = this.#switchDelayMs(side)
+    const ready = [...this.#unswitched].flatMap(([service, awaited]) =>
+      awaited.every((it) => this.#findUnready(it, delayMs).length === 0) ? service : [],
+    )
+    if (ready.length === 0) return
+
+    await this.#route(ready, side)
+    for (const service of ready) this.#unswitched.delete(service)
+    this.#lastSwitchMs = this.#deps.session.io.nowMs()
+  }
+
+  /** Sends the hosts of these services to Traefik, or lets the edge serve them. */
+  async #route(services: readonly MovingService[], side: MoveSide): Promise<void> {
+    if (this.#deps.traefik === null || services.length === 0) return
+    const names = services.map(({ Spec }) => Spec.Name)
+    await changeFallback(this.#deps, ({ Services }) => {
+      const others = Services.filter((name) => !names.includes(name))
+      return { Services: side === 'swarm' ? [...others, ...names] : others }
+    })
   }
 
   async #stopThere(service: MovingService): Promise<void> {
@@ -175,9 +261,12 @@ export class Handover {
     if (obstacles.length > 0) throw new Error(obstacles.join('; '))
 
     await release?.()
-    await swarm.update(ID, (current) => {
+    await swarm.restore(ID, (current) => {
       if (markOf(current)?.phase !== 'returning') throw changedMeanwhile(service)
-      return withConstraints(unmarked(current).Spec, pinTo(hosts, Spec, sides.there.nodes))
+      return withConstraints(
+        withNewTasks(unmarked(current).Spec),
+        pinTo(hosts, Spec, sides.there.nodes),
+      )
     })
   }
 
@@ -215,18 +304,45 @@ export class Handover {
   }
 
   /**
-   * Calls `next` for each service as soon as its tasks have ended. Going back waits for both sides,
-   * because the Swarm would start a task beside its own one that is still stopping.
+   * Starts each service as soon as its tasks have ended. A Traefik starts last, because it would
+   * notice a later task only at its next poll.
    */
-  #forEachStopped(
+  async #startWhenStopped(
     services: readonly MovingService[],
-    side: 'swarm' | 'both',
+    side: MoveSide,
+    start: (service: MovingService) => Promise<void>,
+  ): Promise<void> {
+    const { proxies = [], others = [] } = Object.groupBy(services, (it) =>
+      isTraefik(it) ? 'proxies' : 'others',
+    )
+    await this.#forEachStopped(others, side, start)
+    if (proxies.length > 0) {
+      await this.#giveHeadStart(
+        this.#active.filter((it) => !isTraefik(it)),
+        side,
+      )
+    }
+    await this.#forEachStopped(proxies, side, start)
+  }
+
+  /**
+   * Calls `next` for each service as soon as its tasks have ended, and switches hosts meanwhile.
+   * Going back waits for both sides, because the Swarm would start a task beside its own task that
+   * is still stopping.
+   *
+   * @param side - Where the services go.
+   */
+  async #forEachStopped(
+    services: readonly MovingService[],
+    side: MoveSide,
     next: (service: MovingService) => Promise<void>,
   ): Promise<void> {
+    if (services.length === 0) return
     const { swarm, session } = this.#deps
     const waiting = new Set(services)
     return swarm.wait('a task has not stopped, so its successor was not started', async () => {
-      const here = side === 'both' ? await session.client.call('GET /tasks') : []
+      if (this.#unswitched.size > 0) await this.#switchReadyHosts(side)
+      const here = side === 'swarm' ? await session.client.call('GET /tasks') : []
       const nodes = {
         there: await swarm.get<ApiNode[]>('/nodes'),
         here: await session.client.call('GET /nodes'),
@@ -234,7 +350,7 @@ export class Handover {
       const obstacles: string[] = []
 
       for (const service of waiting) {
-        const isUntouched = side === 'both' && !markOf(await swarm.get(`/services/${service.ID}`))
+        const isUntouched = side === 'swarm' && !markOf(await swarm.get(`/services/${service.ID}`))
         const there = isUntouched ? [] : await swarm.tasksOf(service.ID)
         const own = here.filter((it) => it.ServiceName === service.Spec.Name)
         const left = [
@@ -266,54 +382,109 @@ export class Handover {
     )
   }
 
-  async #findRouteProblems(needsTasks: boolean): Promise<string[]> {
-    const { session, sides, traefik, isForced } = this.#deps
-    const routes = traefik === null ? [] : await session.client.call('GET /mesh/routes')
-    const ofFile = this.#active
-      .filter(({ Spec }) => this.#monitored.includes(Spec.Name))
-      .flatMap(({ Spec }) => fileRoutersOf(Spec, sides.here.edge).map(({ name }) => name))
-    return routes.flatMap(({ Name, ServiceName, State, Targets = [], Tasks, Problems }) => {
-      if (!Name || !(this.#monitored.includes(ServiceName) || ofFile.includes(Name))) return []
-      const isBroken = State !== 'active' || Problems.some((it) => it.includes('no service has'))
-      const isFailing = isBroken ? !isForced : needsTasks && Targets.length > 0 && Tasks === 0
-      return isFailing ? `route ${Name} would fail: ${Problems.at(-1) ?? 'it has no task'}` : []
-    })
+  /** Reads the routers that must work here, by the name of each service that they belong or lead to. */
+  async #readRouters(): Promise<Map<string, ApiRouter[]>> {
+    const { session, traefik, routes, excused } = this.#deps
+    const planned = new Map(routes.map(({ name, services }) => [name, services]))
+    const routers = traefik === null ? [] : await session.client.call('GET /mesh/routes')
+
+    const byService = new Map<string, ApiRouter[]>()
+    for (const router of routers) {
+      if (router.Name === undefined || excused.has(router.Name)) continue
+      for (const name of new Set([router.ServiceName, ...(planned.get(router.Name) ?? [])])) {
+        byService.getOrInsert(name, []).push(router)
+      }
+    }
+    return byService
   }
 
-  /** Waits until all tasks run and accept the connections of their routes, and none has changed for `stableMs`. */
-  async #awaitHealthy(stableMs: number): Promise<void> {
+  /** Records whether each service runs its tasks on a side, and whether they accept the edge's connections. */
+  async #observe(side: MoveSide): Promise<void> {
     const { swarm, session } = this.#deps
-    const { client, io } = session
-    let stable = { ids: '', sinceMs: io.nowMs() }
-    const services = await Promise.all(this.#active.map((it) => this.#findHere(it)))
+    const isHere = side === 'meshd'
+    const all = await (isHere ? session.client.call('GET /tasks') : swarm.get<ApiTask[]>('/tasks'))
+    const byService = Map.groupBy(all, (it) => (isHere ? it.ServiceName : it.ServiceID))
+    const routers = isHere ? await this.#readRouters() : new Map<string, ApiRouter[]>()
 
-    await swarm.wait(
-      'the services did not become healthy here',
-      async () => {
-        const tasks = await client.call('GET /tasks', {
-          query: { filters: { service: this.#names } },
-        })
-        const obstacles = [
-          ...this.#active.flatMap((it, at) =>
-            findShortfall(services[at] ?? it, replicasOf(it), tasks),
-          ),
-          ...(await this.#findRouteProblems(true)),
-        ]
+    for (const service of this.#active) {
+      const tasks = byService.get(isHere ? service.Spec.Name : service.ID) ?? []
+      const shortfall = findShortfall(service, tasks)
+      const problems = shortfall
+        ? [shortfall]
+        : routersOf(service, routers).filter(isFailing).map(describeFailingRoute)
 
-        const ids =
-          obstacles.length > 0
-            ? ''
-            : tasks
-                .filter((it) => isRunning(it) && this.#monitored.includes(it.ServiceName ?? ''))
-                .map(({ ID }) => ID)
-                .join()
-        if (ids !== stable.ids) stable = { ids, sinceMs: io.nowMs() }
-        if (obstacles.length > 0 || io.nowMs() - stable.sinceMs >= stableMs) return obstacles
-        return ['the tasks have not kept running', ...errorsOf(tasks)]
-      },
-      stableMs,
-    )
+      const isMonitored = problems.length === 0 && service.places.length > 0
+      const taskIds = isMonitored
+        ? tasks
+            .filter(isRunning)
+            .map(({ ID }) => ID)
+            .sort()
+            .join()
+        : ''
+      const last = this.#readiness.get(service)
+      const sinceMs = last?.taskIds === taskIds ? last.sinceMs : session.io.nowMs()
+      this.#readiness.set(service, { problems, errors: errorsOf(tasks), taskIds, sinceMs })
+    }
   }
+
+  /** Says why a service has not been ready for `stableMs` with the same tasks. */
+  #findUnready(service: MovingService, stableMs: number): readonly string[] {
+    const { problems = [], errors = [], sinceMs = Infinity } = this.#readiness.get(service) ?? {}
+    if (problems.length > 0) return [...problems, ...errors]
+    const isStable = this.#deps.session.io.nowMs() - sinceMs >= stableMs
+    return isStable ? [] : [`the tasks of ${service.Spec.Name} have not kept running`, ...errors]
+  }
+
+  /** Waits until these services are ready, but not for long. */
+  async #giveHeadStart(services: readonly MovingService[], side: MoveSide): Promise<void> {
+    const { swarm, session } = this.#deps
+    const endMs = session.io.nowMs() + maxHeadStartMs
+    const findUnready = async (): Promise<string[]> => {
+      await this.#switchReadyHosts(side)
+      return session.io.nowMs() < endMs ? services.flatMap((it) => this.#findUnready(it, 0)) : []
+    }
+    await swarm.wait('the services do not start', findUnready, maxHeadStartMs)
+  }
+
+  /** Switches hosts until every service has been ready for `stableMs`, and the last switch is `drainMs` ago. */
+  async #awaitReady(
+    side: MoveSide,
+    what: string,
+    stableMs: number,
+    drainMs: number,
+  ): Promise<void> {
+    const { swarm, session } = this.#deps
+    const findUnready = async (): Promise<string[]> => {
+      await this.#switchReadyHosts(side)
+      const unready = this.#active.flatMap((it) => this.#findUnready(it, stableMs))
+      const isDrained =
+        this.#unswitched.size === 0 && session.io.nowMs() >= this.#lastSwitchMs + drainMs
+      return unready.length > 0 || isDrained ? unready : ['they were ready too late']
+    }
+    await swarm.wait(what, findUnready, stableMs + drainMs)
+  }
+}
+
+/** Returns the routers of a service, if it had a running task in the Swarm. */
+const routersOf = (
+  { Spec, places }: MovingService,
+  routers: ReadonlyMap<string, ApiRouter[]>,
+): ApiRouter[] => (places.length > 0 ? (routers.get(Spec.Name) ?? []) : [])
+
+const isFailing = ({ State, Targets = [], Tasks }: ApiRouter): boolean =>
+  State !== 'active' || (Targets.length > 0 && Tasks === 0)
+
+const describeFailingRoute = ({ Name, Problems }: ApiRouter): string =>
+  `route ${Name} would fail: ${Problems.at(-1) ?? 'it has no task'} (to go on, add ${acceptFlagsOf([`route:${Name}`])})`
+
+/**
+ * Forces the update of a global service. If its restart condition is `none`, the Swarm gives it no
+ * task when a constraint is only removed.
+ */
+function withNewTasks(spec: ServiceSpec): ServiceSpec {
+  if (spec.Mode?.Global === undefined) return spec
+  const { ForceUpdate = 0 } = spec.TaskTemplate
+  return { ...spec, TaskTemplate: { ...spec.TaskTemplate, ForceUpdate: ForceUpdate + 1 } }
 }
 
 const changedMeanwhile = ({ Spec }: MovingService): Error =>
@@ -326,21 +497,15 @@ const changedMeanwhile = ({ Spec }: MovingService): Error =>
 const replicasOf = ({ Spec, places }: MovingService): number =>
   Math.min(Spec.Mode?.Replicated?.Replicas ?? 1, places.length)
 
-/** Says why a service lacks `wanted` running tasks, or has one that is still starting. */
-function findShortfall(
-  { ID, Spec }: ApiService,
-  wanted: number,
-  all: readonly ApiTask[],
-): string[] {
-  const tasks = all.filter(({ ServiceID }) => ServiceID === ID)
+/** Says why a service lacks running tasks, or has a task that is still starting. */
+function findShortfall(service: MovingService, tasks: readonly ApiTask[]): string | null {
+  const wanted = replicasOf(service)
   const running = tasks.filter(isRunning).length
   const placed = tasks.filter(
     (it) => it.NodeID && /^(?:ready|running)$/.test(it.DesiredState),
   ).length
   const needed = wanted === 0 ? 0 : Math.max(wanted, placed)
-  return running >= needed
-    ? []
-    : [`${Spec.Name} runs ${running} of ${needed} tasks`, ...errorsOf(tasks)]
+  return running >= needed ? null : `${service.Spec.Name} runs ${running} of ${needed} tasks`
 }
 
 /**

@@ -32,7 +32,7 @@ function declarationsOf(
 const dynamicFileOf = memoize(({ Dynamic = {} }: EdgeSettings) => readDynamicFile(Dynamic))
 
 /** Lists the routers of the dynamic file that lead to a service, by its name or by a backend in its labels. */
-export function fileRoutersOf(spec: ServiceSpec, edge: EdgeSettings): Declarations['routers'] {
+function fileRoutersOf(spec: ServiceSpec, edge: EdgeSettings): Declarations['routers'] {
   const { routers, backends } = dynamicFileOf(edge)
   const names = referencesTo(spec, edge).map((it) => it.toLowerCase())
   const named = backends.filter((it) =>

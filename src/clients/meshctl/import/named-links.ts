@@ -88,3 +88,18 @@ export function findNamedLinks(
     return [...links.values()]
   })
 }
+
+/** Lists the ports that `caller` writes after a name of `target`, as in `traefik:8080`. */
+export function portsNamedBy(
+  caller: ServiceSpec,
+  target: ServiceSpec,
+  configs: readonly ApiData[],
+): number[] {
+  const names = [target.Name, ...attachmentsOf(target).flatMap(({ Aliases = [] }) => Aliases)]
+  const ports = textsOf(caller, configs)
+    .flatMap(({ text }) => [
+      ...text.matchAll(/(?<![\w.-])(?:tasks\.)?([\w.-]+):(\d{1,5})(?![\w.])/g),
+    ])
+    .flatMap(([, name = '', port]) => (names.includes(name) ? Number(port) : []))
+  return [...new Set(ports)]
+}

@@ -26,16 +26,6 @@ export interface BothSides {
   readonly machines: FactsByHost
 }
 
-/** What the operator reads before a move, as sentences. */
-export interface MoveReport {
-  readonly steps: string[]
-  readonly notes: string[]
-  /** Dangers that end the command, unless it has `--force`. */
-  readonly risks: string[]
-  /** Problems that always end the command. */
-  readonly obstacles: string[]
-}
-
 /** A service that changes sides. */
 export interface MovingService extends ApiService {
   /**

@@ -13,7 +13,7 @@ import { nullIfTransient, pollUntil } from '../rollout/wait.ts'
 import { CommandError, exitCodes, invalidValue, toCommandError } from '../session/command-error.ts'
 import { readCredentials } from '../session/connection.ts'
 import type { CliIo } from '../session/session.ts'
-import { markOf, outOfStack, unmarked } from '../swarm/import-mark.ts'
+import { configCopyPrefix, markOf, outOfStack, unmarked } from '../swarm/import-mark.ts'
 
 /**
  * The temporary service that reads secrets, and its network. A killed import leaves both, and the next
@@ -100,7 +100,9 @@ export class SwarmClient implements Disposable {
     }
 
     const secrets = await this.get<ApiData[]>('/secrets')
-    const configs = await this.get<ApiData[]>('/configs')
+    const configs = (await this.get<ApiData[]>('/configs')).filter(
+      ({ Spec }) => !Spec.Name.startsWith(configCopyPrefix),
+    )
     const id = (await this.get<ApiInfo>('/info')).Swarm.Cluster?.ID
     return { id, nodes, networks, services, secrets, configs, tasks: await this.get('/tasks') }
   }
@@ -129,6 +131,15 @@ export class SwarmClient implements Disposable {
       const spec = isProtected ? outOfStack(current.Spec) : unmarked(current).Spec
       return jsonEqual(spec, current.Spec) ? undefined : spec
     })
+  }
+
+  /**
+   * Gives a service its own spec again. A second, equal update replaces the previous spec, to which
+   * `docker service rollback` would return.
+   */
+  async restore(id: string, change: (current: ApiService) => ServiceSpec): Promise<void> {
+    await this.update(id, change)
+    await this.update(id, ({ Spec }) => Spec)
   }
 
   /**

@@ -27,10 +27,14 @@ export type RiskKind =
   | 'network'
   | 'no-task'
   | 'port'
+  | 'route'
   | 'schedule'
   | 'secret'
+  | 'settings'
   | 'site'
   | 'slots'
+  | 'traefik'
+  | 'unread-file'
   | 'unread-volumes'
 
 /** What `--accept` takes: a kind and its subject, such as `anonymous-volume:shop_redis`. */

@@ -61,6 +61,11 @@ export class SiteCheck {
     this.#options = options
   }
 
+  /** What `before` has recorded. */
+  get answersBefore(): ReadonlyMap<Site, SiteAnswer> {
+    return this.#before
+  }
+
   /** Records what the sites answer now. A site that fails is asked a second time. */
   async before(): Promise<void> {
     const failing: Site[] = []

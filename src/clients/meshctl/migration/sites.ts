@@ -81,7 +81,7 @@ function candidatesOfRoutes({ entryPoints, http, tcp, udp }: EdgeRoutes): SiteCa
 }
 
 /** The host that is sent to a route for all hosts. No other route has it (RFC 6761). */
-const anyHost = 'any-host.invalid'
+export const anyHost = 'any-host.invalid'
 
 function candidatesOfHttp({ name, matcher, isTls }: HttpRoute, port: number): SiteCandidate[] {
   return termsOf(matcher).flatMap((term): SiteCandidate[] => {

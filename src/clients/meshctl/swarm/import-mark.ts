@@ -12,6 +12,14 @@ import { betweenRuns } from './cronjob.ts'
  */
 const stopConstraint = 'node.id==moved-to-meshd'
 
+/** Begins the name of the changed copy of a config with Traefik's static file. */
+export const configCopyPrefix = 'meshd-behind-edge-'
+
+/** The replacement of a config by another config. */
+export type ConfigSwap = Readonly<
+  Record<'from' | 'to', { readonly ConfigID: string; readonly ConfigName: string }>
+>
+
 /** Where the task of one slot runs. The host name is in lower case. */
 export interface TaskPlace {
   readonly slot: number
@@ -31,6 +39,8 @@ export interface SwarmMark {
     Pick<ServiceSpec['TaskTemplate'], 'Placement'>
   /** The flags or variables that the import has added to Traefik. */
   readonly added?: readonly string[]
+  /** The config with Traefik's static file, and the copy that the import has put in its place. */
+  readonly config?: ConfigSwap
 }
 
 /**
@@ -81,7 +91,23 @@ export function unmarked(service: ApiService): ApiService {
   }
   const TaskTemplate = { ...task, ContainerSpec, Placement }
   const Spec = { ...spec, ...original, ...(UpdateConfig && { UpdateConfig }), Labels, TaskTemplate }
-  return { ...service, Spec }
+  const { config } = mark
+  return {
+    ...service,
+    Spec: config ? withConfig(Spec, { from: config.to, to: config.from }) : Spec,
+  }
+}
+
+/** Replaces a config in a spec. */
+export function withConfig(spec: ServiceSpec, { from, to }: ConfigSwap): ServiceSpec {
+  const { ContainerSpec } = spec.TaskTemplate
+  const Configs = (ContainerSpec.Configs ?? []).map((it) =>
+    it.ConfigID === from.ConfigID ? { ...it, ...to } : it,
+  )
+  return {
+    ...spec,
+    TaskTemplate: { ...spec.TaskTemplate, ContainerSpec: { ...ContainerSpec, Configs } },
+  }
 }
 
 /** Adds placement constraints, unless the spec has them. */

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
 import type { PortConfig, ServiceSpec } from '#model/docker.ts'
+import { parseConfig } from '#clients/meshctl/edge/dynamic-files.ts'
 import { specOf, TwoSides } from './two-sides.ts'
 
 const attached = { Networks: [{ Target: 'net' }] }
@@ -52,18 +53,31 @@ const stateAfter = {
   '--back': 'traefik traefik swarm swarm',
 }
 
-for (const [first, next] of [
+/** Traefik has a static file that the import cannot change. */
+function withStaticFile(t: TestContext): TwoSides {
+  const sides = withTraefik(
+    t,
+    traefikOf({ Configs: [{ ConfigID: 'static', File: { Name: '/traefik.yml' } }] }),
+  )
+  sides.staticFile = 'entryPoints: { web: { address: ":80" }, websecure: { address: ":443" } }'
+  return sides
+}
+
+for (const [first, next, setUp = withTraefik] of [
   ['shop', 'shop'],
   ['shop blog proxy', 'shop blog proxy'],
   ['shop blog proxy', '--back'],
   ['--back', '--back'],
   ['--back', 'shop blog proxy'],
+  ['shop blog proxy', 'shop blog proxy', withStaticFile],
+  ['shop blog proxy', '--back', withStaticFile],
+  ['--back', '--back', withStaticFile],
 ] as const) {
-  test(`one proxy has the ports if \`import ${next}\` follows \`import ${first}\` that was killed after any write`, async (t) => {
+  test(`one proxy has the ports if \`import ${next}\` follows \`import ${first}\` that was killed after any write (${setUp.name})`, async (t) => {
     let writes = 0
     for (let code = 1; code !== 0;) {
       assert.ok(++writes < 60)
-      const sides = withTraefik(t)
+      const sides = setUp(t)
       if (first === '--back') await sides.run('')
       ;({ code } = await sides.run(first, writes))
       const { err } = await sides.run(next)
@@ -72,3 +86,224 @@ for (const [first, next] of [
     assert.ok(writes > 15)
   })
 }
+
+const folder = { Mounts: [{ Type: 'bind', Source: '/srv/site', Target: '/d' }] }
+
+/** Runs a command while a service gets no task on its new side, and returns the state late in that wait. */
+async function stateWhileWaiting(sides: TwoSides, line: string, slow: string): Promise<string> {
+  const { broken } = line.includes('--back') ? sides.swarm : sides.meshd
+  broken.add(slow)
+  let requests = 0
+  let state = ''
+  sides.onRequest = () => {
+    if (++requests !== 500) return
+    state = stateOf(sides)
+    broken.clear()
+  }
+  assert.equal((await sides.run(`${line} --timeout=10m`)).err, '')
+  return state
+}
+
+for (const [order, container] of Object.entries({ 'stop-first': folder, 'start-first': {} })) {
+  test(`the host of a ${order} service does not wait for a slower service, in either direction`, async (t) => {
+    const sides = withTraefik(t, siteOf('shop', container))
+    assert.equal(await stateWhileWaiting(sides, 'shop blog', 'blog_web'), 'edge edge meshd swarm')
+    assert.equal(
+      await stateWhileWaiting(sides, 'shop blog --back', 'blog_web'),
+      'edge edge swarm meshd',
+    )
+  })
+}
+
+test('a host waits for its login service, and for another service on that host', async (t) => {
+  const login = {
+    'traefik.http.middlewares.sso.forwardauth.address': 'http://blog_web/',
+    'traefik.http.routers.shop.middlewares': 'sso',
+  }
+  const path = { 'traefik.http.routers.news.rule': 'Host(`shop.test`) && Path(`/news`)' }
+  for (const spec of [siteOf('shop', {}, login), siteOf('blog', {}, path)]) {
+    assert.equal(
+      await stateWhileWaiting(withTraefik(t, spec), 'shop blog', 'blog_web'),
+      'edge edge swarm swarm',
+    )
+  }
+})
+
+test('a closed port fails the move, unless it was closed before, is a placeholder, or is accepted', async (t) => {
+  const codeOf = async (line: string, status: number, labels = {}): Promise<number> => {
+    const old = { 'traefik.http.routers.old.rule': 'Host(`old.test`)', ...labels }
+    const sides = withTraefik(t, siteOf('shop', {}, old))
+    sides.closedRouters.add('old')
+    sides.statusOf = (name) => (name === 'old_web' ? status : undefined)
+    return (await sides.run(line)).code
+  }
+  const redirect = {
+    'traefik.http.routers.old.middlewares': 'away',
+    'traefik.http.middlewares.away.redirectregex.regex': '.*',
+    'traefik.http.middlewares.away.redirectregex.replacement': 'http://shop.test/',
+  }
+  assert.equal(await codeOf('shop', 401), 7)
+  assert.equal(await codeOf('shop --accept route:old', 401), 0)
+  assert.equal(await codeOf('shop', 502), 0)
+  assert.equal(await codeOf('shop', 302, redirect), 0)
+})
+
+for (const [before, after, verdict] of [
+  [200, 500, 'no longer works'],
+  [401, 200, 'no longer refuses'],
+] as const) {
+  test(`the stacks go back if a site ${verdict}, unless that is accepted`, async (t) => {
+    for (const [sides, state] of [
+      [withTraefik(t), 'edge edge swarm swarm'],
+      [withStaticFile(t), stateAfter['--back']],
+    ] as const) {
+      sides.statusOf = (name, side) =>
+        name !== 'shop_web' ? undefined : side === 'swarm' ? before : after
+      const { code, out } = await sides.run('')
+      assert.match(out, new RegExp(`http://shop.test/ +${before} +${after} +${verdict}`))
+      assert.deepEqual([code, stateOf(sides), sides.meshd.services.size], [7, state, 0])
+      assert.equal((await sides.run('--accept site:shop.test')).code, 0)
+    }
+  })
+}
+
+test('Traefik gets its ports back if a site fails behind the edge', async (t) => {
+  const sides = withTraefik(t)
+  sides.statusOf = () => (sides.edge.Enabled ? 502 : undefined)
+  const { code } = await sides.run('shop')
+  assert.deepEqual([code, stateOf(sides), sides.meshd.tasks], [7, stateAfter['--back'], []])
+})
+
+test('going back reports a lost site, and does not undo itself', async (t) => {
+  const sides = withTraefik(t)
+  await sides.run('')
+  sides.statusOf = (_name, side) => (side === 'swarm' ? 502 : undefined)
+  const { code, err } = await sides.run('--back')
+  assert.match(err, /shop.test\/ no longer works/)
+  assert.deepEqual([code, stateOf(sides)], [6, stateAfter['--back']])
+})
+
+test('a Traefik with a third port never has two tasks in the routing mesh', async (t) => {
+  const sides = withTraefik(
+    t,
+    traefikOf(
+      { Args },
+      [80, 443, 8080].map((it) => portOf(it, 'ingress')),
+    ),
+  )
+  assert.match((await sides.run('shop')).out, /port 8080 +open +open +ok/)
+  const { out, code } = await sides.run('')
+  assert.match(out, /^To move blog, proxy to meshd[^]*port 8080 closes with Traefik/)
+  assert.equal(code, 0)
+  assert.match((await sides.run('--back')).out, /port 8080 +connection refused +open +ok/)
+  assert.equal(stateOf(sides), stateAfter['--back'])
+})
+
+test('the plan names a route that the edge would close', async (t) => {
+  for (const option of ['plugin.geo.allow', 'forwardauth.address']) {
+    const labels = {
+      [`traefik.http.middlewares.guard.${option}`]: 'http://gone/',
+      'traefik.http.routers.shop.middlewares': 'guard',
+    }
+    const sides = withTraefik(t, siteOf('shop', {}, labels))
+    assert.match(
+      (await sides.run('shop --dry-run')).err,
+      /route shop would fail.*risk site:shop.test/,
+    )
+    assert.equal((await sides.run('shop --dry-run --accept site:shop.test')).code, 0)
+    assert.equal((await sides.run('blog --dry-run')).code, 0)
+  }
+})
+
+for (const [Name, content] of Object.entries({
+  '/traefik.yml': 'entrypoints: { web: { address: ":80" }, websecure: { address: ":443" } }',
+  '/traefik.toml': 'entrypoints.web.address = ":80"\nentrypoints.websecure.address = ":443"',
+})) {
+  test(`Traefik runs behind the edge with a changed copy of the config at ${Name}`, async (t) => {
+    const Configs = [{ ConfigID: 'own', ConfigName: 'own', File: { Name } }]
+    const sides = withTraefik(t, traefikOf({ Configs }))
+    sides.configs.set('own', content)
+    sides.gatewayBridge = '172.19.0.1'
+    const configsOf = () =>
+      sides.swarm.services.get('proxy_traefik')?.Spec.TaskTemplate.ContainerSpec.Configs
+
+    assert.equal((await sides.run('shop')).err, '')
+    const copy = await parseConfig(Name, sides.configs.get(configsOf()?.[0]?.ConfigID ?? '') ?? '')
+    const { web } = copy['entrypoints'] as { web: object }
+    assert.deepEqual(web, {
+      address: ':80',
+      proxyProtocol: { trustedIPs: ['172.19.0.1', '192.0.2.1', '192.0.2.2'] },
+      transport: { keepAliveMaxTime: '4s', respondingTimeouts: { idleTimeout: '4s' } },
+    })
+
+    await sides.run('--back')
+    assert.deepEqual([configsOf(), [...sides.configs.keys()]], [Configs, ['own']])
+  })
+}
+
+test("the edge has Traefik's names until the way back", async (t) => {
+  const sides = withTraefik(t)
+  await sides.run('shop')
+  assert.deepEqual(sides.edge.Aliases, [
+    { Network: 'back', Names: ['proxy_traefik'], Ports: { web: 80, websecure: 443 } },
+  ])
+  await sides.run('--back')
+  assert.deepEqual(sides.edge.Aliases, [])
+})
+
+const callerOf = (url: string) => specOf('tool_main', { Env: [`URL=${url}`] }, attached)
+
+test('Traefik does not stop while a service needs what the edge cannot replace', async (t) => {
+  const errorOf = async (line: string, ...specs: ServiceSpec[]): Promise<string> =>
+    (await withTraefik(t, ...specs).run(`${line} --dry-run`)).err
+  assert.equal(await errorOf('', callerOf('http://proxy_traefik:80')), '')
+  assert.equal(await errorOf('shop', callerOf('http://proxy_traefik:8080')), '')
+  assert.match(
+    await errorOf('', callerOf('http://proxy_traefik:8080')),
+    /tool_main names port 8080/,
+  )
+  assert.match(
+    await errorOf('shop blog proxy', callerOf('http://proxy_traefik')),
+    /tool must move too/,
+  )
+
+  const acme = ['storage=/d/acme.json', 'tlschallenge=true'].map(
+    (it) => `--certificatesresolvers.le.acme.${it}`,
+  )
+  assert.match(
+    await errorOf(
+      '',
+      traefikOf({ ...folder, Args: [...Args, ...acme] }),
+      specOf('mail_dumper', folder),
+    ),
+    /mail_dumper mounts \/srv\/site, whose certificates are no longer renewed/,
+  )
+})
+
+test('a Traefik that is kept as a service starts last, and its sites are asked', async (t) => {
+  const sides = new TwoSides(t, traefikOf(), siteOf('shop'))
+  const { out } = await sides.run('')
+  assert.match(out, /http:..shop.test. +200 +200 +ok/)
+  assert.equal(sides.meshd.tasks.at(-1)?.ServiceID, 'proxy_traefik')
+})
+
+test('going back forces new tasks of a global service, and leaves no mark in a previous spec', async (t) => {
+  const sides = withTraefik(t, { ...specOf('shop_agent'), Mode: { Global: {} } })
+  await sides.run('')
+  const previous = new Map<string, unknown>()
+  sides.onRequest = ({ path, isUnversioned }) => {
+    const [, id] = /^\/services\/(\w+)\/update/.exec(path) ?? []
+    if (id && isUnversioned) previous.set(id, sides.swarm.services.get(id)?.Spec)
+  }
+  await sides.run('--back')
+  for (const { ID, Spec } of sides.swarm.services.values()) assert.deepEqual(previous.get(ID), Spec)
+  assert.equal(sides.swarm.services.get('shop_agent')?.Spec.TaskTemplate.ForceUpdate, 1)
+})
+
+test('a Traefik without a task is refused, without advice on its ports', async (t) => {
+  const sides = withTraefik(t)
+  sides.swarm.broken.add('proxy_traefik')
+  const { out, err } = await sides.run('shop')
+  assert.match(err, /proxy_traefik must run/)
+  assert.doesNotMatch(out, /must be open/)
+})

@@ -92,7 +92,7 @@ test('a volume that has moved does not go back, also if it moves after the plan'
   const sides = new TwoSides(t)
   await sides.run('shop')
   sides.home = 'n1'
-  await assertRefused(sides, 'shop --back --force', /`meshctl volume move data n2`/)
+  await assertRefused(sides, 'shop --back', /`meshctl volume move data n2`/)
   sides.home = 'n2'
   sides.onRequest = ({ method }) => method === 'POST' && (sides.home = 'n1')
   assert.match((await sides.run('shop --back')).err, /volume data has moved to n1/)
@@ -113,12 +113,16 @@ test('a stack that was changed here does not go back unasked', async (t) => {
   const sides = new TwoSides(t)
   await sides.run('shop')
   sides.meshd.put(specOf('shop_db', { ...volume('data'), Image: 'a:2' }))
-  await assertRefused(sides, 'shop --back', /shop_db has another image or other mounts.*--force/)
+  await assertRefused(
+    sides,
+    'shop --back',
+    /shop_db has another image or other mounts[^]*--accept changed:shop_db/,
+  )
   sides.meshd.put(specOf('shop_new'))
   sides.meshd.put(specOf('report_job', volume('data')))
   await assertRefused(
     sides,
-    'shop --back --force',
+    'shop --back --accept changed:shop_db',
     /report exists only in meshd.*volume data[^]*no service shop_new/,
   )
 })
@@ -217,7 +221,7 @@ test("Traefik must trust the nodes and their bridges, and a static file is the o
   })
   sides.staticFile =
     'entryPoints: { in: { address: ":8000", proxyProtocol: { trustedIPs: [192.0.2.1] } } }'
-  await assertRefused(sides, 'shop --force', /add the options above to \/etc\/traefik\/traefik.yml/)
+  await assertRefused(sides, 'shop', /add the options above to \/etc\/traefik\/traefik.yml/)
   assert.match(
     (await sides.run('shop')).out,
     /entryPoints.in.proxyProtocol.trustedIPs=192.0.2.1,172.18.0.1,192.0.2.2\n/,
@@ -276,16 +280,18 @@ for (const [name, spec, pattern] of [
     /opens http:..a.test to shop_web:80.*drops the http router r@swarm/,
   ],
 ] as const) {
-  test(`an import stops before it opens ${name}, unless it is forced`, async (t) => {
+  test(`an import stops before it opens ${name}, unless that is accepted`, async (t) => {
     const sides = behindTraefik(t, { Args: ['--entrypoints.web.address=:8000'] })
     sides.swarm.put(specOf('shop_web', {}, onProxyNetwork, router('Host(`a.test`)', routed)))
+    sides.edge = { ...sides.edge, EntryPointDefaults: { web: { AsDefault: true } } }
     assert.doesNotMatch((await sides.run('shop --dry-run')).out, /opens|closes/)
 
     sides.swarm.put(spec)
     await assertRefused(sides, 'shop', pattern)
-    const forced = await sides.run('shop --force --dry-run')
-    assert.match(forced.out, /^ {2}opens http/m)
-    assert.equal(forced.code, 0)
+    const [flags] = /--accept access:.*/.exec((await sides.run('shop')).err) ?? assert.fail()
+    const accepted = await sides.run(`shop --dry-run ${flags}`)
+    assert.match(accepted.out, /^ {2}opens http/m)
+    assert.equal(accepted.code, 0)
   })
 }
 
@@ -349,8 +355,8 @@ test('a login service moves with the sites and the entry points that use it', as
   const sides = behindTraefik(t, { Args })
   const login = { 'traefik.http.middlewares.sso.forwardauth.address': 'http://tasks.shop_web/' }
   sides.swarm.put(specOf('wiki_web', {}, {}, router('Host(`c.test`)', login)))
-  await assertRefused(sides, 'shop --force', /wiki must move too.*service shop_web/)
-  await assertRefused(sides, 'wiki --force', /shop must move too.*\n.*Traefik needs wiki_web/)
+  await assertRefused(sides, 'shop', /wiki must move too.*service shop_web/)
+  await assertRefused(sides, 'wiki', /shop must move too.*\n.*Traefik needs wiki_web/)
 })
 
 test('a service without a running task in the Swarm does not fail the move of its stack', async (t) => {
@@ -372,8 +378,12 @@ test('a service without a running task in the Swarm does not fail the move of it
   const periodic = withTasks(volume('dumps'), ['shutdown', 'complete'], ['ready', 'ready'])
   assert.match((await periodic.run('shop')).out, /shop_task: it runs at once/)
   const pending = withTasks({}, ['running', 'pending'])
-  await assertRefused(pending, 'shop', /shop_task has no running task.*--force/)
-  await pending.run('shop --force')
+  await assertRefused(
+    pending,
+    'shop',
+    /shop_task has no running task[^]*--accept no-task:shop_task/,
+  )
+  await pending.run('shop --accept no-task:shop_task')
   for (const sides of [failed, periodic, pending]) assertRunsOnlyIn('meshd', sides)
 })
 

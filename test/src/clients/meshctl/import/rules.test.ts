@@ -48,7 +48,7 @@ test("an application is not separated from its database on Traefik's network", a
   assert.match(text, /data must move too.*app_web names data_pg in variable URL.*network back/)
   assert.doesNotMatch(text, /hunter2|blog/)
   assert.match(await refusalOf(sides, 'data'), /app must move too/)
-  for (const line of ['app data', 'blog', 'app --force']) {
+  for (const line of ['app data', 'blog', 'app --accept link:app_web:data_pg']) {
     await assertPasses(sides, `${line} --dry-run`)
   }
 })

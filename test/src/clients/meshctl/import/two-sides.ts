@@ -6,8 +6,12 @@ import { isDeepStrictEqual } from 'node:util'
 import { ClientError } from '#clients/api-client/client-error.ts'
 import { HttpClient, type ApiCall } from '#clients/api-client/http-client.ts'
 import type { ApiSwarmHostFacts, SwarmHostFacts } from '#model/cluster/swarm-import.ts'
+import { prober } from '#clients/meshctl/migration/prober.ts'
+import type { Site } from '#clients/meshctl/migration/sites.ts'
+import type { SiteAnswer } from '#clients/meshctl/migration/verdict.ts'
 import type { PortConfig, ServiceSpec } from '#model/docker.ts'
 import { defaultEdgeSettings, type EdgeSettings } from '#model/edge/settings.ts'
+import type { EdgeChange } from '#model/responses/endpoints/requests.ts'
 import { meshctl, type MeshctlResult } from '#test/support/fakes/fake-io.ts'
 
 const hosts = ['n1', 'n2']
@@ -181,14 +185,23 @@ export class TwoSides {
   clusterLabels: Record<string, string> = {}
   /** The mount points of each machine that reports its facts. */
   mountPoints: Record<string, SwarmHostFacts['MountPoints']> = { n1: [], n2: [] }
-  /** The content of the Swarm's config `static`. */
+  /** The content of the config `static`. The Swarm does not list it, so the import cannot copy it. */
   staticFile = ''
+  /** The contents of the Swarm's other configs, by name. */
+  readonly configs: Map<string, string> = new Map()
+  /** What the machines report as their address on `docker_gwbridge`. */
+  gatewayBridge: string | undefined
+  /** The routers on whose port no task of meshd listens. */
+  readonly closedRouters: Set<string> = new Set()
+  /** Overrides the status with which a side answers for a service. */
+  statusOf: (name: string, side: string | null) => number | undefined = () => undefined
   /** Every request that has changed something. */
   readonly writes: string[] = []
-  /** The states in which a service ran twice, or without its data. */
+  /** The states in which a service ran twice or without its data, or Traefik's ports were in danger. */
   readonly violations: Set<string> = new Set()
   /** Called before each request. */
   onRequest: (call: ApiCall) => void = () => {}
+  readonly #networks: object[] = []
   readonly #context: TestContext
 
   constructor(context: TestContext, ...more: readonly ServiceSpec[]) {
@@ -206,22 +219,70 @@ export class TwoSides {
   /** Runs `meshctl import`. After `maxWrites`, none of its requests arrives, as if it was killed. */
   async run(line: string, maxWrites: number = Infinity): Promise<MeshctlResult> {
     const limit = this.writes.length + maxWrites
-    const { mock } = this.#context.mock.method(
-      HttpClient.prototype,
-      'call',
-      async (call: ApiCall) => {
-        assert.ok(this.writes.length < limit, 'killed')
-        this.onRequest(call)
-        if (call.method !== 'GET' && !/\/(?:validate|stop)$/.test(call.path)) {
-          this.writes.push(call.path)
-        }
-        const response = structuredClone(this.#respond(call))
-        this.#advance()
-        return response
-      },
+    const respond = async (call: ApiCall): Promise<unknown> => {
+      assert.ok(this.writes.length < limit, 'killed')
+      this.onRequest(call)
+      if (call.method !== 'GET' && !/\/(?:validate|stop)$/.test(call.path)) {
+        this.writes.push(call.path)
+      }
+      const response = structuredClone(this.#respond(call))
+      this.#advance()
+      return response
+    }
+
+    // A mock would record each of the many polls with its stack.
+    const originals = Object.getOwnPropertyDescriptors(HttpClient.prototype)
+    Object.assign(HttpClient.prototype, { call: respond, address: async () => ({ kind: 'unix' }) })
+    const { mock } = this.#context.mock.method(prober, 'ask', async (site: Site) =>
+      this.#answer(site),
     )
     const args = ['import', '--yes', '--timeout=20s', ...line.split(' ').filter(Boolean)]
-    return meshctl('/missing.sock', args, { hasVirtualTime: true }).finally(() => mock.restore())
+    try {
+      return await meshctl('/missing.sock', args, { hasVirtualTime: true })
+    } finally {
+      Object.defineProperties(HttpClient.prototype, originals)
+      mock.restore()
+    }
+  }
+
+  /** The host `STACK.test` belongs to the service `STACK_web`. */
+  #answer(site: Site): SiteAnswer {
+    const isOpen = this.holdersOf(site.port).length > 0 || this.meshd.publishes(site.port)
+    if (!isOpen) return { kind: 'failed', code: 'ECONNREFUSED' }
+    if (site.kind === 'tcp') return { kind: 'open' }
+    const name = site.host.replace('.test', '_web')
+    const side = this.serverOf(name)
+    return { kind: 'response', status: this.statusOf(name, side) ?? (side ? 200 : 503) }
+  }
+
+  #routes(): object[] {
+    return [...this.meshd.services.values()].flatMap(({ ID, Spec }) =>
+      Object.keys(Spec.Labels ?? {}).flatMap((label) => {
+        const [, router] = /routers\.(\w+)\.rule/.exec(label) ?? []
+        if (router === undefined) return []
+        const Tasks = Number(this.meshd.runs(ID) && !this.closedRouters.has(router))
+        return {
+          Name: router,
+          ServiceName: ID,
+          State: 'active',
+          Targets: [ID],
+          Tasks,
+          Problems: [],
+        }
+      }),
+    )
+  }
+
+  #respondForConfigs({ method, path, body }: ApiCall): unknown {
+    const { Name = '', Data = '' } = (body ?? {}) as { Name?: string; Data?: string }
+    if (method === 'POST') this.configs.set(Name, atob(Data))
+    if (method === 'DELETE') this.configs.delete(path.replace('/configs/', ''))
+    if (method !== 'GET') return { ID: Name }
+    const all = [...this.configs].map(([ID, text]) => ({
+      ID,
+      Spec: { Name: ID, Data: btoa(text) },
+    }))
+    return all.find(({ ID }) => path === `/configs/${ID}`) ?? all
   }
 
   /** Lists the proxies that want this port. */
@@ -234,8 +295,12 @@ export class TwoSides {
   sideOf(name: string): 'swarm' | 'meshd' | null {
     const { Enabled, Fallback } = this.edge
     if (this.swarm.publishes(80)) return 'swarm'
-    if (!Enabled) return null
-    if (!Fallback || (this.meshd.services.has(name) && !Fallback.Services.includes(name))) {
+    if (!Enabled) return this.meshd.publishes(80) ? 'meshd' : null
+    if (
+      !Fallback ||
+      Fallback.IsDraining ||
+      (this.meshd.services.has(name) && !Fallback.Services.includes(name))
+    ) {
       return 'meshd'
     }
     return this.swarm.publishes(Fallback.Ports['web'] ?? 0) ? 'swarm' : null
@@ -247,8 +312,15 @@ export class TwoSides {
     return side !== null && this[side].runs(name) ? side : null
   }
 
-  #changeEdge({ RemovesFallback, ...change }: { RemovesFallback?: boolean }): object {
-    this.edge = { ...this.edge, ...change, ...(RemovesFallback && { Fallback: null }) }
+  #changeEdge({
+    RemovesFallback,
+    RemovedAliases,
+    ...change
+  }: Pick<EdgeChange, 'RemovesFallback' | 'RemovedAliases'>): object {
+    const Aliases = (this.edge.Aliases ?? []).filter(
+      ({ Network }) => !RemovedAliases?.some((it) => it.Network === Network),
+    )
+    this.edge = { ...this.edge, Aliases, ...change, ...(RemovesFallback && { Fallback: null }) }
     return { Settings: this.edge, Nodes: hosts, Warnings: [] }
   }
 
@@ -270,7 +342,7 @@ export class TwoSides {
           ],
         }),
       )
-      return { NodeID, MountPoints, Containers }
+      return { NodeID, MountPoints, Containers, GatewayBridge: this.gatewayBridge }
     })
   }
 
@@ -282,6 +354,17 @@ export class TwoSides {
     )
     if (new Set(running).size < running.length || running.some((it) => !it.endsWith('@n2'))) {
       this.violations.add(running.join())
+    }
+
+    const inRoutingMesh = this.swarm.tasks.filter(
+      ({ ServiceID, Status, ports }) =>
+        ServiceID === 'proxy_traefik' &&
+        Status.State === 'running' &&
+        ports.some((it) => it.PublishMode !== 'host'),
+    )
+    if (inRoutingMesh.length > 1) this.violations.add('two Traefiks are in the routing mesh')
+    if (this.swarm.publishes(18_080) && !this.edge.Fallback) {
+      this.violations.add('port 18080 is open to outsiders')
     }
   }
 
@@ -295,6 +378,8 @@ export class TwoSides {
     if (path === '/info') {
       return {
         Swarm: {
+          NodeID: 'n1',
+          NodeAddr: '192.0.2.1',
           Cluster: { ID: isUnversioned ? this.swarmId : this.clusterLabels['mesh.swarm-id'] },
         },
       }
@@ -303,7 +388,14 @@ export class TwoSides {
     if (path === '/swarm/update') this.clusterLabels = { ...(body as ServiceSpec).Labels }
     if (path === '/configs/static') return { Spec: { Data: btoa(this.staticFile) } }
     if (/^\/containers\/.+\/json/.test(path)) return null
+    if (isUnversioned && path.startsWith('/configs')) return this.#respondForConfigs(call)
+    if (isUnversioned && path === '/networks/net') {
+      return { Name: 'back', Driver: this.networkDriver }
+    }
     if (isUnversioned) return this.swarm.respond(call)
+    if (path === '/networks/create') this.#networks.push({ ...(body as object), Id: 'back' })
+    if (path === '/networks') return this.#networks
+    if (path === '/mesh/routes') return this.#routes()
     if (path === '/mesh/edge') return body ? this.#changeEdge(body) : this.edge
     if (path === '/nodes') {
       return this.meshd.nodes.map((it) => ({ ...it, Mesh: { BridgeSubnets: ['172.18.0.0/16'] } }))

@@ -1,0 +1,138 @@
+// The routes of a move, as the edge will serve them. It is pure.
+import { redirectsAll } from '#model/access/guards.ts'
+import { hostsOf, stateOf, type LinkedRouter } from '#model/edge/build-routes.ts'
+import { findUnknownAuthService, type CompiledEdge } from '#model/edge/compile.ts'
+import { fileOwner } from '#model/edge/declarations.ts'
+import { redirectOf } from '#model/edge/router-defaults.ts'
+import { exactHostOf, termsOf } from '#model/edge/rule-overlap.ts'
+import type { EdgeUpstream } from '#model/edge/upstreams.ts'
+import { note, risk, type Concern } from '../migration/plan.ts'
+import { anyHost, type Site } from '../migration/sites.ts'
+import type { SiteAnswer } from '../migration/verdict.ts'
+import type { MoveSelection } from './selection.ts'
+
+/** The status with which Traefik says that a task's port is closed. */
+const badGateway = 502
+
+/** A router, reduced to what a move decides by. */
+export interface MoveRoute {
+  readonly name: string
+  readonly hosts: readonly string[]
+  /** Its hosts with their paths, such as `a.test/admin`. */
+  readonly locations: readonly string[]
+  /** The names of the services that declare it or get its requests. */
+  readonly services: readonly string[]
+  /** The names of the services that its forward authentication asks. */
+  readonly logins: readonly string[]
+  /** Whether it comes from Traefik's dynamic files or own labels. */
+  readonly isOfTraefik: boolean
+  readonly use:
+    /** `idle`: no request reaches a task, as with a redirect. */
+    | { readonly kind: 'forwards' | 'idle' }
+    /** It leads to a page of Traefik itself, such as the dashboard. */
+    | { readonly kind: 'internal' }
+    | { readonly kind: 'broken'; readonly problem: string }
+}
+
+const membersOf = (upstream?: EdgeUpstream): string[] =>
+  upstream?.members.map(({ serviceName }) => serviceName) ?? []
+
+/** Lists the routes of an edge. */
+export function routesOf(edge: CompiledEdge): MoveRoute[] {
+  const upstreams = new Map(edge.upstreams.map((it) => [it.key, it]))
+  return edge.routers.map((linked) => {
+    const { name, service, router, target, middlewares } = linked
+    const terms = router.matcher ? termsOf(router.matcher) : []
+    const isOfTraefik = service === fileOwner
+    const members = target.kind === 'forward' ? membersOf(target.upstream) : []
+    return {
+      name,
+      isOfTraefik,
+      hosts: router.matcher ? hostsOf(router.matcher) : [],
+      locations: terms.map((term) => (exactHostOf(term) ?? anyHost) + (term.path?.path ?? '/')),
+      services: isOfTraefik ? members : [service.name, ...members],
+      logins: middlewares.flatMap((it) =>
+        it.kind === 'forward-auth' ? membersOf(upstreams.get(it.upstream ?? '')) : [],
+      ),
+      use: useOf(linked, edge),
+    }
+  })
+}
+
+function useOf(linked: LinkedRouter, { settings }: CompiledEdge): MoveRoute['use'] {
+  const { router, entryPoints, middlewares, problems } = linked
+  const isCleartext = router.protocol === 'http' && router.tls === 'none'
+  const isHidden =
+    isCleartext && entryPoints.length > 0 && entryPoints.every((it) => redirectOf(settings, it))
+  // Traefik could not dial a target that is out of the edge's reach.
+  if (isHidden || linked.isOutOfReach) return { kind: 'idle' }
+  if (/^(?!noop@|ping@).*@internal$/.test(router.backend)) return { kind: 'internal' }
+
+  const [unknownLogin] = middlewares.flatMap(findUnknownAuthService)
+  if (stateOf(linked) !== 'active' || unknownLogin !== undefined) {
+    return { kind: 'broken', problem: unknownLogin ?? problems.at(-1) ?? 'it is not served' }
+  }
+
+  const terms = router.matcher ? termsOf(router.matcher) : []
+  const onlyRedirects =
+    terms.every((term) => redirectsAll(linked, term, isCleartext ? 'http' : 'https')) ||
+    (isCleartext && middlewares.some(({ kind }) => kind === 'redirect-scheme'))
+  return { kind: onlyRedirects ? 'idle' : 'forwards' }
+}
+
+/** Finds the routes that the edge takes over in a move, but cannot serve. */
+export function checkRoutes(
+  routes: readonly MoveRoute[],
+  { services, role }: MoveSelection,
+): Concern[] {
+  const running = new Set(
+    services.flatMap(({ Spec, places }) => (places.length > 0 ? Spec.Name : [])),
+  )
+  const isTakenOver = (route: MoveRoute): boolean =>
+    route.services.some((name) => running.has(name)) || (route.isOfTraefik && role.kind === 'moves')
+
+  return routes.filter(isTakenOver).flatMap(({ name, hosts, use }) => {
+    if (use.kind === 'internal') {
+      return note(`route ${name} ends, because it leads to Traefik's own pages`)
+    }
+    if (use.kind !== 'broken') return []
+    const text = `route ${name} would fail: ${use.problem}`
+    return hosts.length > 0
+      ? hosts.map((host) => risk('site', host, text))
+      : risk('route', name, text)
+  })
+}
+
+/** Lists the services that answer for the hosts of a service, or guard them. A host switches as a whole. */
+export function servicesOnHostsOf(name: string, routes: readonly MoveRoute[]): string[] {
+  const hosts = new Set(routes.flatMap((it) => (it.services.includes(name) ? it.hosts : [])))
+  return routes
+    .filter((it) => it.hosts.some((host) => hosts.has(host)))
+    .flatMap(({ services, logins }) => [...services, ...logins])
+}
+
+/**
+ * Returns the names of the routes for which an import does not wait: their port is only a
+ * placeholder, or was closed in the Swarm too, or the operator has accepted their loss.
+ *
+ * @param before - What the sites answered before the move.
+ */
+export function excusedRoutesOf(
+  routes: readonly MoveRoute[],
+  before: ReadonlyMap<Site, SiteAnswer>,
+  accept: readonly string[],
+): Set<string> {
+  const closed = new Set(
+    [...before].flatMap(([site, answer]) =>
+      'path' in site && answer.kind === 'response' && answer.status === badGateway
+        ? site.host + site.path
+        : [],
+    ),
+  )
+  const isExcused = ({ name, use, hosts, locations }: MoveRoute): boolean =>
+    use.kind !== 'forwards' ||
+    accept.includes(`route:${name}`) ||
+    (hosts.length > 0 && hosts.every((host) => accept.includes(`site:${host}`))) ||
+    (locations.length > 0 && locations.every((location) => closed.has(location)))
+  return new Set(routes.filter(isExcused).map(({ name }) => name))
+}
