@@ -44,3 +44,7 @@ export async function runningTasks(daemon: Daemon, service: string): Promise<num
   const states = await lines(daemon, 'service', 'ps', service, ...filter)
   return states.filter((state) => state.startsWith('Running')).length
 }
+
+/** Returns the flags that accept the risks for which an import has stopped. */
+export const acceptFlagsIn = (errors: string): string[] =>
+  [...errors.matchAll(/\(risk (.+)\)$/gm)].map(([, id]) => `--accept=${id}`)

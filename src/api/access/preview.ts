@@ -11,6 +11,7 @@ import { recordOfContainer, withContainers } from '#model/cluster/edge-container
 import { compileServices, networkNamesOf, storedEdgeSettings } from '#model/cluster/edge.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { settingsAfter } from '../edge/edge-settings.ts'
+import { renderRouter, targetsOf } from '../edge/route-list.ts'
 import type { ApiHandler } from '../server/api-context.ts'
 import { decode } from '../server/decode.ts'
 import { readJson } from '../server/request-body.ts'
@@ -23,6 +24,7 @@ const proposalSchema = z.strictObject({
   RemovedServices: z.array(z.string()).default([]),
   NewNetworks: z.array(z.strictObject({ Name: z.string(), Attachable: z.boolean() })).default([]),
   Edge: z.unknown().optional(),
+  ListsRoutes: z.boolean().default(false),
   Engine: engineSchema.optional(),
 })
 
@@ -65,12 +67,17 @@ export const previewAccess: ApiHandler<'POST /mesh/access/validate'> = async (co
       effect === 'opens' && way.clients.kind === 'anyone' && way.target.kind === 'container'
     return {
       Effect: effect,
+      Name: way.name,
       Text: describeWayChange(change),
       LiftsGuard: lifted !== undefined,
       TraefikRefusal: (opensContainer && refusalOf?.(way)) || '',
     }
   })
-  sendJson(request, 200, { Changes, Warnings: bypassWarnings(bypasses) })
+
+  const edge = proposal.ListsRoutes ? proposed.edge : null
+  const targets = targetsOf(view)
+  const Routes = edge?.routers.map((it) => renderRouter(it, edge.settings, targets, new Map()))
+  sendJson(request, 200, { Changes, ...(Routes && { Routes }), Warnings: bypassWarnings(bypasses) })
 }
 
 const bypassKeyOf = ({ target, what }: GuardBypass): string => `${target.name} ${what}`

@@ -46,6 +46,10 @@ import { allRouteWarnings, trustWarningsOf } from './route-list.ts'
 import { createOrUpdate } from '../server/lookup.ts'
 
 const maxEntryPoints = 64
+const maxDigests = 1024
+
+/** A name of the engine. It appears in the commands that `doctor` suggests. */
+const engineName = z.string().regex(/^\w[\w.-]{0,254}$/)
 
 const ranges = z
   .array(z.string().refine((text) => parseIpRange(text) !== null, 'must be an address or a CIDR'))
@@ -108,6 +112,20 @@ const changeSchema = z.strictObject({
     .exactOptional(),
   RuleSyntax: z.enum(['v3', '']).exactOptional(),
   TraefikLabels: z.record(z.string(), z.string()).exactOptional(),
+  ImportDigests: z
+    .record(z.string().max(255), z.string().max(64))
+    .refine((digests) => Object.keys(digests).length <= maxDigests, 'has too many entries')
+    .exactOptional(),
+  Switch: z
+    .strictObject({
+      Phase: z.enum(['switching', 'done', 'returning']),
+      Node: z.string().max(64),
+      Container: engineName,
+      ComposeService: engineName.exactOptional(),
+      RestartPolicy: z.strictObject({ Name: engineName, MaximumRetryCount: z.int().min(0) }),
+    })
+    .exactOptional(),
+  RemovesSwitch: z.boolean().exactOptional(),
   Fallback: z
     .strictObject({
       Servers: z
@@ -134,7 +152,13 @@ type SettingsChange = z.infer<typeof changeSchema>
 export const inspectEdge: ApiHandler<'GET /mesh/edge'> = async (context, request) => {
   const { catalog } = await context.requestedView(request)
   const settings = storedEdgeSettings(catalog)
-  const { Dynamic = {}, TraefikLabels, Bindings: _, ...withoutFile } = settings
+  const {
+    Dynamic = {},
+    TraefikLabels,
+    Bindings: _,
+    ImportDigests: _digests,
+    ...withoutFile
+  } = settings
   const { caller, query, actor, res } = request
   if (queryFlag(query, 'brief') || !hasRole(catalog, caller, 'deployer')) {
     return sendJson(request, 200, withoutFile)
@@ -275,6 +299,7 @@ function applyChange(
     RemovedContainers,
     RemovedBindings,
     RemovesFallback,
+    RemovesSwitch,
     Reach,
     RemovedReach,
     Aliases,
@@ -312,6 +337,7 @@ function applyChange(
     ...changeReach(current, Reach, RemovedReach),
     ...(others.ExposedByDefault && { IsNetworkLimit: true }),
     ...(RemovedBindings && { Bindings: releaseNames(current, RemovedBindings) }),
+    ...(RemovesSwitch && { Switch: null }),
     ...(RemovesFallback && { Fallback: null }),
     ...(others.Dynamic && { Dynamic: withoutKeys(others.Dynamic) }),
     ...(others.Dynamic && current.UnappliedPath && { UnappliedPath: '' }),

@@ -6,6 +6,7 @@ import type { CliIo } from './session/session.ts'
 import { runMeshctl } from './program.ts'
 
 const interrupt = new AbortController()
+const onInterrupt = (): void => interrupt.abort()
 
 process.stdout.on('error', ({ code, message }: NodeJS.ErrnoException) => {
   // A reader such as `head` may close the pipe early, which is not a failure.
@@ -20,7 +21,7 @@ const io: CliIo = {
   readSecret,
   readLine(prompt) {
     process.stderr.write(prompt)
-    return firstLine({ input: process.stdin, terminal: false })
+    return firstLine({ input: process.stdin, terminal: false, signal: interrupt.signal })
   },
   input: () => process.stdin,
   output: (name) => process[name],
@@ -32,7 +33,7 @@ const io: CliIo = {
   sleep: (ms) => sleep(ms, undefined, { signal: interrupt.signal }).catch(() => {}),
   watchInterrupt() {
     // A second Ctrl-C kills the process.
-    process.once('SIGINT', () => interrupt.abort())
+    process.off('SIGINT', onInterrupt).once('SIGINT', onInterrupt)
     return interrupt.signal
   },
 }

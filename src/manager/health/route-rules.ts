@@ -28,6 +28,7 @@ const finding = (what: string, hint: string): Finding => ({ severity: 'warning',
 export const routesCheck: DoctorCheck = {
   name: 'routes',
   findings: (examination, { down }) => [
+    ...checkSwitch(examination),
     ...unservedFindings(examination, down.size > 0, 'route'),
     ...checkRoutes(examination),
     ...checkWatchedFiles(examination),
@@ -102,6 +103,40 @@ function reachFindings({ unlimited = [] }: RouteExamination): Finding[] {
   const more = unlimited.length - texts.length
   if (more > 0) texts.push(`${countOf(more, 'more route')} may lead to private targets`)
   return texts.map((what) => ({ ...finding(what, hint), why }))
+}
+
+/** Reports a switch from Traefik that has stopped halfway, and a retired Traefik that runs again. */
+function checkSwitch(examination: Examination): Finding[] {
+  const { catalog, observed } = examination.view
+  const { Switch, Enabled } = storedEdgeSettings(catalog)
+  const node = Switch && nodeById(catalog, Switch.Node)
+  if (!Switch || !node) return []
+
+  const { Phase, Container } = Switch
+  const traefik = `the container ${Container} on ${node.name}`
+  const back = '`meshctl edge import --back`'
+  if (Phase !== 'done' || !Enabled) {
+    const what = `the switch ${Phase === 'switching' ? 'from' : 'back to'} ${traefik} is not finished`
+    const hint = `on that node, run \`meshctl edge import ${Container} --switch\` for the edge, or ${back} for Traefik`
+    return [{ severity: 'error', what, hint }]
+  }
+
+  // A node lists its containers only if they get routes, so a taken port counts as a sign too.
+  const running = [...(observed.listings?.get(node.id)?.records.values() ?? [])]
+  const isListed = running.some(({ name }) => name === Container)
+  const { ports } = observedNodes(examination).find(({ id }) => id === node.id)?.observation ?? {}
+  const isBlocked = ports?.some(
+    ({ service, bindError, isPartlyBound }) => !service && bindError !== null && !isPartlyBound,
+  )
+  if (!isListed && !isBlocked) return []
+  return [
+    {
+      severity: 'error',
+      what: `the retired Traefik ${isListed ? 'runs' : 'may run'} again, as ${traefik}`,
+      why: "on the ports that it holds, the edge's routes and guards have no effect",
+      hint: `run \`docker update --restart no ${Container}\` and \`docker stop ${Container}\`, and take it out of whatever has started it; to keep it, run ${back}`,
+    },
+  ]
 }
 
 /** Reports the nodes that may not have closed the ports of a Swarm's Traefik to outsiders. */

@@ -169,7 +169,13 @@ export function reduceCluster(object: StoredObject): StoredObject {
  * tokens.
  */
 export function reduceEdge(object: StoredObject, { catalog, worker }: Viewer): StoredObject {
-  const { Acme: _, Dynamic, TraefikLabels, ...settings } = typedBody('edge', object)
+  const {
+    Acme: _,
+    ImportDigests: _digests,
+    Dynamic,
+    TraefikLabels,
+    ...settings
+  } = typedBody('edge', object)
   return withBody(object, {
     ...settings,
     ...(isTooOldForEdge(catalog, worker) && { Enabled: false }),

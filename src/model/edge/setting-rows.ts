@@ -57,6 +57,8 @@ export const edgeSettingRows: {
   ServiceConstraints: { kind: 'text', flag: 'service-constraints', since: '0.8' },
   RuleSyntax: { kind: 'custom', flag: null, since: '0.8' },
   TraefikLabels: { kind: 'custom', flag: null, since: '0.8' },
+  ImportDigests: { kind: 'custom', flag: null, since: '0.9' },
+  Switch: { kind: 'custom', flag: null, since: '0.9' },
   Fallback: { kind: 'custom', flag: null, since: '0.8' },
   Bindings: { kind: 'custom', flag: 'binding-rm', since: '0.9' },
 }

@@ -77,6 +77,10 @@ export interface EdgeSettings {
   readonly RuleSyntax?: 'v3' | ''
   /** The labels of an imported Traefik itself. Its routers and middlewares stay after it is removed. */
   readonly TraefikLabels?: Readonly<Record<string, string>>
+  /** A digest of each setting as the last import found it in Traefik; see `mergeImport`. */
+  readonly ImportDigests?: Readonly<Record<string, string>>
+  /** The Traefik container whose place the edge takes. `edge import --switch` sets it. */
+  readonly Switch?: TraefikSwitch | null
   /**
    * The Swarm's Traefik, which gets the hosts that the edge does not serve. `meshctl import` sets
    * it while the edge stands in front of that Traefik.
@@ -110,6 +114,19 @@ export interface DockerHost {
   readonly Address: string
   /** The id of Traefik's node, if the address is that of a bridge there. Other nodes dial the node's own address. */
   readonly Node?: string
+}
+
+/** What `edge import --back` needs to undo a switch. It is stored before Traefik is changed. */
+export interface TraefikSwitch {
+  readonly Phase: 'switching' | 'done' | 'returning'
+  /** The id of Traefik's node. */
+  readonly Node: string
+  /** The container's name, which stays when Compose creates it again. */
+  readonly Container: string
+  /** Its name in its Compose project. */
+  readonly ComposeService?: string
+  /** Its restart policy before the switch. */
+  readonly RestartPolicy: { readonly Name: string; readonly MaximumRetryCount: number }
 }
 
 /** The Traefik that gets every host which no service of the cluster has. */

@@ -1,6 +1,7 @@
 // The bodies of `/mesh/access`.
 import type { ServiceSpec } from '../docker.ts'
 import type { EdgeChange } from './endpoints/requests.ts'
+import type { ApiRouter } from './extensions.ts'
 
 /** One way to a service, a container or a server; see `AccessWay`. */
 export interface ApiWay {
@@ -34,6 +35,8 @@ export interface AccessProposal {
   readonly RemovedServices?: readonly string[]
   readonly NewNetworks?: readonly { readonly Name: string; readonly Attachable: boolean }[]
   readonly Edge?: EdgeChange
+  /** Asks for `AccessPreview.Routes`. */
+  readonly ListsRoutes?: boolean
   /** For `edge import`: the containers of a node as its engine lists them, and the names of its bridges. */
   readonly Engine?: {
     readonly Node: string
@@ -46,12 +49,16 @@ export interface AccessProposal {
 export interface AccessPreview {
   readonly Changes: readonly {
     readonly Effect: 'opens' | 'restricts' | 'closes'
+    /** The way's name, as in `ApiWay`. */
+    readonly Name: string
     readonly Text: string
     /** It lets in clients whom a guard has kept out. */
     readonly LiftsGuard: boolean
     /** With `Engine`: why Traefik has kept this way closed, or an empty string. */
     readonly TraefikRefusal: string
   }[]
+  /** With `ListsRoutes`: the routers after the change, as `GET /mesh/routes` would list them. */
+  readonly Routes?: readonly ApiRouter[]
   /** The unguarded ways to guarded ports: those of the proposal's services, and all that are new. */
   readonly Warnings: readonly string[]
 }

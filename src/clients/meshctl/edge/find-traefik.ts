@@ -5,7 +5,7 @@ import { posix } from 'node:path'
 import type { TraefikDeployment, TraefikPort } from '#model/edge/import/deployment.ts'
 import type { TraefikReach } from '#model/edge/settings.ts'
 import { keyValueMap } from '#model/formats/key-value.ts'
-import type { ApiData, ApiService } from '#model/responses/objects.ts'
+import type { ApiData, ApiNode, ApiService } from '#model/responses/objects.ts'
 import { engineRange } from '#model/task-addresses.ts'
 import { parseDaemonAddress } from '../../api-client/daemon-address.ts'
 import { HttpClient } from '../../api-client/http-client.ts'
@@ -60,7 +60,8 @@ export function openEngine({ env }: CliIo): HttpClient {
   return new HttpClient([{ ...address, ...(folder && { tls: readCredentials(folder) }) }])
 }
 
-const get = <T>(engine: HttpClient, path: string, query = {}): Promise<T> =>
+/** Reads an object of the engine, in the engine's own API version. */
+export const getFromEngine = <T>(engine: HttpClient, path: string, query = {}): Promise<T> =>
   engine.call({ method: 'GET', path, query, isUnversioned: true })
 
 const isFile = (word: string): boolean =>
@@ -107,12 +108,17 @@ async function locateTraefik(
     reasons.add(toCommandError(error).text.what)
     return null
   }
-  const container = await get<ContainerInspectInfo>(engine, `/containers/${id}/json`).catch(orNull)
+  const container = await getFromEngine<ContainerInspectInfo>(
+    engine,
+    `/containers/${id}/json`,
+  ).catch(orNull)
   if (container !== null) return fromContainer(engine, container)
 
-  const inSwarm = await get<ApiService>(engine, `/services/${id}`).catch(orNull)
+  const inSwarm = await getFromEngine<ApiService>(engine, `/services/${id}`).catch(orNull)
   if (inSwarm !== null) {
-    const found = await fromService(engine, unmarked(inSwarm), (path) => get(engine, path))
+    const found = await fromService(engine, unmarked(inSwarm), (path) =>
+      getFromEngine(engine, path),
+    )
     // The Docker host may be meshd itself.
     const own = await client.call('GET /services/{}', inSwarm.ID).catch(orNull)
     return { ...found, isInSwarm: own === null }
@@ -135,20 +141,22 @@ async function locateTraefik(
 }
 
 /**
- * Returns the id of the node on which Traefik ran, or null if that is not certain. A wrong node would
+ * Returns the node on which Traefik ran, or null if that is not certain. A wrong node would
  * expose its containers, so the machine on which a file lies is no evidence.
  */
 export async function findNodeOf(
   { client }: Session,
   engine: HttpClient,
   traefik: FoundTraefik,
-): Promise<string | null> {
+): Promise<ApiNode | null> {
   const nodes = await client.call('GET /nodes')
-  const info = (await traefik.findContainer()) ? await get<{ Name: string }>(engine, '/info') : null
+  const info = (await traefik.findContainer())
+    ? await getFromEngine<{ Name: string }>(engine, '/info')
+    : null
   const [node, other] = nodes.filter(
     ({ Description }) => info === null || Description.Hostname === info.Name,
   )
-  return node?.Description.Runtime === 'docker' && other === undefined ? node.ID : null
+  return node?.Description.Runtime === 'docker' && other === undefined ? node : null
 }
 
 /** Whether a network driver lets clients reach every port of a container, published or not. */
@@ -169,7 +177,9 @@ async function containerByLabels(
 ): Promise<ListedContainer | null> {
   for (const label of lists) {
     const query = { all: true, filters: JSON.stringify({ label }) }
-    const [found] = await get<ListedContainer[]>(engine, '/containers/json', query).catch(() => [])
+    const [found] = await getFromEngine<ListedContainer[]>(engine, '/containers/json', query).catch(
+      () => [],
+    )
     if (found !== undefined) return found
   }
   return null
@@ -198,7 +208,9 @@ function filesOf(
 
 async function isOpenOnEngine(engine: HttpClient, name: string): Promise<boolean> {
   const path = `/networks/${encodeURIComponent(name)}`
-  return isOpenNetwork((await get<{ Driver: string }>(engine, path).catch(() => null))?.Driver)
+  return isOpenNetwork(
+    (await getFromEngine<{ Driver: string }>(engine, path).catch(() => null))?.Driver,
+  )
 }
 
 /** Lists the networks of a container, or of the container whose network stack it uses. */
@@ -208,7 +220,7 @@ async function networksOfContainer(
 ): Promise<string[]> {
   const [, id] = /^container:(.+)$/.exec(container.HostConfig?.NetworkMode ?? '') ?? []
   const owner = id
-    ? await get<ListedContainer>(engine, `/containers/${id}/json`).catch(() => null)
+    ? await getFromEngine<ListedContainer>(engine, `/containers/${id}/json`).catch(() => null)
     : container
   return Object.keys(owner?.NetworkSettings?.Networks ?? {})
 }
@@ -226,7 +238,7 @@ async function withOtherBridges(
   engine: HttpClient,
   names: readonly string[],
 ): ReturnType<FoundTraefik['findNetworks']> {
-  const all = await get<NetworkInspectInfo[]>(engine, '/networks').catch(() => [])
+  const all = await getFromEngine<NetworkInspectInfo[]>(engine, '/networks').catch(() => [])
   const OtherBridges = all
     .filter(({ Name, Driver }) => Driver === 'bridge' && !names.includes(Name))
     .flatMap(({ Name, IPAM }) =>

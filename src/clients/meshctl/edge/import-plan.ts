@@ -177,8 +177,8 @@ export async function planImport(
   const contents = await readDynamic(traefik, translation)
   const misplaced = entries.find(isMisplaced)?.[0]
   if (misplaced !== undefined && !(source.kind === 'file' && contents.has(source.path))) {
-    errors.push(
-      `${misplaced} has no effect in the static configuration; move it to a dynamic file, or remove it`,
+    notes.push(
+      `${misplaced} has no effect in the static configuration, in Traefik or the edge; it belongs in a dynamic file`,
     )
   }
   const dynamic = await mergeDynamicFiles(
@@ -224,7 +224,7 @@ export async function planImport(
   let warnings = [...dynamic.warnings, ...file.warnings, ...imported.problems]
   for (const { name, definition } of [...file.middlewares, ...imported.middlewares]) {
     if (definition.kind !== 'invalid') continue
-    failures.push(`middleware ${name}: ${definition.problem}, so its routes are closed`)
+    notes.push(`middleware ${name}: ${definition.problem}, so its routes are closed`)
     warnings = warnings.filter((text) => !text.endsWith(definition.problem))
   }
   notes.push(...warnings, ...findAddressProblems(stored, [file, imported]))
@@ -232,9 +232,10 @@ export async function planImport(
     JSON.stringify([settings.Dynamic, settings.TraefikLabels]).includes('host.docker.internal') &&
     !settings.TraefikReach.DockerHost
   ) {
-    failures.push(
-      "host.docker.internal exists only in containers, and no Traefik container with that name in its extra_hosts was found on a node; write the machine's address",
-    )
+    failures.push({
+      option: 'host.docker.internal',
+      text: "host.docker.internal exists only in containers, and no Traefik container with that name in its extra_hosts was found on a node; write the machine's address",
+    })
   }
   errors.push(...[findDefaultsError(stored) ?? []].flat())
 

@@ -26,6 +26,8 @@ export type RiskKind =
   | 'link'
   | 'network'
   | 'no-task'
+  | 'option'
+  | 'overwrite'
   | 'port'
   | 'route'
   | 'schedule'

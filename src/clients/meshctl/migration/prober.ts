@@ -39,7 +39,7 @@ export const prober = {
 }
 
 function open(site: Site, address: string): Socket {
-  const target = { host: address, port: site.port }
+  const target = { host: address, port: site.connectPort ?? site.port }
   if (site.kind === 'tcp' || site.kind === 'http') return connect(target)
   return connectTls({
     ...target,

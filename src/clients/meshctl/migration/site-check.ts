@@ -24,9 +24,14 @@ export interface SiteCheckOptions {
   readonly accept?: readonly string[] | undefined
 }
 
+/** Returns a site with the address and port at which one of the two proxies serves it. */
+export type SiteLocator = (site: Site) => Site
+
 /** What is known about a site after a switch. */
 interface SiteComparison {
   readonly site: Site
+  /** The site as it is asked after the switch. */
+  readonly located: Site
   readonly before: SiteAnswer
   after: SiteAnswer
   verdict: SiteVerdict
@@ -67,17 +72,20 @@ export class SiteCheck {
   }
 
   /** Records what the sites answer now. A site that fails is asked a second time. */
-  async before(): Promise<void> {
+  async before(locate: SiteLocator = (site) => site): Promise<void> {
     const failing: Site[] = []
     await inParallel(this.#list.sites, async (site) => {
-      const answer = await this.#ask(site)
+      const answer = await this.#ask(locate(site))
       this.#before.set(site, answer)
       if (!isConclusive(site, answer)) failing.push(site)
     })
     if (failing.length === 0) return
 
     await this.#io.sleep(retryIntervalMs)
-    await inParallel(failing, async (site) => void this.#before.set(site, await this.#ask(site)))
+    await inParallel(
+      failing,
+      async (site) => void this.#before.set(site, await this.#ask(locate(site))),
+    )
   }
 
   /**
@@ -86,10 +94,15 @@ export class SiteCheck {
    * @throws CommandError (`notConverged`) for a repeated difference that is not accepted: at once if
    *   a site no longer refuses, and otherwise at the deadline.
    */
-  async verify(isSelected: (site: Site) => boolean = () => true): Promise<void> {
+  async verify(
+    isSelected: (site: Site) => boolean = () => true,
+    locate: SiteLocator = (site) => site,
+  ): Promise<void> {
     const comparisons = this.#list.sites.filter(isSelected).flatMap((site): SiteComparison[] => {
       const before = this.#before.get(site)
-      return before ? [{ site, before, after: before, verdict: 'unknown', counts: new Map() }] : []
+      if (before === undefined) return []
+      const located = locate(site)
+      return [{ site, located, before, after: before, verdict: 'unknown', counts: new Map() }]
     })
     const failures = await this.#settle(comparisons)
     this.#print(comparisons)
@@ -125,7 +138,7 @@ export class SiteCheck {
 
   async #update(comparison: SiteComparison): Promise<void> {
     const { site, before, counts } = comparison
-    const after = await this.#ask(site)
+    const after = await this.#ask(comparison.located)
     const verdict = verdictOf(site, before, after)
 
     // The probes themselves may reach a rate limit, which must not clear a failure.

@@ -10,6 +10,8 @@ export type Site = {
   readonly address?: string
   /** Its route is for certain addresses, and refuses others by a 404 or by closing the connection. */
   readonly selectsClients?: true
+  /** The port to connect to, if it is not the port that the request names. */
+  readonly connectPort?: number
 } & (
   | { readonly kind: 'http' | 'https'; readonly host: string; readonly path: string }
   | { readonly kind: 'tls'; readonly host: string }
@@ -30,6 +32,13 @@ export interface SitePort {
   readonly address?: string
 }
 
+/** The fields of `EdgeRoutes` from which sites follow. */
+interface ProbedRoutes extends Pick<EdgeRoutes, 'entryPoints'> {
+  readonly http: readonly Pick<HttpRoute, 'name' | 'entryPoints' | 'matcher' | 'isTls'>[]
+  readonly tcp: readonly Pick<TcpRoute, 'name' | 'entryPoints' | 'matcher' | 'tls' | 'allowLists'>[]
+  readonly udp: readonly { readonly entryPoints: readonly string[] }[]
+}
+
 /** A site, or why there is none. */
 type SiteCandidate = Site | string
 
@@ -37,7 +46,7 @@ const defaultPorts = { http: 80, https: 443 }
 const noUdpProbe = 'only TCP can be probed'
 
 /** Lists the sites of routes and of published ports. */
-export function sitesOf(routes: EdgeRoutes | null, ports: readonly SitePort[] = []): SiteList {
+export function sitesOf(routes: ProbedRoutes | null, ports: readonly SitePort[] = []): SiteList {
   const candidates = [...(routes ? candidatesOfRoutes(routes) : []), ...ports.map(candidateOfPort)]
   const sites = candidates.filter((it) => typeof it !== 'string')
   return {
@@ -64,7 +73,7 @@ const candidateOfPort = ({ protocol, port, address }: SitePort): SiteCandidate =
     ? { kind: 'tcp', port, ...(address && { address }) }
     : `port ${port}/${protocol}: ${noUdpProbe}`
 
-function candidatesOfRoutes({ entryPoints, http, tcp, udp }: EdgeRoutes): SiteCandidate[] {
+function candidatesOfRoutes({ entryPoints, http, tcp, udp }: ProbedRoutes): SiteCandidate[] {
   return entryPoints.flatMap(({ name, port, protocol, redirectToHttpsPort }) => {
     const isHere = (route: Pick<HttpRoute, 'entryPoints'>) => route.entryPoints.includes(name)
     if (protocol === 'udp') return udp.some(isHere) ? [candidateOfPort({ port, protocol })] : []
@@ -83,7 +92,10 @@ function candidatesOfRoutes({ entryPoints, http, tcp, udp }: EdgeRoutes): SiteCa
 /** The host that is sent to a route for all hosts. No other route has it (RFC 6761). */
 export const anyHost = 'any-host.invalid'
 
-function candidatesOfHttp({ name, matcher, isTls }: HttpRoute, port: number): SiteCandidate[] {
+function candidatesOfHttp(
+  { name, matcher, isTls }: ProbedRoutes['http'][number],
+  port: number,
+): SiteCandidate[] {
   return termsOf(matcher).flatMap((term): SiteCandidate[] => {
     const host = term.host === null ? anyHost : exactHostOf(term)
     if (host === null) return [`route ${name}: its host is a pattern`]
@@ -115,7 +127,7 @@ const isMetByGet = ({ conditions }: RuleTerm): boolean =>
   conditions.every((it) => (it.kind === 'method' ? it.method === 'GET' : plainKinds.has(it.kind)))
 
 function candidatesOfTcp(
-  { name, matcher, tls, allowLists }: TcpRoute,
+  { name, matcher, tls, allowLists }: ProbedRoutes['tcp'][number],
   port: number,
 ): SiteCandidate[] {
   return termsOf(matcher).map((term) => {

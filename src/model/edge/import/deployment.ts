@@ -39,7 +39,7 @@ export interface ImportRemarks {
    * Problems with which the rest can be imported, but routes are closed or missing, or certificates
    * are not renewed.
    */
-  readonly failures: string[]
+  readonly failures: { readonly option: string; readonly text: string }[]
   /** Problems that forbid the whole import. */
   readonly errors: string[]
 }

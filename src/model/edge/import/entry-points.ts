@@ -116,9 +116,9 @@ function choosePort(
   const text = `entryPoints.${name} ${reach}, but the edge listens on every address of its nodes`
   if (isNeeded) remarks.errors.push(`${text}; restrict the port with a firewall, and add ${flag}`)
   else {
-    remarks[address === '' ? 'notes' : 'failures'].push(
-      `${text}, so it is left out; ${flag} opens it`,
-    )
+    const leftOut = `${text}, so it is left out; ${flag} opens it`
+    if (address === '') remarks.notes.push(leftOut)
+    else remarks.failures.push({ option: `entryPoints.${name}`, text: leftOut })
   }
   return null
 }
@@ -305,7 +305,8 @@ function translateTrust(
     const flag = section === 'proxyprotocol' ? '--trust-proxy-protocol' : '--trust'
     const text = `entryPoints.${name}.${section}.insecure lets any client state its address, and is left out; name the proxies with \`meshctl edge update ${flag}\``
     // Without trust, the edge refuses the connections that begin with a PROXY header.
-    if (section === 'proxyprotocol') remarks.failures.push(text)
+    if (section === 'proxyprotocol')
+      remarks.failures.push({ option: `entryPoints.${name}.${section}`, text })
     else remarks.notes.push(text)
   }
   return [...ranges]

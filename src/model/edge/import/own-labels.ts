@@ -35,7 +35,10 @@ export function keepOwnLabels(
     const isServed = wanted.length === 0 || wanted.some((one) => entryPoints.has(one))
     if (own.length === 0 || !isServed || (isSelf && protocol !== 'http')) continue
     if (problem !== undefined) {
-      remarks.failures.push(`router ${name} in Traefik's own labels is left out: ${problem}`)
+      remarks.failures.push({
+        option: prefix,
+        text: `router ${name} in Traefik's own labels is left out: ${problem}`,
+      })
       continue
     }
 

@@ -70,9 +70,10 @@ export function translateResolvers(
   const all = groupEntries(sectionOf(entries, 'certificatesresolvers')).flatMap(([name, group]) => {
     const options = new OptionReader(`certificatesResolvers.${name}`, group)
     if (!options.has('acme')) {
-      remarks.failures.push(
-        `certificatesResolvers.${name} is no ACME resolver; add its certificates with \`meshctl cert add\``,
-      )
+      remarks.failures.push({
+        option: `certificatesResolvers.${name}`,
+        text: `certificatesResolvers.${name} is no ACME resolver; add its certificates with \`meshctl cert add\``,
+      })
       return []
     }
     const directory = options.text('acme.caserver')
@@ -104,9 +105,10 @@ export function translateResolvers(
   ]
 
   const refuse = (path: string, reason: string): ImportedResolvers => {
-    remarks.failures.push(
-      `certificatesResolvers.${first.name}.acme.${path} ${reason}. No certificate is ordered or renewed until you set up ACME with \`meshctl edge update\``,
-    )
+    remarks.failures.push({
+      option: `certificatesResolvers.${first.name}`,
+      text: `certificatesResolvers.${first.name}.acme.${path} ${reason}. No certificate is ordered or renewed until you set up ACME with \`meshctl edge update\``,
+    })
     return { caFiles: [], storages }
   }
   if (options.has('acme.eab')) return refuse('eab', 'is not supported')

@@ -205,7 +205,7 @@ function reportRest(options: OptionReader, { notes, failures, errors }: ImportRe
   for (const path of options
     .unreadOptions(3)
     .filter((it) => /^experimental\.\w*plugins\./i.test(it))) {
-    failures.push(
+    notes.push(
       `${path}: plugins are not supported, so every route with such a middleware is closed`,
     )
     options.skip(path.toLowerCase())
@@ -213,7 +213,7 @@ function reportRest(options: OptionReader, { notes, failures, errors }: ImportRe
 
   for (const path of options.unreadOptions(2)) {
     if (/^providers\./i.test(path)) {
-      failures.push(`${path} is not supported, so its routes are missing`)
+      failures.push({ option: path, text: `${path} is not supported, so its routes are missing` })
     } else notes.push(`${path} is not supported, and ignored`)
     options.skip(path.toLowerCase())
   }

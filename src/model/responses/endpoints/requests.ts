@@ -116,6 +116,8 @@ export type EdgeChange = Partial<Omit<EdgeSettings, 'Bindings' | 'Acme' | 'IsNet
    * as an absent field.
    */
   readonly RemovesFallback?: boolean
+  /** Removes the record of a switch. */
+  readonly RemovesSwitch?: boolean
   /** The targets to remove from `Reach`, whose other targets stay. */
   readonly RemovedReach?: readonly string[]
   /** The names and hosts to release from their owners. */

@@ -19,6 +19,7 @@ import { DaemonCluster } from '#test/support/daemon.ts'
 import { LanEngine } from '#test/support/docker/lan-engine.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
+import { acceptFlagsIn } from '#test/support/meshctl.ts'
 import { NamespaceSockets } from '#test/support/namespace-sockets.ts'
 import { Lan } from '#test/support/namespaces.ts'
 import { compareSetups } from './comparison.ts'
@@ -132,7 +133,9 @@ async function startRelay(
 
 /** Removes the last import, and waits until no name is bound to its projects. */
 async function forgetImport(api: MeshClient): Promise<void> {
-  await api.call('POST /mesh/edge', { body: { Dynamic: {}, RemovedContainers: ['n1'] } })
+  await api.call('POST /mesh/edge', {
+    body: { Dynamic: {}, ImportDigests: {}, RemovedContainers: ['n1'] },
+  })
   await waitFor('the bindings are released', async () => {
     const { Bindings = {} } = await api.call('GET /mesh/edge', { query: { brief: true } })
     return Object.values<object>(Bindings).every((list) => Object.keys(list).length === 0)
@@ -185,11 +188,11 @@ test(
       // The import also fails if it has closed a route, so only the marker shows that it has been applied.
       const ports = `--entrypoint-add=web=${edgeAddress.web},websecure=${edgeAddress.websecure}`
       const options = { env: { DOCKER_HOST: `unix://${engine.socket}` }, speedup: 1 }
-      const result = await meshctl(
-        daemon.socketPath,
-        ['edge', 'import', '--force', ports, 'traefik'],
-        options,
-      )
+      const runImport = (flags: string[]) =>
+        meshctl(daemon.socketPath, ['edge', 'import', ports, 'traefik', ...flags], options)
+      const first = await runImport([])
+      const accepted = acceptFlagsIn(first.err)
+      const result = accepted.length > 0 ? await runImport(accepted) : first
       const traefik = scope.use(new ProxyClient(traefikAddress, toTraefik))
       const edge = scope.use(new ProxyClient(edgeAddress, toEdge))
       for (const [name, client] of Object.entries({ traefik, edge })) {

@@ -11,7 +11,7 @@ import { storedEdgeSettings } from '#model/cluster/edge.ts'
 import { defaultEdgeSettings } from '#model/edge/settings.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
-import { succeeded } from '#test/support/meshctl.ts'
+import { acceptFlagsIn, succeeded } from '#test/support/meshctl.ts'
 import { testCertificate } from '../../ingress/entry-point/test-certificate.ts'
 import { htpasswd, labelsOf } from '../../model/edge/label-cases.ts'
 import { startEngine } from '../fake-engine-api.ts'
@@ -316,6 +316,12 @@ const cases: readonly (readonly [string, object, number, RegExp])[] = [
     0,
     /warning: .*variable LEVEL/,
   ],
+  [
+    'an unused plugin is a note',
+    { command: [...base, '--experimental.plugins.a.modulename='] },
+    0,
+    /plugins are not supported/,
+  ],
   ['an empty section passes', { command: [...base, '--entrypoints.web.http'] }, 0, /web: 80/],
   [
     'a PROXY header from any client fails',
@@ -351,9 +357,9 @@ const cases: readonly (readonly [string, object, number, RegExp])[] = [
     /providers.redis is not supported/,
   ],
   [
-    'http: in the static configuration is refused',
+    'http: in the static configuration is a note',
     { command: [...base, '--tls.options.default.minVersion=VersionTLS13'] },
-    1,
+    0,
     /tls.options.default.minVersion has no effect in the static/,
   ],
 ]
@@ -419,9 +425,9 @@ test("the import chooses the node that has Traefik's container, with the Docker 
   ])
 
   engine.responses.set('GET /info', { Name: withDocker(0).Hostname })
-  assert.match((await run()).err, /serves the containers of another node, so nothing was changed/)
+  assert.match((await run()).err, /serves the containers of another node.*nothing was changed/s)
   engine.responses.set('GET /containers/json', [])
-  assert.match((await succeeded(run())).err, /on no known node, so the chosen nodes keep/)
+  assert.match((await succeeded(run())).out, /on no known node, so the chosen nodes keep/)
   assert.deepEqual(settingsOf(api), imported)
   const invalid = await dryRun({ command: [...base, '--providers.docker.constraints=Tag(`a`)'] })
   assert.match(invalid.err, /providers\.docker\.constraints is invalid/)
@@ -464,7 +470,7 @@ test('the import lists the sites of containers, and stops before one that Traefi
   const refused = await run()
   assert.match(refused.err, /the import opens https:..draft.test .* does not read mesh.route/)
   assert.deepEqual([refused.code, settingsOf(api)], [4, defaultEdgeSettings])
-  const { out, err } = await succeeded(run('--force', '--dry-run'))
+  const { out, err } = await succeeded(run(...acceptFlagsIn(refused.err), '--dry-run'))
   assert.match(out, /opens http:..wiki\S* to wiki on \S+:80, guarded by password/)
   assert.match(err, /wiki on \S+ anyone can reach it through host port 9000/)
 })
@@ -477,7 +483,7 @@ const fileWith = (middlewares: string[]) => ({
   },
 })
 
-test('a repeated import removes a guard only with --force', async () => {
+test('a repeated import removes a guard only if that is accepted', async () => {
   await using api = await startApi()
   const command = [...base, '--providers.file.directory=/rules']
   const files = {
@@ -488,9 +494,49 @@ test('a repeated import removes a guard only with --force', async () => {
   await succeeded(apply(api, { 'a.yml': fileWith(['login']) }))
   const guarded = settingsOf(api)
 
-  assert.match((await runImport(api, files)).err, /opens http:..nas.test .* without the password/)
+  assert.match((await succeeded(runImport(api, files))).out, /keeps its setting dynamic-file/)
+  const edited = { ...files, 'rules/b.yml': gzip('new') }
+  const { err } = await runImport(api, edited)
+  assert.match(err, /overwrite:dynamic-file.*opens http:..nas.test .* without the password/s)
+  assert.equal((await runImport(api, edited, '--accept=overwrite:dynamic-file')).code, 4)
   assert.deepEqual(settingsOf(api), guarded)
-  await succeeded(runImport(api, files, '--force'))
+  await succeeded(runImport(api, edited, ...acceptFlagsIn(err)))
+})
+
+test('a repeated import takes what has changed in Traefik, and undoes no later work', async () => {
+  await using api = await startApi()
+  await succeeded(runImport(api, filesWith(), '--entrypoint-add=websecure=8443'))
+  const update =
+    'edge update --trust 192.0.2.1 --entrypoint-add web=81 --entrypoint-opt web.middlewares=login@swarm --limit upload-timeout=9s'
+  await succeeded(meshctl(api.socketPath, update.split(' ')))
+
+  await succeeded(runImport(api, filesWith('--entrypoints.websecure.http.tls')))
+  const { Trust, EntryPoints, EntryPointDefaults, Limits, TlsDefault } = settingsOf(api)
+  assert.deepEqual(
+    [Trust, EntryPoints.map(({ Port }) => Port), EntryPointDefaults, Limits, TlsDefault],
+    [
+      ['192.0.2.1'],
+      [81, 443],
+      { web: { Middlewares: ['login@swarm'] } },
+      { 'upload-timeout': '9s' },
+      true,
+    ],
+  )
+})
+
+test('a route that is not served fails the import, unless a redirect hides it', async () => {
+  await using api = await startApi()
+  const http = {
+    routers: { a: { rule: 'Host(`a.test`)', service: 'a', entryPoints: ['web'] } },
+    services: { a: { weighted: { services: [{ name: 'b' }] } } },
+  }
+  const files = { ...filesWith(), 'd.yml': { http } }
+  assert.equal((await runImport(api, files, '--dry-run')).code, 1)
+  assert.match((await runImport(api, files)).err, /error: route a@file is not served/)
+  await succeeded(runImport(api, files, '--accept=route:a@file'))
+
+  const redirect = filesWith('--entrypoints.web.http.redirections.entrypoint.to=websecure')
+  await succeeded(runImport(api, { ...redirect, 'd.yml': { http } }))
 })
 
 test('the import refuses a Compose file without the other files that made its Traefik', async () => {
@@ -580,7 +626,7 @@ test('the import does not open the services whose labels Traefik has not read', 
   const run = async (line: string) =>
     (await succeeded(meshctl(api.socketPath, line.split(' ')))).out
   const isServed = async () => (await run('route ls -q')) !== ''
-  assert.match((await succeeded(importWith())).err, /labels of app, .* no Swarm provider/)
+  assert.match((await succeeded(importWith())).out, /labels of app, .* no Swarm provider/)
   assert.deepEqual([settingsOf(api).Enabled, await isServed()], [true, false])
   await succeeded(importWith())
   assert.equal(await isServed(), false)
@@ -592,7 +638,13 @@ test('the import does not open the services whose labels Traefik has not read', 
   await succeeded(importWith())
   assert.equal(await isServed(), true)
   await run('edge update --service-constraints Label(`a`,`b`)')
-  await succeeded(importWith('--providers.swarm'))
+  await succeeded(
+    runImport(
+      api,
+      composeWith({ command: [...base, '--providers.swarm'] }),
+      '--accept=overwrite:service-constraints',
+    ),
+  )
   assert.equal(await isServed(), true)
 })
 

@@ -5,17 +5,22 @@ import { createServer } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { defaultEdgeSettings } from '#model/edge/settings.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
 
 for (const status of [404, 413]) {
-  test(`edge import needs --force if its preview gets status ${status}`, async () => {
+  test(`edge import stops if its preview gets status ${status}`, async () => {
     using folder = mkdtempDisposableSync(join(tmpdir(), 'edge-import-'))
     const file = join(folder.path, 'compose.yaml')
     const command = ['--entrypoints.web.address=:80', '--providers.swarm']
     const proxy = { image: 'traefik:v3.7', ports: ['80:80'], command }
     writeFileSync(file, JSON.stringify({ name: 'proxy', services: { proxy } }))
 
-    await using api = createServer(({ url = '' }, response) => {
+    await using api = createServer(({ url = '', method }, response) => {
+      if (method === 'GET') {
+        const body = url.includes('/mesh/edge') ? defaultEdgeSettings : []
+        return void response.setHeader('connection', 'close').end(JSON.stringify(body))
+      }
       response.writeHead(url.includes('/access/validate') ? status : 400, { connection: 'close' })
       response.end('{"message":"the import went on"}')
     })
@@ -24,8 +29,18 @@ for (const status of [404, 413]) {
     const env = { DOCKER_HOST: 'unix:///nonexistent' }
 
     const stopped = await meshctl(socketPath, ['edge', 'import', file], { env })
-    assert.match(stopped.err, /error: what opens .* not known.*nothing was changed.*--force/s)
-    const forced = await meshctl(socketPath, ['edge', 'import', file, '--force'], { env })
-    assert.match(forced.err, /warning: what opens .* not known.*the import went on/s)
+    assert.match(
+      stopped.err,
+      /error: what opens .* not known.*nothing was changed.*--accept access:unknown/s,
+    )
+    const accepted = await meshctl(
+      socketPath,
+      ['edge', 'import', file, '--accept=access:unknown'],
+      { env },
+    )
+    assert.match(
+      accepted.out + accepted.err,
+      /Accepted risks:\s+what opens .* not known.*the import went on/s,
+    )
   })
 }

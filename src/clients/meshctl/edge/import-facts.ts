@@ -1,0 +1,141 @@
+// Reads what the cluster and Traefik's engine know about an import. It changes nothing.
+import { defaultEdgeSettings, type EdgeSettings } from '#model/edge/settings.ts'
+import type { AccessPreview, AccessProposal } from '#model/responses/access.ts'
+import type { ApiRouter } from '#model/responses/extensions.ts'
+import type { ApiNode, ApiService } from '#model/responses/objects.ts'
+import type { ImportedSettings } from '#model/edge/import/repeat.ts'
+import type { HttpClient } from '../../api-client/http-client.ts'
+import { previewAccess, unknownPreview } from '../access/preview.ts'
+import type { Risk } from '../migration/plan.ts'
+import { prober } from '../migration/prober.ts'
+import type { Session } from '../session/session.ts'
+import { findNodeOf, getFromEngine, type FoundTraefik } from './find-traefik.ts'
+import { storedFormOf, type ImportPlan } from './import-plan.ts'
+import { reachedEntryPointsOf, sitesOfRouters } from './route-sites.ts'
+import { addressOfContainer, readContainer, type TraefikContainer } from './traefik-container.ts'
+
+/** The clients of an import: for the terminal, the cluster and Traefik's engine. */
+export interface ImportClients extends Session {
+  readonly engine: HttpClient
+}
+
+/** All that the plan of an import depends on. */
+export interface ImportFacts {
+  readonly imported: ImportPlan
+  /** Traefik is a service of a real Swarm. */
+  readonly isInSwarm: boolean
+  /** The edge's present settings. */
+  readonly edge: EdgeSettings
+  readonly services: readonly ApiService[]
+  /** The node that runs Traefik, or null if that is not certain. */
+  readonly node: ApiNode | null
+  /** The engine has a container of Traefik, which may be a task. */
+  readonly isOnEngine: boolean
+  readonly container: TraefikContainer | null
+}
+
+/** Reads the facts of the cluster and the engine. */
+export async function readImportFacts(
+  clients: ImportClients,
+  traefik: FoundTraefik,
+  imported: ImportPlan,
+): Promise<ImportFacts> {
+  const { client, engine } = clients
+  const listed = await traefik.findContainer()
+  return {
+    imported,
+    isInSwarm: traefik.isInSwarm === true,
+    edge: await client.call('GET /mesh/edge'),
+    services: await client.services(),
+    node: await findNodeOf(clients, engine, traefik),
+    isOnEngine: listed !== null,
+    // A proxy of the engine's socket may refuse these calls, which only a switch needs.
+    container: listed && (await readContainer(engine, listed.Id).catch(() => null)),
+  }
+}
+
+/**
+ * Asks the cluster what a change opens and closes. It is a risk if it opens what a guard or Traefik
+ * has kept closed, or if that is not known.
+ *
+ * @param opens - The import also enables the edge.
+ */
+export async function previewImport(
+  clients: ImportClients,
+  change: ImportedSettings,
+  opens: boolean,
+): Promise<{ preview: AccessPreview; risks: Risk[] }> {
+  const risks: Risk[] = []
+  const onUnknown = (reason: string): AccessPreview => {
+    for (const text of unknownPreview(reason).Warnings) risks.push({ id: 'access:unknown', text })
+    return { Changes: [], Warnings: [] }
+  }
+
+  // The DNS provider's secret does not exist yet.
+  const { Acme: _, ...settings } = change
+  const node = settings.Containers?.[0]?.Node
+  const Engine =
+    node === undefined ? undefined : await readEngine(clients.engine, node).catch(() => null)
+  if (Engine === null) onUnknown('the engine does not list its containers')
+
+  const Edge = { ...settings, ...(opens && { Enabled: true }) }
+  const preview = await previewAccess(
+    clients,
+    { Edge, ListsRoutes: true, ...(Engine && { Engine }) },
+    onUnknown,
+  )
+  for (const { Name, Text, LiftsGuard, TraefikRefusal } of preview.Changes) {
+    if (!LiftsGuard && !TraefikRefusal) continue
+    const cause = TraefikRefusal && `; it was closed, because ${TraefikRefusal}`
+    risks.push({ id: `access:${Name}`, text: `the import ${Text}${cause}` })
+  }
+  return { preview, risks }
+}
+
+async function readEngine(engine: HttpClient, Node: string): Promise<AccessProposal['Engine']> {
+  const containers = await getFromEngine<Record<string, unknown>[]>(engine, '/containers/json')
+  const networks = await getFromEngine<{ Name: string; Driver: string }[]>(engine, '/networks')
+  return {
+    Node,
+    // A command line may hold a secret, and mounts only make the request larger.
+    Containers: containers.map(({ Command: _command, Mounts: _mounts, ...container }) => container),
+    Bridges: networks.flatMap(({ Name, Driver }) => (Driver === 'bridge' ? Name : [])),
+  }
+}
+
+/** The most broken routes about which Traefik is asked. The other routes count as lost. */
+const maxAskedRoutes = 100
+
+/** Returns a risk for each route that the edge does not serve, unless Traefik answers that it has no such route. */
+export async function findLostRoutes(
+  { imported, container, node }: ImportFacts,
+  routers: readonly ApiRouter[],
+): Promise<Risk[]> {
+  const stored = storedFormOf(imported.settings)
+  const EntryPoints = stored.EntryPoints.flatMap((entryPoint) => {
+    const Port = imported.innerPorts[entryPoint.Name]
+    return Port === undefined ? [] : { ...entryPoint, Port }
+  })
+  const address =
+    container?.info.State.Running && (addressOfContainer(container) ?? node?.Status.Addr)
+
+  const isUnused = async (router: ApiRouter): Promise<boolean> => {
+    const reached = { ...router, EntryPoints: reachedEntryPointsOf(router, stored) }
+    // Without the redirects, which answer for every host.
+    const { sites, unchecked } = sitesOfRouters([reached], { ...defaultEdgeSettings, EntryPoints })
+    if (!address || unchecked.length > 0) return false
+    const answers = await Promise.all(sites.map((site) => prober.ask(site, address)))
+    return answers.every(({ kind }) => kind === 'no-route')
+  }
+
+  const broken = routers
+    .filter(({ State }) => State === 'closed' || State === 'off')
+    .filter((router) => reachedEntryPointsOf(router, stored).length > 0)
+  const areUnused = await Promise.all(broken.slice(0, maxAskedRoutes).map(isUnused))
+  return broken
+    .filter((_, at) => !areUnused[at])
+    .map(({ Name, State, Problems }) => ({
+      id: `route:${Name}`,
+      text: `route ${Name} is ${State === 'closed' ? 'closed' : 'not served'}: ${Problems.at(-1)}`,
+    }))
+}

@@ -1,0 +1,202 @@
+// Fits Traefik's settings to a cluster, and makes the steps that store them. The planning is pure.
+import { hash } from 'node:crypto'
+import { listOf } from '#model/diagnosis/report.ts'
+import { mergeImport, type ImportedSettings } from '#model/edge/import/repeat.ts'
+import type { EntryPointSettings } from '#model/edge/settings.ts'
+import { parseGoBool } from '#model/edge/traefik/options.ts'
+import type { EdgeChange } from '#model/responses/endpoints/requests.ts'
+import { nullIfNotFound, refusalOf } from '../../api-client/client-error.ts'
+import { mergeConcerns, type Concerns, type Risk, type Step } from '../migration/plan.ts'
+import { exitCodes, toCommandError } from '../session/command-error.ts'
+import type { Session } from '../session/session.ts'
+import { addCertificates, changeEdge } from './edge.ts'
+import type { ImportClients, ImportFacts } from './import-facts.ts'
+import { optIn, type ImportPlan } from './import-plan.ts'
+import { findCertificateReaders } from './traefik-container.ts'
+
+/** What the steps of an import work with. */
+export interface ImportContext extends ImportClients {
+  /** The warnings that have been printed. The API repeats its warnings at every change. */
+  readonly printed: Set<string>
+}
+
+/** The settings that an import writes to one cluster. */
+export interface FittedImport extends Concerns {
+  readonly settings: ImportedSettings
+  /** What would be lost without Traefik. A loss fails an import at its end, and stops a switch at its start. */
+  readonly losses: readonly Risk[]
+}
+
+/** Returns a risk for each of Traefik's options that the edge cannot keep. */
+export const lostOptionsOf = ({ failures }: ImportPlan): Risk[] =>
+  failures.map(({ option, text }) => ({ id: `option:${option}`, text }))
+
+const digestOf = (text: string): string => hash('sha256', text).slice(0, 16)
+
+/**
+ * Fits Traefik's settings to the cluster, and leaves out what has been changed on the edge since the last import.
+ *
+ * @param ports - The entry points to write, whatever the edge has now.
+ */
+export function fitImport(facts: ImportFacts, ports?: readonly EntryPointSettings[]): FittedImport {
+  const { imported, edge, container } = facts
+  const ofContainers = chooseContainers(facts)
+  const ofServices = limitServices(facts)
+  const whole = {
+    ...withSecretName(imported),
+    ...ofContainers.settings,
+    ...ofServices.settings,
+    ...(ports && { EntryPoints: ports }),
+  }
+  const { settings, kept, conflicts } = mergeImport(
+    whole,
+    ports ? { ...edge, EntryPoints: ports } : edge,
+    digestOf,
+  )
+
+  const notes = [
+    ...kept.map(
+      (name) => `the edge keeps its setting ${name}, which was changed after the last import`,
+    ),
+    ...(container ? findCertificateReaders(container, imported.storages.values()) : []),
+  ]
+  const risks = conflicts.map((name): Risk => ({
+    id: `overwrite:${name}`,
+    text: `the edge's setting ${name} is not from the last import, and Traefik's would replace it`,
+  }))
+  const losses = [...lostOptionsOf(imported), ...(ofContainers.losses ?? [])]
+  return { ...mergeConcerns([ofContainers, ofServices, { notes, risks }]), settings, losses }
+}
+
+/** Names the DNS provider's secret by its content, because a secret cannot change. */
+function withSecretName({ settings, credential }: ImportPlan): ImportedSettings {
+  const { Acme } = settings
+  if (Acme?.Dns === undefined || credential === undefined) return settings
+  const Secret = `acme-dns-${digestOf(credential).slice(0, 6)}`
+  return { ...settings, Acme: { ...Acme, Dns: { ...Acme.Dns, Secret } } }
+}
+
+const isExposing = ([label, value]: [string, string]) =>
+  /^traefik\.enable$/i.test(label) && parseGoBool(value.trim())
+
+/**
+ * Keeps the routes of services off if Traefik has no Swarm provider, and a service has Traefik's
+ * labels or may bring them from a Swarm.
+ */
+function limitServices({
+  imported,
+  edge,
+  services,
+  isInSwarm,
+}: ImportFacts): Partial<FittedImport> {
+  if (imported.settings.ServiceConstraints !== undefined || edge.Enabled) return {}
+  const names = services.flatMap(({ Spec }) =>
+    Object.entries(Spec.Labels ?? {}).some(isExposing) ? Spec.Name : [],
+  )
+  if (isInSwarm) names.push("the Swarm's services")
+  if (names.length === 0) return {}
+
+  const note = `the edge ignores the traefik.* labels of ${listOf(names)}, because this Traefik has no Swarm provider; label a service edge=true to serve it, or serve all with \`meshctl edge update --service-constraints none\``
+  return { settings: { ServiceConstraints: optIn }, notes: [note] }
+}
+
+/** Chooses the node whose containers get routes. */
+function chooseContainers({
+  imported,
+  edge,
+  node,
+  isOnEngine,
+}: ImportFacts): Partial<FittedImport> {
+  if (imported.containers === undefined) return {}
+  const { Containers: chosen = [], TraefikReach } = edge
+  if (chosen.length > 0 && (!isOnEngine || node === null)) {
+    const note = "Traefik's container is on no known node, so the chosen nodes keep their options"
+    return { settings: { ...(TraefikReach && { TraefikReach }) }, notes: [note] }
+  }
+
+  // Of a container's networks, Traefik could reach only its own.
+  const { ExposedByDefault, Network: named, Constraints } = imported.containers
+  const networks = imported.settings.TraefikReach?.Networks ?? []
+  const preferred = networks.includes(named) || networks.includes('host') ? named : ''
+  const Network = [...new Set([preferred, ...networks])]
+    .filter((it) => it && it !== 'host')
+    .join(',')
+
+  // The command that does the same by hand, for the messages below.
+  const flags = Object.entries({
+    'exposed-by-default': ExposedByDefault,
+    network: Network,
+    constraints: Constraints,
+  }).flatMap(([name, value]) => (value ? ` --containers-opt '${name}=${value}'` : []))
+  const command = `meshctl edge update --containers-add ${node?.ID ?? 'NODE'}${flags.join('')}`
+
+  if (node === null) {
+    const text = `containers get no routes yet, because no node is known to run this Traefik; import it on its machine, or run: ${command}`
+    return { losses: [{ id: 'option:providers.docker', text }] }
+  }
+  if (chosen[0] !== undefined && !chosen.some(({ Node }) => Node === node.ID)) {
+    const obstacle = `the edge serves the containers of another node, and this import would replace the guards of its entry points and dynamic file; to replace them, first run \`meshctl edge update --containers-rm ${chosen[0].Node}\`; to serve both, add this Traefik's guards and files by hand, and run: ${command}`
+    return { obstacles: [obstacle] }
+  }
+  return { settings: { Containers: [{ Node: node.ID, ExposedByDefault, Network, Constraints }] } }
+}
+
+/** Changes the edge's settings, and prints the warnings that are new. */
+export async function writeEdge(
+  { client, io, printed }: ImportContext,
+  body: EdgeChange,
+): Promise<void> {
+  const { Warnings } = await client.call('POST /mesh/edge', { body })
+  for (const text of Warnings) {
+    if (!printed.has(text)) io.err(`warning: ${text}\n`)
+    printed.add(text)
+  }
+}
+
+/** Creates a secret unless it exists, and returns whether it did. */
+async function ensureSecret({ client }: Session, Name: string, content: string): Promise<boolean> {
+  if (await client.call('GET /secrets/{}', Name).catch(nullIfNotFound)) return false
+  await client.call('POST /secrets/create', {
+    body: { Name, Data: Buffer.from(content).toString('base64') },
+  })
+  return true
+}
+
+/**
+ * Returns the step that stores the settings, the DNS provider's secret and the certificates. A
+ * refusal leaves none of them. It comes before the edge opens, so that no certificate is ordered again.
+ */
+export const storeSettings = (
+  { credential, certificates }: ImportPlan,
+  { Acme, ...others }: ImportedSettings,
+): Step<ImportContext> => ({
+  describe: ["store Traefik's settings and certificates"],
+  async apply(context) {
+    const secret = Acme?.Dns?.Secret
+    const isNew = secret && credential && (await ensureSecret(context, secret, credential))
+    try {
+      const Removed = ['Email', 'Directory', 'CaPem', 'Dns']
+      await writeEdge(context, { ...others, ...(Acme && { Acme: { ...Acme, Removed } }) })
+    } catch (error) {
+      if (isNew && refusalOf(error)) await context.client.call('DELETE /secrets/{}', secret)
+      throw error
+    }
+    await addCertificates(context, certificates)
+  },
+})
+
+/** The step that enables the edge beside Traefik. A Traefik that is a service of the cluster keeps it disabled. */
+export const enableBesideTraefik: Step<ImportContext> = {
+  describe: ['enable the edge, which opens each port as soon as it is free'],
+  async apply(context) {
+    try {
+      await changeEdge(context, { Enabled: true }, context.printed)
+    } catch (error) {
+      const { exitCode, text } = toCommandError(error)
+      if (exitCode !== exitCodes.conflict) throw error
+      context.io.out(
+        `The settings are saved, but ${text.what}: ${text.why}.\nRemove that service, and run \`meshctl edge enable\`.\n`,
+      )
+    }
+  },
+}

@@ -1,0 +1,291 @@
+// The steps of a switch between a Traefik container and the edge. Each can be repeated.
+import type { EdgeAlias } from '#model/edge/aliases/alias.ts'
+import {
+  formatEntryPort,
+  type EdgeSettings,
+  type EntryPointSettings,
+  type TraefikSwitch,
+} from '#model/edge/settings.ts'
+import type { EdgeChange } from '#model/responses/endpoints/requests.ts'
+import type { ApiNode } from '#model/responses/objects.ts'
+import { refusalOf } from '../../api-client/client-error.ts'
+import type { ApiCall } from '../../api-client/http-client.ts'
+import type { Step } from '../migration/plan.ts'
+import type { SiteCheck, SiteLocator } from '../migration/site-check.ts'
+import type { Site } from '../migration/sites.ts'
+import { CommandError, exitCodes } from '../session/command-error.ts'
+import { nodeName } from '../session/session.ts'
+import { writeEdge, type ImportContext } from './import-settings.ts'
+import { addressOfContainer, readContainer, type TraefikContainer } from './traefik-container.ts'
+
+/** What the steps of a switch work with. */
+export interface SwitchContext extends ImportContext {
+  readonly sites: SiteCheck
+  /** The longest wait for a port, an address or a site. */
+  readonly timeoutMs: number
+}
+
+export type SwitchStep = Step<SwitchContext>
+
+/** What passes between Traefik and the edge. */
+export interface ProxyHandover {
+  readonly container: TraefikContainer
+  readonly record: TraefikSwitch
+  readonly entryPoints: readonly EntryPointSettings[]
+  /** The port of each entry point inside Traefik's container. */
+  readonly innerPorts: Readonly<Record<string, number>>
+  readonly aliases: readonly EdgeAlias[]
+}
+
+const pollIntervalMs = 100
+/** How long Traefik may finish its requests. Short, because it accepts no connection meanwhile. */
+const stopGraceMs = 500
+
+const describePorts = (entryPoints: readonly EntryPointSettings[]): string =>
+  entryPoints.map(formatEntryPort).join(', ')
+
+/**
+ * Returns the step that opens the edge beside Traefik, and compares their answers.
+ *
+ * @param present - The change that ends the trial, whatever its result.
+ */
+export const compareProxies = (
+  handover: ProxyHandover,
+  trial: { readonly node: ApiNode; readonly entryPoints: readonly EntryPointSettings[] },
+  present: EdgeChange,
+): SwitchStep => ({
+  describe: [
+    `compare Traefik with the edge, which opens ${describePorts(trial.entryPoints)} on ${nodeName(trial.node)} for that`,
+  ],
+  async apply(context) {
+    const { io, sites } = context
+    await sites.before(await locateTraefik(context, handover))
+    await writeEdge(context, {
+      Enabled: true,
+      EntryPoints: trial.entryPoints,
+      Switch: handover.record,
+    })
+    await using scope = new AsyncDisposableStack()
+    scope.defer(() => writeEdge(context, present))
+    await awaitPorts(context, trial.node.ID, trial.entryPoints, 'open')
+
+    const atTrial = (site: Site): Site => {
+      const name = entryPointOf(site, handover)?.Name
+      const connectPort = trial.entryPoints.find(({ Name }) => Name === name)?.Port ?? site.port
+      const isElsewhere = trial.node.ID !== handover.record.Node
+      return { ...site, connectPort, ...(isElsewhere && { address: trial.node.Status.Addr }) }
+    }
+    // An internal entry point answers only at the addresses that Traefik still has.
+    io.out('Comparing Traefik (before) with the edge beside it (after).\n')
+    await sites.verify((site) => !entryPointOf(site, handover)?.IsInternal, atTrial)
+  },
+})
+
+/** Returns the step after which the edge takes Traefik's ports, names and addresses as soon as they are free. */
+export const prepareEdge = (handover: ProxyHandover, present: EdgeChange): SwitchStep => ({
+  describe: [
+    `give the edge ${describePorts(handover.entryPoints)}`,
+    ...handover.aliases.map(
+      ({ Network, Names, Addresses = [] }) =>
+        `let the edge answer at ${[...Names, ...Addresses].join(', ')} on the network ${Network}`,
+    ),
+  ],
+  async apply(context) {
+    const { record, entryPoints, aliases } = handover
+    await writeEdge(context, {
+      Enabled: true,
+      EntryPoints: entryPoints,
+      Aliases: aliases,
+      Switch: record,
+    })
+    await awaitAliases(context, handover, ['waiting', 'active'])
+  },
+  undo: (context) => writeEdge(context, { ...present, RemovedAliases: aliasKeysOf(handover) }),
+})
+
+/** Returns the step that stops Traefik so that a reboot does not start it, and waits for the edge. */
+export const retireTraefik = (handover: ProxyHandover): SwitchStep => ({
+  describe: [
+    `stop ${handover.container.name}, and set its restart policy to no (it was: ${handover.record.RestartPolicy.Name})`,
+  ],
+  async apply(context) {
+    if (context.io.watchInterrupt().aborted) {
+      throw new CommandError(exitCodes.interrupted, { what: 'interrupted' })
+    }
+    await callContainer(context, handover, 'update', { body: { RestartPolicy: { Name: 'no' } } })
+    await stopTraefik(context, handover)
+    await awaitPorts(context, handover.record.Node, handover.entryPoints, 'open')
+    await awaitAliases(context, handover, ['active'])
+  },
+  undo: (context) => reinstateTraefik(context, handover),
+})
+
+/** Returns the step that asks the sites at the edge, and records that the switch is done. */
+export const finishSwitch = (
+  handover: ProxyHandover,
+  ImportDigests: EdgeSettings['ImportDigests'] = {},
+): SwitchStep => ({
+  describe: ['ask the sites, and go back if a site is lost or no longer refuses'],
+  async apply(context) {
+    const { io, sites } = context
+    const atEdge = await locateEdge(context, handover)
+    if (handover.container.info.State.Running) io.out('Traefik has stopped. Asking the sites.\n')
+    else {
+      io.out("An earlier run has compared and stopped Traefik, so both answers are the edge's.\n")
+      await sites.before(atEdge)
+    }
+    await sites.verify(undefined, atEdge)
+    await writeEdge(context, { Switch: { ...handover.record, Phase: 'done' }, ImportDigests })
+  },
+})
+
+/** Returns the step that gives Traefik its ports, names and restart policy back. */
+export const returnToTraefik = (handover: ProxyHandover): SwitchStep => ({
+  describe: [
+    'disable the edge on every node, and keep its settings',
+    `start ${handover.container.name}, and set its restart policy to ${handover.record.RestartPolicy.Name}`,
+  ],
+  async apply(context) {
+    await context.sites.before(await locateEdge(context, handover))
+    await reinstateTraefik(context, handover)
+    await writeEdge(context, { RemovesSwitch: true })
+  },
+})
+
+/** Returns the step that compares Traefik's answers with the edge's last answers. */
+export const askSitesAfterReturn = (handover: ProxyHandover): SwitchStep => ({
+  describe: ['ask the sites'],
+  async apply(context) {
+    const edits = handover.record.ComposeService ? ' Revert your edits of its Compose file.' : ''
+    context.io.out(`Traefik runs again.${edits}\n`)
+    await context.sites.verify(undefined, await locateTraefik(context, handover))
+  },
+})
+
+/** Stops Traefik, and kills it after `stopGraceMs`. The engine's own timeout takes only whole seconds. */
+async function stopTraefik(context: SwitchContext, handover: ProxyHandover): Promise<void> {
+  const stopped = callContainer(context, handover, 'stop', { query: { t: 1 } })
+  const isLate = await Promise.race([stopped, context.io.sleep(stopGraceMs).then(() => true)])
+  // The kill fails if Traefik has just ended.
+  if (isLate) await callContainer(context, handover, 'kill').catch(() => null)
+  await stopped
+}
+
+async function reinstateTraefik(context: SwitchContext, handover: ProxyHandover): Promise<void> {
+  const { record, entryPoints } = handover
+  const { RestartPolicy } = record
+  // The aliases take longest to release, so the edge keeps its ports until they are gone.
+  await writeEdge(context, {
+    Switch: { ...record, Phase: 'returning' },
+    RemovedAliases: aliasKeysOf(handover),
+  })
+  await callContainer(context, handover, 'update', { body: { RestartPolicy } })
+  await awaitAliases(context, handover, [undefined])
+
+  await writeEdge(context, { Enabled: false })
+  try {
+    await awaitPorts(context, record.Node, entryPoints, 'closed')
+  } finally {
+    // Nothing serves the sites now, so a start is worth trying in any case.
+    await callContainer(context, handover, 'start')
+  }
+}
+
+const aliasKeysOf = ({ aliases }: ProxyHandover) =>
+  aliases.map(({ Network, Node }) => ({ Network, ...(Node && { Node }) }))
+
+async function callContainer(
+  { engine }: SwitchContext,
+  { container }: ProxyHandover,
+  action: 'update' | 'stop' | 'kill' | 'start',
+  options: Pick<ApiCall, 'query' | 'body'> = {},
+): Promise<void> {
+  const path = `/containers/${container.info.Id}/${action}`
+  await engine
+    .call({ method: 'POST', path, isUnversioned: true, ...options })
+    .catch((error: unknown) => {
+      // Status 304 means that the container is in that state already.
+      if (refusalOf(error)?.status !== 304) throw error
+    })
+}
+
+const entryPointOf = ({ port }: Site, { entryPoints }: ProxyHandover) =>
+  entryPoints.find(({ Port, Protocol }) => Port === port && Protocol === 'tcp')
+
+/** Sends the probes of internal entry points to an address on Traefik's network. */
+function internalAt(address: string | undefined, handover: ProxyHandover): SiteLocator {
+  return (site) => {
+    const entryPoint = entryPointOf(site, handover)
+    if (!entryPoint?.IsInternal || address === undefined) return site
+    return { ...site, address, connectPort: handover.innerPorts[entryPoint.Name] ?? site.port }
+  }
+}
+
+async function locateTraefik(
+  { engine }: SwitchContext,
+  handover: ProxyHandover,
+): Promise<SiteLocator> {
+  const container = await readContainer(engine, handover.container.info.Id)
+  return internalAt(container ? addressOfContainer(container) : undefined, handover)
+}
+
+async function locateEdge(
+  { client }: SwitchContext,
+  handover: ProxyHandover,
+): Promise<SiteLocator> {
+  const rows = await client.call('GET /mesh/edge/aliases')
+  const active = rows.find(({ Node, State }) => Node === handover.record.Node && State === 'active')
+  return internalAt(active?.Addresses[0], handover)
+}
+
+/** Polls until `findProblem` finds none, and throws its last problem at the deadline. */
+async function awaitNoProblem(
+  { io, timeoutMs }: SwitchContext,
+  findProblem: () => Promise<string | undefined>,
+): Promise<void> {
+  const deadlineMs = io.nowMs() + timeoutMs
+  for (let what = await findProblem(); what !== undefined; what = await findProblem()) {
+    if (io.nowMs() >= deadlineMs) throw new CommandError(exitCodes.notConverged, { what })
+    await io.sleep(pollIntervalMs)
+  }
+}
+
+/** Waits until a node reports that the edge has opened or closed the ports. */
+function awaitPorts(
+  context: SwitchContext,
+  node: string,
+  entryPoints: readonly EntryPointSettings[],
+  state: 'open' | 'closed',
+): Promise<void> {
+  return awaitNoProblem(context, async () => {
+    const report = (await context.client.call('GET /mesh/ingress')).find(
+      ({ NodeID }) => NodeID === node,
+    )
+    if (report === undefined || report.Error) return "Traefik's node does not report its ports"
+
+    const pending = entryPoints.filter(({ Port, Protocol, IsInternal }) => {
+      const port = report.Ports.find((it) => it.Port === Port && it.Protocol === Protocol)
+      return !IsInternal && (state === 'open' ? !port?.Bound : port !== undefined)
+    })
+    if (pending.length === 0) return undefined
+    return `the edge's ports ${describePorts(pending)} on ${report.NodeName} are not ${state}`
+  })
+}
+
+/** Waits until each alias on a bridge is in one of `states`. An alias that is released has no state. */
+function awaitAliases(
+  context: SwitchContext,
+  { aliases }: ProxyHandover,
+  states: readonly (string | undefined)[],
+): Promise<void> {
+  return awaitNoProblem(context, async () => {
+    const rows = await context.client.call('GET /mesh/edge/aliases')
+    for (const { Network, Node } of aliases) {
+      const row = rows.find((it) => it.Network === Network && it.Node === Node)
+      if (Node === undefined || states.includes(row?.State)) continue
+      const what = `the edge's alias on the network ${Network} has the state ${row?.State ?? 'unknown'}`
+      return [what, row?.Problem, row?.Hint].filter(Boolean).join('; ')
+    }
+    return undefined
+  })
+}

@@ -1,0 +1,195 @@
+// `meshctl edge import --switch` and `--back`.
+import { printPreview } from '../access/preview.ts'
+import { mergeConcerns } from '../migration/plan.ts'
+import { firewallConcerns, probeAddressOf } from '../migration/reachability.ts'
+import { approvePlan, printPlan, runSteps, type PlanFlags } from '../migration/run-plan.ts'
+import { SiteCheck } from '../migration/site-check.ts'
+import type { SiteList } from '../migration/sites.ts'
+import type { EdgeSettings, TraefikSwitch } from '#model/edge/settings.ts'
+import type { ApiNode } from '#model/responses/objects.ts'
+import { CommandError, exitCodes, toCommandError } from '../session/command-error.ts'
+import { confirm, nodeName } from '../session/session.ts'
+import { readComposeEdits } from './compose-edits.ts'
+import { getFromEngine } from './find-traefik.ts'
+import { findLostRoutes, previewImport, type ImportFacts } from './import-facts.ts'
+import { storedFormOf } from './import-plan.ts'
+import type { ImportContext } from './import-settings.ts'
+import { sitesOfRouters } from './route-sites.ts'
+import { planReturn, planSwitch, type SwitchFacts } from './switch-plan.ts'
+import type { SwitchContext } from './switch-steps.ts'
+import { readContainer, type TraefikContainer } from './traefik-container.ts'
+
+/** The flags of a switch in either direction. */
+export interface SwitchFlags extends PlanFlags {
+  readonly timeoutMs: number
+}
+
+/**
+ * `edge import --switch`: compares both proxies, asks, and puts the edge in Traefik's place.
+ *
+ * @throws CommandError (`rolledBack`) if a site differs. Traefik then serves.
+ */
+export async function switchToEdge(
+  context: ImportContext,
+  importFacts: ImportFacts,
+  flags: SwitchFlags,
+): Promise<void> {
+  const { io } = context
+  const facts = await readSwitchFacts(context, importFacts)
+  const { trial, handover, settings, ...concerns } = planSwitch(facts)
+
+  const stored = storedFormOf(facts.imported.settings)
+  const { preview, risks } = await previewImport(context, settings, true)
+  const { Routes = [] } = preview
+  // The comparison judges the other routes.
+  const unprobed = Routes.filter(
+    (router) => flags.dryRun || sitesOfRouters([router], stored).unchecked.length > 0,
+  )
+  const lost = await findLostRoutes(facts, unprobed)
+  const ports = facts.imported.settings.EntryPoints.flatMap(({ Port, Protocol, IsInternal }) =>
+    IsInternal ? [] : { port: Port, protocol: Protocol },
+  )
+  const firewall = await firewallConcerns(context, ports, [facts.node.ID])
+
+  const plan = {
+    ...mergeConcerns([concerns, { risks }, { risks: lost }, firewall]),
+    steps: [...trial, ...handover],
+  }
+  printPreview(context, preview)
+  printPlan(io, 'The switch will:', plan, flags)
+  // The question comes after the comparison.
+  if (!(await approvePlan(context, plan, { ...flags, yes: true }))) return
+
+  const run = await withSites(context, facts.node, sitesOfRouters(Routes, stored), flags)
+  const resumeHint = 'repeat the command, or go back with `meshctl edge import --back`'
+  const untouched = 'Traefik was not changed'
+  await runSteps(io, trial, run, { isBack: false, undone: untouched, resumeHint })
+  if (!flags.yes) {
+    await confirm(context, `Stop ${facts.container.name}, and switch to the edge?`).catch(
+      (error: unknown) => {
+        const { exitCode, text } = toCommandError(error)
+        throw new CommandError(exitCode, {
+          ...text,
+          what: `the settings are saved, but ${untouched}`,
+        })
+      },
+    )
+  }
+  await runSteps(io, handover, run, { isBack: false, undone: 'Traefik runs again', resumeHint })
+
+  io.out("The edge has taken Traefik's place. `meshctl edge import --back` undoes that.\n")
+  const edits = await readComposeEdits(io, facts.container)
+  const heading = 'Make these edits, or the next `docker compose up` tries to start Traefik:'
+  if (edits.length > 0) io.out(`${[heading, ...edits].join('\n  ')}\n`)
+}
+
+async function readSwitchFacts(
+  { client }: ImportContext,
+  facts: ImportFacts,
+): Promise<SwitchFacts> {
+  const { container, node, edge } = facts
+  if (container === null || node === null) {
+    throw new CommandError(exitCodes.conflict, {
+      what: "--switch needs Traefik's stand-alone container on a node of the cluster, so nothing was changed",
+      why: container
+        ? "no single node has its engine's host name"
+        : 'the engine shows no such container',
+      hint: "run this on Traefik's machine; if Traefik is a service, import it without --switch",
+    })
+  }
+
+  // An empty change returns the nodes that the constraints select.
+  const selection = edge.Constraints?.length
+    ? await client.call('POST /mesh/edge', { body: {} })
+    : null
+  const edgeNodes = (await client.call('GET /nodes')).filter(
+    (it) => it.Status.State === 'ready' && (selection?.Nodes.includes(nodeName(it)) ?? true),
+  )
+  return { ...facts, container, node, edgeNodes }
+}
+
+async function withSites(
+  context: ImportContext,
+  node: ApiNode,
+  list: SiteList,
+  { timeoutMs, accept }: SwitchFlags,
+): Promise<SwitchContext> {
+  const { NodeID } = (await context.client.call('GET /info')).Swarm
+  const address = NodeID === node.ID ? await probeAddressOf(context) : node.Status.Addr
+  return {
+    ...context,
+    timeoutMs,
+    sites: new SiteCheck(context.io, list, { address, timeoutMs, accept }),
+  }
+}
+
+/**
+ * `edge import --back`: undoes a switch, also an interrupted switch.
+ *
+ * @throws CommandError if a site differs. Traefik then keeps the ports.
+ */
+export async function switchBack(context: ImportContext, flags: SwitchFlags): Promise<void> {
+  const { client, io } = context
+  const edge = await client.call('GET /mesh/edge', { query: { brief: true } })
+  if (!edge.Switch) {
+    throw new CommandError(exitCodes.notFound, {
+      what: 'there is no switch to undo',
+      hint: 'if you have stopped Traefik yourself, run `meshctl edge disable`, and start Traefik',
+    })
+  }
+  const node = await client.call('GET /nodes/{}', edge.Switch.Node)
+  const container = await findRetired(context, edge.Switch, node)
+  // An interrupted run may have disabled the edge, which then lists no routes.
+  const { Routes = [] } = (
+    await previewImport(context, { Containers: providersOn(edge, node) }, true)
+  ).preview
+
+  const plan = planReturn(edge, edge.Switch, container)
+  printPlan(io, 'Going back will:', plan, flags)
+  if (!(await approvePlan(context, plan, flags))) return
+
+  const run = await withSites(context, node, sitesOfRouters(Routes, edge), flags)
+  const resumeHint = `repeat the command if Traefik does not run, or return to the edge with \`meshctl edge import ${container.name} --switch\``
+  await runSteps(io, plan.steps, run, { isBack: true, undone: '', resumeHint })
+}
+
+const providersOn = ({ Containers = [] }: EdgeSettings, { ID }: ApiNode) =>
+  Containers.filter(({ Node }) => Node === ID).map(
+    ({ IsNetworkLimit: _limit, ...provider }) => provider,
+  )
+
+/** Reads the retired container, and throws unless it can start as it was. */
+async function findRetired(
+  { engine }: ImportContext,
+  { Container, ComposeService }: TraefikSwitch,
+  node: ApiNode,
+): Promise<TraefikContainer> {
+  const { Name } = await getFromEngine<{ Name: string }>(engine, '/info')
+  if (Name !== node.Description.Hostname) {
+    const what = `${Container} ran on ${nodeName(node)}, but this is the engine of ${Name}`
+    throw new CommandError(exitCodes.conflict, { what, hint: 'run this on that machine' })
+  }
+
+  const container = await readContainer(engine, Container)
+  if (container !== null && hasItsNetworks(container)) return container
+  const command = ComposeService
+    ? `docker compose up --no-start --no-deps --force-recreate ${ComposeService}`
+    : 'docker create'
+  throw new CommandError(exitCodes.conflict, {
+    what: `the container ${Container} ${container ? 'has lost a network' : 'no longer exists'}, so nothing was changed`,
+    hint: `create it again with \`${command}\`, and repeat this command`,
+  })
+}
+
+/** Whether a stopped container's networks still exist. It refers to them by id, and `compose down` removes them. */
+function hasItsNetworks({ info, networks }: TraefikContainer): boolean {
+  const endpoints = Object.entries(info.NetworkSettings.Networks ?? {})
+  // The default bridge gets a new id at each start of the engine, which finds it by name.
+  return (
+    endpoints.length > 0 &&
+    endpoints.every(
+      ([name, { NetworkID }]) =>
+        name === 'bridge' || !NetworkID || networks.some(({ Id }) => Id === NetworkID),
+    )
+  )
+}

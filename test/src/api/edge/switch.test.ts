@@ -1,0 +1,267 @@
+// `meshctl edge import --switch` and `--back` against the API of a fake cluster, on a simulated machine.
+import assert from 'node:assert/strict'
+import { mkdtempDisposableSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { test, type TestContext } from 'node:test'
+import { nodeId } from '#mesh/base/ids.ts'
+import { HttpClient, type ApiCall } from '#clients/api-client/http-client.ts'
+import { prober } from '#clients/meshctl/migration/prober.ts'
+import type { Site } from '#clients/meshctl/migration/sites.ts'
+import type { SiteAnswer } from '#clients/meshctl/migration/verdict.ts'
+import { toJson, typedBody } from '#model/catalog-object.ts'
+import { storedEdgeSettings } from '#model/cluster/edge.ts'
+import type { EdgeContainerRecord } from '#model/edge/container-record.ts'
+import { startApi, type ApiServer } from '#test/support/api-server.ts'
+import { meshctl } from '#test/support/fakes/fake-io.ts'
+import { succeeded } from '#test/support/meshctl.ts'
+import { labelsOf } from '../../model/edge/label-cases.ts'
+
+const status = (code: number): SiteAnswer => ({ kind: 'response', status: code })
+const policy = { Name: 'on-failure', MaximumRetryCount: 3 }
+
+/** A node with Traefik and one site. It answers the calls of meshctl that need an engine or an ingress. */
+class TraefikMachine {
+  readonly network = { Id: 'n', Name: 'proxy', Driver: 'bridge' }
+  readonly traefik = {
+    Id: 'c0ffee',
+    Name: '/traefik',
+    Path: 'traefik',
+    Args: ['--entrypoints.web.address=:80', '--providers.docker'],
+    Config: { Image: 'traefik:v3.7', Labels: {} },
+    State: { Running: true },
+    Mounts: [{ Source: '/srv/acme', Destination: '/acme' }],
+    HostConfig: {
+      RestartPolicy: policy,
+      AutoRemove: false,
+      PortBindings: { '80/tcp': [{ HostPort: '80' }] },
+    },
+    NetworkSettings: { Networks: { proxy: { NetworkID: 'n', IPAddress: '172.18.0.9' } } },
+  }
+  readonly app = {
+    Id: 'app',
+    Names: ['/app'],
+    Labels: labelsOf('app', { 'r.app.rule': 'Host(`app.test`)' }),
+    Mounts: [{ Source: '/srv/acme/le.json' }],
+    HostConfig: { NetworkMode: 'proxy' },
+    NetworkSettings: { Networks: { proxy: { IPAddress: '172.18.0.2' } } },
+  }
+  readonly answers = { traefik: status(401), trial: status(401), edge: status(401) }
+  readonly listed = new Map<string, EdgeContainerRecord>()
+  /** How many more writes succeed. After that, meshctl counts as killed. */
+  writesLeft = Infinity
+  stopCount = 0
+  readonly #api: ApiServer
+  readonly #node: { readonly id: string; readonly hostname: string }
+
+  constructor(t: TestContext, api: ApiServer) {
+    const object = api.mesh.view().catalog.list('node')[0] ?? assert.fail()
+    const node = typedBody('node', object)
+    const body = toJson({ ...node, Description: { ...node.Description, Runtime: 'docker' } })
+    api.mesh.apply([{ kind: 'update', object: { ...object, body }, ifVersion: null }])
+    api.mesh.listings.set(nodeId(object.id), { records: this.listed, omitted: 0 })
+    this.#api = api
+    this.#node = { id: object.id, hostname: node.Description.Hostname }
+
+    const real = new HttpClient([{ kind: 'unix', path: api.socketPath }])
+    const callApi = real.call.bind(real)
+    t.after(() => real[Symbol.dispose]())
+    t.mock.method(HttpClient.prototype, 'call', async (call: ApiCall) => {
+      if (call.method === 'POST' && this.writesLeft-- <= 0) throw new Error('killed')
+      if (call.isUnversioned) return structuredClone(this.#callEngine(call))
+      return this.#reports[call.path] ?? callApi(call)
+    })
+    // The container has no files.
+    t.mock.method(HttpClient.prototype, 'stream', async () => null)
+    t.mock.method(prober, 'ask', async (site: Site) => this.#ask(site))
+  }
+
+  get edge() {
+    return storedEdgeSettings(this.#api.mesh.view().catalog)
+  }
+
+  run(line: string) {
+    return meshctl(this.#api.socketPath, line.split(' '), { hasVirtualTime: true })
+  }
+
+  /** Asserts who has port 80 and Traefik's name, now and after a reboot. */
+  assertServedBy(proxy: 'traefik' | 'edge'): void {
+    const { Enabled, EntryPoints, Aliases = [], Switch } = this.edge
+    const { State, HostConfig } = this.traefik
+    assert.equal(EntryPoints[0]?.Port === 80 || !Enabled, true)
+    assert.deepEqual(
+      [State.Running, HostConfig.RestartPolicy, Enabled, Aliases.length, Switch?.Phase],
+      proxy === 'edge'
+        ? [false, { Name: 'no' }, true, 1, 'done']
+        : [true, policy, false, 0, undefined],
+    )
+  }
+
+  get #reports(): Record<string, object> {
+    const { EntryPoints = [], Aliases = [] } = this.edge.Enabled ? this.edge : {}
+    const { Running } = this.traefik.State
+    const portsOn = (id: string) =>
+      EntryPoints.map((it) => ({
+        ...it,
+        Bound: it.Port !== 80 || !Running || id !== this.#node.id,
+      }))
+    const nodes = this.#api.mesh.view().catalog.list('node')
+    return {
+      '/mesh/ingress': nodes.map(({ id }) => ({ NodeID: id, Ports: portsOn(id) })),
+      '/mesh/edge/aliases': Aliases.map((it) => ({
+        ...it,
+        Addresses: [],
+        State: Running ? 'waiting' : 'active',
+      })),
+    }
+  }
+
+  #callEngine({ path, body }: ApiCall): unknown {
+    const { State, HostConfig } = this.traefik
+    if (path === '/info') return { Name: this.#node.hostname }
+    if (path === '/containers/json') return [this.app]
+    if (path.startsWith('/networks')) return path === '/networks' ? [this.network] : this.network
+
+    if (path.endsWith('/update')) Object.assign(HostConfig, body)
+    if (path.endsWith('/stop')) {
+      State.Running = false
+      this.stopCount++
+    }
+    if (path.endsWith('/start')) {
+      assert.ok(!this.edge.Enabled, 'the port is taken')
+      State.Running = true
+    }
+    return this.traefik
+  }
+
+  #ask({ port, connectPort = port }: Site): SiteAnswer {
+    if (connectPort === 80 && this.traefik.State.Running) return this.answers.traefik
+    const isOpen =
+      this.edge.Enabled && this.edge.EntryPoints.some(({ Port }) => Port === connectPort)
+    if (!isOpen) return { kind: 'failed', code: 'ECONNREFUSED' }
+    return connectPort === 80 ? this.answers.edge : this.answers.trial
+  }
+}
+
+const toEdge = 'edge import traefik --switch --yes'
+const toTraefik = 'edge import --back --yes'
+
+test('a switch that is killed after any write can be finished or undone', async (t) => {
+  await using api = await startApi()
+  const machine = new TraefikMachine(t, api)
+  for (const [killed, next] of [
+    [toEdge, toEdge],
+    [toEdge, toTraefik],
+    [toTraefik, toTraefik],
+    [toTraefik, toEdge],
+  ] as const) {
+    for (let writes = 2, isKilled = true; isKilled; writes++) {
+      await machine.run(killed === toEdge ? toTraefik : toEdge)
+      machine.assertServedBy(killed === toEdge ? 'traefik' : 'edge')
+
+      machine.writesLeft = writes
+      await machine.run(killed)
+      isKilled = machine.writesLeft < 0
+      machine.writesLeft = Infinity
+      await machine.run(next)
+      machine.assertServedBy(next === toEdge ? 'edge' : 'traefik')
+    }
+  }
+})
+
+test('Traefik is not stopped without a yes, or if the edge admits what it refuses', async (t) => {
+  await using api = await startApi()
+  const machine = new TraefikMachine(t, api)
+  const declined = await machine.run('edge import traefik --switch')
+  assert.match(declined.out, /app.test\/ +401 +401 +ok/)
+  machine.assertServedBy('traefik')
+
+  machine.answers.trial = status(200)
+  const refused = await machine.run(toEdge)
+  assert.match(refused.err, /app.test\/ no longer refuses/)
+  assert.deepEqual([declined.code, refused.code, machine.stopCount], [1, 7, 0])
+  machine.assertServedBy('traefik')
+})
+
+test('a lost site undoes the switch unless it is accepted, but never the way back', async (t) => {
+  await using api = await startApi()
+  const machine = new TraefikMachine(t, api)
+  machine.answers.edge = status(502)
+  assert.deepEqual([(await machine.run(toEdge)).code, machine.stopCount], [7, 1])
+  machine.assertServedBy('traefik')
+  await succeeded(machine.run(`${toEdge} --accept site:app.test`))
+
+  Object.assign(machine.answers, { edge: status(200), traefik: status(502) })
+  assert.equal((await machine.run(toTraefik)).code, 6)
+  machine.assertServedBy('traefik')
+})
+
+test("the switch names what needs Traefik's container", async (t) => {
+  await using api = await startApi()
+  const machine = new TraefikMachine(t, api)
+  machine.network.Driver = 'macvlan'
+  machine.app.HostConfig.NetworkMode = 'container:traefik'
+  machine.traefik.HostConfig.AutoRemove = true
+  machine.traefik.Args.push('--certificatesresolvers.le.acme.storage=/acme/le.json')
+
+  const { code, out, err } = await machine.run(toEdge)
+  assert.match(err, /172.18.0.9 on the macvlan.*app uses the network stack.*started with --rm/s)
+  assert.match(out, /app mounts \/acme\/le.json/)
+  assert.deepEqual([code, machine.stopCount], [4, 0])
+})
+
+test("the switch prints the edits of the Compose file, and the way back needs Traefik's network", async (t) => {
+  await using api = await startApi()
+  using folder = mkdtempDisposableSync(join(tmpdir(), 'switch-'))
+  const file = join(folder.path, 'compose.yaml')
+  writeFileSync(
+    file,
+    `services:
+  proxy: { image: traefik }
+  db: { image: x, links: ['proxy:sso'] }
+  app: { image: x, depends_on: [db, proxy] }`,
+  )
+  const machine = new TraefikMachine(t, api)
+  machine.traefik.Config.Labels = {
+    'com.docker.compose.service': 'proxy',
+    'com.docker.compose.project.config_files': file,
+  }
+
+  const { out } = await succeeded(machine.run(toEdge))
+  assert.deepEqual(out.match(/(?<=compose.yaml:).*/g), [
+    '2: services.proxy: add `profiles: [retired]`',
+    '3: services.db.links: remove this key',
+    '4: services.app.depends_on: remove proxy',
+  ])
+
+  machine.network.Id = 'recreated'
+  assert.match((await machine.run(toTraefik)).err, /lost a network.*--force-recreate proxy/s)
+  machine.assertServedBy('edge')
+})
+
+test('doctor names a Traefik that has come back, and an unfinished switch', async (t) => {
+  await using api = await startApi({}, { nodes: ['n1'] })
+  const machine = new TraefikMachine(t, api)
+  const report = async () => (await api.call('GET', '/mesh/doctor')).text
+  await succeeded(machine.run(toEdge))
+  assert.doesNotMatch(await report(), /container traefik/)
+
+  machine.listed.set('traefik', { name: 'traefik', createdAt: 0, isReady: true, ports: [] })
+  assert.match(await report(), /runs again, as the container traefik/)
+  machine.writesLeft = 3
+  await machine.run(toTraefik)
+  assert.match(await report(), /switch back to the container traefik on \S+ is not finished/)
+})
+
+test('a broken route fails the import only if Traefik serves it', async (t) => {
+  await using api = await startApi()
+  const machine = new TraefikMachine(t, api)
+  machine.app.Labels = {
+    ...machine.app.Labels,
+    'traefik.http.services.app.loadbalancer.server.url': 'http://192.0.2.7',
+  }
+  const dryRun = 'edge import traefik --dry-run'
+  assert.match((await machine.run(dryRun)).err, /error: route app\S* is not served/)
+  machine.answers.traefik = { kind: 'no-route' }
+  await succeeded(machine.run(dryRun))
+})
