@@ -3,6 +3,7 @@ import { readdir, readFile, readlink, stat } from 'node:fs/promises'
 import { posix } from 'node:path'
 import { Readable } from 'node:stream'
 import { text } from 'node:stream/consumers'
+import { keyValueMap } from '#model/formats/key-value.ts'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
 import { nullIfNotFound } from '../../api-client/client-error.ts'
 import type { HttpClient } from '../../api-client/http-client.ts'
@@ -178,9 +179,34 @@ async function readThroughProcess(
   id: string,
   path: string,
 ): Promise<string | null> {
+  const pid = await localPidOf(engine, id)
+  return pid === null ? null : localFiles.read(`/proc/${pid}/root${path}`)
+}
+
+/** Returns the id of a container's main process, or null if that does not run on this machine. */
+async function localPidOf(engine: HttpClient, id: string): Promise<number | null> {
   const call = { method: 'GET', path: `/containers/${id}/json`, isUnversioned: true } as const
-  const folder = `/proc/${(await engine.call<{ State: { Pid: number } }>(call)).State.Pid}`
-  // The engine may be on another machine, so the process must be that of the container.
-  const isContainer = (await localFiles.read(`${folder}/cgroup`))?.includes(id)
-  return isContainer ? localFiles.read(`${folder}/root${path}`) : null
+  const { Pid } = (await engine.call<{ State: { Pid: number } }>(call)).State
+  return (await localFiles.read(`/proc/${Pid}/cgroup`))?.includes(id) ? Pid : null
+}
+
+const maxProcesses = 64
+
+/** Reads the arguments and variables of the Traefik process in a container, or returns null. It needs root. */
+export async function readTraefikProcess(
+  engine: HttpClient,
+  id: string,
+): Promise<{ args: string[]; env: Record<string, string> } | null> {
+  const main = await localPidOf(engine, id)
+  const pids = main === null ? [] : [String(main)]
+  for (const pid of pids) {
+    const read = async (file: string, separator = '\0'): Promise<string[]> =>
+      ((await localFiles.read(`/proc/${pid}/${file}`)) ?? '').split(separator).slice(0, -1)
+    const args = await read('cmdline')
+    if (posix.basename(args[0] ?? '') === 'traefik') {
+      return { args, env: keyValueMap(await read('environ')) }
+    }
+    if (pids.length < maxProcesses) pids.push(...(await read(`task/${pid}/children`, ' ')))
+  }
+  return null
 }

@@ -2,7 +2,11 @@
 import type { ContainerInspectInfo, NetworkInspectInfo, PortMap } from 'dockerode'
 import { existsSync, statSync } from 'node:fs'
 import { posix } from 'node:path'
-import type { TraefikDeployment, TraefikPort } from '#model/edge/import/deployment.ts'
+import {
+  isShellScript,
+  type TraefikDeployment,
+  type TraefikPort,
+} from '#model/edge/import/deployment.ts'
 import type { TraefikReach } from '#model/edge/settings.ts'
 import { keyValueMap } from '#model/formats/key-value.ts'
 import type { ApiData, ApiNode, ApiService } from '#model/responses/objects.ts'
@@ -24,7 +28,13 @@ import {
 import { readCredentials } from '../session/connection.ts'
 import type { CliIo, Session } from '../session/session.ts'
 import { openProjectFiles } from '../stack/project-files.ts'
-import { containerFiles, mountedFiles, type ConfigFiles, type ConfigMount } from './config-files.ts'
+import {
+  containerFiles,
+  mountedFiles,
+  readTraefikProcess,
+  type ConfigFiles,
+  type ConfigMount,
+} from './config-files.ts'
 import { findDockerHost } from './docker-host.ts'
 
 /** A Traefik with the means to read its files. */
@@ -81,7 +91,7 @@ export async function findTraefik(
   words: readonly string[],
 ): Promise<FoundTraefik> {
   const traefik = await locateTraefik(session, engine, words)
-  const findNode = () => findNodeOf(session, engine, traefik)
+  const findNode = async () => (await findNodeOf(session, engine, traefik))?.ID ?? null
   return {
     ...traefik,
     async findNetworks() {
@@ -138,6 +148,16 @@ async function locateTraefik(
     why: [...reasons].join('; '),
     hint: "run this on Traefik's machine, or set DOCKER_HOST",
   })
+}
+
+/** Returns a Traefik that a shell has started with the flags and variables of its process, if they can be read. */
+export async function withProcessFlags(
+  engine: HttpClient,
+  traefik: FoundTraefik,
+): Promise<FoundTraefik> {
+  const container = isShellScript(traefik.args) ? await traefik.findContainer() : null
+  const running = container && (await readTraefikProcess(engine, container.Id).catch(() => null))
+  return { ...traefik, ...running }
 }
 
 /**

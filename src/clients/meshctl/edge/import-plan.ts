@@ -4,6 +4,7 @@ import { findDefaultsError } from '#model/edge/check-defaults.ts'
 import { importedDeclarationsOf } from '#model/edge/compile.ts'
 import {
   flagEntriesOf,
+  isShellScript,
   staticFileCandidates,
   variableEntriesOf,
 } from '#model/edge/import/deployment.ts'
@@ -97,6 +98,16 @@ export async function readStatic(
     ([{ kind }, entries]) => kind === 'file' || entries.length > 0,
   )
   if (unreadable !== undefined && first === undefined) throw unreadable
+  // A file replaces the flags, but flags in a script would replace the variables.
+  const hasHiddenFlags =
+    first === undefined ||
+    (first[0].kind !== 'file' && traefik.args.some((arg) => /^[^-].*\s--\w+\./s.test(arg)))
+  if (isShellScript(traefik.args) && hasHiddenFlags) {
+    throw usageError(
+      `a shell starts ${traefik.name}, and hides its flags`,
+      "run `meshctl edge import` as root on Traefik's machine while Traefik runs, or move the flags out of the script",
+    )
+  }
   if (first === undefined || /[:/]v?1\.\d[^/]*$/.test(traefik.image)) {
     throw usageError(
       `${traefik.name} has no static configuration of Traefik 2 or 3 in a file, flags or variables`,

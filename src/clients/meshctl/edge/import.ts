@@ -9,7 +9,7 @@ import { acceptFlagsOf, mergeConcerns, type Risk } from '../migration/plan.ts'
 import { approvePlan, printPlan, type PlanFlags } from '../migration/run-plan.ts'
 import { CommandError, exitCodes, toCommandError, usageError } from '../session/command-error.ts'
 import type { CliIo, Session } from '../session/session.ts'
-import { findTraefik, openEngine } from './find-traefik.ts'
+import { findTraefik, openEngine, withProcessFlags } from './find-traefik.ts'
 import { findLostRoutes, previewImport, readImportFacts, type ImportFacts } from './import-facts.ts'
 import { describeSource, planImport, storedFormOf, type ImportPlan } from './import-plan.ts'
 import {
@@ -49,7 +49,7 @@ export async function importTraefik(
   if (flags.back) return await switchBack({ io, client, engine, printed: new Set() }, flags)
   if (words.length === 0) throw usageError("name Traefik's container, service or Compose files")
 
-  const traefik = await findTraefik(session, engine, words)
+  const traefik = await withProcessFlags(engine, await findTraefik(session, engine, words))
   const edge = await client.call('GET /mesh/edge', { query: { brief: true } }).catch(() => null)
   const hasAliases = Boolean(flags.switch || edge?.Switch || traefik.isInSwarm)
   const imported = await planImport({ ...traefik, hasAliases }, chosen)

@@ -59,6 +59,12 @@ export function flagEntriesOf(args: readonly string[]): OptionEntry[] {
   return [...flags.values()]
 }
 
+/** Whether a command runs Traefik from a shell's script, which hides its flags and variables. */
+export const isShellScript = (args: readonly string[]): boolean =>
+  args.some(
+    (arg, at) => /^-[a-z]*c$/.test(arg) && /traefik|entrypoint\.sh/.test(args[at + 1] ?? ''),
+  )
+
 const sections =
   /^TRAEFIK_(?:ACCESSLOG|API|CERTIFICATESRESOLVERS|CORE|ENTRYPOINTS|EXPERIMENTAL|GLOBAL|HOSTRESOLVER|LOG|METRICS|OCSP|PING|PROVIDERS|(?:TCP)?SERVERSTRANSPORT|SPIFFE|TRACING)(?:_|$)/i
 

@@ -322,6 +322,12 @@ const cases: readonly (readonly [string, object, number, RegExp])[] = [
     0,
     /plugins are not supported/,
   ],
+  [
+    'variables do not count if a shell hides flags',
+    { command: ['sh', '-c', `exec traefik ${base[0]}`], environment: { TRAEFIK_API: 'true' } },
+    2,
+    /a shell starts .* hides its flags/,
+  ],
   ['an empty section passes', { command: [...base, '--entrypoints.web.http'] }, 0, /web: 80/],
   [
     'a PROXY header from any client fails',
