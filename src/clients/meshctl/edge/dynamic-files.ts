@@ -29,7 +29,11 @@ export interface DynamicContext {
 }
 
 /** A certificate with a name for messages. */
-export type NamedCertificate = NewCertificate & { readonly name: string }
+export type NamedCertificate = NewCertificate & {
+  readonly name: string
+  /** It is left out if the cluster has a certificate for its names that lasts longer. */
+  readonly yieldsToNewer?: true
+}
 
 /** The content of dynamic files. */
 export interface DynamicContent {

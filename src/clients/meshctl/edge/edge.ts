@@ -1,7 +1,10 @@
 // `meshctl edge` and `meshctl route`.
+import { X509Certificate } from 'node:crypto'
 import { formatEntryPort } from '#model/edge/settings.ts'
+import { orNull } from '#mesh/base/mesh-error.ts'
+import type { CertificateReport } from '#model/certificates/certificate-report.ts'
 import type { ApiRouter } from '#model/responses/extensions.ts'
-import type { EdgeChange } from '#model/responses/endpoints/requests.ts'
+import type { EdgeChange, NewCertificate } from '#model/responses/endpoints/requests.ts'
 import { edgeSettingKeys } from '#model/edge/setting-rows.ts'
 import { refusalOf } from '../../api-client/client-error.ts'
 import { invalidValue, toCommandError, usageError } from '../session/command-error.ts'
@@ -93,13 +96,38 @@ export async function addCertificates(
   { client, io }: Session,
   certificates: readonly NamedCertificate[],
 ): Promise<void> {
-  for (const { name, ...body } of certificates) {
+  const stored = certificates.some((it) => it.yieldsToNewer)
+    ? await client.call('GET /mesh/certificates')
+    : []
+  for (const { name, yieldsToNewer, ...body } of certificates) {
+    if (yieldsToNewer && isSuperseded(body, stored)) continue
     await client.call('POST /mesh/certificates', { body }).catch((error: unknown) => {
       if (refusalOf(error)?.status !== 400) throw error
       const { what, why = what } = toCommandError(error).text
       io.err(`warning: the certificate ${name} is left out: ${why}\n`)
     })
   }
+}
+
+/**
+ * Whether each name of a certificate has a stored certificate that lasts at least as long. The edge
+ * prefers the certificate that was stored last, so adding it would undo a renewal.
+ */
+function isSuperseded(
+  { ChainPem, Source, IsDefault }: NewCertificate,
+  stored: readonly CertificateReport[],
+): boolean {
+  const leaf = orNull(() => new X509Certificate(ChainPem))
+  const names = leaf?.subjectAltName?.toLowerCase().match(/(?<=dns:)[^,]+/g)
+  if (!leaf || !names) return false
+
+  // An own certificate outranks the ordered certificates, so it competes only with its own kind.
+  const rivals = stored
+    .filter(
+      (it) => (it.Source === 'own') === (Source !== 'imported') && (it.IsDefault || !IsDefault),
+    )
+    .filter(({ NotAfter = '' }) => Date.parse(NotAfter) >= leaf.validToDate.getTime())
+  return names.every((name) => rivals.some(({ Names }) => Names.includes(name)))
 }
 
 const columns = {

@@ -269,7 +269,7 @@ export async function planImport(
     source,
     unreadFiles,
     dynamicFiles: [...contents.keys()],
-    certificates,
+    certificates: certificates.map((certificate) => ({ ...certificate, yieldsToNewer: true })),
     ...(containers && { containers }),
   }
 }

@@ -140,6 +140,28 @@ test('one command takes the settings, the files and the certificates, and can be
   assert.equal(await show('secret ls --format {{.Name}}'), `${settings.Acme?.Dns?.Secret}\n`)
 })
 
+test('a repeated import keeps the certificate that lasts longer', async (t) => {
+  await using api = await startApi()
+  const nowMs = Date.now()
+  const expiryAfterImport = async (ageDays: number): Promise<string> => {
+    const clock = t.mock.method(Date, 'now', () => nowMs - ageDays * 86_400_000)
+    const { chainPem, keyPem } = testCertificate('a', 'a.test')
+    clock.mock.restore()
+    const Certificates = [
+      { domain: { main: 'a.test' }, certificate: base64(chainPem), key: base64(keyPem) },
+    ]
+    const command = [...base, '--certificatesresolvers.le.acme.tlschallenge']
+    const files = composeWith({ command, volumes: ['./acme.json:/acme.json'] })
+    await succeeded(runImport(api, { ...files, 'acme.json': { le: { Certificates } } }))
+    return ((await api.call('GET', '/mesh/certificates')).json as [{ NotAfter: string }])[0]
+      .NotAfter
+  }
+
+  const first = await expiryAfterImport(5)
+  assert.equal(await expiryAfterImport(10), first)
+  assert.ok((await expiryAfterImport(0)) > first)
+})
+
 const filesWith = (...flags: string[]) => ({
   ...composeWith({
     command: [...base, '--providers.swarm', '--providers.file.filename=/d.yml', ...flags],
