@@ -16,6 +16,7 @@ export const reachFields = {
   TraefikReach: z
     .strictObject({
       Networks: z.array(text).max(maxTargets),
+      Container: text.exactOptional(),
       Providers: z.array(z.enum(['docker', 'swarm'])).max(2),
       OtherBridges: z
         .array(z.strictObject({ Name: text, Subnet: text, Gateway: text }))

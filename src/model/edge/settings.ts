@@ -94,6 +94,8 @@ export interface EdgeSettings {
 export interface TraefikReach {
   /** The names of its networks. `host` is the host's network. */
   readonly Networks: readonly string[]
+  /** The id of its container, whose labels count only through their copy in `TraefikLabels`. */
+  readonly Container?: string
   /** Whether it routed to stand-alone containers, and to services. */
   readonly Providers: readonly ('docker' | 'swarm')[]
   /** The subnets of its engine's other bridge networks, at the time of the import. */

@@ -220,9 +220,10 @@ export async function planImport(
     ...(containers ? ['docker' as const] : []),
     ...(readsServices ? ['swarm' as const] : []),
   ]
+  const Container = translation.containers && (await traefik.findContainer())?.Id
   const settings = {
     ...translation.settings,
-    TraefikReach: { ...(await traefik.findNetworks()), Providers },
+    TraefikReach: { ...(await traefik.findNetworks()), ...(Container && { Container }), Providers },
     TraefikLabels: Object.fromEntries(labels),
     ...(translation.dynamic && { Dynamic: dynamic.document }),
     ...(Acme && roots.length > 0 && { Acme: { ...Acme, CaPem: roots.join('') } }),

@@ -98,6 +98,8 @@ const networkLabelOf = ({ traefik }: EdgeService): string | undefined =>
 export interface ContainerReach {
   /** The networks within the reach, the preferred first. */
   readonly networks: readonly string[]
+  /** The id of the imported Traefik's container, which is not exposed. */
+  readonly traefikId?: string
   /** Every bridge is within the reach, as for a Traefik on the host's network. */
   readonly hasAllBridges: boolean
   /** The verdict on a container of another network that has `traefik.enable=true`. */
@@ -119,12 +121,14 @@ export function containerReachOf(
   const isImported = settings.TraefikReach?.Providers.includes('docker') === true
   const isLimited = isImported || IsNetworkLimit === true
   const kept = isFormerImport(settings) ? 'unknown' : 'inside'
+  const traefikId = settings.TraefikReach?.Container
   const ofLoopback = isLimited ? 'outside' : kept
   const networks = [...Network.split(','), ...(isImported ? reach : (settings.Reach ?? []))]
   const dockerHost = settings.TraefikReach?.DockerHost
   return {
     ...(dockerHost?.Node === Node && { hostGateway: dockerHost.Address }),
     networks: networks.filter(Boolean),
+    ...(traefikId && { traefikId }),
     hasAllBridges: networks.includes('host') || reach.has(unlimited),
     ofEnabled: isImported ? 'outside' : kept,
     ofDefault: isLimited ? 'outside' : 'unknown',

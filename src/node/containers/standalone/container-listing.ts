@@ -67,7 +67,11 @@ export function listingOf(
         ? !declaresRoutes(Labels)
         : way.needsLabel && !Object.keys(Labels).some(isEdgeLabel)
     const isExposed =
-      !isPrivate && typeof meets !== 'string' && meets(Labels) && isEnabled(container, provider)
+      Id !== reach.traefikId &&
+      !isPrivate &&
+      typeof meets !== 'string' &&
+      meets(Labels) &&
+      isEnabled(container, provider)
     const labels = Object.entries(Labels).filter(
       ([it]) => isEdgeLabel(it) || ruleLabels.includes(it),
     )

@@ -484,7 +484,8 @@ test('the import lists the sites of containers, and stops before one that Traefi
   engine.responses.set('GET /info', { Name: node.Description.Hostname })
   engine.responses.set('GET /networks', [{ Name: 'proxy', Driver: 'bridge' }])
   engine.responses.set('GET /containers/json', [
-    onProxyNetwork('traefik', null),
+    onProxyNetwork('traefik', labelsOf('self', { 'r.self.rule': 'Host(`self.test`)' })),
+    onProxyNetwork('plain', null),
     onProxyNetwork('wiki', login, [{ Type: 'tcp', IP: '::', PrivatePort: 80, PublicPort: 9000 }]),
     onProxyNetwork('draft', { 'traefik.enable': 'false', 'mesh.route': 'draft.test:80' }),
   ])
@@ -500,6 +501,7 @@ test('the import lists the sites of containers, and stops before one that Traefi
   assert.deepEqual([refused.code, settingsOf(api)], [4, defaultEdgeSettings])
   const { out, err } = await succeeded(run(...acceptFlagsIn(refused.err), '--dry-run'))
   assert.match(out, /opens http:..wiki\S* to wiki on \S+:80, guarded by password/)
+  assert.doesNotMatch(out, /self\.test/)
   assert.match(err, /wiki on \S+ anyone can reach it through host port 9000/)
 })
 
