@@ -110,12 +110,21 @@ function choosePort(
   if (name === 'traefik' && !isNeeded) return null
   if (published !== undefined && address === '') return published
   if (one.isInternal) return port
-  if (isNeeded && options.has('http.redirections')) return published ?? port
   const reach = address === '' ? 'is not published' : `is open only on ${address}`
+  if (isNeeded && options.has('http.redirections')) {
+    remarks.notes.push(
+      `entryPoints.${name} ${reach}, but the edge opens port ${published ?? port} on every address for its redirect`,
+    )
+    return published ?? port
+  }
+
   const flag = `--entrypoint-add ${flagName}=${published ?? port}${one.protocol === 'udp' ? '/udp' : ''}`
   const text = `entryPoints.${name} ${reach}, but the edge listens on every address of its nodes`
-  if (isNeeded) remarks.errors.push(`${text}; restrict the port with a firewall, and add ${flag}`)
-  else {
+  const alternative =
+    published === undefined ? "; or use --switch, which opens it only on Traefik's networks" : ''
+  if (isNeeded) {
+    remarks.errors.push(`${text}; restrict the port with a firewall, and add ${flag}${alternative}`)
+  } else {
     const leftOut = `${text}, so it is left out; ${flag} opens it`
     if (address === '') remarks.notes.push(leftOut)
     else remarks.failures.push({ option: `entryPoints.${name}`, text: leftOut })
@@ -305,9 +314,9 @@ function translateTrust(
     const flag = section === 'proxyprotocol' ? '--trust-proxy-protocol' : '--trust'
     const text = `entryPoints.${name}.${section}.insecure lets any client state its address, and is left out; name the proxies with \`meshctl edge update ${flag}\``
     // Without trust, the edge refuses the connections that begin with a PROXY header.
-    if (section === 'proxyprotocol')
+    if (section === 'proxyprotocol') {
       remarks.failures.push({ option: `entryPoints.${name}.${section}`, text })
-    else remarks.notes.push(text)
+    } else remarks.notes.push(text)
   }
   return [...ranges]
 }

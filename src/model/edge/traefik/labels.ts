@@ -69,7 +69,12 @@ export function readTraefikLabels(service: LabelledService): TraefikLabels {
   }
   for (const provider of ['docker', 'swarm']) {
     const options = new OptionReader(`traefik.${provider}`, roots.get(provider) ?? [])
-    options.skip('network', 'lbswarm', 'allownonrunning')
+    options.skip('network', 'lbswarm')
+    if (parseGoBool(options.text('allownonrunning'))) {
+      out.warnings.push(
+        `traefik.${provider}.allownonrunning is ignored: a stopped container's hosts answer 404`,
+      )
+    }
     out.errors.push(...options.finish())
   }
   if (roots.has('tls')) out.warnings.push('traefik.tls is not supported, and ignored')

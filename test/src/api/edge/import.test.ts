@@ -350,6 +350,15 @@ const cases: readonly (readonly [string, object, number, RegExp])[] = [
     2,
     /a shell starts .* hides its flags/,
   ],
+  [
+    'an unpublished redirect is opened with a note',
+    {
+      ports: ['443:443'],
+      command: [...base, '--entrypoints.web.http.redirections.entrypoint.to=websecure'],
+    },
+    0,
+    /web is not published, but the edge opens port 80/,
+  ],
   ['an empty section passes', { command: [...base, '--entrypoints.web.http'] }, 0, /web: 80/],
   [
     'a PROXY header from any client fails',
