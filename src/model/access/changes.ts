@@ -1,8 +1,9 @@
 // The difference between two lists of ways: what opens, and what closes.
+import type { EdgeService } from '../edge/declarations.ts'
 import { describeOwner } from '../edge/ownership.ts'
 import { overlapOf } from '../edge/rule-overlap.ts'
+import { coversChecks, hasMovedToStack } from '../edge/scope/guard-strength.ts'
 import { findBypassed } from './bypasses.ts'
-import { coversGuards } from './guards.ts'
 import { allPorts, describeClients, describeGuards, isOpenToAnyone, wayKeyOf } from './way.ts'
 import { withoutRepeats, type AccessWay } from './way.ts'
 
@@ -65,7 +66,13 @@ function breadthOf(way: AccessWay): number {
 
 const admitsMore = (way: AccessWay, other: AccessWay): boolean =>
   breadthOf(way) > breadthOf(other) ||
-  (breadthOf(way) > 0 && !coversGuards(way.guards, other.guards))
+  (breadthOf(way) > 0 && !coversChecks(checksOf(way), checksOf(other), isSameServer))
+
+const checksOf = ({ guards }: AccessWay) => guards.map(({ check }) => check)
+
+/** Whether a login keeps its server. A state may lack the server, as one side of an import does. */
+const isSameServer = (left?: EdgeService, right?: EdgeService): boolean =>
+  !left || !right || hasMovedToStack(left, right) || hasMovedToStack(right, left)
 
 /** The most routes that are tried as the successor of a route that has restricted a path. */
 const maxWiderRoutes = 16

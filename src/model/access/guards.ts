@@ -12,7 +12,7 @@ import type { AccessGuard } from './way.ts'
 export const certificateGuard: AccessGuard = {
   kind: 'certificate',
   text: 'client certificate',
-  admitted: [],
+  check: { kind: 'certificate' },
 }
 
 /**
@@ -21,37 +21,26 @@ export const certificateGuard: AccessGuard = {
  */
 export function guardsOf(linked: LinkedRouter, { conditions }: RuleTerm): AccessGuard[] {
   const { requiredCertificate: required, middlewares } = linked
-  return [
-    ...(required?.isVerified ? [{ ...certificateGuard, admitted: [required.caPem] }] : []),
-    ...conditions.flatMap((it) => (it.kind === 'client-ip' ? addressGuard([it.range]) : [])),
-    ...middlewares.flatMap(guardOfStep),
-  ]
-}
-
-function guardOfStep(step: Middleware): AccessGuard[] {
-  if (step.kind === 'ip-allow-list') return addressGuard(step.ranges)
-  if (step.kind === 'basic-auth') {
-    return [{ kind: 'password', text: 'password', admitted: step.users.map((it) => it.join(':')) }]
-  }
-  if (step.kind !== 'forward-auth') return []
-  // The rest of the URL may hold a token.
-  return [{ kind: 'login', text: `login at ${parseHttpUrl(step.url)?.host}`, admitted: [step.url] }]
-}
-
-/** Returns the guard of an allow list, unless the list admits a whole address family. */
-const addressGuard = (ranges: readonly string[]): AccessGuard[] =>
-  ranges.some((range) => range.endsWith('/0'))
-    ? []
-    : [{ kind: 'addresses', text: `allow list ${listOf(ranges)}`, admitted: ranges }]
-
-/** Whether `guards` refuse every client that `wanted` refuse. Ranges are compared by their text. */
-export const coversGuards = (
-  guards: readonly AccessGuard[],
-  wanted: readonly AccessGuard[],
-): boolean =>
-  wanted.every(({ kind, admitted }) =>
-    guards.some((it) => it.kind === kind && new Set(it.admitted).isSubsetOf(new Set(admitted))),
+  const certificate: AccessGuard[] = required?.isVerified
+    ? [{ ...certificateGuard, check: { kind: 'certificate', required } }]
+    : []
+  const ofRule = conditions.flatMap((it): Middleware | [] =>
+    it.kind === 'client-ip' ? { kind: 'ip-allow-list', ranges: [it.range], rejectStatus: 404 } : [],
   )
+  return [...certificate, ...[...ofRule, ...middlewares].flatMap(guardOfStep)]
+}
+
+function guardOfStep(check: Middleware): AccessGuard[] {
+  if (check.kind === 'basic-auth') return [{ kind: 'password', text: 'password', check }]
+  if (check.kind === 'forward-auth') {
+    // The rest of the URL may hold a token.
+    return [{ kind: 'login', text: `login at ${parseHttpUrl(check.url)?.host}`, check }]
+  }
+
+  // A list that admits a whole address family is no guard.
+  if (check.kind !== 'ip-allow-list' || check.ranges.some((it) => it.endsWith('/0'))) return []
+  return [{ kind: 'addresses', text: `allow list ${listOf(check.ranges)}`, check }]
+}
 
 type RegexRedirect = Extract<Middleware, { kind: 'redirect-regex' }>
 

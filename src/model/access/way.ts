@@ -2,6 +2,7 @@
 import { listOf } from '../diagnosis/report.ts'
 import type { LinkedRouter } from '../edge/build-routes.ts'
 import type { RuleTerm } from '../edge/rule-overlap.ts'
+import type { GuardCheck } from '../edge/scope/guard-strength.ts'
 import { isFieldCondition } from './route-address.ts'
 
 /** What a way leads to. A server is an address outside the cluster that the dynamic file names. */
@@ -20,8 +21,8 @@ export interface AccessGuard {
   readonly kind: 'password' | 'login' | 'addresses' | 'certificate'
   /** The guard for operators. It holds no secret. */
   readonly text: string
-  /** Whom it admits: users with their hashes, ranges, a URL or CAs. It must never be shown. */
-  readonly admitted: readonly string[]
+  /** The check itself. It may hold password hashes, and must never be shown. */
+  readonly check: GuardCheck
 }
 
 /** Who can connect to a way, before its guards. */

@@ -16,7 +16,7 @@ import {
   routeOwnerOf,
   type HostBinding,
 } from './bindings.ts'
-import { hasGuardsOf } from './guard-strength.ts'
+import { hasGuardsOf, hasMovedToStack } from './guard-strength.ts'
 import { bySite, describeAbsence, digestGuards, termsFor } from './host-claims.ts'
 import { isImportedWithContainers } from './imported-guards.ts'
 
@@ -158,7 +158,7 @@ const hasInputsOf = (route: RouteReach, other: RouteReach): boolean =>
 
 /** Whether a route has the guards of `model`. The guards of a closed route are not known. */
 const isAsGuarded = (route: RouteReach, model: RouteReach): boolean =>
-  model.isClosed ? route.isGuarded : hasGuardsOf(route.linked, model.linked, true)
+  model.isClosed ? route.isGuarded : hasGuardsOf(route.linked, model.linked, hasMovedToStack)
 
 /** Whether the `fresh` routes among `successors` would serve a request of a site with less than `guard` asks of it now. */
 function isWeakened(

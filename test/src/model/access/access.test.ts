@@ -207,6 +207,13 @@ for (const [name, [services, address]] of Object.entries(bypassCases)) {
 }
 
 const db = service({}, { Name: 's_db', network: 'back' })
+const withLoginServer = [
+  service({}, { Name: 'auth' }),
+  service({
+    ...router('site', host, { tls: 'true', middlewares: 'sso' }),
+    'traefik.http.middlewares.sso.forwardauth.address': 'http://auth/',
+  }),
+]
 
 /** By case: the services before and after, and the changes. */
 const changeCases: Record<string, [ServiceView[], ServiceView[], ...string[]]> = {
@@ -239,6 +246,26 @@ const changeCases: Record<string, [ServiceView[], ServiceView[], ...string[]]> =
     [service(allowing('10.0.0.1,10.0.0.2'))],
     [service(allowing('10.0.0.1'))],
     'restricts https://a.test to s_web:80, guarded by allow list 10.0.0.1',
+  ],
+  'a narrower range': [
+    [service(allowing('10.0.0.0/8'))],
+    [service(allowing('10.1.0.0/16'))],
+    'restricts https://a.test to s_web:80, guarded by allow list 10.1.0.0/16',
+  ],
+  'an allow list that starts to read X-Forwarded-For': [
+    [service(allowing('10.0.0.1'))],
+    [
+      service({
+        ...allowing('10.0.0.1'),
+        'traefik.http.middlewares.ip.ipallowlist.ipstrategy.depth': '1',
+      }),
+    ],
+    'opens https://a.test to s_web:80, guarded by allow list 10.0.0.1, which now admits other clients',
+  ],
+  'a login that asks another server under the same name': [
+    withLoginServer,
+    [...withLoginServer, service({}, { Name: 's_auth' })],
+    'opens https://a.test to s_web:80, guarded by login at auth, which now admits other clients',
   ],
   'an allow list for all': [
     [service(allowing('10.0.0.1'))],
