@@ -13,21 +13,19 @@ import { describeRouteOwner } from '#model/edge/scope/bindings.ts'
 import { hostNamesOf } from '#model/edge/scope/name-scope.ts'
 import { httpsEntryPoint, trustedRangesOf, type EdgeSettings } from '#model/edge/settings.ts'
 import { isTraefikLabel } from '#model/edge/traefik/labels.ts'
-import { servedEdgeOf, withContainers } from '#model/cluster/edge-containers.ts'
+import { plannedEdgeOf, servedEdgeOf } from '#model/cluster/edge-containers.ts'
 import { selectedNodes } from '#model/cluster/edge-nodes.ts'
 import {
   clientAuthOptionsOf,
-  compileServices,
   declaresRoutes,
   edgeServiceOf,
   edgeSettingsOf,
-  networkNamesOf,
 } from '#model/cluster/edge.ts'
 import { findNetworkProblem } from '#model/cluster/edge-network.ts'
 import { containerSourcesOf, trustWarnings } from '#model/cluster/proxy-trust.ts'
 import type { RouteExamination, UnservedRoute } from '#model/diagnosis/observations.ts'
 import type { ClusterView } from '#model/observed.ts'
-import { servicesOf, servingById, servingOf, type ServiceView } from '#model/service.ts'
+import { servicesOf, servingById, type ServiceView } from '#model/service.ts'
 import type { ApiRouter } from '#model/responses/extensions.ts'
 import { apiPhrases } from '#model/phrases.ts'
 import { servingContainersOf, type ServingContainers } from '#node/routing/derive-containers.ts'
@@ -298,10 +296,7 @@ export function routeWarnings(view: ClusterView, service: ServiceView): string[]
     return findContainerLabels(service)
   }
 
-  const services = servicesOf(catalog).map(servingOf)
-  const at = services.findIndex(({ id }) => id === service.id)
-  const changed = at < 0 ? [...services, service] : services.with(at, service)
-  const compiled = withContainers(view, compileServices(settings, changed, networkNamesOf(catalog)))
+  const compiled = plannedEdgeOf(view, settings, service)
   return boundWarnings([
     ...(before === null ? [] : describeMoves(before, compiled)),
     ...problemsOf(compiled, service.id),
@@ -362,11 +357,7 @@ export const trustWarningsOf = (context: ApiContext, trust: readonly string[] = 
 
 /** Returns the problems of all services, each with the name of its service. */
 export function allRouteWarnings(view: ClusterView, settings: EdgeSettings): string[] {
-  const { catalog } = view
-  const compiled = withContainers(
-    view,
-    compileServices(settings, servicesOf(catalog).map(servingOf), networkNamesOf(catalog)),
-  )
+  const compiled = plannedEdgeOf(view, settings)
   return boundWarnings([
     ...withOwners(compiled, compiled.problems).flatMap(([owner, texts]) =>
       texts.map((text) => `${describeOwner(owner)}: ${shorten(text)}`),

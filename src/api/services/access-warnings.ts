@@ -2,13 +2,8 @@ import { accessStateOf, withServices } from '#model/access/access-state.ts'
 import { bypassWarnings, findBypasses } from '#model/access/bypasses.ts'
 import { listWays } from '#model/access/list-ways.ts'
 import type { AccessTarget } from '#model/access/way.ts'
-import { withContainers } from '#model/cluster/edge-containers.ts'
-import {
-  compileServices,
-  edgeServiceOf,
-  edgeSettingsOf,
-  networkNamesOf,
-} from '#model/cluster/edge.ts'
+import { plannedEdgeOf } from '#model/cluster/edge-containers.ts'
+import { edgeServiceOf, edgeSettingsOf } from '#model/cluster/edge.ts'
 import { isGuard } from '#model/edge/middleware.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { ServiceView } from '#model/service.ts'
@@ -21,15 +16,12 @@ export function accessWarnings(view: ClusterView, service: ServiceView): string[
   const mayBeRoutedByFile = settings.Dynamic && (service.ports.length > 0 || isOnHostNetwork)
   if (!hasTraefikLabels && mesh.routers.length === 0 && !mayBeRoutedByFile) return []
 
-  const state = accessStateOf(view)
-  const services = withServices(state.services, [service])
-  const edge = withContainers(
-    view,
-    compileServices(settings, services, networkNamesOf(view.catalog)),
-  )
+  const edge = plannedEdgeOf(view, settings, service)
   const hasGuards = edge.routers.some(({ middlewares }) => middlewares.some(isGuard))
   if (!hasGuards && !hasTraefikLabels) return []
 
+  const state = accessStateOf(view)
+  const services = withServices(state.services, [service])
   const isOwn = ({ name }: AccessTarget): boolean => name === service.name
   const ways = listWays({ ...state, services, edge }, (it) =>
     stack ? it.stack === stack : isOwn(it),

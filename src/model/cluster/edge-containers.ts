@@ -14,10 +14,19 @@ import { hasSameItems, type EdgeContainer, type EdgeService } from '../edge/decl
 import { rankContainers } from '../edge/scope/container-order.ts'
 import { nextBindings } from '../edge/scope/next-bindings.ts'
 import { settleVacantNames } from '../edge/scope/vacant-names.ts'
+import type { EdgeSettings } from '../edge/settings.ts'
 import { jsonEqual } from '../json-equal.ts'
 import { nodeById, type NodeView } from '../node.ts'
 import type { ClusterView } from '../observed.ts'
-import { compiledEdgeOf, edgeId, edgeObject, edgeSettingsOf } from './edge.ts'
+import { servicesOf, servingOf, type ServiceView } from '../service.ts'
+import {
+  compiledEdgeOf,
+  compileServices,
+  edgeId,
+  edgeObject,
+  edgeSettingsOf,
+  networkNamesOf,
+} from './edge.ts'
 
 /** Returns the options with which a node reports its containers, if it is chosen and the edge is enabled. */
 export const providerOf = (catalog: CatalogReader, node: string): ContainerProvider | undefined =>
@@ -105,6 +114,22 @@ export function withContainers(view: ClusterView, base: CompiledEdge): CompiledE
 export function servedEdgeOf(view: ClusterView): CompiledEdge | null {
   const base = compiledEdgeOf(view.catalog)
   return base && withContainers(view, base)
+}
+
+/**
+ * Returns what the edge would serve with these settings, and with a service that is not stored yet. A
+ * repeated call gets the same result without a compilation.
+ */
+export function plannedEdgeOf(
+  view: ClusterView,
+  settings: EdgeSettings,
+  changed?: ServiceView,
+): CompiledEdge {
+  const services = servicesOf(view.catalog).map((it) =>
+    it.id === changed?.id ? changed : servingOf(it),
+  )
+  if (changed && !services.includes(changed)) services.push(changed)
+  return withContainers(view, compileServices(settings, services, networkNamesOf(view.catalog)))
 }
 
 /** Returns the write that brings the edge's bindings up to date, if they are not. */
