@@ -120,6 +120,11 @@ export class OwnedEdge extends FakeCluster {
     return this.#list()
   }
 
+  advance(seconds: number): this {
+    this.#seconds += seconds
+    return this.#bind()
+  }
+
   fateOf(url: string): RequestFate {
     const { routes, upstreams } = this.edge
     const isTls = url.startsWith('https:')

@@ -43,6 +43,8 @@ export interface HostBinding {
   readonly Guards?: { readonly Digest: number; readonly Containers: readonly number[] }
   /** After a takeover: the ids of the services whose guards have been compared. */
   readonly TakenBy?: readonly string[]
+  /** When a stack took the host from an absent project, in seconds since 1970. */
+  readonly TakenAt?: number
 }
 
 /** An owner of containers with routes or middlewares. */

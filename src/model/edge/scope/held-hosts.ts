@@ -61,7 +61,8 @@ export function findHeldHosts(
   const held = new Map<string, HostBinding>()
   const locks = new Map<LinkedRouter, string>()
   const taken = new Map<string, HostBinding>()
-  const judge = ({ TakenBy: compared, ...binding }: HostBinding): void => {
+  const judge = (stored: HostBinding): void => {
+    const { TakenBy: compared, TakenAt: _, ...binding } = stored
     const { Name } = binding
     const own = holders.get(Name) ?? []
     const all = claimants.get(Name) ?? []
@@ -87,8 +88,13 @@ export function findHeldHosts(
     const isUndisputed = entitled.length === all.length && stranded === undefined
     const mayStart = isComparable && isUndisputed && successors.some((one) => !isRedirect(one))
     if (lost === undefined && (compared ? all.length > 0 : mayStart)) {
-      const TakenBy = [...new Set([...all, ...serving].map(({ linked }) => linked.service.id))]
-      taken.set(Name, { ...binding, TakenBy })
+      const weaker = isPresent ? [] : findWeaker(Name, serving, fresh)
+      for (const { linked } of weaker) locks.getOrInsert(linked, describeWeaker(binding))
+
+      const waiting = new Set([...locks.keys()].map(({ service }) => service.id))
+      const ids = new Set([...all, ...serving].map(({ linked }) => linked.service.id))
+      const isCompared = (id: string) => !compared || compared.includes(id) || !waiting.has(id)
+      taken.set(Name, { ...stored, TakenBy: [...ids].filter(isCompared) })
       return
     }
 
@@ -204,6 +210,24 @@ function isWeakened(
       terms.some((it) => overlapOf(one.matcher, it) !== 'none' && !isShielded(one, it)),
     )
 }
+
+/**
+ * Lists the `fresh` routes that would lift a guard of the other `serving` routes. After a takeover, those
+ * routes stand for the absent containers.
+ */
+function findWeaker(
+  site: string,
+  serving: readonly RouteReach[],
+  fresh: readonly RouteReach[],
+): RouteReach[] {
+  const models = serving.filter((one) => !fresh.includes(one) && termsFor(one, site).length > 0)
+  return fresh.filter((route) =>
+    models.some((guard) => guard.isGuarded && isWeakened(guard, site, models, serving, [route])),
+  )
+}
+
+const describeWeaker = ({ Name, Owner }: HostBinding): string =>
+  `${Name} would lose a guard that it had in ${describeRouteOwner(Owner)}; add the same guard, or run ${releaseCommand(Name)}`
 
 function describeHold(
   { Name, Owner }: HostBinding,

@@ -6,6 +6,7 @@ import { claimsHosts, sitesOf } from '../service-hosts.ts'
 import {
   allServices,
   dnsOwner,
+  isSuccessorOf,
   nameKey,
   noBindings,
   ownerKey,
@@ -20,6 +21,8 @@ import { containerRoutesOf, withClaims } from './host-claims.ts'
 
 /** The share of each list that one node's containers may fill, as JSON. It holds 200 to 400 entries. */
 const maxBytesPerNode = 48 * 1024
+/** How long new services count as part of the deploy that took a host from an absent project. */
+const maxDeploySeconds = 3600
 
 /**
  * Returns the bindings after a compilation. An owner of containers keeps its age and its names while
@@ -57,7 +60,7 @@ export function nextBindings(
 
   return {
     Names: bounded(nextNames(edge, last, nowMs), ({ User }) => User),
-    Hosts: bounded(nextHosts(edge, listedNodes), ({ Owner }) => Owner),
+    Hosts: bounded(nextHosts(edge, listedNodes, nowMs), ({ Owner }) => Owner),
     Owners: bounded(nextOwners(edge, last), (owner) => owner),
     ListedAt: Object.fromEntries(listedAt),
   }
@@ -91,7 +94,11 @@ function nextNames(
  * A host is released when its containers no longer name it. That does not apply to a guarded host, nor
  * while a service waits for the host, which would otherwise get it at the next restart of a container.
  */
-function nextHosts(edge: CompiledEdge, listedNodes: readonly string[]): HostBinding[] {
+function nextHosts(
+  edge: CompiledEdge,
+  listedNodes: readonly string[],
+  nowMs: number,
+): HostBinding[] {
   if (!edge.settings.Containers?.length) return []
   const claimed = new Set(edge.routers.filter(claimsHosts).flatMap(sitesOf))
   const awaited = new Set(edge.routers.filter(({ isWaiting }) => isWaiting).flatMap(sitesOf))
@@ -103,7 +110,10 @@ function nextHosts(edge: CompiledEdge, listedNodes: readonly string[]): HostBind
     named.has(`${ownerKey(Owner)} ${Name}`) || !listedNodes.includes(Owner.Node ?? '')
   const isNeeded = (one: HostBinding): boolean =>
     isNamed(one) || one.Guards !== undefined || awaited.has(one.Name)
-  const kept = [...edge.heldHosts.filter(isNeeded), ...edge.takenHosts.filter(isNamed)]
+  const taken = edge.takenHosts.flatMap((one) =>
+    isNamed(one) ? one : whileDeploying(one, edge, nowMs),
+  )
+  const kept = [...edge.heldHosts.filter(isNeeded), ...taken]
   const next = new Map(kept.map((one) => [one.Name, one]))
 
   const Order = edge.services.findLast(({ container }) => !container)?.order ?? 0
@@ -116,6 +126,28 @@ function nextHosts(edge: CompiledEdge, listedNodes: readonly string[]): HostBind
 
   const routes = containerRoutesOf(routers, edge.settings)
   return [...next.values()].map((one) => withClaims(one, routes.get(one.Name) ?? []))
+}
+
+/**
+ * Keeps the binding of a host that a stack has taken from an absent project, while further services of
+ * the stack may arrive or wait.
+ */
+function whileDeploying(
+  binding: HostBinding,
+  { settings, routers }: CompiledEdge,
+  nowMs: number,
+): HostBinding[] {
+  const now = Math.floor(nowMs / 1000)
+  const isNew = settings.Bindings?.Hosts.some(
+    ({ Name, TakenBy }) => Name === binding.Name && !TakenBy,
+  )
+  const TakenAt = isNew ? now : binding.TakenAt
+  if (TakenAt === undefined) return []
+
+  const isAwaited = routers.some(
+    (one) => one.isWaiting && isSuccessorOf(one.service, binding.Owner),
+  )
+  return isAwaited || now < TakenAt + maxDeploySeconds ? [{ ...binding, TakenAt }] : []
 }
 
 function nextOwners({ services }: CompiledEdge, last: EdgeBindings): RecordedOwner[] {

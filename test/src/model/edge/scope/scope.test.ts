@@ -226,6 +226,28 @@ test('a stack with the same routes and guards takes over from an absent project'
   assert.equal(site.get('shop.test/admin'), `${office} shop_admin`)
 })
 
+test('the later services of a deploy keep the guards of an absent project', () => {
+  const [site, later] = [shop(), shop()]
+  for (const it of [site, later])
+    it.removeContainer('shop-web').deploy('shop', 'web', guarded('shop'))
+
+  assert.match(site.deploy('shop', 'admin', open('admin', admin)), /would lose a guard/)
+  site.deploy('shop', 'api', guarded('api', 'Host(`shop.test`) && PathPrefix(`/api`)'))
+  assert.equal(site.advance(3600).get('shop.test/admin'), `${office} shop_web`)
+  assert.equal(site.get('shop.test/api'), `${office} shop_api`)
+  assert.equal(release(site, 'shop.test').get('shop.test/admin'), 'shop_admin')
+
+  later.advance(3600).deploy('shop', 'admin', open('admin', admin))
+  assert.equal(later.get('shop.test/admin'), 'shop_admin')
+})
+
+test('a fallback answers for an absent project, and does not keep its host', () => {
+  const site = shop().removeContainer('shop-web')
+  site.deploy('pages', 'web', { ...open('pages', 'PathPrefix(`/`)'), 'r.pages.priority': '999' })
+  assert.equal(site.get('shop.test'), 'pages_web')
+  assert.equal(site.run('shop', 'web', guarded('shop')).get('shop.test'), `${office} shop-web`)
+})
+
 test('another project may add a path with the guards of the site', () => {
   const site = shop().run('api', 'web', { ...open('api', admin), 'r.api.middlewares': 'shop' })
   assert.equal(site.get('shop.test/admin'), `${office} api-web`)
