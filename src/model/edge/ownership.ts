@@ -23,9 +23,17 @@ export const sanitizePathLabel = 'mesh.route.sanitize-path'
 /** Identifies the stack of a service. A service outside a stack, or the dynamic file, is its own. */
 export const stackKeyOf = ({ stack, id }: EdgeService): string => (stack === '' ? `#${id}` : stack)
 
-/** Whether two services belong to one stack. */
+/** Whether two services belong to one stack, or two containers to one Compose project. */
 export const isSameStack = (left: EdgeService, right: EdgeService): boolean =>
-  left.stack === right.stack && (left.stack !== '' || left.id === right.id)
+  left.stack === right.stack
+    ? left.stack !== '' || left.id === right.id
+    : isSameProject(left, right)
+
+const isSameProject = (
+  { container: left }: EdgeService,
+  { container: right }: EdgeService,
+): boolean =>
+  left?.project !== undefined && left.project === right?.project && left.node === right.node
 
 /** Whether `left` is the older service, or its stack is the older one. The file is the oldest. */
 export type AgeOrder = (left: EdgeService, right: EdgeService) => boolean

@@ -51,6 +51,8 @@ export interface HostBinding {
 export interface RecordedOwner extends RouteOwner {
   /** It was there before its node was chosen, or before the upgrade from 0.8. */
   readonly IsOriginal?: true
+  /** For an original owner: the backends that it has declared or named; see `backendsOf`. */
+  readonly Backends?: readonly number[]
 }
 
 /** What the leader has recorded about the names of the edge. */

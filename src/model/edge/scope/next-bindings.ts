@@ -17,10 +17,13 @@ import {
   type HostBinding,
   type NameBinding,
 } from './bindings.ts'
+import { backendsOf } from './container-order.ts'
 import { containerRoutesOf, withClaims } from './host-claims.ts'
 
 /** The share of each list that one node's containers may fill, as JSON. It holds 200 to 400 entries. */
 const maxBytesPerNode = 48 * 1024
+/** The most backends of absent containers that an owner keeps when it gets another backend. */
+const maxAbsentBackends = 64
 /** How long new services count as part of the deploy that took a host from an absent project. */
 const maxDeploySeconds = 3600
 
@@ -159,5 +162,16 @@ function nextOwners({ services }: CompiledEdge, last: EdgeBindings): RecordedOwn
       ...(!one.isScoped && { IsOriginal: true }),
     })
   }
-  return [...next.values()]
+
+  const originals = Map.groupBy(
+    services.filter(({ container, isScoped }) => container && !isScoped),
+    ownerKeyOf,
+  )
+  return [...next].map(([key, owner]) => {
+    const present = new Set(originals.get(key)?.flatMap(backendsOf))
+    const known = new Set(owner.Backends)
+    if (present.isSubsetOf(known)) return owner
+    const absent = [...known.difference(present)].slice(-maxAbsentBackends)
+    return { ...owner, Backends: [...absent, ...present] }
+  })
 }

@@ -204,6 +204,32 @@ test('a new route takes no guarded path among the projects that one Traefik had 
   assert.equal(site.get('shop.test/admin'), `${office} shop-web`)
 })
 
+test("a project that one Traefik had served keeps another's guarded backend, but cannot start to use it", () => {
+  const hook = { 'r.hook.rule': 'Host(`hook.test`)', 'r.hook.service': 'shop' }
+  const errors = { 'm.e.errors.service': 'shop', 'm.e.errors.status': '404' }
+  const rule = { 'r.two.rule': 'Host(`two.test`)' }
+  for (const [labels, expected] of [
+    [{ ...rule, 'r.two.service': 'shop@docker' }, '404'],
+    [{ ...rule, 'r.two.service': 'shop', 'r.two.middlewares': 'shop' }, `${office} shop-web`],
+    [{ ...rule, 's.shop.loadbalancer.server.port': '80' }, 'old-two'],
+    [{ ...rule, ...errors, 'r.two.middlewares': 'e' }, 'old-two'],
+  ] as const) {
+    const site = new OwnedEdge()
+    site.isBinding = false
+    site.run('old', 'web', open('old')).run('shop', 'web', guarded('shop')).run('hook', 'web', hook)
+    site.isBinding = true
+    site.advance(1).removeContainer('hook-web').run('hook', 'web', hook)
+    site.run('old', 'two', labels).run('shop', 'web', guarded('shop'))
+
+    assert.deepEqual(
+      ['two.test', 'shop.test', 'hook.test', 'old.test'].map((host) => site.get(host)),
+      [expected, `${office} shop-web`, 'shop-web', 'old-web'],
+    )
+    const steps = site.fateOf('http://two.test').route?.middlewares ?? []
+    assert.ok(steps.every(({ kind }) => kind !== 'error-page'))
+  }
+})
+
 test('a guarded host stays with an absent project until it is released', () => {
   for (const stack of ['shop', 'copy']) {
     const site = shop().removeContainer('shop-web')
