@@ -87,8 +87,12 @@ export function stateOf(linked: LinkedRouter): 'active' | 'closed' | 'off' | 'in
   const { router, target, entryPoints, isInactive } = linked
   if (isInactive) return 'inactive'
   if (router.matcher === null || target.kind === 'none' || entryPoints.length === 0) return 'off'
-  return target.kind === 'respond' && target.status === 503 ? 'closed' : 'active'
+  return isClosedRouter(linked) ? 'closed' : 'active'
 }
+
+/** Whether a router answers 503 because it could not be built. Its guards are then not known. */
+export const isClosedRouter = ({ target }: LinkedRouter): boolean =>
+  target.kind === 'respond' && target.status === 503
 
 /** What decides the precedence of a router. */
 export interface RankedRouter {

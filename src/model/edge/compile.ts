@@ -159,6 +159,7 @@ export function compileEdge(
   const unlimited = confineSubrequests(
     linkRouters(declared, { settings, file, upstreams, middlewares }),
     services,
+    upstreams.used,
   )
   const linked = closeUnguarded(limit.limitRouters(unlimited, upstreams.used, report))
   const unsettled = {

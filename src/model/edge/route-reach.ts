@@ -2,6 +2,7 @@
 import {
   byPrecedence,
   hostsOf,
+  isClosedRouter,
   isServed,
   type LinkedRouter,
   type RankedRouter,
@@ -42,14 +43,14 @@ const secureInput = `${httpsEntryPoint} tls`
 
 /** Describes the traffic that a router would get, or returns null if the router is not served. */
 export function reachOf(linked: LinkedRouter, settings: EdgeSettings): RouteReach | null {
-  const { router, target, middlewares } = linked
+  const { router, middlewares } = linked
   const { matcher, priority } = router
   if (matcher === null || !isServed(linked)) return null
 
   const { sites, hasExactHosts, pathStart, hasWildcard } = shapes.getOrInsertComputed(router, () =>
     shapeOf(matcher),
   )
-  const isClosed = target.kind === 'respond' && target.status === 503
+  const isClosed = isClosedRouter(linked)
   const isGuarded =
     isClosed || linked.requiredCertificate !== undefined || middlewares.some(isGuard)
   const inputs = inputsOf(linked, settings)

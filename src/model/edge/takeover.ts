@@ -20,6 +20,7 @@ import { hasGuardsOf } from './scope/guard-strength.ts'
 import { belongsToService } from './service-hosts.ts'
 import type { EdgeSettings } from './settings.ts'
 import { coversClientAuth } from './tls-requirement.ts'
+import { keysOfReference, upstreamKey } from './upstreams.ts'
 
 /**
  * The budget for comparisons that protect no guard: each route gets this many, and all
@@ -132,7 +133,11 @@ const isBlock = ({ linked: { router, middlewares } }: RouteReach): boolean =>
 function hasGuardFor({ linked }: RouteReach, route: RouteReach): boolean {
   const isNewer =
     linked.service.container !== undefined && serviceOf(route).container && isNewcomer(route)
-  if (isNewer || isConfined(linked.service, linked.router)) return hasGuardsOf(linked, route.linked)
+  if (isNewer || isConfined(linked.service, linked.router)) {
+    return !route.isClosed && hasGuardsOf(linked, route.linked)
+  }
+  // 0.8 has served such a route beside a closed route.
+  if (route.isClosed) return true
   const { requiredCertificate: has, middlewares } = linked
   const wanted = route.linked.requiredCertificate
   if (!coversClientAuth(has, wanted)) return false
@@ -264,19 +269,28 @@ class TakeoverCheck {
    */
   #protectTasks(guarded: readonly RouteReach[]): void {
     const guards = new Map<string, RouteReach>()
+    const closed = new Map<string, RouteReach[]>()
     for (const route of guarded) {
-      const { target } = route.linked
+      const { target, service, router } = route.linked
+      const keys = route.isClosed ? keysOfReference(service, router.protocol, router.backend) : []
+      for (const key of keys) closed.getOrInsert(key, []).push(route)
       if (target.kind !== 'forward' || !this.#ownsTarget(route)) continue
       const { linked } = guards.getOrInsert(target.upstream.key, route)
       if (!linked.requiredCertificate && route.linked.requiredCertificate) {
         guards.set(target.upstream.key, route)
       }
     }
-    if (guards.size === 0) return
+    if (guards.size + closed.size === 0) return
 
     for (const rival of this.#routes) {
       const { target, service } = rival.linked
-      const route = target.kind === 'forward' ? guards.get(target.upstream.key) : undefined
+      if (target.kind !== 'forward') continue
+      const { key, backend } = target.upstream
+      const route =
+        guards.get(key) ??
+        closed
+          .get(upstreamKey(backend.protocol, backend.name))
+          ?.find((one) => this.#ownsTarget(rival, serviceOf(one)))
       if (route === undefined || hasGuardFor(rival, route) || isRedirect(rival)) continue
       if (this.#ownsTarget(rival) || isSharedWith(serviceOf(route), service)) continue
       const guard = route.linked.requiredCertificate
@@ -297,8 +311,9 @@ class TakeoverCheck {
     return (serviceOf(route) !== fileOwner || isNewcomer(rival)) && this.#mustYield(rival, route)
   }
 
-  /** Whether the stack of a route declares its backend. */
-  #ownsTarget({ linked: { target, service } }: RouteReach): boolean {
+  /** Whether the stack of `service` declares the backend of a route. */
+  #ownsTarget({ linked }: RouteReach, service = linked.service): boolean {
+    const { target } = linked
     if (target.kind !== 'forward') return false
     if (target.upstream.servers !== undefined) return service === fileOwner
     const byId = (this.#byId ??= new Map(this.#services.map((one) => [one.id, one])))

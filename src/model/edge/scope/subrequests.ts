@@ -1,5 +1,5 @@
 // Keeps the subrequests of error pages and logins from the guarded tasks of other owners.
-import type { LinkedRouter } from '../build-routes.ts'
+import { isClosedRouter, type LinkedRouter } from '../build-routes.ts'
 import { fileOwner, type EdgeService } from '../declarations.ts'
 import { subrequestOf } from '../middleware-registry.ts'
 import { isGuard, type Middleware } from '../middleware.ts'
@@ -10,7 +10,7 @@ import {
   isSharedWith,
   shareLabelFor,
 } from '../ownership.ts'
-import type { EdgeUpstream } from '../upstreams.ts'
+import { keysOfReference, upstreamKey, type EdgeUpstream } from '../upstreams.ts'
 import { hasGuardsOf } from './guard-strength.ts'
 
 /** A port of a service or a server, with the routers that its owner or the dynamic file has for it. */
@@ -32,11 +32,12 @@ const portsOf = ({ members, servers = [] }: EdgeUpstream) => [
 export function confineSubrequests(
   routers: LinkedRouter[],
   services: readonly EdgeService[],
+  upstreams: readonly EdgeUpstream[],
 ): LinkedRouter[] {
   let ports: ReadonlyMap<string, RoutedPort> | undefined
   return routers.map((linked) => {
     if (!linked.middlewares.some(subrequestOf)) return linked
-    ports ??= indexPorts(routers, services)
+    ports ??= indexPorts(routers, services, upstreams)
     return confine(linked, ports)
   })
 }
@@ -44,24 +45,40 @@ export function confineSubrequests(
 function indexPorts(
   routers: readonly LinkedRouter[],
   services: readonly EdgeService[],
+  upstreams: readonly EdgeUpstream[],
 ): Map<string, RoutedPort> {
   const byId = new Map(services.map((one) => [one.id, one]))
+  const byKey = new Map(upstreams.map((one) => [one.key, one]))
   const ports = new Map<string, RoutedPort>()
   for (const linked of routers) {
-    const { service, target, router, middlewares } = linked
+    const { service, router, middlewares } = linked
     const isRedirect =
       router.tls === 'none' &&
       middlewares[0]?.kind === 'redirect-scheme' &&
       !middlewares.some(isGuard)
-    if (target.kind !== 'forward' || isRedirect) continue
+    if (isRedirect) continue
 
-    for (const { serviceId, key } of portsOf(target.upstream)) {
+    for (const { serviceId, key } of portsBehind(linked, byKey)) {
       const owner = byId.get(serviceId) ?? fileOwner
       if (service !== fileOwner && !isSameStack(owner, service)) continue
       ports.getOrInsert(key, { owner, routers: [] }).routers.push(linked)
     }
   }
   return ports
+}
+
+/** Lists the ports to which a router leads, or would lead if it were not closed. */
+function portsBehind(linked: LinkedRouter, upstreams: ReadonlyMap<string, EdgeUpstream>) {
+  const { service, router, target } = linked
+  if (target.kind === 'forward') return portsOf(target.upstream)
+  if (!isClosedRouter(linked)) return []
+
+  // A backend that only closed routers name has no upstream.
+  const keys = keysOfReference(service, router.protocol, router.backend)
+  const own = [...service.mesh.backends, ...service.traefik.backends]
+    .filter(({ protocol, name }) => keys.includes(upstreamKey(protocol, name)))
+    .map(({ port }) => ({ serviceId: service.id, key: `${service.id} ${port}` }))
+  return [...own, ...keys.flatMap((key) => upstreams.get(key) ?? []).flatMap(portsOf)]
 }
 
 function confine(linked: LinkedRouter, ports: ReadonlyMap<string, RoutedPort>): LinkedRouter {
@@ -101,7 +118,9 @@ function bypassesGuard(linked: LinkedRouter, step: Middleware, port: RoutedPort)
   if (step.kind === 'forward-auth' && mayBeLoginServer(port)) return false
   // An error page also replaces the refusal of a later guard.
   const middlewares = linked.middlewares.slice(0, linked.middlewares.indexOf(step))
-  return port.routers.some((model) => !hasGuardsOf({ ...linked, middlewares }, model))
+  return port.routers.some(
+    (model) => isClosedRouter(model) || !hasGuardsOf({ ...linked, middlewares }, model),
+  )
 }
 
 /** Whether some route leads to a port without a password, and without the login of another server. */
@@ -110,5 +129,5 @@ function mayBeLoginServer({ owner, routers }: RoutedPort): boolean {
     step.kind === 'basic-auth' ||
     (step.kind === 'forward-auth' &&
       !subrequestOf(step)?.upstream.members.some(({ serviceId }) => serviceId === owner.id))
-  return routers.some(({ middlewares }) => !middlewares.some(isOtherLogin))
+  return routers.some((one) => !isClosedRouter(one) && !one.middlewares.some(isOtherLogin))
 }

@@ -102,6 +102,20 @@ test('a login may ask a guarded login server, but no site that is behind another
   }
 })
 
+test('the tasks of a closed route get no route, login or error page of another owner', () => {
+  const site = new OwnedEdge()
+  site.deploy('shop', 'web', route('shop', 'missing'))
+  site.deploy('x', 'web', withLogin('x', 'shop_web'))
+  assert.equal(site.get('x.test'), '503')
+
+  site.deploy('y', 'web', { ...route('y'), 'r.y.service': 'shop' })
+  assert.equal(site.get('y.test'), '404')
+
+  const errors = { 'm.e.errors.service': 'shop', 'm.e.errors.status': '404' }
+  site.deploy('z', 'web', { ...route('z', 'e'), ...errors })
+  assert.deepEqual(site.fateOf('http://z.test').route?.middlewares, [])
+})
+
 test("a removed stack's guard is not replaced by that of another stack", () => {
   const site = new OwnedEdge()
   const sso = { ...route('sso'), ...allowList() }
