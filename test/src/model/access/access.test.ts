@@ -5,9 +5,10 @@ import { plannedService } from '#model/access/access-state.ts'
 import { findBypasses } from '#model/access/bypasses.ts'
 import { describeWayChange, diffWays } from '#model/access/changes.ts'
 import { listWays } from '#model/access/list-ways.ts'
+import { accessOfMove } from '#model/access/swarm-move.ts'
 import { describeClients, describeGuards, withoutRepeats } from '#model/access/way.ts'
 import type { PortConfig } from '#model/docker.ts'
-import type { EdgeSettings } from '#model/edge/settings.ts'
+import { defaultEdgeSettings, type EdgeSettings } from '#model/edge/settings.ts'
 import type { ServiceView } from '#model/service.ts'
 import { compileViews } from '../edge/compile-labels.ts'
 import { htpasswd } from '../edge/label-cases.ts'
@@ -295,4 +296,49 @@ test("an internal entry point is reached through the networks of the edge's alia
   assert.deepEqual(clientsOf({ Aliases: [{ Network: 'proxy', Names: ['traefik'] }] }), [
     'anyone through network proxy',
   ])
+})
+
+function waysWith(routers: object) {
+  const http = {
+    routers: { a: { rule: host, service: 'nas', tls: {}, middlewares: ['pw'] }, ...routers },
+    services: { nas: { loadBalancer: { servers: [{ url: 'http://192.0.2.7' }] } } },
+    middlewares: { pw: { basicAuth: { users: [htpasswd] } } },
+  }
+  return listWays(stateOf([], { Dynamic: { http } }))
+}
+
+test('tells that a new route leads past the guard of a server outside the cluster', () => {
+  const changes = diffWays(
+    waysWith({}),
+    waysWith({ b: { rule: 'Host(`b.test`)', service: 'nas', tls: {} } }),
+  )
+  assert.match(
+    changes.map(describeWayChange).join(),
+    /b.test .* without the password of route a@file/,
+  )
+})
+
+test("a move is judged by the names of Traefik's networks, and a login server may move alone", () => {
+  const [auth, web] = withLoginServer.map(({ body: { Spec } }) => [
+    { ...Spec, TaskTemplate: { ...Spec.TaskTemplate, Networks: [{ Target: 'back' }] } },
+  ])
+  assert.ok(auth && web)
+  for (const network of ['back', 'proxy']) {
+    for (const [moving, inSwarm] of [
+      [auth, web],
+      [web, auth],
+    ] as const) {
+      const TraefikReach = { Providers: ['swarm'], Networks: [network], OtherBridges: [] } as const
+      const { changes } = accessOfMove({
+        inSwarm,
+        inCluster: [],
+        moving: { swarm: moving, cluster: moving },
+        isBack: false,
+        networks: [{ Id: 'n1', Name: 'back', Driver: 'overlay', Attachable: true }],
+        edge: { ...defaultEdgeSettings, TraefikReach },
+        traefikNetworks: [network],
+      })
+      assert.deepEqual(changes, [])
+    }
+  }
 })
