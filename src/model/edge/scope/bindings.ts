@@ -37,6 +37,8 @@ export interface HostBinding {
   readonly Owner: RouteOwner
   /** The `order` of the newest service at that time. */
   readonly Order: number
+  /** The keys of the other owners whose containers named the host at that time. */
+  readonly NamedBy?: readonly string[]
   /** The hashes of the containers' routes that have been served on the host. */
   readonly Claims?: readonly number[]
   /** For a guarded host: the result of `digestGuards`, and the hashes of its containers' ids. */

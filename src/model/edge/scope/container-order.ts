@@ -37,14 +37,14 @@ export const backendsOf: (container: EdgeService) => readonly number[] = memoize
  * Orders containers by the age of their owners, and makes each later owner a stack of its own. The
  * original containers of a node stay one stack, because one Traefik had served them. A new
  * container leaves that stack if it starts to use the backend of another owner. A container that names
- * the host of another owner comes after that owner.
+ * the host of another owner comes after that owner, unless it has named the host first.
  */
 export function rankContainers(
   containers: readonly EdgeService[],
   { Owners, Hosts, ListedAt }: EdgeBindings = noBindings,
 ): EdgeService[] {
   const ranks = new Map(Owners.map((one, at) => [ownerKey(one), one.IsOriginal ? -1 : at]))
-  const hostRanks = new Map(Hosts.map(({ Name, Owner }) => [Name, ranks.get(ownerKey(Owner))]))
+  const hosts = new Map(Hosts.map((one) => [one.Name, one]))
 
   const used = new Map(Owners.map((one) => [ownerKey(one), one.Backends ?? []]))
   const allUsed = new Set([...used.values()].flat())
@@ -57,7 +57,9 @@ export function rankContainers(
     const rank = ofOwner < 0 && !isOriginal && startsToBorrow(one) ? Owners.length : ofOwner
     const latest = [...one.mesh.routers, ...one.traefik.routers]
       .flatMap(({ matcher }) => (matcher ? hostsOf(matcher) : []))
-      .reduce((max, host) => Math.max(max, hostRanks.get(host) ?? -1), rank)
+      .flatMap((name) => hosts.get(name) ?? [])
+      .filter(({ NamedBy }) => !NamedBy?.includes(ownerKeyOf(one)))
+      .reduce((max, { Owner }) => Math.max(max, ranks.get(ownerKey(Owner)) ?? -1), rank)
     return { one, rank, latest }
   })
   return ranked

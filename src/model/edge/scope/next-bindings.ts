@@ -22,6 +22,8 @@ import { containerRoutesOf, withClaims } from './host-claims.ts'
 
 /** The share of each list that one node's containers may fill, as JSON. It holds 200 to 400 entries. */
 const maxBytesPerNode = 48 * 1024
+/** The most owners in a host's `NamedBy`. */
+const maxNamedBy = 4
 /** The most backends of absent containers that an owner keeps when it gets another backend. */
 const maxAbsentBackends = 64
 /** How long new services count as part of the deploy that took a host from an absent project. */
@@ -106,11 +108,12 @@ function nextHosts(
   const claimed = new Set(edge.routers.filter(claimsHosts).flatMap(sitesOf))
   const awaited = new Set(edge.routers.filter(({ isWaiting }) => isWaiting).flatMap(sitesOf))
   const routers = edge.routers.filter(({ service }) => service.container)
-  const named = new Set(
-    routers.flatMap((one) => sitesOf(one).map((site) => `${ownerKeyOf(one.service)} ${site}`)),
-  )
+  const named = new Map<string, Set<string>>()
+  for (const one of routers) {
+    for (const site of sitesOf(one)) named.getOrInsert(site, new Set()).add(ownerKeyOf(one.service))
+  }
   const isNamed = ({ Name, Owner }: HostBinding): boolean =>
-    named.has(`${ownerKey(Owner)} ${Name}`) || !listedNodes.includes(Owner.Node ?? '')
+    named.get(Name)?.has(ownerKey(Owner)) || !listedNodes.includes(Owner.Node ?? '')
   const isNeeded = (one: HostBinding): boolean =>
     isNamed(one) || one.Guards !== undefined || awaited.has(one.Name)
   const taken = edge.takenHosts.flatMap((one) =>
@@ -123,7 +126,11 @@ function nextHosts(
   for (const linked of routers.filter(isServed)) {
     const Owner = routeOwnerOf(linked.service)
     for (const Name of sitesOf(linked)) {
-      if (!claimed.has(Name)) next.getOrInsert(Name, { Name, Owner, Order })
+      if (claimed.has(Name) || next.has(Name)) continue
+      const NamedBy = [...(named.get(Name) ?? [])]
+        .filter((key) => key !== ownerKey(Owner))
+        .slice(0, maxNamedBy)
+      next.set(Name, { Name, Owner, Order, ...(NamedBy.length > 0 && { NamedBy }) })
     }
   }
 
