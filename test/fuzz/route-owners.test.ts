@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom, shuffled, type Random } from '#mesh/base/random.ts'
-import { hostsOf } from '#model/edge/build-routes.ts'
+import { hostsOf, type LinkedRouter } from '#model/edge/build-routes.ts'
 import { withFuzzSeeds } from '#test/support/fuzz.ts'
 import { OwnedEdge, type RequestFate, type ShortLabels } from '#test/support/owned-edge.ts'
 
@@ -73,13 +73,50 @@ function generateOwner(random: Random, name: string, isContainer: boolean): Gene
       priority: pick(random, ['', '', '1', '900']),
       middlewares: pick(random, ['', '', middleware, middleware, 'lan@file']),
       service: pick(random, ['', '', '', '', 'nas@file']),
-      'tls.options': pick(random, ['', '', '', '', 'default', 'modern@file']),
+      'tls.options': pick(random, [
+        '',
+        '',
+        '',
+        '',
+        'default',
+        'modern@file',
+        'staff@file',
+        'guests@file',
+      ]),
     }
     const router = `${pick(random, ['site', unique, unique])}${at}`
     for (const [key, text] of Object.entries(options)) if (text) web[`r.${router}.${key}`] = text
   }
-  return { isContainer, name, network, members: { auth: {}, web }, rules }
+  if (random.below(3) > 0) return { isContainer, name, network, members: { auth: {}, web }, rules }
+
+  const host = pick(random, [...hosts, '*'])
+  const members = { auth: {}, web: { ...web, ...generateTcpRouter(random, unique, host) } }
+  return { isContainer, name, network, members, rules: [...rules, { hosts: [host], path: '' }] }
 }
+
+function generateTcpRouter(random: Random, unique: string, host: string): ShortLabels {
+  const router = `traefik.tcp.routers.${pick(random, ['db', unique, unique])}`
+  const [option, value] = pick(random, [
+    ['tls', 'true'],
+    ['tls.passthrough', 'true'],
+    ['tls.options', 'staff@file'],
+  ] as const)
+  return {
+    [`${router}.rule`]: `HostSNI(\`${host}\`)`,
+    [`${router}.${option}`]: value,
+    ...pick(random, [{}, { [`${router}.priority`]: '900' }]),
+    ...pick(random, [{}, { [`${router}.middlewares`]: unique }]),
+    [`traefik.tcp.middlewares.${unique}.ipallowlist.sourcerange`]: '192.0.2.0/24',
+    [`traefik.tcp.services.${pick(random, ['db', unique])}.loadbalancer.server.port`]: '5432',
+  }
+}
+
+const signedBy = (name: string) => ({
+  clientAuth: {
+    caFiles: [`-----BEGIN CERTIFICATE-----${name}`],
+    clientAuthType: 'RequireAndVerifyClientCert',
+  },
+})
 
 function add(site: OwnedEdge, { isContainer, name, network, members }: GeneratedOwner): void {
   for (const [member, labels] of Object.entries(members)) {
@@ -116,13 +153,19 @@ function createSite(random: Random): OwnedEdge {
       lan: { ipAllowList: { sourceRange: ['10.0.0.0/8'] } },
     },
   }
-  const tls = { options: { modern: { minVersion: 'VersionTLS13' } } }
+  const tls = {
+    options: {
+      modern: { minVersion: 'VersionTLS13' },
+      staff: signedBy('staff'),
+      guests: signedBy('guests'),
+    },
+  }
   return site.configure({ Dynamic: { http, tls } })
 }
 
 const isRefused = ({ target }: RequestFate): boolean => target === '404' || target === '503'
-const isSiteOf = ({ route }: RequestFate, url: URL): boolean =>
-  route !== undefined && hostsOf(route.matcher).includes(url.host)
+const isSiteOf = ({ route, relay }: RequestFate, url: URL): boolean =>
+  [route, relay].some((it) => it !== undefined && hostsOf(it.matcher).includes(url.host))
 const show = ({ guards, target }: RequestFate): string => [...guards, target].join(' ')
 
 /** Whether `docs/reference/edge.md` allows a new owner to change the fate of a request in this way. */
@@ -132,9 +175,10 @@ function isAllowed(
   after: RequestFate,
   owner: GeneratedOwner,
 ): boolean {
-  if (before.route === undefined || (isRefused(before) && isRefused(after))) return true
+  if (before.target === '404' || (isRefused(before) && isRefused(after))) return true
   const keepsGuards = before.guards.every((one) => after.guards.includes(one))
   if (after.target === before.target && keepsGuards) return true
+  if (owner.rules.length === 0) return false
 
   const isOwn = after.target.startsWith(owner.name) || after.target === 'dns' || isRefused(after)
   const namesHost = owner.rules.some((rule) => rule.hosts.includes(url.host))
@@ -144,9 +188,38 @@ function isAllowed(
   const isOlderSite = !isOwn && isSiteOf(after, url)
   if (isFallback && namesHost && !isOlderSite) return true
 
-  // A closed rule for all hosts closes no route of another stack.
-  if (isFallback && isRefused(before)) return isOwn
-  return addsPath && keepsGuards && !isRefused(before)
+  // A container's rule for all hosts yields the host of a service, also to the file's route for that host.
+  const hasYielded = before.target === 'dns' || before.target.endsWith('-web')
+  const isFiles = after.route?.name === 'file@file'
+  if (isFallback && namesHost && !owner.isContainer && hasYielded && isFiles) return keepsGuards
+
+  // A closed rule for all hosts closes no route of another stack. Without it, a TCP route may get the connection.
+  if (isFallback && isRefused(before)) return isOwn || after.relay !== undefined
+  return addsPath && isOwn && keepsGuards && !isRefused(before)
+}
+
+/** Whether a route has lost a request to a new guard that may not serve it, and neither's tasks get it. */
+function isWithheld(
+  { edge }: OwnedEdge,
+  before: RequestFate,
+  after: RequestFate,
+  { name }: GeneratedOwner,
+): boolean {
+  const former = edge.routers.find((it) => it.name === (before.route ?? before.relay)?.name)
+  const parts = former?.excluded?.flatMap((it) => (it.kind === 'and' ? [it, ...it.operands] : it))
+  const isExcluded = ({ service, router }: LinkedRouter) =>
+    service.name.startsWith(name) && parts?.some((it) => it === router.matcher)
+  const reachesNeither = after.target !== before.target && !after.target.startsWith(name)
+  return reachesNeither && edge.routers.some(isExcluded)
+}
+
+/** The known gap of `docs/containers.md`: a container's rule for all hosts has a path that a service had first. */
+function isUnbound({ edge }: OwnedEdge, { route }: RequestFate): boolean {
+  const linked = edge.routers.find(({ name }) => name === route?.name)
+  if (!linked?.service.container || !linked.router.rule.startsWith('PathPrefix')) return false
+  return edge.routers.some(
+    (it) => !it.service.container && !it.isInactive && it.router.rule === linked.router.rule,
+  )
 }
 
 /** Runs one set-up, and returns the number of requests that had a target to lose. */
@@ -161,7 +234,9 @@ function checkSetUp(seed: number): number {
     change: () => void,
     accepts: (url: URL, before: RequestFate, after: RequestFate) => boolean,
   ): void => {
-    const fates = urls.map((url) => [url, site.fateOf(url)] as const)
+    const fates = urls
+      .map((url) => [url, site.fateOf(url)] as const)
+      .filter(([, fate]) => !isUnbound(site, fate))
     change()
     for (const [url, before] of fates) {
       const after = site.fateOf(url)
@@ -174,6 +249,7 @@ function checkSetUp(seed: number): number {
           router.rule,
           router.priority,
           router.tls,
+          router.tlsOptions,
           router.middlewares,
           router.backend,
           ...problems,
@@ -191,7 +267,8 @@ function checkSetUp(seed: number): number {
     compare(
       `adding ${name}`,
       () => add(site, owner),
-      (...fates) => isAllowed(...fates, owner),
+      (url, before, after) =>
+        isAllowed(url, before, after, owner) || isWithheld(site, before, after, owner),
     )
   }
 
@@ -204,9 +281,12 @@ function checkSetUp(seed: number): number {
   )
 
   // The stack of the project's name has its routes, but may have lost some of their guards.
-  const labels = Object.entries(project.members['web'] ?? {}).filter(
-    ([label]) => !label.endsWith('.middlewares') || random.below(2) === 0,
-  )
+  const labels = Object.entries(project.members['web'] ?? {}).flatMap(([label, value]) => {
+    if (!/\.(?:middlewares|options)$/.test(label) || random.below(2) === 0) {
+      return [[label, value] as const]
+    }
+    return label.endsWith('.options') ? [[label, 'default'] as const] : []
+  })
   // Its first service may serve only a path that no request here asks for.
   const early = {
     'r.early.rule': textOf({ hosts: project.rules[0]?.hosts ?? [], path: '/early' }),
@@ -223,7 +303,7 @@ function checkSetUp(seed: number): number {
       const keepsGuards = before.guards.every((one) =>
         after.guards.some((other) => other.replace('_', '-') === one.replace('_', '-')),
       )
-      const isSite = isSiteOf(before, url)
+      const isSite = isSiteOf(before, url) || after.target === before.target.replace('-', '_')
       return !isSite || isRefused(before) || !isServedBySite || keepsGuards
     },
   )

@@ -1,15 +1,17 @@
 // An edge with stacks and Compose projects, which answers requests with the ingress's own matching.
 import assert from 'node:assert/strict'
 import { routeWarnings } from '#api/edge/route-list.ts'
+import { ConnectionRoutes } from '#ingress/entry-point/connection-routes.ts'
 import { EdgeRequest } from '#ingress/http/message/edge-request.ts'
 import { compileMatcher } from '#ingress/router/matcher.ts'
+import { requiredCertificateOfHost } from '#ingress/tls/tls-requirements.ts'
 import { memoize, toJson } from '#model/catalog-object.ts'
 import { bindingChangesOf, servedEdgeOf } from '#model/cluster/edge-containers.ts'
 import { edgeId, edgeObject, routingOf, storedEdgeSettings } from '#model/cluster/edge.ts'
 import type { CompiledEdge } from '#model/edge/compile.ts'
 import type { EdgeContainerRecord } from '#model/edge/container-record.ts'
 import { isGuard } from '#model/edge/middleware.ts'
-import type { HttpRoute } from '#model/edge/route-model.ts'
+import type { EdgeRoutes, HandshakeOptions, HttpRoute, TcpRoute } from '#model/edge/route-model.ts'
 import { defaultEdgeSettings, type EdgeSettings } from '#model/edge/settings.ts'
 import { serviceView } from '#model/service.ts'
 import { FakeCluster, idOf } from './fakes/fake-cluster.ts'
@@ -20,9 +22,11 @@ export type ShortLabels = Record<string, string>
 /** Where a request leads. */
 export interface RequestFate {
   readonly route: HttpRoute | undefined
+  /** The TCP route that takes the connection instead. */
+  readonly relay?: TcpRoute
   /** The names of the services, containers or servers, or a status. */
   readonly target: string
-  /** The ranges of each allow list, and the target of each login. */
+  /** The CA of a required certificate, the ranges of each allow list, and the target of each login. */
   readonly guards: readonly string[]
 }
 
@@ -38,6 +42,10 @@ function expand(short: ShortLabels): ShortLabels {
 
 const predicateOf = memoize(({ matcher }: HttpRoute) => compileMatcher(matcher))
 const request = new EdgeRequest()
+const connectionsOf = memoize((routes: EdgeRoutes) => new ConnectionRoutes(routes, 'websecure'))
+
+const certificatesOf = (clientAuth: HandshakeOptions['clientAuth']): string[] =>
+  clientAuth?.isRequired ? [`certificate(${clientAuth.caPem.split('-').at(-1)?.trim()})`] : []
 
 /** One chosen node, and the edge's network `proxy`. Each change ends with a pass of the leader. */
 export class OwnedEdge extends FakeCluster {
@@ -120,15 +128,34 @@ export class OwnedEdge extends FakeCluster {
     return this.#list()
   }
 
-  advance(seconds: number): this {
+  passSeconds(seconds: number): this {
     this.#seconds += seconds
     return this.#bind()
   }
 
-  fateOf(url: string): RequestFate {
-    const { routes, upstreams } = this.edge
-    const isTls = url.startsWith('https:')
-    request.loadGet(new URL(url))
+  fateOf(text: string): RequestFate {
+    const { routes } = this.edge
+    const url = new URL(text)
+    const isTls = url.protocol === 'https:'
+    const connections = connectionsOf(routes)
+    const { requirements } = connections
+
+    const facts = { serverName: url.host, protocols: [], clientHost: '203.0.113.1' }
+    const relay = isTls ? connections.matchTls(facts)?.route : undefined
+    if (relay !== undefined) {
+      const guards = [
+        ...certificatesOf(requirements.ofRoute(relay).clientAuth),
+        ...relay.allowLists.map(String),
+      ]
+      return {
+        route: undefined,
+        relay,
+        guards,
+        target: relay.upstream ? this.#dial(relay.upstream) : '503',
+      }
+    }
+
+    request.loadGet(url)
     const route = routes.http.find(
       (one) =>
         one.isTls === isTls &&
@@ -137,28 +164,29 @@ export class OwnedEdge extends FakeCluster {
     )
     if (route === undefined) return { route, target: '404', guards: [] }
 
-    const dial = (key?: string): string => {
-      const { members = [] } = upstreams.find((one) => one.key === key) ?? {}
-      return (
-        members
-          .map((one) => one.container?.name ?? one.serviceName)
-          .sort()
-          .join() || 'dns'
-      )
-    }
     const { action, middlewares } = route
-    const guards = middlewares.filter(isGuard).map((step) => {
-      if (step.kind === 'forward-auth') return `login(${dial(step.upstream)})`
+    const steps = middlewares.filter(isGuard).map((step) => {
+      if (step.kind === 'forward-auth') return `login(${this.#dial(step.upstream)})`
       return step.kind === 'ip-allow-list' ? step.ranges.join() : step.kind
     })
-    const target = action.kind === 'forward' ? dial(action.upstream) : '503'
-    return { route, target, guards }
+    const required = isTls
+      ? [requirements.ofHost(url.host).clientAuth, requirements.ofRoute(route).clientAuth]
+      : [requiredCertificateOfHost(routes, url.host)]
+    const certificates = new Set(required.flatMap(certificatesOf))
+    const target = action.kind === 'forward' ? this.#dial(action.upstream) : '503'
+    return { route, target, guards: [...certificates, ...steps] }
   }
 
   /** The guards and the target of a cleartext request. */
   get(hostAndPath: string): string {
     const { guards, target } = this.fateOf(`http://${hostAndPath}`)
     return [...guards, target].join(' ')
+  }
+
+  #dial(key?: string): string {
+    const { members = [] } = this.edge.upstreams.find((one) => one.key === key) ?? {}
+    const names = members.map((one) => one.container?.name ?? one.serviceName)
+    return names.sort().join() || 'dns'
   }
 
   #list(): this {

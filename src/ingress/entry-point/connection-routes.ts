@@ -67,7 +67,7 @@ export class ConnectionRoutes {
 
   /** Returns the route of a TLS connection that is known not to carry HTTP. */
   matchTcpTls(facts: ConnectionFacts): CompiledTcpRoute | undefined {
-    return this.#named.find(({ matches }) => matches(facts)) ?? this.#catchAll[0]
+    return this.#named.find(({ matches }) => matches(facts)) ?? this.#matchCatchAll(facts)
   }
 
   /** Returns the route of a connection without TLS, or undefined if it goes to the HTTP routes. */
@@ -85,12 +85,21 @@ export class ConnectionRoutes {
     if (facts.serverName !== '*' && names.has(facts.serverName)) return undefined
     const named = this.#named.find(({ matches }) => matches(facts))
     if (named !== undefined) return named
-    return names.has('*') || names.has(wildcardOf(facts.serverName)) ? undefined : this.#catchAll[0]
+    return names.has('*') || names.has(wildcardOf(facts.serverName))
+      ? undefined
+      : this.#matchCatchAll(facts)
   }
 
-  #listOf({ tls, matcher }: TcpRoute): CompiledTcpRoute[] {
+  #matchCatchAll(facts: ConnectionFacts): CompiledTcpRoute | undefined {
+    for (const route of this.#catchAll) if (route.matches(facts)) return route
+    return undefined
+  }
+
+  #listOf({ tls, matcher, isCatchAll }: TcpRoute): CompiledTcpRoute[] {
     if (tls === 'none') return this.#plain
-    return matcher.kind === 'host' && matcher.name === '*' ? this.#catchAll : this.#named
+    return isCatchAll || (matcher.kind === 'host' && matcher.name === '*')
+      ? this.#catchAll
+      : this.#named
   }
 }
 

@@ -1,5 +1,5 @@
 // The ways through the edge: one for each alternative of a router's rule, on each of its entry points.
-import { byPrecedence, type LinkedRouter } from '../edge/build-routes.ts'
+import { byPrecedence, isTlsCatchAll, type LinkedRouter } from '../edge/build-routes.ts'
 import type { CompiledEdge } from '../edge/compile.ts'
 import { RivalIndex } from '../edge/rival-index.ts'
 import { reachOf, type RouteReach } from '../edge/route-reach.ts'
@@ -91,7 +91,9 @@ export class RouteWays {
     const cost = termCountOf(route) * Math.max(0, rivalTerms - comparisonsPerTerm)
     if (cost > this.#reserve) return []
     this.#reserve -= cost
-    return rivals.filter((rival) => !isLastResort(rival) && byPrecedence(rival, route) < 0)
+    return rivals.filter(
+      (rival) => !isTlsCatchAll(rival.linked.router) && byPrecedence(rival, route) < 0,
+    )
   }
 
   #wayOf(linked: LinkedRouter, term: RuleTerm, input: WayInput): RouterWay {
@@ -142,13 +144,6 @@ export class RouteWays {
 
 const termCountOf = ({ sites }: RouteReach): number =>
   sites.reduce((sum, terms) => sum + terms.length, 0)
-
-/** Whether it is a TLS route with HostSNI(`*`), which is the last at any priority. */
-const isLastResort = ({ linked: { router }, matcher }: RouteReach): boolean =>
-  router.protocol === 'tcp' &&
-  router.tls !== 'none' &&
-  matcher.kind === 'host' &&
-  matcher.name === '*'
 
 function exceptionsOf(own: RuleTerm, { scheme, port, ahead }: WayInput): WayException[] {
   return ahead.flatMap(({ linked, sites }) =>

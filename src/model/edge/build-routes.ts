@@ -94,6 +94,10 @@ export function stateOf(linked: LinkedRouter): 'active' | 'closed' | 'off' | 'in
 export const isClosedRouter = ({ target }: LinkedRouter): boolean =>
   target.kind === 'respond' && target.status === 503
 
+/** Whether it is a TLS router with HostSNI(`*`), which is the last at any priority. */
+export const isTlsCatchAll = ({ protocol, tls, matcher }: RouterDeclaration): boolean =>
+  protocol === 'tcp' && tls !== 'none' && matcher?.kind === 'host' && matcher.name === '*'
+
 /** What decides the precedence of a router. */
 export interface RankedRouter {
   readonly linked: LinkedRouter
@@ -292,7 +296,8 @@ function actionOf({ target, middlewares }: LinkedRouter): HttpRoute['action'] {
 function tcpRoute(linked: LinkedRouter, matcher: Matcher): TcpRoute {
   const { router, name, entryPoints, middlewares, target } = linked
   const tls: TcpRoute['tls'] = router.tls === 'redirect' ? 'none' : router.tls
-  const route = { name, entryPoints, matcher, tls, ...tlsOptionsOf(linked) }
+  const precedence = linked.excluded && isTlsCatchAll(router) && ({ isCatchAll: true } as const)
+  const route = { name, entryPoints, matcher, tls, ...tlsOptionsOf(linked), ...precedence }
   // No client is in an empty list.
   if (target.kind !== 'forward') return { ...route, allowLists: [[]], upstream: '' }
   const allowLists = middlewares.flatMap((one) =>

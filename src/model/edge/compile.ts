@@ -278,9 +278,13 @@ function separateContainers(
     return locks.has(one) ? { ...result, isWaiting: true } : result
   })
 
-  // A waiting router must not decide on the TLS options of the containers' host.
+  // A service's waiting or inactive router must not decide on the TLS options of the containers' host.
   const active = linked.map((one, at) => (routers[at]?.isWaiting ? routers[at] : one))
-  const confined = confine({ ...base, routers }, active, held)
+  const confined = confine({ ...base, routers }, active, held).map((entry, at): ConfinedRouter => {
+    const own = routers[at]
+    const problem = own?.isInactive && belongsToService(own) && own.problems.at(-1)
+    return problem ? [entry[0], problem] : entry
+  })
   return { base: { ...base, routers }, confined, held, taken }
 }
 
@@ -295,7 +299,8 @@ function resolveConflicts(
 ): ReturnType<typeof findCertificateGaps> {
   const linked = confined.map(([one]) => one)
   const intruders = confined.flatMap(([one, problem]) => (problem ? [[one, problem] as const] : []))
-  const locks = new Map([...new TlsHosts(settings, services, linked).findLocks(), ...intruders])
+  const remaining = confined.flatMap(([one, problem]) => (problem ? [] : one))
+  const locks = new Map([...new TlsHosts(settings, services, remaining).findLocks(), ...intruders])
   const hosts = new TlsHosts(
     settings,
     services,

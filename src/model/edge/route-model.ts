@@ -187,6 +187,8 @@ export interface TcpRoute extends RouteBase {
   /** Traefik's `inflightconn`: the connections that one source may have on each node. */
   readonly maxConnectionsPerSource?: number
   readonly upstream: string
+  /** Its rule is HostSNI(`*`), and it keeps that precedence although `matcher` leaves out some names. */
+  readonly isCatchAll?: true
 }
 
 /** Routes all UDP flows of its entry points. */

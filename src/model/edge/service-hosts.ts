@@ -1,7 +1,7 @@
 // Keeps stand-alone containers away from the hosts and the guards of services. A node reports its own
 // containers, so no label lifts these rules.
 import { memoize } from '../catalog-object.ts'
-import { hostsOf, withoutRequests, type LinkedRouter } from './build-routes.ts'
+import { hostsOf, isTlsCatchAll, withoutRequests, type LinkedRouter } from './build-routes.ts'
 import { fileOwner } from './declarations.ts'
 import { describeOwner, isSharedWith } from './ownership.ts'
 import type { Matcher } from './route-model.ts'
@@ -154,7 +154,11 @@ export function confineContainers(
         if (!host || !competes(linked, owner) || !mayOverlap(own, host)) continue
         const isUnderWider = exactNameOf(host) === '' && held.has(exactNameOf(own))
         if (isUnderWider && isHeldAgainst(linked, owner, held)) continue
-        if (protocol !== 'http' || !isWider(own, host, linked)) {
+        const keepsOtherHosts =
+          protocol === 'http'
+            ? isWider(own, host, linked)
+            : isTlsCatchAll(linked.router) && isHeldAgainst(linked, owner, held)
+        if (!keepsOtherHosts) {
           return withoutHost(
             linked,
             owner,

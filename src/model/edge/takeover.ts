@@ -1,5 +1,5 @@
 // Keeps one stack from taking the requests of another, or from reaching its tasks past their guard.
-import { withoutRequests, type LinkedRouter } from './build-routes.ts'
+import { isTlsCatchAll, withoutRequests, type LinkedRouter } from './build-routes.ts'
 import { fileOwner, type EdgeService } from './declarations.ts'
 import { isGuard } from './middleware.ts'
 import {
@@ -77,6 +77,9 @@ function remedy(route: RouteReach, rival: RouteReach): string {
 const withoutProvider = (name: string): string => name.replace(/@(?:swarm|docker)$/, '')
 
 const isNewcomer = ({ linked }: RouteReach): boolean => isConfined(linked.service, linked.router)
+
+const isNewCatchAll = (route: RouteReach): boolean =>
+  isNewcomer(route) && isTlsCatchAll(route.linked.router)
 
 /** Whether both routes can lead to the tasks of one service. */
 function reachesSameTasks(closed: RouteReach, { linked: { target } }: RouteReach): boolean {
@@ -337,7 +340,7 @@ class TakeoverCheck {
         !route.isClosed &&
         // No new owner lifts a guard of the dynamic file.
         !(serviceOf(closed) === fileOwner && serviceOf(route).isScoped) &&
-        (!closed.hasExactHosts || this.#isOlder(route, closed)) &&
+        (this.#isOlder(route, closed) || !(closed.hasExactHosts || isNewCatchAll(route))) &&
         !isSharedWith(serviceOf(route), serviceOf(closed)) &&
         !reachesSameTasks(closed, route) &&
         takenBy(closed, route) === 'all',

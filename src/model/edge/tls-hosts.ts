@@ -99,18 +99,36 @@ export class TlsHosts {
     if (!this.#hasLeaders) return locks
 
     for (const site of this.#routers) {
-      if (site.target.kind !== 'forward' || this.#isRedirect(site)) continue
+      // A router of the file may forward only in the compilation with containers.
+      const forwards = site.target.kind === 'forward'
+      if ((!forwards && site.service !== fileOwner) || this.#isRedirect(site)) continue
       for (const leaders of servedHostsOf(site).map((host) => this.#leadersOfHost(host))) {
         const permitted = [site, ...leaders.filter((one) => this.#mayRestrict(one, site))]
         for (const leader of leaders) {
           const wanted = leader.requiredCertificate
           if (locks.has(leader) || lacksOptions(leader)) continue
+          if (!forwards && !leader.service.isScoped) continue
           if (permitted.some((one) => coversClientAuth(one.requiredCertificate, wanted))) continue
           locks.set(leader, describeLock(leader, site))
         }
       }
     }
-    return locks
+    return new Map([...this.#findLocksForAnyHost(), ...locks])
+  }
+
+  /** Finds the new routers for all hosts that would replace the CAs of the oldest such router. */
+  #findLocksForAnyHost(): (readonly [LinkedRouter, string])[] {
+    const [first, ...others] = this.#routers.filter(
+      (one) =>
+        verifyingCaOf(one) &&
+        servedHostsOf(one).some((host) => host.kind === 'host' && host.name === '*'),
+    )
+    if (first === undefined) return []
+    return others
+      .filter((one) => one.service.isScoped && verifyingCaOf(one) !== verifyingCaOf(first))
+      .filter((one) => one.entryPoints.some((name) => first.entryPoints.includes(name)))
+      .filter((one) => !this.#mayRestrict(one, first))
+      .map((one) => [one, describeLock(one, first)])
   }
 
   /**

@@ -6,7 +6,9 @@ import { describeOwner, isSameStack, isSharedWith, shareLabelFor } from '../owne
 import { isRedirect, reachOf, takenBy, type RouteReach } from '../route-reach.ts'
 import { overlapOf, type RuleTerm } from '../rule-overlap.ts'
 import { belongsToService, isHeldAgainst, type LinkedEdge } from '../service-hosts.ts'
+import type { EdgeSettings } from '../settings.ts'
 import { displaces } from '../takeover.ts'
+import { coversClientAuth } from '../tls-requirement.ts'
 import {
   describeRouteOwner,
   isSuccessorOf,
@@ -115,7 +117,38 @@ export function findHeldHosts(
     }
   }
 
+  const relays = routesOf(
+    routers.filter((one) => one.service.container && one.router.protocol === 'tcp'),
+  )
+  for (const route of wideRoutes.filter(({ linked }) => isNewerService(linked, settings))) {
+    const problem = findDisplacedRelay(route, relays, held)
+    if (problem !== undefined) locks.getOrInsert(route.linked, problem)
+  }
   return { held, taken: [...taken.values()], locks }
+}
+
+const isNewerService = (linked: LinkedRouter, settings: EdgeSettings): boolean =>
+  linked.service.isScoped === true &&
+  !linked.service.container &&
+  !isImportedWithContainers(linked, settings)
+
+/**
+ * Describes the TCP route of a container that an HTTPS route for all hosts would displace. Such a route
+ * takes whole connections, so `spareHeldHosts` cannot leave them out.
+ */
+function findDisplacedRelay(
+  route: RouteReach,
+  relays: readonly RouteReach[],
+  held: HeldHosts['held'],
+): string | undefined {
+  const { linked } = route
+  if (linked.router.protocol !== 'http') return undefined
+  const relay = relays.find(
+    (one) =>
+      !mayReplace(route, one) && displaces(route, one) && isHeldAgainst(one.linked, linked, held),
+  )?.linked
+  if (relay === undefined) return undefined
+  return `it would take the connections of route ${relay.router.name} of ${describeOwner(relay.service)}; if that is intended, give that container the label ${shareLabelFor(linked.service)}`
 }
 
 /**
@@ -128,9 +161,7 @@ export function spareHeldHosts(edge: LinkedEdge, held: HeldHosts['held']): Linke
     (one) => (one.service.container && reachOf(one, settings)) ?? [],
   )
   const routers = edge.routers.map((linked) => {
-    const { isScoped, container } = linked.service
-    const isNewer = isScoped && !container && !isImportedWithContainers(linked, settings)
-    const route = isNewer ? reachOf(linked, settings) : null
+    const route = isNewerService(linked, settings) ? reachOf(linked, settings) : null
     if (route === null || route.hasExactHosts || isRedirect(route)) return linked
     const spared = holders.filter(
       (one) =>
@@ -166,6 +197,23 @@ const hasInputsOf = (route: RouteReach, other: RouteReach): boolean =>
 const isAsGuarded = (route: RouteReach, model: RouteReach): boolean =>
   model.isClosed ? route.isGuarded : hasGuardsOf(route.linked, model.linked, hasMovedToStack)
 
+/** Whether no successor requires the certificate of an HTTPS route, which applies to all paths of its host. */
+function losesCertificate(
+  { linked }: RouteReach,
+  site: string,
+  successors: readonly RouteReach[],
+): boolean {
+  if (linked.router.protocol !== 'http' || !linked.tlsOptions || !linked.requiredCertificate) {
+    return false
+  }
+  return !successors.some(
+    (one) =>
+      one.linked.router.protocol === 'http' &&
+      termsFor(one, site).length > 0 &&
+      coversClientAuth(one.linked.requiredCertificate, linked.requiredCertificate),
+  )
+}
+
 /** Whether the `fresh` routes among `successors` would serve a request of a site with less than `guard` asks of it now. */
 function isWeakened(
   guard: RouteReach,
@@ -177,6 +225,8 @@ function isWeakened(
   if (fresh.length === 0) return false
   const isOwn = holders.includes(guard)
   if (!isOwn && holders.every((one) => takenBy(guard, one) === 'none')) return false
+  if (isOwn && losesCertificate(guard, site, successors)) return true
+
   const host = holders.flatMap((one) => termsFor(one, site))[0]?.host ?? null
   const termsOn = (route: RouteReach): RuleTerm[] => {
     const named = termsFor(route, site)

@@ -218,7 +218,7 @@ test("a project that one Traefik had served keeps another's guarded backend, but
     site.isBinding = false
     site.run('old', 'web', open('old')).run('shop', 'web', guarded('shop')).run('hook', 'web', hook)
     site.isBinding = true
-    site.advance(1).removeContainer('hook-web').run('hook', 'web', hook)
+    site.passSeconds(1).removeContainer('hook-web').run('hook', 'web', hook)
     site.run('old', 'two', labels).run('shop', 'web', guarded('shop'))
 
     assert.deepEqual(
@@ -254,16 +254,17 @@ test('a stack with the same routes and guards takes over from an absent project'
 
 test('the later services of a deploy keep the guards of an absent project', () => {
   const [site, later] = [shop(), shop()]
-  for (const it of [site, later])
+  for (const it of [site, later]) {
     it.removeContainer('shop-web').deploy('shop', 'web', guarded('shop'))
+  }
 
   assert.match(site.deploy('shop', 'admin', open('admin', admin)), /would lose a guard/)
   site.deploy('shop', 'api', guarded('api', 'Host(`shop.test`) && PathPrefix(`/api`)'))
-  assert.equal(site.advance(3600).get('shop.test/admin'), `${office} shop_web`)
+  assert.equal(site.passSeconds(3600).get('shop.test/admin'), `${office} shop_web`)
   assert.equal(site.get('shop.test/api'), `${office} shop_api`)
   assert.equal(release(site, 'shop.test').get('shop.test/admin'), 'shop_admin')
 
-  later.advance(3600).deploy('shop', 'admin', open('admin', admin))
+  later.passSeconds(3600).deploy('shop', 'admin', open('admin', admin))
   assert.equal(later.get('shop.test/admin'), 'shop_admin')
 })
 
@@ -284,4 +285,54 @@ test('containers outside of projects are replicas if their labels are the same',
   assert.equal(site.get('w.test'), `${office} w1,w2`)
   assert.equal(site.removeContainer('w1').get('w.test'), `${office} w2`)
   assert.equal(site.removeContainer('w2').run('', 'w3', guarded('w')).get('w.test'), `${office} w3`)
+})
+
+test("a container's TLS route for all names yields only the hosts of newer services", () => {
+  const relay = {
+    'traefik.tcp.routers.all.rule': 'HostSNI(`*`)',
+    'traefik.tcp.routers.all.tls.passthrough': 'true',
+  }
+  const site = new OwnedEdge().run('relay', 'web', relay)
+  site.deploy('wiki', 'web', open('wiki'))
+  const fallback = { ...open('any', 'PathPrefix(`/`)'), 'r.any.tls': 'true' }
+  assert.match(
+    site.deploy('any', 'web', fallback),
+    /would take the connections of route all@docker/,
+  )
+  const targets = () => ['a', 'wiki'].map((name) => site.fateOf(`https://${name}.test`).target)
+  assert.deepEqual(targets(), ['relay-web', '404'])
+
+  site.run('relay', 'pages', fallback)
+  assert.deepEqual(targets(), ['relay-pages', '404'])
+})
+
+const signedBy = (name: string) => ({
+  clientAuth: {
+    caFiles: [`-----BEGIN CERTIFICATE-----${name}`],
+    clientAuthType: 'RequireAndVerifyClientCert',
+  },
+})
+const tls = { options: { staff: signedBy('staff'), guests: signedBy('guests') } }
+const secure = (name: string, rule: string, options = 'default'): ShortLabels => ({
+  ...open(name, rule),
+  [`r.${name}.tls.options`]: options,
+})
+
+test('a takeover keeps the client certificate that another path requires for the host', () => {
+  const api = secure('api', 'Host(`shop.test`) && PathPrefix(`/api`)')
+  const site = new OwnedEdge().configure({ Dynamic: { tls } }).run('shop', 'api', api)
+  site.run('shop', 'admin', secure('admin', admin, 'staff@file'))
+  assert.match(site.deploy('shop', 'api', api), /would lose a guard/)
+  assert.match(site.deploy('shop', 'admin', secure('admin', admin, 'staff@file')), /takes over/)
+})
+
+test("a new stack changes no client certificate of the file's hosts, nor of a rule for all hosts", () => {
+  const http = { routers: { f: { rule: 'Host(`shop.test`)', service: 'a@docker', tls: {} } } }
+  const site = new OwnedEdge().run('a', 'web', open('a')).configure({ Dynamic: { http, tls } })
+  site.deploy('b', 'web', secure('b', admin, 'staff@file'))
+  assert.deepEqual(site.fateOf('https://shop.test').guards, [])
+
+  site.deploy('c', 'web', secure('c', 'PathPrefix(`/c`)', 'staff@file'))
+  site.deploy('d', 'web', secure('d', 'PathPrefix(`/longer`)', 'guests@file'))
+  assert.deepEqual(site.fateOf('https://x.test/c').guards, ['certificate(staff)'])
 })
