@@ -74,11 +74,11 @@ export interface RecvTarget extends OpTarget {
 export type NextIteration = 'now' | 'after-node' | 'when-woken'
 
 /**
- * After the ring has been idle for `minMs`, its first `runs` iterations do not wait for CQEs. Work
- * after a long rest is usually a single PING, and waiting for more would wake the thread twice in
- * vain.
+ * After the ring has been idle for `minMs`, its next `runs` iterations do not wait for CQEs. Work
+ * after a rest is usually a single PING or a single request with its response, and waiting for more
+ * would wake the thread twice in vain.
  */
-const afterRest = { minMs: 50, runs: 8 } as const
+const afterRest = { minMs: 3, runs: 24 } as const
 
 /**
  * One io_uring instance. Its methods queue SQEs, and `runOnce` submits them, waits and dispatches
@@ -247,6 +247,7 @@ export class Ring {
     if (this.#reap() + queued > 0) {
       this.#hasWorked = true
       this.#setActive(true)
+      if (this.#briefRuns > 0) return 'now'
       // Node runs at once if it has I/O events, and after each tick for its timers.
       return isWatching && this.#isTicking && this.#isNodeWatched ? 'now' : 'after-node'
     }
@@ -293,7 +294,7 @@ export class Ring {
     this.#isActive = isActive
     const nowMs = performance.now()
     const isAfterRest = isActive && nowMs - this.#idleSinceMs >= afterRest.minMs
-    this.#briefRuns = isAfterRest ? afterRest.runs : 0
+    if (isAfterRest) this.#briefRuns = afterRest.runs
     if (!isActive) this.#idleSinceMs = nowMs
     Atomics.store(this.#words, this.#memory.cqFlags, isActive ? IORING_CQ_EVENTFD_DISABLED : 0)
   }

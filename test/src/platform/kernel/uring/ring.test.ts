@@ -144,3 +144,32 @@ test(
     assert.match(probeRing() ?? '', /used up the spare rings/)
   },
 )
+
+test(
+  'after a rest, a request and its response make the ring wait for nothing',
+  { skip },
+  async (t) => {
+    const calls = getSyscalls() ?? assert.fail()
+    const woken = Promise.withResolvers<void>()
+    const ring = new Ring(slabs, { ...noopRingEvents, onWake: woken.resolve })
+    t.after(() => ring.close())
+    let nowMs = 0
+    t.mock.method(performance, 'now', () => nowMs)
+    const enter = t.mock.method(calls, 'enter')
+
+    /** Completes one operation, runs the ring until it is idle, and returns whether it has waited. */
+    const waits = (): boolean => {
+      enter.mock.resetCalls()
+      ring.pollConnected({ fd: -1, slot: 0, generation: 0 })
+      while (ring.runOnce() !== 'when-woken');
+      return enter.mock.calls.some(({ arguments: [, , , minComplete] }) => minComplete > 0)
+    }
+
+    // A ring can wait only after its first wake-up.
+    waits()
+    await woken.promise
+    nowMs += 20
+    assert.deepEqual([waits(), waits()], [false, false])
+    assert.ok(Array.from({ length: 20 }, waits).includes(true), 'under steady load it waits again')
+  },
+)
