@@ -27,7 +27,7 @@ import { addressHolder } from './address-holder-schema.ts'
  * daemon gains a message that older ingresses reject. The daemon replaces an ingress of another
  * revision, even of the same version.
  */
-export const controlRevision = 10
+export const controlRevision = 11
 
 /** The control socket of the active ingress, in the data directory. */
 export const controlSocketName = 'ingress.sock'
@@ -283,6 +283,7 @@ const change: z.ZodType<RouteDelta> = tableFields.extend({
   closed: z.array(z.object({ protocol, port })),
   removedUpstreams: z.array(z.string()).exactOptional(),
   keepsEdge: z.boolean().exactOptional(),
+  keptRoutes: z.array(z.object({ at: count, from: count, count })).exactOptional(),
   keepsPeers: z.boolean().exactOptional(),
   keepsLocalTasks: z.boolean().exactOptional(),
 })

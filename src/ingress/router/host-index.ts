@@ -30,11 +30,12 @@ export class HostIndex<Route extends IndexedRoute> {
    * their rank.
    */
   add(route: Route, matcher: Matcher): void {
-    const names = possibleHosts(matcher)
-    if (names === null) this.#anyHost.push(route)
-    for (const name of names ?? []) {
-      const key = ascii(name.startsWith('*.') ? name.slice(1) : bracketed(name))
-      this.#byHost.getOrInsertComputed(hashHost(key, 0, key.length), () => []).push(route)
+    const hashes = hashesByRule.getOrInsertComputed(matcher, hashHosts)
+    if (hashes === null) this.#anyHost.push(route)
+    for (const hash of hashes ?? []) {
+      const routes = this.#byHost.get(hash)
+      if (routes === undefined) this.#byHost.set(hash, [route])
+      else routes.push(route)
     }
   }
 
@@ -69,6 +70,16 @@ function firstMatch<Route extends IndexedRoute>(
     if (route.matches(request)) return route
   }
   return best
+}
+
+/** Caches `hashHosts`. A rule that did not change keeps its identity in the next route table. */
+const hashesByRule = new WeakMap<Matcher, readonly number[] | null>()
+
+function hashHosts(matcher: Matcher): number[] | null {
+  const keys = possibleHosts(matcher)?.map((name) =>
+    ascii(name.startsWith('*.') ? name.slice(1) : bracketed(name)),
+  )
+  return keys?.map((key) => hashHost(key, 0, key.length)) ?? null
 }
 
 /** Returns names of which a request must have one to match, or null if the rule has no such list. */

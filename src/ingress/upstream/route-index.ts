@@ -86,6 +86,7 @@ export class Upstream implements ListenerKey {
   isRemoved = false
   /** The number of round-robin picks so far. */
   pickSequence = 0
+  #config: ListenerConfig | EdgeUpstreamConfig | undefined
 
   constructor(config: ListenerConfig | EdgeUpstreamConfig) {
     this.key = 'key' in config ? config.key : listenerKey(config)
@@ -97,6 +98,8 @@ export class Upstream implements ListenerKey {
   }
 
   update(config: ListenerConfig | EdgeUpstreamConfig): this {
+    if (config === this.#config) return this
+    this.#config = config
     this.serviceId = config.serviceId
     this.port = config.port
     this.serviceName = config.serviceName

@@ -10,6 +10,7 @@ import type { NetworkTable } from '#wire/tables/network-table.ts'
 import { diffRoutes } from '#wire/tables/route-delta.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
 import {
+  controlRevision,
   controlSocketName,
   fromIngressSchema,
   maxIngressMessageBytes,
@@ -257,7 +258,9 @@ export class IngressLink {
     const previous = this.#sentTable
     this.#pendingTable = null
     this.#sentTable = table
-    if (previous === null) return this.send({ kind: 'routes', table })
+    // An ingress of another revision serves until its successor takes over, and could misread a delta.
+    const readsDeltas = this.#ready?.revision === controlRevision
+    if (previous === null || !readsDeltas) return this.send({ kind: 'routes', table })
     this.send({ kind: 'routes-changed', change: diffRoutes(previous, table) })
   }
 

@@ -1,12 +1,14 @@
+import type { EdgeRoutes } from '#model/edge/route-model.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { EdgeUpstreamConfig, ListenerConfig, RouteTable } from './route-table.ts'
-import { diffByKey } from './sorted-list.ts'
+import { diffByKey, diffInOrder, joinInOrder, type KeptRange } from './sorted-list.ts'
 
 type ListenerPort = Pick<ListenerConfig, 'protocol' | 'port'>
 
 /**
- * The difference between two route tables. Listeners and the edge's upstreams are deltas, because
- * few of thousands change at once. The other fields are complete, or marked as kept.
+ * The difference between two route tables. Listeners and the edge's HTTP routes and upstreams are
+ * deltas, because few of thousands change at once. The other fields are complete, or marked as
+ * kept.
  */
 export interface RouteDelta extends RouteTable {
   /** The listeners that were added or changed. */
@@ -19,6 +21,8 @@ export interface RouteDelta extends RouteTable {
   readonly removedUpstreams?: readonly string[]
   /** `edge` is left out, because it did not change. */
   readonly keepsEdge?: boolean
+  /** The routes that `edge.http` leaves out, because they did not change. */
+  readonly keptRoutes?: readonly KeptRange[]
   /** `peers` is empty, because it did not change. */
   readonly keepsPeers?: boolean
   /** `localTasks` is empty, because it did not change. */
@@ -44,16 +48,34 @@ export function diffRoutes(before: RouteTable, after: RouteTable): RouteDelta {
   const upstreams = diffByKey(before.edgeUpstreams ?? [], edgeUpstreams, ({ key }) => key)
   return {
     ...delta,
-    ...(jsonEqual(before.edge, edge) ? { keepsEdge: true } : { edge }),
+    ...diffEdge(before.edge, edge),
     edgeUpstreams: upstreams.changed,
     removedUpstreams: upstreams.removed.map(({ key }) => key),
   }
 }
 
+function diffEdge(
+  before: EdgeRoutes | undefined,
+  after: EdgeRoutes,
+): Pick<RouteDelta, 'edge' | 'keepsEdge' | 'keptRoutes'> {
+  if (before === undefined) return { edge: after }
+  if (jsonEqual(before, after)) return { keepsEdge: true }
+  const { kept, changed } = diffInOrder(before.http, after.http, ({ name }) => name)
+  return { edge: { ...after, http: changed }, keptRoutes: kept }
+}
+
 /** Returns the table after the delta. Whatever did not change keeps its object identity. */
 export function applyRouteDelta(
   before: RouteTable | null,
-  { closed, removedUpstreams = [], keepsEdge, keepsPeers, keepsLocalTasks, ...change }: RouteDelta,
+  {
+    closed,
+    removedUpstreams = [],
+    keepsEdge,
+    keptRoutes = [],
+    keepsPeers,
+    keepsLocalTasks,
+    ...change
+  }: RouteDelta,
 ): RouteTable {
   const replaced = new Set([...closed, ...change.listeners].map(portKeyOf))
   const kept = before?.listeners.filter((listener) => !replaced.has(portKeyOf(listener))) ?? []
@@ -63,8 +85,11 @@ export function applyRouteDelta(
     ...(keepsPeers === true && { peers: before?.peers ?? [] }),
     ...(keepsLocalTasks === true && { localTasks: before?.localTasks ?? [] }),
   }
-  const edge = keepsEdge === true ? before?.edge : change.edge
+
+  const http = joinInOrder(before?.edge?.http ?? [], keptRoutes, change.edge?.http ?? [])
+  const edge = keepsEdge === true ? before?.edge : change.edge && { ...change.edge, http }
   if (edge === undefined) return table
+
   const changed = change.edgeUpstreams ?? []
   const stale = new Set([...removedUpstreams, ...changed.map(({ key }) => key)])
   const unchanged = before?.edgeUpstreams?.filter(({ key }) => !stale.has(key)) ?? []

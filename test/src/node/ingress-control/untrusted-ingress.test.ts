@@ -9,6 +9,7 @@ import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
 import { nodeId } from '#mesh/base/ids.ts'
 import { decodeJson, encodeFrame, encodeJson, FrameSplitter, isRefused } from '#mesh/wire/frames.ts'
+import { IngressLink } from '#node/ingress-control/ingress-link.ts'
 import { IngressSupervisor } from '#node/ingress-control/ingress-supervisor.ts'
 import { signTable, verifyTable } from '#node/ingress-control/table-signature.ts'
 import { productVersion } from '#platform/runtime/paths.ts'
@@ -48,12 +49,17 @@ const changed = (fields: Partial<OverlayNetwork>): NetworkTable => ({
   networks: [{ ...network, ...fields }],
 })
 
-/** Has a supervisor adopt a server of this process, which sends these fields in `ready`. */
-async function adopt(t: TestContext, fields: Partial<FromIngress & { kind: 'ready' }>) {
+type ReadyFields = Partial<FromIngress & { kind: 'ready' }>
+
+/** Has a daemon's part connect to a server of this process, which sends these fields in `ready`. */
+async function serve<Part>(
+  fields: ReadyFields,
+  start: (options: Parameters<typeof IngressSupervisor.start>[0]) => Promise<Part>,
+) {
   const dataDir = mkdtempSync(join(tmpdir(), 'untrusted-'))
   const options = { ...supervisorOptions, dataDir, dataPathPort: 1, clock: new FakeClock() }
   const server = createServer().listen(join(dataDir, 'ingress.sock'))
-  const started = IngressSupervisor.start(options)
+  const started = start(options)
   const [socket] = (await once(server, 'connection')) as [Socket]
   const send = (message: FromIngress): void => void socket.write(encodeFrame(encodeJson(message)))
   const received: ToIngress[] = []
@@ -67,11 +73,23 @@ async function adopt(t: TestContext, fields: Partial<FromIngress & { kind: 'read
   const settings = { listenAddr, publishAddr, dataPathPort, workers, engine }
   const build = { version: productVersion, revision: controlRevision, settings }
   send({ kind: 'ready', ...build, pid: 1, engine, sockets: [], isRetired: false, ...fields })
-  const supervisor = await started
-  t.after(async () => {
-    await supervisor.stop({ leaveRunning: true })
+  const close = (): void => {
     server.close()
     rmSync(dataDir, { recursive: true })
+  }
+  return { part: await started, send, received, close }
+}
+
+async function adopt(t: TestContext, fields: ReadyFields) {
+  const {
+    part: supervisor,
+    send,
+    received,
+    close,
+  } = await serve(fields, (options) => IngressSupervisor.start(options))
+  t.after(async () => {
+    await supervisor.stop({ leaveRunning: true })
+    close()
   })
   return { supervisor, send, received }
 }
@@ -102,6 +120,27 @@ test('an ingress gets no key of the node, and hands a genuine table to the next 
   const sent = received.find((message) => message.kind === 'identity')?.identity
   assert.match(sent?.tlsKeyPem ?? '', /PRIVATE KEY/)
   assert.notEqual(sent?.tlsKeyPem, identity.tlsKeyPem)
+})
+
+test('an ingress of another revision gets whole route tables, and no deltas', async (t) => {
+  const kinds = []
+  for (const revision of [controlRevision - 1, controlRevision]) {
+    const {
+      part: link,
+      received,
+      close,
+    } = await serve({ revision }, (options) =>
+      IngressLink.connect({ ...options, version: productVersion }),
+    )
+    t.after(() => {
+      link?.close()
+      close()
+    })
+    for (const port of [1, 2]) link?.sendRoutes(buildTable(self, { port }))
+    await waitFor('the greeting and both tables have arrived', () => received.length === 3)
+    kinds.push(received[2]?.kind)
+  }
+  assert.deepEqual(kinds, ['routes', 'routes-changed'])
 })
 
 test('the signature covers what changes the host, and survives a delta', () => {

@@ -1,7 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { nodeId } from '#mesh/base/ids.ts'
+import type { HttpRoute } from '#model/edge/route-model.ts'
 import { defaultIngressOptions } from '#model/labels/ingress-options.ts'
+import * as fc from '#test/support/fast-check.ts'
+import { toIngressSchema } from '#wire/ingress-message.ts'
 import { applyRouteDelta, diffRoutes } from '#wire/tables/route-delta.ts'
 import type { ListenerConfig, RouteTable } from '#wire/tables/route-table.ts'
 
@@ -45,4 +48,38 @@ test('distinguishes the TCP and UDP listeners of one port', () => {
   const before = table(1, listener(53, 1), listener(53, 1, 'udp'))
   const after = table(2, listener(53, 1))
   assert.deepEqual(applyRouteDelta(before, diffRoutes(before, after)), after)
+})
+
+/** A table with a route for each number. Numbers that differ by 10 give different routes of one name. */
+function withRoutes(numbers: readonly number[]): RouteTable {
+  const http = numbers.map((number): HttpRoute => ({
+    name: `r${number % 10}`,
+    entryPoints: ['web'],
+    isTls: false,
+    matcher: { kind: 'host', name: `${number}.test` },
+    middlewares: [],
+    action: { kind: 'ping' },
+  }))
+  return { ...table(1), edge: { entryPoints: [], http, tcp: [], udp: [] }, edgeUpstreams: [] }
+}
+
+test('a delta holds only the changed HTTP routes, and the other routes keep their identity', () => {
+  const before = withRoutes([1, 2, 3, 4, 5])
+  const delta = diffRoutes(before, withRoutes([5, 1, 12, 3]))
+  assert.deepEqual(delta.edge, withRoutes([12]).edge)
+  assert.equal(applyRouteDelta(before, delta).edge?.http[0], before.edge?.http[4])
+})
+
+test('a delta reproduces any list of routes in its order', () => {
+  const tables = fc.array(fc.nat(15)).map(withRoutes)
+  fc.assert(
+    fc.property(tables, tables, (before, after) => {
+      const message = toIngressSchema.parse({
+        kind: 'routes-changed',
+        change: diffRoutes(before, after),
+      })
+      assert.ok(message.kind === 'routes-changed')
+      assert.deepEqual(applyRouteDelta(before, message.change), after)
+    }),
+  )
 })
