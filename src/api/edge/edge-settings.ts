@@ -216,7 +216,7 @@ export const updateEdge: ApiHandler<'POST /mesh/edge'> = async (context, request
   const Settings = await retryOnContention(context, write)
   if (change.Enabled || change.Containers.length > 0) await awaitListings(context)
 
-  const routeWarnings = Settings.Enabled ? allRouteWarnings(context.localView(), Settings) : []
+  const routeWarnings = allRouteWarnings(context.localView())
   const Nodes = selectedNodes(context.localView().catalog, Settings).map(({ name }) => name)
   const constraintWarnings = (change.Constraints ?? [])
     .filter(isSelfReported)

@@ -356,8 +356,9 @@ export const trustWarningsOf = (context: ApiContext, trust: readonly string[] = 
     : trustWarnings(trust, containerSourcesOf(context.localView(), context.deps.node.self))
 
 /** Returns the problems of all services, each with the name of its service. */
-export function allRouteWarnings(view: ClusterView, settings: EdgeSettings): string[] {
-  const compiled = plannedEdgeOf(view, settings)
+export function allRouteWarnings(view: ClusterView): string[] {
+  const compiled = servedEdgeOf(view)
+  if (compiled === null) return []
   return boundWarnings([
     ...withOwners(compiled, compiled.problems).flatMap(([owner, texts]) =>
       texts.map((text) => `${describeOwner(owner)}: ${shorten(text)}`),

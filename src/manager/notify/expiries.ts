@@ -7,7 +7,7 @@ import { certificatesOf, type StoredCertificate } from '#model/certificates/cert
 import { edgeSettingsOf } from '#model/cluster/edge.ts'
 import type { Expiry } from '#model/diagnosis/observations.ts'
 import type { EdgeSettings } from '#model/edge/settings.ts'
-import { readDynamicFile } from '#model/edge/traefik/dynamic-file.ts'
+import { dynamicFileOf } from '#model/edge/traefik/dynamic-file.ts'
 import { receiversOf, type NotifyReceiver } from '#model/notify/receiver.ts'
 import { dataByName, type DataView } from '#model/secrets/data-object.ts'
 import { userExpiriesOf } from '../health/certificate-rules.ts'
@@ -39,11 +39,11 @@ function ofBundle(pem: string | undefined, about: Omit<Expiry, 'notAfterMs'>): E
   return times.length === 0 ? [] : [{ ...about, notAfterMs: Math.max(...times) }]
 }
 
-const ofEdge = memoize(({ Acme, Dynamic = {} }: EdgeSettings): Expiry[] => {
-  const { transports, tlsOptions } = readDynamicFile(Dynamic)
+const ofEdge = memoize((settings: EdgeSettings): Expiry[] => {
+  const { transports, tlsOptions } = dynamicFileOf(settings)
   const remedy = 'add its successor to the dynamic file, and run `meshctl edge apply`'
   return [
-    ...ofBundle(Acme?.CaPem, {
+    ...ofBundle(settings.Acme?.CaPem, {
       key: 'acme-ca',
       subject: 'ACME',
       what: 'the CA of the ACME server',

@@ -31,6 +31,7 @@ export function diffWays(before: readonly AccessWay[], after: readonly AccessWay
   const changes: WayChange[] = []
   for (const [key, way] of next) {
     const former = old.get(key)
+    if (former === way) continue
     if (former === undefined) {
       const lifted = isOpenToAnyone(way) && findBypassed(way, guarded.get(way.target.name))
       changes.push({ effect: 'opens', way, ...(lifted && { lifted }) })
@@ -84,7 +85,7 @@ const maxWiderRoutes = 16
 function addLostExceptions(from: Map<string, AccessWay>, to: Map<string, AccessWay>): void {
   for (const [key, way] of from) {
     const counterpart = to.get(key)
-    if (way.route === undefined || counterpart?.route === undefined) continue
+    if (!way.route?.exceptions.length || counterpart?.route === undefined) continue
     const { exceptions: remaining } = counterpart.route
     const addresses = new Set(remaining.map(({ address }) => address))
     const wider = remaining.slice(0, maxWiderRoutes).flatMap((it) => it.linked.router.matcher ?? [])

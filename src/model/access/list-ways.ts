@@ -3,6 +3,8 @@ import { formatHostPort } from '#mesh/base/host-port.ts'
 import { isLoopbackIp } from '#mesh/base/ip-address.ts'
 import { memoize } from '../catalog-object.ts'
 import type { CompiledEdge } from '../edge/compile.ts'
+import type { RouteReach } from '../edge/route-reach.ts'
+import { jsonEqual } from '../json-equal.ts'
 import { containerOptionsOf, isSameHostPort } from '../labels/container-options.ts'
 import { openLabel, readLabel } from '../labels/service-labels.ts'
 import { besideSwarmSuffix } from '../network.ts'
@@ -65,11 +67,12 @@ const serviceWorkloadOf = memoize((service: ServiceView): Workload => {
 })
 
 function routedContainersOf({ edge, recordOf }: AccessState): Workload[] {
+  if (!edge?.services.some(({ container }) => container)) return []
   const routed = new Set([
-    ...(edge?.upstreams ?? []).flatMap(({ members }) => members.map((it) => it.serviceId)),
-    ...(edge?.routers ?? []).map(({ service }) => service.id),
+    ...edge.upstreams.flatMap(({ members }) => members.map((it) => it.serviceId)),
+    ...edge.routers.map(({ service }) => service.id),
   ])
-  return (edge?.services ?? []).flatMap(({ id, name, container, isOnHostNetwork }) => {
+  return edge.services.flatMap(({ id, name, container, isOnHostNetwork }) => {
     if (container === undefined || !routed.has(id)) return []
     const { compose, access } = recordOf?.(container) ?? {}
     const { published = [], networks = [], openWays = [] } = access ?? {}
@@ -109,6 +112,19 @@ const serverTarget = (name: string): AccessTarget => ({
   openWays: [],
 })
 
+/** Caches the ways of the routers that have their hosts to themselves, with the targets of those ways. */
+const lastWays = new WeakMap<RouteReach, { ends: readonly WayEnd[]; ways: AccessWay[] }>()
+
+interface WayEnd {
+  readonly target: AccessTarget
+  readonly port: number
+}
+
+/** Ways are grouped by the identity of their target, except for a server. */
+const isSameEnd = ({ target, port }: WayEnd, other: WayEnd | undefined): boolean =>
+  port === other?.port &&
+  (target.kind === 'server' ? jsonEqual(target, other.target) : target === other.target)
+
 function edgeWays(
   edge: CompiledEdge,
   wanted: readonly Workload[],
@@ -129,13 +145,21 @@ function edgeWays(
     ].filter(({ target }) => isWanted(target))
     if (ends.length === 0) return []
 
-    const transport = linked.router.protocol === 'udp' ? 'udp' : 'tcp'
     routeWays ??= new RouteWays(edge)
-    return routeWays
+    const reach = routeWays.independentReachOf(linked)
+    const last = reach && lastWays.get(reach)
+    const isSame =
+      last?.ends.length === ends.length && ends.every((end, at) => isSameEnd(end, last.ends[at]))
+    if (isSame) return last.ways
+
+    const transport = linked.router.protocol === 'udp' ? 'udp' : 'tcp'
+    const ways = routeWays
       .of(linked)
       .flatMap((way) =>
         ends.map(({ target, port }) => ({ ...way, target, port: `${port}/${transport}` })),
       )
+    if (reach !== null) lastWays.set(reach, { ends, ways })
+    return ways
   })
 }
 

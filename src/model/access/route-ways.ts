@@ -76,6 +76,13 @@ export class RouteWays {
     return ways.filter((way) => isUsable(way) || (!isInUse && way.guards.length > 0))
   }
 
+  /** Returns a router's reach if its ways depend on nothing else: no other router, and not the dynamic file. */
+  independentReachOf(linked: LinkedRouter): RouteReach | null {
+    const route = reachOf(linked, this.#settings)
+    if (route === null || !this.#index.isAlone(route)) return null
+    return this.#verifiedHosts.hasOnlyProtectedHosts(linked) ? null : route
+  }
+
   #portOf(entryPoint: string): number {
     return this.#settings.EntryPoints.find(({ Name }) => Name === entryPoint)?.Port ?? 0
   }

@@ -85,8 +85,12 @@ export interface AccessWay {
 /** The `port` of a way that leads to every port of its target. */
 export const allPorts = 'all'
 
+const wayKeys = new WeakMap<AccessWay, string>()
+
 /** Identifies a way among the ways of two states. The name of its router does not count. */
-export function wayKeyOf({ target, port, address, route }: AccessWay): string {
+export const wayKeyOf = (way: AccessWay): string => wayKeys.getOrInsertComputed(way, buildWayKey)
+
+function buildWayKey({ target, port, address, route }: AccessWay): string {
   const fields = route?.term.conditions.filter(isFieldCondition) ?? []
   return `${target.name} ${port} ${address} ${fields.map((it) => JSON.stringify(it)).join()}`
 }

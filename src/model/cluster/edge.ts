@@ -8,13 +8,19 @@ import type {
   StoredObject,
 } from '#mesh/catalog/types.ts'
 import { compileEdge, type CompiledEdge } from '../edge/compile.ts'
-import { hasSameItems, noDeclarations, type EdgeService } from '../edge/declarations.ts'
+import {
+  hasSameItems,
+  noDeclarations,
+  type EdgeService,
+  type FileDeclarations,
+} from '../edge/declarations.ts'
 import { isBelowRouteLabel, routeLabel } from '../edge/mesh-route.ts'
 import { fingerprintOf, sanitizePathLabel, separatorsLabel, shareLabel } from '../edge/ownership.ts'
 import type { NetworkNames } from '../edge/reach/reach.ts'
+import { staticSettingsOf } from '../edge/reuse.ts'
 import type { NamedTlsOptions } from '../edge/route-model.ts'
 import { defaultEdgeSettings, type EdgeSettings } from '../edge/settings.ts'
-import { readDynamicFile } from '../edge/traefik/dynamic-file.ts'
+import { dynamicFileOf } from '../edge/traefik/dynamic-file.ts'
 import { isTraefikLabel, readTraefikLabels } from '../edge/traefik/labels.ts'
 import { parseGoBool } from '../edge/traefik/options.ts'
 import { upstreamKey } from '../edge/upstreams.ts'
@@ -50,8 +56,8 @@ export function edgeSettingsOf(catalog: CatalogReader): EdgeSettings | null {
 
 /** Lists the TLS options of the dynamic file that ask clients for a certificate. */
 export const clientAuthOptionsOf: (settings: EdgeSettings) => readonly NamedTlsOptions[] = memoize(
-  ({ Dynamic = {} }: EdgeSettings) =>
-    [...readDynamicFile(Dynamic).tlsOptions.values()].filter(({ clientAuth }) => clientAuth),
+  (settings: EdgeSettings) =>
+    [...dynamicFileOf(settings).tlsOptions.values()].filter(({ clientAuth }) => clientAuth),
 )
 
 /** Builds the object to store. An enabled edge claims the ports of its entry points. */
@@ -236,16 +242,30 @@ export function networkNamesOf(catalog: CatalogReader): NetworkNames {
   return networks.length === 0 ? noNetworkNames : namesOfNetworks(networks)
 }
 
+/** The latest compilation for any settings. */
+let latest: { readonly services: readonly EdgeService[]; readonly result: CompiledEdge } | undefined
+
+/** Returns the latest compilation if its settings are equal, as those of a preview are to the stored settings. */
+function latestFor(settings: EdgeSettings, file: FileDeclarations): typeof latest {
+  if (latest?.result.file !== file) return undefined
+  const { services, result } = latest
+  const isEqual =
+    staticSettingsOf(result.settings) === staticSettingsOf(settings) &&
+    jsonEqual(result.settings.Bindings, settings.Bindings)
+  return isEqual ? { services, result: { ...result, settings } } : undefined
+}
+
 /** Returns the compiler for these settings, which reuses its last result for the same input. */
 const compilerFor = memoize((settings: EdgeSettings) => {
-  const file = readDynamicFile(settings.Dynamic ?? {})
-  let last: { readonly services: readonly EdgeService[]; readonly result: CompiledEdge } | undefined
+  const file = dynamicFileOf(settings)
+  let last = latestFor(settings, file)
   return (services: readonly EdgeService[], names: NetworkNames): CompiledEdge => {
     if (last?.result.networkNames !== names || !hasSameItems(last.services, services)) {
       last = {
         services,
         result: compileEdge(settings, file, services.toSorted(byOrder), undefined, names),
       }
+      latest = last
     }
     return last.result
   }

@@ -152,7 +152,9 @@ function buildRouter(linked: LinkedRouter, settings: EdgeSettings): BuiltRouter 
   if (matcher === null || !isServed(linked)) return null
 
   const last = lastBuilt.get(router)
-  if (last?.settings === settings && isSameLink(last.linked, linked)) return last
+  if (last?.settings === settings && (last.linked === linked || isSameLink(last.linked, linked))) {
+    return last
+  }
 
   const hosts = hostsOf(matcher)
   const served = servedMatcherOf(linked, matcher)
@@ -177,7 +179,9 @@ function buildRouter(linked: LinkedRouter, settings: EdgeSettings): BuiltRouter 
 const isSameLink = (left: LinkedRouter, right: LinkedRouter): boolean =>
   left.name === right.name &&
   hasSameItems(left.excluded ?? [], right.excluded ?? []) &&
-  left.tlsOptions === right.tlsOptions &&
+  hasSameItems(left.entryPoints, right.entryPoints) &&
+  left.tlsOptions?.name === right.tlsOptions?.name &&
+  (left.requiredCertificate === undefined) === (right.requiredCertificate === undefined) &&
   destinationOf(left) === destinationOf(right) &&
   upstreamKeyOf(left) === upstreamKeyOf(right) &&
   hasSameItems(left.middlewares, right.middlewares)

@@ -2,7 +2,7 @@
 import { importedDeclarationsOf } from './compile.ts'
 import { splitReference } from './reference.ts'
 import { defaultsOf, type EdgeSettings } from './settings.ts'
-import { readDynamicFile } from './traefik/dynamic-file.ts'
+import { dynamicFileOf } from './traefik/dynamic-file.ts'
 
 /**
  * Checks the defaults of the entry points, and returns the first problem or null. A middleware of a
@@ -12,7 +12,7 @@ import { readDynamicFile } from './traefik/dynamic-file.ts'
 export function findDefaultsError(settings: EdgeSettings): string | null {
   if (settings.EntryPointDefaults === undefined) return null
 
-  const file = readDynamicFile(settings.Dynamic ?? {})
+  const file = dynamicFileOf(settings)
   const byProvider = new Map([
     ['file', file.middlewares],
     ['swarm', importedDeclarationsOf(settings).middlewares],

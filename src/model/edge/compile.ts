@@ -19,6 +19,7 @@ import { isGuard, type Middleware } from './middleware.ts'
 import { describeOwner, isKept } from './ownership.ts'
 import type { NetworkNames } from './reach/reach.ts'
 import { TargetLimit } from './reach/target-limit.ts'
+import { LinkCache, staticSettingsOf } from './reuse.ts'
 import type { EdgeRoutes } from './route-model.ts'
 import type { HostBinding } from './scope/bindings.ts'
 import { findHeldHosts, spareHeldHosts } from './scope/held-hosts.ts'
@@ -77,6 +78,7 @@ interface LinkContext {
   readonly file: FileDeclarations
   readonly upstreams: UpstreamRegistry
   readonly middlewares: MiddlewareRegistry
+  readonly links: LinkCache
 }
 
 const verifiedTransport = { skipsVerification: false }
@@ -90,6 +92,9 @@ export const importedDeclarationsOf: (settings: EdgeSettings) => Declarations = 
   ({ TraefikLabels: labels = {} }: EdgeSettings) =>
     readTraefikLabels({ name: 'traefik', labels, ports: [] }).declarations,
 )
+
+/** The two passes share no links, because the second pass tells its routers from those of the first. */
+const linkCaches = { services: new LinkCache(), containers: new LinkCache() }
 
 /**
  * Compiles the edge. A problem affects only the service that has it, and routers that refer to that
@@ -106,6 +111,7 @@ export function compileEdge(
   networkNames: NetworkNames = base?.networkNames ?? new Map(),
 ): CompiledEdge {
   const defaultTransport = settings.InsecureSkipVerify ? unverifiedTransport : verifiedTransport
+  const staticSettings = staticSettingsOf(settings)
   const scope = new NameScope(settings, services, networkNames)
   const upstreams = new UpstreamRegistry(scope, file.transports, defaultTransport)
   const middlewares = new MiddlewareRegistry(file.middlewares, upstreams, scope, settings)
@@ -119,7 +125,7 @@ export function compileEdge(
   const declared: OwnedRouter[] = []
   const declare = (service: EdgeService, from: Pick<Declarations, 'routers' | 'ruleFields'>) => {
     for (const router of from.routers) {
-      for (const one of withDefaults(router, settings, from.ruleFields)) {
+      for (const one of withDefaults(router, staticSettings, from.ruleFields)) {
         declared.push([service, one])
       }
     }
@@ -156,8 +162,9 @@ export function compileEdge(
 
   // Resolve the routers' references, and settle the conflicts between them.
   const limit = new TargetLimit(settings, services, networkNames)
+  const links = base === undefined ? linkCaches.services : linkCaches.containers
   const unlimited = confineSubrequests(
-    linkRouters(declared, { settings, file, upstreams, middlewares }),
+    linkRouters(declared, { settings, file, upstreams, middlewares, links }),
     services,
     upstreams.used,
   )
@@ -173,7 +180,7 @@ export function compileEdge(
     exposures.push(`${describeOwner(service)}: ${problem}`)
   }
 
-  const { routes, certificateNames } = buildRoutes(settings, served.routers)
+  const { routes, certificateNames } = buildRoutes(staticSettings, served.routers)
   const fallback =
     settings.Fallback && !settings.Fallback.IsDraining
       ? compileFallback(settings.Fallback, routes.entryPoints, served.routers)
@@ -357,7 +364,7 @@ function linkRouters(declared: readonly OwnedRouter[], context: LinkContext): Li
       return router.hasDefaultRule ? { ...linked, target: { kind: 'none' } } : linked
     }
 
-    if (owner === service) return linkRouter(service, router, context)
+    if (owner === service) return context.links.reuse(linkRouter(service, router, context))
     const renamed = { name: `${router.name}@${service.name}` }
     const isSame = isSameDeclaration(first.declared ?? first, router.declared ?? router)
     if (isSame && first.rule === router.rule) {
@@ -479,13 +486,12 @@ function findLoop(
   settings: EdgeSettings,
 ): number | undefined {
   const transport = backend.protocol === 'udp' ? 'udp' : 'tcp'
-  const onHost = [
-    ...members.filter(({ isOnHostNetwork }) => isOnHostNetwork),
-    ...servers.filter(({ host }) => leadsToLoopback(host)),
-  ]
-  return onHost.find(({ port }) =>
-    settings.EntryPoints.some(({ Protocol, Port }) => Protocol === transport && Port === port),
-  )?.port
+  const isTaken = (port: number): boolean =>
+    settings.EntryPoints.some(({ Protocol, Port }) => Protocol === transport && Port === port)
+  const looped =
+    members.find(({ isOnHostNetwork, port }) => isOnHostNetwork && isTaken(port)) ??
+    servers.find(({ host, port }) => isTaken(port) && leadsToLoopback(host))
+  return looped?.port
 }
 
 /**

@@ -93,6 +93,16 @@ export class RivalIndex {
     return found
   }
 
+  /** Whether no other route can be for one of the hosts of an indexed route. */
+  isAlone({ sites }: RouteReach): boolean {
+    if (this.#anyHost.routes.length > 0) return false
+    for (const [term] of sites) {
+      const { routes, related } = this.#listOf(term?.host ?? null)
+      if (routes.length > 1 || related.length > 0) return false
+    }
+    return true
+  }
+
   #listOf(host: RuleTerm['host']): HostRoutes {
     if (host === null) return this.#anyHost
     const [lists, key] =

@@ -1,4 +1,5 @@
 // Which traffic a served router would get, and which part of that another one takes from it.
+import { memoize } from '../catalog-object.ts'
 import {
   byPrecedence,
   hostsOf,
@@ -9,6 +10,7 @@ import {
 } from './build-routes.ts'
 import type { RouterDeclaration } from './declarations.ts'
 import { isGuard } from './middleware.ts'
+import { staticSettingsOf } from './reuse.ts'
 import type { Matcher } from './route-model.ts'
 import { exactHostOf, overlapOf, termsOf, type Overlap, type RuleTerm } from './rule-overlap.ts'
 import { httpEntryPoint, httpsEntryPoint, type EdgeSettings } from './settings.ts'
@@ -41,8 +43,19 @@ const shapes = new WeakMap<RouterDeclaration, RuleShape>()
 const maxPathStart = 64
 const secureInput = `${httpsEntryPoint} tls`
 
+const reachesFor = memoize(
+  (_settings: EdgeSettings) => new WeakMap<LinkedRouter, RouteReach | null>(),
+)
+
 /** Describes the traffic that a router would get, or returns null if the router is not served. */
 export function reachOf(linked: LinkedRouter, settings: EdgeSettings): RouteReach | null {
+  const staticSettings = staticSettingsOf(settings)
+  return reachesFor(staticSettings).getOrInsertComputed(linked, () =>
+    computeReach(linked, staticSettings),
+  )
+}
+
+function computeReach(linked: LinkedRouter, settings: EdgeSettings): RouteReach | null {
   const { router, middlewares } = linked
   const { matcher, priority } = router
   if (matcher === null || !isServed(linked)) return null

@@ -179,7 +179,8 @@ class TakeoverCheck {
   run(locks: ReadonlyMap<LinkedRouter, string>): ReadonlyMap<LinkedRouter, LinkedRouter> {
     const guarded = this.#routes.filter(({ isGuarded }) => isGuarded)
     const budget = new Budget()
-    for (const route of this.#routes) {
+    const contested = this.#routes.filter((route) => !this.#index.isAlone(route))
+    for (const route of contested) {
       if (locks.has(route.linked)) continue
       if (route.isGuarded || budget.take(this.#index.rivalsOf(route).length)) {
         this.#protectRequests(route)
@@ -197,7 +198,7 @@ class TakeoverCheck {
     for (const route of guarded) this.#protectYielded(route)
 
     let comparisons = 0
-    for (const route of new Set([...guarded, ...this.#routes])) {
+    for (const route of new Set([...guarded, ...contested])) {
       const rivals = this.#rivalsOf(route)
       for (const rival of rivals) this.#report(route, rival)
       comparisons += Math.max(0, rivals.length - comparisonsPerRoute)

@@ -2,6 +2,7 @@
 import { formatHostPort, type HostPort } from '#mesh/base/host-port.ts'
 import {
   fileOwner,
+  hasSameItems,
   isSameDeclaration,
   type BackendDeclaration,
   type EdgeContainer,
@@ -238,7 +239,7 @@ export class UpstreamRegistry {
     const found = { members: [...members.values()], servers: [...servers.values()] }
     // The routes of services keep the upstream without containers, so the two need different keys.
     const key = found.members.some((one) => one.container) ? `${upstream.key}@docker` : upstream.key
-    return this.#used.getOrInsert(key, { ...upstream, ...found, key })
+    return this.#used.getOrInsert(key, reuse({ ...upstream, ...found, key }))
   }
 
   #transportOf({ transport }: BackendDeclaration): ServersTransport | undefined {
@@ -259,14 +260,15 @@ const lastUpstreams = new WeakMap<BackendDeclaration, EdgeUpstream>()
 
 /** Returns the upstream of the last compilation if it is equal, because results are cached by it. */
 function reuse(upstream: EdgeUpstream): EdgeUpstream {
-  const { key, backend, transport, members } = upstream
+  const { key, backend, transport, members, servers } = upstream
   const last = lastUpstreams.get(backend)
-  // A backend always has its own service as the first member.
+  // A backend of labels always has its own service as the first member.
   const isSame =
     last?.transport === transport &&
     last.key === key &&
     last.members.length === members.length &&
-    (members.length === 1 || isSameDeclaration(last.members, members))
+    hasSameItems(last.servers ?? [], servers ?? []) &&
+    ((members.length === 1 && !servers) || isSameDeclaration(last.members, members))
   if (isSame) return last
   lastUpstreams.set(backend, upstream)
   return upstream

@@ -9,6 +9,7 @@ import { changeOptions, limitedOptions } from '#model/labels/limits.ts'
 import { hasSameItems } from '#model/edge/declarations.ts'
 import { fallbackSuffix } from '#model/edge/fallback.ts'
 import { judgeLoopback } from '#model/edge/reach/reach.ts'
+import { staticSettingsOf } from '#model/edge/reuse.ts'
 import { dockerHostName, isBuiltInEntryPoint, type EdgeSettings } from '#model/edge/settings.ts'
 import type { EdgeUpstream } from '#model/edge/upstreams.ts'
 import { memoize } from '#model/catalog-object.ts'
@@ -45,7 +46,9 @@ export function entryPointListeners(
   node: string,
 ): readonly ListenerConfig[] {
   const settings = edgeSettingsOf(catalog)
-  return settings === null || !servesEdge(catalog, node) ? [] : listenersOf(settings)
+  return settings === null || !servesEdge(catalog, node)
+    ? []
+    : listenersOf(staticSettingsOf(settings))
 }
 
 /**
@@ -163,7 +166,7 @@ export class EdgeDeriver {
     const compiled = servesEdge(catalog, self) ? servedEdgeOf(view) : null
     const containers = servingContainersOf(view, (node) => healthIn(input, node))
     const build: BuildConfig = (upstream, edge) => ({
-      ...configOf(upstream, edge, serving, containers, input),
+      ...configOf(upstream, staticSettingsOf(edge.settings), serving, containers, input),
       ...controlOfMembers(catalog, upstream),
     })
 
@@ -204,12 +207,13 @@ export class EdgeDeriver {
     const { edge, edgeUpstreams: configs = [] } = this.#part
     const earlier = this.#compiled?.upstreams ?? []
     const positions = new Map(earlier.map(({ key }, at) => [key, at]))
-    const hasSameSettings = this.#compiled?.settings === compiled?.settings
+    const earlierSettings = this.#compiled && staticSettingsOf(this.#compiled.settings)
     this.#compiled = compiled
     this.#positions = new Map()
     this.#part = {}
     if (compiled === null) return
 
+    const hasSameSettings = earlierSettings === staticSettingsOf(compiled.settings)
     const edgeUpstreams = compiled.upstreams.map((upstream, at) => {
       for (const { serviceId, container } of upstream.members) {
         this.#positions.getOrInsert(container ? anyContainer : serviceId, []).push(at)
@@ -268,7 +272,7 @@ export function endpointsOf(
 /** Returns an upstream as the ingress of this node gets it. */
 function configOf(
   upstream: EdgeUpstream,
-  { settings }: CompiledEdge,
+  settings: EdgeSettings,
   serving: ServingTasks,
   containers: ServingContainers,
   input: RouteInput,

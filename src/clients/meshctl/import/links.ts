@@ -1,5 +1,4 @@
 // Finds the services that cannot be on different sides. It is pure.
-import { memoize } from '#model/catalog-object.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import { declaresRoutes } from '#model/cluster/edge.ts'
 import { noDeclarations, type Declarations } from '#model/edge/declarations.ts'
@@ -7,7 +6,7 @@ import { splitReference } from '#model/edge/reference.ts'
 import { entryPointsFor, withDefaults } from '#model/edge/router-defaults.ts'
 import { isBuiltInEntryPoint, type EdgeSettings } from '#model/edge/settings.ts'
 import { hostMatchersOf } from '#model/edge/tls-requirement.ts'
-import { readDynamicFile } from '#model/edge/traefik/dynamic-file.ts'
+import { dynamicFileOf } from '#model/edge/traefik/dynamic-file.ts'
 import { readTraefikLabels } from '#model/edge/traefik/labels.ts'
 import { namespaceLabel } from '#model/service.ts'
 import { attachmentsOf, networksOf } from './swarm.ts'
@@ -28,8 +27,6 @@ function declarationsOf(
   )
   return { ...declarations, routers }
 }
-
-const dynamicFileOf = memoize(({ Dynamic = {} }: EdgeSettings) => readDynamicFile(Dynamic))
 
 /** Lists the routers of the dynamic file that lead to a service, by its name or by a backend in its labels. */
 function fileRoutersOf(spec: ServiceSpec, edge: EdgeSettings): Declarations['routers'] {

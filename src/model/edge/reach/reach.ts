@@ -37,6 +37,11 @@ export function judgeLoopback(settings: EdgeSettings, port: number): ReachVerdic
   return isFormerImport(settings) ? 'unknown' : 'inside'
 }
 
+const parseServer = memoize(({ host }: HostPort) => ({
+  isLoopback: leadsToLoopback(host),
+  ip: lenientIp(host) ?? '',
+}))
+
 /**
  * Judges a server of the dynamic file, or the address of a forward authentication.
  *
@@ -44,15 +49,16 @@ export function judgeLoopback(settings: EdgeSettings, port: number): ReachVerdic
  */
 export function judgeAddress(
   settings: EdgeSettings,
-  { host: name, port }: HostPort,
+  server: HostPort,
 ): { readonly verdict: ReachVerdict; readonly target: string } {
-  const host = (name === dockerHostName && settings.TraefikReach?.DockerHost?.Address) || name
-  if (leadsToLoopback(host)) {
+  const { host, port } = server
+  const dockerHost = host === dockerHostName && settings.TraefikReach?.DockerHost?.Address
+  const { isLoopback, ip } = parseServer(dockerHost ? { host: dockerHost, port } : server)
+  if (isLoopback) {
     return { verdict: judgeLoopback(settings, port), target: `${loopback}:${port}` }
   }
 
   // The engine isolates its bridges from each other, but a gateway is the host itself.
-  const ip = lenientIp(host) ?? ''
   const bridge = settings.TraefikReach?.OtherBridges.find(
     ({ Subnet, Gateway }) => ip !== Gateway && isInRanges(ip, [parseIpRange(Subnet) ?? []].flat()),
   )

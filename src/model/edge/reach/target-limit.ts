@@ -2,7 +2,7 @@
 import { formatHostPort, type HostPort } from '#mesh/base/host-port.ts'
 import type { LinkedRouter } from '../build-routes.ts'
 import type { ReachVerdict } from '../container-record.ts'
-import type { Declarations, EdgeService } from '../declarations.ts'
+import { hasSameItems, type Declarations, type EdgeService } from '../declarations.ts'
 import { parseHttpUrl } from '../http-url.ts'
 import type { Middleware } from '../middleware.ts'
 import type { EdgeSettings } from '../settings.ts'
@@ -94,10 +94,13 @@ export class TargetLimit {
         const closed = { kind: 'respond', status: 503 } as const
         return { ...linked, problems, middlewares: [], target: closed, isOutOfReach: true }
       }
+
+      const steps = middlewares.map((step) => this.#limitLookup(step))
+      if (ofTarget.length === 0 && hasSameItems(steps, middlewares)) return linked
       return {
         ...linked,
         problems,
-        middlewares: middlewares.map((step) => this.#limitLookup(step)),
+        middlewares: steps,
         ...(upstream && { target: { kind: 'forward', upstream } }),
       }
     })

@@ -1,5 +1,6 @@
 // Reads a document in Traefik's dynamic file format, which defines the `NAME@file` objects.
 import { isJsonObject, type Json, type JsonObject } from '#mesh/base/json.ts'
+import { memoize } from '../../catalog-object.ts'
 import type {
   BackendDeclaration,
   FileDeclarations,
@@ -10,6 +11,7 @@ import type {
 } from '../declarations.ts'
 import { qualifyReference } from '../reference.ts'
 import { closedHandshake, type HandshakeOptions, type NamedTlsOptions } from '../route-model.ts'
+import type { EdgeSettings } from '../settings.ts'
 import { readFileBackend } from './file-services.ts'
 import { readMiddleware } from './middlewares.ts'
 import { OptionReader, type OptionEntry } from './options.ts'
@@ -24,16 +26,55 @@ const maxDepth = 8
 export const entriesOf = (value: Json | undefined): [string, Json][] =>
   isJsonObject(value) ? (Object.entries(value) as [string, Json][]) : []
 
+/** Remembers the objects of the last file that was read, because the next file has most of them too. */
+class ObjectCache<Result> {
+  #last = new Map<string, Result>()
+  #current = new Map<string, Result>()
+
+  /** Begins a file. The objects that the last file did not have are forgotten. */
+  advance(): void {
+    this.#last = this.#current
+    this.#current = new Map()
+  }
+
+  /** @param source - All that `read` depends on. */
+  get(source: Json, read: () => Result): Result {
+    const key = JSON.stringify(source)
+    const result = this.#last.get(key) ?? read()
+    this.#current.set(key, result)
+    return result
+  }
+}
+
+/** The last file that was read. One change passes it to a preview, a check and a compilation. */
+let lastRead: { readonly text: string; readonly file: FileDeclarations } | undefined
+const routingCache = new ObjectCache<FileRouting>()
+const middlewareCache = new ObjectCache<ReturnType<typeof readMiddleware>>()
+
+/** Returns the declarations of the edge's dynamic file. */
+export const dynamicFileOf: (settings: EdgeSettings) => FileDeclarations = memoize(
+  ({ Dynamic = {} }: EdgeSettings) => readDynamicFile(Dynamic),
+)
+
 /**
  * Reads the routers, services, middlewares, transports and TLS options of a dynamic file. Sections
- * that are not supported get a warning. It never throws.
+ * that are not supported get a warning. It never throws. A router, service or middleware that the last
+ * file had too keeps its identity, and so do the routes that are built from it.
  */
 export function readDynamicFile(document: JsonObject): FileDeclarations {
+  const text = JSON.stringify(document)
+  if (lastRead?.text !== text) lastRead = { text, file: readSections(document) }
+  return lastRead.file
+}
+
+function readSections(document: JsonObject): FileDeclarations {
   const routing: FileRouting = { routers: [], backends: [], errors: [], warnings: [] }
   const middlewares: MiddlewareDeclaration[] = []
   const transports = new Map<string, ServersTransport>()
   const tlsOptions = new Map<string, NamedTlsOptions>()
   const { errors, warnings } = routing
+  routingCache.advance()
+  middlewareCache.advance()
 
   for (const [root, sections] of entriesOf(document)) {
     const protocol = root.toLowerCase()
@@ -47,17 +88,21 @@ export function readDynamicFile(document: JsonObject): FileDeclarations {
     for (const [section, objects] of entriesOf(sections)) {
       const kind = `${protocol}.${section.toLowerCase()}`
       if (/^(?:http|tcp|udp)\.(?:routers|services)$/.test(kind)) {
-        const add = kind.endsWith('routers') ? addRouter : addBackend
         for (const [name, value] of entriesOf(objects)) {
-          const options = new OptionReader(`${root}.${section}.${name}`, flatten(value))
-          if (!/^[^\s@/]+$/.test(name)) options.reject('', 'has an invalid name')
-          add(protocol as RouteProtocol, `${name}@file`, options, routing)
-          warnings.push(...options.warnings)
+          const read = routingCache.get([root, section, name, value], () =>
+            readRouting(root, section, name, value),
+          )
+          routing.routers.push(...read.routers)
+          routing.backends.push(...read.backends)
+          errors.push(...read.errors)
+          warnings.push(...read.warnings)
         }
       } else if (kind === 'http.middlewares' || kind === 'tcp.middlewares') {
         const own = protocol === 'tcp' ? 'tcp' : 'http'
         for (const [name, value] of entriesOf(objects)) {
-          const result = readMiddleware(own, `${name}@file`, flatten(value))
+          const result = middlewareCache.get([own, name, value], () =>
+            readMiddleware(own, `${name}@file`, flatten(value)),
+          )
           const { definition } = result
           const problems = definition.kind === 'invalid' ? [definition.problem] : result.warnings
           const list = definition.kind === 'invalid' && !result.isUnsupported ? errors : warnings
@@ -97,6 +142,18 @@ interface FileRouting {
   readonly backends: BackendDeclaration[]
   readonly errors: string[]
   readonly warnings: string[]
+}
+
+/** Reads one router or service. */
+function readRouting(root: string, section: string, name: string, value: Json): FileRouting {
+  const options = new OptionReader(`${root}.${section}.${name}`, flatten(value))
+  if (!/^[^\s@/]+$/.test(name)) options.reject('', 'has an invalid name')
+
+  const read: FileRouting = { routers: [], backends: [], errors: [], warnings: [] }
+  const add = section.toLowerCase() === 'routers' ? addRouter : addBackend
+  add(root.toLowerCase() as RouteProtocol, `${name}@file`, options, read)
+  read.warnings.push(...options.warnings)
+  return read
 }
 
 function addRouter(
