@@ -112,6 +112,10 @@ export const rollbackSpecOf = ({ PreviousSpec, Amendment }: Service): ServiceSpe
 export const servingOf = (service: ServiceView): ServiceView =>
   service.stable === null || service.body.Stable?.IsSuperseded === true ? service : service.stable
 
+/** Returns the name of a service's stack, or undefined if it is in none. */
+export const stackOfService = (service: ServiceView): string | undefined =>
+  servingOf(service).labels[namespaceLabel] || undefined
+
 /** The networks on which a service has a name. During a canary, it has the aliases of both versions. */
 export function networksOfVersions({
   template,

@@ -25,6 +25,7 @@ const endpoint = z.object({
   isUnreachable: z.boolean().exactOptional(),
   awaits: z.enum(startConditions).exactOptional(),
   serviceId: z.string().exactOptional(),
+  stack: z.string().exactOptional(),
   names: z.array(z.string()),
   dnsServers: z.array(z.string()).exactOptional(),
   hasOtherNetworks: z.boolean().exactOptional(),
@@ -34,6 +35,7 @@ const endpoint = z.object({
 const service = z.object({
   id: z.string(),
   name: z.string(),
+  stack: z.string().exactOptional(),
   aliases: z.array(z.string()),
   vip: z.ipv4().exactOptional(),
   listsUnhealthyTasks: z.boolean().exactOptional(),

@@ -119,7 +119,8 @@ export class DnsZone {
   }
 
   /**
-   * Looks up a name on the client's networks. Only the first network that has it counts.
+   * Looks up a name on the client's networks. The client's own stack comes first, and then the first
+   * network that has the name.
    *
    * @param name - In any letter case, without a trailing dot.
    * @param type - The mnemonic of the query type, such as `AAAA`.
@@ -132,12 +133,7 @@ export class DnsZone {
     }
     if (key === edgeDnsName) return this.#resolveEdge(client, type)
 
-    const ownService = client.endpoint?.serviceId
-    const qualified = client.networks.flatMap((it) => it.lookUpQualified(key, ownService) ?? [])
-    const entries = [
-      ...client.networks.flatMap((names) => names.lookUp(key, ownService) ?? []),
-      ...qualified,
-    ]
+    const { entries, isQualified } = findEntries(client, key)
     const found = entries.find(({ addresses }) => addresses.size > 0)
     const isAddressType = type === 'A' || type === 'AAAA'
     // Docker's resolver keeps only these types for itself, so an alias hides no SOA, NS or CAA record.
@@ -149,7 +145,7 @@ export class DnsZone {
     // Start-up scripts wait for a service until its name resolves.
     if (entries.length > 0 && isAddressType) return { kind: 'nxdomain' }
 
-    const isLocalName = qualified.length > 0 || /^(?:tasks\.)?[^.]+$/.test(key)
+    const isLocalName = isQualified || /^(?:tasks\.)?[^.]+$/.test(key)
     const other = this.forward(client, isLocalName)
     if (found === undefined) return other
     // NXDOMAIN would deny the records of every type (RFC 2308 §5).
@@ -202,10 +198,35 @@ export class DnsZone {
   }
 }
 
+/**
+ * Lists what a name stands for on each network of a client. A name of the client's own stack hides
+ * those of others, also while it has no address: a password must not go to another stack's `db`.
+ */
+function findEntries(
+  { networks, endpoint }: DnsClient,
+  name: string,
+): { entries: NameEntry[]; isQualified: boolean } {
+  const { serviceId, stack } = endpoint ?? {}
+  const search = (scopes: readonly NetworkNames[]) => {
+    const plain = scopes.flatMap((names) => names.lookUp(name, serviceId) ?? [])
+    const qualified = scopes.flatMap((names) => names.lookUpQualified(name, serviceId) ?? [])
+    return { entries: [...plain, ...qualified], isQualified: qualified.length > 0 }
+  }
+
+  const all = search(networks)
+  if (stack === undefined || all.entries.length === 0) return all
+  // The edge stands in for a stopped Traefik, also within that Traefik's stack.
+  if (all.entries.some(({ isEdge }) => isEdge)) return all
+  const own = search(networks.map((names) => names.ofStack(stack)))
+  return own.entries.length > 0 ? own : all
+}
+
 /** The addresses of one name. A service without listed tasks has none. */
 interface NameEntry {
   readonly addresses: Set<string>
   ttlSeconds: number
+  /** The name belongs to an alias of the edge. */
+  isEdge?: true
   /** The services in mode `dnsrr` that have this name. */
   readonly dnsrrServices: Set<string>
 }
@@ -217,6 +238,7 @@ class NetworkNames {
   readonly edgeNames: readonly string[]
   readonly #self: NodeId
   readonly #suffix: string
+  readonly #byStack = new Map<string, NetworkNames>()
   #byName: ReadonlyMap<string, NameEntry> | null = null
   #byAddress: ReadonlyMap<string, NetworkEndpoint> | null = null
 
@@ -225,6 +247,15 @@ class NetworkNames {
     this.network = network
     this.#self = self
     this.#suffix = `.${network.name.toLowerCase()}`
+  }
+
+  /** Returns the names of one stack's services and tasks. */
+  ofStack(stack: string): NetworkNames {
+    return this.#byStack.getOrInsertComputed(stack, () => {
+      const services = this.network.services.filter((it) => it.stack === stack)
+      const endpoints = this.network.endpoints.filter((it) => it.stack === stack)
+      return new NetworkNames({ ...this.network, services, endpoints }, this.#self, [])
+    })
   }
 
   contains(address: string): boolean {
@@ -330,7 +361,7 @@ function indexNames(network: OverlayNetwork, edgeNames: readonly string[]): Map<
   // The edge keeps its names, so that a new service cannot take the requests of a tunnel.
   for (const name of edgeNames.flatMap((each) => [each, `tasks.${each}`])) {
     entries.delete(name.toLowerCase())
-    add(name, [network.gateway], taskTtlSeconds)
+    add(name, [network.gateway], taskTtlSeconds).isEdge = true
   }
   return entries
 }

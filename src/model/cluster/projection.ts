@@ -15,7 +15,13 @@ import { siteOf } from './sites.ts'
 import { nodeById, nodeView } from '../node.ts'
 import { dataView } from '../secrets/data-object.ts'
 import { referencesOf } from '../secrets/data-reference.ts'
-import { imageKeysOf, networksOfVersions, serviceView, servingOf } from '../service.ts'
+import {
+  imageKeysOf,
+  namespaceLabel,
+  networksOfVersions,
+  serviceView,
+  servingOf,
+} from '../service.ts'
 import { hasForeignAuth, withoutAuth } from '../task-spec.ts'
 import { taskView } from '../task.ts'
 import { imageRefOf, type PushedImageRef } from '../formats/image-reference.ts'
@@ -228,7 +234,7 @@ export function reduceService(object: StoredObject, { catalog, worker }: Viewer)
   const ruleLabels = extraLabelsOf(catalog)
   const isVisible = (label: string): boolean => {
     if (isEdgeLabel(label)) return isNetworkLabel(label) || servesEdge(catalog, worker)
-    if (label.startsWith('mesh.')) return true
+    if (label.startsWith('mesh.') || label === namespaceLabel) return true
     return ruleLabels.includes(label) && servesEdge(catalog, worker)
   }
   const labels = Object.entries(Spec.Labels ?? {}).filter(([label]) => isVisible(label))

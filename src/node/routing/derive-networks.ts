@@ -22,7 +22,13 @@ import {
   type ClusterView,
   type TaskRecord,
 } from '#model/observed.ts'
-import { networksOfVersions, serviceById, servingOf, type ServiceView } from '#model/service.ts'
+import {
+  networksOfVersions,
+  serviceById,
+  servingOf,
+  stackOfService,
+  type ServiceView,
+} from '#model/service.ts'
 import { hasEnded, taskById, tasksByNode, tasksOfNode, type TaskView } from '#model/task.ts'
 import { isCanaryTask, trafficStateOf, withdrawnTaskOf } from '#model/traffic/state.ts'
 import {
@@ -175,7 +181,8 @@ export class NetworkDeriver {
     const endpointOf = (attachment: Attachment): NetworkEndpoint => {
       const last = context.previous.get(attachment.task.id)
       const isKept = changes?.tasks.has(attachment.task.id) === false
-      return isKept && last?.address === attachment.address
+      const hasSameStack = last?.stack === stackOfTask(attachment.task, context)
+      return isKept && hasSameStack && last?.address === attachment.address
         ? last
         : taskEndpoint(attachment, context)
     }
@@ -329,10 +336,12 @@ function deriveServices(
     const { Canary } = state
     const withdrawnTask = withdrawnTaskOf(state)
     const { sleep } = mesh.traffic
+    const stack = stackOfService(service)
     const isTried = (task: TaskView): boolean => task.serviceId === id && isCanaryTask(task, Canary)
     return {
       id,
       name,
+      ...(stack !== undefined && { stack }),
       aliases: config?.Aliases ?? [],
       ...(vip !== undefined && { vip }),
       ...(mesh.listsUnhealthyTasks && { listsUnhealthyTasks: true }),
@@ -345,6 +354,12 @@ function deriveServices(
       }),
     }
   })
+}
+
+/** Returns the stack of a task. The task keeps it while it outlives its service. */
+function stackOfTask({ id, serviceId }: TaskView, { view, previous }: Context): string | undefined {
+  const service = serviceById(view.catalog, serviceId)
+  return service === undefined ? previous.get(id)?.stack : stackOfService(service)
 }
 
 function taskEndpoint({ task, node, address }: Attachment, context: Context): NetworkEndpoint {
@@ -362,6 +377,7 @@ function taskEndpoint({ task, node, address }: Attachment, context: Context): Ne
   ]
 
   const isLocal = node === context.self
+  const stack = stackOfTask(task, context)
   const { Spec, Addresses = [] } = task.body
   return {
     id: task.id,
@@ -370,6 +386,7 @@ function taskEndpoint({ task, node, address }: Attachment, context: Context): Ne
     ...withWait(state, record),
     ...context.reachOf(node),
     serviceId: task.serviceId,
+    ...(stack !== undefined && { stack }),
     names: distinct(names),
     ...(isLocal &&
       resolverSettings({

@@ -93,6 +93,8 @@ export interface NetworkEndpoint {
   readonly awaits?: StartCondition
   /** The id of the task's service. Absent for a stand-alone container. */
   readonly serviceId?: string
+  /** The stack of the task's service, if it has one. A Compose project is no stack. */
+  readonly stack?: string
   /** Its DNS names. The first is the container's name, which PTR queries return. */
   readonly names: readonly string[]
   /** Local endpoints only: the servers for other names (`--dns`). Default: `nameServers`. */
@@ -107,6 +109,7 @@ export interface NetworkEndpoint {
 export interface NetworkService {
   readonly id: string
   readonly name: string
+  readonly stack?: string
   readonly aliases: readonly string[]
   /** The virtual IP, without a prefix length. Absent in endpoint mode `dnsrr`. */
   readonly vip?: string
