@@ -34,6 +34,7 @@ export const promises: Readonly<Record<string, string>> = {
   'one command replaces Traefik': 'a Compose project behind a real Traefik is moved by one command',
   'routes reach no more than Traefik did': 'imported and default routes reach only the containers',
   'a site moves in from Swarm, and back': 'a stack moves in from a live Swarm and back',
+  'a move from Swarm is judged by its sites': 'the stacks go back if a site no longer works',
   'a broken file keeps the last good routes':
     'edge apply --watch follows links and named files, and outlasts a broken file',
   'an explanation agrees with the edge': 'route explain predicts what a real ingress answers',

@@ -19,9 +19,10 @@ import {
   withConstraints,
   type SwarmMark,
 } from '../swarm/import-mark.ts'
-import { changeFallback, propagationMs, type MoveClients } from './swarm-traefik.ts'
+import { changeFallback, type MoveClients } from './swarm-traefik.ts'
 import { hostnameOf, isReady } from './swarm.ts'
 import { defaultPollMs, type TraefikPlan } from './traefik-plan.ts'
+import { neededBy } from './traefik-rules.ts'
 import {
   homesOf,
   hostsIn,
@@ -35,6 +36,8 @@ import {
   placesOf,
 } from './volumes.ts'
 
+/** The time for a change of the routes to reach every node. */
+const propagationMs = 1000
 /**
  * How long the same tasks must run to count as healthy, so that a task that exits soon after its
  * start is noticed.
@@ -49,6 +52,8 @@ type MoveSide = 'swarm' | 'meshd'
 export interface HandoverDeps extends MoveClients {
   /** Null unless the edge switches hosts for these services. */
   readonly traefik: TraefikPlan | null
+  /** Whether Traefik's own stack moves, so that an import gives the edge all other hosts too. */
+  readonly includesTraefik: boolean
   readonly routes: readonly MoveRoute[]
   /** The names of the routes that need not work here. */
   readonly excused: ReadonlySet<string>
@@ -76,6 +81,7 @@ export class Handover {
   /** The services whose hosts have yet to switch, each with the services that it waits for. */
   #unswitched = new Map<MovingService, readonly MovingService[]>()
   #lastSwitchMs = 0
+  #isTraefikDraining = false
   /** The services that this import has started here, and that the Swarm still serves. */
   #onBothSides: readonly MovingService[] = []
 
@@ -117,7 +123,7 @@ export class Handover {
    */
   async takeOver(): Promise<void> {
     const { swarm, traefik, session } = this.#deps
-    this.#planSwitches()
+    this.#planSwitches('meshd')
     this.#onBothSides = this.#startFirst.filter(({ phase }) => phase === undefined)
 
     for (const service of this.#stopFirst) await this.#stopThere(service)
@@ -146,7 +152,8 @@ export class Handover {
   /** Starts the services in the Swarm, and removes them here, so that no command can start a second writer. */
   async giveBack(): Promise<void> {
     const { traefik, session } = this.#deps
-    this.#planSwitches()
+    this.#planSwitches('swarm')
+    if (this.#isTraefikDraining) await changeFallback(this.#deps, () => ({ IsDraining: false }))
     await this.#route(this.#onBothSides, 'swarm')
 
     for (const service of this.#active) await this.#setPhase(service, 'returning')
@@ -173,8 +180,14 @@ export class Handover {
   /**
    * Decides what each host waits for. A stopped service gains nothing by waiting, so only the
    * start-first services count. While nothing has stopped, a host also waits for its whole stack.
+   * On the way back, every host waits for what Traefik needs, such as its socket proxy.
    */
-  #planSwitches(): void {
+  #planSwitches(side: MoveSide): void {
+    const { traefik, sides } = this.#deps
+    const isNeeded =
+      traefik && side === 'swarm' ? neededBy(traefik.spec, traefik, sides.here.edge) : null
+    const needed = this.#active.filter(({ Spec }) => isNeeded?.(Spec))
+
     const awaitedBy = ({ Spec }: MovingService): MovingService[] => {
       const names = [Spec.Name, ...servicesOnHostsOf(Spec.Name, this.#deps.routes)]
       const stack = this.#stopFirst.length === 0 ? stackOf(Spec) : null
@@ -182,7 +195,7 @@ export class Handover {
         (it) => names.includes(it.Spec.Name) || stackOf(it.Spec) === stack,
       )
     }
-    this.#unswitched = new Map(this.#services.map((it) => [it, awaitedBy(it)]))
+    this.#unswitched = new Map(this.#services.map((it) => [it, [...needed, ...awaitedBy(it)]]))
     this.#readiness.clear()
   }
 
@@ -201,9 +214,19 @@ export class Handover {
     const ready = [...this.#unswitched].flatMap(([service, awaited]) =>
       awaited.every((it) => this.#findUnready(it, delayMs).length === 0) ? service : [],
     )
-    if (ready.length === 0) return
+    const endsFallback =
+      side === 'meshd' &&
+      this.#deps.includesTraefik &&
+      !this.#isTraefikDraining &&
+      ready.length === this.#unswitched.size
+    if (ready.length === 0 && !endsFallback) return
 
     await this.#route(ready, side)
+    // A route without an exact host can switch only together with all other routes.
+    if (endsFallback) {
+      await changeFallback(this.#deps, () => ({ IsDraining: true }))
+      this.#isTraefikDraining = true
+    }
     for (const service of ready) this.#unswitched.delete(service)
     this.#lastSwitchMs = this.#deps.session.io.nowMs()
   }
@@ -440,7 +463,7 @@ export class Handover {
     const { swarm, session } = this.#deps
     const endMs = session.io.nowMs() + maxHeadStartMs
     const findUnready = async (): Promise<string[]> => {
-      await this.#switchReadyHosts(side)
+      await (this.#unswitched.size > 0 ? this.#switchReadyHosts(side) : this.#observe(side))
       return session.io.nowMs() < endMs ? services.flatMap((it) => this.#findUnready(it, 0)) : []
     }
     await swarm.wait('the services do not start', findUnready, maxHeadStartMs)

@@ -76,7 +76,14 @@ export async function importStacks(
 
   const { traefik, routes } = plan
   const excused = excusedRoutesOf(routes, sites.answersBefore, accept)
-  const handover = new Handover(selection.services, { ...clients, traefik, routes, excused })
+  const includesTraefik = selection.role.kind === 'moves'
+  const handover = new Handover(selection.services, {
+    ...clients,
+    traefik,
+    includesTraefik,
+    routes,
+    excused,
+  })
   const command = ['meshctl import', ...names].join(' ')
   const options = {
     isBack,

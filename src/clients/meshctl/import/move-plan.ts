@@ -15,7 +15,6 @@ import { isTraefik, traefiksOf, type MoveSelection } from './selection.ts'
 import {
   copyCertificates,
   createServices,
-  drainTraefik,
   finishTakeOver,
   giveBack,
   putBehindEdge,
@@ -184,18 +183,8 @@ function planTakeOver(
 
   const first = [copyCertificates(traefik), putBehindEdge(traefik)]
   if (!traefik.isBehindEdge) first.push(verifySites())
-  const second = isLast
-    ? [
-        create,
-        names,
-        start,
-        drainTraefik(traefik),
-        hosts,
-        finishTakeOver,
-        stopTraefik(traefik),
-        ports,
-      ]
-    : [create, names, start, hosts, finishTakeOver, ports]
+  const stop = isLast ? [stopTraefik(traefik)] : []
+  const second = [create, names, start, hosts, finishTakeOver, ...stop, ports]
   return { concerns: [...concerns, ...checkBehindEdge(traefik)], stages: [first, second] }
 }
 

@@ -12,10 +12,8 @@ import type { MovingService } from './plan.ts'
 import {
   addAliases,
   awaitRestart,
-  changeFallback,
   moveBehindEdge,
   prepareEdge,
-  propagationMs,
   retire,
   returnPorts,
   type MoveClients,
@@ -118,19 +116,9 @@ export const takeOver = (services: readonly MovingService[], edge: EdgeSettings)
 /** Stops the services that still run in the Swarm. */
 export const finishTakeOver: MoveStep = { describe: [], apply: ({ handover }) => handover.finish() }
 
-/** Sends no more clients to Traefik, and waits for the end of its connections. */
-export const drainTraefik = ({ drainMs }: TraefikPlan): MoveStep => ({
-  describe: ['let the edge serve every host'],
-  async apply(context) {
-    await changeFallback(context, () => ({ IsDraining: true }))
-    await context.swarm.pause(propagationMs + drainMs)
-  },
-  undo: (context) => changeFallback(context, () => ({ IsDraining: false })),
-})
-
 /** Stops a Traefik that runs behind the edge. */
 export const stopTraefik = (traefik: TraefikPlan): MoveStep => ({
-  describe: [`stop ${traefik.spec.Name}`],
+  describe: [`let the edge serve every host, and stop ${traefik.spec.Name}`],
   apply: (context) => retire(context, traefik),
   undo: (context) => moveBehindEdge(context, traefik),
 })

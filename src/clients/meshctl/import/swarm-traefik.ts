@@ -23,8 +23,6 @@ import {
 } from './traefik-plan.ts'
 import { isRunning, mayRun } from './volumes.ts'
 
-/** The time for a change of the routes to reach every node. */
-export const propagationMs = 1000
 /**
  * The time that a replaced Traefik container gets for its last requests. It is short, because a
  * stopping Traefik holds its ports but accepts nothing.

@@ -115,6 +115,22 @@ for (const [order, container] of Object.entries({ 'stop-first': folder, 'start-f
   })
 }
 
+test('in the last import, routes without an exact host do not wait for a stopped service', async (t) => {
+  const sides = withTraefik(t)
+  sides.meshd.broken.add('shop_files')
+  sides.onRequest = () => sides.edge.Fallback?.IsDraining && sides.meshd.broken.clear()
+  assert.equal((await sides.run('')).err, '')
+})
+
+test("on the way back, the hosts wait for Traefik's socket proxy", async (t) => {
+  const traefik = traefikOf({
+    Args: [...Args, '--providers.swarm.endpoint=tcp://proxy_socket:2375'],
+  })
+  const sides = withTraefik(t, traefik, specOf('proxy_socket', {}, attached))
+  await sides.run('')
+  assert.equal(await stateWhileWaiting(sides, '--back', 'proxy_socket'), 'edge edge meshd meshd')
+})
+
 test('a host waits for its login service, and for another service on that host', async (t) => {
   const login = {
     'traefik.http.middlewares.sso.forwardauth.address': 'http://blog_web/',
