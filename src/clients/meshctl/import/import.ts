@@ -5,13 +5,14 @@ import { mergeConcerns } from '../migration/plan.ts'
 import { firewallConcerns, probeAddressOf } from '../migration/reachability.ts'
 import { approvePlan, printPlan, runSteps, type PlanFlags } from '../migration/run-plan.ts'
 import { SiteCheck } from '../migration/site-check.ts'
-import type { Session } from '../session/session.ts'
+import { describeSite, type Site } from '../migration/sites.ts'
+import type { CliIo, Session } from '../session/session.ts'
 import { withAcceptedSites } from './access.ts'
 import { Handover } from './handover.ts'
 import { planMove } from './move-plan.ts'
 import { portsTakenBy } from './move-sites.ts'
 import { ObjectImporter, type CredentialFlags } from './objects.ts'
-import { excusedRoutesOf } from './routes.ts'
+import { brokenSitesOf, excusedRoutesOf } from './routes.ts'
 import { isTraefik, selectMove, type MoveSelection } from './selection.ts'
 import { readSides } from './sides.ts'
 import { readTraefik, type MoveClients } from './swarm-traefik.ts'
@@ -47,17 +48,22 @@ export async function importStacks(
   const clients = { session, swarm, sides }
   const selection = selectMove(sides, names, isBack)
   const objects = new ObjectImporter(session, sides, flags)
-  const plan = planMove({
+  const firewalls = portsTakenBy(selection, sides).map((it) =>
+    firewallConcerns(session, it.ports, it.nodeIds),
+  )
+  const facts = {
     ...selection,
     sides,
+    firewall: mergeConcerns(await Promise.all(firewalls)),
     configuration: await readConfiguration(clients, selection),
     objects: isBack ? { steps: [] } : await objects.plan(selection.services, names.length === 0),
-    firewall: mergeConcerns(
-      await Promise.all(
-        portsTakenBy(selection, sides).map((it) => firewallConcerns(session, it.ports, it.nodeIds)),
-      ),
-    ),
-  })
+  }
+
+  // Only a plan shows which routes the edge cannot serve, and so which sites to ask for the plan.
+  const draft = planMove(facts)
+  const address = draft.address ?? (await probeAddressOf(session))
+  const unrouted = await findUnrouted(io, isBack ? [] : brokenSitesOf(draft.routes), address)
+  const plan = unrouted.size > 0 ? planMove({ ...facts, unrouted }) : draft
 
   const stacks = plan.stacks.join(', ')
   const side = isBack ? 'the Swarm' : 'meshd'
@@ -66,7 +72,6 @@ export async function importStacks(
   if (!(await approvePlan(session, plan, flags))) return
 
   const { accept = [] } = flags
-  const address = plan.address ?? (await probeAddressOf(session))
   const sites = new SiteCheck(io, plan.sites, {
     address,
     timeoutMs,
@@ -111,4 +116,16 @@ async function readConfiguration(
   // A Traefik that moves as a service is read only to find its sites.
   const kept = services.find(isTraefik)
   return kept ? readTraefik(clients, kept.ID).catch(() => null) : null
+}
+
+/** Returns the names of the sites for which the proxy says that it has no route. */
+async function findUnrouted(
+  io: CliIo,
+  sites: readonly Site[],
+  address: string,
+): Promise<Set<string>> {
+  const check = new SiteCheck(io, { sites, unchecked: [] }, { address, timeoutMs: 0 })
+  await check.before()
+  const unrouted = sites.filter((site) => check.answersBefore.get(site)?.kind === 'no-route')
+  return new Set(unrouted.map(describeSite))
 }

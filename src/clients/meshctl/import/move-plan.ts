@@ -54,6 +54,8 @@ export interface MoveFacts extends MoveSelection {
   readonly objects: Concern & { readonly steps: readonly string[] }
   /** What the nodes' firewalls will close. */
   readonly firewall: Concern
+  /** The names of the sites for which Traefik has answered that it has no route. */
+  readonly unrouted?: ReadonlySet<string>
 }
 
 /** The plan of `meshctl import`. */
@@ -159,7 +161,10 @@ function planTakeOver(
   }
 
   const isLast = role.kind === 'moves'
-  concerns.push(...checkSettings(traefik, edge), ...checkRoutes(routes, facts))
+  concerns.push(
+    ...checkSettings(traefik, edge),
+    ...checkRoutes(routes, facts, facts.unrouted ?? new Set()),
+  )
   if (isLast || services.some((it) => !it.phase)) concerns.push(...checkGuards(traefik, edge))
   if (isLast) concerns.push(...checkRetirement(traefik, sides))
 

@@ -5,9 +5,10 @@ import { findUnknownAuthService, type CompiledEdge } from '#model/edge/compile.t
 import { fileOwner } from '#model/edge/declarations.ts'
 import { redirectOf } from '#model/edge/router-defaults.ts'
 import { exactHostOf, termsOf } from '#model/edge/rule-overlap.ts'
+import type { EdgeSettings } from '#model/edge/settings.ts'
 import type { EdgeUpstream } from '#model/edge/upstreams.ts'
 import { note, risk, type Concern } from '../migration/plan.ts'
-import { anyHost, type Site } from '../migration/sites.ts'
+import { anyHost, describeSite, isMetByGet, type Site } from '../migration/sites.ts'
 import type { SiteAnswer } from '../migration/verdict.ts'
 import type { MoveSelection } from './selection.ts'
 
@@ -31,7 +32,8 @@ export interface MoveRoute {
     | { readonly kind: 'forwards' | 'idle' }
     /** It leads to a page of Traefik itself, such as the dashboard. */
     | { readonly kind: 'internal' }
-    | { readonly kind: 'broken'; readonly problem: string }
+    /** `sites` would show whether Traefik serves it. They are empty if a plain GET cannot. */
+    | { readonly kind: 'broken'; readonly problem: string; readonly sites: readonly Site[] }
 }
 
 const membersOf = (upstream?: EdgeUpstream): string[] =>
@@ -70,7 +72,8 @@ function useOf(linked: LinkedRouter, { settings }: CompiledEdge): MoveRoute['use
 
   const [unknownLogin] = middlewares.flatMap(findUnknownAuthService)
   if (stateOf(linked) !== 'active' || unknownLogin !== undefined) {
-    return { kind: 'broken', problem: unknownLogin ?? problems.at(-1) ?? 'it is not served' }
+    const problem = unknownLogin ?? problems.at(-1) ?? 'it is not served'
+    return { kind: 'broken', problem, sites: sitesOfRouter(linked, settings) }
   }
 
   const terms = router.matcher ? termsOf(router.matcher) : []
@@ -80,10 +83,37 @@ function useOf(linked: LinkedRouter, { settings }: CompiledEdge): MoveRoute['use
   return { kind: onlyRedirects ? 'idle' : 'forwards' }
 }
 
-/** Finds the routes that the edge takes over in a move, but cannot serve. */
+function sitesOfRouter(
+  { router, entryPoints }: LinkedRouter,
+  { EntryPoints }: EdgeSettings,
+): Site[] {
+  const terms = router.matcher && router.protocol === 'http' ? termsOf(router.matcher) : []
+  if (!terms.every((term) => exactHostOf(term) !== null && isMetByGet(term))) return []
+
+  const kind = router.tls === 'none' ? 'http' : 'https'
+  return EntryPoints.filter(({ Name }) => entryPoints.includes(Name)).flatMap(({ Port: port }) =>
+    terms.map((term): Site => ({
+      kind,
+      port,
+      host: exactHostOf(term) ?? '',
+      path: term.path?.path ?? '/',
+    })),
+  )
+}
+
+/** Lists the sites of the routes that the edge cannot serve. */
+export const brokenSitesOf = (routes: readonly MoveRoute[]): Site[] =>
+  routes.flatMap(({ use }) => (use.kind === 'broken' ? use.sites : []))
+
+/**
+ * Finds the routes that the edge takes over in a move, but cannot serve.
+ *
+ * @param unrouted - The names of the sites for which Traefik has no route either.
+ */
 export function checkRoutes(
   routes: readonly MoveRoute[],
   { services, role }: MoveSelection,
+  unrouted: ReadonlySet<string>,
 ): Concern[] {
   const running = new Set(
     services.flatMap(({ Spec, places }) => (places.length > 0 ? Spec.Name : [])),
@@ -96,6 +126,9 @@ export function checkRoutes(
       return note(`route ${name} ends, because it leads to Traefik's own pages`)
     }
     if (use.kind !== 'broken') return []
+    if (use.sites.length > 0 && use.sites.every((site) => unrouted.has(describeSite(site)))) {
+      return note(`route ${name} works neither in Traefik nor here: ${use.problem}`)
+    }
     const text = `route ${name} would fail: ${use.problem}`
     return hosts.length > 0
       ? hosts.map((host) => risk('site', host, text))

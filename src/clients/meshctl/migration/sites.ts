@@ -123,7 +123,8 @@ const plainKinds = new Set<Matcher['kind']>([
 const namesClients = ({ conditions }: RuleTerm): boolean =>
   conditions.some(({ kind }) => kind === 'client-ip')
 
-const isMetByGet = ({ conditions }: RuleTerm): boolean =>
+/** Whether a GET with the term's host and path matches the term. */
+export const isMetByGet = ({ conditions }: RuleTerm): boolean =>
   conditions.every((it) => (it.kind === 'method' ? it.method === 'GET' : plainKinds.has(it.kind)))
 
 function candidatesOfTcp(

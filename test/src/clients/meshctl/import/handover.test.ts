@@ -228,7 +228,16 @@ test('the plan names a route that the edge would close', async (t) => {
     )
     assert.equal((await sides.run('shop --dry-run --accept site:shop.test')).code, 0)
     assert.equal((await sides.run('blog --dry-run')).code, 0)
+
+    sides.statusOf = () => 404
+    assert.match((await sides.run('shop --dry-run')).out, /route shop works neither[^]*dry run/)
   }
+})
+
+test('a service without a port is no risk, although Traefik exposes it by default', async (t) => {
+  const sides = withTraefik(t, specOf('shop_cache', {}, attached))
+  sides.edge = { ...sides.edge, ExposedByDefault: true }
+  assert.equal((await sides.run('--dry-run')).err, '')
 })
 
 for (const [Name, content] of Object.entries({

@@ -252,7 +252,8 @@ export class TwoSides {
     if (site.kind === 'tcp') return { kind: 'open' }
     const name = site.host.replace('.test', '_web')
     const side = this.serverOf(name)
-    return { kind: 'response', status: this.statusOf(name, side) ?? (side ? 200 : 503) }
+    const status = this.statusOf(name, side) ?? (side ? 200 : 503)
+    return status === 404 ? { kind: 'no-route' } : { kind: 'response', status }
   }
 
   #routes(): object[] {
