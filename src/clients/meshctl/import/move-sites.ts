@@ -64,7 +64,11 @@ export function sitesOfMove(
   const entryPoints = routes.entryPoints.filter(({ port }) =>
     published.some((it) => it.port === port),
   )
-  return sitesOf({ ...routes, entryPoints }, [...published, ...ports])
+
+  // The site of a TCP route knows that route's allow list, so a bare port must not replace it.
+  const served = { ...routes, entryPoints }
+  const dialled = sitesOf(served).sites.flatMap(({ kind, port }) => (kind === 'tcp' ? port : []))
+  return sitesOf(served, [...published.filter(({ port }) => !dialled.includes(port)), ...ports])
 }
 
 /** Returns the address of a machine with Traefik, if Traefik does not answer on every machine. */
