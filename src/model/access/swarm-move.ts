@@ -2,6 +2,7 @@
 import { Catalog } from '#mesh/catalog/catalog.ts'
 import { compileServices } from '../cluster/edge.ts'
 import type { ServiceSpec } from '../docker.ts'
+import type { CompiledEdge } from '../edge/compile.ts'
 import type { EdgeSettings } from '../edge/settings.ts'
 import { plannedService, type AccessNetwork, type AccessState } from './access-state.ts'
 import { describeWayChange, diffWays } from './changes.ts'
@@ -61,6 +62,13 @@ export function accessOfMove(move: SwarmMove): MoveAccess {
   }
   return { changes, openings }
 }
+
+/** Compiles the edge for the specs of a `SwarmMove`. */
+export const compileSpecs = (settings: EdgeSettings, specs: readonly ServiceSpec[]): CompiledEdge =>
+  compileServices(
+    settings,
+    specs.map((spec) => plannedService(Catalog.empty, spec, true)),
+  )
 
 function stateOf(
   { edge, networks, traefikNetworks }: SwarmMove,

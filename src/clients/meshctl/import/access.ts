@@ -1,12 +1,7 @@
 // Finds what a move opens and closes. It is pure.
-import { Catalog } from '#mesh/catalog/catalog.ts'
-import { plannedService } from '#model/access/access-state.ts'
 import { accessOfMove, type SwarmMove } from '#model/access/swarm-move.ts'
-import { compileServices } from '#model/cluster/edge.ts'
 import type { ServiceSpec } from '#model/docker.ts'
-import type { CompiledEdge } from '#model/edge/compile.ts'
 import { exactHostOf } from '#model/edge/rule-overlap.ts'
-import type { EdgeSettings } from '#model/edge/settings.ts'
 import { risk, type Concern } from '../migration/plan.ts'
 import { markOf, unmarked } from '../swarm/import-mark.ts'
 import type { BothSides, MovingService } from './plan.ts'
@@ -46,13 +41,6 @@ export function swarmMoveOf(
     traefikNetworks: traefik ? networksOf(traefik).map(nameOf) : null,
   }
 }
-
-/** Compiles the edge for the specs of a `SwarmMove`. */
-export const compileSpecs = (settings: EdgeSettings, specs: readonly ServiceSpec[]): CompiledEdge =>
-  compileServices(
-    settings,
-    specs.map((spec) => plannedService(Catalog.empty, spec, true)),
-  )
 
 /** Compares access before and after a move. Each way that opens to outsiders is a risk. */
 export function compareAccess(move: SwarmMove): {

@@ -1,10 +1,11 @@
 // Makes the plan of a move in either direction. It is pure.
+import { compileSpecs } from '#model/access/swarm-move.ts'
 import { isBuiltInEntryPoint } from '#model/edge/settings.ts'
 import { describeSource, storedFormOf } from '../edge/import-plan.ts'
 import { mergeConcerns, note, obstacle, risk, type Concern, type Plan } from '../migration/plan.ts'
 import type { Site, SiteList } from '../migration/sites.ts'
 import { markOf, unmarked } from '../swarm/import-mark.ts'
-import { compareAccess, compileSpecs, swarmMoveOf } from './access.ts'
+import { compareAccess, swarmMoveOf } from './access.ts'
 import { checkLinks, describeLink } from './link-rules.ts'
 import { routedHostsOf, stackOf } from './links.ts'
 import { sitesOfMove, traefikAddressOf, type AskedTraefik } from './move-sites.ts'

@@ -1,9 +1,8 @@
 // Chooses the sites and ports that a move asks. It is pure.
-import type { SwarmMove } from '#model/access/swarm-move.ts'
+import { compileSpecs, type SwarmMove } from '#model/access/swarm-move.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import { isBuiltInEntryPoint, type EdgeSettings } from '#model/edge/settings.ts'
 import { sitesOf, type SiteList, type SitePort } from '../migration/sites.ts'
-import { compileSpecs } from './access.ts'
 import { routedHostsOf } from './links.ts'
 import type { BothSides, MovingService } from './plan.ts'
 import type { MoveSelection } from './selection.ts'
