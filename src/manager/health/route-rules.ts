@@ -108,14 +108,14 @@ function reachFindings({ unlimited = [] }: RouteExamination): Finding[] {
 /** Reports a switch from Traefik that has stopped halfway, and a retired Traefik that runs again. */
 function checkSwitch(examination: Examination): Finding[] {
   const { catalog, observed } = examination.view
-  const { Switch, Enabled } = storedEdgeSettings(catalog)
+  const { Switch } = storedEdgeSettings(catalog)
   const node = Switch && nodeById(catalog, Switch.Node)
   if (!Switch || !node) return []
 
   const { Phase, Container } = Switch
   const traefik = `the container ${Container} on ${node.name}`
   const back = '`meshctl edge import --back`'
-  if (Phase !== 'done' || !Enabled) {
+  if (Phase !== 'done') {
     const what = `the switch ${Phase === 'switching' ? 'from' : 'back to'} ${traefik} is not finished`
     const hint = `on that node, run \`meshctl edge import ${Container} --switch\` for the edge, or ${back} for Traefik`
     return [{ severity: 'error', what, hint }]

@@ -71,9 +71,15 @@ export function planSwitch(facts: SwitchFacts): SwitchPlan {
 
   const { settings, losses, ...concerns } = fitImport(facts, entryPoints)
   const unread = imported.unreadFiles.map((text): Risk => ({ id: 'option:files', text }))
+  const providers = [...(edge.Containers ?? []), ...(settings.Containers ?? [])]
+  const isUnlisted = imported.containers && !providers.some(({ Node }) => Node === node.ID)
+  const unlisted: Risk = {
+    id: 'option:providers.docker',
+    text: `the containers on ${nodeName(node)} get no routes, because \`edge update --containers-rm\` has removed that node`,
+  }
   const own = {
     obstacles: findObstacles(facts),
-    risks: [...losses, ...unread],
+    risks: [...losses, ...unread, ...(isUnlisted ? [unlisted] : [])],
     notes: findClosingPorts(facts),
   }
   return {

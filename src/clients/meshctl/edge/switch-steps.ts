@@ -187,7 +187,11 @@ async function reinstateTraefik(context: SwitchContext, handover: ProxyHandover)
     await awaitPorts(context, record.Node, entryPoints, 'closed')
   } finally {
     // Nothing serves the sites now, so a start is worth trying in any case.
-    await callContainer(context, handover, 'start')
+    await callContainer(context, handover, 'start').catch(async (error: unknown) => {
+      await writeEdge(context, { Enabled: true, Aliases: handover.aliases })
+      context.io.err('warning: Traefik does not start, so the edge is enabled again\n')
+      throw error
+    })
   }
 }
 

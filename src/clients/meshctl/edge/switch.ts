@@ -39,13 +39,13 @@ export async function switchToEdge(
   const { trial, handover, settings, ...concerns } = planSwitch(facts)
 
   const stored = storedFormOf(facts.imported.settings)
-  const { preview, risks } = await previewImport(context, settings, true)
+  // A disabled edge knows no containers, so the preview names their node even if its options stay.
+  const Containers = settings.Containers?.length
+    ? settings.Containers
+    : providersOn(facts.edge, facts.node)
+  const { preview, risks } = await previewImport(context, { ...settings, Containers }, true)
   const { Routes = [] } = preview
-  // The comparison judges the other routes.
-  const unprobed = Routes.filter(
-    (router) => flags.dryRun || sitesOfRouters([router], stored).unchecked.length > 0,
-  )
-  const lost = await findLostRoutes(facts, unprobed)
+  const lost = await findLostRoutes(facts, Routes)
   const ports = facts.imported.settings.EntryPoints.flatMap(({ Port, Protocol, IsInternal }) =>
     IsInternal ? [] : { port: Port, protocol: Protocol },
   )

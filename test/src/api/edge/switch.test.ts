@@ -51,6 +51,7 @@ class TraefikMachine {
   /** How many more writes succeed. After that, meshctl counts as killed. */
   writesLeft = Infinity
   stopCount = 0
+  canStart = true
   readonly #api: ApiServer
   readonly #node: { readonly id: string; readonly hostname: string }
 
@@ -128,6 +129,7 @@ class TraefikMachine {
       this.stopCount++
     }
     if (path.endsWith('/start')) {
+      assert.ok(this.canStart)
       assert.ok(!this.edge.Enabled, 'the port is taken')
       State.Running = true
     }
@@ -196,6 +198,25 @@ test('a lost site undoes the switch unless it is accepted, but never the way bac
   machine.assertServedBy('traefik')
 })
 
+test('the edge serves again if Traefik does not start', async (t) => {
+  await using api = await startApi()
+  const machine = new TraefikMachine(t, api)
+  await succeeded(machine.run(toEdge))
+  machine.canStart = false
+  assert.notEqual((await machine.run(toTraefik)).code, 0)
+  assert.deepEqual([machine.edge.Enabled, machine.edge.Aliases?.length], [true, 1])
+})
+
+test("the switch knows the sites of containers after a change of their node's options", async (t) => {
+  await using api = await startApi({}, { nodes: ['n1'] })
+  const machine = new TraefikMachine(t, api)
+  await succeeded(machine.run('edge import traefik'))
+  await succeeded(machine.run('edge update --containers-rm n1'))
+  assert.match((await machine.run(toEdge)).err, /containers on n1 get no routes/)
+  await succeeded(machine.run('edge update --containers-add n1'))
+  assert.match((await succeeded(machine.run(toEdge))).out, /app.test\/ +401 +401 +ok/)
+})
+
 test("the switch names what needs Traefik's container", async (t) => {
   await using api = await startApi()
   const machine = new TraefikMachine(t, api)
@@ -262,6 +283,8 @@ test('a broken route fails the import only if Traefik serves it', async (t) => {
   }
   const dryRun = 'edge import traefik --dry-run'
   assert.match((await machine.run(dryRun)).err, /error: route app\S* is not served/)
+  machine.answers.traefik = status(502)
+  assert.match((await machine.run(toEdge)).err, /risk route:app/)
   machine.answers.traefik = { kind: 'no-route' }
   await succeeded(machine.run(dryRun))
 })
