@@ -11,6 +11,8 @@ export interface IngressCapacity {
   readonly bound: CapacityBound
   /** The memory for the large request heads of the process, unless `max-header-memory` is set. */
   readonly headBytes: number
+  /** The bytes by which the HTTP/2 receive windows of all clients may grow. */
+  readonly windowBytes: number
 }
 
 /**
@@ -19,6 +21,7 @@ export interface IngressCapacity {
  */
 const bytesPerUnit = 32 * 1024
 const maxHeadBytes = 128 * 1024 * 1024
+const maxWindowBytes = 128 * 1024 * 1024
 /** The part of a thread's connection table that stays free for tunnels and overlay lanes. */
 const threadReserve = 4096
 
@@ -48,6 +51,7 @@ export function capacityOf(machine: {
     threadUnits,
     bound,
     headBytes: Math.min(maxHeadBytes, Math.floor(memoryBytes / 16)),
+    windowBytes: Math.min(maxWindowBytes, Math.floor(memoryBytes / 32)),
   }
 }
 

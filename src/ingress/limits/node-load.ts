@@ -174,6 +174,30 @@ export class NodeLoad {
     return !exceedsShare(held, used, (maxKib - used) / (maxKib * onset))
   }
 
+  /** Counts the growth of HTTP/2 windows. `deltaBytes` is negative to free it. */
+  addWindowMemory({ sourceKey }: Holder, deltaBytes: number): void {
+    this.counts.add(countTables.windows, sourceKey, deltaBytes)
+    this.counts.addToTotal(totalCells.windowBytes, deltaBytes)
+  }
+
+  /** Takes memory for larger windows, or returns false. A source gets at most a quarter of the budget. */
+  takeWindowMemory(holder: Holder, bytes: number): boolean {
+    const { windowBytes } = this.#capacity
+    // Adding first keeps two threads from both taking the last part.
+    this.addWindowMemory(holder, bytes)
+    const used = this.counts.total(totalCells.windowBytes)
+    const held = holder.isProxy ? 0 : this.counts.count(countTables.windows, holder.sourceKey)
+    if (used <= windowBytes && held <= windowBytes / 4) return true
+
+    this.addWindowMemory(holder, -bytes)
+    return false
+  }
+
+  /** Whether more than half of the budget for larger windows is taken. */
+  get isWindowMemoryScarce(): boolean {
+    return this.counts.total(totalCells.windowBytes) > this.#capacity.windowBytes / 2
+  }
+
   /** Whether a node that has `streams` to this thread may open another. Its clients are unknown. */
   admitsPeerStream(node: NodeId, streams: number): boolean {
     this.#publishUnits()

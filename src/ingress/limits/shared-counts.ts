@@ -21,6 +21,8 @@ export const countTables = {
   throttled: 6,
   /** The MiB that the buffered bodies of each source take on the disk. */
   spooled: 7,
+  /** The bytes by which the HTTP/2 windows of each source have grown. */
+  windows: 8,
 } as const
 
 /** One of `countTables`. */
@@ -35,6 +37,7 @@ export const totalCells = {
   throttled: 4,
   bufferedKib: 5,
   spooledMib: 6,
+  windowBytes: 7,
 } as const
 
 const firstPortCell = 16

@@ -14,6 +14,7 @@ import { Http2DownstreamStream, type DownstreamSession } from './downstream-stre
 import { clientPreface, errorCodes, maxInt31, settingIds } from './frame.ts'
 import type { Http2Limits } from './limits.ts'
 import { Http2Session } from './session.ts'
+import { WindowReservation } from './window-growth.ts'
 
 /**
  * The state of a client connection. A graceful shutdown takes two GOAWAY frames, so that no request
@@ -67,6 +68,8 @@ export class Http2DownstreamConnection
    * used.
    */
   #blockPermit: Permit | null = null
+  /** Null until the window of a stream should grow. */
+  #reservation: WindowReservation | null = null
 
   constructor(
     { stream, listener, trustedProxies }: AcceptedHttpConnection,
@@ -180,6 +183,19 @@ export class Http2DownstreamConnection
     let count = 0
     for (const stream of this.streams.values()) if (stream.isSendBlocked) count++
     return count > max
+  }
+
+  lendWindow(bytes: number): boolean {
+    this.#reservation ??= new WindowReservation(this.context.deps.load, this.#ownPermit, (added) =>
+      this.receiveWindow.grow(added, this.writer, 0),
+    )
+    return this.#reservation.lend(bytes)
+  }
+
+  returnWindow(bytes: number): void {
+    this.#reservation?.takeBack(bytes)
+    // Only the end of the connection frees its credit.
+    if (!this.isClosed && this.#reservation?.isWasted === true) this.announceShutdown()
   }
 
   recycle(stream: Http2DownstreamStream): void {
@@ -301,6 +317,7 @@ export class Http2DownstreamConnection
     this.#state = 'closed'
     this.closeSession('')
     this.deadlineMs = Number.POSITIVE_INFINITY
+    this.#reservation?.release()
     this.#onClosed()
   }
 }

@@ -20,6 +20,7 @@ import { encodeResponseBlock } from './head-encoder.ts'
 import { isBodyMissing } from './incoming-body.ts'
 import type { Http2Session } from './session.ts'
 import { Http2Stream } from './stream.ts'
+import { WindowMeter } from './window-growth.ts'
 
 /** The connection of a `Http2DownstreamStream`. */
 export interface DownstreamSession extends Http2Session {
@@ -34,6 +35,9 @@ export interface DownstreamSession extends Http2Session {
   countReset(): void
   /** Makes the client use a new connection for further requests. */
   announceShutdown(): void
+  /** Whether a stream may enlarge its receive window by `bytes`. It must call `returnWindow` at its end. */
+  lendWindow(bytes: number): boolean
+  returnWindow(bytes: number): void
   /** Takes back a stream that has ended normally, so that it can carry another request. */
   recycle(stream: Http2DownstreamStream): void
 }
@@ -67,6 +71,7 @@ export class Http2DownstreamStream extends Http2Stream implements DownstreamStre
   readonly isHalfClosed = false
   readonly #server: DownstreamSession
   readonly #exchange: Exchange
+  readonly #windowMeter = new WindowMeter()
   /**
    * The state of the stream.
    *
@@ -282,6 +287,7 @@ export class Http2DownstreamStream extends Http2Stream implements DownstreamStre
   }
 
   protected onBodyData(slab: Slab): void {
+    if (!this.isRemoteEnded) this.#growWindow()
     this.#exchange.onRequestData(slab, this.body)
     this.restartTimeout()
   }
@@ -299,12 +305,31 @@ export class Http2DownstreamStream extends Http2Stream implements DownstreamStre
     this.#setTimeout(lingerMs)
   }
 
+  /** Doubles the receive window if it limits the upload, and the node has the memory. */
+  #growWindow(): void {
+    const { context, limits, rttMs, writer } = this.#server
+    const { sizeBytes } = this.receiveWindow
+    if (2 * sizeBytes > limits.maxStreamWindowBytes) return
+
+    const { dataBytes } = this.body
+    if (!this.#windowMeter.isLimiting(dataBytes, sizeBytes, context.nowMs(), rttMs)) return
+    if (this.#server.lendWindow(sizeBytes)) this.receiveWindow.grow(sizeBytes, writer, this.id)
+  }
+
+  #returnWindow(): void {
+    const grownBytes = this.receiveWindow.sizeBytes - this.#server.limits.streamWindowBytes
+    this.receiveWindow.reset()
+    this.#windowMeter.reset()
+    if (grownBytes > 0) this.#server.returnWindow(grownBytes)
+  }
+
   #finish(): void {
     this.#state = 'closed'
     this.#flushPermit?.release()
     this.#deadlineMs = Number.POSITIVE_INFINITY
     // NO_ERROR asks the client to stop sending its body, and to keep the response (RFC 9113 §8.1).
     this.leave(this.isRemoteEnded ? null : errorCodes.noError)
+    this.#returnWindow()
     this.#server.recycle(this)
   }
 
@@ -348,5 +373,6 @@ export class Http2DownstreamStream extends Http2Stream implements DownstreamStre
     this.#exchange.onDownstreamClosed(false)
     this.discardBody()
     this.leave(errorCode)
+    this.#returnWindow()
   }
 }

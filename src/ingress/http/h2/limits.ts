@@ -14,6 +14,8 @@ export interface Http2Limits {
   /** The received body bytes that may wait, for each stream and for all. At least 65,535. */
   readonly streamWindowBytes: number
   readonly connectionWindowBytes: number
+  /** The size to which the window of a client's stream may grow; see `window-growth.ts`. */
+  readonly maxStreamWindowBytes: number
   /**
    * Limit on a connection's streams whose client does not read (CVE-2019-9517). Each holds up to a
    * window of its response. While all streams of the thread hold more than `thresholdBytes`, such
@@ -45,6 +47,7 @@ export const defaultHttp2Limits: Http2Limits = {
   maxConcurrentStreams: 250,
   streamWindowBytes: 512 * 1024,
   connectionWindowBytes: 2 * 1024 * 1024,
+  maxStreamWindowBytes: 8 * 1024 * 1024,
   blockedStreams: { thresholdBytes: 128 * 1024 * 1024, max: 4 },
   maxHeaderBlockBytes: maxBlockBytes,
   maxContinuationFrames: maxBlockBytes / maxPayloadBytes,

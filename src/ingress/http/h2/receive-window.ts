@@ -6,17 +6,31 @@ import type { FrameWriter } from './frame-writer.ts'
  * that have been passed on or dropped, so the window bounds the memory that a peer can fill.
  */
 export class Http2ReceiveWindow {
-  readonly #sizeBytes: number
+  readonly #initialBytes: number
+  #sizeBytes: number
   #availableBytes: number
   #releasedBytes = 0
 
   constructor(sizeBytes: number) {
+    this.#initialBytes = sizeBytes
     this.#sizeBytes = sizeBytes
     this.#availableBytes = sizeBytes
   }
 
-  /** Restores the full window, for a new stream. */
+  get sizeBytes(): number {
+    return this.#sizeBytes
+  }
+
+  /** Enlarges the window, and gives the peer the credit for it. */
+  grow(bytes: number, writer: FrameWriter, streamId: number): void {
+    this.#sizeBytes += bytes
+    this.#availableBytes += bytes
+    writer.word(frameTypes.windowUpdate, streamId, bytes)
+  }
+
+  /** Restores the initial window, for a new stream. */
   reset(): void {
+    this.#sizeBytes = this.#initialBytes
     this.#availableBytes = this.#sizeBytes
     this.#releasedBytes = 0
   }

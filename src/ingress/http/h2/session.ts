@@ -78,6 +78,8 @@ export abstract class Http2Session<
   sendWindowBytes = initialWindowBytes
   /** The peer's SETTINGS_INITIAL_WINDOW_SIZE. */
   initialSendWindowBytes = initialWindowBytes
+  /** The round-trip time, as the peer's acknowledgement of SETTINGS has shown it. 0 until then. */
+  rttMs = 0
   protected readonly streams = new Map<number, Stream>()
   /** The highest id that the client has used. */
   protected lastStreamId = 0
@@ -87,10 +89,10 @@ export abstract class Http2Session<
   protected isClosed = false
   /** The part of the client preface that has yet to arrive. */
   protected expectedPreface: Uint8Array | null = null
+  protected readonly receiveWindow: Http2ReceiveWindow
   readonly #reader = new FrameReader()
   readonly #decoder = new HpackDecoder()
   readonly #input = new SliceQueue()
-  readonly #receiveWindow: Http2ReceiveWindow
   readonly #controlFrames: TokenBucket
   /** Further control frames that sent frames of messages have allowed. */
   #earnedControlFrames = 0
@@ -102,6 +104,7 @@ export abstract class Http2Session<
   /** The header blocks since the input was last empty or the session last yielded. */
   #recentBlocks = 0
   #isReading = false
+  #settingsSentAtMs = 0
   readonly #continueReading = (): void => {
     if (this.#readInput() && !this.isClosed) this.transport.resume()
   }
@@ -112,7 +115,7 @@ export abstract class Http2Session<
     this.loop = context.deps.loop
     this.limits = limits
     this.writer = new FrameWriter(transport, this.loop)
-    this.#receiveWindow = new Http2ReceiveWindow(limits.connectionWindowBytes)
+    this.receiveWindow = new Http2ReceiveWindow(limits.connectionWindowBytes)
     this.#controlFrames = new TokenBucket(
       limits.controlFrames.burst,
       limits.controlFrames.perSecond,
@@ -179,7 +182,7 @@ export abstract class Http2Session<
 
   /** Returns connection credit for received bytes that have been passed on or dropped. */
   releaseWindow(bytes: number): void {
-    if (bytes > 0 && !this.isClosed) this.#receiveWindow.release(bytes, this.writer, 0)
+    if (bytes > 0 && !this.isClosed) this.receiveWindow.release(bytes, this.writer, 0)
   }
 
   countMessageFrame(): void {
@@ -190,6 +193,7 @@ export abstract class Http2Session<
   /** Sends the first SETTINGS frame, and opens the connection's window. */
   protected sendSettings(setting: readonly [id: number, value: number]): void {
     const { streamWindowBytes, connectionWindowBytes } = this.limits
+    this.#settingsSentAtMs = this.context.nowMs()
     this.writer.settings([setting, [settingIds.initialWindowSize, streamWindowBytes]])
     const increment = connectionWindowBytes - initialWindowBytes
     if (increment > 0) this.writer.word(frameTypes.windowUpdate, 0, increment)
@@ -341,7 +345,7 @@ export abstract class Http2Session<
   #onData(frame: FrameReader): void {
     const stream = this.#streamOf(frame)
     if (this.isClosed) return
-    if (!this.#receiveWindow.tryConsume(frame.length)) {
+    if (!this.receiveWindow.tryConsume(frame.length)) {
       return this.fail(flowControlError, 'DATA exceeds the window')
     }
     const isUseful =
@@ -370,7 +374,10 @@ export abstract class Http2Session<
   }
 
   #onSettings(frame: FrameReader): void {
-    if (frame.has(frameFlags.ack)) return
+    if (frame.has(frameFlags.ack)) {
+      this.rttMs ||= this.context.nowMs() - this.#settingsSentAtMs
+      return
+    }
     const { bytes, from, to, length } = frame
     if (length > maxSettingsPerFrame * settingBytes) {
       return this.fail(enhanceYourCalm, 'too many settings')

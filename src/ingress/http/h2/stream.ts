@@ -29,7 +29,7 @@ export abstract class Http2Stream implements SessionStream {
   protected sentBytes = 0
   protected readonly session: Http2Session
   protected readonly body = new IncomingBody()
-  readonly #receiveWindow: Http2ReceiveWindow
+  protected readonly receiveWindow: Http2ReceiveWindow
   /** Data that waits for a window or for the transport. */
   readonly #sendBuffer = new ChunkQueue()
   /**
@@ -45,7 +45,7 @@ export abstract class Http2Stream implements SessionStream {
 
   constructor(session: Http2Session) {
     this.session = session
-    this.#receiveWindow = new Http2ReceiveWindow(session.limits.streamWindowBytes)
+    this.receiveWindow = new Http2ReceiveWindow(session.limits.streamWindowBytes)
   }
 
   /** A HEADERS frame has arrived on the open stream. */
@@ -85,7 +85,7 @@ export abstract class Http2Stream implements SessionStream {
 
   onData(frame: FrameReader): void {
     const { bytes, from, to, length } = frame
-    const isInWindow = this.#receiveWindow.tryConsume(length)
+    const isInWindow = this.receiveWindow.tryConsume(length)
     if (this.isRemoteEnded || !isInWindow || !this.body.push(bytes, from, to)) {
       this.session.releaseWindow(length)
       if (this.isRemoteEnded) this.onStreamError(errorCodes.streamClosed, 'DATA after END_STREAM')
@@ -146,7 +146,7 @@ export abstract class Http2Stream implements SessionStream {
     this.#isEnding = false
     this.#isPaused = false
     this.#sendWindowBytes = this.session.initialSendWindowBytes
-    this.#receiveWindow.reset()
+    this.receiveWindow.reset()
     this.session.addStream(this)
   }
 
@@ -249,6 +249,6 @@ export abstract class Http2Stream implements SessionStream {
   #releaseWindow(bytes: number): void {
     this.session.releaseWindow(bytes)
     if (!this.isOpen || this.isRemoteEnded) return
-    this.#receiveWindow.release(bytes, this.session.writer, this.id)
+    this.receiveWindow.release(bytes, this.session.writer, this.id)
   }
 }

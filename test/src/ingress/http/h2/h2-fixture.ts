@@ -4,6 +4,7 @@ import * as http2 from 'node:http2'
 import type { AddressInfo, Server, Socket } from 'node:net'
 import { buffer } from 'node:stream/consumers'
 import type { TestContext } from 'node:test'
+import type { Clock } from '#mesh/base/clock.ts'
 import type { Middleware } from '#model/edge/middleware.ts'
 import type { Http2Limits } from '#ingress/http/h2/limits.ts'
 import type { IngressOptions } from '#model/labels/ingress-options.ts'
@@ -40,8 +41,9 @@ export class Http2Fixture {
   static async open(
     t: TestContext,
     limits: Partial<Http2Limits> | null = {},
+    clock?: Clock,
   ): Promise<Http2Fixture> {
-    const listener = await TestHttpListener.open(undefined, undefined, limits)
+    const listener = await TestHttpListener.open(clock, undefined, limits)
     t.after(() => listener.close())
     return new Http2Fixture(t, listener)
   }
