@@ -227,6 +227,8 @@ export const loopLimits = {
   highWaterBytes: 256 * 1024,
   /** A connection with more than this queued is reset. */
   maxQueuedBytes: 1024 * 1024,
+  /** Once a connection has delivered this much in a row, the rest waits for the next iteration. */
+  maxTurnBytes: 256 * 1024,
   maxConnections: 65_536,
 }
 

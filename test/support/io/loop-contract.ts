@@ -54,6 +54,29 @@ export function loopContract(name: string, makeLoop: () => Loop): void {
       return (listener.address() as AddressInfo).port
     }
 
+    test('delivers only a bounded part of a burst in one iteration', async () => {
+      const burst = Buffer.alloc(12 * 1024 * 1024, 'abcdefg')
+      const { port, accepted } = await listen(loop)
+      const socket = client(port)
+      const recorder = await accepted
+      socket.write('>')
+      await recorder.received
+
+      let iterationBytes = 0
+      let mostBytes = 0
+      const record = recorder.onReceive.bind(recorder)
+      recorder.onReceive = (conn, slab, offset, length) => {
+        if (iterationBytes === 0) loop.defer(() => (iterationBytes = 0))
+        iterationBytes += length
+        mostBytes = Math.max(mostBytes, iterationBytes)
+        record(conn, slab, offset, length)
+      }
+      socket.end(burst)
+      await recorder.ended
+      assert.ok(recorder.text() === `>${String(burst)}`)
+      assert.ok(mostBytes <= 1024 * 1024, `${mostBytes} bytes in one iteration`)
+    })
+
     test('accepts a connection, reports both addresses and receives its data', async () => {
       const { port, accepted } = await listen(loop)
       const socket = client(port)

@@ -65,6 +65,8 @@ export class NodeConnection implements HandleReader {
   #readView: Uint8Array
   #remote: Address | null = null
   #isReading = false
+  /** The bytes of the full reads in a row. libuv turns to the next socket after a shorter read, or after 32 reads. */
+  #turnBytes = 0
   #hasEof = false
   #fin: 'none' | 'requested' | 'sending' | 'sent' = 'none'
   #isCloseRequested = false
@@ -224,6 +226,9 @@ export class NodeConnection implements HandleReader {
     const { readBuffers } = this.#host
     const buffer = this.#readBuffer
     if (this.readAfterReset !== null) this.readAfterReset.deliveredBytes += length
+    this.#turnBytes = length < this.#readView.length ? 0 : this.#turnBytes + length
+    if (this.#turnBytes >= loopLimits.maxTurnBytes) this.#awaitNextTurn()
+
     this.#readBuffer = readBuffers.bufferAfter(length)
     if (this.isDetached) readBuffers.release(buffer)
     else this.#host.deliver(this, buffer, length)
@@ -302,8 +307,15 @@ export class NodeConnection implements HandleReader {
     return nativeSockets()?.isFullyAcked(this.fd) ?? true
   }
 
+  #awaitNextTurn(): void {
+    this.#host.defer(() => {
+      this.#turnBytes = 0
+      this.#updateReading()
+    })
+  }
+
   #updateReading(): void {
-    const isWanted = !isDeliveryPaused(this)
+    const isWanted = !isDeliveryPaused(this) && this.#turnBytes < loopLimits.maxTurnBytes
     if (isWanted === this.#isReading || this.fd < 0 || this.#hasEof) return
     this.#isReading = isWanted
     if (isWanted) this.#handle.readStart()

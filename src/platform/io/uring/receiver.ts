@@ -1,7 +1,7 @@
 import { headroom, slabBytes } from '../../kernel/arena.ts'
 import type { Completion } from '../../kernel/uring/ring.ts'
 import { isDeliveryPaused } from '../connection-close.ts'
-import { highLoadReadBytes, type Slab } from '../loop.ts'
+import { highLoadReadBytes, loopLimits, type Slab } from '../loop.ts'
 import type { RingConnection } from './ring-connection.ts'
 import type { RingContext } from './ring-context.ts'
 import type { Splicer } from './splicer.ts'
@@ -44,6 +44,7 @@ export class Receiver {
     if (this.#deps.splicer.tryStart(connection)) return
     const { isHighLoad } = this.#deps.connections
     connection.isReceiving = true
+    connection.burstBytes = 0
     connection.isMultishot = connection.isEmpty && !connection.isBulk && !isHighLoad
     if (connection.isMultishot) this.#deps.ring.recvMultishot(connection)
     else this.#deps.ring.recv(connection, isHighLoad ? highLoadReadBytes : 0)
@@ -71,7 +72,12 @@ export class Receiver {
     connection.isBulk = length >= (hasLowThreshold ? highLoadReadBytes : slabBytes - headroom)
     if (connection.isDetached) return
     const slab = this.#deps.slabs.adoptReceived(arenaSlab, length)
-    const mustQueue = isDeliveryPaused(connection) || connection.pending.length > 0
+
+    const hasHadTurn = connection.burstBytes >= loopLimits.maxTurnBytes
+    if (!connection.isMultishot) connection.burstBytes += length
+    if (hasHadTurn) this.#deliverLater(connection)
+
+    const mustQueue = hasHadTurn || isDeliveryPaused(connection) || connection.pending.length > 0
     if (mustQueue) connection.pending = [...connection.pending, { slab, length }]
     const shouldCancel = mustQueue || isHighLoad || connection.isBulk
     if (connection.isReceiving && connection.isMultishot && shouldCancel) {
@@ -96,9 +102,12 @@ export class Receiver {
   }
 
   #deliverPending(connection: RingConnection): void {
+    let turnBytes = 0
     while (!isDeliveryPaused(connection) && !connection.isDetached) {
       const [first, ...others] = connection.pending
       if (first === undefined) break
+      if (turnBytes >= loopLimits.maxTurnBytes) return this.#deliverLater(connection)
+      turnBytes += first.length
       connection.pending = others
       this.#emit(connection, first.slab, first.length)
     }

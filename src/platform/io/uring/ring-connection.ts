@@ -46,6 +46,8 @@ export class RingConnection implements OpTarget {
   isMultishot = false
   /** The last read was large. Receiving continues one slab at a time, to limit what is buffered. */
   isBulk = false
+  /** What a multishot receive has brought since it was cancelled. That can be all provided slabs. */
+  burstBytes = 0
   /** The last receive emptied the socket. */
   isEmpty = true
   isSending = false
