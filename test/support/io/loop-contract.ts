@@ -77,6 +77,32 @@ export function loopContract(name: string, makeLoop: () => Loop): void {
       assert.ok(mostBytes <= 1024 * 1024, `${mostBytes} bytes in one iteration`)
     })
 
+    test('keeps sending on a connection while another connection receives in every iteration', async () => {
+      const small = await listen(loop)
+      const bulk = await listen(loop)
+      client(small.port).resume()
+      const source = client(bulk.port)
+      const { conn } = await small.accepted
+      const sink = await bulk.accepted
+
+      // Each read is answered with a small send, and with more input so that every iteration reads.
+      const block = Buffer.alloc(128 * 1024)
+      const done = Promise.withResolvers<void>()
+      let reads = 0
+      let unsent = 0
+      let mostUnsent = 0
+      sink.onReceive = (_conn, slab) => {
+        loop.release(slab)
+        if (++reads > 100) return done.resolve()
+        mostUnsent = Math.max(mostUnsent, ++unsent)
+        loop.send(conn, loop.allocate(1, { onFreed: () => void unsent-- }), headroom, 1)
+        source.write(block)
+      }
+      source.write(block)
+      await done.promise
+      assert.ok(mostUnsent <= 16, `${mostUnsent} sends waited`)
+    })
+
     test('accepts a connection, reports both addresses and receives its data', async () => {
       const { port, accepted } = await listen(loop)
       const socket = client(port)

@@ -103,6 +103,8 @@ export class Ring {
   readonly #waitPolicy: WaitPolicy
   #tail = 0
   #queued = 0
+  /** The last `runOnce` has submitted all SQEs that were queued before it. */
+  #hasSubmittedAll = true
   #hasOverflow = false
   #isActive = false
   #isNodeWatched = false
@@ -230,9 +232,12 @@ export class Ring {
     this.calls.tracker?.untrackFd(fd)
   }
 
-  /** Whether all SQEs were submitted, and all immediate failures were dispatched. */
+  /**
+   * Whether all SQEs from before the last `runOnce` were submitted, and all immediate failures were
+   * dispatched. What its handlers have queued does not count: a bulk transfer queues a receive every time.
+   */
   get isSubmitted(): boolean {
-    return this.#queued === 0 && !this.#hasOverflow
+    return this.#hasSubmittedAll && !this.#hasOverflow
   }
 
   /** Submits the queued SQEs, waits for up to one tick if `mayWait`, and dispatches the CQEs. */
@@ -243,6 +248,7 @@ export class Ring {
     if (isBrief) this.#briefRuns -= 1
     const isWatching = this.#isActive && !isBrief && this.#watchNode()
     this.#enter(isWatching && mayWait ? 1 : 0)
+    this.#hasSubmittedAll = this.#queued === 0
 
     if (this.#reap() + queued > 0) {
       this.#hasWorked = true
