@@ -31,6 +31,8 @@ export interface NameUse extends NameReference {
   readonly binding?: NameBinding
   /** Only its binding to the DNS keeps the name from a service or container. */
   readonly hasNewcomer?: boolean
+  /** A service has the name as its full name, which no stack or project brings along by accident. */
+  readonly isServiceName?: boolean
   /** A sentence for the operator, with its remedy. */
   readonly problem?: string
 }
@@ -189,7 +191,14 @@ export class NameScope {
       const isNew = !stored && !/[.:]/.test(this.#splitNetwork(host).name)
       const binding = isNew && { binding: this.#dnsBindingOf(reference) }
       const hasNewcomer = !bound && named.some((one) => isSeen(one) && isInReach(one))
-      this.uses.set(key, { ...reference, hasNewcomer, ...binding, ...(problem && { problem }) })
+      const isServiceName = named.some((one) => !one.container && ownName(one) === name)
+      this.uses.set(key, {
+        ...reference,
+        hasNewcomer,
+        isServiceName,
+        ...binding,
+        ...(problem && { problem }),
+      })
       return undefined
     }
 
@@ -321,7 +330,7 @@ function describeDnsUse(
 ): string | undefined {
   const newcomer = named.find((one) => isSeen(one) && isInReach(one))
   if (newcomer && stored?.IsVacant) {
-    return `${name} goes to ${describeOwner(newcomer)} once the leader has found that the DNS does not know it and no login asks it; if this takes over a few seconds, run ${releaseCommand(name)}`
+    return `${name} goes to ${describeOwner(newcomer)} once the leader has found that the DNS does not know it; if this takes over a few seconds, as it may for a login server, run ${releaseCommand(name)}`
   }
   if (newcomer) {
     return `${name} stays with the DNS, because it was in use before ${describeOwner(newcomer)} had that name; to lead it there, run ${releaseCommand(name)}, and otherwise write the server's full domain name`

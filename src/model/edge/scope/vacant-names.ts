@@ -9,8 +9,9 @@ export const vacantNamesOf = ({ settings }: CompiledEdge): string[] =>
   (settings.Bindings?.Names ?? []).flatMap(({ Name, IsVacant }) => (IsVacant ? Name : []))
 
 /**
- * Returns the bindings after a lookup of the vacant names. A name that has an address, or that a login
- * depends on, stays with the DNS for good. Any other is released once a container or service has it.
+ * Returns the bindings after a lookup of the vacant names. A name that has an address stays with the DNS for
+ * good. Any other is released once a container or service has it; but a name that a login depends on goes
+ * only to a service with that full name.
  *
  * @param hasAddress - The result of each lookup that has ended.
  */
@@ -23,9 +24,11 @@ export function settleVacantNames(
   const Names = bindings.Names.flatMap((binding): NameBinding | [] => {
     const { IsVacant, ...permanent } = binding
     if (!IsVacant) return binding
-    if (hasAddress.get(binding.Name) || logins.has(binding.Name)) return permanent
-    const isClaimed = edge.names.get(nameKey(binding))?.hasNewcomer
-    return isClaimed && hasAddress.has(binding.Name) ? [] : binding
+
+    const use = edge.names.get(nameKey(binding))
+    const wouldCaptureLogin = logins.has(binding.Name) && use?.hasNewcomer && !use.isServiceName
+    if (hasAddress.get(binding.Name) || wouldCaptureLogin) return permanent
+    return use?.hasNewcomer && hasAddress.has(binding.Name) ? [] : binding
   })
   return { ...bindings, Names }
 }
