@@ -3,6 +3,7 @@ import type { Engine } from '#platform/io/engine.ts'
 import { edgeRows, type EdgeRow } from './edge/edge-rows.ts'
 import { allPeers, type PeerName } from './ingress/programs.ts'
 import { rows, type Row } from './ingress/rows.ts'
+import { trafficRows, type TrafficRow } from './traffic/traffic-rows.ts'
 import * as z from 'zod'
 
 /** The parsed command line of `npm run bench`. */
@@ -20,8 +21,11 @@ export interface BenchOptions {
   readonly megabytes?: number
   /** The worker threads of each proxy in the edge benchmark. */
   readonly threads?: number
+  /** The work of a round in the traffic benchmark, in percent of the usual amount. */
+  readonly work?: number
   readonly rows: readonly Row[]
   readonly edgeRows: readonly EdgeRow[]
+  readonly trafficRows: readonly TrafficRow[]
   /** The proxies to compare with. */
   readonly peers: readonly PeerName[]
   readonly engines: readonly Engine[]
@@ -44,7 +48,8 @@ const options = z
     services: positiveInteger(20_000),
     megabytes: positiveInteger(100_000),
     threads: positiveInteger(64),
-    rows: listOf([...rows, ...edgeRows].map(({ id }) => id)),
+    work: positiveInteger(1000),
+    rows: listOf([...rows, ...edgeRows, ...trafficRows].map(({ id }) => id)),
     peers: listOf(allPeers),
     engines: listOf(['io_uring', 'node']),
     verbose: z.boolean().default(false),
@@ -54,6 +59,7 @@ const options = z
     isVerbose: verbose,
     rows: rows.filter(({ id }) => ids.includes(id)),
     edgeRows: edgeRows.filter(({ id }) => ids.includes(id)),
+    trafficRows: trafficRows.filter(({ id }) => ids.includes(id)),
     ...(warmSeconds !== undefined && { warmSeconds }),
   }))
 
@@ -77,6 +83,7 @@ export function parseArguments(
       services: text,
       megabytes: text,
       threads: text,
+      work: text,
       rows: text,
       peers: text,
       engines: text,
@@ -91,10 +98,11 @@ export function parseArguments(
 }
 
 export const usage = (benchmarks: readonly string[]): string =>
-  `npm run bench [-- name … [--rounds N] [--seconds N] [--warm-seconds N] [--services N] [--megabytes N] [--threads N] [--engines io_uring,node] [--rows …] [--peers …] [--verbose]]
+  `npm run bench [-- name … [--rounds N] [--seconds N] [--warm-seconds N] [--services N] [--megabytes N] [--threads N] [--work PERCENT] [--engines io_uring,node] [--rows …] [--peers …] [--verbose]]
 npm run bench -- --install
   names: ${benchmarks.join(', ')} (default: all)
   rows of ingress: ${rows.map(({ id }) => id).join(', ')}
   rows of edge: ${edgeRows.map(({ id }) => id).join(', ')}
+  rows of traffic: ${trafficRows.map(({ id }) => id).join(', ')}
   peers: ${allPeers.join(', ')}
   --verbose prints the configurations of the proxies, and --install installs what all benchmarks need.`

@@ -75,6 +75,7 @@ const needs = {
   address: [...namespaces, 'keepalived'],
   ingress: ['io_uring', 'nginx', 'wrk'],
   edge: ['io_uring', 'nginx', 'h2load'],
+  traffic: ['io_uring', 'nginx', 'h2load', 'micromamba'],
   growth: ['io_uring', 'nginx', 'wrk'],
   'open-loop': ['io_uring', 'nginx', 'h2load'],
   'idle-connections': ['io_uring', 'nginx'],

@@ -24,6 +24,7 @@ import { measureProposals } from './proposals.ts'
 import { measureChangeCost, measureLoad } from './scale/measure-scale.ts'
 import { measureScheduling } from './scale/scheduling.ts'
 import { measureStack } from './stack.ts'
+import { measureTraffic } from './traffic/measure-traffic.ts'
 import { measureVolume } from './volume.ts'
 import { measureWake } from './wake.ts'
 import { explainMissing, installRequirements, type BenchName } from './requirements.ts'
@@ -50,6 +51,7 @@ const benchmarks: Readonly<Record<BenchName, (options: BenchOptions) => ReturnTy
       threads: availableParallelism(),
       ...options,
     }),
+  traffic: (options) => measureTraffic({ rounds: 5, work: 100, ...options }),
   growth: (options) => measureGrowth({ rounds: 7, seconds: 1, warmSeconds: 5, ...options }),
   'open-loop': (options) => measureOpenLoop({ rounds: 7, seconds: 2, warmSeconds: 5, ...options }),
   'idle-connections': (options) => measureIdleConnections({ rounds: 7, ...options }),

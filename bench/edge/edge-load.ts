@@ -23,17 +23,18 @@ export type EdgeLoad = (
   seconds: number,
 ) => Promise<EdgeSample>
 
-const fields = [
-  'user-agent: Mozilla/5.0 (X11; Linux x86_64) AppleWebKit/537.36 Chrome/140.0.0.0 Safari/537.36',
-  'accept: text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8',
-  'accept-encoding: gzip, deflate, br, zstd',
-  'accept-language: en-US,en;q=0.9',
-  `referer: https://${loadedHost}/`,
-  'sec-fetch-dest: document',
-  'sec-fetch-mode: navigate',
-  'sec-fetch-site: same-origin',
-  'cookie: session=0123456789abcdef0123456789abcdef',
-]
+export const cipher = 'TLS_AES_128_GCM_SHA256'
+export const browserFields: Readonly<Record<string, string>> = {
+  'user-agent': 'Mozilla/5.0 (X11; Linux x86_64) AppleWebKit/537.36 Chrome/140.0.0.0 Safari/537.36',
+  accept: 'text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8',
+  'accept-encoding': 'gzip, deflate, br, zstd',
+  'accept-language': 'en-US,en;q=0.9',
+  referer: `https://${loadedHost}/`,
+  'sec-fetch-dest': 'document',
+  'sec-fetch-mode': 'navigate',
+  'sec-fetch-site': 'same-origin',
+  cookie: 'session=0123456789abcdef0123456789abcdef',
+}
 /** Time for the connections to open, which is not measured. */
 const openingMs = 700
 /** The load goes on for this long after the measurement. */
@@ -87,18 +88,28 @@ async function costOf(
 
 /** Returns the number of requests that failed. */
 async function h2load({ addresses }: ProxyUnderTest, args: readonly string[]): Promise<number> {
+  const report = await loadAsBrowser(addresses.http ?? '', [...args, `https://${loadedHost}/small`])
+  return Number(/ (\d+) failed,/.exec(report)?.[1])
+}
+
+/** Runs h2load against `address`, and returns its report. `fields` replace those of a browser. */
+export async function loadAsBrowser(
+  address: string,
+  args: readonly string[],
+  fields: Readonly<Record<string, string>> = {},
+): Promise<string> {
+  const headers = Object.entries({ ...browserFields, ...fields })
   const { code, stdout, stderr } = await runProgram(
     'h2load',
     [
-      ...args,
-      ...fields.map((field) => `--header=${field}`),
+      ...headers.map(([name, value]) => `--header=${name}: ${value}`),
       '--groups=X25519',
-      '--tls13-ciphers=TLS_AES_128_GCM_SHA256',
-      `--connect-to=${addresses.http}`,
-      `https://${loadedHost}/small`,
+      `--tls13-ciphers=${cipher}`,
+      `--connect-to=${address}`,
+      ...args,
     ],
     { timeoutMs: 120_000 },
   )
   if (code !== 0) throw new Error(`h2load exited with ${code}: ${stderr}`)
-  return Number(/ (\d+) failed,/.exec(stdout)?.[1])
+  return stdout
 }

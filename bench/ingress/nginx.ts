@@ -97,7 +97,7 @@ http {
   return { name: 'nginx', main, pids: [main], addresses: { tcp, http }, settings }
 }
 
-function startNginx(sandbox: Sandbox, name: string, settings: string): number {
+export function startNginx(sandbox: Sandbox, name: string, settings: string): number {
   const pidPath = `${sandbox.folder}/${name}.pid`
   const text = `daemon off;\npid ${pidPath};\nerror_log stderr error;\n${settings}`
   const path = sandbox.write(`${name}.conf`, text)

@@ -15,7 +15,7 @@ const exitTimeoutMs = 10_000
 export class Sandbox {
   readonly folder = mkdtempSync(join(tmpdir(), 'meshd-bench-'))
   readonly #cleanups: (() => void)[] = []
-  readonly #exits: Promise<unknown>[] = []
+  readonly #exits = new Map<number, Promise<unknown>>()
   readonly #clear = (): void => {
     this.#runCleanups()
     removeAll(this.folder)
@@ -49,9 +49,15 @@ export class Sandbox {
     child.once('error', (error) => console.error(`${command}: ${error.message}`))
     if (child.pid === undefined) throw new Error(`${command} failed to start`)
     const { pid } = child
-    this.onCleanup(() => terminate(pid))
-    this.#exits.push(once(child, 'exit'))
+    this.onCleanup(() => child.kill())
+    this.#exits.set(pid, once(child, 'exit'))
     return pid
+  }
+
+  /** Ends a program that `start` has started, and waits for its exit. */
+  async stop(pid: number): Promise<void> {
+    terminate(pid)
+    await this.#exits.get(pid)
   }
 
   onCleanup(cleanup: () => void): void {
@@ -61,7 +67,10 @@ export class Sandbox {
   /** Waits for the processes to exit, because the next sandbox uses the same addresses. */
   async [Symbol.asyncDispose](): Promise<void> {
     this.#runCleanups()
-    await Promise.race([Promise.all(this.#exits), sleep(exitTimeoutMs, null, { ref: false })])
+    await Promise.race([
+      Promise.all(this.#exits.values()),
+      sleep(exitTimeoutMs, null, { ref: false }),
+    ])
     process.off('exit', this.#clear)
     process.off('SIGTERM', exitNow)
     process.off('SIGINT', exitNow)

@@ -1,0 +1,188 @@
+// The proxies of the traffic benchmark: a whole node of meshd, and Traefik, with one dynamic file.
+import assert from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
+import { rename } from 'node:fs/promises'
+import { availableParallelism } from 'node:os'
+import { join } from 'node:path'
+import { testCertificate } from '#test/src/ingress/entry-point/test-certificate.ts'
+import { condaProgram } from '#test/support/conda-program.ts'
+import { Daemon, waitUntilUp } from '#test/support/daemon.ts'
+import { buildRelease } from '#tools/packaging/release.ts'
+import { domain } from '../edge/edge-proxies.ts'
+import type { Sandbox } from '../ingress/sandbox.ts'
+import { uploadServer, webServer } from './site.ts'
+
+/** A proxy whose routes can change. No method waits until the proxy serves the result. */
+export interface TrafficProxy {
+  readonly name: 'meshd' | 'Traefik'
+  readonly host: string
+  /** The processes that carry traffic. */
+  dataPlanePids(): number[]
+  /** The further processes that take part in a change of routes. */
+  controlPlanePids(): number[]
+  restart(): Promise<void>
+  /** Applies the dynamic file with `manyRoutes` more routes, and a route for `site`. */
+  routeByFile(site: string): Promise<void>
+  /** Moves a route to `site` by a service's label. Traefik has no Swarm here, and uses its file. */
+  routeByLabel(site: string): Promise<void>
+  /** Starts the task that both proxies ask in `forwardauth-task`. */
+  startLoginTask?(): Promise<void>
+}
+
+interface CertificateFiles {
+  readonly certFile: string
+  readonly keyFile: string
+}
+
+export const httpsPort = 8443
+const loginPort = 8445
+const meshdHost = '127.0.57.41'
+const traefikHost = '127.0.57.42'
+const manyRoutes = 1000
+
+export const hostOf = (site: string): string => `${site}.${domain}`
+const ruleOf = (site: string): string => `Host(\`${hostOf(site)}\`)`
+const serviceAt = (address: string): object => ({
+  loadBalancer: { servers: [{ url: `http://${address}` }] },
+})
+
+/** Returns the dynamic file. JSON is valid YAML. */
+function dynamicFile(loginService: string, changedSite?: string): string {
+  const middlewares = {
+    compress: { compress: {} },
+    login: {
+      forwardAuth: { address: `http://${webServer}/auth`, authResponseHeaders: ['X-User'] },
+    },
+    'task-login': {
+      forwardAuth: { address: `http://${loginService}/health`, authResponseHeaders: ['Date'] },
+    },
+  }
+  const services: Record<string, object> = {
+    web: serviceAt(webServer),
+    upload: serviceAt(uploadServer),
+  }
+  const routers: Record<string, object> = {}
+  const route = (site: string, service: string, middlewares?: string[]): void => {
+    routers[site] = {
+      rule: ruleOf(site),
+      service,
+      middlewares,
+      entryPoints: ['websecure'],
+      tls: {},
+    }
+  }
+
+  route('www', 'web')
+  route('upload', 'upload')
+  route('members', 'web', ['login', 'compress'])
+  for (const name of Object.keys(middlewares)) route(name, 'web', [name])
+
+  if (changedSite !== undefined) {
+    route(changedSite, 'web')
+    for (let at = 0; at < manyRoutes; at++) {
+      services[`other-${at}`] = serviceAt(webServer)
+      route(`other-${at}`, `other-${at}`)
+    }
+  }
+  return JSON.stringify({ http: { routers, services, middlewares } })
+}
+
+/** Starts meshd and Traefik, with the same P-256 certificate. */
+export async function startTrafficProxies(sandbox: Sandbox): Promise<[TrafficProxy, TrafficProxy]> {
+  const { chainPem, keyPem } = testCertificate(domain, hostOf('*'))
+  const certificate = {
+    certFile: sandbox.write('site.crt', chainPem),
+    keyFile: sandbox.write('site.key', keyPem, 0o600),
+  }
+  return [await startMeshd(sandbox, certificate), await startTraefik(sandbox, certificate)]
+}
+
+async function startMeshd(sandbox: Sandbox, certificate: CertificateFiles): Promise<TrafficProxy> {
+  const release = join(sandbox.folder, 'release')
+  await buildRelease({ directory: release })
+  const daemon = new Daemon({
+    name: 'edge',
+    address: meshdHost,
+    dir: sandbox.makeFolder('meshd'),
+    program: join(release, 'bin/meshd'),
+    flags: ['--ingress-workers', String(availableParallelism())],
+  })
+  const meshctl = async (...args: string[]): Promise<void> => {
+    const { code, stderr } = await daemon.meshctl(...args)
+    assert.equal(code, 0, stderr)
+  }
+  const routeByFile = (site?: string): Promise<void> =>
+    meshctl('edge', 'apply', sandbox.write('meshd.yml', dynamicFile('auth:80', site)))
+
+  daemon.start()
+  sandbox.onCleanup(() => void daemon.killNode())
+  await waitUntilUp(daemon)
+  await meshctl('edge', 'update', '--entrypoint-add', `web=8080,websecure=${httpsPort}`)
+  await meshctl('edge', 'enable')
+  await meshctl('cert', 'add', certificate.certFile, certificate.keyFile)
+  // The service exists before the file names it, or the name would stay with the DNS.
+  const loginFlags = ['--name=auth', '--replicas=0', `--publish=${loginPort}:80`]
+  await meshctl('service', 'create', '--detach', ...loginFlags, 'meshd/whoami')
+  await routeByFile()
+
+  const pidFile = join(daemon.options.dir, 'data/ingress.pid')
+  return {
+    name: 'meshd',
+    host: meshdHost,
+    dataPlanePids: () => [Number(readFileSync(pidFile, 'utf8'))],
+    controlPlanePids: () => [daemon.pid],
+    async restart() {
+      await daemon.stop()
+      daemon.start()
+      await waitUntilUp(daemon)
+    },
+    routeByFile,
+    routeByLabel: (site) => meshctl('service', 'update', '--detach', ...labelFlags(site), 'auth'),
+    startLoginTask: () => meshctl('service', 'scale', '--detach', 'auth=1'),
+  }
+}
+
+const labelFlags = (site: string): string[] =>
+  [
+    'traefik.enable=true',
+    `traefik.http.routers.labelled.rule=${ruleOf(site)}`,
+    'traefik.http.routers.labelled.tls=true',
+    'traefik.http.services.labelled.loadbalancer.server.port=80',
+  ].flatMap((label) => ['--label-add', label])
+
+async function startTraefik(
+  sandbox: Sandbox,
+  certificate: CertificateFiles,
+): Promise<TrafficProxy> {
+  const folder = sandbox.makeFolder('traefik')
+  const routeByFile = async (site?: string): Promise<void> => {
+    // Traefik watches the folder, and must not read half of a file.
+    const next = sandbox.write('traefik.yml', dynamicFile(`${meshdHost}:${loginPort}`, site))
+    await rename(next, join(folder, 'routes.yml'))
+  }
+  sandbox.write('traefik/tls.yml', JSON.stringify({ tls: { certificates: [certificate] } }))
+  await routeByFile()
+
+  const program = await condaProgram('traefik')
+  const flags = [
+    '--global.checkNewVersion=false',
+    '--global.sendAnonymousUsage=false',
+    `--entryPoints.websecure.address=${traefikHost}:${httpsPort}`,
+    '--entryPoints.websecure.transport.respondingTimeouts.readTimeout=0',
+    `--providers.file.directory=${folder}`,
+    '--providers.providersThrottleDuration=10ms',
+  ]
+  let pid = sandbox.start(program, flags)
+  return {
+    name: 'Traefik',
+    host: traefikHost,
+    dataPlanePids: () => [pid],
+    controlPlanePids: () => [],
+    async restart() {
+      await sandbox.stop(pid)
+      pid = sandbox.start(program, flags)
+    },
+    routeByFile,
+    routeByLabel: routeByFile,
+  }
+}
