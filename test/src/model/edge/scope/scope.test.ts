@@ -253,7 +253,8 @@ test('a stack with the same routes and guards takes over from an absent project'
 })
 
 test('the later services of a deploy keep the guards of an absent project', () => {
-  const [site, later] = [shop(), shop()]
+  const site = shop()
+  const later = shop()
   for (const it of [site, later]) {
     it.removeContainer('shop-web').deploy('shop', 'web', guarded('shop'))
   }
