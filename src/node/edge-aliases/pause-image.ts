@@ -39,7 +39,7 @@ const loadAddress = 0x400000
  * Returns a static executable that sleeps for ever (elf(5)). Node in its place would take 40 MB of
  * memory for each network, and its image seconds to import.
  */
-export function pauseProgram(arch: keyof typeof programs): Buffer {
+function pauseProgram(arch: keyof typeof programs): Buffer {
   const { machine, code } = programs[arch]
   const codeAt = fileHeaderBytes + programHeaderBytes
   const file = Buffer.concat([Buffer.alloc(codeAt), Buffer.from(code.join(''), 'hex')])

@@ -30,7 +30,8 @@ export interface SwitchFacts extends ImportFacts {
 }
 
 /** A switch in two parts, between which the operator is asked. */
-export interface SwitchPlan extends Concerns, Pick<FittedImport, 'settings'> {
+export interface SwitchPlan
+  extends Concerns, Pick<FittedImport, 'settings'>, Pick<ProxyHandover, 'aliases'> {
   /** The steps that leave Traefik as it is. */
   readonly trial: readonly SwitchStep[]
   readonly handover: readonly SwitchStep[]
@@ -85,6 +86,7 @@ export function planSwitch(facts: SwitchFacts): SwitchPlan {
   return {
     ...mergeConcerns([concerns, own]),
     settings,
+    aliases,
     trial,
     handover: [
       prepareEdge(handover, present),

@@ -13,6 +13,7 @@ import type { ApiCall } from '../../api-client/http-client.ts'
 import type { Step } from '../migration/plan.ts'
 import type { SiteCheck, SiteLocator } from '../migration/site-check.ts'
 import type { Site } from '../migration/sites.ts'
+import type { SiteAnswer } from '../migration/verdict.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
 import { nodeName } from '../session/session.ts'
 import { writeEdge, type ImportContext } from './import-settings.ts'
@@ -75,9 +76,15 @@ export const compareProxies = (
       const isElsewhere = trial.node.ID !== handover.record.Node
       return { ...site, connectPort, ...(isElsewhere && { address: trial.node.Status.Addr }) }
     }
+
+    // An application that trusts only Traefik's fixed address refuses the edge until the switch.
+    const hasFixedAddress = handover.aliases.some(({ Addresses }) => Addresses !== undefined)
+    const isUntrusted = (answer: SiteAnswer): boolean =>
+      hasFixedAddress && answer.kind === 'response' && [400, 403].includes(answer.status)
+
     // An internal entry point answers only at the addresses that Traefik still has.
     io.out('Comparing Traefik (before) with the edge beside it (after).\n')
-    await sites.verify((site) => !entryPointOf(site, handover)?.IsInternal, atTrial)
+    await sites.verify((site) => !entryPointOf(site, handover)?.IsInternal, atTrial, isUntrusted)
   },
 })
 

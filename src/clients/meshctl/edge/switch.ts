@@ -36,14 +36,18 @@ export async function switchToEdge(
 ): Promise<void> {
   const { io } = context
   const facts = await readSwitchFacts(context, importFacts)
-  const { trial, handover, settings, ...concerns } = planSwitch(facts)
+  const { trial, handover, settings, aliases, ...concerns } = planSwitch(facts)
 
   const stored = storedFormOf(facts.imported.settings)
   // A disabled edge knows no containers, so the preview names their node even if its options stay.
   const Containers = settings.Containers?.length
     ? settings.Containers
     : providersOn(facts.edge, facts.node)
-  const { preview, risks } = await previewImport(context, { ...settings, Containers }, true)
+  const { preview, risks } = await previewImport(
+    context,
+    { ...settings, Containers, Aliases: aliases },
+    true,
+  )
   const { Routes = [] } = preview
   const lost = await findLostRoutes(facts, Routes)
   const ports = facts.imported.settings.EntryPoints.flatMap(({ Port, Protocol, IsInternal }) =>

@@ -32,6 +32,7 @@ interface SiteComparison {
   readonly site: Site
   /** The site as it is asked after the switch. */
   readonly located: Site
+  readonly isExpected: (answer: SiteAnswer) => boolean
   readonly before: SiteAnswer
   after: SiteAnswer
   verdict: SiteVerdict
@@ -91,18 +92,22 @@ export class SiteCheck {
   /**
    * Asks the selected sites until they answer as before, and prints both answers side by side.
    *
+   * @param isExpected - Whether a site may be lost with this answer for now. It counts as not checked.
    * @throws CommandError (`notConverged`) for a repeated difference that is not accepted: at once if
    *   a site no longer refuses, and otherwise at the deadline.
    */
   async verify(
     isSelected: (site: Site) => boolean = () => true,
     locate: SiteLocator = (site) => site,
+    isExpected: SiteComparison['isExpected'] = () => false,
   ): Promise<void> {
     const comparisons = this.#list.sites.filter(isSelected).flatMap((site): SiteComparison[] => {
       const before = this.#before.get(site)
       if (before === undefined) return []
       const located = locate(site)
-      return [{ site, located, before, after: before, verdict: 'unknown', counts: new Map() }]
+      return [
+        { site, located, isExpected, before, after: before, verdict: 'unknown', counts: new Map() },
+      ]
     })
     const failures = await this.#settle(comparisons)
     this.#print(comparisons)
@@ -139,7 +144,8 @@ export class SiteCheck {
   async #update(comparison: SiteComparison): Promise<void> {
     const { site, before, counts } = comparison
     const after = await this.#ask(comparison.located)
-    const verdict = verdictOf(site, before, after)
+    const found = verdictOf(site, before, after)
+    const verdict = found === 'lost' && comparison.isExpected(after) ? 'unknown' : found
 
     // The probes themselves may reach a rate limit, which must not clear a failure.
     if (verdict !== 'unknown' || !isHarmful(comparison.verdict) || !isConclusive(site, before)) {
