@@ -32,10 +32,16 @@ export interface MoveSelection {
 }
 
 /** Whether a service is a Traefik, also with an image of its own. */
-export function isTraefik({ Spec }: ApiService): boolean {
+export function isTraefik(service: ApiService): boolean {
+  const { Spec } = unmarked(service)
   const { Image, Command = [], Args = [], Env = [] } = Spec.TaskTemplate.ContainerSpec
   const provider = /^(?:--|traefik_)providers[._](?:swarm|docker)/i
-  return isTraefikImage(Image) || [...Command, ...Args, ...Env].some((it) => provider.test(it))
+  const hasProvider = [...Command, ...Args, ...Env].some((it) => provider.test(it))
+  if (isTraefikImage(Image) || hasProvider) return true
+
+  // An image may hold the whole configuration. A companion such as traefik-forward-auth has no web port.
+  const ports = (Spec.EndpointSpec?.Ports ?? []).map(({ PublishedPort }) => PublishedPort)
+  return /traefik[^/]*$/.test(Image) && (ports.includes(80) || ports.includes(443))
 }
 
 /** Lists the Swarm's Traefiks, except a Traefik that has moved as an ordinary service. */

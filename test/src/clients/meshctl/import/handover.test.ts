@@ -234,6 +234,18 @@ test('the plan names a route that the edge would close', async (t) => {
   }
 })
 
+test('the edge replaces a Traefik whose own image holds its providers, but no companion', async (t) => {
+  const own = traefikOf({
+    Image: 'ops/our-traefik:1',
+    Configs: [{ ConfigID: 'static', File: { Name: '/etc/traefik/traefik.toml' } }],
+  })
+  const sides = withTraefik(t, own, specOf('login_web', { Image: 'ops/traefik-login:1' }))
+  sides.staticFile = 'entrypoints.web.address = ":80"\nentrypoints.websecure.address = ":443"'
+  const { out, err } = await sides.run('--dry-run')
+  assert.equal(err, '')
+  assert.match(out, /stop proxy_traefik, and give its ports to the edge/)
+})
+
 test('a service without a port is no risk, although Traefik exposes it by default', async (t) => {
   const sides = withTraefik(t, specOf('shop_cache', {}, attached))
   sides.edge = { ...sides.edge, ExposedByDefault: true }
