@@ -3,7 +3,12 @@ import { isInRanges, parseIpRange } from '#mesh/base/ip-address.ts'
 import type { PortConfig, ServiceSpec } from '#model/docker.ts'
 import { sectionOf } from '#model/edge/import/deployment.ts'
 import { isBuiltInEntryPoint, type EdgeFallback } from '#model/edge/settings.ts'
-import { groupEntries, OptionReader, type OptionEntry } from '#model/edge/traefik/options.ts'
+import {
+  groupEntries,
+  OptionReader,
+  parseGoBool,
+  type OptionEntry,
+} from '#model/edge/traefik/options.ts'
 import type { ApiData, ApiNode, ApiService } from '#model/responses/objects.ts'
 import { engineRange } from '#model/task-addresses.ts'
 import { defaultUpdateConfig } from '#model/task-spec.ts'
@@ -132,8 +137,8 @@ export function planTraefik(
   const poll = hasSwarmProvider
     ? 'providers.swarm.refreshSeconds'
     : 'providers.docker.swarmModeRefreshSeconds'
-  // The option would turn on a provider that is off.
-  const hasProvider = hasSwarmProvider || current.section('providers.docker')
+  // The option would turn on a provider that is off, and the Docker provider of Traefik 3 lacks it.
+  const hasProvider = hasSwarmProvider || parseGoBool(current.text('providers.docker.swarmmode'))
   if (hasProvider && store.kind !== 'file') options.set(poll, `${shortPollMs}ms`)
   const pollMs =
     store.kind === 'file' ? (current.durationMs(poll.toLowerCase()) ?? defaultPollMs) : shortPollMs

@@ -246,6 +246,13 @@ test('the edge replaces a Traefik whose own image holds its providers, but no co
   assert.match(out, /stop proxy_traefik, and give its ports to the edge/)
 })
 
+test('only a Docker provider in Swarm mode gets the option for its poll interval', async (t) => {
+  const planWith = async (flag: string) =>
+    (await withTraefik(t, traefikOf({ Args: [...Args, flag] })).run('shop --dry-run')).out
+  assert.match(await planWith('--providers.docker.swarmMode'), /swarmModeRefreshSeconds/)
+  assert.doesNotMatch(await planWith('--providers.docker'), /swarmModeRefreshSeconds/)
+})
+
 test('a service without a port is no risk, although Traefik exposes it by default', async (t) => {
   const sides = withTraefik(t, specOf('shop_cache', {}, attached))
   sides.edge = { ...sides.edge, ExposedByDefault: true }
