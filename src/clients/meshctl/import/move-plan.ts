@@ -94,7 +94,10 @@ export function planMove(facts: MoveFacts): MovePlan {
   const move = swarmMoveOf(sides, services, state?.spec, isBack)
   const access = compareAccess(move)
   const routes = state
-    ? routesOf(compileSpecs(edge, [...move.inCluster, ...move.moving.cluster]))
+    ? routesOf(
+        compileSpecs(edge, [...move.inCluster, ...move.moving.cluster]),
+        configuration?.entries,
+      )
     : []
   const { stages, concerns } = isBack
     ? planReturn(facts, traefik)

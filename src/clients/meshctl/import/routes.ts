@@ -6,6 +6,7 @@ import { fileOwner } from '#model/edge/declarations.ts'
 import { redirectOf } from '#model/edge/router-defaults.ts'
 import { exactHostOf, termsOf } from '#model/edge/rule-overlap.ts'
 import type { EdgeSettings } from '#model/edge/settings.ts'
+import type { OptionEntry } from '#model/edge/traefik/options.ts'
 import type { EdgeUpstream } from '#model/edge/upstreams.ts'
 import { note, risk, type Concern } from '../migration/plan.ts'
 import { anyHost, describeSite, isMetByGet, type Site } from '../migration/sites.ts'
@@ -32,6 +33,8 @@ export interface MoveRoute {
     | { readonly kind: 'forwards' | 'idle' }
     /** It leads to a page of Traefik itself, such as the dashboard. */
     | { readonly kind: 'internal' }
+    /** Neither proxy can serve it. */
+    | { readonly kind: 'unused'; readonly problem: string }
     /** `sites` would show whether Traefik serves it. They are empty if a plain GET cannot. */
     | { readonly kind: 'broken'; readonly problem: string; readonly sites: readonly Site[] }
 }
@@ -39,8 +42,12 @@ export interface MoveRoute {
 const membersOf = (upstream?: EdgeUpstream): string[] =>
   upstream?.members.map(({ serviceName }) => serviceName) ?? []
 
-/** Lists the routes of an edge. */
-export function routesOf(edge: CompiledEdge): MoveRoute[] {
+/**
+ * Lists the routes of an edge.
+ *
+ * @param options - Traefik's static configuration, if it has been read.
+ */
+export function routesOf(edge: CompiledEdge, options?: readonly OptionEntry[]): MoveRoute[] {
   const upstreams = new Map(edge.upstreams.map((it) => [it.key, it]))
   return edge.routers.map((linked) => {
     const { name, service, router, target, middlewares } = linked
@@ -56,23 +63,32 @@ export function routesOf(edge: CompiledEdge): MoveRoute[] {
       logins: middlewares.flatMap((it) =>
         it.kind === 'forward-auth' ? membersOf(upstreams.get(it.upstream ?? '')) : [],
       ),
-      use: useOf(linked, edge),
+      use: useOf(linked, edge, options),
     }
   })
 }
 
-function useOf(linked: LinkedRouter, { settings }: CompiledEdge): MoveRoute['use'] {
+function useOf(
+  linked: LinkedRouter,
+  { settings }: CompiledEdge,
+  options?: readonly OptionEntry[],
+): MoveRoute['use'] {
   const { router, entryPoints, middlewares, problems } = linked
   const isCleartext = router.protocol === 'http' && router.tls === 'none'
   const isHidden =
     isCleartext && entryPoints.length > 0 && entryPoints.every((it) => redirectOf(settings, it))
-  // Traefik could not dial a target that is out of the edge's reach.
-  if (isHidden || linked.isOutOfReach) return { kind: 'idle' }
+  if (isHidden) return { kind: 'idle' }
   if (/^(?!noop@|ping@).*@internal$/.test(router.backend)) return { kind: 'internal' }
+
+  // Traefik could not dial a target that is out of the edge's reach.
+  const lastProblem = problems.at(-1) ?? 'it is not served'
+  if (linked.isOutOfReach || (options && lacksEntryPoints(linked, options))) {
+    return { kind: 'unused', problem: lastProblem }
+  }
 
   const [unknownLogin] = middlewares.flatMap(findUnknownAuthService)
   if (stateOf(linked) !== 'active' || unknownLogin !== undefined) {
-    const problem = unknownLogin ?? problems.at(-1) ?? 'it is not served'
+    const problem = unknownLogin ?? lastProblem
     return { kind: 'broken', problem, sites: sitesOfRouter(linked, settings) }
   }
 
@@ -81,6 +97,19 @@ function useOf(linked: LinkedRouter, { settings }: CompiledEdge): MoveRoute['use
     terms.every((term) => redirectsAll(linked, term, isCleartext ? 'http' : 'https')) ||
     (isCleartext && middlewares.some(({ kind }) => kind === 'redirect-scheme'))
   return { kind: onlyRedirects ? 'idle' : 'forwards' }
+}
+
+/** Whether a router names only entry points that neither the edge nor Traefik has. */
+function lacksEntryPoints(
+  { router, entryPoints }: LinkedRouter,
+  options: readonly OptionEntry[],
+): boolean {
+  const wanted = (router.declared ?? router).entryPoints.map((name) => name.toLowerCase())
+  // Traefik adds the entry point `traefik` by itself.
+  const isInTraefik = (name: string): boolean =>
+    name === 'traefik' ||
+    options.some(([path]) => path.toLowerCase().startsWith(`entrypoints.${name}.`))
+  return entryPoints.length === 0 && wanted.length > 0 && !wanted.some(isInTraefik)
 }
 
 function sitesOfRouter(
@@ -120,13 +149,15 @@ export function checkRoutes(
   )
   const isTakenOver = (route: MoveRoute): boolean =>
     route.services.some((name) => running.has(name)) || (route.isOfTraefik && role.kind === 'moves')
+  const areUnrouted = (sites: readonly Site[]): boolean =>
+    sites.length > 0 && sites.every((site) => unrouted.has(describeSite(site)))
 
   return routes.filter(isTakenOver).flatMap(({ name, hosts, use }) => {
     if (use.kind === 'internal') {
       return note(`route ${name} ends, because it leads to Traefik's own pages`)
     }
-    if (use.kind !== 'broken') return []
-    if (use.sites.length > 0 && use.sites.every((site) => unrouted.has(describeSite(site)))) {
+    if (use.kind !== 'broken' && use.kind !== 'unused') return []
+    if (use.kind === 'unused' || areUnrouted(use.sites)) {
       return note(`route ${name} works neither in Traefik nor here: ${use.problem}`)
     }
     const text = `route ${name} would fail: ${use.problem}`

@@ -253,6 +253,27 @@ test('only a Docker provider in Swarm mode gets the option for its poll interval
   assert.doesNotMatch(await planWith('--providers.docker'), /swarmModeRefreshSeconds/)
 })
 
+test('a missing entry point is a risk only if Traefik has it', async (t) => {
+  const site = siteOf('shop', {}, { 'traefik.http.routers.shop.entrypoints': 'Lan' })
+  const { out } = await withTraefik(t, site).run('--dry-run')
+  assert.match(out, /route shop works neither[^]*dry run/)
+
+  const traefik = traefikOf({ Args: [...Args, '--entryPoints.Lan.address=:81'] })
+  assert.match((await withTraefik(t, site, traefik).run('--dry-run')).err, /route shop would fail/)
+})
+
+test("the plan notes a route whose service is on none of Traefik's networks", async (t) => {
+  const sides = withTraefik(t, specOf('shop_web', {}, {}, siteOf('shop').Labels))
+  sides.edge = {
+    ...sides.edge,
+    TraefikReach: { Networks: ['back'], OtherBridges: [], Providers: ['swarm'] },
+  }
+  assert.match(
+    (await sides.run('--dry-run')).out,
+    /route shop works neither.*--reach-add[^]*dry run/,
+  )
+})
+
 test('a service without a port is no risk, although Traefik exposes it by default', async (t) => {
   const sides = withTraefik(t, specOf('shop_cache', {}, attached))
   sides.edge = { ...sides.edge, ExposedByDefault: true }
