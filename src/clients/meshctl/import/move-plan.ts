@@ -10,7 +10,7 @@ import { checkLinks, describeLink } from './link-rules.ts'
 import { routedHostsOf, stackOf } from './links.ts'
 import { sitesOfMove, traefikAddressOf, type AskedTraefik } from './move-sites.ts'
 import type { BothSides } from './plan.ts'
-import { checkRoutes, routesOf, type MoveRoute } from './routes.ts'
+import { checkContainerLabels, checkRoutes, routesOf, type MoveRoute } from './routes.ts'
 import { checkImport, checkNodes, checkReturn } from './rules.ts'
 import { isTraefik, traefiksOf, type MoveSelection } from './selection.ts'
 import {
@@ -167,6 +167,7 @@ function planTakeOver(
   const isLast = role.kind === 'moves'
   concerns.push(
     ...checkSettings(traefik, edge),
+    ...checkContainerLabels(routes, facts, traefik?.imported.containers),
     ...checkRoutes(routes, facts, facts.unrouted ?? new Set()),
   )
   if (isLast || services.some((it) => !it.phase)) concerns.push(...checkGuards(traefik, edge))

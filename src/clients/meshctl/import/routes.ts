@@ -1,12 +1,13 @@
 // The routes of a move, as the edge will serve them. It is pure.
 import { redirectsAll } from '#model/access/guards.ts'
+import type { ContainerProvider } from '#model/edge/container-record.ts'
 import { hostsOf, stateOf, type LinkedRouter } from '#model/edge/build-routes.ts'
 import { findUnknownAuthService, type CompiledEdge } from '#model/edge/compile.ts'
 import { fileOwner } from '#model/edge/declarations.ts'
 import { redirectOf } from '#model/edge/router-defaults.ts'
 import { exactHostOf, termsOf } from '#model/edge/rule-overlap.ts'
 import type { EdgeSettings } from '#model/edge/settings.ts'
-import type { OptionEntry } from '#model/edge/traefik/options.ts'
+import { parseGoBool, type OptionEntry } from '#model/edge/traefik/options.ts'
 import type { EdgeUpstream } from '#model/edge/upstreams.ts'
 import { note, risk, type Concern } from '../migration/plan.ts'
 import { anyHost, describeSite, isMetByGet, type Site } from '../migration/sites.ts'
@@ -164,6 +165,29 @@ export function checkRoutes(
     return hosts.length > 0
       ? hosts.map((host) => risk('site', host, text))
       : risk('route', name, text)
+  })
+}
+
+/**
+ * Finds the services whose routers are only in the labels of their containers. Traefik's Docker
+ * provider reads those labels, but the edge does not, so no probe asks their sites.
+ */
+export function checkContainerLabels(
+  routes: readonly MoveRoute[],
+  { services, origin, role }: MoveSelection,
+  provider: Pick<ContainerProvider, 'ExposedByDefault'> | undefined,
+): Concern[] {
+  if (provider === undefined) return []
+  const routed = new Set(routes.flatMap((it) => it.services))
+  const affected = role.kind === 'moves' ? origin : services.map(({ Spec }) => Spec)
+
+  return affected.flatMap(({ Name, TaskTemplate }) => {
+    const { Labels = {} } = TaskTemplate.ContainerSpec
+    const isExposed = parseGoBool(Labels['traefik.enable'] ?? '') ?? provider.ExposedByDefault
+    const hasRouter = Object.keys(Labels).some((label) => /^traefik\.\w+\.routers\./i.test(label))
+    if (!isExposed || !hasRouter || routed.has(Name)) return []
+    const text = `${Name} would lose its routes, because the edge reads no labels of a task's container; copy them to deploy.labels, and add edge=true there`
+    return risk('route', Name, text)
   })
 }
 

@@ -274,6 +274,18 @@ test("the plan notes a route whose service is on none of Traefik's networks", as
   )
 })
 
+test("routers in a task's container labels are a risk if Traefik reads them", async (t) => {
+  const { Labels } = siteOf('shop')
+  const errorOf = async (provider: string, site: ServiceSpec) => {
+    const traefik = traefikOf({ Args: [...Args, `--providers.${provider}`] })
+    return (await withTraefik(t, traefik, site).run('shop --dry-run')).err
+  }
+  const site = specOf('shop_web', { Labels }, attached)
+  assert.match(await errorOf('docker', site), /shop_web would lose its routes.*risk route:shop_web/)
+  assert.equal(await errorOf('swarm', site), '')
+  assert.equal(await errorOf('docker', siteOf('shop', { Labels })), '')
+})
+
 test('a service without a port is no risk, although Traefik exposes it by default', async (t) => {
   const sides = withTraefik(t, specOf('shop_cache', {}, attached))
   sides.edge = { ...sides.edge, ExposedByDefault: true }
