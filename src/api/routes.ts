@@ -50,6 +50,7 @@ import { nodeLogs } from './logs/node-logs.ts'
 import { listIngress, reportIngress } from './metrics/ingress-status.ts'
 import { getMetrics } from './metrics/metrics.ts'
 import { createNetwork, validateNetwork } from './networks/create-network.ts'
+import { isolateNetwork } from './networks/isolate-network.ts'
 import { inspectNetwork, listNetworks } from './networks/networks.ts'
 import { pruneNetworks, removeNetwork } from './networks/remove-network.ts'
 import { addReceiver, listNotifications, removeReceiver, testReceiver } from './notify/receivers.ts'
@@ -158,6 +159,7 @@ const table: { readonly [Name in Exclude<EndpointName, EngineEndpoint>]: Row<Nam
   'GET /tasks/{}/logs': [readerOr('deployer'), 'no-audit', taskLogs],
   'POST /mesh/services/validate': ['deployer', 'no-audit', validateService],
   'POST /mesh/networks/validate': ['deployer', 'no-audit', validateNetwork],
+  'POST /mesh/networks/{}/isolation': ['deployer', 'audit', isolateNetwork],
   'GET /mesh/running-task/{}': ['deployer', 'no-audit', findRunningTask],
   'GET /mesh/logs': ['admin', 'no-audit', nodeLogs],
   'POST /mesh/gossip-key/rotate': ['admin', 'audit', rotateGossipKey],

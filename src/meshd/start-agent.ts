@@ -101,7 +101,12 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
   const storage = dockerStorage(options.docker, clock)
   const pulled = await PulledImages.open({ ...options, storage })
   const engine = createEngine(options, pulled)
-  const shared = { ...options, probe, clock, log: options.log.child('network') }
+
+  const sharesPids = () => sharesPidsWithEngine(options.config.dockerSocket, options.dockerd)
+  const findProcess = (pid: number, id: string) => findContainerProcess(pid, id, sharesPids)
+  const isOwnPid = async (pid: number, id: string) =>
+    (await findProcess(pid, id)) !== null || (await sharesPids())
+  const shared = { ...options, probe, isOwnPid, clock, log: options.log.child('network') }
   const overlays = engine.networks && new TaskNetworks({ ...shared, engine: engine.networks })
   const catalog = () => store.view.catalog
   const where = { parent: options.config.secretsDir, node: node.self }
@@ -124,8 +129,6 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
       log: options.log.child('volumes'),
     })
 
-  const sharesPids = () => sharesPidsWithEngine(options.config.dockerSocket, options.dockerd)
-  const findProcess = (pid: number, id: string) => findContainerProcess(pid, id, sharesPids)
   const agent = new Agent(
     {
       cluster: node.clusterId,
@@ -183,8 +186,6 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
     onFaults: (faults) => agent.status.setHostFaults(faults),
   })
 
-  const isOwnPid = async (pid: number, id: string) =>
-    (await findProcess(pid, id)) !== null || (await sharesPids())
   const aliases = engine.networks && startAliases(options, engine.networks, agent, isOwnPid)
 
   const stopped = new AbortController()

@@ -510,6 +510,14 @@ export interface Network {
   readonly NodeRanges?: Readonly<Record<string, string>>
   /** The virtual IP that was allocated last. */
   readonly LastVirtualIP?: string
+  /** Present while the stacks on the network are kept apart. */
+  readonly Isolation?: NetworkIsolation
+}
+
+/** The settings of `meshctl network isolate`. */
+export interface NetworkIsolation {
+  /** The callers that every service on the network accepts, each as an item of `mesh.allow`. */
+  readonly Allow: readonly string[]
 }
 
 /** The settings of a node that an operator can change. */

@@ -141,3 +141,6 @@ export function forwardingOptions(options: readonly string[]): string[] {
   // An empty list would inherit the host's options.
   return kept.length > 0 ? kept : ['edns0']
 }
+
+/** The option of a bridge that can forbid traffic between its containers. Swarm's overlays ignore it. */
+export const iccOption = 'com.docker.network.bridge.enable_icc'

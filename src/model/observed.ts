@@ -313,6 +313,8 @@ export interface NetworkStatus {
   readonly networkError?: string
   /** The ids of up to 64 overlay networks that `networkError` does not concern. */
   readonly usableNetworks?: readonly string[]
+  /** Why the node cannot enforce the rules on calls, with a remedy. Absent if it can. */
+  readonly guardError?: string
   /**
    * The IPv4 CIDRs that the node uses apart from overlay networks: its routes, its name servers and
    * its engine's networks.

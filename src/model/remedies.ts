@@ -15,6 +15,9 @@ export const hostRemedies = {
   openTun: 'chmod 666 /dev/net/tun, as udev does',
   checkKernel: 'check that the kernel has nftables, NAT and TAP devices, or reboot the node',
   useHostNetwork: "run meshd on the engine's host network, and not with a rootless engine",
+  seeContainers: "run meshd with CAP_SYS_ADMIN, in the engine's PID namespace",
+  filterBridges:
+    'modprobe br_netfilter on the host, and sysctl net.bridge.bridge-nf-call-iptables=1 on the node',
   runOneDaemon: 'one per machine',
   grantCapability: 'grant that',
   chooseUser: 'choose a user that exists in this user namespace, with --ingress-user',

@@ -46,6 +46,12 @@ const service = z.object({
   sleepsAfterMs: z.number().exactOptional(),
 })
 
+const grant = z.object({
+  serviceId: z.string().exactOptional(),
+  stack: z.string().exactOptional(),
+  port: z.int().min(1).max(65_535).exactOptional(),
+})
+
 const network: z.ZodType<OverlayNetwork> = z.object({
   // The id becomes part of interface names and of packet frames.
   id: z.string().regex(/^[\w-]{1,64}$/),
@@ -57,6 +63,7 @@ const network: z.ZodType<OverlayNetwork> = z.object({
   ranges: validItems(z.object({ node, range: z.cidrv4() })),
   endpoints: validItems(endpoint),
   services: validItems(service),
+  guards: z.record(z.string(), validItems(grant)).exactOptional(),
 })
 
 /** Validates a `NetworkTable`. An invalid network, range, endpoint or service is left out. */

@@ -270,6 +270,7 @@ const nodeRecord: z.ZodType<NodeRecord> = z.object({
   certificate: z.object({ notBeforeMs: timeMs, notAfterMs: timeMs }).exactOptional(),
   hostFaults: z.array(text).max(16).exactOptional(),
   networkError: line.exactOptional(),
+  guardError: line.exactOptional(),
   usableNetworks: z.array(text).max(maxSubnets).exactOptional(),
   localSubnets: z.array(z.cidrv4()).max(maxSubnets).exactOptional(),
   reservedSubnets: z.array(z.cidrv4()).max(maxSubnets).exactOptional(),

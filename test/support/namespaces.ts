@@ -204,3 +204,6 @@ export class PacketCapture implements AsyncDisposable {
     })
   }
 }
+
+/** The command that lists all nftables rules and sets, except the records of calls, which expire by themselves. */
+export const listRuleset = "nft --stateless list ruleset | sed -E '/set (seen|refused) /,/^\t}/d'"

@@ -1,6 +1,7 @@
 import type { Json } from '#mesh/base/json.ts'
 import type { CatalogReader, Change, NewObject, StoredObject } from '#mesh/catalog/types.ts'
 import { targetKind } from '#model/backup/target.ts'
+import { allowLabel } from '#model/labels/allow-label.ts'
 import { deleteChange, getBody, toJson, typedBody } from '#model/catalog-object.ts'
 import { withNewSpec, type SpecVersioned } from '#model/cluster/spec-version.ts'
 import type { Service } from '#model/docker.ts'
@@ -46,6 +47,7 @@ export function planRestore(
 ): RestorePlan {
   const saved = snapshot.objects.filter(isRestored).map((one) => withCurrentAddresses(one, catalog))
   checkManagersKnowGuards(catalog, saved)
+  checkNodesKnowCallRules(catalog, saved)
   const isSameCluster = snapshot.clusterId === clusterId
   const removals = restoredKinds.flatMap((kind) => removalsOf(kind, catalog, saved))
   const additions = snapshot.objects.flatMap((object) =>
@@ -95,6 +97,15 @@ function checkManagersKnowGuards(catalog: CatalogReader, saved: readonly NewObje
     .flatMap(({ Spec, PreviousSpec }) => guardLabelsIn({ ...PreviousSpec?.Labels, ...Spec.Labels }))
   if (guard === undefined) return
   requireVersion(catalog, `restoring the label ${guard}`, { version: '0.9', role: 'manager' })
+}
+
+const hasCallRule = (object: NewObject): boolean =>
+  (object.kind === 'network' && typedBody('network', object).Isolation !== undefined) ||
+  (object.kind === 'service' && allowLabel in (typedBody('service', object).Spec.Labels ?? {}))
+
+function checkNodesKnowCallRules(catalog: CatalogReader, saved: readonly NewObject[]): void {
+  if (!saved.some(hasCallRule)) return
+  requireVersion(catalog, `restoring ${allowLabel} or an isolated network`, { version: '0.9' })
 }
 
 const countVisible = (changes: readonly Change[]): number =>

@@ -13,6 +13,7 @@ import { withNodeRanges } from '#manager/allocator/node-ranges.ts'
 import { addressPoolsOf, chooseOverlaySubnet, findOverlap } from '#manager/allocator/subnets.ts'
 import { clusterOf } from '#model/cluster/cluster.ts'
 import type { IpamConfig, Network, NetworkSpec } from '#model/docker.ts'
+import { iccOption } from '#model/network.ts'
 import { nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { validateServiceName } from '#model/service.ts'
@@ -119,6 +120,12 @@ function checkOverlaySupport(request: SubmittedNetwork): void {
   }
   if (request.EnableIPv4 === false) {
     throw notImplemented('overlay networks without IPv4 are not supported', 'remove --ipv4=false')
+  }
+  if (/^(?:0|f|false)$/i.test(request.Options?.[iccOption] ?? '')) {
+    throw notImplemented(
+      'enable_icc=false would not keep the containers of an overlay network apart',
+      `remove the option, and then run \`meshctl network isolate ${request.Name}\``,
+    )
   }
   if (request.Ingress && request.Attachable) throw invalid('ingress network cannot be attachable')
 }

@@ -38,6 +38,7 @@ export function renderNetwork({ id, createdAtMs, body }: Stored<Network>): ApiNe
     Options,
     ...(isNodeLocal(body) && nodeLocalFields(body.Spec)),
     Labels: nullIfEmpty(Labels),
+    ...(body.Isolation && { Isolation: body.Isolation }),
   }
 }
 

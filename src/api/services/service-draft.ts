@@ -1,6 +1,8 @@
 // Turns a submitted spec into the service to store, with the checks that a schema cannot make.
 import type { Json } from '#mesh/base/json.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
+import { findUnenforced } from '#model/calls/enforcement.ts'
+import { allowLabel } from '#model/labels/allow-label.ts'
 import { inSwarmForm } from '#model/formats/swarm-spec-form.ts'
 import { toJson } from '#model/catalog-object.ts'
 import type { EndpointSpec, PortConfig, Service, ServiceSpec, UpdateConfig } from '#model/docker.ts'
@@ -135,6 +137,7 @@ export function draftRollback(old: Stored<Service>, context: DraftContext): Serv
     throw conflict(`service ${name} cannot be rolled back`, rolledBack.problem)
   }
   checkNodesKnowOptions(rolledBack.body.Spec, old.body, context.view)
+  checkAllowLabel(rolledBack.body.Spec, old, context.view)
   return { claims: rolledBack.claims, body: toJson(rolledBack.body) }
 }
 
@@ -155,6 +158,7 @@ function draft(
   checkLabels(spec, ports)
   checkRouteOptions(spec)
   checkNodesKnowOptions(spec, current, context.view)
+  checkAllowLabel(spec, old, context.view)
 
   const endpoint: EndpointSpec = { Mode: 'vip', ...spec.EndpointSpec }
   const { VirtualIPs } = current?.Endpoint ?? {}
@@ -263,6 +267,27 @@ function checkNodesKnowOptions(
 ): void {
   const added = routeOptionsIn(spec.Labels).find((it) => current?.Spec.Labels?.[it] === undefined)
   if (added !== undefined) requireVersion(view.catalog, `the label ${added}`, { version: '0.9' })
+}
+
+/** Refuses a new `mesh.allow` that would not be enforced. */
+function checkAllowLabel(
+  { Labels, TaskTemplate }: ServiceSpec,
+  old: Stored<Service> | null,
+  view: ClusterView,
+): void {
+  const value = Labels?.[allowLabel]
+  if (value === undefined && TaskTemplate.ContainerSpec.Labels?.[allowLabel] !== undefined) {
+    throw badRequest(
+      `${allowLabel} is a label of the containers, not of the service`,
+      'the service would accept every caller',
+      'move it under deploy.labels, or set it with --label',
+    )
+  }
+  if (value === undefined || value === old?.body.Spec.Labels?.[allowLabel]) return
+
+  requireVersion(view.catalog, `the label ${allowLabel}`, { version: '0.9' })
+  const why = old && value !== '*' && findUnenforced(view, { id: old.id, name: old.body.Spec.Name })
+  if (why) throw conflict(`a node cannot enforce ${allowLabel}`, why, 'repair or drain that node')
 }
 
 function checkTrafficLabels(service: Service): void {

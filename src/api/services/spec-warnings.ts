@@ -1,5 +1,6 @@
 // Warnings for settings that Swarm accepts, but that have no effect or not the intended one.
 import { clusterOf } from '#model/cluster/cluster.ts'
+import { allowLabelWarnings } from '#model/calls/guard-warnings.ts'
 import type { ContainerSpec } from '#model/container-spec.ts'
 import { privilegedLabelsIn } from '#model/labels/container-options.ts'
 import { formerLabelWarnings } from '#model/labels/mesh-labels.ts'
@@ -27,6 +28,7 @@ export function specWarnings({ catalog }: ClusterView, service: ServiceView): st
     ),
     ...formerLabelWarnings(service.labels),
     ...taskWarnings(service),
+    ...allowLabelWarnings(catalog, service),
     ...cronjobWarnings(service),
     ...trafficWarnings(service, serviceById(catalog, service.id)),
     ...coverageWarnings(catalog, service, serviceById(catalog, service.id)),

@@ -181,7 +181,7 @@ export class Forwarder {
       ? addressOfMac(bytes, field.destinationMac, addresses.gateway)
       : destination
     const target = addresses.ownerOf(nextHop)
-    if (target === null) return this.#wake(nextHop)
+    if (target === null) return isForRouter ? 'no-route' : this.#wake(nextHop)
     if (target.isDown) {
       const error = !isForRouter && this.#takeToken() ? hostUnreachableFor(bytes) : null
       if (error !== null) this.#deps.writeToTap(error, 0, error.length)

@@ -4,6 +4,7 @@ import { addressSpaceOf } from '../allocator/address-space.ts'
 import type { Allocator } from '../allocator/allocator.ts'
 import { findLocalOverlap } from '../allocator/subnets.ts'
 import { diskFaultLabel } from '#model/cluster/disk-fault.ts'
+import { whyCannotEnforce, type GuardedServices } from '#model/calls/enforcement.ts'
 import type { NodeView } from '#model/node.ts'
 import { nodeStoppingMessage, type NodeRecord, type Presence } from '#model/observed.ts'
 import { findUnsupportedSetting } from '#model/process-runtime.ts'
@@ -46,6 +47,8 @@ export interface Candidate {
   readonly info: NodeInfo
   /** The allocator of network addresses. Absent when only the static filters run. */
   readonly allocator?: Allocator
+  /** Absent when only the static filters run. */
+  readonly guarded?: GuardedServices
 }
 
 /** What the filters need to know about the task to schedule. */
@@ -106,6 +109,7 @@ export const filters: readonly Filter[] = [
   { name: 'runtime', isStatic: true, check: checkRuntime },
   { name: 'volume', isStatic: false, check: checkData },
   { name: 'network', isStatic: false, check: checkNetworks },
+  { name: 'network', isStatic: false, check: checkGuards },
   { name: 'addresses', isStatic: false, check: checkAddresses },
   { name: 'secrets', isStatic: false, check: checkSecrets },
   { name: 'resources', isStatic: false, check: checkResources },
@@ -254,6 +258,19 @@ function checkNetworks(
     }
   }
   return null
+}
+
+function checkGuards(
+  { node, record, guarded }: Candidate,
+  { serviceId, spec }: TaskRequirements,
+): CheckResult {
+  if (spec.overlayIds.length === 0) return null
+  const reason = whyCannotEnforce(node, record)
+  if (reason === null || !guarded?.needsEnforcement(serviceId, spec.overlayIds)) return null
+  return {
+    reason: `cannot enforce mesh.allow or network isolate (${reason})`,
+    hint: 'upgrade or repair that node, or let the service run on another node',
+  }
 }
 
 /**

@@ -1,7 +1,9 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import { SeededRandom, type Random } from '#mesh/base/random.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
 import type { Allocator } from '../allocator/allocator.ts'
 import type { Task } from '#model/docker.ts'
+import { GuardedServices } from '#model/calls/enforcement.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { NodeView } from '#model/node.ts'
 import { presenceOf, type Observed } from '#model/observed.ts'
@@ -38,7 +40,7 @@ export interface SchedulerStore {
   /** `nowMs` as RFC 3339. */
   readonly timestamp: string
   readonly random: Random
-  readonly catalog: { readonly index: number }
+  readonly catalog: CatalogReader
   readonly observed: Observed
   readonly allocator: Allocator
   /** The load of every node, including the edits made through this store. */
@@ -68,12 +70,14 @@ export type NodeSelection =
 export class Scheduler {
   readonly #store: SchedulerStore
   readonly #seed: number
+  readonly #guarded: GuardedServices
   readonly #outgoing = new Map<NodeId, Map<string, number>>()
   #assignments = 0
   #comparedNodes = 0
 
   constructor(store: SchedulerStore) {
     this.#store = store
+    this.#guarded = new GuardedServices(store.catalog)
     this.#seed = store.random.below(2 ** 32)
   }
 
@@ -277,7 +281,17 @@ export class Scheduler {
     const record = observed.nodes.get(id)
     const isFollowing = observed.contacts.get(id)?.isFollowing !== false
     const outgoing = this.#outgoing.get(id)
-    return { node, presence, record, isFollowing, outgoing, info: load.infoOf(id), allocator }
+    const guarded = this.#guarded
+    return {
+      node,
+      presence,
+      record,
+      isFollowing,
+      outgoing,
+      info: load.infoOf(id),
+      allocator,
+      guarded,
+    }
   }
 }
 

@@ -1,6 +1,7 @@
 // The labels that belong to no port, container, schedule, backup or traffic feature.
 import { parseMeshRoutes, routeLabel, type MeshRoute } from '../edge/mesh-route.ts'
 import { sanitizePathLabel, separatorsLabel, shareLabel } from '../edge/ownership.ts'
+import { allowLabel, allowRow, type CallerName } from './allow-label.ts'
 import { oneOf, parseDuration, parseList, readerOf, trueOrFalse } from './label-row.ts'
 import type { LabelReader, LabelRows, LabelValues } from './label-row.ts'
 
@@ -39,6 +40,7 @@ interface ServiceLabelValues {
   readonly 'mesh.job.timeout': number
   readonly 'mesh.reschedule': number
   readonly 'mesh.discovery': 'healthy' | 'started'
+  readonly 'mesh.allow': readonly CallerName[]
   readonly 'mesh.open': readonly string[]
   readonly 'mesh.prefer': 'any' | 'local' | { readonly nodeLabel: string }
   readonly 'mesh.route': readonly MeshRoute[]
@@ -83,6 +85,7 @@ export const serviceLabels: LabelRows<ServiceLabelValues> = {
       'With started, tasks.NAME and task names also list tasks that are not yet healthy. Default: healthy.',
     ...oneOf('healthy', 'started'),
   },
+  [allowLabel]: allowRow,
   [openLabel]: {
     section: 'Services',
     description:

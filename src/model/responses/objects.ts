@@ -1,5 +1,13 @@
 // Docker's objects as the API renders them: the stored body, with live state and without credentials.
-import type { DesiredState, IpamConfig, Node, Service, Task, TlsInfo } from '../docker.ts'
+import type {
+  DesiredState,
+  IpamConfig,
+  NetworkIsolation,
+  Node,
+  Service,
+  Task,
+  TlsInfo,
+} from '../docker.ts'
 import type { DataSpec } from '../secrets/data-object.ts'
 import type { ApiTraffic } from './traffic.ts'
 
@@ -99,6 +107,14 @@ export interface ApiNetwork {
   }
   readonly Options: Labels | null
   readonly Labels: Labels | null
+  /** An extension, present while the network is isolated. */
+  readonly Isolation?: NetworkIsolation
+}
+
+/** The response of `POST /mesh/networks/{id}/isolation`. */
+export interface IsolationResult {
+  readonly Isolation: NetworkIsolation | null
+  readonly Warnings: readonly string[]
 }
 
 /** The response of `POST /networks/create`. */

@@ -137,7 +137,12 @@ export class NodeStatusReporter {
   }
 
   setNetworks(status: NetworkStatus): void {
-    const { networkError: _error, usableNetworks: _usable, ...record } = this.#record
+    const {
+      networkError: _error,
+      usableNetworks: _usable,
+      guardError: _guard,
+      ...record
+    } = this.#record
     this.#record = record
     this.#update(status)
   }

@@ -29,6 +29,11 @@ export interface BridgeMember {
   readonly overlayId: string
   readonly address: string
   readonly mac: string
+  readonly containerId: string
+  /** The engine's id of this attachment. A restart of the container changes it. */
+  readonly endpointId: string
+  /** The container's ports on the bridge, if they were looked up. */
+  readonly veths?: readonly string[]
   /** The ports of the container that the engine publishes on the host. */
   readonly ports: readonly { readonly protocol: string; readonly port: number }[]
 }
@@ -47,6 +52,8 @@ export interface EngineNetworks {
   remove(id: string, options: { readonly shouldDisconnect: boolean }): Promise<boolean>
   /** Lists the containers on those of `networks` that stand for overlays, in a stable order. */
   members(networks: readonly EngineNetwork[]): Promise<readonly BridgeMember[]>
+  /** Returns the main process of a container, or null if it does not run. */
+  pidOf(containerId: string): Promise<number | null>
   /**
    * Calls `onChange` when a network or its members change, until unsubscribed. It is urgent if a network
    * was removed, or events may have been missed.

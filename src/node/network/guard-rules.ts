@@ -1,4 +1,4 @@
-// The nftables rules that keep containers away from their own node, and outsiders from a Swarm's Traefik. Pure.
+// The nftables rules that keep containers away from the nodes, and outsiders from a Swarm's Traefik. Pure.
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { FallbackPorts } from '#wire/tables/network-table.ts'
 import { bridgeNameOf, replyBridgeNameOf } from '../containers/docker/container-state.ts'
@@ -79,7 +79,7 @@ function fallbackChains({
 }
 
 /**
- * Builds the nftables table `inet mesh_guard`, which keeps containers away from their own node's
+ * Builds the nftables table `inet mesh_guard`, which keeps containers away from the nodes'
  * cluster ports. It does not exist while the engine has no bridge.
  *
  * @param networks - All networks of the engine.
@@ -89,6 +89,7 @@ export function guardRules(
   networks: readonly EngineNetwork[],
   { gossipPort, dataPathPort }: PeerPorts,
   fallback?: FallbackPorts,
+  peerAddresses: readonly string[] = [],
 ): Ruleset {
   const taskBridge = bridgeNameOf({ node: self })
   const bridges = networks.filter(
@@ -100,6 +101,11 @@ export function guardRules(
 
   const devices = bridges.flatMap(({ device }) => (device === null ? [] : `"${device}"`))
   const subnets = replyBridges.flatMap((network) => network.subnets)
+  // The ports are this node's, or a worker could close any port of any host by advertising it.
+  const toPorts = [`tcp dport { ${gossipPort}, ${dataPathPort} }`, `udp dport ${gossipPort}`]
+  const notToPeers = addressMatches('daddr', peerAddresses).flatMap((toPeer) =>
+    toPorts.map((toPort) => `iifname @bridges oifname != @bridges ${toPeer} ${toPort} drop`),
+  )
   const isReply = 'ct state established,related accept'
   return {
     'inet mesh_guard': {
@@ -116,13 +122,12 @@ export function guardRules(
             ...onlyReplies,
             // Overlay networks have no IPv6, but the host has a link-local address on each bridge.
             `iifname ${anyOverlay} meta nfproto ipv6 drop`,
-            `iifname @bridges tcp dport { ${gossipPort}, ${dataPathPort} } drop`,
-            `iifname @bridges udp dport ${gossipPort} drop`,
+            ...toPorts.map((toPort) => `iifname @bridges ${toPort} drop`),
           ],
         },
         forward: {
           hook: 'type filter hook forward priority -11',
-          rules: [isReply, ...onlyReplies],
+          rules: [isReply, ...onlyReplies, ...notToPeers],
         },
         ...(fallback && fallbackChains(fallback)),
       },

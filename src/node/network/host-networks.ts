@@ -3,7 +3,7 @@ import type { NodeId } from '#mesh/base/ids.ts'
 import type { DriverDeps } from '#mesh/base/log.ts'
 import { describeFault, withRemedy } from '#mesh/base/mesh-error.ts'
 import { isUnreachable } from '../containers/engine-fault.ts'
-import type { BridgeMember, EngineNetwork, EngineNetworks } from '../containers/engine-networks.ts'
+import type { BridgeMember, EngineNetwork } from '../containers/engine-networks.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { overlayRoutingTable } from '#model/network.ts'
 import type { NetworkStatus } from '#model/observed.ts'
@@ -44,11 +44,12 @@ import { hasDevice, syncLinks, wrongSysctls } from './links.ts'
 import { dnsPortTaken, HostFaults } from './host-faults.ts'
 import { arpRules, overlayRules, virtualIpsOf } from './overlay-rules.ts'
 import { ReturnPath } from './return-path.ts'
+import { hasCheckedSources } from './source-rules.ts'
 import { StaleFlows } from './stale-flows.ts'
+import { VethBindings, type VethBindingsDeps } from './veth-bindings.ts'
 
-export interface HostNetworksDeps extends DriverDeps {
+export interface HostNetworksDeps extends DriverDeps, VethBindingsDeps {
   readonly self: NodeId
-  readonly engine: EngineNetworks
   readonly config: PeerPorts
   /**
    * The user of the ingress process, which owns the TAP devices. Absent or null if the ingress is
@@ -87,6 +88,7 @@ export class HostNetworks implements Disposable {
   /** The gateways that the ARP rules were last set up for. */
   #arpKey: string | null = null
   readonly #flows: StaleFlows
+  readonly #veths: VethBindings
   readonly #returnPath: ReturnPath
   readonly #returnLoop: SerialLoop
   readonly #engineLoop: SerialLoop
@@ -136,6 +138,7 @@ export class HostNetworks implements Disposable {
     this.#firewall = new Firewall(deps.run)
     this.#firewalld = new FirewalldBridges(deps)
     this.#flows = new StaleFlows(deps.run, deps.log)
+    this.#veths = new VethBindings(deps)
     this.#returnPath = new ReturnPath(
       deps.run,
       isMarkPrivileged() ? deps.ingressUser?.uid : undefined,
@@ -246,6 +249,8 @@ export class HostNetworks implements Disposable {
    * listing shows the container, so it is listed again.
    */
   #onEngineEvent(): void {
+    // A new container reaches no guarded task until its veth is bound.
+    if (this.#bridged.some(hasCheckedSources)) void this.#engineLoop.run()
     this.#watch?.request()
     this.#cancelRelist()
     this.#cancelRelist = this.#deps.clock.after(checkPeriodMs, () => void this.#engineLoop.run())
@@ -264,9 +269,15 @@ export class HostNetworks implements Disposable {
       checksum === null ||
       checksum !== this.#legacyChecksum ||
       wrongSysctls(this.#bridged).length > 0 ||
+      this.#guardError !== this.#status.guardError ||
       !jsonEqual(readNameServers(), this.#nameServers) ||
       (mayPortChange && (await isDnsPortTaken()) !== this.#faults.isDnsPortTaken)
     if (hasChanged && !this.#isClosed) this.#check()
+  }
+
+  get #guardError(): string | undefined {
+    if (this.#lock === null) return undefined
+    return this.#veths.findFault(this.#canRewrite ?? true) ?? undefined
   }
 
   /** Whether a step has failed whose cause can end without an event. */
@@ -278,6 +289,7 @@ export class HostNetworks implements Disposable {
       this.#faults.refusedNetwork !== null ||
       this.#hasRemovalFailed ||
       this.#firewalld.isPending ||
+      this.#veths.isPending ||
       !this.#isDnsAccessSettled
     )
   }
@@ -341,7 +353,12 @@ export class HostNetworks implements Disposable {
   }
 
   /** Reports a status, with the current faults in place of those that it has. */
-  #setStatus({ networkError: _error, usableNetworks: _usable, ...status }: NetworkStatus): void {
+  #setStatus({
+    networkError: _error,
+    usableNetworks: _usable,
+    guardError: _guard,
+    ...status
+  }: NetworkStatus): void {
     const { log, onStatus } = this.#deps
     const support = this.#supportError
     const bridged = (this.#existing ?? []).flatMap(({ overlay }) => overlay?.overlayId ?? [])
@@ -352,7 +369,8 @@ export class HostNetworks implements Disposable {
       if (reason === undefined) log.info({}, 'this node takes tasks with overlay networks again')
       else log[level]({ reason }, 'this node takes no tasks with overlay networks')
     }
-    this.#status = { ...status, ...fault }
+    const guardError = this.#guardError
+    this.#status = { ...status, ...fault, ...(guardError !== undefined && { guardError }) }
     onStatus(this.#status)
   }
 
@@ -424,7 +442,7 @@ export class HostNetworks implements Disposable {
       log.warn({ network: name, reason }, 'cannot create the bridge of an overlay network')
     }
 
-    const members = await engine.members(existing)
+    const members = await this.#veths.addTo(await engine.members(existing), table.networks)
     const hasChanged = !jsonEqual([existing, members], [this.#existing, this.#members])
     this.#members = members
     this.#existing = existing
@@ -567,6 +585,7 @@ export class HostNetworks implements Disposable {
       this.#isLeaving ? [] : (this.#existing ?? []),
       config,
       this.#isLeaving ? undefined : this.#fallbackPorts.current,
+      table.peerAddresses,
     )
     const wasReplaced = await this.#firewall.apply({ ...overlayRules(input), ...guards })
 
@@ -605,6 +624,7 @@ const engineKey = (of: NetworkTable | null): string =>
     of &&
       neededNetworks(of).map((network) => [
         bridgeNetworkOf(network, of.self),
+        hasCheckedSources(network),
         network.endpoints.filter(({ node }) => node === of.self),
       ]),
   )

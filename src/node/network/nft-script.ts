@@ -7,6 +7,8 @@ interface NftSet {
   readonly hasIntervals?: boolean
   /** Rules add its elements, which expire. */
   readonly isDynamic?: boolean
+  /** The most elements that it holds. */
+  readonly size?: number
   readonly elements: readonly string[]
 }
 
@@ -28,6 +30,12 @@ export interface NftTable {
 
 /** Tables by `family name`, such as `ip mesh`. Null means that the table must not exist. */
 export type Ruleset = Readonly<Record<string, NftTable | null>>
+
+/** Builds the set of the holders' IPv4 addresses. */
+export const addressSet = (holders: readonly { readonly address: string }[]): NftSet => ({
+  type: 'ipv4_addr',
+  elements: holders.map(({ address }) => address),
+})
 
 const emptyTable: NftTable = { sets: {}, chains: {} }
 
@@ -60,11 +68,14 @@ export function nftScript(current: Ruleset, next: Ruleset): string {
 function changeTable(table: string, current: NftTable, next: NftTable): string[] {
   const declarations: string[] = []
   const contents: string[] = []
-  for (const [name, { type, hasIntervals, isDynamic, elements }] of Object.entries(next.sets)) {
+  for (const [name, { type, hasIntervals, isDynamic, size, elements }] of Object.entries(
+    next.sets,
+  )) {
     const before = current.sets[name]?.elements
     const kind = type.includes(':') ? 'map' : 'set'
     const flags = hasIntervals ? ' flags interval;' : isDynamic ? ' flags dynamic,timeout;' : ''
-    if (!before) declarations.push(`add ${kind} ${table} ${name} { type ${type};${flags} }`)
+    const limit = size === undefined ? '' : ` size ${size};`
+    if (!before) declarations.push(`add ${kind} ${table} ${name} { type ${type};${flags}${limit} }`)
 
     const old = new Set(before)
     const wanted = new Set(elements)

@@ -17,6 +17,7 @@ import {
   type OverlayNetwork,
 } from '#wire/tables/network-table.ts'
 import type { BridgeMember } from '../containers/engine-networks.ts'
+import { callRules, checkVipRule, matchCallers } from './call-rules.ts'
 import type { NftChain, NftTable, Ruleset } from './nft-script.ts'
 import { aliasMark, overlayMark } from './route-plan.ts'
 import {
@@ -27,6 +28,7 @@ import {
   usedVipsSet,
   type WaitingVip,
 } from './sleeping-vips.ts'
+import { anyVeth, hasCheckedSources, sourceRules } from './source-rules.ts'
 
 export interface OverlayRulesInput {
   readonly self: NodeId
@@ -85,7 +87,9 @@ export function overlayRules(input: OverlayRulesInput): Ruleset {
     .map(({ address }) => address)
   const waiting = vips
     .filter((vip) => vip.sleepsAfterMs !== undefined && balancerRules(vip, input.self).length === 0)
-    .map(({ address, network }) => ({ address, subnet: network.subnet }))
+    .flatMap(({ id, address, network }) =>
+      matchCallers(network, id, input.self).map((callers) => ({ address, callers })),
+    )
   return {
     'ip mesh': ipTable(input, vips, localBackends, waiting),
     'bridge mesh': bridgeTable(input, localBackends, waiting),
@@ -136,6 +140,7 @@ function ipTable(
   const published = members.flatMap(({ address, ports }) =>
     ports.map(({ protocol, port }) => `${address} . ${protocolNumbers[protocol] ?? 0} . ${port}`),
   )
+  const calls = callRules(networks, self)
 
   return {
     sets: {
@@ -151,11 +156,13 @@ function ipTable(
       ranges: prefixSet(ranges.map(({ range }) => range)),
       subnets: prefixSet(networks.map(({ subnet }) => subnet)),
       ...(vips.some(({ sleepsAfterMs }) => sleepsAfterMs) && usedVipsSet),
+      ...calls.sets,
     },
     chains: {
       ...natChains,
       ...filterChains,
       ...markChains,
+      ...calls.chains,
       dns_clients: dnsClients(networks),
       icmp_errors: icmpErrors(networks, canRewrite),
       from_gateway: fromGateway(networks),
@@ -255,6 +262,7 @@ const natChains: NftTable['chains'] = {
   nat_prerouting: {
     hook: 'type nat hook prerouting priority -105',
     rules: [
+      checkVipRule,
       'iifname . ip daddr vmap @vips',
       `iifname ${anyBridge} ip daddr @gateways ${toPort(53)} redirect to :${dnsPort}`,
       // A container that was started on the engine's own socket knows only the host's servers.
@@ -385,19 +393,40 @@ function nextHopOf({ overlayId, address, mac }: BridgeMember): string {
 const containerMac = (operator: '==' | '!='): string =>
   `ether daddr & ff:ff:ff:00:00:00 ${operator} ${containerMacPrefix}:00:00:00`
 
+const toHost = `ether daddr set ${bridgeMac} meta pkttype set host`
+const routeChainOf = ({ subnet }: OverlayNetwork): string =>
+  `route_${subnet.replaceAll(/\D/g, '_')}`
+
+/**
+ * Builds the chain that lets the host route the packets within a subnet, so that conntrack and
+ * `callRules` see both directions. Without a guard, it spares the packets that a hop could harm.
+ */
+function routeChain(network: OverlayNetwork): NftChain {
+  const only = hasCheckedSources(network) ? '' : ' ip protocol { tcp, udp } ip ttl 2-254'
+  return { rules: [`ip daddr ${network.subnet}${only} ${toHost}`] }
+}
+
 function bridgeTable(
-  { networks, members, canRewrite = true }: OverlayRulesInput,
+  { self, networks, members, canRewrite = true }: OverlayRulesInput,
   localBackends: readonly string[],
   waiting: readonly WaitingVip[],
 ): NftTable {
   const jumps = networks.map((each) => `"${tapDevice(each.id)}" : goto ${guardOf(each)}`)
-  const toHost = `ether daddr set ${bridgeMac} meta pkttype set host`
+  const sources = sourceRules(networks, members, self)
+  const routed = canRewrite ? networks : []
+  const senders = routed.flatMap((network) =>
+    network.endpoints.flatMap(({ node, address }) =>
+      node === self ? `${address} : goto ${routeChainOf(network)}` : [],
+    ),
+  )
 
   return {
     sets: {
       taps: { type: 'ifname : verdict', elements: jumps },
       next_hops: { type: 'ifname . ether_addr : ether_addr', elements: members.map(nextHopOf) },
       backends: { type: 'ipv4_addr', elements: localBackends },
+      routed: { type: 'ipv4_addr : verdict', elements: senders },
+      ...sources.sets,
       subnets: prefixSet(networks.map(({ subnet }) => subnet)),
     },
     chains: {
@@ -412,9 +441,12 @@ function bridgeTable(
           // A backend's reply to a client on the same bridge must pass conntrack, which restores
           // the VIP. The bridge alone would deliver it directly.
           `ip saddr @backends ip daddr @subnets meta pkttype other ether daddr != ${remoteMac} ${containerMac('!=')} ${toHost}`,
+          `iifname ${anyVeth} meta pkttype other ether daddr != ${remoteMac} ip saddr vmap @routed`,
         ].filter((rule) => canRewrite || !rule.includes('ether daddr set')),
       },
       ...Object.fromEntries(networks.map((network) => [guardOf(network), tapGuard(network)])),
+      ...Object.fromEntries(routed.map((network) => [routeChainOf(network), routeChain(network)])),
+      ...sources.chains,
     },
   }
 }

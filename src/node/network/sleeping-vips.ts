@@ -21,18 +21,19 @@ export const usedVipsSet: NftTable['sets'] = {
 export const recordUseRule = (sleepsAfterMs: number): string =>
   `update @${usedSet} { ip daddr timeout ${Math.ceil(sleepsAfterMs / 1000)}s }`
 
-/** A virtual IP that has no ready task, and the subnet of its clients. */
+/** A virtual IP that has no ready task, with clients that may wake it. */
 export interface WaitingVip {
   readonly address: string
-  readonly subnet: string
+  /** The nft expression that matches these clients. */
+  readonly callers: string
 }
 
 /**
  * Returns the nft expression that matches a client's SYN to a waiting virtual IP. Open connections
  * stay with their draining task.
  */
-const matchSyn = ({ address, subnet }: WaitingVip): string =>
-  `ip saddr ${subnet} ip daddr ${address} tcp flags & (syn | ack) == syn`
+const matchSyn = ({ address, callers }: WaitingVip): string =>
+  `${callers} ip daddr ${address} tcp flags & (syn | ack) == syn`
 
 /**
  * Returns the rule of the bridge that passes a SYN to the TAP device. The ingress asks for the wake and

@@ -1,8 +1,11 @@
 import type { NodeId } from '#mesh/base/ids.ts'
+import { canonicalIp } from '#mesh/base/ip-address.ts'
 import { blockContains, ipv4ToNumber, parseIpv4Block, parseIpv4Blocks } from '#mesh/base/ipv4.ts'
 import { byCreation } from '#mesh/catalog/object-groups.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
-import { getBody } from '#model/catalog-object.ts'
+import { getBody, memoize } from '#model/catalog-object.ts'
+import { callGuardOf, type CallGuard } from '#model/calls/call-guard.ts'
+import type { NetworkIsolation } from '#model/docker.ts'
 import { nodesOfSite } from '#model/cluster/sites.ts'
 import { containerName, taskHostname } from '#model/container-template.ts'
 import { jsonEqual } from '#model/json-equal.ts'
@@ -14,7 +17,7 @@ import {
   networkView,
   type NetworkView,
 } from '#model/network.ts'
-import { nodeById } from '#model/node.ts'
+import { nodeById, nodesOf, type NodeView } from '#model/node.ts'
 import {
   isPresent,
   presenceOf,
@@ -29,7 +32,14 @@ import {
   stackOfService,
   type ServiceView,
 } from '#model/service.ts'
-import { hasEnded, taskById, tasksByNode, tasksOfNode, type TaskView } from '#model/task.ts'
+import {
+  hasEnded,
+  taskById,
+  tasksByNode,
+  tasksByService,
+  tasksOfNode,
+  type TaskView,
+} from '#model/task.ts'
 import { isCanaryTask, trafficStateOf, withdrawnTaskOf } from '#model/traffic/state.ts'
 import {
   ChangeTracker,
@@ -63,6 +73,7 @@ interface Context {
   readonly reachOf: (node: NodeId) => Pick<NetworkEndpoint, 'isUnreachable'>
   /** The network's endpoints in the last table, by id. */
   readonly previous: ReadonlyMap<string, NetworkEndpoint>
+  readonly previousGuards: OverlayNetwork['guards']
 }
 
 /** Docker abbreviates container ids to this length. The result is the default hostname. */
@@ -81,6 +92,8 @@ export class NetworkDeriver {
   readonly #services = new NetworkMembers()
   /** The networks of the last table, by id. */
   readonly #derived: Map<string, OverlayNetwork>
+  /** The name and the stack of each service that has changed since the last reset, by id. */
+  readonly #names = new Map<string, string>()
   #networks: readonly OverlayNetwork[] = []
   #hasOverlays = false
 
@@ -127,6 +140,7 @@ export class NetworkDeriver {
   #reset({ catalog }: ClusterView): Set<string> {
     this.#tasks.clear()
     this.#services.clear()
+    this.#names.clear()
     const ids = networksOf(catalog).map(({ id }) => id)
     if (this.#hasOverlays) {
       for (const { id } of catalog.list('task')) this.#tasks.set(id, networksOfTask(catalog, id))
@@ -149,13 +163,34 @@ export class NetworkDeriver {
     }
     for (const service of changes.services) {
       for (const id of this.#services.set(service, networksOfService(catalog, service))) ids.add(id)
+      // Its old tasks may be on a network that it has left.
+      for (const task of catalog.lookup(tasksByService, service)) {
+        for (const id of networksOfTask(catalog, task.id)) ids.add(id)
+      }
     }
+    if (this.#updateNames(catalog, changes.services)) {
+      for (const { id, guards } of this.#derived.values()) if (guards !== undefined) ids.add(id)
+    }
+
     if (changes.nodes.size === 0 && !changes.hasContainers) return ids
     for (const { id, isAttachable, services } of this.#derived.values()) {
       if (services.some(({ siteNodes }) => siteNodes !== undefined)) ids.add(id)
       if (isAttachable || getBody(catalog, 'network', id)?.NodeRanges !== undefined) ids.add(id)
     }
     return ids
+  }
+
+  /** Records the names of changed services. Returns whether a name in a guard may have a new meaning. */
+  #updateNames(catalog: CatalogReader, changed: ReadonlySet<string>): boolean {
+    let hasChanged = false
+    for (const id of changed) {
+      const service = serviceById(catalog, id)
+      const name = service && `${service.name} ${stackOfService(service) ?? ''}`
+      hasChanged ||= name === undefined || name !== this.#names.get(id)
+      if (name === undefined) this.#names.delete(id)
+      else this.#names.set(id, name)
+    }
+    return hasChanged
   }
 
   /**
@@ -255,6 +290,17 @@ export function refreshNetworks(input: RouteInput, table: NetworkTable): Network
   return { ...table, version: input.version, networks }
 }
 
+/** Returns the IP addresses of a node. An address with a zone means nothing on another machine. */
+const ipsOf = memoize(({ address, mesh }: NodeView): string[] =>
+  [address, mesh.SecondaryHost ?? '']
+    .filter((host) => !host.includes('%'))
+    .flatMap((host) => canonicalIp(host) ?? []),
+)
+
+/** Lists the IP addresses of the other nodes. */
+export const peerAddressesOf = ({ view, self }: RouteInput): string[] =>
+  nodesOf(view.catalog).flatMap((node) => (node.id === self ? [] : ipsOf(node)))
+
 function contextOf(input: RouteInput, previous?: OverlayNetwork): Context {
   const { view, self } = input
   const onNode: Context['onNode'] = (node, state) => {
@@ -265,7 +311,7 @@ function contextOf(input: RouteInput, previous?: OverlayNetwork): Context {
   const endpoints = new Map(previous?.endpoints.map((endpoint) => [endpoint.id, endpoint]))
   const reachOf: Context['reachOf'] = (node) =>
     isUnreachable(input, node) ? { isUnreachable: true } : {}
-  return { view, self, onNode, reachOf, previous: endpoints }
+  return { view, self, onNode, reachOf, previous: endpoints, previousGuards: previous?.guards }
 }
 
 const isTask = ({ serviceId }: NetworkEndpoint): boolean => serviceId !== undefined
@@ -290,13 +336,42 @@ function deriveNetwork(
     })
     .sort((left, right) => (left.node < right.node ? -1 : 1))
   const services = deriveServices(context, members, id)
-  const settings = { id, name, subnet, gateway, isInternal, isAttachable, ranges, services }
+  const guards = deriveGuards(context, members, body.Isolation)
+  const settings = {
+    id,
+    name,
+    subnet,
+    gateway,
+    isInternal,
+    isAttachable,
+    ranges,
+    services,
+    ...guards,
+  }
 
   // A lost task's address may already belong to a newer one, so the newest task comes first.
   const newest = attachmentsOn(id, members.tasks).reverse()
   const endpointsOf = (isEnded: boolean): NetworkEndpoint[] =>
     newest.filter(({ task }) => task.hasEnded === isEnded).map(members.endpointOf)
   return withContainers({ ...settings, endpoints: endpointsOf(false) }, endpointsOf(true), context)
+}
+
+/** Derives what the services of a network accept. A task that outlives its service keeps its guard. */
+function deriveGuards(
+  { view: { catalog }, previousGuards }: Context,
+  { services, tasks }: Members,
+  isolation: NetworkIsolation | undefined,
+): Pick<OverlayNetwork, 'guards'> {
+  const ids = new Set([...services.map(({ id }) => id), ...tasks.map(({ serviceId }) => serviceId)])
+  const guards: Record<string, CallGuard> = {}
+  for (const id of ids) {
+    const service = serviceById(catalog, id)
+    const guard = service
+      ? callGuardOf(catalog, service, isolation)
+      : (previousGuards?.[id] ?? (isolation && []))
+    if (guard !== undefined) guards[id] = guard
+  }
+  return Object.keys(guards).length === 0 ? {} : { guards }
 }
 
 /** Adds the stand-alone containers and then `ended` to a network, as far as their addresses are free. */

@@ -6,7 +6,7 @@ import { nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { RouteInput } from '../routing/change-tracker.ts'
 import { edgeAddressesOf, edgeNamesOf, fallbackPortsOf } from '../routing/derive-edge.ts'
-import { NetworkDeriver, refreshNetworks } from '../routing/derive-networks.ts'
+import { NetworkDeriver, peerAddressesOf, refreshNetworks } from '../routing/derive-networks.ts'
 import { RouteDeriver } from '../routing/derive-routes.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
 import { FlapDamper, observedHealth } from '../routing/node-health.ts'
@@ -175,11 +175,13 @@ export class TableFeed implements Disposable {
       edgeAddresses: _edge,
       edgeNames: _names,
       fallbackPorts: _ports,
+      peerAddresses: _peers,
       ...derived
     } = this.#deriveNetworks(input)
     const edgeAddresses = edgeAddressesOf(input)
     const edgeNames = edgeNamesOf(input)
     const fallbackPorts = fallbackPortsOf(input)
+    const peerAddresses = peerAddressesOf(input)
     const nameServers = this.#nameServers
     const networks = this.#ifChanged<NetworkTable>('networks', {
       ...derived,
@@ -187,6 +189,7 @@ export class TableFeed implements Disposable {
       ...(edgeAddresses && { edgeAddresses }),
       ...(edgeNames && { edgeNames }),
       ...(fallbackPorts && { fallbackPorts }),
+      ...(peerAddresses.length > 0 && { peerAddresses }),
     })
     if (networks !== null) {
       this.#networks = networks

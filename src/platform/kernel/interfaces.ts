@@ -23,6 +23,7 @@ const IFF_LOWER_UP = 0x10000
 const IFLA_ADDRESS = 1
 const IFLA_IFNAME = 3
 const IFLA_LINK = 5
+const IFLA_MASTER = 10
 const IFA_ADDRESS = 1
 const IFA_LOCAL = 2
 const IFA_CACHEINFO = 6
@@ -114,6 +115,25 @@ export function listVethsOf(pid: number): { hostName: string; addresses: string[
     )
     return { hostName: here.name, addresses }
   })
+}
+
+/**
+ * Lists the ports of a bridge whose other end is in the network namespace of a process.
+ *
+ * @throws As `inNetworkNamespace`.
+ */
+export function listBridgePortsOf(pid: number, bridge: string): string[] {
+  const { index } = parseLink(getLink(bridge))
+  const masterOf = (name: string): number | undefined =>
+    findAttribute(getLink(name).subarray(headerBytes.link), IFLA_MASTER)?.readInt32LE()
+  return listVethsOf(pid).flatMap(({ hostName }) => (masterOf(hostName) === index ? hostName : []))
+}
+
+function getLink(name: string): Buffer {
+  const attribute = encodeAttribute(IFLA_IFNAME, Buffer.from(`${name}\0`))
+  return Buffer.concat(
+    requestRouting(RTM_GETLINK, 'single', Buffer.alloc(headerBytes.link), attribute),
+  )
 }
 
 /** Lists the IPv4 and IPv6 addresses, also those of interfaces without a carrier. */

@@ -1,5 +1,6 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { StartCondition } from '#model/observed.ts'
+import type { CallGuard } from '#model/calls/call-guard.ts'
 import type { OverlayIdentity } from '#model/network.ts'
 
 /**
@@ -30,6 +31,8 @@ export interface NetworkTable {
   readonly edgeNames?: readonly { readonly network: string; readonly names: readonly string[] }[]
   /** Present while the edge stands in front of a Swarm's Traefik. Only the daemon reads it. */
   readonly fallbackPorts?: FallbackPorts
+  /** The IP addresses of the other nodes. Only the daemon reads it. */
+  readonly peerAddresses?: readonly string[]
   /**
    * The networks that this node needs, sorted by name: the networks of its tasks, and all
    * attachable networks.
@@ -58,6 +61,11 @@ export interface OverlayNetwork extends OverlayIdentity {
   readonly ranges: readonly NodeRange[]
   readonly endpoints: readonly NetworkEndpoint[]
   readonly services: readonly NetworkService[]
+  /**
+   * What each guarded service accepts, by service id. It includes a service of which only tasks are
+   * left on the network. Absent if no service is guarded.
+   */
+  readonly guards?: Readonly<Record<string, CallGuard>>
 }
 
 /** The block from which a node's engine gives addresses to stand-alone containers. */

@@ -1,4 +1,5 @@
 // Traffic between tasks: reachability, isolation, virtual IPs, and the networks of a node.
+import { listRuleset } from '#test/support/namespaces.ts'
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { waitFor } from '#test/support/eventually.ts'
@@ -132,7 +133,7 @@ export const trafficScenarios: readonly Scenario[] = [
       await removeAll(fixture, ['reach', 'reach-other', 'reach-closed'], networks)
       await waitFor('the bridges, routes and rules are gone', async () => {
         return !/10\.71\.[123]\./.test(
-          await onHost(second, 'ip route show table all; ip rule; nft list ruleset'),
+          await onHost(second, `ip route show table all; ip rule; ${listRuleset}`),
         )
       })
     },

@@ -1,42 +1,18 @@
 // A node in a user namespace, as in an unprivileged LXC container, beside an ordinary manager.
 import assert from 'node:assert/strict'
-import { spawn } from 'node:child_process'
-import { once } from 'node:events'
-import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { DaemonCluster, runProgram } from '#test/support/daemon.ts'
+import { DaemonCluster } from '#test/support/daemon.ts'
 import { dockerUnavailable } from '#test/support/docker/docker-engine.ts'
 import { LanEngine } from '#test/support/docker/lan-engine.ts'
 import { expectFindings } from '#test/support/doctor.ts'
 import { eventually } from '#test/support/eventually.ts'
-import { ok, outputOf } from '#test/support/meshctl.ts'
+import { ok } from '#test/support/meshctl.ts'
 import { Lan, namespacesUnavailable, type LanHost } from '#test/support/namespaces.ts'
+import { sh, startContainer } from '#test/support/user-namespace.ts'
 
 const net = '198.18.87'
 const skip = dockerUnavailable() ?? namespacesUnavailable('nft', 'conntrack') ?? false
-
-const sh = ({ prefix }: Pick<LanHost, 'prefix'>, script: string): Promise<string> =>
-  outputOf(runProgram('env', [...prefix, 'sh', '-ec', script]))
-
-/** Moves the link of `host` into a new user namespace. Its ids map to themselves, so it can use the checkout. */
-async function startContainer(host: LanHost, address: string): Promise<LanHost & Disposable> {
-  const namespaces = ['--user', '--net', '--mount']
-  // By default, Proxmox passes a device in for root alone.
-  const device = 'mount -t tmpfs -o mode=755 tmpfs /dev/net && mknod -m 660 /dev/net/tun c 10 200'
-  const script = `${device} && exec unshare ${namespaces.join(' ')} sh -c 'echo && exec cat'`
-  const holder = spawn('unshare', ['--mount', 'sh', '-c', script])
-  await once(holder.stdout, 'data')
-  for (const map of ['uid_map', 'gid_map']) writeFileSync(`/proc/${holder.pid}/${map}`, '0 0 65536')
-  const prefix = ['nsenter', `--target=${holder.pid}`, ...namespaces]
-  await sh(host, `ip link set eth0 netns ${holder.pid}`)
-  await sh(
-    { prefix },
-    `mount -t tmpfs tmpfs /run; mkdir /run/docker
-     ip link set lo up; ip link set eth0 up; ip address add ${address}/24 dev eth0`,
-  )
-  return { ...host, prefix, hasUserNamespace: true, [Symbol.dispose]: () => void holder.kill() }
-}
 
 test('a node in an unprivileged container runs overlay networks', { skip }, async (t) => {
   await using scope = new AsyncDisposableStack()
@@ -87,6 +63,13 @@ test('a node in an unprivileged container runs overlay networks', { skip }, asyn
     const get = `busybox wget -Y off -qO- ${net}.2:8080`
     await eventually(async () => assert.equal(await sh(engines[0], get), 'near\n'))
     await expectFindings(manager, [/^confinement warning: n2: .*cannot open \/dev\/net\/tun/])
+  })
+
+  await t.test('mesh.allow admits only the callers that it names', async () => {
+    await ok(manager, 'service', 'update', '--detach', '--label-add', 'mesh.allow=none', 'near')
+    await expectOutput('client', 'wget -qO- tasks.near 2>&1 | grep -o refused', 'refused')
+    await ok(manager, 'service', 'update', '--detach', '--label-add', 'mesh.allow=client', 'near')
+    await expectOutput('client', 'wget -qO- near', 'near')
   })
 
   await t.test("the Docker socket, with an engine that does not see meshd's data", async () => {

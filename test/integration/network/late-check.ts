@@ -17,6 +17,7 @@ const engine: Pick<EngineNetworks, 'list' | 'watch'> = {
   watch: () => () => {},
 }
 const host = new HostNetworks({
+  isOwnPid: () => Promise.resolve(true),
   self: testNodes.self,
   engine: engine as EngineNetworks,
   config: { gossipPort: 7946, dataPathPort: 4789 },

@@ -4,6 +4,7 @@ import { mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'n
 import { stripTypeScriptTypes } from 'node:module'
 import { connect } from 'node:net'
 import { basename, join } from 'node:path'
+import { listRuleset } from '#test/support/namespaces.ts'
 import { json } from 'node:stream/consumers'
 import { orNull } from '#mesh/base/mesh-error.ts'
 import type { Daemon } from '#test/support/daemon.ts'
@@ -121,7 +122,7 @@ export function countKernelObjects(prefix: readonly string[]): Figures {
   const line = /\n/g
   return {
     // Several elements of a set share a line, so commas count too.
-    'nftables rules and elements': count(/[,\n]/g, 'nft', '--stateless', 'list', 'ruleset'),
+    'nftables rules and elements': count(/[,\n]/g, 'sh', '-c', listRuleset),
     'iptables rules': count(/^-A/gm, 'iptables-save'),
     interfaces: count(line, 'ip', '-o', 'link'),
     addresses: count(line, 'ip', '-o', 'address'),

@@ -1,5 +1,6 @@
 // Turns the objects of a Swarm into specs for meshd. Ids become names, because no id carries over.
 import type { ApiService } from '#model/responses/objects.ts'
+import { iccOption } from '#model/network.ts'
 import type { NetworkCreateBody } from '#model/responses/endpoints/requests.ts'
 import { formerHostsLabel } from '#model/cluster/swarm-import.ts'
 import type { ServiceSpec } from '#model/docker.ts'
@@ -33,12 +34,14 @@ export function translateNetwork(network: SwarmNetwork): Translated<NetworkCreat
   if (Driver !== 'overlay') {
     return { spec: { ...spec, ...(Config.length > 0 && { IPAM: { Config } }) }, notes: [] }
   }
+  const { [iccOption]: icc, ...kept } = Options
   const notes = [
     ...Config.slice(0, 1).map(({ Subnet }) => `it gets another subnet than ${Subnet}`),
     ...(network.EnableIPv6 ? ['it will carry only IPv4'] : []),
+    ...(icc === undefined ? [] : ['it loses enable_icc, which Swarm ignores; see network isolate']),
     ...(Attachable ? ['stand-alone containers must be connected to it again'] : []),
   ]
-  return { spec, notes }
+  return { spec: { ...spec, Options: kept }, notes }
 }
 
 /**

@@ -1,4 +1,5 @@
 import type { Command } from 'commander'
+import { isolateNetwork } from './isolate.ts'
 import {
   connectContainer,
   createNetwork,
@@ -49,6 +50,18 @@ export function addNetworkCommands(program: Command, withSession: WithSession): 
     .option('-f, --format <format>', objectFormatHelp)
     .option('-v, --verbose', 'Include the services and tasks of all nodes')
     .action(withSession(inspectNetworks))
+
+  network
+    .command('isolate <network>')
+    .description('Keep the stacks on an overlay network apart')
+    .option(
+      '--allow <names>',
+      'Services or stacks that may call all, as in mesh.allow; replaces the list',
+      collect,
+    )
+    .option('--off', 'Open the network again')
+    .addHelpText('after', '\nExample:\n  meshctl network isolate --allow mon_prometheus:9100 proxy')
+    .action(withSession(isolateNetwork))
 
   network
     .command('rm <network...>')

@@ -139,6 +139,10 @@ export interface Endpoints extends DataEndpoints {
   'DELETE /networks/{}': { response: null }
   'POST /networks/{}/connect': { body: requests.NetworkConnection; response: null }
   'POST /networks/{}/disconnect': { body: { Container: string; Force: boolean }; response: null }
+  'POST /mesh/networks/{}/isolation': {
+    body: requests.IsolationChange
+    response: objects.IsolationResult
+  }
   'POST /mesh/networks/validate': { body: requests.NetworkCreateBody; response: EmptyResult }
 
   'GET /mesh/access': { query: Stale & { name?: string }; response: access.AccessReport }

@@ -57,6 +57,13 @@ export interface NetworkCreateBody extends NetworkSpec {
   readonly CheckDuplicate?: boolean
 }
 
+/** Isolates a network, or opens it again. */
+export interface IsolationChange {
+  readonly IsIsolated: boolean
+  /** Replaces the callers that all services accept. Without it, they stay. */
+  readonly Allow?: readonly string[]
+}
+
 /** Connects a stand-alone container of the connected node to a network. */
 export interface NetworkConnection {
   readonly Container: string

@@ -13,6 +13,8 @@ import type { ContainerOwner } from './container-state.ts'
 /** The option of a bridge network that names its Linux bridge. */
 export const deviceOption = 'com.docker.network.bridge.name'
 const hostBindingOption = 'com.docker.network.bridge.host_binding_ipv4'
+/** Timeout of an inspection. Short, because a container that hangs delays the rules of all others. */
+const inspectTimeoutMs = 5000
 
 /** The `EngineNetworks` of a Docker engine. */
 export class DockerNetworks implements EngineNetworks {
@@ -86,20 +88,24 @@ export class DockerNetworks implements EngineNetworks {
     if (overlays.size === 0) return []
     const filters = { network: [...overlays.keys()] }
     const found = await this.#calls.listContainers({ filters })
-    return found.flatMap(({ NetworkSettings, Ports }) => {
+    return found.flatMap(({ Id: containerId, NetworkSettings, Ports }) => {
       // The engine lists ports in random order, and null for none.
       const ports = (Ports ?? [])
         .filter(({ PublicPort }) => PublicPort > 0)
         .map(({ Type, PrivatePort }) => ({ protocol: Type, port: PrivatePort }))
         .sort((left, right) => left.port - right.port || (left.protocol < right.protocol ? -1 : 1))
       return Object.values(NetworkSettings.Networks).flatMap(
-        ({ NetworkID, IPAddress, MacAddress }) => {
+        ({ NetworkID, EndpointID: endpointId, IPAddress, MacAddress }) => {
           const overlayId = overlays.get(NetworkID)?.overlayId
           if (overlayId === undefined || !IPAddress || !MacAddress) return []
-          return { overlayId, address: IPAddress, mac: MacAddress, ports }
+          return { overlayId, address: IPAddress, mac: MacAddress, containerId, endpointId, ports }
         },
       )
     })
+  }
+
+  async pidOf(containerId: string): Promise<number | null> {
+    return (await this.#calls.inspectContainer(containerId, inspectTimeoutMs))?.State.Pid || null
   }
 
   watch(onChange: (isUrgent: boolean) => void): () => void {

@@ -3,7 +3,6 @@ import { sleep } from '#mesh/base/clock.ts'
 import type { DriverDeps } from '#mesh/base/log.ts'
 import { withRemedy } from '#mesh/base/mesh-error.ts'
 import type { OverlaysResult, TaskOverlays } from '../../agent/task-overlays.ts'
-import type { EngineNetworks } from '../../containers/engine-networks.ts'
 import { dnsPort, gatewaysOf, hostOf } from '#model/network.ts'
 import type { ClusterView, NetworkStatus } from '#model/observed.ts'
 import { parsePortList } from '#model/port-list.ts'
@@ -16,6 +15,7 @@ import type { PeerPorts } from '../guard-rules.ts'
 import { runCommand } from '../host-command.ts'
 import { HostNetworks } from '../host-networks.ts'
 import type { TapOwner } from '../link-plan.ts'
+import type { VethBindingsDeps } from '../veth-bindings.ts'
 import {
   drainTask,
   expectedPorts,
@@ -25,10 +25,9 @@ import {
 } from './task-drain.ts'
 import { readTaskSockets } from './task-sockets.ts'
 
-export interface TaskNetworksDeps extends DriverDeps {
+export interface TaskNetworksDeps extends DriverDeps, VethBindingsDeps {
   readonly node: Gossip
   readonly store: { readonly view: ClusterView }
-  readonly engine: EngineNetworks
   readonly config: PeerPorts
   readonly ingressUser: TapOwner | null
   readonly tables: {

@@ -296,3 +296,26 @@ test('a node shows why it takes no tasks with overlay networks', async () => {
   const { json } = await server.call('GET', '/nodes')
   assert.partialDeepStrictEqual(json, [{ Mesh: { NetworkError: 'nft is not installed' } }])
 })
+
+test('an isolation keeps its callers until they are replaced, and refuses a malformed name', async () => {
+  await using server = await startApi()
+  await addNetwork(server, 'proxy')
+  const isolate = (body: object) =>
+    server.call('POST', '/mesh/networks/proxy/isolation', { IsIsolated: true, ...body })
+  assert.match((await isolate({ Allow: ['mon:9100'] })).text, /mon is no service or stack yet/)
+  assertError(await isolate({ Allow: ['a b'] }), 400, /did you mean a,b/)
+  await isolate({})
+  assert.partialDeepStrictEqual((await server.call('GET', '/networks/proxy')).json, {
+    Isolation: { Allow: ['mon:9100'] },
+  })
+  await isolate({ IsIsolated: false })
+  assert.doesNotMatch((await server.call('GET', '/networks/proxy')).text, /Isolation/)
+})
+
+test('settings that would isolate nothing are refused', async () => {
+  await using server = await startApi()
+  const Options = { 'com.docker.network.bridge.enable_icc': 'false' }
+  assertError(await postNetwork(server, 'a', undefined, { Options }), 501, /network isolate a/)
+  const TaskTemplate = { ContainerSpec: { Image: 'a', Labels: { 'mesh.allow': 'web' } } }
+  assertError(await postService(server, 'db', [], { TaskTemplate }), 400, /deploy\.labels/)
+})

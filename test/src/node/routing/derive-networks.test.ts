@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict'
 import { beforeEach, describe, test } from 'node:test'
 import { CatalogView } from '#mesh/catalog/catalog-view.ts'
-import { toJson } from '#model/catalog-object.ts'
+import { deleteChange, toJson } from '#model/catalog-object.ts'
+import { NetworkDeriver } from '#node/routing/derive-networks.ts'
 import { reduceCluster } from '#model/cluster/projection.ts'
 import { project } from '#model/kinds.ts'
 import type { Network, Service, Task, TaskState } from '#model/docker.ts'
@@ -368,4 +369,23 @@ describe('after a restart of the daemon', () => {
     quorum.isPresent = true
     assert.deepEqual(states(), [])
   })
+})
+
+test('a guard follows its names, and stays with a task whose service has left or is removed', () => {
+  const Labels = { 'mesh.allow': 'mon', 'com.docker.stack.namespace': 'shop' }
+  create('service', 'db', {
+    Spec: { Name: 'db', Labels, TaskTemplate: { ContainerSpec: { Image: 'db' } } },
+    Endpoint: {},
+    SpecVersion: { Index: 1 },
+  } satisfies Service)
+  addTask('one', 3, { ServiceID: 'db' })
+  const deriver = new NetworkDeriver()
+  const next = () => deriver.derive({ view: cluster.view, self: n1, version: 1 }).networks[0]
+  assert.deepEqual(next()?.guards, { db: [{ serviceId: 'db' }, { stack: 'mon' }] })
+
+  const guards = { db: [{ serviceId: 'db' }, { serviceId: cluster.addService('mon') }] }
+  assert.deepEqual(next()?.guards, guards)
+
+  cluster.apply([deleteChange('service', 'db', null)])
+  assert.deepEqual([next()?.guards, next()?.endpoints[0]?.stack], [guards, 'shop'])
 })

@@ -1,0 +1,33 @@
+// `meshctl network isolate`.
+import { usageError } from '../session/command-error.ts'
+import { printWarnings, type Session } from '../session/session.ts'
+
+interface IsolateFlags {
+  readonly allow?: readonly string[]
+  readonly off?: boolean
+}
+
+/** Isolates a network or opens it again, and prints who may call on it now. */
+export async function isolateNetwork(
+  session: Session,
+  name: string,
+  { allow, off }: IsolateFlags,
+): Promise<void> {
+  if (off && allow) throw usageError('--allow and --off cannot be combined')
+  const Allow = allow
+    ?.filter((list) => list !== '' && list !== 'none')
+    .flatMap((list) => list.split(',').map((item) => item.trim()))
+  const { Isolation, Warnings } = await session.client.call(
+    'POST /mesh/networks/{}/isolation',
+    name,
+    {
+      body: { IsIsolated: off !== true, ...(Allow && { Allow }) },
+    },
+  )
+
+  printWarnings(session, { Warnings })
+  const callers = Isolation ? ['its own stack', ...Isolation.Allow].join(', ') : 'every caller'
+  session.io.out(
+    `${name} is ${Isolation ? 'isolated' : 'open'}: a service without mesh.allow accepts ${callers}\n`,
+  )
+}

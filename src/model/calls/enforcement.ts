@@ -1,0 +1,64 @@
+// Which nodes can enforce the rules on calls, and which services need such a node.
+import { isOlderRelease } from '#mesh/base/version-skew.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { getBody } from '../catalog-object.ts'
+import { meshVersionOf } from '../cluster/node-versions.ts'
+import { allowLabel } from '../labels/allow-label.ts'
+import { showHostError } from '../node-errors.ts'
+import { nodeById, type NodeView } from '../node.ts'
+import type { ClusterView, NodeRecord } from '../observed.ts'
+import { serviceById, servicesOf, type ServiceView } from '../service.ts'
+import { tasksOfService } from '../task.ts'
+import { callerIdentityOf, callGuardOf, isGrantedTo, type CallGuard } from './call-guard.ts'
+
+/** Returns why a node cannot enforce guards, or null if no reason is known. */
+export function whyCannotEnforce(node: NodeView, record: NodeRecord | undefined): string | null {
+  if (node.runtime === 'process') return 'runtime process has no networks'
+  if (isOlderRelease(meshVersionOf(node.body), '0.9')) return 'meshd is older than 0.9'
+  return record?.guardError === undefined ? null : showHostError(record.guardError)
+}
+
+/** Names a node that has a task of the service and cannot enforce guards, with the reason. Null if there is none. */
+export function findUnenforced(
+  { catalog, observed }: ClusterView,
+  service: Pick<ServiceView, 'id' | 'name'>,
+): string | null {
+  for (const task of tasksOfService(catalog, service.id)) {
+    const node = task.node === null || task.hasEnded ? undefined : nodeById(catalog, task.node)
+    const reason = node && whyCannotEnforce(node, observed.nodes.get(node.id))
+    if (reason) return `${service.name} has a task on ${node.body.Description.Hostname}: ${reason}`
+  }
+  return null
+}
+
+/** Finds the services that are guarded or that a guard admits, in one version of the catalog. */
+export class GuardedServices {
+  readonly #catalog: CatalogReader
+  #labelled: readonly ServiceView[] | undefined
+
+  constructor(catalog: CatalogReader) {
+    this.#catalog = catalog
+  }
+
+  /**
+   * Whether a task of a service on these networks needs a node that enforces guards. An allowed caller
+   * does too, because only its own node keeps its neighbours from using its address.
+   */
+  needsEnforcement(serviceId: string, networkIds: readonly string[]): boolean {
+    const catalog = this.#catalog
+    const service = serviceById(catalog, serviceId)
+    if (service === undefined || networkIds.length === 0) return false
+    if (networkIds.some((id) => getBody(catalog, 'network', id)?.Isolation)) return true
+
+    // Every guard admits its own service.
+    const caller = callerIdentityOf(service)
+    const namesCaller = (guard: CallGuard = []): boolean =>
+      guard.some((grant) => isGrantedTo(grant, caller) && !isGrantedTo(grant, {}))
+    this.#labelled ??= servicesOf(catalog).filter(
+      ({ labels, stable }) => allowLabel in labels || allowLabel in (stable?.labels ?? {}),
+    )
+    return this.#labelled
+      .filter(({ template }) => template.overlayIds.some((id) => networkIds.includes(id)))
+      .some((callee) => namesCaller(callGuardOf(catalog, callee, undefined)))
+  }
+}

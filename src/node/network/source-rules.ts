@@ -1,0 +1,120 @@
+// The bridge's nftables rules that keep a container from passing as another, and from getting around
+// `call-rules.ts`. Pure.
+//
+// A veth is "bound" once the daemon knows its container. Until then the container works, but reaches no
+// guarded address on any node, because a neighbour could still use its address.
+import type { NodeId } from '#mesh/base/ids.ts'
+import { bridgeMac } from '#model/network.ts'
+import type { OverlayNetwork } from '#wire/tables/network-table.ts'
+import type { BridgeMember } from '../containers/engine-networks.ts'
+import { checkedMark, guardedTasksOf, guardedVipsOf } from './call-rules.ts'
+import { addressSet, type NftTable } from './nft-script.ts'
+
+/** Whether the containers of a network are bound to their addresses. */
+export const hasCheckedSources = ({ guards }: OverlayNetwork): boolean => guards !== undefined
+
+/** Matches the ports of containers. The table also sees the host's other bridges. */
+export const anyVeth = '"veth*"'
+const hook = 'type filter hook prerouting priority -310'
+
+const dropSources = (set: string): string[] => [
+  `ip saddr @${set} drop`,
+  `arp saddr ip @${set} drop`,
+]
+
+/** The rules for all networks. Applications trust the gateway's address as that of their proxy. */
+const gatewayRules = [
+  `iifname != ${anyVeth} accept`,
+  // A receiver strips the tags of VLAN 0, which would hide the addresses from these rules.
+  'ether type { 0x8100, 0x88a8 } @ll,112,16 & 0xfff == 0 drop',
+  ...dropSources('gateways'),
+]
+
+const checkedChains: NftTable['chains'] = {
+  sources: {
+    hook,
+    rules: [
+      ...gatewayRules,
+      // A frame that goes straight to the TAP device would wake a sleeping service.
+      `ip daddr @guarded_vips ether daddr != ${bridgeMac} drop`,
+      'iifname @bound iifname . ether saddr != @macs drop',
+      'iifname . ip saddr @ports accept',
+      'iifname . arp saddr ip @ports accept',
+      // What is left comes from a router, or from a veth that is not bound.
+      ...dropSources('taken'),
+      ...dropSources('assigned').map((rule) => `iifname @bound ${rule}`),
+      'ip daddr @guarded drop',
+      'ip daddr @guarded_vips drop',
+    ],
+  },
+  // What the host does not route: broadcasts, IPv6, and the packets of routers.
+  unchecked: {
+    hook: 'type filter hook forward priority 10',
+    rules: [
+      `oifname != ${anyVeth} accept`,
+      'ether type arp accept',
+      `meta mark & ${checkedMark} != 0 accept`,
+      'oifname @guarded_ports drop',
+      'ip daddr @guarded drop',
+      'iifname @bound oifname != @bound drop',
+    ],
+  },
+  // Neither flooding nor an early false ARP reply may show a guarded task's packets to a neighbour.
+  deliveries: {
+    hook: 'type filter hook postrouting priority 0',
+    rules: ['ip daddr @guarded oifname @bound oifname . ip daddr != @ports drop'],
+  },
+}
+
+/** Builds the part of the table `bridge mesh` that checks sources. */
+export function sourceRules(
+  networks: readonly OverlayNetwork[],
+  members: readonly BridgeMember[],
+  self: NodeId,
+): NftTable {
+  const gateways = { type: 'ipv4_addr', elements: networks.map(({ gateway }) => gateway) }
+  const checked = networks.filter(hasCheckedSources)
+  if (checked.length === 0) {
+    return { sets: { gateways }, chains: { sources: { hook, rules: gatewayRules } } }
+  }
+
+  const ids = new Set(checked.map(({ id }) => id))
+  const bound = members
+    .filter(({ overlayId }) => ids.has(overlayId))
+    .flatMap(({ veths = [], address, mac }) =>
+      veths.map((it) => ({ port: `"${it}"`, address, mac })),
+    )
+  const boundAddresses = new Set(bound.map(({ address }) => address))
+
+  // A stand-alone container returns with its address on a new veth, also while the daemon is down.
+  const endpoints = checked.flatMap((it) => it.endpoints).filter(({ state }) => state !== 'down')
+  const taken = endpoints.filter(
+    ({ node, serviceId, address }) =>
+      node !== self || (serviceId !== undefined && boundAddresses.has(address)),
+  )
+  const vips = checked
+    .flatMap((it) => it.services)
+    .flatMap(({ vip }) => (vip ? { address: vip } : []))
+
+  const guarded = addressSet(checked.flatMap(guardedTasksOf))
+  const guardedAddresses = new Set(guarded.elements)
+  const guardedPorts = bound.filter(({ address }) => guardedAddresses.has(address))
+
+  return {
+    sets: {
+      gateways,
+      bound: { type: 'ifname', elements: bound.map(({ port }) => port) },
+      macs: { type: 'ifname . ether_addr', elements: bound.map((it) => `${it.port} . ${it.mac}`) },
+      ports: {
+        type: 'ifname . ipv4_addr',
+        elements: bound.map((it) => `${it.port} . ${it.address}`),
+      },
+      taken: addressSet([...taken, ...vips]),
+      assigned: addressSet(endpoints.filter(({ node }) => node === self)),
+      guarded,
+      guarded_vips: addressSet(checked.flatMap(guardedVipsOf)),
+      guarded_ports: { type: 'ifname', elements: guardedPorts.map(({ port }) => port) },
+    },
+    chains: checkedChains,
+  }
+}

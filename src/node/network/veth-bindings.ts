@@ -1,0 +1,89 @@
+// Finds the veth behind each container on a network with checked sources.
+import { orNull, withRemedy } from '#mesh/base/mesh-error.ts'
+import { bridgeDevice } from '#model/network.ts'
+import { hostRemedies } from '#model/remedies.ts'
+import { listBridgePortsOf } from '#platform/kernel/interfaces.ts'
+import { inNetworkNamespace } from '#platform/kernel/network-namespace.ts'
+import { readProcFile } from '#platform/kernel/syscalls.ts'
+import type { OverlayNetwork } from '#wire/tables/network-table.ts'
+import type { BridgeMember, EngineNetworks } from '../containers/engine-networks.ts'
+import { hasCheckedSources } from './source-rules.ts'
+
+export interface VethBindingsDeps {
+  readonly engine: EngineNetworks
+  /** Whether the pid that the engine reports for a container means the same to this daemon. */
+  readonly isOwnPid: (pid: number, containerId: string) => Promise<boolean>
+}
+
+const maxConcurrentLookups = 16
+
+/**
+ * Adds their veths to the members of bridges. It follows the peer index of a container's interface,
+ * because a container can influence the bridge's own table. Each attachment is looked up once.
+ */
+export class VethBindings {
+  /** Whether a lookup has failed, and should be repeated. */
+  isPending = false
+  readonly #deps: VethBindingsDeps
+  /** The veths that were found, by the engine's id of the attachment. */
+  #known = new Map<string, readonly string[]>()
+  #canEnter = false
+  /** Undefined before the first lookup. */
+  #seesProcesses: boolean | undefined
+
+  constructor(deps: VethBindingsDeps) {
+    this.#deps = deps
+  }
+
+  /** Returns why allowed calls to guarded tasks would not pass on this node, with a remedy, or null. */
+  findFault(canRewrite: boolean): string | null {
+    this.#canEnter ||= orNull(() => inNetworkNamespace(process.pid, () => true)) === true
+    if (!this.#canEnter || this.#seesProcesses === false) {
+      return withRemedy('meshd cannot see the interfaces of containers', hostRemedies.seeContainers)
+    }
+    if (canRewrite || Number(readProcFile('/proc/sys/net/bridge/bridge-nf-call-iptables')) === 1) {
+      return null
+    }
+    return withRemedy(
+      'bridged packets pass no filter in this user namespace',
+      hostRemedies.filterBridges,
+    )
+  }
+
+  /** Returns the members, with the veths of those whose network needs them. */
+  async addTo(
+    members: readonly BridgeMember[],
+    networks: readonly OverlayNetwork[],
+  ): Promise<BridgeMember[]> {
+    const checked = new Set(networks.filter(hasCheckedSources).map(({ id }) => id))
+    const wanted = members.filter(({ overlayId }) => checked.has(overlayId))
+
+    const found = new Map<string, readonly string[]>()
+    const queue = wanted.values()
+    const work = async (): Promise<void> => {
+      for (const member of queue) {
+        const veths =
+          this.#known.get(member.endpointId) ?? (await this.#find(member).catch(() => []))
+        if (veths.length > 0) found.set(member.endpointId, veths)
+      }
+    }
+    await Promise.all(Array.from({ length: maxConcurrentLookups }, work))
+    this.#known = found
+    this.isPending = found.size < wanted.length && this.#canEnter && this.#seesProcesses !== false
+
+    return members.map((member) => ({ ...member, veths: found.get(member.endpointId) ?? [] }))
+  }
+
+  async #find({ containerId, overlayId }: BridgeMember): Promise<string[]> {
+    const { engine, isOwnPid } = this.#deps
+    const pid = await engine.pidOf(containerId)
+    if (pid === null) return []
+    if (this.#seesProcesses !== true && !(await isOwnPid(pid, containerId))) {
+      // A container that has just ended shows nothing about this daemon.
+      if ((await engine.pidOf(containerId)) === pid) this.#seesProcesses ??= false
+      return []
+    }
+    this.#seesProcesses = true
+    return listBridgePortsOf(pid, bridgeDevice(overlayId))
+  }
+}

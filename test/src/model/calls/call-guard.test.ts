@@ -1,0 +1,86 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { callerIdentityOf, callGuardOf, mayCall } from '#model/calls/call-guard.ts'
+import { GuardedServices, whyCannotEnforce } from '#model/calls/enforcement.ts'
+import { allowLabelWarnings } from '#model/calls/guard-warnings.ts'
+import { parseMeshLabels } from '#model/labels/mesh-labels.ts'
+import { nodeById } from '#model/node.ts'
+import { namespaceLabel, serviceByName, servicesOf } from '#model/service.ts'
+import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
+
+const network = idOf('net')
+
+/** Builds a cluster in which `shop_db` has this value of `mesh.allow`. */
+function clusterWith(allow: string | null) {
+  const cluster = new FakeCluster()
+  const stacks = { shop_db: 'shop', shop_web: 'shop', shop_fake: '', web: '', mon_a: 'mon' }
+  for (const [name, stack] of Object.entries(stacks)) {
+    cluster.addService(name, {
+      Labels: {
+        [namespaceLabel]: stack,
+        ...(name === 'shop_db' && allow !== null && { 'mesh.allow': allow }),
+      },
+      TaskTemplate: { ContainerSpec: { Image: 'a' }, Networks: [{ Target: network }] },
+    })
+  }
+  const { catalog } = cluster
+  return { catalog, db: serviceByName(catalog, 'shop_db') ?? assert.fail() }
+}
+
+const all = 'mon_a shop_db shop_fake shop_web web'
+for (const [allow, Allow, expected] of [
+  [null, null, all],
+  [null, [], 'shop_db shop_web'],
+  [null, ['web'], 'shop_db shop_web web'],
+  ['*', [], all],
+  ['none', null, 'shop_db'],
+  ['none', ['mon'], 'mon_a shop_db'],
+  ['web', null, 'shop_db shop_web'],
+  ['fake', null, 'shop_db'],
+  ['mon_a:80,shop:81,*:82', null, 'mon_a shop_db'],
+  ['web;mon', null, 'shop_db'],
+] as const) {
+  test(`the label ${allow} and the isolation ${JSON.stringify(Allow)} admit ${expected}`, () => {
+    const { catalog, db } = clusterWith(allow)
+    const guard = callGuardOf(catalog, db, Allow ? { Allow } : undefined)
+    const admitted = servicesOf(catalog).filter((it) => mayCall(guard, callerIdentityOf(it), 80))
+    assert.equal(
+      admitted
+        .map(({ name }) => name)
+        .toSorted()
+        .join(' '),
+      expected,
+    )
+    assert.equal(mayCall(guard, {}, 80), expected === all)
+  })
+}
+
+test('a guarded service and its named callers need a node that enforces', () => {
+  const { catalog } = clusterWith('mon,*:80')
+  const guarded = new GuardedServices(catalog)
+  const needing = servicesOf(catalog).filter(({ id }) => guarded.needsEnforcement(id, [network]))
+  assert.deepEqual(needing.map(({ name }) => name).toSorted(), ['mon_a', 'shop_db'])
+})
+
+test('a malformed label and an unknown name get the nearest valid form', () => {
+  const [problem] = parseMeshLabels({ 'mesh.allow': 'web mon:80/tcp' }).problems
+  assert.match(problem?.text ?? '', /did you mean web,mon:80\?/)
+  for (const value of ['', 'web:0', 'web:65536', 'none,web']) {
+    assert.equal(parseMeshLabels({ 'mesh.allow': value }).problems.length, 1, value)
+  }
+  const { catalog, db } = clusterWith('web,shop,mom')
+  assert.deepEqual(allowLabelWarnings(catalog, db), [
+    'the allowed caller mom is no service or stack yet; the nearest name is mon',
+  ])
+})
+
+test('a node of 0.8 cannot enforce guards', () => {
+  const cluster = new FakeCluster()
+  const id = cluster.addNode('n1')
+  const node = nodeById(cluster.catalog, id) ?? assert.fail()
+  const reasons = ['0.8.0', '0.9.0'].map((MeshVersion) => {
+    const body = { ...node.body, Description: { ...node.body.Description, MeshVersion } }
+    return whyCannotEnforce({ ...node, body }, undefined)
+  })
+  assert.deepEqual(reasons, ['meshd is older than 0.9', null])
+})

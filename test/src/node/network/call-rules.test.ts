@@ -1,0 +1,41 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { callRules, matchCallers } from '#node/network/call-rules.ts'
+import { sourceRules } from '#node/network/source-rules.ts'
+import { endpoint, network, peer, self } from './test-network.ts'
+
+const guarded = network({
+  endpoints: [
+    endpoint(3, 'starting'),
+    endpoint(4, 'down', peer),
+    { ...endpoint(5, 'starting', peer), serviceId: 'app', stack: 'shop' },
+    { ...endpoint(6, 'ready'), serviceId: 'mon' },
+  ],
+  guards: { web: [{ serviceId: 'web' }, { stack: 'shop' }, { serviceId: 'mon', port: 9100 }] },
+})
+const hostsOf = (set?: { elements: readonly string[] }) =>
+  set?.elements.join().replaceAll('10.0.1.', '')
+
+test('a task is guarded and allowed before it starts, and no caller once it is down', () => {
+  const { sets } = callRules([guarded], self)
+  assert.equal(hostsOf(sets['guarded']), '3')
+  assert.equal(hostsOf(sets['allowed']), '3 . 3,5 . 3,3 . 2')
+  assert.equal(hostsOf(sets['allowed_ports']), '6 . 3 . 9100,6 . 2 . 9100')
+  assert.deepEqual(matchCallers(guarded, 'web', self), [
+    'ip saddr { 10.0.1.3 }',
+    'ip saddr { 10.0.1.6 } tcp dport 9100',
+  ])
+})
+
+test('only a bound veth may send to the guarded tasks of any node', () => {
+  const member = { overlayId: guarded.id, mac: '', containerId: '', endpointId: '', ports: [] }
+  const members = [
+    { ...member, address: '10.0.1.3' },
+    { ...member, address: '10.0.1.6', veths: ['veth6'] },
+  ]
+  const { sets } = sourceRules([guarded], members, self)
+  assert.equal(hostsOf(sets['ports']), '"veth6" . 6')
+  assert.equal(hostsOf(sets['guarded']), '3,4')
+  assert.equal(hostsOf(sets['taken']), '5,6,2')
+  assert.deepEqual(Object.keys(sourceRules([network()], members, self).sets), ['gateways'])
+})
