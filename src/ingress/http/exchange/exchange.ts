@@ -526,7 +526,7 @@ export class Exchange
     if (!wasIdleClose) this.#recordLoss(host)
     this.#resetDetail = reason === 'malformed' ? stream.protocolError : resetDetails[reason]
 
-    if (hasNoResponse && this.#acquireRetry(reason)) {
+    if (hasNoResponse && this.#acquireRetry(reason, wasIdleClose && !stream.isMultiplexed)) {
       // One request that ends its connection must not move the session. A dead task refuses the dial.
       const { stickyTask, endpoint } = this.#connector
       this.#retry(host, wasIdleClose || (host.task === stickyTask && endpoint?.isCanary !== true))
@@ -686,11 +686,15 @@ export class Exchange
   /**
    * Returns whether the request may be sent again. Unless the task has refused it, the task may have
    * processed it, so it must be idempotent (RFC 9110 §9.2.2) and is charged to the retry budget.
+   *
+   * @param wasStale - A pooled connection was dead. The retry is free, because the pool's size bounds such
+   *   retries, and after a server's reboot they would exhaust the budget.
    */
-  #acquireRetry(reason: StreamResetReason): boolean {
+  #acquireRetry(reason: StreamResetReason, wasStale = false): boolean {
     if (!this.#retryBuffer.isRetryable || this.#attempts >= maxAttempts) return false
     if (reason === 'refused') return true
-    return this.#isIdempotent && this.#upstream.retryBudget.tryRetry(this.#context.nowMs())
+    if (!this.#isIdempotent) return false
+    return wasStale || this.#upstream.retryBudget.tryRetry(this.#context.nowMs())
   }
 
   #retry(host: UpstreamHost, allowsSameHost: boolean): void {

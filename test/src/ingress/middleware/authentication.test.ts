@@ -287,3 +287,17 @@ test('forwardauth avoids a name of the loopback, also after another route has us
   edge.use([{ kind: 'forward-auth', ...login, avoidsLoopback: true }])
   assert.equal(await edge.statusOf('/'), 500)
 })
+
+test('forwardauth retries on more dead pooled connections than the retry budget allows', async () => {
+  const used = new WeakSet<object>()
+  const server = await edge.serve(({ socket }, response) => {
+    if (used.has(socket)) socket.destroy()
+    else response.end()
+    used.add(socket)
+  })
+  const lists = { requestHeaders: [], responseHeaders: [], responseCookies: [] }
+  const switches = { trustsForwardHeaders: false, skipsVerification: false }
+  edge.use([{ kind: 'forward-auth', url: `http://${server}/`, ...lists, ...switches }])
+
+  for (let count = 0; count < 300; count++) assert.equal(await edge.statusOf('/'), 200)
+})
