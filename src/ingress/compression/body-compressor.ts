@@ -23,7 +23,7 @@ const maxCompareMs = 250
 const maxBacklogBytes = 64 * 1024
 /**
  * The most responses that one thread compresses at a time. An encoder holds up to 1 MiB. Further
- * responses of the thread are sent uncompressed.
+ * responses of the thread are sent uncompressed. Cached output that waits for a client does not count.
  */
 const maxCompressors = 256
 let activeCompressors = 0
@@ -116,6 +116,7 @@ export class BodyCompressor {
       schedulerOf(this.#deps.loop).run(() => this.#compressHeld())
     } else if (state.kind === 'comparing' && this.#receivedBytes === state.entry.input.length) {
       this.#state = { kind: 'replaying', entry: state.entry, next: 0 }
+      activeCompressors -= 1
       this.resumeOutput()
     } else this.#stream()?.end()
   }
@@ -127,9 +128,9 @@ export class BodyCompressor {
     if (state.kind !== 'replaying') return
 
     while (this.#state === state && !this.#deps.downstream.isSendBlocked) {
-      const part = state.entry.output[state.next++]
-      if (part === undefined) this.#finish()
-      else this.#sendOutput(part)
+      const { output } = state.entry
+      this.#sendOutput(output[state.next++] ?? noBytes)
+      if (state.next >= output.length) this.#finish()
     }
   }
 
@@ -138,7 +139,7 @@ export class BodyCompressor {
     const state = this.#state
     if (state.kind === 'closed') return
     this.#state = { kind: 'closed' }
-    activeCompressors -= 1
+    if (state.kind !== 'replaying') activeCompressors -= 1
 
     this.#cancelTimer?.()
     if (state.kind === 'holding') holdBuffers.release(state.buffer)

@@ -47,6 +47,7 @@ export function basicAuth(
       const credentials = readCredentials(request)
       if (credentials === null || users.size === 0) return challenge
       request.userName = credentials.user
+      request.hasLogin = true
 
       const user = users.get(credentials.user)
       // An unknown user costs a check too, so that the delay does not reveal which users exist.

@@ -130,7 +130,7 @@ function isPrivate({ fields }: EdgeResponse, request: EdgeRequest): boolean {
 
   const directives = fields.values(names.cacheControl).join()
   if (/private|no-store/i.test(directives)) return true
-  const hasLoggedIn = request.userName !== '' || request.fields.has(names.authorization)
+  const hasLoggedIn = request.hasLogin || request.fields.has(names.authorization)
   return hasLoggedIn && !/\bpublic\b/i.test(directives)
 }
 

@@ -62,6 +62,7 @@ export class ForwardAuth implements MiddlewareStep, Subrequest {
   }
 
   onRequest(request: EdgeRequest): PendingStep {
+    request.hasLogin = true
     return this.#send(this, request)
   }
 

@@ -69,6 +69,8 @@ export class EdgeRequest implements RequestHead {
   tls: ClientTls | null = null
   /** The name with which the client has tried to log in, for the access log. */
   userName = ''
+  /** The request has met `basicauth` or `forwardauth`, so a task that answers it answers a user. */
+  hasLogin = false
   /**
    * Identifies the client's connection, so that subrequests can use its private upstream
    * connections.
@@ -247,6 +249,7 @@ export class EdgeRequest implements RequestHead {
     this.isTls = peer.isTls
     this.tls = peer.tls
     this.userName = ''
+    this.hasLogin = false
     this.affinity = peer.affinity
     this.maxBodyBytes = null
     this.buffering = null

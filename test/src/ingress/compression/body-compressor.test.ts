@@ -6,7 +6,7 @@ import { connect } from 'node:http2'
 import { buffer } from 'node:stream/consumers'
 import { test } from 'node:test'
 import { brotliDecompressSync, gunzipSync, zstdDecompressSync } from 'node:zlib'
-import type { CompressMiddleware } from '#model/edge/middleware.ts'
+import type { CompressMiddleware, ForwardAuthMiddleware } from '#model/edge/middleware.ts'
 import { maxCodecInputBytes } from '#platform/kernel/codecs.ts'
 import { httpRoute } from '../router/edge-table.ts'
 import { TestEdge } from '../router/test-edge.ts'
@@ -25,8 +25,21 @@ const compress: CompressMiddleware = {
 
 let respond: RequestListener
 const task = await edge.serve((request, response) => respond(request, response))
+const forwardAuth: ForwardAuthMiddleware = {
+  kind: 'forward-auth',
+  url: `http://${edge.app}/`,
+  trustsForwardHeaders: false,
+  skipsVerification: false,
+  requestHeaders: [],
+  responseHeaders: [],
+  responseCookies: [],
+}
 edge.route({
-  http: ['a.test', 'b.test'].map((host) => httpRoute(host, 'site', { middlewares: [compress] })),
+  http: [
+    httpRoute('a.test', 'site', { middlewares: [compress] }),
+    httpRoute('b.test', 'site', { middlewares: [compress] }),
+    httpRoute('login.test', 'site', { middlewares: [compress, forwardAuth] }),
+  ],
   upstreams: { site: { tasks: { task } } },
 })
 
@@ -82,6 +95,7 @@ test('caches nothing of a private response', async () => {
   assert.equal(await isOutputReused({ 'set-cookie': 'a=b' }), false)
   assert.equal(await isOutputReused({ vary: 'Cookie' }), false)
   assert.equal(await isOutputReused({}, login), false)
+  assert.equal(await isOutputReused({}, { host: 'login.test' }), false)
   assert.equal(await isOutputReused({ 'cache-control': 'public' }, login), true)
 })
 
@@ -116,4 +130,22 @@ test('does not complete a cached file that the task breaks off', async () => {
   respond = (_request, response) =>
     response.writeHead(200, head).write(file.subarray(1), () => response.destroy())
   await assert.rejects(edge.send('/', spec))
+})
+
+test('goes on compressing while clients do not read cached files', async (t) => {
+  const file = randomBytes(200_000)
+  const headers = { 'accept-encoding': 'zstd' }
+  respond = (_request, response) => response.setHeader('etag', '"unread"').end(file)
+  await edge.send('/', { headers })
+
+  for (let client = 0; client < 30; client++) {
+    const settings = { initialWindowSize: 0 }
+    const session = connect(`http://${edge.node.address}:${edge.port}`, { settings })
+    t.after(() => session.destroy())
+    for (let count = 0; count < 10; count++) {
+      const stream = session.request({ ':authority': 'a.test', ...headers })
+      const [head] = (await once(stream, 'response')) as [Fields]
+      assert.equal(head['content-encoding'], 'zstd')
+    }
+  }
 })
