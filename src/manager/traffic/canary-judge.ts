@@ -5,9 +5,11 @@ import { findDifference } from './canary-difference.ts'
 import { findDoubt, type CanaryDoubt } from './canary-doubt.ts'
 import {
   addPairs,
+  countSent,
   describePair,
   listSingleClients,
   noCounts,
+  outcomesOfPair,
   sumPairs,
   type ClientRows,
   type VersionPair,
@@ -28,6 +30,8 @@ export interface CanaryRound extends CanaryConditions {
   readonly isComplete: boolean
   /** The stable version listens on a port, and no task of the canary does. Known on overlay networks. */
   readonly lacksListener?: boolean
+  /** The end of the current step promotes the canary. */
+  readonly isLastStep?: boolean
   /** The step already waits for an operator. */
   readonly isHeld: boolean
   /** The canary's current step, or null while its tasks start. `ageMs` is by the wall clock. */
@@ -106,6 +110,14 @@ export class CanaryJudge {
     if (!isOver) return null
     const difference = this.#findDifference(round, totals, singleClients)
     if (difference !== null) return { kind: 'hold', reason: difference }
+    if (
+      round.isLastStep === true &&
+      round.checks !== 'none' &&
+      countSent(outcomesOfPair(totals).canary) === 0
+    ) {
+      return { kind: 'hold', reason: 'the ingress saw no traffic for the new version' }
+    }
+
     const ignored = findings.find(({ kind }) => kind === 'ignored')
     const note = ignored ? `; ${ignored.reason}, but only for one client address` : ''
     return { kind: 'end-step', reason: `${describePair(counts)}${note}` }

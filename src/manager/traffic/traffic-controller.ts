@@ -161,6 +161,7 @@ export class TrafficController {
       })),
       isComplete: figures.isComplete,
       lacksListener: lacksListener(round, service, canary),
+      isLastStep: canary.Step === settings.steps.length - 1,
       isHeld: canary.Hold !== undefined,
       checks: settings.checks,
       percent: canary.Percent,

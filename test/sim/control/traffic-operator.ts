@@ -188,7 +188,9 @@ export class TrafficOperator {
     const state = trafficStateOf(log.catalog, service.id)
     const canary = canaryOnTrial(state, service)
     if (canary?.StartedAt === undefined || canary.Failure !== undefined) return
-    const isWaiting = stepOf(canary, service)?.durationMs === null
+    // At times `nap` has no client, so that its canary gets no evidence.
+    const isHeld = service.name === 'nap' && canary.Hold !== undefined
+    const isWaiting = stepOf(canary, service)?.durationMs === null || isHeld
     const mayGoOn = service.template.image.startsWith('good') || canary.Percent === 0
     if (!isWaiting || !mayGoOn) return
     const after = endStep(state, canary, service, { reason: 'by hand', nowMs: clock.nowMs() })

@@ -69,6 +69,9 @@ test('goes through its steps beside the old tasks, and then replaces them', () =
   cluster.run(2)
   assert.deepEqual(shapeOf(cluster), [4, 2, 50])
   cluster.run(40)
+  assert.deepEqual(shapeOf(cluster), [4, 2, 50], 'without evidence, only an operator promotes')
+  promote(cluster)
+  cluster.run(20)
   assert.deepEqual(shapeOf(cluster), [0, 4, undefined])
   assert.equal(stateOf(cluster), 'completed')
   assert.deepEqual(cluster.service('web').body.SpecVersion, SpecVersion)
@@ -76,7 +79,8 @@ test('goes through its steps beside the old tasks, and then replaces them', () =
     'canary step 1 of 2: 10% of the traffic for 20s',
     'canary step 1 ended: the ingress saw no traffic for either version, so nothing was judged',
     'canary step 2 of 2: 50% of the traffic for 20s',
-    'canary promoted: the ingress saw no traffic for either version, so nothing was judged',
+    'canary step 2 waits for an operator, because the ingress saw no traffic for the new version',
+    'canary promoted: test',
   ])
 })
 
