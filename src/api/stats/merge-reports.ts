@@ -39,6 +39,7 @@ export function mergeStats(
   const requestTrends = sumById(trends.map(([id, { Requests }]) => [id, Requests]))
   const byteTrends = sumById(trends.map(([id, { Bytes }]) => [id, Bytes]))
   const usages = new Map([...reports].map(([node, { TaskUsage }]) => [node, new Map(TaskUsage)]))
+  const overlay = new Map([...reports].map(([node, it]) => [node, new Map(it.OverlayConnections)]))
   const hasAllServices = all.every(({ Overflow }) => !Overflow.Services)
   const hasAllTasks = all.every(({ Overflow }) => !Overflow.Tasks)
 
@@ -48,6 +49,7 @@ export function mergeStats(
     NodeID: task.node ?? '',
     Name: `${serviceName}.${visibleSlot(task.body) ?? nodeById(view.catalog, task.node ?? '')?.name}`,
     Traffic: trafficOf(taskLoads.get(task.id), kinds.get(task.serviceId), hasAllTasks),
+    ...sumConnections([task.node && overlay.get(task.node)?.get(task.id)]),
     Usage: (task.node && usages.get(task.node)?.get(task.id)) ?? null,
   })
 
@@ -63,6 +65,7 @@ export function mergeStats(
       Name: name,
       RunningTasks: tasks.length,
       Traffic: trafficOf(serviceLoads.get(id), kinds.get(id), hasAllServices),
+      ...sumConnections(tasks.map((task) => task.OverlayConnections)),
       Trend: trend.some((value) => value > 0) ? trend.map(rounded) : [],
       Usage: sumUsage(tasks.flatMap(({ Usage }) => Usage ?? [])),
     }
@@ -129,6 +132,13 @@ function trafficOf(
   if (kind === undefined) return null
   const isKnown = isComplete || (load[loadField.requests] ?? 0) > 0
   return ratesOf(load, kind === 'http' && isKnown ? latencyBoundsMs : null)
+}
+
+function sumConnections(
+  counts: readonly (number | null | undefined)[],
+): Pick<TaskStats, 'OverlayConnections'> {
+  const known = counts.flatMap((count) => count ?? [])
+  return known.length === 0 ? {} : { OverlayConnections: known.reduce((sum, each) => sum + each) }
 }
 
 function sumUsage(usages: readonly UsageStats[]): UsageStats | null {

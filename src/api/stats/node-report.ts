@@ -23,6 +23,8 @@ export const statsReportSchema = z.object({
   /** Whether requests of some services or tasks are absent, because there are too many of them. */
   Overflow: z.object({ Services: z.boolean(), Tasks: z.boolean() }),
   TaskUsage: byId(usage),
+  /** `TaskStats.OverlayConnections`, by task id. A node of 0.8 sends none. */
+  OverlayConnections: byId(amount).exactOptional(),
   Machine: z
     .object({ Usage: usage, Capacity: z.object({ Cpus: amount, MemoryBytes: amount }) })
     .nullable(),

@@ -56,5 +56,10 @@ export const reportHistory: ApiHandler<'GET /mesh/stats/self/{}'> = ({ deps }, r
   sendJson(request, 200, deps.traffic.history(request.reference, historySteps))
 }
 
-const localReport = async ({ deps }: ApiContext): Promise<StatsReport> =>
-  toStatsReport(deps.traffic, await deps.sampler.read())
+async function localReport({ deps }: ApiContext): Promise<StatsReport> {
+  const [usage, OverlayConnections] = await Promise.all([
+    deps.sampler.read(),
+    deps.reporter.overlayConnections(),
+  ])
+  return { ...toStatsReport(deps.traffic, usage), OverlayConnections }
+}

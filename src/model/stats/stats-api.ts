@@ -1,6 +1,6 @@
 // The responses of `/mesh/stats`. Field names are wire names, in the style of the Engine API.
 
-/** HTTP requests of published HTTP ports and edge routes, counted on the node that accepted them. */
+/** HTTP requests of published HTTP ports, edge routes and `mesh.http`, counted on the node that accepted them. */
 export interface HttpRates {
   readonly RequestsPerSecond: number
   /** The share of requests, 0 to 1, with a 5xx response or with none. Null without requests. */
@@ -14,7 +14,7 @@ export interface HttpRates {
 
 /**
  * The rates of the traffic that passes the ingress. Traffic between tasks on overlay networks is
- * not included.
+ * included only with `mesh.http`.
  */
 export interface TrafficRates {
   /**
@@ -44,6 +44,8 @@ export interface ServiceStats {
   readonly RunningTasks: number
   /** The service's traffic through the ingress. Null if it has no published port and no route. */
   readonly Traffic: TrafficRates | null
+  /** The sum of its tasks' `OverlayConnections`. */
+  readonly OverlayConnections?: number
   /**
    * The traffic of the last 5 minutes in 30 steps, oldest first, for a sparkline. It is in requests
    * per second for an HTTP service, and in bytes per second for another. Empty if there was no
@@ -62,6 +64,8 @@ export interface TaskStats {
   /** The task's name: `web.1`, or `web.<node name>` for a global service. */
   readonly Name: string
   readonly Traffic: TrafficRates | null
+  /** The open TCP connections from other containers that do not pass the ingress. Absent if not counted. */
+  readonly OverlayConnections?: number
   readonly Usage: UsageStats | null
 }
 

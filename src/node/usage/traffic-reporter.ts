@@ -46,6 +46,9 @@ export const trafficReportSchema: z.ZodType<TrafficReport> = z.object({
  */
 const maxSocketAgeMs = 10_000
 
+/** The most tasks whose sockets one call of `overlayConnections` counts. */
+const maxCountedTasks = 64
+
 type SocketCounts = Map<string, { readonly open: number | null; readonly atMs: number }>
 
 interface TrafficReporterDeps {
@@ -65,6 +68,8 @@ export class TrafficReporter {
   readonly #deps: TrafficReporterDeps
   /** The counts of open overlay connections in the last report, by task id. */
   #lastCounts: SocketCounts = new Map()
+  /** The counts of the last call of `overlayConnections`, by task id. */
+  #shownCounts: SocketCounts = new Map()
 
   constructor(deps: TrafficReporterDeps) {
     this.#deps = deps
@@ -83,6 +88,35 @@ export class TrafficReporter {
       isFresh ? readVirtualIps(networks) : [],
     ])
     return { ...this.#deps.meter.report(), tasks, virtualIps }
+  }
+
+  /**
+   * Returns the open connections from other containers to each running task on an overlay network.
+   * It renews the oldest counts first, so a node with many tasks needs several calls for all.
+   */
+  async overlayConnections(): Promise<(readonly [task: string, open: number])[]> {
+    const { node, view, clock, networks } = this.#deps
+    const { catalog, observed } = view()
+    const tasks = tasksOfNode(catalog, node.self).flatMap((task) => {
+      const record = taskRecordOf(observed, task)
+      if (record?.state !== 'running' || !task.body.Addresses?.length) return []
+      const last = this.#shownCounts.get(task.id) ?? { open: null, atMs: -maxSocketAgeMs }
+      return { id: task.id, pid: record.pid, last }
+    })
+
+    const atMs = clock.monotonicMs()
+    const counts: SocketCounts = new Map(tasks.map(({ id, last }) => [id, last]))
+    const due = tasks
+      .filter(({ last }) => atMs - last.atMs >= maxSocketAgeMs)
+      .sort((a, b) => a.last.atMs - b.last.atMs)
+      .slice(0, maxCountedTasks)
+    await Promise.all(
+      due.map(async ({ id, pid }) => {
+        counts.set(id, { open: await countOverlayClients(networks(), id, pid), atMs })
+      }),
+    )
+    this.#shownCounts = counts
+    return [...counts].flatMap(([id, { open }]) => (open === null ? [] : [[id, open] as const]))
   }
 
   async #readTasks(networks: NetworkTable | null, isFresh: boolean): Promise<TaskLoad[]> {

@@ -120,7 +120,7 @@ const probes: Readonly<Record<NodeRequestKind, ResponseProbe | string>> = {
     others: ({ json }) => {
       const { Tasks, Nodes } = json as ClusterStats
       return [
-        Tasks.flatMap(({ NodeID, Usage }) => (NodeID === manager ? [Usage] : [])),
+        Tasks.flatMap((it) => (it.NodeID === manager ? [it.Usage, it.OverlayConnections] : [])),
         Nodes.find(({ NodeID }) => NodeID === manager)?.Capacity,
       ]
     },

@@ -39,13 +39,18 @@ interface TopEntry {
   readonly Name: string
   readonly Usage: UsageStats | null
   readonly Traffic?: TrafficRates | null
+  readonly OverlayConnections?: number
   readonly fields: Readonly<Record<string, string>>
 }
+
+/** Returns the open connections of the ingress and of other containers together. */
+const connectionsOf = ({ Traffic, OverlayConnections }: TopEntry): number | undefined =>
+  Traffic ? Traffic.Connections + (OverlayConnections ?? 0) : OverlayConnections
 
 const sortValues: Record<TopSortKey, (entry: TopEntry) => number | null | undefined> = {
   cpu: ({ Usage }) => Usage?.Cpus,
   memory: ({ Usage }) => Usage?.MemoryBytes,
-  open: ({ Traffic }) => Traffic?.Connections,
+  open: connectionsOf,
   requests: ({ Traffic }) => Traffic?.Http?.RequestsPerSecond,
   p95: ({ Traffic }) => Traffic?.Http?.P95Ms,
   errors: ({ Traffic }) => Traffic?.Http?.ErrorRate,
@@ -92,9 +97,10 @@ const nodeFields = ({ NodeID, Capacity }: NodeStats): TopEntry['fields'] => ({
   TotalMemory: show(Capacity?.MemoryBytes, humanBytes),
 })
 
-function rowOf({ Name, Usage, Traffic, fields }: TopEntry): ListingRow {
+function rowOf(entry: TopEntry): ListingRow {
+  const { Name, Usage, Traffic, fields } = entry
   const traffic = Traffic !== undefined && {
-    Connections: show(Traffic?.Connections, String),
+    Connections: show(connectionsOf(entry), String),
     Requests: show(Traffic?.Http?.RequestsPerSecond, decimal),
     P95: show(Traffic?.Http?.P95Ms, (ms) =>
       ms < 1000 ? `${decimal(ms)}ms` : `${decimal(ms / 1000)}s`,
