@@ -290,7 +290,7 @@ export interface Task {
   readonly KeptVolumes?: readonly string[]
 }
 
-/** The target port of a task for one upstream of the edge. */
+/** The target port of a task for one upstream of the edge, or for a port of `mesh.http`. */
 export interface RoutePort {
   /** The key of the upstream. */
   readonly Name: string

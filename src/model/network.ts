@@ -132,6 +132,9 @@ export const remoteMac = '02:6d:65:73:68:02'
  */
 export const dnsPort = 7953
 
+/** The TCP port of the ingress on a gateway address, to which nftables redirects the ports of `mesh.http`. */
+export const internalHttpPort = 7954
+
 /** Whether an option of resolv.conf(5) sets `ndots`. */
 export const isNdots = (option: string): boolean => /^ndots\b/.test(option)
 

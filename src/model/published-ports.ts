@@ -5,7 +5,7 @@ import type { CatalogIndex, CatalogReader, StoredObject } from '#mesh/catalog/ty
 import type { PortConfig } from './docker.ts'
 import { memoize, typedBody } from './catalog-object.ts'
 import { describePortHolder } from './cluster/edge.ts'
-import { dnsPort } from './network.ts'
+import { dnsPort, internalHttpPort } from './network.ts'
 import { nodesOf, nodeView, type NodeView } from './node.ts'
 import { portClaim, serviceView } from './service.ts'
 
@@ -113,6 +113,9 @@ export function validatePublishedPort(
 ): string | null {
   if (!Number.isInteger(port) || port < 1 || port > 65_535) return `${port} is not a port`
   if (port === dnsPort) return `port ${port} is the port of the DNS server for overlay networks`
+  if (port === internalHttpPort && protocol === 'tcp') {
+    return `port ${port} is the port of the ingress for HTTP between services`
+  }
   if (!portsOfNodes(catalog.list('node')).has(port)) return null
   for (const node of nodesOf(catalog)) {
     const use = findReservedUse(node, port, protocol)

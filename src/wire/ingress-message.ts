@@ -195,6 +195,7 @@ function decodeListener(value: unknown): ListenerConfig[] {
 
 const edgeUpstream: z.ZodType<EdgeUpstreamConfig> = listenerIdentity.extend({
   key: z.string(),
+  isInternal: z.boolean().exactOptional(),
   scheme: z.enum(['http', 'https', 'h2c']),
   verification: z
     .object({ serverName: z.string().exactOptional(), caPem: z.string().exactOptional() })
@@ -271,6 +272,7 @@ const tableFields = z.object({
       targets: z.record(z.string(), z.string()),
       holder: addressHolder.exactOptional(),
       edgeHost: z.ipv4().exactOptional(),
+      internalPorts: z.array(z.object({ port, edgeNodes: z.array(node) })).exactOptional(),
       gateways: z.record(z.string(), z.string()).exactOptional(),
       transparent: z.object({ ports: z.array(port), subnets: z.array(z.string()) }).exactOptional(),
     }),

@@ -151,9 +151,9 @@ interface SeriesKey extends Omit<ListenerKey, 'protocol'> {
   readonly task: string | null
 }
 
-/** The inverse of `listenerKey`, `listenerTaskKey` and `edgeUpstreamKey`. Null for `othersId`. */
+/** The inverse of `listenerKey`, `listenerTaskKey` and the keys of upstreams. Null for `othersId`. */
 export function parseListenerKey(id: string): SeriesKey | null {
-  const match = /^([^/]*)\/(tcp|udp|edge)\/(\d{1,5})(?:\/(.+))?$/.exec(id)
+  const match = /^([^/]*)\/(tcp|udp|edge|internal)\/(\d{1,5})(?:\/(.+))?$/.exec(id)
   if (match === null) return null
   const [, serviceId = '', protocol = '', port, task = null] = match
   return { serviceId, protocol, port: Number(port), task }

@@ -38,6 +38,7 @@ const service = z.object({
   stack: z.string().exactOptional(),
   aliases: z.array(z.string()),
   vip: z.ipv4().exactOptional(),
+  httpPorts: z.array(z.int().min(1).max(65_535)).min(1).exactOptional(),
   listsUnhealthyTasks: z.boolean().exactOptional(),
   prefersLocal: z.boolean().exactOptional(),
   siteNodes: z.array(node).exactOptional(),

@@ -15,6 +15,7 @@ export const promises: Readonly<Record<string, string>> = {
   'a volume has a home and one writer': 'a task starts on its own data',
   'the upgrade of a cluster': 'is upgraded node by node without a failed request',
   'names without a quorum': 'traffic and names continue without quorum',
+  'calls between services during an update': 'keep-alive calls survive an update',
   'networks after a reboot': 'a flushed ruleset, an engine restart and a reboot are repaired',
   'secrets after a reboot': 'a task gets its secret again after a reboot',
   'a full disk': 'a full disk rejects changes, still replaces dead tasks',

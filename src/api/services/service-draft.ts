@@ -47,6 +47,7 @@ import {
 } from '../server/swarm-errors.ts'
 import { requireVersion } from '../server/version-guards.ts'
 import { continueUpdate } from './continue-update.ts'
+import { checkHttpLabel } from './check-http-label.ts'
 import type { SubmittedSpec } from './service-schema.ts'
 
 /** A validated service object that has not been written to the catalog yet. */
@@ -180,6 +181,7 @@ function draft(
   }
 
   checkTrafficLabels(body)
+  checkHttpLabel(context.view, viewOfDraft(old?.id ?? 'new', { claims: [], body: toJson(body) }))
   const amended = old === null ? body : continueUpdate(context.view.catalog, old.id, body, nowMs)
   checkCanaryKeepsLabel(amended)
   return { claims: serviceClaims(amended), body: toJson(amended) }

@@ -162,8 +162,8 @@ function trafficKinds(table: RouteTable | null, view: ClusterView): Map<string, 
   const httpUpstreams = new Set(
     table?.edge?.http.flatMap(({ action }) => (action.kind === 'forward' ? action.upstream : [])),
   )
-  for (const { key, serviceId, endpoints } of table?.edgeUpstreams ?? []) {
-    const isHttp = httpUpstreams.has(key)
+  for (const { key, serviceId, endpoints, isInternal } of table?.edgeUpstreams ?? []) {
+    const isHttp = isInternal === true || httpUpstreams.has(key)
     note(serviceId, isHttp)
     // Several services can share one Traefik service.
     for (const { task } of endpoints) note(taskById(view.catalog, task)?.serviceId, isHttp)

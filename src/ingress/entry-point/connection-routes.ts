@@ -103,6 +103,9 @@ export class ConnectionRoutes {
   }
 }
 
+/** The routes of a port that serves only HTTP without TLS. */
+export const cleartextHttp: ConnectionRoutes = new ConnectionRoutes(undefined, '')
+
 function hostNamesOf(matcher: Matcher): string[] {
   if (matcher.kind === 'host') return [matcher.name]
   return 'operands' in matcher ? matcher.operands.flatMap(hostNamesOf) : []

@@ -13,7 +13,7 @@ import { subjectOf, type TlsAcceptor } from '../tls/tls-codec.ts'
 import { DownstreamTlsStream } from '../tls/tls-stream.ts'
 import type { UpstreamHandshake } from '../upstream/handshake-dial.ts'
 import { handshakeRecordType, parseClientHello, type ClientHello } from './client-hello.ts'
-import type { CompiledTcpRoute, ConnectionRoutes } from './connection-routes.ts'
+import { cleartextHttp, type CompiledTcpRoute, type ConnectionRoutes } from './connection-routes.ts'
 import { requestPostgresTls, sslAccepted, sslRequest } from './postgres.ts'
 
 /** What the connections of all entry points of a worker share. */
@@ -147,7 +147,8 @@ export class EntryConnection implements StreamHandler {
     loop.release(slab)
     this.#cancelSilence?.()
     if (this.#isFinished || this.#length < this.#neededBytes) return
-    if (this.#isPostgres || this.#buffer[0] === handshakeRecordType) this.#readClientHello()
+    const isTls = this.#buffer[0] === handshakeRecordType && this.#routes !== cleartextHttp
+    if (this.#isPostgres || isTls) this.#readClientHello()
     else if (this.#isSslRequest) this.#acceptSslRequest()
     else this.#routeCleartext()
   }

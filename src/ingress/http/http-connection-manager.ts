@@ -56,7 +56,19 @@ export class HttpConnectionManager {
         : new DownstreamConnection(client, this.context, remove)
     this.#connections.add(connection)
     this.#cancelSweep ??= this.context.deps.clock.every(sweepIntervalMs, () => this.#sweep())
-    connection.start()
+    // The caller may have lost its permission while it sent nothing.
+    if (client.call?.isAllowed() === false) connection.reset()
+    else connection.start()
+  }
+
+  /**
+   * Resets the internal connections whose caller is no longer allowed. Call this when the network
+   * table changes. No request then needs a check of its own, and streams end too.
+   */
+  resetForbiddenCalls(): void {
+    for (const connection of this.#connections) {
+      if (connection.peer.call?.isAllowed() === false) connection.reset()
+    }
   }
 
   /** Returns the counters of the current table's upstreams, their hosts, and the edge's routes. */
@@ -107,6 +119,7 @@ export class HttpConnectionManager {
     const { upstreams, deps } = this.context
     for (const { hosts } of upstreams.values()) for (const host of hosts) host.resetIdle()
     for (const connection of this.#connections) {
+      if (connection.peer.call !== null && deps.load.hasRoomForInternal) continue
       const client = connection.idleClient
       if (client !== null && deps.load.shouldShed(client)) connection.closeIdle()
     }
@@ -130,10 +143,12 @@ export class HttpConnectionManager {
   #sweep(): void {
     const nowMs = this.context.nowMs()
     for (const connection of this.#connections) {
-      const { tls } = connection.peer
+      const { tls, call } = connection.peer
       const { port, entryPoint } = connection.listener
       // Another program may serve the port of a removed entry point, which would answer only 404.
-      const isRemoved = entryPoint !== null && this.context.deps.routes.listener(port) === undefined
+      // The kernel serves a former internal port.
+      const mayMove = entryPoint !== null || call !== null
+      const isRemoved = mayMove && !this.context.deps.routes.currentOf(connection.listener)
       if (isRemoved || (tls !== null && this.context.edge.isPassed(port, tls.serverName))) {
         connection.announceShutdown()
       }

@@ -78,6 +78,8 @@ export const onsets = {
   upstreams: 1 / 12,
   /** Nodes with few streams are refused last, when they have used a part of the reserve. */
   peers: -1 / 4,
+  /** So are calls between services, while they hold at most half of the capacity. */
+  internal: -1 / 4,
 } as const
 
 /**

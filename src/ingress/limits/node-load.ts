@@ -33,6 +33,8 @@ export interface Holder {
    * refused last.
    */
   readonly isProxy: boolean
+  /** Whether the source is a container that calls a port of `mesh.http`. */
+  readonly isInternal?: boolean
 }
 
 /** The tasks that a request or connection may be sent to. */
@@ -97,7 +99,8 @@ export class NodeLoad {
   }
 
   /** Counts units for a holder. `delta` is negative to free them. */
-  addUnits({ sourceKey, prefixKey }: Holder, delta: number): void {
+  addUnits({ sourceKey, prefixKey, isInternal }: Holder, delta: number): void {
+    if (isInternal === true) this.counts.addToTotal(totalCells.internalUnits, delta)
     this.#heldUnits += delta
     this.counts.add(countTables.units, sourceKey, delta)
     if (prefixKey !== 0) this.counts.add(countTables.units, prefixKey, delta)
@@ -105,7 +108,7 @@ export class NodeLoad {
   }
 
   /** Whether a holder may keep the unit that was just added. */
-  admitsUnit({ sourceKey, prefixKey, isProxy }: Holder, kind: UnitKind): boolean {
+  admitsUnit({ sourceKey, prefixKey, isProxy, isInternal }: Holder, kind: UnitKind): boolean {
     if (this.#ownUnits <= this.#uncheckedUnits) return true
     const used = this.counts.total(totalCells.units)
     if (this.#isOutsideMargins(used)) return true
@@ -113,6 +116,7 @@ export class NodeLoad {
     const onset = onsets[kind]
     if (headroom >= onset) return true
     if (headroom < onsets.shedding) this.#deps.onNearlyFull()
+    if (isInternal === true && this.hasRoomForInternal) return headroom > onsets.internal
     if (isProxy) return headroom >= 0
     const held = this.counts.count(countTables.units, sourceKey)
     if (exceedsShare(held, used, headroom / onset)) return false
@@ -123,6 +127,7 @@ export class NodeLoad {
   /** Returns why the request or connection that was just added to `target` must be refused, or null. */
   checkTarget(holder: Holder, target: LoadTarget): RefusalReason | null {
     if (this.#ownUnits <= this.#uncheckedUnits) return null
+    if (holder.isInternal === true && this.hasRoomForInternal) return null
     const used = this.counts.total(totalCells.units)
     if (!this.#isOutsideMargins(used) && this.#headroom(used) < onsets.upstreams) {
       if (this.counts.count(countTables.targets, target.countKey) > used / 4) {
@@ -209,6 +214,14 @@ export class NodeLoad {
     if (!isHeavy && headroom > onsets.peers) return true
     this.recordRefusal('peer', node)
     return false
+  }
+
+  /**
+   * Whether the calls between services are within their half of the capacity. They are then refused
+   * after all visitors, whose requests wait for them.
+   */
+  get hasRoomForInternal(): boolean {
+    return 2 * this.counts.total(totalCells.internalUnits) <= this.#capacity.units
   }
 
   /** Whether idle connections should be closed. */

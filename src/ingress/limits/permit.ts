@@ -19,6 +19,7 @@ export class Permit implements Holder {
   sourceKey = 0
   prefixKey = 0
   isProxy = false
+  isInternal = false
   /** Orders the permits of a thread by their last `begin`. */
   serial = 0
   readonly #load: NodeLoad
@@ -40,9 +41,10 @@ export class Permit implements Holder {
   }
 
   /** Releases what it holds, and from now on counts for the client at `address`. */
-  begin(address: string, isProxy: boolean): this {
+  begin(address: string, isProxy: boolean, isInternal = false): this {
     this.release()
     this.isProxy = isProxy
+    this.isInternal = isInternal
     this.serial = this.#load.nextSerial()
     if (address === this.#address) return this
     const { counts } = this.#load

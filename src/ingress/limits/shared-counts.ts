@@ -38,6 +38,7 @@ export const totalCells = {
   bufferedKib: 5,
   spooledMib: 6,
   windowBytes: 7,
+  internalUnits: 8,
 } as const
 
 const firstPortCell = 16

@@ -1,7 +1,9 @@
 // Decides which addresses a node binds for its published ports.
 import { networkInterfaces } from 'node:os'
 import type { ListenSpec } from '#platform/io/loop.ts'
+import { internalHttpPort } from '#model/network.ts'
 import type { StartupSettings } from '#wire/ingress-settings.ts'
+import type { NetworkTable } from '#wire/tables/network-table.ts'
 import type { ListenerConfig } from '#wire/tables/route-table.ts'
 
 /**
@@ -37,6 +39,12 @@ export function dataPathAddresses(node: StartupSettings, local: readonly string[
   const hosts = first.host === '0.0.0.0' ? local.filter((host) => host.includes(':')) : []
   return [first, ...hosts.filter((host) => host !== '::1').map((host) => ({ ...first, host }))]
 }
+
+/** Returns the addresses for `mesh.http`: the gateway of each network that has such a service. */
+export const internalHttpAddresses = (table: NetworkTable | null): BindAddress[] =>
+  (table?.networks ?? [])
+    .filter(({ services }) => services.some(({ httpPorts }) => httpPorts))
+    .map(({ gateway }) => ({ protocol: 'tcp', host: gateway, port: internalHttpPort }))
 
 /** The addresses of this node. */
 export interface NodeAddresses {

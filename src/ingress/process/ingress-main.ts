@@ -2,6 +2,7 @@ import { isIPv6 } from 'node:net'
 import { unreachable } from '#mesh/base/assert.ts'
 import type { DriverDeps, LogFields } from '#mesh/base/log.ts'
 import type { EdgeCertificate } from '#model/edge/credentials.ts'
+import { jsonEqual } from '#model/json-equal.ts'
 import type { Confinement } from '#platform/kernel/confinement.ts'
 import type { DaemonRelay } from '../dns/daemon-relay.ts'
 import type { DnsServer } from '../dns/dns-server.ts'
@@ -25,6 +26,7 @@ import {
   bindAddressesOf,
   bindKey,
   dataPathAddresses,
+  internalHttpAddresses,
   type BindAddress,
 } from '../listener/bind-address.ts'
 import { HostWatch, type HostEvents } from '#platform/runtime/host-watch.ts'
@@ -111,6 +113,8 @@ export class IngressMain {
   #cancelShutdownTimeout = (): void => {}
   #table: RouteTable | null = null
   #networks: NetworkTable | null = null
+  /** The addresses for `mesh.http`, by the network table that the workers have. */
+  #internalAddresses: readonly BindAddress[] = []
   /** The certificates of the next `edge-credentials` message. */
   #stagedCertificates: EdgeCertificate[] = []
   readonly #cancelTimers: (() => void)[] = []
@@ -383,6 +387,11 @@ export class IngressMain {
     if (this.#takeover === 'waiting') return
     if (!this.#isRetired) this.#pool.setNetworks(table)
     this.#deps.dns.setNetworks(table)
+
+    const addresses = internalHttpAddresses(table)
+    if (jsonEqual(addresses, this.#internalAddresses)) return
+    this.#internalAddresses = addresses
+    this.#updateBinds()
   }
 
   #setEdgeCredentials(message: EdgeCredentialsMessage): void {
@@ -456,7 +465,7 @@ export class IngressMain {
     const invalid = listeners.filter(({ error }) => error !== undefined)
     const published = this.#wildcards.expand(bindAddressesOf(valid, { listen, local }), local)
     const dataPath = dataPathAddresses(this.#options.settings, local)
-    this.#binds.setDesired([...dataPath, ...published], invalid)
+    this.#binds.setDesired([...dataPath, ...this.#internalAddresses, ...published], invalid)
   }
 
   /** Adds the errors that workers reported, and forgets those of listeners that have changed. */

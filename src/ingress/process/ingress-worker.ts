@@ -15,7 +15,7 @@ import type { NetworkTable } from '#wire/tables/network-table.ts'
 import { applyRouteDelta } from '#wire/tables/route-delta.ts'
 import { firstTunnelMs, tunnelTimeoutMs, type RouteTable } from '#wire/tables/route-table.ts'
 import { ErrorTable, type IngressErrorEvent } from '#wire/ingress-errors.ts'
-import { failingServersOf, listenerKey, type RefusalReason } from '#wire/ingress-series.ts'
+import { failingServersOf, type RefusalReason } from '#wire/ingress-series.ts'
 import { nodeChainOf } from '#mesh/identity/data-path-certificate.ts'
 import { hostRemedies } from '#model/remedies.ts'
 import type { TunnelIdentity } from '#wire/ingress-message.ts'
@@ -56,6 +56,7 @@ import { pressureTask } from '../tunnel/tunnel-frame.ts'
 import { TunnelPool } from '../tunnel/tunnel-pool.ts'
 import { maxStreamsPerPeer, TunnelServer } from '../tunnel/tunnel-server.ts'
 import type { DatagramLoop } from '../datagram/datagram-loop.ts'
+import { InternalCalls } from '../upstream/internal-calls.ts'
 import { UdpListener } from '../udp/udp-listener.ts'
 import { ClusterDialer, type Dialer } from '../upstream/dialer.ts'
 import { HealthChecker } from '../upstream/health-checker.ts'
@@ -124,6 +125,7 @@ export class IngressWorker {
   readonly #options: IngressWorkerOptions
   readonly #deps: IngressWorkerDeps
   readonly #routes = new RouteIndex((serviceId) => this.#requestWake(serviceId))
+  readonly #internalCalls = new InternalCalls(this.#routes)
   /** The services for which a wake was requested within `wakeIntervalMs`. */
   readonly #waking = new Set<string>()
   readonly #credentials = new CredentialStore()
@@ -216,6 +218,7 @@ export class IngressWorker {
       relay: this.#detours.relay,
       dialer: localDialer,
       traffic: this.#taskStats,
+      admitsDial: (peer, request) => this.#internalCalls.admitsPeer(peer, request),
       admitsStream: (peer, streams) => this.load.admitsPeerStream(peer, streams),
       onRefused: (remote, reason) => this.#warn('refused on the data path', remote, reason),
       onPeerConnected: (peer) => this.#tunnelPool.linkTo(peer)?.notifyInbound(),
@@ -519,6 +522,7 @@ export class IngressWorker {
       ...common,
       loop,
       http: this.#http,
+      internalCalls: this.#internalCalls,
       credentials: this.#credentials,
       acceptors: this.#acceptors,
       handshakes: new ConcurrencyLimiter(this.#deps.handshakeLimits ?? edgeHandshakeLimits),
@@ -556,7 +560,7 @@ export class IngressWorker {
     this.#routes.replace(table)
     this.#health.setUpstreams(table.edgeUpstreams ?? [], table.localTasks)
     this.#routes.excludeFailingContainers(this.#health.failures)
-    this.#listenerStats.keepOnly(new Set(table.listeners.map(listenerKey)))
+    this.#listenerStats.keepOnly(this.#routes.listenerKeys)
     this.#taskStats.keepOnly(new Set(table.localTasks.map((task) => task.task)))
     this.#peerStats.keepOnly(new Set(table.peers.map((peer) => peer.node)))
     this.#onRoutesChanged()
@@ -577,6 +581,8 @@ export class IngressWorker {
   #setNetworks(table: NetworkTable): void {
     this.#networks = table
     this.#overlay.setNetworks(table)
+    this.#internalCalls.table = table
+    this.#http.resetForbiddenCalls()
   }
 
   #onRoutesChanged(): void {

@@ -100,10 +100,10 @@ function seriesIdsOf(table: RouteTable): Set<string> {
       listenerKey(listener),
       ...listener.endpoints.map(({ task }) => listenerTaskKey(listener, task)),
     ]),
-    ...edgeUpstreams.flatMap((upstream) => [
-      edgeUpstreamKey(upstream),
-      ...upstream.endpoints.map(({ task }) => `${edgeUpstreamKey(upstream)}/${task}`),
-    ]),
+    ...edgeUpstreams.flatMap((upstream) => {
+      const id = upstream.isInternal ? upstream.key : edgeUpstreamKey(upstream)
+      return [id, ...upstream.endpoints.map(({ task }) => `${id}/${task}`)]
+    }),
     ...(edge === undefined ? [] : [unroutedId, ...edge.http.map(({ name }) => routeKey(name))]),
     ...[...listeners, ...edgeUpstreams].flatMap(({ control }) => {
       if (control === undefined) return []

@@ -3,20 +3,22 @@
 import { isInRanges, parseIpRange, type IpRange } from '#mesh/base/ip-address.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import { IdleTimeout } from '#platform/io/idle-timeout.ts'
-import type { Conn, ConnectionHandler, ListenSpec } from '#platform/io/loop.ts'
+import type { Address, Conn, ConnectionHandler, ListenSpec } from '#platform/io/loop.ts'
 import type { ResourceExhaustion } from '#platform/io/resource-exhaustion.ts'
 import { DownstreamSocket } from '#platform/io/socket-stream.ts'
 import { keepAliveFor } from '#platform/kernel/sockets.ts'
 import { defaultOutageTimeoutMs } from '#model/labels/ingress-options.ts'
 import type { EdgeRoutes, TcpRoute } from '#model/edge/route-model.ts'
+import { internalHttpPort } from '#model/network.ts'
 import type { ListenerOptions } from '#wire/tables/route-table.ts'
-import { ConnectionRoutes } from '../entry-point/connection-routes.ts'
+import { cleartextHttp, ConnectionRoutes } from '../entry-point/connection-routes.ts'
 import { EntryConnection, type EntryConnectionDeps } from '../entry-point/entry-connection.ts'
 import type { HttpConnectionManager } from '../http/http-connection-manager.ts'
 import { Permit } from '../limits/permit.ts'
 import type { NodeLoad } from '../limits/node-load.ts'
 import type { WaitingDownload } from '../limits/stalled-downloads.ts'
 import type { ConnectionLimiter } from '../listener/connection-limiter.ts'
+import type { InternalCall, InternalCalls } from '../upstream/internal-calls.ts'
 import type { PortListener } from '../listener/listener-manager.ts'
 import { ProxyProtocolReader } from '../listener/proxy-protocol-reader.ts'
 import type { TrafficStatsMap } from '../stats/traffic-stats.ts'
@@ -25,6 +27,7 @@ import { Relay, type AdmittedClient, type RelayDeps } from './relay.ts'
 
 export interface TcpListenerDeps extends RelayDeps, EntryConnectionDeps {
   readonly http: HttpConnectionManager
+  readonly internalCalls: InternalCalls
   readonly limiter: ConnectionLimiter
   readonly load: NodeLoad
   /** The traffic counters, by listener key. */
@@ -42,6 +45,7 @@ type Admission = Pick<AdmittedClient, 'key' | 'permit'>
  * Accepts the connections of one published TCP port, on all its addresses. It reads the PROXY header
  * of trusted proxies and applies the connection limits. It then passes the connection to the HTTP
  * proxy or to a `Relay`. On an entry point of the edge, an `EntryConnection` decides between them.
+ * On `internalHttpPort`, it accepts the calls between services.
  */
 export class TcpListener implements PortListener {
   readonly #port: number
@@ -142,6 +146,11 @@ export class TcpListener implements PortListener {
   /** Admits a new connection and returns its handler, or null to reject it with a reset. */
   #accept(conn: Conn): ConnectionHandler | null {
     const { loop, routes, listenerStats } = this.#deps
+    const dialled = this.#port === internalHttpPort ? loop.originalDestination(conn) : null
+    if (dialled !== null && dialled.host !== loop.localAddress(conn).host) {
+      return this.#acceptCall(conn, dialled)
+    }
+
     const listener = routes.listener(this.#port)
     if (listener === undefined) return null
     const { host } = loop.remoteAddress(conn)
@@ -166,8 +175,24 @@ export class TcpListener implements PortListener {
     return stream
   }
 
+  /** Admits a container's connection that the kernel has redirected from the virtual IP `dialled`. */
+  #acceptCall(conn: Conn, dialled: Address): ConnectionHandler | null {
+    const { loop, internalCalls, listenerStats } = this.#deps
+    const { host } = loop.remoteAddress(conn)
+    const call = internalCalls.admit(host, dialled)
+    const admitted = call && this.#admit(host, call.listener)
+    if (!call || !admitted) return null
+
+    const traffic = listenerStats.of(call.listener.key)
+    const stream = new DownstreamSocket(loop, conn, traffic)
+    stream.setKeepAlive(this.#keepAlive)
+    const client = { stream, ...admitted, traffic }
+    loop.defer(() => this.#route(client, call.listener, cleartextHttp, call))
+    return stream
+  }
+
   /** Counts a client. Returns null if it exceeds a connection limit. */
-  #admit(source: string, { options, key: listenerKey }: Listener): Admission | null {
+  #admit(source: string, { options, key: listenerKey, route }: Listener): Admission | null {
     const key = { protocol: 'tcp', port: this.#port, source } as const
     // A trusted proxy carries many clients, so the limit per source does not apply to it.
     const isProxy = this.#trustedProxies.has(source)
@@ -175,7 +200,7 @@ export class TcpListener implements PortListener {
       maxConnections: options.maxConnections,
       maxConnectionsPerSource: isProxy ? null : options.maxConnectionsPerSource,
     }
-    const permit = new Permit(this.#deps.load).begin(source, isProxy)
+    const permit = new Permit(this.#deps.load).begin(source, isProxy, route.upstream.isInternal)
     if (permit.takeConnection() === null && this.#deps.limiter.tryAcquire(key, limits)) {
       return { key, permit }
     }
@@ -244,11 +269,12 @@ export class TcpListener implements PortListener {
     client: AdmittedClient<DownstreamSocket>,
     listener: Listener,
     routes: ConnectionRoutes,
+    call?: InternalCall,
   ): void {
     const connection = new EntryConnection(client.stream, routes, this.#deps, {
       onHttp: (stream, isHttp2) => {
         this.#unrouted.delete(connection)
-        this.#serveHttp({ ...client, stream }, listener, isHttp2)
+        this.#serveHttp({ ...client, stream }, listener, isHttp2, call)
       },
       onTcp: (stream, route, handshake) => {
         this.#unrouted.delete(connection)
@@ -281,9 +307,14 @@ export class TcpListener implements PortListener {
     else relay.onConnectFailed('exhausted')
   }
 
-  #serveHttp(client: AdmittedClient, listener: Listener, isHttp2: boolean): void {
+  #serveHttp(
+    client: AdmittedClient,
+    listener: Listener,
+    isHttp2: boolean,
+    call?: InternalCall,
+  ): void {
     const { stream } = client
-    const accepted = { stream, listener, trustedProxies: this.#trustedProxies, isHttp2 }
+    const accepted = { stream, listener, trustedProxies: this.#trustedProxies, isHttp2, call }
     this.#httpConnections += 1
     this.#deps.http.serve(accepted, () => {
       this.#httpConnections -= 1

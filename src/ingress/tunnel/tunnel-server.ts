@@ -36,6 +36,8 @@ export interface TunnelServerDeps {
   readonly relay?: Pick<DetourRelay, 'addTunnel'>
   /** Whether this node has room for another stream or flow of a peer that has `streams`. */
   admitsStream(peer: NodeId, streams: number): boolean
+  /** Whether a peer may dial this port of a local task. Without it, every peer may. */
+  readonly admitsDial?: (peer: NodeId, request: DialRequest) => boolean
   onRefused(remote: string, reason: string): void
   /** A peer has opened a tunnel to this node. */
   onPeerConnected(peer: NodeId): void
@@ -271,9 +273,17 @@ export class TunnelServer implements Pick<ChannelAcceptor, 'onAccept' | 'onRefus
   }
 
   /** Returns how to reject an OPEN on this tunnel, or null to accept it. */
-  #rejectionOf({ peer, notAfterMs }: InboundTunnel): 'refuse' | 'reset' | null {
+  #rejectionOf(
+    { peer, notAfterMs }: InboundTunnel,
+    request: DialRequest,
+  ): 'refuse' | 'reset' | null {
     this.#sweeps?.wake()
     if (this.#isShuttingDown || this.#deps.clock.nowMs() > notAfterMs) return 'refuse'
+    if (this.#deps.admitsDial?.(peer, request) === false) {
+      this.#deps.onRefused(peer, 'the node has no container that may call this internal port')
+      return 'refuse'
+    }
+
     let open = 0
     for (const inbound of this.#tunnels) {
       if (inbound.peer === peer) open += inbound.tunnel.openStreams
@@ -283,7 +293,7 @@ export class TunnelServer implements Pick<ChannelAcceptor, 'onAccept' | 'onRefus
   }
 
   #onStream(inbound: InboundTunnel, request: DialRequest, stream: TunnelStream): void {
-    const rejection = this.#rejectionOf(inbound)
+    const rejection = this.#rejectionOf(inbound, request)
     if (rejection === 'refuse') return stream.refuse()
     if (rejection === 'reset') return stream.reset()
     const taskRequest = { ...request, connectTimeoutMs: maxConnectMs }
@@ -292,7 +302,7 @@ export class TunnelServer implements Pick<ChannelAcceptor, 'onAccept' | 'onRefus
 
   #onFlow(inbound: InboundTunnel, request: DialRequest, flow: TunnelFlow): void {
     const { dialer, traffic } = this.#deps
-    if (this.#rejectionOf(inbound) === 'refuse') flow.refuse()
+    if (this.#rejectionOf(inbound, request) === 'refuse') flow.refuse()
     else acceptInboundFlow(flow, request, { dialer, traffic })
   }
 

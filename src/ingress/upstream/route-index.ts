@@ -62,6 +62,8 @@ export class Upstream implements ListenerKey {
   readonly protocol: 'tcp' | 'udp'
   /** It is behind routes of the edge, and not behind a published port. */
   readonly isEdge: boolean
+  /** It is behind a port of `mesh.http`. */
+  readonly isInternal: boolean
   /** The id of its HTTP counters. */
   seriesId = ''
   serviceId = ''
@@ -91,7 +93,8 @@ export class Upstream implements ListenerKey {
   constructor(config: ListenerConfig | EdgeUpstreamConfig) {
     this.key = 'key' in config ? config.key : listenerKey(config)
     this.countKey = hash32(this.key) | 0
-    this.isEdge = 'key' in config
+    this.isInternal = 'key' in config && config.isInternal === true
+    this.isEdge = 'key' in config && !this.isInternal
     this.protocol = config.protocol
     this.options = config.options
     this.update(config)
@@ -108,7 +111,7 @@ export class Upstream implements ListenerKey {
     this.endpoints = config.endpoints
     this.hasSites = config.endpoints.some(({ isOffSite }) => isOffSite)
     this.control = config.control
-    this.seriesId = 'key' in config ? edgeUpstreamKey(config) : this.key
+    this.seriesId = this.isEdge ? edgeUpstreamKey(config) : this.key
     if ('scheme' in config) {
       this.scheme = config.scheme
       this.verification = config.verification
@@ -134,6 +137,8 @@ export class RouteIndex {
   #upstreams: ReadonlyMap<string, Upstream> = new Map()
   /** The routes to the edge's upstreams, by upstream key. */
   #edgeRoutes: ReadonlyMap<string, Route> = new Map()
+  /** The listeners of the ports of `mesh.http`, by upstream key. They share one socket for each network. */
+  readonly #internalListeners = new Map<string, Listener>()
   #loginServers: readonly EdgeUpstreamConfig[] = []
   #localTasks: ReadonlyMap<string, LocalTask> = new Map()
   #peers: ReadonlyMap<string, Peer> = new Map()
@@ -182,6 +187,25 @@ export class RouteIndex {
 
   listener(port: number, protocol: ListenerConfig['protocol'] = 'tcp'): Listener | undefined {
     return this.#listeners[protocol].get(port)
+  }
+
+  internalListener(upstreamKey: string): Listener | undefined {
+    return this.#internalListeners.get(upstreamKey)
+  }
+
+  /** Returns what has taken the place of an HTTP connection's listener in the current table. */
+  currentOf({ port, route: { upstream } }: RequestListener): Listener | undefined {
+    return upstream.isInternal ? this.internalListener(upstream.key) : this.listener(port)
+  }
+
+  /** The ids of the traffic counters of all listeners. */
+  get listenerKeys(): Set<string> {
+    const published = this.#table?.listeners.map(listenerKey) ?? []
+    return new Set([...published, ...this.#internalListeners.keys()])
+  }
+
+  internalPortsOf(task: string): LocalTask['internalPorts'] {
+    return this.#localTasks.get(task)?.internalPorts
   }
 
   upstream(key: string): Upstream | undefined {
@@ -297,10 +321,15 @@ export class RouteIndex {
     }
 
     const edgeRoutes = new Map<string, Route>()
+    this.#internalListeners.clear()
     for (const config of [...edgeUpstreams, ...this.#loginServers]) {
       const upstream = this.#upstreams.get(config.key)?.update(config) ?? new Upstream(config)
       upstreams.set(config.key, upstream)
-      edgeRoutes.set(config.key, { options: config.options, upstream })
+      const { key, port, options } = config
+      const route = { options, upstream }
+      if (upstream.isInternal) {
+        this.#internalListeners.set(key, { key, port, options, route, entryPoint: null, config })
+      } else edgeRoutes.set(key, route)
     }
     this.#edgeRoutes = edgeRoutes
 

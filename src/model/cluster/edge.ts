@@ -8,6 +8,7 @@ import type {
   StoredObject,
 } from '#mesh/catalog/types.ts'
 import { compileEdge, type CompiledEdge } from '../edge/compile.ts'
+import { internalRoutePortsOf } from './internal-ports.ts'
 import {
   hasSameItems,
   noDeclarations,
@@ -358,7 +359,7 @@ export const usedPortsByService: (edge: CompiledEdge) => ReadonlyMap<string, rea
  * routes come from the serving version, and a task of the other version gets the routes for which
  * its own labels have a port.
  */
-export function usedRoutePorts(catalog: CatalogReader, service: ServiceView): readonly RoutePort[] {
+function usedEdgePorts(catalog: CatalogReader, service: ServiceView): readonly RoutePort[] {
   const compiled = compiledEdgeOf(catalog)
   const used = (compiled && usedPortsByService(compiled).get(service.id)) ?? []
   const serving = used.length === 0 ? service : (servingById(catalog, service.id) ?? service)
@@ -376,6 +377,12 @@ export function usedRoutePorts(catalog: CatalogReader, service: ServiceView): re
     return match === undefined ? [] : { ...route, TargetPort: match.TargetPort }
   })
 }
+
+/** The ports of one version of a service that the ingress dials for routes and for `mesh.http`. */
+export const usedRoutePorts = (
+  catalog: CatalogReader,
+  service: ServiceView,
+): readonly RoutePort[] => [...usedEdgePorts(catalog, service), ...internalRoutePortsOf(service)]
 
 /**
  * Returns the ports that a new task exposes for the edge's routes. The ports that its labels

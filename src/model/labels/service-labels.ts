@@ -2,6 +2,7 @@
 import { parseMeshRoutes, routeLabel, type MeshRoute } from '../edge/mesh-route.ts'
 import { sanitizePathLabel, separatorsLabel, shareLabel } from '../edge/ownership.ts'
 import { allowLabel, allowRow, type CallerName } from './allow-label.ts'
+import { httpLabel, httpRow, type InternalPort } from './http-label.ts'
 import { oneOf, parseDuration, parseList, readerOf, trueOrFalse } from './label-row.ts'
 import type { LabelReader, LabelRows, LabelValues } from './label-row.ts'
 
@@ -41,6 +42,7 @@ interface ServiceLabelValues {
   readonly 'mesh.reschedule': number
   readonly 'mesh.discovery': 'healthy' | 'started'
   readonly 'mesh.allow': readonly CallerName[]
+  readonly 'mesh.http': readonly InternalPort[]
   readonly 'mesh.open': readonly string[]
   readonly 'mesh.prefer': 'any' | 'local' | { readonly nodeLabel: string }
   readonly 'mesh.route': readonly MeshRoute[]
@@ -86,6 +88,7 @@ export const serviceLabels: LabelRows<ServiceLabelValues> = {
     ...oneOf('healthy', 'started'),
   },
   [allowLabel]: allowRow,
+  [httpLabel]: httpRow,
   [openLabel]: {
     section: 'Services',
     description:

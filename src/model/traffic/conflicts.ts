@@ -1,6 +1,7 @@
 // Finds a label that cannot work on its service. The API rejects such a spec.
 import type { Cause } from '#mesh/base/mesh-error.ts'
 import { declaresRoutes } from '../cluster/edge.ts'
+import { httpLabel } from '../labels/http-label.ts'
 import {
   canaryCheckLabel,
   canaryLabel,
@@ -109,10 +110,10 @@ const needsIngress: Rule = ({ ports, template }) => {
 
 const needsRequests: Rule = ({ labels, mesh }) => {
   const hasHttpPort = [...mesh.ingress.values()].some(({ protocol }) => protocol === 'http')
-  if (hasHttpPort || declaresRoutes(labels)) return null
+  if (hasHttpPort || httpLabel in labels || declaresRoutes(labels)) return null
   return {
-    why: 'the ingress sees requests only on routes and on ports with protocol=http',
-    hint: 'add mesh.route, or mesh.ingress.PORT.protocol=http',
+    why: 'the ingress sees requests only on routes and on ports with protocol=http or mesh.http',
+    hint: 'add mesh.route, mesh.http, or mesh.ingress.PORT.protocol=http',
   }
 }
 
@@ -150,7 +151,16 @@ const needsNoLocalVolume: Rule = ({ body }) => {
   }
 }
 
+const needsVirtualIp: Rule = ({ body, template }) => {
+  if (body.Spec.EndpointSpec?.Mode === 'dnsrr') {
+    return { why: 'with dnsrr, callers dial its tasks directly', hint: 'use the endpoint mode vip' }
+  }
+  if (template.overlayIds.length > 0) return null
+  return { why: 'it is on no overlay network', hint: 'attach it to the network of its callers' }
+}
+
 const rules: Readonly<Record<string, readonly Rule[]>> = {
+  [httpLabel]: [needsVirtualIp],
   [canaryLabel]: [needsReplicas, needsIngress, needsNoWrittenVolume],
   [sleepLabel]: [needsReplicas, needsIngress, needsWayIn],
   [sleepIgnoreLabel]: [needsRequests],

@@ -1,6 +1,7 @@
 // Says which traffic of a canary is judged. The ingress reads responses only on HTTP routes and ports.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { routePortsOf } from '../cluster/edge.ts'
+import { internalPortsOf, isInternalRoute } from '../cluster/internal-ports.ts'
 import { jsonEqual } from '../json-equal.ts'
 import { canaryLabel } from '../labels/traffic-labels.ts'
 import { servingOf, type ServiceView } from '../service.ts'
@@ -61,12 +62,18 @@ export function coverageWarnings(
   if (coverage === null || isKnown) return []
 
   if (isAllHttp(servingOf(service))) {
-    return [`${canaryLabel} does not see the requests of other services (${coverage})`]
+    return [
+      `${canaryLabel} does not see the requests of other services (${coverage}); for HTTP, add mesh.http=PORT`,
+    ]
   }
   const hint = isAllHttp(service)
     ? 'its new ports and routes apply only from the promotion'
-    : 'for HTTP, add mesh.route or mesh.ingress.PORT.protocol=http'
-  return [`${canaryLabel} may promote a version whose responses are errors (${coverage}); ${hint}`]
+    : 'for HTTP, add mesh.http, mesh.route or mesh.ingress.PORT.protocol=http'
+  const isBlind = waysInOf(catalog, servingOf(service)).every(({ kind }) => kind === 'unseen')
+  const effect = isBlind
+    ? 'sees no traffic, so its last step waits for `meshctl service promote`'
+    : 'may promote a version whose responses are errors'
+  return [`${canaryLabel} ${effect} (${coverage}); ${hint}`]
 }
 
 function waysInOf(catalog: CatalogReader, service: ServiceView): WayIn[] {
@@ -77,7 +84,9 @@ function waysInOf(catalog: CatalogReader, service: ServiceView): WayIn[] {
     isPublished: true,
   })
 
-  const ofRoutes = routePortsOf(catalog, service).map(({ Name, Protocol }) => {
+  const ofRoutes = routePortsOf(catalog, service).map((route) => {
+    const { Name, Protocol, TargetPort } = route
+    if (isInternalRoute(route)) return published('http', `internal port ${TargetPort}`)
     if (Name.startsWith('http/')) return published('http', 'its HTTP routes')
     return Protocol === 'udp'
       ? published('unseen', 'its UDP routes')
@@ -89,8 +98,8 @@ function waysInOf(catalog: CatalogReader, service: ServiceView): WayIn[] {
     return published(isHttp ? 'http' : 'tcp', `port ${publishedPort}`)
   })
   const name = body.Spec.EndpointSpec?.Mode === 'dnsrr' ? 'its networks' : 'its virtual IP'
-  const ofNetworks: WayIn[] =
-    template.overlayIds.length === 0 ? [] : [{ kind: 'unseen', name, isPublished: false }]
+  const hasUnseenCalls = template.overlayIds.length > 0 && internalPortsOf(service).length === 0
+  const ofNetworks: WayIn[] = hasUnseenCalls ? [{ kind: 'unseen', name, isPublished: false }] : []
 
   return [...ofRoutes, ...ofPorts, ...ofNetworks]
 }

@@ -188,7 +188,8 @@ async function connectLocally(
 
 /** Lists the targets of routes, as `web:80`, whose task or container on this node refuses a connection. */
 export async function probeRouteTargets(parts: ObservedParts): Promise<string[]> {
-  const upstreams = parts.routes()?.edgeUpstreams?.filter((it) => it.protocol === 'tcp') ?? []
+  const upstreams =
+    parts.routes()?.edgeUpstreams?.filter((it) => it.protocol === 'tcp' && !it.isInternal) ?? []
   const probes = upstreams.slice(0, maxProbedPorts).map(async (upstream, at) => {
     await sleep(parts.clock, at * portIntervalMs)
     const error = await connectToTask(parts, upstream.endpoints, true)

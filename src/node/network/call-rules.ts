@@ -20,7 +20,7 @@ const callSets = { seen: 4096, refused: 1024 } as const
 const callTimeoutSeconds = 900
 
 /** Returns the rule that records a call. It has no verdict, because a full set ends the rule. */
-const record = (set: keyof typeof callSets): string =>
+export const record = (set: keyof typeof callSets): string =>
   `meta l4proto { tcp, udp } update @${set} { ip saddr . ip daddr . meta l4proto . th dport timeout ${callTimeoutSeconds}s counter }`
 
 const callSet = (size: number): NftTable['sets'][string] => ({
@@ -100,7 +100,8 @@ function allowedSets(networks: readonly OverlayNetwork[], self: NodeId): NftTabl
   }
 }
 
-const returnIfAllowed = [
+/** The rules that leave a chain if the guard of the destination admits the packet. */
+export const returnIfAllowed: readonly string[] = [
   'ip saddr . ip daddr @allowed return',
   'meta l4proto { tcp, udp } ip saddr . ip daddr . th dport @allowed_ports return',
   'meta l4proto { tcp, udp } ip daddr . th dport @open_ports return',

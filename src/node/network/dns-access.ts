@@ -1,15 +1,17 @@
-// Lets containers reach the DNS server on a host that drops unknown incoming packets.
+// Lets containers reach the DNS server, and the port for `mesh.http`, on a host that drops unknown incoming packets.
 //
 // An `accept` in one nftables table does not override a `drop` in another, so the exception has to
 // be in the firewall's own chain. For firewalld, see `firewalld.ts`.
 import type { Log } from '#mesh/base/log.ts'
-import { dnsPort } from '#model/network.ts'
+import { dnsPort, internalHttpPort } from '#model/network.ts'
 import type { RunCommand } from './host-command.ts'
 
-/** The iptables rules that let containers reach the DNS server, as `iptables -S` prints them. */
-const rules = ['udp', 'tcp'].map(
-  (protocol) => `INPUT -i mb-+ -p ${protocol} -m ${protocol} --dport ${dnsPort} -j ACCEPT`,
-)
+/** The iptables rules that let containers reach these ports, as `iptables -S` prints them. */
+const rules = [
+  ['udp', dnsPort],
+  ['tcp', dnsPort],
+  ['tcp', internalHttpPort],
+].map(([protocol, port]) => `INPUT -i mb-+ -p ${protocol} -m ${protocol} --dport ${port} -j ACCEPT`)
 
 /**
  * Plans the changes to iptables' INPUT chain, which ufw uses. A chain that drops nothing stays as
@@ -56,7 +58,7 @@ export async function warnOfInputPolicy(run: RunCommand, log: Log): Promise<void
   for (const text of output.split(/^table /m)) {
     const table = /^(?:inet \S+|ip (?!filter )\S+)/.exec(text)?.[0]
     if (table === undefined || !/hook input .*policy drop/.test(text)) continue
-    const rule = `iifname "mb-*" meta l4proto { tcp, udp } th dport ${dnsPort} accept`
+    const rule = `iifname "mb-*" meta l4proto { tcp, udp } th dport ${dnsPort}-${internalHttpPort} accept`
     log.warn({ table, rule }, 'containers can resolve no names unless this firewall has the rule')
   }
 }

@@ -18,6 +18,7 @@ import {
 } from '#wire/tables/network-table.ts'
 import type { BridgeMember } from '../containers/engine-networks.ts'
 import { callRules, checkVipRule, matchCallers } from './call-rules.ts'
+import { exceptPorts, httpRules, redirectRules, toInternalHttp } from './http-rules.ts'
 import type { NftChain, NftTable, Ruleset } from './nft-script.ts'
 import { aliasMark, overlayMark } from './route-plan.ts'
 import {
@@ -87,8 +88,12 @@ export function overlayRules(input: OverlayRulesInput): Ruleset {
     .map(({ address }) => address)
   const waiting = vips
     .filter((vip) => vip.sleepsAfterMs !== undefined && balancerRules(vip, input.self).length === 0)
-    .flatMap(({ id, address, network }) =>
-      matchCallers(network, id, input.self).map((callers) => ({ address, callers })),
+    .flatMap(({ id, address, network, httpPorts }) =>
+      // The ingress holds the requests to its ports, and wakes the service itself.
+      matchCallers(network, id, input.self).map((callers) => ({
+        address,
+        callers: callers + exceptPorts(httpPorts),
+      })),
     )
   return {
     'ip mesh': ipTable(input, vips, localBackends, waiting),
@@ -125,10 +130,12 @@ function ipTable(
     const isSilent =
       vip.sleepsAfterMs === undefined && vip.backends.some((it) => it.state === 'silent')
     if (rules.length === 0 && isSilent) rules.push('drop')
+    if (rules.length > 0 && vip.sleepsAfterMs) rules.unshift(recordUseRule(vip.sleepsAfterMs))
+    rules.unshift(...redirectRules(vip.network, vip.httpPorts))
     if (rules.length === 0) continue
+
     const chain = `vip_${vip.address.replaceAll('.', '_')}`
-    const { sleepsAfterMs } = vip
-    balancers[chain] = { rules: sleepsAfterMs ? [recordUseRule(sleepsAfterMs), ...rules] : rules }
+    balancers[chain] = { rules }
     jumps.push(`${bridgeOf(vip.network)} . ${vip.address} : goto ${chain}`)
   }
 
@@ -141,6 +148,7 @@ function ipTable(
     ports.map(({ protocol, port }) => `${address} . ${protocolNumbers[protocol] ?? 0} . ${port}`),
   )
   const calls = callRules(networks, self)
+  const http = httpRules(networks)
 
   return {
     sets: {
@@ -157,12 +165,14 @@ function ipTable(
       subnets: prefixSet(networks.map(({ subnet }) => subnet)),
       ...(vips.some(({ sleepsAfterMs }) => sleepsAfterMs) && usedVipsSet),
       ...calls.sets,
+      ...http.sets,
     },
     chains: {
       ...natChains,
       ...filterChains,
       ...markChains,
       ...calls.chains,
+      ...http.chains,
       dns_clients: dnsClients(networks),
       icmp_errors: icmpErrors(networks, canRewrite),
       from_gateway: fromGateway(networks),
@@ -215,7 +225,8 @@ function balancerRules(vip: VirtualIp, self: NodeId): string[] {
 /**
  * Builds the chain that accepts a DNS query only from the subnet of the bridge that it came from.
  * The DNS server identifies a client by its source address. With that of another network, a
- * container on an internal one could have its queries forwarded to the outside.
+ * container on an internal one could have its queries forwarded to the outside. The
+ * same holds for the callers of `mesh.http`.
  */
 const dnsClients = (networks: readonly OverlayNetwork[]): NftChain => ({
   rules: [
@@ -348,6 +359,7 @@ const filterChains: NftTable['chains'] = {
     hook: 'type filter hook input priority -10',
     rules: [
       `iifname != "lo" ip daddr @gateways ${toPort(dnsPort)} goto dns_clients`,
+      `${toInternalHttp} ct status dnat goto dns_clients`,
       dropForged,
       `${isReply} accept`,
       `iifname @internal ct mark & ${aliasMark} != 0 accept`,

@@ -15,8 +15,8 @@ export const usedVipsSet: NftTable['sets'] = {
 }
 
 /**
- * Returns the rule that records a new connection to a virtual IP in `usedVipsSet`. It is the first
- * rule of that address's chain.
+ * Returns the rule that records a new connection to a virtual IP in `usedVipsSet`. It precedes the
+ * rules that pick a task.
  */
 export const recordUseRule = (sleepsAfterMs: number): string =>
   `update @${usedSet} { ip daddr timeout ${Math.ceil(sleepsAfterMs / 1000)}s }`

@@ -48,6 +48,7 @@ import {
   type InputChanges,
   type RouteInput,
 } from './change-tracker.ts'
+import { redirectedPortsOf } from './derive-internal.ts'
 import type {
   EndpointState,
   NetworkEndpoint,
@@ -412,6 +413,7 @@ function deriveServices(
     const withdrawnTask = withdrawnTaskOf(state)
     const { sleep } = mesh.traffic
     const stack = stackOfService(service)
+    const httpPorts = vip === undefined ? [] : redirectedPortsOf(serving, tasks)
     const isTried = (task: TaskView): boolean => task.serviceId === id && isCanaryTask(task, Canary)
     return {
       id,
@@ -419,6 +421,7 @@ function deriveServices(
       ...(stack !== undefined && { stack }),
       aliases: config?.Aliases ?? [],
       ...(vip !== undefined && { vip }),
+      ...(httpPorts.length > 0 && { httpPorts }),
       ...(mesh.listsUnhealthyTasks && { listsUnhealthyTasks: true }),
       ...(mesh.prefersLocal && { prefersLocal: true }),
       ...(mesh.siteLabel !== null && { siteNodes: nodesOfSite(catalog, self, mesh.siteLabel) }),

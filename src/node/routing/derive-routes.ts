@@ -29,6 +29,7 @@ import {
 } from './change-tracker.ts'
 import { LocalContainers } from './derive-containers.ts'
 import { EdgeDeriver, entryPointListeners } from './derive-edge.ts'
+import { InternalUpstreams, restrictedPortsOf } from './derive-internal.ts'
 import type { NodeHealth } from './node-health.ts'
 import {
   isTransparent,
@@ -61,6 +62,7 @@ const edgeOwner = ''
 export class RouteDeriver {
   readonly #tracker = new ChangeTracker()
   readonly #edge = new EdgeDeriver()
+  readonly #internal = new InternalUpstreams()
   readonly #containers = new LocalContainers()
   /** The current listeners of each service, by service id. */
   readonly #listenersOf = new Map<string, readonly ListenerConfig[]>()
@@ -115,6 +117,7 @@ export class RouteDeriver {
       return tasks
     }
     this.#updateListeners(input, services, serving)
+    this.#internal.update(catalog, services, serving)
     if (changes === null || changes.nodes.size > 0 || this.#peers.some(isSilent)) {
       this.#peers = reuse(this.#peers, derivePeers(input))
     }
@@ -122,6 +125,7 @@ export class RouteDeriver {
       this.#localTasks = reuse(this.#localTasks, deriveLocalTasks(view, self))
     }
 
+    const edge = this.#edge.derive(input, services, serving)
     return {
       version,
       self,
@@ -130,7 +134,8 @@ export class RouteDeriver {
       lostAfterMs: lostAfterMs(catalog),
       localTasks: this.#containers.addTo(this.#localTasks, input, changes?.hasContainers ?? true),
       ...(localNode?.availability === 'drain' && { isDraining: true }),
-      ...this.#edge.derive(input, services, serving),
+      ...edge,
+      ...this.#internal.addTo(edge.edgeUpstreams),
     }
   }
 
@@ -138,7 +143,7 @@ export class RouteDeriver {
     this.#serviceOf.clear()
     this.#nodeStates.clear()
     const stored = catalog.list('service').map(({ id }) => id)
-    return new Set([edgeOwner, ...this.#listenersOf.keys(), ...stored])
+    return new Set([edgeOwner, ...this.#listenersOf.keys(), ...this.#internal.services, ...stored])
   }
 
   #affectedServices(
@@ -221,6 +226,7 @@ export class RouteDeriver {
     return (
       changes.nodes.has(self) ||
       changes.hasEdge ||
+      (changes.nodes.size > 0 && this.#localTasks.some((it) => it.internalPorts)) ||
       (records !== undefined && changes.services.size > 0) ||
       [...changes.tasks].some((id) => records?.has(id)) ||
       this.#localTasks.some(({ task }) => changes.tasks.has(task))
@@ -440,6 +446,7 @@ function deriveLocalTasks({ catalog, observed }: ClusterView, self: NodeId): Loc
       draining,
       targets: portsOfRecord(record).targets,
       ...(edgeHost !== undefined && { edgeHost }),
+      ...restrictedPortsOf(catalog, task),
       ...(gateways.length > 0 && { gateways: Object.fromEntries(gateways) }),
       ...(ports.length > 0 && { transparent: { ports, subnets } }),
     })

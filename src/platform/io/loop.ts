@@ -128,6 +128,8 @@ export interface Loop {
   hasUnsent(): boolean
   remoteAddress(conn: Conn): Address
   localAddress(conn: Conn): Address
+  /** The IPv4 address that the client dialled, before any NAT on this host. Null if that is not known. */
+  originalDestination(conn: Conn): Address | null
   /**
    * Runs `action` once, after all events of the current loop iteration. Use it to flush batches.
    */

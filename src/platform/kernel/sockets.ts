@@ -24,6 +24,7 @@ const SO_PEERCRED = 17
 const SO_MARK = 36
 const SO_BUF_LOCK = 72
 const IP_FREEBIND = 15
+const SO_ORIGINAL_DST = 80
 const IP_TRANSPARENT = 19
 const IP_BIND_ADDRESS_NO_PORT = 24
 const TCP_NODELAY = 1
@@ -411,6 +412,15 @@ export class Sockets {
     return this.#readName(this.#calls.getsockname, fd)
   }
 
+  /** Returns the IPv4 destination before NAT. Null if conntrack does not know the connection. */
+  originalDestination(fd: number): HostPort | null {
+    const { getsockopt } = this.#calls
+    return this.#readName(
+      (_, into, length) => getsockopt(fd, IPPROTO_IP, SO_ORIGINAL_DST, into, length),
+      fd,
+    )
+  }
+
   remoteAddress(fd: number): HostPort | null {
     return this.#readName(this.#calls.getpeername, fd)
   }
@@ -504,7 +514,10 @@ export class Sockets {
     return result < 0 ? null : (this.#words[0] ?? null)
   }
 
-  #readName(getName: Syscalls['getsockname'], fd: number): HostPort | null {
+  #readName(
+    getName: (fd: number, into: bigint, length: bigint) => number,
+    fd: number,
+  ): HostPort | null {
     this.#words[0] = 28
     return getName(fd, this.#scratch.address, this.#value) < 0 ? null : readAddress(this.#address)
   }

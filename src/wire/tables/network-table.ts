@@ -121,6 +121,8 @@ export interface NetworkService {
   readonly aliases: readonly string[]
   /** The virtual IP, without a prefix length. Absent in endpoint mode `dnsrr`. */
   readonly vip?: string
+  /** `mesh.http`: the TCP ports of the virtual IP that lead to the ingress. Absent if there is none. */
+  readonly httpPorts?: readonly number[]
   /** `mesh.discovery=started`: its tasks are in DNS before their first health check passes. */
   readonly listsUnhealthyTasks?: boolean
   /** `mesh.prefer=local`: the virtual IP leads to this node's ready tasks, if it has any. */

@@ -15,7 +15,7 @@ export interface RouteDelta extends RouteTable {
   readonly listeners: readonly ListenerConfig[]
   /** The listeners that were removed. */
   readonly closed: readonly ListenerPort[]
-  /** The upstreams that were added or changed. Absent while the edge is disabled. */
+  /** The upstreams that were added or changed. Absent if the table has no such list. */
   readonly edgeUpstreams?: readonly EdgeUpstreamConfig[]
   /** The keys of the upstreams that were removed. */
   readonly removedUpstreams?: readonly string[]
@@ -44,11 +44,11 @@ export function diffRoutes(before: RouteTable, after: RouteTable): RouteDelta {
       keepsLocalTasks: true,
     }),
   }
-  if (edge === undefined) return delta
+  if (edge === undefined && after.edgeUpstreams === undefined) return delta
   const upstreams = diffByKey(before.edgeUpstreams ?? [], edgeUpstreams, ({ key }) => key)
   return {
     ...delta,
-    ...diffEdge(before.edge, edge),
+    ...(edge && diffEdge(before.edge, edge)),
     edgeUpstreams: upstreams.changed,
     removedUpstreams: upstreams.removed.map(({ key }) => key),
   }
@@ -88,12 +88,12 @@ export function applyRouteDelta(
 
   const http = joinInOrder(before?.edge?.http ?? [], keptRoutes, change.edge?.http ?? [])
   const edge = keepsEdge === true ? before?.edge : change.edge && { ...change.edge, http }
-  if (edge === undefined) return table
+  if (edge === undefined && change.edgeUpstreams === undefined) return table
 
   const changed = change.edgeUpstreams ?? []
   const stale = new Set([...removedUpstreams, ...changed.map(({ key }) => key)])
   const unchanged = before?.edgeUpstreams?.filter(({ key }) => !stale.has(key)) ?? []
-  return { ...table, edge, edgeUpstreams: [...unchanged, ...changed] }
+  return { ...table, ...(edge && { edge }), edgeUpstreams: [...unchanged, ...changed] }
 }
 
 /**

@@ -29,14 +29,16 @@ export interface RouteTable {
    * has an entry in `listeners`.
    */
   readonly edge?: EdgeRoutes
-  /** The upstreams that the edge's routes name. */
+  /** The upstreams that the edge's routes name, and the upstreams of `mesh.http`. */
   readonly edgeUpstreams?: readonly EdgeUpstreamConfig[]
 }
 
-/** The tasks behind routes of the edge. */
+/** The tasks behind routes of the edge, or behind an internal port. */
 export interface EdgeUpstreamConfig {
   /** Identifies it across tables. It differs from the key of every published port. */
   readonly key: string
+  /** It serves a port of `mesh.http`, and exists also while the edge is disabled. */
+  readonly isInternal?: boolean
   readonly protocol: 'tcp' | 'udp'
   /**
    * The id of the tasks' service. If several services share a Traefik service name, it is the
@@ -66,6 +68,12 @@ export interface EdgeUpstreamConfig {
   readonly endpoints: readonly Endpoint[]
   readonly control?: UpstreamControl
 }
+
+/** Formats the key, and the id of the series, of a port of `mesh.http`: `<service id>/internal/<port>`. */
+export const internalUpstreamKey = ({
+  serviceId,
+  port,
+}: Pick<EdgeUpstreamConfig, 'serviceId' | 'port'>): string => `${serviceId}/internal/${port}`
 
 /** How the orchestrator acts on the traffic of an upstream. Most upstreams have none. */
 export interface UpstreamControl {
@@ -218,6 +226,11 @@ export interface LocalTask {
   readonly holder?: AddressHolder
   /** Its address on the network that the edge dials from. Absent: the edge dials `targets` too. */
   readonly edgeHost?: string
+  /** Its ports of `mesh.http` that are not published. A peer needs an allowed caller, or to be in `edgeNodes`. */
+  readonly internalPorts?: readonly {
+    readonly port: number
+    readonly edgeNodes: readonly NodeId[]
+  }[]
   /** Its addresses on overlay networks → their gateways, from which alone the host reaches them. */
   readonly gateways?: Readonly<Record<string, string>>
   /**

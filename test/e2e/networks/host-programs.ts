@@ -13,7 +13,7 @@ interface HostPrograms {
 
 /** @param files - Name → text. The files are executable by every user. */
 export async function mountHostPrograms(
-  fixture: EngineFixture,
+  fixture: Pick<EngineFixture, 'dir'>,
   files: Readonly<Record<string, string>>,
 ): Promise<HostPrograms> {
   const dir = await mkdtemp(join(fixture.dir, 'files-'))
@@ -31,12 +31,13 @@ export async function mountHostPrograms(
 }
 
 /** Returns the configuration of an nginx that runs in the foreground and has one `server` block. */
-export const nginxConfig = (server: string): string => `
+export const nginxConfig = (server: string, upstreams = ''): string => `
   daemon off; master_process off; user root root; pid /tmp/nginx.pid; error_log stderr;
   events {}
   http {
     access_log off;
     ${['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi'].map((it) => `${it}_temp_path /tmp;`).join(' ')}
+    ${upstreams}
     server { ${server} }
   }`
 

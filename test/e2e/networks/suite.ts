@@ -8,6 +8,7 @@ import { hostTrafficScenarios } from './host-traffic-scenarios.ts'
 import { repairScenarios } from './repair-scenarios.ts'
 import { trafficScenarios } from './traffic-scenarios.ts'
 import { discoveryFailureScenarios, discoveryScenarios } from './discovery-scenarios.ts'
+import { internalHttpScenarios } from './internal-http-scenarios.ts'
 import { standaloneFailureScenarios, standaloneScenarios } from './standalone-scenarios.ts'
 
 /** The scenarios for overlay networks. */
@@ -18,6 +19,7 @@ export const networkSuite: ScenarioSuite = {
     ...dnsScenarios,
     ...clientAddressScenarios,
     ...trafficScenarios,
+    ...internalHttpScenarios,
     ...hostTrafficScenarios,
     ...apiScenarios,
   ],

@@ -3,29 +3,12 @@ import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { DaemonCluster } from '#test/support/daemon.ts'
-import { dockerUnavailable } from '#test/support/docker/docker-engine.ts'
-import { LanEngine } from '#test/support/docker/lan-engine.ts'
-import { eventually } from '#test/support/eventually.ts'
 import { ok } from '#test/support/meshctl.ts'
-import { Lan, namespacesUnavailable, type LanHost } from '#test/support/namespaces.ts'
-import { sh, startContainer } from '#test/support/user-namespace.ts'
+import { sh } from '#test/support/user-namespace.ts'
+import { net, setFiltering, skip, soon, startCluster, taskOn } from './mixed-cluster.ts'
 
-const net = '198.18.91'
 const overlay = '10.81.0'
-const skip = dockerUnavailable() ?? namespacesUnavailable('nft', 'conntrack', 'ufw') ?? false
 
-const soon = <T>(check: () => Promise<T>): Promise<T> => eventually(check, 40_000, 500)
-const setFiltering = (engine: LanEngine, value: number) =>
-  sh(engine, `echo ${value} >/proc/sys/net/bridge/bridge-nf-call-iptables`)
-
-/** Finds the task of a service on an engine. `prefix` runs a program in its network namespace. */
-async function taskOn(engine: LanEngine, service: string) {
-  const [id = ''] = (await engine.docker('ps', '-qf', `name=${service}`)).split('\n')
-  const format = '{{.State.Pid}} {{.NetworkSettings.Networks.proxy.IPAddress}}'
-  const [pid, address = ''] = (await engine.docker('inspect', '-f', format, id)).split(' ')
-  return { id, address, prefix: ['nsenter', `--target=${pid}`, '--net'] }
-}
 type FoundTask = Awaited<ReturnType<typeof taskOn>>
 
 /** Calls each target, and returns `ok`, `refused` or `silent` for each. */
@@ -48,42 +31,9 @@ async function arrives(from: FoundTask, source: string, to: FoundTask, target = 
   return (await count()) !== before
 }
 
-async function startCluster(scope: AsyncDisposableStack) {
-  const lan = scope.use(new Lan('apart', [[`${net}.1`], [`${net}.2`], []]))
-  const container = scope.use(await startContainer(lan.hosts[2] as LanHost, `${net}.3`))
-  const cluster = scope.use(new DaemonCluster(net, { runtime: 'docker' }))
-  const engines = lan.hosts.with(2, container).map((host, at) => {
-    const name = `n${at + 1}`
-    const dir = join(cluster.dir, `${name}-engine`)
-    return new LanEngine({
-      name,
-      host,
-      dir,
-      flags: ['--ip-forward=true'],
-      kind: at === 0 ? 'current' : 'system',
-    })
-  }) as [LanEngine, LanEngine, LanEngine]
-  scope.defer(async () => {
-    await Promise.all(cluster.daemons.map((daemon) => daemon.killNode()))
-    await Promise.all(engines.map((engine) => engine.stop()))
-  })
-  await Promise.all(engines.map((engine) => engine.start()))
-  await sh(
-    engines[1],
-    `cp -a /etc/ufw ${cluster.dir}; mount --bind ${cluster.dir}/ufw /etc/ufw
-     ufw allow from ${net}.0/24; ufw --force enable`,
-  )
-
-  const startNode = (role: 'manager' | 'worker', { host, socket }: LanEngine) =>
-    cluster.startNode(role, { prefix: host.prefix, dockerSocket: socket })
-  const manager = await startNode('manager', engines[0])
-  for (const engine of engines.slice(1)) await startNode('worker', engine)
-  return { manager, engines }
-}
-
 test('stacks on one network are kept apart', { skip }, async (t) => {
   await using scope = new AsyncDisposableStack()
-  const { manager, engines } = await startCluster(scope)
+  const { manager, engines } = await startCluster(scope, 'apart')
   const [n1, n2, n3] = engines
   const ctl = (line: string, ...rest: string[]) => ok(manager, ...line.split(' '), ...rest)
   const create = (name: string, flags: string, script: string) =>

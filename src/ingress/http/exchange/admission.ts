@@ -18,7 +18,8 @@ export function admitRequest(
   { port, options }: Pick<Listener, 'port' | 'options'>,
 ): LocalReply | null {
   // Subrequests have no port. Like a proxy's own requests, they are made for many clients.
-  permit.begin(client, port === 0 || (peer.isTrusted && client === peer.address))
+  const isProxy = port === 0 || (peer.isTrusted && client === peer.address)
+  permit.begin(client, isProxy, peer.call !== null)
   return refusalReplyOf(
     permit.takeRequestOfSource(port, options.maxRequestsPerSource) ??
       permit.takeRequest() ??

@@ -187,8 +187,10 @@ export class Exchange
     const maxBodyBytes = request?.maxBodyBytes ?? null
     const { maxBodyBytes: max, maxRequests } = this.#route.options
     this.#maxBodyBytes = max === null ? maxBodyBytes : Math.min(max, maxBodyBytes ?? max)
+    // A service may call itself with the headers of the request that it serves.
+    const via = this.#route.upstream.isInternal ? null : this.#upstream.via
     const rejection =
-      rejectionOf(head, this.#upstream.via, this.#maxBodyBytes) ??
+      rejectionOf(head, via, this.#maxBodyBytes) ??
       refusalReplyOf(this.permit.takeTarget(this.#route.upstream, maxRequests))
     if (rejection !== null) return this.#reject(rejection)
 
@@ -428,8 +430,9 @@ export class Exchange
   }
 
   onConnectFailed(failure: ConnectFailure): void {
-    const listener = this.#context.deps.routes.listener(this.#listener.port)
-    if (failure === 'no-service' && this.#edge !== null) return this.#reject(localReplies.noTask)
+    const listener = this.#context.deps.routes.currentOf(this.#listener)
+    const isPublished = this.#edge === null && !this.#route.upstream.isInternal
+    if (failure === 'no-service' && !isPublished) return this.#reject(localReplies.noTask)
     if (failure === 'no-service' && listener?.entryPoint === null) {
       this.#upstream.counters.inFlight -= 1
       this.#listener = listener

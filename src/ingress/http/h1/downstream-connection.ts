@@ -111,7 +111,7 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
 
   constructor(client: AcceptedHttpConnection, context: HttpContext, onClosed: () => void) {
     this.connection = client.stream
-    this.peer = describePeer(client.stream, client.trustedProxies)
+    this.peer = describePeer(client.stream, client.trustedProxies, false, client.call)
     this.listener = client.listener
     this.#context = context
     this.#loop = context.deps.loop
@@ -414,7 +414,7 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
 
   #beginRequest(head: RequestParser): void {
     this.#state = 'exchange'
-    this.listener = this.#context.deps.routes.listener(this.listener.port) ?? this.listener
+    this.listener = this.#context.deps.routes.currentOf(this.listener) ?? this.listener
     this.#hasHadRequest = true
     this.#isHttp11 = head.minorVersion === 1
     this.#isHeadRequest = head.isHead

@@ -28,6 +28,7 @@ const literals = {
   via11: ascii('1.1 '),
   via10: ascii('1.0 '),
   requestId: ascii('X-Request-Id: '),
+  meshCaller: ascii('Mesh-Caller: '),
   maxForwards: ascii('Max-Forwards: '),
 }
 
@@ -55,6 +56,11 @@ export function encodeRequest(head: RequestHead, forwarding: ForwardingInfo): By
   writeHopByHop(head)
 
   if (head.hasForwardingFields === true) return writer.end()
+  if (peer.call !== null) {
+    writeCaller(fields, peer, peer.call.callerName)
+    return writer.end()
+  }
+
   writeForwarded(head, peer)
   writeVia(head, forwarding.via)
   if (!hasTrustedField(fields, peer, field.xRequestId)) {
@@ -77,7 +83,10 @@ function isForwarded(head: RequestHead, peer: DownstreamPeer, index: number): bo
     case field.xOriginalForwardedFor:
     case field.xRealIp:
     case field.xRequestId:
-      return peer.isTrusted
+      return peer.isTrusted || peer.call !== null
+    case field.forwarded:
+    case field.via:
+      return peer.call !== null
     case field.maxForwards:
       return head.maxForwards === null
     default:
@@ -131,6 +140,17 @@ function writeForwarded(head: RequestHead, peer: DownstreamPeer): void {
   writer.put(peer.forwardedFor).put(literals.forwardedHost)
   writeHost(head, peer)
   writer.put(literals.forwardedProto).put(peer.scheme).endLine()
+}
+
+/**
+ * Writes all that an internal request gains. The caller ends X-Forwarded-For, because a task that
+ * trusts the ingress takes the last address for the ingress's own observation.
+ */
+function writeCaller(fields: HeaderFields, peer: DownstreamPeer, name: Uint8Array): void {
+  writer.put(literals.xForwardedFor)
+  writeReceivedValues(fields, field.xForwardedFor)
+  writer.put(peer.xForwardedFor).endLine()
+  if (name.length > 0) writer.put(literals.meshCaller).put(name).endLine()
 }
 
 function writeVia(head: RequestHead, pseudonym: Uint8Array): void {

@@ -72,14 +72,14 @@ export class Http2DownstreamConnection
   #reservation: WindowReservation | null = null
 
   constructor(
-    { stream, listener, trustedProxies }: AcceptedHttpConnection,
+    { stream, listener, trustedProxies, call }: AcceptedHttpConnection,
     context: HttpContext,
     limits: Http2Limits,
     onClosed: () => void,
   ) {
     super(stream, context, limits)
     this.client = stream
-    this.peer = describePeer(stream, trustedProxies, true)
+    this.peer = describePeer(stream, trustedProxies, true, call)
     this.listener = listener
     this.expectedPreface = clientPreface
     this.#onClosed = onClosed
@@ -235,7 +235,7 @@ export class Http2DownstreamConnection
       return this.countReset()
     }
     this.#lastAcceptedId = id
-    this.listener = this.context.deps.routes.listener(this.listener.port) ?? this.listener
+    this.listener = this.context.deps.routes.currentOf(this.listener) ?? this.listener
     this.#freeStreams.acquire().start(id, fields, endsStream)
   }
 

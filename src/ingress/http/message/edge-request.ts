@@ -289,6 +289,8 @@ export class EdgeRequest implements RequestHead {
       case field.other:
         if (head.isHopByHop(index)) fields.removeAt(index)
         return
+      case field.meshCaller:
+        return fields.removeAt(index)
       case field.via:
         return fields.setCode(index, field.other)
       case field.forwarded:

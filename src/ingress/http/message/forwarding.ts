@@ -4,6 +4,7 @@ import { isIP } from 'node:net'
 import { formatHostPort, parseHostPort } from '#mesh/base/host-port.ts'
 import type { ClientStream, ClientTls } from '#platform/io/byte-stream.ts'
 import { ascii, isTokenByte, latin1 } from './char-classes.ts'
+import type { InternalCall } from '../../upstream/internal-calls.ts'
 import { ClientAffinity } from './client-affinity.ts'
 import { field } from './known-headers.ts'
 import type { EncodedFields, HeaderFields } from './message.ts'
@@ -19,6 +20,8 @@ export interface DownstreamPeer {
   readonly trustedProxies: TrustedAddresses
   /** The peer itself is a trusted proxy. */
   readonly isTrusted: boolean
+  /** Null unless the peer is a container that calls a port of `mesh.http`. */
+  readonly call: InternalCall | null
   /** The peer's element of X-Forwarded-For. */
   readonly xForwardedFor: Uint8Array
   /** The `for=` parameter of Forwarded (RFC 7239 §5.2). */
@@ -55,12 +58,14 @@ export function describePeer(
   client: Pick<ClientStream, 'remoteAddress' | 'localAddress' | 'scheme' | 'tls'>,
   trustedProxies: TrustedAddresses,
   isHttp2 = false,
+  call: InternalCall | null = null,
 ): DownstreamPeer {
   const { host, port } = client.remoteAddress
   return {
     address: host,
     trustedProxies,
     isTrusted: trustedProxies.has(host),
+    call,
     xForwardedFor: ascii(host),
     forwardedFor: ascii(host.includes(':') ? `for="[${host}]"` : `for=${host}`),
     scheme: encodedSchemes[client.scheme],

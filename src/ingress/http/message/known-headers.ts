@@ -39,6 +39,8 @@ export const field = {
   xOriginalForwardedFor: 27,
   /** Any other `X-Forwarded-…`. */
   xForwardedOther: 28,
+  /** The name of the calling service. Only the ingress sets it. */
+  meshCaller: 29,
 } as const
 
 /** Set in a code if the name has other punctuation for `-`. Some servers treat such a name as the real one. */

@@ -116,14 +116,14 @@ export const resetDetails = {
 /**
  * Returns the reply for a valid request that must not be forwarded, or null.
  *
- * @param via - The pseudonym of its upstream in Via.
+ * @param via - The pseudonym of its upstream in Via, if it has one.
  */
 export function rejectionOf(
   { fields, maxForwards, framing }: RequestHead,
-  via: Uint8Array,
+  via: Uint8Array | null,
   maxBodyBytes: number | null,
 ): LocalReply | null {
-  if (isForwardingLoop(fields, via)) return localReplies.loopDetected
+  if (via !== null && isForwardingLoop(fields, via)) return localReplies.loopDetected
   if (maxForwards === 0) return localReplies.maxForwardsReached
   const isTooLarge = maxBodyBytes !== null && typeof framing === 'number' && framing > maxBodyBytes
   return isTooLarge ? localReplies.bodyTooLarge : null

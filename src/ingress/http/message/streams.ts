@@ -5,6 +5,7 @@ import type { ByteStream, ClientStream } from '#platform/io/byte-stream.ts'
 import type { Indexed } from '#platform/io/indexed-set.ts'
 import type { Loop, Slab } from '#platform/io/loop.ts'
 import type { WaitingDownload } from '../../limits/stalled-downloads.ts'
+import type { InternalCall } from '../../upstream/internal-calls.ts'
 import type { Listener } from '../../upstream/route-index.ts'
 import type { DownstreamPeer, ForwardingInfo, TrustedAddresses } from './forwarding.ts'
 import type { DirectResponse } from './local-reply.ts'
@@ -17,6 +18,7 @@ export interface AcceptedHttpConnection {
   readonly trustedProxies: TrustedAddresses
   /** The client has chosen HTTP/2, by ALPN or by its preface. The preface is still to be read. */
   readonly isHttp2?: boolean
+  readonly call?: InternalCall | undefined
 }
 
 /** A client's connection, as the connection manager drives it. */
@@ -34,7 +36,7 @@ export interface DownstreamCodec extends Indexed {
   listWaiting(): WaitingDownload[]
   /** Ends an idle connection at once. The client still gets what was sent. */
   closeIdle(): void
-  readonly listener: { readonly port: number; readonly entryPoint: object | null }
+  readonly listener: Listener
   /** Ends the connection without failing a request. It may be called again. */
   announceShutdown(): void
   /** Recomputes the connection's deadline. Call this after the worker has begun to drain. */

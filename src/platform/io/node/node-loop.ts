@@ -266,6 +266,10 @@ export class NodeLoop implements Loop {
     return this.#connections.find(conn)?.remoteAddress ?? normalizeAddress(null)
   }
 
+  originalDestination(conn: Conn): Address | null {
+    return nativeSockets()?.originalDestination(this.#connections.find(conn)?.fd ?? -1) ?? null
+  }
+
   localAddress(conn: Conn): Address {
     return this.#connections.find(conn)?.localAddress ?? normalizeAddress(null)
   }

@@ -332,6 +332,10 @@ export class RingLoop implements Loop, RingEvents {
     return connection.remote
   }
 
+  originalDestination(conn: Conn): Address | null {
+    return this.#sockets.originalDestination(this.#connections.find(conn)?.fd ?? -1)
+  }
+
   localAddress(conn: Conn): Address {
     return normalizeAddress(this.#sockets.localAddress(this.#connections.find(conn)?.fd ?? -1))
   }

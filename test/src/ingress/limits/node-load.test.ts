@@ -186,3 +186,15 @@ test('fixed limits hold across threads, and a release frees all that a permit ho
   assert.deepEqual([one.report().slots, one.report().headBytes], [0, 0])
   assert.equal(fill(two, '192.0.2.1', withFixedLimits).permits.length, 10)
 })
+
+test('visitors cannot starve internal calls, nor one internal caller the visitors', () => {
+  const call: Take = (permit) => requestTo(site(1))(permit.begin(permit.address, false, true))
+  const [full] = twoThreads()
+  assert.equal(fill(full, manySources, request).refusal, 'source-share')
+  const { permits } = fill(full, '172.16.0.1', call)
+  assert.ok(permits.length >= marginOf(units) / 4 && permits.length < marginOf(units))
+
+  const [flooded] = twoThreads()
+  assert.equal(fill(flooded, '172.16.0.1', call).refusal, 'source-share')
+  assert.equal(fill(flooded, manySources, request, 1000).refusal, null)
+})
