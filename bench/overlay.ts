@@ -27,7 +27,7 @@ import { formatNumber, formatSpread, quantile, ratiosOf, type Result } from './r
 import * as z from 'zod'
 import { printProgress, printRound } from './run-benchmarks.ts'
 
-interface OverlayBenchOptions {
+export interface OverlayBenchOptions {
   readonly rounds: number
   readonly seconds: number
   readonly warmSeconds: number
@@ -35,7 +35,7 @@ interface OverlayBenchOptions {
 }
 
 /** Two nodes with one container each. */
-interface Testbed {
+export interface Testbed {
   readonly overlay: OverlayLan
   readonly network: OverlayNetwork
   readonly client: LanHost
@@ -52,7 +52,7 @@ interface Workload {
 }
 
 const clientAddress = '10.60.0.2'
-const serverAddress = '10.60.0.3'
+export const serverAddress = '10.60.0.3'
 
 const smallFile = [`http://${serverAddress}:80/small`]
 
@@ -202,7 +202,11 @@ async function publishServer(
   for (const port of Object.values(publishedPorts)) await waitForPort(node.host, port)
 }
 
-async function setUp(overlay: OverlayLan, sandbox: Sandbox, engine: Engine): Promise<Testbed> {
+export async function setUp(
+  overlay: OverlayLan,
+  sandbox: Sandbox,
+  engine: Engine,
+): Promise<Testbed> {
   const [a, b] = overlay.nodes
   if (a === undefined || b === undefined) throw new Error('the LAN has no two nodes')
   const network = networkOf('bench', '10.60.0', {
@@ -263,7 +267,7 @@ http {
 }
 
 /** Leaves only one of the two ports in each bridge. */
-function selectPath(
+export function selectPath(
   { overlay, network, client, server }: Testbed,
   path: 'overlay' | 'vxlan',
 ): void {
@@ -298,11 +302,11 @@ async function runIn({ prefix }: LanHost, command: readonly string[]): Promise<s
   return stdout
 }
 
-const waitForPort = (host: LanHost, port: number): Promise<void> =>
+export const waitForPort = (host: LanHost, port: number): Promise<void> =>
   waitFor(`port ${port} is open`, () => shellIn(host, `ss -Hltn sport ${port}`) !== '', 20_000)
 
 /** The CPU time of all threads of a process, at nanosecond resolution. */
-const threadsSeconds = (pid: number): number =>
+export const threadsSeconds = (pid: number): number =>
   readdirSync(`/proc/${pid}/task`)
     .map((thread) => readFileSync(`/proc/${pid}/task/${thread}/schedstat`, 'utf8'))
     .reduce((sum, stat) => sum + Number(stat.split(' ')[0]) / 1e9, 0)

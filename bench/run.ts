@@ -14,6 +14,7 @@ import { measureIdleConnections } from './idle-connections.ts'
 import { measureIdle } from './idle.ts'
 import { measureImage } from './image.ts'
 import { measureIngress } from './ingress.ts'
+import { measureInternalHttp } from './internal-http.ts'
 import { measureDetour } from './link/measure-detour.ts'
 import { measureLink } from './link/measure-link.ts'
 import { measureLostDaemon, measureLostNode, measureSilentNode } from './lost-node.ts'
@@ -56,6 +57,8 @@ const benchmarks: Readonly<Record<BenchName, (options: BenchOptions) => ReturnTy
   'open-loop': (options) => measureOpenLoop({ rounds: 7, seconds: 2, warmSeconds: 5, ...options }),
   'idle-connections': (options) => measureIdleConnections({ rounds: 7, ...options }),
   overlay: (options) => measureOverlay({ rounds: 5, seconds: 2, warmSeconds: 2, ...options }),
+  'internal-http': (options) =>
+    measureInternalHttp({ rounds: 7, seconds: 2, warmSeconds: 5, ...options }),
   link: (options) => measureLink({ seconds: 40, ...options }),
   detour: (options) => measureDetour({ rounds: 5, seconds: 2, warmSeconds: 4, ...options }),
   scale: (options) => measureLoad({ services: 2000, ...options }),

@@ -53,8 +53,8 @@ export function startHaproxyPair(sandbox: Sandbox, topology: Topology): ProxyUnd
   ${toRemote('far-http')}
 `,
   }
-  const entrySettings = `${defaults}\n${paths.map((path) => services[path]).join('')}`
-  const remoteSettings = `${defaults}
+  const entrySettings = `${haproxyDefaults}\n${paths.map((path) => services[path]).join('')}`
+  const remoteSettings = `${haproxyDefaults}
 listen far-tcp
   mode tcp
   bind ${remoteHost}:${ports['far-tcp']} ssl ${tlsOptions(sandbox, remote, 'far')}
@@ -87,7 +87,7 @@ listen far-http
  * Starts an HAProxy that always uses splice(2). With `splice-auto`, HAProxy decides per connection.
  */
 export function startSplicingHaproxy(sandbox: Sandbox, backend: string): ProxyUnderTest {
-  const settings = `${defaults}
+  const settings = `${haproxyDefaults}
 listen tcp
   mode tcp
   option splice-request
@@ -107,7 +107,7 @@ listen tcp
 /**
  * Without `maxpipes`, HAProxy reserves so many descriptors that 20,000 do not allow 8,000 clients.
  */
-const defaults = `global
+export const haproxyDefaults = `global
   maxconn 8200
   maxpipes 500
 defaults
@@ -115,7 +115,8 @@ defaults
   timeout client 1h
   timeout server 1h`
 
-function tlsOptions(sandbox: Sandbox, identity: NodeIdentity, name: string): string {
+/** Returns the options of `bind` or `server` for mutual TLS with a node's identity. */
+export function tlsOptions(sandbox: Sandbox, identity: NodeIdentity, name: string): string {
   const ca = identity.caCertificatesPem.join('')
   const chain = `${identity.certificatePem}${ca}${identity.tlsKeyPem}`
   const certPath = sandbox.write(`${name}.pem`, chain, 0o600)

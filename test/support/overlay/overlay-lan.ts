@@ -143,7 +143,10 @@ export class OverlayNode {
   async configure(
     networks: readonly OverlayNetwork[],
     others: readonly OverlayNode[],
-    ports: Pick<RouteTable, 'listeners' | 'localTasks'> = { listeners: [], localTasks: [] },
+    ports: Pick<RouteTable, 'listeners' | 'localTasks' | 'edgeUpstreams'> = {
+      listeners: [],
+      localTasks: [],
+    },
   ): Promise<void> {
     const header = { version: ++this.#version, self: this.identity.nodeId }
     const peers = others.map(({ identity, address }) => ({
