@@ -1,5 +1,6 @@
 // The rules for services: whether the tasks that should run do.
 import { asData, quote, selectRemedy } from '#mesh/base/mesh-error.ts'
+import { findAmbiguousNames } from '#model/calls/ambiguous-names.ts'
 import { edgeSettingsOf, usedRoutePorts } from '#model/cluster/edge.ts'
 import { nodesOfServices, unservedOf, type Examination } from '#model/diagnosis/observations.ts'
 import { summarizeError } from '#model/diagnosis/redaction.ts'
@@ -97,7 +98,12 @@ export const servicesCheck: DoctorCheck = {
     // The finding about a port or a route without a task names the cause.
     const unserved = new Set(unservedOf(examination).map(({ service }) => service))
     const failing = failingServices(examination).filter((it) => !unserved.has(it.subject))
-    return [...findUnfinishedMoves(examination), ...failing, ...dangling]
+    return [
+      ...findUnfinishedMoves(examination),
+      ...failing,
+      ...dangling,
+      ...findAmbiguousNames(catalog),
+    ]
   },
   gaps({ view }) {
     const names = lastingServices(view).flatMap((it) => (isConfirmed(view, it) ? [] : it.name))

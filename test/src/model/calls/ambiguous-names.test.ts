@@ -1,0 +1,27 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { findAmbiguousNames } from '#model/calls/ambiguous-names.ts'
+import { namespaceLabel } from '#model/service.ts'
+import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
+
+test('a short name is reported if a service uses it, and only other stacks have it', () => {
+  const cluster = new FakeCluster()
+  const add = (stack: string, name: string, ...Env: string[]) =>
+    cluster.addService(`${stack}_${name}`, {
+      Labels: { [namespaceLabel]: stack },
+      TaskTemplate: {
+        ContainerSpec: { Image: 'a', Env },
+        Networks: [{ Target: idOf('net'), Aliases: [name] }],
+      },
+    })
+  add('shop', 'db')
+  add('shop', 'app', 'DB_HOST=db')
+  add('mon', 'exporter', 'URL=postgres://me:secret@db:5432/x')
+  add('mon', 'other', 'USER=db', 'URL=http://db.example.com')
+  assert.deepEqual(findAmbiguousNames(cluster.catalog), [])
+
+  add('wiki', 'db')
+  const findings = findAmbiguousNames(cluster.catalog)
+  assert.equal(findings.length, 1)
+  assert.match(findings[0]?.what ?? '', /mon_exporter, the name db stands for .*wiki_db/)
+})
