@@ -1,6 +1,7 @@
 // The cost of a request between services on two nodes (`mesh.http`), against two HAProxies with mutual
 // TLS as sidecars. Only the CPU time of the proxies counts. The sidecars' packets travel in plain VXLAN.
 
+import { setTimeout as sleep } from 'node:timers/promises'
 import type { Engine } from '#platform/io/engine.ts'
 import { limitedOptions } from '#model/labels/limits.ts'
 import { internalHttpPort } from '#model/network.ts'
@@ -21,11 +22,14 @@ import { printRound } from './run-benchmarks.ts'
 /** Two proxies between the client and the server of a testbed. */
 interface ProxyPair {
   readonly client: LanHost
+  readonly server: LanHost
   readonly url: string
   readonly pids: readonly number[]
 }
 
 const vip = '10.60.0.100'
+/** The start of each run, which does not count: HAProxy makes a TLS handshake for each new client. */
+const settleSeconds = 3
 
 export async function* measureInternalHttp(options: OverlayBenchOptions): AsyncIterable<Result> {
   for (const engine of options.engines) yield await compare(engine, options)
@@ -67,16 +71,24 @@ async function compare(
 }
 
 /** Returns the proxies' CPU time for one request, in microseconds. */
-async function costOf({ client, url, pids }: ProxyPair, seconds: number): Promise<number> {
-  const used = (): number => pids.reduce((sum, pid) => sum + threadsSeconds(pid), 0)
-  const before = used()
-  const { requests } = await runWrk(client, 64, seconds, [url])
-  return ((used() - before) * 1e6) / requests
+async function costOf({ client, server, url, pids }: ProxyPair, seconds: number): Promise<number> {
+  const sampleAt = async (second: number) => {
+    await sleep(second * 1000)
+    const status = shellIn(server, "curl -s --noproxy '*' 127.0.0.1/status")
+    const requests = Number(/\d+ \d+ (\d+)/.exec(status)?.[1])
+    return { requests, cpuSeconds: pids.reduce((sum, pid) => sum + threadsSeconds(pid), 0) }
+  }
+  const [first, last] = await Promise.all([
+    sampleAt(settleSeconds),
+    sampleAt(settleSeconds + seconds),
+    runWrk(client, 64, settleSeconds + seconds + 1, [url]),
+  ])
+  return ((last.cpuSeconds - first.cpuSeconds) * 1e6) / (last.requests - first.requests)
 }
 
 /** Gives both nodes the tables and the kernel rules of a server with `mesh.http=80`. */
 async function useIngresses(testbed: Testbed, sandbox: Sandbox): Promise<ProxyPair> {
-  const { overlay, client } = testbed
+  const { overlay, client, server } = testbed
   const [near, far] = overlay.nodes as readonly [OverlayNode, OverlayNode]
   const network = {
     ...testbed.network,
@@ -123,7 +135,7 @@ async function useIngresses(testbed: Testbed, sandbox: Sandbox): Promise<ProxyPa
   }
   shellIn(client, `ip route add ${vip} via ${network.gateway} congctl cubic`)
   await waitForPort(near.host, internalHttpPort)
-  return { client, url: `http://${vip}/small`, pids: [near.pid, far.pid] }
+  return { client, server, url: `http://${vip}/small`, pids: [near.pid, far.pid] }
 }
 
 /** Starts an HAProxy in the network namespace of the client, and another in that of the server. */
@@ -151,5 +163,5 @@ async function startSidecars(testbed: Testbed, sandbox: Sandbox): Promise<ProxyP
       `server far ${serverAddress}:8080 ssl ${tlsOptions(sandbox, near.identity, 'near')}`,
     ]),
   ]
-  return { client, url: 'http://127.0.0.1:8080/small', pids }
+  return { client, server, url: 'http://127.0.0.1:8080/small', pids }
 }

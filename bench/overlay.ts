@@ -249,7 +249,7 @@ events { worker_connections 1024; }
 http {
   access_log off; keepalive_requests 1000000000; open_file_cache max=10;
   ${temporaryPaths(sandbox, 'backend')}
-  server { listen 80; root ${sandbox.folder}; location /peer { return 200 $remote_addr; } }
+  server { listen 80; root ${sandbox.folder}; location /peer { return 200 $remote_addr; } location /status { stub_status; } }
 }
 `,
   )
