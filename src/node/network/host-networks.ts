@@ -42,6 +42,7 @@ import {
 import type { TapOwner } from './link-plan.ts'
 import { hasDevice, syncLinks, wrongSysctls } from './links.ts'
 import { dnsPortTaken, HostFaults } from './host-faults.ts'
+import { LostPeers } from './lost-peers.ts'
 import { arpRules, overlayRules, virtualIpsOf } from './overlay-rules.ts'
 import { ReturnPath } from './return-path.ts'
 import { hasCheckedSources } from './source-rules.ts'
@@ -88,6 +89,7 @@ export class HostNetworks implements Disposable {
   /** The gateways that the ARP rules were last set up for. */
   #arpKey: string | null = null
   readonly #flows: StaleFlows
+  readonly #lostPeers: LostPeers
   readonly #veths: VethBindings
   readonly #returnPath: ReturnPath
   readonly #returnLoop: SerialLoop
@@ -137,6 +139,7 @@ export class HostNetworks implements Disposable {
     this.#deps = deps
     this.#firewall = new Firewall(deps.run)
     this.#firewalld = new FirewalldBridges(deps)
+    this.#lostPeers = new LostPeers(deps)
     this.#flows = new StaleFlows(deps.run, deps.log)
     this.#veths = new VethBindings(deps)
     this.#returnPath = new ReturnPath(
@@ -590,6 +593,7 @@ export class HostNetworks implements Disposable {
     const wasReplaced = await this.#firewall.apply({ ...overlayRules(input), ...guards })
 
     const vips = virtualIpsOf(networks)
+    await this.#lostPeers.update(networks, this.#members)
     this.#flows.update(vips)
     if (wasReplaced) void this.#flows.sweep(vips)
     onApplied(table)

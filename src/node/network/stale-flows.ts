@@ -94,6 +94,7 @@ function silentBackends(vip: VirtualIp): NetworkEndpoint[] {
 /** A conntrack entry of TCP or UDP. */
 export interface TrackedFlow {
   readonly client: string
+  readonly clientPort: number
   /** The address that the client sent to. */
   readonly destination: string
   readonly port: number
@@ -103,11 +104,15 @@ export interface TrackedFlow {
 
 /** Parses the output of `conntrack -L`. */
 export function parseFlows(output: string): TrackedFlow[] {
-  const entries = output.matchAll(/src=(\S+) dst=(\S+) sport=\d+ dport=(\d+) .*?src=(\S+)/g)
-  return Array.from(entries, ([, client = '', destination = '', port, replier = '']) => ({
-    client,
-    destination,
-    port: Number(port),
-    replier,
-  }))
+  const entries = output.matchAll(/src=(\S+) dst=(\S+) sport=(\d+) dport=(\d+) .*?src=(\S+)/g)
+  return Array.from(
+    entries,
+    ([, client = '', destination = '', clientPort, port, replier = '']) => ({
+      client,
+      clientPort: Number(clientPort),
+      destination,
+      port: Number(port),
+      replier,
+    }),
+  )
 }

@@ -7,7 +7,7 @@ import { ENOSYS, getSyscalls, KernelError, O_NONBLOCK_CLOEXEC } from './syscalls
 
 const AF_NETLINK = 16
 const SOCK_RAW = 3
-const protocols = { route: 0, netfilter: 12 } as const
+const protocols = { route: 0, sockets: 4, netfilter: 12 } as const
 /** The sizes of `struct sockaddr_nl`, `struct nlmsghdr` and `struct nlattr`. */
 const addressBytes = 12
 const messageHeaderBytes = 16
@@ -78,18 +78,32 @@ export function openNetlink(options: NetlinkOptions): Disposable | null {
   return { [Symbol.dispose]: () => void socket.destroy() }
 }
 
+interface NetlinkRequest {
+  readonly protocol: keyof typeof protocols
+  readonly type: number
+  readonly mode: keyof typeof requestFlags
+  /** The rest of a longer response is not read. */
+  readonly maxMessages?: number
+}
+
+/** Sends one request of rtnetlink(7); see `requestNetlink`. */
+export const requestRouting = (
+  type: number,
+  mode: NetlinkRequest['mode'],
+  ...payload: readonly Uint8Array[]
+): Buffer[] => requestNetlink({ protocol: 'route', type, mode }, payload)
+
 /**
- * Sends one request of rtnetlink(7), and reads its response. The kernel handles it within these calls, so
+ * Sends one request, and reads its response. The kernel handles it within these calls, so
  * nothing is waited for.
  *
  * @param payload - The header of the message's type, and its attributes.
  * @returns The payloads of the response, without the acknowledgement.
  * @throws KernelError if the kernel refuses the request, or with `ENOSYS` without `node:ffi`.
  */
-export function requestRouting(
-  type: number,
-  mode: keyof typeof requestFlags,
-  ...payload: readonly Uint8Array[]
+export function requestNetlink(
+  { protocol, type, mode, maxMessages = Infinity }: NetlinkRequest,
+  payload: readonly Uint8Array[],
 ): Buffer[] {
   const calls = process.platform === 'linux' ? getSyscalls() : null
   const datagrams = calls && getDatagramCalls()
@@ -104,7 +118,7 @@ export function requestRouting(
     if (result < 0) throw new KernelError('netlink', calls.errno())
     return result
   }
-  const fd = checked(calls.socket(AF_NETLINK, SOCK_RAW | O_NONBLOCK_CLOEXEC, protocols.route))
+  const fd = checked(calls.socket(AF_NETLINK, SOCK_RAW | O_NONBLOCK_CLOEXEC, protocols[protocol]))
   try {
     checked(datagrams.send(fd, request, request.length, 0))
 
@@ -115,7 +129,7 @@ export function requestRouting(
       const length = checked(datagrams.recv(fd, buffer, buffer.length, 0))
       for (const message of parseMessages(Buffer.from(buffer.subarray(0, length)))) {
         if (message.type !== NLMSG_ERROR && message.type !== NLMSG_DONE) {
-          payloads.push(message.payload)
+          if (payloads.push(message.payload) >= maxMessages) return payloads
           continue
         }
         const status = message.payload.readInt32LE()

@@ -6,6 +6,7 @@ import { parsePortList } from '#model/port-list.ts'
 import type { NetworkTable, OverlayNetwork } from '#wire/tables/network-table.ts'
 import type { RunCommand } from '../host-command.ts'
 import { parseFlows } from '../stale-flows.ts'
+import { ConnectionActivity, type SocketTraffic } from './connection-activity.ts'
 import type { TaskSockets } from './task-sockets.ts'
 
 /** A network of a task, and its address there. */
@@ -22,6 +23,8 @@ export interface ObservedTask {
   readonly attachments: () => readonly TaskAttachment[]
   /** Reads the task's sockets. Resolves with null once the task has ended. */
   readonly sockets: () => Promise<TaskSockets | null>
+  /** Reads the traffic of its established connections, by inode. */
+  readonly traffic: () => ReadonlyMap<number, SocketTraffic>
 }
 
 export interface DrainDeps {
@@ -92,7 +95,8 @@ export async function waitForPorts(
 
 /**
  * Waits until a draining task gets no new connections from other containers and has no open ones,
- * or for `timeoutMs`. The timeout does not cut the wait for other nodes short.
+ * or for `timeoutMs`. The timeout does not cut the wait for other nodes short. While no other task
+ * is ready, the wait is an outage, so idle connections do not count.
  *
  * It returns at once if the task listens on nothing, or if its service was removed.
  */
@@ -117,18 +121,28 @@ export async function drainTask(
 
   // Then wait for DNS caches to expire, and for the connections of other containers to end.
   const confirmedMs = clock.monotonicMs()
+  const activity = new ConnectionActivity()
   let isCached = false
   for (const place of served()) isCached ||= await mayBeCached(task, place, first, run)
   while (served().length > 0 && clock.monotonicMs() < startMs + timeoutMs) {
     if (!isCached || clock.monotonicMs() >= confirmedMs + dnsCacheMs) {
       const open = (await task.sockets())?.connections.filter(({ isOpen }) => isOpen) ?? []
-      const clients = [...new Set(open.map(({ client }) => client))]
       const all = networks()
-      if (!clients.some((client) => all.some((network) => isContainer(client, network)))) return
+      const held = open.filter(({ client }) => all.some((network) => isContainer(client, network)))
+      if (held.length === 0) return
+      const isLast = !all.some((network) => hasReadySibling(task, network))
+      if (isLast && activity.areIdle(held, task.traffic())) return
     }
     await sleep(clock, socketPollMs)
   }
 }
+
+/** Whether another task of the same service is ready on a network. */
+const hasReadySibling = (task: ObservedTask, { endpoints }: OverlayNetwork): boolean =>
+  endpoints.some(
+    ({ id, serviceId, state }) =>
+      id !== task.id && serviceId === task.serviceId && state === 'ready',
+  )
 
 /**
  * Whether a client's address is that of a container on the network. The ingress dials from the
@@ -148,8 +162,7 @@ async function mayBeCached(
   sockets: TaskSockets | null,
   run: RunCommand,
 ): Promise<boolean> {
-  const others = network.endpoints.filter(({ id, state }) => id !== task.id && state === 'ready')
-  if (!others.some(({ serviceId }) => serviceId === task.serviceId)) return false
+  if (!hasReadySibling(task, network)) return false
   if (network.services.find(({ id }) => id === task.serviceId)?.vip === undefined) return true
   if (sockets?.connections.some(({ client }) => isContainer(client, network))) return true
   const { output } = await run('conntrack', ['-L', '--reply-src', address])

@@ -8,6 +8,7 @@ import type { ClusterView, NetworkStatus } from '#model/observed.ts'
 import { parsePortList } from '#model/port-list.ts'
 import { tasksOfNode, type TaskView } from '#model/task.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
+import { readSocketTraffic } from './connection-activity.ts'
 import { DrainAcks, type Gossip } from './drain-acks.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
 import type { NetworkFailure } from '../engine-plan.ts'
@@ -132,7 +133,13 @@ export class TaskNetworks implements TaskOverlays {
   #observe({ id, serviceId, body }: TaskView, pid: number): ObservedTask {
     const [address = ''] = (body.Addresses ?? []).map(hostOf)
     const attachments = () => attachmentsOf(this.#host.table, id)
-    return { id, serviceId, attachments, sockets: () => readTaskSockets(pid, address) }
+    return {
+      id,
+      serviceId,
+      attachments,
+      sockets: () => readTaskSockets(pid, address),
+      traffic: () => readSocketTraffic(pid),
+    }
   }
 
   async #tryPrepare(

@@ -14,7 +14,19 @@ export interface TaskSockets {
   /**
    * The TCP connections to `ports`. A connection that is not open has ended within the last minute.
    */
-  readonly connections: readonly { readonly client: string; readonly isOpen: boolean }[]
+  readonly connections: readonly TaskConnection[]
+}
+
+/** A client's TCP connection to a task. */
+export interface TaskConnection {
+  readonly client: string
+  readonly isOpen: boolean
+  readonly inode?: number
+  /**
+   * The kernel's ping-pong mode. It begins when the task responds at once, and ends when a delayed
+   * ACK has to leave without a response.
+   */
+  readonly isInteractive?: boolean
 }
 
 /** Each table is read up to this size, about 7,000 sockets. Listening ones come first. */
@@ -63,7 +75,7 @@ export function parseSockets(tcp: string, udp: string): TaskSockets {
   const ports = new Set(bound.map(({ port }) => port))
   const connections = tcpRows
     .filter(({ state, port }) => !boundStates.has(state) && ports.has(port))
-    .map(({ remote, state }) => ({ client: ipv4Of(remote), isOpen: openStates.has(state) }))
+    .map(connectionOf)
   const listening = tcpRows
     .filter(({ state, local }) => boundStates.has(state) && ipv4Of(local) !== engineDnsAddress)
     .sort((left, right) => left.port - right.port)
@@ -74,10 +86,29 @@ export function parseSockets(tcp: string, udp: string): TaskSockets {
   return { ports: [...ports].sort((left, right) => left - right), listeners, connections }
 }
 
-function rowsOf(table: string): { local: string; port: number; remote: string; state: string }[] {
-  const rows = table.matchAll(/^ *\d+: (\w+):(\w{4}) (\w+):\w{4} (\w\w) /gm)
-  return Array.from(rows, ([, local = '', port = '', remote = '', state = '']) => {
-    return { local, port: Number.parseInt(port, 16), remote, state }
+interface SocketRow {
+  readonly local: string
+  readonly port: number
+  readonly remote: string
+  readonly state: string
+  /** The columns after the state. */
+  readonly rest: string
+}
+
+function connectionOf({ remote, state, rest }: SocketRow): TaskConnection {
+  const { 5: inode = 0, 10: ackMode = 0 } = rest.split(/ +/).map(Number)
+  return {
+    client: ipv4Of(remote),
+    isOpen: openStates.has(state),
+    inode,
+    isInteractive: ackMode % 2 === 1,
+  }
+}
+
+function rowsOf(table: string): SocketRow[] {
+  const rows = table.matchAll(/^ *\d+: (\w+):(\w{4}) (\w+):\w{4} (\w\w) (.*)/gm)
+  return Array.from(rows, ([, local = '', port = '', remote = '', state = '', rest = '']) => {
+    return { local, port: Number.parseInt(port, 16), remote, state, rest }
   })
 }
 

@@ -3,6 +3,7 @@ import { once } from 'node:events'
 import { connect, createServer } from 'node:net'
 import { test } from 'node:test'
 import type { Json } from '#mesh/base/json.ts'
+import type { SocketTraffic } from '#node/network/tasks/connection-activity.ts'
 import { DrainAcks, type Gossip } from '#node/network/tasks/drain-acks.ts'
 import { drainTask, attachmentsOf, waitForPorts } from '#node/network/tasks/task-drain.ts'
 import {
@@ -24,11 +25,13 @@ class DrainFixture {
   sockets: TaskSockets | null = { ports: [80], connections: [] }
   isConfirmed = true
   flows = ''
+  traffic = new Map<number, SocketTraffic>()
   readonly task = {
     id: 'task3',
     serviceId: 'web',
     attachments: () => attachmentsOf(table(this.network), 'task3'),
     sockets: () => Promise.resolve(this.sockets),
+    traffic: () => this.traffic,
   }
 
   /** Returns the whole seconds of fake time that `wait` takes. */
@@ -48,9 +51,37 @@ class DrainFixture {
   }
 }
 
+/** The last task of its service, with one connection whose last data passed 5 s ago. */
+const lastTask = (
+  traffic: Partial<SocketTraffic>,
+  isInteractive = false,
+): Partial<DrainFixture> => ({
+  network: network({ endpoints: endpoints.slice(0, 1) }),
+  sockets: {
+    ports: [80],
+    connections: [{ client: '10.0.1.4', isOpen: true, inode: 7, isInteractive }],
+  },
+  traffic: new Map([
+    [7, { queuedBytes: 0, hasReceived: true, sentAgoMs: 5000, receivedAgoMs: 5000, ...traffic }],
+  ]),
+})
+
 const dnsrr = [{ id: 'web', name: 'web', aliases: [] }]
 const drains: readonly [name: string, seconds: number, fields: Partial<DrainFixture>][] = [
   ['an idle task stops at once', 0, {}],
+  ['an unused connection does not hold the last task', 0, lastTask({ hasReceived: false })],
+  ['an answered query does not hold the last task', 0, lastTask({ sentAgoMs: 4000 })],
+  ['a query that was answered within a tick does not either', 0, lastTask({}, true)],
+  ['a running query holds the last task', 10, lastTask({ receivedAgoMs: 4000 })],
+  ['so does a query that followed a response within a tick', 10, lastTask({})],
+  ['so does a response that still flows', 10, lastTask({ sentAgoMs: 100 })],
+  ['so does a response that the client has not taken', 10, lastTask({ queuedBytes: 1 }, true)],
+  ['so does a connection with unknown traffic', 10, { ...lastTask({}, true), traffic: new Map() }],
+  [
+    'an idle connection holds a task with a successor',
+    10,
+    { ...lastTask({}, true), network: network({ endpoints }) },
+  ],
   ['a node that does not confirm delays it for a bounded time', 4, { isConfirmed: false }],
   [
     'a task that listens on nothing needs no confirmation',
