@@ -49,6 +49,7 @@ import { serviceLogs, taskLogs } from './logs/logs.ts'
 import { nodeLogs } from './logs/node-logs.ts'
 import { listIngress, reportIngress } from './metrics/ingress-status.ts'
 import { getMetrics } from './metrics/metrics.ts'
+import { listCalls, reportCalls } from './networks/calls.ts'
 import { createNetwork, validateNetwork } from './networks/create-network.ts'
 import { isolateNetwork } from './networks/isolate-network.ts'
 import { inspectNetwork, listNetworks } from './networks/networks.ts'
@@ -180,6 +181,8 @@ const table: { readonly [Name in Exclude<EndpointName, EngineEndpoint>]: Row<Nam
   'POST /mesh/addresses': ['admin', 'audit', addAddress],
   'POST /mesh/addresses/{}/move': ['admin', 'audit', moveAddress],
   'DELETE /mesh/addresses/{}': ['admin', 'audit', removeAddress],
+  'GET /mesh/calls': ['reader', 'no-audit', listCalls],
+  'GET /mesh/calls/self': ['admin', 'no-audit', reportCalls],
   'GET /mesh/stats': ['reader', 'no-audit', getClusterStats],
   'GET /mesh/stats/self': ['admin', 'no-audit', reportStats],
   'GET /mesh/stats/self/{}': ['admin', 'no-audit', reportHistory],

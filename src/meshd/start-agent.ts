@@ -28,6 +28,8 @@ import type { IngressUser } from '#node/ingress-control/ingress-user.ts'
 import { networksOf } from '#model/network.ts'
 import { nodesOf } from '#model/node.ts'
 import { taskById, tasksOfNode } from '#model/task.ts'
+import { CallRecorder } from '#node/network/calls/call-recorder.ts'
+import { runCommand } from '#node/network/host-command.ts'
 import { TaskNetworks } from '#node/network/tasks/task-networks.ts'
 import { readTaskSockets } from '#node/network/tasks/task-sockets.ts'
 import { isServedElsewhere } from '#node/routing/serving-tasks.ts'
@@ -85,6 +87,7 @@ export interface RunningAgent extends AsyncDisposable {
   readonly cleanup: Pick<DiskKeeper, 'prune' | 'error'>
   /** Makes the node report a volume again, because its data or its marker has changed. */
   readonly refreshVolume: (name: string) => void
+  readonly readCalls: CallRecorder['read']
   /** Returns the longest drain timeout among this node's tasks. */
   drainMs(): number
   /** Returns the longest time that disposal may spend on draining and stopping tasks. */
@@ -107,7 +110,9 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
   const isOwnPid = async (pid: number, id: string) =>
     (await findProcess(pid, id)) !== null || (await sharesPids())
   const shared = { ...options, probe, isOwnPid, clock, log: options.log.child('network') }
-  const overlays = engine.networks && new TaskNetworks({ ...shared, engine: engine.networks })
+  const calls = await CallRecorder.open({ ...shared, run: runCommand })
+  const overlays =
+    engine.networks && new TaskNetworks({ ...shared, calls, engine: engine.networks })
   const catalog = () => store.view.catalog
   const where = { parent: options.config.secretsDir, node: node.self }
   const secrets = new SecretsDir({ ...where, engine, catalog, log: options.log })
@@ -217,6 +222,7 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
     taskAccess: (task) => engine.access(task),
     exposedPorts: (image, pull) => engine.exposedPorts?.(image, pull) ?? Promise.resolve([]),
     refreshVolume: (volume) => volumes?.refresh(volume),
+    readCalls: () => calls.read(),
     drainMs: () => agent.drainMs,
     stopMs: () => {
       // Containers outlive the daemon; only processes are stopped.
@@ -226,7 +232,7 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
     },
     withdraw: () => agent.withdraw((task) => isServedElsewhere(store.view, task)),
     async retire() {
-      await Promise.all([agent.retire(), aliases?.keeper.leave()])
+      await Promise.all([agent.retire(), aliases?.keeper.leave(), calls.leave()])
     },
     async [Symbol.asyncDispose]() {
       diskKeeper[Symbol.dispose]()
@@ -237,6 +243,7 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
       stopped.abort()
       sizes.close()
       await agent.stop()
+      await calls[Symbol.asyncDispose]()
       await engine.close()
       await diskMonitor[Symbol.asyncDispose]()
     },

@@ -132,6 +132,12 @@ export const remoteMac = '02:6d:65:73:68:02'
  */
 export const dnsPort = 7953
 
+/**
+ * The TCP port that the doctor probes from one container to another: the discard port (RFC 863), on which
+ * programs do not listen. The kernel responds with a reset, which proves both directions.
+ */
+export const overlayProbePort = 9
+
 /** The TCP port of the ingress on a gateway address, to which nftables redirects the ports of `mesh.http`. */
 export const internalHttpPort = 7954
 

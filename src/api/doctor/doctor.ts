@@ -5,6 +5,7 @@ import { expiriesOf } from '#manager/notify/expiries.ts'
 import { sleep } from '#mesh/base/clock.ts'
 import { asData, isFault, printable } from '#mesh/base/mesh-error.ts'
 import { earliestExpiryMs } from '#mesh/identity/certificate-authority.ts'
+import { listGuardedServices } from '#model/calls/enforcement.ts'
 import { reportCertificates } from '#model/certificates/certificate-report.ts'
 import { demandOf } from '#model/certificates/order-plan.ts'
 import { clusterOf } from '#model/cluster/cluster.ts'
@@ -35,6 +36,7 @@ import { failingControllers } from '#platform/runtime/controller.ts'
 import { figureSchema, ingressErrorsSchema, loadCountsSchema } from '#wire/ingress-counts.ts'
 import { programProblemsSchema } from '../backup/programs.ts'
 import { examineRoutes } from '../edge/route-list.ts'
+import { collectCalls } from '../networks/calls.ts'
 import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import type { QueryOutcome } from '../server/fan-out.ts'
 import { sendJson, sendSlowJson } from '../server/request-context.ts'
@@ -293,7 +295,7 @@ async function examine(context: ApiContext): Promise<Examination> {
     nodesOf(catalog).map(({ id }) => [id, transitionOf(observed, id, beganAtMs)]),
   )
 
-  // The three queries run at the same time.
+  // The queries run at the same time.
   const { isManager } = context
   const outcomes = context.fanOut.queryAll({
     ...slowQueryLimits,
@@ -302,6 +304,8 @@ async function examine(context: ApiContext): Promise<Examination> {
     local: () => observe(context, 0),
   })
   const images = isManager ? examineImages(context) : undefined
+  const calls =
+    isManager && listGuardedServices(catalog).length > 0 ? collectCalls(context) : undefined
   const quorum = isManager ? hasQuorum(context) : null
 
   const isUndecided = ([{ id }, outcome]: Awaited<typeof outcomes>[number]): boolean =>
@@ -355,6 +359,7 @@ async function examine(context: ApiContext): Promise<Examination> {
     ),
     networks: networksOf(catalog).flatMap(({ name, isIngress }) => (isIngress ? [] : name)),
     images: await images,
+    calls: await calls,
     view: context.localView(),
     activeServices: activeServices(),
   }

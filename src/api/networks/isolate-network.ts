@@ -1,10 +1,20 @@
 // `POST /mesh/networks/{id}/isolation`, which keeps the stacks on a network apart.
 import * as z from 'zod'
 import { callGuardOf } from '#model/calls/call-guard.ts'
+import {
+  describeCall,
+  describeCallGap,
+  isCallAllowed,
+  workingCalls,
+  type ClusterCalls,
+} from '#model/calls/cluster-calls.ts'
 import { findUnenforced } from '#model/calls/enforcement.ts'
 import { bypassWarnings, unknownCallerWarnings } from '#model/calls/guard-warnings.ts'
+import { namesAdmitting, widenLabel } from '#model/calls/suggestions.ts'
 import { toJson } from '#model/catalog-object.ts'
+import { countOf, listOf } from '#model/diagnosis/report.ts'
 import type { Network, NetworkIsolation } from '#model/docker.ts'
+import { humanDuration } from '#model/formats/units.ts'
 import { allowRow, parseCallerNames } from '#model/labels/allow-label.ts'
 import { explainMalformed } from '#model/labels/label-row.ts'
 import { isNodeLocal } from '#model/network.ts'
@@ -16,11 +26,13 @@ import { decodeBody } from '../server/decode.ts'
 import { createOrUpdate, type Stored } from '../server/lookup.ts'
 import { sendJson } from '../server/request-context.ts'
 import { requireVersion } from '../server/version-guards.ts'
+import { collectCalls } from './calls.ts'
 import { resolveNetwork } from './networks.ts'
 
 const requestSchema = z.strictObject({
   IsIsolated: z.boolean(),
   Allow: z.array(z.string().max(256)).max(256).exactOptional(),
+  Force: z.boolean().exactOptional(),
 })
 
 /** Isolates an overlay network, or opens it again. No task restarts. */
@@ -29,7 +41,8 @@ export const isolateNetwork: ApiHandler<'POST /mesh/networks/{}/isolation'> = as
   request,
 ) => {
   context.requireManager()
-  const { IsIsolated, Allow } = await decodeBody(request, requestSchema, 'isolation')
+  const { IsIsolated, Allow, Force = false } = await decodeBody(request, requestSchema, 'isolation')
+  const seen = IsIsolated ? await collectCalls(context) : null
 
   const result = await retryOnContention(context, async () => {
     const found = await resolveNetwork(context, request.reference)
@@ -49,10 +62,19 @@ export const isolateNetwork: ApiHandler<'POST /mesh/networks/{}/isolation'> = as
     const { Isolation: current, ...open } = network.body
     const Isolation = IsIsolated ? { Allow: Allow ?? current?.Allow ?? [] } : null
     const Warnings = Isolation ? checkIsolation(view, network, Isolation) : []
+    const checked =
+      seen &&
+      Isolation &&
+      checkCalls(view, network, Isolation, {
+        ...seen,
+        nowMs: context.deps.clock.nowMs(),
+        isForced: Force,
+      })
+
     const body = toJson(Isolation ? { ...open, Isolation } : open)
     const { id, claims } = network
     await context.write([createOrUpdate(view.catalog, { kind: 'network', id, claims, body })])
-    return { Isolation, Warnings }
+    return { Isolation, ...checked, Warnings: [...Warnings, ...(checked?.Warnings ?? [])] }
   })
   sendJson(request, 200, result)
 }
@@ -93,4 +115,48 @@ function checkIsolation(
     ...guarded.flatMap(bypassWarnings),
     ...(body.Spec.Attachable ? [standalone] : []),
   ]
+}
+
+/**
+ * Checks that an isolation refuses no call that works today.
+ *
+ * @returns How long the network was watched, and warnings about the calls that are unknown or will be refused.
+ * @throws ApiError 409 unless it is forced.
+ */
+function checkCalls(
+  { catalog }: ClusterView,
+  { id, createdAtMs }: Stored<Network>,
+  isolation: NetworkIsolation,
+  seen: ClusterCalls & { readonly nowMs: number; readonly isForced: boolean },
+): { WatchedSeconds: number; Warnings: string[] } {
+  const watchedMs = Math.min(seen.watchedMs, Math.max(0, seen.nowMs - createdAtMs))
+  const WatchedSeconds = Math.floor(watchedMs / 1000)
+  const gaps = seen.gaps.map(describeCallGap)
+  const [confirmed = [], unconfirmed = []] = [seen.calls, seen.unconfirmed].map((calls) =>
+    workingCalls(catalog, calls).filter(
+      (call) => call.overlay.id === id && !isCallAllowed(catalog, call, isolation),
+    ),
+  )
+  const broken = [...new Set([...confirmed, ...unconfirmed].map(describeCall))]
+  if (broken.length === 0) return { WatchedSeconds, Warnings: gaps }
+
+  const list = listOf(broken)
+  if (seen.isForced) return { WatchedSeconds, Warnings: [`this refuses ${list}`, ...gaps] }
+
+  const what = `this would refuse ${countOf(broken.length, 'call')}, seen in ${humanDuration(watchedMs)} of watching`
+  if (confirmed.length === 0) {
+    throw conflict(
+      what,
+      `${list}, according to a worker that no longer has a task at either end`,
+      'name the callers that you expect in mesh.allow or --allow, or use --force',
+    )
+  }
+
+  const callees = [...new Set(confirmed.map(({ callee }) => callee))]
+  const [only] = callees.length === 1 ? callees : []
+  const byLabel = only
+    ? `set the label ${widenLabel(catalog, only, seen.calls)} on ${only.name}`
+    : 'set the labels of `meshctl network calls --suggest`'
+  const names = [...isolation.Allow, ...namesAdmitting(catalog, confirmed)]
+  throw conflict(what, list, `${byLabel}, or use --allow ${names.join()}, or --force`)
 }

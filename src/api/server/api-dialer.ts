@@ -176,6 +176,7 @@ const maxErrorBodyBytes = 16 * 1024
 /** The paths that one node requests from another. One that ends with a slash is a prefix. */
 export type NodeRequestKind =
   | '/mesh/audit/self'
+  | '/mesh/calls/self'
   | '/mesh/debug/nodes/'
   | '/mesh/doctor/firewall/self'
   | '/mesh/doctor/self'

@@ -11,6 +11,7 @@ import type { DiagnosticSources } from '#node/doctor/node-parts.ts'
 import type { ContainerEngine } from '#node/containers/container-engine.ts'
 import type { ClusterBlobs } from '#node/images/cluster-blobs.ts'
 import type { RepositoryAccess } from '#model/backup/access.ts'
+import type { CallRecord } from '#model/calls/call-record.ts'
 import type { LogLine, LogQuery } from '#model/container-status.ts'
 import type { ClusterView, IngressPort } from '#model/observed.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
@@ -88,6 +89,8 @@ export interface ApiDeps extends UsageSources {
   readonly exposedPorts: NonNullable<ContainerEngine['exposedPorts']>
   /** Publishes the record of a volume of this node again, after a change that the engine does not report. */
   readonly refreshVolume: (name: string) => void
+  /** Returns this node's record of the calls between containers, up to now. */
+  readonly readCalls: () => Promise<CallRecord>
   /** Returns the driver for a backup repository. `signal` interrupts its calls. */
   readonly openRepository: (access: RepositoryAccess, signal: AbortSignal) => Restic
   /** Lists the folders of a target. `Repository` is empty. */

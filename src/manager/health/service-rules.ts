@@ -1,6 +1,6 @@
 // The rules for services: whether the tasks that should run do.
 import { asData, quote, selectRemedy } from '#mesh/base/mesh-error.ts'
-import { findAmbiguousNames } from '#model/calls/ambiguous-names.ts'
+import { findAmbiguousNames } from '#model/diagnosis/ambiguous-names.ts'
 import { edgeSettingsOf, usedRoutePorts } from '#model/cluster/edge.ts'
 import { nodesOfServices, unservedOf, type Examination } from '#model/diagnosis/observations.ts'
 import { summarizeError } from '#model/diagnosis/redaction.ts'

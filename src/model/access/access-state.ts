@@ -3,7 +3,7 @@ import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { nameClaim, toJson } from '../catalog-object.ts'
 import { recordOfContainer, servedEdgeOf } from '../cluster/edge-containers.ts'
 import { routingOf } from '../cluster/edge.ts'
-import type { PortConfig, ServiceSpec } from '../docker.ts'
+import type { NetworkIsolation, PortConfig, ServiceSpec } from '../docker.ts'
 import type { CompiledEdge } from '../edge/compile.ts'
 import type { EdgeContainerRecord } from '../edge/container-record.ts'
 import type { EdgeContainer } from '../edge/declarations.ts'
@@ -17,6 +17,7 @@ export interface AccessNetwork {
   readonly Name: string
   readonly Driver: string
   readonly Attachable: boolean
+  readonly Isolation?: NetworkIsolation | undefined
 }
 
 /** The input of `listWays`. */
@@ -39,6 +40,7 @@ export const accessStateOf = (view: ClusterView): AccessState => ({
       Name: name,
       Driver: body.Spec.Driver ?? 'overlay',
       Attachable: isAttachable,
+      Isolation: body.Isolation,
     })),
   edge: servedEdgeOf(view),
   recordOf: (container) => recordOfContainer(view, container),

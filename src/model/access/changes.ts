@@ -5,7 +5,7 @@ import { overlapOf } from '../edge/rule-overlap.ts'
 import { coversChecks, hasMovedToStack } from '../edge/scope/guard-strength.ts'
 import { findBypassed } from './bypasses.ts'
 import { allPorts, describeClients, describeGuards, isOpenToAnyone, wayKeyOf } from './way.ts'
-import { withoutRepeats, type AccessWay } from './way.ts'
+import { withoutRepeats, type AccessWay, type AllowedCaller } from './way.ts'
 
 /** A change of one way. */
 export interface WayChange {
@@ -65,9 +65,25 @@ function breadthOf(way: AccessWay): number {
   return way.clients.kind === 'proxies' || isPrivateNetwork(way) ? 1 : 2
 }
 
-const admitsMore = (way: AccessWay, other: AccessWay): boolean =>
-  breadthOf(way) > breadthOf(other) ||
-  (breadthOf(way) > 0 && !coversChecks(checksOf(way), checksOf(other), isSameServer))
+function admitsMore(way: AccessWay, other: AccessWay): boolean {
+  const [callers, otherCallers] = [way, other].map(({ clients }) =>
+    clients.kind === 'network' ? clients.allowed : undefined,
+  )
+  if (otherCallers) return callers?.some((it) => !isAmong(it, otherCallers)) ?? true
+  if (callers) return false
+
+  return (
+    breadthOf(way) > breadthOf(other) ||
+    (breadthOf(way) > 0 && !coversChecks(checksOf(way), checksOf(other), isSameServer))
+  )
+}
+
+const isAmong = (caller: AllowedCaller, others: readonly AllowedCaller[]): boolean =>
+  others.some((other) =>
+    (['service', 'stack', 'port'] as const).every(
+      (key) => other[key] === undefined || other[key] === caller[key],
+    ),
+  )
 
 const checksOf = ({ guards }: AccessWay) => guards.map(({ check }) => check)
 

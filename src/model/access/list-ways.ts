@@ -10,6 +10,7 @@ import { openLabel, readLabel } from '../labels/service-labels.ts'
 import { besideSwarmSuffix } from '../network.ts'
 import { namespaceLabel, type PortView, type ServiceView } from '../service.ts'
 import type { AccessNetwork, AccessState } from './access-state.ts'
+import { callerLookupOf } from './neighbours.ts'
 import { RouteWays } from './route-ways.ts'
 import { allPorts, type AccessClients, type AccessTarget, type AccessWay } from './way.ts'
 
@@ -39,7 +40,7 @@ export function listWays(state: AccessState, isWanted: TargetFilter = () => true
   return [
     ...(state.edge === null ? [] : edgeWays(state.edge, wanted, isWanted)),
     ...wanted.flatMap(({ ports }) => ports),
-    ...networkWays(state.networks, workloads, isWanted),
+    ...networkWays(state, workloads, isWanted),
   ]
 }
 
@@ -164,7 +165,7 @@ function edgeWays(
 }
 
 function networkWays(
-  networks: readonly AccessNetwork[],
+  { networks, services }: AccessState,
   workloads: readonly Workload[],
   isWanted: TargetFilter,
 ): AccessWay[] {
@@ -187,20 +188,32 @@ function networkWays(
     }
   }
 
+  const callersOf = callerLookupOf(services)
   return [...groups.values()].flatMap(({ network, members }) => {
     const { Name: name } = network
     const clients = clientsOfNetwork(network, members)
     const way = { kind: 'network', name, address: `network ${name}`, port: allPorts } as const
-    return members.filter(isWanted).map((target) => ({ ...way, target, clients, guards: [] }))
+    return members.filter(isWanted).map((target) => {
+      const hasRules = network.Driver === 'overlay' && target.kind === 'service'
+      const allowed = hasRules ? callersOf(target.name, network.Isolation) : undefined
+      return { ...way, target, clients: allowed ? { ...clients, allowed } : clients, guards: [] }
+    })
   })
 }
 
 function clientsOfNetwork(
-  { Name, Driver, Attachable }: AccessNetwork,
+  { Name, Driver, Attachable, Isolation }: AccessNetwork,
   members: readonly AccessTarget[],
 ): AccessClients {
   if (Name === 'host' || Driver === 'macvlan' || Driver === 'ipvlan') return { kind: 'anyone' }
   const owners = new Set(members.map(({ stack, name }) => stack || name))
   const isAttachable = Attachable || Driver !== 'overlay'
-  return { kind: 'network', members, isAttachable, isPrivate: owners.size === 1 && !isAttachable }
+  const canIsolate = Driver === 'overlay' && Isolation === undefined
+  return {
+    kind: 'network',
+    members,
+    isAttachable,
+    canIsolate,
+    isPrivate: owners.size === 1 && !isAttachable,
+  }
 }

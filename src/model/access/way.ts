@@ -25,6 +25,14 @@ export interface AccessGuard {
   readonly check: GuardCheck
 }
 
+/** A service with its stack, a whole stack or, with neither, every container. */
+export interface AllowedCaller {
+  readonly service?: string
+  readonly stack?: string | undefined
+  /** The only port that it may call. */
+  readonly port?: number
+}
+
 /** Who can connect to a way, before its guards. */
 export type AccessClients =
   /** `node`: the programs of a node. `proxies`: the edge's trusted proxies. */
@@ -44,6 +52,10 @@ export type AccessClients =
       readonly isAttachable: boolean
       /** Whether only the services of one stack can use it. */
       readonly isPrivate: boolean
+      /** Whether it is an overlay network that is not isolated yet. */
+      readonly canIsolate: boolean
+      /** The only callers beside its own tasks, if the target is a guarded service. */
+      readonly allowed?: readonly AllowedCaller[]
     }
 
 /** A part of a way's requests that a route with a higher priority takes. */
@@ -117,7 +129,11 @@ export function describeClients({ clients, target }: AccessWay): string {
     const { kind, through } = clients
     return clientTexts[kind] + (through ? ` through network ${through.join(' or ')}` : '')
   }
-  const { members, isAttachable } = clients
+  const { members, isAttachable, allowed } = clients
+  if (allowed) {
+    return `only ${[...new Set(allowed.map(describeAllowed))].join(', ') || 'its own tasks'}`
+  }
+
   const named = members.slice(0, maxNamedMembers).filter(({ name }) => name !== target.name)
   const more = members.length - 1 - named.length
   const names = [
@@ -126,6 +142,11 @@ export function describeClients({ clients, target }: AccessWay): string {
     ...(isAttachable ? ['attached containers'] : []),
   ]
   return listOf(names) || 'its own tasks'
+}
+
+function describeAllowed({ service, stack, port }: AllowedCaller): string {
+  const who = service ?? (stack === undefined ? 'containers' : `stack ${stack}`)
+  return port === undefined ? who : `${who} on port ${port}`
 }
 
 /** Lists the addresses within a way that another route guards or refuses. */

@@ -37,16 +37,20 @@ export const callerIdentityOf = (service: ServiceView): CallSource => ({
   stack: stackOfService(service),
 })
 
+/** The catalog, or a lookup by name among services that are only planned. */
+type ServiceNames = CatalogReader | ((name: string) => ServiceView | undefined)
+
 /** Resolves a name to a service of `ownStack`, else to the service with that full name, else to a stack. */
 export function grantOf(
-  catalog: CatalogReader,
+  services: ServiceNames,
   { name, ...port }: CallerName,
   ownStack?: string,
 ): CallGrant {
   if (name === '*') return port
-  const sibling = ownStack === undefined ? undefined : serviceByName(catalog, `${ownStack}_${name}`)
-  const service =
-    sibling && stackOfService(sibling) === ownStack ? sibling : serviceByName(catalog, name)
+  const find = (full: string) =>
+    typeof services === 'function' ? services(full) : serviceByName(services, full)
+  const sibling = ownStack === undefined ? undefined : find(`${ownStack}_${name}`)
+  const service = sibling && stackOfService(sibling) === ownStack ? sibling : find(name)
   return service === undefined ? { stack: name, ...port } : { serviceId: service.id, ...port }
 }
 
@@ -57,7 +61,7 @@ export function grantOf(
  * @param isolation - That of the network, if it is isolated.
  */
 export function callGuardOf(
-  catalog: CatalogReader,
+  services: ServiceNames,
   service: ServiceView,
   isolation: NetworkIsolation | undefined,
 ): CallGuard | undefined {
@@ -70,8 +74,8 @@ export function callGuardOf(
   const byNetwork = (isolation?.Allow ?? []).flatMap((item) => parseCallerNames(item) ?? [])
   const grants: CallGrant[] = [
     hasLabel || stack === undefined ? { serviceId: service.id } : { stack },
-    ...byLabel.map((name) => grantOf(catalog, name, stack)),
-    ...byNetwork.map((name) => grantOf(catalog, name)),
+    ...byLabel.map((name) => grantOf(services, name, stack)),
+    ...byNetwork.map((name) => grantOf(services, name)),
   ]
   const isOpen = grants.some((grant) => grant.port === undefined && isGrantedTo(grant, {}))
   return isOpen ? undefined : grants

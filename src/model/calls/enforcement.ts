@@ -31,6 +31,14 @@ export function findUnenforced(
   return null
 }
 
+/** Lists the services that refuse some callers on one of their networks. */
+export const listGuardedServices = (catalog: CatalogReader): ServiceView[] =>
+  servicesOf(catalog).filter((service) =>
+    service.template.overlayIds.some((id) =>
+      callGuardOf(catalog, service, getBody(catalog, 'network', id)?.Isolation),
+    ),
+  )
+
 /** Finds the services that are guarded or that a guard admits, in one version of the catalog. */
 export class GuardedServices {
   readonly #catalog: CatalogReader

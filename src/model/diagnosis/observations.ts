@@ -6,6 +6,7 @@ import type { ProgramProblems } from '../backup/programs.ts'
 import type { CertificateReport } from '../certificates/certificate-report.ts'
 import type { Node } from '../docker.ts'
 import type { FilteredPort } from './filtered-port.ts'
+import type { ClusterCalls } from '../calls/cluster-calls.ts'
 import type { ManagerInventory } from '../images/report.ts'
 import { nodeById } from '../node.ts'
 import type { ClusterView, DiskFault, DiskPressure } from '../observed.ts'
@@ -456,6 +457,8 @@ export interface Examination {
   readonly images?:
     | { readonly images: readonly ApiImage[]; readonly managers: readonly ManagerInventory[] }
     | undefined
+  /** The calls between services. Absent on a worker, and if no service is guarded. */
+  readonly calls?: ClusterCalls | undefined
 }
 
 /** A node that responded. */

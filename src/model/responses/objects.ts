@@ -114,6 +114,8 @@ export interface ApiNetwork {
 /** The response of `POST /mesh/networks/{id}/isolation`. */
 export interface IsolationResult {
   readonly Isolation: NetworkIsolation | null
+  /** For how long the network's calls were recorded. Absent when it is opened. */
+  readonly WatchedSeconds?: number
   readonly Warnings: readonly string[]
 }
 

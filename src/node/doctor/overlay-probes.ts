@@ -8,6 +8,7 @@ import dnsPacket from 'dns-packet'
 import { sleep, withTimeout, type Clock } from '#mesh/base/clock.ts'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
 import { noResponse, type OverlayObservation } from '#model/diagnosis/observations.ts'
+import { overlayProbePort } from '#model/network.ts'
 import { inNetworkNamespace } from '#platform/kernel/network-namespace.ts'
 import type { NetworkEndpoint, OverlayNetwork } from '#wire/tables/network-table.ts'
 import type { ObservedParts } from './node-parts.ts'
@@ -32,11 +33,6 @@ const maxPaths = 256
  * of its own.
  */
 const targetsPerNode = 2
-/**
- * The discard port (RFC 863), on which programs do not listen. The container's kernel responds with
- * a reset, which proves both directions, and its program notices nothing.
- */
-const closedPort = 9
 
 /** Probes DNS, the other nodes and a virtual IP on each network that has a container on this node. */
 export async function probeOverlays(parts: ObservedParts): Promise<OverlayObservation[]> {
@@ -158,7 +154,7 @@ async function probeTcp(pid: number, address: string, clock: Clock): Promise<str
       const socket = new Socket({ handle: new BoundSocket({ host: '0.0.0.0' }) })
       sockets.defer(() => void socket.destroy())
       socket.on('error', (error) => resolve(describe(error)))
-      socket.connect(closedPort, address, () => resolve(null))
+      socket.connect(overlayProbePort, address, () => resolve(null))
     })
   } catch (error) {
     return describe(error)

@@ -15,9 +15,9 @@ export const checkedMark = '0x2000'
 const foreignMark = '0x8000'
 
 /** The sizes of the sets that record answered and refused calls. Small, because they slow every listing. */
-const callSets = { seen: 4096, refused: 1024 } as const
+export const callSets = { seen: 4096, refused: 1024 } as const
 /** How long a call stays in its set after its last packet. */
-const callTimeoutSeconds = 900
+export const callTimeoutSeconds = 900
 
 /** Returns the rule that records a call. It has no verdict, because a full set ends the rule. */
 export const record = (set: keyof typeof callSets): string =>

@@ -24,6 +24,7 @@ import {
   taskBridgeOf,
   type NetworkFailure,
 } from './engine-plan.ts'
+import type { CallRecorder } from './calls/call-recorder.ts'
 import { ClosedFallbackPorts } from './closed-fallback-ports.ts'
 import { syncDnsAccess, warnOfInputPolicy } from './dns-access.ts'
 import { Firewall } from './firewall.ts'
@@ -58,6 +59,7 @@ export interface HostNetworksDeps extends DriverDeps, VethBindingsDeps {
    */
   readonly ingressUser?: TapOwner | null
   readonly run: RunCommand
+  readonly calls?: CallRecorder
   /** Receives the result of every check of the machine. */
   readonly onStatus: (status: NetworkStatus) => void
   /** Called when the rules of a table are in force. */
@@ -590,7 +592,9 @@ export class HostNetworks implements Disposable {
       this.#isLeaving ? undefined : this.#fallbackPorts.current,
       table.peerAddresses,
     )
+    await this.#deps.calls?.beforeRules(networks)
     const wasReplaced = await this.#firewall.apply({ ...overlayRules(input), ...guards })
+    this.#deps.calls?.afterRules(networks, wasReplaced)
 
     const vips = virtualIpsOf(networks)
     await this.#lostPeers.update(networks, this.#members)

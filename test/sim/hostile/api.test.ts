@@ -22,6 +22,7 @@ import { createVolume, updateVolume, volumeById } from '#model/volumes/volume.ts
 import { serveBackupProxy } from '#node/backup/proxy.ts'
 import { serveBackupStore } from '#node/backup/store.ts'
 import { blobName } from '#node/images/blob-store.ts'
+import type { CallReport } from '#model/responses/calls.ts'
 import type { ApiSettings } from '#model/responses/settings.ts'
 import { ClusterBlobs } from '#node/images/cluster-blobs.ts'
 import type { StreamKind } from '#node/streams/node-streams.ts'
@@ -69,6 +70,8 @@ interface ResponseProbe {
   readonly others?: (reply: ApiReply, api: ApiServer) => unknown
   /** The worker's answer, if the request has no schema from which it can be generated. */
   readonly respond?: (api: ApiServer) => string
+  /** The texts of generated answers, if the usual texts would name nothing. */
+  readonly texts?: readonly string[]
 }
 
 const ofManager = ({ json }: ApiReply): unknown =>
@@ -79,6 +82,14 @@ const ofManager = ({ json }: ApiReply): unknown =>
 /** A text is the reason why a kind has no probe here. */
 const probes: Readonly<Record<NodeRequestKind, ResponseProbe | string>> = {
   '/mesh/audit/self': { request: 'GET /mesh/audit', others: ofManager },
+  '/mesh/calls/self': {
+    request: 'GET /mesh/calls?suggest=1',
+    others: ({ json }) => {
+      const { Calls, Suggestions, WatchedSeconds } = json as CallReport
+      return { Calls, Suggestions, WatchedSeconds }
+    },
+    texts: ['vault'],
+  },
   '/mesh/debug/nodes/': {
     request: `GET /mesh/debug/nodes/${worker}`,
     others: ({ json }) =>
@@ -157,6 +168,13 @@ async function startWithWorker(context: TestContext, respond: (url: string) => s
     Mode: { Replicated: { Replicas: 2 } },
   }
   await api.call('POST', '/services/create', { Name: 'web', ...spec })
+  // The worker has no task of this service.
+  await api.call('POST', '/networks/create', { Name: 'vault', Driver: 'overlay' })
+  await api.call('POST', '/services/create', {
+    Name: 'vault',
+    TaskTemplate: { ...spec.TaskTemplate, Networks: [{ Target: 'vault' }] },
+    Mode: { Replicated: { Replicas: 0 } },
+  })
   api.mesh.apply([createVolume('data', { Name: 'data', Home: manager, Epoch: 1, Services: [] })])
   api.mesh.volumes.set(worker, new Map([['data', { exists: true, hasData: true }]]))
   const call = (request: string): Promise<ApiReply> => {
@@ -185,7 +203,8 @@ test("a worker's answers change nothing about other nodes, and fail no command",
     const { request, others = () => null, respond = () => '' } = probe
     forge = null
     const expected = others(await call(request), api)
-    forge = (schema) => (schema ? JSON.stringify(arbitrary(schema, random, texts)) : respond(api))
+    forge = (schema) =>
+      schema ? JSON.stringify(arbitrary(schema, random, probe.texts ?? texts)) : respond(api)
     for (let round = 0; round < rounds; round++) {
       requested.length = 0
       const reply = await call(request)

@@ -1,4 +1,5 @@
 import type { Command } from 'commander'
+import { listCalls } from './calls.ts'
 import { isolateNetwork } from './isolate.ts'
 import {
   connectContainer,
@@ -9,7 +10,13 @@ import {
   pruneNetworks,
   removeNetworks,
 } from './network.ts'
-import { collect, objectFormatHelp, withListFlags, withOptions } from '../flags/common-flags.ts'
+import {
+  collect,
+  listFormatHelp,
+  objectFormatHelp,
+  withListFlags,
+  withOptions,
+} from '../flags/common-flags.ts'
 import { booleanOptions } from '../flags/flag-values.ts'
 import type { WithSession } from '../session/session.ts'
 
@@ -52,6 +59,14 @@ export function addNetworkCommands(program: Command, withSession: WithSession): 
     .action(withSession(inspectNetworks))
 
   network
+    .command('calls [service]')
+    .description('Show who has called whom on overlay networks, and who was refused')
+    .option('--refused', 'Show only refused calls')
+    .option('--suggest', 'Print the mesh.allow labels that admit the answered calls')
+    .option('--format <format>', listFormatHelp)
+    .addHelpText('after', '\nExample:\n  meshctl network calls --suggest shop_db')
+    .action(withSession(listCalls))
+  network
     .command('isolate <network>')
     .description('Keep the stacks on an overlay network apart')
     .option(
@@ -60,6 +75,7 @@ export function addNetworkCommands(program: Command, withSession: WithSession): 
       collect,
     )
     .option('--off', 'Open the network again')
+    .option('-f, --force', 'Isolate it although that refuses calls that were seen')
     .addHelpText('after', '\nExample:\n  meshctl network isolate --allow mon_prometheus:9100 proxy')
     .action(withSession(isolateNetwork))
 

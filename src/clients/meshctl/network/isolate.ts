@@ -1,27 +1,29 @@
 // `meshctl network isolate`.
 import { usageError } from '../session/command-error.ts'
 import { printWarnings, type Session } from '../session/session.ts'
+import { describeWatch } from './calls.ts'
 
 interface IsolateFlags {
   readonly allow?: readonly string[]
   readonly off?: boolean
+  readonly force?: boolean
 }
 
 /** Isolates a network or opens it again, and prints who may call on it now. */
 export async function isolateNetwork(
   session: Session,
   name: string,
-  { allow, off }: IsolateFlags,
+  { allow, off, force = false }: IsolateFlags,
 ): Promise<void> {
   if (off && allow) throw usageError('--allow and --off cannot be combined')
   const Allow = allow
     ?.filter((list) => list !== '' && list !== 'none')
     .flatMap((list) => list.split(',').map((item) => item.trim()))
-  const { Isolation, Warnings } = await session.client.call(
+  const { Isolation, WatchedSeconds, Warnings } = await session.client.call(
     'POST /mesh/networks/{}/isolation',
     name,
     {
-      body: { IsIsolated: off !== true, ...(Allow && { Allow }) },
+      body: { IsIsolated: off !== true, Force: force, ...(Allow && { Allow }) },
     },
   )
 
@@ -30,4 +32,5 @@ export async function isolateNetwork(
   session.io.out(
     `${name} is ${Isolation ? 'isolated' : 'open'}: a service without mesh.allow accepts ${callers}\n`,
   )
+  if (WatchedSeconds !== undefined) session.io.out(describeWatch(WatchedSeconds))
 }

@@ -1,5 +1,6 @@
 import type { AddressReport, AddressResult } from '../../addresses/report.ts'
 import type { ProgramProblems } from '../../backup/programs.ts'
+import type { CallRecord } from '../../calls/call-record.ts'
 import type { CertificateReport } from '../../certificates/certificate-report.ts'
 import type { NodeLabels } from '../../cluster/node-preset.ts'
 import type { ApiSwarmHostFacts, SwarmHostFacts } from '../../cluster/swarm-import.ts'
@@ -20,6 +21,7 @@ import type { VolumeReport } from '../../volumes/report.ts'
 import type { MoveStarted } from '../../volumes/transfer-report.ts'
 import type * as access from '../access.ts'
 import type * as backups from '../backups.ts'
+import type { CallReport } from '../calls.ts'
 import type * as extensions from '../extensions.ts'
 import type * as images from '../images.ts'
 import type * as objects from '../objects.ts'
@@ -145,6 +147,10 @@ export interface Endpoints extends DataEndpoints {
   }
   'POST /mesh/networks/validate': { body: requests.NetworkCreateBody; response: EmptyResult }
 
+  'GET /mesh/calls': {
+    query: { service?: string | undefined; suggest?: Flag }
+    response: CallReport
+  }
   'GET /mesh/access': { query: Stale & { name?: string }; response: access.AccessReport }
   /** Tells what a change would open and close, and stores nothing. */
   'POST /mesh/access/validate': { body: access.AccessProposal; response: access.AccessPreview }
@@ -261,6 +267,7 @@ export interface Endpoints extends DataEndpoints {
     query: { index?: number }
     response: { startedAtMs: number; endedAtMs: number; observation: NodeObservation }
   }
+  'GET /mesh/calls/self': { response: CallRecord }
   'GET /mesh/import/self': { response: SwarmHostFacts }
   'GET /mesh/ingress/self': { query: { errors?: boolean }; response: extensions.IngressReport }
   'GET /mesh/logs': object

@@ -11,6 +11,7 @@ import type { NetworkTable } from '#wire/tables/network-table.ts'
 import { readSocketTraffic } from './connection-activity.ts'
 import { DrainAcks, type Gossip } from './drain-acks.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
+import type { CallRecorder } from '../calls/call-recorder.ts'
 import type { NetworkFailure } from '../engine-plan.ts'
 import type { PeerPorts } from '../guard-rules.ts'
 import { runCommand } from '../host-command.ts'
@@ -30,6 +31,7 @@ export interface TaskNetworksDeps extends DriverDeps, VethBindingsDeps {
   readonly node: Gossip
   readonly store: { readonly view: ClusterView }
   readonly config: PeerPorts
+  readonly calls: CallRecorder
   readonly ingressUser: TapOwner | null
   readonly tables: {
     onNetworks(listener: (table: NetworkTable) => void): () => void

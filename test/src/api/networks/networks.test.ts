@@ -298,7 +298,7 @@ test('a node shows why it takes no tasks with overlay networks', async () => {
 })
 
 test('an isolation keeps its callers until they are replaced, and refuses a malformed name', async () => {
-  await using server = await startApi()
+  await using server = await startApi({}, { nodes: ['n1'] })
   await addNetwork(server, 'proxy')
   const isolate = (body: object) =>
     server.call('POST', '/mesh/networks/proxy/isolation', { IsIsolated: true, ...body })

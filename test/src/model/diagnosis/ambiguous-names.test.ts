@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { findAmbiguousNames } from '#model/calls/ambiguous-names.ts'
+import { findAmbiguousNames } from '#model/diagnosis/ambiguous-names.ts'
 import { namespaceLabel } from '#model/service.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
 

@@ -1,0 +1,59 @@
+// What the neighbours of a service on a network may call, and which guards of the edge they get past.
+import { callGuardOf } from '../calls/call-guard.ts'
+import { listOf } from '../diagnosis/report.ts'
+import type { NetworkIsolation } from '../docker.ts'
+import { openLabel } from '../labels/service-labels.ts'
+import { stackOfService, type ServiceView } from '../service.ts'
+import { isOpenOnPurpose } from './bypasses.ts'
+import type { AccessWay, AllowedCaller } from './way.ts'
+
+/** Returns the callers that a service accepts on an overlay network, or undefined if it accepts all. */
+export type CallerLookup = (
+  name: string,
+  isolation?: NetworkIsolation,
+) => AllowedCaller[] | undefined
+
+/** Builds the `CallerLookup` for services that may only be planned. A service's own tasks are left out. */
+export function callerLookupOf(services: readonly ServiceView[]): CallerLookup {
+  const byName = new Map(services.map((it) => [it.name, it]))
+  const byId = new Map(services.map((it) => [it.id, it]))
+  return (name, isolation) => {
+    const service = byName.get(name)
+    const guard = service && callGuardOf((other) => byName.get(other), service, isolation)
+    return guard?.flatMap(({ serviceId = '', ...grant }) => {
+      const caller = byId.get(serviceId)
+      if (caller === service) return []
+      return caller ? { ...grant, service: caller.name, stack: stackOfService(caller) } : grant
+    })
+  }
+}
+
+/** Reports each network on which other stacks or projects can call a target past the guard of its route. */
+export function findSharedNetworks(ways: readonly AccessWay[]): { what: string; hint: string }[] {
+  const guarded = new Set(ways.flatMap(({ target, guards }) => (guards.length > 0 ? target : [])))
+  const shared = ways.filter(
+    (way) => guarded.has(way.target) && isOpenToOthers(way) && !isOpenOnPurpose(way),
+  )
+
+  return [...Map.groupBy(shared, ({ name }) => name)].map(([name, own]) => {
+    // The names of a container's networks are data.
+    const network = /^\w[\w.-]{0,127}$/.test(name) ? name : 'NETWORK'
+    const canIsolate = own.every(
+      ({ target, clients }) =>
+        target.kind === 'service' && clients.kind === 'network' && clients.canIsolate,
+    )
+    const remedy = canIsolate
+      ? `run \`meshctl network isolate ${network}\``
+      : 'give each application its own network, and after an import name that in `meshctl edge update --reach-add`'
+    return {
+      what: `other applications on network ${network} can call ${listOf(own.map(({ target }) => target.name))} past the guards of the edge`,
+      hint: `the edge needs no shared network, so ${remedy}; if it is open on purpose, add ${network} to the label ${openLabel}`,
+    }
+  })
+}
+
+/** Whether a way is a network without rules that has a member of another stack or project. */
+const isOpenToOthers = ({ clients, target }: AccessWay): boolean =>
+  clients.kind === 'network' &&
+  clients.allowed === undefined &&
+  clients.members.some(({ stack }) => stack !== target.stack)

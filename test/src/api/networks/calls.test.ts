@@ -1,0 +1,133 @@
+// What commands say about the calls between services, against the API of a fake cluster.
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { accessCheck } from '#manager/health/access-rules.ts'
+import type { Reachability } from '#manager/health/check.ts'
+import type { CallRecord } from '#model/calls/call-record.ts'
+import { mergeCallRecords } from '#model/calls/cluster-calls.ts'
+import type { Examination } from '#model/diagnosis/observations.ts'
+import { namespaceLabel } from '#model/service.ts'
+import { startApi, type ApiServer } from '#test/support/api-server.ts'
+import { meshctl } from '#test/support/fakes/fake-io.ts'
+import { succeeded } from '#test/support/meshctl.ts'
+import { addNetwork, specOn } from './network-calls.ts'
+
+const call = (from: string, to: string, port: number, tries = 0) =>
+  ({
+    network: 'proxy',
+    from,
+    isFromContainer: false,
+    to,
+    protocol: 'tcp',
+    port,
+    isRefused: tries > 0,
+    tries,
+    lastAtMs: Date.now(),
+  }) as const
+const record: CallRecord = {
+  atMs: Date.now(),
+  watchedMs: 6 * 86_400_000,
+  missedAtMs: null,
+  calls: [
+    call('shop_web', 'shop_db', 5432),
+    call('mon_mon', 'shop_web', 9100),
+    call('mon_mon', 'shop_db', 5432, 14),
+    call('removed', 'shop_db', 5432),
+  ],
+}
+
+const specOf = (name: string, labels = {}) =>
+  specOn(name, ['proxy'], {
+    Labels: { [namespaceLabel]: name.split('_')[0], ...labels },
+    Mode: { Replicated: { Replicas: 0 } },
+  })
+
+async function start(): Promise<ApiServer> {
+  const api = await startApi({ readCalls: () => Promise.resolve(record) }, { nodes: ['n1'] })
+  await addNetwork(api, 'proxy')
+  for (const name of ['shop_web', 'shop_db', 'mon_mon']) {
+    await api.call('POST', '/services/create', specOf(name))
+  }
+  return api
+}
+
+const run = (api: ApiServer, line: string) => succeeded(meshctl(api.socketPath, line.split(' ')))
+const rowsOf = async (api: ApiServer, line: string) =>
+  (await run(api, line)).out.replaceAll(/ +/g, ' ').trim().split('\n').slice(1)
+
+function findingsOf({ mesh }: ApiServer, nowMs = record.atMs): string {
+  const view = mesh.view()
+  const calls = mergeCallRecords(view, new Map([[mesh.self, record]]), record)
+  const findings = accessCheck.findings({ view, calls, nowMs } as Examination, {} as Reachability)
+  return findings.map(({ what, hint }) => `${what}; ${hint}`).join('\n')
+}
+
+test('suggestions admit the answered calls, and none that was or is refused', async () => {
+  await using api = await start()
+  assert.deepEqual(await rowsOf(api, 'network calls --suggest'), [
+    'mon_mon mesh.allow=none',
+    'shop_db mesh.allow=web',
+    'shop_web mesh.allow=mon_mon:9100',
+  ])
+  const { out, err } = await run(api, 'network calls --refused')
+  assert.match(out, /STATE\nmon_mon +shop_db +5432.tcp .*refused \(14 tries\), now allowed\n$/)
+  assert.match(err, /watched for 6 days/)
+
+  assert.match((await run(api, 'network isolate --force proxy')).err, /refuses mon_mon -> shop_web/)
+  assert.deepEqual(await rowsOf(api, 'network calls --suggest shop_web'), [
+    'shop_web mesh.allow=none',
+  ])
+  assert.match(
+    findingsOf(api),
+    /^service shop_db has refused mon_mon.*mesh.allow=shop,mon_mon:5432$/,
+  )
+  assert.equal(findingsOf(api, record.atMs + 7_200_000), '')
+})
+
+test('isolation refuses to break a seen call, and each of its hints works', async () => {
+  await using api = await start()
+  const isolate = () => meshctl(api.socketPath, 'network isolate --allow none proxy'.split(' '))
+  const { code, err } = await isolate()
+  assert.equal(code, 4)
+  assert.match(
+    err,
+    /1 call, .*watching.*mesh.allow=shop,mon_mon:9100 on shop_web.*--allow mon_mon:9100/s,
+  )
+
+  assert.match((await run(api, 'network isolate --allow mon_mon:9100 proxy')).out, /watched for/)
+  assert.equal((await isolate()).code, 4)
+  await run(api, 'service update -d --label-add mesh.allow=shop,mon_mon:9100 shop_web')
+  assert.equal((await isolate()).code, 0)
+  assert.match((await run(api, 'access shop_web')).out, /only stack shop, mon_mon on port 9100/)
+})
+
+test('a preview says whether a label admits more or fewer callers', async () => {
+  await using api = await start()
+  await run(api, 'network isolate --force proxy')
+  const effects = []
+  for (const allow of ['shop', 'web', 'web,mon:1', '*']) {
+    const { json } = await api.call('POST', '/mesh/access/validate', {
+      Services: [specOf('shop_db', { 'mesh.allow': allow })],
+    })
+    effects.push(
+      (json as { Changes: { Effect: string }[] }).Changes.map(({ Effect }) => Effect).join(),
+    )
+  }
+  assert.deepEqual(effects, ['', 'restricts', 'opens', 'opens'])
+})
+
+test('the doctor names a login that other stacks get past, until the network is isolated', async () => {
+  await using api = await start()
+  await run(api, 'edge enable')
+  const login = {
+    'traefik.enable': 'true',
+    'traefik.http.routers.one.rule': 'Host(`one.test`)',
+    'traefik.http.routers.one.middlewares': 'one',
+    'traefik.http.middlewares.one.basicauth.users': 'ann:{SHA}GpHWL3ymc5liWkNopqtdSjuqYHM=',
+    'traefik.http.services.one.loadbalancer.server.port': '80',
+  }
+  await api.call('POST', '/services/create', specOf('wiki_web', login))
+  assert.match(findingsOf(api), /can call wiki_web past.*network isolate proxy/)
+  await run(api, 'network isolate --force proxy')
+  assert.doesNotMatch(findingsOf(api), /wiki_web/)
+})
