@@ -1,7 +1,7 @@
 // Decides on the calls between services that the kernel redirects to the ingress (`mesh.http`).
 import type { NodeId } from '#mesh/base/ids.ts'
 import { isInCidr } from '#mesh/base/ipv4.ts'
-import { mayCall } from '#model/calls/call-guard.ts'
+import { mayCall } from '#model/calls/call-grant.ts'
 import type { Address } from '#platform/io/loop.ts'
 import { internalUpstreamKey } from '#wire/tables/route-table.ts'
 import type { NetworkTable, OverlayNetwork } from '#wire/tables/network-table.ts'

@@ -8,7 +8,8 @@ import { nodesOf, type NodeView } from '../node.ts'
 import type { ClusterView } from '../observed.ts'
 import { networksOfVersions, serviceByName, type ServiceView } from '../service.ts'
 import { tasksOfNode } from '../task.ts'
-import { callerIdentityOf, callGuardOf, mayCall, type CallSource } from './call-guard.ts'
+import { mayCall, type CallSource } from './call-grant.ts'
+import { callerIdentityOf, callGuardOf } from './call-guard.ts'
 import { callRetentionMs, joinCalls, type CallRecord, type RecordedCall } from './call-record.ts'
 
 /** A recorded call whose services are still on its network. */

@@ -9,7 +9,8 @@ import { nodeById, type NodeView } from '../node.ts'
 import type { ClusterView, NodeRecord } from '../observed.ts'
 import { serviceById, servicesOf, type ServiceView } from '../service.ts'
 import { tasksOfService } from '../task.ts'
-import { callerIdentityOf, callGuardOf, isGrantedTo, type CallGuard } from './call-guard.ts'
+import { isGrantedTo, type CallGuard } from './call-grant.ts'
+import { callerIdentityOf, callGuardOf } from './call-guard.ts'
 
 /** Returns why a node cannot enforce guards, or null if no reason is known. */
 export function whyCannotEnforce(node: NodeView, record: NodeRecord | undefined): string | null {

@@ -3,7 +3,8 @@ import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { allowLabel, type CallerName } from '../labels/allow-label.ts'
 import { readLabel } from '../labels/service-labels.ts'
 import { servingOf, stackOfService, type ServiceView } from '../service.ts'
-import { grantOf, isGrantedTo, mayCall } from './call-guard.ts'
+import { isGrantedTo, mayCall } from './call-grant.ts'
+import { grantOf } from './call-guard.ts'
 import { sourceOfCall, workingCalls, type ClusterCall } from './cluster-calls.ts'
 
 /** A service that calls more ports than this is named without a port. */

@@ -1,6 +1,6 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { StartCondition } from '#model/observed.ts'
-import type { CallGuard } from '#model/calls/call-guard.ts'
+import type { CallGuard } from '#model/calls/call-grant.ts'
 import type { OverlayIdentity } from '#model/network.ts'
 
 /**

@@ -27,6 +27,7 @@ const requestTo =
   (target: LoadTarget): Take =>
   (permit) =>
     permit.takeRequest() ?? permit.takeTarget(target)
+const call: Take = (permit) => requestTo(site(1))(permit.begin(permit.address, false, true))
 
 /** Takes permits until one is refused, or until there are `max`. */
 function fill(load: NodeLoad, source: string | ((at: number) => string), take: Take, max = 1e6) {
@@ -188,7 +189,6 @@ test('fixed limits hold across threads, and a release frees all that a permit ho
 })
 
 test('visitors cannot starve internal calls, nor one internal caller the visitors', () => {
-  const call: Take = (permit) => requestTo(site(1))(permit.begin(permit.address, false, true))
   const [full] = twoThreads()
   assert.equal(fill(full, manySources, request).refusal, 'source-share')
   const { permits } = fill(full, '172.16.0.1', call)

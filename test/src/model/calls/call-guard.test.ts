@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { callerIdentityOf, callGuardOf, mayCall } from '#model/calls/call-guard.ts'
+import { mayCall } from '#model/calls/call-grant.ts'
+import { callerIdentityOf, callGuardOf } from '#model/calls/call-guard.ts'
 import { GuardedServices, whyCannotEnforce } from '#model/calls/enforcement.ts'
 import { allowLabelWarnings } from '#model/calls/guard-warnings.ts'
 import { parseMeshLabels } from '#model/labels/mesh-labels.ts'
