@@ -202,6 +202,11 @@ const table: { readonly [Name in Exclude<EndpointName, EngineEndpoint>]: Row<Nam
   'GET /mesh/settings/self': ['admin', 'no-audit', reportSettings],
   'GET /mesh/import': ['admin', 'no-audit', listImportFacts],
   'GET /mesh/import/self': ['admin', 'no-audit', reportImportFacts],
+  'GET /mesh/import/probe': [
+    'admin',
+    'no-audit',
+    lazily(async () => (await import('./edge/site-probe.ts')).probeSite),
+  ],
   'GET /mesh/node-presets': ['admin', 'no-audit', listNodePresets],
   'POST /mesh/node-presets/{}': ['admin', 'audit', putNodePreset],
   'GET /mesh/watch': ['reader', 'no-audit', watchCluster],

@@ -4,6 +4,7 @@ import * as z from 'zod'
 import type { SwarmHostFacts } from '#model/cluster/swarm-import.ts'
 import type { ApiNetwork } from '#model/responses/objects.ts'
 import { readMountTable, sharedMountPointsOf } from '#node/volumes/mount-table.ts'
+import { ownAddresses, ownNetworkId } from '#platform/runtime/own-network.ts'
 import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import { sendJson } from '../server/request-context.ts'
 
@@ -43,7 +44,8 @@ async function readFacts({ engine }: ApiContext): Promise<SwarmHostFacts> {
 
 /** `GET /mesh/import/self`: this machine's facts. Managers call it on every node. */
 export const reportImportFacts: ApiHandler<'GET /mesh/import/self'> = async (context, request) => {
-  sendJson(request, 200, await readFacts(context))
+  const Network = { ID: ownNetworkId(), Addresses: ownAddresses() }
+  sendJson(request, 200, { ...(await readFacts(context)), Network })
 }
 
 /** `GET /mesh/import`: the facts of each node that responds. */

@@ -39,6 +39,12 @@ export interface SwarmHostFacts {
   readonly GatewayBridge?: string | undefined
 }
 
+/** The response of `GET /mesh/import/self`. */
+export interface OwnImportFacts extends SwarmHostFacts {
+  /** The daemon's network namespace, by which meshctl knows whether it runs on the node. */
+  readonly Network?: { readonly ID: string | null; readonly Addresses: readonly string[] }
+}
+
 /** The response of `GET /mesh/import`. A node that did not respond is left out. */
 export type ApiSwarmHostFacts = readonly (SwarmHostFacts & { readonly NodeID: string })[]
 

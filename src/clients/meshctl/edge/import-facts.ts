@@ -7,7 +7,7 @@ import type { ImportedSettings } from '#model/edge/import/repeat.ts'
 import type { HttpClient } from '../../api-client/http-client.ts'
 import { previewAccess, unknownPreview } from '../access/preview.ts'
 import type { Risk } from '../migration/plan.ts'
-import { prober } from '../migration/prober.ts'
+import { chooseVantage, type Vantage } from '../migration/vantage.ts'
 import type { Session } from '../session/session.ts'
 import { findNodeOf, getFromEngine, type FoundTraefik } from './find-traefik.ts'
 import { storedFormOf, type ImportPlan } from './import-plan.ts'
@@ -108,6 +108,7 @@ const maxAskedRoutes = 100
 
 /** Returns a risk for each route that the edge does not serve, unless Traefik answers that it has no such route. */
 export async function findLostRoutes(
+  session: Session,
   { imported, container, node }: ImportFacts,
   routers: readonly ApiRouter[],
 ): Promise<Risk[]> {
@@ -119,12 +120,14 @@ export async function findLostRoutes(
   const address =
     container?.info.State.Running && (addressOfContainer(container) ?? node?.Status.Addr)
 
+  let chosen: Promise<Vantage> | undefined
   const isUnused = async (router: ApiRouter): Promise<boolean> => {
     const reached = { ...router, EntryPoints: reachedEntryPointsOf(router, stored) }
     // Without the redirects, which answer for every host.
     const { sites, unchecked } = sitesOfRouters([reached], { ...defaultEdgeSettings, EntryPoints })
     if (!address || unchecked.length > 0) return false
-    const answers = await Promise.all(sites.map((site) => prober.ask(site, address)))
+    const vantage = await (chosen ??= chooseVantage(session, [], address))
+    const answers = await Promise.all(sites.map((site) => vantage.ask(site)))
     return answers.every(({ kind }) => kind === 'no-route')
   }
 

@@ -94,7 +94,10 @@ async function importBesideTraefik(
   if (isApproved) for (const step of steps) await step.apply(context)
 
   const routes = isApproved ? await client.call('GET /mesh/routes') : (preview.Routes ?? [])
-  failForLosses([...fitted.losses, ...(opens ? await findLostRoutes(facts, routes) : [])], flags)
+  failForLosses(
+    [...fitted.losses, ...(opens ? await findLostRoutes(context, facts, routes) : [])],
+    flags,
+  )
   if (isApproved) io.out(`${nextStepOf(facts)}\n`)
 }
 

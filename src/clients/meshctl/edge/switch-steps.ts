@@ -1,4 +1,5 @@
 // The steps of a switch between a Traefik container and the edge. Each can be repeated.
+import type { SiteAnswer } from '#model/diagnosis/site-answer.ts'
 import type { EdgeAlias } from '#model/edge/aliases/alias.ts'
 import {
   formatEntryPort,
@@ -13,7 +14,6 @@ import type { ApiCall } from '../../api-client/http-client.ts'
 import type { Step } from '../migration/plan.ts'
 import type { SiteCheck, SiteLocator } from '../migration/site-check.ts'
 import type { Site } from '../migration/sites.ts'
-import type { SiteAnswer } from '../migration/verdict.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
 import { nodeName } from '../session/session.ts'
 import { writeEdge, type ImportContext } from './import-settings.ts'

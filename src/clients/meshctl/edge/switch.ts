@@ -1,10 +1,11 @@
 // `meshctl edge import --switch` and `--back`.
 import { printPreview } from '../access/preview.ts'
 import { mergeConcerns } from '../migration/plan.ts'
-import { firewallConcerns, probeAddressOf } from '../migration/reachability.ts'
+import { firewallConcerns } from '../migration/reachability.ts'
 import { approvePlan, printPlan, runSteps, type PlanFlags } from '../migration/run-plan.ts'
 import { SiteCheck } from '../migration/site-check.ts'
 import type { SiteList } from '../migration/sites.ts'
+import { chooseVantage } from '../migration/vantage.ts'
 import type { EdgeSettings, TraefikSwitch } from '#model/edge/settings.ts'
 import type { ApiNode } from '#model/responses/objects.ts'
 import { CommandError, exitCodes, toCommandError } from '../session/command-error.ts'
@@ -49,7 +50,7 @@ export async function switchToEdge(
     true,
   )
   const { Routes = [] } = preview
-  const lost = await findLostRoutes(facts, Routes)
+  const lost = await findLostRoutes(context, facts, Routes)
   const ports = facts.imported.settings.EntryPoints.flatMap(({ Port, Protocol, IsInternal }) =>
     IsInternal ? [] : { port: Port, protocol: Protocol },
   )
@@ -64,7 +65,13 @@ export async function switchToEdge(
   // The question comes after the comparison.
   if (!(await approvePlan(context, plan, { ...flags, yes: true }))) return
 
-  const run = await withSites(context, facts.node, sitesOfRouters(Routes, stored), flags)
+  const run = await withSites(
+    context,
+    facts.node,
+    sitesOfRouters(Routes, stored),
+    flags,
+    !facts.container.info.State.Running,
+  )
   const resumeHint = 'repeat the command, or go back with `meshctl edge import --back`'
   const untouched = 'Traefik was not changed'
   await runSteps(io, trial, run, { isBack: false, undone: untouched, resumeHint })
@@ -85,6 +92,7 @@ export async function switchToEdge(
   const edits = await readComposeEdits(io, facts.container)
   const heading = 'Make these edits, or the next `docker compose up` tries to start Traefik:'
   if (edits.length > 0) io.out(`${[heading, ...edits].join('\n  ')}\n`)
+  await run.sites.confirm()
 }
 
 async function readSwitchFacts(
@@ -117,13 +125,15 @@ async function withSites(
   node: ApiNode,
   list: SiteList,
   { timeoutMs, accept }: SwitchFlags,
+  isResumed: boolean,
 ): Promise<SwitchContext> {
   const { NodeID } = (await context.client.call('GET /info')).Swarm
-  const address = NodeID === node.ID ? await probeAddressOf(context) : node.Status.Addr
+  const server = NodeID === node.ID ? undefined : node.Status.Addr
+  const vantage = await chooseVantage(context, list.sites, server)
   return {
     ...context,
     timeoutMs,
-    sites: new SiteCheck(context.io, list, { address, timeoutMs, accept }),
+    sites: new SiteCheck(context.io, list, { vantage, isResumed, timeoutMs, accept }),
   }
 }
 
@@ -152,9 +162,16 @@ export async function switchBack(context: ImportContext, flags: SwitchFlags): Pr
   printPlan(io, 'Going back will:', plan, flags)
   if (!(await approvePlan(context, plan, flags))) return
 
-  const run = await withSites(context, node, sitesOfRouters(Routes, edge), flags)
+  const run = await withSites(
+    context,
+    node,
+    sitesOfRouters(Routes, edge),
+    flags,
+    edge.Switch.Phase !== 'done',
+  )
   const resumeHint = `repeat the command if Traefik does not run, or return to the edge with \`meshctl edge import ${container.name} --switch\``
   await runSteps(io, plan.steps, run, { isBack: true, undone: '', resumeHint })
+  await run.sites.confirm()
 }
 
 const providersOn = ({ Containers = [] }: EdgeSettings, { ID }: ApiNode) =>

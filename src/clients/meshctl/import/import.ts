@@ -2,10 +2,11 @@
 import { printAccessChanges } from '../access/preview.ts'
 import { parseDurationNs } from '../flags/value-parsers.ts'
 import { mergeConcerns } from '../migration/plan.ts'
-import { firewallConcerns, probeAddressOf } from '../migration/reachability.ts'
+import { firewallConcerns } from '../migration/reachability.ts'
 import { approvePlan, printPlan, runSteps, type PlanFlags } from '../migration/run-plan.ts'
 import { SiteCheck } from '../migration/site-check.ts'
 import { describeSite, type Site } from '../migration/sites.ts'
+import { chooseVantage, type Vantage } from '../migration/vantage.ts'
 import type { CliIo, Session } from '../session/session.ts'
 import { withAcceptedSites } from './access.ts'
 import { Handover } from './handover.ts'
@@ -61,8 +62,8 @@ export async function importStacks(
 
   // Only a plan shows which routes the edge cannot serve, and so which sites to ask for the plan.
   const draft = planMove(facts)
-  const address = draft.address ?? (await probeAddressOf(session))
-  const unrouted = await findUnrouted(io, isBack ? [] : brokenSitesOf(draft.routes), address)
+  const vantage = await chooseVantage(session, draft.sites.sites, draft.address)
+  const unrouted = await findUnrouted(io, isBack ? [] : brokenSitesOf(draft.routes), vantage)
   const plan = unrouted.size > 0 ? planMove({ ...facts, unrouted }) : draft
 
   const stacks = plan.stacks.join(', ')
@@ -73,7 +74,8 @@ export async function importStacks(
 
   const { accept = [] } = flags
   const sites = new SiteCheck(io, plan.sites, {
-    address,
+    vantage,
+    isResumed: plan.isResumed,
     timeoutMs,
     accept: withAcceptedSites(accept),
   })
@@ -103,6 +105,7 @@ export async function importStacks(
       ? `Now in ${side}: ${stacks}. From now on, deploy only there.\n`
       : `No service was left to move to ${side}.\n`,
   )
+  await sites.confirm()
 }
 
 /** Reads Traefik's configuration, if the move needs it. */
@@ -122,9 +125,9 @@ async function readConfiguration(
 async function findUnrouted(
   io: CliIo,
   sites: readonly Site[],
-  address: string,
+  vantage: Vantage,
 ): Promise<Set<string>> {
-  const check = new SiteCheck(io, { sites, unchecked: [] }, { address, timeoutMs: 0 })
+  const check = new SiteCheck(io, { sites, unchecked: [] }, { vantage, timeoutMs: 0 })
   await check.before()
   const unrouted = sites.filter((site) => check.answersBefore.get(site)?.kind === 'no-route')
   return new Set(unrouted.map(describeSite))

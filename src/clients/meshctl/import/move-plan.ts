@@ -9,7 +9,7 @@ import { compareAccess, swarmMoveOf } from './access.ts'
 import { checkLinks, describeLink } from './link-rules.ts'
 import { routedHostsOf, stackOf } from './links.ts'
 import { sitesOfMove, traefikAddressOf, type AskedTraefik } from './move-sites.ts'
-import type { BothSides } from './plan.ts'
+import type { BothSides, MovingService } from './plan.ts'
 import { checkContainerLabels, checkRoutes, routesOf, type MoveRoute } from './routes.ts'
 import { checkImport, checkNodes, checkReturn } from './rules.ts'
 import { isTraefik, traefiksOf, type MoveSelection } from './selection.ts'
@@ -75,6 +75,8 @@ export interface MovePlan extends Plan<MoveContext> {
   readonly sites: SiteList
   /** Where the sites are asked, if not every machine serves them. */
   readonly address: string | undefined
+  /** An earlier run has left a service or Traefik between the two sides. */
+  readonly isResumed: boolean
 }
 
 /** The part of a plan that depends on its direction. */
@@ -116,7 +118,24 @@ export function planMove(facts: MoveFacts): MovePlan {
     accessChanges: access.changes,
     sites: sitesOfMove(sides, services, move, asked),
     address: asked ? traefikAddressOf(asked, sides) : undefined,
+    isResumed: isResumed(facts, traefik),
   }
+}
+
+function isResumed(
+  { services, isBack, role, sides }: MoveFacts,
+  traefik: TraefikPlan | null,
+): boolean {
+  const isHalfway = ({ order, phase, counterpart }: MovingService): boolean =>
+    order !== 'idle' && (isBack ? phase !== 'moved' : Boolean(phase ?? counterpart))
+  if (services.some(isHalfway)) return true
+  if (role.kind !== 'stays' && role.kind !== 'moves') return false
+
+  const { Enabled, Fallback } = sides.here.edge
+  const phase = markOf(role.service)?.phase
+  if (phase === 'behind-edge') return !(traefik?.isBehindEdge ?? Enabled)
+  if (phase === 'moved') return !Enabled || Boolean(Fallback)
+  return phase !== undefined || Boolean(Fallback)
 }
 
 /** Returns the Traefik that moves as an ordinary service, if its configuration could be read. */

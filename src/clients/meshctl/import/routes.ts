@@ -1,4 +1,5 @@
 // The routes of a move, as the edge will serve them. It is pure.
+import type { SiteAnswer } from '#model/diagnosis/site-answer.ts'
 import { redirectsAll } from '#model/access/guards.ts'
 import type { ContainerProvider } from '#model/edge/container-record.ts'
 import { hostsOf, stateOf, type LinkedRouter } from '#model/edge/build-routes.ts'
@@ -11,7 +12,6 @@ import { parseGoBool, type OptionEntry } from '#model/edge/traefik/options.ts'
 import type { EdgeUpstream } from '#model/edge/upstreams.ts'
 import { note, risk, type Concern } from '../migration/plan.ts'
 import { anyHost, describeSite, isMetByGet, type Site } from '../migration/sites.ts'
-import type { SiteAnswer } from '../migration/verdict.ts'
 import type { MoveSelection } from './selection.ts'
 
 /** The status with which Traefik says that a task's port is closed. */

@@ -1,12 +1,12 @@
-// Sends one probe from the machine on which meshctl runs.
+// Sends one probe from this machine. The daemon uses it too, for `GET /mesh/import/probe`.
 import { once } from 'node:events'
 import { request, type IncomingMessage } from 'node:http'
 import { connect, isIP, type Socket } from 'node:net'
 import { text } from 'node:stream/consumers'
 import { checkServerIdentity, connect as connectTls, TLSSocket } from 'node:tls'
+import type { SiteAnswer } from '#model/diagnosis/site-answer.ts'
 import { apiPhrases } from '#model/phrases.ts'
 import type { Site } from './sites.ts'
-import type { SiteAnswer } from './verdict.ts'
 
 /** How long a silent connection must last to count as open. A proxy accepts before it dials. */
 const holdMs = 300

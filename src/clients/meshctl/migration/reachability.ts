@@ -1,29 +1,9 @@
-// The way from clients to the nodes: where a move's probes connect, and what a firewall will close.
-import { networkInterfaces } from 'node:os'
-import { isLoopbackIp } from '#mesh/base/ip-address.ts'
+// Finds the ports that a node's firewall will close after a move.
 import { listOf } from '#model/diagnosis/report.ts'
-import { firewallFindings, readFirewalls, remoteAddressOf } from '../session/reachability.ts'
+import { firewallFindings, readFirewalls } from '../session/reachability.ts'
 import { nodeName, type Session } from '../session/session.ts'
 import { mergeConcerns, type Concerns, type Risk } from './plan.ts'
 import type { SitePort } from './sites.ts'
-
-/**
- * Returns the address at which this machine asks the sites of the daemon's node. It avoids the
- * loopback address: there, docker-proxy hides the client's address from Traefik but not from the
- * edge, so an allow list would answer differently.
- */
-export async function probeAddressOf(session: Session): Promise<string> {
-  const remote = await remoteAddressOf(session)
-  if (remote !== null) return remote
-
-  const { NodeID, NodeAddr } = (await session.client.call('GET /info')).Swarm
-  const published = (await session.client.call('GET /nodes/{}', NodeID)).Mesh?.PublishAddr ?? '::'
-  if (published !== '::' && published !== '0.0.0.0') return published
-  if (!isLoopbackIp(NodeAddr)) return NodeAddr
-
-  const own = Object.values(networkInterfaces()).flat()
-  return own.find((it) => it?.family === 'IPv4' && !it.internal)?.address ?? NodeAddr
-}
 
 /**
  * Returns a risk for each port that a firewall will close once meshd serves it. The engine forwards

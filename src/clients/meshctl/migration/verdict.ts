@@ -1,22 +1,6 @@
 // Compares what a site answered before and after a switch. It is pure.
+import type { SiteAnswer } from '#model/diagnosis/site-answer.ts'
 import type { Site } from './sites.ts'
-
-/** What a probe has observed. */
-export type SiteAnswer = {
-  /** Whether the certificate is trusted and names the host. Absent without TLS. */
-  readonly hasValidCertificate?: boolean
-} & (
-  | { readonly kind: 'response'; readonly status: number; readonly location?: string }
-  /** The 404 with which Traefik and the edge say that no route matches. */
-  | { readonly kind: 'no-route' }
-  /** The port accepts a connection, and keeps it or sends data. */
-  | { readonly kind: 'open' }
-  /** The port accepts a connection and closes it, as a proxy without an upstream does. */
-  | { readonly kind: 'closed' }
-  | { readonly kind: 'needs-certificate' }
-  /** `code` is a system error code, such as `ETIMEDOUT`. */
-  | { readonly kind: 'failed'; readonly code: string }
-)
 
 /** `unknown`: the answers say nothing about the switch, for example because the site never worked. */
 export type SiteVerdict = 'ok' | 'unknown' | 'lost' | 'opened' | 'certificate'
@@ -55,6 +39,14 @@ const loginPath = /log[-_]?[io]n|sign[-_]?in|auth|sso|saml|oidc/i
 export const isConclusive = (site: Site, answer: SiteAnswer): boolean =>
   !['down', 'throttled'].includes(outcomeOf(site, answer))
 
+/** Whether an answer may be the way in which a route for certain addresses refuses other clients. */
+const isExclusion = ({ selectsClients }: Site, { kind }: SiteAnswer): boolean =>
+  selectsClients === true && (kind === 'closed' || kind === 'no-route')
+
+/** Whether an answer shows that a site does not work. */
+export const isOutage = (site: Site, answer: SiteAnswer): boolean =>
+  answer.kind !== 'unasked' && outcomeOf(site, answer) === 'down' && !isExclusion(site, answer)
+
 /** Whether a verdict fails a move. */
 export const isHarmful = (verdict: SiteVerdict): boolean =>
   verdict !== 'ok' && verdict !== 'unknown'
@@ -63,10 +55,9 @@ export const isHarmful = (verdict: SiteVerdict): boolean =>
 export function verdictOf(site: Site, before: SiteAnswer, after: SiteAnswer): SiteVerdict {
   const was = outcomeOf(site, before)
   const is = outcomeOf(site, after)
+  if (before.kind === 'unasked' || after.kind === 'unasked') return 'unknown'
   if (was === 'throttled' || is === 'throttled') return 'unknown'
-  const wasExcluded =
-    site.selectsClients && (before.kind === 'closed' || before.kind === 'no-route')
-  if (wasExcluded && is !== 'down' && is !== 'forbidden') return 'opened'
+  if (isExclusion(site, before) && is !== 'down' && is !== 'forbidden') return 'opened'
   if (was === 'down') return is === 'down' ? 'unknown' : 'ok'
   if (is === 'down') return 'lost'
 
@@ -102,6 +93,7 @@ function outcomeOf(site: Site, answer: SiteAnswer): SiteOutcome {
 const answerTexts = {
   'no-route': '404 (no route)',
   open: 'open',
+  unasked: 'out of reach',
   closed: 'closes at once',
   'needs-certificate': 'needs a client certificate',
 }

@@ -3,12 +3,13 @@ import type { ProgramProblems } from '../../backup/programs.ts'
 import type { CallRecord } from '../../calls/call-record.ts'
 import type { CertificateReport } from '../../certificates/certificate-report.ts'
 import type { NodeLabels } from '../../cluster/node-preset.ts'
-import type { ApiSwarmHostFacts, SwarmHostFacts } from '../../cluster/swarm-import.ts'
+import type { ApiSwarmHostFacts, OwnImportFacts } from '../../cluster/swarm-import.ts'
 import type { AuditEntry } from '../../cluster/user.ts'
 import type { CallerIdentity } from '../../cluster/watch.ts'
 import type { NodeObservation } from '../../diagnosis/observations.ts'
 import type { RedactedObject } from '../../diagnosis/redaction.ts'
 import type { DoctorReport } from '../../diagnosis/report.ts'
+import type { SiteAnswer } from '../../diagnosis/site-answer.ts'
 import type { FilteredPort, NodeFirewall } from '../../diagnosis/filtered-port.ts'
 import type { JobRun, NodeSpec, ServiceSpec } from '../../docker.ts'
 import type { EdgeSettings } from '../../edge/settings.ts'
@@ -89,6 +90,8 @@ export interface Endpoints extends DataEndpoints {
   'DELETE /nodes/{}': { query: { force?: Flag }; response: WriteResult | null }
   'POST /nodes/{}/update': { query: Versioned; body: NodeSpec; response: WriteResult | null }
   'GET /mesh/import': { response: ApiSwarmHostFacts }
+  'GET /mesh/import/self': { response: OwnImportFacts }
+  'GET /mesh/import/probe': { query: { site: string }; response: SiteAnswer }
   'GET /mesh/node-presets': { response: extensions.NodePresets }
   'POST /mesh/node-presets/{}': { body: { Labels: NodeLabels }; response: EmptyResult }
   /** Removes unused images and the containers of ended tasks. */
@@ -268,7 +271,6 @@ export interface Endpoints extends DataEndpoints {
     response: { startedAtMs: number; endedAtMs: number; observation: NodeObservation }
   }
   'GET /mesh/calls/self': { response: CallRecord }
-  'GET /mesh/import/self': { response: SwarmHostFacts }
   'GET /mesh/ingress/self': { query: { errors?: boolean }; response: extensions.IngressReport }
   'GET /mesh/logs': object
   'GET /mesh/programs/self': { response: ProgramProblems }

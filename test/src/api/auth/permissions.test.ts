@@ -59,6 +59,7 @@ const expected = {
     'GET /mesh/logs',
     'GET /mesh/import',
     'GET /mesh/import/self',
+    'GET /mesh/import/probe',
     'GET /mesh/programs/self',
     'GET /mesh/doctor/self',
     'GET /mesh/doctor/firewall/self',

@@ -8,7 +8,7 @@ import { nodeId } from '#mesh/base/ids.ts'
 import { HttpClient, type ApiCall } from '#clients/api-client/http-client.ts'
 import { prober } from '#clients/meshctl/migration/prober.ts'
 import type { Site } from '#clients/meshctl/migration/sites.ts'
-import type { SiteAnswer } from '#clients/meshctl/migration/verdict.ts'
+import type { SiteAnswer } from '#model/diagnosis/site-answer.ts'
 import { toJson, typedBody } from '#model/catalog-object.ts'
 import { storedEdgeSettings } from '#model/cluster/edge.ts'
 import type { EdgeContainerRecord } from '#model/edge/container-record.ts'
@@ -196,6 +196,16 @@ test('a lost site undoes the switch unless it is accepted, but never the way bac
   Object.assign(machine.answers, { edge: status(200), traefik: status(502) })
   assert.equal((await machine.run(toTraefik)).code, 6)
   machine.assertServedBy('traefik')
+})
+
+test('a resumed switch fails for a site that is down, and is not undone', async (t) => {
+  await using api = await startApi()
+  const machine = new TraefikMachine(t, api)
+  await succeeded(machine.run(toEdge))
+  machine.answers.edge = status(502)
+  assert.equal((await machine.run(toEdge)).code, 6)
+  machine.assertServedBy('edge')
+  await succeeded(machine.run(`${toEdge} --accept site:app.test`))
 })
 
 test('the edge serves again if Traefik does not start', async (t) => {

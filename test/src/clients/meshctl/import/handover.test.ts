@@ -384,3 +384,26 @@ test('a Traefik without a task is refused, without advice on its ports', async (
   assert.match(err, /proxy_traefik must run/)
   assert.doesNotMatch(out, /must be open/)
 })
+
+test('the node asks the sites if its socket is forwarded', async (t) => {
+  const sides = withTraefik(t)
+  sides.networkId = 'another'
+  sides.statusOf = (_name, side) => (side === 'meshd' ? 502 : undefined)
+  const { code, out } = await sides.run('shop')
+  assert.match(out, /shop.test. +200 +502/)
+  assert.equal(code, 7)
+})
+
+test('a resumed import fails for a site that is down, and is not undone', async (t) => {
+  for (const [line, code] of [
+    ['shop', 6],
+    ['shop --accept site:shop.test', 0],
+  ] as const) {
+    const sides = withTraefik(t)
+    sides.onRequest = () => assert.ok(!sides.meshd.runs('shop_web'), 'killed')
+    await sides.run('shop')
+    sides.onRequest = () => {}
+    sides.statusOf = (name) => (name === 'shop_web' ? 502 : undefined)
+    assert.deepEqual([(await sides.run(line)).code, stateOf(sides)], [code, stateAfter.shop])
+  }
+})

@@ -5,13 +5,14 @@ import type { TestContext } from 'node:test'
 import { isDeepStrictEqual } from 'node:util'
 import { ClientError } from '#clients/api-client/client-error.ts'
 import { HttpClient, type ApiCall } from '#clients/api-client/http-client.ts'
+import type { SiteAnswer } from '#model/diagnosis/site-answer.ts'
 import type { ApiSwarmHostFacts, SwarmHostFacts } from '#model/cluster/swarm-import.ts'
 import { prober } from '#clients/meshctl/migration/prober.ts'
 import type { Site } from '#clients/meshctl/migration/sites.ts'
-import type { SiteAnswer } from '#clients/meshctl/migration/verdict.ts'
 import type { PortConfig, ServiceSpec } from '#model/docker.ts'
 import { defaultEdgeSettings, type EdgeSettings } from '#model/edge/settings.ts'
 import type { EdgeChange } from '#model/responses/endpoints/requests.ts'
+import { ownNetworkId } from '#platform/runtime/own-network.ts'
 import { meshctl, type MeshctlResult } from '#test/support/fakes/fake-io.ts'
 
 const hosts = ['n1', 'n2']
@@ -180,6 +181,8 @@ export class TwoSides {
   edge: EdgeSettings = defaultEdgeSettings
   /** The driver of the Swarm's network `back`. */
   networkDriver = 'overlay'
+  /** The daemon's network namespace. From another namespace, a stranger answers at its address. */
+  networkId: string | null = ownNetworkId()
   swarmId: string | undefined
   /** The labels of meshd's cluster. */
   clusterLabels: Record<string, string> = {}
@@ -233,8 +236,9 @@ export class TwoSides {
     // A mock would record each of the many polls with its stack.
     const originals = Object.getOwnPropertyDescriptors(HttpClient.prototype)
     Object.assign(HttpClient.prototype, { call: respond, address: async () => ({ kind: 'unix' }) })
+    const isOnNode = this.networkId === ownNetworkId()
     const { mock } = this.#context.mock.method(prober, 'ask', async (site: Site) =>
-      this.#answer(site),
+      isOnNode ? this.#answer(site) : { kind: 'response', status: 404 },
     )
     const args = ['import', '--yes', '--timeout=20s', ...line.split(' ').filter(Boolean)]
     try {
@@ -369,13 +373,19 @@ export class TwoSides {
     }
   }
 
+  #respondForImport({ path, query }: ApiCall): unknown {
+    if (path.endsWith('/self')) return { Network: { ID: this.networkId, Addresses: ['192.0.2.1'] } }
+    if (path.endsWith('/probe')) return this.#answer(JSON.parse(query?.['site'] as string) as Site)
+    return this.#machineFacts()
+  }
+
   #respond(call: ApiCall): unknown {
     const { path, body, isUnversioned } = call
     if (isUnversioned && path === '/networks') {
       return [{ Id: 'net', Name: 'back', Driver: this.networkDriver, Scope: 'swarm', IPAM: {} }]
     }
     if (isUnversioned && path === '/secrets') return [{ ID: 's', Spec: { Name: 'token' } }]
-    if (path === '/mesh/import') return this.#machineFacts()
+    if (path.startsWith('/mesh/import')) return this.#respondForImport(call)
     if (path === '/info') {
       return {
         Swarm: {

@@ -6,8 +6,9 @@ import { test, type TestContext } from 'node:test'
 import { prober } from '#clients/meshctl/migration/prober.ts'
 import { SiteCheck } from '#clients/meshctl/migration/site-check.ts'
 import { describeSite, sitesOf } from '#clients/meshctl/migration/sites.ts'
-import { describeAnswer, verdictOf, type SiteAnswer } from '#clients/meshctl/migration/verdict.ts'
+import { describeAnswer, verdictOf } from '#clients/meshctl/migration/verdict.ts'
 import type { CliIo } from '#clients/meshctl/session/session.ts'
+import type { SiteAnswer } from '#model/diagnosis/site-answer.ts'
 import type { HttpRoute, Matcher } from '#model/edge/route-model.ts'
 
 const site = { kind: 'https', host: 'a.test', port: 443, path: '/' } as const
@@ -73,11 +74,20 @@ test('a missing route is a refusal only if the route selects its clients', () =>
   )
 })
 
-/** Checks a site that answers with `statuses` in turn, and then repeats the last status. */
-async function check(t: TestContext, statuses: number[], accept: string[] = []) {
-  t.mock.method(prober, 'ask', async () =>
-    http((statuses.length > 1 ? statuses.shift() : statuses[0]) ?? 0),
-  )
+/** A status, or another answer. */
+type ScriptedAnswer = number | SiteAnswer
+
+/** Checks a site that gives the `first` answers before a switch and the others after it. The last answer repeats. */
+async function check(
+  t: TestContext,
+  [first, ...later]: [ScriptedAnswer | ScriptedAnswer[], ...ScriptedAnswer[]],
+  accept: string[] = [],
+) {
+  let answers = [first].flat()
+  const ask = async (): Promise<SiteAnswer> => {
+    const answer = (answers.length > 1 ? answers.shift() : answers[0]) ?? 0
+    return typeof answer === 'number' ? http(answer) : answer
+  }
   const run = { out: '', elapsedMs: 0, error: '' }
   const io = {
     out: (text) => void (run.out += text),
@@ -88,10 +98,14 @@ async function check(t: TestContext, statuses: number[], accept: string[] = []) 
   const sites = new SiteCheck(
     io,
     { sites: [site], unchecked: [] },
-    { address: '', timeoutMs: 60_000, accept },
+    { vantage: { ask }, timeoutMs: 60_000, accept },
   )
   await sites.before()
-  await sites.verify().catch((error: Error) => (run.error = error.message))
+  answers = later
+  await sites
+    .verify()
+    .then(() => sites.confirm())
+    .catch((error: Error) => (run.error = error.message))
   return run
 }
 
@@ -110,6 +124,22 @@ test('a site that no longer refuses fails the move at the third answer', async (
 
 test('a passing difference does not fail the move', async (t) => {
   assert.equal((await check(t, [401, 200, 502, 502, 502, 401])).error, '')
+})
+
+test('a site that fails half of the time is lost, unless it did so before', async (t) => {
+  const alternating = Array.from({ length: 1000 }, (_, at) => (at % 2 === 0 ? 200 : 502))
+  assert.match((await check(t, [200, ...alternating])).error, /no longer works/)
+  assert.equal((await check(t, [alternating, ...alternating])).error, '')
+})
+
+test('a site that did not work is asked again while its proxy starts', async (t) => {
+  const refused = { kind: 'failed', code: 'ECONNREFUSED' } as const
+  assert.match((await check(t, [502, refused, { kind: 'no-route' }, 200])).out, /502 +200 +ok/)
+})
+
+test('a move is no success if no site could be asked', async (t) => {
+  const { error } = await check(t, [{ kind: 'unasked' }, { kind: 'unasked' }])
+  assert.match(error, /was not seen to work/)
 })
 
 test('an accepted difference does not fail the move', async (t) => {

@@ -1,0 +1,20 @@
+// The result of a probe that an import sends, from meshctl or from a node.
+
+/** What a probe has observed. */
+export type SiteAnswer = {
+  /** Whether the certificate is trusted and names the host. Absent without TLS. */
+  readonly hasValidCertificate?: boolean
+} & (
+  | { readonly kind: 'response'; readonly status: number; readonly location?: string }
+  /** The 404 with which Traefik and the edge say that no route matches. */
+  | { readonly kind: 'no-route' }
+  /** The port accepts a connection, and keeps it or sends data. */
+  | { readonly kind: 'open' }
+  /** The port accepts a connection and closes it, as a proxy without an upstream does. */
+  | { readonly kind: 'closed' }
+  | { readonly kind: 'needs-certificate' }
+  /** No probe was sent, because neither meshctl nor the daemon's node may dial the address. */
+  | { readonly kind: 'unasked' }
+  /** `code` is a system error code, such as `ETIMEDOUT`. */
+  | { readonly kind: 'failed'; readonly code: string }
+)
