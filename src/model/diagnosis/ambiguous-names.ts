@@ -23,8 +23,9 @@ export function findAmbiguousNames(catalog: CatalogReader): Finding[] {
   const holders = new Map<string, ServiceView[]>()
   for (const service of services) {
     for (const { Target, Aliases = [] } of service.template.networks) {
-      for (const alias of Aliases)
+      for (const alias of Aliases) {
         holders.getOrInsert(`${Target} ${alias.toLowerCase()}`, []).push(service)
+      }
     }
   }
 

@@ -366,9 +366,10 @@ test("the edge's alias leads to the gateway of its own network, and no service t
   assert.equal(lookUp('10.0.2.5', 'traefik'), 'forward')
 })
 
+const db = (stack: string, vip: number) => ({ [`${stack}_db`]: { stack, vip, aliases: ['db'] } })
+const taskOf = (stack: string) => ({ ...task(`${stack}_db`), stack })
+
 describe('a short name that several stacks have, unlike in Swarm', () => {
-  const db = (stack: string, vip: number) => ({ [`${stack}_db`]: { stack, vip, aliases: ['db'] } })
-  const taskOf = (stack: string) => ({ ...task(`${stack}_db`), stack })
   const ask = (stack: string, name: string, edgeNames: string[] = []) => {
     const app = { ...client, stack }
     const networks = [

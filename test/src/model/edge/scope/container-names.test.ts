@@ -78,13 +78,14 @@ test('a later container gets no name that has had an address, or that a login de
   }
 })
 
-test("a login's name that never had an address goes only to a later service with that full name", () => {
-  const loginOf = (stack: string, hadAddress: boolean) => {
-    const site = lookUp(new OwnedEdge().configure(fileFor('nas', 'auth')), { auth: hadAddress })
-    site.deploy(stack, 'auth', {}, 'proxy')
-    return lookUp(site, { auth: false }).get('b.test')
-  }
+/** Deploys a service `auth` after a file whose login names that host. */
+const loginOf = (stack: string, hadAddress: boolean) => {
+  const site = lookUp(new OwnedEdge().configure(fileFor('nas', 'auth')), { auth: hadAddress })
+  site.deploy(stack, 'auth', {}, 'proxy')
+  return lookUp(site, { auth: false }).get('b.test')
+}
 
+test("a login's name that never had an address goes only to a later service with that full name", () => {
   assert.equal(loginOf('', false), 'login(auth) dns')
   assert.equal(loginOf('', true), 'login(dns) dns')
   assert.equal(loginOf('other', false), 'login(dns) dns')
