@@ -12,25 +12,43 @@ const engineTimeoutMs = 8000
 const nodeTimeoutMs = 10_000
 
 const text = z.string().max(4096)
+/** Validates a name that becomes part of a flag for the operator. */
+const containerName = z
+  .string()
+  .regex(/^\w[\w.-]{0,255}$/)
+  .catch('NAME')
 const factsSchema: z.ZodType<SwarmHostFacts> = z.object({
   Containers: z.array(z.object({ ID: text, VolumeTargets: z.array(text).max(256) })),
+  StandAlone: z
+    .array(z.object({ Name: containerName, NetworkIDs: z.array(text).max(256) }))
+    .optional(),
   MountPoints: z.array(z.object({ Path: text, IsShared: z.boolean() })),
   GatewayBridge: z.ipv4().optional(),
 })
 
-interface ContainerMounts {
+interface HostContainerRow {
   readonly Id: string
+  readonly Names?: readonly string[] | null
+  readonly Labels?: Readonly<Record<string, string>> | null
+  readonly NetworkSettings?: { Networks?: Record<string, { NetworkID: string }> | null } | null
   readonly Mounts?: readonly { Type: string; Destination: string }[] | null
 }
 
 /** Reads this machine's facts. If the engine fails, no container is listed, so none counts as known. */
 async function readFacts({ engine }: ApiContext): Promise<SwarmHostFacts> {
-  const filters = encodeURIComponent(JSON.stringify({ label: ['com.docker.swarm.task.id'] }))
   const containers = await engine
-    ?.jsonWithin<ContainerMounts[]>(`/containers/json?filters=${filters}`, engineTimeoutMs)
+    ?.jsonWithin<HostContainerRow[]>('/containers/json', engineTimeoutMs)
     .catch(() => [])
 
-  const Containers = (containers ?? []).map(({ Id, Mounts }) => ({
+  const { tasks = [], others = [] } = Object.groupBy(containers ?? [], ({ Labels }) =>
+    Labels?.['com.docker.swarm.task.id'] ? 'tasks' : 'others',
+  )
+  const StandAlone = others.map(({ Id, Names, NetworkSettings }) => ({
+    // A link adds a name of the form `/PARENT/ALIAS`.
+    Name: Names?.find((name) => name.lastIndexOf('/') === 0)?.slice(1) ?? Id,
+    NetworkIDs: Object.values(NetworkSettings?.Networks ?? {}).map(({ NetworkID }) => NetworkID),
+  }))
+  const Containers = tasks.map(({ Id, Mounts }) => ({
     ID: Id,
     VolumeTargets: (Mounts ?? []).flatMap((it) => (it.Type === 'volume' ? it.Destination : [])),
   }))
@@ -39,7 +57,12 @@ async function readFacts({ engine }: ApiContext): Promise<SwarmHostFacts> {
     ?.jsonWithin<Partial<ApiNetwork>>('/networks/docker_gwbridge', engineTimeoutMs)
     .catch(() => null)
   const GatewayBridge = bridge?.IPAM?.Config?.map(({ Gateway = '' }) => Gateway).find(isIPv4)
-  return { Containers, GatewayBridge, MountPoints: sharedMountPointsOf(await readMountTable()) }
+  return {
+    Containers,
+    StandAlone,
+    GatewayBridge,
+    MountPoints: sharedMountPointsOf(await readMountTable()),
+  }
 }
 
 /** `GET /mesh/import/self`: this machine's facts. Managers call it on every node. */

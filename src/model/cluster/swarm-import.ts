@@ -33,6 +33,10 @@ export interface SwarmHostFacts {
     readonly ID: string
     readonly VolumeTargets: readonly string[]
   }[]
+  /** The running containers that are no tasks. */
+  readonly StandAlone?:
+    | readonly { readonly Name: string; readonly NetworkIDs: readonly string[] }[]
+    | undefined
   /** The mount points of network file systems, and of the local file systems below them. */
   readonly MountPoints: readonly { readonly Path: string; readonly IsShared: boolean }[]
   /** The machine's address on `docker_gwbridge`, through which it reaches the Swarm's tasks. */

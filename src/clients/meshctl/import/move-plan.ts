@@ -6,6 +6,7 @@ import { mergeConcerns, note, obstacle, risk, type Concern, type Plan } from '..
 import type { Site, SiteList } from '../migration/sites.ts'
 import { markOf, unmarked } from '../swarm/import-mark.ts'
 import { compareAccess, swarmMoveOf } from './access.ts'
+import { checkCallers } from './caller-rules.ts'
 import { checkLinks, describeLink } from './link-rules.ts'
 import { routedHostsOf, stackOf } from './links.ts'
 import { sitesOfMove, traefikAddressOf, type AskedTraefik } from './move-sites.ts'
@@ -37,7 +38,6 @@ import {
 } from './traefik-plan.ts'
 import {
   checkBehindEdge,
-  checkCallers,
   checkGuards,
   checkRetirement,
   checkSettings,

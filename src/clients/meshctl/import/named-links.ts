@@ -16,6 +16,12 @@ export interface NamedLink {
 /** Variables whose value is no host, although it often equals a service's name. */
 const hostlessVariable = /(?:USER|USERNAME|PASS|PASSWORD|_DRIVER|_TYPE)$/i
 
+/** Variables that are named after nginx's directives for an upstream, such as `proxy_pass`. */
+const upstreamVariable = /(?:PROXY|CGI|WSGI|GRPC|MEMCACHED|UPSTREAM)_?PASS$/i
+
+/** A URL, or a host with a port. It is an address whatever its variable is called. */
+const addressValue = /^(?:[\w+]+:\/\/|[\w.-]+:\d{1,5}(?:\/|$))/
+
 /** The parts of a text that hold no host. */
 const hostlessParts = [
   /^[ \t]*[#;].*$/gm, // A comment
@@ -37,7 +43,9 @@ function textsOf(spec: ServiceSpec, configs: readonly ApiData[]) {
   const { Env = [], Command = [], Args = [], Configs = [] } = spec.TaskTemplate.ContainerSpec
   const variables = Env.flatMap((entry) => {
     const [name = '', ...value] = entry.split('=')
-    return hostlessVariable.test(name) ? [] : { where: `variable ${name}`, text: value.join('=') }
+    const text = value.join('=')
+    const isAddress = upstreamVariable.test(name) || addressValue.test(text)
+    return hostlessVariable.test(name) && !isAddress ? [] : { where: `variable ${name}`, text }
   })
   const files = configs
     .filter(({ ID }) => Configs.some(({ ConfigID }) => ConfigID === ID))
@@ -89,7 +97,11 @@ export function findNamedLinks(
   })
 }
 
-/** Lists the ports that `caller` writes after a name of `target`, as in `traefik:8080`. */
+/** Writes the default port into each HTTP URL that has no port. */
+const withDefaultPorts = (text: string): string =>
+  text.replaceAll(/\bhttp(s?):\/\/[\w.-]+(?![\w.:@-])/g, (url, tls) => `${url}:${tls ? 443 : 80}`)
+
+/** Lists the ports at which `caller` names `target`, as in `traefik:8080` or `http://traefik`. */
 export function portsNamedBy(
   caller: ServiceSpec,
   target: ServiceSpec,
@@ -98,7 +110,7 @@ export function portsNamedBy(
   const names = [target.Name, ...attachmentsOf(target).flatMap(({ Aliases = [] }) => Aliases)]
   const ports = textsOf(caller, configs)
     .flatMap(({ text }) => [
-      ...text.matchAll(/(?<![\w.-])(?:tasks\.)?([\w.-]+):(\d{1,5})(?![\w.])/g),
+      ...withDefaultPorts(text).matchAll(/(?<![\w.-])(?:tasks\.)?([\w.-]+):(\d{1,5})(?![\w.])/g),
     ])
     .flatMap(([, name = '', port]) => (names.includes(name) ? Number(port) : []))
   return [...new Set(ports)]

@@ -7,11 +7,8 @@ import { withoutKeys } from '#model/edge/traefik/dynamic-file.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { describeSource, storedFormOf } from '../edge/import-plan.ts'
 import { note, obstacle, risk, type Concern } from '../migration/plan.ts'
-import { describeLink } from './link-rules.ts'
-import { referencesIn, referencesTo, stackOf } from './links.ts'
-import { findNamedLinks, portsNamedBy } from './named-links.ts'
+import { referencesIn, referencesTo } from './links.ts'
 import type { BothSides } from './plan.ts'
-import type { MoveSelection } from './selection.ts'
 import {
   limitsConnectionAge,
   needsEdit,
@@ -120,39 +117,6 @@ export const closingPortsOf = ({ EndpointSpec }: ServiceSpec, edge: EdgeSettings
       Protocol !== 'udp' &&
       !edge.EntryPoints.some(({ Port }) => Port === PublishedPort),
   )
-
-/**
- * Finds the services that dial Traefik by name, and would get no answer. The edge has Traefik's
- * names only on the networks of meshd, and only with the ports of its entry points.
- */
-export function checkCallers(
-  { spec, imported }: TraefikPlan,
-  { stacks, origin, role, isBack }: MoveSelection,
-  { there, here }: BothSides,
-): Concern[] {
-  const networks = new Map([...there.networks, ...here.networks].map(({ Id, Name }) => [Id, Name]))
-  const configs = [...there.configs, ...here.configs]
-  // Links within a stack are not listed, but Traefik's own stack may dial it too.
-  const target = { ...spec, Labels: {} }
-  const links = findNamedLinks([...origin, target], networks, configs).filter(
-    (it) => it.target === target,
-  )
-  const served = Object.values(imported.innerPorts)
-
-  return links.flatMap(({ caller, where }) => {
-    const subject = `${caller.Name}:${spec.Name}`
-    if (!stacks.has(stackOf(caller))) {
-      const reason = `${caller.Name} names ${spec.Name} in ${where}, and would no longer reach it`
-      return role.kind === 'moves'
-        ? risk('link', subject, describeLink(there, stackOf(caller), reason))
-        : []
-    }
-
-    const lost = portsNamedBy(caller, spec, configs).filter((port) => !served.includes(port))
-    const text = `${caller.Name} names port ${lost.join(', ')} of ${spec.Name}, which the edge does not serve`
-    return isBack || lost.length === 0 ? [] : risk('link', subject, text)
-  })
-}
 
 /** Finds what ends when Traefik stops: its other ports, and the renewals in its `acme.json`. */
 export function checkRetirement(

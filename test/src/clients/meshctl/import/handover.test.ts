@@ -357,6 +357,30 @@ test('Traefik does not stop while a service needs what the edge cannot replace',
   )
 })
 
+test('a tunnel is not left in the Swarm while a host is in meshd', async (t) => {
+  for (const tunnel of [
+    callerOf('http://proxy_traefik:80'),
+    callerOf('http://proxy_traefik,proxy_traefik:8080'),
+    specOf('tool_main', { Image: 'cloudflare/cloudflared:latest' }, attached),
+    specOf('tool_main', { Env: ['TUNNEL_TOKEN=x'] }, attached),
+  ]) {
+    const sides = withTraefik(t, tunnel)
+    assert.match((await sides.run('shop')).err, /everything together.*link:tool_main:proxy_traefik/)
+  }
+
+  const sides = withTraefik(t, callerOf('http://proxy_traefik'))
+  assert.equal((await sides.run('shop tool')).code, 0)
+  assert.match((await sides.run('tool --back')).err, /would get 404/)
+})
+
+test("a stand-alone container on Traefik's network is a risk", async (t) => {
+  const sides = withTraefik(t)
+  sides.standAlone = ['net', 'other'].map((id) => ({ Name: `on-${id}`, NetworkIDs: [id] }))
+  for (const line of ['shop', '']) {
+    assert.match((await sides.run(line)).err, /add --accept link:on-net:proxy_traefik\n/)
+  }
+})
+
 test('a Traefik that is kept as a service starts last, and its sites are asked', async (t) => {
   const sides = new TwoSides(t, traefikOf(), siteOf('shop'))
   const { out } = await sides.run('')

@@ -40,6 +40,13 @@ test('a service is found by each of its names, in the usual forms of an address'
   assert.deepEqual(linksOf({ Configs: [{ ConfigID: 'used' }] }), ['data_db in config used'])
 })
 
+test('an upstream is not taken for a password', () => {
+  for (const entry of ['PROXY_PASS=http://db:80', 'FASTCGI_PASS=db', 'API_PASS=db:9000']) {
+    assert.equal(linksOf({ Env: [entry] }).length, 1, entry)
+  }
+  assert.deepEqual(linksOf({ Env: ['DB_PASS=db'] }), [])
+})
+
 test('a word that is no host name links nothing', () => {
   const variables = [
     'db=1',

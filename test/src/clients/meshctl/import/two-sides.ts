@@ -183,6 +183,8 @@ export class TwoSides {
   networkDriver = 'overlay'
   /** The daemon's network namespace. From another namespace, a stranger answers at its address. */
   networkId: string | null = ownNetworkId()
+  /** The stand-alone containers of each machine. */
+  standAlone: SwarmHostFacts['StandAlone']
   swarmId: string | undefined
   /** The labels of meshd's cluster. */
   clusterLabels: Record<string, string> = {}
@@ -347,7 +349,13 @@ export class TwoSides {
           ],
         }),
       )
-      return { NodeID, MountPoints, Containers, GatewayBridge: this.gatewayBridge }
+      return {
+        NodeID,
+        MountPoints,
+        Containers,
+        StandAlone: this.standAlone,
+        GatewayBridge: this.gatewayBridge,
+      }
     })
   }
 
