@@ -1,7 +1,7 @@
 import { once } from 'node:events'
 import { connect, isIP, type Socket } from 'node:net'
 import { connect as connectTls } from 'node:tls'
-import { formatHostPort } from '#mesh/base/host-port.ts'
+import { formatHostPort, parseHostPort } from '#mesh/base/host-port.ts'
 import { afterRunning, type Clock } from '#mesh/base/clock.ts'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
 import type { AddressHolder } from '#model/edge/container-record.ts'
@@ -73,19 +73,20 @@ export class HealthChecker {
   ): void {
     // An overlay address answers only its gateway, from which these sockets cannot dial.
     const containers = localTasks.filter(({ holder, gateways }) => holder && !gateways)
-    const holders = new Map(containers.map(({ task, holder }) => [task, holder]))
+    const byTask = new Map(containers.map((it) => [it.task, it]))
 
     const targets = new Map<string, CheckTarget>()
     for (const { key, healthCheck: check, endpoints, verification, serverName } of upstreams) {
       if (check === undefined) continue
       const tls = { ...(verification && { verification }), ...(serverName && { serverName }) }
-      for (const { task, server, targetPort, network } of endpoints) {
+      for (const { task, server, targetPort } of endpoints) {
         const avoidsLoopback = server?.avoidsLoopback ?? false
         const common = { port: check.port ?? targetPort, avoidsLoopback, check, ...tls }
-        const holder = holders.get(task)
+        const { holder, targets: addresses } = byTask.get(task) ?? {}
+        const host = parseHostPort(addresses?.[targetPort] ?? '')?.host
         if (server !== undefined) targets.set(task, { ...common, host: server.host })
-        else if (holder && network) {
-          targets.set(containerCheckId(key, task), { ...common, host: network, holder })
+        else if (holder && host) {
+          targets.set(containerCheckId(key, task), { ...common, host, holder })
         }
       }
     }

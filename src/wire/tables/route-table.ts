@@ -173,7 +173,7 @@ export interface Endpoint {
   readonly isCanary?: boolean
   /** The task's slot, for its name in logs. Absent for a task of a global service. */
   readonly slot?: number
-  /** The id of the network that the edge dials from, if one is chosen. A change ends pooling. */
+  /** An opaque key of the network and addresses that the edge dials from. A change ends pooling. */
   readonly network?: string
   /** Set if it is no task but a server outside the cluster, which each node dials itself. */
   readonly server?: {
