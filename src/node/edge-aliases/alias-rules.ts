@@ -72,7 +72,6 @@ function tableOf(
   if (addresses.length + internal.length === 0) return null
 
   const onBridges = addresses.filter(({ alias }) => alias.Node !== undefined)
-  const fixed = onBridges.filter(({ alias, address }) => alias.Addresses?.includes(address))
   const dnatRules = (from: AliasAddress): string[] =>
     translationsOf(from, edge).map(
       ({ protocol, port, to }) =>
@@ -100,27 +99,29 @@ function tableOf(
     output: { hook: 'type nat hook output priority -104', rules: onBridges.flatMap(dnatRules) },
     postrouting: {
       hook: 'type nat hook postrouting priority 96',
-      rules: snatRules(family, fixed, edge.ingressUid),
+      rules: snatRules(family, onBridges, edge.ingressUid),
     },
   }
   return { sets: {}, chains }
 }
 
 /**
- * Returns the rules that give the ingress's connections a fixed address as their source: on its network,
- * and towards the host's own programs, which saw a proxy's container with that address too.
+ * Returns the rules that give the ingress's connections an alias's address as their source on its network,
+ * where applications may trust its name. The host's own programs see the first fixed address.
  */
 function snatRules(
   family: NftFamily,
-  fixed: readonly AliasAddress[],
+  onBridges: readonly AliasAddress[],
   uid: number | undefined,
 ): string[] {
-  const [first] = fixed
-  if (first === undefined || uid === undefined) return []
+  if (uid === undefined) return []
+  const fixed = onBridges.find(({ alias, address }) => alias.Addresses?.includes(address))
   const loopback = family === 'ip' ? '127.0.0.0/8' : '::1'
   return [
-    ...fixed.map(({ subnet, address }) => `${family} daddr ${subnet} snat to ${address}`),
-    `oifname "lo" meta l4proto tcp ${family} daddr != ${loopback} snat to ${first.address}`,
+    ...onBridges.map(({ subnet, address }) => `${family} daddr ${subnet} snat to ${address}`),
+    ...(fixed
+      ? [`oifname "lo" meta l4proto tcp ${family} daddr != ${loopback} snat to ${fixed.address}`]
+      : []),
   ].map((rule) => `meta skuid ${uid} ${rule}`)
 }
 

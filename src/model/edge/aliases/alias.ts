@@ -8,8 +8,8 @@ export interface EdgeAlias {
   readonly Node?: string
   readonly Names: readonly string[]
   /**
-   * Fixed addresses on a bridge network, at most one of each family. The edge also dials from them.
-   * Absent: the engine chooses the addresses.
+   * Fixed addresses on a bridge network, at most one of each family.
+   * Absent: the engine chooses the addresses. The edge dials from them in both cases.
    */
   readonly Addresses?: readonly string[]
   /** The alias's port by the name of an entry point. Other entry points have their own port. */

@@ -29,7 +29,7 @@ test("an alias's ports lead to where the edge listens", () => {
   assert.deepEqual(portsOf(edge, { ...fixed, address: 'fd00::2' }), ['80 fd00::2 8080'])
 })
 
-test('only an ingress with its own user dials from an address, and only from a fixed address', () => {
+test('only an ingress with its own user dials from an address, and the host sees only a fixed address', () => {
   const snatOf = (location: EdgeLocation, from = fixed) =>
     aliasRules([from], location)['ip mesh_alias']?.chains['postrouting']?.rules
   assert.deepEqual(snatOf(edge), [
@@ -37,7 +37,9 @@ test('only an ingress with its own user dials from an address, and only from a f
     `meta skuid 999 oifname "lo" meta l4proto tcp ip daddr != 127.0.0.0/8 snat to ${address}`,
   ])
   assert.deepEqual(snatOf({ ...edge, ingressUid: undefined }), [])
-  assert.deepEqual(snatOf(edge, { ...fixed, address: '172.30.0.2' }), [])
+  assert.deepEqual(snatOf(edge, { ...fixed, address: '172.30.0.2' }), [
+    'meta skuid 999 ip daddr 172.30.0.0/24 snat to 172.30.0.2',
+  ])
 })
 
 test("the host's firewall admits only the alias's bridge, and keeps the operator's rules", () => {
