@@ -230,7 +230,7 @@ export function renderRouter(
   settings: EdgeSettings,
   { serving, containers }: { serving: ServingTasks; containers: ServingContainers },
   failures: ServerFailures,
-): Required<ApiRouter> {
+): ApiRouter & Required<Omit<ApiRouter, 'Cause'>> {
   const { service, router, name, entryPoints, target } = linked
   const upstream = target.kind === 'forward' ? target.upstream : null
   const { open = [], closed = [] } =
@@ -265,8 +265,14 @@ export function renderRouter(
     Targets: [...members, ...servers.map(formatHostPort)],
     Tasks: open.length + servers.length - failing.length,
     State: stateOf(linked),
+    ...causeOf(linked),
     Problems: [...problems, ...failing],
   }
+}
+
+function causeOf({ router, isTakenOver }: LinkedRouter): Pick<ApiRouter, 'Cause'> {
+  if (isTakenOver) return { Cause: 'taken-over' }
+  return router.isInvalidInTraefik ? { Cause: 'invalid-in-traefik' } : {}
 }
 
 const shorten = (text: string): string =>

@@ -359,7 +359,7 @@ function linkRouters(declared: readonly OwnedRouter[], context: LinkContext): Li
     const [owner, first] = owners.getOrInsert(`${protocol}/${name}`, entry)
     if (service.container && redefinesImported(router.declared ?? router, context.settings)) {
       const problem = 'it is defined differently by the labels of the imported Traefik'
-      const linked = linkRouter(service, { ...router, problem }, context)
+      const linked = linkRouter(service, { ...router, problem, isInvalidInTraefik: true }, context)
       // Traefik's own container has another default host too, and a closed route would fail the import.
       return router.hasDefaultRule ? { ...linked, target: { kind: 'none' } } : linked
     }

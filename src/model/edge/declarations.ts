@@ -77,6 +77,8 @@ export interface RouterDeclaration {
   readonly backend: string
   /** Why the router must not forward. */
   readonly problem?: string
+  /** Traefik is known to drop the router too. */
+  readonly isInvalidInTraefik?: true
   /** A problem with which the router is still served. */
   readonly warning?: string
   /** The router uses the default rule, because its labels give none. */

@@ -94,6 +94,8 @@ export interface ApiRouter {
    * is not served, so that another stack's route stays in effect.
    */
   readonly State?: 'active' | 'closed' | 'off' | 'inactive'
+  /** Why the router is not active. Set only for the causes that an import tells apart. */
+  readonly Cause?: 'invalid-in-traefik' | 'taken-over'
   readonly Problems: readonly string[]
 }
 

@@ -67,6 +67,9 @@ export function readTraefikLabels(service: LabelledService): TraefikLabels {
       out[isEnabled ? 'warnings' : 'errors'].push(`traefik.${root} is unknown`)
     }
   }
+  // The errors below may concern options that only the edge lacks.
+  const isInvalidInTraefik = out.errors.length > 0
+
   for (const provider of ['docker', 'swarm']) {
     const options = new OptionReader(`traefik.${provider}`, roots.get(provider) ?? [])
     options.skip('network', 'lbswarm')
@@ -91,7 +94,7 @@ export function readTraefikLabels(service: LabelledService): TraefikLabels {
 
   const { name, labels: Labels } = service
   const ruleFields = { Name: normalize(name), ContainerName: name, Labels }
-  const declarations = { ...finish(out), ruleFields }
+  const declarations = { ...finish(out, isInvalidInTraefik), ruleFields }
   return { isEnabled: enable === undefined ? null : (isEnabled ?? true), declarations }
 }
 
@@ -233,11 +236,18 @@ function onlyTargetPort({ ports }: LabelledService, protocol: RouteProtocol): nu
  * Turns what was collected into declarations. After an error the routers get a problem and the
  * backends are dropped, but the middlewares stay, because other services may use them.
  */
-function finish({ routers, backends, middlewares, warnings, errors }: Collected): Declarations {
+function finish(
+  { routers, backends, middlewares, warnings, errors }: Collected,
+  isInvalidInTraefik: boolean,
+): Declarations {
   if (errors.length === 0) return { routers, backends, middlewares, problems: warnings }
   const problem = 'its service has an invalid label'
   return {
-    routers: routers.map((router) => ({ ...router, problem })),
+    routers: routers.map((router) => ({
+      ...router,
+      problem,
+      ...(isInvalidInTraefik && { isInvalidInTraefik }),
+    })),
     backends: [],
     middlewares,
     problems: [...errors, ...warnings],
