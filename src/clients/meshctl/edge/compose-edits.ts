@@ -20,14 +20,25 @@ export async function readComposeEdits(io: CliIo, container: TraefikContainer): 
   const files = container.info.Config.Labels['com.docker.compose.project.config_files'] ?? '-'
   const loaded =
     files === '-' ? null : await loadComposeFiles(io, files.split(',')).catch(() => null)
-  if (loaded !== null) return editsOf(loaded.project, key)
+  if (loaded !== null) return editsOf(loaded.project, key, container.name)
   return [
     `services.${key}: add \`profiles: [${profile}]\``,
     `every other service: remove ${key} from depends_on, links and volumes_from`,
+    `for each link ${key}:NAME, add ${container.name}:NAME to external_links`,
   ]
 }
 
-function editsOf({ services }: ComposeProject, key: string): string[] {
+/** Says what takes the place of the removed entries of a field. */
+function replacementOf(field: string, entries: readonly string[], container: string): string {
+  if (field === 'volumes_from') return ", and mount Traefik's volumes directly"
+
+  // An external link is no dependency, and the container's name now leads to the edge.
+  const names = entries.flatMap((entry) => entry.split(':')[1] ?? [])
+  const links = names.map((name) => `"${container}:${name}"`).join(', ')
+  return links && `, and add \`external_links: [${links}]\``
+}
+
+function editsOf({ services }: ComposeProject, key: string, container: string): string[] {
   const edits: string[] = []
   const add = (mapping: object, field: string, message: string): void => {
     edits.push(formatDiagnostic({ ...positionOf(mapping, field), message }, process.cwd()))
@@ -51,7 +62,7 @@ function editsOf({ services }: ComposeProject, key: string): string[] {
       const found = entries.filter((entry) => entry.split(':')[0] === key)
       if (found.length === 0) continue
       const what = found.length === entries.length ? 'this key' : found.join(' and ')
-      const remark = field === 'volumes_from' ? ", and mount Traefik's volumes directly" : ''
+      const remark = replacementOf(field, found, container)
       add(service, field, `remove ${what}${remark}`)
     }
   }

@@ -6,7 +6,7 @@ import type { ApiNode, ApiService } from '#model/responses/objects.ts'
 import type { ImportedSettings } from '#model/edge/import/repeat.ts'
 import type { HttpClient } from '../../api-client/http-client.ts'
 import { previewAccess, unknownPreview } from '../access/preview.ts'
-import type { Risk } from '../migration/plan.ts'
+import { mergeConcerns, note, risk, type Concerns, type Risk } from '../migration/plan.ts'
 import { chooseVantage, type Vantage } from '../migration/vantage.ts'
 import type { Session } from '../session/session.ts'
 import { findNodeOf, getFromEngine, type FoundTraefik } from './find-traefik.ts'
@@ -106,12 +106,23 @@ async function readEngine(engine: HttpClient, Node: string): Promise<AccessPropo
 /** The most broken routes about which Traefik is asked. The other routes count as lost. */
 const maxAskedRoutes = 100
 
-/** Returns a risk for each route that the edge does not serve, unless Traefik answers that it has no such route. */
+/** Whether the edge fails to serve a route that may have been Traefik's. */
+function isBroken({ State, Cause, ServiceID }: ApiRouter, { services }: ImportFacts): boolean {
+  if (State !== 'inactive') return State === 'closed' || State === 'off'
+  // While a site moves from containers to a stack, one side is meant to be inactive.
+  return Cause !== 'taken-over' && !services.some(({ ID }) => ID === ServiceID)
+}
+
+/**
+ * Returns a risk for each route that the edge does not serve, or a note if Traefik does not serve it
+ * either. Traefik's answer decides that; if it cannot be asked, the route's cause does.
+ */
 export async function findLostRoutes(
   session: Session,
-  { imported, container, node }: ImportFacts,
+  facts: ImportFacts,
   routers: readonly ApiRouter[],
-): Promise<Risk[]> {
+): Promise<Concerns> {
+  const { imported, container, node } = facts
   const stored = storedFormOf(imported.settings)
   const EntryPoints = stored.EntryPoints.flatMap((entryPoint) => {
     const Port = imported.innerPorts[entryPoint.Name]
@@ -125,20 +136,21 @@ export async function findLostRoutes(
     const reached = { ...router, EntryPoints: reachedEntryPointsOf(router, stored) }
     // Without the redirects, which answer for every host.
     const { sites, unchecked } = sitesOfRouters([reached], { ...defaultEdgeSettings, EntryPoints })
-    if (!address || unchecked.length > 0) return false
+    if (!address || unchecked.length > 0) return router.Cause === 'invalid-in-traefik'
     const vantage = await (chosen ??= chooseVantage(session, [], address))
     const answers = await Promise.all(sites.map((site) => vantage.ask(site)))
     return answers.every(({ kind }) => kind === 'no-route')
   }
 
   const broken = routers
-    .filter(({ State }) => State === 'closed' || State === 'off')
+    .filter((router) => isBroken(router, facts))
     .filter((router) => reachedEntryPointsOf(router, stored).length > 0)
   const areUnused = await Promise.all(broken.slice(0, maxAskedRoutes).map(isUnused))
-  return broken
-    .filter((_, at) => !areUnused[at])
-    .map(({ Name, State, Problems }) => ({
-      id: `route:${Name}`,
-      text: `route ${Name} is ${State === 'closed' ? 'closed' : 'not served'}: ${Problems.at(-1)}`,
-    }))
+  const concerns = broken.map(({ Name = '', State, Problems }, at) => {
+    const problem = Problems.at(-1)
+    if (areUnused[at]) return note(`route ${Name} works neither in Traefik nor here: ${problem}`)
+    const state = State === 'closed' ? 'closed' : 'not served'
+    return risk('route', Name, `route ${Name} is ${state}: ${problem}`)
+  })
+  return mergeConcerns(concerns)
 }

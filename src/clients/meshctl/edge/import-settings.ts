@@ -12,7 +12,7 @@ import type { Session } from '../session/session.ts'
 import { addCertificates, changeEdge } from './edge.ts'
 import type { ImportClients, ImportFacts } from './import-facts.ts'
 import { optIn, type ImportPlan } from './import-plan.ts'
-import { findCertificateReaders } from './traefik-container.ts'
+import { checkExtraHosts, findCertificateReaders } from './traefik-container.ts'
 
 /** What the steps of an import work with. */
 export interface ImportContext extends ImportClients {
@@ -54,7 +54,11 @@ export function fitImport(facts: ImportFacts, ports?: readonly EntryPointSetting
     digestOf,
   )
 
+  const ofHosts = mergeConcerns(
+    container ? checkExtraHosts(container, imported.settings.Dynamic) : [],
+  )
   const notes = [
+    ...ofHosts.notes,
     ...kept.map(
       (name) => `the edge keeps its setting ${name}, which was changed after the last import`,
     ),
@@ -64,7 +68,7 @@ export function fitImport(facts: ImportFacts, ports?: readonly EntryPointSetting
     id: `overwrite:${name}`,
     text: `the edge's setting ${name} is not from the last import, and Traefik's would replace it`,
   }))
-  const losses = [...lostOptionsOf(imported), ...(ofContainers.losses ?? [])]
+  const losses = [...lostOptionsOf(imported), ...(ofContainers.losses ?? []), ...ofHosts.risks]
   return { ...mergeConcerns([ofContainers, ofServices, { notes, risks }]), settings, losses }
 }
 

@@ -1,4 +1,5 @@
 // `meshctl edge import`.
+import { oneLine } from '#mesh/base/mesh-error.ts'
 import { directoryOf } from '#model/edge/acme-settings.ts'
 import { defaultsOf, formatEntryPort } from '#model/edge/settings.ts'
 import { ClientError } from '../../api-client/client-error.ts'
@@ -94,10 +95,9 @@ async function importBesideTraefik(
   if (isApproved) for (const step of steps) await step.apply(context)
 
   const routes = isApproved ? await client.call('GET /mesh/routes') : (preview.Routes ?? [])
-  failForLosses(
-    [...fitted.losses, ...(opens ? await findLostRoutes(context, facts, routes) : [])],
-    flags,
-  )
+  const lost = await findLostRoutes(context, facts, opens ? routes : [])
+  for (const text of lost.notes) io.out(`note: ${oneLine(text)}\n`)
+  failForLosses([...fitted.losses, ...lost.risks], flags)
   if (isApproved) io.out(`${nextStepOf(facts)}\n`)
 }
 

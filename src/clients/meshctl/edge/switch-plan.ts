@@ -1,4 +1,5 @@
 // Plans the switch from a Traefik container to the edge, and the way back. It is pure.
+import type { ContainerInspectInfo } from 'dockerode'
 import { aliasesOfContainer } from '#model/edge/aliases/from-traefik.ts'
 import type { EdgeSettings, EntryPointSettings, TraefikSwitch } from '#model/edge/settings.ts'
 import type { ApiNode } from '#model/responses/objects.ts'
@@ -19,11 +20,14 @@ import {
   type SwitchContext,
   type SwitchStep,
 } from './switch-steps.ts'
+import { checkContainerCallers } from './traefik-callers.ts'
 import { findStopObstacles, type TraefikContainer } from './traefik-container.ts'
 
 /** The facts of an import whose Traefik is a container on a known node. */
 export interface SwitchFacts extends ImportFacts {
   readonly container: TraefikContainer
+  /** The containers that share a network with Traefik. */
+  readonly peers: readonly ContainerInspectInfo[]
   readonly node: ApiNode
   /** The ready nodes that the edge's constraints select. */
   readonly edgeNodes: readonly ApiNode[]
@@ -84,7 +88,7 @@ export function planSwitch(facts: SwitchFacts): SwitchPlan {
     notes: findClosingPorts(facts),
   }
   return {
-    ...mergeConcerns([concerns, own]),
+    ...mergeConcerns([concerns, own, ...checkContainerCallers(container, facts.peers, aliases)]),
     settings,
     aliases,
     trial,

@@ -14,6 +14,7 @@ import type { ApiCall } from '../../api-client/http-client.ts'
 import type { Step } from '../migration/plan.ts'
 import type { SiteCheck, SiteLocator } from '../migration/site-check.ts'
 import type { Site } from '../migration/sites.ts'
+import type { Vantage } from '../migration/vantage.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
 import { nodeName } from '../session/session.ts'
 import { writeEdge, type ImportContext } from './import-settings.ts'
@@ -22,6 +23,7 @@ import { addressOfContainer, readContainer, type TraefikContainer } from './trae
 /** What the steps of a switch work with. */
 export interface SwitchContext extends ImportContext {
   readonly sites: SiteCheck
+  readonly vantage: Vantage
   /** The longest wait for a port, an address or a site. */
   readonly timeoutMs: number
 }
@@ -83,8 +85,17 @@ export const compareProxies = (
       hasFixedAddress && answer.kind === 'response' && [400, 403].includes(answer.status)
 
     // An internal entry point answers only at the addresses that Traefik still has.
-    io.out('Comparing Traefik (before) with the edge beside it (after).\n')
-    await sites.verify((site) => !entryPointOf(site, handover)?.IsInternal, atTrial, isUntrusted)
+    const isPublished = (site: Site): boolean => !entryPointOf(site, handover)?.IsInternal
+    const all = [...sites.answersBefore.keys()]
+    io.out(
+      all.some(isPublished)
+        ? 'Comparing Traefik (before) with the edge beside it (after).\n'
+        : 'No site can be compared while Traefik runs.\n',
+    )
+    await sites.verify(isPublished, atTrial, isUntrusted)
+    if (!all.every(isPublished)) {
+      io.out('The sites on unpublished ports are compared only after Traefik has stopped.\n')
+    }
   },
 })
 
@@ -119,10 +130,7 @@ export const retireTraefik = (handover: ProxyHandover): SwitchStep => ({
     if (context.io.watchInterrupt().aborted) {
       throw new CommandError(exitCodes.interrupted, { what: 'interrupted' })
     }
-    await callContainer(context, handover, 'update', { body: { RestartPolicy: { Name: 'no' } } })
-    await stopTraefik(context, handover)
-    await awaitPorts(context, handover.record.Node, handover.entryPoints, 'open')
-    await awaitAliases(context, handover, ['active'])
+    await yieldToEdge(context, handover)
   },
   undo: (context) => reinstateTraefik(context, handover),
 })
@@ -169,6 +177,14 @@ export const askSitesAfterReturn = (handover: ProxyHandover): SwitchStep => ({
   },
 })
 
+/** Stops Traefik for good, and waits until the edge has its ports and names. */
+async function yieldToEdge(context: SwitchContext, handover: ProxyHandover): Promise<void> {
+  await callContainer(context, handover, 'update', { body: { RestartPolicy: { Name: 'no' } } })
+  await stopTraefik(context, handover)
+  await awaitPorts(context, handover.record.Node, handover.entryPoints, 'open')
+  await awaitAliases(context, handover, ['active'])
+}
+
 /** Stops Traefik, and kills it after `stopGraceMs`. The engine's own timeout takes only whole seconds. */
 async function stopTraefik(context: SwitchContext, handover: ProxyHandover): Promise<void> {
   const stopped = callContainer(context, handover, 'stop', { query: { t: 1 } })
@@ -194,11 +210,41 @@ async function reinstateTraefik(context: SwitchContext, handover: ProxyHandover)
     await awaitPorts(context, record.Node, entryPoints, 'closed')
   } finally {
     // Nothing serves the sites now, so a start is worth trying in any case.
-    await callContainer(context, handover, 'start').catch(async (error: unknown) => {
+    await startTraefik(context, handover).catch(async (error: unknown) => {
       await writeEdge(context, { Enabled: true, Aliases: handover.aliases })
       context.io.err('warning: Traefik does not start, so the edge is enabled again\n')
+      await yieldToEdge(context, handover)
+      await writeEdge(context, { Switch: record })
       throw error
     })
+  }
+}
+
+/**
+ * Starts Traefik, and watches it until it listens. If no probe can show that, running until the
+ * deadline is enough.
+ *
+ * @throws CommandError if Traefik exits.
+ */
+async function startTraefik(context: SwitchContext, handover: ProxyHandover): Promise<void> {
+  const { io, engine, vantage, timeoutMs } = context
+  const { container, entryPoints, innerPorts } = handover
+  const ports = entryPoints.map(({ Name, Port }) => innerPorts[Name] ?? Port)
+  await callContainer(context, handover, 'start')
+
+  const deadlineMs = io.nowMs() + timeoutMs
+  for (let isListening = false; ; await io.sleep(pollIntervalMs)) {
+    const current = await readContainer(engine, container.info.Id)
+    if (!current?.info.State.Running || current.info.State.Restarting) {
+      throw new CommandError(exitCodes.error, { what: `${container.name} has started and exited` })
+    }
+    if (isListening || io.nowMs() >= deadlineMs) return
+
+    const address = addressOfContainer(current)
+    const answers = await Promise.all(
+      ports.map((port) => vantage.ask({ kind: 'tcp', port, ...(address && { address }) })),
+    )
+    isListening = answers.some(({ kind }) => kind === 'open' || kind === 'closed')
   }
 }
 

@@ -18,7 +18,7 @@ import type { ImportContext } from './import-settings.ts'
 import { sitesOfRouters } from './route-sites.ts'
 import { planReturn, planSwitch, type SwitchFacts } from './switch-plan.ts'
 import type { SwitchContext } from './switch-steps.ts'
-import { readContainer, type TraefikContainer } from './traefik-container.ts'
+import { readContainer, readPeers, type TraefikContainer } from './traefik-container.ts'
 
 /** The flags of a switch in either direction. */
 export interface SwitchFlags extends PlanFlags {
@@ -57,7 +57,7 @@ export async function switchToEdge(
   const firewall = await firewallConcerns(context, ports, [facts.node.ID])
 
   const plan = {
-    ...mergeConcerns([concerns, { risks }, { risks: lost }, firewall]),
+    ...mergeConcerns([concerns, { risks }, lost, firewall]),
     steps: [...trial, ...handover],
   }
   printPreview(context, preview)
@@ -89,6 +89,7 @@ export async function switchToEdge(
   await runSteps(io, handover, run, { isBack: false, undone: 'Traefik runs again', resumeHint })
 
   io.out("The edge has taken Traefik's place. `meshctl edge import --back` undoes that.\n")
+  io.out('That needs the stopped container, which `docker system prune` would delete.\n')
   const edits = await readComposeEdits(io, facts.container)
   const heading = 'Make these edits, or the next `docker compose up` tries to start Traefik:'
   if (edits.length > 0) io.out(`${[heading, ...edits].join('\n  ')}\n`)
@@ -96,7 +97,7 @@ export async function switchToEdge(
 }
 
 async function readSwitchFacts(
-  { client }: ImportContext,
+  { client, engine }: ImportContext,
   facts: ImportFacts,
 ): Promise<SwitchFacts> {
   const { container, node, edge } = facts
@@ -117,7 +118,7 @@ async function readSwitchFacts(
   const edgeNodes = (await client.call('GET /nodes')).filter(
     (it) => it.Status.State === 'ready' && (selection?.Nodes.includes(nodeName(it)) ?? true),
   )
-  return { ...facts, container, node, edgeNodes }
+  return { ...facts, container, node, edgeNodes, peers: await readPeers(engine, container) }
 }
 
 async function withSites(
@@ -133,6 +134,7 @@ async function withSites(
   return {
     ...context,
     timeoutMs,
+    vantage,
     sites: new SiteCheck(context.io, list, { vantage, isResumed, timeoutMs, accept }),
   }
 }
@@ -169,7 +171,7 @@ export async function switchBack(context: ImportContext, flags: SwitchFlags): Pr
     flags,
     edge.Switch.Phase !== 'done',
   )
-  const resumeHint = `repeat the command if Traefik does not run, or return to the edge with \`meshctl edge import ${container.name} --switch\``
+  const resumeHint = `see \`docker logs ${container.name}\`; while Traefik is stopped, repeat this command; once it runs, \`meshctl edge import ${container.name} --switch\` returns to the edge`
   await runSteps(io, plan.steps, run, { isBack: true, undone: '', resumeHint })
   await run.sites.confirm()
 }
@@ -194,11 +196,12 @@ async function findRetired(
   const container = await readContainer(engine, Container)
   if (container !== null && hasItsNetworks(container)) return container
   const command = ComposeService
-    ? `docker compose up --no-start --no-deps --force-recreate ${ComposeService}`
-    : 'docker create'
+    ? `\`docker compose up --no-start --no-deps --force-recreate ${ComposeService}\``
+    : `\`docker create --name ${Container}\` and the arguments of your \`docker run\` except -d, add its other networks with \`docker network connect\``
   throw new CommandError(exitCodes.conflict, {
     what: `the container ${Container} ${container ? 'has lost a network' : 'no longer exists'}, so nothing was changed`,
-    hint: `create it again with \`${command}\`, and repeat this command`,
+    why: '`docker system prune` and `docker compose down` remove stopped containers and unused networks',
+    hint: `create it again with ${command}, and repeat this command`,
   })
 }
 

@@ -1,8 +1,10 @@
 // Reads what Traefik has as a stand-alone container, and judges what depends on that.
 import type { ContainerInfo, ContainerInspectInfo, NetworkInspectInfo } from 'dockerode'
 import { posix } from 'node:path'
+import { dockerHostName } from '#model/edge/settings.ts'
 import { nullIfNotFound } from '../../api-client/client-error.ts'
 import type { HttpClient } from '../../api-client/http-client.ts'
+import { note, risk, type Concern } from '../migration/plan.ts'
 import { getFromEngine } from './find-traefik.ts'
 
 /** Traefik's container, with the rest of its engine. */
@@ -27,6 +29,22 @@ export async function readContainer(
   const networks = await getFromEngine<NetworkInspectInfo[]>(engine, '/networks')
   const neighbours = running.filter(({ Id }) => Id !== info.Id)
   return { name: info.Name.slice(1), info, neighbours, networks }
+}
+
+/** Inspects the running containers that share a network with Traefik. */
+export async function readPeers(
+  engine: HttpClient,
+  { info, neighbours }: TraefikContainer,
+): Promise<ContainerInspectInfo[]> {
+  const networks = Object.keys(info.NetworkSettings.Networks ?? {})
+  const peers: ContainerInspectInfo[] = []
+  for (const { Id, NetworkSettings } of neighbours) {
+    if (!networks.some((name) => NetworkSettings.Networks?.[name])) continue
+    const path = `/containers/${Id}/json`
+    const peer = await getFromEngine<ContainerInspectInfo>(engine, path).catch(nullIfNotFound)
+    if (peer !== null) peers.push(peer)
+  }
+  return peers
 }
 
 /** Returns the container's first IPv4 address, or undefined if it is stopped or on the host's network. */
@@ -70,6 +88,28 @@ export function findStopObstacles({
     )
   }
   return obstacles
+}
+
+/** Reports Traefik's `extra_hosts`. An entry is a risk if the `dynamic` document or a label dials it. */
+export function checkExtraHosts(
+  { info, neighbours }: TraefikContainer,
+  dynamic: unknown,
+): Concern[] {
+  const declared = JSON.stringify([dynamic, info.Config.Labels, neighbours.map((it) => it.Labels)])
+  const targets = declared.toLowerCase().matchAll(/[".](?:url|address)":"(?:\w+:\/\/)?([\w.-]+)/g)
+  const dialled = new Set([...targets].map(([, host]) => host))
+
+  const entries: string[] = info.HostConfig.ExtraHosts ?? []
+  return entries.flatMap((entry) => {
+    const [host = ''] = entry.toLowerCase().split(/[:=]/)
+    // The import has a setting for this name.
+    if (host === dockerHostName) return []
+    const text = `the edge lacks ${entry} of Traefik's extra_hosts`
+    const remedy = `write the address where a route dials ${host}, or accept this if the nodes resolve that name alike`
+    return dialled.has(host)
+      ? risk('option', `extra_hosts.${host}`, `${text}; ${remedy}`)
+      : note(text)
+  })
 }
 
 const isWithin = (folder: string, path: string): boolean => `${path}/`.startsWith(`${folder}/`)

@@ -1,6 +1,7 @@
 // Finds the services that name another service in their variables, arguments or configs. It is pure.
 import type { ServiceSpec } from '#model/docker.ts'
 import type { ApiData } from '#model/responses/objects.ts'
+import { hostsInText, portsInTexts, textsOfProcess } from '../migration/named-hosts.ts'
 import { stackOf } from './links.ts'
 import { attachmentsOf, networksOf } from './swarm.ts'
 
@@ -13,45 +14,13 @@ export interface NamedLink {
   readonly where: string
 }
 
-/** Variables whose value is no host, although it often equals a service's name. */
-const hostlessVariable = /(?:USER|USERNAME|PASS|PASSWORD|_DRIVER|_TYPE)$/i
-
-/** Variables that are named after nginx's directives for an upstream, such as `proxy_pass`. */
-const upstreamVariable = /(?:PROXY|CGI|WSGI|GRPC|MEMCACHED|UPSTREAM)_?PASS$/i
-
-/** A URL, or a host with a port. It is an address whatever its variable is called. */
-const addressValue = /^(?:[\w+]+:\/\/|[\w.-]+:\d{1,5}(?:\/|$))/
-
-/** The parts of a text that hold no host. */
-const hostlessParts = [
-  /^[ \t]*[#;].*$/gm, // A comment
-  /(?<=:\/\/)[^\s/@]*@/g, // The user of a URL
-  /(?<![\w+])[\w+]+:\/\//g, // The scheme of a URL
-  /(?<!\/)\/[\w.-]+(?![\w.-]|:\d)/g, // A segment of a path
-]
-
-/** Lists the words of a text that could be host names, in lower case. */
-function hostsInText(text: string): string[] {
-  const rest = hostlessParts.reduce((left, part) => left.replace(part, ' '), text)
-  // A word before `=` is the name of a setting.
-  const words = rest.toLowerCase().match(/\w[\w.-]*=?/g) ?? []
-  return words.filter((it) => !it.endsWith('=')).map((it) => it.replace(/^tasks\.|\.$/g, ''))
-}
-
 /** Lists the texts in which a service may name a host. */
 function textsOf(spec: ServiceSpec, configs: readonly ApiData[]) {
   const { Env = [], Command = [], Args = [], Configs = [] } = spec.TaskTemplate.ContainerSpec
-  const variables = Env.flatMap((entry) => {
-    const [name = '', ...value] = entry.split('=')
-    const text = value.join('=')
-    const isAddress = upstreamVariable.test(name) || addressValue.test(text)
-    return hostlessVariable.test(name) && !isAddress ? [] : { where: `variable ${name}`, text }
-  })
   const files = configs
     .filter(({ ID }) => Configs.some(({ ConfigID }) => ConfigID === ID))
     .map(({ Spec }) => ({ where: `config ${Spec.Name}`, text: atob(Spec.Data ?? '') }))
-  const text = [...Command.slice(1), ...Args].join('\n')
-  return [...variables, { where: 'its arguments', text }, ...files]
+  return [...textsOfProcess(Env, [...Command.slice(1), ...Args]), ...files]
 }
 
 /** Indexes the services by each name at which they answer on a network. */
@@ -97,10 +66,6 @@ export function findNamedLinks(
   })
 }
 
-/** Writes the default port into each HTTP URL that has no port. */
-const withDefaultPorts = (text: string): string =>
-  text.replaceAll(/\bhttp(s?):\/\/[\w.-]+(?![\w.:@-])/g, (url, tls) => `${url}:${tls ? 443 : 80}`)
-
 /** Lists the ports at which `caller` names `target`, as in `traefik:8080` or `http://traefik`. */
 export function portsNamedBy(
   caller: ServiceSpec,
@@ -108,10 +73,6 @@ export function portsNamedBy(
   configs: readonly ApiData[],
 ): number[] {
   const names = [target.Name, ...attachmentsOf(target).flatMap(({ Aliases = [] }) => Aliases)]
-  const ports = textsOf(caller, configs)
-    .flatMap(({ text }) => [
-      ...withDefaultPorts(text).matchAll(/(?<![\w.-])(?:tasks\.)?([\w.-]+):(\d{1,5})(?![\w.])/g),
-    ])
-    .flatMap(([, name = '', port]) => (names.includes(name) ? Number(port) : []))
-  return [...new Set(ports)]
+  const texts = textsOf(caller, configs).map(({ text }) => text)
+  return portsInTexts(texts, names)
 }

@@ -29,11 +29,12 @@ class TraefikMachine {
     Path: 'traefik',
     Args: ['--entrypoints.web.address=:80', '--providers.docker'],
     Config: { Image: 'traefik:v3.7', Labels: {} },
-    State: { Running: true },
+    State: { Running: true, Restarting: false },
     Mounts: [{ Source: '/srv/acme', Destination: '/acme' }],
     HostConfig: {
       RestartPolicy: policy,
       AutoRemove: false,
+      ExtraHosts: [] as string[],
       PortBindings: { '80/tcp': [{ HostPort: '80' }] },
     },
     NetworkSettings: { Networks: { proxy: { NetworkID: 'n', IPAddress: '172.18.0.9' } } },
@@ -41,17 +42,21 @@ class TraefikMachine {
   readonly app = {
     Id: 'app',
     Names: ['/app'],
+    Name: '/app',
+    Config: { Env: [] as string[] },
     Labels: labelsOf('app', { 'r.app.rule': 'Host(`app.test`)' }),
     Mounts: [{ Source: '/srv/acme/le.json' }],
     HostConfig: { NetworkMode: 'proxy' },
     NetworkSettings: { Networks: { proxy: { IPAddress: '172.18.0.2' } } },
   }
+  readonly others: object[] = []
   readonly answers = { traefik: status(401), trial: status(401), edge: status(401) }
   readonly listed = new Map<string, EdgeContainerRecord>()
   /** How many more writes succeed. After that, meshctl counts as killed. */
   writesLeft = Infinity
   stopCount = 0
   canStart = true
+  crashes = false
   readonly #api: ApiServer
   readonly #node: { readonly id: string; readonly hostname: string }
 
@@ -120,7 +125,8 @@ class TraefikMachine {
   #callEngine({ path, body }: ApiCall): unknown {
     const { State, HostConfig } = this.traefik
     if (path === '/info') return { Name: this.#node.hostname }
-    if (path === '/containers/json') return [this.app]
+    if (path === '/containers/json') return [this.app, ...this.others]
+    if (path === '/containers/app/json') return this.app
     if (path.startsWith('/networks')) return path === '/networks' ? [this.network] : this.network
 
     if (path.endsWith('/update')) Object.assign(HostConfig, body)
@@ -132,6 +138,7 @@ class TraefikMachine {
       assert.ok(this.canStart)
       assert.ok(!this.edge.Enabled, 'the port is taken')
       State.Running = true
+      State.Restarting = this.crashes
     }
     return this.traefik
   }
@@ -261,7 +268,7 @@ test("the switch prints the edits of the Compose file, and the way back needs Tr
   const { out } = await succeeded(machine.run(toEdge))
   assert.deepEqual(out.match(/(?<=compose.yaml:).*/g), [
     '2: services.proxy: add `profiles: [retired]`',
-    '3: services.db.links: remove this key',
+    '3: services.db.links: remove this key, and add `external_links: ["traefik:sso"]`',
     '4: services.app.depends_on: remove proxy',
   ])
 
@@ -297,4 +304,63 @@ test('a broken route fails the import only if Traefik serves it', async (t) => {
   assert.match((await machine.run(toEdge)).err, /risk route:app/)
   machine.answers.traefik = { kind: 'no-route' }
   await succeeded(machine.run(dryRun))
+})
+
+test('the way back can be repeated after Traefik has started and exited', async (t) => {
+  await using api = await startApi()
+  const machine = new TraefikMachine(t, api)
+  await succeeded(machine.run(toEdge))
+  machine.crashes = true
+  assert.match((await machine.run(toTraefik)).err, /started and exited.*docker logs traefik/s)
+  machine.assertServedBy('edge')
+
+  machine.crashes = false
+  await succeeded(machine.run(toTraefik))
+  machine.assertServedBy('traefik')
+})
+
+test('a port, address, link, network or host that ends with Traefik is a risk', async (t) => {
+  await using api = await startApi()
+  const machine = new TraefikMachine(t, api)
+  const { app, traefik, network } = machine
+  app.Config.Env = ['SITE=http://traefik:80', 'OTHER=172.18.0.90']
+  traefik.HostConfig.ExtraHosts = ['sso:192.0.2.7']
+  const { out } = await succeeded(machine.run(`${toEdge} --dry-run`))
+  assert.match(out, /lacks sso:192.0.2.7.*dynamic address 172.18.0.9;/s)
+
+  app.Config.Env = ['API=http://me:hunter2@traefik:8080/api', 'TRUST=172.18.0.9/32']
+  app.Labels = { ...app.Labels, 'traefik.http.middlewares.a.forwardauth.address': 'http://sso/' }
+  Object.assign(app.HostConfig, { Links: ['/traefik:/app/traefik'] })
+  Object.assign(app.NetworkSettings.Networks, { bridge: {} })
+  const { err } = await machine.run(toEdge)
+  assert.match(err, /extra_hosts.sso.*--link.*port 8080 .*variable API.*variable TRUST/s)
+  assert.doesNotMatch(err, /hunter2/)
+
+  network.Driver = 'overlay'
+  assert.match((await machine.run(toEdge)).err, /risk network:proxy/)
+  assert.equal(machine.stopCount, 0)
+})
+
+test('behind a tunnel, the switch says that it has compared nothing yet', async (t) => {
+  await using api = await startApi()
+  const machine = new TraefikMachine(t, api)
+  Object.assign(machine.traefik.HostConfig, { PortBindings: {} })
+  const { out } = await machine.run('edge import traefik --switch')
+  assert.match(out, /No site can be compared.*only after Traefik has stopped/s)
+})
+
+test('with Traefik stopped, a route that it would drop is a note, and an inactive route is lost', async (t) => {
+  await using api = await startApi()
+  const machine = new TraefikMachine(t, api)
+  const dryRun = 'edge import traefik --dry-run'
+  const add = (Id: string, Labels: object) =>
+    machine.others.push({ ...machine.app, Id, Names: [`/${Id}`], Labels })
+  machine.traefik.State.Running = false
+
+  add('db', { 'traefik.enabled': 'false', 'traefik.http.routers.db.rule': 'Host(`db.test`)' })
+  assert.match((await succeeded(machine.run(dryRun))).out, /note: route db\S* works neither/)
+
+  const label = '--label mesh.route=app.test:80'
+  await succeeded(machine.run(`service create --detach --name shop ${label} nginx`))
+  assert.match((await machine.run(dryRun)).err, /error: route app\S* is not served/)
 })
