@@ -91,7 +91,7 @@ const invalid = [
   ['mesh.volume.cache', 'cache', 'malformed', 'mount targets'],
   ['mesh.sleep.timeout', '5s', 'no-effect', 'without mesh.sleep'],
   ['mesh.drian', '5s', 'unknown', 'mesh.drain?'],
-  ['mesh.', '', 'unknown', 'mesh.open?'],
+  ['mesh.', '', 'unknown', 'mesh.http?'],
   ['mesh.drain', '5', 'malformed', 'a duration such as 10s'],
   ['mesh.drain', '-5s', 'malformed', 'a duration such as 10s'],
   ['mesh.prefer', 'locl', 'malformed', 'any, local or node.labels.NAME'],
