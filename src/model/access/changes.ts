@@ -5,7 +5,7 @@ import { overlapOf } from '../edge/rule-overlap.ts'
 import { coversChecks, hasMovedToStack } from '../edge/scope/guard-strength.ts'
 import { findBypassed } from './bypasses.ts'
 import { allPorts, describeClients, describeGuards, isOpenToAnyone, wayKeyOf } from './way.ts'
-import { withoutRepeats, type AccessWay, type AllowedCaller } from './way.ts'
+import { describeAllowed, withoutRepeats, type AccessWay, type AllowedCaller } from './way.ts'
 
 /** A change of one way. */
 export interface WayChange {
@@ -15,6 +15,8 @@ export interface WayChange {
   readonly way: AccessWay
   /** The guarded or refusing way that has kept those clients out until now. */
   readonly lifted?: AccessWay
+  /** Names the allowed callers that a network no longer admits. A way that opens can lose callers too. */
+  readonly lost?: readonly string[]
 }
 
 /** Compares the ways before and after a change. The result is empty if no client would notice it. */
@@ -37,9 +39,15 @@ export function diffWays(before: readonly AccessWay[], after: readonly AccessWay
       changes.push({ effect: 'opens', way, ...(lifted && { lifted }) })
     } else if (admitsMore(way, former)) {
       const wasGuarded = former.guards.length > 0 || former.clients.kind === 'nobody'
-      changes.push({ effect: 'opens', way, ...(wasGuarded && { lifted: former }) })
+      changes.push({
+        effect: 'opens',
+        way,
+        ...(wasGuarded && { lifted: former }),
+        ...lossOf(former, way),
+      })
     } else if (admitsMore(former, way)) {
-      changes.push({ effect: way.clients.kind === 'nobody' ? 'closes' : 'restricts', way })
+      const effect = way.clients.kind === 'nobody' ? 'closes' : 'restricts'
+      changes.push({ effect, way, ...lossOf(former, way) })
     }
   }
   for (const [key, way] of old) if (!next.has(key)) changes.push({ effect: 'closes', way })
@@ -65,10 +73,25 @@ function breadthOf(way: AccessWay): number {
   return way.clients.kind === 'proxies' || isPrivateNetwork(way) ? 1 : 2
 }
 
+const allowedOf = ({ clients }: AccessWay) =>
+  clients.kind === 'network' ? clients.allowed : undefined
+
+/** Names the allowed callers of `former` that `way` refuses, wholly or in part. */
+function lossOf(former: AccessWay, way: AccessWay): Pick<WayChange, 'lost'> {
+  const [before, after] = [former, way].map(allowedOf)
+  if (before === undefined || after === undefined) return {}
+
+  const lost = before
+    .filter((caller) => !isAmong(caller, after))
+    .map((caller) => {
+      const isPartlyKept = after.some((it) => isAmong(it, [caller]))
+      return `${isPartlyKept ? 'other calls of ' : ''}${describeAllowed(caller)}`
+    })
+  return lost.length > 0 ? { lost: [...new Set(lost)] } : {}
+}
+
 function admitsMore(way: AccessWay, other: AccessWay): boolean {
-  const [callers, otherCallers] = [way, other].map(({ clients }) =>
-    clients.kind === 'network' ? clients.allowed : undefined,
-  )
+  const [callers, otherCallers] = [way, other].map(allowedOf)
   if (otherCallers) return callers?.some((it) => !isAmong(it, otherCallers)) ?? true
   if (callers) return false
 
@@ -131,13 +154,14 @@ const withOriginOf = (source: string, address: string): string =>
   address.replace(originPattern, () => originPattern.exec(source)?.[0] ?? '')
 
 /** Describes a change in one line, such as `opens port 8080 to web:80, for anyone`. */
-export function describeWayChange({ effect, way, lifted }: WayChange): string {
+export function describeWayChange({ effect, way, lifted, lost }: WayChange): string {
   const port = way.port === allPorts ? '' : `:${way.port.replace('/tcp', '')}`
   const subject = `${effect} ${way.address} to ${way.target.name}${port}`
   if (effect === 'closes') return subject
 
   const guards = describeGuards(way.guards)
   const text = `${subject}, ${guards ? `guarded by ${guards}` : `for ${describeClients(way)}`}`
+  if (lost) return `${text}; now refuses ${lost.join(', ')}`
   if (lifted?.route === undefined) return text
   const former = describeGuards(lifted.guards)
   if (former !== '' && former === guards) return `${text}, which now admits other clients`

@@ -144,8 +144,9 @@ export function describeClients({ clients, target }: AccessWay): string {
   return listOf(names) || 'its own tasks'
 }
 
-function describeAllowed({ service, stack, port }: AllowedCaller): string {
-  const who = service ?? (stack === undefined ? 'containers' : `stack ${stack}`)
+/** Names an allowed caller, such as `stack shop on port 80`. */
+export function describeAllowed({ service, stack, port }: AllowedCaller): string {
+  const who = service ?? (stack === undefined ? 'any container' : `stack ${stack}`)
   return port === undefined ? who : `${who} on port ${port}`
 }
 

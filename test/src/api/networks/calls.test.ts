@@ -131,3 +131,16 @@ test('the doctor names a login that other stacks get past, until the network is 
   await run(api, 'network isolate --force proxy')
   assert.doesNotMatch(findingsOf(api), /wiki_web/)
 })
+
+test('a preview names the callers that are lost, also if others are added', async () => {
+  await using api = await start()
+  await run(api, 'network isolate --force proxy')
+  await run(api, 'service update -d --label-add mesh.allow=web,mon_mon:80 shop_db')
+  for (const [labels, expected] of [
+    [{}, /opens .* only stack shop; now refuses mon_mon on port 80"/],
+    [{ 'mesh.allow': 'web:1,mon_mon:80' }, /restricts .*; now refuses other calls of shop_web"/],
+  ] as const) {
+    const Services = [specOf('shop_db', labels)]
+    assert.match((await api.call('POST', '/mesh/access/validate', { Services })).text, expected)
+  }
+})
