@@ -10,7 +10,7 @@ import {
 } from '#model/calls/cluster-calls.ts'
 import { findUnenforced } from '#model/calls/enforcement.ts'
 import { bypassWarnings, unknownCallerWarnings } from '#model/calls/guard-warnings.ts'
-import { namesAdmitting, widenLabel } from '#model/calls/suggestions.ts'
+import { containerAdvice, namesAdmitting, widenLabel } from '#model/calls/suggestions.ts'
 import { toJson } from '#model/catalog-object.ts'
 import { countOf, listOf } from '#model/diagnosis/report.ts'
 import type { Network, NetworkIsolation } from '#model/docker.ts'
@@ -95,6 +95,14 @@ function checkIsolation(
   if (names === null) {
     throw badRequest(`invalid --allow ${list}`, `it ${explainMalformed(allowRow, list)}`)
   }
+  const openPorts = names.filter(({ name }) => name === '*').map(({ port }) => port)
+  if (openPorts.includes(undefined)) {
+    throw badRequest(
+      '--allow * would isolate nothing',
+      'it admits every container on every port',
+      'name the callers, or set mesh.allow=* on the services that all may call',
+    )
+  }
   requireVersion(catalog, 'isolating a network', { version: '0.9' })
 
   const guarded = servicesOf(catalog)
@@ -112,6 +120,9 @@ function checkIsolation(
   const standalone = `stand-alone containers on ${body.Spec.Name} stay open, and can call only the services that allow *`
   return [
     ...unknownCallerWarnings(catalog, names),
+    ...openPorts.map(
+      (port) => `every container can call port ${port} of each service without mesh.allow`,
+    ),
     ...guarded.flatMap(bypassWarnings),
     ...(body.Spec.Attachable ? [standalone] : []),
   ]
@@ -152,11 +163,21 @@ function checkCalls(
     )
   }
 
+  const ofServices = confirmed.filter(({ isFromContainer }) => !isFromContainer)
+  const names = [...isolation.Allow, ...namesAdmitting(catalog, ofServices)]
+  if (ofServices.length < confirmed.length) {
+    const flag = ofServices.length > 0 ? `--allow ${names.join()} ` : ''
+    throw conflict(
+      what,
+      list,
+      `use ${flag}--force if no stand-alone container must call again; else ${containerAdvice}`,
+    )
+  }
+
   const callees = [...new Set(confirmed.map(({ callee }) => callee))]
   const [only] = callees.length === 1 ? callees : []
   const byLabel = only
     ? `set the label ${widenLabel(catalog, only, seen.calls)} on ${only.name}`
     : 'set the labels of `meshctl network calls --suggest`'
-  const names = [...isolation.Allow, ...namesAdmitting(catalog, confirmed)]
   throw conflict(what, list, `${byLabel}, or use --allow ${names.join()}, or --force`)
 }

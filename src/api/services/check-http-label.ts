@@ -1,5 +1,5 @@
 import { accessStateOf, withServices } from '#model/access/access-state.ts'
-import { findInternalBypass, hasUnnamedCallers } from '#model/access/internal-bypass.ts'
+import { findInternalBypass, portsWithUnnamedCallers } from '#model/access/internal-bypass.ts'
 import { listWays } from '#model/access/list-ways.ts'
 import { plannedEdgeOf } from '#model/cluster/edge-containers.ts'
 import { storedEdgeSettings } from '#model/cluster/edge.ts'
@@ -19,7 +19,7 @@ export function checkHttpLabel(view: ClusterView, service: ServiceView): void {
   if (serviceById(view.catalog, service.id)?.labels[httpLabel] === undefined) {
     requireVersion(view.catalog, `the label ${httpLabel}`, { version: '0.9' })
   }
-  if (!hasUnnamedCallers(service)) return
+  if (portsWithUnnamedCallers(service).length === 0) return
 
   const edge = plannedEdgeOf(view, storedEdgeSettings(view.catalog), service)
   const state = accessStateOf(view)

@@ -1,7 +1,7 @@
 // The doctor's findings about the rules on calls between services.
 import { describeCaller, isCallAllowed, recentCallMs } from '#model/calls/cluster-calls.ts'
 import { findUnenforced, listGuardedServices } from '#model/calls/enforcement.ts'
-import { widenLabel } from '#model/calls/suggestions.ts'
+import { containerAdvice, widenLabel } from '#model/calls/suggestions.ts'
 import type { Examination } from '#model/diagnosis/observations.ts'
 import { listOf, type Finding } from '#model/diagnosis/report.ts'
 
@@ -31,11 +31,13 @@ export function recentRefusals({ view: { catalog }, calls, nowMs }: Examination)
     .map(([service, own]) => {
       const callers = own.map((call) => `${describeCaller(call)} on ${call.port}/${call.protocol}`)
       // The label admits no call that the finding does not name.
-      const label = widenLabel(catalog, service, all, own.slice(0, 1))
+      const remedy = own[0]?.isFromContainer
+        ? containerAdvice
+        : `set the label ${widenLabel(catalog, service, all, own.slice(0, 1))}`
       return {
         severity: 'warning',
         what: `service ${service.name} has refused ${listOf(callers)} in the last hour`,
-        hint: `see \`meshctl network calls --refused ${service.name}\`; only if you expect ${callers[0]}, set the label ${label}`,
+        hint: `see \`meshctl network calls --refused ${service.name}\`; only if you expect ${callers[0]}, ${remedy}`,
       }
     })
 }

@@ -3,12 +3,17 @@ import type { Cause } from '#mesh/base/mesh-error.ts'
 import { internalPortsOf } from '../cluster/internal-ports.ts'
 import { allowLabel } from '../labels/allow-label.ts'
 import { httpLabel } from '../labels/http-label.ts'
+import { readLabel } from '../labels/service-labels.ts'
 import type { ServiceView } from '../service.ts'
 import { describeGuards, type AccessWay } from './way.ts'
 
-/** Whether a service has `mesh.http`, and does not name its callers. */
-export const hasUnnamedCallers = (service: ServiceView): boolean =>
-  internalPortsOf(service).length > 0 && !(allowLabel in service.labels)
+/** Lists the ports of `mesh.http`, as `80/tcp`, that `mesh.allow` does not limit to named callers. */
+export const portsWithUnnamedCallers = (service: ServiceView): string[] =>
+  internalPortsOf(service).flatMap(({ port }) => {
+    const callers = readLabel(service.labels, allowLabel)
+    const isOpen = callers?.some((it) => it.name === '*' && (it.port ?? port) === port) ?? true
+    return isOpen ? `${port}/tcp` : []
+  })
 
 /**
  * Returns how unnamed callers get past a guarded route of a service, or null. Their requests come
@@ -18,8 +23,8 @@ export function findInternalBypass(
   service: ServiceView,
   ways: readonly AccessWay[],
 ): Required<Cause> | null {
-  if (!hasUnnamedCallers(service)) return null
-  const ports = internalPortsOf(service).map(({ port }) => `${port}/tcp`)
+  const ports = portsWithUnnamedCallers(service)
+  if (ports.length === 0) return null
   const way = ways.find(
     ({ route, target, port, guards }) =>
       route && target.name === service.name && ports.includes(port) && guards.length > 0,
@@ -27,6 +32,6 @@ export function findInternalBypass(
   if (way === undefined) return null
   return {
     why: `with ${httpLabel}, its neighbours reach port ${way.port} from the edge's address, without the ${describeGuards(way.guards)} of ${way.address}`,
-    hint: `name the callers that you trust with ${allowLabel}`,
+    hint: `name the callers that you trust with ${allowLabel}, without * for that port`,
   }
 }

@@ -30,30 +30,46 @@ export function callerLookupOf(services: readonly ServiceView[]): CallerLookup {
 
 /** Reports each network on which other stacks or projects can call a target past the guard of its route. */
 export function findSharedNetworks(ways: readonly AccessWay[]): { what: string; hint: string }[] {
-  const guarded = new Set(ways.flatMap(({ target, guards }) => (guards.length > 0 ? target : [])))
+  const guarded = Map.groupBy(
+    ways.filter(({ guards }) => guards.length > 0),
+    ({ target }) => target,
+  )
   const shared = ways.filter(
-    (way) => guarded.has(way.target) && isOpenToOthers(way) && !isOpenOnPurpose(way),
+    (way) => isOpenToOthers(way, guarded.get(way.target)) && !isOpenOnPurpose(way),
   )
 
   return [...Map.groupBy(shared, ({ name }) => name)].map(([name, own]) => {
     // The names of a container's networks are data.
     const network = /^\w[\w.-]{0,127}$/.test(name) ? name : 'NETWORK'
-    const canIsolate = own.every(
-      ({ target, clients }) =>
-        target.kind === 'service' && clients.kind === 'network' && clients.canIsolate,
-    )
-    const remedy = canIsolate
-      ? `run \`meshctl network isolate ${network}\``
-      : 'give each application its own network, and after an import name that in `meshctl edge update --reach-add`'
     return {
       what: `other applications on network ${network} can call ${listOf(own.map(({ target }) => target.name))} past the guards of the edge`,
-      hint: `the edge needs no shared network, so ${remedy}; if it is open on purpose, add ${network} to the label ${openLabel}`,
+      hint: `the edge needs no shared network, so ${remedyFor(network, own)}; if it is open on purpose, add ${network} to the label ${openLabel}`,
     }
   })
 }
 
-/** Whether a way is a network without rules that has a member of another stack or project. */
-const isOpenToOthers = ({ clients, target }: AccessWay): boolean =>
-  clients.kind === 'network' &&
-  clients.allowed === undefined &&
-  clients.members.some(({ stack }) => stack !== target.stack)
+function remedyFor(network: string, ways: readonly AccessWay[]): string {
+  if (ways.some(({ clients }) => clients.kind === 'network' && clients.allowed)) {
+    return 'replace *:PORT in mesh.allow or --allow with the names of the callers'
+  }
+  const canIsolate = ways.every(
+    ({ target, clients }) =>
+      target.kind === 'service' && clients.kind === 'network' && clients.canIsolate,
+  )
+  return canIsolate
+    ? `run \`meshctl network isolate ${network}\``
+    : 'give each application its own network, and after an import name that in `meshctl edge update --reach-add`'
+}
+
+/** Whether a way is a network on which other stacks or projects reach the port of a `guarded` way without being named. */
+function isOpenToOthers({ clients, target }: AccessWay, guarded?: readonly AccessWay[]): boolean {
+  if (guarded === undefined || clients.kind !== 'network') return false
+  const opensGuardedPort = ({ service, stack, port }: AllowedCaller): boolean =>
+    service === undefined &&
+    stack === undefined &&
+    guarded.some((way) => way.port.startsWith(`${port}/`))
+  return (
+    (clients.allowed?.some(opensGuardedPort) ?? true) &&
+    clients.members.some(({ stack }) => stack !== target.stack)
+  )
+}

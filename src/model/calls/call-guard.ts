@@ -29,6 +29,10 @@ export function grantOf(
   return service === undefined ? { stack: name, ...port } : { serviceId: service.id, ...port }
 }
 
+/** Returns the items of a network's `--allow`. */
+export const callersOfNetwork = (isolation: NetworkIsolation | undefined): CallerName[] =>
+  (isolation?.Allow ?? []).flatMap((item) => parseCallerNames(item) ?? [])
+
 /**
  * Returns what a service accepts on a network, or undefined if it accepts every call. A malformed
  * label, which a snapshot may hold, names no caller.
@@ -46,7 +50,8 @@ export function callGuardOf(
 
   const stack = stackOfService(service)
   const byLabel = readLabel(labels, allowLabel) ?? []
-  const byNetwork = (isolation?.Allow ?? []).flatMap((item) => parseCallerNames(item) ?? [])
+  // Only its own label can open a service with a label to every container.
+  const byNetwork = callersOfNetwork(isolation).filter(({ name }) => !hasLabel || name !== '*')
   const grants: CallGrant[] = [
     hasLabel || stack === undefined ? { serviceId: service.id } : { stack },
     ...byLabel.map((name) => grantOf(services, name, stack)),

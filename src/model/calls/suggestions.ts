@@ -7,6 +7,10 @@ import { isGrantedTo, mayCall } from './call-grant.ts'
 import { grantOf } from './call-guard.ts'
 import { sourceOfCall, workingCalls, type ClusterCall } from './cluster-calls.ts'
 
+/** What a hint says in place of a label, if the caller is a stand-alone container. */
+export const containerAdvice =
+  'run the container as a service, because only *:PORT in mesh.allow admits it, and that admits every container'
+
 /** A service that calls more ports than this is named without a port. */
 const maxPortsOfCaller = 4
 

@@ -10,7 +10,7 @@ import { namespaceLabel } from '#model/service.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
 import { succeeded } from '#test/support/meshctl.ts'
-import { addNetwork, specOn } from './network-calls.ts'
+import { specOn } from './network-calls.ts'
 
 const call = (from: string, to: string, port: number, tries = 0) =>
   ({
@@ -42,9 +42,12 @@ const specOf = (name: string, labels = {}) =>
     Mode: { Replicated: { Replicas: 0 } },
   })
 
-async function start(): Promise<ApiServer> {
-  const api = await startApi({ readCalls: () => Promise.resolve(record) }, { nodes: ['n1'] })
-  await addNetwork(api, 'proxy')
+async function start(calls = record.calls): Promise<ApiServer> {
+  const api = await startApi(
+    { readCalls: () => Promise.resolve({ ...record, calls }) },
+    { nodes: ['n1'] },
+  )
+  await run(api, 'network create --attachable proxy')
   for (const name of ['shop_web', 'shop_db', 'mon_mon']) {
     await api.call('POST', '/services/create', specOf(name))
   }
@@ -52,6 +55,8 @@ async function start(): Promise<ApiServer> {
 }
 
 const run = (api: ApiServer, line: string) => succeeded(meshctl(api.socketPath, line.split(' ')))
+const errorOf = async (api: ApiServer, line: string) =>
+  (await meshctl(api.socketPath, line.split(' '))).err
 const rowsOf = async (api: ApiServer, line: string) =>
   (await run(api, line)).out.replaceAll(/ +/g, ' ').trim().split('\n').slice(1)
 
@@ -130,6 +135,10 @@ test('the doctor names a login that other stacks get past, until the network is 
   assert.match(findingsOf(api), /can call wiki_web past.*network isolate proxy/)
   await run(api, 'network isolate --force proxy')
   assert.doesNotMatch(findingsOf(api), /wiki_web/)
+  await run(api, 'network isolate --allow *:81 proxy')
+  assert.doesNotMatch(findingsOf(api), /wiki_web/)
+  await run(api, 'network isolate --allow *:80 proxy')
+  assert.match(findingsOf(api), /can call wiki_web past.*replace \*:PORT/)
 })
 
 test('a preview names the callers that are lost, also if others are added', async () => {
@@ -143,4 +152,20 @@ test('a preview names the callers that are lost, also if others are added', asyn
     const Services = [specOf('shop_db', labels)]
     assert.match((await api.call('POST', '/mesh/access/validate', { Services })).text, expected)
   }
+})
+
+test('isolation does not advise to admit every container, and does not do so silently', async () => {
+  await using api = await start([
+    ...record.calls,
+    { ...call('', 'shop_db', 80), isFromContainer: true },
+  ])
+  assert.match(
+    await errorOf(api, 'network isolate proxy'),
+    /try: use --allow mon_mon:9100 --force if/,
+  )
+  assert.match(await errorOf(api, 'network isolate --allow * proxy'), /error: .*isolate nothing/)
+  assert.match(
+    (await run(api, 'network isolate -f --allow *:80 proxy')).err,
+    /every container can call port 80/,
+  )
 })

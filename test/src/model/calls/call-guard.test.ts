@@ -36,6 +36,8 @@ for (const [allow, Allow, expected] of [
   ['*', [], all],
   ['none', null, 'shop_db'],
   ['none', ['mon'], 'mon_a shop_db'],
+  ['none', ['*:80'], 'shop_db'],
+  [null, ['*:80'], all],
   ['web', null, 'shop_db shop_web'],
   ['fake', null, 'shop_db'],
   ['mon_a:80,shop:81,*:82', null, 'mon_a shop_db'],
