@@ -1,6 +1,7 @@
 // `POST /mesh/networks/{id}/isolation`, which keeps the stacks on a network apart.
 import * as z from 'zod'
-import { callGuardOf } from '#model/calls/call-guard.ts'
+import { callersOfNetwork, callGuardOf } from '#model/calls/call-guard.ts'
+import { withKind } from '#model/calls/caller-names.ts'
 import {
   describeCall,
   describeCallGap,
@@ -15,7 +16,7 @@ import { toJson } from '#model/catalog-object.ts'
 import { countOf, listOf } from '#model/diagnosis/report.ts'
 import type { Network, NetworkIsolation } from '#model/docker.ts'
 import { humanDuration } from '#model/formats/units.ts'
-import { allowRow, parseCallerNames } from '#model/labels/allow-label.ts'
+import { allowRow, formatCallerName, parseCallerNames } from '#model/labels/allow-label.ts'
 import { explainMalformed } from '#model/labels/label-row.ts'
 import { isNodeLocal } from '#model/network.ts'
 import type { ClusterView } from '#model/observed.ts'
@@ -60,7 +61,7 @@ export const isolateNetwork: ApiHandler<'POST /mesh/networks/{}/isolation'> = as
 
     const { network, view } = found
     const { Isolation: current, ...open } = network.body
-    const Isolation = IsIsolated ? { Allow: Allow ?? current?.Allow ?? [] } : null
+    const Isolation = IsIsolated ? isolationOf(view, Allow ?? current?.Allow ?? [], current) : null
     const Warnings = Isolation ? checkIsolation(view, network, Isolation) : []
     const checked =
       seen &&
@@ -80,9 +81,28 @@ export const isolateNetwork: ApiHandler<'POST /mesh/networks/{}/isolation'> = as
 }
 
 /**
+ * Builds the isolation to store. Its names say their kind, so that they keep their meaning.
+ *
+ * @throws ApiError 400 for a malformed name.
+ */
+function isolationOf(
+  { catalog }: ClusterView,
+  items: readonly string[],
+  current: NetworkIsolation | undefined,
+): NetworkIsolation {
+  const list = items.join() || 'none'
+  const names = parseCallerNames(list)
+  if (names === null) {
+    throw badRequest(`invalid --allow ${list}`, `it ${explainMalformed(allowRow, list)}`)
+  }
+  const earlier = callersOfNetwork(current)
+  return { Allow: names.map((name) => formatCallerName(withKind(catalog, name, earlier))) }
+}
+
+/**
  * Checks that the nodes can enforce an isolation, and returns warnings about what stays open.
  *
- * @throws ApiError 400 for a malformed name, or 409.
+ * @throws ApiError 400 if it admits every call, or 409.
  */
 function checkIsolation(
   view: ClusterView,
@@ -90,11 +110,7 @@ function checkIsolation(
   isolation: NetworkIsolation,
 ): string[] {
   const { catalog } = view
-  const list = isolation.Allow.join() || 'none'
-  const names = parseCallerNames(list)
-  if (names === null) {
-    throw badRequest(`invalid --allow ${list}`, `it ${explainMalformed(allowRow, list)}`)
-  }
+  const names = callersOfNetwork(isolation)
   const openPorts = names.filter(({ name }) => name === '*').map(({ port }) => port)
   if (openPorts.includes(undefined)) {
     throw badRequest(
@@ -136,7 +152,7 @@ function checkIsolation(
  */
 function checkCalls(
   { catalog }: ClusterView,
-  { id, createdAtMs }: Stored<Network>,
+  { id, body, createdAtMs }: Stored<Network>,
   isolation: NetworkIsolation,
   seen: ClusterCalls & { readonly nowMs: number; readonly isForced: boolean },
 ): { WatchedSeconds: number; Warnings: string[] } {
@@ -164,7 +180,12 @@ function checkCalls(
   }
 
   const ofServices = confirmed.filter(({ isFromContainer }) => !isFromContainer)
-  const names = [...isolation.Allow, ...namesAdmitting(catalog, ofServices)]
+  // Without its kind, a name would mean the stack of that name in the present list.
+  const hasStack = callersOfNetwork(body.Isolation).some(({ kind }) => kind === 'stack')
+  const added = namesAdmitting(catalog, ofServices).map((item) =>
+    hasStack && !item.includes('/') ? `service/${item}` : item,
+  )
+  const names = [...isolation.Allow, ...added]
   if (ofServices.length < confirmed.length) {
     const flag = ofServices.length > 0 ? `--allow ${names.join()} ` : ''
     throw conflict(

@@ -15,18 +15,25 @@ export const callerIdentityOf = (service: ServiceView): CallSource => ({
 /** The catalog, or a lookup by name among services that are only planned. */
 type ServiceNames = CatalogReader | ((name: string) => ServiceView | undefined)
 
-/** Resolves a name to a service of `ownStack`, else to the service with that full name, else to a stack. */
+/**
+ * Resolves a name to a service of `ownStack`, else to that stack itself, else to the service with that
+ * full name, else to a stack. Returns undefined for `service/NAME` while there is no such service.
+ */
 export function grantOf(
   services: ServiceNames,
-  { name, ...port }: CallerName,
+  { name, kind, ...port }: CallerName,
   ownStack?: string,
-): CallGrant {
+): CallGrant | undefined {
   if (name === '*') return port
   const find = (full: string) =>
     typeof services === 'function' ? services(full) : serviceByName(services, full)
+  const grantTo = (service?: ServiceView) => service && { serviceId: service.id, ...port }
+  const toStack = { stack: name, ...port }
+  if (kind !== undefined) return kind === 'stack' ? toStack : grantTo(find(name))
+
   const sibling = ownStack === undefined ? undefined : find(`${ownStack}_${name}`)
-  const service = sibling && stackOfService(sibling) === ownStack ? sibling : find(name)
-  return service === undefined ? { stack: name, ...port } : { serviceId: service.id, ...port }
+  if (sibling && stackOfService(sibling) === ownStack) return grantTo(sibling)
+  return name === ownStack ? toStack : (grantTo(find(name)) ?? toStack)
 }
 
 /** Returns the items of a network's `--allow`. */
@@ -54,8 +61,8 @@ export function callGuardOf(
   const byNetwork = callersOfNetwork(isolation).filter(({ name }) => !hasLabel || name !== '*')
   const grants: CallGrant[] = [
     hasLabel || stack === undefined ? { serviceId: service.id } : { stack },
-    ...byLabel.map((name) => grantOf(services, name, stack)),
-    ...byNetwork.map((name) => grantOf(services, name)),
+    ...byLabel.flatMap((name) => grantOf(services, name, stack) ?? []),
+    ...byNetwork.flatMap((name) => grantOf(services, name) ?? []),
   ]
   const isOpen = grants.some((grant) => grant.port === undefined && isGrantedTo(grant, {}))
   return isOpen ? undefined : grants

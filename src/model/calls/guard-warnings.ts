@@ -3,8 +3,9 @@ import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { closestMatch } from '../formats/did-you-mean.ts'
 import { allowLabel, type CallerName } from '../labels/allow-label.ts'
 import { readLabel } from '../labels/service-labels.ts'
-import { servicesOf, stackOfService, type ServiceView } from '../service.ts'
+import { serviceById, servicesOf, stackOfService, type ServiceView } from '../service.ts'
 import { grantOf } from './call-guard.ts'
+import { nameOwnersOf, type NameOwners } from './caller-names.ts'
 
 /** The most unknown names that get a warning, because each is compared with all services. */
 const maxUnknownNames = 8
@@ -15,15 +16,44 @@ export function unknownCallerWarnings(
   names: readonly CallerName[],
   ownStack?: string,
 ): string[] {
-  const asStacks = new Set(names.flatMap((name) => grantOf(catalog, name, ownStack).stack ?? []))
-  if (asStacks.size === 0) return []
+  const others = names.filter(
+    (it) => it.name !== '*' && grantOf(catalog, it, ownStack)?.serviceId === undefined,
+  )
+  if (others.length === 0) return []
 
   const services = servicesOf(catalog)
   const stacks = new Set([ownStack, ...services.map(stackOfService)].flatMap((it) => it ?? []))
   const known = [...stacks, ...services.map(({ name }) => name)]
-  return [...asStacks.difference(stacks)].slice(0, maxUnknownNames).map((name) => {
+  const unknown = others.filter(({ name, kind }) => kind === 'service' || !stacks.has(name))
+  const kinds = new Map(unknown.map(({ name, kind }) => [name, kind ?? 'service or stack']))
+  return [...kinds].slice(0, maxUnknownNames).map(([name, kind]) => {
     const nearest = known.length === 0 ? '' : `; the nearest name is ${closestMatch(name, known)}`
-    return `the allowed caller ${name} is no service or stack yet${nearest}`
+    return `the allowed caller ${name} is no ${kind} yet${nearest}`
+  })
+}
+
+/** Finds the names in a service's label that mean one service, and would admit another neighbour after its removal. */
+export function findAmbiguousCallers(
+  catalog: CatalogReader,
+  service: ServiceView,
+  ownersOf: NameOwners,
+): { what: string; hint: string }[] {
+  const isNeighbour = ({ name, template }: ServiceView): boolean =>
+    name !== service.name &&
+    template.overlayIds.some((id) => service.template.overlayIds.includes(id))
+
+  return (readLabel(service.labels, allowLabel) ?? []).flatMap((caller) => {
+    const { serviceId = '' } = grantOf(catalog, caller, stackOfService(service)) ?? {}
+    const meant = serviceById(catalog, serviceId)
+    if (caller.kind !== undefined || meant === undefined) return []
+    const other = ownersOf(caller.name).find((it) => it.id !== meant.id && isNeighbour(it))
+    if (other === undefined) return []
+
+    const kind = other.name === caller.name ? 'service' : 'stack'
+    return {
+      what: `${caller.name} in ${allowLabel} of ${service.name} admits only ${meant.name}, but would admit the ${kind} ${caller.name} if ${meant.name} were removed`,
+      hint: `write service/${meant.name} or ${kind}/${caller.name}`,
+    }
   })
 }
 
@@ -47,6 +77,9 @@ export function allowLabelWarnings(catalog: CatalogReader, service: ServiceView)
   if (names === null || service.labels[allowLabel] === '*') return []
   return [
     ...unknownCallerWarnings(catalog, names, stackOfService(service)),
+    ...findAmbiguousCallers(catalog, service, nameOwnersOf(catalog)).map(
+      ({ what, hint }) => `${what}; ${hint}`,
+    ),
     ...bypassWarnings(service),
   ]
 }

@@ -1,9 +1,14 @@
 // The values of `mesh.allow` and `--allow` that would admit given calls.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
-import { allowLabel, type CallerName } from '../labels/allow-label.ts'
+import {
+  allowLabel,
+  formatCallerName,
+  parseCallerNames,
+  type CallerName,
+} from '../labels/allow-label.ts'
 import { readLabel } from '../labels/service-labels.ts'
-import { servingOf, stackOfService, type ServiceView } from '../service.ts'
-import { isGrantedTo, mayCall } from './call-grant.ts'
+import { serviceByName, servingOf, stackOfService, type ServiceView } from '../service.ts'
+import { mayCall } from './call-grant.ts'
 import { grantOf } from './call-guard.ts'
 import { sourceOfCall, workingCalls, type ClusterCall } from './cluster-calls.ts'
 
@@ -14,28 +19,23 @@ export const containerAdvice =
 /** A service that calls more ports than this is named without a port. */
 const maxPortsOfCaller = 4
 
-const formatName = ({ name, port }: CallerName): string =>
-  port === undefined ? name : `${name}:${port}`
-
-/**
- * Returns the narrowest name of a caller in a label of `ownStack`. Only `*` admits a stand-alone container.
- * A service of that stack can hide the name of another service or stack.
- */
-function nameOfCaller(
-  catalog: CatalogReader,
-  call: ClusterCall,
-  ownStack?: string,
-): string | undefined {
-  if (call.isFromContainer) return '*'
-  const source = sourceOfCall(call)
-  const short = source.stack === undefined ? call.from : call.from.replace(`${source.stack}_`, '')
-  return [short, call.from, source.stack ?? call.from].find((name) => {
-    const grant = grantOf(catalog, { name }, ownStack)
-    // The short name of `blog_blog` is also that of its whole stack.
-    const isTooWide = name === short && grant.serviceId === undefined
-    return name !== 'none' && !isTooWide && isGrantedTo(grant, source)
-  })
+/** Returns the shortest name that means only the caller in a label of `ownStack`. Only `*` admits a stand-alone container. */
+function nameOfCaller(catalog: CatalogReader, { caller }: ClusterCall, ownStack?: string): string {
+  if (caller === undefined) return '*'
+  const short = ownStack === undefined ? caller.name : caller.name.replace(`${ownStack}_`, '')
+  const meansCaller = (name: string): boolean =>
+    name !== ownStack &&
+    parseCallerNames(name)?.length === 1 &&
+    (serviceByName(catalog, name) ?? caller).id === caller.id &&
+    grantOf(catalog, { name }, ownStack)?.serviceId === caller.id
+  return [short, caller.name].find(meansCaller) ?? `service/${caller.name}`
 }
+
+/** Returns the name of a whole stack in a label of that stack, where one of its services can have the same name. */
+const nameOfOwnStack = (catalog: CatalogReader, name: string): CallerName =>
+  name !== 'none' && grantOf(catalog, { name }, name)?.stack === name
+    ? { name }
+    : { name, kind: 'stack' }
 
 /** Names the callers of `calls`, each with its ports unless it belongs to `ownStack`. */
 export function namesAdmitting(
@@ -46,12 +46,11 @@ export function namesAdmitting(
   const byName = Map.groupBy(calls, (call) => nameOfCaller(catalog, call, ownStack))
   return [...byName]
     .flatMap(([name, own]) => {
-      if (name === undefined) return []
       const ports = [...new Set(own.map(({ port }) => port))]
       const isSibling =
         ownStack !== undefined && own.every((call) => sourceOfCall(call).stack === ownStack)
       const hasManyPorts = name !== '*' && ports.length > maxPortsOfCaller
-      return isSibling || hasManyPorts ? name : ports.map((port) => formatName({ name, port }))
+      return isSibling || hasManyPorts ? name : ports.map((port) => `${name}:${port}`)
     })
     .sort()
 }
@@ -64,11 +63,14 @@ export function suggestLabel(
   kept: readonly CallerName[] = [],
 ): string {
   const stack = stackOfService(service)
-  const guard = [{ serviceId: service.id }, ...kept.map((name) => grantOf(catalog, name, stack))]
+  const guard = [
+    { serviceId: service.id },
+    ...kept.flatMap((name) => grantOf(catalog, name, stack) ?? []),
+  ]
   const others = calls.filter(
     (call) => call.callee.id === service.id && !mayCall(guard, sourceOfCall(call), call.port),
   )
-  const names = [...kept.map(formatName), ...namesAdmitting(catalog, others, stack)]
+  const names = [...kept.map(formatCallerName), ...namesAdmitting(catalog, others, stack)]
   return `${allowLabel}=${names.join() || 'none'}`
 }
 
@@ -85,7 +87,7 @@ export function widenLabel(
   const stack = stackOfService(service)
   const kept =
     readLabel(servingOf(service).labels, allowLabel) ??
-    (stack === undefined ? [] : [{ name: stack }])
+    (stack === undefined ? [] : [nameOfOwnStack(catalog, stack)])
   const own = seen.filter(({ callee }) => callee.id === service.id)
   return suggestLabel(catalog, service, [...workingCalls(catalog, own), ...added], kept)
 }

@@ -8,22 +8,33 @@ export const allowLabel = 'mesh.allow'
 export interface CallerName {
   /** A service, a stack, or `*` for every container. */
   readonly name: string
+  /** From the prefix `service/` or `stack/`. Without it, the name can mean either. */
+  readonly kind?: 'service' | 'stack'
   /** The only TCP and UDP port that it may call. */
   readonly port?: number
 }
 
 const maxCallers = 256
-const itemPattern = /^(?:\*|[a-zA-Z0-9][\w.-]{0,62})(?::[1-9]\d{0,4})?$/
+const itemPattern = /^(?:\*|(?:service\/|stack\/)?[a-zA-Z0-9][\w.-]{0,62})(?::[1-9]\d{0,4})?$/
 
 /** Parses a list such as `web,mon_prometheus:9100`, or `none`. Returns null if it is malformed. */
 export function parseCallerNames(text: string): CallerName[] | null {
   if (text === 'none') return []
   const callers = parseList(text, itemPattern, maxCallers)?.map((item): CallerName => {
-    const [name = '', port] = item.split(':')
-    return port === undefined ? { name } : { name, port: Number(port) }
+    const [caller = '', port] = item.split(':')
+    const kind = (['service', 'stack'] as const).find((it) => caller.startsWith(`${it}/`))
+    const name = caller.slice(caller.indexOf('/') + 1)
+    return { name, ...(kind && { kind }), ...(port !== undefined && { port: Number(port) }) }
   })
-  return callers?.every(({ name, port = 0 }) => name !== 'none' && port <= 65_535) ? callers : null
+  return callers?.every(isValid) ? callers : null
 }
+
+const isValid = ({ name, kind, port = 0 }: CallerName): boolean =>
+  (name !== 'none' || kind !== undefined) && port <= 65_535
+
+/** Writes an item as `parseCallerNames` reads it. */
+export const formatCallerName = ({ name, kind, port }: CallerName): string =>
+  `${kind ? `${kind}/` : ''}${name}${port === undefined ? '' : `:${port}`}`
 
 const values = 'services or stacks separated by commas, each with an optional :PORT, or none, or *'
 
@@ -31,7 +42,7 @@ const values = 'services or stacks separated by commas, each with an optional :P
 export const allowRow: LabelRow<readonly CallerName[]> = {
   section: 'Services',
   description:
-    'On its overlay networks, the service accepts only these callers and its own tasks. Default: all, or its own stack on an isolated network.',
+    'On its overlay networks, the service accepts only these callers and its own tasks. The prefix service/ or stack/ says which a name means. Default: all, or its own stack on an isolated network.',
   values,
   parse: parseCallerNames,
   explain(text) {

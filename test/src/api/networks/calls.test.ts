@@ -169,3 +169,34 @@ test('isolation does not advise to admit every container, and does not do so sil
     /every container can call port 80/,
   )
 })
+
+test('a hint keeps the whole stack, although one of its services has its name', async () => {
+  await using api = await start()
+  await api.call('POST', '/services/create', specOf('shop_shop'))
+  const [label] = /mesh.allow=\S+/.exec(await errorOf(api, 'network isolate proxy')) ?? []
+  await run(api, `service update -d --label-add ${label} shop_web`)
+  assert.match((await run(api, 'access shop_web')).out, /only stack shop, mon_mon on port 9100/)
+
+  const { err } = await run(api, 'service update -d --label-add mesh.allow=shop shop_web')
+  for (const text of [err, findingsOf(api)]) {
+    assert.match(text, /write service.shop_shop or stack.shop/)
+  }
+})
+
+test('a new service does not take the grant of the stack with its name', async () => {
+  await using api = await start()
+  await run(api, 'network isolate --allow mon proxy')
+  await run(api, 'service update -d --label-add mesh.allow=shop,mon:1 shop_db')
+  assert.match(
+    await errorOf(api, 'service create -d --name mon x'),
+    /replace stack mon.*mesh.allow of shop_db\n.*stack.mon/s,
+  )
+
+  await run(api, 'service update -d --label-add mesh.allow=shop,stack/mon:1 shop_db')
+  for (const name of ['mon', 'shop']) await run(api, `service create -d --name ${name} x`)
+  await run(api, 'network isolate --allow mon proxy')
+  assert.match(
+    (await run(api, 'access shop_db')).out,
+    /only stack shop, stack mon on port 1, stack mon /,
+  )
+})

@@ -39,6 +39,8 @@ for (const [allow, Allow, expected] of [
   ['none', ['*:80'], 'shop_db'],
   [null, ['*:80'], all],
   ['web', null, 'shop_db shop_web'],
+  ['service/web,service/mon', null, 'shop_db web'],
+  ['stack/web,stack/mon:80', null, 'mon_a shop_db'],
   ['fake', null, 'shop_db'],
   ['mon_a:80,shop:81,*:82', null, 'mon_a shop_db'],
   ['web;mon', null, 'shop_db'],
@@ -74,6 +76,7 @@ test('a malformed label and an unknown name get the nearest valid form', () => {
   const { catalog, db } = clusterWith('web,shop,mom')
   assert.deepEqual(allowLabelWarnings(catalog, db), [
     'the allowed caller mom is no service or stack yet; the nearest name is mon',
+    'web in mesh.allow of shop_db admits only shop_web, but would admit the service web if shop_web were removed; write service/shop_web or service/web',
   ])
 })
 
