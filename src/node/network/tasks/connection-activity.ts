@@ -11,7 +11,7 @@ export type SocketTraffic = Pick<
 >
 
 /** A shorter pause may lie within a response, or between the statements of a transaction. */
-const minIdleMs = 500
+const minIdleMs = 5000
 
 /** Reads the traffic of the connections of a process, by inode. Empty if the kernel does not tell. */
 export function readSocketTraffic(pid: number): ReadonlyMap<number, SocketTraffic> {
@@ -19,25 +19,15 @@ export function readSocketTraffic(pid: number): ReadonlyMap<number, SocketTraffi
   return new Map(sockets.map((socket) => [socket.inode, socket]))
 }
 
-/** Follows the connections of one draining task. */
-export class ConnectionActivity {
-  /** The inodes of the connections that were idle once. Otherwise a pool's heartbeats would hold the task. */
-  #rested: ReadonlySet<number> = new Set()
-
-  /** Whether all connections are idle. A connection whose traffic is unknown is not. */
-  areIdle(
-    connections: readonly TaskConnection[],
-    traffic: ReadonlyMap<number, SocketTraffic>,
-  ): boolean {
-    const idle = connections.flatMap(({ inode = 0, isInteractive = false }) => {
-      // A connection has no inode until the task accepts it.
-      const socket = inode === 0 ? undefined : traffic.get(inode)
-      if (socket === undefined || owesResponse(socket, isInteractive)) return []
-      return socket.sentAgoMs >= minIdleMs || this.#rested.has(inode) ? inode : []
-    })
-    this.#rested = new Set(idle)
-    return idle.length === connections.length
-  }
+/** Whether a connection is idle. A connection whose traffic is unknown is not. */
+export function isIdle(
+  { inode = 0, isInteractive = false }: TaskConnection,
+  traffic: ReadonlyMap<number, SocketTraffic>,
+): boolean {
+  // A connection has no inode until the task accepts it.
+  const socket = inode === 0 ? undefined : traffic.get(inode)
+  if (socket === undefined || owesResponse(socket, isInteractive)) return false
+  return socket.sentAgoMs >= minIdleMs
 }
 
 /** Whether data is under way, or the client has sent last. */

@@ -6,7 +6,7 @@ import { parsePortList } from '#model/port-list.ts'
 import type { NetworkTable, OverlayNetwork } from '#wire/tables/network-table.ts'
 import type { RunCommand } from '../host-command.ts'
 import { parseFlows } from '../stale-flows.ts'
-import { ConnectionActivity, type SocketTraffic } from './connection-activity.ts'
+import { isIdle, type SocketTraffic } from './connection-activity.ts'
 import type { TaskSockets } from './task-sockets.ts'
 
 /** A network of a task, and its address there. */
@@ -25,6 +25,12 @@ export interface ObservedTask {
   readonly sockets: () => Promise<TaskSockets | null>
   /** Reads the traffic of its established connections, by inode. */
   readonly traffic: () => ReadonlyMap<number, SocketTraffic>
+}
+
+interface DrainOptions {
+  readonly timeoutMs: number
+  /** Whether idle connections also hold the last task of a service. */
+  readonly waitsForIdle: boolean
 }
 
 export interface DrainDeps {
@@ -96,13 +102,13 @@ export async function waitForPorts(
 /**
  * Waits until a draining task gets no new connections from other containers and has no open ones,
  * or for `timeoutMs`. The timeout does not cut the wait for other nodes short. While no other task
- * is ready, the wait is an outage, so idle connections do not count.
+ * is ready, the wait is an outage, so idle connections count only with `waitsForIdle`.
  *
  * It returns at once if the task listens on nothing, or if its service was removed.
  */
 export async function drainTask(
   task: ObservedTask,
-  timeoutMs: number,
+  { timeoutMs, waitsForIdle }: DrainOptions,
   { clock, run, isConfirmed }: DrainDeps,
 ): Promise<void> {
   const startMs = clock.monotonicMs()
@@ -121,7 +127,6 @@ export async function drainTask(
 
   // Then wait for DNS caches to expire, and for the connections of other containers to end.
   const confirmedMs = clock.monotonicMs()
-  const activity = new ConnectionActivity()
   let isCached = false
   for (const place of served()) isCached ||= await mayBeCached(task, place, first, run)
   while (served().length > 0 && clock.monotonicMs() < startMs + timeoutMs) {
@@ -131,7 +136,10 @@ export async function drainTask(
       const held = open.filter(({ client }) => all.some((network) => isContainer(client, network)))
       if (held.length === 0) return
       const isLast = !all.some((network) => hasReadySibling(task, network))
-      if (isLast && activity.areIdle(held, task.traffic())) return
+      if (isLast && !waitsForIdle) {
+        const traffic = task.traffic()
+        if (held.every((connection) => isIdle(connection, traffic))) return
+      }
     }
     await sleep(clock, socketPollMs)
   }

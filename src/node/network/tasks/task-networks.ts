@@ -107,7 +107,8 @@ export class TaskNetworks implements TaskOverlays {
   }
 
   drain(task: TaskView, pid: number, timeoutMs: number): Promise<void> {
-    return drainTask(this.#observe(task, pid), timeoutMs, {
+    const options = { timeoutMs, waitsForIdle: task.drainMs !== null }
+    return drainTask(this.#observe(task, pid), options, {
       clock: this.#deps.clock,
       run: runCommand,
       isConfirmed: (taskId, networks) => this.#acks.isConfirmed(taskId, networks),

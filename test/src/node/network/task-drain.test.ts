@@ -24,6 +24,7 @@ class DrainFixture {
   network = network({ endpoints })
   sockets: TaskSockets | null = { ports: [80], connections: [] }
   isConfirmed = true
+  waitsForIdle = false
   flows = ''
   traffic = new Map<number, SocketTraffic>()
   readonly task = {
@@ -43,7 +44,8 @@ class DrainFixture {
   }
 
   #drain(): Promise<void> {
-    return drainTask(this.task, 10_000, {
+    const options = { timeoutMs: 10_000, waitsForIdle: this.waitsForIdle }
+    return drainTask(this.task, options, {
       clock: this.clock,
       run: () => Promise.resolve({ output: this.flows, error: null }),
       isConfirmed: () => this.isConfirmed,
@@ -51,7 +53,7 @@ class DrainFixture {
   }
 }
 
-/** The last task of its service, with one connection whose last data passed 5 s ago. */
+/** The last task of its service, with one connection whose last data passed 9 s ago. */
 const lastTask = (
   traffic: Partial<SocketTraffic>,
   isInteractive = false,
@@ -62,7 +64,7 @@ const lastTask = (
     connections: [{ client: '10.0.1.4', isOpen: true, inode: 7, isInteractive }],
   },
   traffic: new Map([
-    [7, { queuedBytes: 0, hasReceived: true, sentAgoMs: 5000, receivedAgoMs: 5000, ...traffic }],
+    [7, { queuedBytes: 0, hasReceived: true, sentAgoMs: 9000, receivedAgoMs: 9000, ...traffic }],
   ]),
 })
 
@@ -70,11 +72,13 @@ const dnsrr = [{ id: 'web', name: 'web', aliases: [] }]
 const drains: readonly [name: string, seconds: number, fields: Partial<DrainFixture>][] = [
   ['an idle task stops at once', 0, {}],
   ['an unused connection does not hold the last task', 0, lastTask({ hasReceived: false })],
-  ['an answered query does not hold the last task', 0, lastTask({ sentAgoMs: 4000 })],
+  ['an answered query does not hold the last task', 0, lastTask({ sentAgoMs: 8000 })],
   ['a query that was answered within a tick does not either', 0, lastTask({}, true)],
-  ['a running query holds the last task', 10, lastTask({ receivedAgoMs: 4000 })],
+  ['a running query holds the last task', 10, lastTask({ receivedAgoMs: 8000 })],
   ['so does a query that followed a response within a tick', 10, lastTask({})],
   ['so does a response that still flows', 10, lastTask({ sentAgoMs: 100 })],
+  ['so does a pause of a few seconds', 10, lastTask({ sentAgoMs: 4000 })],
+  ['so does an idle connection with mesh.drain', 10, { ...lastTask({}, true), waitsForIdle: true }],
   ['so does a response that the client has not taken', 10, lastTask({ queuedBytes: 1 }, true)],
   ['so does a connection with unknown traffic', 10, { ...lastTask({}, true), traffic: new Map() }],
   [
