@@ -1,7 +1,7 @@
 import { isIPv4, type Server } from 'node:net'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { DriverDeps } from '#mesh/base/log.ts'
-import { describeFault, withRemedy } from '#mesh/base/mesh-error.ts'
+import { describeFault, orNull, withRemedy } from '#mesh/base/mesh-error.ts'
 import { isUnreachable } from '../containers/engine-fault.ts'
 import type { BridgeMember, EngineNetwork } from '../containers/engine-networks.ts'
 import { jsonEqual } from '#model/json-equal.ts'
@@ -9,6 +9,7 @@ import { overlayRoutingTable } from '#model/network.ts'
 import type { NetworkStatus } from '#model/observed.ts'
 import { hostRemedies } from '#model/remedies.ts'
 import type { NetworkTable, OverlayNetwork } from '#wire/tables/network-table.ts'
+import { listPorts } from '#platform/kernel/interfaces.ts'
 import { legacyFilterChecksum } from '#platform/kernel/legacy-iptables.ts'
 import { isMarkPrivileged } from '#platform/kernel/sockets.ts'
 import { readHostRoutes, readPolicyRoutes, type HostRoute } from '#platform/runtime/host-routes.ts'
@@ -46,7 +47,7 @@ import { dnsPortTaken, HostFaults } from './host-faults.ts'
 import { LostPeers } from './lost-peers.ts'
 import { arpRules, overlayRules, virtualIpsOf } from './overlay-rules.ts'
 import { ReturnPath } from './return-path.ts'
-import { hasCheckedSources } from './source-rules.ts'
+import { foreignPortsOf, hasCheckedSources } from './source-rules.ts'
 import { StaleFlows } from './stale-flows.ts'
 import { VethBindings, type VethBindingsDeps } from './veth-bindings.ts'
 
@@ -106,6 +107,7 @@ export class HostNetworks implements Disposable {
   /** The engine's networks. Null until the engine has been brought in line with a table. */
   #existing: readonly EngineNetwork[] | null = null
   #members: readonly BridgeMember[] = []
+  #foreignPorts: readonly string[] = []
   /** The host's own addresses, its routers and its name servers. */
   #hostAddresses: readonly string[] = []
   #nameServers: readonly string[] = []
@@ -577,10 +579,15 @@ export class HostNetworks implements Disposable {
     const { self, config, run, log, onApplied } = this.#deps
     const engineServers = (table.nameServers ?? []).filter((server) => isIPv4(server))
     const nameServers = [...new Set([...this.#nameServers, ...engineServers])]
+    if (isCheck || (networks.length > 0 && !this.#hadNetworks)) {
+      this.#foreignPorts = orNull(() => foreignPortsOf(listPorts())) ?? this.#foreignPorts
+    }
+
     const input = {
       self,
       networks,
       members: this.#members,
+      foreignPorts: this.#foreignPorts,
       nameServers,
       canRewrite: (this.#canRewrite ??= await canRewriteHeaders()),
     }

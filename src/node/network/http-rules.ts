@@ -34,7 +34,7 @@ const chains: NftTable['chains'] = {
   http_output: {
     hook: 'type filter hook output priority -13',
     rules: [
-      `tcp sport ${internalHttpPort} tcp flags & rst != 0 tcp sequence 0 ct status dnat drop`,
+      `ip saddr @gateways tcp sport ${internalHttpPort} tcp flags & rst != 0 tcp sequence 0 ct status dnat drop`,
     ],
   },
 }

@@ -29,13 +29,15 @@ import {
   usedVipsSet,
   type WaitingVip,
 } from './sleeping-vips.ts'
-import { anyVeth, hasCheckedSources, sourceRules } from './source-rules.ts'
+import { acceptForeign, anyVeth, hasCheckedSources, sourceRules } from './source-rules.ts'
 
 export interface OverlayRulesInput {
   readonly self: NodeId
   /** The overlay networks that have a bridge on this node. Their subnets must not overlap. */
   readonly networks: readonly OverlayNetwork[]
   readonly members: readonly BridgeMember[]
+  /** The ports of the host's other bridges. */
+  readonly foreignPorts?: readonly string[]
   /** The IPv4 servers to which the engine forwards the queries of a container without `--dns`. */
   readonly nameServers: readonly string[]
   /**
@@ -419,7 +421,7 @@ function routeChain(network: OverlayNetwork): NftChain {
 }
 
 function bridgeTable(
-  { self, networks, members, canRewrite = true }: OverlayRulesInput,
+  { self, networks, members, foreignPorts = [], canRewrite = true }: OverlayRulesInput,
   localBackends: readonly string[],
   waiting: readonly WaitingVip[],
 ): NftTable {
@@ -434,6 +436,7 @@ function bridgeTable(
 
   return {
     sets: {
+      foreign_ports: { type: 'ifname', elements: foreignPorts.map((name) => `"${name}"`) },
       taps: { type: 'ifname : verdict', elements: jumps },
       next_hops: { type: 'ifname . ether_addr : ether_addr', elements: members.map(nextHopOf) },
       backends: { type: 'ipv4_addr', elements: localBackends },
@@ -449,6 +452,7 @@ function bridgeTable(
           `${containerMac('==')} ether daddr set iifname . ether daddr map @next_hops accept`,
           'iifname vmap @taps',
           `iifname ${anyTap} drop`,
+          acceptForeign,
           ...waiting.map(divertRule),
           // A backend's reply to a client on the same bridge must pass conntrack, which restores
           // the VIP. The bridge alone would deliver it directly.

@@ -15,6 +15,19 @@ export const hasCheckedSources = ({ guards }: OverlayNetwork): boolean => guards
 
 /** Matches the ports of containers. The table also sees the host's other bridges. */
 export const anyVeth = '"veth*"'
+
+/**
+ * The rule that leaves the host's other bridges alone. Their ports are listed, and not ours, so that
+ * a new container is checked from its first frame. Not every kernel has `meta ibrname`.
+ */
+export const acceptForeign = 'iifname @foreign_ports accept'
+
+/** Picks the ports of the host's other bridges. A name that nft could misread is left out. */
+export const foreignPortsOf = (ports: readonly { name: string; master: string }[]): string[] =>
+  ports.flatMap(({ name, master }) =>
+    !master.startsWith('mb-') && /^[\w.-]+$/.test(name) ? name : [],
+  )
+
 const hook = 'type filter hook prerouting priority -310'
 
 const dropSources = (set: string): string[] => [
@@ -25,6 +38,7 @@ const dropSources = (set: string): string[] => [
 /** The rules for all networks. Applications trust the gateway's address as that of their proxy. */
 const gatewayRules = [
   `iifname != ${anyVeth} accept`,
+  acceptForeign,
   // A receiver strips the tags of VLAN 0, which would hide the addresses from these rules.
   'ether type { 0x8100, 0x88a8 } @ll,112,16 & 0xfff == 0 drop',
   ...dropSources('gateways'),
@@ -54,6 +68,7 @@ const checkedChains: NftTable['chains'] = {
       `oifname != ${anyVeth} accept`,
       'ether type arp accept',
       `meta mark & ${checkedMark} != 0 accept`,
+      acceptForeign,
       'oifname @guarded_ports drop',
       'ip daddr @guarded drop',
       'iifname @bound oifname != @bound drop',

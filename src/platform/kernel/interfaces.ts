@@ -124,10 +124,24 @@ export function listVethsOf(pid: number): { hostName: string; addresses: string[
  */
 export function listBridgePortsOf(pid: number, bridge: string): string[] {
   const { index } = parseLink(getLink(bridge))
-  const masterOf = (name: string): number | undefined =>
-    findAttribute(getLink(name).subarray(headerBytes.link), IFLA_MASTER)?.readInt32LE()
-  return listVethsOf(pid).flatMap(({ hostName }) => (masterOf(hostName) === index ? hostName : []))
+  return listVethsOf(pid).flatMap(({ hostName }) =>
+    masterOf(getLink(hostName)) === index ? hostName : [],
+  )
 }
+
+/** Lists the interfaces that belong to a bridge or to another master, with the name of that master. */
+export function listPorts(): { name: string; master: string }[] {
+  const links = requestRouting(RTM_GETLINK, 'dump', Buffer.alloc(headerBytes.link))
+  const names = new Map(links.map(parseLink).map(({ index, name }) => [index, name]))
+  return links.flatMap((payload) => {
+    const master = names.get(masterOf(payload))
+    return master === undefined ? [] : { name: parseLink(payload).name, master }
+  })
+}
+
+/** Reads the index of a link's master, which is 0 if it has none. */
+const masterOf = (payload: Buffer): number =>
+  findAttribute(payload.subarray(headerBytes.link), IFLA_MASTER)?.readInt32LE() ?? 0
 
 function getLink(name: string): Buffer {
   const attribute = encodeAttribute(IFLA_IFNAME, Buffer.from(`${name}\0`))

@@ -113,6 +113,25 @@ test('stacks on one network are kept apart', { skip }, async (t) => {
     })
   }
 
+  await t.test("the guests of another bridge may use the overlay's addresses", async () => {
+    const { address } = await taskOn(n1, 'shop_api')
+    // With bridge filtering, the engine's own rules would apply to the guests.
+    await setFiltering(n1, 0)
+    await sh(
+      n1,
+      `unshare --mount sh -ec 'mount -t tmpfs none /run; ip link add other up type bridge
+       for guest in ${overlay}.1 ${address}; do
+         ip netns add $guest
+         ip link add veth$guest up master other type veth peer name eth0 netns $guest
+         ip -n $guest link set eth0 up
+         ip -n $guest address add $guest/24 dev eth0
+       done
+       timeout 20 ip netns exec ${overlay}.1 sh -c "until busybox ping -c1 -W1 ${address}; do :; done"
+       ip link del other'`,
+    )
+    await setFiltering(n1, 1)
+  })
+
   await t.test('mesh.allow names callers and ports, and restarts no task', async () => {
     await ctl('network isolate --off proxy')
     await expectCalls(foes, 'ok')

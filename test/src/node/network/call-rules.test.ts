@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { callRules, matchCallers } from '#node/network/call-rules.ts'
-import { sourceRules } from '#node/network/source-rules.ts'
+import { foreignPortsOf, sourceRules } from '#node/network/source-rules.ts'
 import { endpoint, network, peer, self } from './test-network.ts'
 
 const guarded = network({
@@ -25,6 +25,15 @@ test('a task is guarded and allowed before it starts, and no caller once it is d
     'ip saddr { 10.0.1.3 }',
     'ip saddr { 10.0.1.6 } tcp dport 9100',
   ])
+})
+
+test("the ports of other bridges are exempt, unless a name could match a container's port", () => {
+  const ports = [
+    { name: 'veth1', master: 'docker0' },
+    { name: 'veth2', master: 'mb-aaaaaaaaaaaa' },
+    { name: 'veth*', master: 'lxc0' },
+  ]
+  assert.deepEqual(foreignPortsOf(ports), ['veth1'])
 })
 
 test('only a bound veth may send to the guarded tasks of any node', () => {
