@@ -54,9 +54,10 @@ export async function listCalls(
   printWarnings(session, report)
 }
 
-/** Returns the line that says for how long calls were recorded. */
+/** Returns the lines that say which calls the record may lack. */
 export const describeWatch = (seconds: number): string =>
-  `Calls were watched for ${humanDuration(seconds * 1000)}; a rarer call may be missing.\n`
+  `Calls were watched for ${humanDuration(seconds * 1000)}; a rarer call may be missing.\n` +
+  'UDP without replies, such as StatsD or syslog, is never seen: allow its senders yourself.\n'
 
 const byEnds = (left: ApiServiceCall, right: ApiServiceCall): number =>
   left.To.localeCompare(right.To) ||

@@ -99,7 +99,10 @@ test('isolation refuses to break a seen call, and each of its hints works', asyn
     /1 call, .*watching.*mesh.allow=shop,mon_mon:9100 on shop_web.*--allow mon_mon:9100/s,
   )
 
-  assert.match((await run(api, 'network isolate --allow mon_mon:9100 proxy')).out, /watched for/)
+  assert.match(
+    (await run(api, 'network isolate --allow mon_mon:9100 proxy')).out,
+    /watched for.*\nUDP without replies/,
+  )
   assert.equal((await isolate()).code, 4)
   await run(api, 'service update -d --label-add mesh.allow=shop,mon_mon:9100 shop_web')
   assert.equal((await isolate()).code, 0)
