@@ -11,6 +11,8 @@ import type { Listener, RouteIndex } from './route-index.ts'
 /** A container's connection to an internal port. */
 export interface InternalCall {
   readonly listener: Listener
+  /** The virtual IP and port that the caller has dialled. */
+  readonly destination: Address
   /** The value of Mesh-Caller: the name of the caller's service. Empty for a stand-alone container. */
   readonly callerName: Uint8Array
   /** Whether the current network table admits the caller. */
@@ -57,7 +59,12 @@ export class InternalCalls {
     if (listener === undefined || !isAllowed()) return null
 
     const name = serviceNames.get(endpointAt.get(source)?.serviceId ?? '') ?? ''
-    return { listener, callerName: new TextEncoder().encode(name), isAllowed }
+    return {
+      listener,
+      destination: { host, port },
+      callerName: new TextEncoder().encode(name),
+      isAllowed,
+    }
   }
 
   /** Whether a peer may dial a local task. For an internal port, it needs an allowed caller or a route. */

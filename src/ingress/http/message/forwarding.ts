@@ -75,7 +75,7 @@ export function describePeer(
     port,
     affinity: new ClientAffinity(),
     forwardedFields: null,
-    localAuthority: () => ascii(formatHostPort(client.localAddress)),
+    localAuthority: () => ascii(formatHostPort(call?.destination ?? client.localAddress)),
   }
 }
 

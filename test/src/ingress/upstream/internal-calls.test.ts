@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { describePeer } from '#ingress/http/message/forwarding.ts'
 import { InternalCalls } from '#ingress/upstream/internal-calls.ts'
 import { RouteIndex } from '#ingress/upstream/route-index.ts'
 import type { CallGuard } from '#model/calls/call-grant.ts'
@@ -65,6 +66,16 @@ test('a call needs a local caller on the network, a declared port and a lasting 
   assert.equal(calls.admit('10.0.1.9', vip), null)
   setGuard([{ serviceId: 'app', port: 81 }])
   assert.equal(call.isAllowed(), false)
+})
+
+test('the default Host of a call is the address that the caller has dialled', () => {
+  const client = {
+    remoteAddress: { host: '10.0.1.3', port: 40_000 },
+    localAddress: { host: '10.0.1.1', port: 7954 },
+    scheme: 'http',
+  } as const
+  const peer = describePeer(client, new Set(), false, setUp().calls.admit('10.0.1.3', vip))
+  assert.equal(Buffer.from(peer.localAuthority()).toString(), '10.0.1.100:80')
 })
 
 test('a peer dials an unpublished internal port only if it has an allowed caller', () => {
