@@ -1,6 +1,7 @@
 // The record of calls, and the ends of idle and lost connections, on real engines.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { defaultDrainMs } from '#model/labels/service-labels.ts'
 import { ok } from '#test/support/meshctl.ts'
 import { sh } from '#test/support/user-namespace.ts'
 import { skip, soon, startCluster, taskOn } from './mixed-cluster.ts'
@@ -61,18 +62,35 @@ test('calls between services', { skip }, async (t) => {
     assert.match((await manager.meshctl('doctor')).stdout, /shop_web has refused blog_web/)
   })
 
+  /** Replaces the database's task during some sessions, and returns their output and for how long they went on. */
+  const updateDuring = async (scripts: readonly string[], ...flags: string[]) => {
+    const ended = Promise.all(scripts.map((script) => session(script)))
+    await waitForSessions(scripts.length)
+    const { id } = await taskOn(n2, 'shop_db')
+    await ctl('service update -d --force', ...flags, 'shop_db')
+    const startMs = performance.now()
+    const outputs = await ended
+    const elapsedMs = performance.now() - startMs
+
+    await soon(async () => assert.notEqual((await taskOn(n2, 'shop_db')).id, id))
+    await soon(() => session(ping))
+    return { outputs, elapsedMs }
+  }
+
+  await t.test('with mesh.drain, the last task waits for an idle connection', async () => {
+    const paused = `${ping} && ${ping} && sleep 8 && ${ping} && echo done`
+    const { outputs } = await updateDuring([paused], '--label-rm=mesh.drain')
+    assert.deepEqual(outputs, ['done\n'])
+  })
+
   await t.test(
-    'the last task waits for a running query, and not for idle connections',
+    'by default, it waits for a running query, and not for idle connections',
     async () => {
-      const ended = Promise.all([
-        session('cat <&3'),
-        session(`${ping} && ${ping} && cat <&3`),
-        session(`${ping} && ${ping} && echo "sleep 12; echo done" >&3 && cat <&3`),
-      ])
-      await waitForSessions(3)
-      await ctl('service update -d --force shop_db')
-      assert.deepEqual(await ended, ['', '', 'done\n'])
-      await soon(() => session(ping))
+      const query = `${ping} && ${ping} && echo "sleep 8; echo done" >&3 && cat <&3`
+      assert.deepEqual((await updateDuring([query])).outputs, ['done\n'])
+
+      const { elapsedMs } = await updateDuring(['cat <&3', `${ping} && ${ping} && cat <&3`])
+      assert.ok(elapsedMs < defaultDrainMs - 1000, `the drain took ${elapsedMs} ms`)
     },
   )
 
