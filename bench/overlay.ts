@@ -71,7 +71,7 @@ const workloads: readonly Workload[] = [
     unit: 'CPU seconds per GB',
     maxRatio: 4,
     measure: async (testbed, seconds, cpuSeconds) => {
-      const bytes = await runIperf(testbed, seconds)
+      const bytes = await runIperf(testbed, serverAddress, seconds)
       return cpuSeconds() / (bytes / 1e9)
     },
   },
@@ -228,10 +228,7 @@ export async function setUp(
     await node.start(engine, null)
     await node.configure([network], [other])
   }
-  // Docker leaves this off, and it would add the same cost to both paths.
-  for (const host of overlay.lan.hosts.concat(overlay.lan.wire)) {
-    shellIn(host, 'f=/proc/sys/net/bridge/bridge-nf-call-iptables; [ ! -e $f ] || echo 0 > $f')
-  }
+  for (const host of overlay.lan.hosts.concat(overlay.lan.wire)) disableBridgeFilter(host)
   const client = overlay.addContainer(a, network, clientAddress)
   const server = overlay.addContainer(b, network, serverAddress)
   // CUBIC is the default of most distributions. BBR's pacing would follow the machine's load.
@@ -241,6 +238,16 @@ export async function setUp(
       'ip route change $(ip route show dev eth0 | cut -d " " -f 1) dev eth0 congctl cubic',
     )
   }
+  return { overlay, network, client, server, nginxPid: await startNginx(server, sandbox) }
+}
+
+/** Turns bridge filtering off, as Docker leaves it. It would add the same cost to both sides of a ratio. */
+export function disableBridgeFilter(host: LanHost): void {
+  shellIn(host, 'f=/proc/sys/net/bridge/bridge-nf-call-iptables; [ ! -e $f ] || echo 0 > $f')
+}
+
+/** Starts nginx on port 80, and returns its pid. */
+export async function startNginx(server: LanHost, sandbox: Sandbox): Promise<number> {
   sandbox.write('small', randomBytes(bytesOf.small))
   const config = sandbox.write(
     'nginx.conf',
@@ -263,7 +270,7 @@ http {
     config,
   ])
   await waitForPort(server, 80)
-  return { overlay, network, client, server, nginxPid }
+  return nginxPid
 }
 
 /** Leaves only one of the two ports in each bridge. */
@@ -287,10 +294,14 @@ export function selectPath(
 const iperfReport = z.object({ end: z.object({ sum_received: z.object({ bytes: z.number() }) }) })
 
 /** Returns the bytes that were received. */
-async function runIperf({ client, server }: Testbed, seconds: number): Promise<number> {
+export async function runIperf(
+  { client, server }: Pick<Testbed, 'client' | 'server'>,
+  address: string,
+  seconds: number,
+): Promise<number> {
   const receiving = runIn(server, ['iperf3', '-s', '-1'])
   await waitForPort(server, 5201)
-  const report = await runIn(client, ['iperf3', '-J', '-c', serverAddress, '-t', String(seconds)])
+  const report = await runIn(client, ['iperf3', '-J', '-c', address, '-t', String(seconds)])
   await receiving
   return iperfReport.parse(JSON.parse(report)).end.sum_received.bytes
 }

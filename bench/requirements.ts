@@ -80,6 +80,7 @@ const needs = {
   'open-loop': ['io_uring', 'nginx', 'h2load'],
   'idle-connections': ['io_uring', 'nginx'],
   overlay: ['io_uring', ...namespaces, 'nginx', 'wrk', 'iperf3', 'curl'],
+  isolation: [...engines, ...history, 'nginx', 'wrk', 'iperf3', 'curl'],
   'internal-http': ['io_uring', ...namespaces, 'nginx', 'wrk', 'haproxy', 'curl'],
   link: ['io_uring', ...slowLinks],
   detour: ['io_uring', ...slowLinks, 'nginx', 'wrk'],

@@ -15,6 +15,7 @@ import { measureIdle } from './idle.ts'
 import { measureImage } from './image.ts'
 import { measureIngress } from './ingress.ts'
 import { measureInternalHttp } from './internal-http.ts'
+import { measureIsolation } from './isolation.ts'
 import { measureDetour } from './link/measure-detour.ts'
 import { measureLink } from './link/measure-link.ts'
 import { measureLostDaemon, measureLostNode, measureSilentNode } from './lost-node.ts'
@@ -57,6 +58,7 @@ const benchmarks: Readonly<Record<BenchName, (options: BenchOptions) => ReturnTy
   'open-loop': (options) => measureOpenLoop({ rounds: 7, seconds: 2, warmSeconds: 5, ...options }),
   'idle-connections': (options) => measureIdleConnections({ rounds: 7, ...options }),
   overlay: (options) => measureOverlay({ rounds: 5, seconds: 2, warmSeconds: 2, ...options }),
+  isolation: (options) => measureIsolation({ rounds: 7, seconds: 1, warmSeconds: 3, ...options }),
   'internal-http': (options) =>
     measureInternalHttp({ rounds: 7, seconds: 2, warmSeconds: 5, ...options }),
   link: (options) => measureLink({ seconds: 40, ...options }),
