@@ -369,47 +369,47 @@ test("the edge's alias leads to the gateway of its own network, and no service t
 const db = (stack: string, vip: number) => ({ [`${stack}_db`]: { stack, vip, aliases: ['db'] } })
 const taskOf = (stack: string) => ({ ...task(`${stack}_db`), stack })
 
-describe('a short name that several stacks have, unlike in Swarm', () => {
-  const ask = (stack: string, name: string, edgeNames: string[] = []) => {
-    const app = { ...client, stack }
-    const networks = [
-      network(
-        'internal',
-        0,
-        { 2: app, 3: taskOf('shop') },
-        { ...db('shop', 100), ...db('blog', 101) },
-      ),
-      network(
-        'proxy',
-        1,
-        { 2: app, 3: taskOf('wiki'), 4: taskOf('chat') },
-        { ...db('wiki', 100), ...db('chat', 101) },
-      ),
-    ]
-    const stacks = new DnsZone({
-      version: 1,
-      self,
-      networks,
-      edgeNames: [{ network: 'proxy', names: edgeNames }],
-    })
-    const result = stacks.resolve(stacks.clientAt('10.0.1.2') ?? assert.fail(), name, 'A')
-    return result.kind === 'records' ? result.data.join() : result.kind
-  }
+const askFrom = (stack: string, name: string, edgeNames: string[] = []) => {
+  const app = { ...client, stack }
+  const networks = [
+    network(
+      'internal',
+      0,
+      { 2: app, 3: taskOf('shop') },
+      { ...db('shop', 100), ...db('blog', 101) },
+    ),
+    network(
+      'proxy',
+      1,
+      { 2: app, 3: taskOf('wiki'), 4: taskOf('chat') },
+      { ...db('wiki', 100), ...db('chat', 101) },
+    ),
+  ]
+  const stacks = new DnsZone({
+    version: 1,
+    self,
+    networks,
+    edgeNames: [{ network: 'proxy', names: edgeNames }],
+  })
+  const result = stacks.resolve(stacks.clientAt('10.0.1.2') ?? assert.fail(), name, 'A')
+  return result.kind === 'records' ? result.data.join() : result.kind
+}
 
+describe('a short name that several stacks have, unlike in Swarm', () => {
   test("means the caller's own service, on whichever network", () => {
-    assert.equal(ask('shop', 'db'), '10.0.0.100')
-    assert.equal(ask('shop', 'tasks.db'), '10.0.0.3')
-    assert.equal(ask('wiki', 'db'), '10.0.1.100')
-    assert.equal(ask('chat', 'db.proxy'), '10.0.1.101')
+    assert.equal(askFrom('shop', 'db'), '10.0.0.100')
+    assert.equal(askFrom('shop', 'tasks.db'), '10.0.0.3')
+    assert.equal(askFrom('wiki', 'db'), '10.0.1.100')
+    assert.equal(askFrom('chat', 'db.proxy'), '10.0.1.101')
   })
 
   test('has no address while that service has no task', () => {
-    assert.equal(ask('blog', 'db'), 'nxdomain')
+    assert.equal(askFrom('blog', 'db'), 'nxdomain')
   })
 
   test('leaves other stacks, full names and the aliases of the edge as they are', () => {
-    assert.equal(ask('mon', 'db'), '10.0.1.100,10.0.1.101')
-    assert.equal(ask('shop', 'wiki_db'), '10.0.1.100')
-    assert.equal(ask('blog', 'db', ['db']), '10.0.1.1')
+    assert.equal(askFrom('mon', 'db'), '10.0.1.100,10.0.1.101')
+    assert.equal(askFrom('shop', 'wiki_db'), '10.0.1.100')
+    assert.equal(askFrom('blog', 'db', ['db']), '10.0.1.1')
   })
 })
