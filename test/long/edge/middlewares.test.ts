@@ -69,7 +69,7 @@ test('basicauth and compress work over HTTP/2', async () => {
   for (const node of nodes) {
     assert.match(await curl(node, 'basic', '-u', 'ann:secret'), /^HTTP\/2 200 .*x-user: ann/s)
     assert.match(await curl(node, 'basic', '-u', 'ann:wrong'), /^HTTP\/2 401 /)
-    assert.match(await curl(node, 'gzip', '--compressed'), /content-encoding: gzip.*\ntask: /s)
+    assert.match(await curl(node, 'gzip', '--compressed'), /content-encoding: zstd.*\ntask: /s)
   }
 })
 
