@@ -1,0 +1,79 @@
+// The query and the stream of `GET /mesh/tap`.
+import type { MissingNode } from '../stats/stats-api.ts'
+
+/** Selects requests. A request must match every parameter that is given. */
+export type TapQuery = {
+  /** A service, a container, or else a host. */
+  target?: string | undefined
+  /** The name of a route, as `GET /mesh/routes` lists it. */
+  route?: string | undefined
+  /** Statuses and classes, such as `404,5xx`. */
+  status?: string | undefined
+  /** The start of the path. */
+  path?: string | undefined
+  /** An address, a subnet, or the name of a calling service. */
+  client?: string | undefined
+  /** The shortest duration, such as `500ms`. */
+  'min-duration'?: string | undefined
+}
+
+/** Where a request's time went. The parts add up to its duration. */
+export interface TapPhases {
+  /** In the route's middlewares, such as a login server. */
+  readonly GuardsMs: number
+  /** Waiting until a task was ready. */
+  readonly WaitMs: number
+  /** Connecting to the task, including attempts that failed. */
+  readonly ConnectMs: number
+  /** From then until the head of the task's response. It includes an upload. */
+  readonly AnswerMs: number
+  /** From then until the end of the response. */
+  readonly SendMs: number
+}
+
+/** One HTTP request that has ended. Its texts are printable ASCII, and empty where they do not apply. */
+export interface TappedRequest extends TapPhases {
+  /** When the request ended, in RFC 3339. */
+  readonly Time: string
+  /** The name of the node that answered the client. */
+  readonly Node: string
+  /** The X-Request-Id that the ingress has made for the request. */
+  readonly RequestID: string
+  /** The client's address. */
+  readonly Client: string
+  /** The calling service of an internal call. */
+  readonly Caller: string
+  readonly Method: string
+  readonly Host: string
+  /** The path, and the query without its values: `/search?q=&page=`. */
+  readonly Path: string
+  /** 499 if the client left before the response. */
+  readonly Status: number
+  readonly Route: string
+  readonly Service: string
+  /** The task, container or server that got the request last, such as `web.2`. */
+  readonly Task: string
+  readonly TaskNode: string
+  /** The middleware that answered instead of a task, or that the request was still waiting for. */
+  readonly Middleware: string
+  /** The middleware that took most of `GuardsMs`. */
+  readonly SlowestGuard: string
+  /** Why the ingress itself answered, or why the response is incomplete. */
+  readonly Reason: string
+  readonly Retries: number
+  readonly DurationMs: number
+  /** The request failed or was slow before the tap was opened. */
+  readonly IsEarlier: boolean
+}
+
+/** One line of the stream, which sends about two each second, also without requests. */
+export interface TapBatch {
+  /** Oldest first. */
+  readonly Requests: readonly TappedRequest[]
+  /** How many matching requests were left out since the previous batch. */
+  readonly Dropped: number
+  /** The nodes whose requests this batch lacks. */
+  readonly Missing: readonly MissingNode[]
+  /** Remarks on the query. Only the first batch has any. */
+  readonly Warnings: readonly string[]
+}
