@@ -21,14 +21,17 @@ const anyOf = (...patterns: string[]): RegExp => new RegExp(`^/(?:${patterns.joi
 
 /** The responses that are passed on as they are. */
 const documents = [
+  'GET /mesh/access',
   'GET /mesh/addresses',
   'GET /mesh/backups',
   'GET /mesh/backups/gaps',
+  'GET /mesh/calls',
   'GET /mesh/certificates',
   'GET /mesh/images',
   'GET /mesh/ingress',
   'GET /mesh/notifications',
   'GET /mesh/routes',
+  'GET /mesh/routes/explain',
   'GET /mesh/settings',
   'GET /mesh/stats',
   'GET /mesh/stats/services/{}',

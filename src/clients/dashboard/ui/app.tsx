@@ -22,7 +22,7 @@ export function App(): JSX.Element {
 
   useEffect(() => {
     const section = sections.find(({ name }) => name === current?.section)
-    document.title = `${current?.service ?? section?.title ?? 'Dashboard'} · meshd`
+    document.title = `${current?.name ?? section?.title ?? 'Dashboard'} · meshd`
     // As after a page load, the keyboard and screen readers continue at the new content.
     if (shown.current !== null) {
       main.current?.focus({ preventScroll: true })
@@ -143,8 +143,8 @@ const pages = {
   doctor: DoctorPage,
 }
 
-function renderPage({ section, service }: PageLocation): JSX.Element {
-  if (service !== undefined) return <ServicePage name={service} />
+function renderPage({ section, name }: PageLocation): JSX.Element {
+  if (section === 'services' && name !== undefined) return <ServicePage name={name} />
   const Page = pages[section]
   return <Page />
 }

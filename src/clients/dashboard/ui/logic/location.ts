@@ -12,17 +12,21 @@ export const sections = [
 
 export interface PageLocation {
   readonly section: (typeof sections)[number]['name']
-  /** The name of the service whose page it is. */
-  readonly service?: string
+  /** The object of the section whose page it is, such as a service. */
+  readonly name?: string
+  /** The text with which the page's search starts. */
+  readonly search?: string
 }
 
 /** Parses `location.hash`. An unknown address leads to the cluster's page. */
 export function parseLocation(hash: string): PageLocation {
-  const [, first, second = ''] = hash.split('/')
+  const [path = '', query] = hash.split('?')
+  const [, first, second = ''] = path.split('/')
   const section = sections.find(({ name }) => name === first)?.name ?? 'cluster'
-  if (section !== 'services' || second === '') return { section }
+  const search = new URLSearchParams(query).get('search')
+  if (second === '') return { section, ...(search && { search }) }
   try {
-    return { section, service: decodeURIComponent(second) }
+    return { section, name: decodeURIComponent(second) }
   } catch {
     return { section }
   }
@@ -30,3 +34,11 @@ export function parseLocation(hash: string): PageLocation {
 
 /** Returns the address of a service's page. */
 export const serviceHref = (name: string): string => `#/services/${encodeURIComponent(name)}`
+
+/** Returns the address of a route's page. Routers of different protocols may have the same name. */
+export const routeHref = (name: string, protocol = 'http'): string =>
+  `#/routes/${encodeURIComponent(protocol === 'http' ? name : `${protocol}/${name}`)}`
+
+/** Returns the address of the list of routes, with a text or a URL in its search. */
+export const routeSearchHref = (search: string): string =>
+  search === '' ? '#/routes' : `#/routes?${new URLSearchParams({ search })}`

@@ -224,7 +224,7 @@ describe('links', () => {
   })
 
   test('the address of a page is parsed back, and a malformed one does not throw', () => {
-    assert.deepEqual(parseLocation(serviceHref('a/b')), { section: 'services', service: 'a/b' })
+    assert.deepEqual(parseLocation(serviceHref('a/b')), { section: 'services', name: 'a/b' })
     assert.deepEqual(parseLocation('#/services/%'), { section: 'services' })
     assert.deepEqual(parseLocation(''), { section: 'cluster' })
   })
