@@ -29,6 +29,72 @@ export interface TrafficRates {
   readonly SentBytesPerSecond: number
 }
 
+/** A figure for each class of status. `None`: the client left before any response. */
+export type ByStatus<Value> = Readonly<
+  Record<'1xx' | '2xx' | '3xx' | '4xx' | '5xx' | 'None', Value>
+>
+
+/**
+ * How the latest requests of the last 5 minutes have ended. `failing`: at least half with an error.
+ * `degraded`: at least 5 %. `unanswered`: most clients left before any response.
+ */
+export type ServingState = 'served' | 'degraded' | 'unanswered' | 'failing'
+
+/** The numbers of requests in a period, by what their clients got. */
+export interface RequestCounts {
+  readonly Requests: number
+  /** The requests with a 5xx response, or with a response that the server broke off. */
+  readonly Errors: number
+  readonly Statuses: ByStatus<number>
+}
+
+/** Requests as their clients saw them, whether a task or the ingress itself has answered. */
+export interface RequestStats extends HttpRates {
+  /** The counts of the last 5 minutes. */
+  readonly Recent: RequestCounts
+  /** The requests per second of those 5 minutes, as in `ServiceStats.Trend`. */
+  readonly Trend: readonly number[]
+  /** Null if no request has ended in those 5 minutes. */
+  readonly Serving: ServingState | null
+}
+
+/** The traffic of the whole cluster. Each request is in either `Clients` or `Internal`. */
+export interface TotalStats {
+  /** The requests to the edge and to published HTTP ports. */
+  readonly Clients: RequestStats
+  /** The calls through `mesh.http`, and the edge's own requests for logins and error pages. */
+  readonly Internal: RequestStats
+  /** The bytes per second on all published ports and entry points, in both directions. */
+  readonly BytesPerSecond: number
+}
+
+/** The requests of an HTTP router, over both HTTP and HTTPS. */
+export interface RouteStats extends RequestStats {
+  /** Its name in `GET /mesh/routes`, or `(none)` for what the edge has answered without a route. */
+  readonly Name: string
+}
+
+/** The traffic of a published port or an entry point. `Connections` are those of clients. */
+export interface PortStats extends TrafficRates {
+  /** Empty for an entry point of the edge, whose requests are in `RouteStats`. */
+  readonly ServiceID: string
+  readonly Port: number
+  readonly Protocol: string
+  /** Null unless it is an HTTP port with requests in the last 5 minutes. */
+  readonly Http: RequestStats | null
+}
+
+/** The stand-alone containers, or the servers outside the cluster, to which HTTP routes lead. */
+export interface BackendStats {
+  /** The name of the container, of its Compose service, or of the service in the dynamic file. */
+  readonly Name: string
+  readonly Kind: 'container' | 'server'
+  /** The connections and bytes are 0 for servers, which are not measured. */
+  readonly Traffic: TrafficRates | null
+  /** Each container or server, named as in `Targets` of `GET /mesh/routes`. */
+  readonly Targets: readonly { readonly Name: string; readonly Traffic: TrafficRates | null }[]
+}
+
 /** CPU and memory in use. */
 export interface UsageStats {
   /** The CPU in use, where 1 is one fully used CPU. Null until there are two samples. */
@@ -52,6 +118,10 @@ export interface ServiceStats {
    * traffic.
    */
   readonly Trend: readonly number[]
+  /** How its requests have ended. Absent if none has in the last 5 minutes. */
+  readonly Serving?: ServingState
+  /** Set if one of its routes answers 503 to all clients, because it could not be built. */
+  readonly HasClosedRoute?: true
   /** The CPU and memory of all its tasks together. Null if no task was measured. */
   readonly Usage: UsageStats | null
 }
@@ -96,6 +166,13 @@ export interface ClusterStats {
   /** The running tasks of those services. Empty without `?tasks=1` or `?service=`. */
   readonly Tasks: readonly TaskStats[]
   readonly Nodes: readonly NodeStats[]
+  /** This field and the next three are absent with `?service=`, and from a manager of 0.8. */
+  readonly Totals?: TotalStats
+  /** The routers with requests in the last 5 minutes. Each node counts up to 512 one by one. */
+  readonly Routes?: readonly RouteStats[]
+  /** The ports with traffic. */
+  readonly Ports?: readonly PortStats[]
+  readonly Backends?: readonly BackendStats[]
   readonly Missing: readonly MissingNode[]
 }
 
@@ -111,6 +188,23 @@ export interface ServiceHistory extends PerStep<Omit<TrafficRates, 'Http'>> {
    * route.
    */
   readonly Http: PerStep<HttpRates> | null
+  readonly Missing: readonly MissingNode[]
+}
+
+/** `GET /mesh/stats/route?name=`: a router's last 15 minutes, in steps as in `ServiceHistory`. */
+export interface RouteHistory extends PerStep<HttpRates> {
+  readonly Name: string
+  readonly StepSeconds: number
+  readonly P50Ms: readonly (number | null)[]
+  /** The responses per second. */
+  readonly Statuses: ByStatus<readonly number[]>
+  /** The counts of the whole 15 minutes. */
+  readonly Total: RequestCounts
+  /**
+   * A histogram of the times to the response headers in the whole 15 minutes. `Counts` is not
+   * cumulative, and has a last bucket for the times above all bounds.
+   */
+  readonly Latency: { readonly BoundsMs: readonly number[]; readonly Counts: readonly number[] }
   readonly Missing: readonly MissingNode[]
 }
 
