@@ -118,6 +118,19 @@ export type PeerCount = Readonly<z.infer<typeof peerCount>>
 export type KeyedHttpCount = HttpCount & { readonly id: string }
 
 const id = z.string().max(256)
+
+const downstreamCount = httpCount.extend({
+  id,
+  /** Valid requests with a 5xx response, or one that the server broke off. 0.8 does not send it. */
+  errors: count.exactOptional(),
+})
+
+/**
+ * Counters of what clients got, with the proxy's own responses. Each request is in exactly one such
+ * series. `statusClasses[0]` counts the clients that left before any response.
+ */
+export type DownstreamCount = Readonly<z.infer<typeof downstreamCount>>
+
 /**
  * Maximum number of keys in the counts of DNS queries. It exceeds the length of `dnsResults`, which
  * another release may extend.
@@ -202,12 +215,16 @@ export const ingressCountsSchema = z.object({
   ports: seriesList(trafficCount.extend({ id }), maxSeries.ports),
   /** Traffic into this node's tasks, by task id. */
   tasks: seriesList(trafficCount.extend({ id }), maxSeries.tasks),
-  /** Requests of HTTP listeners, by `listenerKey`. */
+  /** Requests that were forwarded to an upstream, by the id of its series. */
   http: seriesList(httpCount.extend({ id }), maxSeries.http),
   /** Requests of HTTP listeners to each local or remote task, by `listenerTaskKey`. */
   httpTasks: seriesList(httpCount.extend({ id }), maxSeries.httpTasks),
-  /** Requests of the edge, by `routeKey`, with the proxy's own responses. Absent if there is none. */
-  routes: seriesList(httpCount.extend({ id }), maxSeries.routes).exactOptional(),
+  /** Requests of the edge, by `routeKey`. This list and the next two are absent if empty. */
+  routes: seriesList(downstreamCount, maxSeries.routes).exactOptional(),
+  /** Requests of published HTTP ports, by `listenerKey`. */
+  httpPorts: seriesList(downstreamCount, maxSeries.httpPorts).exactOptional(),
+  /** Calls through `mesh.http` and subrequests of middlewares, by the id of the upstream's series. */
+  httpCalls: seriesList(downstreamCount, maxSeries.httpCalls).exactOptional(),
   /** Tunnel traffic, by the peer's node id. */
   peers: seriesList(peerCount.extend({ id }), maxSeries.peers),
   /** DNS queries, by result. The main thread adds them to the counts of the workers. */

@@ -13,6 +13,8 @@ export const maxSeries = {
   tasks: 512,
   http: 256,
   httpTasks: 256,
+  httpPorts: 256,
+  httpCalls: 256,
   routes: 512,
   peers: 256,
   networks: 256,
@@ -42,6 +44,10 @@ export const failureKinds = [
 ] as const
 
 export type FailureKind = (typeof failureKinds)[number]
+
+/** Whether a client has caused a failure, which is then no error of the service. */
+export const isClientFailure = (kind: FailureKind): boolean =>
+  kind === 'bad-request' || kind === 'client-timeout' || kind === 'client-gone'
 
 /**
  * How a DNS query ended. The strings are values of the metric label `result`.

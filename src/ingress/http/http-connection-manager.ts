@@ -1,8 +1,9 @@
 import { IndexedSet } from '#platform/io/indexed-set.ts'
-import type { IngressCounts, KeyedHttpCount } from '#wire/ingress-counts.ts'
+import type { DownstreamCount, IngressCounts, KeyedHttpCount } from '#wire/ingress-counts.ts'
 import { routeKey } from '#wire/ingress-series.ts'
 import type { WaitingDownload } from '../limits/stalled-downloads.ts'
 import { EdgeRouter } from '../router/edge-router.ts'
+import type { HttpCounters } from '../stats/counters.ts'
 import { HttpContext, type HttpDeps } from './exchange/http-context.ts'
 import { createSubrequestSender } from './exchange/upstream-subrequest.ts'
 import { DownstreamConnection } from './h1/downstream-connection.ts'
@@ -72,23 +73,35 @@ export class HttpConnectionManager {
   }
 
   /** Returns the counters of the current table's upstreams, their hosts, and the edge's routes. */
-  counts(): Pick<IngressCounts, 'http' | 'httpTasks' | 'routes'> {
+  counts(): Pick<IngressCounts, 'http' | 'httpTasks' | 'routes' | 'httpPorts' | 'httpCalls'> {
     const http: KeyedHttpCount[] = []
     const httpTasks: KeyedHttpCount[] = []
-    for (const { key, counters, hosts } of this.context.upstreams.values()) {
+    const httpPorts: DownstreamCount[] = []
+    const httpCalls: DownstreamCount[] = []
+    for (const { key, counters, downstreamCounters, hosts } of this.context.upstreams.values()) {
       const upstream = this.context.deps.routes.upstream(key)
       if (upstream === undefined) continue
       http.push({ id: upstream.seriesId, ...counters.snapshot() })
+      if (downstreamCounters !== null) {
+        const list = upstream.isEdge || upstream.isInternal ? httpCalls : httpPorts
+        list.push(downstreamCountOf(upstream.seriesId, downstreamCounters))
+      }
       for (const host of hosts) {
         const id = routeKey(`${upstream.seriesId}/${host.task}`)
         httpTasks.push({ id, ...host.counters.snapshot() })
       }
     }
-    const routes = [...this.context.edge.counters].map(([name, counters]) => ({
-      id: routeKey(name),
-      ...counters.snapshot(),
-    }))
-    return { http, httpTasks, ...(routes.length > 0 && { routes }) }
+
+    const routes = [...this.context.edge.counters].map(([name, counters]) =>
+      downstreamCountOf(routeKey(name), counters),
+    )
+    return {
+      http,
+      httpTasks,
+      ...(routes.length > 0 && { routes }),
+      ...(httpPorts.length > 0 && { httpPorts }),
+      ...(httpCalls.length > 0 && { httpCalls }),
+    }
   }
 
   /**
@@ -179,3 +192,9 @@ export class HttpConnectionManager {
     this.#cancelSweep = null
   }
 }
+
+const downstreamCountOf = (id: string, counters: HttpCounters): DownstreamCount => ({
+  id,
+  ...counters.snapshot(),
+  errors: counters.errors,
+})

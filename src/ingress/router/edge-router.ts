@@ -187,6 +187,7 @@ export class EdgeRouter {
   readonly counters = new Map<string, HttpCounters>()
   readonly #deps: EdgeRouterDeps
   #edge: EdgeRoutes | undefined
+  #unroutedCounters: HttpCounters | null = null
   #requiresCertificates = false
   /** The routes of each entry point, by its name. */
   #indexes = new Map<string, RouteIndexes>()
@@ -362,6 +363,12 @@ export class EdgeRouter {
     if (status === edgeReplies.needsTls.status) return edgeReplies.needsTls
     const reason = status >= 500 ? edgeReplies.invalidRoute.reason : 'this route has no service'
     return { status, reason }
+  }
+
+  /** The counters of the requests that an entry point answers without a route. */
+  get unroutedCounters(): HttpCounters {
+    this.#unroutedCounters ??= this.countersOf(unroutedId)
+    return this.#unroutedCounters
   }
 
   countersOf(name: string): HttpCounters {

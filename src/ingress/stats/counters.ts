@@ -1,13 +1,15 @@
 import type { HttpCount } from '#wire/ingress-counts.ts'
 import { failureKinds, latencyBoundsMs, type FailureKind } from '#wire/ingress-series.ts'
 
-/** The request statistics of an upstream or of one of its hosts. Recording does not allocate. */
+/** The request statistics of a route, a port, an upstream or a host. Recording does not allocate. */
 export class HttpCounters {
   requests = 0
   inFlight = 0
   retries = 0
   ejections = 0
   latencySumMs = 0
+  /** See `DownstreamCount`. Upstreams and hosts do not count it. */
+  errors = 0
   /** Responses by the first digit of the status: 1xx at index 1, 5xx and above at index 5. */
   readonly statusClasses = new Float64Array(6)
   /**
@@ -25,6 +27,11 @@ export class HttpCounters {
     let bucket = 0
     while (bucket < latencyBoundsMs.length && latencyMs > (latencyBoundsMs[bucket] ?? 0)) bucket++
     this.latencies[bucket] = (this.latencies[bucket] ?? 0) + 1
+  }
+
+  /** Counts a request whose client has left before any response. */
+  recordNoResponse(): void {
+    this.statusClasses[0] = (this.statusClasses[0] ?? 0) + 1
   }
 
   recordFailure(kind: FailureKind): void {

@@ -19,7 +19,7 @@ import { zeroGauges, sumById, type Series } from '#model/stats/sum-counts.ts'
 
 /** The lists of `IngressCounts` that are always present, and the lists that are absent if empty. */
 const requiredLists = ['ports', 'tasks', 'http', 'httpTasks', 'peers'] as const
-const optionalLists = ['routes', 'networks', 'versions', 'loads'] as const
+const optionalLists = ['routes', 'httpPorts', 'httpCalls', 'networks', 'versions', 'loads'] as const
 const listNames = [...requiredLists, ...optionalLists]
 
 /** Sums the counters of all workers, including the last reports of workers that have died. */

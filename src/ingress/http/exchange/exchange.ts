@@ -176,6 +176,7 @@ export class Exchange
       return this.#routeAtEdge(head, listener.entryPoint)
     }
     this.#edge = null
+    this.#record.setListener(listener, this.#upstream)
     this.#record.sample(head, listener.options.accessLogEvery)
     if (listener.entryPoint !== null) this.#record.capture(head, peer, listener.entryPoint)
     if (refusal === null) this.#forward(head, null)
@@ -243,6 +244,7 @@ export class Exchange
   onInvalidRequest(reply: LocalReply, listener: RequestListener, startLine = ''): void {
     this.#begin(null, listener)
     this.#edge = null
+    this.#record.setListener(listener, this.#upstream)
     if (listener.entryPoint !== null) {
       this.#record.captureRefused(startLine, this.#downstream.peer, listener.entryPoint)
     }
@@ -559,7 +561,7 @@ export class Exchange
     this.#dialFailure = null
     this.#connector.stickyTask = null
     this.#connector.waitMs = 0
-    this.#record.begin()
+    this.#record.begin(head !== null)
   }
 
   #setRoute(route: Route): void {
@@ -576,7 +578,7 @@ export class Exchange
     const target = action?.kind === 'forward' ? deps.routes.routeTo(action.upstream) : undefined
     if (target !== undefined) this.#setRoute(target)
     if (action?.kind === 'forward') this.#connector.waitMs = action.waitMs ?? 0
-    if (route === null) this.#record.setRoute(unroutedId, edge.countersOf(unroutedId))
+    if (route === null) this.#record.setRoute(unroutedId, edge.unroutedCounters)
     else this.#record.setRoute(route.config.name, route.counters)
     const every = target?.options.accessLogEvery ?? this.#listener.options.accessLogEvery
     if (route?.config.isUnlogged !== true) {

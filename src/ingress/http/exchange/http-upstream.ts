@@ -93,6 +93,11 @@ export class HttpUpstream implements HostStats {
   readonly balancer: LoadBalancer
   readonly retryBudget = new RetryBudget()
   readonly counters = new HttpCounters()
+  /**
+   * What the clients got that came without a route of the edge: through a published port, an
+   * internal port or a subrequest. Null until the first such request.
+   */
+  downstreamCounters: HttpCounters | null = null
   /** The hosts by task id. A host is created when it is first picked. */
   readonly #hosts = new Map<string, UpstreamHost>()
   readonly #routes: RouteIndex

@@ -1,7 +1,8 @@
 import type { EntryPoint } from '#model/edge/route-model.ts'
-import { unroutedId, type FailureKind } from '#wire/ingress-series.ts'
+import { isClientFailure, unroutedId, type FailureKind } from '#wire/ingress-series.ts'
 import type { Endpoint } from '#wire/tables/route-table.ts'
-import type { HttpCounters } from '../../stats/counters.ts'
+import { HttpCounters } from '../../stats/counters.ts'
+import type { RequestListener } from '../../upstream/route-index.ts'
 import type { DownstreamPeer } from '../message/forwarding.ts'
 import type { RequestHead } from '../message/message.ts'
 import { describeRequest, type AccessLine } from './access-log.ts'
@@ -13,7 +14,7 @@ import {
   type FinishedRequest,
 } from './access-line.ts'
 import type { HttpContext } from './http-context.ts'
-import type { UpstreamHost } from './http-upstream.ts'
+import type { HttpUpstream, UpstreamHost } from './http-upstream.ts'
 
 /** The part of an access log line that the exchange knows when the request ends. */
 type Outcome = Pick<
@@ -22,8 +23,8 @@ type Outcome = Pick<
 >
 
 /**
- * What one request adds to the access log and to the counters of its edge route. It is reused for
- * each request, and allocates only for one that is logged.
+ * What one request adds to the access log and to the counters of its route or port. It is reused
+ * for each request, and allocates only for one that is logged.
  */
 export class RequestRecord {
   /** The last host that received the request. */
@@ -37,7 +38,10 @@ export class RequestRecord {
   /** The method and path to log. Null if the request is not sampled for the access log. */
   #request: Pick<AccessLine, 'method' | 'path'> | null = null
   #routeName: string | null = null
-  #routeCounters: HttpCounters | null = null
+  /** The counters of the request's route or port. Null once it has ended. */
+  #counters: HttpCounters | null = null
+  /** False once it counts as an error, and for an invalid head, whose 501 or 505 is the client's fault. */
+  #mayCountError = false
   /** The copied parts of the head. Null unless the request goes to the edge's access log file. */
   #captured: CapturedRequest | null = null
   /**
@@ -71,7 +75,8 @@ export class RequestRecord {
     return timeoutMs > 0 && this.elapsedMs > timeoutMs
   }
 
-  begin(): void {
+  begin(isValid: boolean): void {
+    this.#mayCountError = isValid
     this.#startedAtMs = this.#context.nowMs()
     this.host = null
     this.responseBytes = 0
@@ -145,7 +150,18 @@ export class RequestRecord {
   /** Counts the request against a route of the edge, where it is in flight until `end`. */
   setRoute(name: string, counters: HttpCounters): void {
     this.#routeName = name
-    this.#routeCounters = counters
+    this.#countIn(counters)
+  }
+
+  /** Counts a request for which no route is looked up against its listener, which leads to `upstream`. */
+  setListener({ entryPoint }: RequestListener, upstream: HttpUpstream): void {
+    if (entryPoint !== null) return this.#countIn(this.#context.edge.unroutedCounters)
+    upstream.downstreamCounters ??= new HttpCounters()
+    this.#countIn(upstream.downstreamCounters)
+  }
+
+  #countIn(counters: HttpCounters): void {
+    this.#counters = counters
     counters.requests += 1
     counters.inFlight += 1
   }
@@ -153,23 +169,32 @@ export class RequestRecord {
   /** Records the final response, whether a task or the proxy has sent it. */
   recordStatus(status: number): void {
     this.#status = status
-    this.#routeCounters?.recordResponse(status, this.elapsedMs)
+    this.#counters?.recordResponse(status, this.elapsedMs)
+    if (status >= 500) this.#countError()
     if (this.isLogged) this.#timeToHeadersMs = roundToTenth(this.elapsedMs)
   }
 
   recordFailure(kind: FailureKind): void {
-    this.#routeCounters?.recordFailure(kind)
+    this.#counters?.recordFailure(kind)
+    if (!isClientFailure(kind)) this.#countError()
+  }
+
+  #countError(): void {
+    if (this.#mayCountError && this.#counters !== null) this.#counters.errors += 1
+    this.#mayCountError = false
   }
 
   recordRetry(): void {
     this.#retries += 1
-    if (this.#routeCounters !== null) this.#routeCounters.retries += 1
+    if (this.#counters !== null) this.#counters.retries += 1
   }
 
   /** Ends the request. It may be called again. */
   end(): void {
-    if (this.#routeCounters !== null) this.#routeCounters.inFlight -= 1
-    this.#routeCounters = null
+    if (this.#counters === null) return
+    if (this.#status === 0) this.#counters.recordNoResponse()
+    this.#counters.inFlight -= 1
+    this.#counters = null
   }
 
   /** Writes the access log line, if the request was sampled and has none yet. */
