@@ -49,6 +49,7 @@ import { serviceLogs, taskLogs } from './logs/logs.ts'
 import { nodeLogs } from './logs/node-logs.ts'
 import { listIngress, reportIngress } from './metrics/ingress-status.ts'
 import { getMetrics } from './metrics/metrics.ts'
+import { listNodeLinks, reportLinks } from './stats/links.ts'
 import { listCalls, reportCalls } from './networks/calls.ts'
 import { createNetwork, validateNetwork } from './networks/create-network.ts'
 import { isolateNetwork } from './networks/isolate-network.ts'
@@ -184,6 +185,8 @@ const table: { readonly [Name in Exclude<EndpointName, EngineEndpoint>]: Row<Nam
   'GET /mesh/calls': ['reader', 'no-audit', listCalls],
   'GET /mesh/calls/self': ['admin', 'no-audit', reportCalls],
   'GET /mesh/stats': ['reader', 'no-audit', getClusterStats],
+  'GET /mesh/stats/nodes/{}': ['reader', 'no-audit', listNodeLinks],
+  'GET /mesh/stats/links/self': ['admin', 'no-audit', reportLinks],
   'GET /mesh/stats/self': ['admin', 'no-audit', reportStats],
   'GET /mesh/stats/self/{}': ['admin', 'no-audit', reportHistory],
   'GET /mesh/stats/services/{}': [readerOr('admin'), 'no-audit', getServiceHistory],

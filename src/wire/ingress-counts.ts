@@ -90,6 +90,12 @@ const peerCount = z.object({
   pings: count,
   /** PING frames whose PONG did not arrive in time. */
   latePings: count,
+  /** The PONG frames, and the sum of their round trips. An ingress of 0.8 lacks these and the next fields. */
+  pongs: count.exactOptional(),
+  roundTripSumMs: count.exactOptional(),
+  /** The size of the overlay packets, which have connections of their own. */
+  packetBytesIn: count.exactOptional(),
+  packetBytesOut: count.exactOptional(),
 })
 
 const networkCount = z.object({

@@ -186,6 +186,7 @@ export type NodeRequestKind =
   | '/mesh/programs/self'
   | '/mesh/prune/self'
   | '/mesh/settings/self'
+  | '/mesh/stats/links/self'
   | '/mesh/stats/self'
   | '/mesh/stats/self/'
   | '/mesh/streams/'

@@ -3,6 +3,7 @@ import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { Random } from '#mesh/base/random.ts'
 import type { Address, Loop } from '#platform/io/loop.ts'
+import type { PeerStats, PeerStatsMap } from '../stats/traffic-stats.ts'
 import { BulkFlows } from './bulk-flows.ts'
 import { Lane, type LaneChannel, type LaneOwner } from './lane.ts'
 import { flowHash } from './packet.ts'
@@ -12,6 +13,7 @@ export interface PeerLanesDeps {
   readonly loop: Pick<Loop, 'defer'>
   readonly clock: Clock
   readonly random: Random
+  readonly peers: PeerStatsMap
   /** Opens a connection to the peer `node`, which reports its events to `lane`. */
   connect(to: Address, node: NodeId, lane: Lane): LaneChannel
   /** Handles a packet from a peer. Returns whether it passed all checks. */
@@ -53,6 +55,7 @@ const maxRedialMs = 1000
 export class PeerLanes implements LaneOwner {
   readonly peer: LanePeer
   readonly #deps: PeerLanesDeps
+  readonly #traffic: PeerStats
   readonly #lanes = new Set<Lane>()
   /** The lanes that this side has dialled, by flow hash, and the bulk lane. */
   readonly #dialled: (Lane | undefined)[] = []
@@ -66,6 +69,7 @@ export class PeerLanes implements LaneOwner {
   constructor(peer: LanePeer, deps: PeerLanesDeps) {
     this.peer = peer
     this.#deps = deps
+    this.#traffic = deps.peers.of(peer.node)
     this.#bulkFlows = new BulkFlows(peer.isFollower, () => this.#dialledLane(bulkIndex))
   }
 
@@ -79,7 +83,9 @@ export class PeerLanes implements LaneOwner {
     const lane =
       this.#bulkFlows.route(hash, length) ??
       (this.peer.isFollower ? this.#followedLane(hash) : this.#dialledLane(hash % lanesPerWorker))
-    return lane.send(bytes, length)
+    const isQueued = lane.send(bytes, length)
+    if (isQueued) this.#traffic.packetBytesOut += length
+    return isQueued
   }
 
   /** Adds a connection that the peer has dialled. Returns null if it has too many. */
@@ -106,6 +112,7 @@ export class PeerLanes implements LaneOwner {
   }
 
   onPacket(lane: Lane, bytes: Uint8Array, offset: number, length: number): void {
+    this.#traffic.packetBytesIn += length
     const isValid = this.#deps.onPacket(this.peer.node, bytes, offset, length)
     if (!isValid || !this.peer.isFollower || !lane.isUsable || lane.isBulk) return
     this.#flowTable()[flowHash(bytes, offset) % flowBuckets] = lane

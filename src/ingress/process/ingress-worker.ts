@@ -467,6 +467,7 @@ export class IngressWorker {
   #createOverlay(): Overlay {
     const { loop, clock, random, send } = this.#deps
     return new Overlay({
+      peers: this.#peerStats,
       onWake: this.#routes.requestWake,
       loop,
       clock,

@@ -21,6 +21,10 @@ export class PeerStats implements PeerCount {
   bytesOut = 0
   pings = 0
   latePings = 0
+  pongs = 0
+  roundTripSumMs = 0
+  packetBytesIn = 0
+  packetBytesOut = 0
 }
 
 /** Counters by series id. */

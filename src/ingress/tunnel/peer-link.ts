@@ -676,7 +676,8 @@ export class PeerLink {
 
     // Judge the way by this PONG. A probe goes on until it has passed its trial.
     const nowMs = this.#pingClock.monotonicMs()
-    const verdict = pongs.judge(nowMs - (pingedAtMs ?? nowMs))
+    const roundTripMs = nowMs - (pingedAtMs ?? nowMs)
+    const verdict = pongs.judge(roundTripMs)
     if (connection === this.#probe) {
       // TCP does not see what is lost behind a relay.
       if (verdict === 'lost' || (verdict === 'late' && way !== 'direct')) {
@@ -687,6 +688,8 @@ export class PeerLink {
     } else if (way === this.ways.current) {
       this.ways.loss.record(verdict === 'lost', way === 'direct')
     }
+    this.#traffic.pongs += 1
+    this.#traffic.roundTripSumMs += roundTripMs * this.#pingClock.factor
 
     const wasReachable = this.isReachable
     // It has answered before its replacement, so the peer was only slow.

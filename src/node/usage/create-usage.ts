@@ -2,6 +2,7 @@ import type { Random } from '#mesh/base/random.ts'
 import { DockerCalls } from '../containers/docker/calls.ts'
 import type { DockerClient } from '../containers/docker/docker-client.ts'
 import type { IngressSupervisor } from '../ingress-control/ingress-supervisor.ts'
+import { LinkRecorder } from './link-recorder.ts'
 import { TrafficMeter } from './traffic-meter.ts'
 import { TrafficRecorder } from './traffic-recorder.ts'
 import { TrafficReporter } from './traffic-reporter.ts'
@@ -15,6 +16,7 @@ export interface UsageSources {
   readonly traffic: TrafficRecorder
   /** This node's totals of the services whose traffic the leader acts on. */
   readonly meter: TrafficMeter
+  readonly links: LinkRecorder
   readonly sampler: UsageSampler
   readonly reporter: TrafficReporter
 }
@@ -32,6 +34,7 @@ export function createUsage(
   let followed: Pick<IngressSupervisor, 'networks' | 'onCounts'> | null = null
   const traffic = new TrafficRecorder(deps)
   const meter = new TrafficMeter(deps)
+  const links = new LinkRecorder(deps)
   const calls = client && new DockerCalls(client.docker, deps.clock)
   const sampler = new UsageSampler(deps, calls && statsOf(calls))
   const networks = () => followed?.networks ?? null
@@ -40,8 +43,9 @@ export function createUsage(
     followed = ingress
     ingress.onCounts((source, counts) => traffic.record(source, counts))
     ingress.onCounts((source, counts) => meter.record(source, counts))
+    ingress.onCounts((source, counts) => links.record(source, counts))
   }
-  return { traffic, meter, sampler, reporter, follow }
+  return { traffic, meter, links, sampler, reporter, follow }
 }
 
 const statsOf = (calls: DockerCalls) => (id: string) => {

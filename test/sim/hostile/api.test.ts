@@ -23,6 +23,7 @@ import { serveBackupProxy } from '#node/backup/proxy.ts'
 import { serveBackupStore } from '#node/backup/store.ts'
 import { blobName } from '#node/images/blob-store.ts'
 import type { CallReport } from '#model/responses/calls.ts'
+import type { NodeLinks } from '#model/responses/links.ts'
 import type { ApiSettings } from '#model/responses/settings.ts'
 import { ClusterBlobs } from '#node/images/cluster-blobs.ts'
 import type { StreamKind } from '#node/streams/node-streams.ts'
@@ -125,6 +126,10 @@ const probes: Readonly<Record<NodeRequestKind, ResponseProbe | string>> = {
   '/mesh/settings/self': {
     request: 'GET /mesh/settings',
     others: ({ json }) => (json as ApiSettings).Settings.filter(({ Scope }) => Scope !== 'node n2'),
+  },
+  '/mesh/stats/links/self': {
+    request: `GET /mesh/stats/nodes/${worker}`,
+    others: ({ json }) => (json as NodeLinks).Links.map(({ Name, Inbound }) => [Name, Inbound]),
   },
   '/mesh/stats/self': {
     request: 'GET /mesh/stats?tasks=1',

@@ -34,6 +34,7 @@ const documents = [
   'GET /mesh/routes/explain',
   'GET /mesh/settings',
   'GET /mesh/stats',
+  'GET /mesh/stats/nodes/{}',
   'GET /mesh/stats/services/{}',
   'GET /mesh/volumes',
   'GET /services/{}/explanation',

@@ -25,6 +25,7 @@ import type * as backups from '../backups.ts'
 import type { CallReport } from '../calls.ts'
 import type * as extensions from '../extensions.ts'
 import type * as images from '../images.ts'
+import type { LinkReport, NodeLinks } from '../links.ts'
 import type * as objects from '../objects.ts'
 import type { CreateResult, EmptyResult, WriteResult } from '../objects.ts'
 import type * as recovery from '../recovery.ts'
@@ -191,6 +192,7 @@ export interface Endpoints extends DataEndpoints {
     query: { service?: string | undefined; tasks?: Flag }
     response: ClusterStats
   }
+  'GET /mesh/stats/nodes/{}': { response: NodeLinks }
   'GET /mesh/stats/services/{}': { response: ServiceHistory }
   'GET /mesh/watch': object
   'GET /mesh/doctor': { response: DoctorReport }
@@ -271,6 +273,7 @@ export interface Endpoints extends DataEndpoints {
     response: { startedAtMs: number; endedAtMs: number; observation: NodeObservation }
   }
   'GET /mesh/calls/self': { response: CallRecord }
+  'GET /mesh/stats/links/self': { response: LinkReport }
   'GET /mesh/ingress/self': { query: { errors?: boolean }; response: extensions.IngressReport }
   'GET /mesh/logs': object
   'GET /mesh/programs/self': { response: ProgramProblems }

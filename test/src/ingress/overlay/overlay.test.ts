@@ -7,6 +7,7 @@ import { NodeLoop } from '#platform/io/node/node-loop.ts'
 import type { Lane } from '#ingress/overlay/lane.ts'
 import { Overlay } from '#ingress/overlay/overlay.ts'
 import { flowHash } from '#ingress/overlay/packet.ts'
+import { PeerStatsMap } from '#ingress/stats/traffic-stats.ts'
 import { PeerLanes } from '#ingress/overlay/peer-lanes.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import {
@@ -53,12 +54,14 @@ function setUp(isFollower = false) {
   const deferred: (() => void)[] = []
   const dials: { lane: Lane; channel: FakeChannel }[] = []
   const events = { unsent: 0, failures: [] as string[] }
+  const peers = new PeerStatsMap()
   const lanes = new PeerLanes(
     { node: peer, address: { host: '10.0.0.2', port: 4789 }, isFollower },
     {
       loop: { defer: (action) => void deferred.push(action) },
       clock,
       random: new SeededRandom(1),
+      peers,
       connect: (_to, _node, lane) => {
         const channel = new FakeChannel()
         dials.push({ lane, channel })
@@ -87,8 +90,16 @@ function setUp(isFollower = false) {
     lanes.tick(clock.nowMs())
     endIteration()
   }
-  return { clock, dials, events, lanes, endIteration, send, lastDial, open, tick }
+  return { clock, dials, peers, events, lanes, endIteration, send, lastDial, open, tick }
 }
+
+test('counts the bytes of packets for their peer', () => {
+  const { open, peers } = setUp()
+  const reply = request(2, 'a longer payload')
+  open().lane.onBytes(withHeader(reply))
+  const { packetBytesOut, packetBytesIn } = peers.of(peer)
+  assert.deepEqual([packetBytesOut, packetBytesIn], [request(1).length, reply.length])
+})
 
 test('dials for the first packet, and sends what was queued meanwhile in one write', () => {
   const { send, dials, lastDial, endIteration } = setUp()
@@ -303,6 +314,7 @@ test('accepts only members, and closes the lanes of a removed peer and of the la
     loop: new NodeLoop(clock),
     clock,
     random: new SeededRandom(1),
+    peers: new PeerStatsMap(),
     connect: () => assert.fail('no packet needs a lane'),
     onPeerFailed: () => {},
     onTapFailed: () => {},

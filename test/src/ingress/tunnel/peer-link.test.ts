@@ -248,6 +248,21 @@ test('in a slow cluster, a link without traffic waits longer for a PONG', async 
   assert.equal(link.isReachable, false)
 })
 
+test('counts round trips in real time, also in a slow cluster', async () => {
+  await open(0)
+  await advance(10_000)
+  const before = { ...peers.counts()[0] }
+  peerClock.factor = 8
+  for (const channel of channels.channels) channel.isLossy = true
+  link.probe()
+  await advance(1000)
+  const { pongs, roundTripSumMs } = peers.of(peer.nodeId)
+  const roundTripMs = roundTripSumMs - (before.roundTripSumMs ?? 0)
+  assert.equal(pongs - (before.pongs ?? 0), 1)
+  // The PING leaves with the next step of the clock.
+  assert.ok(roundTripMs >= 300 && roundTripMs <= 400, String(roundTripMs))
+})
+
 test('counts streams, bytes and PINGs, and one late PING per silence', async () => {
   const { pings, latePings, opened, open: openNow, bytesOut } = await statsAfterSilence()
   assert.deepEqual([opened, openNow, latePings], [1, 1, 1])
