@@ -211,13 +211,18 @@ async function reinstateTraefik(context: SwitchContext, handover: ProxyHandover)
   } finally {
     // Nothing serves the sites now, so a start is worth trying in any case.
     await startTraefik(context, handover).catch(async (error: unknown) => {
-      await writeEdge(context, { Enabled: true, Aliases: handover.aliases })
-      context.io.err('warning: Traefik does not start, so the edge is enabled again\n')
-      await yieldToEdge(context, handover)
-      await writeEdge(context, { Switch: record })
+      await reopenEdge(context, handover)
       throw error
     })
   }
+}
+
+/** Gives the sites back to the edge, after Traefik has failed to start. */
+async function reopenEdge(context: SwitchContext, handover: ProxyHandover): Promise<void> {
+  await writeEdge(context, { Enabled: true, Aliases: handover.aliases })
+  context.io.err('warning: Traefik does not start, so the edge is enabled again\n')
+  await yieldToEdge(context, handover)
+  await writeEdge(context, { Switch: handover.record })
 }
 
 /**
