@@ -39,15 +39,15 @@ const compressedTypes = [
 ]
 /** The longest value of a field that is kept as the key of a cache. */
 const maxKeyLength = 256
-const maxMemoizedValues = 16
+const maxCachedValues = 16
 
 /**
  * Traefik's `compress`: compresses responses with a coding that the client accepts. A body of
  * unknown length is compressed whatever its size turns out to be.
  */
 export function compress(config: CompressMiddleware, route: string): MiddlewareStep {
-  const isTypeIncluded = memoize((contentType) => includesType(config, contentType))
-  const encodingFor = memoize((accepted) => chooseEncoding(accepted, config.encodings))
+  const isTypeIncluded = cacheByValue((contentType) => includesType(config, contentType))
+  const encodingFor = cacheByValue((accepted) => chooseEncoding(accepted, config.encodings))
 
   return {
     onRequest: () => null,
@@ -73,14 +73,14 @@ export function compress(config: CompressMiddleware, route: string): MiddlewareS
 }
 
 /** Remembers what `decide` says of a field's values, of which a site and its clients use few. */
-function memoize<Result>(decide: (value: string) => Result): (value: string) => Result {
+function cacheByValue<Result>(decide: (value: string) => Result): (value: string) => Result {
   const results = new Map<string, Result>()
   return (value) => {
     const known = results.get(value)
     if (known !== undefined) return known
 
     const result = decide(value)
-    if (results.size === maxMemoizedValues) results.clear()
+    if (results.size === maxCachedValues) results.clear()
     if (value.length <= maxKeyLength) results.set(value, result)
     return result
   }
