@@ -1,7 +1,7 @@
 /**
  * Runs the tests: `bin/node test/run.ts [--ci | --long [--seed N] | --soak NAME]
  * [--shard I/N] [--verbose] [--record-times] [PATH …]`. `runner/plan.ts` describes the tiers. Paths
- * restrict the run to those files or folders.
+ * restrict the run to those files or folders. `docs/soak.md` has the further flags of `--soak cluster`.
  *
  * It prints a line for each folder, then each failure in full, and last `N passed, N failed, N skipped`.
  * With `--verbose`, and in the long tier, whose tests print their figures, it prints all output.
@@ -35,6 +35,10 @@ const { values, positionals } = parseArgs({
     shard: { type: 'string', default: '1/1' },
     verbose: { type: 'boolean', default: false },
     soak: { type: 'string', multiple: true, default: [] },
+    minutes: { type: 'string' },
+    round: { type: 'string' },
+    memory: { type: 'boolean', default: false },
+    output: { type: 'string' },
     seed: { type: 'string', default: String(randomInt(1000, 1_000_000_000)) },
   },
 })
@@ -56,8 +60,25 @@ function exitWithUsage(message: string): never {
 const isSelected = (file: string): boolean =>
   paths.length === 0 || paths.some((path) => file === path || file.startsWith(`${path}/`))
 
+/** Passes the flags of `npm run soak` to its test. Without `--minutes`, a chosen round runs once. */
+function clusterSoakSettings(): Record<string, string> {
+  if (!values.soak.includes('cluster')) return {}
+  const { round, memory, minutes = round && '0' } = values
+  if (![minutes, round].every((text) => text === undefined || /^\d+$/.test(text))) {
+    exitWithUsage('--minutes and --round take whole numbers')
+  }
+  const output = resolve(values.output ?? mkdtempSync(join(tmpdir(), 'meshd-soak-')))
+  console.log(`timeline: ${join(output, 'timeline.log')}`)
+  return {
+    MESH_SOAK_OUTPUT: output,
+    MESH_SOAK_MEMORY: String(memory),
+    ...(minutes && { MESH_SOAK_MINUTES: minutes }),
+    ...(round && { MESH_SOAK_ROUND: round }),
+  }
+}
+
 function plan(): readonly (readonly TestLane[])[] {
-  if (values.soak.length > 0) return soakPlan(values.soak, values.seed)
+  if (values.soak.length > 0) return soakPlan(values.soak, values.seed, clusterSoakSettings())
   if (values.long) return longPlan(values.seed, isSelected)
   return values.ci || paths.length > 0 ? ciPlan(isSelected) : defaultPlan()
 }

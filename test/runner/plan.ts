@@ -315,6 +315,7 @@ export function longPlan(seed: string, isSelected: Filter): Plan {
 
 /** By name: the files of a soak test, and the settings that make them run for up to an hour. */
 const soaks: Readonly<Record<string, readonly [files: readonly string[], env: Env]>> = {
+  cluster: [['test/long/soak/soak.test.ts'], { MESH_SOAK_MINUTES: '60' }],
   linearizable: [['test/long/linearizable.test.ts'], { MESH_LINEARIZABLE_OPERATIONS: '100000' }],
   membership: [
     ['test/long/membership-stress.test.ts'],
@@ -346,13 +347,13 @@ const soaks: Readonly<Record<string, readonly [files: readonly string[], env: En
  *
  * @throws Error if a name is unknown.
  */
-export function soakPlan(names: readonly string[], seed: string): Plan {
+export function soakPlan(names: readonly string[], seed: string, overrides: Env = {}): Plan {
   const known = Object.keys(soaks)
   const jobs = (names.includes('all') ? known : names).flatMap((name) => {
     const soak = soaks[name]
     if (soak === undefined) throw new Error(`no soak test ${name}; try all, ${known.join(', ')}`)
     const [files, env] = soak
-    return files.map((file) => jobOf(file, { ...env, MESH_SEED: seed }, 'long'))
+    return files.map((file) => jobOf(file, { ...env, ...overrides, MESH_SEED: seed }, 'long'))
   })
   return [[{ jobs, concurrency: 1 }]]
 }

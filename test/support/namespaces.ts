@@ -67,7 +67,7 @@ export class Lan implements Disposable {
       ip('-n', this.wire.name, 'link', 'add', 'br0', 'type', 'bridge')
       ip('-n', this.wire.name, 'link', 'set', 'br0', 'up')
       this.hosts = addresses.map((hostAddresses, at) =>
-        this.#attachHost(`${prefix}-${at + 1}`, hostAddresses),
+        this.#attachHost(`${prefix}-${at + 1}`, hostAddresses, `port${at + 2}`),
       )
     } catch (error) {
       this[Symbol.dispose]()
@@ -101,6 +101,20 @@ export class Lan implements Disposable {
     return address
   }
 
+  /** Gives a host an empty network stack, as a reboot does, and leaves it unplugged. The first host has number 1. */
+  resetHost(number: number, address: string): void {
+    const { name } = this.hosts[number - 1] as LanHost
+    const port = `port${number + 1}`
+    const link = execFileSync('ip', ['-n', name, 'link', 'show', 'eth0'], { encoding: 'utf8' })
+    ip('-n', this.wire.name, 'link', 'del', port)
+    ip('netns', 'del', name)
+    this.#namespaces.splice(this.#namespaces.indexOf(name), 1)
+
+    this.#attachHost(name, [address], port)
+    this.setPlugged(number, false)
+    ip('-n', name, 'link', 'set', 'eth0', 'address', /ether (\S+)/.exec(link)?.[1] ?? '')
+  }
+
   /** Creates a namespace that is not on the LAN, and is deleted with it. */
   addNamespace(name: string): LanHost {
     ip('netns', 'add', name)
@@ -109,9 +123,8 @@ export class Lan implements Disposable {
     return { name, prefix: ['nsenter', `--net=/var/run/netns/${name}`] }
   }
 
-  #attachHost(name: string, addresses: readonly string[]): LanHost {
+  #attachHost(name: string, addresses: readonly string[], port: string): LanHost {
     const host = this.addNamespace(name)
-    const port = `port${this.#namespaces.length}`
     const wire = this.wire.name
     ip('-n', wire, 'link', 'add', port, 'type', 'veth', 'peer', 'name', 'eth0', 'netns', name)
     ip('-n', wire, 'link', 'set', port, 'master', 'br0', 'up')

@@ -57,7 +57,7 @@ export class UsageMeter {
     }
     for (const daemon of daemons) {
       const node = daemon.options.name
-      for (const pid of [daemon.pid, ...childrenOf(daemon.pid).filter(isNode)]) {
+      for (const pid of [daemon.pid, ...childrenOf(daemon.pid).filter(isIngress)]) {
         // With the pid, a process that was replaced cannot pass for one that has not grown.
         const name = `${node} ${scriptOf(pid)} ${pid}`
         usage.descriptors[name] = readdirSync(`/proc/${pid}/fd`).length
@@ -94,7 +94,8 @@ const childrenOf = (pid: number): number[] =>
   (readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8').match(/\d+/g) ?? []).map(Number)
 
 /** A daemon's other children are tasks and short runs of programs such as `nft`. */
-const isNode = (pid: number): boolean => /\.[jt]s$/.test(orNull(() => scriptOf(pid)) ?? '')
+const isIngress = (pid: number): boolean =>
+  orNull(() => scriptOf(pid).startsWith('ingress')) ?? false
 
 function scriptOf(pid: number): string {
   const words = readFileSync(`/proc/${pid}/cmdline`, 'utf8').split(/[\0 ]/)

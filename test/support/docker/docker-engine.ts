@@ -18,6 +18,7 @@ import { createHash } from 'node:crypto'
 import { text } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
 import which from 'which'
+import { orNull } from '#mesh/base/mesh-error.ts'
 import { eventually } from '../eventually.ts'
 
 export interface DockerdOptions {
@@ -203,8 +204,11 @@ export function killShims(dir: string): void {
     const args = readProc(`${pid}/cmdline`).split('\0')
     const isShim = args[0]?.includes('containerd-shim') === true
     if (!isShim || !args.some((word) => word.startsWith(`${dir}/`))) continue
-    const children = readProc(`${pid}/task/${pid}/children`).trim().split(' ')
-    for (const each of [pid, ...children]) if (each !== '') process.kill(Number(each), 'SIGKILL')
+    const threads = orNull(() => readdirSync(`/proc/${pid}/task`)) ?? []
+    const children = threads.flatMap(
+      (id) => readProc(`${pid}/task/${id}/children`).match(/\d+/g) ?? [],
+    )
+    for (const each of [pid, ...children]) orNull(() => process.kill(Number(each), 'SIGKILL'))
   }
 }
 

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { spawn, type ChildProcess } from 'node:child_process'
-import { closeSync, mkdirSync, openSync, rmSync, writeFileSync } from 'node:fs'
+import { closeSync, mkdirSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { delimiter, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { runProgram } from '../daemon.ts'
@@ -40,6 +40,8 @@ export interface LanEngineOptions {
   readonly dir: string
   /** Additional flags for dockerd. */
   readonly flags: readonly string[]
+  /** With a session, dockerd gets the same share of a busy CPU as a daemon, but outlives a killed test. */
+  readonly hasOwnSession?: true
   /** Default: `system`. */
   readonly kind?: EngineKind
 }
@@ -76,6 +78,11 @@ export class LanEngine {
     return ['nsenter', '--target', String(this.#holder?.pid), '--mount', '--uts', '--net', ...user]
   }
 
+  /** The names of the machine's network interfaces. */
+  get interfaces(): string[] {
+    return readFileSync(`/proc/${this.#holder?.pid}/net/dev`, 'utf8').match(/\S+(?=:)/g) ?? []
+  }
+
   /** The engine's directory of the volume `name`. */
   volumeDir(name: string): string {
     return join(this.#options.dir, 'data/volumes', name)
@@ -84,9 +91,7 @@ export class LanEngine {
   async start(): Promise<void> {
     const { dir } = this.#options
     mkdirSync(dir, { recursive: true })
-    // Swarm networks keep state in this directory, regardless of --exec-root.
-    mkdirSync('/var/run/docker', { recursive: true })
-    if (this.#holder === null) await this.#createNamespaces()
+    if (this.#holder === null) await this.createNamespaces()
     await this.#run()
     importBusybox({ dir, socket: this.socket, tag: 'busybox:latest' })
   }
@@ -124,6 +129,11 @@ export class LanEngine {
     return this.#end('SIGKILL')
   }
 
+  /** Stops dockerd in an orderly way, until `restart`. */
+  shutDown(): Promise<void> {
+    return this.#end('SIGTERM')
+  }
+
   /** Suspends dockerd until `resume`. Its containers keep running. */
   hang(): void {
     this.#daemon?.kill('SIGSTOP')
@@ -157,9 +167,12 @@ export class LanEngine {
     this.#holder = null
   }
 
-  async #createNamespaces(): Promise<void> {
+  /** Creates the namespaces alone, so that a test can mount something there before `restart`. */
+  async createNamespaces(): Promise<void> {
+    // Swarm networks keep state in this directory, regardless of --exec-root.
+    mkdirSync('/var/run/docker', { recursive: true })
     const { host, name } = this.#options
-    const script = `mount -t tmpfs tmpfs /var/run/docker && busybox hostname ${name} && echo held && exec busybox sleep 3600`
+    const script = `mount -t tmpfs tmpfs /var/run/docker && busybox hostname ${name} && echo held && exec busybox sleep 86400`
     const argv = [...host.prefix, 'unshare', '--mount', '--uts', 'sh', '-c', script]
     const [file = '', ...args] = argv
     const holder = spawn(file, args, { stdio: ['ignore', 'pipe', 'inherit'] })
@@ -192,6 +205,7 @@ export class LanEngine {
     ]
     const argv = [
       ...namespaces,
+      ...(this.#options.hasOwnSession ? ['setsid'] : []),
       'dockerd',
       ...paths,
       '--ip-forward=false',

@@ -33,12 +33,12 @@ export class LoopDisk implements Disposable {
    *
    * @param prefix - The command that enters another mount namespace in which it is mounted.
    */
-  remount(prefix: readonly string[]): void {
+  remount(prefix: readonly string[] = []): void {
     // Other namespaces keep the old mount, so the new one needs a device of its own.
     this[Symbol.dispose]()
     this.#mount()
-    const [program = '', ...args] = prefix
-    run(program, ...args, 'mount', this.#device, this.path)
+    const [program, ...args] = prefix
+    if (program !== undefined) run(program, ...args, 'mount', this.#device, this.path)
   }
 
   /** Takes all free space, until the result is disposed. */

@@ -1,0 +1,313 @@
+// What the operator of the soak test does. A new feature adds a row.
+import { join } from 'node:path'
+import { projectMachine, roles, type MachineName } from './cluster.ts'
+import type { SoakOperator } from './operator.ts'
+import { floatingAddress, image, pushedImage, servicesOf } from './stacks.ts'
+
+/** The random arguments of an action and its inverse. */
+export interface ActionDraw {
+  readonly node: MachineName
+  readonly otherNode: MachineName
+  readonly stack: 'shop' | 'blog'
+  /** A service of `stack`. */
+  readonly service: string
+  /** A word that no other action of the run has. */
+  readonly unique: string
+  /** `--detach`, or nothing. */
+  readonly detach: string
+}
+
+type ActionStep = (operator: SoakOperator, draw: ActionDraw) => Promise<unknown>
+
+export interface SoakAction {
+  readonly run: ActionStep
+  readonly inverse?: ActionStep
+  /** How often it is drawn. Default: 1. */
+  readonly weight?: number
+  /** A round has at most one action of a group, so that the tasks always have nodes to run on. */
+  readonly group?: string
+  /** The services and nodes whose requests may fail. */
+  readonly interrupts?: (draw: ActionDraw) => readonly string[]
+  readonly restartsProcesses?: true
+}
+
+const anyHome = { 'home shop_data': null, 'home blog_data': null }
+
+/** An update of `blog` rolls back if a fault ends its task, so its version can be any. */
+const versionOf = (service: string, version: string | null) => ({
+  [`version ${service}`]: service.startsWith('blog') ? null : version,
+})
+
+const setAvailability =
+  (value: string): ActionStep =>
+  (operator, { node, detach }) =>
+    operator.run(`node update ${detach} --availability ${value} ${node}`, {
+      sets: { [`availability ${node}`]: value, ...anyHome },
+    })
+
+const setRole = (operator: SoakOperator, node: MachineName, isManager: boolean) =>
+  operator.run(`node ${isManager ? 'promote' : 'demote'} ${node}`, {
+    sets: { [`role ${node}`]: isManager ? 'manager' : 'worker' },
+  })
+
+const scaleTo =
+  (replicas: number): ActionStep =>
+  (operator, { stack, detach }) =>
+    operator.run(`service scale ${detach} ${stack}_web=${replicas}`, {
+      sets: { [`replicas ${stack}_web`]: stack === 'blog' ? null : String(replicas) },
+    })
+
+const rollBack: ActionStep = (operator, { service, detach }) =>
+  operator.run(`service rollback ${detach} ${service}`, {
+    sets: { ...versionOf(service, null), [`replicas ${service}`]: null },
+  })
+
+/** A move that is not awaited may still fail, and the volume then stays. */
+const moveVolume: ActionStep = (operator, { stack, node, detach }) =>
+  operator.run(`volume move ${detach} ${stack}_data ${node}`, {
+    sets: { [`home ${stack}_data`]: detach === '' ? node : null },
+  })
+
+const deployPreview: ActionStep = (operator, { unique, detach }) =>
+  operator.run(`${operator.deployCommand('preview', unique)} ${detach}`, {
+    sets: versionOf('preview_db', unique),
+  })
+
+const removePreview: ActionStep = (operator, { detach }) =>
+  operator.run(`stack rm ${detach} preview`, { sets: versionOf('preview_db', '') })
+
+/** A step that runs meshctl commands in order. */
+const commands =
+  (linesOf: (draw: ActionDraw) => string | string[]): ActionStep =>
+  async (operator, draw) => {
+    for (const line of [linesOf(draw)].flat()) await operator.run(line)
+  }
+
+/** n1 holds the backups and n2 the Compose project, so only the others leave. */
+const leaverOf = ({ node }: ActionDraw): MachineName => (node <= 'n2' ? 'n3' : node)
+
+export const actions: Readonly<Record<string, SoakAction>> = {
+  'deploy a stack': {
+    weight: 2,
+    run: (operator, { stack, unique, detach }) =>
+      operator.run(`${operator.deployCommand(stack, unique)} ${detach}`, {
+        sets: {
+          ...Object.fromEntries(
+            servicesOf(stack).flatMap((service) => Object.entries(versionOf(service, unique))),
+          ),
+          [`replicas ${stack}_web`]: stack === 'blog' ? null : '2',
+        },
+      }),
+    inverse: rollBack,
+  },
+  'add a stack': { weight: 2, group: 'preview', run: deployPreview, inverse: removePreview },
+  'remove a stack and deploy it again': {
+    group: 'blog',
+    interrupts: () => servicesOf('blog'),
+    async run(operator, { unique, detach }) {
+      await operator.run(`stack rm ${detach} blog`)
+      await operator.insist(`${operator.deployCommand('blog', unique)} --detach`)
+    },
+  },
+  'stop a stack': {
+    interrupts: ({ stack }) => servicesOf(stack),
+    run: commands(({ stack, detach }) => `stack stop ${detach} ${stack}`),
+    inverse: commands(({ stack, detach }) => `stack start ${detach} ${stack}`),
+  },
+  'stop a database': {
+    run: commands(({ stack, detach }) => `service stop ${detach} ${stack}_db`),
+    inverse: commands(({ stack, detach }) => `service start ${detach} ${stack}_db`),
+  },
+  'update a service': {
+    weight: 3,
+    run: (operator, { service, unique, detach }) =>
+      operator.run(`service update ${detach} --env-add VERSION=${unique} ${service}`, {
+        sets: versionOf(service, unique),
+      }),
+    inverse: rollBack,
+  },
+  'restart a service': {
+    run: commands(({ service, detach }) => `service restart ${detach} ${service}`),
+  },
+  'promote a canary': {
+    run: commands(({ unique, detach }) => [
+      `service update --detach --env-add VERSION=${unique} blog_api`,
+      `service promote ${detach} blog_api`,
+    ]),
+    inverse: (operator, draw) => rollBack(operator, { ...draw, service: 'blog_api' }),
+  },
+  'scale a service': { weight: 2, run: scaleTo(4), inverse: scaleTo(2) },
+  'rebalance the tasks': { run: commands(({ detach }) => `service rebalance ${detach}`) },
+  'publish a port': {
+    run: commands(({ detach }) => `service update ${detach} --publish-add 8081:81 shop_web`),
+    inverse: commands(({ detach }) => `service update ${detach} --publish-rm 81 shop_web`),
+  },
+  'attach a network': {
+    run: commands(
+      ({ service, detach }) => `service update ${detach} --network-add spare ${service}`,
+    ),
+    inverse: commands((it) => `service update ${it.detach} --network-rm spare ${it.service}`),
+  },
+  'isolate a network': {
+    run: commands(() => 'network isolate --force proxy'),
+    inverse: commands(() => 'network isolate --off proxy'),
+  },
+  'rotate a secret': {
+    run: (operator, { stack, unique, detach }) =>
+      operator.run(`secret rotate ${detach} ${stack}_key -`, { input: `${stack}-${unique}\n` }),
+  },
+  'create a config': {
+    run: (operator, { unique }) =>
+      operator.run(`config create ${unique} -`, {
+        input: unique,
+        sets: { [`config ${unique}`]: 'exists' },
+      }),
+    inverse: (operator, { unique }) =>
+      operator.run(`config rm ${unique}`, { sets: { [`config ${unique}`]: '' } }),
+  },
+  'run a job': { run: commands(({ detach }) => `service run ${detach} job`) },
+  'push an image': { run: commands(() => `image push ${pushedImage}`) },
+
+  'move a volume': {
+    weight: 4,
+    run: moveVolume,
+    async inverse(operator, draw) {
+      // During the copy this cancels the move, and after it the volume moves on.
+      const name = `${draw.stack}_data`
+      const { out } = await operator.output(`volume inspect --format {{.Home}} ${name}`)
+      const home = out.trim() as MachineName
+      const node = home in roles && home !== draw.node ? home : draw.otherNode
+      await moveVolume(operator, { ...draw, node })
+    },
+  },
+  'back up a volume': {
+    run: commands(({ stack, detach }) => `backup run ${detach} ${stack}_data`),
+  },
+  'verify a backup': {
+    run: commands(({ stack, detach }) => `backup verify ${detach} ${stack}_data`),
+  },
+  'restore a backup': {
+    group: 'restore',
+    async run(operator) {
+      const restore = { service: 'blog_db', startMs: Date.now(), endMs: Infinity }
+      if (!(await operator.run('backup run blog_data'))) return
+      operator.history.restores.push(restore)
+      const isDone = await operator.run('volume restore --yes blog_data', { sets: anyHome })
+      if (isDone) restore.endMs = Date.now()
+    },
+  },
+
+  'drain a node': {
+    weight: 3,
+    group: 'availability',
+    run: setAvailability('drain'),
+    inverse: setAvailability('active'),
+  },
+  'pause a node': {
+    group: 'availability',
+    // A task whose volume is on a paused node may wait for it, so the pause always ends.
+    async run(operator, draw) {
+      await setAvailability('pause')(operator, draw)
+      await operator.run(`service restart --detach ${draw.service}`)
+      const resume = async () => (await setAvailability('active')(operator, draw)) === true
+      await operator.insist(`activate ${draw.node}`, resume)
+    },
+  },
+  'change the role of a node': {
+    weight: 3,
+    group: 'role',
+    run: (operator, { node }) => setRole(operator, node, roles[node] !== 'manager'),
+    inverse: (operator, { node }) => setRole(operator, node, roles[node] === 'manager'),
+  },
+  'leave and join again': {
+    group: 'availability',
+    restartsProcesses: true,
+    interrupts: (draw) => [leaverOf(draw)],
+    run: (operator, draw) => rejoin(operator, leaverOf(draw)),
+  },
+  'rotate the CA': { run: commands(({ detach }) => `swarm ca --rotate --quiet ${detach}`) },
+  'rotate a join token': { run: commands(() => 'swarm join-token --rotate --quiet worker') },
+  'add and remove a user': {
+    async run(operator, { unique }) {
+      await operator.run(
+        `user add ${unique} --role reader -o ${join(operator.cluster.dir, unique)}`,
+      )
+      await operator.run(`user rm ${unique}`)
+    },
+  },
+  'save a snapshot': {
+    run: (operator, { unique }) =>
+      operator.run(`cluster snapshot save ${join(operator.cluster.dir, unique)}`),
+  },
+
+  'change the edge': {
+    run: commands(() => 'edge update --entrypoint-add extra=8443 --limit body-timeout=2h'),
+    inverse: commands(() => 'edge update --entrypoint-rm extra --limit body-timeout='),
+  },
+  'take a node out of the edge and back': {
+    group: 'edge',
+    interrupts: ({ node }) => [node],
+    async run(operator, { node }) {
+      await operator.run(`edge update --constraint node.hostname!=${node}`)
+      await operator.insist('edge update --constraint none')
+    },
+  },
+  'move the floating address': {
+    run: commands(({ node }) => `address move ${floatingAddress} ${node}`),
+    inverse: commands(({ otherNode }) => `address move ${floatingAddress} ${otherNode}`),
+  },
+  'recreate the Compose project': {
+    group: 'compose',
+    interrupts: () => ['wiki_web', 'wiki_admin'],
+    async run(operator, { detach }) {
+      await operator.compose(detach === '' ? 'down' : 'stop')
+      await operator.insist('docker compose up', () => operator.compose('up --detach'))
+    },
+  },
+  'look around': {
+    run: commands(({ service }) => [
+      `service logs --tail 5 ${service}`,
+      `exec ${service} true`,
+      ...['access', 'route ls', 'network calls', 'ingress ls', 'audit'],
+    ]),
+  },
+}
+
+/** Removes a node in the steps of `docs/operations.md`, and joins its machine again. */
+async function rejoin(operator: SoakOperator, node: MachineName): Promise<void> {
+  const id = (await operator.membership(node))?.NodeID
+  const sets = { ...anyHome, [`role ${node}`]: null }
+  if (!id || !(await operator.run(`node update --availability drain ${id}`, { sets }))) return
+
+  await operator.insist(`swarm leave on ${node}`, async () => {
+    if ((await operator.membership(node))?.LocalNodeState === 'inactive') return true
+    return (await operator.run(`node demote ${id}`)) && operator.run('swarm leave', { on: node })
+  })
+  await operator.insist(`node rm ${node}`, async () => {
+    const notFound = 3
+    await operator.run(`node demote ${id}`)
+    return [0, notFound].includes((await operator.output(`node rm --force ${id}`)).code)
+  })
+  await operator.join(node)
+}
+
+/** Creates the cluster, and deploys all that runs at the start of a round. */
+export async function setUp(operator: SoakOperator): Promise<void> {
+  await operator.insist('swarm init')
+  await Promise.all((['n2', 'n3', 'n4'] as const).map((node) => operator.join(node)))
+  await operator.insist('docker compose up', () => operator.compose('up --detach'))
+  const steps = [
+    'swarm update --task-history-limit 2',
+    `edge update --containers-add ${projectMachine}`,
+    'edge enable',
+    'network create --driver overlay proxy',
+    'network create --driver overlay spare',
+    `address add ${floatingAddress}`,
+    `image push ${pushedImage}`,
+    `service create --detach --no-resolve-image --name job --mode replicated-job ${image} true`,
+    `${operator.deployCommand('shop', '0')} --detach`,
+    operator.deployCommand('blog', '0'),
+    'backup target add local node:n1',
+  ]
+  for (const step of steps) await operator.insist(step)
+}
