@@ -83,7 +83,14 @@ import {
 } from './services/services.ts'
 import { inspectTask, listTasks } from './services/tasks.ts'
 import { validateService } from './services/validate-service.ts'
-import { getClusterStats, getServiceHistory, reportHistory, reportStats } from './stats/stats.ts'
+import {
+  getClusterStats,
+  getRouteHistory,
+  getServiceHistory,
+  reportHistory,
+  reportRouteHistory,
+  reportStats,
+} from './stats/stats.ts'
 import { getInfo, getVersion, handlePing, inspectDistribution } from './system/system.ts'
 import { findRunningTask } from './task-sessions/running-task.ts'
 import { isTaskSessionPath } from './task-sessions/task-sessions.ts'
@@ -187,7 +194,9 @@ const table: { readonly [Name in Exclude<EndpointName, EngineEndpoint>]: Row<Nam
   'GET /mesh/stats': ['reader', 'no-audit', getClusterStats],
   'GET /mesh/stats/nodes/{}': ['reader', 'no-audit', listNodeLinks],
   'GET /mesh/stats/links/self': ['admin', 'no-audit', reportLinks],
+  'GET /mesh/stats/route': ['reader', 'no-audit', getRouteHistory],
   'GET /mesh/stats/self': ['admin', 'no-audit', reportStats],
+  'GET /mesh/stats/self/route': ['admin', 'no-audit', reportRouteHistory],
   'GET /mesh/stats/self/{}': ['admin', 'no-audit', reportHistory],
   'GET /mesh/stats/services/{}': [readerOr('admin'), 'no-audit', getServiceHistory],
   'GET /mesh/traffic/self': ['admin', 'no-audit', reportTraffic],

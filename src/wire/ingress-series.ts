@@ -1,11 +1,12 @@
 // The ids, bounds and label values of the series in `ingress-counts.ts`. They are apart from its schemas,
 // because the schema library would cost each worker thread of the ingress 3 MB.
+import { unroutedName } from '#model/stats/stats-api.ts'
 
 /** The id of the series that sums everything beyond a cardinality limit. */
 export const othersId = 'others'
 
 /** The id of the series for requests that an entry point answers without a route. */
-export const unroutedId = '(none)'
+export const unroutedId: string = unroutedName
 
 /** The maximum number of series in each list. It bounds the cost of scraping one node. */
 export const maxSeries = {

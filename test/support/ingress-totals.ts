@@ -18,16 +18,31 @@ export class IngressTotals {
   serve(upstream: string, task: string, count: number, { status = 200, latencyMs = 4 } = {}): void {
     for (const counters of [this.http(upstream), this.http(`${upstream}/${task}`)]) {
       counters.requests += count
+      if (status >= 500) counters.errors += count
       for (let done = 0; done < count; done++) counters.recordResponse(status, latencyMs)
     }
   }
 
   report(): IngressCounts {
-    const all = [...this.#http].map(([id, counters]) => ({ id, ...counters.snapshot() }))
+    const all = [...this.#http].map(([id, counters]) => ({
+      id,
+      ...counters.snapshot(),
+      errors: counters.errors,
+    }))
     const { 3: http = [], 4: httpTasks = [] } = Object.groupBy(
       all,
       ({ id }) => id.split('/').length,
     )
-    return { ports: [], peers: [], tasks: this.tasks.counts(), http, httpTasks }
+    const httpPorts = http.filter(({ id }) => id.includes('/tcp/'))
+    const httpCalls = http.filter(({ id }) => id.includes('/internal/'))
+    return {
+      ports: [],
+      peers: [],
+      tasks: this.tasks.counts(),
+      http,
+      httpTasks,
+      httpPorts,
+      httpCalls,
+    }
   }
 }

@@ -1,11 +1,17 @@
 // Sums the reports of all nodes into the responses of `/mesh/stats`. A request counts on the node that
 // accepted it. Connections and bytes count on the task's node.
+import { formatHostPort } from '#mesh/base/host-port.ts'
+import { servedEdgeOf } from '#model/cluster/edge-containers.ts'
+import type { CompiledEdge } from '#model/edge/compile.ts'
+import { backendIdOf, type EdgeUpstream } from '#model/edge/upstreams.ts'
 import { visibleSlot } from '#model/jobs/job.ts'
 import { nodeById, nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { servicesOf } from '#model/service.ts'
-import { addLoad, loadField, ratesOf, rounded, type Load } from '#model/stats/load.ts'
+import { addLoad, loadField, ratesOf, rounded, sumLoads, type Load } from '#model/stats/load.ts'
+import { describeBackend, httpRoutersOf } from '#model/stats/route-owners.ts'
 import type {
+  BackendStats,
   ClusterStats,
   NodeStats,
   ServiceHistory,
@@ -14,13 +20,15 @@ import type {
   TrafficRates,
   UsageStats,
 } from '#model/stats/stats-api.ts'
-import { taskById, tasksOfService, type TaskView } from '#model/task.ts'
+import { tasksOfService, type TaskView } from '#model/task.ts'
+import { serverId } from '#node/routing/derive-edge.ts'
+import { stepMs } from '#node/usage/load-windows.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
 import { latencyBoundsMs } from '#wire/ingress-series.ts'
 import { isNodeUp, isTaskRunning } from '../server/render.ts'
 import type { NodeReports } from '../server/fan-out.ts'
+import { judgeServices, mergePorts, mergeRoutes, mergeTotals, sumSteps } from './merge-requests.ts'
 import type { StatsReport } from './node-report.ts'
-import { historySteps, stepMs } from '#node/usage/traffic-recorder.ts'
 
 /** What the ingress carries for a service. With any HTTP port or route it is `http`. */
 type TrafficKind = 'http' | 'connections'
@@ -42,6 +50,10 @@ export function mergeStats(
   const overlay = new Map([...reports].map(([node, it]) => [node, new Map(it.OverlayConnections)]))
   const hasAllServices = all.every(({ Overflow }) => !Overflow.Services)
   const hasAllTasks = all.every(({ Overflow }) => !Overflow.Tasks)
+
+  const edge = servedEdgeOf(view)
+  const Routes = mergeRoutes(all, edge)
+  const verdicts = judgeServices(all, Routes, edge)
 
   const toTaskStats = (task: TaskView, serviceName: string): TaskStats => ({
     TaskID: task.id,
@@ -67,6 +79,7 @@ export function mergeStats(
       Traffic: trafficOf(serviceLoads.get(id), kinds.get(id), hasAllServices),
       ...sumConnections(tasks.map((task) => task.OverlayConnections)),
       Trend: trend.some((value) => value > 0) ? trend.map(rounded) : [],
+      ...verdicts.get(id),
       Usage: sumUsage(tasks.flatMap(({ Usage }) => Usage ?? [])),
     }
     return { service, tasks }
@@ -79,23 +92,68 @@ export function mergeStats(
       const { Usage = null, Capacity = null } = reports.get(id)?.Machine ?? {}
       return { NodeID: id, Name: name, Usage, Capacity }
     }),
+    Totals: mergeTotals(all),
+    Routes,
+    Ports: mergePorts(all, (id) => view.catalog.get('service', id) !== undefined),
+    Backends: mergeBackends(edge, { serviceLoads, taskLoads, hasAllServices, hasAllTasks }),
     Missing: missing,
   }
 }
 
-/** Merges the history of one service. Steps are matched by their age, never by a node's clock. */
+/** The current loads of all nodes. To the ingress, a backend is a service and its targets are tasks. */
+interface MergedLoads {
+  readonly serviceLoads: ReadonlyMap<string, Load>
+  readonly taskLoads: ReadonlyMap<string, Load>
+  readonly hasAllServices: boolean
+  readonly hasAllTasks: boolean
+}
+
+function mergeBackends(edge: CompiledEdge | null, loads: MergedLoads): BackendStats[] {
+  const { serviceLoads, taskLoads, hasAllServices, hasAllTasks } = loads
+  // A container has an upstream for each of its routed ports.
+  return [...Map.groupBy(edge?.upstreams ?? [], backendIdOf)].flatMap(([id, upstreams]) => {
+    const described = upstreams[0] && describeBackend(upstreams[0])
+    if (!described) return []
+    const isHttp = upstreams.some(({ backend }) => backend.protocol === 'http')
+    const kind = isHttp ? 'http' : 'connections'
+
+    const targets = upstreams.flatMap(targetsOf)
+    const tasks = new Set(targets.map(({ task }) => task))
+    const connections = ratesOf(sumLoads([...tasks].map((task) => taskLoads.get(task) ?? [])), null)
+    const Http = trafficOf(serviceLoads.get(id), kind, hasAllServices)?.Http ?? null
+    return {
+      ...described,
+      Traffic: { ...connections, Http },
+      Targets: targets.map(({ Name, task }) => ({
+        Name,
+        Traffic: trafficOf(taskLoads.get(task), kind, hasAllTasks),
+      })),
+    }
+  })
+}
+
+/** Returns the containers and servers of an upstream, with the ids that they have in place of a task's. */
+function targetsOf(upstream: EdgeUpstream): { Name: string; task: string }[] {
+  const { members, servers = [] } = upstream
+  return [
+    ...members.flatMap(({ container, port, serviceId }) =>
+      container ? { Name: `${container.name}:${port}`, task: serviceId } : [],
+    ),
+    ...servers.map((server) => ({
+      Name: formatHostPort(server),
+      task: serverId(upstream, server),
+    })),
+  ]
+}
+
+/** Merges the history of one service. */
 export function mergeHistory(
   { reports, missing }: NodeReports<readonly Load[]>,
   serviceId: string,
   view: ClusterView,
   table: RouteTable | null,
 ): ServiceHistory {
-  const sums = sumById(
-    [...reports.values()].flatMap((steps) => steps.map((load, step) => [String(step), load])),
-  )
-  const steps = Array.from({ length: historySteps }, (_, step) =>
-    ratesOf(sums.get(String(step)) ?? [], latencyBoundsMs),
-  )
+  const steps = sumSteps({ reports, missing }).map((load) => ratesOf(load, latencyBoundsMs))
   const http = {
     RequestsPerSecond: steps.map(({ Http }) => Http?.RequestsPerSecond ?? 0),
     ErrorRate: steps.map(({ Http }) => Http?.ErrorRate ?? null),
@@ -152,21 +210,24 @@ function sumUsage(usages: readonly UsageStats[]): UsageStats | null {
 
 function trafficKinds(table: RouteTable | null, view: ClusterView): Map<string, TrafficKind> {
   const kinds = new Map<string, TrafficKind>()
-  const note = (serviceId: string | undefined, isHttp: boolean): void => {
-    if (serviceId === undefined || kinds.get(serviceId) === 'http') return
+  const note = (serviceId: string, isHttp: boolean): void => {
+    if (kinds.get(serviceId) === 'http') return
     kinds.set(serviceId, isHttp ? 'http' : 'connections')
   }
   for (const { serviceId, protocol, options } of table?.listeners ?? []) {
     note(serviceId, protocol === 'tcp' && options.protocol === 'http')
   }
-  const httpUpstreams = new Set(
-    table?.edge?.http.flatMap(({ action }) => (action.kind === 'forward' ? action.upstream : [])),
-  )
-  for (const { key, serviceId, endpoints, isInternal } of table?.edgeUpstreams ?? []) {
-    const isHttp = isInternal === true || httpUpstreams.has(key)
-    note(serviceId, isHttp)
-    // Several services can share one Traefik service.
-    for (const { task } of endpoints) note(taskById(view.catalog, task)?.serviceId, isHttp)
+  for (const { serviceId, isInternal } of table?.edgeUpstreams ?? []) {
+    if (isInternal) note(serviceId, true)
+  }
+
+  // The table has no routes unless this node serves the edge.
+  const edge = servedEdgeOf(view)
+  for (const { members, backend } of edge?.upstreams ?? []) {
+    for (const { serviceId } of members) note(serviceId, backend.protocol === 'http')
+  }
+  for (const { service, target } of httpRoutersOf(edge)) {
+    if (target.kind !== 'forward') note(service.id, true)
   }
   return kinds
 }

@@ -1,18 +1,20 @@
 // One node's part of the statistics, as it sends it to a manager. All field names are wire names. A report
 // has rates and ages but no timestamp, so the clocks of the nodes need not agree.
 import * as z from 'zod'
-import { loadField, rounded, type Load } from '#model/stats/load.ts'
-import type { TrafficRecorder } from '#node/usage/traffic-recorder.ts'
+import { loadField, type Load } from '#model/stats/load.ts'
+import { trendSteps } from '#node/usage/load-windows.ts'
+import { toServiceLoad, type TrafficRecorder } from '#node/usage/traffic-recorder.ts'
 import type { NodeUsage } from '#node/usage/usage-sampler.ts'
 import { figureSchema as amount } from '#wire/ingress-counts.ts'
-
-/** How many steps of the traffic history `ServiceStats.Trend` has. */
-const trendSteps = 30
 
 const amounts = z.array(amount).max(64).readonly()
 const usage = z.object({ Cpus: amount.nullable(), MemoryBytes: amount })
 const byId = <Value extends z.ZodType>(value: Value) =>
   z.array(z.tuple([z.string(), value]).readonly()).readonly()
+const outcomes = z.object({ Ended: amounts, Errors: amounts, Unanswered: amounts })
+const summaries = byId(
+  z.object({ Current: amounts, Recent: amounts, Requests: amounts, Outcomes: outcomes }),
+)
 
 /** Validates `StatsReport`. */
 export const statsReportSchema = z.object({
@@ -22,6 +24,11 @@ export const statsReportSchema = z.object({
   Trends: byId(z.object({ Requests: amounts, Bytes: amounts })),
   /** Whether requests of some services or tasks are absent, because there are too many of them. */
   Overflow: z.object({ Services: z.boolean(), Tasks: z.boolean() }),
+  /** The four lists of `TrafficRecorder.summaries`. A node of 0.8 sends none. */
+  Totals: summaries.exactOptional(),
+  Routes: summaries.exactOptional(),
+  Ports: summaries.exactOptional(),
+  Outcomes: byId(outcomes).exactOptional(),
   TaskUsage: byId(usage),
   /** `TaskStats.OverlayConnections`, by task id. A node of 0.8 sends none. */
   OverlayConnections: byId(amount).exactOptional(),
@@ -45,13 +52,14 @@ export function toStatsReport(traffic: TrafficRecorder, usage: NodeUsage): Stats
     Tasks: entriesOf(tasks),
     Trends: traffic.activeServices().map((id) => [id, trendOf(traffic.history(id, trendSteps))]),
     Overflow: { Services: overflow.services, Tasks: overflow.tasks },
+    ...traffic.summaries(),
     TaskUsage: [...usage.tasks],
     Machine: usage.machine,
   }
 }
 
 const entriesOf = (loads: ReadonlyMap<string, Load>) =>
-  [...loads].map(([id, load]) => [id, load.map(rounded)] as const)
+  [...loads].map(([id, load]) => [id, toServiceLoad(load)] as const)
 
 const trendOf = (steps: readonly Load[]) => ({
   Requests: steps.map((load) => load[loadField.requests] ?? 0),

@@ -1,15 +1,19 @@
 // Handlers for `/mesh/stats`, the data behind `meshctl top` and the dashboard. None needs a leader.
+import { isNodeOlderThan } from '#model/cluster/node-versions.ts'
+import { nodesOf } from '#model/node.ts'
+import { historySteps } from '#node/usage/load-windows.ts'
+import { routeKey } from '#wire/ingress-series.ts'
 import { findService } from '../server/lookup.ts'
 import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import { queryFlag, sendJson } from '../server/request-context.ts'
 import { mergeHistory, mergeStats } from './merge-reports.ts'
+import { mergeRouteHistory } from './merge-requests.ts'
 import {
   historyReportSchema,
   statsReportSchema,
   toStatsReport,
   type StatsReport,
 } from './node-report.ts'
-import { historySteps } from '#node/usage/traffic-recorder.ts'
 
 /** `GET /mesh/stats`: the current figures. `tasks` adds all tasks; `service` selects a service. */
 export const getClusterStats: ApiHandler<'GET /mesh/stats'> = async (context, request) => {
@@ -24,7 +28,7 @@ export const getClusterStats: ApiHandler<'GET /mesh/stats'> = async (context, re
   const isSelected = ({ ServiceID }: { readonly ServiceID: string }): boolean =>
     serviceId === null || ServiceID === serviceId
   sendJson(request, 200, {
-    ...stats,
+    ...(serviceId === null ? stats : { Nodes: stats.Nodes, Missing: stats.Missing }),
     Services: stats.Services.filter(isSelected),
     Tasks: hasTasks ? stats.Tasks.filter(isSelected) : [],
   })
@@ -46,6 +50,26 @@ export const getServiceHistory: ApiHandler<'GET /mesh/stats/services/{}'> = asyn
   sendJson(request, 200, history)
 }
 
+/** `GET /mesh/stats/route?name=`: the requests of one router in the last 15 minutes. */
+export const getRouteHistory: ApiHandler<'GET /mesh/stats/route'> = async (context, request) => {
+  context.requireManager()
+  const name = routeKey(request.query.get('name') ?? '')
+  const path = `/mesh/stats/self/route?${new URLSearchParams({ name }).toString()}` as const
+  const local = () => context.deps.traffic.routeHistory(name)
+  const history = await context.fanOut.queryShared(
+    { path, schema: historyReportSchema, local },
+    ({ reports, missing }) => {
+      // A node of 0.8 takes `route` for the id of a service, and reports no traffic.
+      const { catalog } = context.localView()
+      const older = nodesOf(catalog)
+        .filter(({ id }) => reports.has(id) && isNodeOlderThan(catalog, id, '0.9'))
+        .map((node) => ({ NodeID: node.id, Name: node.name, Error: 'needs meshd 0.9 for this' }))
+      return mergeRouteHistory({ reports, missing: [...missing, ...older] }, name)
+    },
+  )
+  sendJson(request, 200, history)
+}
+
 /** `GET /mesh/stats/self`: this node's part of the current figures. Managers call it. */
 export const reportStats: ApiHandler<'GET /mesh/stats/self'> = async (context, request) => {
   sendJson(request, 200, await localReport(context))
@@ -54,6 +78,11 @@ export const reportStats: ApiHandler<'GET /mesh/stats/self'> = async (context, r
 /** `GET /mesh/stats/self/{service id}`: this node's part of a service's history. */
 export const reportHistory: ApiHandler<'GET /mesh/stats/self/{}'> = ({ deps }, request) => {
   sendJson(request, 200, deps.traffic.history(request.reference, historySteps))
+}
+
+/** `GET /mesh/stats/self/route?name=`: this node's part of a router's history. */
+export const reportRouteHistory: ApiHandler<'GET /mesh/stats/self/route'> = ({ deps }, request) => {
+  sendJson(request, 200, deps.traffic.routeHistory(request.query.get('name') ?? ''))
 }
 
 async function localReport({ deps }: ApiContext): Promise<StatsReport> {

@@ -48,6 +48,10 @@ export interface EdgeUpstream {
 /** The key of a backend's upstream. */
 export const upstreamKey = (protocol: RouteProtocol, name: string): string => `${protocol}/${name}`
 
+/** Identifies an upstream's counters: its oldest service or container, or else its name in the dynamic file. */
+export const backendIdOf = ({ members, backend }: EdgeUpstream): string =>
+  members[0]?.serviceId ?? backend.name.slice(-128)
+
 /** The keys of the upstreams that a reference of `user` may mean, the likeliest first. */
 export const keysOfReference = (
   user: EdgeService,

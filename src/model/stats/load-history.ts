@@ -6,12 +6,12 @@ export interface HistoryShape {
   readonly spanMs: number
   /** The length of each `Load`. */
   readonly width: number
-  /** The most services or tasks that have a history. Further keys are ignored until one expires. */
+  /** The most keys that have a history. Further keys are ignored until one expires. */
   readonly maxKeys: number
 }
 
 /**
- * The recent load of services or tasks, in a ring of time buckets for each. A key has memory only
+ * The recent load of services, tasks or routes, in a ring of time buckets for each. A key has memory only
  * while it has had load within the span. Times are monotonic milliseconds.
  */
 export class LoadHistory {
@@ -35,10 +35,18 @@ export class LoadHistory {
 
   /** Returns the mean load per second in an interval. It is empty if there was none. */
   perSecond(key: string, fromMs: number, toMs: number): number[] {
+    return this.sum(key, fromMs, toMs).map((value) => (value * 1000) / (toMs - fromMs))
+  }
+
+  /** Returns the load in an interval. It is empty if there was none. */
+  sum(key: string, fromMs: number, toMs: number): number[] {
     const sum = this.#rings.get(key)?.sum(fromMs, toMs) ?? []
-    return sum.some((value) => value > 0)
-      ? sum.map((value) => (value * 1000) / (toMs - fromMs))
-      : []
+    return sum.some((value) => value > 0) ? sum : []
+  }
+
+  /** Returns one element of `sum`, at a fraction of its cost. */
+  sumField(key: string, field: number, fromMs: number, toMs: number): number {
+    return this.#rings.get(key)?.sumField(field, fromMs, toMs) ?? 0
   }
 
   /** Frees the keys whose last load has left the span, and those that `isRemoved` names. */
@@ -82,6 +90,14 @@ class LoadRing {
       for (let at = 0; at < this.#width; at++) {
         sum[at] = (sum[at] ?? 0) + ((this.#values[offset + at] ?? 0) * overlapMs) / filledMs
       }
+    })
+    return sum
+  }
+
+  sumField(field: number, fromMs: number, toMs: number): number {
+    let sum = 0
+    this.#eachBucket(fromMs, toMs, (offset, overlapMs, filledMs) => {
+      sum += ((this.#values[offset + field] ?? 0) * overlapMs) / filledMs
     })
     return sum
   }

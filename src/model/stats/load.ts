@@ -1,4 +1,4 @@
-import type { HttpRates, TrafficRates } from './stats-api.ts'
+import type { ByStatus, HttpRates, RequestCounts, TrafficRates } from './stats-api.ts'
 
 /**
  * Traffic as a vector that can be summed over time and over nodes. `loadField` gives the positions,
@@ -8,7 +8,8 @@ export type Load = readonly number[]
 
 /**
  * The positions in a `Load`. `open` is a number of connections, and the others count events. The
- * buckets of the latency histogram start at `latencies`, and are not cumulative.
+ * buckets of the latency histogram start at `latencies`, and are not cumulative. The classes of
+ * status start at `statuses`, with the requests that got none, and `ended` is their sum.
  */
 export const loadField = {
   requests: 0,
@@ -18,13 +19,23 @@ export const loadField = {
   bytesIn: 4,
   bytesOut: 5,
   latencies: 6,
+  statuses: 21,
+  ended: 27,
 } as const
+
+/** The number of elements in a whole `Load`. */
+export const loadWidth: number = loadField.ended + 1
+
+/** Adds loads, or any other lists of figures, element by element. */
+export function sumLoads(loads: readonly Load[]): number[] {
+  const sum: number[] = []
+  for (const load of loads) load.forEach((value, at) => (sum[at] = (sum[at] ?? 0) + value))
+  return sum
+}
 
 /** Adds `load` to the entry of `key`. */
 export function addLoad(sums: Map<string, number[]>, key: string, load: Load): void {
-  const sum = sums.get(key) ?? []
-  load.forEach((value, at) => (sum[at] = (sum[at] ?? 0) + value))
-  sums.set(key, sum)
+  sums.set(key, sumLoads([sums.get(key) ?? [], load]))
 }
 
 /** Rounds to four significant digits, which keeps responses short. */
@@ -46,30 +57,54 @@ export function ratesOf(load: Load, latencyBoundsMs: readonly number[] | null): 
   }
 }
 
-function httpRatesOf(load: Load, latencyBoundsMs: readonly number[]): HttpRates {
+/** Converts the requests of a load per second to the figures of the API. */
+export function httpRatesOf(load: Load, latencyBoundsMs: readonly number[]): HttpRates {
   const requests = load[loadField.requests] ?? 0
   const errors = load[loadField.errors] ?? 0
   // A request that times out fails long after it was counted, so errors can exceed requests.
   const total = Math.max(requests, errors)
-  const p95Ms = quantile(0.95, load.slice(loadField.latencies), latencyBoundsMs)
   return {
     RequestsPerSecond: rounded(requests),
     ErrorRate: total === 0 ? null : rounded(errors / total),
-    P95Ms: p95Ms === null ? null : rounded(p95Ms),
+    P95Ms: latencyOf(0.95, load, latencyBoundsMs),
   }
 }
 
+/** Returns a value for each class of status, from the position of that class in a `Load`. */
+export function byStatus<Value>(read: (field: number) => Value): ByStatus<Value> {
+  const of = (digit: number): Value => read(loadField.statuses + digit)
+  return { '1xx': of(1), '2xx': of(2), '3xx': of(3), '4xx': of(4), '5xx': of(5), None: of(0) }
+}
+
+/** Converts the load of a whole period to the counts of the API. */
+export function requestCountsOf(load: Load): RequestCounts {
+  const read = (field: number): number => Math.round(load[field] ?? 0)
+  return {
+    Requests: read(loadField.requests),
+    Errors: read(loadField.errors),
+    Statuses: byStatus(read),
+  }
+}
+
+/** Returns all buckets of a load's latency histogram. */
+export const latenciesOf = (load: Load): number[] =>
+  Array.from(
+    { length: loadField.statuses - loadField.latencies },
+    (_, at) => load[loadField.latencies + at] ?? 0,
+  )
+
 /**
- * Estimates a quantile as Prometheus's `histogram_quantile` does: linearly within its bucket, and as
- * the highest bound if it lies beyond that.
+ * Estimates a quantile of the latency as Prometheus's `histogram_quantile` does: linearly within its
+ * bucket, and as the highest bound if it lies beyond that.
  */
-function quantile(share: number, buckets: Load, bounds: readonly number[]): number | null {
+export function latencyOf(share: number, load: Load, bounds: readonly number[]): number | null {
+  const buckets = latenciesOf(load)
   let rank = share * buckets.reduce((sum, count) => sum + count, 0)
   if (rank === 0) return null
   for (const [at, upper] of bounds.entries()) {
     const count = buckets[at] ?? 0
     const lower = bounds[at - 1] ?? 0
-    if (count >= rank) return lower + (upper - lower) * (rank / count)
+    if (count >= rank) return rounded(lower + (upper - lower) * (rank / count))
     rank -= count
   }
   return bounds.at(-1) ?? null

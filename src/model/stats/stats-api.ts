@@ -3,7 +3,7 @@
 /** HTTP requests of published HTTP ports, edge routes and `mesh.http`, counted on the node that accepted them. */
 export interface HttpRates {
   readonly RequestsPerSecond: number
-  /** The share of requests, 0 to 1, with a 5xx response or with none. Null without requests. */
+  /** The share of requests, 0 to 1, with a 5xx or a broken response. Null without requests. */
   readonly ErrorRate: number | null
   /**
    * The 95th percentile of the time to the response headers, estimated from a histogram. Null
@@ -35,8 +35,8 @@ export type ByStatus<Value> = Readonly<
 >
 
 /**
- * How the latest requests of the last 5 minutes have ended. `failing`: at least half with an error.
- * `degraded`: at least 5 %. `unanswered`: most clients left before any response.
+ * How the latest requests of the last 5 minutes have ended. `failing`: a third or more with an error.
+ * `degraded`: over 5 %. `unanswered`: most clients left before any response.
  */
 export type ServingState = 'served' | 'degraded' | 'unanswered' | 'failing'
 
@@ -68,9 +68,12 @@ export interface TotalStats {
   readonly BytesPerSecond: number
 }
 
+/** Stands for a router in the figures of the requests that the edge has answered without a route. */
+export const unroutedName = '(none)'
+
 /** The requests of an HTTP router, over both HTTP and HTTPS. */
 export interface RouteStats extends RequestStats {
-  /** Its name in `GET /mesh/routes`, or `(none)` for what the edge has answered without a route. */
+  /** Its name in `GET /mesh/routes`, or `unroutedName`. */
   readonly Name: string
 }
 
@@ -84,7 +87,7 @@ export interface PortStats extends TrafficRates {
   readonly Http: RequestStats | null
 }
 
-/** The stand-alone containers, or the servers outside the cluster, to which HTTP routes lead. */
+/** The stand-alone containers, or the servers outside the cluster, to which routes lead. */
 export interface BackendStats {
   /** The name of the container, of its Compose service, or of the service in the dynamic file. */
   readonly Name: string

@@ -11,7 +11,7 @@ import { fallbackSuffix } from '#model/edge/fallback.ts'
 import { judgeLoopback } from '#model/edge/reach/reach.ts'
 import { staticSettingsOf } from '#model/edge/reuse.ts'
 import { dockerHostName, isBuiltInEntryPoint, type EdgeSettings } from '#model/edge/settings.ts'
-import type { EdgeUpstream } from '#model/edge/upstreams.ts'
+import { backendIdOf, type EdgeUpstream } from '#model/edge/upstreams.ts'
 import { memoize } from '#model/catalog-object.ts'
 import { selectedNodes, servesEdge } from '#model/cluster/edge-nodes.ts'
 import { containerNodesOf, servedEdgeOf } from '#model/cluster/edge-containers.ts'
@@ -279,9 +279,8 @@ function configOf(
 ): EdgeUpstreamConfig {
   const { open, closed } = endpointsOf(upstream, serving, containers)
   const { key, backend, transport, members } = upstream
-  // Without a service, the name in the dynamic file identifies its counters.
   const { name, healthCheck } = backend
-  const { serviceId = name.slice(-128), serviceName = name, port = backend.port } = members[0] ?? {}
+  const { serviceName = name, port = backend.port } = members[0] ?? {}
   const { skipsVerification, serverName, caPem } = transport
   const verification = { ...(serverName && { serverName }), ...(caPem && { caPem }) }
 
@@ -290,7 +289,7 @@ function configOf(
   return {
     key,
     protocol: backend.protocol === 'udp' ? 'udp' : 'tcp',
-    serviceId,
+    serviceId: backendIdOf(upstream),
     // It is also the server name of a TLS connection.
     serviceName: members[0]?.container?.name ?? serviceName,
     port,

@@ -1,22 +1,15 @@
 import type { Clock } from '#mesh/base/clock.ts'
+import { servedEdgeOf } from '#model/cluster/edge-containers.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { LoadHistory } from '#model/stats/load-history.ts'
-import { addLoad, loadField, rounded, type Load } from '#model/stats/load.ts'
+import { addLoad, loadField, rounded, sumLoads, type Load } from '#model/stats/load.ts'
+import { routeOwnersOf, type RouteOwner } from '#model/stats/route-owners.ts'
+import { maxErrorAgeMs, type OutcomeTrend } from '#model/stats/serving.ts'
 import { taskById } from '#model/task.ts'
-import type { HttpCount, IngressCounts, TrafficCount } from '#wire/ingress-counts.ts'
-import {
-  failureKinds,
-  latencyBoundsMs,
-  maxSeries,
-  othersId,
-  parseListenerKey,
-  type FailureKind,
-} from '#wire/ingress-series.ts'
-
-/** The steps of a service's history: 15 minutes. */
-export const historySteps = 90
-/** The length of one step of the history. */
-export const stepMs = 10_000
+import type { IngressCounts } from '#wire/ingress-counts.ts'
+import { maxSeries, othersId, parseListenerKey } from '#wire/ingress-series.ts'
+import { downstreamTotals, eachIncrease, hostTotals, trafficTotals } from './count-increases.ts'
+import { historySteps, LoadWindows, type LoadSummary } from './load-windows.ts'
 
 /**
  * Current rates are means over this time. A report is up to a second old, so the error of a rate
@@ -28,8 +21,7 @@ const maxReportDelayMs = 2000
 /** The longest time over which the increase in one report is spread. */
 const maxReportSpanMs = 5000
 
-const width = loadField.latencies + latencyBoundsMs.length + 1
-const recentShape = { bucketMs: 1000, spanMs: rateWindowMs + maxReportDelayMs, width }
+const currentSpanMs = rateWindowMs + maxReportDelayMs
 
 /** The latest report of one ingress process. */
 interface LastReport {
@@ -45,24 +37,37 @@ export interface CurrentLoads {
   readonly tasks: ReadonlyMap<string, Load>
 }
 
+/** The last 5 minutes of what this node's clients got. Field names are wire names. */
+interface ClientSummaries {
+  /** The keys are `clients` and `internal`. */
+  readonly Totals: [string, LoadSummary][]
+  /** By the name of the router. */
+  readonly Routes: [string, LoadSummary][]
+  /** By `listenerKey`. */
+  readonly Ports: [string, LoadSummary][]
+  /** By service id. */
+  readonly Outcomes: [string, OutcomeTrend][]
+}
+
 /**
  * Turns the totals that this node's ingress processes report into its part of the last 15 minutes.
- * Requests count on the node that accepted them, and connections and bytes on the task's node, so
- * nothing counts twice. It takes 15 KiB for each service with traffic, and has no timer.
+ * Requests count on the node that accepted them, and a service's connections and bytes on the task's
+ * node, so nothing counts twice. It takes 22 KiB for each service, router and port with traffic, and
+ * has no timer.
  */
 export class TrafficRecorder {
   readonly #clock: Clock
   readonly #view: () => ClusterView
   readonly #reports = new Map<object, LastReport>()
-  readonly #history = new LoadHistory({
-    bucketMs: stepMs / 2,
-    spanMs: historySteps * stepMs,
-    width,
-    maxKeys: maxSeries.ports,
-  })
-  readonly #services = new LoadHistory({ ...recentShape, maxKeys: maxSeries.ports })
+  /** By backend id. Containers and outside servers have current rates, but no history. */
+  readonly #services = new LoadWindows(maxSeries.ports, currentSpanMs)
+  readonly #routes = new LoadWindows(maxSeries.routes, currentSpanMs)
+  readonly #ports = new LoadWindows(maxSeries.ports, currentSpanMs)
+  readonly #totals = new LoadWindows(2, currentSpanMs)
   readonly #tasks = new LoadHistory({
-    ...recentShape,
+    bucketMs: 1000,
+    spanMs: currentSpanMs,
+    width: loadField.statuses,
     maxKeys: maxSeries.tasks + maxSeries.httpTasks,
   })
   #firstReportMs: number | null = null
@@ -77,7 +82,9 @@ export class TrafficRecorder {
   get overflow(): { readonly services: boolean; readonly tasks: boolean } {
     const all = [...this.#reports.values()].map(({ counts }) => counts)
     return {
-      services: all.some(({ http }) => isFull(http, maxSeries.http)),
+      services: all.some((counts) =>
+        requestLists.some((name) => isFull(counts[name] ?? [], maxSeries[name])),
+      ),
       tasks: all.some(({ httpTasks }) => isFull(httpTasks, maxSeries.httpTasks)),
     }
   }
@@ -98,60 +105,138 @@ export class TrafficRecorder {
     if (last === undefined) return
 
     const fromMs = Math.min(atMs - 1, Math.max(last.atMs, atMs - maxReportSpanMs))
-    const add = (serviceId: string | undefined, task: string | null | undefined, load: Load) => {
-      if (task) this.#tasks.add(task, load, fromMs, atMs)
-      if (!serviceId) return
-      this.#services.add(serviceId, load, fromMs, atMs)
-      this.#history.add(serviceId, load, fromMs, atMs)
-    }
-    eachIncrease(httpTotals, last.counts.http, counts.http, (id, load) =>
-      add(parseListenerKey(id)?.serviceId, null, load),
-    )
-    eachIncrease(httpTotals, last.counts.httpTasks, counts.httpTasks, (id, load) =>
-      add(undefined, parseListenerKey(id)?.task, load),
-    )
-    eachIncrease(trafficTotals, last.counts.tasks, counts.tasks, (id, load) =>
-      add(this.#serviceOf(id), id, load),
-    )
+    this.#recordRequests(last.counts, counts, fromMs, atMs)
+    this.#recordConnections(last.counts, counts, fromMs, atMs)
+  }
+
+  #recordRequests(before: IngressCounts, after: IngressCounts, fromMs: number, toMs: number): void {
+    let owners: ReadonlyMap<string, RouteOwner> | undefined
+    eachIncrease(downstreamTotals, before.routes, after.routes, (id, load) => {
+      owners ??= this.#routeOwners()
+      const owner = owners.get(id)
+      this.#totals.add('clients', load, fromMs, toMs)
+      if (id !== othersId) this.#routes.add(owner?.router ?? id, load, fromMs, toMs)
+      this.#addToBackend(owner?.backendId, load, fromMs, toMs)
+    })
+
+    eachIncrease(downstreamTotals, before.httpPorts, after.httpPorts, (id, load) => {
+      this.#totals.add('clients', load, fromMs, toMs)
+      if (id !== othersId) this.#ports.add(id, load, fromMs, toMs)
+      this.#addToBackend(parseListenerKey(id)?.serviceId, load, fromMs, toMs)
+    })
+
+    eachIncrease(downstreamTotals, before.httpCalls, after.httpCalls, (id, load) => {
+      this.#totals.add('internal', load, fromMs, toMs)
+      this.#addToBackend(parseListenerKey(id)?.serviceId, load, fromMs, toMs)
+    })
+
+    eachIncrease(hostTotals, before.httpTasks, after.httpTasks, (id, load) => {
+      const task = parseListenerKey(id)?.task
+      if (task) this.#tasks.add(task, load, fromMs, toMs)
+    })
+  }
+
+  #recordConnections(
+    before: IngressCounts,
+    after: IngressCounts,
+    fromMs: number,
+    toMs: number,
+  ): void {
+    eachIncrease(trafficTotals, before.tasks, after.tasks, (id, load) => {
+      if (id === othersId) return
+      this.#tasks.add(id, load, fromMs, toMs)
+      this.#addToBackend(this.#serviceOf(id), load, fromMs, toMs)
+    })
+
+    eachIncrease(trafficTotals, before.ports, after.ports, (id, load) => {
+      if (parseListenerKey(id)?.protocol === 'internal') return
+      this.#totals.add('clients', load, fromMs, toMs)
+      if (id !== othersId) this.#ports.add(id, load, fromMs, toMs)
+    })
+  }
+
+  #addToBackend(id: string | undefined, load: Load, fromMs: number, toMs: number): void {
+    if (!id) return
+    const isService = this.#view().catalog.get('service', id) !== undefined
+    if (isService) this.#services.add(id, load, fromMs, toMs)
+    else this.#services.current.add(id, load, fromMs, toMs)
   }
 
   /** Returns the current rates, with the connections that are open now. */
   current(): CurrentLoads {
     const endMs = this.#settle()
-    const observedMs = endMs - (this.#firstReportMs ?? endMs)
-    const fromMs = endMs - Math.max(1000, Math.min(rateWindowMs, observedMs))
+    const fromMs = this.#rateWindowStartMs(endMs)
     const read = (history: LoadHistory): Map<string, number[]> => {
       const loads = history.keys().map((id) => [id, history.perSecond(id, fromMs, endMs)] as const)
       return new Map(loads.filter(([, load]) => load.length > 0))
     }
 
-    const services = read(this.#services)
+    const services = read(this.#services.current)
     const tasks = read(this.#tasks)
     for (const { counts } of this.#reports.values()) {
       for (const { id, open } of counts.tasks) {
-        const serviceId = open === 0 ? undefined : this.#serviceOf(id)
-        if (serviceId === undefined) continue
+        if (open === 0) continue
         addLoad(tasks, id, openLoad(open))
-        addLoad(services, serviceId, openLoad(open))
+        const serviceId = this.#serviceOf(id)
+        if (serviceId !== undefined) addLoad(services, serviceId, openLoad(open))
       }
     }
     return { services, tasks }
   }
 
+  /** Returns what the clients of the whole node, and of each router, port and service, have got. */
+  summaries(): ClientSummaries {
+    const endMs = this.#settle()
+    const fromMs = this.#rateWindowStartMs(endMs)
+
+    const ports = new Map(this.#ports.summaries(fromMs, endMs))
+    for (const { id, open } of [...this.#reports.values()].flatMap(({ counts }) => counts.ports)) {
+      const summary = ports.get(id)
+      if (summary)
+        ports.set(id, { ...summary, Current: sumLoads([summary.Current, openLoad(open)]) })
+    }
+
+    return {
+      Totals: this.#totals.summaries(fromMs, endMs),
+      Routes: this.#routes.summaries(fromMs, endMs),
+      Ports: [...ports],
+      Outcomes: this.#services.history.keys().map((id) => [id, this.#services.outcomes(id, endMs)]),
+    }
+  }
+
+  /** Returns the ids of the backends whose requests keep failing, as a whole or on one router. */
+  failingBackends(): string[] {
+    const endMs = this.#settle()
+    const { history } = this.#totals
+    const hasErrors = (key: string): boolean =>
+      history.sumField(key, loadField.errors, endMs - maxErrorAgeMs, endMs) > 0
+    if (!history.keys().some(hasErrors)) return []
+
+    const ofRoutes = this.#routes
+      .failingKeys(endMs)
+      .flatMap((name) => this.#routeOwners().get(name)?.backendId ?? [])
+    return [...new Set([...this.#services.failingKeys(endMs), ...ofRoutes])].sort()
+  }
+
   /** The services that had traffic within the last 15 minutes. */
   activeServices(): string[] {
     this.#settle()
-    return this.#history.keys()
+    return this.#services.history.keys()
   }
 
   /** Returns the load per second of a service in each of the last `steps` steps, oldest first. */
   history(serviceId: string, steps: number): Load[] {
-    const startMs = this.#settle() - steps * stepMs
-    return Array.from({ length: steps }, (_, step) =>
-      this.#history
-        .perSecond(serviceId, startMs + step * stepMs, startMs + (step + 1) * stepMs)
-        .map(rounded),
-    )
+    return this.#services.steps(serviceId, steps, this.#settle()).map(toServiceLoad)
+  }
+
+  /** Returns the load per second of a router in each step of its history, oldest first. */
+  routeHistory(router: string): Load[] {
+    return this.#routes.steps(router, historySteps, this.#settle())
+  }
+
+  #rateWindowStartMs(endMs: number): number {
+    const observedMs = endMs - (this.#firstReportMs ?? endMs)
+    return endMs - Math.max(1000, Math.min(rateWindowMs, observedMs))
   }
 
   /** Returns the time up to which the traffic is known, after bringing the history up to it. */
@@ -174,15 +259,22 @@ export class TrafficRecorder {
     for (const { id, open } of report.counts.tasks) {
       const serviceId = open === 0 ? undefined : this.#serviceOf(id)
       if (serviceId === undefined) continue
-      this.#history.add(serviceId, openLoad((open * (toMs - fromMs)) / 1000), fromMs, toMs)
+      this.#services.history.add(serviceId, openLoad((open * (toMs - fromMs)) / 1000), fromMs, toMs)
     }
   }
 
   #expire(nowMs: number): void {
     const { catalog } = this.#view()
-    this.#history.expire(nowMs, (id) => catalog.get('service', id) === undefined)
-    this.#services.expire(nowMs)
+    this.#services.expire(nowMs, (id) => catalog.get('service', id) === undefined)
+    this.#routes.expire(nowMs)
+    this.#ports.expire(nowMs)
+    this.#totals.expire(nowMs)
     this.#tasks.expire(nowMs)
+  }
+
+  #routeOwners(): ReadonlyMap<string, RouteOwner> {
+    const edge = servedEdgeOf(this.#view())
+    return edge === null ? new Map() : routeOwnersOf(edge)
   }
 
   #serviceOf(task: string): string | undefined {
@@ -190,61 +282,12 @@ export class TrafficRecorder {
   }
 }
 
+const requestLists = ['routes', 'httpPorts', 'httpCalls'] as const
+
 const isFull = (list: readonly { readonly id: string }[], limit: number): boolean =>
   list.length > limit
 
 const openLoad = (open: number): Load => [0, 0, 0, open]
 
-/** How to read the counters of one kind of series. */
-interface Totals<Count> {
-  /** A number that changes whenever `load` does. It spares an idle series the allocation. */
-  activity(count: Count): number
-  load(count: Count): Load
-}
-
-/** The kinds of failure that a client causes, which are not errors of the service. */
-const clientFailures: readonly FailureKind[] = ['bad-request', 'client-timeout', 'client-gone']
-const isServerFailure = failureKinds.map((kind) => !clientFailures.includes(kind))
-
-const addServerFailure = (sum: number, count: number, kind: number): number =>
-  isServerFailure[kind] === true ? sum + count : sum
-
-const errorsOf = ({ failures, statusClasses }: HttpCount): number =>
-  failures.reduce(addServerFailure, statusClasses[5] ?? 0)
-
-const httpTotals: Totals<HttpCount> = {
-  activity: (count) => count.requests + count.latencySumMs + errorsOf(count),
-  load: (count) => [count.requests, errorsOf(count), 0, 0, 0, 0, ...count.latencies],
-}
-
-const trafficTotals: Totals<TrafficCount> = {
-  activity: ({ opened, bytesIn, bytesOut }) => opened + bytesIn + bytesOut,
-  load: ({ opened, bytesIn, bytesOut }) => [0, 0, opened, 0, bytesIn, bytesOut],
-}
-
-/**
- * Visits the series whose totals grew between two reports. One whose totals fell is skipped once:
- * it is a sum over worker threads, of which only some may have started again from zero.
- */
-function eachIncrease<Count>(
-  totals: Totals<Count>,
-  before: readonly (Count & { readonly id: string })[],
-  after: readonly (Count & { readonly id: string })[],
-  visit: (id: string, increase: Load) => void,
-): void {
-  let byId: Map<string, Count> | undefined
-  after.forEach((count, at) => {
-    const { id } = count
-    if (id === othersId) return
-    const previous =
-      before[at]?.id === id
-        ? before[at]
-        : (byId ??= new Map(before.map((each) => [each.id, each]))).get(id)
-    // A series that was summed under `othersId` until now brings its old totals with it.
-    if (previous === undefined && before.at(-1)?.id === othersId) return
-    if (totals.activity(count) === (previous === undefined ? 0 : totals.activity(previous))) return
-    const base = previous === undefined ? [] : totals.load(previous)
-    const increase = totals.load(count).map((total, field) => total - (base[field] ?? 0))
-    if (increase.every((value) => value >= 0)) visit(id, increase)
-  })
-}
+/** Prepares a service's load for a manager. It omits the statuses, which 0.8 would read as latencies. */
+export const toServiceLoad = (load: Load): Load => load.slice(0, loadField.statuses).map(rounded)

@@ -35,6 +35,7 @@ const documents = [
   'GET /mesh/settings',
   'GET /mesh/stats',
   'GET /mesh/stats/nodes/{}',
+  'GET /mesh/stats/route',
   'GET /mesh/stats/services/{}',
   'GET /mesh/volumes',
   'GET /services/{}/explanation',

@@ -4,7 +4,7 @@ import type { CallerIdentity, ServiceSummary } from '#model/cluster/watch.ts'
 import type { ClusterStats } from '#model/stats/stats-api.ts'
 import { call, readStream } from './api.ts'
 import { applyWatchEvent, emptyCluster, sortByName, WatchDecoder } from './logic/cluster-state.ts'
-import { healthOfService, type HealthLabel } from './logic/health.ts'
+import { healthOfService, withServing, type HealthLabel } from './logic/health.ts'
 import type { PageLocation } from './logic/location.ts'
 import { assignColors } from './logic/tiles.ts'
 import { repeatWhileVisible } from './polling.ts'
@@ -92,6 +92,9 @@ async function readStats(signal: AbortSignal): Promise<void> {
   })
 }
 
-/** Returns the state of a service, in view of its tasks. */
+/** Returns the state of a service, in view of its tasks and of what its clients get. */
 export const currentHealthOf = (service: ServiceSummary): HealthLabel =>
-  healthOfService(service, Date.now(), tasksByServiceId.value.get(service.ID))
+  withServing(
+    healthOfService(service, Date.now(), tasksByServiceId.value.get(service.ID)),
+    statsByServiceId.value.get(service.ID),
+  )

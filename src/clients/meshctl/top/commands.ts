@@ -6,7 +6,8 @@ const help = `
 On a terminal the table is live. Keys: c, m, o, r, p, e and n sort; v switches between services,
 tasks and nodes; the arrow keys scroll; q quits. Piped, it is printed once, or at each --interval.
 
-CPU is in percent of one CPU. Rates are means over the last 12 seconds.
+CPU is in percent of one CPU. Rates are means over the last 12 seconds. Containers and outside
+servers behind the edge have rows too, and "(no route)" has what the edge answers without a route.
 
 Examples:
   meshctl top --sort requests

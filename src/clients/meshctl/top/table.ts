@@ -1,5 +1,11 @@
 // Turns the statistics into the rows of `meshctl top`.
-import type { ClusterStats, NodeStats, TrafficRates, UsageStats } from '#model/stats/stats-api.ts'
+import {
+  unroutedName,
+  type ClusterStats,
+  type NodeStats,
+  type TrafficRates,
+  type UsageStats,
+} from '#model/stats/stats-api.ts'
 import { humanBytes } from '#model/formats/units.ts'
 import { formatTable } from '../output/format.ts'
 import { printListing, type ListingRow } from '../output/listing.ts'
@@ -38,14 +44,16 @@ const columnsOf = {
 interface TopEntry {
   readonly Name: string
   readonly Usage: UsageStats | null
-  readonly Traffic?: TrafficRates | null
+  readonly Traffic?: Partial<TrafficRates> | null
   readonly OverlayConnections?: number
   readonly fields: Readonly<Record<string, string>>
 }
 
 /** Returns the open connections of the ingress and of other containers together. */
 const connectionsOf = ({ Traffic, OverlayConnections }: TopEntry): number | undefined =>
-  Traffic ? Traffic.Connections + (OverlayConnections ?? 0) : OverlayConnections
+  Traffic?.Connections === undefined
+    ? OverlayConnections
+    : Traffic.Connections + (OverlayConnections ?? 0)
 
 const sortValues: Record<TopSortKey, (entry: TopEntry) => number | null | undefined> = {
   cpu: ({ Usage }) => Usage?.Cpus,
@@ -76,19 +84,37 @@ export function formatTop(io: CliIo, stats: ClusterStats, layout: TopLayout): st
   return text
 }
 
-function entriesOf({ Services, Tasks, Nodes }: ClusterStats, view: TopView): TopEntry[] {
+function entriesOf(stats: ClusterStats, view: TopView): TopEntry[] {
+  const { Services, Tasks, Nodes } = stats
   if (view === 'nodes') return Nodes.map((node) => ({ ...node, fields: nodeFields(node) }))
   if (view === 'services') {
-    return Services.map((service) => ({
+    const services = Services.map((service) => ({
       ...service,
       fields: { ID: service.ServiceID, Tasks: String(service.RunningTasks) },
     }))
+    return [...services, ...edgeEntries(stats)]
   }
   const nodeNames = new Map(Nodes.map(({ NodeID, Name }) => [NodeID, Name]))
   return Tasks.map((task) => ({
     ...task,
     fields: { ID: task.TaskID, Node: nodeNames.get(task.NodeID) ?? task.NodeID },
   }))
+}
+
+/** Returns the rows of the edge's traffic that reaches no service. */
+function edgeEntries({ Backends = [], Routes = [] }: ClusterStats): TopEntry[] {
+  const backends = Backends.map(({ Name, Kind, Traffic }) => ({
+    Name: `${Name} (${Kind})`,
+    Usage: null,
+    Traffic: Kind === 'server' ? { Http: Traffic?.Http ?? null } : Traffic,
+    fields: { ID: '', Tasks: '-' },
+  }))
+  const Http = Routes.find(({ Name }) => Name === unroutedName)
+  if (Http === undefined) return backends
+  return [
+    ...backends,
+    { Name: '(no route)', Usage: null, Traffic: { Http }, fields: { ID: '', Tasks: '-' } },
+  ]
 }
 
 const nodeFields = ({ NodeID, Capacity }: NodeStats): TopEntry['fields'] => ({

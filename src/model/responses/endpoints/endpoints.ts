@@ -16,7 +16,7 @@ import type { EdgeSettings } from '../../edge/settings.ts'
 import type { AddedReceiver, NewReceiver, NotifyReport } from '../../notify/report.ts'
 import type { DataKind, DataSpec } from '../../secrets/data-object.ts'
 import type { Load } from '../../stats/load.ts'
-import type { ClusterStats, ServiceHistory } from '../../stats/stats-api.ts'
+import type { ClusterStats, RouteHistory, ServiceHistory } from '../../stats/stats-api.ts'
 import type { TrafficReport } from '../../traffic/figures.ts'
 import type { VolumeReport } from '../../volumes/report.ts'
 import type { MoveStarted } from '../../volumes/transfer-report.ts'
@@ -193,6 +193,7 @@ export interface Endpoints extends DataEndpoints {
     response: ClusterStats
   }
   'GET /mesh/stats/nodes/{}': { response: NodeLinks }
+  'GET /mesh/stats/route': { query: { name: string }; response: RouteHistory }
   'GET /mesh/stats/services/{}': { response: ServiceHistory }
   'GET /mesh/watch': object
   'GET /mesh/doctor': { response: DoctorReport }
@@ -280,6 +281,7 @@ export interface Endpoints extends DataEndpoints {
   'POST /mesh/prune/self': { query: { 'dry-run'?: Flag }; response: extensions.NodeCleanup }
   'GET /mesh/settings/self': { response: readonly GivenSetting[] }
   'GET /mesh/stats/self': { response: object }
+  'GET /mesh/stats/self/route': { query: { name: string }; response: Load[] }
   'GET /mesh/stats/self/{}': { response: Load[] }
   'GET /mesh/traffic/self': { query: { fresh?: Flag }; response: TrafficReport }
   'POST /mesh/traffic/wake/{}': { query: { cause?: string }; response: EmptyResult }

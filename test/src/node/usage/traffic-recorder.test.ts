@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import { SeededRandom } from '#mesh/base/random.ts'
 import { TrafficRecorder } from '#node/usage/traffic-recorder.ts'
 import { loadField, ratesOf } from '#model/stats/load.ts'
+import { servingStateOf } from '#model/stats/serving.ts'
 import { latencyBoundsMs, maxSeries, othersId } from '#wire/ingress-series.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { FakeMesh } from '#test/support/fakes/fake-mesh.ts'
@@ -36,14 +37,14 @@ function setUp() {
   return { clock, mesh, create, recorder, run, rates, history, total, ingress: new IngressTotals() }
 }
 
-test('sums the ports and routes of a service, and computes errors and p95', () => {
+test('sums the published and internal ports of a service, and computes errors and p95', () => {
   const { run, rates, recorder, ingress } = setUp()
   run(20, [ingress], () => {
     ingress.serve(web, 't1', 88)
-    ingress.serve('s1/edge/80', 't2', 10, { status: 503, latencyMs: 200 })
+    ingress.serve('s1/internal/80', 't2', 10, { status: 503, latencyMs: 200 })
     ingress.http(web).requests += 2
-    ingress.http(web).recordFailure('no-task')
-    ingress.http(web).recordFailure('client-gone')
+    ingress.http(web).errors += 1
+    ingress.http(web).recordNoResponse()
   })
   // Of 98 responses, number 93.1 is the 5.1th of the 10 between 100 and 250 ms.
   assert.deepEqual(rates().Http, { RequestsPerSecond: 100, ErrorRate: 0.11, P95Ms: 176.5 })
@@ -108,7 +109,7 @@ test('a series that leaves the sum of the others does not count its past again',
   const report = ingress.report()
   recorder.record(ingress, {
     ...report,
-    http: report.http.map((one) => ({ ...one, id: othersId })),
+    httpPorts: report.http.map((one) => ({ ...one, id: othersId })),
   })
   run(3, [ingress], () => ingress.serve(web, 't1', 10))
   assert.equal(total(), 20)
@@ -156,4 +157,45 @@ test('the history of a removed service is freed', () => {
   mesh.apply([{ kind: 'delete', ref: { kind: 'service', id: 's1' }, ifVersion: null }])
   run(1, [ingress])
   assert.deepEqual(recorder.activeServices(), [])
+})
+
+test('the totals have the series beyond the limit, and keep internal calls apart', () => {
+  const { clock, run, recorder, ingress } = setUp()
+  run(1, [ingress])
+  ingress.serve(web, 't1', 5)
+  ingress.serve('s1/internal/80', 't1', 7)
+  const report = ingress.report()
+  const routes = report.httpPorts?.map((count) => ({ ...count, id: othersId })) ?? []
+  clock.advance(1000)
+  recorder.record(ingress, { ...report, routes })
+  const { Totals, Routes } = recorder.summaries()
+  const requests = Totals.map(([key, { Recent }]) => `${key} ${Recent[loadField.requests]}`)
+  assert.deepEqual([requests, Routes], [['clients 10', 'internal 7'], []])
+})
+
+test('a quiet service fails until its clients are served again, and then is not judged', () => {
+  const { run, recorder, ingress } = setUp()
+  const state = () => servingStateOf(recorder.summaries().Outcomes[0]?.[1] ?? assert.fail())
+  run(2, [ingress], () => ingress.serve(web, 't1', 1000, { status: 503 }))
+  run(120, [ingress])
+  assert.equal(state(), 'failing')
+  run(15, [ingress], () => ingress.serve(web, 't1', 1))
+  assert.equal(state(), 'degraded')
+  run(5, [ingress], () => ingress.serve(web, 't1', 1))
+  assert.equal(state(), 'served')
+  run(30, [ingress], () => ingress.http(web).recordNoResponse())
+  assert.equal(state(), 'unanswered')
+  run(310, [ingress])
+  assert.equal(state(), null)
+})
+
+test('a backend is named while its requests keep failing, but not for a burst', () => {
+  const { run, recorder, ingress } = setUp()
+  const fail = (): void => ingress.serve(web, 't1', 1, { status: 503 })
+  run(30, [ingress], fail)
+  assert.deepEqual(recorder.failingBackends(), [])
+  run(45, [ingress], fail)
+  assert.deepEqual(recorder.failingBackends(), ['s1'])
+  run(100, [ingress])
+  assert.deepEqual(recorder.failingBackends(), [])
 })

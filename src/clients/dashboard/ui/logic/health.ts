@@ -1,6 +1,7 @@
 // Sums up the state of a node, a service, a task or a certificate in a word and a colour.
 import type { CertificateReport } from '#model/certificates/certificate-report.ts'
 import type { NodeSummary, ServiceSummary, TaskSummary } from '#model/cluster/watch.ts'
+import type { ServiceStats, ServingState } from '#model/stats/stats-api.ts'
 import { failingSlots } from './task-failures.ts'
 
 /** The meaning of a colour. `busy`: a change is in progress. `idle`: off on purpose. */
@@ -60,6 +61,31 @@ export function healthOfService(
     healthOfRollout(service) ??
     healthOfReplicas(service, nowMs, tasks)
   )
+}
+
+const servingStates = {
+  served: null,
+  degraded: { tone: 'warn', text: 'Some requests fail' },
+  unanswered: { tone: 'warn', text: 'Clients give up' },
+  failing: { tone: 'bad', text: 'Requests fail' },
+} as const
+
+/** Returns what is wrong with the latest requests of a service, a route or a port, or else null. */
+export const healthOfServing = (state: ServingState | null | undefined): HealthLabel | null =>
+  state ? servingStates[state] : null
+
+/**
+ * Corrects the state of a service by what its clients get, because running tasks do not show that they
+ * are served. A state that is as bad stays, since it names the cause.
+ */
+export function withServing(
+  health: HealthLabel,
+  stats: Pick<ServiceStats, 'Serving' | 'HasClosedRoute'> | undefined,
+): HealthLabel {
+  if (health.tone === 'idle' || health.tone === 'bad') return health
+  if (stats?.HasClosedRoute) return { tone: 'bad', text: 'Route closed' }
+  const serving = healthOfServing(stats?.Serving)
+  return serving !== null && (serving.tone === 'bad' || health.tone === 'good') ? serving : health
 }
 
 /** Returns the state of a job, or null for any other service. */

@@ -1,36 +1,24 @@
 // Totals and short trends of the rates from `GET /mesh/stats`.
-import type { ServiceStats, TrafficRates } from '#model/stats/stats-api.ts'
+import type { RequestCounts, TrafficRates } from '#model/stats/stats-api.ts'
+import { countOf, formatNumber } from './format.ts'
 
 /** The main figure of a service: requests per second, or open connections for TCP and UDP. */
 export const activityOf = (traffic: TrafficRates): number =>
   traffic.Http?.RequestsPerSecond ?? traffic.Connections
 
 /**
- * Sums the request trends of the HTTP services, point by point. The trends of other services are in
- * bytes, and are left out.
+ * Returns the share of errors in the last 5 minutes, and the counts behind it. A current rate would
+ * show nothing between two visitors of a quiet cluster.
  */
-export function sumRequestTrends(services: readonly ServiceStats[]): number[] {
-  const sums: number[] = []
-  for (const { Traffic, Trend } of services) {
-    if (Traffic?.Http) Trend.forEach((value, at) => (sums[at] = (sums[at] ?? 0) + value))
-  }
-  return sums
-}
-
-/** Sums the traffic of services. The error rate is weighted by requests, and null without any. */
-export function sumTraffic(services: readonly ServiceStats[]) {
-  let requestsPerSecond = 0
-  let errorsPerSecond = 0
-  let bytesPerSecond = 0
-  for (const { Traffic } of services) {
-    if (Traffic === null) continue
-    const requests = Traffic.Http?.RequestsPerSecond ?? 0
-    requestsPerSecond += requests
-    errorsPerSecond += requests * (Traffic.Http?.ErrorRate ?? 0)
-    bytesPerSecond += Traffic.ReceivedBytesPerSecond + Traffic.SentBytesPerSecond
-  }
-  const errorRate = requestsPerSecond === 0 ? null : errorsPerSecond / requestsPerSecond
-  return { requestsPerSecond, errorRate, bytesPerSecond }
+export function describeErrors({ Requests, Errors }: RequestCounts): {
+  share: number | null
+  note: string
+} {
+  // A request can fail long after it was counted.
+  const total = Math.max(Requests, Errors)
+  if (total === 0) return { share: null, note: 'No requests in 5 min' }
+  const note = `${formatNumber(Errors)} of ${countOf(total, 'request')} in 5 min`
+  return { share: Errors / total, note }
 }
 
 /** Returns the points of an SVG polyline in a box of 100 by 30, whose lower edge is zero. */

@@ -3,7 +3,7 @@ import type { JSX } from 'preact'
 import type { ServiceSummary } from '#model/cluster/watch.ts'
 import { countOf, formatNumber, formatThroughput } from '../logic/format.ts'
 import { isJobService } from '../logic/health.ts'
-import { activityOf, sumRequestTrends, sumTraffic } from '../logic/traffic.ts'
+import { activityOf, describeErrors } from '../logic/traffic.ts'
 import { cluster, currentHealthOf, nodes, services, stats, statsByServiceId } from '../store.ts'
 import { BackupNotices } from './backup-panel.tsx'
 import { Figure, PageHeader, Panel, Sparkline, Status } from './elements.tsx'
@@ -45,7 +45,9 @@ function Totals(): JSX.Element {
   const running = lasting.reduce((sum, { RunningTasks }) => sum + RunningTasks, 0)
   const desired = lasting.reduce((sum, { DesiredTasks }) => sum + DesiredTasks, 0)
   const unhealthy = services.value.filter(needsAttention).length
-  const traffic = stats.value === null ? undefined : sumTraffic(stats.value.Services)
+
+  const totals = stats.value?.Totals
+  const errors = totals && describeErrors(totals.Clients.Recent)
 
   return (
     <div class="card figures totals">
@@ -71,15 +73,15 @@ function Totals(): JSX.Element {
       />
       <Figure
         label="Requests per second"
-        value={formatNumber(traffic?.requestsPerSecond)}
-        note={`${formatThroughput(traffic?.bytesPerSecond)} in and out`}
+        value={formatNumber(totals?.Clients.RequestsPerSecond)}
+        note={`${formatThroughput(totals?.BytesPerSecond)} in and out`}
       >
-        <Sparkline values={sumRequestTrends(stats.value?.Services ?? [])} />
+        <Sparkline values={totals?.Clients.Trend ?? []} />
       </Figure>
       <Figure
         label="Error rate"
-        value={<ErrorRate share={traffic?.errorRate} />}
-        note="5xx or no response"
+        value={<ErrorRate share={errors?.share} />}
+        note={errors?.note ?? 'Not known'}
       />
     </div>
   )

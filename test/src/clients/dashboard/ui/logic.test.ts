@@ -14,17 +14,20 @@ import {
   formatRelative,
   formatSize,
 } from '#clients/dashboard/ui/logic/format.ts'
-import { healthOfCertificate, healthOfService } from '#clients/dashboard/ui/logic/health.ts'
+import {
+  healthOfCertificate,
+  healthOfService,
+  withServing,
+} from '#clients/dashboard/ui/logic/health.ts'
 import { listLabelProblems } from '#clients/dashboard/ui/logic/label-problems.ts'
 import { portLink, routeLink } from '#clients/dashboard/ui/logic/links.ts'
 import { parseLocation, serviceHref } from '#clients/dashboard/ui/logic/location.ts'
 import { membersOfNetwork } from '#clients/dashboard/ui/logic/network-members.ts'
 import { failingSlots } from '#clients/dashboard/ui/logic/task-failures.ts'
 import { assignColors, MoveTracker, placeTiles } from '#clients/dashboard/ui/logic/tiles.ts'
-import { sumRequestTrends, sumTraffic } from '#clients/dashboard/ui/logic/traffic.ts'
 import { defaultEdgeSettings } from '#model/edge/settings.ts'
 import type { NetworkSummary, ServiceSummary, TaskSummary } from '#model/cluster/watch.ts'
-import type { HttpRates, ServiceStats } from '#model/stats/stats-api.ts'
+import type { ServingState } from '#model/stats/stats-api.ts'
 
 const service = (fields: Partial<ServiceSummary> = {}): ServiceSummary => ({
   ID: 'web',
@@ -230,21 +233,13 @@ describe('links', () => {
   })
 })
 
-const stats = (Http: HttpRates | null, Trend: number[]): ServiceStats => {
-  const bytes = { ReceivedBytesPerSecond: 1, SentBytesPerSecond: 2 }
-  const Traffic = { Http, Connections: 1, ConnectionsPerSecond: 0, ...bytes }
-  return { ServiceID: '', Name: '', RunningTasks: 1, Usage: null, Traffic, Trend }
-}
-
-test('totals weight errors by requests, and trends in bytes are left out', () => {
-  const all = [
-    stats({ RequestsPerSecond: 90, ErrorRate: 0, P95Ms: 1 }, [80, 90]),
-    stats({ RequestsPerSecond: 10, ErrorRate: 0.5, P95Ms: 1 }, [5, 10]),
-    stats(null, [1000, 1000]),
-  ]
-  assert.deepEqual(sumTraffic(all), { requestsPerSecond: 100, errorRate: 0.05, bytesPerSecond: 9 })
-  assert.deepEqual(sumRequestTrends(all), [85, 100])
-  assert.equal(sumTraffic([]).errorRate, null)
+test('failing requests replace a better state of a service, but not their cause', () => {
+  const tones = ['good', 'busy', 'warn', 'bad', 'idle'] as const
+  const replaced = (Serving: ServingState) =>
+    tones.filter((tone) => withServing({ tone, text: '' }, { Serving }).text !== '')
+  assert.deepEqual(replaced('failing'), ['good', 'busy', 'warn'])
+  assert.deepEqual(replaced('degraded'), ['good'])
+  assert.deepEqual(replaced('served'), [])
 })
 
 test("a network's used addresses are those of tasks and virtual IPs", () => {
