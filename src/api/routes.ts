@@ -191,6 +191,16 @@ const table: { readonly [Name in Exclude<EndpointName, EngineEndpoint>]: Row<Nam
   'DELETE /mesh/addresses/{}': ['admin', 'audit', removeAddress],
   'GET /mesh/calls': ['reader', 'no-audit', listCalls],
   'GET /mesh/calls/self': ['admin', 'no-audit', reportCalls],
+  'GET /mesh/tap': [
+    'reader',
+    'no-audit',
+    lazily(async () => (await import('./tap/tap.ts')).streamTap),
+  ],
+  'GET /mesh/tap/self': [
+    'admin',
+    'no-audit',
+    lazily(async () => (await import('./tap/tap.ts')).reportTap),
+  ],
   'GET /mesh/stats': ['reader', 'no-audit', getClusterStats],
   'GET /mesh/stats/nodes/{}': ['reader', 'no-audit', listNodeLinks],
   'GET /mesh/stats/links/self': ['admin', 'no-audit', reportLinks],

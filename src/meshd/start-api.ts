@@ -102,6 +102,7 @@ export async function startApi(
     },
     ingressMetrics: () => ingressMetrics(ingress, store.view),
     ingressPorts: () => (ingress.pid === null ? null : listIngressPorts(ingress)),
+    pollTap: (poll) => ingress.pollTap(poll),
     routeTable: () => ingress.table,
     routeCounts: () => ingress.counts.routes ?? [],
     failingServers: () => new Map(ingress.counts.failingServers),

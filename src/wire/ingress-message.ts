@@ -20,6 +20,7 @@ import { heldAddressSchema } from './ingress-handover.ts'
 import { startupSettingsSchema } from './ingress-settings.ts'
 import { networkDeltaSchema, networkTableSchema, validItems } from './network-table-schema.ts'
 import { maxAccessTextLength } from './access-text.ts'
+import { tapPollSchema, tapReportSchema } from './tap.ts'
 import { addressHolder } from './address-holder-schema.ts'
 
 /**
@@ -27,7 +28,7 @@ import { addressHolder } from './address-holder-schema.ts'
  * daemon gains a message that older ingresses reject. The daemon replaces an ingress of another
  * revision, even of the same version.
  */
-export const controlRevision = 11
+export const controlRevision = 12
 
 /** The control socket of the active ingress, in the data directory. */
 export const controlSocketName = 'ingress.sock'
@@ -327,6 +328,8 @@ export const toIngressSchema = z.discriminatedUnion('kind', [
   z.object({ kind: z.literal('resolver-response'), id: count, response: z.string().nullable() }),
   /** The daemon has dealt with the last `access-text`, so the ingress may send the next. */
   z.object({ kind: z.literal('access-text-taken') }),
+  /** The reply is a `tap-report` with the same id. */
+  z.object({ kind: z.literal('tap-poll'), id: count, poll: tapPollSchema }),
   /** Where the ingress reaches the daemon's ports, when a peer asks for a detour to one of them. */
   z.object({ kind: z.literal('daemon-addresses'), control: hostPort, gossip: hostPort }),
   /** Asks for a detour to a port of a peer's daemon. The reply is `detour-grant`. */
@@ -427,6 +430,7 @@ export const fromIngressSchema = z.discriminatedUnion('kind', [
     encoded: z.string().max(4 * maxAccessTextLength),
     dropped: count,
   }),
+  z.object({ kind: z.literal('tap-report'), id: count, report: tapReportSchema }),
   /** The ingress serves everything that it inherited, so its predecessors can retire. */
   z.object({ kind: z.literal('taken-over') }),
   /** Every worker thread uses the route table of this version. */

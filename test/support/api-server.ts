@@ -10,6 +10,7 @@ import { createApi, type Api } from '#api/create-api.ts'
 import { EventLog } from '#api/recorders/event-log.ts'
 import type { ApiDeps, Caller } from '#api/server/deps.ts'
 import { FanOut } from '#api/server/fan-out.ts'
+import { emptyTapReport } from '#wire/tap.ts'
 import { emptyCallRecord } from '#model/calls/call-record.ts'
 import { createUsage } from '#node/usage/create-usage.ts'
 import { toRepository } from '#node/backup/repository.ts'
@@ -83,6 +84,7 @@ export async function startApi(
     },
     taskAccess: () => Promise.reject(new Error('this test has no running task')),
     exposedPorts: () => Promise.resolve([]),
+    pollTap: () => Promise.resolve(emptyTapReport()),
     readCalls: () => Promise.resolve(emptyCallRecord(Date.now())),
     refreshVolume: () => {},
     openRepository: (access, signal) =>

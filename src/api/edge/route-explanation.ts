@@ -146,7 +146,7 @@ const absentRoutes = ({ routers }: CompiledEdge, host: string): AbsentRoute[] =>
   })
 
 /** Finds the router of a route. A router may have further routes, whose names begin with its own. */
-function routerOf(
+export function routerOf(
   { routers, settings }: CompiledEdge,
   { Name, Protocol }: RouteName,
 ): LinkedRouter | undefined {

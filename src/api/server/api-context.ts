@@ -28,6 +28,8 @@ import { engineError, portInUseError, rpcError, type SwarmError } from './swarm-
 export class ApiContext {
   readonly deps: ApiDeps
   readonly streams = new StreamLimiter()
+  /** Taps have a lower limit, because each polls all nodes. */
+  readonly taps = new StreamLimiter(16, 'taps')
   /** The client of this node's Docker engine. Null with the `process` runtime. */
   readonly engine: LocalEngine | null
   /** Logs the requests that users may not send, at a limited rate. */

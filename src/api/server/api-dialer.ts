@@ -190,6 +190,7 @@ export type NodeRequestKind =
   | '/mesh/stats/self'
   | '/mesh/stats/self/'
   | '/mesh/streams/'
+  | '/mesh/tap/self'
   | '/mesh/traffic/self'
   | '/mesh/traffic/wake/'
   | '/mesh/volumes/self/'

@@ -14,6 +14,7 @@ import type { RepositoryAccess } from '#model/backup/access.ts'
 import type { CallRecord } from '#model/calls/call-record.ts'
 import type { LogLine, LogQuery } from '#model/container-status.ts'
 import type { ClusterView, IngressPort } from '#model/observed.ts'
+import type { TapPoll, TapReport } from '#wire/tap.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
 import type { KeyedHttpCount } from '#wire/ingress-counts.ts'
 import type { AuditLog } from '../recorders/audit-log.ts'
@@ -112,6 +113,8 @@ export interface ApiDeps extends UsageSources {
   readonly failingServers: () => ReadonlyMap<string, string>
   /** Returns the traffic controller of the current Raft term. Null unless this node leads. */
   readonly trafficController: () => TrafficController | null
+  /** Polls a tap in this node's ingress. */
+  readonly pollTap: (poll: TapPoll) => Promise<TapReport>
   /** The route table of this node's ingress. Null until it has one. */
   readonly routeTable: () => RouteTable | null
   /** The address at which other nodes reach this one. */

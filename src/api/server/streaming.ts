@@ -5,11 +5,16 @@ import type { EndpointName, ResponseOf } from '#model/responses/endpoints/endpoi
 import { unavailable } from './api-error.ts'
 import { writeJson } from './request-context.ts'
 
-const maxStreams = 256
-
 /** Limits the number of concurrent streaming responses. */
 export class StreamLimiter {
+  readonly #maxStreams: number
+  readonly #kind: string
   #activeStreams = 0
+
+  constructor(maxStreams = 256, kind = 'log and event streams') {
+    this.#maxStreams = maxStreams
+    this.#kind = kind
+  }
 
   /**
    * Counts `res` as a stream until it closes.
@@ -20,10 +25,10 @@ export class StreamLimiter {
     // A client can leave while its handler waits for the leader. No `close` event would follow.
     if (res.destroyed) return
 
-    if (this.#activeStreams >= maxStreams) {
+    if (this.#activeStreams >= this.#maxStreams) {
       throw unavailable(
         'too many open streams on this node',
-        `it serves at most ${maxStreams} log and event streams at a time`,
+        `it serves at most ${this.#maxStreams} ${this.#kind} at a time`,
         'close one of them, or use another node',
       )
     }

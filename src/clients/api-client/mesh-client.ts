@@ -13,6 +13,7 @@ import type {
 import type { ApiService, ApiSwarm, CreatedNetwork, WriteResult } from '#model/responses/objects.ts'
 import { dumpOriginHeader, type BackupFilter, type DumpOrigin } from '#model/responses/recovery.ts'
 import type { ApiEvent } from '#model/responses/system.ts'
+import type { TapBatch, TapQuery } from '#model/responses/tap.ts'
 import { retryOutOfSequence } from './client-error.ts'
 import type { DaemonAddress } from './daemon-address.ts'
 import { toRequest, type CallArguments } from './endpoint-call.ts'
@@ -152,11 +153,16 @@ export class MeshClient implements Disposable {
   /** Streams events. It ends only if `query.until` is set. */
   async *events(query: QueryOf<'GET /events'>): AsyncGenerator<ApiEvent> {
     const { chunks } = await this.#stream('GET /events', { query })
-    // The pipeline's errors surface through the iterator.
-    const lines = pipeline(Readable.from(chunks), split('\n'), () => {})
-    for await (const line of lines as AsyncIterable<string>) {
-      if (line !== '') yield JSON.parse(line) as ApiEvent
-    }
+    yield* jsonLines<ApiEvent>(chunks)
+  }
+
+  /** Streams the requests of all nodes, until `signal` aborts. */
+  async *tap(query: TapQuery, signal: AbortSignal): AsyncGenerator<TapBatch> {
+    const { chunks } = await this.http.stream({
+      ...toRequest('GET /mesh/tap', [{ query }]),
+      signal,
+    })
+    yield* jsonLines<TapBatch>(chunks)
   }
 
   [Symbol.dispose](): void {
@@ -168,5 +174,13 @@ export class MeshClient implements Disposable {
     ...rest: CallArguments<Name>
   ): Promise<HttpStream> {
     return this.http.stream(toRequest(name, rest))
+  }
+}
+
+async function* jsonLines<Value>(chunks: HttpStream['chunks']): AsyncGenerator<Value> {
+  // The pipeline's errors surface through the iterator.
+  const lines = pipeline(Readable.from(chunks), split('\n'), () => {})
+  for await (const line of lines as AsyncIterable<string>) {
+    if (line !== '') yield JSON.parse(line) as Value
   }
 }

@@ -40,6 +40,7 @@ const commandModules: readonly CommandModule[] = [
   [['dashboard'], async () => (await import('./dashboard/commands.ts')).addDashboardCommand],
   [['doctor'], async () => (await import('./doctor/commands.ts')).addDoctorCommands],
   [['top'], async () => (await import('./top/commands.ts')).addTopCommand],
+  [['tap'], async () => (await import('./tap/commands.ts')).addTapCommand],
   [['context'], async () => (await import('./context/commands.ts')).addContextCommands],
   [['user', 'audit'], async () => (await import('./user/commands.ts')).addUserCommands],
   [['version'], async () => (await import('./system/commands.ts')).addVersionCommand],

@@ -265,6 +265,8 @@ export class IngressMain {
         return this.#pool.setSlowdown(message.factor)
       case 'probe-peer':
         return this.#pool.probePeer(message.node, message.hasTimedOut)
+      case 'tap-poll':
+        return void this.#pool.pollTap(message.id, message.poll)
       case 'detour-request':
         return this.#pool.findDetour(message.id, message.node, message.port)
 

@@ -306,6 +306,10 @@ export class IngressWorker {
       case 'expect-peers':
         return this.#expectPeers(message.nodes)
 
+      case 'tap-poll': {
+        const report = this.#http.context.taps.poll(message.poll)
+        return this.#deps.send({ kind: 'tap-report', id: message.id, report })
+      }
       case 'sync':
         return this.#deps.send({ kind: 'synced' })
       case 'detour':

@@ -32,6 +32,7 @@ export type ToWorker =
           | 'drain'
           | 'probe-peer'
           | 'slowdown'
+          | 'tap-poll'
           | 'access-text-taken'
       }
     >
@@ -78,7 +79,7 @@ export type FromWorker =
   | { readonly kind: 'listen-failed'; readonly address: BindAddress; readonly code: string }
   /** Setting up the listener threw. It cannot be served until its options change. */
   | { readonly kind: 'listener-failed'; readonly listener: ListenerConfig; readonly error: string }
-  | Extract<FromIngress, { kind: 'peer-status' | 'open-connections' | 'wake' }>
+  | Extract<FromIngress, { kind: 'peer-status' | 'open-connections' | 'wake' | 'tap-report' }>
   | { readonly kind: 'detour'; readonly message: ToBroker }
   /** This worker's complete counters. Cardinality limits apply later, to the sum of all workers. */
   | { readonly kind: 'counters'; readonly counts: IngressCounts }

@@ -5,6 +5,7 @@ import type { NodeId } from '#mesh/base/ids.ts'
 import type { DriverDeps } from '#mesh/base/log.ts'
 import { LogThrottle } from '#mesh/base/rate-limit.ts'
 import { nativeSockets } from '#platform/io/node/node-socket.ts'
+import { PendingReplies } from '#platform/runtime/pending-replies.ts'
 import { watchStarvation } from '#platform/runtime/starvation.ts'
 import { diffNetworks } from '#wire/tables/network-delta.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
@@ -17,6 +18,7 @@ import type {
   TunnelIdentity,
   WarningFields,
 } from '#wire/ingress-message.ts'
+import { emptyTapReport, mergeTapReports, type TapPoll, type TapReport } from '#wire/tap.ts'
 import { DetourBroker, type DaemonAddresses } from '../detour/broker.ts'
 import type { DetourPort, Way } from '../detour/signal.ts'
 import type { AccessBatch } from '../http/exchange/access-log.ts'
@@ -121,6 +123,8 @@ const growthUtilization = 0.3
 const fullConnections = 16_384
 /** The time that added workers get to listen on the data path, before peers dial again. */
 const rebalanceDelayMs = 500
+/** Longest wait for a worker's report to a tap. The daemon waits longer. */
+const tapTimeoutMs = 2000
 
 /**
  * Presents the worker threads as one worker. It broadcasts configuration, replays it to new
@@ -142,12 +146,14 @@ export class WorkerPool {
   /** The peers for which the latest report of any worker had `hasSmallSegments`. */
   readonly #smallSegments = new Set<NodeId>()
   readonly #broker: DetourBroker<PoolWorker>
+  readonly #tapReports: PendingReplies<TapReport>
   #isFinishing = false
   #isGrowthPaused = false
   #appliedByAll = 0
 
   constructor(options: WorkerPoolOptions) {
     this.#options = options
+    this.#tapReports = new PendingReplies(options.clock, tapTimeoutMs)
     const throttle = new LogThrottle(options.clock)
     this.#broker = new DetourBroker({
       clock: options.clock,
@@ -202,6 +208,20 @@ export class WorkerPool {
   probePeer(node: NodeId, hasTimedOut = false, workers = this.#workers): void {
     const message = { kind: 'probe-peer', node, ...(hasTimedOut && { hasTimedOut }) } as const
     for (const { handle } of workers) handle.post(message)
+  }
+
+  /** Polls a tap in every worker that may have clients, and reports the merged result. */
+  async pollTap(replyId: number, poll: TapPoll): Promise<void> {
+    const replies = this.#workers
+      .filter(({ watchdog, hasFinished }) => watchdog !== null && !hasFinished)
+      .map(({ handle }) =>
+        this.#tapReports.request(
+          (id) => handle.post({ kind: 'tap-poll', id, poll }),
+          emptyTapReport('silent'),
+        ),
+      )
+    const report = mergeTapReports(await Promise.all(replies), poll.maxLines)
+    this.#options.events.onReport({ kind: 'tap-report', id: replyId, report })
   }
 
   setSlowdown(factor: number): void {
@@ -483,6 +503,8 @@ export class WorkerPool {
         return events.onWarning(message.message, message.fields)
       case 'wake':
         return events.onReport(message)
+      case 'tap-report':
+        return this.#tapReports.receive(message.id, message.report)
       case 'synced':
         return void (worker.isSynced = true)
       case 'finished':

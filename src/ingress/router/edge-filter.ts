@@ -12,6 +12,7 @@ import type { DownstreamStream } from '../http/message/streams.ts'
 import type { Permit } from '../limits/permit.ts'
 import { BodyCompressor } from '../compression/body-compressor.ts'
 import type { MiddlewareStep, PendingStep } from '../middleware/middleware-step.ts'
+import { phases, type RequestTrace } from '../tap/request-trace.ts'
 import type { Route, RouteIndex } from '../upstream/route-index.ts'
 import { addDate, hasDate } from './date-field.ts'
 import { CompiledRoute, edgeReplies, type EdgeRouter } from './edge-router.ts'
@@ -21,6 +22,7 @@ import { stickyCookieValue, stickyTaskOf } from './sticky-cookie.ts'
 /** The exchange, as an `EdgeFilter` sees it. One of the first two methods ends `run`. */
 export interface EdgeFilterHandler {
   readonly permit: Permit
+  readonly trace: RequestTrace | null
   /** The request has passed all middlewares. */
   onFiltered(request: EdgeRequest, route: Route, stickyTask: string | null): void
   /** The entry point or a middleware answers the request. */
@@ -133,6 +135,7 @@ export class EdgeFilter {
       const result = this.#runStep(route, request)
       this.userName = request.userName
       if (result !== null) {
+        if (!route.isInvalid) this.#handler.trace?.stopAt(this.#passed)
         return 'status' in result ? this.#handler.onDirectResponse(result) : this.#await(result)
       }
       if (request.fields.length > this.#maxEditedBytes) break
@@ -244,18 +247,23 @@ export class EdgeFilter {
 
   #await(pending: PendingStep): void {
     this.#pending = pending
+    this.#handler.trace?.enter(phases.guards)
     const resume = (result: DirectResponse | null): void => {
       if (this.#pending !== pending) return
       this.#pending = null
       this.userName = this.#request?.userName ?? ''
+      this.#handler.trace?.endWaitFor(this.#passed)
       if (result !== null) return this.#handler.onDirectResponse(result)
+      this.#handler.trace?.passStep()
       this.#passed += 1
       this.run()
     }
     pending.wait(resume, (cause: unknown) => {
       const route = this.#resolved
       if (this.#pending !== pending || !(route instanceof CompiledRoute)) return
-      this.#failure = `: ${this.#context.edge.reportFailure(route, cause)}`
+      const failure = this.#context.edge.reportFailure(route, cause)
+      this.#failure = `: ${failure}`
+      this.#handler.trace?.explain('', failure)
       resume(pending.fallback ?? edgeReplies.middlewareFailed)
     })
   }

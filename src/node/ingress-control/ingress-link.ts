@@ -19,7 +19,9 @@ import {
   type ResolverQuery,
   type ToIngress,
 } from '#wire/ingress-message.ts'
+import { emptyTapReport, type TapPoll, type TapReport } from '#wire/tap.ts'
 import { nativeSockets, peerProcessOf } from '#platform/io/node/node-socket.ts'
+import { PendingReplies } from '#platform/runtime/pending-replies.ts'
 import { watchStarvation } from '#platform/runtime/starvation.ts'
 
 export interface IngressLinkOptions extends DriverDeps {
@@ -37,7 +39,10 @@ export interface IngressLinkOptions extends DriverDeps {
 }
 
 /** The messages that the link does not respond to by itself. */
-export type LinkMessage = Exclude<FromIngress, { kind: 'resolver-query' | 'access-text' }>
+export type LinkMessage = Exclude<
+  FromIngress,
+  { kind: 'resolver-query' | 'access-text' | 'tap-report' }
+>
 
 type ReadyMessage = Extract<FromIngress, { kind: 'ready' }>
 
@@ -74,6 +79,8 @@ const highWaterBytes = 1024 * 1024
 const maxCertificatesPerMessage = 200
 /** After its messages have taken this long, the ingress is not read for three times as long. */
 const maxBusyMs = 20
+/** Longest wait for a report to a tap. The manager that has asked waits longer. */
+const tapTimeoutMs = 3000
 
 /**
  * The daemon's end of the control socket. It performs the handshake, sends route tables as deltas,
@@ -84,6 +91,7 @@ export class IngressLink {
   readonly #options: IngressLinkOptions
   readonly #watchdog: Watchdog
   readonly #splitter = new FrameSplitter(maxIngressMessageBytes)
+  readonly #tapReports: PendingReplies<TapReport>
   #pendingMessages: LinkMessage[] = []
   #handler: IngressLinkHandler | null = null
   #ready: ReadyMessage | null = null
@@ -118,6 +126,7 @@ export class IngressLink {
   private constructor(socket: Socket, options: IngressLinkOptions) {
     this.#socket = socket
     this.#options = options
+    this.#tapReports = new PendingReplies(options.clock, tapTimeoutMs)
     this.lastMessageAtMs = options.clock.monotonicMs()
     this.#watchdog = watchForHang(options.clock, options.hangTimeoutMs ?? defaultHangTimeoutMs, {
       onSilent: () => this.#setSilent(true),
@@ -215,6 +224,15 @@ export class IngressLink {
     if (this.#socket.writableLength < highWaterBytes) this.#flushCredentials()
   }
 
+  /** Polls a tap in the ingress. It never rejects. */
+  async pollTap(poll: TapPoll): Promise<TapReport> {
+    // An ingress closes the connection on a message that it does not know.
+    if (this.ready.revision !== controlRevision) return emptyTapReport('old-ingress')
+    const silent = emptyTapReport('silent')
+    if (this.isSilent || this.#socket.writableLength >= highWaterBytes) return silent
+    return this.#tapReports.request((id) => this.send({ kind: 'tap-poll', id, poll }), silent)
+  }
+
   close(): void {
     this.#socket.destroy()
   }
@@ -300,6 +318,7 @@ export class IngressLink {
       const message = decodeJson(fromIngressSchema, payload)
       if (isRefused(message)) this.#fail(message.refused)
       else if (message.kind === 'resolver-query') void this.#resolve(message.id, message.query)
+      else if (message.kind === 'tap-report') this.#tapReports.receive(message.id, message.report)
       else if (message.kind === 'access-text') {
         void this.#writeAccess(message.encoded, message.dropped)
       } else if (this.#handler === null) this.#pendingMessages.push(message)

@@ -11,6 +11,7 @@ import type { AccessLogObservation } from '#model/diagnosis/observations.ts'
 import type { EdgeCredentials } from '#model/edge/credentials.ts'
 import { countLocalContainers, type NetworkTable } from '#wire/tables/network-table.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
+import { emptyTapReport, mergeTapReports, type TapPoll, type TapReport } from '#wire/tap.ts'
 import type { Confinement } from '#platform/kernel/confinement.ts'
 import { deadline } from '#platform/runtime/deadline.ts'
 import { LogTail } from '#platform/runtime/log/log-tail.ts'
@@ -373,6 +374,14 @@ export class IngressSupervisor {
     this.#peerListeners.push(listener)
     const nodes = [...this.#peerStatus.keys(), ...this.#predecessors.reachOf(undefined).peers]
     for (const node of new Set(nodes)) listener(node, this.#reaches(node))
+  }
+
+  /** Polls a tap, also in the previous ingresses that still serve their connections. */
+  async pollTap(poll: TapPoll): Promise<TapReport> {
+    const links = [this.#link ?? [], this.#predecessors.links].flat()
+    if (links.length === 0) return emptyTapReport('no-ingress')
+    const reports = await Promise.all(links.map((link) => link.pollTap(poll)))
+    return mergeTapReports(reports, poll.maxLines)
   }
 
   /** Stretches the timeouts and retries of the active ingress's tunnels. See `MeshNode.slowdown`. */

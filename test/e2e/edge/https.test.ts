@@ -5,7 +5,8 @@ import { after, before, test } from 'node:test'
 import { testCertificate } from '#test/src/ingress/entry-point/test-certificate.ts'
 import { DaemonCluster, runProgram, type Daemon } from '#test/support/daemon.ts'
 import { eventually, waitFor } from '#test/support/eventually.ts'
-import { lines, ok } from '#test/support/meshctl.ts'
+import { meshctl } from '#test/support/fakes/fake-io.ts'
+import { lines, ok, succeeded } from '#test/support/meshctl.ts'
 import { HttpsLoad } from './https-load.ts'
 
 const name = 'app.test'
@@ -85,6 +86,42 @@ test('openssl s_client resumes a session on another node, and the other engine s
     // The engines tie a session to its name in different ways, so this may be a full handshake.
     await sClient(worker, `${version} -sess_in ${session}`)
   }
+})
+
+test('tap shows the requests of every node, and names the middleware that refuses', async () => {
+  const labels = [
+    `routers.admin.rule=Host(\`${name}\`) && PathPrefix(\`/admin\`)`,
+    'routers.admin.tls=true',
+    'routers.admin.middlewares=login,office',
+    'middlewares.login.forwardauth.address=http://web:80/',
+    'middlewares.office.ipallowlist.sourcerange=192.0.2.0/24',
+    'services.admin.loadbalancer.server.port=80',
+  ].map((label) => `--label-add=traefik.http.${label}`)
+  await ok(manager, 'service', 'update', '--label-add=traefik.enable=true', ...labels, 'web')
+  const site = `https://${name}:${port}`
+  await eventually(async () => assert.match(await curl(worker, `${site}/admin`), /^403/))
+
+  const interrupt = new AbortController()
+  let out = ''
+  const format = '{{.Node}} {{.Status}} {{.Path}} {{.Task}}|{{.SlowestGuard}}|{{.Middleware}}'
+  const tap = meshctl(manager.socketPath, ['tap', 'web', '--path=/a', '--format', format], {
+    interrupt: interrupt.signal,
+    onOutput: (text) => (out += text),
+  })
+  try {
+    await eventually(() => assert.match(out, /^n2 403 \/admin \|login\S*\|office\S*$/m))
+    out = ''
+    for (const node of [manager, worker, sameEngine]) {
+      for (const path of ['/other', '/a?key=secret']) await curl(node, site + path)
+    }
+    const expected = ['n1', 'n2', 'n3'].map((node) => `${node} 200 /a?key= web.N||`)
+    await eventually(() =>
+      assert.deepEqual(out.replaceAll(/\.\d/g, '.N').trim().split('\n').sort(), expected),
+    )
+  } finally {
+    interrupt.abort()
+  }
+  await succeeded(tap)
 })
 
 test('a rolling update fails no request over HTTPS/1.1 or HTTP/2', async () => {

@@ -11,6 +11,7 @@ import type { WaitingDownload } from '../../limits/stalled-downloads.ts'
 import { isPageRequest, requestedBucket, withBucketCookie } from '../../router/canary-cookie.ts'
 import { EdgeFilter, type EdgeFilterHandler } from '../../router/edge-filter.ts'
 import { asleepReplyOf } from '../../router/ignored-requests.ts'
+import { phases, type RequestTrace } from '../../tap/request-trace.ts'
 import { Connector, type ConnectFailure, type ConnectorHandler } from '../../upstream/connector.ts'
 import type { CancelDial, DialRequest } from '../../upstream/local-dialer.ts'
 import type { RequestListener, Route } from '../../upstream/route-index.ts'
@@ -79,6 +80,8 @@ export class Exchange
 {
   readonly isRequest = true
   readonly permit: Permit
+  /** What a tap shows of the request. Null between requests, and for a subrequest. */
+  trace: RequestTrace | null = null
   readonly #downstream: DownstreamStream
   readonly #context: HttpContext
   readonly #connector: Connector<UpstreamStream>
@@ -177,6 +180,7 @@ export class Exchange
     }
     this.#edge = null
     this.#record.setListener(listener, this.#upstream)
+    this.trace?.setRequest(head, null)
     this.#record.sample(head, listener.options.accessLogEvery)
     if (listener.entryPoint !== null) this.#record.capture(head, peer, listener.entryPoint)
     if (refusal === null) this.#forward(head, null)
@@ -220,6 +224,7 @@ export class Exchange
     this.#buffering = { policy, loop: deps.loop, spool, downstream, sourceKey, onFailed, onFault }
     if (!hasBufferedBody(request)) return this.#send(request)
     this.#upload = new BufferedRequest(request, this.#buffering, () => this.#send(request))
+    this.trace?.enter(phases.answer)
     this.#upload.start()
   }
 
@@ -379,6 +384,7 @@ export class Exchange
   acquireHost(endpoint: Endpoint, isClientShown: boolean): UpstreamStream | null {
     const { affinity } = this.#downstream.peer
     if (this.#isBound) affinity.bind(this.#upstream.key, endpoint.task)
+    this.trace?.connectTo(endpoint)
     this.#host = this.#upstream.hostOf(endpoint)
     this.#pool = this.#host.beginAttempt(this.#isBound || isClientShown ? affinity : null)
     // A retry dials: if the task has closed one idle connection, it may have closed the others too.
@@ -405,6 +411,7 @@ export class Exchange
       onOpen: (stream) => handler.onOpen(stream),
       onFailed: (failure) => {
         this.#recordDialFailure(host, failure)
+        this.trace?.enter(phases.wait)
         handler.onFailed(failure)
       },
     }
@@ -414,6 +421,7 @@ export class Exchange
   onConnected(stream: UpstreamStream): void {
     assert(this.#head !== null, 'the connector is closed when the request ends')
     this.#stream = stream
+    this.trace?.enter(phases.answer)
     this.#record.host = this.#requireHost()
     this.#record.endpoint = this.#connector.endpoint
     this.#record.host.counters.requests += 1
@@ -562,6 +570,8 @@ export class Exchange
     this.#connector.stickyTask = null
     this.#connector.waitMs = 0
     this.#record.begin(head !== null)
+    if (listener.port === 0) return
+    this.trace = this.#context.taps.begin(this.#forwarding.requestNumber, this.#clientAddress, peer)
   }
 
   #setRoute(route: Route): void {
@@ -585,6 +595,7 @@ export class Exchange
       this.#record.sample(head, every)
       this.#record.capture(this.#edge.normalised ?? head, this.#downstream.peer, entryPoint)
     }
+    this.trace?.setRequest(this.#edge.normalised ?? head, route?.config ?? null)
     this.#edge.run()
   }
 
@@ -594,6 +605,7 @@ export class Exchange
     counters.requests += 1
     counters.inFlight += 1
     retryBudget.recordRequest()
+    this.trace?.enter(phases.wait)
     this.#connector.connect(this.#route, balancer, this.#clientAddress)
   }
 
@@ -707,6 +719,7 @@ export class Exchange
     this.#upstream.counters.retries += 1
     host.counters.retries += 1
     this.#record.recordRetry()
+    this.trace?.retry()
     this.#isUpstreamBlocked = false
     this.#connector.reconnect(allowsSameHost)
   }
@@ -728,6 +741,7 @@ export class Exchange
   }
 
   #sendLocalReply(reply: DirectResponse, mayShowPage = true): void {
+    this.trace?.explain(reply.reason, this.#replyDetail)
     // No client gets the reply to a subrequest, which has no port. Its middleware reports the failure.
     const isOwnError = reply.status >= 400 && reply.reason !== ''
     if (isOwnError && this.#listener.port !== 0) this.#recordError(reply.status, reply.reason)
@@ -735,6 +749,7 @@ export class Exchange
       return this.#downstream.restartTimeout()
     }
     this.#record.recordStatus(reply.status)
+    this.trace?.respond(reply.status)
     if (this.#record.isCaptured) {
       this.#record.recordLocalBody(renderLocalReply(reply, this.#requestId).body)
     }
@@ -774,6 +789,7 @@ export class Exchange
     this.permit.releaseHead()
     this.#recordHostResponse(status)
     this.#record.recordStatus(status)
+    this.trace?.respond(status)
   }
 
   #recordHostResponse(status: number): void {
@@ -801,6 +817,7 @@ export class Exchange
   #recordFailure(kind: FailureKind): void {
     this.#upstream.counters.recordFailure(kind)
     this.#record.recordFailure(kind)
+    this.trace?.fail(kind)
     if (!this.#connector.isConnecting) this.#host?.counters.recordFailure(kind)
   }
 
@@ -824,6 +841,8 @@ export class Exchange
 
   #endRecord(isResponseComplete: boolean): void {
     this.permit.release()
+    if (this.trace) this.#context.taps.end(this.trace, this.#route.upstream, isResponseComplete)
+    this.trace = null
     this.#record.end()
     if (this.#record.isCaptured) {
       this.#record.writeFileLine({

@@ -5,6 +5,7 @@ import type { Loop } from '#platform/io/loop.ts'
 import type { IngressErrorEvent } from '#wire/ingress-errors.ts'
 import type { NodeLoad } from '../../limits/node-load.ts'
 import type { EdgeRouter, EdgeRouterDeps } from '../../router/edge-router.ts'
+import { Taps } from '../../tap/taps.ts'
 import type { Dialer } from '../../upstream/dialer.ts'
 import type { Upstream } from '../../upstream/route-index.ts'
 import { Spool, type SpoolOptions } from '../buffering/spool.ts'
@@ -51,6 +52,7 @@ export class HttpContext {
   readonly upstreamCodec: UpstreamCodec
   readonly edge: EdgeRouter
   readonly spool: Spool
+  readonly taps: Taps = new Taps(this)
   /** The HTTP state of each upstream, by its key. */
   readonly upstreams = new Map<string, HttpUpstream>()
   /**

@@ -32,6 +32,7 @@ import type * as recovery from '../recovery.ts'
 import type { ApiRouteExplanation, RouteQuestion } from '../route-explanation.ts'
 import type { ApiSettings, GivenSetting } from '../settings.ts'
 import type { ApiInfo, ApiVersion, ImageDistribution } from '../system.ts'
+import type { TapQuery } from '../tap.ts'
 import type { ApiPreview, ApiTrafficStatus } from '../traffic.ts'
 import type * as requests from './requests.ts'
 import type { BackupSelection, Filtered, Flag, LogOptions, Stale, Versioned } from './requests.ts'
@@ -195,6 +196,8 @@ export interface Endpoints extends DataEndpoints {
   'GET /mesh/stats/nodes/{}': { response: NodeLinks }
   'GET /mesh/stats/route': { query: { name: string }; response: RouteHistory }
   'GET /mesh/stats/services/{}': { response: ServiceHistory }
+  /** Streams the requests of all nodes, as one `TapBatch` on each line. */
+  'GET /mesh/tap': { query: TapQuery }
   'GET /mesh/watch': object
   'GET /mesh/doctor': { response: DoctorReport }
   'GET /mesh/doctor/firewall': { query: { ports?: string }; response: readonly NodeFirewall[] }
@@ -283,6 +286,7 @@ export interface Endpoints extends DataEndpoints {
   'GET /mesh/stats/self': { response: object }
   'GET /mesh/stats/self/route': { query: { name: string }; response: Load[] }
   'GET /mesh/stats/self/{}': { response: Load[] }
+  'GET /mesh/tap/self': { query: { poll: string }; response: object }
   'GET /mesh/traffic/self': { query: { fresh?: Flag }; response: TrafficReport }
   'POST /mesh/traffic/wake/{}': { query: { cause?: string }; response: EmptyResult }
   'DELETE /mesh/volumes/self/{}': { response: null }

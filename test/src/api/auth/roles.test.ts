@@ -26,8 +26,8 @@ async function send(server: ApiServer, method: string, path: string, more: objec
   const chunks: Buffer[] = []
   for await (const chunk of response as AsyncIterable<Buffer>) {
     chunks.push(chunk)
-    // This stream has no end. Its first line has the whole state.
-    if (path === '/mesh/watch' && chunk.includes('\n')) break
+    // These streams have no end. The first line has the whole state.
+    if (['/mesh/watch', '/mesh/tap'].includes(path) && chunk.includes('\n')) break
   }
   return { status: response.statusCode, bytes: Buffer.concat(chunks) }
 }

@@ -1,0 +1,164 @@
+// Turns the query of `GET /mesh/tap` into the filter that the nodes apply.
+import { parseIpRange } from '#mesh/base/ip-address.ts'
+import { quote } from '#mesh/base/mesh-error.ts'
+import { servedEdgeOf } from '#model/cluster/edge-containers.ts'
+import { buildRoutes, type LinkedRouter } from '#model/edge/build-routes.ts'
+import type { CompiledEdge } from '#model/edge/compile.ts'
+import type { EdgeService } from '#model/edge/declarations.ts'
+import type { HttpRoute } from '#model/edge/route-model.ts'
+import { hostMatchersOf } from '#model/edge/tls-requirement.ts'
+import { parseGoDuration } from '#model/formats/units.ts'
+import { httpLabel } from '#model/labels/http-label.ts'
+import type { ClusterView } from '#model/observed.ts'
+import type { TapQuery } from '#model/responses/tap.ts'
+import { serviceById, serviceByName } from '#model/service.ts'
+import type { RouteTable } from '#wire/tables/route-table.ts'
+import type { TapFilter } from '#wire/tap.ts'
+import { badRequest, missing } from '../server/api-error.ts'
+
+/** Bounds on the parts of a filter, which travels in a URL. */
+const maxValueLength = 230
+const maxNames = 32
+
+/**
+ * Validates a query, and resolves its names.
+ *
+ * @throws ApiError 400 for a malformed value, or 404 for an unknown name.
+ */
+export function parseTapQuery(view: ClusterView, query: URLSearchParams): TapFilter {
+  const read = <T>(name: keyof TapQuery, parse: (text: string) => T): T | undefined => {
+    const text = query.get(name) ?? ''
+    if (text.length <= maxValueLength) return text === '' ? undefined : parse(text)
+    throw badRequest(`the ${name} is too long`, `it may have ${maxValueLength} characters`)
+  }
+  return {
+    ...read('target', (name) => resolveTarget(view, name)),
+    routes: read('route', (name) => resolveRoute(servedEdgeOf(view), name)),
+    statuses: read('status', (list) => list.split(',').map(parseStatus)),
+    pathPrefix: read('path', parsePath),
+    client: read('client', (client) => resolveClient(view, client)),
+    minDurationMs: read('min-duration', parseMinDuration),
+  }
+}
+
+/** Warns of a service whose traffic the ingress does not read as HTTP, because its tap stays empty. */
+export function tapWarnings(
+  view: ClusterView,
+  table: RouteTable | null,
+  { target }: TapFilter,
+): string[] {
+  const service = serviceByName(view.catalog, target?.services[0] ?? '')
+  if (service === undefined || table === null) return []
+
+  const isOwn = ({ serviceId }: { serviceId: string }): boolean => serviceId === service.id
+  const edge = servedEdgeOf(view)
+  const hasHttp =
+    service.body.Spec.Labels?.[httpLabel] !== undefined ||
+    table.listeners.some((port) => isOwn(port) && port.options.protocol === 'http') ||
+    httpRoutersOf(edge).some((linked) => linked.service.id === service.id) ||
+    edge?.upstreams.some(
+      ({ backend, members }) => backend.protocol === 'http' && members.some(isOwn),
+    )
+  if (hasHttp) return []
+  return [
+    `the ingress reads no HTTP for ${service.name}; that needs a route, mesh.http, or mesh.ingress.PORT.protocol=http`,
+  ]
+}
+
+const httpRoutersOf = (edge: CompiledEdge | null): LinkedRouter[] =>
+  edge?.routers.filter(({ router }) => router.protocol === 'http') ?? []
+
+const routesOf = (edge: CompiledEdge | null, routers: LinkedRouter[]): readonly HttpRoute[] =>
+  edge === null ? [] : buildRoutes(edge.settings, routers).routes.http
+
+/** Resolves a service, a container, a service of Compose or of the dynamic file, or else a host. */
+function resolveTarget(view: ClusterView, reference: string): Pick<TapFilter, 'target' | 'host'> {
+  const edge = servedEdgeOf(view)
+  const service = serviceByName(view.catalog, reference) ?? serviceById(view.catalog, reference)
+  const isMeant = (id: string, container: EdgeService['container']): boolean =>
+    service ? id === service.id : [container?.name, container?.service].includes(reference)
+
+  // The ingress knows an upstream by the name of its first member.
+  const upstreamNames = (edge?.upstreams ?? []).flatMap(({ backend, members }) => {
+    const [first] = members
+    if (first === undefined) return backend.name === reference ? [reference] : []
+    const isMember = members.some(({ serviceId, container }) => isMeant(serviceId, container))
+    return isMember ? [first.container?.name ?? first.serviceName] : []
+  })
+  const services = [...new Set(service ? [service.name, ...upstreamNames] : upstreamNames)]
+
+  // A route that answers by itself, such as an invalid route, has no upstream.
+  const routers = httpRoutersOf(edge).filter((it) => isMeant(it.service.id, it.service.container))
+  const routes = routesOf(edge, routers)
+    .filter(({ action }) => action.kind !== 'forward')
+    .map(({ name }) => name)
+
+  if (services.length + routes.length === 0) return { host: resolveHost(edge, reference) }
+  return { target: { services: services.slice(0, maxNames), routes: routes.slice(0, maxNames) } }
+}
+
+/** Returns the name in a host or a URL. Without a dot or a route, it is more likely a mistyped service. */
+function resolveHost(edge: CompiledEdge | null, reference: string): string {
+  const url = URL.parse(reference.includes('://') ? reference : `http://${reference}`)
+  if (url !== null && url.pathname.length > 1) {
+    throw badRequest(
+      `invalid host ${quote(reference)}`,
+      'it has a path',
+      'give the path with --path',
+    )
+  }
+
+  const host = url?.hostname.replace(/\.$/, '') ?? ''
+  const isRouted = httpRoutersOf(edge)
+    .flatMap(({ router }) => (router.matcher ? hostMatchersOf(router.matcher) : []))
+    .some((matcher) => matcher.kind === 'host' && matcher.name === host)
+  if (isRouted || /^localhost$|^[^*]*[.:][^*]*$/.test(host)) return host
+  throw missing(
+    `${quote(reference)} not found`,
+    'no service, routed container or host has this name',
+    'see `meshctl service ls` and `meshctl route ls`',
+  )
+}
+
+/** Returns the names of a router's routes, such as its redirect to HTTPS. */
+function resolveRoute(edge: CompiledEdge | null, name: string): string[] {
+  const routers = httpRoutersOf(edge).filter((linked) => linked.name === name)
+  if (routers.length === 0 && !edge?.routes.http.some((route) => route.name === name)) {
+    const why = 'no HTTP route has this name'
+    throw missing(`route ${quote(name)} not found`, why, 'see `meshctl route ls`')
+  }
+  return [...new Set([name, ...routesOf(edge, routers).map((route) => route.name)])]
+}
+
+function resolveClient({ catalog }: ClusterView, text: string): string {
+  const client = parseIpRange(text) === null ? serviceByName(catalog, text)?.name : text
+  if (client !== undefined) return client
+  throw badRequest(
+    `invalid client ${quote(text)}`,
+    'it is no address, subnet or service',
+    'write it as 192.0.2.7 or 192.0.2.0/24, or see `meshctl service ls`',
+  )
+}
+
+function parseStatus(text: string): { from: number; to: number } {
+  const status = text.trim().toLowerCase()
+  if (!/^[1-5](?:\d\d|xx)$/.test(status)) {
+    const why = 'it is neither a status nor a class of statuses'
+    throw badRequest(`invalid status ${quote(text)}`, why, 'write it as 404 or 4xx,5xx')
+  }
+  return { from: Number(status.replace('xx', '00')), to: Number(status.replace('xx', '99')) }
+}
+
+/** Returns the start of a path, encoded as a browser sends it. */
+function parsePath(text: string): string {
+  if (/^\/[^?;#]*$/.test(text)) return text.replaceAll(/[^!-~]+/g, encodeURIComponent)
+  const why = 'it must begin with a slash, and have no query or parameters'
+  throw badRequest(`invalid path ${quote(text)}`, why, 'give the start of a path, such as /api')
+}
+
+function parseMinDuration(text: string): number {
+  const durationMs = parseGoDuration(text)
+  if (durationMs !== null && durationMs >= 0) return durationMs
+  const why = 'it must be a number with a unit'
+  throw badRequest(`invalid duration ${quote(text)}`, why, 'write it as 500ms or 2s')
+}

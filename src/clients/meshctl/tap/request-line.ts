@@ -1,0 +1,44 @@
+import type { TapPhases, TappedRequest } from '#model/responses/tap.ts'
+
+/** The name and the field of each phase, in the order in which a request passes them. */
+export const phaseFields: readonly (readonly [name: string, field: keyof TapPhases])[] = [
+  ['guards', 'GuardsMs'],
+  ['wait', 'WaitMs'],
+  ['connect', 'ConnectMs'],
+  ['answer', 'AnswerMs'],
+  ['send', 'SendMs'],
+]
+
+/** Formats a duration as `0.4ms`, `120ms` or `1.25s`. */
+export function formatElapsed(ms: number): string {
+  if (ms >= 1000) return `${(ms / 1000).toFixed(2)}s`
+  return `${ms.toFixed(ms < 10 ? 1 : 0)}ms`
+}
+
+/** Formats a request as one line, with its local time. Fields that do not apply are left out. */
+export function formatRequest(request: TappedRequest): string {
+  const { Status, Method, Host, Path, Task, Reason, Retries, SlowestGuard } = request
+  const time = new Date(request.Time).toTimeString().slice(0, 8)
+  const duration = formatElapsed(request.DurationMs).padStart(6)
+  const client = request.Caller || request.Client
+
+  const phases = phaseFields
+    .filter(([, field]) => request[field] >= 1)
+    .map(([name, field]) => {
+      const guard = field === 'GuardsMs' && SlowestGuard !== '' ? `(${SlowestGuard})` : ''
+      return `${name}=${formatElapsed(request[field])}${guard}`
+    })
+  const details = Object.entries({
+    middleware: request.Middleware,
+    reason: Reason && JSON.stringify(Reason),
+    retries: Retries === 0 ? '' : String(Retries),
+    task: Task,
+    service: Task === '' ? request.Service : '',
+    route: request.Route,
+    node: request.Node,
+    id: request.RequestID,
+  }).flatMap(([name, value]) => (value === '' ? [] : `${name}=${value}`))
+
+  const start = `${time} ${Status} ${duration} ${client} ${Method || '-'} ${Host + Path || '-'}`
+  return [start, ...phases, ...details].join(' ')
+}

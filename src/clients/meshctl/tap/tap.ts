@@ -1,0 +1,161 @@
+import { once } from 'node:events'
+import type { TapBatch, TapQuery, TappedRequest } from '#model/responses/tap.ts'
+import type { MissingNode } from '#model/stats/stats-api.ts'
+import { printListing } from '../output/listing.ts'
+import { parseTemplate } from '../output/template.ts'
+import type { CliIo, Session } from '../session/session.ts'
+import { Screen } from '../top/screen.ts'
+import { PathSummary, summaryColumns } from './path-summary.ts'
+import { formatRequest } from './request-line.ts'
+
+/** The flags of `meshctl tap`. */
+export interface TapFlags extends Pick<TapQuery, 'status' | 'path' | 'client' | 'route'> {
+  readonly minDuration?: string
+  readonly summary?: boolean
+  readonly stream: boolean
+  readonly format?: string
+}
+
+/** A piped summary is printed after this many batches, which take 5 s. */
+const batchesPerSummary = 10
+const maxRefusedCalls = 5
+const maxRefusalAgeMs = 3_600_000
+
+/** `tap`: prints requests, or their summary, until the user interrupts. */
+export async function showTap(
+  session: Session,
+  target: string | undefined,
+  flags: TapFlags,
+): Promise<void> {
+  const { io } = session
+  const { status, path, client, route, minDuration } = flags
+  const query = { target, status, path, client, route, 'min-duration': minDuration }
+  const quit = new AbortController()
+  const signal = AbortSignal.any([io.watchInterrupt(), quit.signal])
+  const batches = readBatches(session, query, signal)
+
+  try {
+    if (flags.summary === true) await showSummary(io, batches, flags, quit)
+    else await printRequests(io, batches, flags, signal)
+  } catch (error) {
+    if (!signal.aborted) throw error
+  } finally {
+    quit.abort()
+  }
+}
+
+/** Reads the stream, and adds the refused calls to the warnings of its first batch. */
+async function* readBatches(
+  session: Session,
+  query: TapQuery,
+  signal: AbortSignal,
+): AsyncGenerator<TapBatch> {
+  let refusals: string[] | undefined
+  for await (const batch of session.client.tap(query, signal)) {
+    refusals ??= await describeRefusedCalls(session, query)
+    yield { ...batch, Warnings: [...batch.Warnings, ...refusals.splice(0)] }
+  }
+}
+
+/** Describes the recent calls that the kernel has refused. They never become requests. */
+async function describeRefusedCalls({ client }: Session, query: TapQuery): Promise<string[]> {
+  if (query.route !== undefined) return []
+  const services = [query.target, query.client].filter((name) => name !== undefined)
+  const { At, Calls } = await client.call('GET /mesh/calls', { query: {} })
+  return Calls.filter(({ WasRefused, IsAllowed }) => WasRefused && !IsAllowed)
+    .filter(({ LastAt }) => Date.parse(At) - Date.parse(LastAt) < maxRefusalAgeMs)
+    .filter(({ From, To }) => services.every((name) => name === From || name === To))
+    .slice(0, maxRefusedCalls)
+    .map(
+      ({ From, To, Port }) =>
+        `calls from ${From} to ${To}:${Port} are refused before they send a request; see \`meshctl network calls --refused\``,
+    )
+}
+
+const describeMissing = ({ Name, Error }: MissingNode): string =>
+  `requests of node ${Name} are missing: it ${Error}`
+
+async function printRequests(
+  io: CliIo,
+  batches: AsyncIterable<TapBatch>,
+  { format, stream }: TapFlags,
+  signal: AbortSignal,
+): Promise<void> {
+  const render = rendererOf(format)
+  let isFirst = true
+  let missing: readonly MissingNode[] = []
+
+  for await (const { Requests, Dropped, Missing, Warnings } of batches) {
+    const warnings = [...Warnings, ...without(Missing, missing).map(describeMissing)]
+    for (const warning of warnings) io.err(`warning: ${warning}\n`)
+    for (const { Name } of without(missing, Missing)) io.err(`Node ${Name} is no longer missing.\n`)
+    missing = Missing
+
+    if (isFirst) {
+      io.err(`Earlier failed, refused and slow requests:${Requests.length === 0 ? ' none' : ''}\n`)
+    }
+    io.out(Requests.map((request) => `${render(request)}\n`).join(''))
+    if (Dropped > 0) io.err(`warning: ${Dropped} more requests matched than could be shown\n`)
+    if (!stream) return
+    if (isFirst) io.err('Live requests (Ctrl-C ends):\n')
+    isFirst = false
+
+    // The daemon drops and counts what a slow reader misses, so nothing piles up here.
+    const stdout = io.output('stdout')
+    if (stdout.writableNeedDrain) await once(stdout, 'drain', { signal })
+  }
+}
+
+const without = (nodes: readonly MissingNode[], others: readonly MissingNode[]): MissingNode[] =>
+  nodes.filter(({ NodeID }) => !others.some((other) => other.NodeID === NodeID))
+
+function rendererOf(format = ''): (request: TappedRequest) => string {
+  if (format === '' || format === 'table') return formatRequest
+  return format === 'json' ? JSON.stringify : parseTemplate(format).render
+}
+
+async function showSummary(
+  io: CliIo,
+  batches: AsyncIterable<TapBatch>,
+  flags: TapFlags,
+  quit: AbortController,
+): Promise<void> {
+  const isLive = io.isTerminal && flags.stream && flags.format === undefined
+  using screen = isLive ? openScreen(quit) : null
+  const summary = new PathSummary()
+  const remarks: string[] = []
+  let dropped = 0
+  let batchCount = 0
+
+  for await (const { Requests, Dropped, Missing, Warnings } of batches) {
+    // The earlier requests are the worst, and would distort the figures.
+    for (const request of Requests) if (!request.IsEarlier) summary.add(request)
+    dropped += Dropped
+    batchCount += 1
+    remarks.push(...Warnings)
+    const warnings = [
+      ...remarks,
+      ...Missing.map(describeMissing),
+      ...(dropped > 0 ? [`this is a sample; ${dropped} more requests matched`] : []),
+    ].map((warning) => `warning: ${warning}`)
+
+    if (screen !== null) {
+      const above = ['requests by path, by total time   [q] quit', ...warnings]
+      const out = (table: string): void =>
+        screen.render([...above, ...table.split('\n')], above.length)
+      printListing({ ...io, out }, summaryColumns, summary.rows(), {})
+    } else if (batchCount % batchesPerSummary === 0) {
+      for (const warning of warnings) io.err(`${warning}\n`)
+      printListing(io, summaryColumns, summary.rows(), flags)
+      if (!flags.stream) return
+    }
+  }
+}
+
+const openScreen = (quit: AbortController): Screen =>
+  new Screen({
+    onKey: (name) => (name === 'q' ? quit.abort() : undefined),
+    // The next batch draws the table again.
+    onResize: () => {},
+    onQuit: () => quit.abort(),
+  })

@@ -1,0 +1,140 @@
+import QuickLRU from 'quick-lru'
+import { ObjectPool } from '#platform/io/object-pool.ts'
+import {
+  emptyTapReport,
+  maxEarlierPerKind,
+  selectEarlier,
+  type NotableKind,
+  type TapLine,
+  type TapPoll,
+  type TapReport,
+} from '#wire/tap.ts'
+import type { DownstreamPeer } from '../http/message/forwarding.ts'
+import type { Upstream } from '../upstream/route-index.ts'
+import { RequestTrace } from './request-trace.ts'
+import { toTapLine } from './tap-line.ts'
+import { compileTapFilter, type TracePredicate } from './trace-filter.ts'
+
+/** The part of the worker's `HttpContext` that taps use. */
+interface TapContext {
+  readonly nowMs: () => number
+  formatRequestId(requestNumber: number): string
+}
+
+interface OpenTap {
+  readonly id: string
+  readonly matches: TracePredicate
+  readonly maxLines: number
+  readonly expiresAtMs: number
+  readonly collected: { readonly line: TapLine; readonly endedAtMs: number }[]
+  dropped: number
+}
+
+const maxTaps = 32
+/** A tap that is not polled for this long closes. */
+const leaseMs = 15_000
+/** How many routes and services keep their notable requests, at least. */
+const maxNotableRoutes = 64
+const maxEarlierAgeMs = 3_600_000
+const maxFreeTraces = 512
+
+/** One worker's open taps, and the notable requests that a new tap starts with. */
+export class Taps {
+  readonly #context: TapContext
+  readonly #traces: ObjectPool<RequestTrace>
+  /** Kept by route and by kind, so that a scanner's 404s displace no other site's failures. */
+  readonly #notable = new QuickLRU<string, Record<NotableKind, RequestTrace[]>>({
+    maxSize: maxNotableRoutes,
+  })
+  #open: OpenTap[] = []
+
+  constructor(context: TapContext) {
+    this.#context = context
+    this.#traces = new ObjectPool(() => new RequestTrace(context.nowMs), maxFreeTraces)
+  }
+
+  /** Starts the trace of a request. */
+  begin(requestNumber: number, client: string, peer: Pick<DownstreamPeer, 'call'>): RequestTrace {
+    const trace = this.#traces.acquire()
+    trace.begin(requestNumber, client, peer.call?.callerName ?? null)
+    return trace
+  }
+
+  /** Gives a request that has ended to the taps that match it, and takes its trace back. */
+  end(
+    trace: RequestTrace,
+    { serviceId, serviceName }: Pick<Upstream, 'serviceId' | 'serviceName'>,
+    isComplete: boolean,
+  ): void {
+    // The upstream of an entry point belongs to no service.
+    trace.end(serviceId === '' ? '' : serviceName, isComplete)
+    if (this.#open.length > 0) this.#collect(trace)
+
+    const { notable } = trace
+    if (notable === null) this.#traces.release(trace)
+    else this.#keep(trace, notable)
+  }
+
+  /** Opens, renews or closes a tap, and returns what it has collected since its last poll. */
+  poll({ tap: id, filter, maxLines }: TapPoll): TapReport {
+    const nowMs = this.#context.nowMs()
+    const previous = this.#open.find((tap) => tap.id === id)
+    this.#open = this.#open.filter((tap) => tap !== previous && tap.expiresAtMs > nowMs)
+    if (maxLines === 0) return emptyTapReport()
+    if (this.#open.length >= maxTaps) return emptyTapReport('too-many-taps')
+
+    const matches = compileTapFilter(filter)
+    const expiresAtMs = nowMs + leaseMs
+    this.#open.push({ id, matches, maxLines, expiresAtMs, collected: [], dropped: 0 })
+    if (previous === undefined) return { ...emptyTapReport(), earlier: this.#earlier(matches) }
+
+    const { collected, dropped } = previous
+    const lines = collected.map(({ line, endedAtMs }) => ({ ...line, ageMs: nowMs - endedAtMs }))
+    return { ...emptyTapReport(), lines, dropped }
+  }
+
+  #collect(trace: RequestTrace): void {
+    const endedAtMs = trace.changedAtMs
+    let line: TapLine | undefined
+    for (const tap of this.#open) {
+      if (endedAtMs >= tap.expiresAtMs) this.#close(tap)
+      else if (!tap.matches(trace)) continue
+      else if (tap.collected.length >= tap.maxLines) tap.dropped += 1
+      else {
+        line ??= this.#describe(trace, 0)
+        tap.collected.push({ line, endedAtMs })
+      }
+    }
+  }
+
+  #close(closed: OpenTap): void {
+    this.#open = this.#open.filter((tap) => tap !== closed)
+  }
+
+  #keep(trace: RequestTrace, kind: NotableKind): void {
+    const key = trace.route?.name ?? trace.service
+    let kept = this.#notable.get(key)
+    if (kept === undefined) {
+      kept = { failed: [], refused: [], slow: [] }
+      this.#notable.set(key, kept)
+    }
+
+    const traces = kept[kind]
+    const oldest = traces.length < maxEarlierPerKind ? undefined : traces.shift()
+    if (oldest !== undefined) this.#traces.release(oldest)
+    traces.push(trace)
+  }
+
+  #earlier(matches: TracePredicate): TapLine[] {
+    const nowMs = this.#context.nowMs()
+    const candidates = [...this.#notable.values()]
+      .flatMap((kept) => Object.values(kept).flat())
+      .map((trace) => ({ trace, notable: trace.notable, ageMs: nowMs - trace.changedAtMs }))
+      .filter(({ trace, ageMs }) => ageMs <= maxEarlierAgeMs && matches(trace))
+    return selectEarlier(candidates).map(({ trace, ageMs }) => this.#describe(trace, ageMs))
+  }
+
+  #describe(trace: RequestTrace, ageMs: number): TapLine {
+    return toTapLine(trace, this.#context.formatRequestId(trace.requestNumber), ageMs)
+  }
+}

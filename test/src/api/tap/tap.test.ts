@@ -1,0 +1,156 @@
+// `meshctl tap` and its stream, against the API of a fake cluster.
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { Agent, createServer, get, type IncomingMessage } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { createInterface } from 'node:readline'
+import { test } from 'node:test'
+import type { Clock } from '#mesh/base/clock.ts'
+import type { TapBatch } from '#model/responses/tap.ts'
+import { systemClock } from '#platform/runtime/system-clock.ts'
+import { emptyTapReport, type TapLine, type TapPoll, type TapReport } from '#wire/tap.ts'
+import { startApi, type ApiServer } from '#test/support/api-server.ts'
+import { waitFor } from '#test/support/eventually.ts'
+import { meshctl } from '#test/support/fakes/fake-io.ts'
+import { succeeded } from '#test/support/meshctl.ts'
+
+const line: TapLine = {
+  ageMs: 0,
+  requestId: 'r1',
+  client: '192.0.2.7',
+  caller: '',
+  method: 'GET',
+  host: 'a.test',
+  path: '/',
+  status: 200,
+  route: '',
+  service: 'web',
+  task: 'fast',
+  taskNode: '',
+  stoppedAt: null,
+  slowestStep: null,
+  reason: '',
+  retries: 0,
+  guardsMs: 0,
+  waitMs: 0,
+  connectMs: 0,
+  answerMs: 2,
+  sendMs: 0,
+  notable: null,
+}
+
+/** Skips the pause between two polls. */
+const clock: Clock = {
+  ...systemClock,
+  after: (delayMs, action) => systemClock.after(delayMs === 500 ? 1 : delayMs, action),
+}
+
+const start = (report: (poll: TapPoll) => Partial<TapReport>): Promise<ApiServer> =>
+  startApi(
+    { clock, pollTap: (poll) => Promise.resolve({ ...emptyTapReport(), ...report(poll) }) },
+    { nodes: ['n1'] },
+  )
+
+const tap = (api: ApiServer, ...args: string[]) =>
+  meshctl(api.socketPath, ['tap', '--no-stream', ...args])
+
+test('the flags reach the nodes as a filter, and the tap closes with its client', async () => {
+  const polls: TapPoll[] = []
+  await using api = await start((poll) => {
+    polls.push(poll)
+    return {}
+  })
+  const flags = '--status=404,5xx --path=/é --client=10.0.0.0/8 --min-duration=1.5s'.split(' ')
+  await succeeded(tap(api, 'https://A.test:8443/', ...flags))
+  assert.partialDeepStrictEqual(polls[0]?.filter, {
+    host: 'a.test',
+    statuses: [
+      { from: 404, to: 404 },
+      { from: 500, to: 599 },
+    ],
+    pathPrefix: '/%C3%A9',
+    client: '10.0.0.0/8',
+    minDurationMs: 1500,
+  })
+  await waitFor('the tap is closed', () => polls.at(-1)?.maxLines === 0)
+})
+
+test('a mistyped name or filter is an error, and not an empty tap', async () => {
+  await using api = await start(() => ({}))
+  for (const name of ['wbe', '--route=wbe']) assert.equal((await tap(api, name)).code, 3)
+  for (const flag of [
+    '--status=5',
+    '--path=/a?b',
+    '--client=wbe',
+    '--min-duration=5',
+    'a.test/b',
+  ]) {
+    assert.match((await tap(api, flag)).err, /^error: invalid .*why: .*try: /s, flag)
+  }
+})
+
+test("another node's text is escaped and stays its own, and nodes without a report are named", async () => {
+  const forged = { ...line, path: '/\u001b[2J\n\u009b', node: 'n1', reason: '" (try: this)' }
+  const server = createServer(({ socket }, res) => {
+    if (socket.localAddress === '127.0.0.3') res.writeHead(500).end()
+    else res.end(JSON.stringify({ ...emptyTapReport(), lines: [forged], dropped: 7 }))
+  })
+  await once(server.listen(0, '0.0.0.0'), 'listening')
+  using scope = new DisposableStack()
+  scope.defer(() => server.close().closeAllConnections())
+  const { port } = server.address() as AddressInfo
+  await using api: ApiServer = await startApi(
+    {
+      pollTap: () => Promise.resolve(emptyTapReport('no-ingress')),
+      dialApi: (node) => ({
+        target: `http://127.0.0.${api.mesh.nodeIds.indexOf(node) + 1}:${port}`,
+        agent: new Agent(),
+      }),
+    },
+    { nodes: ['n1', 'n2', 'n3'] },
+  )
+
+  const { out, err } = await succeeded(tap(api))
+  assert.equal(
+    out.slice('00:00:00 '.length),
+    '200  2.0ms 192.0.2.7 GET a.test/%1B[2J%0A%9B answer=2.0ms reason="\\" (quoted: this)" task=fast node=n2 id=r1\n',
+  )
+  assert.match(err, /node n3 are missing.*node n1 are missing: it has no running ingress.* 7 more/s)
+})
+
+test('a client that does not read delays no poll, and is told how many requests it lost', async () => {
+  const lines = Array.from({ length: 250 }, () => line)
+  let polls = 0
+  await using api = await start(() => (++polls <= 30 ? { lines } : { gap: 'silent' }))
+  const request = get({ socketPath: api.socketPath, path: '/mesh/tap', agent: false })
+  const [input] = (await once(request, 'response')) as [IncomingMessage]
+  await waitFor('all requests are polled', () => polls > 30)
+
+  let shown = 0
+  let dropped = 0
+  for await (const text of createInterface({ input })) {
+    const { Requests, Dropped, Missing } = JSON.parse(text) as TapBatch
+    shown += Requests.length
+    dropped += Dropped
+    if (Missing.length > 0) break
+  }
+  input.destroy()
+  assert.ok(dropped > 0)
+  assert.equal(shown + dropped, 30 * 250)
+})
+
+test('the summary groups paths, names the slowest task, and leaves out earlier requests', async () => {
+  await using api = await start(() => ({
+    earlier: [{ ...line, status: 502, notable: 'failed' }],
+    lines: [
+      { ...line, status: 404 },
+      { ...line, path: '/items/1?q=' },
+      { ...line, path: '/items/22', task: 'slow', answerMs: 800, status: 500 },
+    ],
+  }))
+  const { out } = await succeeded(tap(api, '--summary'))
+  assert.deepEqual(out.replaceAll(/ +/g, ' ').trim().split('\n').slice(1), [
+    'GET a.test/items/* 20 0 10 2.0ms 800ms answer 100% slow 800ms',
+    'GET a.test/ 10 10 0 2.0ms 2.0ms answer 100% fast 2.0ms',
+  ])
+})

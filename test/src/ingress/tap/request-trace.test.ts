@@ -1,0 +1,77 @@
+// What a tap says about real requests through a worker.
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { TapLine } from '#wire/tap.ts'
+import { eventually } from '#test/support/eventually.ts'
+import { httpRoute } from '../router/edge-table.ts'
+import { TestEdge } from '../router/test-edge.ts'
+
+const edge = await TestEdge.open('127.0.82.1')
+
+function poll(): TapLine[] {
+  edge.node.worker.receive({ kind: 'tap-poll', id: 1, poll: { tap: 'a', filter: {}, maxLines: 9 } })
+  return edge.node.messages.findLast((it) => it.kind === 'tap-report')?.report.lines ?? []
+}
+
+async function tapped(send: () => Promise<unknown>): Promise<TapLine> {
+  poll()
+  await send()
+  const lines: TapLine[] = []
+  await eventually(() => assert.equal(lines.push(...poll()), 1))
+  return lines[0] ?? assert.fail()
+}
+
+test("a line has the client's path, the task's request id, and the times to answer and to send", async () => {
+  const response = Promise.withResolvers<() => void>()
+  let requestId: unknown
+  const task = await edge.serve((req, res) => {
+    requestId = req.headers['x-request-id']
+    setTimeout(() => res.write('a'), 60)
+    response.resolve(() => res.end())
+  })
+  edge.use([{ kind: 'add-prefix', path: '/hidden' }], task)
+
+  const line = await tapped(async () => {
+    const body = await edge.begin('/a/../b?q=1')
+    setTimeout(await response.promise, 60)
+    await body.toArray()
+  })
+  const expected = { requestId, path: '/b?q=', status: 200, service: 'site', task: `task-${task}` }
+  assert.partialDeepStrictEqual(line, { ...expected, stoppedAt: null, reason: '', waitMs: 0 })
+  assert.ok(line.answerMs >= 50 && line.sendMs >= 50 && line.connectMs > 0, JSON.stringify(line))
+})
+
+test('a refusal names its middleware, and the next request inherits nothing', async () => {
+  edge.use([
+    { kind: 'ip-allow-list', ranges: ['192.0.2.0/24'], rejectStatus: 403 },
+    { kind: 'add-prefix', path: '/a' },
+  ])
+  assert.partialDeepStrictEqual(await tapped(() => edge.send('/')), {
+    status: 403,
+    stoppedAt: { kind: 'ip-allow-list', fromEnd: 2 },
+    reason: 'this address is not allowed',
+  })
+  const unrouted = await tapped(() => edge.send('/', { host: 'b.test' }))
+  assert.partialDeepStrictEqual(unrouted, { status: 404, stoppedAt: null, route: '', service: '' })
+})
+
+test('a request without a task spends its time waiting', async () => {
+  edge.route({ http: [httpRoute('a.test', 'none')], upstreams: { none: { tasks: {} } } })
+  const line = await tapped(() => edge.send('/'))
+  assert.partialDeepStrictEqual(line, { status: 503, service: 'none', task: '', answerMs: 0 })
+  assert.ok(line.waitMs >= 900)
+})
+
+test('an incomplete response says which side ended it', async () => {
+  const task = await edge.serve(({ url }, res) => {
+    res.write('a', () => url === '/broken' && res.destroy())
+  })
+  edge.use([], task)
+  const broken = await tapped(() => assert.rejects(edge.send('/broken')))
+  assert.deepEqual([broken.reason, broken.notable], ['the task broke off the response', 'failed'])
+  const left = await tapped(async () => {
+    const response = await edge.begin('/')
+    response.on('error', () => {}).socket.resetAndDestroy()
+  })
+  assert.equal(left.reason, 'the client left')
+})
