@@ -20,7 +20,7 @@ import {
   soakPlan,
   type TestLane,
 } from './runner/plan.ts'
-import { findUntestedPromises } from './runner/promises.ts'
+import { findUntestedPromises, longPromises, promises } from './runner/promises.ts'
 import { formatCounts, formatFailure, formatTiming, FolderProgress } from './runner/report.ts'
 import { runJob, type JobResult } from './runner/run-job.ts'
 import { jobsOfShard, parseShard } from './runner/shard.ts'
@@ -50,7 +50,8 @@ const allowsSkips = !values.ci && !isLong
 const isVerbose = values.verbose || isLong
 const shard = parseShard(values.shard) ?? exitWithUsage('--shard takes I/N, such as 1/4')
 
-const isWholeCi = values.ci && !isLong && paths.length === 0 && shard.count === 1
+const isWholeTier =
+  !allowsSkips && values.soak.length === 0 && paths.length === 0 && shard.count === 1
 
 function exitWithUsage(message: string): never {
   console.error(message)
@@ -138,10 +139,10 @@ const tests = results.flatMap(({ job, tests }) =>
     file: job.name.includes(' (node)') ? `${test.file} (node)` : test.file,
   })),
 )
-if (isWholeCi) {
+if (isWholeTier) {
   const passed = tests.filter(({ outcome }) => outcome === 'passed').map(({ name }) => name)
   const file = 'test/runner/promises.ts'
-  for (const name of findUntestedPromises(passed)) {
+  for (const name of findUntestedPromises(passed, isLong ? longPromises : promises)) {
     tests.push({ file, root: file, name, outcome: 'failed', reason: '' })
   }
 }

@@ -42,6 +42,13 @@ jobs:
           init-shell: none
       - run: xargs .ci/run <<<"$RUNNER_ARGUMENTS"
         shell: bash
+      - name: Keep the timeline and the logs of the soak test
+        if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: ${{ github.job }}-${{ strategy.job-index }}
+          path: /tmp/meshd-soak-*
+          if-no-files-found: ignore
 
   # The whole long tier, each night. A failure prints the seed that repeats it.
   long:
@@ -55,6 +62,20 @@ jobs:
     container: *container
     env:
       RUNNER_ARGUMENTS: --long --shard ${{ matrix.shard }}/${{ strategy.job-total }}
+    steps: *steps
+
+  # Random actions and faults on a new seed, and the growth of memory; see docs/soak.md.
+  soak:
+    if: github.event_name == 'schedule'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    strategy:
+      fail-fast: false
+      matrix:
+        flags: ['--minutes 90', '--minutes 90 --memory']
+    container: *container
+    env:
+      RUNNER_ARGUMENTS: --long --soak cluster ${{ matrix.flags }}
     steps: *steps
 
   # Fails once Node has a security release that the packages lack.

@@ -63,8 +63,14 @@ export const promises: Readonly<Record<string, string>> = {
   'the package': 'an upgrade keeps tasks, connections, the settings and the files in use',
 }
 
+/** The promises whose test is too slow for CI. A run of the whole long tier fails unless each has passed. */
+export const longPromises: Readonly<Record<string, string>> = {
+  'the cluster converges without help':
+    'after any mix of actions and faults, the cluster converges',
+}
+
 /** Returns the promises that none of the named tests shows. */
-export const findUntestedPromises = (passedTests: readonly string[]): string[] =>
-  Object.entries(promises)
+export const findUntestedPromises = (passedTests: readonly string[], rows = promises): string[] =>
+  Object.entries(rows)
     .filter(([, start]) => !passedTests.some((name) => name.startsWith(start)))
     .map(([promise, start]) => `${promise}: no test named "${start}…" has passed`)

@@ -28,7 +28,8 @@ export function compareUsage(
 
   const names = new Set(early.flatMap(({ figures }) => Object.keys(figures)))
   return [...names].flatMap((name) => {
-    const [before, after] = [medianOf(early, name), medianOf(late, name)]
+    const before = medianOf(early, name)
+    const after = medianOf(late, name)
     if (before === undefined) return []
     const isLevel = after !== undefined && after <= before * maxRatio
     return { line: `${name}: ${before} → ${after ?? 'gone'}`, isLevel }

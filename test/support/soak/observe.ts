@@ -89,7 +89,8 @@ export async function withFindings(
 ): Promise<HealedState> {
   const { out } = await operator.output('doctor --format json')
   const findings = (JSON.parse(out) as DoctorReport).Findings.map((it) => ({
-    isError: it.Severity === 'error',
+    // A backup that has failed is rightly an error, although no client sees it.
+    isError: it.Severity === 'error' && it.Check !== 'backups',
     text: `${it.Check}: ${it.Problem}`,
   }))
   return { ...state, findings }

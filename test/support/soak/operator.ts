@@ -68,8 +68,12 @@ export class SoakOperator {
   }
 
   /** Repeats a command, or another attempt, for longer than any fault lasts. */
-  async insist(command: string, attempt = () => this.run(command)): Promise<void> {
-    const deadlineMs = Date.now() + maxInsistMs
+  async insist(
+    command: string,
+    attempt = () => this.run(command),
+    timeoutMs = maxInsistMs,
+  ): Promise<void> {
+    const deadlineMs = Date.now() + timeoutMs
     while (!(await attempt())) {
       if (this.history.stuckCommands.length > 0) return
       if (Date.now() > deadlineMs) return void this.history.stuckCommands.push(command)

@@ -87,7 +87,7 @@ export class SoakRounds implements AsyncDisposable {
     let lastReason = ''
     for (;;) {
       const isLast = Date.now() >= deadlineMs
-      const missed = await this.#missedGoals(isLast).catch((error: unknown): SoakViolation[] => [
+      const missed = await this.missedGoals(isLast).catch((error: unknown): SoakViolation[] => [
         { check: 'the cluster converges', text: String(error) },
       ])
       if (missed.length === 0 || isLast) {
@@ -137,8 +137,8 @@ export class SoakRounds implements AsyncDisposable {
     await this.cluster[Symbol.asyncDispose]()
   }
 
-  /** The requests and `doctor` cost more than the listings, so they wait until all else holds. */
-  async #missedGoals(isLast: boolean): Promise<SoakViolation[]> {
+  /** Checks the goals once. Unless `isLast`, the costly requests and `doctor` wait until all else holds. */
+  async missedGoals(isLast: boolean): Promise<SoakViolation[]> {
     const missedIn = (state: HealedState): SoakViolation[] =>
       checkGoals(state, this.operator.history).filter((it) => !this.#reported.has(identityOf(it)))
     let state = await observe(this.operator)
@@ -166,7 +166,8 @@ export class SoakRounds implements AsyncDisposable {
     const startMs = Date.now()
     for (const fault of planned.toSorted((a, b) => a.atMs - b.atMs)) {
       const { name, node, peer, atMs, durationMs } = fault
-      const [machine, other] = [this.cluster.machine(node), this.cluster.machine(peer)]
+      const machine = this.cluster.machine(node)
+      const other = this.cluster.machine(peer)
       await sleep(Math.max(0, startMs + atMs - Date.now()))
       this.#note(`fault on ${node}: ${name} (${durationMs} ms, peer ${peer})`)
       await faults[name]?.({ machine, peer: other, hold: () => sleep(durationMs) })

@@ -1,0 +1,120 @@
+// Shows that each check of the soak test can fail. Each row damages a real cluster as a bug would,
+// without the knowledge of the checks.
+import assert from 'node:assert/strict'
+import { existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { eventually, waitFor } from '#test/support/eventually.ts'
+import { ok } from '#test/support/meshctl.ts'
+import type { SoakCheck } from '#test/support/soak/checks.ts'
+import { soakUnavailable } from '#test/support/soak/cluster.ts'
+import type { SoakMachine } from '#test/support/soak/machine.ts'
+import { SoakRounds } from '#test/support/soak/rounds.ts'
+import { clientAddress, image } from '#test/support/soak/stacks.ts'
+
+interface PlantedDamage {
+  /** Does the damage. What it defers runs after the check has failed. */
+  readonly plant: (rounds: SoakRounds, repairs: AsyncDisposableStack) => Promise<unknown>
+  readonly expected: RegExp
+}
+
+const ledgerOf = ({ dir }: SoakMachine): string => join(dir, 'volumes/shop_data/_data/ledger')
+
+/** Waits for a confirmed write to `shop_db`, and returns the machine that has it. */
+async function findHome({ cluster, operator }: SoakRounds): Promise<SoakMachine> {
+  await waitFor('a write', () => operator.history.writes.some((it) => it.service === 'shop_db'))
+  return cluster.machines.find((machine) => existsSync(ledgerOf(machine))) ?? assert.fail()
+}
+
+/** Makes n4 refuse the clients of a published port, which no node can notice. */
+async function refuseClients({ cluster }: SoakRounds, repairs: AsyncDisposableStack) {
+  const machine = cluster.machine('n4')
+  const rule = `ip saddr ${clientAddress} tcp dport 8080 reject with tcp reset`
+  const chain = `chain arriving { type filter hook prerouting priority 0; ${rule}; }`
+  await machine.run('nft', `table ip planted { ${chain}; }`)
+  repairs.defer(async () => void (await machine.run('nft', 'delete table ip planted')))
+}
+
+const damages: Record<SoakCheck, PlantedDamage> = {
+  'no confirmed write is lost': {
+    plant: async (rounds) => writeFileSync(ledgerOf(await findHome(rounds)), ''),
+    expected: /shop_db lacks write/,
+  },
+  'no volume has two writers': {
+    async plant(rounds, repairs) {
+      const { engine } = await findHome(rounds)
+      await engine.docker('run', '-d', '--name=twin', '--volume=shop_data:/data', image)
+      repairs.defer(async () => void (await engine.docker('rm', '-f', 'twin')))
+    },
+    expected: /locked volume/,
+  },
+  'no promised request fails': { plant: refuseClients, expected: /port 8080 on n4/ },
+  'the cluster converges': { plant: refuseClients, expected: /port 8080 on n4/ },
+  'doctor agrees with the clients': { plant: refuseClients, expected: /no error, but port 8080/ },
+  'every accepted operation has ended': {
+    async plant({ operator, cluster }) {
+      await operator.run('config create lost -', { input: '1', sets: { 'config lost': 'exists' } })
+      await ok(cluster.machine('n1'), 'config', 'rm', 'lost')
+    },
+    expected: /config lost is ""/,
+  },
+  'nothing is left over': {
+    async plant({ cluster }, repairs) {
+      const path = join(cluster.machine('n3').dir, 'tmp/meshd-planted')
+      mkdirSync(path)
+      repairs.defer(() => rmSync(path, { recursive: true }))
+    },
+    expected: /n3 has tmp\/meshd-planted/,
+  },
+  'no command stays refused': {
+    plant: ({ operator }) => operator.insist('network rm proxy', undefined, 0),
+    expected: /network rm proxy/,
+  },
+  'no forbidden client gets through': {
+    plant: ({ operator }) => operator.run('service update -d --label-rm mesh.allow shop_db'),
+    expected: /blog_web calls shop_db/,
+  },
+  'no answer comes from the wrong service': {
+    async plant({ operator }) {
+      await operator.run('service update -d --publish-rm 80 shop_web')
+      await operator.run('service update -d --publish-add 8080:80 blog_web')
+    },
+    expected: /port 8080 .* app blog_web/,
+  },
+  'no process dies': {
+    plant: async ({ cluster }) =>
+      process.kill(cluster.machine('n4').ingressPid ?? assert.fail(), 'SIGKILL'),
+    expected: /n4: .*lost the ingress/,
+  },
+  'every manager votes': {
+    async plant(rounds) {
+      await rounds.operator.run('node demote n3')
+      const isWorker = async () =>
+        (await rounds.operator.membership('n3'))?.ControlAvailable === false
+      await waitFor('n3 has no vote', isWorker)
+      await rounds.testVotes(1)
+    },
+    expected: /cannot write without n2/,
+  },
+}
+
+test('each check finds its planted bug', { skip: soakUnavailable() ?? false }, async (t) => {
+  await using rounds = new SoakRounds(() => {})
+  await rounds.start()
+
+  for (const [check, { plant, expected }] of Object.entries(damages)) {
+    await t.test(check, async () => {
+      await using repairs = new AsyncDisposableStack()
+      const reasons = async (): Promise<string> => {
+        const violations = [...(await rounds.missedGoals(true)), ...(await rounds.end())]
+        return violations.flatMap((it) => (it.check === check ? it.text : [])).join('\n')
+      }
+      rounds.begin(false)
+      assert.doesNotMatch(await reasons(), expected)
+
+      rounds.begin(false)
+      await plant(rounds, repairs)
+      await eventually(async () => assert.match(await reasons(), expected), 120_000, 1000)
+    })
+  }
+})
