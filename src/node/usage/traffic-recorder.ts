@@ -192,8 +192,8 @@ export class TrafficRecorder {
     const ports = new Map(this.#ports.summaries(fromMs, endMs))
     for (const { id, open } of [...this.#reports.values()].flatMap(({ counts }) => counts.ports)) {
       const summary = ports.get(id)
-      if (summary)
-        ports.set(id, { ...summary, Current: sumLoads([summary.Current, openLoad(open)]) })
+      if (summary === undefined) continue
+      ports.set(id, { ...summary, Current: sumLoads([summary.Current, openLoad(open)]) })
     }
 
     return {

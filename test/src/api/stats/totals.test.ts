@@ -160,16 +160,18 @@ test("the dashboard's totals equal what a client sent, for every kind of answer"
   const aggregator = new StatsAggregator()
   const readCounts = () => {
     worker.reportCounters()
-    for (const it of messages.splice(0))
+    for (const it of messages.splice(0)) {
       if (it.kind === 'counters') aggregator.report(worker, it.counts)
+    }
     return ingressCountsSchema.parse(aggregator.sum())
   }
   traffic.record(worker, readCounts())
 
-  // The last client leaves before it has a response.
   for (const [request, status, port = edge.port] of exchanges) {
     assert.equal(await statusOf(request, port), status, request)
   }
+
+  // The last client leaves before it has a response.
   const impatient = connect(edge.port, address)
   impatient.write(get('web', '/hang'))
   await hanging.promise
