@@ -20,6 +20,7 @@ const found = z.object({
 /** Validates a `RunRecord`. */
 export const runRecordSchema: z.ZodType<RunRecord> = z.union([
   z.object({ Result: z.literal('needs-stop') }),
+  z.object({ Result: z.literal('uploading') }),
   z.object({
     Result: z.literal('stored'),
     ...snapshot,

@@ -69,10 +69,14 @@ export interface StoredSnapshot extends Pick<Backup, 'ID' | 'AtMs' | 'Bytes'> {
 }
 
 /**
- * What a node gossips about a run: the end of a step, or the request of the backup method `stop`
- * that the volume's tasks be stopped.
+ * What a node gossips about a run: the end of a step, the request of the backup method `stop` that
+ * the volume's tasks be stopped, or that only the upload is left, which disturbs no task.
  */
-export type RunRecord = RunResult | StoredSnapshot | { readonly Result: 'needs-stop' }
+export type RunRecord =
+  | RunResult
+  | StoredSnapshot
+  | { readonly Result: 'needs-stop' }
+  | { readonly Result: 'uploading' }
 
 /**
  * Cuts a list of backups to `maxListedBackups`. The newest verified, good and spared backups stay,

@@ -141,10 +141,13 @@ export function obstacleOf(
     : { what: `its home ${home.name} has not set it up yet` }
 }
 
-const recordOfRun = (
-  body: BackupRepository,
-  { recordOf }: BackupPlanInput,
-): RunRecord | undefined => body.Run && recordOf(body.Run.Node, runRecordKey(body.Run, body))
+/** What a node has reported about a run, apart from its progress. */
+type RunReport = Exclude<RunRecord, { Result: 'uploading' }>
+
+function recordOfRun(body: BackupRepository, { recordOf }: BackupPlanInput): RunReport | undefined {
+  const record = body.Run && recordOf(body.Run.Node, runRecordKey(body.Run, body))
+  return record?.Result === 'uploading' ? undefined : record
+}
 
 /** Whether a restore reads this repository. Retention could remove its backup, or move its data. */
 const isBeingRead = (body: BackupRepository, catalog: CatalogReader): boolean =>
@@ -200,11 +203,16 @@ const hasHadTurn = ({ StartedAtMs }: BackupRun, nowMs: number, turnMs = maxTurnM
   Math.abs(nowMs - StartedAtMs) > turnMs
 
 /**
- * Returns how long a subject's run makes the service's other replicas wait. The method `stop` keeps
- * a replica down for minutes, so the next replica waits for the whole turn.
+ * Whether a subject's run makes the service's other replicas wait. A pause is over when the upload
+ * begins. After the method `stop` the replica still has to start, so the next waits for the whole turn.
  */
-const replicaTurnMs = ({ volume, body }: BackupSubject): number =>
-  !volume || backupSettingsOf(body.Labels ?? {}).method === 'stop' ? maxTurnMs : maxReplicaTurnMs
+function isInTurn({ volume, body }: BackupSubject, { nowMs, recordOf }: BackupPlanInput): boolean {
+  const { Run, Labels = {} } = body
+  if (Run === undefined) return false
+  if (!volume || backupSettingsOf(Labels).method === 'stop') return !hasHadTurn(Run, nowMs)
+  const isUploading = recordOf(Run.Node, runRecordKey(Run, body))?.Result === 'uploading'
+  return !isUploading && !hasHadTurn(Run, nowMs, maxReplicaTurnMs)
+}
 
 /** Whether a step that any manager can perform may be stuck on a former leader. */
 const isOverdueElsewhere = (run: BackupRun, { leader, nowMs }: BackupPlanInput): boolean =>
@@ -309,7 +317,7 @@ function predecessorsOf(
 function afterPruning(
   subject: BackupSubject,
   run: BackupRun,
-  record: RunRecord | undefined,
+  record: RunReport | undefined,
   input: BackupPlanInput,
 ): BackupRepository {
   const { catalog, leader, nowMs } = input
@@ -528,9 +536,7 @@ function startRuns(subjects: readonly BackupSubject[], input: BackupPlanInput): 
   const recent = running.filter(({ body: { Run } }) => Run && !hasHadTurn(Run, nowMs))
   // A long pruning on a manager does not hold up the other volumes of the home.
   const busy = running.filter(({ volume, body }) => !volume || !body.Run?.Pruning)
-  const inTurn = recent.filter(
-    (it) => it.body.Run && !hasHadTurn(it.body.Run, nowMs, replicaTurnMs(it)),
-  )
+  const inTurn = running.filter((it) => isInTurn(it, input))
   const locks = new Set([...inTurn.flatMap(locksOf), ...busy.flatMap((it) => locksOf(it)[0] ?? [])])
   const homes = new Set(recent.flatMap(({ volume }) => volume?.home ?? []))
 

@@ -129,6 +129,7 @@ export class BackupRunner implements AsyncDisposable {
       ),
       open: (item, folder = item.Run.Folder ?? item.Name) =>
         openFolder(item.Target, folder, signal),
+      reportUploading: () => items.forEach((item) => report(item, { Result: 'uploading' })),
       requestStop: (held) => {
         for (const item of held) report(item, { Result: 'needs-stop' })
         return { [Symbol.dispose]: () => held.forEach((item) => report(item, null)) }

@@ -62,6 +62,8 @@ export interface BackupContext extends RunDeps {
   readonly open: (item: RunItem, folder?: string) => Restic
   /** Asks the leader to keep the tasks of these volumes stopped until disposal. */
   readonly requestStop: (items: readonly RunItem[]) => Disposable
+  /** Tells the leader that the run pauses no more tasks, so that other replicas may have theirs. */
+  readonly reportUploading: () => void
 }
 
 /** Creates the error of a run that has nothing to back up. */

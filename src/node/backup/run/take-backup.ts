@@ -45,6 +45,7 @@ export async function takeBackups(
   const ready = items.filter((item) => opened.has(item) && item.Volume !== undefined)
   const byVolume = new Map(ready.map((item) => [item.Volume?.ID, item]))
   const staged = await stageVolumes([...byVolume.values()], context)
+  if (staged.size > 0) context.reportUploading()
   // One time for all, so that `--at` selects the backups that were copied together.
   const starts = [...staged.values()].flatMap((it) =>
     it instanceof Error ? [] : (it.startedAtMs ?? []),

@@ -243,6 +243,20 @@ describe('a run', () => {
     })
   }
 
+  test('that uploads holds up no other replica, unless it has stopped its own', () => {
+    const counts = ['pause', 'stop'].map((method) => {
+      const cluster = new BackupCluster(['n1', 'n2'])
+      for (const at of [0, 1]) cluster.addVolume(`v${at}`, at)
+      cluster.putService('db', ['v0', 'v1'], { 'mesh.backup.method': method })
+      cluster.addTarget()
+      cluster.settle()
+      cluster.settle(minute)
+      cluster.reportRun('v0', { Result: 'uploading' })
+      return cluster.running.filter((it) => it.startsWith('backup v')).length
+    })
+    assert.deepEqual(counts, [2, 1])
+  })
+
   test('that is stuck holds up other nodes for a quarter of an hour, and its own node for longer', () => {
     const cluster = new BackupCluster(Array.from({ length: 9 }, (_, at) => `n${at + 1}`))
     for (let at = 0; at < 9; at++) cluster.addVolume(`v${at}`, at)
