@@ -296,7 +296,11 @@ export class LocalMeshNode implements MeshNode {
   }
 
   isRaftMember(node: NodeId): boolean {
-    return this.#components.roles.isRaftMember(node)
+    return this.#components.roles.memberIdsOf(node).length > 0
+  }
+
+  voters(): readonly NodeId[] | null {
+    return this.#components.roles.voters()
   }
 
   stallError(): MeshError | null {
@@ -322,7 +326,7 @@ export class LocalMeshNode implements MeshNode {
       identity: this.identity,
       catalog: () => this.#source.catalog(),
       barrier: () => this.barrier(),
-      isRaftMember: (node) => this.isRaftMember(node),
+      memberIdsOf: (node) => this.#components.roles.memberIdsOf(node),
     }
   }
 

@@ -84,6 +84,11 @@ export interface MeshNode {
    * false on a worker.
    */
   isRaftMember(node: NodeId): boolean
+  /**
+   * The nodes that count towards the quorum, or null unless this node follows the Raft log. A new
+   * manager is not among them until it has caught up. Each change comes with a delta of the catalog.
+   */
+  voters(): readonly NodeId[] | null
   /** `storage/full` or `storage/hanging` while this manager cannot write its Raft log, or null. */
   stallError(): MeshError | null
 

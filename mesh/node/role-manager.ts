@@ -70,6 +70,11 @@ export class RoleManager {
     return (this.#pending ?? this.#runtime).role
   }
 
+  /** The Raft id that is running or catching up, or zero on a worker. */
+  get startedRaftId(): RaftId {
+    return (this.#pending ?? this.#runtime).raftId
+  }
+
   get isConnected(): boolean {
     return this.#runtime.isConnected()
   }
@@ -79,15 +84,19 @@ export class RoleManager {
   }
 
   get isVoter(): boolean {
-    return this.#runtime.isVoter()
+    return this.voters()?.includes(this.#deps.self) === true
+  }
+
+  voters(): readonly NodeId[] | null {
+    return this.#runtime.voters()
   }
 
   stallError(): MeshError | null {
     return this.#runtime.stallError()
   }
 
-  isRaftMember(node: NodeId): boolean {
-    return this.#runtime.isRaftMember(node)
+  memberIdsOf(node: NodeId): readonly RaftId[] {
+    return this.#runtime.memberIdsOf(node)
   }
 
   /** Calls `listener` after each change of the identity has been saved. */
@@ -125,7 +134,7 @@ export class RoleManager {
     const { role, raftId, certificatePem, caCertificatesPem } = reply
     const trusting = withTrustedRoots(this.#identity, caCertificatesPem)
     const identity = { ...trusting, role, certificatePem }
-    const isNewManager = role === 'manager' && (this.#pending ?? this.#runtime).raftId !== raftId
+    const isNewManager = role === 'manager' && this.startedRaftId !== raftId
     if (isNewManager) return this.#becomeManager(identity, raftId)
     // The identity cannot be saved before the disk returns, and a worker's feed needs none.
     if (role === 'worker' && this.stallError() !== null) await this.#switchToWorker()

@@ -29,14 +29,15 @@ export interface RoleRuntime {
    * Whether the cluster has confirmed the catalog. One that was loaded from disk may be very old.
    */
   isCurrent(): boolean
-  isRaftMember(node: NodeId): boolean
+  /** Returns the Raft ids under which the node is a voter or learner. A worker knows of none. */
+  memberIdsOf(node: NodeId): readonly RaftId[]
   /**
    * Returns `storage/full` or `storage/hanging` while this manager cannot write its Raft log, or
    * null.
    */
   stallError(): MeshError | null
-  /** Whether this node counts towards the quorum. A new manager starts as a learner. */
-  isVoter(): boolean
+  /** See `MeshNode.voters`. */
+  voters(): readonly NodeId[] | null
   stop(): Promise<void>
 }
 
@@ -67,9 +68,9 @@ export function openWorkerRuntime(deps: RoleRuntimeDeps, saved: CatalogDelta | n
     raftId: 0,
     isConnected: () => source.follower.manager() !== null,
     isCurrent: () => source.follower.isCurrent,
-    isRaftMember: () => false,
+    memberIdsOf: () => [],
     stallError: () => null,
-    isVoter: () => false,
+    voters: () => null,
     stop: () => source.stop(),
   }
 }
@@ -105,9 +106,9 @@ export async function openManagerRuntime(
     raftId,
     isConnected,
     isCurrent: isConnected,
-    isRaftMember: (node) => consensus.isRaftMember(node),
+    memberIdsOf: (node) => consensus.memberIdsOf(node),
     stallError: () => consensus.stallError(),
-    isVoter: () => consensus.voters().includes(deps.self),
+    voters: () => (source.current === consensus ? consensus.voters() : null),
     stop: async () => {
       feed.stop()
       await source.stop()

@@ -139,7 +139,13 @@ export function tick(raft: Raft, count = 1): void {
 }
 
 function tickFollower(raft: Raft): void {
-  if (!raft.isPromotable || raft.electionElapsed < raft.randomizedElectionTicks) return
+  if (raft.electionElapsed < raft.randomizedElectionTicks) return
+  if (!raft.isPromotable) {
+    // Unlike in etcd, a learner or a removed node forgets a silent leader, as a voter does by its
+    // campaign. It would otherwise count as connected for ever.
+    raft.lead = 0
+    return
+  }
   raft.electionElapsed = 0
   step(raft, makeMessage('hup', raft.id, { from: raft.id }))
 }

@@ -273,6 +273,11 @@ export class Consensus {
     return this.#group.has(node)
   }
 
+  /** Returns the Raft ids under which the node is a voter or learner. */
+  memberIdsOf(node: NodeId): readonly RaftId[] {
+    return this.#group.idsOf(node)
+  }
+
   /** Returns the nodes that are currently voters. */
   voters(): readonly NodeId[] {
     return this.#group.voters()

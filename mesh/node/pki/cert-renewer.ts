@@ -47,7 +47,7 @@ export interface CertRenewerDeps extends Pick<MeshNodeDeps, 'clock' | 'random' |
   readonly renewAtMs: () => number
   /** Whether the certificate was issued by a clock that was ahead, so that peers refuse it. */
   readonly isNotYetValid: () => boolean
-  /** Whether the node's role in the catalog differs from that in its certificate or in use. */
+  /** Whether the node's role or Raft id in the catalog differs from that in use. */
   readonly hasOtherRole: () => boolean
   /** Whether the catalog's signing CA differs from the certificate's issuer. */
   readonly hasOtherIssuer: () => boolean
@@ -73,6 +73,8 @@ export class CertRenewer {
   readonly #deps: CertRenewerDeps
   readonly #checks: Poller
   #failures = 0
+  /** The reason that the last check found. */
+  #reason: RenewalReason | null = null
   /** How many replies with nothing new have arrived since the node was last connected. */
   #redundantReplies = 0
   #notBeforeMs = 0
@@ -113,9 +115,19 @@ export class CertRenewer {
     const nowMs = clock.monotonicMs()
     this.#disconnectedAtMs = isConnected() ? null : (this.#disconnectedAtMs ?? nowMs)
     if (this.#disconnectedAtMs === null) this.#redundantReplies = 0
-    if (this.#isStopped || this.#isRequesting || nowMs < this.#notBeforeMs) return true
+    if (this.#isStopped || this.#isRequesting) return true
+
     const reason = this.#renewalReason(nowMs)
-    if (reason !== null) void this.#attempt(reason)
+    // A change of role does not inherit the back-off of an earlier outage.
+    if (reason === 'role-changed' && this.#reason !== reason) {
+      this.#failures = 0
+      this.#notBeforeMs = 0
+    }
+    this.#reason = reason
+    if (nowMs < this.#notBeforeMs) return true
+
+    if (reason === null) this.#failures = 0
+    else void this.#attempt(reason)
     return reason !== null || this.#disconnectedAtMs !== null || this.#issuerNotBeforeMs !== null
   }
 

@@ -5,6 +5,7 @@ import type { CatalogReader } from '../../catalog/types.ts'
 import { issuedAtMs } from '../../identity/certificate-authority.ts'
 import { verifyCertificateRequest } from '../../identity/certificate-request.ts'
 import { signNodeCertificate, type CaClientIdentity } from '../../identity/external-ca.ts'
+import type { RaftId } from '../../raft/types.ts'
 import type { RenewalReply, RenewalRequest } from '../../wire/renewal-message.ts'
 import { raftIdOf } from '../consensus/raft-incarnation.ts'
 import type { MeshNodeDeps } from '../mesh-node-options.ts'
@@ -16,7 +17,8 @@ export interface RenewalHandlerDeps extends Pick<MeshNodeDeps, 'policy' | 'clock
   readonly catalog: () => CatalogReader
   /** A linearizable read of the catalog. */
   readonly barrier: () => Promise<void>
-  readonly isRaftMember: (node: NodeId) => boolean
+  /** Returns the Raft ids under which the node is a voter or learner. */
+  readonly memberIdsOf: (node: NodeId) => readonly RaftId[]
 }
 
 /**
@@ -77,8 +79,9 @@ async function issueFromCatalog(
   if (member === undefined) return { kind: 'removed' }
   if (member.peerId !== keys.peerId) return refuse('the keys do not belong to that node')
   const { role, raftId = raftIdOf(node) } = member
-  // Raft needs its votes until it is removed, and with a worker certificate it would stop voting.
-  if (role === 'worker' && deps.isRaftMember(node)) {
+  // Raft needs the votes of a demoted id until it has removed that id. The node would delete its
+  // log, both as a worker and with the id of a later promotion.
+  if (deps.memberIdsOf(node).some((id) => role === 'worker' || id !== raftId)) {
     return { kind: 'wait', reason: 'this node is still a Raft member' }
   }
 

@@ -6,6 +6,7 @@ import { createCertificateRequest } from '../../identity/certificate-request.ts'
 import { isIssuedWith, renewalTimeMs } from '../../identity/node-identity.ts'
 import { requestRenewal } from '../../transport/control/renewal-client.ts'
 import type { RenewalReply, RenewalRequest } from '../../wire/renewal-message.ts'
+import { raftIdsOf } from '../consensus/raft-incarnation.ts'
 import type { MemberRegistry } from '../member-registry.ts'
 import type { MeshNodeDeps } from '../mesh-node-options.ts'
 import type { RoleManager } from '../role-manager.ts'
@@ -72,11 +73,17 @@ function validFromOf(identity: RoleManager['identity']): { ownMs: number; caMs: 
 const localReasons: ReadonlySet<RenewalReason> = new Set(['due', 'not-yet-valid', 'issuer-changed'])
 
 function hasOtherRole({ roles, policy }: RenewalClientDeps): boolean {
-  const catalog = roles.source.catalog()
+  const members = policy.members(roles.source.catalog())
   // An empty catalog says nothing about the role.
-  if (policy.members(catalog).length === 0) return false
+  if (members.length === 0) return false
   const { nodeId, role } = roles.identity
-  return policy.roleOf(catalog, nodeId) !== role || roles.startedRole !== role
+  const member = members.find(({ node }) => node === nodeId)
+  if (member?.role !== role || roles.startedRole !== role) return true
+  if (role === 'worker' || member.raftId === roles.startedRaftId) return false
+
+  // After a demotion and a promotion, only the Raft id differs. An old catalog has an earlier id.
+  const ids = raftIdsOf(nodeId)
+  return ids.indexOf(member.raftId ?? 0) > ids.indexOf(roles.startedRaftId)
 }
 
 /**

@@ -3,6 +3,7 @@ import { X509Certificate, type KeyObject } from 'node:crypto'
 import { mkdirSync, readdirSync, readFileSync, rmdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { issueChain } from '#mesh/identity/certificate-authority.ts'
 import { saveIdentity } from '#mesh/node/node-state.ts'
 import { FsDisk } from '#mesh/storage/fs-disk.ts'
@@ -90,6 +91,37 @@ suite('a node follows its role in the catalog', { concurrency: 2 }, () => {
     await createService(second, 'after its restart')
     await waitFor('the restarted node receives changes', () => has(again, 'after its restart'))
     assert.equal(again.node.role, 'manager')
+  })
+
+  test('a manager that is demoted and promoted at once keeps its old vote while Raft needs it', async () => {
+    await using nodes = new RealNodes()
+    const first = await nodes.bootstrap()
+    const second = await nodes.join(2, 'manager')
+    await (await nodes.join(3, 'manager')).stop()
+    const { node } = first
+    const handleRenewal = node.handleRenewal.bind(node)
+    const replies: string[] = []
+    node.handleRenewal = async (request) => {
+      const reply = await handleRenewal(request)
+      replies.push(reply.kind)
+      return reply
+    }
+    // Raft notices within two election timeouts that node 3 is gone.
+    await sleep(2000)
+
+    await nodes.setRole(second.node.self, 'worker')
+    await nodes.setRole(second.node.self, 'manager')
+    await waitFor('node 2 asks for its new Raft id', () => replies.length > 0)
+    assert.equal(replies[0], 'wait')
+    assert.equal((await createService(first, 'with the old id')).kind, 'applied')
+
+    const before = serial(second)
+    const third = await nodes.start(3)
+    await waitFor('node 2 votes with its new id', () => {
+      return serial(second) !== before && second.node.voters()?.includes(second.node.self) === true
+    })
+    await third.stop()
+    assert.equal((await createService(second, 'with the new id')).kind, 'applied')
   })
 
   test('a promotion that failed to create the Raft log is tried again', async () => {

@@ -28,6 +28,15 @@ test('a demoted manager can write until Raft removes it', async () => {
   await cluster.stop()
 })
 
+test('a manager that has applied its own removal forgets its leader', async () => {
+  const { cluster, leader, follower } = await setUp()
+  await cluster.write(leader, demotionOf(follower))
+  const removed = cluster.consensus(follower)
+  assert.ok(await cluster.runUntil(() => !removed.isRaftMember(idOf(follower))))
+  assert.ok(await cluster.runUntil(() => !removed.isConnected()))
+  await cluster.stop()
+})
+
 test('a stopping manager returns the leader’s result without applying it', async () => {
   const { cluster, leader, follower } = await setUp()
   const release = cluster.disks.get(follower)?.holdSyncs()

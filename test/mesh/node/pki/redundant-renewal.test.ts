@@ -36,3 +36,30 @@ async function countRequests(isRedundant: boolean): Promise<number> {
 test('a disconnected node keeps its certificate at first, unless a reply has news', async () => {
   assert.deepEqual([await countRequests(false), await countRequests(true)], [1, 6])
 })
+
+test('a change of role does not wait for the back-off of an earlier outage', async () => {
+  const clock = new FakeClock()
+  const reasons: string[] = []
+  const isBack = (): boolean => reasons.length >= 8
+  const renewer = new CertRenewer({
+    clock,
+    random: new SeededRandom(1),
+    log: silentLog,
+    renewAtMs: () => Infinity,
+    isNotYetValid: () => false,
+    hasOtherRole: isBack,
+    hasOtherIssuer: () => false,
+    isConnected: isBack,
+    request: async (reason) => {
+      reasons.push(reason)
+      return null
+    },
+    isRedundant: () => false,
+    onIssued: async () => {},
+    onRemoved: () => {},
+  })
+  assert.ok(await clock.runUntil(isBack, 600_000))
+  await clock.run(1000)
+  renewer.stop()
+  assert.equal(reasons.at(-1), 'role-changed')
+})
