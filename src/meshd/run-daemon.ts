@@ -279,6 +279,7 @@ async function startMesh(context: NodeContext) {
   const store = scope.use(new ClusterStore(node))
   scope.use(new TaskConfirmation({ node, store, clock }))
   scope.defer(node.watchProbeResults((contacts) => store.setContacts(contacts)))
+  scope.defer(node.watchCatalog(() => store.setVoters(node.voters())))
   scope.use(
     shutdown.withDeadline('autolock', feedAutolock({ node, store, disk, log: log.child('lock') })),
   )

@@ -51,6 +51,8 @@ export interface Observed {
   readonly dataPath: ReadonlyMap<NodeId, boolean>
   /** Results of the managers' probes. A node without a problem has no entry. */
   readonly contacts: ReadonlyMap<NodeId, NodeContact>
+  /** Raft's voters, if this node knows them. A revision lists a change under `contacts`. */
+  readonly voters?: ReadonlySet<NodeId> | undefined
   /** Verifies the `proof` of a node's record. That is costly, so it is done only on demand. */
   readonly isProofValid?: (node: NodeId, record: VolumeRecord) => boolean
   /** Tells which entries changed since an earlier revision. If absent, any may have. */

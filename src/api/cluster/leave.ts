@@ -1,5 +1,5 @@
-import { sleep } from '#mesh/base/clock.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
+import { nodeById } from '#model/node.ts'
 import { isOnSharedStorage, volumesOf } from '#model/volumes/volume.ts'
 import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import { ApiError } from '../server/api-error.ts'
@@ -10,11 +10,10 @@ import {
   remainingManagers,
   type RemainingManagers,
   updateNodeSpec,
+  waitForRoleChange,
+  waitForVoters,
 } from './node-role.ts'
 import { findNode } from './nodes.ts'
-
-const demotionTimeoutMs = 10_000
-const pollIntervalMs = 100
 
 /**
  * `POST /swarm/leave`. As in Swarm, the response follows the removal of the node's tasks and state.
@@ -63,6 +62,9 @@ async function leaveAsManager(
   warnings: readonly string[],
 ): Promise<void> {
   const { self } = context.deps.node
+  if (isForced) await waitForVoters(context, self)
+  else if (await isDemoted(context)) return finishDemotion(context)
+
   const remaining = remainingManagers(self, context.localView())
   if (!isForced) {
     const why =
@@ -79,6 +81,35 @@ async function leaveAsManager(
     })
   }
   if (hasQuorum(remaining)) await demoteSelf(context)
+}
+
+/** Whether the catalog calls this manager a worker. Another manager may just have written that. */
+async function isDemoted(context: ApiContext): Promise<boolean> {
+  const { node } = context.deps
+  const isWorker = () => nodeById(context.localView().catalog, node.self)?.role === 'worker'
+  if (isWorker() || node.leader().leader === null) return isWorker()
+  await node.barrier().catch((error: unknown) => {
+    if (!(error instanceof MeshError)) throw error
+  })
+  return isWorker()
+}
+
+/**
+ * Waits until this demoted manager has become a worker.
+ *
+ * @throws ApiError 503 if it is still a manager after the wait.
+ */
+async function finishDemotion(context: ApiContext): Promise<void> {
+  const isManager = (): boolean => context.deps.node.role === 'manager'
+  await waitForRoleChange(context, isManager)
+  if (!isManager()) return
+  throw new ApiError({
+    status: 503,
+    code: 'api/is-manager',
+    what: 'this node cannot leave yet, because its demotion is still under way',
+    why: 'it keeps its vote until the other managers have a quorum without it',
+    hint: 'try again in a moment; `meshctl node ls` on another manager shows which are unreachable',
+  })
 }
 
 function leaveHint(remaining: RemainingManagers): string {
@@ -101,7 +132,7 @@ function swarmRefusal(remaining: RemainingManagers): string {
 
 /** Leaves the Raft group, so that the quorum no longer counts this node. Failure is not fatal. */
 async function demoteSelf(context: ApiContext): Promise<void> {
-  const { node, clock, log } = context.deps
+  const { node, log } = context.deps
   try {
     const self = findNode(await context.linearizableView(), 'self', node.self)
     await updateNodeSpec(context, self, { ...self.body.Spec, Role: 'worker' })
@@ -111,8 +142,5 @@ async function demoteSelf(context: ApiContext): Promise<void> {
     log.warn({ err: error }, 'demotion failed; leaving the cluster anyway')
     return
   }
-  const deadlineMs = clock.monotonicMs() + demotionTimeoutMs
-  while (node.role === 'manager' && clock.monotonicMs() < deadlineMs) {
-    await sleep(clock, pollIntervalMs)
-  }
+  await waitForRoleChange(context, () => node.role === 'manager')
 }

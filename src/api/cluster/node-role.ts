@@ -1,4 +1,5 @@
 // Node updates, and the checks that keep a role change from breaking the Raft quorum.
+import { sleep } from '#mesh/base/clock.ts'
 import { nodeId, type NodeId } from '#mesh/base/ids.ts'
 import type { Change } from '#mesh/catalog/types.ts'
 import { nextRaftId } from '#mesh/node/consensus/raft-incarnation.ts'
@@ -13,8 +14,21 @@ import type { ClusterView } from '#model/observed.ts'
 import { updateFromVersion, type ApiContext } from '../server/api-context.ts'
 import { conflict } from '../server/api-error.ts'
 import { findObject, listObjects, type Stored } from '../server/lookup.ts'
-import { isDaemonUp } from '../server/render.ts'
+import { isDaemonUp, isVoting } from '../server/render.ts'
 import { failedPrecondition } from '../server/swarm-errors.ts'
+
+/** Longest wait of a request for an earlier promotion or demotion to take effect. */
+const roleChangeTimeoutMs = 15_000
+const pollIntervalMs = 100
+
+/** Waits, for a bounded time, while a promotion or a demotion is under way. */
+export async function waitForRoleChange(
+  { deps: { clock } }: ApiContext,
+  isUnderWay: () => boolean,
+): Promise<void> {
+  const deadlineMs = clock.monotonicMs() + roleChangeTimeoutMs
+  while (isUnderWay() && clock.monotonicMs() < deadlineMs) await sleep(clock, pollIntervalMs)
+}
 
 /** Returns the name that the operator gave a node, or else its hostname. */
 export const nodeNameOf = ({ body }: Stored<Node>): string =>
@@ -34,6 +48,7 @@ export async function updateNodeSpec(
   const find = ({ catalog }: ClusterView) => findObject(catalog, 'node', id, nodeNameOf)
   const current = context.deps.view()
   if (spec.Role === 'manager') await checkDialable(find(current), current, context.deps.node.self)
+  else if (find(current).body.Spec.Role === 'manager') await waitForVoters(context, id)
   await updateFromVersion(context, { version, find }, (node, view) => {
     const isDemotion = node.body.Spec.Role === 'manager' && spec.Role === 'worker'
     const body = withNewSpec(withSpec(node, spec, view))
@@ -123,6 +138,15 @@ function withSpec(node: Stored<Node>, spec: NodeSpec, view: ClusterView): Node {
   )
 }
 
+/** Waits while the quorum without `leavingId` needs managers that are up and do not vote yet. */
+export const waitForVoters = (context: ApiContext, leavingId: string): Promise<void> =>
+  waitForRoleChange(context, () => {
+    const view = context.deps.view()
+    const remaining = remainingManagers(leavingId, view)
+    const up = otherManagers(leavingId, view).filter((manager) => isDaemonUp(manager, view))
+    return !hasQuorum(remaining) && up.length >= remaining.quorum
+  })
+
 /** Refuses a demotion unless the remaining managers have a quorum without the node. */
 function checkDemotion(node: Stored<Node>, view: ClusterView): void {
   const remaining = remainingManagers(node.id, view)
@@ -148,23 +172,26 @@ export interface RemainingManagers {
   readonly total: number
   /** How many of the remaining managers must agree on a change. */
   readonly quorum: number
-  /** The sorted names of the remaining managers whose daemon is up. */
+  /** The sorted names of the remaining managers that vote. */
   readonly reachable: readonly string[]
   readonly unreachable: readonly string[]
 }
 
 /** Counts the managers other than `leavingId`, by reachability. */
 export function remainingManagers(leavingId: string, view: ClusterView): RemainingManagers {
-  const others = listObjects(view.catalog, 'node').filter(
-    ({ id, body }) => body.Spec.Role === 'manager' && id !== leavingId,
-  )
+  const others = otherManagers(leavingId, view)
   return {
     total: others.length,
     quorum: Math.floor(others.length / 2) + 1,
-    reachable: names(others.filter((manager) => isDaemonUp(manager, view))),
-    unreachable: names(others.filter((manager) => !isDaemonUp(manager, view))),
+    reachable: names(others.filter((manager) => isVoting(manager, view))),
+    unreachable: names(others.filter((manager) => !isVoting(manager, view))),
   }
 }
+
+const otherManagers = (leavingId: string, { catalog }: ClusterView): Stored<Node>[] =>
+  listObjects(catalog, 'node').filter(
+    ({ id, body }) => body.Spec.Role === 'manager' && id !== leavingId,
+  )
 
 const names = (nodes: readonly Stored<Node>[]): string[] => nodes.map(nodeNameOf).sort()
 

@@ -324,7 +324,8 @@ async function examine(context: ApiContext): Promise<Examination> {
     const transition =
       transitionOf(observed, id, context.deps.clock.nowMs()) ??
       (isPresent(presenceOf(observed, id)) ? transitions.get(id) : undefined)
-    return { id, name, role, isFollowing, diskFault, diskPressure, refusedName, transition, result }
+    const raft = { isFollowing, isVoter: context.localView().observed.voters?.has(id) }
+    return { id, name, role, ...raft, diskFault, diskPressure, refusedName, transition, result }
   })
 
   const nowMs = context.deps.clock.nowMs()

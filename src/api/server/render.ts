@@ -102,7 +102,7 @@ function managerStatus(
 ): ApiManagerStatus {
   return {
     Leader: stored.id === leader || undefined,
-    Reachability: isDaemonUp(stored, view) ? 'reachable' : 'unreachable',
+    Reachability: reachabilityOf(stored, view, leader),
     Addr: apiAddress(stored.body),
   }
 }
@@ -116,6 +116,25 @@ export const apiAddress = ({ ManagerStatus, Mesh }: Node): string =>
  */
 export const isDaemonUp = (stored: Stored<Node>, view: ClusterView): boolean =>
   isPresent(presenceOf(view.observed, nodeId(stored.id))) || nodeState(stored, view) !== 'down'
+
+/** Whether a manager takes part in the quorum: it is up, is a Raft voter, and follows a leader. */
+export function isVoting(stored: Stored<Node>, view: ClusterView): boolean {
+  const { voters, contacts } = view.observed
+  const id = nodeId(stored.id)
+  const isLeftOut = voters?.has(id) === false || contacts.get(id)?.isFollowing === false
+  return isDaemonUp(stored, view) && !isLeftOut
+}
+
+/** Returns a manager's reachability. Without a leader none votes, so it shows which are up. */
+export function reachabilityOf(
+  stored: Stored<Node>,
+  view: ClusterView,
+  leader: NodeId | null,
+): 'reachable' | 'unreachable' {
+  const isFollower = leader !== null && leader !== stored.id
+  const isReachable = isFollower ? isVoting(stored, view) : isDaemonUp(stored, view)
+  return isReachable ? 'reachable' : 'unreachable'
+}
 
 /** Returns a task's status as clients see it. */
 export function taskStatus(stored: Stored<Task>, view: ClusterView): TaskStatus {

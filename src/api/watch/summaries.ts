@@ -34,7 +34,7 @@ import { containersOn } from '../networks/network-users.ts'
 import { asStored } from '../server/lookup.ts'
 import {
   countServiceTasks,
-  isDaemonUp,
+  reachabilityOf,
   isTaskRunning,
   nodeStatus,
   taskStatus,
@@ -54,7 +54,7 @@ export function summarizeNode(
   const { Engine, MeshVersion } = node.body.Description
   const record = view.observed.nodes.get(node.id)
   const { publishAddr = '::', portConflicts = {}, networkError, secretsError } = record ?? {}
-  const reachability = isDaemonUp(stored, view) ? 'reachable' : 'unreachable'
+  const reachability = reachabilityOf(stored, view, leader)
   const managerStatus = node.id === leader ? 'leader' : reachability
 
   return {

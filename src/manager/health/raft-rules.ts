@@ -65,7 +65,9 @@ function checkRaft(examination: Examination, reachability: Reachability): Findin
     managers.some((manager) => reachability.isBlocked('gossip-tcp', id, manager.id))
   return mergeProblems(
     observed.flatMap((node): NodeProblem[] => {
-      const lag = isExplained(node) ? null : lagOf(node, examination)
+      if (isExplained(node)) return []
+      if (node.role === 'manager' && node.isVoter === false) return [withoutVote(node.name)]
+      const lag = lagOf(node, examination)
       if (lag === null) return []
       const what = `${lag}, so it misses changes to services and tasks`
       const hint =
@@ -81,6 +83,13 @@ function lagOf(node: ObservedNode, { self, hasQuorum, appliedIndex }: Examinatio
   const isCutOff = node.id === self ? hasQuorum === false : !node.isFollowing
   return isCutOff ? 'it gets no updates from the leader' : null
 }
+
+const withoutVote = (node: string): NodeProblem => ({
+  node,
+  severity: 'error',
+  what: 'it is a manager but does not vote, so the cluster survives the loss of fewer managers',
+  hint: 'after a promotion, wait until it has caught up; otherwise run `systemctl restart meshd` there, which leaves its tasks running',
+})
 
 const stalled = (nodes: readonly string[]): Finding => ({
   severity: 'error',

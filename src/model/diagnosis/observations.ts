@@ -341,6 +341,8 @@ export interface ExaminedNode {
   readonly role: 'manager' | 'worker'
   /** Whether the node gets catalog updates, as far as the managers' own probes can tell. */
   readonly isFollowing: boolean
+  /** Whether Raft counts the node's vote. Absent if the examining node does not know the voters. */
+  readonly isVoter?: boolean | undefined
   /** What the node gossips about its disk. */
   readonly diskFault?: DiskFault | undefined
   readonly diskPressure?: DiskPressure | undefined

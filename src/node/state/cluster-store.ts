@@ -79,6 +79,7 @@ export class ClusterStore implements Disposable {
   readonly #confirmedEpochs = new Map<NodeId, number>()
   readonly #listeners = new Set<() => void>()
   readonly #unsubscribes: readonly (() => void)[]
+  #voters: ReadonlySet<NodeId> | undefined
   #revision = new Revision<ObservedKey>()
 
   constructor(node: Pick<MeshNode, 'watchCatalog' | 'watchMembers' | 'watchRecords'>) {
@@ -118,6 +119,7 @@ export class ClusterStore implements Disposable {
         restoring: this.#restoring,
         dataPath: this.#dataPath,
         contacts: this.#contacts,
+        voters: this.#voters,
         isProofValid,
         revision: this.#revision,
       },
@@ -160,6 +162,14 @@ export class ClusterStore implements Disposable {
   setContacts(changed: readonly (NodeContact & { readonly node: NodeId })[]): void {
     for (const { node, ...contact } of changed) this.#contacts.set(node, contact)
     if (changed.length > 0) this.#notify(changed.map(({ node }) => ({ map: 'contacts', node })))
+  }
+
+  /** Records Raft's voters, or with null that this node does not know them. */
+  setVoters(voters: readonly NodeId[] | null): void {
+    const changed = [...new Set(voters).symmetricDifference(this.#voters ?? new Set<NodeId>())]
+    if (changed.length === 0) return
+    this.#voters = voters === null ? undefined : new Set(voters)
+    this.#notify(changed.map((node) => ({ map: 'contacts', node })))
   }
 
   [Symbol.dispose](): void {

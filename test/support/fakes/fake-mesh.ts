@@ -53,6 +53,7 @@ export class FakeMesh {
   /** What every node reports as `networkError`. */
   networkError: string | null = null
   readonly contacts = new Map<NodeId, NodeContact>()
+  voters: ReadonlySet<NodeId> | undefined
   readonly #random = new SeededRandom(7)
   readonly #clock: Clock
   readonly #members = new Map<NodeId, Member>()
@@ -95,6 +96,7 @@ export class FakeMesh {
       nodes: new Map(nodesOf(this.#catalog).map((node) => [node.id, this.#recordOf(node)])),
       dataPath: this.dataPath,
       contacts: this.contacts,
+      voters: this.voters,
       isProofValid,
     },
   })

@@ -1,5 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import type { Clock } from '#mesh/base/clock.ts'
+import { systemClock } from '#platform/runtime/system-clock.ts'
 import { nodeId } from '#mesh/base/ids.ts'
 import { nextRaftId, raftIdOf } from '#mesh/node/consensus/raft-incarnation.ts'
 import { gossipKeys } from '#model/cluster/keyring.ts'
@@ -281,6 +283,44 @@ test('a worker can leave, and a manager only with force', async () => {
   assert.match(errorTextOf(last.json), /last manager/)
   assert.equal((await alone.call('POST', '/swarm/leave?force=1')).status, 200)
   assert.equal(leaveCount, 3)
+})
+
+test('a manager that does not vote or follow is unreachable, and no part of a quorum', async () => {
+  await using server = await startApi()
+  const [first, second] = server.mesh.nodeIds
+  assert.ok(first && second)
+  server.mesh.voters = new Set([first, second])
+  server.mesh.contacts.set(second, { isFollowing: false, clockAheadMs: 0 })
+  for (const name of ['n2', 'n3']) {
+    const node = (await server.call('GET', `/nodes/${name}`)).json as RenderedNode
+    assert.equal(node.ManagerStatus.Reachability, 'unreachable')
+  }
+  assert.match(errorTextOf((await server.call('POST', '/swarm/leave')).json), /unreachable: n2, n3/)
+})
+
+/** Starts an API on which `onWait` happens as soon as a request waits for a change of role. */
+async function startWaitingApi(onWait: (server: ApiServer) => void): Promise<ApiServer> {
+  const after: Clock['after'] = (delayMs, action) => {
+    if (delayMs === 100) onWait(server)
+    return systemClock.after(delayMs, action)
+  }
+  const membership = { leave: async () => {}, recover: async () => '' }
+  const server = await startApi({ membership, clock: { ...systemClock, after } })
+  return server
+}
+
+test('a demotion waits for the vote of a manager that has just been promoted', async () => {
+  await using server = await startWaitingApi(({ mesh }) => (mesh.voters = new Set(mesh.nodeIds)))
+  server.mesh.voters = new Set(server.mesh.nodeIds.slice(0, 2))
+  assert.equal((await setRole(server, 'n2', 'worker')).status, 200)
+  assert.equal(server.mesh.voters.size, 3)
+})
+
+test('a leave waits for the end of its node’s demotion', async () => {
+  await using server = await startWaitingApi(({ mesh }) => (mesh.role = 'worker'))
+  await setRole(server, 'n1', 'worker')
+  assert.equal((await server.call('POST', '/swarm/leave')).status, 200)
+  assert.equal(server.mesh.role, 'worker')
 })
 
 test('filters tasks by service, node, name and desired state', async () => {

@@ -34,6 +34,7 @@ interface Faults extends Partial<Examination> {
   /** The nodes that report a hanging disk. */
   readonly filling?: readonly string[]
   readonly hanging?: readonly string[]
+  readonly withoutVote?: string
   readonly size?: number
   readonly isBlocked?: (from: string, to: string, kind: ClusterPortKind) => boolean
   readonly dropsPackets?: (from: string, to: string) => boolean
@@ -92,7 +93,8 @@ function reportOf({ size = 3, isBlocked, dropsPackets, ...faults }: Faults, chec
       : undefined
     const role = at < 3 ? 'manager' : 'worker'
     const state = { diskFault, diskPressure, transition: faults.transitions?.[name] }
-    return { id: name, name, role, isFollowing: true, ...state, result } as const
+    const isVoter = role === 'manager' && name !== faults.withoutVote
+    return { id: name, name, role, isVoter, isFollowing: true, ...state, result } as const
   })
   const caNotAfterMs = nowMs + 999 * dayMs
   const fields = { nowMs, nodes, caNotAfterMs, networks: ['net'], ...faults }
@@ -103,6 +105,13 @@ const findingsOf = (faults: Faults): string[] =>
   reportOf(faults).Findings.map(
     ({ Check, Severity, Problem }) => `${Check} ${Severity}: ${Problem}`,
   )
+
+test('reports a manager that does not vote', () => {
+  assert.match(
+    findingsOf({ size: 4, withoutVote: 'n3' }).join('\n'),
+    /^raft error: .*does not vote.*$/,
+  )
+})
 
 /** An observation in which every text is `text`, as a manager accepts it from a worker. */
 function observationOf(text: string): NodeObservation {
