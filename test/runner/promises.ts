@@ -43,6 +43,8 @@ export const promises: Readonly<Record<string, string>> = {
   'a container that manages the cluster': 'a stand-alone container sees the cluster',
   'images without a registry': 'a stack is built on each kind of engine',
   'a database loses no write': 'PostgreSQL keeps every confirmed write and never runs twice',
+  'the map in Chromium':
+    'the map shows traffic, errors and refused calls, and new figures move nothing',
   'the dashboard in Chromium': 'scaling a service in the browser makes its tiles appear',
   'an address is not an identity':
     'no connection goes to the address of a container that has ended',

@@ -44,6 +44,9 @@ const renderWay = (way: AccessWay): ApiWay => ({
   Port: way.port,
   Kind: way.kind,
   Name: way.name,
+  ...(way.route && {
+    Router: { Name: way.route.linked.name, Protocol: way.route.linked.router.protocol },
+  }),
   Address: way.address,
   Except: restrictedPartsOf(way),
   ClientKind: way.clients.kind,

@@ -11,6 +11,8 @@ export interface ApiWay {
   readonly Port: string
   readonly Kind: 'route' | 'published-port' | 'host-port' | 'network'
   readonly Name: string
+  /** For a route: its router, as in `GET /mesh/routes`. */
+  readonly Router?: Required<Pick<ApiRouter, 'Name' | 'Protocol'>>
   readonly Address: string
   /** The addresses within `Address` that another route guards or refuses. */
   readonly Except: readonly string[]

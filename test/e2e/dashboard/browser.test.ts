@@ -45,7 +45,7 @@ after(async () => {
 
 const poll = <T>(attempt: () => Promise<T>): Promise<T> => eventually(attempt, 120_000, 500)
 const cardOf = (node: string) =>
-  page.locator('.node', { has: page.locator(`h2:text-is("${node}")`) })
+  page.locator('.node', { has: page.locator(`h2 a:text-is("${node}")`) })
 const runningOn = (node: string): Promise<string[]> =>
   cardOf(node).locator('.tile[aria-label^="idle."][aria-label$=": running"]').allTextContents()
 const runningByNode = (): Promise<string[][]> => Promise.all(['n1', 'n2', 'n3'].map(runningOn))

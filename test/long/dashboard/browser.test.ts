@@ -2,9 +2,9 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { after, afterEach, before, test } from 'node:test'
-import axe from 'axe-core'
 import type { Browser, Page, Request } from 'playwright-core'
 import {
+  findViolations,
   launchChromium,
   openTab,
   runDashboard,
@@ -61,6 +61,7 @@ const pages = [
   ['#/services/waiting', 'waiting', '1 task pending'],
   ['#/services/failing', 'failing', 'Task failing.1 failed'],
   ['#/ingress', 'Edge and published ports', 'self-signed'],
+  ['#/map', 'Map', 'web.localhost'],
   ['#/networks', 'Networks', '10.20.0.0/24'],
   ['#/volumes', 'Volumes', 'No kept volumes'],
   ['#/doctor', 'Doctor', 'published-ports'],
@@ -74,14 +75,6 @@ async function forEachPage(check: (hash: string) => Promise<void>): Promise<void
   }
 }
 
-async function findViolations(): Promise<string[]> {
-  await page.evaluate(`if (!window.axe) { ${axe.source} }`)
-  const { violations } = await page.evaluate<axe.AxeResults>('axe.run({ preload: false })')
-  return violations.flatMap(({ id, nodes }) =>
-    nodes.map(({ html, failureSummary }) => `${id}: ${html}: ${failureSummary}`),
-  )
-}
-
 const background = (): Promise<string> =>
   page.evaluate(() => getComputedStyle(document.body).backgroundColor)
 
@@ -89,7 +82,7 @@ test('axe-core finds no violation on any page, in either theme', async () => {
   const backgrounds = new Set<string>()
   for (const colorScheme of ['dark', 'light'] as const) {
     await page.emulateMedia({ colorScheme })
-    await forEachPage(async (hash) => assert.deepEqual(await findViolations(), [], hash))
+    await forEachPage(async (hash) => assert.deepEqual(await findViolations(page), [], hash))
     backgrounds.add(await background())
   }
   assert.equal(backgrounds.size, 2)
@@ -178,7 +171,7 @@ test('the keyboard alone opens a service, scales it, rolls it back and restarts 
   await pressUntilFocused('Tab', 'Scale')
   await page.keyboard.press('Enter')
   await page.getByRole('dialog').waitFor()
-  assert.deepEqual(await findViolations(), [])
+  assert.deepEqual(await findViolations(page), [])
   await page.keyboard.type('4\n')
   await page.getByText('4/4 running').waitFor()
   assert.equal(await focusedName(), 'Scale')

@@ -1,4 +1,5 @@
 // A real `meshctl dashboard`, and Debian's Chromium signed in to it.
+import axe from 'axe-core'
 import { chromium, type Browser, type BrowserContextOptions, type Page } from 'playwright-core'
 import which from 'which'
 import { eventually } from '../eventually.ts'
@@ -73,6 +74,15 @@ export async function openTab(
   })
   await page.goto(address)
   return { page, faults }
+}
+
+/** Returns what axe-core finds against the accessibility of the page. */
+export async function findViolations(page: Page): Promise<string[]> {
+  await page.evaluate(`if (!window.axe) { ${axe.source} }`)
+  const { violations } = await page.evaluate<axe.AxeResults>('axe.run({ preload: false })')
+  return violations.flatMap(({ id, nodes }) =>
+    nodes.map(({ html, failureSummary }) => `${id}: ${html}: ${failureSummary}`),
+  )
 }
 
 /** Goes to a page of the dashboard, such as `#/services`, and waits until all of it has loaded. */

@@ -121,7 +121,9 @@ test('the licences of the bundled libraries are included', () => {
   const text = readFileSync(join(dir, 'THIRD-PARTY-LICENSES'), 'utf8')
   assert.match(text, /^== commander [\d.]+ MIT ==\n\n.*\n*Copyright/m)
   assert.match(text, /^== @libp2p\/gossipsub /m)
-  for (const name of ['preact', 'uplot']) assert.ok(text.includes(`\n== ${name} `), name)
+  for (const name of ['preact', 'uplot', '@dagrejs/dagre']) {
+    assert.ok(text.includes(`\n== ${name} `), name)
+  }
   assert.doesNotMatch(text, /^== esbuild /m)
 })
 

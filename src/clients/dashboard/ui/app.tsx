@@ -1,4 +1,5 @@
 // The frame around every page: navigation, connection state, and the states without a cluster.
+import { useSignalEffect } from '@preact/signals'
 import type { JSX } from 'preact'
 import { useEffect, useRef } from 'preact/hooks'
 import { isSignedOut } from './api.ts'
@@ -9,6 +10,8 @@ import { ClusterPage } from './views/cluster-page.tsx'
 import { DoctorPage } from './views/doctor-page.tsx'
 import { Empty, Loading, Notice, Status } from './views/elements.tsx'
 import { IngressPage } from './views/ingress-page.tsx'
+import { MapPage } from './views/map/map-page.tsx'
+import { NodePage } from './views/node-page.tsx'
 import { NetworksPage } from './views/networks-page.tsx'
 import { ServicePage } from './views/service-page.tsx'
 import { ServicesPage } from './views/services-page.tsx'
@@ -20,9 +23,8 @@ export function App(): JSX.Element {
   const shown = useRef<PageLocation | null>(null)
   const current = page.value
 
+  useSignalEffect(() => void (document.title = `${titleOf(page.value)} · meshd`))
   useEffect(() => {
-    const section = sections.find(({ name }) => name === current?.section)
-    document.title = `${current?.name ?? section?.title ?? 'Dashboard'} · meshd`
     // As after a page load, the keyboard and screen readers continue at the new content.
     if (shown.current !== null) {
       main.current?.focus({ preventScroll: true })
@@ -54,6 +56,13 @@ export function App(): JSX.Element {
         <Content />
       </main>
     </>
+  )
+}
+
+function titleOf(current: PageLocation | null): string {
+  if (current?.section === 'cluster' && current.name !== undefined) return nameOfNode(current.name)
+  return (
+    current?.name ?? sections.find(({ name }) => name === current?.section)?.title ?? 'Dashboard'
   )
 }
 
@@ -136,6 +145,7 @@ function Content(): JSX.Element {
 
 const pages = {
   cluster: ClusterPage,
+  map: MapPage,
   services: ServicesPage,
   ingress: IngressPage,
   networks: NetworksPage,
@@ -144,6 +154,7 @@ const pages = {
 }
 
 function renderPage({ section, name }: PageLocation): JSX.Element {
+  if (section === 'cluster' && name !== undefined) return <NodePage id={name} />
   if (section === 'services' && name !== undefined) return <ServicePage name={name} />
   const Page = pages[section]
   return <Page />

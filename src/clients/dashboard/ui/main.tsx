@@ -7,14 +7,16 @@ import { followCluster, page } from './store.ts'
 import './styles/base.css'
 import './styles/components.css'
 import './styles/views.css'
+import './styles/map.css'
 
 let stopFollowing: (() => void) | null = null
 
-/** Shows the page that the address names. An address with a token starts a session first. */
+/** Shows the page that the address names. An address such as `#token=…&page=map` starts a session first. */
 async function navigate(): Promise<void> {
-  const token = new URLSearchParams(location.hash.slice(1)).get('token')
+  const fields = new URLSearchParams(location.hash.slice(1))
+  const token = fields.get('token')
   if (token !== null) {
-    history.replaceState(null, '', '#/')
+    history.replaceState(null, '', `#/${fields.get('page') ?? ''}`)
     await redeemToken(token)
     stopFollowing?.()
     stopFollowing = null

@@ -3,6 +3,7 @@
 /** The entries of the navigation. */
 export const sections = [
   { name: 'cluster', title: 'Cluster', href: '#/' },
+  { name: 'map', title: 'Map', href: '#/map' },
   { name: 'services', title: 'Services', href: '#/services' },
   { name: 'ingress', title: 'Edge', href: '#/ingress' },
   { name: 'networks', title: 'Networks', href: '#/networks' },
@@ -31,6 +32,12 @@ export function parseLocation(hash: string): PageLocation {
     return { section }
   }
 }
+
+/** Returns the address of a node's page. It has the id, because two nodes can have one name. */
+export const nodeHref = (id: string): string => `#/cluster/${encodeURIComponent(id)}`
+
+/** Returns the address of the map around a service, a container or a server. */
+export const mapHref = (name: string): string => `#/map/${encodeURIComponent(name)}`
 
 /** Returns the address of a service's page. */
 export const serviceHref = (name: string): string => `#/services/${encodeURIComponent(name)}`

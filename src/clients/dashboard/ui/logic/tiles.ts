@@ -73,7 +73,3 @@ export class MoveTracker {
     return moves
   }
 }
-
-/** Returns a service's name without the prefix of its stack. */
-export const nameInStack = ({ Name, Stack }: ServiceSummary): string =>
-  Stack !== undefined && Name.startsWith(`${Stack}_`) ? Name.slice(Stack.length + 1) : Name

@@ -5,9 +5,9 @@ import { useLayoutEffect, useState } from 'preact/hooks'
 import type { NodeSummary, TaskSummary } from '#model/cluster/watch.ts'
 import { countOf, formatNumber, formatPercent, formatSize } from '../logic/format.ts'
 import { healthOfNode, healthOfTask } from '../logic/health.ts'
-import { serviceHref } from '../logic/location.ts'
+import { nodeHref, serviceHref } from '../logic/location.ts'
 import { failingSlots } from '../logic/task-failures.ts'
-import { MoveTracker, nameInStack, placeTiles, unscheduled } from '../logic/tiles.ts'
+import { MoveTracker, placeTiles, unscheduled } from '../logic/tiles.ts'
 import {
   colors,
   nodes,
@@ -104,7 +104,9 @@ function NodeCard(props: { node: NodeSummary; tasks: readonly TaskSummary[]; isD
   return (
     <section class={node.State === 'down' ? 'card node down' : 'card node'} id={`node-${node.ID}`}>
       <div class="node-title">
-        <h2 title={versions}>{node.Name}</h2>
+        <h2 title={versions}>
+          <a href={nodeHref(node.ID)}>{node.Name}</a>
+        </h2>
         <Health of={health} />
       </div>
       <p class="note node-facts">
@@ -175,7 +177,7 @@ function Tiles({ tasks, isDense }: { tasks: readonly TaskSummary[]; isDense: boo
         key={task.ID}
         id={task.ID}
         service={service.Name}
-        name={isDense ? '' : nameInStack(service)}
+        name={isDense ? '' : service.Name}
         slot={task.Slot === undefined ? '' : `.${task.Slot}`}
         state={text}
         class={`tile ${colorOf.get(service.ID)} is-${tone}`}

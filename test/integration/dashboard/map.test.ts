@@ -1,0 +1,81 @@
+// The map and a node's page in Chromium, against the sample cluster of 60 services.
+import assert from 'node:assert/strict'
+import { after, afterEach, before, test } from 'node:test'
+import type { Page } from 'playwright-core'
+import {
+  findViolations,
+  launchChromium,
+  openTab,
+  runDashboard,
+  showPage,
+} from '#test/support/browser/dashboard-browser.ts'
+import { startSampleCluster, type SampleCluster } from '#test/support/browser/sample-cluster.ts'
+
+const scope = new AsyncDisposableStack()
+let cluster: SampleCluster
+let page: Page
+let faults: readonly string[]
+
+before(async () => {
+  cluster = scope.use(await startSampleCluster())
+  await cluster.deploy()
+  cluster.serve()
+  const dashboard = scope.use(await runDashboard(cluster.socketPath))
+  const browser = scope.use(await launchChromium())
+  const options = { reducedMotion: 'reduce', viewport: { width: 900, height: 500 } } as const
+  ;({ page, faults } = await openTab(browser, `${dashboard.address()}&page=map`, options))
+})
+
+afterEach(() => assert.deepEqual(faults, []))
+after(() => scope.disposeAsync())
+
+const vertexOf = (name: string) => page.locator(`.vertex[aria-label^="${name},"]`)
+const readPositions = (): Promise<string[]> =>
+  page
+    .locator('.vertex')
+    .evaluateAll((all) => all.map((it) => JSON.stringify(it.getBoundingClientRect())))
+
+test('the map shows traffic, errors and refused calls, and new figures move nothing', async () => {
+  await vertexOf('blog.example.com').getByText('18 req/s').waitFor()
+  assert.equal(await page.locator('.vertex.workload').count(), 60)
+  assert.equal(await page.locator('.arrow.refused').count(), 2)
+  assert.match(
+    (await vertexOf('blog_web').getAttribute('aria-label')) ?? '',
+    /refused by shop_db on 5432/,
+  )
+
+  const positions = await readPositions()
+  cluster.serve({ failing: 'blog_web', seconds: 60 })
+  await vertexOf('blog.example.com').getByText('100% errors').waitFor()
+  await page.locator('.map-problems').getByText('blog_web:').waitFor()
+  assert.deepEqual(await readPositions(), positions)
+})
+
+test('the keyboard finds a host, and selects the service behind it', async () => {
+  await page.getByLabel('Search the map').fill('blog.example')
+  await vertexOf('shop_web').waitFor({ state: 'detached' })
+  await page.locator('.map-problems a').last().focus()
+  for (const key of ['Tab', 'ArrowRight', 'ArrowRight', 'Enter']) await page.keyboard.press(key)
+  await page.getByRole('heading', { name: 'Map of blog_web' }).waitFor()
+  await vertexOf('shop_db').waitFor()
+})
+
+test('the map is accessible in both themes, and no wider than a phone', async () => {
+  await showPage(page, '#/map', 'Map')
+  for (const colorScheme of ['dark', 'light'] as const) {
+    await page.emulateMedia({ colorScheme })
+    assert.deepEqual(await findViolations(page), [], colorScheme)
+  }
+  await page.setViewportSize({ width: 360, height: 500 })
+  assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 360)
+})
+
+test("a node's page has its links and its tasks, and is accessible", async () => {
+  await showPage(page, '#/', 'Cluster')
+  await page.locator('.node h2').getByText('n3').click()
+  await page.getByRole('row', { name: 'n1 Direct Direct' }).waitFor()
+  await page.getByRole('link', { name: 'shop_web.3' }).waitFor()
+  assert.equal(await page.getByText('shop_web.1').count(), 0)
+  assert.deepEqual(await findViolations(page), [])
+  assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 360)
+})
