@@ -24,7 +24,7 @@ export async function listAccess(
   printWarnings(session, report)
 }
 
-function rowOf({ Except, Guards, IsOpenOnPurpose, Router: _, ...way }: ApiWay): ListingRow {
+function rowOf({ Except, Guards, IsOpenOnPurpose, Router: _router, ...way }: ApiWay): ListingRow {
   const fields = {
     ...way,
     Except: Except.join(','),

@@ -48,8 +48,9 @@ export class MapFigures {
     const isHttpRoute = router?.Protocol === 'http'
     const traffic = port && this.#ports.get(`${port.PublishedPort}/${port.Protocol}`)
     const requests = isHttpRoute ? this.#routes.get(router.Name) : traffic?.Http
-    if (requests)
+    if (requests) {
       return { ...ofRequests(requests), health: healthOfServing(requests.Serving) ?? undefined }
+    }
     if (traffic) return ofConnections(traffic)
 
     if (!isPublic) return plain('only from its node')

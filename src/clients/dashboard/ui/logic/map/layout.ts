@@ -132,8 +132,8 @@ function layOutWith(options: { align?: string }, shape: DiagramShape): DiagramLa
 
   const stacks = new Map<string, MapRect>()
   for (const [stack, members] of Map.groupBy(boxes, (it) => it.stack)) {
-    if (stack !== '')
-      stacks.set(stack, frameOf(members.flatMap(({ id }) => vertices.get(id) ?? [])))
+    if (stack === '') continue
+    stacks.set(stack, frameOf(members.flatMap(({ id }) => vertices.get(id) ?? [])))
   }
 
   const stops = shape.arrows.map(({ id, from, to }) => {
