@@ -109,10 +109,10 @@ test('each check finds its planted bug', { skip: soakUnavailable() ?? false }, a
         const violations = [...(await rounds.missedGoals(true)), ...(await rounds.end())]
         return violations.flatMap((it) => (it.check === check ? it.text : [])).join('\n')
       }
-      rounds.begin(false)
+      rounds.begin()
       assert.doesNotMatch(await reasons(), expected)
 
-      rounds.begin(false)
+      rounds.begin()
       await plant(rounds, repairs)
       await eventually(async () => assert.match(await reasons(), expected), 120_000, 1000)
     })

@@ -62,10 +62,9 @@ const rollBack: ActionStep = (operator, { service, detach }) =>
     sets: { ...versionOf(service, null), [`replicas ${service}`]: null },
   })
 
-/** A move that is not awaited may still fail, and the volume then stays. */
 const moveVolume: ActionStep = (operator, { stack, node, detach }) =>
   operator.run(`volume move ${detach} ${stack}_data ${node}`, {
-    sets: { [`home ${stack}_data`]: detach === '' ? node : null },
+    sets: { [`home ${stack}_data`]: node },
   })
 
 const deployPreview: ActionStep = (operator, { unique, detach }) =>
@@ -170,7 +169,8 @@ export const actions: Readonly<Record<string, SoakAction>> = {
 
   'move a volume': {
     weight: 4,
-    run: moveVolume,
+    // Without the wait, success means that the move was accepted. It must then outlast the faults.
+    run: (operator, draw) => moveVolume(operator, { ...draw, detach: '--detach' }),
     async inverse(operator, draw) {
       // During the copy this cancels the move, and after it the volume moves on.
       const name = `${draw.stack}_data`

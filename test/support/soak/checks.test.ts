@@ -14,7 +14,7 @@ const write = (task: string, startMs: number, endMs = startMs + 1) => ({
 })
 
 const broken = (events: Partial<RoundHistory>): string[] =>
-  checkInvariants({ ...emptyHistory(false), ...events }).map(({ text }) => text)
+  checkInvariants({ ...emptyHistory(), ...events }).map(({ text }) => text)
 
 test('a restore excuses only the writes since its backup began', () => {
   const missingWrites = [write('a', 5), write('a', 15), write('b', 25)]
@@ -47,7 +47,7 @@ const intent = (value: string, startMs: number, isAccepted = true): Intent => ({
 function mayEndAs(role: string, ...intents: Intent[]): boolean {
   const lists = { nodes: [], services: [], networkIds: [], machines: [], operations: [] }
   const state: HealedState = { ...lists, exchanges: [], findings: [], values: { role } }
-  return checkGoals(state, { ...emptyHistory(true), intents }).length === 0
+  return checkGoals(state, { ...emptyHistory(), intents }).length === 0
 }
 
 test('the last accepted command stands, unless another overlaps it or has an unknown result', () => {

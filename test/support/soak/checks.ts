@@ -26,11 +26,11 @@ export const invariants = {
 
   'no process dies': ({ crashes }) => crashes,
 
-  'no promised request fails': ({ hasFaults, exchanges, interrupted }) => {
+  'no promised request fails': ({ faults, exchanges, interrupted }) => {
     const isPromised = ({ probe, node }: ProbeExchange): boolean =>
       probe.isPromised === true &&
       ![node, probe.service, probe.caller ?? ''].some((name) => interrupted.has(name))
-    if (hasFaults) return []
+    if (faults.length > 0) return []
     return exchanges.filter((it) => it.answer === null && isPromised(it)).map(describeExchange)
   },
 
@@ -55,10 +55,12 @@ export const goals = {
     ...unserved(state).map(({ probe, node, outcome }) => `${probe.name} on ${node}: ${outcome}`),
   ],
 
-  'every accepted operation has ended': (state, { intents }) => [
+  'every accepted operation has ended': (state, { intents, faults }) => [
     ...state.operations,
     ...[...Map.groupBy(intents, ({ key }) => key)].flatMap(([key, attempts]) => {
       const value = state.values[key] ?? ''
+      const mayHaveFailed = key.startsWith('home ') && faults.includes('fill the disk')
+      if (mayHaveFailed) return []
       return isPossible(value, attempts) ? [] : `${key} is "${value}", which no last command set`
     }),
     ...state.exchanges.flatMap(({ answer }) => {

@@ -64,7 +64,8 @@ export interface Intent extends TimeSpan {
 
 /** The events of one round. */
 export interface RoundHistory {
-  readonly hasFaults: boolean
+  /** The names of the round's faults. */
+  readonly faults: readonly string[]
   readonly exchanges: ProbeExchange[]
   readonly writes: ConfirmedWrite[]
   /** Confirmed writes, also of earlier rounds, that a later request did not find. */
@@ -82,8 +83,8 @@ export interface RoundHistory {
   readonly indispensable: string[]
 }
 
-export const emptyHistory = (hasFaults: boolean): RoundHistory => ({
-  hasFaults,
+export const emptyHistory = (faults: readonly string[] = []): RoundHistory => ({
+  faults,
   exchanges: [],
   writes: [],
   missingWrites: [],

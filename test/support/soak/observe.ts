@@ -50,7 +50,9 @@ export async function observe(operator: SoakOperator): Promise<HealedState> {
   const operations = [
     ...updates.map(({ Spec, UpdateStatus }) => `${Spec.Name}: ${JSON.stringify(UpdateStatus)}`),
     ...volumes.flatMap(({ Name, Transfer }) => (Transfer ? `${Name}: ${Transfer.Summary}` : [])),
-    ...backups.flatMap(({ Name, Running }) => (Running ? `${Name}: ${Running.Action} runs` : [])),
+    ...backups.flatMap(({ Name, Running }) =>
+      Running ? `${Name}: ${Running.Action} ${Running.ID} runs` : [],
+    ),
     ...(swarm.RootRotationInProgress ? ['the CA is being rotated'] : []),
   ]
 

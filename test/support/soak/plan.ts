@@ -52,7 +52,7 @@ export function planRound(seed: string, round: number, allowsRestarts: boolean):
     return { name, atMs: random.below(windowMs), draw, inverseAfterMs }
   })
 
-  const faultCount = allowsRestarts ? pick([0, 2, 3, 4], random) : 0
+  const faultCount = allowsRestarts ? pick([0, 3, 4, 5], random) : 0
   return {
     actions: planned,
     faults: Array.from({ length: faultCount }, () => drawFault(pick(planned, random), random)),

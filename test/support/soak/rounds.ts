@@ -13,14 +13,16 @@ import { SoakOperator } from './operator.ts'
 import type { PlannedAction, PlannedFault, RoundPlan } from './plan.ts'
 import { databases } from './stacks.ts'
 
-/** The time in which a cluster must reach the goals. It covers the longest back-offs on a busy machine. */
-const healTimeoutMs = 240_000
+/** How long a goal may be missed for one reason. It covers the longest back-offs on a busy machine. */
+const maxStallMs = 240_000
+/** How long goals may be missed for changing reasons. */
+const maxHealMs = 720_000
 const pollMs = 3000
 
 /** Runs rounds on one cluster: actions and faults, then the checks, then a return to the first state. */
 export class SoakRounds implements AsyncDisposable {
   readonly cluster = new SoakCluster()
-  readonly clients = new SoakClients(emptyHistory(true))
+  readonly clients = new SoakClients(emptyHistory())
   /** The operator of the current round. */
   operator: SoakOperator
   readonly #note: (line: string) => void
@@ -44,7 +46,7 @@ export class SoakRounds implements AsyncDisposable {
 
   async run(plan: RoundPlan): Promise<SoakViolation[]> {
     const hasFaults = plan.faults.length > 0
-    this.begin(hasFaults)
+    this.begin(plan.faults.map(({ name }) => name))
     const faultsByNode = Map.groupBy(plan.faults, ({ node }) => node)
     await Promise.all([
       ...plan.actions.map((action) => this.#act(action)),
@@ -63,8 +65,8 @@ export class SoakRounds implements AsyncDisposable {
   }
 
   /** Starts a new history, and the clients. */
-  begin(hasFaults: boolean): void {
-    this.operator = new SoakOperator(this.cluster, emptyHistory(hasFaults), this.#note)
+  begin(faultNames: readonly string[] = []): void {
+    this.operator = new SoakOperator(this.cluster, emptyHistory(faultNames), this.#note)
     this.clients.start(this.operator.history)
   }
 
@@ -82,15 +84,23 @@ export class SoakRounds implements AsyncDisposable {
   }
 
   /** Waits until all goals hold at once. Returns those that are still missed after the timeout. */
-  async awaitGoals(timeoutMs = healTimeoutMs): Promise<SoakViolation[]> {
-    const deadlineMs = Date.now() + timeoutMs
+  async awaitGoals(): Promise<SoakViolation[]> {
+    const deadlineMs = Date.now() + maxHealMs
+    let missedSinceMs = new Map<string, number>()
     let lastReason = ''
     for (;;) {
-      const isLast = Date.now() >= deadlineMs
-      const missed = await this.missedGoals(isLast).catch((error: unknown): SoakViolation[] => [
-        { check: 'the cluster converges', text: String(error) },
-      ])
-      if (missed.length === 0 || isLast) {
+      const nowMs = Date.now()
+      const isOverdue = (): boolean =>
+        nowMs >= deadlineMs || nowMs - Math.min(...missedSinceMs.values()) >= maxStallMs
+      const missed = await this.missedGoals(isOverdue()).catch(
+        (error: unknown): SoakViolation[] => [
+          { check: 'the cluster converges', text: String(error) },
+        ],
+      )
+      missedSinceMs = new Map(
+        missed.map(identityOf).map((it) => [it, missedSinceMs.get(it) ?? nowMs]),
+      )
+      if (missed.length === 0 || isOverdue()) {
         for (const violation of missed) this.#reported.add(identityOf(violation))
         return missed
       }
