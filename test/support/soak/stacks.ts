@@ -45,6 +45,7 @@ printf 'Content-Type: text/plain\r\n\r\n%s\n%s\nend\n' "$body" "$more"
 `
 
 export const imageContents: ImageContents = {
+  programs: ['flock'],
   files: { '/start': start, '/www/cgi-bin/app': handler },
   changes: ['CMD ["/start"]'],
 }
