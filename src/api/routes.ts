@@ -41,6 +41,7 @@ import {
 import { doctorHandlers } from './doctor/handlers.ts'
 import { listAliases } from './edge/alias-status.ts'
 import { inspectEdge, updateEdge } from './edge/edge-settings.ts'
+import { inspectRoute } from './edge/route-details.ts'
 import { listRoutes } from './edge/route-list.ts'
 import { streamEvents } from './events/events.ts'
 import { listImages, readExposedPorts, removeImage } from './images/images.ts'
@@ -178,6 +179,7 @@ const table: { readonly [Name in Exclude<EndpointName, EngineEndpoint>]: Row<Nam
   'GET /mesh/edge/aliases': ['reader', 'no-audit', listAliases],
   'POST /mesh/edge': ['deployer', 'audit', updateEdge],
   'GET /mesh/routes': ['reader', 'no-audit', listRoutes],
+  'GET /mesh/routes/inspect': ['reader', 'no-audit', inspectRoute],
   'GET /mesh/routes/explain': [
     'reader',
     'no-audit',

@@ -5,12 +5,6 @@ import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { parseQuestion } from '#ingress/explain/dry-request.ts'
 import { explainRequest } from '#ingress/explain/explain-request.ts'
 import type { AbsentRoute } from '#ingress/explain/losing-routes.ts'
-import {
-  reportCertificates,
-  type CertificateReport,
-} from '#model/certificates/certificate-report.ts'
-import { servedCertificate } from '#model/certificates/derive-credentials.ts'
-import { demandOf } from '#model/certificates/order-plan.ts'
 import { servedEdgeOf } from '#model/cluster/edge-containers.ts'
 import { selectedNodes } from '#model/cluster/edge-nodes.ts'
 import { buildRoutes, isServed, type LinkedRouter } from '#model/edge/build-routes.ts'
@@ -35,6 +29,7 @@ import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import { badRequest, conflict } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
 import { sendJson } from '../server/request-context.ts'
+import { certificateLookup } from './route-details.ts'
 import { renderRouter, targetsOf } from './route-list.ts'
 
 /** Most losing routes in a response. A host may have thousands. */
@@ -86,7 +81,7 @@ export const explainRoute: ApiHandler<'GET /mesh/routes/explain'> = (context, re
     return { ...route, ...(Router && { Router }) }
   }
   const { Route, OtherRoutes, Upstream, TLS } = explanation
-  const Certificate = TLS && certificateOf(view, TLS.ServerName, context.deps.clock.nowMs())
+  const Certificate = TLS && certificateLookup(view, context.deps.clock.nowMs())(TLS.ServerName)
   sendJson(request, 200, {
     ...explanation,
     Node: nodeName(catalog, table.self),
@@ -193,17 +188,6 @@ function withoutOptions(explanation: RouteExplanation): RouteExplanation {
     Outcome = { ...Outcome, Location: withheld }
   }
   return { ...explanation, Middlewares, Outcome }
-}
-
-/** Reports the certificate that the edge serves for a name. Undefined for the self-signed default. */
-function certificateOf(
-  view: ClusterView,
-  serverName: string,
-  nowMs: number,
-): CertificateReport | undefined {
-  const served = servedCertificate(view.catalog, serverName, nowMs)
-  const reports = reportCertificates(view.catalog, demandOf(view), nowMs)
-  return reports.find(({ ID, IsDefault }) => (served ? ID === served.id : IsDefault))
 }
 
 const nodeName = (catalog: CatalogReader, id: string): string => nodeById(catalog, id)?.name ?? id

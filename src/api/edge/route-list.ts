@@ -26,7 +26,7 @@ import { containerSourcesOf, trustWarnings } from '#model/cluster/proxy-trust.ts
 import type { RouteExamination, UnservedRoute } from '#model/diagnosis/observations.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { servicesOf, servingById, type ServiceView } from '#model/service.ts'
-import type { ApiRouter } from '#model/responses/extensions.ts'
+import type { ApiRouter, RouterAccess } from '#model/responses/extensions.ts'
 import { apiPhrases } from '#model/phrases.ts'
 import { servingContainersOf, type ServingContainers } from '#node/routing/derive-containers.ts'
 import { endpointsOf, serverId } from '#node/routing/derive-edge.ts'
@@ -37,6 +37,7 @@ import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import { sendList } from '../server/streaming.ts'
 import { aliasProblemsOf } from './alias-status.ts'
 import { listingProblemsOf } from './container-nodes.ts'
+import { accessOfRouter } from './router-access.ts'
 
 /**
  * Length at which the text of a problem is cut. A label can be long, and a service can have
@@ -73,9 +74,10 @@ function routeEntries(view: ClusterView, failures: ServerFailures): (() => ApiRo
   if (compiled === null) return []
   const targets = targetsOf(view)
   return [
-    ...compiled.routers.map(
-      (linked) => () => renderRouter(linked, compiled.settings, targets, failures),
-    ),
+    ...compiled.routers.map((linked) => () => ({
+      ...renderRouter(linked, compiled.settings, targets, failures),
+      ...accessOfRouter(compiled, linked),
+    })),
     ...withOwners(compiled, serviceProblems(view.catalog, compiled)).map(
       ([owner, problems]) =>
         (): ApiRouter => ({
@@ -230,7 +232,7 @@ export function renderRouter(
   settings: EdgeSettings,
   { serving, containers }: { serving: ServingTasks; containers: ServingContainers },
   failures: ServerFailures,
-): ApiRouter & Required<Omit<ApiRouter, 'Cause'>> {
+): ApiRouter & Required<Omit<ApiRouter, 'Cause' | keyof RouterAccess>> {
   const { service, router, name, entryPoints, target } = linked
   const upstream = target.kind === 'forward' ? target.upstream : null
   const { open = [], closed = [] } =

@@ -3,9 +3,11 @@ import { RE2JS } from 're2js'
 import { memoize } from '../catalog-object.ts'
 import { listOf } from '../diagnosis/report.ts'
 import type { LinkedRouter } from '../edge/build-routes.ts'
+import type { CompiledEdge } from '../edge/compile.ts'
 import { parseHttpUrl } from '../edge/http-url.ts'
 import type { Middleware } from '../edge/middleware.ts'
 import { exactHostOf, type RuleTerm } from '../edge/rule-overlap.ts'
+import { TlsHosts } from '../edge/tls-hosts.ts'
 import type { AccessGuard } from './way.ts'
 
 /** The guard of a router for whose host another router requires a client certificate. */
@@ -14,6 +16,14 @@ export const certificateGuard: AccessGuard = {
   text: 'client certificate',
   check: { kind: 'certificate' },
 }
+
+/** Returns the hosts for which a router requires and verifies a client certificate. */
+export const verifiedHostsOf: (edge: CompiledEdge) => TlsHosts = memoize(
+  ({ settings, services, routers }: CompiledEdge) => {
+    const verifying = routers.filter((it) => it.requiredCertificate?.isVerified !== false)
+    return new TlsHosts(settings, services, verifying)
+  },
+)
 
 /**
  * Lists the guards of one alternative of a router's rule. A certificate that is not verified is no
@@ -30,7 +40,8 @@ export function guardsOf(linked: LinkedRouter, { conditions }: RuleTerm): Access
   return [...certificate, ...[...ofRule, ...middlewares].flatMap(guardOfStep)]
 }
 
-function guardOfStep(check: Middleware): AccessGuard[] {
+/** Returns the guard that a middleware is, or an empty list. */
+export function guardOfStep(check: Middleware): AccessGuard[] {
   if (check.kind === 'basic-auth') return [{ kind: 'password', text: 'password', check }]
   if (check.kind === 'forward-auth') {
     // The rest of the URL may hold a token.

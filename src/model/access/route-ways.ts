@@ -12,8 +12,8 @@ import {
   publicEntryPointsOf,
 } from '../edge/settings.ts'
 import type { EdgeSettings } from '../edge/settings.ts'
-import { TlsHosts } from '../edge/tls-hosts.ts'
-import { certificateGuard, guardsOf, redirectsAll } from './guards.ts'
+import type { TlsHosts } from '../edge/tls-hosts.ts'
+import { certificateGuard, guardsOf, redirectsAll, verifiedHostsOf } from './guards.ts'
 import { routeAddressOf } from './route-address.ts'
 import type { AccessClients, AccessWay, WayException } from './way.ts'
 
@@ -44,11 +44,11 @@ export class RouteWays {
   readonly #verifiedHosts: TlsHosts
   #reserve = maxFurtherComparisons
 
-  constructor({ settings, services, routers }: CompiledEdge) {
+  constructor(edge: CompiledEdge) {
+    const { settings, routers } = edge
     this.#settings = settings
     this.#index = new RivalIndex(routers.flatMap((linked) => reachOf(linked, settings) ?? []))
-    const verifying = routers.filter((it) => it.requiredCertificate?.isVerified !== false)
-    this.#verifiedHosts = new TlsHosts(settings, services, verifying)
+    this.#verifiedHosts = verifiedHostsOf(edge)
   }
 
   /**

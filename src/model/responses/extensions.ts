@@ -70,8 +70,24 @@ export interface ApiIngressPort {
   readonly Warnings: readonly string[]
 }
 
+/** Which requests reach the targets of a router. Only a router that is served has these fields. */
+export interface RouterAccess {
+  /** What every client must pass, in the words of `meshctl access`. */
+  readonly Guards?: readonly string[]
+  /** An older owner, such as another replica, declares the same router, and stands for both. */
+  readonly IsDuplicate?: true
+  /** It sends every client to HTTPS. */
+  readonly IsRedirect?: true
+  /** The router that gets all its requests instead; with `IsPartial`, only for some of its hosts. */
+  readonly ShadowedBy?: {
+    readonly Name: string
+    readonly Protocol: RouterDeclaration['protocol']
+    readonly IsPartial: boolean
+  }
+}
+
 /** An entry of `GET /mesh/routes`. Without a `Name`, it holds only problems of a service. */
-export interface ApiRouter {
+export interface ApiRouter extends RouterAccess {
   readonly Name?: string
   readonly ServiceID: string
   readonly ServiceName: string

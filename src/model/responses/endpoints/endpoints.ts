@@ -29,6 +29,7 @@ import type { LinkReport, NodeLinks } from '../links.ts'
 import type * as objects from '../objects.ts'
 import type { CreateResult, EmptyResult, WriteResult } from '../objects.ts'
 import type * as recovery from '../recovery.ts'
+import type { RouteDetails } from '../route-details.ts'
 import type { ApiRouteExplanation, RouteQuestion } from '../route-explanation.ts'
 import type { ApiSettings, GivenSetting } from '../settings.ts'
 import type { ApiInfo, ApiVersion, ImageDistribution } from '../system.ts'
@@ -165,6 +166,10 @@ export interface Endpoints extends DataEndpoints {
   'GET /mesh/edge/aliases': { query: Stale; response: extensions.ApiAliasStatus[] }
   'POST /mesh/edge': { body: requests.EdgeChange; response: extensions.EdgeResult }
   'GET /mesh/routes': { query: Stale; response: extensions.ApiRouter[] }
+  'GET /mesh/routes/inspect': {
+    query: Stale & { name: string; protocol?: string }
+    response: RouteDetails
+  }
   /** Says what the edge does with a request. It needs no quorum. */
   'GET /mesh/routes/explain': { query: { request: RouteQuestion }; response: ApiRouteExplanation }
   'GET /mesh/ingress': { query: { errors?: boolean }; response: extensions.ApiIngress[] }

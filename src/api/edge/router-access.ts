@@ -1,0 +1,59 @@
+// Sums up for one router who gets through it: its guards, and the router that shadows it.
+import { memoize } from '#model/catalog-object.ts'
+import { byPrecedence, servedMatcherOf, type LinkedRouter } from '#model/edge/build-routes.ts'
+import type { CompiledEdge } from '#model/edge/compile.ts'
+import { RivalIndex } from '#model/edge/rival-index.ts'
+import { isRedirect, reachOf, takenBy, type RouteReach } from '#model/edge/route-reach.ts'
+import type { RouterAccess } from '#model/responses/extensions.ts'
+import { certificateGuard, guardsOf, verifiedHostsOf } from '#model/access/guards.ts'
+
+/** Most routes with which one host of a route is compared. A host may have thousands. */
+const maxRivals = 64
+
+const indexOf = memoize(
+  ({ routers, settings }: CompiledEdge) =>
+    new RivalIndex(routers.flatMap((linked) => reachOf(linked, settings) ?? [])),
+)
+
+/** Describes which requests reach the targets of one of the edge's routers. */
+export function accessOfRouter(edge: CompiledEdge, linked: LinkedRouter): RouterAccess {
+  if (linked.isDuplicate) return { IsDuplicate: true }
+  const route = reachOf(linked, edge.settings)
+  if (route === null) return {}
+
+  const shadows = route.sites.map((site) => findShadow(indexOf(edge), { ...route, sites: [site] }))
+  const shadow = shadows.find((it) => it !== undefined)
+  const IsPartial = shadows.includes(undefined)
+  return {
+    Guards: guardsOfRoute(edge, route),
+    ...(isRedirect(route) && { IsRedirect: true }),
+    ...(shadow && {
+      ShadowedBy: { Name: shadow.name, Protocol: shadow.router.protocol, IsPartial },
+    }),
+  }
+}
+
+/** Names the guards of the kinds that every alternative of a route's rule has. */
+function guardsOfRoute(edge: CompiledEdge, { linked, sites }: RouteReach): string[] {
+  const byTerm = sites.flat().map((term) => guardsOf(linked, term))
+  const guards = [...Map.groupBy(byTerm.flat(), ({ kind }) => kind)]
+    .filter(([kind]) => byTerm.every((own) => own.some((guard) => guard.kind === kind)))
+    .flatMap(([, ofKind]) => ofKind)
+  if (!linked.requiredCertificate && verifiedHostsOf(edge).hasOnlyProtectedHosts(linked)) {
+    guards.unshift(certificateGuard)
+  }
+  return [...new Set(guards.map(({ text }) => text))]
+}
+
+/** Finds the first router that gets all requests of a route. A redirect loses nothing to another redirect. */
+function findShadow(index: RivalIndex, route: RouteReach): LinkedRouter | undefined {
+  const takesAll = (rival: RouteReach): boolean =>
+    takenBy({ ...rival, matcher: servedMatcherOf(rival.linked, rival.matcher) }, route) === 'all'
+  return index
+    .rivalsOf(route)
+    .filter((rival) => rival.linked !== route.linked && route.pathStart.startsWith(rival.pathStart))
+    .slice(0, maxRivals)
+    .filter((rival) => !(isRedirect(rival) && isRedirect(route)))
+    .sort(byPrecedence)
+    .find(takesAll)?.linked
+}
