@@ -11,15 +11,15 @@ import type { WriteResult } from '#model/responses/objects.ts'
 import type { CallerIdentity } from '#model/cluster/watch.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import { withForcedUpdate, withReplicas } from '#model/service.ts'
-import { listSpecFields } from '#model/spec-changes.ts'
 import type { EdgeSummary } from '#model/responses/extensions.ts'
 import { readFields, refusal, sendValue } from './messages.ts'
+import { hideRuleValues, listShownFields } from './shown-labels.ts'
 
 /** The pattern of an id or a name in a path. It cannot hold a slash, a dot or an escape. */
 const name = String.raw`\w[\w-]*`
 const anyOf = (...patterns: string[]): RegExp => new RegExp(`^/(?:${patterns.join('|')})$`)
 
-/** The responses that are passed on as they are. */
+/** The responses that are passed on with all their fields. */
 const documents = [
   'GET /mesh/access',
   'GET /mesh/addresses',
@@ -32,6 +32,7 @@ const documents = [
   'GET /mesh/notifications',
   'GET /mesh/routes',
   'GET /mesh/routes/explain',
+  'GET /mesh/routes/inspect',
   'GET /mesh/settings',
   'GET /mesh/stats',
   'GET /mesh/stats/nodes/{}',
@@ -47,6 +48,8 @@ export type ProxiedRead = (typeof documents)[number] | `GET /mesh/${'whoami' | '
 
 const documentPaths = anyOf(...documents.map((it) => it.slice('GET /'.length).replace('{}', name)))
 const logPaths = anyOf(`(?:services|tasks)/${name}/logs`)
+/** The documents that may quote the rules of routers. */
+const rulePaths = anyOf('mesh/routes(?:/explain)?')
 const specPath = anyOf(`services/(${name})/spec`)
 const actionPaths = anyOf(`services/(${name})/(scale|restart|rollback|promote|wake)`)
 
@@ -104,18 +107,19 @@ export async function proxyApiCall(
       const summary: EdgeSummary = { Enabled, EntryPoints, ...(Constraints && { Constraints }) }
       return sendValue(res, 200, summary)
     }
-    if (path === '/mesh/doctor') return sendValue(res, 200, await client.call('GET /mesh/doctor'))
+    if (path === '/mesh/doctor') return sendRedacted(res, await client.call('GET /mesh/doctor'))
+    if (rulePaths.test(path)) return sendRedacted(res, await client.http.call(read))
     const [, specOf] = specPath.exec(path) ?? []
     if (specOf !== undefined) {
       const { Spec } = await client.call('GET /services/{}', specOf)
-      return sendValue(res, 200, listSpecFields(Spec))
+      return sendValue(res, 200, listShownFields(Spec))
     }
 
     // Documents and streams that are passed on.
     if (documentPaths.test(path)) return sendValue(res, 200, await client.http.call(read))
     if (logPaths.test(path)) return relay(client, read, res)
     if (path === '/events') return relay(client, { ...call, query: ofCluster(query) }, res)
-    if (path === '/mesh/watch') {
+    if (path === '/mesh/watch' || path === '/mesh/tap') {
       return relay(client, { ...call, timeoutMs: watchTimeoutMs }, res)
     }
   }
@@ -142,6 +146,12 @@ function ofCluster(query: Record<string, string>): Record<string, string> {
   if (filters === null) throw refusal(400, 'bad-request', 'filters must be a JSON object')
   return { ...query, filters: JSON.stringify({ ...filters, scope: ['swarm'] }) }
 }
+
+/** Sends a document without the values of header fields and queries in the rules that it quotes. */
+const sendRedacted = (res: ServerResponse, document: unknown): void =>
+  sendValue(res, 200, document, (_, value) =>
+    typeof value === 'string' ? hideRuleValues(value) : value,
+  )
 
 async function relay(client: MeshClient, call: ApiCall, res: ServerResponse): Promise<void> {
   const closed = new AbortController()

@@ -29,9 +29,14 @@ export async function readFields(req: IncomingMessage): Promise<Record<string, u
   )
 }
 
-/** Sends a complete JSON response. */
-export function sendValue(res: ServerResponse, status: number, value: unknown): void {
-  res.writeHead(status, { 'content-type': 'application/json' }).end(JSON.stringify(value))
+/** Sends a complete JSON response. `replacer` is that of `JSON.stringify`. */
+export function sendValue(
+  res: ServerResponse,
+  status: number,
+  value: unknown,
+  replacer?: (key: string, value: unknown) => unknown,
+): void {
+  res.writeHead(status, { 'content-type': 'application/json' }).end(JSON.stringify(value, replacer))
 }
 
 /** Sends an error, or cuts off a response that has begun. An unreachable cluster is a 502. */

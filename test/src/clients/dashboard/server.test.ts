@@ -139,6 +139,53 @@ test('lists a spec without the values that may be passwords', async () => {
   assert.doesNotMatch(body, /MARKER/)
 })
 
+test('shows routing labels and rules, without credentials and values of header fields', async () => {
+  await using api = await startApi()
+  const middleware = 'traefik.http.middlewares'
+  const shown = {
+    'com.docker.stack.namespace': 'shop',
+    'traefik.enable': 'true',
+    'traefik.http.routers.a.tls.domains[0].main': 'a.test',
+    'traefik.http.services.a.loadBalancer.server.port': '80',
+    [`${middleware}.a.redirectregex.regex`]: '^https?://a',
+  }
+  const Labels = {
+    ...shown,
+    'traefik.http.routers.a.rule':
+      'Host(`a.test`) && Header(`X-Key`, `)MARKER`) && Query("k", "\\")MARKER")',
+    'traefik.http.routers.b.rule': 'Host(`a.test`) && Query(`k=MARKER`)',
+    'traefik.http.services.a.loadbalancer.healthcheck.headers.path': 'MARKER',
+    [`${middleware}.b.basicauth.users`]: 'me:MARKER',
+    [`${middleware}.c.headers.customRequestHeaders.realm`]: 'MARKER',
+    [`${middleware}.d.forwardauth.address`]: 'http://me:MARKER@login/?key=MARKER',
+    [`${middleware}.d.forwardauth.tls.key`]: 'MARKER',
+    [`${middleware}.e.ratelimit.redis.password`]: 'MARKER',
+    [`${middleware}.chain.plugin.chain.key`]: 'MARKER',
+  }
+  await api.call('POST', '/mesh/edge', { Enabled: true })
+  await api.call('POST', '/services/create', {
+    Name: 'web',
+    Labels,
+    TaskTemplate: { ContainerSpec: { Image: 'img' } },
+  })
+  await using browser = await signedIn([api])
+
+  const fields: unknown = JSON.parse((await browser.call('/api/services/web/spec')).body)
+  for (const [label, value] of Object.entries(shown)) {
+    assert.partialDeepStrictEqual(fields, [{ field: `Labels.${label}`, value }])
+  }
+  const question = encodeURIComponent('{"URL":"https://a.test/"}')
+  for (const path of [
+    'services/web/spec',
+    'mesh/routes',
+    `mesh/routes/explain?request=${question}`,
+  ]) {
+    const { body } = await browser.call(`/api/${path}`)
+    assert.match(body, /Header\(`X-Key`, \[hidden]\) && Query/)
+    assert.doesNotMatch(body, /MARKER/)
+  }
+})
+
 test('scales, restarts and rolls back, and keeps the rest of the spec', async () => {
   await using api = await startApi()
   await api.call('POST', '/services/create', fullSpec)
