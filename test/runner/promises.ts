@@ -46,6 +46,8 @@ export const promises: Readonly<Record<string, string>> = {
   'the map in Chromium':
     'the map shows traffic, errors and refused calls, and new figures move nothing',
   'the dashboard in Chromium': 'scaling a service in the browser makes its tiles appear',
+  'the dashboard shows why a route is slow':
+    'the pages of routes name a shadowed route, a slow replica and a slow login',
   'an address is not an identity':
     'no connection goes to the address of a container that has ended',
   'a deploy says what opens': 'a deploy says what opens and closes',

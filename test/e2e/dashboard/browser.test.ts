@@ -3,12 +3,14 @@ import assert from 'node:assert/strict'
 import { after, afterEach, before, test } from 'node:test'
 import type { Browser, Page } from 'playwright-core'
 import {
+  findViolations,
   launchChromium,
   openTab,
   runDashboard,
   showPage,
   type RunningDashboard,
 } from '#test/support/browser/dashboard-browser.ts'
+import { plantRouteFaults } from '#test/support/browser/faulty-routes.ts'
 import { DaemonCluster, type Daemon } from '#test/support/daemon.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { get } from '#test/support/http.ts'
@@ -122,10 +124,34 @@ test('markup in names, labels and log lines stays text, and no variable is shown
   assert.doesNotMatch(await page.content(), /hunter2/)
   await showPage(page, '#/ingress', 'Edge and published ports')
   await page.getByText('listening on every node').first().waitFor()
+  await showPage(page, '#/routes', 'Routes')
   await page.getByRole('heading', { name: 'Label problems' }).waitFor()
-  await page.locator('.endpoint', { hasText: markup }).waitFor()
+  await page.locator('.route-link', { hasText: markup }).click()
+  await page.locator('.rule', { hasText: markup }).waitFor()
   await showPage(page, `#/services/${encodeURIComponent(markup)}`, `There is no service ${markup}`)
   assert.equal(await page.locator('#injected').count(), 0)
+})
+
+test('the pages of routes name a shadowed route, a slow replica and a slow login', async () => {
+  const visit = await plantRouteFaults(nodes[0], 18180)
+  await showPage(page, '#/routes', 'Routes')
+  await page.getByRole('row', { name: /staff.test.*login at store/ }).waitFor()
+  await page.getByRole('searchbox').fill('http://store.test/cart/1')
+  await page.getByText('cart: matches, but has the lower priority').waitFor()
+  await page.getByRole('cell', { name: 'Shadowed by store' }).getByRole('link').click()
+
+  await page.getByText('Waiting for requests').waitFor()
+  await poll(async () => {
+    await visit('store.test', '/?q=hunter2')
+    assert.ok(await page.getByText('store.2 is slower than the other replicas').isVisible())
+  })
+  assert.doesNotMatch(await page.content(), /hunter2/)
+
+  // These requests end before the page opens.
+  await visit('staff.test')
+  await showPage(page, '#/routes/staff', 'staff')
+  await page.locator('.stage-item', { hasText: /^sso.*slow/ }).waitFor()
+  assert.deepEqual(await findViolations(page), [])
 })
 
 test('the tiles of a killed node move to the other nodes', async () => {

@@ -11,6 +11,7 @@ import {
   showPage,
   type RunningDashboard,
 } from '#test/support/browser/dashboard-browser.ts'
+import { plantRouteFaults } from '#test/support/browser/faulty-routes.ts'
 import { DaemonCluster, waitUntilUp, type Daemon } from '#test/support/daemon.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { lines, ok } from '#test/support/meshctl.ts'
@@ -38,6 +39,8 @@ before(async () => {
   await create('failing --restart-condition none none false')
   await run('notify add --name dead http://127.0.0.1:1/')
   await manager.meshctl('notify', 'test')
+  const visit = await plantRouteFaults(manager, 18180)
+  await visit('staff.test')
   browser = await launchChromium()
   dashboard = await runDashboard(manager.socketPath)
   ;({ page, faults } = await openTab(browser, dashboard.address(), { reducedMotion: 'reduce' }))
@@ -60,6 +63,10 @@ const pages = [
   ['#/services/db', 'db', 'Open connections'],
   ['#/services/waiting', 'waiting', '1 task pending'],
   ['#/services/failing', 'failing', 'Task failing.1 failed'],
+  ['#/routes', 'Routes', 'Shadowed'],
+  ['#/routes/staff', 'staff', 'Where the time went'],
+  ['#/routes?search=web.localhost', 'Routes', 'gets the request'],
+  ['#/routes/cart', 'cart', 'This route is shadowed'],
   ['#/ingress', 'Edge and published ports', 'self-signed'],
   ['#/map', 'Map', 'web.localhost'],
   ['#/networks', 'Networks', '10.20.0.0/24'],
@@ -94,6 +101,15 @@ test('a failing receiver is a notice, and the doctor page has the alerts', async
   await showPage(page, '#/doctor', 'Doctor')
   await page.getByRole('group', { name: 'Receivers' }).getByText('ECONNREFUSED').waitFor()
   await page.getByRole('group', { name: 'Alerts' }).getByText('waiting cannot be placed').waitFor()
+})
+
+test("the doctor's tab counts its findings, which link to their services", async () => {
+  await page
+    .getByRole('navigation')
+    .getByRole('link', { name: /^Doctor ?\d+$/ })
+    .click()
+  await page.getByRole('link', { name: 'Service waiting' }).first().click()
+  await page.getByText('1 task pending').waitFor()
 })
 
 test('the doctor page has the settings that are not defaults', async () => {

@@ -7,12 +7,14 @@ import { sections, type PageLocation } from './logic/location.ts'
 import { caller, cluster, connectionError, nameOfNode, page } from './store.ts'
 import { theme, toggleTheme } from './theme.ts'
 import { ClusterPage } from './views/cluster-page.tsx'
-import { DoctorPage } from './views/doctor-page.tsx'
+import { DoctorPage, FindingCount } from './views/doctor-page.tsx'
 import { Empty, Loading, Notice, Status } from './views/elements.tsx'
 import { IngressPage } from './views/ingress-page.tsx'
 import { MapPage } from './views/map/map-page.tsx'
 import { NodePage } from './views/node-page.tsx'
 import { NetworksPage } from './views/networks-page.tsx'
+import { RoutePage } from './views/routes/route-page.tsx'
+import { RoutesPage } from './views/routes/routes-page.tsx'
 import { ServicePage } from './views/service-page.tsx'
 import { ServicesPage } from './views/services-page.tsx'
 import { VolumesPage } from './views/volumes-page.tsx'
@@ -47,6 +49,7 @@ export function App(): JSX.Element {
           {sections.map(({ name, title, href }) => (
             <a key={name} href={href} aria-current={name === current?.section ? 'page' : undefined}>
               {title}
+              {name === 'doctor' && cluster.value !== null && <FindingCount />}
             </a>
           ))}
         </nav>
@@ -147,6 +150,7 @@ const pages = {
   cluster: ClusterPage,
   map: MapPage,
   services: ServicesPage,
+  routes: RoutesPage,
   ingress: IngressPage,
   networks: NetworksPage,
   volumes: VolumesPage,
@@ -156,6 +160,7 @@ const pages = {
 function renderPage({ section, name }: PageLocation): JSX.Element {
   if (section === 'cluster' && name !== undefined) return <NodePage id={name} />
   if (section === 'services' && name !== undefined) return <ServicePage name={name} />
+  if (section === 'routes' && name !== undefined) return <RoutePage name={name} />
   const Page = pages[section]
   return <Page />
 }

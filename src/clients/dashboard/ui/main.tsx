@@ -6,6 +6,7 @@ import { parseLocation } from './logic/location.ts'
 import { followCluster, page } from './store.ts'
 import './styles/base.css'
 import './styles/components.css'
+import './styles/routes.css'
 import './styles/views.css'
 import './styles/map.css'
 

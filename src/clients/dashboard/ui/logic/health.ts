@@ -127,10 +127,29 @@ function healthOfReplicas(
   if (isFailing) return { tone: 'bad', text: 'Failing' }
 
   const hasError = tasks.some((task) => task.State === 'running' && isWanted(task) && task.Err)
+  if (running < desired && !hasError && running + countNewReplicas(tasks, nowMs) >= desired) {
+    return { tone: 'busy', text: 'Scaling up' }
+  }
   if (running < desired || hasError) return { tone: 'warn', text: 'Degraded' }
   if (desired === 0) return { tone: 'idle', text: 'No tasks' }
   if (update === 'rollback_completed') return { tone: 'warn', text: 'Rolled back' }
   return { tone: 'good', text: 'Running' }
+}
+
+/** How long a new replica may take to start before its service counts as degraded. */
+const maxStartMs = 5 * 60_000
+
+/** Counts the tasks that are starting without trouble, and that replace no other task. */
+function countNewReplicas(tasks: readonly TaskSummary[], nowMs: number): number {
+  const isStarting = (task: TaskSummary): boolean =>
+    isWanted(task) &&
+    !hasEnded(task) &&
+    task.State !== 'running' &&
+    !task.Err &&
+    nowMs - task.CreatedAtMs < maxStartMs
+  const kept = tasks.filter(({ DesiredState }) => DesiredState !== 'remove')
+  const slots = Map.groupBy(kept, ({ Slot, NodeID }) => Slot ?? NodeID)
+  return [...slots.values()].filter((slot) => slot.every(isStarting)).length
 }
 
 const endStates = new Set(['complete', 'shutdown', 'failed', 'rejected', 'remove', 'orphaned'])

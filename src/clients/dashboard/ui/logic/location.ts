@@ -5,6 +5,7 @@ export const sections = [
   { name: 'cluster', title: 'Cluster', href: '#/' },
   { name: 'map', title: 'Map', href: '#/map' },
   { name: 'services', title: 'Services', href: '#/services' },
+  { name: 'routes', title: 'Routes', href: '#/routes' },
   { name: 'ingress', title: 'Edge', href: '#/ingress' },
   { name: 'networks', title: 'Networks', href: '#/networks' },
   { name: 'volumes', title: 'Volumes', href: '#/volumes' },

@@ -1,14 +1,13 @@
-// The findings of `meshctl doctor`. Every node runs probes for them, so the page does not poll.
+// The findings of `meshctl doctor`.
 import type { JSX } from 'preact'
 import { useEffect, useState } from 'preact/hooks'
 import { describeCleanReport } from '#model/diagnosis/report.ts'
-import type { CheckResult, DoctorReport, ReportedFinding } from '#model/diagnosis/report.ts'
-import { errorMessage } from '#mesh/base/mesh-error.ts'
-import { call } from '../api.ts'
+import type { CheckResult, ReportedFinding } from '#model/diagnosis/report.ts'
+import { doctorReport, followDoctor, isDoctorRunning, runDoctor } from '../doctor-report.ts'
+import { linksOfFinding } from '../logic/finding-links.ts'
 import { countOf, formatClock } from '../logic/format.ts'
 import type { HealthLabel } from '../logic/health.ts'
-import type { Polled } from '../polling.ts'
-import { caller } from '../store.ts'
+import { caller, nodes, services } from '../store.ts'
 import {
   Health,
   Loaded,
@@ -23,8 +22,6 @@ import type { TableColumn } from './elements.tsx'
 import { NotifyPanel } from './notify-panel.tsx'
 import { SettingsPanel } from './settings-panel.tsx'
 
-/** Timeout of the request for the doctor's report, which takes up to 20 s. */
-const timeoutMs = 45_000
 const findingsPerPage = 20
 
 const labels: Readonly<Record<CheckResult['Status'], HealthLabel>> = {
@@ -35,24 +32,23 @@ const labels: Readonly<Record<CheckResult['Status'], HealthLabel>> = {
 }
 const partial: HealthLabel = { tone: 'idle', text: 'Partly checked' }
 
-export function DoctorPage(): JSX.Element {
-  const [result, setResult] = useState<Polled<DoctorReport> & { atMs?: number }>({})
-  const [isRunning, setRunning] = useState(true)
+/** The number of findings, for the page's tab. */
+export function FindingCount(): JSX.Element | null {
+  useEffect(followDoctor, [])
+  const { data, atMs = 0 } = doctorReport.value
+  if (data === undefined || data.Findings.length === 0) return null
+  const title = `${countOf(data.Findings.length, 'finding')} at ${formatClock(atMs)}`
+  return (
+    <span class={`count ${labels[data.Status].tone}`} title={title}>
+      {data.Findings.length}
+    </span>
+  )
+}
 
-  useEffect(() => {
-    const closed = new AbortController()
-    const check = async (): Promise<void> => {
-      try {
-        const data = await call({ signal: closed.signal, timeoutMs }, 'GET /mesh/doctor')
-        setResult({ data, atMs: Date.now() })
-      } catch (error) {
-        setResult((earlier) => ({ ...earlier, error: errorMessage(error) }))
-      }
-      setRunning(false)
-    }
-    if (isRunning) void check()
-    return () => closed.abort()
-  }, [isRunning])
+export function DoctorPage(): JSX.Element {
+  useEffect(() => void runDoctor(), [])
+  const result = doctorReport.value
+  const isRunning = isDoctorRunning.value
 
   const { data, atMs = 0 } = result
   const checked = data?.Nodes.filter(({ IsChecked }) => IsChecked).length
@@ -68,7 +64,7 @@ export function DoctorPage(): JSX.Element {
           class="button"
           type="button"
           aria-disabled={isRunning}
-          onClick={() => setRunning(true)}
+          onClick={() => void runDoctor()}
         >
           {isRunning ? 'Checking…' : 'Check again'}
         </button>
@@ -108,11 +104,18 @@ function FindingList({ findings }: { findings: readonly ReportedFinding[] }): JS
   const [limit, setLimit] = useState(findingsPerPage)
   return (
     <>
-      {findings.slice(0, limit).map(({ Check, Severity, Problem, Remedy }) => (
+      {findings.slice(0, limit).map(({ Check, Severity, Problem, Remedy, Nodes }) => (
         <Notice tone={labels[Severity].tone} title={`${labels[Severity].text} in ${Check}:`}>
           <WithCode text={Problem} />
           <p class="remedy">
             <b>Try:</b> <WithCode text={Remedy} />
+          </p>
+          <p class="finding-links">
+            {linksOfFinding({ Check, Problem, Nodes }, services.value, nodes.value).map(
+              ({ text, href }) => (
+                <a href={href}>{text}</a>
+              ),
+            )}
           </p>
         </Notice>
       ))}

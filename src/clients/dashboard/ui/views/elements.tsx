@@ -149,6 +149,64 @@ export function Endpoint({ link: { text, href } }: { link: EndpointLink }): JSX.
   )
 }
 
+/** The guards that a client must pass, each with a padlock. */
+export const Guards = ({ texts }: { texts: readonly string[] }): JSX.Element => (
+  <span class="guards">
+    {texts.map((text) => (
+      <span class="guard">
+        <svg viewBox="0 0 12 12" aria-hidden="true">
+          <rect x="2" y="5" width="8" height="6" rx="1.25" fill="currentColor" />
+          <path
+            d="M4 5V3.5a2 2 0 0 1 4 0V5"
+            fill="none"
+            stroke="currentColor"
+            stroke-width="1.25"
+          />
+        </svg>
+        {text}
+      </span>
+    ))}
+  </span>
+)
+
+/** Says what the colours of a chart mean. Each `color` is a custom property. */
+export const Legend = ({
+  entries,
+}: {
+  entries: readonly { label: string; color: string }[]
+}): JSX.Element => (
+  <div class="chart-legend">
+    {entries.map(({ label, color }) => (
+      <span style={{ '--swatch': `var(${color})` }}>{label}</span>
+    ))}
+  </div>
+)
+
+/** Buttons that choose one of several lists, each with its length. */
+export function Choice(props: {
+  label: string
+  options: readonly { name: string; items: readonly unknown[]; isWarning?: boolean }[]
+  chosen: string
+  onChoose: (name: string) => void
+}): JSX.Element {
+  return (
+    <div class="choice" role="group" aria-label={props.label}>
+      {props.options.map(({ name, items, isWarning }) => (
+        <button
+          type="button"
+          aria-pressed={name === props.chosen}
+          onClick={() => props.onChoose(name)}
+        >
+          {name}{' '}
+          <span class={isWarning && items.length > 0 ? 'count warn' : 'count'}>
+            {formatNumber(items.length)}
+          </span>
+        </button>
+      ))}
+    </div>
+  )
+}
+
 /** A time relative to now, with the exact time as its tooltip. */
 export const RelativeTime = ({ atMs }: { atMs: number }): JSX.Element => (
   <span title={new Date(atMs).toLocaleString()}>{formatRelative(atMs, Date.now())}</span>

@@ -1,18 +1,14 @@
-// Ports and routes on each node, certificates, and the problems of labels.
+// The ports on each node, floating addresses and certificates.
 import type { JSX } from 'preact'
-import type { ApiIngress, ApiIngressPort, ApiRouter } from '#model/responses/extensions.ts'
+import type { ApiIngress, ApiIngressPort } from '#model/responses/extensions.ts'
 import type { CertificateReport } from '#model/certificates/certificate-report.ts'
 import { showPortWarning } from '#model/node-errors.ts'
-import { countOf, formatNumber } from '../logic/format.ts'
 import { healthOfCertificate, type HealthLabel } from '../logic/health.ts'
-import { listLabelProblems } from '../logic/label-problems.ts'
-import { routeLink } from '../logic/links.ts'
 import { usePolled } from '../polling.ts'
 import { nodes } from '../store.ts'
 import { AddressPanel } from './address-panel.tsx'
 import {
   Empty,
-  Endpoint,
   Health,
   Loaded,
   Notice,
@@ -23,21 +19,21 @@ import {
   Table,
   type TableColumn,
 } from './elements.tsx'
-import { ServiceLink, useRouting, type PolledRouting } from './service-table.tsx'
+import { ServiceLink } from './service-table.tsx'
 
 export function IngressPage(): JSX.Element {
   const ingress = usePolled(3000, 'GET /mesh/ingress')
   const certificates = usePolled(10_000, 'GET /mesh/certificates')
-  const routing = useRouting()
+  const edge = usePolled(15_000, 'GET /mesh/edge').data
 
   const reports = nodes.value.flatMap(
     ({ ID }) => ingress.data?.find(({ NodeID }) => NodeID === ID) ?? [],
   )
   const unreachable = reports.filter(({ Error }) => Error !== undefined)
-  const constraints = (routing.edge?.Enabled && routing.edge.Constraints?.join(' and ')) || ''
+  const constraints = (edge?.Enabled && edge.Constraints?.join(' and ')) || ''
   const served =
     constraints === ''
-      ? 'Every node serves these ports and routes.'
+      ? 'Every node serves these ports.'
       : `Every node serves the published ports, and nodes with ${constraints} serve the edge.`
 
   return (
@@ -51,16 +47,10 @@ export function IngressPage(): JSX.Element {
           {unreachable.map(({ NodeName, Error }) => `${NodeName}: ${Error}`).join('; ')}
         </Notice>
       )}
-      <LabelProblems routers={routing.routers.data ?? []} />
       <AddressPanel />
       <Panel title="Ports">
         <Loaded from={ingress} what="the ports">
           {() => <Ports reports={reports} hasEdgeNodes={constraints !== ''} />}
-        </Loaded>
-      </Panel>
-      <Panel title="Routes" aside="Requests by node, since its ingress started">
-        <Loaded from={routing.routers} what="the routes">
-          {(routers) => <Routes routers={routers} edge={routing.edge} reports={reports} />}
         </Loaded>
       </Panel>
       <Panel title="Certificates">
@@ -80,28 +70,6 @@ const serviceColumn: TableColumn<{ ServiceID: string; ServiceName: string }> = {
     ) : (
       <ServiceLink id={ServiceID} name={ServiceName} />
     ),
-}
-
-function LabelProblems({ routers }: { routers: readonly ApiRouter[] }): JSX.Element | null {
-  const rows = listLabelProblems(routers)
-  if (rows.length === 0) return null
-  return (
-    <Panel
-      title="Label problems"
-      aside={<Status tone="warn">{countOf(rows.length, 'problem')}</Status>}
-    >
-      <Table
-        label="Label problems"
-        rows={rows}
-        keyOf={({ ServiceName, text }) => `${ServiceName} ${text}`}
-        columns={[
-          serviceColumn,
-          { title: 'Routes', class: 'wrap wide', cell: ({ routes }) => routes.join(', ') || '–' },
-          { title: 'Problem', class: 'wrap', cell: ({ text }) => text },
-        ]}
-      />
-    </Panel>
-  )
 }
 
 const keyOfPort = ({ Port, Protocol }: ApiIngressPort): string => `${Port}/${Protocol}`
@@ -160,56 +128,6 @@ function portState(port: ApiIngressPort | undefined): HealthLabel & { note: stri
   const note = port.Warnings.map(showPortWarning).join('; ')
   if (!port.Bound) return { tone: 'bad', text: 'closed', note }
   return { tone: note === '' ? 'good' : 'warn', text: 'listening', note }
-}
-
-const routeStates = {
-  active: { tone: 'good', text: 'active' },
-  closed: { tone: 'bad', text: 'closed' },
-  inactive: { tone: 'warn', text: 'inactive' },
-  off: { tone: 'idle', text: 'not served' },
-} as const
-
-const keyOfRouter = ({ ServiceID, Protocol, Name }: ApiRouter) => `${ServiceID} ${Protocol} ${Name}`
-
-function Routes(props: {
-  routers: readonly ApiRouter[]
-  edge: PolledRouting['edge']
-  reports: readonly ApiIngress[]
-}): JSX.Element {
-  const rows = props.routers.filter(({ Name }) => Name !== undefined)
-  if (rows.length === 0) {
-    return (
-      <Empty title={props.edge?.Enabled === false ? 'The edge is off' : 'No routes'}>
-        After <code>meshctl edge enable</code>, a <code>mesh.route</code> label or Traefik's labels
-        route a host name to a service.
-      </Empty>
-    )
-  }
-
-  const byNode = props.reports.map(({ NodeName, Routes = [], Error }): TableColumn<ApiRouter> => {
-    const requests = new Map(Routes.map(({ Name, Requests }) => [Name, Requests]))
-    const cell = ({ Name = '', Protocol }: ApiRouter): string =>
-      formatNumber(Error === undefined && Protocol === 'http' ? (requests.get(Name) ?? 0) : null)
-    return { title: NodeName, class: 'number', cell }
-  })
-
-  const columns: TableColumn<ApiRouter>[] = [
-    {
-      title: 'Route',
-      cell: (router) => (
-        <span title={`${router.Name}: ${router.Rule}`}>
-          <Endpoint link={routeLink(router, props.edge)} />
-        </span>
-      ),
-    },
-    { title: 'State', cell: ({ State = 'off' }) => <Health of={routeStates[State]} /> },
-    serviceColumn,
-    { title: 'Entry points', cell: ({ EntryPoints }) => EntryPoints?.join(', ') },
-    { title: 'TLS', cell: ({ TLS }) => TLS },
-    { title: 'Tasks', class: 'number', cell: ({ Tasks }) => Tasks },
-    ...byNode,
-  ]
-  return <Table label="Routes by node" columns={columns} rows={rows} keyOf={keyOfRouter} />
 }
 
 const timeCell = (time?: string) => (time ? <RelativeTime atMs={Date.parse(time)} /> : '–')

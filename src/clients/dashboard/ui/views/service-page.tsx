@@ -18,6 +18,8 @@ import {
   Panel,
   RelativeTime,
 } from './elements.tsx'
+import { currentRowsOf, RouteTable } from './routes/route-table.tsx'
+import { AccessPanel, CallPanels, RefusedCalls } from './service-access.tsx'
 import { ServiceActions } from './service-actions.tsx'
 import { ServiceCharts } from './service-charts.tsx'
 import { ServiceLogs } from './service-logs.tsx'
@@ -47,6 +49,13 @@ function ServiceDetails({ service }: { service: ServiceSummary }): JSX.Element {
   const problems = (routing.routers.data ?? [])
     .filter(({ ServiceID }) => ServiceID === service.ID)
     .flatMap(({ Problems }) => Problems)
+  const calls = usePolled(10_000, 'GET /mesh/calls', { query: { service: service.ID } })
+  const routes = currentRowsOf(
+    (routing.routers.data ?? []).filter(
+      ({ ServiceID, Targets = [] }) =>
+        ServiceID === service.ID || Targets.some((it) => it.startsWith(`${service.Name}:`)),
+    ),
+  )
 
   const facts = (
     <div class="facts">
@@ -106,9 +115,17 @@ function ServiceDetails({ service }: { service: ServiceSummary }): JSX.Element {
           </ul>
         </Notice>
       )}
+      <RefusedCalls calls={calls.data?.Calls} />
       <StatsNotice />
       <Charts id={service.ID} current={load?.Services[0]} />
       <CurrentTasks service={service} tasks={tasks} load={load} />
+      {routes.length > 0 && (
+        <Panel title="Routes">
+          <RouteTable rows={routes} />
+        </Panel>
+      )}
+      <AccessPanel service={service} />
+      <CallPanels id={service.ID} calls={calls} />
       <ServiceLogs service={service} tasks={tasks} />
       <div class="columns">
         <TaskHistory service={service} tasks={tasks} />

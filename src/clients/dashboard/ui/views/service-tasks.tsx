@@ -12,6 +12,8 @@ import {
   withoutDigest,
 } from '../logic/format.ts'
 import { hasEnded, healthOfTask, isWanted } from '../logic/health.ts'
+import { findSlowReplicas } from '../logic/latency.ts'
+import { nodeHref } from '../logic/location.ts'
 import { bySlotThenNewest } from '../logic/tiles.ts'
 import { activityOf } from '../logic/traffic.ts'
 import { nameOfNode, nodesById } from '../store.ts'
@@ -45,7 +47,11 @@ const identityColumns = (service: ServiceSummary): TableColumn<TaskSummary>[] =>
     title: 'Task',
     cell: (task) => <b title={`${task.ID}\n${task.Image}`}>{nameOfTask(service, task)}</b>,
   },
-  { title: 'Node', cell: ({ NodeID }) => (NodeID === undefined ? '–' : nameOfNode(NodeID)) },
+  {
+    title: 'Node',
+    cell: ({ NodeID }) =>
+      NodeID === undefined ? '–' : <a href={nodeHref(NodeID)}>{nameOfNode(NodeID)}</a>,
+  },
   { title: 'State', class: 'wrap', cell: (task) => <TaskState task={task} service={service} /> },
 ]
 
@@ -121,16 +127,25 @@ function loadColumns(load: ClusterStats | undefined): TableColumn<TaskSummary>[]
     )
   })
 
+  const slowIds = findSlowReplicas(
+    new Map(
+      load.Tasks.flatMap(({ TaskID, Traffic }) =>
+        Traffic?.Http?.P95Ms ? [[TaskID, Traffic.Http.P95Ms]] : [],
+      ),
+    ),
+  )
+  const latency = column('p95', (id) => {
+    const text = formatLatency(trafficOf(id)?.Http?.P95Ms)
+    return slowIds.includes(id) ? <Status tone="warn">slow, {text}</Status> : text
+  })
+
   const details =
     total.Http === null
       ? [
           column('Received', (id) => formatThroughput(trafficOf(id)?.ReceivedBytesPerSecond)),
           column('Sent', (id) => formatThroughput(trafficOf(id)?.SentBytesPerSecond)),
         ]
-      : [
-          column('p95', (id) => formatLatency(trafficOf(id)?.Http?.P95Ms)),
-          column('Errors', (id) => <ErrorRate share={trafficOf(id)?.Http?.ErrorRate} />),
-        ]
+      : [latency, column('Errors', (id) => <ErrorRate share={trafficOf(id)?.Http?.ErrorRate} />)]
   return [share, ...details, ...usage]
 }
 

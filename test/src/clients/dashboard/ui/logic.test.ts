@@ -335,3 +335,17 @@ describe('a service whose tasks fail', () => {
     assert.deepEqual([countAt(1), countAt(2)], [1, 0])
   })
 })
+
+test('a service scales up while new replicas start, and is degraded if one is stuck or replaced', () => {
+  const stateWith = (nowMs: number, ...added: Partial<TaskSummary>[]) => {
+    const tasks = [
+      task('a'),
+      ...added.map((it) => task('b', { Slot: 2, State: 'starting', ...it })),
+    ]
+    return healthOfService(service({ RunningTasks: 1 }), nowMs, tasks).text
+  }
+  assert.equal(stateWith(0, {}), 'Scaling up')
+  assert.equal(stateWith(600_000, {}), 'Degraded')
+  assert.equal(stateWith(0, { State: 'pending', Err: 'no suitable node' }), 'Degraded')
+  assert.equal(stateWith(0, {}, { State: 'running', DesiredState: 'shutdown' }), 'Degraded')
+})

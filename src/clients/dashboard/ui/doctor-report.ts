@@ -1,0 +1,40 @@
+// The doctor's latest report, for its page and for the count on its tab. Every node runs probes for a
+// report, so it is renewed rarely unless the user asks.
+import { signal } from '@preact/signals'
+import { errorMessage } from '#mesh/base/mesh-error.ts'
+import type { DoctorReport } from '#model/diagnosis/report.ts'
+import { call } from './api.ts'
+import { repeatWhileVisible, type Polled } from './polling.ts'
+
+/** Timeout of the request for the doctor's report, which takes up to 20 s. */
+const timeoutMs = 45_000
+const renewAfterMs = 5 * 60_000
+
+export const doctorReport = signal<Polled<DoctorReport> & { readonly atMs?: number }>({})
+export const isDoctorRunning = signal(false)
+let startedAtMs = 0
+
+/** Asks for a new report, unless a request is under way. */
+export async function runDoctor(): Promise<void> {
+  if (isDoctorRunning.peek()) return
+  isDoctorRunning.value = true
+  startedAtMs = Date.now()
+  try {
+    const data = await call(
+      { signal: AbortSignal.timeout(timeoutMs), timeoutMs },
+      'GET /mesh/doctor',
+    )
+    doctorReport.value = { data, atMs: Date.now() }
+  } catch (error) {
+    doctorReport.value = { ...doctorReport.peek(), error: errorMessage(error) }
+  }
+  isDoctorRunning.value = false
+}
+
+/** Renews the report while the tab is visible. Returns a function that stops. */
+export const followDoctor = (): (() => void) =>
+  repeatWhileVisible({
+    delayMs: 60_000,
+    run: async () => (Date.now() - startedAtMs < renewAfterMs ? undefined : runDoctor()),
+    onError: () => {},
+  })

@@ -1,0 +1,215 @@
+// The way of a request through a route: entry point → rule → middlewares → tasks.
+import type { ComponentChildren, JSX } from 'preact'
+import { useState } from 'preact/hooks'
+import type { ApiRouter, EdgeSummary } from '#model/responses/extensions.ts'
+import type { ApiRouteTarget, RouteDetails } from '#model/responses/route-details.ts'
+import { describeMiddlewareKind } from '../../../../api-client/explanation-text.ts'
+import { sortByName } from '../../logic/cluster-state.ts'
+import { formatLatency } from '../../logic/format.ts'
+import { healthOfCertificate, type Tone } from '../../logic/health.ts'
+import { serviceHref } from '../../logic/location.ts'
+import type { RouteTimes } from '../../logic/routes/recent-requests.ts'
+import { nameOfNode, servicesById } from '../../store.ts'
+import { Guards, Health, RelativeTime, ShowMore, Status } from '../elements.tsx'
+
+const itemsPerPage = 6
+
+interface FlowProps {
+  readonly router: ApiRouter
+  readonly details: RouteDetails
+  readonly edge: EdgeSummary | undefined
+  readonly times: RouteTimes
+}
+
+export function RouteFlow(props: FlowProps): JSX.Element {
+  const { router, details } = props
+  const kind = details.Targets[0]?.Kind ?? 'task'
+  return (
+    <ol class="flow" aria-label="The way of a request">
+      <Stage title="Entry points" items={entryItems(props)} />
+      <Stage title="Rule" items={[<Rule router={router} details={details} />]} />
+      <Stage title="Middlewares" items={middlewareItems(props)} />
+      <Stage title={targetTitles[kind]} items={targetItems(props)} />
+    </ol>
+  )
+}
+
+const targetTitles = { task: 'Tasks', container: 'Containers', server: 'Servers' }
+
+function Stage({ title, items }: { title: string; items: readonly JSX.Element[] }): JSX.Element {
+  const [limit, setLimit] = useState(itemsPerPage)
+  return (
+    <li class="card stage">
+      <h2>{title}</h2>
+      {items.length === 0 ? <p class="note">None</p> : items.slice(0, limit)}
+      <ShowMore remaining={items.length - limit} onClick={() => setLimit(limit + 50)} />
+    </li>
+  )
+}
+
+/** A box of a stage. A `tone` makes it stand out. */
+const Item = (props: {
+  title: ComponentChildren
+  aside?: ComponentChildren
+  tone?: Tone | undefined
+  children?: ComponentChildren
+}): JSX.Element => (
+  <div class={`stage-item ${props.tone ?? ''}`}>
+    <div class="stage-item-title">
+      <b>{props.title}</b>
+      {props.aside}
+    </div>
+    {props.children}
+  </div>
+)
+
+/** The median time that recent requests have spent in a middleware or a task. */
+const Timing = ({ ms, isSlow }: { ms: number; isSlow: boolean }): JSX.Element => (
+  <span class="timing" title="The median of its recent requests">
+    {isSlow ? <Status tone="warn">slow, {formatLatency(ms)}</Status> : formatLatency(ms)}
+  </span>
+)
+
+function describeTls({ TLS }: ApiRouter, entryPoint: string): string {
+  if (TLS === 'passthrough') return 'TLS, passed through to the task'
+  if (TLS === 'redirect' && entryPoint === 'web') return 'redirects to HTTPS'
+  if (TLS === 'none' || (TLS === 'default' && entryPoint !== 'websecure')) return 'no TLS'
+  return TLS === 'mutual' ? 'needs a client certificate' : 'TLS'
+}
+
+function entryItems({ router, details, edge }: FlowProps): JSX.Element[] {
+  const entryPoints = (router.EntryPoints ?? []).map((name) => {
+    const port = edge?.EntryPoints.find(({ Name }) => Name === name)?.Port
+    return (
+      <Item title={name} aside={port && <code>:{port}</code>}>
+        <div class="note">{describeTls(router, name)}</div>
+      </Item>
+    )
+  })
+
+  const byCertificate = Map.groupBy(details.Hosts, ({ Certificate }) => Certificate?.ID)
+  return [
+    ...entryPoints,
+    ...[...byCertificate.values()].map((hosts) => <HostsCertificate hosts={hosts} />),
+  ]
+}
+
+/** The certificate that some hosts share. */
+function HostsCertificate({ hosts }: { hosts: RouteDetails['Hosts'] }): JSX.Element {
+  const report = hosts[0]?.Certificate
+  const state = report ? (
+    <Health of={healthOfCertificate(report, Date.now())} />
+  ) : (
+    <Status tone="warn">self-signed</Status>
+  )
+  return (
+    <Item title={<a href="#/ingress">Certificate</a>} aside={state}>
+      <div class="note clamped">
+        {report?.IsDefault && 'the default, for '}
+        {hosts.map(({ Name }) => Name).join(', ')}
+      </div>
+      {report?.NotAfter && (
+        <div class="note">
+          {report.Issuer}; expiry <RelativeTime atMs={Date.parse(report.NotAfter)} />
+        </div>
+      )}
+    </Item>
+  )
+}
+
+function Rule({ router, details }: Pick<FlowProps, 'router' | 'details'>): JSX.Element {
+  const { Rule: rule, Priority, ShadowedBy, Guards: guards = [] } = router
+  const ofSteps = new Set(details.Middlewares.map(({ Guard }) => Guard))
+  return (
+    <Item
+      title={`Priority ${Priority}`}
+      tone={ShadowedBy && 'warn'}
+      aside={ShadowedBy && <Status tone="warn">shadowed</Status>}
+    >
+      <div class="rule">{rule || 'everything'}</div>
+      <Guards texts={guards.filter((text) => !ofSteps.has(text))} />
+    </Item>
+  )
+}
+
+function middlewareItems({ router, details, times }: FlowProps): JSX.Element[] {
+  // A router that could not be built has only the names that it declares.
+  if (details.Middlewares.length === 0) {
+    return (router.Middlewares ?? []).map((name) => (
+      <Item title={name} aside={<span class="note">not applied</span>} />
+    ))
+  }
+
+  return details.Middlewares.map(({ Name, Kind, Guard, ServiceID = '' }) => {
+    const kind = describeMiddlewareKind(Kind, router.Protocol)
+    const ms = times.guardsMs.get(Name ?? Kind)
+    const isSlow = times.slowGuards.includes(Name ?? Kind)
+    const called = servicesById.value.get(ServiceID)?.Name
+    return (
+      <Item
+        title={Name ?? kind}
+        tone={isSlow ? 'warn' : undefined}
+        aside={ms !== undefined && <Timing ms={ms} isSlow={isSlow} />}
+      >
+        <div class="note">
+          {kind}
+          {called && (
+            <>
+              , calls{' '}
+              <a class="inline-link" href={serviceHref(called)}>
+                {called}
+              </a>
+            </>
+          )}
+        </div>
+        {Guard && <Guards texts={[Guard]} />}
+      </Item>
+    )
+  })
+}
+
+function targetItems({ router, details, times }: FlowProps): JSX.Element[] {
+  if (details.Targets.length === 0) {
+    return (router.Targets ?? []).map((name) => (
+      <Item title={name} aside={<Status tone="idle">no ready task</Status>} />
+    ))
+  }
+
+  // In a list that is cut off, the targets that need a look come first.
+  const isFine = ({ Name, State }: ApiRouteTarget): boolean =>
+    State === 'ready' && !times.slowTasks.includes(Name)
+  const targets = sortByName(details.Targets)
+  if (targets.length > itemsPerPage) targets.sort((a, b) => Number(isFine(a)) - Number(isFine(b)))
+  return targets.map((target) => <Target target={target} times={times} />)
+}
+
+function Target({ target, times }: { target: ApiRouteTarget; times: RouteTimes }): JSX.Element {
+  const { Name, Port, NodeID, ServiceID, State } = target
+  const service = servicesById.value.get(ServiceID)
+  const title = service ? <a href={serviceHref(service.Name)}>{Name}</a> : Name
+  const place = (
+    <div class="note">
+      {NodeID === '' ? 'outside the cluster' : `on ${nameOfNode(NodeID)}, port ${Port}`}
+    </div>
+  )
+  if (State !== 'ready') {
+    const state = <Status tone="bad">{State === 'closed' ? 'port closed' : 'unhealthy'}</Status>
+    return (
+      <Item title={title} tone="bad" aside={state}>
+        {place}
+      </Item>
+    )
+  }
+
+  const ms = times.tasksMs.get(Name)
+  const isSlow = times.slowTasks.includes(Name)
+  return (
+    <Item
+      title={title}
+      tone={isSlow ? 'warn' : undefined}
+      aside={ms !== undefined && <Timing ms={ms} isSlow={isSlow} />}
+    >
+      {place}
+    </Item>
+  )
+}

@@ -1,0 +1,87 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { parseLocation, routeSearchHref } from '#clients/dashboard/ui/logic/location.ts'
+import {
+  addBatch,
+  noRequests,
+  timesOf,
+} from '#clients/dashboard/ui/logic/routes/recent-requests.ts'
+import { healthOfRoute, urlOfSearch } from '#clients/dashboard/ui/logic/routes/route-list.ts'
+import type { ApiRouter, EdgeSummary } from '#model/responses/extensions.ts'
+import type { TapBatch, TappedRequest } from '#model/responses/tap.ts'
+import type { RouteStats } from '#model/stats/stats-api.ts'
+
+const router: ApiRouter = {
+  ServiceID: '',
+  ServiceName: '',
+  State: 'active',
+  Targets: ['web:80'],
+  Tasks: 1,
+  Problems: [],
+}
+
+test('a route is green only while it has a task and serves its clients', () => {
+  const served = { Serving: 'served', P95Ms: 5 } as RouteStats
+  assert.equal(healthOfRoute(router, served).tone, 'good')
+  assert.equal(healthOfRoute(router).tone, 'idle')
+  assert.equal(healthOfRoute(router, { ...served, Serving: 'failing' }).tone, 'bad')
+  assert.equal(healthOfRoute(router, { ...served, P95Ms: 900 }).text, 'Slow')
+  assert.equal(healthOfRoute({ ...router, Tasks: 0 }, served).text, 'No ready task')
+  assert.equal(healthOfRoute({ ...router, Tasks: 0 }, served, true).text, 'Asleep')
+})
+
+test('a search that looks like a URL asks about the usual entry point', () => {
+  const edge: EdgeSummary = {
+    Enabled: true,
+    EntryPoints: [{ Name: 'websecure', Port: 8443, Protocol: 'tcp' }],
+  }
+  assert.equal(urlOfSearch(' a.test/x?y ', edge), 'https://a.test:8443/x?y')
+  assert.equal(urlOfSearch('http://nas:81', edge), 'http://nas:81/')
+  for (const text of ['', 'shop', '/api', 'a.test login'])
+    assert.equal(urlOfSearch(text, edge), null)
+  assert.equal(parseLocation(routeSearchHref('a.test/x?y#z')).search, 'a.test/x?y#z')
+})
+
+let lastId = 0
+const usual = {
+  Status: 200,
+  Path: '/',
+  Task: 'web.1',
+  SlowestGuard: '',
+  GuardsMs: 0,
+  ConnectMs: 0,
+  AnswerMs: 5,
+  DurationMs: 5,
+}
+
+function batch(count: number, fields: Partial<TappedRequest> = {}): TapBatch {
+  const next = () =>
+    ({
+      ...usual,
+      RequestID: String(++lastId),
+      Time: new Date(lastId).toISOString(),
+      ...fields,
+    }) as TappedRequest
+  return { Requests: Array.from({ length: count }, next), Dropped: 0, Missing: [], Warnings: [] }
+}
+
+const timesAfter = (...batches: TapBatch[]) => timesOf(batches.reduce(addBatch, noRequests))
+
+test('a failed request outlasts many others, and is listed once after a reconnection', () => {
+  const earlier = batch(1, { Status: 502 })
+  const { all, failed } = [earlier, earlier, batch(500)].reduce(addBatch, noRequests)
+  assert.deepEqual([all.length, failed.length], [100, 1])
+})
+
+test('a slow replica is named although it gets few requests, but not for a slow path', () => {
+  const slow = { Task: 'web.2', AnswerMs: 400 }
+  assert.deepEqual(timesAfter(batch(2, slow), batch(500)).slowTasks, ['web.2'])
+  assert.deepEqual(timesAfter(batch(2, { ...slow, Path: '/report' }), batch(9)).slowTasks, [])
+  assert.deepEqual(timesAfter(batch(2, slow), batch(15, { Task: 'web.2' }), batch(9)).slowTasks, [])
+})
+
+test('a slow login is blamed on its middleware, until it has recovered', () => {
+  const slow = batch(3, { SlowestGuard: 'sso', GuardsMs: 800 })
+  assert.deepEqual(timesAfter(slow).slowGuards, ['sso'])
+  assert.deepEqual(timesAfter(slow, batch(9)).slowGuards, [])
+})
