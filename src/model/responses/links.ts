@@ -1,5 +1,4 @@
 // The response of `GET /mesh/stats/nodes/{}`. Field names are wire names.
-import type { PeerPath } from '../diagnosis/paths.ts'
 
 /** What a node has measured on its data path to one other node. */
 export interface LinkFigures {
@@ -26,7 +25,7 @@ export interface ApiNodeLink {
 
 /** A `PeerPath`. `Relay` is the name of the node in between. */
 export interface ApiPath {
-  readonly Kind: PeerPath['kind']
+  readonly Kind: 'direct' | 'call-back' | 'relayed' | 'none'
   readonly Relay?: string
 }
 

@@ -80,7 +80,8 @@ function rateOf(reports: readonly PeerTotals[], id: string, totalOf: typeof sent
     const count = peers.get(id)
     return count === undefined ? [] : { atMs, total: totalOf(count) }
   })
-  const [first, last] = [points[0], points.at(-1)]
+  const first = points[0]
+  const last = points.at(-1)
   if (first === undefined || last === undefined) return 0
   return (Math.max(0, last.total - first.total) * 1000) / Math.max(1000, last.atMs - first.atMs)
 }

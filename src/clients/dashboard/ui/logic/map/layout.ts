@@ -267,7 +267,8 @@ export function nearestVertex(
   const from = vertices.get(id)
   if (from === undefined) return undefined
   const candidates = [...vertices].flatMap(([other, { left, top }]) => {
-    const [x, y] = [left - from.left, top - from.top]
+    const x = left - from.left
+    const y = top - from.top
     const isAhead = x * direction.x + y * direction.y > 0
     return isAhead ? { other, across: Math.abs(x), down: Math.abs(y) } : []
   })
