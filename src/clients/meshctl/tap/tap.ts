@@ -1,6 +1,7 @@
 import { once } from 'node:events'
 import type { TapBatch, TapQuery, TappedRequest } from '#model/responses/tap.ts'
 import type { MissingNode } from '#model/stats/stats-api.ts'
+import { formatTable } from '../output/format.ts'
 import { printListing } from '../output/listing.ts'
 import { parseTemplate } from '../output/template.ts'
 import type { CliIo, Session } from '../session/session.ts'
@@ -18,6 +19,7 @@ export interface TapFlags extends Pick<TapQuery, 'status' | 'path' | 'client' | 
 
 /** A piped summary is printed after this many batches, which take 5 s. */
 const batchesPerSummary = 10
+const maxWarningLines = 6
 const maxRefusedCalls = 5
 const maxRefusalAgeMs = 3_600_000
 
@@ -140,16 +142,28 @@ async function showSummary(
     ].map((warning) => `warning: ${warning}`)
 
     if (screen !== null) {
-      const above = ['requests by path, by total time   [q] quit', ...warnings]
-      const out = (table: string): void =>
-        screen.render([...above, ...table.split('\n')], above.length)
-      printListing({ ...io, out }, summaryColumns, summary.rows(), {})
+      drawSummary(screen, summary, warnings)
     } else if (batchCount % batchesPerSummary === 0) {
       for (const warning of warnings) io.err(`${warning}\n`)
       printListing(io, summaryColumns, summary.rows(), flags)
       if (!flags.stream) return
     }
   }
+}
+
+/** Draws a compact table. The path comes last, because a narrow terminal cuts the lines. */
+function drawSummary(screen: Screen, summary: PathSummary, warnings: readonly string[]): void {
+  const above = [
+    'requests by path, by total time   [q] quit',
+    ...warnings.slice(0, maxWarningLines),
+  ]
+  if (warnings.length > maxWarningLines) above.push('for further warnings, add --no-stream')
+
+  const headings = { ...summaryColumns, Requests: 'REQS' }
+  const rows = [headings, ...summary.rows().map(({ fields }) => fields)]
+  const cells = rows.map(({ Path, ...figures }) => [...Object.values(figures), Path])
+  const table = formatTable(cells, { minWidth: 0, gap: 1 })
+  screen.render([...above, ...table.split('\n')], above.length)
 }
 
 const openScreen = (quit: AbortController): Screen =>
