@@ -23,6 +23,8 @@ export interface BenchOptions {
   readonly threads?: number
   /** The work of a round in the traffic benchmark, in percent of the usual amount. */
   readonly work?: number
+  /** The checkout that the tap benchmark compares with, instead of the previous release. */
+  readonly against?: string
   readonly rows: readonly Row[]
   readonly edgeRows: readonly EdgeRow[]
   readonly trafficRows: readonly TrafficRow[]
@@ -49,6 +51,7 @@ const options = z
     megabytes: positiveInteger(100_000),
     threads: positiveInteger(64),
     work: positiveInteger(1000),
+    against: z.string().exactOptional(),
     rows: listOf([...rows, ...edgeRows, ...trafficRows].map(({ id }) => id)),
     peers: listOf(allPeers),
     engines: listOf(['io_uring', 'node']),
@@ -84,6 +87,7 @@ export function parseArguments(
       megabytes: text,
       threads: text,
       work: text,
+      against: text,
       rows: text,
       peers: text,
       engines: text,
@@ -98,7 +102,7 @@ export function parseArguments(
 }
 
 export const usage = (benchmarks: readonly string[]): string =>
-  `npm run bench [-- name … [--rounds N] [--seconds N] [--warm-seconds N] [--services N] [--megabytes N] [--threads N] [--work PERCENT] [--engines io_uring,node] [--rows …] [--peers …] [--verbose]]
+  `npm run bench [-- name … [--rounds N] [--seconds N] [--warm-seconds N] [--services N] [--megabytes N] [--threads N] [--work PERCENT] [--against CHECKOUT] [--engines io_uring,node] [--rows …] [--peers …] [--verbose]]
 npm run bench -- --install
   names: ${benchmarks.join(', ')} (default: all)
   rows of ingress: ${rows.map(({ id }) => id).join(', ')}

@@ -76,6 +76,7 @@ const needs = {
   ingress: ['io_uring', 'nginx', 'wrk'],
   edge: ['io_uring', 'nginx', 'h2load'],
   traffic: ['io_uring', 'nginx', 'h2load', 'micromamba'],
+  tap: [...history, 'nginx', 'wrk', 'curl'],
   growth: ['io_uring', 'nginx', 'wrk'],
   'open-loop': ['io_uring', 'nginx', 'h2load'],
   'idle-connections': ['io_uring', 'nginx'],

@@ -26,6 +26,7 @@ import { measureProposals } from './proposals.ts'
 import { measureChangeCost, measureLoad } from './scale/measure-scale.ts'
 import { measureScheduling } from './scale/scheduling.ts'
 import { measureStack } from './stack.ts'
+import { measureTap } from './tap.ts'
 import { measureTraffic } from './traffic/measure-traffic.ts'
 import { measureVolume } from './volume.ts'
 import { measureWake } from './wake.ts'
@@ -54,6 +55,7 @@ const benchmarks: Readonly<Record<BenchName, (options: BenchOptions) => ReturnTy
       ...options,
     }),
   traffic: (options) => measureTraffic({ rounds: 5, work: 100, ...options }),
+  tap: (options) => measureTap({ rounds: 11, seconds: 2, warmSeconds: 5, ...options }),
   growth: (options) => measureGrowth({ rounds: 7, seconds: 1, warmSeconds: 5, ...options }),
   'open-loop': (options) => measureOpenLoop({ rounds: 7, seconds: 2, warmSeconds: 5, ...options }),
   'idle-connections': (options) => measureIdleConnections({ rounds: 7, ...options }),

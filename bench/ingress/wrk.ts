@@ -55,7 +55,7 @@ const wrkSummary = z.object({ failed: z.literal(0), medianUs: z.int(), requests:
 
 /** Runs wrk in a namespace. It rejects if a request fails. */
 export async function runWrk(
-  client: LanHost,
+  client: Pick<LanHost, 'prefix'>,
   connections: number,
   seconds: number,
   target: readonly string[],
