@@ -60,6 +60,13 @@ test('calls between services pass the ingress', { skip }, async (t) => {
     assert.match(await sh(n1, 'nft list set ip mesh seen'), new RegExp(`${vip} . tcp . 50051 `))
   })
 
+  await t.test('a tap selects them by the calling service', async () => {
+    assert.match(
+      await ctl('tap api --client front --summary --no-stream'),
+      /^\w+ pool\/.* api\.\d /m,
+    )
+  })
+
   await t.test('a request wakes a service, and keeps its path and its headers', async () => {
     const echo = `head=$(while read -r line && expr "$line" : .. >/dev/null; do echo "$line"; done); printf 'HTTP/1.0 200 OK\\r\\n\\r\\n%s' "$head"`
     await create(

@@ -67,6 +67,14 @@ function findingsOf({ mesh }: ApiServer, nowMs = record.atMs): string {
   return findings.map(({ what, hint }) => `${what}; ${hint}`).join('\n')
 }
 
+test('a tap names the calls of its service that are still refused', async () => {
+  await using api = await start()
+  assert.doesNotMatch(await errorOf(api, 'tap --no-stream'), /calls from/)
+  await run(api, 'network isolate --force proxy')
+  assert.match(await errorOf(api, 'tap --no-stream shop_db'), /mon_mon to shop_db:5432 are refused/)
+  assert.doesNotMatch(await errorOf(api, 'tap --no-stream shop_web'), /calls from/)
+})
+
 test('suggestions admit the answered calls, and none that was or is refused', async () => {
   await using api = await start()
   assert.deepEqual(await rowsOf(api, 'network calls --suggest'), [
