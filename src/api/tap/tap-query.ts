@@ -76,7 +76,9 @@ function resolveTarget(view: ClusterView, reference: string): Pick<TapFilter, 't
   const edge = servedEdgeOf(view)
   const service = serviceByName(view.catalog, reference) ?? serviceById(view.catalog, reference)
   const isMeant = (id: string, container: EdgeService['container']): boolean =>
-    service ? id === service.id : [container?.name, container?.service].includes(reference)
+    service
+      ? id === service.id
+      : [container?.name, container?.service, container?.defaultName].includes(reference)
 
   // The ingress knows an upstream by the name of its first member.
   const upstreamNames = (edge?.upstreams ?? []).flatMap(({ backend, members }) => {
