@@ -22,7 +22,8 @@ export const raftCheck: DoctorCheck = {
   findings: checkRaft,
   gaps(examination, findings) {
     const behind = nodesWhere(examination, (_, node) => lagOf(node, examination))
-    return gapOf('the log of', findings.length > 0 ? [] : behind, explainedElsewhere)
+    const hasError = findings.some(({ severity }) => severity === 'error')
+    return gapOf('the log of', hasError ? [] : behind, explainedElsewhere)
   },
   summary(examination) {
     // A worker reports a quorum that it does not reach, but cannot confirm one.
@@ -63,7 +64,7 @@ function checkRaft(examination: Examination, reachability: Reachability): Findin
     diskFault !== undefined ||
     observation.disks.some(isOwnDiskFull) ||
     managers.some((manager) => reachability.isBlocked('gossip-tcp', id, manager.id))
-  return mergeProblems(
+  const lags = mergeProblems(
     observed.flatMap((node): NodeProblem[] => {
       if (isExplained(node)) return []
       if (node.role === 'manager' && node.isVoter === false) return [withoutVote(node.name)]
@@ -75,7 +76,15 @@ function checkRaft(examination: Examination, reachability: Reachability): Findin
       return [{ node: node.name, severity: 'error', what, hint }]
     }),
   )
+  return managers.length === 2 ? [...lags, twoManagers(namesOf(managers))] : lags
 }
+
+const twoManagers = (nodes: readonly string[]): Finding => ({
+  severity: 'warning',
+  nodes,
+  what: `the cluster has two managers, ${listOf(nodes)}, and loses its quorum if either fails`,
+  hint: 'add a third with `meshctl node add` or `meshctl node promote`, or keep one with `meshctl node demote`',
+})
 
 function lagOf(node: ObservedNode, { self, hasQuorum, appliedIndex }: Examination): string | null {
   const lag = appliedIndex - node.observation.raft.appliedIndex

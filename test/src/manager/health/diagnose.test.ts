@@ -898,6 +898,19 @@ test('no text of a node becomes a remedy, or a line of the report', () => {
   }
 })
 
+test('warns of exactly two managers', () => {
+  assert.deepEqual(
+    [1, 2, 3].map((size) => findingsOf({ size })),
+    [
+      [],
+      [
+        'raft warning: the cluster has two managers, n1 and n2, and loses its quorum if either fails',
+      ],
+      [],
+    ],
+  )
+})
+
 test('prints one line or the findings, and the table only on request', () => {
   const checks = doctorChecks.filter(({ name }) => ['nodes', 'clocks', 'networks'].includes(name))
   const textOf = (faults: Faults, verbose = false) =>
