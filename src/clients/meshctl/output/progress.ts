@@ -80,7 +80,8 @@ export function jobProgressOf({ Spec }: ApiService, tasks: readonly ApiTask[]): 
 const isLive = ({ DesiredState, IsLost }: ApiTask): boolean =>
   DesiredState !== 'shutdown' && DesiredState !== 'remove' && IsLost !== true
 
-const hasFailed = (task: ApiTask): boolean =>
+/** Whether a task has ended with an error. */
+export const hasFailed = (task: ApiTask): boolean =>
   task.Status.State === 'failed' || task.Status.State === 'rejected'
 
 function newestPerSlot(tasks: readonly ApiTask[]): ApiTask[] {
@@ -124,10 +125,13 @@ export function routineWaitOf({ Status: { State, Err = '' }, NodeID }: ApiTask):
 const beforeOutput = String.raw`${taskPhrases.nonZeroExit} \(\d+\)|${taskPhrases.unhealthy}`
 const numberInOutput = new RegExp(String.raw`(?<=(?:${beforeOutput}).*)\b\w*\d\w*`, 'g')
 const objectId = /\b(?=[a-z]*\d)[a-z\d]{25,}/g
+/** The local port in a network error of Go, as in `read udp 10.0.0.1:41234->10.0.0.2:53`. */
+const sourcePort = /:\d+(?=->)/g
 
-/** Returns a line without what differs when an error recurs: ids, the prefix of a restart, and numbers, such as times, in a task's output. */
+/** Returns a line without what differs when an error recurs: ids, source ports, the prefix of a restart, and numbers, such as times, in a task's output. */
 export const repetitionKey = (line: string): string =>
   line
     .replaceAll(objectId, '')
+    .replaceAll(sourcePort, '')
     .replaceAll(taskPhrases.restarting, '')
     .replaceAll(numberInOutput, '')

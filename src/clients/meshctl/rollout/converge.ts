@@ -207,7 +207,8 @@ class ServiceWatcher {
     const { Lines, Hint } = this.#explanation
     return new CommandError(exitCodes.notConverged, {
       what: `service ${this.#name} did not converge within ${timeoutMs / 1000} s: ${state ?? 'the cluster is not responding'}`,
-      why: (Lines.length > 0 ? Lines : errorsOf(progress?.tasks)).join('; '),
+      why:
+        (Lines.length > 0 ? Lines : errorsOf(progress?.tasks)).join('; ') || this.#state?.lastError,
       hint: Hint || ps,
     })
   }

@@ -4,7 +4,12 @@ import type { JobRun } from '#model/docker.ts'
 import { runsOf } from '#model/jobs/job.ts'
 import { isStopped } from '#model/labels/service-labels.ts'
 import type { ApiService, ApiTask } from '#model/responses/objects.ts'
-import { jobProgressOf, progressOf, type ServiceProgress } from '../output/progress.ts'
+import {
+  hasFailed as hasTaskFailed,
+  jobProgressOf,
+  progressOf,
+  type ServiceProgress,
+} from '../output/progress.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
 
 /**
@@ -25,6 +30,8 @@ export interface Convergence {
   readonly hasCompleted?: boolean
   /** Whether a job's task or a step of a canary is running. The default timeout does not count that time. */
   readonly isWorking?: boolean
+  /** The error of the newest failed task of the current spec. Its replacement may have no error yet. */
+  readonly lastError?: string | undefined
   /** The error with which the wait must end, or null while waiting is still of use. */
   readonly failure: CommandError | null
 }
@@ -71,7 +78,9 @@ export function convergenceOf(
 
   const stableMs = isSettling ? 1_000 : 0
   const isWorking = service.Traffic?.Canary?.StartedAt !== undefined
-  return { progress, isDone, stableMs, isUpdating, hasCompleted, failure, isWorking }
+  const failed = tasks.filter((task) => hasTaskFailed(task) && upToDate.has(task.ID))
+  const [lastError] = errorsOf(failed.toSorted((a, b) => b.Version.Index - a.Version.Index))
+  return { progress, isDone, stableMs, isUpdating, hasCompleted, failure, isWorking, lastError }
 }
 
 /**

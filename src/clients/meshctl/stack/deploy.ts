@@ -1,4 +1,5 @@
 // `stack deploy`: reads the cluster, plans, and applies the plan.
+import { dirname, resolve } from 'node:path'
 import { nullIfNotFound } from '../../api-client/client-error.ts'
 import type { ApiService } from '#model/responses/objects.ts'
 import { imageLabel, namespaceLabel } from '#model/service.ts'
@@ -43,6 +44,7 @@ export async function deployStack(
   const isDryRun = flags.isOn('dry-run') === true
 
   const { builds, ...loaded } = await loadStack(io, name, flags)
+  await warnOfLocalMounts(session, loaded, flags)
   if (isDryRun) {
     for (const { image } of builds) {
       io.out(`build and push ${image}; the plan lacks the updates that this may cause\n`)
@@ -124,6 +126,26 @@ const proposalOf = (
     Attachable: spec?.Attachable === true,
   })),
 })
+
+/** Warns of bind mounts from the project's or the user's folder, if the daemon is on another machine. */
+async function warnOfLocalMounts(
+  { client, io }: Session,
+  { services }: Stack,
+  flags: FlagValues,
+): Promise<void> {
+  if ((await client.http.address()).kind === 'unix') return
+  const files = flags.texts('compose-file')?.flatMap((list) => list.split(',')) ?? []
+  const folders = ['.', io.env['HOME'] ?? '.', ...files.map(dirname)].map((it) => `${resolve(it)}/`)
+
+  for (const { spec } of services) {
+    for (const { Type, Source } of spec.TaskTemplate.ContainerSpec.Mounts ?? []) {
+      if (Type !== 'bind' || !folders.some((folder) => `${Source}/`.startsWith(folder))) continue
+      io.err(
+        `warning: ${spec.Name}: ${Source} is not copied from this computer, and must exist on the nodes; put such files into \`configs:\` or the image\n`,
+      )
+    }
+  }
+}
 
 async function warnOfPushedImages(
   { client, io }: Session,

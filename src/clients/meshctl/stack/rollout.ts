@@ -12,7 +12,13 @@ import { LiveLines } from '../output/progress-view.ts'
 import { repetitionKey } from '../output/progress.ts'
 import { printUrls } from '../output/service-urls.ts'
 import type { Session } from '../session/session.ts'
-import { failedState, stateOf, timedOutState, type StackServiceState } from './service-state.ts'
+import {
+  describeLastState,
+  failedState,
+  stateOf,
+  timedOutState,
+  type StackServiceState,
+} from './service-state.ts'
 
 /** How to roll out a stack. The timeout applies to each service from its submission. */
 export interface RolloutOptions extends WaitOptions {
@@ -237,7 +243,7 @@ class Rollout {
       const { step, state, timer } = entry
       if (timer === null || state?.failure) continue
       timer.observe(state?.convergence ?? null, this.#session.io.nowMs())
-      const last = entry.canaryLines[0] ?? state?.text ?? 'the cluster is not responding'
+      const last = entry.canaryLines[0] ?? describeLastState(state)
       if (timer.expiredMs !== null) {
         entry.state = timedOutState(step.spec.Name, last, timer.expiredMs)
       }

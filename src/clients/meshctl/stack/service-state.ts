@@ -88,6 +88,14 @@ export const failedState = (text: string, failure: CommandError): StackServiceSt
   failure,
 })
 
+/** Describes a service for a timeout. Between two attempts, only the failed task has the cause. */
+export function describeLastState(state: StackServiceState | null): string {
+  if (state === null) return 'the cluster is not responding'
+  const { lastError, progress } = state.convergence ?? {}
+  const hasCause = errorsOf(progress?.tasks).length > 0
+  return lastError === undefined || hasCause ? state.text : `${state.text}: ${lastError}`
+}
+
 /** The state of a service that did not converge in time. */
 export const timedOutState = (name: string, last: string, timeoutMs: number): StackServiceState =>
   failedState(

@@ -1,11 +1,13 @@
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
 import { mkdirSync, mkdtempSync, realpathSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { connect, createServer, type AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { listObjects } from '#api/server/lookup.ts'
 import type { ApiService, ApiTask } from '#model/responses/objects.ts'
-import { stateOf } from '#clients/meshctl/stack/service-state.ts'
+import { describeLastState, stateOf } from '#clients/meshctl/stack/service-state.ts'
 import type { Service } from '#model/docker.ts'
 import { isSameContainer } from '#model/task-spec.ts'
 import { normalizeImage } from '#model/formats/image-reference.ts'
@@ -49,6 +51,27 @@ test('a former label gets one warning in a dry run, a deploy and a deploy withou
       'warning: s_a: the label mesh.reschedule=never is deprecated; use mesh.reschedule=none',
     ])
   }
+})
+
+test("only a remote deploy warns that the project's files are not copied", async () => {
+  await using server = await startApi()
+  await using proxy = createServer((socket) => socket.pipe(connect(server.socketPath)).pipe(socket))
+  await once(proxy.listen(0, '127.0.0.1'), 'listening')
+  const env = { MESH_HOST: `tcp://127.0.0.1:${(proxy.address() as AddressInfo).port}` }
+  const file = 'services: {a: {image: i, volumes: ["./html:/www", "/srv/data:/data"]}}'
+  const { err } = await deploy(server, file, ['--dry-run'], { env })
+  assert.deepEqual(err.match(/\w+ is not copied/g), ['html is not copied'])
+  assert.doesNotMatch((await deploy(server, file, ['--dry-run'])).err, /not copied/)
+})
+
+test('a timeout between two attempts has the error of the failed task', () => {
+  const tasks = [
+    { ID: 'a', DesiredState: 'shutdown', Status: { State: 'rejected', Err: 'no such path' } },
+    { ID: 'b', DesiredState: 'running', Status: { State: 'preparing' } },
+  ].map((task) => ({ ...task, Slot: 1, NodeID: 'n' }) as ApiTask)
+  const service = { Spec: { Name: 'web', TaskTemplate: {} } } as ApiService
+  const state = stateOf(service, tasks, new Set(['a', 'b']), 'update')
+  assert.equal(describeLastState(state), '0/1 running: "no such path"')
 })
 
 test('errors and a dry run change nothing', async () => {

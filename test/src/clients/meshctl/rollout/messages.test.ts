@@ -63,6 +63,16 @@ for (const [name, command] of Object.entries(commands)) {
     assert.deepEqual(out.match(/exit \(\d\)/g), ['exit (1)', 'exit (2)'])
   })
 
+  test(`${name}: a failed pull is told once although its source port changes`, async () => {
+    const loop = [1, 2, 3].map((count): Step => [
+      'ready',
+      `read udp [::1]:4000${count}->[::1]:53: refused`,
+      count,
+    ])
+    const { out } = await deploy(command, [...loop, ['running', '', 3]])
+    assert.equal(out.match(/refused/g)?.length, 1, out)
+  })
+
   test(`${name}: a closed target port is not called reachable`, async () => {
     const closed = 'target port 8080 is closed: x; it listens on 80'
     const { out, err } = await deploy(command, [
