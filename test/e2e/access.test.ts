@@ -17,6 +17,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { MeshClient } from '#clients/api-client/mesh-client.ts'
+import { renewLogin } from '#clients/api-client/ssh-connection.ts'
 import { startDashboard } from '#clients/dashboard/server/dashboard-server.ts'
 import { readCredentials } from '#clients/meshctl/session/connection.ts'
 import { DaemonCluster, runProgram, type Daemon } from '../support/daemon.ts'
@@ -268,6 +269,8 @@ test('ssh:// reaches the socket over one connection', async (t) => {
     'StrictModes no',
     'PidFile none',
     'UsePAM yes',
+    'AllowTcpForwarding no',
+    `SetEnv PATH=${process.cwd()}/bin:/usr/bin:/bin`,
   ]
   writeFileSync(config, settings.join('\n'))
   // sshd needs /run/sshd, so it gets a /run of its own.
@@ -288,12 +291,12 @@ test('ssh:// reaches the socket over one connection', async (t) => {
     })
   const { stdout, stderr } = await run(nodes[0].socketPath)
   assert.match(stdout, /web\.1/, stderr + log)
-  assert.equal(log.match(/Accepted publickey/g)?.length, 1)
   const executed = await run(nodes[0].socketPath, ['exec', 'far', 'sh', '-c', 'echo out; exit 9'])
   assert.deepEqual(executed, { code: 9, stdout: 'out\n', stderr: '' })
   const missing = await run('/missing.sock')
   assert.equal(missing.code, 5)
   assert.match(missing.stderr, /check that meshd runs there/)
+  assert.equal(log.match(/Accepted publickey/g)?.length, 1)
 
   // A long-lived client starts ssh again after it has ended.
   const pidFile = join(dir, 'ssh.pid')
@@ -313,4 +316,5 @@ test('ssh:// reaches the socket over one connection', async (t) => {
     const isUp = await client.call('GET /version').then(Boolean, () => false)
     return isUp && readFileSync(pidFile, 'utf8') !== pid
   })
+  await renewLogin({ kind: 'ssh', ...address })
 })

@@ -14,6 +14,9 @@ export const promises: Readonly<Record<string, string>> = {
   'the loss of a node': 'the tasks of a lost node are rescheduled',
   'a volume has a home and one writer': 'a task starts on its own data',
   'the upgrade of a cluster': 'is upgraded node by node without a failed request',
+  'machines are added and removed from a laptop':
+    'node add and its undo finish after an interruption at any step',
+  'a hardened SSH server': 'clients that follow each other share one SSH login',
   'names without a quorum': 'traffic and names continue without quorum',
   'calls between services during an update': 'keep-alive calls survive an update',
   'networks after a reboot': 'a flushed ruleset, an engine restart and a reboot are repaired',

@@ -3,7 +3,7 @@ import type { ErrorParts } from '#model/responses/system.ts'
 
 /** Why an API call failed. */
 export type ClientFault =
-  /** The connection failed, or the server is not a meshd. `hint` replaces the usual advice. */
+  /** The connection failed, or the server is not a meshd. */
   | {
       readonly kind: 'unreachable'
       readonly host: string

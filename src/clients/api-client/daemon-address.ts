@@ -25,19 +25,24 @@ export interface SshAddress {
   readonly destination: string
   readonly port?: number
   readonly path: string
+  /** Opens the socket as root: the start of the command line, and what sudo reads first. */
+  readonly sudo?: { readonly prefix: string; readonly input: string }
 }
 
 /**
  * The port and the socket path of an address that omits them. These are meshd's; Docker has other
  * defaults.
  */
-const meshdDefaults = { port: 2377, path: '/run/meshd.sock' }
+export const meshdDefaults: { port: number; path: string } = { port: 2377, path: '/run/meshd.sock' }
 
 /**
  * Parses Docker's `-H` syntax: `unix:///path`, `tcp://host[:port]` or
  * `ssh://[user@]host[:port][/path]`. Returns null for other text.
  */
-export function parseDaemonAddress(text: string, defaults = meshdDefaults): DaemonAddress | null {
+export function parseDaemonAddress(
+  text: string,
+  defaults: typeof meshdDefaults = meshdDefaults,
+): DaemonAddress | null {
   const unix = /^(?:unix:\/\/)?(\/.+)$/.exec(text)
   if (unix?.[1] !== undefined) return { kind: 'unix', path: unix[1] }
   if (text.startsWith('ssh://')) return parseSshAddress(text, defaults.path)

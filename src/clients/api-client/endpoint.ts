@@ -1,3 +1,4 @@
+import { existsSync } from 'node:fs'
 import {
   Agent,
   request,
@@ -7,7 +8,8 @@ import {
 } from 'node:http'
 import { isIP } from 'node:net'
 import { ClientError } from './client-error.ts'
-import { formatDaemonAddress, type DaemonAddress } from './daemon-address.ts'
+import { formatDaemonAddress, meshdDefaults, type DaemonAddress } from './daemon-address.ts'
+import type { ConnectionProblem } from './ssh-failure.ts'
 import type { SshTunnel } from './ssh-tunnel.ts'
 
 const probeTimeoutMs = 5000
@@ -54,9 +56,8 @@ export class DaemonEndpoint implements Disposable {
 
     if (address.kind === 'ssh') {
       const { openSshTunnel } = await import('./ssh-tunnel.ts')
-      const tunnel = await openSshTunnel(address).catch((error: Error) => {
-        throw unreachable(address, error.message)
-      })
+      const tunnel = await openSshTunnel(address)
+      if ('reason' in tunnel) throw unreachable(address, tunnel.reason, tunnel.hint)
       return new DaemonEndpoint(address, { socketPath: tunnel.socketPath }, plainAgent, tunnel)
     }
 
@@ -103,29 +104,12 @@ export class DaemonEndpoint implements Disposable {
 
   /** Explains a failure of the connection. */
   toClientError(error: Error & { readonly code?: string }): ClientError {
-    const address = this.address
-    const code = error.code ?? ''
-    const isCutOff = code === 'ECONNRESET' || code === 'EPIPE' || code.startsWith('HPE_')
-    if (isCutOff && address.kind === 'ssh') {
-      const cause = `check that meshd runs there, that the user is in the group meshd, and that sshd allows forwarding`
-      return unreachable(
-        address,
-        `${this.#tunnel?.lastError() || 'the connection was closed'}; ${cause}`,
-      )
+    if (this.hasLostTunnel) {
+      const hint = 'check that the machine is up, and repeat the command'
+      return unreachable(this.address, 'the SSH connection has ended', hint)
     }
-    if (isCutOff && address.kind === 'tcp' && address.tls === undefined) {
-      return unreachable(
-        address,
-        'the connection was closed; a manager needs a certificate (--tls-dir)',
-      )
-    }
-
-    if (code === 'EACCES' && address.kind === 'unix') {
-      const hint =
-        'use sudo, or join the group meshd (`sudo usermod -aG meshd $USER`) and log in again'
-      return unreachable(address, 'this user has no permission to open the socket', hint)
-    }
-    return unreachable(address, knownReasons[code] ?? error.message)
+    const { reason, hint } = explainSocketError(this.address, error)
+    return unreachable(this.address, reason, hint)
   }
 
   [Symbol.dispose](): void {
@@ -145,6 +129,7 @@ export async function selectEndpoint(addresses: readonly DaemonAddress[]): Promi
   if (only !== undefined && addresses.length === 1) return DaemonEndpoint.open(only)
 
   const reasons: string[] = []
+  const hints = new Set<string>()
   let fallback: DaemonEndpoint | null = null
   for (const address of addresses) {
     let endpoint: DaemonEndpoint | null = null
@@ -158,6 +143,7 @@ export async function selectEndpoint(addresses: readonly DaemonAddress[]): Promi
     } catch (error) {
       if (!(error instanceof ClientError) || error.fault.kind !== 'unreachable') throw error
       reasons.push(`${error.fault.host}: ${error.fault.reason}`)
+      if (error.fault.hint) hints.add(error.fault.hint)
     }
     if (endpoint !== fallback) endpoint?.[Symbol.dispose]()
   }
@@ -167,16 +153,62 @@ export async function selectEndpoint(addresses: readonly DaemonAddress[]): Promi
     kind: 'unreachable',
     host: 'any endpoint of the context',
     reason: reasons.join('; '),
+    hint: [...hints].join('; '),
   })
 }
 
-const unreachable = (address: DaemonAddress, reason: string, hint?: string): ClientError =>
-  new ClientError({
-    kind: 'unreachable',
-    host: formatDaemonAddress(address),
+const unreachable = (address: DaemonAddress, reason: string, hint: string): ClientError =>
+  new ClientError({ kind: 'unreachable', host: formatDaemonAddress(address), reason, hint })
+
+/** Explains the failure of a connection, with advice that fits the kind of address. */
+function explainSocketError(
+  address: DaemonAddress,
+  { code = '', message }: Error & { readonly code?: string },
+): ConnectionProblem {
+  const isCutOff = code === 'ECONNRESET' || code === 'EPIPE' || code.startsWith('HPE_')
+  const reason = knownReasons[code] ?? message
+  if (address.kind === 'unix') return explainLocalError(address.path, code, reason)
+  if (address.kind === 'ssh') {
+    return {
+      reason: isCutOff ? 'the connection was closed' : reason,
+      hint: 'check that meshd runs there, with `systemctl status meshd` on that machine',
+    }
+  }
+
+  if (isCutOff && address.tls === undefined) {
+    return {
+      reason: 'the connection was closed; a manager needs a certificate (--tls-dir)',
+      hint: 'get a certificate with `meshctl user add` on a manager, or use -H ssh://USER@HOST',
+    }
+  }
+  if (/CERT|SSL|SIGNATURE/.test(code)) {
+    return {
+      reason,
+      hint: "check the address, and that the certificate is this cluster's and has not expired",
+    }
+  }
+  if (code === 'ENOTFOUND' || code === 'EAI_AGAIN') {
+    return { reason, hint: "check the manager's name, or use its IP address" }
+  }
+  return {
     reason,
-    ...(hint && { hint }),
-  })
+    hint: `check that a manager runs there, and that its firewall admits port ${address.port} from here`,
+  }
+}
+
+function explainLocalError(path: string, code: string, reason: string): ConnectionProblem {
+  if (code === 'EACCES') {
+    return {
+      reason: 'this user has no permission to open the socket',
+      hint: 'use sudo, or join the group meshd (`sudo usermod -aG meshd $USER`) and log in again',
+    }
+  }
+  const isNoNode = code === 'ENOENT' && path === meshdDefaults.path && !existsSync('/var/lib/meshd')
+  const hint = isNoNode
+    ? 'create a cluster with `meshctl node add USER@HOST`, or select a cluster with -H or --context'
+    : 'start it (`systemctl start meshd` or `meshd up`), or select another daemon with -H, --context or MESH_HOST'
+  return { reason, hint }
+}
 
 const foreignServer = 'it is not a manager of the cluster that issued this certificate'
 

@@ -2,6 +2,7 @@
 //
 // h1: Debian 12 with a Swarm and two addresses, as root. h2: Debian 13, with sudo and a password.
 // h3: Debian 12 without an engine, with sudo and no password.
+// No sshd allows forwarding, and h1 gets `ufw limit`.
 
 import assert from 'node:assert/strict'
 import { after, before, describe, test } from 'node:test'
@@ -10,10 +11,13 @@ import { DebianLan, hostsUnavailable, type DebianHost } from '#test/support/host
 import { failuresDuring, runOnAll } from '#test/support/hosts/host-cluster.ts'
 import { createWorkstation, type Workstation } from '#test/support/hosts/workstation.ts'
 import { architecture, buildPackages } from '#test/support/package/documents.ts'
+import { buildPreviousPackage } from '#test/support/package/previous-release.ts'
+import { eventually } from '#test/support/eventually.ts'
 
 const nextVersion = productVersion.replace(/\d+$/, (patch) => String(Number(patch) + 1))
 const password = 'a-sudo-password'
 const all = 'root@h1 ops@h2 ops@h3'
+const undo = (args: string): string => `meshctl node rm --uninstall --yes ${args} <<<${password}`
 
 describe('meshctl node add', { skip: hostsUnavailable('ssh', 'docker') ?? false }, () => {
   let lan: DebianLan
@@ -73,13 +77,26 @@ describe('meshctl node add', { skip: hostsUnavailable('ssh', 'docker') ?? false 
     assert.match(await h(1).run('meshctl info'), /Swarm: inactive/)
   })
 
+  test("a join that the manager's ufw blocks prints the command that opens it", async () => {
+    await h(2).run('! id -Gn ops | grep -w meshd')
+    await h(1).run('apt-get install ufw; ufw limit 22/tcp; ufw allow 8080/tcp; ufw --force enable')
+    const { stdout } = await laptop.attempt(add('root@h1 ops@h2'))
+    const command = /try: on h1, ufw blocks .*`(ufw allow .*)`/.exec(stdout)?.[1]
+    assert.ok(command, stdout)
+    await h(1).run(command)
+  })
+
+  test('ten commands in a row pass `ufw limit`', async () => {
+    await laptop.run('for _ in {1..10}; do meshctl node ls --quiet; done')
+  })
+
   test('a closed port stops a join, and a repetition completes three managers', async () => {
     const rule = 'INPUT -i eth0 -p tcp -m multiport --dports 2377,7946,4789 -j DROP'
     await h(3).run(`iptables -A ${rule}`)
     await assertFails(
       add(all),
       1,
-      /ops@h3: joining .*\nwarning: .* two managers.*\nerror: [^]*(2377|7946|4789)/,
+      /ops@h3: joining [^]*\nwarning: .* two managers.*\nerror: [^]*(2377|7946|4789)/,
     )
     await h(3).run(`iptables -D ${rule}`)
     const output = await laptop.run(add(all))
@@ -148,5 +165,49 @@ describe('meshctl node add', { skip: hostsUnavailable('ssh', 'docker') ?? false 
     assert.deepEqual(failed, [])
     assert.deepEqual(await versions(), [nextVersion, nextVersion, nextVersion])
     await assertFails(add(all), 4, /which is newer than/)
+  })
+
+  test('the undo refuses to lose the quorum', async () => {
+    await laptop.run('meshctl swarm update --autolock=false')
+    const waitFor = (status: RegExp) =>
+      eventually(
+        async () => assert.match(await laptop.run('meshctl node ls'), status),
+        90_000,
+        2000,
+      )
+    await h(3).run('systemctl stop meshd')
+    await waitFor(/h3 .*Unreachable/)
+    await assertFails(undo('--force root@h1'), 4, /no quorum without h1/)
+    await h(3).run('systemctl start meshd')
+    await waitFor(/h3 +Ready +Active +(Reachable|Leader)/)
+  })
+
+  test("the undo moves a manager's volume, and both contexts follow", async () => {
+    const file = '/var/lib/docker/volumes/data/_data/file'
+    await laptop.run(`meshctl service create --quiet --name db --constraint node.hostname==h1 \\
+      --mount src=data,dst=/data meshd/whoami`)
+    await h(1).run(`echo kept >${file}`)
+    await assertFails(undo('root@h1'), 4, /active again\n[^]*would lose data\n.*volume data/)
+
+    await laptop.run(`meshctl service update --quiet db \\
+      --constraint-rm node.hostname==h1 --constraint-add node.hostname!=h2`)
+    assert.match(await laptop.run(undo('root@h1')), /now on h3[^]*two managers/)
+    assert.equal(await h(3).run(`cat ${file}`), 'kept')
+    assert.equal(await laptop.run('docker -c meshd node ls --format {{.Hostname}}'), 'h2\nh3')
+    assert.match((await laptop.attempt('meshctl doctor')).stdout, /warning: .*two managers/)
+  })
+
+  test('the last node needs --force, and takes the contexts with it', async () => {
+    await assertFails(undo('ops@h2 ops@h3'), 4, /removed the node h2[^]*it is the last node/)
+    await laptop.run(undo('--force ops@h3'))
+    assert.deepEqual(await versions(), ['', '', ''])
+    assert.doesNotMatch(await laptop.run('meshctl context ls; docker context ls'), /^meshd /m)
+  })
+
+  test('a purged machine gets the previous release, and is upgraded from it', async () => {
+    const previous = `meshctl node add ops@h3 --package ${await buildPreviousPackage()}`
+    assert.match(await laptop.run(previous), /1 manager and 0 workers/)
+    assert.match(await laptop.run(add('ops@h3')), /upgrading to/)
+    assert.deepEqual(await versions(), ['', '', productVersion])
   })
 })

@@ -17,7 +17,7 @@ export interface Workstation {
   run(script: string): Promise<string>
 }
 
-/** Starts sshd on every host. Every user there accepts the key `key` of the shared folder. */
+/** Starts a hardened sshd on every host. Every user there accepts the key `key` of the shared folder. */
 export async function createWorkstation(lan: DebianLan): Promise<Workstation> {
   const home = join(lan.dir, 'home')
   mkdirSync(home)
@@ -52,7 +52,8 @@ export async function createWorkstation(lan: DebianLan): Promise<Workstation> {
     lan,
     `install -D -m 644 key.pub /etc/ssh/authorized_keys
     mkdir -p /etc/ssh/sshd_config.d
-    echo 'AuthorizedKeysFile /etc/ssh/authorized_keys' >/etc/ssh/sshd_config.d/keys.conf
+    printf '%s\\n' 'AuthorizedKeysFile /etc/ssh/authorized_keys' 'AllowTcpForwarding no' \\
+      'AllowStreamLocalForwarding no' 'MaxSessions 2' >/etc/ssh/sshd_config.d/keys.conf
     printf 'APT::Get::Assume-Yes "true";\\nAcquire::Retries "0";\\n' >/etc/apt/apt.conf.d/91offline
     apt-get install openssh-server sudo`,
   )

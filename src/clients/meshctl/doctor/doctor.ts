@@ -78,7 +78,11 @@ async function withDials(session: Session, report: DoctorReport): Promise<Doctor
  */
 function reportOfFailure(error: unknown): DoctorReport {
   const { what, why, hint } = toCommandError(error).text
-  const isSilent = error instanceof ClientError && error.fault.kind === 'unreachable'
+  // A remote connection has its own advice.
+  const isSilent =
+    error instanceof ClientError &&
+    error.fault.kind === 'unreachable' &&
+    error.fault.host.startsWith('unix:')
   const more = '; `systemctl status meshd` and `journalctl -u meshd -n 50` show why it stopped'
   const Problem = why ? `${what}: ${why}` : what
   const Remedy = `${hint ?? ''}${isSilent ? more : ''}`

@@ -9,6 +9,7 @@ import {
 } from './node.ts'
 import { collect, withInspectFlags, withListFlags, withPsFlags } from '../flags/common-flags.ts'
 import type { AddNodeFlags } from '../provision/add-nodes.ts'
+import type { UninstallFlags } from '../provision/uninstall-nodes.ts'
 import type { LocalSession } from '../session/connection.ts'
 import type { WithSession } from '../session/session.ts'
 
@@ -31,6 +32,10 @@ export function addNodeCommands(
     .option('-f, --force', 'Skip the checks of `meshctl doctor`')
     .option('--package <file>', 'A .deb for each architecture (default: build it)', collect)
     .option('--role <role>', 'Join as manager or worker (default: one or three managers)')
+    .option('-y, --yes', 'Do not ask before a machine becomes a manager')
+    .showHelpAfterError(
+      "(run with --help for usage; ssh's options belong in ~/.ssh/config, such as IdentityFile for -i)",
+    )
     .action(async (names: string[], flags: AddNodeFlags) =>
       (await import('../provision/add-nodes.ts')).addNodes(local, names, flags),
     )
@@ -63,9 +68,22 @@ export function addNodeCommands(
 
   node
     .command('rm <node...>')
-    .description('Remove nodes from the cluster')
-    .option('-f, --force', 'Remove a node even if it is not down')
-    .action(withSession(removeNodes))
+    .summary('Remove nodes from the cluster')
+    .description(
+      'Remove nodes from the cluster. With --uninstall, name machines as [USER@]HOST[:PORT]: each ' +
+        'is drained, demoted and removed, and meshd is purged there. That stops if the cluster ' +
+        'would lose data or its quorum, and is safe to repeat.',
+    )
+    .option(
+      '-f, --force',
+      'Remove a node even if it is not down; with --uninstall, even if it has data',
+    )
+    .option('--uninstall', 'Undo `node add` over SSH')
+    .option('-y, --yes', 'Do not ask before --uninstall')
+    .action(async (names: string[], flags: UninstallFlags & { uninstall?: boolean }) => {
+      if (!flags.uninstall) return withSession(removeNodes)(names, flags)
+      return (await import('../provision/uninstall-nodes.ts')).uninstallNodes(local, names, flags)
+    })
   node
     .command('prune')
     .summary('Remove unused images and the containers of ended tasks on all nodes')

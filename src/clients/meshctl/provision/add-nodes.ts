@@ -4,27 +4,48 @@ import { isIP } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { isLoopbackIp } from '#mesh/base/ip-address.ts'
-import { countOf } from '#model/diagnosis/report.ts'
+import { oneLine } from '#mesh/base/mesh-error.ts'
+import { countOf, listOf } from '#model/diagnosis/report.ts'
+import type { ApiNode } from '#model/responses/objects.ts'
 import { refusalOf } from '../../api-client/client-error.ts'
+import type { MeshClient } from '../../api-client/mesh-client.ts'
 import { ifGiven, oneOf } from '../flags/value-parsers.ts'
-import { CommandError, toCommandError, usageError } from '../session/command-error.ts'
-import { openClient, type LocalSession } from '../session/connection.ts'
-import type { Session } from '../session/session.ts'
+import {
+  CommandError,
+  conflictError,
+  toCommandError,
+  usageError,
+} from '../session/command-error.ts'
+import { selectContext, type LocalSession } from '../session/connection.ts'
+import { confirm, nodeName, type Session } from '../session/session.ts'
 import { printEntryWarnings } from '../swarm/swarm-settings.ts'
 import { addEndpoint, chooseClusterContext, createContexts } from './cluster-context.ts'
-import { requireHealthy, retryFor, waitForNode } from './node-checks.ts'
-import { countNewManagers, planNodes, requireUnlocked, type NamedMachine } from './node-plan.ts'
+import { withHeartbeat } from './heartbeat.ts'
+import {
+  inspectMachines,
+  verifyManager,
+  type InspectedMachine,
+  type MachineConnector,
+} from './machine.ts'
+import {
+  findFirewallRemedy,
+  requireHealthy,
+  retryFor,
+  settleMs,
+  waitForNode,
+  warnOfTwoManagers,
+} from './node-checks.ts'
+import { countNewManagers, findNameClashes, findUnnamedWorkers, planNodes } from './node-plan.ts'
 import { buildPackagesFor, packageFor, packageVersionOf } from './package-files.ts'
-import { SshMachine } from './ssh-machine.ts'
+import { sshConnector } from './ssh-machine.ts'
 
 export interface AddNodeFlags {
   readonly package?: readonly string[]
   readonly role?: string
   readonly advertiseAddr?: string
   readonly force?: boolean
+  readonly yes?: boolean
 }
-
-type Machine = NamedMachine & { readonly ssh: SshMachine }
 
 /** What the steps share. `client` leads to a manager, or to the machine that will be the first. */
 interface Run extends Session {
@@ -33,11 +54,12 @@ interface Run extends Session {
   readonly files: readonly string[]
 }
 
-/** How long a daemon may take to answer, and the doctor's errors to clear, after a change. */
-const settleMs = 45_000
-
-const twoManagersWarning =
-  'warning: the cluster has two managers, and needs both; add a third, or run `meshctl node demote NODE`\n'
+/** The cluster before the first change. It has no nodes if it is yet to be created. */
+interface ClusterSurvey {
+  readonly nodes: readonly ApiNode[]
+  /** The named machines that are its managers. */
+  readonly managers: readonly InspectedMachine[]
+}
 
 /**
  * `node add`: installs or upgrades meshd on machines over SSH, and creates or joins their cluster.
@@ -48,8 +70,9 @@ export async function addNodes(
   local: LocalSession,
   names: readonly string[],
   flags: AddNodeFlags,
+  connector: MachineConnector = sshConnector,
 ): Promise<void> {
-  const { io } = local
+  using io = withHeartbeat(local.io)
   const role = ifGiven(flags.role, (text) => oneOf('--role', text, ['manager', 'worker']))
   if (isIP(flags.advertiseAddr ?? '') !== 0 && names.length > 1) {
     throw usageError('several machines cannot share an --advertise-addr', 'name an interface')
@@ -58,74 +81,160 @@ export async function addNodes(
   const context = await chooseClusterContext(local)
 
   using scope = new DisposableStack()
-  const machines = await inspectMachines(names.map((name) => scope.use(new SshMachine(name, io))))
-  machines.forEach(requireUnlocked)
-  const managers = machines.filter(({ info }) => info?.Swarm.ControlAvailable)
-  const first = (managers[0] ?? machines[0]) as Machine
-  const client = context.isNew ? first.ssh.client : scope.use(openClient(local.connection, io.env))
-  const isNewCluster = context.isNew && managers.length === 0
-  const nodes = isNewCluster ? [] : await client.call('GET /nodes').catch(explainNoCluster)
+  const machines = await inspectMachines(
+    names.map((name) => scope.use(connector.openLogin(name, io))),
+  )
+  const first = (machines.find(({ info }) => info?.Swarm.ControlAvailable) ??
+    machines[0]) as InspectedMachine
+  const client = context.isNew
+    ? first.ssh.client
+    : scope.use(connector.openCluster(selectContext(local.connection, io.env)))
+  const { nodes, managers } = context.isNew
+    ? await surveyClusterOf(first, machines)
+    : await surveySelectedCluster(local, client, machines)
 
+  // Decide, warn and ask before the first change.
   const { installs, upgrades, joins } = planNodes(machines, nodes, version)
+  for (const clash of findNameClashes(joins, nodes)) io.err(`warning: ${oneLine(clash)}\n`)
+  const isNewCluster = nodes.length === 0
+  const joining = isNewCluster ? joins.slice(1) : joins
+  const newManagers = chooseManagers(joining, nodes, role)
+  if (role === undefined && !flags.yes) {
+    await confirmManagers({ io, client }, newManagers, findUnnamedWorkers(machines, nodes))
+  }
+
   const folder = scope.use(mkdtempDisposableSync(join(tmpdir(), 'meshctl-package-')))
   const files = flags.package ?? (await buildPackagesFor(installs, folder.path, io))
   // Refuses a wrong architecture before the first install.
   for (const machine of installs) packageFor(machine, files)
 
   const run: Run = { io, client, flags, version, files }
-  for (const machine of machines) {
-    if (installs.includes(machine) || joins.includes(machine)) continue
-    machine.ssh.report(`is a member with version ${version} already, so it gets no package`)
-    // An interrupted run may have left its handover unfinished.
-    await waitForNode(run, machine.info?.Swarm.NodeID ?? '', version)
-  }
-  for (const machine of upgrades) await upgradeNode(run, machine)
+  const members = machines.filter((machine) => !joins.includes(machine))
+  await upgradeMembers(run, members, upgrades)
   for (const machine of joins) await prepareMachine(run, machine, installs.includes(machine))
+  for (const { ssh } of joins) await ssh.grantAccess()
 
   if (isNewCluster) await createCluster(run, first)
   const isBesideSwarm = machines.some(({ isInSwarm }) => isInSwarm)
   if (context.isNew) await createContexts(io, context.name, first, isBesideSwarm)
   for (const { ssh } of managers) addEndpoint(io, context.name, ssh)
 
-  const joining = isNewCluster ? joins.slice(1) : joins
-  const wanted = countNewManagers((await client.call('GET /info')).Swarm.Managers, joining.length)
-  for (const [index, machine] of joining.entries()) {
-    const isManager = role === undefined ? index < wanted : role === 'manager'
-    await joinCluster(run, machine, isManager).catch(async (error: unknown) => {
-      const info = await client.call('GET /info').catch(() => null)
-      if (info?.Swarm.Managers === 2) io.err(twoManagersWarning)
-      throw error
-    })
+  for (const machine of joining) {
+    const isManager = newManagers.includes(machine)
+    await joinCluster(run, machine, isManager).catch((error: unknown) => explainJoin(run, error))
     if (isManager) addEndpoint(io, context.name, machine.ssh)
   }
   await printResult(run)
 }
 
+/** Reads the cluster of a new context from `first`, if that machine is a manager. */
+async function surveyClusterOf(
+  first: InspectedMachine,
+  machines: readonly InspectedMachine[],
+): Promise<ClusterSurvey> {
+  if (!first.info?.Swarm.ControlAvailable) return { nodes: [], managers: [] }
+  using client = first.ssh.openPrivilegedClient()
+  const nodes = await client.call('GET /nodes')
+  return { nodes, managers: await findManagers(client, nodes, machines) }
+}
+
 /**
- * Collects the facts of each machine, and the state of its daemon. It takes one machine at a time,
- * because ssh and sudo may ask questions.
+ * Reads the cluster that the user has selected.
+ *
+ * @throws CommandError if it does not answer, or if no other machine can reach it.
  */
-async function inspectMachines(logins: readonly SshMachine[]): Promise<Machine[]> {
-  const machines: Machine[] = []
-  for (const ssh of logins) {
-    const facts = await ssh.inspect()
-    const same = machines.find(({ bootId }) => bootId === facts.bootId)
-    if (same) throw usageError(`${same.name} and ${ssh.name} are the same machine`)
-    if (facts.hasDaemon) await ssh.grantAccess()
-    const info = facts.hasDaemon ? await ssh.client.call('GET /info') : null
-    ssh.report(info === null ? 'has no meshd yet' : `runs meshd ${info.Mesh.Version}`)
-    machines.push({ ...facts, name: ssh.name, info, ssh })
+async function surveySelectedCluster(
+  local: LocalSession,
+  client: MeshClient,
+  machines: readonly InspectedMachine[],
+): Promise<ClusterSurvey> {
+  const advice = adviseOnSelection(local, machines)
+  const another = 'create another cluster with --context NEW_NAME'
+  const nodes = await client.call('GET /nodes').catch((error: unknown) => {
+    const { exitCode, text } = toCommandError(error)
+    const hint = advice ?? `${text.hint || 'select a running manager'}; or ${another}`
+    throw new CommandError(exitCode, { ...text, hint })
+  })
+  if (machines.some(isInNoCluster) && nodes.every(({ Status }) => isLoopbackIp(Status.Addr))) {
+    const what = 'the selected cluster has only loopback addresses, so no machine can join it'
+    throw conflictError(what, advice ?? another)
   }
-  return machines
+  return { nodes, managers: await findManagers(client, nodes, machines) }
 }
 
-function explainNoCluster(error: unknown): never {
-  const { exitCode, text } = toCommandError(error)
-  const hint = 'select a running manager, or create another cluster with --context NEW_NAME'
-  throw new CommandError(exitCode, { ...text, hint })
+const isInNoCluster = ({ info }: InspectedMachine): boolean =>
+  info === null || info.Swarm.LocalNodeState === 'inactive'
+
+/** Returns advice if an unusable cluster seems to be selected by a forgotten variable or context. */
+function adviseOnSelection(
+  { io, connection }: LocalSession,
+  machines: readonly InspectedMachine[],
+): string | null {
+  const { name, endpoints } = selectContext(connection, io.env)
+  if (name === '') {
+    return connection.host
+      ? null
+      : 'MESH_HOST selects this cluster; if you mean another, run `unset MESH_HOST`'
+  }
+  const emptied = new Set(machines.filter(isInNoCluster).map((machine) => `ssh://${machine.name}`))
+  if (!endpoints.every((endpoint) => emptied.has(endpoint))) return null
+  return `no machine of the context ${name} is in a cluster any more; to start anew, run \`meshctl context rm --force ${name}\` and \`docker context rm --force ${name}\``
 }
 
-async function upgradeNode(run: Run, machine: Machine): Promise<void> {
+async function findManagers(
+  client: MeshClient,
+  nodes: readonly ApiNode[],
+  machines: readonly InspectedMachine[],
+): Promise<InspectedMachine[]> {
+  const managers: InspectedMachine[] = []
+  for (const machine of machines) {
+    // `planNodes` refuses the nodes of other clusters.
+    const isMember = nodes.some(({ ID }) => ID === machine.info?.Swarm.NodeID)
+    if (isMember && (await verifyManager(client, nodes, machine))) managers.push(machine)
+  }
+  return managers
+}
+
+/** Returns the joining machines that become managers. A new cluster has its first manager by then. */
+function chooseManagers(
+  joining: readonly InspectedMachine[],
+  nodes: readonly ApiNode[],
+  role?: string,
+): readonly InspectedMachine[] {
+  if (role !== undefined) return role === 'manager' ? joining : []
+  const count = Math.max(nodes.filter(({ Spec }) => Spec.Role === 'manager').length, 1)
+  return joining.slice(0, countNewManagers(count, joining.length))
+}
+
+/** Asks before machines get the managers' token, if any of `workers` could be posing as a new machine. */
+async function confirmManagers(
+  session: Session,
+  machines: readonly InspectedMachine[],
+  workers: readonly ApiNode[],
+): Promise<void> {
+  if (machines.length === 0 || workers.length === 0) return
+  const known = listOf(workers.map((node) => `${nodeName(node)} (${node.Status.Addr})`))
+  session.io.err(
+    `A manager gets all secrets. Do not go on if you have named a worker: ${oneLine(known)}.\n`,
+  )
+  await confirm(session, `Add ${listOf(machines.map(({ name }) => name))} to the managers?`)
+}
+
+async function upgradeMembers(
+  run: Run,
+  members: readonly InspectedMachine[],
+  upgrades: readonly InspectedMachine[],
+): Promise<void> {
+  for (const { ssh } of members) await ssh.grantAccess()
+  for (const { ssh, info } of members.filter((machine) => !upgrades.includes(machine))) {
+    ssh.report(`is a member with version ${run.version} already, so it gets no package`)
+    // An interrupted run may have left its handover unfinished.
+    await waitForNode(run, info?.Swarm.NodeID ?? '', run.version)
+  }
+  for (const machine of upgrades) await upgradeNode(run, machine)
+}
+
+async function upgradeNode(run: Run, machine: InspectedMachine): Promise<void> {
   const { io, version } = run
   const { ssh, info } = machine
   if (!run.flags.force) await retryFor(io, settleMs, () => requireHealthy(run, 'the cluster'))
@@ -141,18 +250,22 @@ async function upgradeNode(run: Run, machine: Machine): Promise<void> {
   await waitForNode(key ? { io, client: ssh.client } : run, info?.Swarm.NodeID ?? '', version)
 }
 
-async function prepareMachine(run: Run, machine: Machine, needsPackage: boolean): Promise<void> {
+async function prepareMachine(
+  run: Run,
+  machine: InspectedMachine,
+  needsPackage: boolean,
+): Promise<void> {
   const { ssh } = machine
   if (needsPackage) {
     ssh.report(`installing meshd ${run.version}`)
     await ssh.install(packageFor(machine, run.files))
   }
-  if (!machine.hasDaemon) await ssh.grantAccess()
   if (run.flags.force) return
-  await requireHealthy({ ...run, client: ssh.client }, ssh.name)
+  using client = ssh.openPrivilegedClient()
+  await requireHealthy({ ...run, client }, ssh.name)
 }
 
-async function createCluster(run: Run, { ssh, address }: Machine): Promise<void> {
+async function createCluster(run: Run, { ssh, address }: InspectedMachine): Promise<void> {
   const { advertiseAddr } = run.flags
   const init = (AdvertiseAddr?: string) =>
     ssh.client.call('POST /swarm/init', { body: { AdvertiseAddr } })
@@ -165,7 +278,7 @@ async function createCluster(run: Run, { ssh, address }: Machine): Promise<void>
   ssh.report(`created the cluster at ${(await ssh.client.call('GET /info')).Swarm.NodeAddr}`)
 }
 
-async function joinCluster(run: Run, { ssh }: Machine, isManager: boolean): Promise<void> {
+async function joinCluster(run: Run, { ssh }: InspectedMachine, isManager: boolean): Promise<void> {
   const { JoinTokens } = await run.client.call('GET /swarm')
   const { NodeID, RemoteManagers } = (await run.client.call('GET /info')).Swarm
   const RemoteAddrs = RemoteManagers.filter((it) => it.NodeID === NodeID).map(({ Addr }) => Addr)
@@ -178,6 +291,15 @@ async function joinCluster(run: Run, { ssh }: Machine, isManager: boolean): Prom
   await waitForNode(run, Swarm.NodeID, run.version)
 }
 
+/** Throws the error of a failed join, with the command for the manager's firewall if that blocks a port. */
+async function explainJoin(run: Run, error: unknown): Promise<never> {
+  await warnOfTwoManagers(run)
+  const remedy = await findFirewallRemedy(run).catch(() => null)
+  if (remedy === null) throw error
+  const { exitCode, text } = toCommandError(error)
+  throw new CommandError(exitCode, { ...text, hint: `${remedy}; then repeat this command` })
+}
+
 async function printResult(run: Run): Promise<void> {
   const { io, client, flags } = run
   const { Nodes, Managers } = (await client.call('GET /info')).Swarm
@@ -186,7 +308,8 @@ async function printResult(run: Run): Promise<void> {
   if (Nodes >= 3 && Managers < 3) {
     io.out('Three managers would survive the loss of one; see `meshctl node promote`.\n')
   }
-  if (flags.force) return
+  if (flags.force) return warnOfTwoManagers(run)
   const warnings = await retryFor(io, settleMs, () => requireHealthy(run, 'the cluster'))
-  io.out(`\`meshctl doctor\` finds no error and ${countOf(warnings, 'warning')}.\n`)
+  io.out(`\`meshctl doctor\` finds no error and ${countOf(warnings.length, 'warning')}.\n`)
+  for (const warning of warnings) io.err(warning)
 }

@@ -1,4 +1,4 @@
-// Finds the cluster that `node add` extends, and points meshctl and docker at a new cluster.
+// Finds the cluster that `node add` extends, and points meshctl and docker at its managers.
 import { existsSync } from 'node:fs'
 import { text } from 'node:stream/consumers'
 import { requireContextName } from '../context/contexts.ts'
@@ -7,9 +7,14 @@ import { conflictError, toCommandError } from '../session/command-error.ts'
 import { openClient, selectContext, type LocalSession } from '../session/connection.ts'
 import { defaultContext, readContexts, writeContexts } from '../session/context-store.ts'
 import type { CliIo } from '../session/session.ts'
-import type { SshMachine } from './ssh-machine.ts'
+import type { MachineLogin } from './machine.ts'
 
 const socketPath = '/run/meshd.sock'
+
+const dockerOf =
+  (io: CliIo) =>
+  (...args: string[]) =>
+    spawnDocker(io, { args, failure: 'docker failed' }, text)
 
 /**
  * Returns the context of the cluster. It is new if the user names one that does not exist, or if none is
@@ -35,7 +40,7 @@ export async function chooseClusterContext({ io, connection }: LocalSession) {
 }
 
 /** Adds a manager to a saved context, so that the context outlasts the loss of another manager. */
-export function addEndpoint({ env }: CliIo, name: string, manager: SshMachine): void {
+export function addEndpoint({ env }: CliIo, name: string, manager: MachineLogin): void {
   const file = readContexts(env)
   const context = file.contexts.find((each) => each.name === name)
   if (context === undefined) return
@@ -52,7 +57,7 @@ export function addEndpoint({ env }: CliIo, name: string, manager: SshMachine): 
 export async function createContexts(
   io: CliIo,
   name: string,
-  { ssh: manager, hasContainers }: { ssh: SshMachine; hasContainers: boolean },
+  { ssh: manager, hasContainers }: { ssh: MachineLogin; hasContainers: boolean },
   isBesideSwarm: boolean,
 ): Promise<void> {
   const url = `ssh://${manager.name}`
@@ -60,7 +65,7 @@ export async function createContexts(
   writeContexts(io.env, { current: name, contexts })
   io.out(`meshctl now uses the context ${name}\n`)
 
-  const docker = (...args: string[]) => spawnDocker(io, { args, failure: 'docker failed' }, text)
+  const docker = dockerOf(io)
   const create = (host: string) => docker('context', 'create', name, '--docker', `host=${host}`)
   try {
     await create(url + socketPath).catch(async (error: unknown) => {
@@ -88,4 +93,49 @@ export async function createContexts(
   } catch (error) {
     io.err(`warning: docker was not pointed at the cluster: ${toCommandError(error).text.why}\n`)
   }
+}
+
+/** Takes a machine's endpoints out of a saved context, and removes a context that has no others. */
+export async function removeEndpoints(
+  io: CliIo,
+  name: string,
+  removed: readonly string[],
+): Promise<void> {
+  const file = readContexts(io.env)
+  const context = file.contexts.find((each) => each.name === name)
+  if (!context?.endpoints.some((it) => removed.includes(it))) return
+  const endpoints = context.endpoints.filter((it) => !removed.includes(it))
+  await moveDockerContext(io, name, removed, endpoints).catch((error: unknown) => {
+    io.err(`warning: docker's context ${name} is unchanged: ${toCommandError(error).text.why}\n`)
+  })
+
+  const others = file.contexts.filter((each) => each !== context)
+  if (endpoints.length > 0) {
+    return writeContexts(io.env, { ...file, contexts: [...others, { ...context, endpoints }] })
+  }
+  const current = file.current === name ? defaultContext.name : file.current
+  writeContexts(io.env, { current, contexts: others })
+  io.out(`removed meshctl's context ${name}\n`)
+}
+
+/** Points docker's context at a remaining manager if it leads to a removed endpoint, or else removes it. */
+async function moveDockerContext(
+  io: CliIo,
+  name: string,
+  removed: readonly string[],
+  remaining: readonly string[],
+): Promise<void> {
+  const docker = dockerOf(io)
+  const inspection = docker('context', 'inspect', '-f', '{{.Endpoints.docker.Host}}', name)
+  const host = (await inspection.catch(() => '')).trim()
+  if (!removed.some((url) => host === url || host === url + socketPath)) return
+
+  // The context of a docker 20.10 has no path, and would reach the next machine's own engine.
+  const next = remaining.find((url) => /^ssh:\/\/[^/]+$/.test(url))
+  if (next !== undefined && host.endsWith(socketPath)) {
+    await docker('context', 'update', name, '--docker', `host=${next}${socketPath}`)
+    return io.out(`docker's context ${name} now leads to ${next}\n`)
+  }
+  await docker('context', 'rm', '--force', name)
+  io.out(`removed docker's context ${name}; if it was selected, docker now acts on this computer\n`)
 }

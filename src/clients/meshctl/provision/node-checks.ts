@@ -1,9 +1,10 @@
-// The conditions on which `node add` goes on to its next step.
-import { printable } from '#mesh/base/mesh-error.ts'
+// The conditions on which `node add` and its undo go on to their next step.
+import { oneLine, printable } from '#mesh/base/mesh-error.ts'
+import { describeClosed } from '#model/diagnosis/filtered-port.ts'
 import { handoverText } from '#model/diagnosis/paths.ts'
 import type { ApiNode } from '#model/responses/objects.ts'
 import { isTransient } from '../../api-client/client-error.ts'
-import { CommandError, exitCodes } from '../session/command-error.ts'
+import { CommandError, exitCodes, toCommandError } from '../session/command-error.ts'
 import { nodeName, type CliIo, type Session } from '../session/session.ts'
 
 const pollMs = 1000
@@ -11,16 +12,27 @@ const pollMs = 1000
  * Longest wait for a node to be ready with the new version. It covers the handover of the ingress
  * on a busy machine.
  */
-const nodeTimeoutMs = 600_000
+export const nodeTimeoutMs = 600_000
+/** How long a daemon may take to answer, and the doctor's errors to clear, after a change. */
+export const settleMs = 45_000
+/** How long a wait lasts before its reason is printed. */
+const explainAfterMs = 15_000
 
 /** Repeats `check` while it throws a `CommandError` or the daemon is unavailable. Finally throws that error. */
 export async function retryFor<T>(io: CliIo, ms: number, check: () => Promise<T>): Promise<T> {
-  for (const deadlineMs = io.nowMs() + ms; ; await io.sleep(pollMs)) {
+  let isExplained = false
+  for (const startedMs = io.nowMs(); ; await io.sleep(pollMs)) {
     try {
       return await check()
     } catch (error) {
       const mayPass = error instanceof CommandError || isTransient(error)
-      if (!mayPass || io.nowMs() >= deadlineMs) throw error
+      const waitedMs = io.nowMs() - startedMs
+      if (!mayPass || waitedMs >= ms) throw error
+
+      if (isExplained || waitedMs < explainAfterMs) continue
+      const { what, why } = toCommandError(error).text
+      io.err(`waiting: ${oneLine(why || what)}\n`)
+      isExplained = true
     }
   }
 }
@@ -48,17 +60,47 @@ export const waitForNode = ({ io, client }: Session, id: string, version: string
   })
 
 /**
- * Runs the doctor on a cluster, or on a machine that is in none. Returns the number of warnings.
+ * Runs the doctor on a cluster, or on a machine that is in none. Returns the warnings as text.
  *
  * @throws CommandError (unhealthy) with the first error.
  */
-export async function requireHealthy({ client }: Session, subject: string): Promise<number> {
+export async function requireHealthy({ client }: Session, subject: string): Promise<string[]> {
   const { Findings } = await client.call('GET /mesh/doctor')
   const error = Findings.find(({ Severity }) => Severity === 'error')
-  if (error === undefined) return Findings.length
+  if (error === undefined) {
+    return Findings.map(
+      ({ Problem, Remedy }) => `warning: ${printable(Problem)}\n  try: ${printable(Remedy)}\n`,
+    )
+  }
   throw new CommandError(exitCodes.unhealthy, {
     what: `stopped, because ${subject} has a problem`,
     why: printable(error.Problem),
     hint: `${printable(error.Remedy)}; then repeat this command, or add --force to skip the doctor`,
   })
+}
+
+/** Warns if the cluster has exactly two managers. It is for the runs that end without the doctor. */
+export async function warnOfTwoManagers({ io, client }: Session): Promise<void> {
+  const info = await client.call('GET /info').catch(() => null)
+  if (info?.Swarm.Managers !== 2) return
+  io.err(
+    'warning: the cluster has two managers, and needs both; add a third, or run `meshctl node demote NODE`\n',
+  )
+}
+
+/** Returns how to open the cluster's ports in the connected manager's firewall, or null if it blocks none. */
+export async function findFirewallRemedy({ client }: Session): Promise<string | null> {
+  const { Name, Swarm } = await client.call('GET /info')
+  const address = Swarm.RemoteManagers.find(({ NodeID }) => NodeID === Swarm.NodeID)?.Addr
+  const control = address?.split(':').at(-1)
+  // The API does not tell the gossip port. Beside a Swarm, both default ports are one higher.
+  const gossip = control === '2378' ? 7947 : 7946
+  const dataPath = Swarm.Cluster?.DataPathPort ?? 4789
+  const ports = `${control}/tcp,${gossip}/tcp,${gossip}/udp,${dataPath}/tcp`
+
+  const filtered = await client.call('GET /mesh/doctor/firewall/self', { query: { ports } })
+  const blocked = filtered.filter(({ state }) => state === 'blocked')
+  if (blocked.length === 0) return null
+  const { what, remedy } = describeClosed(blocked)
+  return `on ${Name}, ${what}: ${remedy}`
 }

@@ -9,6 +9,7 @@ import { nodeName } from '../session/session.ts'
 /** What `node add` finds out about a machine by logging in. */
 export interface MachineFacts {
   readonly bootId: string
+  readonly hostname: string
   /** The IP address at which its sshd was reached. */
   readonly address: string
   /** The CPU architecture by Debian's name, such as `amd64`. Null without dpkg or systemd. */
@@ -64,6 +65,12 @@ export function planNodes<Machine extends NamedMachine>(
     if (info === null || info.Swarm.LocalNodeState === 'inactive') continue
     const hint = 'select its cluster with --context; a new context needs one of its managers too'
     throw conflictError(`${name} belongs to another cluster, or was removed from a cluster`, hint)
+  }
+
+  for (const [node, same] of Map.groupBy(machines, nodeOf)) {
+    if (node === undefined || same.length === 1) continue
+    const what = `${same.map(({ name }) => name).join(' and ')} claim to be the node ${nodeName(node)}`
+    throw conflictError(what, `name only the machine at ${node.Status.Addr}`)
   }
 
   const installs = machines.filter(({ info }) => info?.Mesh.Version !== version)
@@ -130,3 +137,32 @@ function isNewer(left: string, right: string): boolean {
  */
 export const countNewManagers = (managers: number, joining: number): number =>
   managers + joining >= 3 ? Math.max(3 - managers, 0) : 0
+
+/** Returns a warning for each joining machine whose host name a node or an earlier machine has. */
+export function findNameClashes(
+  joins: readonly NamedMachine[],
+  nodes: readonly ApiNode[],
+): string[] {
+  const holders = new Map(
+    nodes.map((node) => [
+      node.Description.Hostname.toLowerCase(),
+      `the node at ${node.Status.Addr}`,
+    ]),
+  )
+  return joins.flatMap(({ name, info, hostname: ownName }) => {
+    const hostname = info?.Name ?? ownName
+    const holder = holders.getOrInsert(hostname.toLowerCase(), name)
+    if (holder === name) return []
+    return `${name} has the host name ${hostname}, as ${holder} has, so commands and constraints cannot tell them apart; run \`hostnamectl set-hostname NAME\` there, and restart meshd`
+  })
+}
+
+/** Returns the workers that none of the machines admits to be. A machine that seems new may be such a worker. */
+export const findUnnamedWorkers = (
+  machines: readonly NamedMachine[],
+  nodes: readonly ApiNode[],
+): ApiNode[] =>
+  nodes.filter(
+    ({ ID, Spec }) =>
+      Spec.Role === 'worker' && !machines.some(({ info }) => info?.Swarm.NodeID === ID),
+  )

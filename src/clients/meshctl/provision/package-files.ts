@@ -45,7 +45,7 @@ export async function buildPackagesFor(
   const wanted = ['amd64', 'arm64'].filter((it) => machines.some((m) => m.architecture === it))
   if (packageBuilder === null || wanted.length === 0) return []
   io.out(`Building meshd ${productVersion} for ${wanted.join(' and ')}\n`)
-  // xz would take minutes, and ssh compresses in seconds.
+  // xz would take minutes, and the upload compresses in seconds.
   const args = [packageBuilder, '--no-compress', '--out', folder, '--arch', ...wanted]
   const { stdout } = await promisify(execFile)(process.execPath, args).catch(({ stderr }) => {
     throw fileError('cannot build the package', stderr)

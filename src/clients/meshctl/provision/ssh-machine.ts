@@ -1,13 +1,16 @@
 // Inspects a machine and installs the Debian package there, through the user's own `ssh`.
-import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { readFile } from 'node:fs/promises'
-import { quote } from '#mesh/base/mesh-error.ts'
+import { promisify } from 'node:util'
+import { gzip } from 'node:zlib'
 import { parseDaemonAddress, type SshAddress } from '../../api-client/daemon-address.ts'
 import { MeshClient } from '../../api-client/mesh-client.ts'
-import { sshArguments } from '../../api-client/ssh-tunnel.ts'
+import { prepareSsh, renewLogin, shellCommand } from '../../api-client/ssh-connection.ts'
+import { explainSshFailure, missingSsh } from '../../api-client/ssh-failure.ts'
 import { CommandError, exitCodes, invalidValue } from '../session/command-error.ts'
-import type { CliIo } from '../session/session.ts'
+import { addressesOf } from '../session/connection.ts'
+import type { HeartbeatIo } from './heartbeat.ts'
+import type { MachineConnector, MachineLogin } from './machine.ts'
 import type { MachineFacts } from './node-plan.ts'
 
 const maxOutputLength = 8192
@@ -19,7 +22,7 @@ echo "address=$(echo "$SSH_CONNECTION" | cut -d" " -f3)"
 if [ "$(id -u)" = 0 ]; then echo sudo=root; elif ! command -v sudo; then echo sudo=missing
 elif sudo -kn true; then echo sudo=free; else echo sudo=password; fi`
 
-const factsScript = `echo "boot=$(cat /proc/sys/kernel/random/boot_id)"
+const factsScript = `echo "boot=$(cat /proc/sys/kernel/random/boot_id)"; echo "hostname=$(uname -n)"
 [ ! -d /run/systemd/system ] || echo "architecture=$(dpkg --print-architecture)"
 echo "package=$(dpkg-query -Wf '\${db:Status-Status}' meshd)"
 [ ! -S /run/meshd.sock ] || echo socket=yes
@@ -28,13 +31,13 @@ timeout 20 docker -H unix:///run/docker.sock info -f 'swarm={{.Swarm.LocalNodeSt
 containers={{.Containers}}' || true`
 
 /**
- * Returns the shell script that installs a package of `bytes` from standard input. apt writes to a
+ * Returns the shell script that installs a package of `bytes` from gzipped input. apt writes to a
  * file, so that a lost connection does not end dpkg halfway. The recommended packages are named,
  * because apt would add an engine beside an engine that is no package.
  */
 const installScript = (bytes: number): string => `
 dir=$(mktemp -dp /var/tmp); trap 'rm -rf "$dir"' EXIT; chmod 755 "$dir"; cd "$dir"
-cat >meshd.deb; [ "$(wc -c <meshd.deb)" = ${bytes} ]
+gzip -d >meshd.deb; [ "$(wc -c <meshd.deb)" = ${bytes} ]
 export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
 add() {
   apt-get -qqy --no-remove -o DPkg::Lock::Timeout=300 -o DPkg::Options::=--force-confold install "$@" >log 2>&1 ||
@@ -48,24 +51,34 @@ if ! command -v meshd; then
 fi
 add --no-install-recommends ./meshd.deb $missing`
 
-const shellCommand = (script: string): string => `sh -ec '${script.replaceAll("'", "'\\''")}'`
+const purgeScript = `log=$(mktemp); trap 'rm -f "$log"' EXIT
+DEBIAN_FRONTEND=noninteractive apt-get -qqy -o DPkg::Lock::Timeout=300 purge meshd >"$log" 2>&1 ||
+  { cat "$log" >&2; exit 1; }`
+
+/** Removes the context that `node add` selects on the machine for a docker 20.10. */
+const dockerContextScript = `host=$(docker context inspect -f '{{.Endpoints.docker.Host}}' meshd) || exit 0
+[ "$host" != unix:///run/meshd.sock ] || docker context rm --force meshd`
 
 /** Reads the `key=value` lines, and ignores whatever else the login prints. */
 const parseFields = (output: string): Partial<Record<string, string>> =>
   Object.fromEntries(output.split('\n').map((line) => line.split('=', 2) as [string, string]))
 
-/** A machine on which the user is root or may use sudo. Its methods throw `CommandError`. */
-export class SshMachine implements Disposable {
-  /** `[USER@]HOST[:PORT]`, as the user wrote it. */
+/** Connects to real machines. */
+export const sshConnector: MachineConnector = {
+  openLogin: (name, io) => new SshMachine(name, io),
+  openCluster: (context) => new MeshClient(...addressesOf(context)),
+}
+
+class SshMachine implements MachineLogin {
   readonly name: string
-  /** The API client for the machine's daemon. It connects on the first call. */
   readonly client: MeshClient
   readonly #address: SshAddress
-  readonly #io: CliIo
+  readonly #io: HeartbeatIo
   #login: ReturnType<typeof parseFields> = {}
   #passwordLine = ''
+  #hasAccess = false
 
-  constructor(name: string, io: CliIo) {
+  constructor(name: string, io: HeartbeatIo) {
     const address = name.includes('/') ? null : parseDaemonAddress(`ssh://${name}`)
     if (address?.kind !== 'ssh') {
       throw invalidValue('machine', name, 'write it as [USER@]HOST[:PORT]')
@@ -76,23 +89,25 @@ export class SshMachine implements Disposable {
     this.#io = io
   }
 
-  /** Prints a line of progress. */
   report(text: string): void {
     this.#io.out(`${this.name}: ${text}\n`)
   }
 
-  /**
-   * Logs in and collects the machine's facts. It asks for sudo's password if that is needed, and
-   * changes nothing.
-   */
   async inspect(): Promise<MachineFacts> {
-    this.#login = parseFields(await this.run('log in', shellCommand(loginScript)))
+    this.report('logging in')
+    const logIn = () => this.run('log in', shellCommand(loginScript))
+    // On a terminal, ssh may ask about the host's key or for a password.
+    this.#login = parseFields(await (this.#io.isTerminal ? this.#io.whileAsking(logIn) : logIn()))
+    this.#hasAccess =
+      this.#login['sudo'] === 'root' || (this.#login['groups'] ?? '').split(' ').includes('meshd')
+
     if (this.#login['sudo'] === 'password') {
       this.#passwordLine = `${await this.#io.readSecret(`sudo password of ${this.name}: `)}\n`
     }
     const fields = parseFields(await this.#runAsRoot('become root', factsScript))
     return {
       bootId: fields['boot'] ?? this.name,
+      hostname: fields['hostname'] ?? '',
       address: this.#login['address'] ?? '',
       architecture: fields['architecture'] || null,
       freeBytes: Number(fields['free']),
@@ -103,23 +118,33 @@ export class SshMachine implements Disposable {
     }
   }
 
-  /** Copies and installs a package, which starts or restarts the daemon. */
   async install(path: string): Promise<void> {
     const content = await readFile(path)
-    await this.#runAsRoot('install meshd', installScript(content.length), content)
+    const compressed = await promisify(gzip)(content, { level: 1, chunkSize: 2 ** 20 })
+    await this.#runAsRoot('install meshd', installScript(content.length), compressed)
   }
 
-  /** Lets the login open the daemon's socket, which `client` needs. */
+  async uninstall(): Promise<void> {
+    await this.run("remove the login's docker context", shellCommand(dockerContextScript))
+    await this.#runAsRoot('purge meshd', purgeScript)
+    // The login still has the id of the deleted group.
+    if (this.#login['sudo'] !== 'root') await renewLogin(this.#address)
+  }
+
+  openPrivilegedClient(): MeshClient {
+    return new MeshClient(this.#hasAccess ? this.#address : { ...this.#address, sudo: this.#sudo })
+  }
+
   async grantAccess(): Promise<void> {
-    const { sudo, user, groups = '' } = this.#login
-    if (sudo === 'root' || groups.split(' ').includes('meshd')) return
-    this.report(`adding ${user} to the group meshd, which has the power of root`)
+    if (this.#hasAccess) return
+    this.report(`adding ${this.#login['user']} to the group meshd, which has the power of root`)
     await this.#runAsRoot('change the groups', 'usermod -aG meshd "$SUDO_USER"')
+    await renewLogin(this.#address)
+    this.#hasAccess = true
   }
 
-  /** Runs a command as the login, and returns the end of its output. `purpose` follows "cannot" in an error. */
   async run(purpose: string, command: string, input?: Buffer): Promise<string> {
-    const child = spawn('ssh', ['-C', ...sshArguments(this.#address), command])
+    const child = (await prepareSsh(this.#address))(command)
     const output = { stdout: '', stderr: '' }
     for (const name of ['stdout', 'stderr'] as const) {
       child[name].setEncoding('utf8').on('data', (chunk: string) => {
@@ -129,16 +154,16 @@ export class SshMachine implements Disposable {
     child.stdin.on('error', () => {}).end(input)
 
     const [code] = await once(child, 'close').catch(() => {
-      throw new CommandError(exitCodes.error, { what: 'cannot run ssh', hint: 'install OpenSSH' })
+      throw new CommandError(exitCodes.error, { what: missingSsh.reason, hint: missingSsh.hint })
     })
     if (code === 0) return output.stdout
 
-    const lastLines = output.stderr.trim().split(/\r?\n/).slice(-4).join(' ')
-    const remedy = code === sshFailure ? `make \`ssh ssh://${this.name}\` work` : 'correct that'
+    const otherHint = code === sshFailure ? undefined : 'correct that'
+    const { reason, hint } = explainSshFailure(this.#address, output.stderr, code, otherHint)
     throw new CommandError(code === sshFailure ? exitCodes.unreachable : exitCodes.error, {
       what: `${this.name}: cannot ${purpose}`,
-      why: lastLines === '' ? `ssh ended with status ${code}` : quote(lastLines),
-      hint: `${remedy}, and repeat this command`,
+      why: reason,
+      hint: `${hint}; then repeat this command`,
     })
   }
 
@@ -146,13 +171,19 @@ export class SshMachine implements Disposable {
     this.client[Symbol.dispose]()
   }
 
-  /**
-   * Runs a shell script as root, through sudo if needed, and returns the end of its output. With
-   * `-k`, sudo always reads the password's line, so that line never reaches the script.
-   */
-  #runAsRoot(purpose: string, script: string, input: Buffer = Buffer.alloc(0)): Promise<string> {
-    const sudo = this.#passwordLine === '' ? 'sudo -n ' : 'sudo -kSp "" '
-    const command = (this.#login['sudo'] === 'root' ? '' : sudo) + shellCommand(script)
-    return this.run(purpose, command, Buffer.concat([Buffer.from(this.#passwordLine), input]))
+  /** How a command becomes root. With `-k`, sudo always reads the password, so the command never gets it. */
+  get #sudo(): { prefix: string; input: string } {
+    const prefix = this.#passwordLine === '' ? 'sudo -n ' : 'sudo -kSp "" '
+    return { prefix: this.#login['sudo'] === 'root' ? '' : prefix, input: this.#passwordLine }
+  }
+
+  /** Runs a shell script as root, and returns the end of its output. */
+  #runAsRoot(purpose: string, script: string, data: Buffer = Buffer.alloc(0)): Promise<string> {
+    const { prefix, input } = this.#sudo
+    return this.run(
+      purpose,
+      prefix + shellCommand(script),
+      Buffer.concat([Buffer.from(input), data]),
+    )
   }
 }

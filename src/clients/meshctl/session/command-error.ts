@@ -85,9 +85,7 @@ function fromFault(fault: ClientFault): CommandError {
     return new CommandError(exitCodes.unreachable, {
       what: `cannot reach meshd at ${fault.host}`,
       why: fault.reason,
-      hint:
-        fault.hint ??
-        'start it (`systemctl start meshd` or `meshd up`), or select another daemon with -H or --context',
+      hint: fault.hint,
     })
   }
   const { what, why, hint } = fault

@@ -1,10 +1,8 @@
 // Finds out whether clients reach ports: by each node's firewall rules, and by a connection from here.
-import { execFile } from 'node:child_process'
 import { lookup } from 'node:dns/promises'
 import { once } from 'node:events'
 import { connect } from 'node:net'
 import { networkInterfaces } from 'node:os'
-import { promisify } from 'node:util'
 import { isLoopbackIp, isPublicIp } from '#mesh/base/ip-address.ts'
 import { listOf, type Finding } from '#model/diagnosis/report.ts'
 import {
@@ -14,7 +12,8 @@ import {
 } from '#model/diagnosis/filtered-port.ts'
 import type { ApiNode } from '#model/responses/objects.ts'
 import { ClientError } from '../../api-client/client-error.ts'
-import { sshArguments } from '../../api-client/ssh-tunnel.ts'
+import type { SshAddress } from '../../api-client/daemon-address.ts'
+import { readSshConfig } from '../../api-client/ssh-connection.ts'
 import { nodeName, type CliIo, type Session } from './session.ts'
 
 /** What is known about one port of one node. */
@@ -97,7 +96,7 @@ export async function observeReach(
 export async function remoteAddressOf({ client }: Session): Promise<string | null> {
   const daemon = await client.http.address()
   if (daemon.kind === 'unix') return null
-  const host = daemon.kind === 'tcp' ? daemon.host : await sshHostOf(sshArguments(daemon))
+  const host = daemon.kind === 'tcp' ? daemon.host : await sshHostOf(daemon)
   const found = host ? await lookup(host, { order: 'ipv4first' }).catch(() => null) : null
   if (found === null || isLoopbackIp(found.address)) return null
 
@@ -106,10 +105,9 @@ export async function remoteAddressOf({ client }: Session): Promise<string | nul
 }
 
 /** Returns the host that ssh dials by its configuration, unless it uses a proxy. */
-async function sshHostOf(args: readonly string[]): Promise<string | undefined> {
-  const listing = promisify(execFile)('ssh', ['-G', ...args], { timeout: dialTimeoutMs })
-  const { stdout } = await listing.catch(() => ({ stdout: '' }))
-  return /^proxy(?:jump|command) /m.test(stdout) ? undefined : /^hostname (\S+)/m.exec(stdout)?.[1]
+async function sshHostOf(address: SshAddress): Promise<string | undefined> {
+  const config = await readSshConfig(address)
+  return /^proxy(?:jump|command) /m.test(config) ? undefined : /^hostname (\S+)/m.exec(config)?.[1]
 }
 
 async function accepts(io: CliIo, host: string, port: number): Promise<boolean> {

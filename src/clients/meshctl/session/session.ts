@@ -119,7 +119,7 @@ export const readText = (file: string, io?: CliIo): Promise<string> =>
  *
  * @throws CommandError unless the operator agrees.
  */
-export async function confirm({ io }: Session, prompt: string): Promise<void> {
+export async function confirm({ io }: Pick<Session, 'io'>, prompt: string): Promise<void> {
   if (/^y(es)?$/i.test((await io.readLine(`${prompt} [y/N] `)).trim())) return
   const hint = 'confirm with y, or add --yes'
   throw new CommandError(exitCodes.error, { what: 'nothing was changed', hint })

@@ -23,6 +23,7 @@ import { meshctl } from '#test/support/fakes/fake-io.ts'
 const empty: NamedMachine = {
   name: 'new',
   bootId: '',
+  hostname: 'new',
   address: '',
   architecture: 'amd64',
   freeBytes: 2 ** 34,

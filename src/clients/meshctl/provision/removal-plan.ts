@@ -1,0 +1,83 @@
+// Decides whether a node may leave its cluster. It performs no I/O.
+import type { Problem } from '#mesh/base/mesh-error.ts'
+import type { ApiBackupTarget } from '#model/responses/backups.ts'
+import type { ApiNode, ApiTask } from '#model/responses/objects.ts'
+import type { VolumeReport } from '#model/volumes/report.ts'
+import { conflictError } from '../session/command-error.ts'
+import { nodeName } from '../session/session.ts'
+
+/** The places in which a cluster has data. `tasks` are those of the leaving node. */
+interface ClusterData {
+  readonly volumes: readonly VolumeReport[]
+  readonly targets: readonly ApiBackupTarget[]
+  readonly tasks: readonly ApiTask[]
+}
+
+/** What the removal of a cluster's last node loses. */
+export const lossOfCluster: Problem = {
+  what: 'it is the last node, so all services, secrets and passwords of backups are deleted',
+  hint: 'save them with `meshctl cluster snapshot save FILE`',
+}
+
+/**
+ * Checks that the other nodes have a quorum without `node`.
+ *
+ * @throws CommandError (conflict) otherwise.
+ */
+export function requireQuorumWithout(node: ApiNode, nodes: readonly ApiNode[]): void {
+  if (node.Spec.Role !== 'manager') return
+  const others = nodes.filter(({ ID, Spec }) => ID !== node.ID && Spec.Role === 'manager')
+  if (others.length === 0) {
+    const hint = 'remove the workers first, or run `meshctl node promote NODE`'
+    throw conflictError(`${nodeName(node)} is the only manager`, hint)
+  }
+
+  const missing = others.filter(({ ManagerStatus }) => ManagerStatus?.Reachability !== 'reachable')
+  if (missing.length < others.length / 2) return
+  throw conflictError(
+    `the cluster would have no quorum without ${nodeName(node)}`,
+    `first bring back or demote ${missing.map(nodeName).join(', ')}`,
+  )
+}
+
+/** Lists the volumes among `volumes` whose current data is only on the node. */
+export const findHomes = (node: ApiNode, volumes: readonly VolumeReport[]): Problem[] =>
+  volumes
+    .filter(({ HomeID, Kind }) => HomeID === node.ID && Kind === 'kept')
+    .map(({ Name, Reference }) => ({
+      what: `it has the data of volume ${Name}`,
+      hint: `run \`meshctl volume move ${Reference} NODE\``,
+    }))
+
+/** Lists the cluster's data on a node that a drain does not move. */
+export function findUnmovedData(
+  node: ApiNode,
+  { volumes, targets, tasks }: ClusterData,
+): Problem[] {
+  const unused = volumes.filter(({ Services }) => Services.length === 0)
+
+  const backups = targets
+    .filter(({ StoreNode }) => StoreNode === node.ID)
+    .map(({ Name }) => ({
+      what: `it holds the backups of target ${Name}`,
+      hint: `copy them, and run \`meshctl backup target update ${Name} --address ADDRESS\``,
+    }))
+
+  const ownCopies = volumes
+    .filter(({ Kind }) => Kind === 'per-node')
+    .filter(({ Copies }) => Copies.some(({ NodeID, HasData }) => NodeID === node.ID && HasData))
+    .map(({ Name }) => `it has its own data in the per-node volume ${Name}`)
+
+  // A global service's task has no slot, and does not start again elsewhere.
+  const binds = tasks
+    .filter(({ Slot, DesiredState }) => Slot && DesiredState === 'running')
+    .flatMap(({ Spec }) => Spec.ContainerSpec.Mounts ?? [])
+    .filter(
+      ({ Type, ReadOnly, Source }) => Type === 'bind' && !ReadOnly && !Source?.endsWith('.sock'),
+    )
+    .map(({ Source }) => `a task may write to its path ${Source}`)
+
+  const hint = 'copy what you need'
+  const others = [...new Set([...ownCopies, ...binds])].map((what) => ({ what, hint }))
+  return [...findHomes(node, unused), ...backups, ...others]
+}

@@ -1,0 +1,184 @@
+// The flows of `node add` and `node rm --uninstall`, with fake machines.
+import assert from 'node:assert/strict'
+import { mkdtempDisposableSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { addNodes } from '#clients/meshctl/provision/add-nodes.ts'
+import { withHeartbeat } from '#clients/meshctl/provision/heartbeat.ts'
+import { uninstallNodes } from '#clients/meshctl/provision/uninstall-nodes.ts'
+import { formatError, toCommandError } from '#clients/meshctl/session/command-error.ts'
+import { readContexts } from '#clients/meshctl/session/context-store.ts'
+import type { CliIo } from '#clients/meshctl/session/session.ts'
+import { FakeMachines } from '#test/support/fakes/fake-machines.ts'
+
+/** Creates a laptop without docker, whose user answers no. `members` form a cluster of 0.8. */
+async function createLaptop(members = '') {
+  const dir = mkdtempDisposableSync(join(tmpdir(), 'meshd-flows-'))
+  const fake = new FakeMachines()
+  const env: Record<string, string> = { MESH_CONFIG: dir.path, PATH: dir.path }
+  const printed: string[] = []
+  const print = (text: string) => void printed.push(text)
+  let nowMs = 0
+  const io = {
+    env,
+    out: print,
+    err: print,
+    readLine: async () => 'n',
+    nowMs: () => nowMs,
+    sleep: async (ms: number) => void (nowMs += ms),
+  } as unknown as CliIo
+  const local = () => ({ io, connection: env['MESH_HOST'] ? {} : { context: 'prod' } })
+
+  const laptop = {
+    fake,
+    io,
+    env,
+    printed,
+    add(names: string, flags = {}, version = '0.8.0') {
+      const file = join(dir.path, `meshd_${version}_amd64.deb`)
+      writeFileSync(file, '')
+      return addNodes(local(), names.split(''), { package: [file], ...flags }, fake)
+    },
+    undo: (names: string, flags = {}) =>
+      uninstallNodes(local(), names.split(''), { yes: true, ...flags }, fake),
+    endpoints: () => readContexts(env).contexts.flatMap(({ endpoints }) => endpoints),
+    async assertRefuses(command: Promise<void>, message: RegExp, changes: string[] = []) {
+      const error = await command.then(() => assert.fail('it succeeded'), toCommandError)
+      assert.match(formatError(error), message)
+      assert.deepEqual(fake.changes.splice(0), changes)
+    },
+    [Symbol.dispose]: () => dir.remove(),
+  }
+  if (members !== '') await laptop.add(members)
+  fake.changes.length = printed.length = 0
+  return laptop
+}
+
+type Laptop = Awaited<ReturnType<typeof createLaptop>>
+
+/** The members before, the command, its changes, and the managers afterwards. A letter is a machine. */
+const flows: [string, (laptop: Laptop) => Promise<void>, string, string][] = [
+  ['', (it) => it.add('ab'), 'install a, install b, grant a, grant b, init a, join b', 'a'],
+  ['a', (it) => it.add('bc'), 'install b, install c, grant b, grant c, join b, join c', 'abc'],
+  [
+    'abcd',
+    (it) => it.add('dabc', {}, '0.9.0'),
+    'install b, install c, install a, install d',
+    'abc',
+  ],
+  ['abc', (it) => it.undo('a'), 'drain a, demote a, leave a, delete a, purge a', 'bc'],
+  [
+    'ab',
+    (it) => it.undo('ba', { force: true }),
+    'drain b, leave b, delete b, purge b, leave a, purge a',
+    '',
+  ],
+]
+
+test('node add and its undo finish after an interruption at any step', async () => {
+  for (const [members, command, changes, managers] of flows) {
+    // Step 0 is the run without an interruption.
+    for (let step = 0; step <= changes.split(', ').length; step++) {
+      using laptop = await createLaptop(members)
+      const { fake } = laptop
+      fake.interruptAt = step
+      if (step > 0) await assert.rejects(command(laptop), /interrupted/)
+      await command(laptop)
+
+      assert.equal(fake.changes.join(', '), changes)
+      const actual = [...fake.nodes].flatMap(([id, { Role }]) => (Role === 'manager' ? id : []))
+      assert.equal(actual.join(''), managers)
+      assert.deepEqual(
+        laptop.endpoints(),
+        actual.map((name) => `ssh://${name}`),
+      )
+    }
+  }
+})
+
+test('a refused machine keeps its groups', async () => {
+  using it = await createLaptop('a')
+  it.fake.machine('b').version = '0.8.1'
+  await it.assertRefuses(it.add('cb'), /is newer/)
+})
+
+test('a worker does not become an endpoint or a manager by lying', async () => {
+  using it = await createLaptop('ab')
+  const worker = it.fake.machine('b')
+  for (const lies of [{ ControlAvailable: true }, { ControlAvailable: true, NodeID: 'a' }]) {
+    worker.lies = lies
+    await it.assertRefuses(it.add('b'), /b and the cluster disagree/)
+  }
+  worker.lies = { NodeID: '', LocalNodeState: 'inactive' }
+  await it.assertRefuses(it.add('bc'), /add --yes/)
+  assert.deepEqual(it.endpoints(), ['ssh://a'])
+
+  await it.add('cd', { yes: true })
+  assert.deepEqual(it.endpoints(), ['ssh://a', 'ssh://c', 'ssh://d'])
+})
+
+test("node add prints a taken host name, and the doctor's warnings", async () => {
+  using it = await createLaptop('a')
+  it.fake.machine('b').hostname = 'A'
+  it.fake.responses['GET /mesh/doctor'] = {
+    Findings: [{ Severity: 'warning', Problem: 'no backups', Remedy: 'add a target' }],
+  }
+  await it.add('b')
+  assert.match(it.printed.join(''), /^warning: b has the host name A[^]*no backups\n.*add a target/)
+})
+
+test('a forgotten context or MESH_HOST is named', async () => {
+  using it = await createLaptop('a')
+  it.fake.responses['GET /nodes'] = [{ Status: { Addr: '127.0.0.1' } }]
+  for (const host of ['ssh://a', 'unix:///ended']) {
+    it.env['MESH_HOST'] = host
+    await it.assertRefuses(it.add('b'), /unset MESH_HOST/)
+  }
+  delete it.env['MESH_HOST']
+  it.fake.machines.clear()
+  await it.assertRefuses(it.add('a'), /meshctl context rm --force prod/)
+})
+
+test('the undo asks, and keeps the quorum even with --force', async () => {
+  using three = await createLaptop('abc')
+  await three.assertRefuses(three.undo('a', { yes: false }), /nothing was changed/)
+  three.fake.machine('c').isMember = false
+  await three.assertRefuses(three.undo('a', { force: true }), /no quorum without a/)
+  using two = await createLaptop('ab')
+  await two.assertRefuses(two.undo('a', { force: true }), /a is the only manager/)
+})
+
+test('the undo leaves data behind only with --force', async () => {
+  const home = { Name: 'db', HomeID: 'b', Kind: 'kept', Services: [] }
+  const Copies = [{ NodeID: 'b', HasData: true }]
+  const Spec = { ContainerSpec: { Mounts: [{ Type: 'bind', Source: '/srv' }] } }
+  for (const [endpoint, item, message, changes = []] of [
+    ['/mesh/volumes', home, /data of volume db/],
+    ['/mesh/volumes', { ...home, Services: ['db'] }, /data of volume db/, ['drain b', 'active b']],
+    ['/mesh/volumes', { ...home, Kind: 'per-node', Copies }, /per-node volume db/],
+    ['/mesh/backup-targets', { Name: 'local', StoreNode: 'b' }, /backups of target local/],
+    ['/tasks', { Slot: 1, DesiredState: 'running', Status: {}, Spec }, /path \/srv/],
+  ] as const) {
+    using it = await createLaptop('ab')
+    it.fake.responses[`GET ${endpoint}`] = [item]
+    await it.assertRefuses(it.undo('b'), message, [...changes])
+    await it.undo('b', { force: true })
+    assert.match(it.printed.join(''), message)
+    assert.equal(it.fake.changes.at(-1), 'purge b')
+  }
+  using last = await createLaptop('a')
+  await last.assertRefuses(last.undo('a'), /it is the last node/)
+})
+
+test('a silence gets a line within 10 s, except during a question', async (t) => {
+  using it = await createLaptop()
+  t.mock.timers.enable({ apis: ['setInterval'] })
+  using io = withHeartbeat(it.io)
+  await io.whileAsking(async () => t.mock.timers.tick(60_000))
+  assert.equal(it.printed.length, 0)
+  for (const count of [1, 2]) {
+    t.mock.timers.tick(10_000)
+    assert.equal(it.printed.length, count)
+  }
+})
