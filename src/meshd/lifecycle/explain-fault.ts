@@ -31,7 +31,7 @@ function joinRemedyOf(field: FieldReader): string {
   if (isIP(field('host')) !== 0 && /ENETUNREACH|EADDRNOTAVAIL|EAFNOSUPPORT/.test(field('reason'))) {
     return `this machine has no IPv${isIP(field('host'))} route to the manager; add one, or join at the manager's address in the other family, which --listen-addr must cover`
   }
-  return `check that meshd is running there, that its --port (default 2377, or 2378 beside a Swarm) is ${field('port')}, and that no firewall blocks it`
+  return `check that meshd is running there, that its --port (default 2377, or 2378 beside a Swarm) is ${field('port')}, and that no firewall blocks it; with ufw, run \`ufw allow from SUBNET to any app meshd\` on every node`
 }
 
 const explanations: { readonly [Code in FaultCode]?: (field: FieldReader) => Explanation } = {

@@ -33,6 +33,7 @@ export function addEdgeCommands(program: Command, withSession: WithSession): voi
   withOptions(edge.command('enable'), enableOptions())
     .description('Open the entry points; `edge update` changes their settings')
     .addHelpText('after', '\nExample:\n  meshctl edge enable --acme-email ops@example.com')
+    .showHelpAfterError('try: `meshctl edge update` has the other settings, also before `enable`')
     .action(withSession(enableEdge))
   withOptions(edge.command('update'), updateOptions())
     .description('Change the settings of the edge, also before it is enabled')

@@ -1,7 +1,14 @@
 // The `swarm` commands for tokens, keys and the CA, and `swarm leave`. Keys come from files or standard
 // input, never from arguments.
 import type { RotationQuery } from '#model/responses/endpoints/requests.ts'
-import { CommandError, exitCodes, invalidValue, usageError } from '../session/command-error.ts'
+import { refusalOf } from '../../api-client/client-error.ts'
+import {
+  CommandError,
+  exitCodes,
+  invalidValue,
+  toCommandError,
+  usageError,
+} from '../session/command-error.ts'
 import { pollUntil } from '../rollout/wait.ts'
 import { printWarnings, readText, type Session } from '../session/session.ts'
 import {
@@ -49,8 +56,22 @@ export async function leaveSwarm(
   flags: { readonly force?: boolean },
 ): Promise<void> {
   const query = { force: flags.force }
-  printWarnings(session, await session.client.call('POST /swarm/leave', { query }))
+  const leaving = session.client.call('POST /swarm/leave', { query })
+  printWarnings(session, await leaving.catch((error: unknown) => explainLeave(session, error)))
   session.io.out('Node left the swarm.\n')
+}
+
+/** Throws the error of `swarm leave`. It names a remote manager, because the user may have meant another node. */
+async function explainLeave({ client }: Session, error: unknown): Promise<never> {
+  if (refusalOf(error)?.code !== 'api/is-manager') throw error
+  if ((await client.http.address()).kind === 'unix') throw error
+  const { Name } = await client.call('GET /info')
+  const { exitCode, text } = toCommandError(error)
+  throw new CommandError(exitCode, {
+    what: `\`swarm leave\` acts on the connected node, which is the manager ${Name}`,
+    why: text.why,
+    hint: 'name the machine that should leave: `meshctl node rm --uninstall USER@HOST`',
+  })
 }
 
 /**
