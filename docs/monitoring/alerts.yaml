@@ -208,6 +208,17 @@ groups:
           summary: '{{ $value | humanizePercentage }} of the requests to {{ $labels.service }} fail.'
           description: '`meshctl top {{ $labels.service }}` shows which tasks fail.'
 
+      # This includes the errors that reach no service, such as those of a closed route or a login.
+      - alert: MeshdRouteErrors
+        expr: |
+          sum by (job, route) (rate(meshd_route_errors_total{route!="(none)"}[5m]))
+          / (sum by (job, route) (rate(meshd_route_requests_total[5m])) > 0.1) > 0.05
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: '{{ $value | humanizePercentage }} of the requests of {{ $labels.route }} fail.'
+          description: '`meshctl ingress errors` says why.'
+
       - alert: MeshdHighLatency
         expr: |
           histogram_quantile(0.95,

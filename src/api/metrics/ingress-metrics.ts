@@ -3,6 +3,7 @@ import type { ClusterView } from '#model/observed.ts'
 import { serviceById } from '#model/service.ts'
 import { taskById } from '#model/task.ts'
 import type {
+  DownstreamCount,
   DrainCount,
   DrainCounts,
   HttpCount,
@@ -48,7 +49,18 @@ export function ingressMetrics(stats: IngressStats, view: ClusterView): Metric[]
     ...metricsOf('meshd_task_', trafficSpecs, counts.tasks, labels.task),
     ...metricsOf('meshd_http_', httpSpecs, counts.http, labels.listener),
     ...metricsOf('meshd_http_task_', httpSpecs, counts.httpTasks, labels.listener),
-    ...metricsOf('meshd_route_', routeSpecs, counts.routes ?? [], (route) => ({ route })),
+    ...metricsOf(
+      'meshd_route_',
+      downstreamSpecs('to the edge, by route'),
+      counts.routes ?? [],
+      (route) => ({ route }),
+    ),
+    ...metricsOf(
+      'meshd_port_',
+      downstreamSpecs('to a published port'),
+      counts.httpPorts ?? [],
+      labels.listener,
+    ),
     ...metricsOf('meshd_tunnel_', peerSpecs, counts.peers, labels.peer),
     ...metricsOf('meshd_tunnel_', tunnelSpecs, tunnels, labels.peer),
     ...metricsOf('meshd_network_', networkSpecs, counts.networks ?? [], (network) => ({ network })),
@@ -153,7 +165,7 @@ const trafficSpecs: readonly MetricSpec<TrafficCount>[] = [
 ]
 
 const httpSpecs: readonly MetricSpec<HttpCount>[] = [
-  counter('requests', 'HTTP requests routed to a task.', 'requests'),
+  counter('requests', 'HTTP requests routed to a task, including internal calls.', 'requests'),
   gauge('requests_in_flight', 'HTTP requests whose response is not complete.', 'inFlight'),
   {
     name: 'responses_total',
@@ -191,16 +203,26 @@ const httpSpecs: readonly MetricSpec<HttpCount>[] = [
 ]
 
 /**
- * Help texts of the route metrics that differ from the HTTP metrics. A route also counts the
- * requests that the edge itself answers, and has no tasks to eject.
+ * Returns the metrics of a route or a published port. They also count the requests that the ingress
+ * itself answers, and have no tasks to eject.
  */
-const routeHelp: Readonly<Record<string, string>> = {
-  requests_total: 'HTTP requests that matched a route of the edge.',
-  responses_total: 'HTTP responses of tasks and of the edge itself, by status class.',
+function downstreamSpecs(where: string): MetricSpec<DownstreamCount>[] {
+  const help: Readonly<Record<string, string>> = {
+    requests_total: `HTTP requests of clients ${where}.`,
+    responses_total: 'HTTP responses of tasks and of the ingress itself, by status class.',
+  }
+  return [
+    ...httpSpecs
+      .filter(({ name }) => name !== 'ejections_total')
+      .map((spec) => ({ ...spec, help: help[spec.name] ?? spec.help })),
+    {
+      name: 'errors_total',
+      type: 'counter',
+      help: 'Valid HTTP requests with a 5xx response, or with one that the server broke off.',
+      samples: ({ errors = 0 }, labels) => [{ labels, value: errors }],
+    },
+  ]
 }
-const routeSpecs = httpSpecs
-  .filter(({ name }) => name !== 'ejections_total')
-  .map((spec) => ({ ...spec, help: routeHelp[spec.name] ?? spec.help }))
 
 const peerSpecs: readonly MetricSpec<PeerCount>[] = [
   counter('streams', 'Tunnel streams opened to or from a peer.', 'opened'),

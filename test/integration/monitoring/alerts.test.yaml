@@ -171,6 +171,20 @@ tests:
               summary: Service web is short of tasks by 2.
               description: '`meshctl service ps web` says why.'
 
+  - name: a route's errors count although no service has got its requests
+    interval: 1m
+    input_series:
+      - { series: 'meshd_route_requests_total{job="c",route="shop"}', values: 0+100x10 }
+      - { series: 'meshd_route_errors_total{job="c",route="shop"}', values: 0+100x10 }
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: MeshdRouteErrors
+        exp_alerts:
+          - exp_labels: { severity: critical, job: c, route: shop }
+            exp_annotations:
+              summary: 100% of the requests of shop fail.
+              description: '`meshctl ingress errors` says why.'
+
   - name: the error rate has 5xx responses and failures, but not clients that left
     interval: 1m
     input_series:

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { connect } from 'node:net'
 import { test } from 'node:test'
+import { ingressMetrics } from '#api/metrics/ingress-metrics.ts'
 import { healthOfServing, withServing } from '#clients/dashboard/ui/logic/health.ts'
 import { describeErrors } from '#clients/dashboard/ui/logic/traffic.ts'
 import { StatsAggregator } from '#ingress/stats/stats-aggregator.ts'
@@ -209,6 +210,17 @@ test("the dashboard's totals equal what a client sent, for every kind of answer"
   assert.deepEqual([history.Total.Requests, history.Statuses['3xx'].at(-1)], [1, 0.1])
   assert.equal(history.Latency.Counts.length, history.Latency.BoundsMs.length + 1)
   assert.match((await api.call('GET', `/mesh/stats/self/route${query}`)).text, /\[0\.1,/)
+
+  const drains = { inProgress: 0, byService: new Map() }
+  const failover = { failovers: 0, isStandbyReady: false }
+  const metrics = ingressMetrics({ counts: readCounts(), drains, failover }, api.mesh.view())
+  const sumOf = (pattern: RegExp): number =>
+    metrics
+      .flatMap(({ name, samples }) => (pattern.test(name) ? samples : []))
+      .reduce((sum, { value }) => sum + value, 0)
+  // The metrics also have the request with which `TestEdge.open` has waited for the listener.
+  assert.equal(sumOf(/^meshd_(route|port)_requests_total$/), Clients.Recent.Requests + 1)
+  assert.equal(sumOf(/^meshd_(route|port)_errors_total$/), Clients.Recent.Errors)
 
   // All tasks run, but only the services whose clients are served are green.
   const green = Services.filter((it) => withServing({ tone: 'good', text: '' }, it).tone === 'good')
