@@ -410,6 +410,7 @@ async function startTasks(context: AfterDataPlane) {
     disk,
     tables,
     dockerd,
+    traffic: context.usage.traffic,
     onSleeperLost: (serviceId) => waker.wake(serviceId, 'container-lost'),
   })
   scope.defer(() =>

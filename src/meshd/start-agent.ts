@@ -47,6 +47,7 @@ import { systemClock as clock } from '#platform/runtime/system-clock.ts'
 import { feedAgent, feedCertificate } from '#node/state/agent-feed.ts'
 import type { ClusterStore } from '#node/state/cluster-store.ts'
 import type { TableFeed } from '#node/state/table-feed.ts'
+import type { TrafficRecorder } from '#node/usage/traffic-recorder.ts'
 import type { RunningImages } from '#node/images/start-images.ts'
 
 const handOverPeriodMs = 3000
@@ -64,6 +65,7 @@ export interface StartAgentOptions {
   readonly ingress: IngressSupervisor
   readonly ingressUser: IngressUser | null
   readonly tables: TableFeed
+  readonly traffic: TrafficRecorder
   readonly images: RunningImages
   readonly docker: DockerClient
   readonly dockerd: DockerdSettingsReader
@@ -190,6 +192,7 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
     needsForwarding: () => ingress.overlayContainerCount > 0,
     onFaults: (faults) => agent.status.setHostFaults(faults),
   })
+  const stopVerdicts = options.traffic.watchFailures((ids) => agent.status.setFailingBackends(ids))
 
   const aliases = engine.networks && startAliases(options, engine.networks, agent, isOwnPid)
 
@@ -237,6 +240,7 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
     async [Symbol.asyncDispose]() {
       diskKeeper[Symbol.dispose]()
       hostMonitor[Symbol.dispose]()
+      stopVerdicts()
       aliases?.stop()
       stopWatching()
       stopHandOvers()

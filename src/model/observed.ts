@@ -282,7 +282,15 @@ export interface NodeRecord extends IngressStatus, NetworkStatus {
    * newer. Absent until the node has looked.
    */
   readonly hostFaults?: readonly string[]
+  /**
+   * The ids of the services and other backends for which this node's requests keep failing. Only this
+   * verdict is gossiped, and no figure, so it rarely changes.
+   */
+  readonly failingBackends?: readonly string[]
 }
+
+/** The most entries in `NodeRecord.failingBackends`. */
+export const maxFailingBackends = 16
 
 /**
  * The faults of a host that a node reports.

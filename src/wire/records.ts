@@ -14,6 +14,7 @@ import {
   type EdgeContainerRecord,
 } from '#model/edge/container-record.ts'
 import {
+  maxFailingBackends,
   claimObstacles,
   claimStates,
   maxGenericResources,
@@ -269,6 +270,7 @@ const nodeRecord: z.ZodType<NodeRecord> = z.object({
     .exactOptional(),
   certificate: z.object({ notBeforeMs: timeMs, notAfterMs: timeMs }).exactOptional(),
   hostFaults: z.array(text).max(16).exactOptional(),
+  failingBackends: z.array(text).max(maxFailingBackends).exactOptional(),
   networkError: line.exactOptional(),
   guardError: line.exactOptional(),
   usableNetworks: z.array(text).max(maxSubnets).exactOptional(),

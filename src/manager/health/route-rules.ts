@@ -16,7 +16,7 @@ import type { ClusterView } from '#model/observed.ts'
 import { asArgument, checkEachNode, distinct, gapOf, type DoctorCheck } from './check.ts'
 import type { Condition } from './condition.ts'
 import { maxListenDelayMs } from './service-rules.ts'
-import { unservedFindings } from './unserved-rules.ts'
+import { failingRequests, unservedFindings } from './unserved-rules.ts'
 
 const maxBrokenRoutes = 10
 const selectNodes =
@@ -33,6 +33,7 @@ export const routesCheck: DoctorCheck = {
     ...checkRoutes(examination),
     ...checkWatchedFiles(examination),
     ...checkFallbackPorts(examination),
+    ...failingRequests(examination.view, 'route'),
     ...checkResponses(examination),
     ...checkAccessLogs(examination),
   ],

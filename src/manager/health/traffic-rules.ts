@@ -31,7 +31,7 @@ import { closedBridgesRemedy, openPortsCommand } from './firewall-remedies.ts'
 import { checkLoad } from './load-rules.ts'
 import { checkBridgeMtu } from './mtu-rules.ts'
 import { routingProblem } from './routing-rules.ts'
-import { unservedFindings } from './unserved-rules.ts'
+import { failingRequests, unservedFindings } from './unserved-rules.ts'
 
 /** Checks every published port, and the load of the ingress, on every node. */
 export const publishedPortsCheck: DoctorCheck = {
@@ -60,6 +60,7 @@ export const publishedPortsCheck: DoctorCheck = {
   },
   findings: (examination, reachability) => [
     ...checkPublishedPorts(examination, reachability),
+    ...failingRequests(examination.view, 'port'),
     ...checkLoad(examination),
   ],
   summary(examination) {

@@ -1,13 +1,24 @@
-// The doctor's rule for published ports and routes that no task can serve.
+// The rules for published ports and routes that no task can serve, or whose requests keep failing.
+import { recordOfContainer, servedEdgeOf } from '#model/cluster/edge-containers.ts'
+import { servesEdge } from '#model/cluster/edge-nodes.ts'
 import {
   nodesOfServices,
   observedNodes,
   unservedOf,
   type Examination,
 } from '#model/diagnosis/observations.ts'
-import { listOf, withCause, type Finding } from '#model/diagnosis/report.ts'
+import { listOf, namesOf, withCause, type Finding } from '#model/diagnosis/report.ts'
+import { isClosedRouter } from '#model/edge/build-routes.ts'
+import { backendIdOf, type EdgeUpstream } from '#model/edge/upstreams.ts'
+import { nodesOf } from '#model/node.ts'
+import { taskRecordOf, type ClusterView } from '#model/observed.ts'
 import { formatPortList } from '#model/port-list.ts'
+import { serviceById } from '#model/service.ts'
+import { describeBackend, httpRoutersOf } from '#model/stats/route-owners.ts'
+import { maxErrorAgeMs } from '#model/stats/serving.ts'
+import { tasksOfService } from '#model/task.ts'
 import { listTasks } from './check.ts'
+import { liveRecordOf, type Condition } from './condition.ts'
 import { describeListeners, failingServices, judgeClosedPorts } from './service-rules.ts'
 
 /**
@@ -61,4 +72,72 @@ export function unservedFindings(
     const nodes = nodesOfServices(examination, names)
     return { severity: 'error', nodes, what, why, hint: failure?.hint ?? look, followsOutage: true }
   })
+}
+
+/** Outlasts a node's verdict after the last error, so that no alert follows the end of an outage. */
+const failingHoldMs = maxErrorAgeMs + 30_000
+
+/**
+ * Reports the services, containers and outside servers whose clients keep getting errors. It leaves out
+ * a closed route and the lack of a ready task, which other rules report with their causes.
+ *
+ * @param kind - `route` selects the backends of the edge, and `port` the other services.
+ */
+export function failingRequests(view: ClusterView, kind?: 'port' | 'route'): Condition[] {
+  const reports = nodesOf(view.catalog).flatMap((node) => {
+    const record = liveRecordOf(view, node.id)
+    const ids = new Set(record?.ingressReady ? record.failingBackends : [])
+    return [...ids].map((id) => ({ id, node }))
+  })
+  if (reports.length === 0) return []
+
+  const edge = servedEdgeOf(view)
+  const upstreams = new Map(edge?.upstreams.map((upstream) => [backendIdOf(upstream), upstream]))
+  const closed = new Set(
+    httpRoutersOf(edge)
+      .filter(isClosedRouter)
+      .map(({ service }) => service.id),
+  )
+
+  return [...Map.groupBy(reports, ({ id }) => id)].flatMap(([id, same]): Condition | [] => {
+    const upstream = upstreams.get(id)
+    const backend = readyBackendOf(view, id, upstream)
+    const isSelected = kind === undefined || kind === (upstream ? 'route' : 'port')
+    if (backend === null || closed.has(id) || !isSelected) return []
+
+    // A node speaks only of its own traffic, and only the edge sends any to containers and servers.
+    const witnesses = same
+      .map(({ node }) => node)
+      .filter((node) => backend.Kind === 'service' || servesEdge(view.catalog, node.id))
+    if (witnesses.length === 0) return []
+    return {
+      kind: 'requests-failing',
+      id,
+      subject: backend.Name,
+      severity: 'error',
+      what: `requests to ${backend.Kind} ${backend.Name} keep failing`,
+      why: `on ${listOf(namesOf(witnesses))}, at least a third of the latest requests got a 5xx or a broken response`,
+      hint: 'see why in `meshctl ingress errors`, and read its log',
+      holdMs: failingHoldMs,
+    }
+  })
+}
+
+/** Names a backend that looks able to serve. Null for any other id. */
+function readyBackendOf(view: ClusterView, id: string, upstream: EdgeUpstream | undefined) {
+  const service = serviceById(view.catalog, id)
+  if (service !== undefined) {
+    const records = tasksOfService(view.catalog, id).map((task) =>
+      taskRecordOf(view.observed, task),
+    )
+    const isReady = records.some((record) => record?.serving && !record.closedPorts)
+    return isReady ? ({ Kind: 'service', Name: service.name } as const) : null
+  }
+
+  if (upstream === undefined) return null
+  const records = upstream.members.map(
+    (it) => it.container && recordOfContainer(view, it.container),
+  )
+  const isReady = records.length === 0 || records.some((record) => record?.isReady)
+  return isReady ? describeBackend(upstream) : null
 }

@@ -13,6 +13,7 @@ export type AlertKind =
   | 'service-failing'
   | 'service-unplaced'
   | 'port-closed'
+  | 'requests-failing'
   | 'job-failed'
   | 'job-overdue'
   | 'backup-failed'

@@ -96,6 +96,12 @@ export class NodeStatusReporter {
     this.#update({ edgeAliases })
   }
 
+  setFailingBackends(failingBackends: readonly string[]): void {
+    const { failingBackends: _former, ...record } = this.#record
+    this.#record = record
+    this.#update(failingBackends.length === 0 ? {} : { failingBackends })
+  }
+
   setHostFaults(hostFaults: readonly HostFault[]): void {
     this.#update({ hostFaults })
   }

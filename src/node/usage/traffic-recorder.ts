@@ -1,6 +1,6 @@
 import type { Clock } from '#mesh/base/clock.ts'
 import { servedEdgeOf } from '#model/cluster/edge-containers.ts'
-import type { ClusterView } from '#model/observed.ts'
+import { maxFailingBackends, type ClusterView } from '#model/observed.ts'
 import { LoadHistory } from '#model/stats/load-history.ts'
 import { addLoad, loadField, rounded, sumLoads, type Load } from '#model/stats/load.ts'
 import { routeOwnersOf, type RouteOwner } from '#model/stats/route-owners.ts'
@@ -20,6 +20,9 @@ const rateWindowMs = 12_000
 const maxReportDelayMs = 2000
 /** The longest time over which the increase in one report is spread. */
 const maxReportSpanMs = 5000
+
+/** The time between two searches for failing backends. */
+const verdictIntervalMs = 15_000
 
 const currentSpanMs = rateWindowMs + maxReportDelayMs
 
@@ -72,6 +75,8 @@ export class TrafficRecorder {
   })
   #firstReportMs: number | null = null
   #lastReportMs = -Infinity
+  #lastVerdictMs = -Infinity
+  #onVerdict: ((failingBackends: readonly string[]) => void) | null = null
 
   constructor({ clock, view }: { readonly clock: Clock; readonly view: () => ClusterView }) {
     this.#clock = clock
@@ -107,6 +112,16 @@ export class TrafficRecorder {
     const fromMs = Math.min(atMs - 1, Math.max(last.atMs, atMs - maxReportSpanMs))
     this.#recordRequests(last.counts, counts, fromMs, atMs)
     this.#recordConnections(last.counts, counts, fromMs, atMs)
+
+    if (atMs - this.#lastVerdictMs < verdictIntervalMs) return
+    this.#lastVerdictMs = atMs
+    this.#onVerdict?.(this.#failingBackends().slice(0, maxFailingBackends))
+  }
+
+  /** Tells `listener` regularly which backends keep failing. Returns a function that stops this. */
+  watchFailures(listener: (failingBackends: readonly string[]) => void): () => void {
+    this.#onVerdict = listener
+    return () => void (this.#onVerdict = null)
   }
 
   #recordRequests(before: IngressCounts, after: IngressCounts, fromMs: number, toMs: number): void {
@@ -205,7 +220,7 @@ export class TrafficRecorder {
   }
 
   /** Returns the ids of the backends whose requests keep failing, as a whole or on one router. */
-  failingBackends(): string[] {
+  #failingBackends(): string[] {
     const endMs = this.#settle()
     const { history } = this.#totals
     const hasErrors = (key: string): boolean =>

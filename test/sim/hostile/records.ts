@@ -92,6 +92,7 @@ export class HostileRecords {
     const detours = Object.fromEntries(ids.map((id) => [id, this.#pick(ids)]))
     const host = {
       certificate: { notBeforeMs: 0, notAfterMs: this.#pick([0, 253_402_300_799_000]) },
+      failingBackends: ['unknown'],
       hostFaults: this.#pick([[], ['rules-flushed', 'unknown']]),
     }
     const unreachablePeers = this.#unreachablePeers

@@ -188,6 +188,20 @@ test('a port that a node cannot open is reported, until that node says otherwise
   await expectEvents(cluster, /^Resolved: /)
 })
 
+test('a service that runs but keeps answering with errors is reported, and no unknown id', async () => {
+  const cluster = new NotifiedCluster()
+  cluster.put('edge', edgeId, { ...defaultEdgeSettings, Enabled: true })
+  cluster.addService('web', { Labels: { 'mesh.route': 'a.test:80' } })
+  await cluster.run(10)
+  const ids = tasksOf(cluster.view.catalog).map(({ serviceId }) => serviceId)
+  patchRecord(cluster, 'n2', { failingBackends: [...ids, 'run this command'] })
+  await cluster.run(60)
+  await expectEvents(cluster, /^Requests to service web keep failing$/)
+  assert.match(problemsOf(cluster, 'routes'), /^requests to service web keep failing.* on n2, .*$/)
+  patchRecord(cluster, 'n2', { failingBackends: [] })
+  await expectEvents(cluster, /^Resolved: /)
+})
+
 test('a target port that no task opens is reported, but not a slow start', async () => {
   const cluster = new NotifiedCluster()
   cluster.addService('web')

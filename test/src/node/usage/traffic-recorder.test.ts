@@ -191,11 +191,13 @@ test('a quiet service fails until its clients are served again, and then is not 
 
 test('a backend is named while its requests keep failing, but not for a burst', () => {
   const { run, recorder, ingress } = setUp()
+  let named: readonly string[] | undefined
+  recorder.watchFailures((ids) => (named = ids))
   const fail = (): void => ingress.serve(web, 't1', 1, { status: 503 })
   run(30, [ingress], fail)
-  assert.deepEqual(recorder.failingBackends(), [])
-  run(45, [ingress], fail)
-  assert.deepEqual(recorder.failingBackends(), ['s1'])
-  run(100, [ingress])
-  assert.deepEqual(recorder.failingBackends(), [])
+  assert.deepEqual(named, [])
+  run(60, [ingress], fail)
+  assert.deepEqual(named, ['s1'])
+  run(110, [ingress])
+  assert.deepEqual(named, [])
 })
