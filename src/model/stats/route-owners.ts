@@ -5,7 +5,7 @@ import type { CompiledEdge } from '../edge/compile.ts'
 import { backendIdOf, type EdgeUpstream } from '../edge/upstreams.ts'
 
 /** What the requests of one route count to. */
-export interface RouteOwner {
+export interface CountOwner {
   readonly router: string
   /** The id of its backend. A route without a backend counts to the service that declares it. */
   readonly backendId: string
@@ -16,9 +16,9 @@ export const httpRoutersOf = (edge: CompiledEdge | null): LinkedRouter[] =>
   edge?.routers.filter((linked) => linked.router.protocol === 'http' && isServed(linked)) ?? []
 
 /** Returns the owner of each HTTP route, by the route's name. */
-export const routeOwnersOf: (edge: CompiledEdge) => ReadonlyMap<string, RouteOwner> = memoize(
+export const routeOwnersOf: (edge: CompiledEdge) => ReadonlyMap<string, CountOwner> = memoize(
   (edge: CompiledEdge) => {
-    const owners = new Map<string, RouteOwner>()
+    const owners = new Map<string, CountOwner>()
     for (const linked of httpRoutersOf(edge)) {
       const { name: router, target, service } = linked
       const backendId = target.kind === 'forward' ? backendIdOf(target.upstream) : service.id

@@ -27,7 +27,9 @@ export const maxErrorAgeMs = 90_000
 
 /** Returns how the latest requests have ended, or null if there is none. */
 export function servingStateOf({ Ended, Errors, Unanswered }: OutcomeTrend): ServingState | null {
-  let [sampled, errors, unanswered] = [0, 0, 0]
+  let sampled = 0
+  let errors = 0
+  let unanswered = 0
   for (let step = Math.max(Ended.length, Errors.length) - 1; step >= 0; step--) {
     // A response that breaks off is an error later than its status was counted.
     const ended = Math.max(Ended[step] ?? 0, Errors[step] ?? 0)

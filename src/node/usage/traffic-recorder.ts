@@ -3,7 +3,7 @@ import { servedEdgeOf } from '#model/cluster/edge-containers.ts'
 import { maxFailingBackends, type ClusterView } from '#model/observed.ts'
 import { LoadHistory } from '#model/stats/load-history.ts'
 import { addLoad, loadField, rounded, sumLoads, type Load } from '#model/stats/load.ts'
-import { routeOwnersOf, type RouteOwner } from '#model/stats/route-owners.ts'
+import { routeOwnersOf, type CountOwner } from '#model/stats/route-owners.ts'
 import { maxErrorAgeMs, type OutcomeTrend } from '#model/stats/serving.ts'
 import { taskById } from '#model/task.ts'
 import type { IngressCounts } from '#wire/ingress-counts.ts'
@@ -125,7 +125,7 @@ export class TrafficRecorder {
   }
 
   #recordRequests(before: IngressCounts, after: IngressCounts, fromMs: number, toMs: number): void {
-    let owners: ReadonlyMap<string, RouteOwner> | undefined
+    let owners: ReadonlyMap<string, CountOwner> | undefined
     eachIncrease(downstreamTotals, before.routes, after.routes, (id, load) => {
       owners ??= this.#routeOwners()
       const owner = owners.get(id)
@@ -287,7 +287,7 @@ export class TrafficRecorder {
     this.#tasks.expire(nowMs)
   }
 
-  #routeOwners(): ReadonlyMap<string, RouteOwner> {
+  #routeOwners(): ReadonlyMap<string, CountOwner> {
     const edge = servedEdgeOf(this.#view())
     return edge === null ? new Map() : routeOwnersOf(edge)
   }
