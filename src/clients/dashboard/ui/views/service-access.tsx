@@ -69,12 +69,13 @@ export function AccessPanel({ service }: { service: ServiceSummary }): JSX.Eleme
         {(report) => {
           // A stack may have the same name.
           const rows = report.Ways.filter(({ Target }) => Target === service.Name)
-          if (rows.length === 0)
+          if (rows.length === 0) {
             return (
               <Empty title="Nobody">
                 It has no route, no published port and no overlay network.
               </Empty>
             )
+          }
           return (
             <>
               <Warnings title="A guard can be bypassed:" texts={report.Warnings} />
@@ -98,10 +99,11 @@ const isStillRefused = ({ WasRefused, IsAllowed }: ApiServiceCall): boolean =>
   WasRefused && !IsAllowed
 
 function healthOfCall({ WasRefused, IsAllowed }: ApiServiceCall): HealthLabel {
-  if (WasRefused)
+  if (WasRefused) {
     return IsAllowed
       ? { tone: 'idle', text: 'refused, now allowed' }
       : { tone: 'bad', text: 'refused' }
+  }
   return IsAllowed
     ? { tone: 'good', text: 'answered' }
     : { tone: 'warn', text: 'no longer allowed' }

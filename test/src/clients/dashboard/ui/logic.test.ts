@@ -336,14 +336,12 @@ describe('a service whose tasks fail', () => {
   })
 })
 
+const stateWith = (nowMs: number, ...added: Partial<TaskSummary>[]) => {
+  const tasks = [task('a'), ...added.map((it) => task('b', { Slot: 2, State: 'starting', ...it }))]
+  return healthOfService(service({ RunningTasks: 1 }), nowMs, tasks).text
+}
+
 test('a service scales up while new replicas start, and is degraded if one is stuck or replaced', () => {
-  const stateWith = (nowMs: number, ...added: Partial<TaskSummary>[]) => {
-    const tasks = [
-      task('a'),
-      ...added.map((it) => task('b', { Slot: 2, State: 'starting', ...it })),
-    ]
-    return healthOfService(service({ RunningTasks: 1 }), nowMs, tasks).text
-  }
   assert.equal(stateWith(0, {}), 'Scaling up')
   assert.equal(stateWith(600_000, {}), 'Degraded')
   assert.equal(stateWith(0, { State: 'pending', Err: 'no suitable node' }), 'Degraded')

@@ -37,8 +37,9 @@ test('a search that looks like a URL asks about the usual entry point', () => {
   }
   assert.equal(urlOfSearch(' a.test/x?y ', edge), 'https://a.test:8443/x?y')
   assert.equal(urlOfSearch('http://nas:81', edge), 'http://nas:81/')
-  for (const text of ['', 'shop', '/api', 'a.test login'])
+  for (const text of ['', 'shop', '/api', 'a.test login']) {
     assert.equal(urlOfSearch(text, edge), null)
+  }
   assert.equal(parseLocation(routeSearchHref('a.test/x?y#z')).search, 'a.test/x?y#z')
 })
 

@@ -28,8 +28,9 @@ export function RoutePage({ name }: { name: string }): JSX.Element {
       {(all) => {
         const [row] = currentRowsOf(all.filter(isThis))
         const shadowed = all.filter(({ ShadowedBy }) => isThis(ShadowedBy))
-        if (row !== undefined)
+        if (row !== undefined) {
           return <ExistingRoute key={name} row={row} shadowed={shadowed} edge={edge} />
+        }
         return (
           <Empty level="h1" title={`There is no route ${name}`}>
             It may have been removed. <a href="#/routes">See all routes</a>.
