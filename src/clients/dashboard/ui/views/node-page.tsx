@@ -195,7 +195,13 @@ function Tasks({ node }: { node: NodeSummary }): JSX.Element {
       {rows.length === 0 ? (
         <Empty title="No tasks">No task runs on this node.</Empty>
       ) : (
-        <Table label="Tasks" columns={columns} rows={rows} keyOf={({ task }) => task.ID} />
+        <Table
+          label="Tasks"
+          class="node-tasks"
+          columns={columns}
+          rows={rows}
+          keyOf={({ task }) => task.ID}
+        />
       )}
     </Panel>
   )

@@ -117,9 +117,7 @@ export function Diagram({ diagram, figures, availableWidth, selected }: DiagramP
     )
   }
 
-  const refusalsLast = diagram.arrows.toSorted(
-    (a, b) => Number(hasRefusal(a)) - Number(hasRefusal(b)),
-  )
+  const arrows = diagram.arrows.toSorted((a, b) => layerOf(a) - layerOf(b))
   return (
     <div ref={scroller} class="diagram" role="group" aria-label={diagram.title}>
       <div
@@ -132,7 +130,7 @@ export function Diagram({ diagram, figures, availableWidth, selected }: DiagramP
           </div>
         ))}
         <svg width={width} height={height} aria-hidden="true">
-          {refusalsLast.map(renderArrow)}
+          {arrows.map(renderArrow)}
         </svg>
         {diagram.vertices.map(renderVertex)}
       </div>
@@ -145,6 +143,10 @@ export function Diagram({ diagram, figures, availableWidth, selected }: DiagramP
     </div>
   )
 }
+
+/** Returns the order of drawing: calls, then the traffic of clients, and refusals on top. */
+const layerOf = (arrow: MapArrow): number =>
+  hasRefusal(arrow) ? 2 : Number(arrow.calls.length === 0)
 
 const inPixels = (lengths: Readonly<Record<string, number>> = {}): Record<string, string> =>
   Object.fromEntries(Object.entries(lengths).map(([name, length]) => [name, `${length}px`]))
