@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom, shuffled, type Random } from '#mesh/base/random.ts'
-import { hostsOf, type LinkedRouter } from '#model/edge/build-routes.ts'
+import { hostsOf } from '#model/edge/build-routes.ts'
 import { withFuzzSeeds } from '#test/support/fuzz.ts'
 import { OwnedEdge, type RequestFate, type ShortLabels } from '#test/support/owned-edge.ts'
 
@@ -24,6 +24,8 @@ interface GeneratedRule {
   /** Empty for all hosts. */
   readonly hosts: readonly string[]
   readonly path: string
+  /** Its router names a middleware or a client certificate. */
+  mayGuard?: boolean
 }
 
 interface GeneratedOwner {
@@ -84,6 +86,7 @@ function generateOwner(random: Random, name: string, isContainer: boolean): Gene
         'guests@file',
       ]),
     }
+    rule.mayGuard = options.middlewares !== '' || /staff|guests/.test(options['tls.options'])
     const router = `${pick(random, ['site', unique, unique])}${at}`
     for (const [key, text] of Object.entries(options)) if (text) web[`r.${router}.${key}`] = text
   }
@@ -166,6 +169,8 @@ function createSite(random: Random): OwnedEdge {
 const isRefused = ({ target }: RequestFate): boolean => target === '404' || target === '503'
 const isSiteOf = ({ route, relay }: RequestFate, url: URL): boolean =>
   [route, relay].some((it) => it !== undefined && hostsOf(it.matcher).includes(url.host))
+const matches = ({ hosts: names, path }: GeneratedRule, url: URL): boolean =>
+  (names.length === 0 || names.includes(url.host)) && url.pathname.startsWith(path)
 const show = ({ guards, target }: RequestFate): string => [...guards, target].join(' ')
 
 /** Whether `docs/reference/edge.md` allows a new owner to change the fate of a request in this way. */
@@ -179,6 +184,10 @@ function isAllowed(
   const keepsGuards = before.guards.every((one) => after.guards.includes(one))
   if (after.target === before.target && keepsGuards) return true
   if (owner.rules.length === 0) return false
+
+  // The requests of a guard that cannot be served reach no task, because that guard may have had them.
+  const isGuarded = owner.rules.some((rule) => rule.mayGuard && matches(rule, url))
+  if (isGuarded && isRefused(after) && after.route?.name.endsWith('@refused')) return true
 
   const isOwn = after.target.startsWith(owner.name) || after.target === 'dns' || isRefused(after)
   const namesHost = owner.rules.some((rule) => rule.hosts.includes(url.host))
@@ -198,30 +207,6 @@ function isAllowed(
   return addsPath && isOwn && keepsGuards && !isRefused(before)
 }
 
-/** Whether a route has lost a request to a new guard that may not serve it, and neither's tasks get it. */
-function isWithheld(
-  { edge }: OwnedEdge,
-  before: RequestFate,
-  after: RequestFate,
-  { name }: GeneratedOwner,
-): boolean {
-  const former = edge.routers.find((it) => it.name === (before.route ?? before.relay)?.name)
-  const parts = former?.excluded?.flatMap((it) => (it.kind === 'and' ? [it, ...it.operands] : it))
-  const isExcluded = ({ service, router }: LinkedRouter) =>
-    service.name.startsWith(name) && parts?.some((it) => it === router.matcher)
-  const reachesNeither = after.target !== before.target && !after.target.startsWith(name)
-  return reachesNeither && edge.routers.some(isExcluded)
-}
-
-/** The known gap of `docs/containers.md`: a container's rule for all hosts has a path that a service had first. */
-function isUnbound({ edge }: OwnedEdge, { route }: RequestFate): boolean {
-  const linked = edge.routers.find(({ name }) => name === route?.name)
-  if (!linked?.service.container || !linked.router.rule.startsWith('PathPrefix')) return false
-  return edge.routers.some(
-    (it) => !it.service.container && !it.isInactive && it.router.rule === linked.router.rule,
-  )
-}
-
 /** Runs one set-up, and returns the number of requests that had a target to lose. */
 function checkSetUp(seed: number): number {
   const random = new SeededRandom(seed)
@@ -234,9 +219,7 @@ function checkSetUp(seed: number): number {
     change: () => void,
     accepts: (url: URL, before: RequestFate, after: RequestFate) => boolean,
   ): void => {
-    const fates = urls
-      .map((url) => [url, site.fateOf(url)] as const)
-      .filter(([, fate]) => !isUnbound(site, fate))
+    const fates = urls.map((url) => [url, site.fateOf(url)] as const)
     change()
     for (const [url, before] of fates) {
       const after = site.fateOf(url)
@@ -267,8 +250,7 @@ function checkSetUp(seed: number): number {
     compare(
       `adding ${name}`,
       () => add(site, owner),
-      (url, before, after) =>
-        isAllowed(url, before, after, owner) || isWithheld(site, before, after, owner),
+      (url, before, after) => isAllowed(url, before, after, owner),
     )
   }
 
@@ -327,3 +309,9 @@ test('a new owner never changes where a request or its login leads, nor weakens 
     assert.ok(served > 20 * count)
     t.diagnostic(`${count} set-ups, ${served} served requests compared`)
   }))
+
+test('the set-ups that have once failed keep their guards', () => {
+  for (const seed of [231, 381, 623, 1167, 1406, 1529, 2109, 2501, 2620, 2656, 3232]) {
+    checkSetUp(seed)
+  }
+})

@@ -165,6 +165,9 @@ export class OwnedEdge extends FakeCluster {
     if (route === undefined) return { route, target: '404', guards: [] }
 
     const { action, middlewares } = route
+    if (action.kind === 'respond' && action.status === 404) {
+      return { route, target: '404', guards: [] }
+    }
     const steps = middlewares.filter(isGuard).map((step) => {
       if (step.kind === 'forward-auth') return `login(${this.#dial(step.upstream)})`
       return step.kind === 'ip-allow-list' ? step.ranges.join() : step.kind

@@ -63,6 +63,8 @@ export interface LinkedRouter {
   readonly conflict?: string
   /** The requests that its route leaves out although its rule matches them, because of a conflict. */
   readonly excluded?: readonly Matcher[]
+  /** The requests of inactive guards. It refuses them, so they reach no lower route either. */
+  readonly refused?: readonly Matcher[]
 }
 
 /** Returns the router without the requests that any of `matchers` matches. */
@@ -71,11 +73,34 @@ export const withoutRequests = (linked: LinkedRouter, matchers: readonly Matcher
     ? linked
     : { ...linked, excluded: [...new Set([...(linked.excluded ?? []), ...matchers])] }
 
-/** Returns the rule of a router's route: `matcher` without the excluded requests. */
-export function servedMatcherOf({ excluded }: LinkedRouter, matcher: Matcher): Matcher {
-  if (excluded === undefined) return matcher
-  const others: Matcher = { kind: 'not', operand: { kind: 'or', operands: excluded } }
-  return { kind: 'and', operands: [matcher, others] }
+/** Returns a router that refuses the requests which any of `matchers` matches. */
+export const withRefused = (linked: LinkedRouter, matchers: readonly Matcher[]): LinkedRouter => ({
+  ...linked,
+  refused: [...new Set([...(linked.refused ?? []), ...matchers])],
+})
+
+const noneOf = (operands: readonly Matcher[]): Matcher => ({
+  kind: 'not',
+  operand: { kind: 'or', operands },
+})
+
+/** Returns the requests that a router answers: `matcher` without the excluded requests. */
+export const servedMatcherOf = ({ excluded }: LinkedRouter, matcher: Matcher): Matcher =>
+  excluded === undefined ? matcher : { kind: 'and', operands: [matcher, noneOf(excluded)] }
+
+/** Divides a router's requests between a router that answers the refused requests with 404, and itself. */
+function splitRefused(linked: LinkedRouter, matcher: Matcher): [LinkedRouter, Matcher][] {
+  const served = servedMatcherOf(linked, matcher)
+  if (linked.refused === undefined) return [[linked, served]]
+
+  const target = { kind: 'respond', status: 404 } as const
+  const refusal = { ...linked, name: `${linked.name}@refused`, middlewares: [], target }
+  const admitted = noneOf(linked.refused)
+  // A negated host has no say in handshakes, so the guards' hosts keep their TLS options.
+  return [
+    [refusal, { kind: 'and', operands: [served, { kind: 'not', operand: admitted }] }],
+    [linked, { kind: 'and', operands: [served, admitted] }],
+  ]
 }
 
 /** Whether a router gets a route, provided that its rule is valid. */
@@ -157,8 +182,8 @@ function buildRouter(linked: LinkedRouter, settings: EdgeSettings): BuiltRouter 
   }
 
   const hosts = hostsOf(matcher)
-  const served = servedMatcherOf(linked, matcher)
-  const http = protocol === 'http' ? httpRoutes(linked, served, settings) : []
+  const parts = splitRefused(linked, matcher)
+  const http = protocol === 'http' ? parts.flatMap((part) => httpRoutes(...part, settings)) : []
   const isUdp = protocol === 'udp' && target.kind === 'forward'
   const isTerminated = router.tls === 'terminate' || http.some(({ isTls }) => isTls)
   const wantedNames = domains.length > 0 ? domains : hosts
@@ -168,7 +193,7 @@ function buildRouter(linked: LinkedRouter, settings: EdgeSettings): BuiltRouter 
     priority,
     hasWildcard: hosts.some((host) => host.startsWith('*')),
     http,
-    tcp: protocol === 'tcp' ? [tcpRoute(linked, served)] : [],
+    tcp: protocol === 'tcp' ? parts.map((part) => tcpRoute(...part)) : [],
     udp: isUdp ? [{ name, entryPoints, upstream: target.upstream.key }] : [],
     certificateNames: isTerminated ? wantedNames.filter(isCertifiable) : [],
   }
@@ -179,6 +204,7 @@ function buildRouter(linked: LinkedRouter, settings: EdgeSettings): BuiltRouter 
 const isSameLink = (left: LinkedRouter, right: LinkedRouter): boolean =>
   left.name === right.name &&
   hasSameItems(left.excluded ?? [], right.excluded ?? []) &&
+  hasSameItems(left.refused ?? [], right.refused ?? []) &&
   hasSameItems(left.entryPoints, right.entryPoints) &&
   left.tlsOptions?.name === right.tlsOptions?.name &&
   (left.requiredCertificate === undefined) === (right.requiredCertificate === undefined) &&
@@ -306,7 +332,8 @@ function actionOf({ target, middlewares }: LinkedRouter): HttpRoute['action'] {
 function tcpRoute(linked: LinkedRouter, matcher: Matcher): TcpRoute {
   const { router, name, entryPoints, middlewares, target } = linked
   const tls: TcpRoute['tls'] = router.tls === 'redirect' ? 'none' : router.tls
-  const precedence = linked.excluded && isTlsCatchAll(router) && ({ isCatchAll: true } as const)
+  const isNarrowed = matcher !== router.matcher
+  const precedence = isNarrowed && isTlsCatchAll(router) && ({ isCatchAll: true } as const)
   const route = { name, entryPoints, matcher, tls, ...tlsOptionsOf(linked), ...precedence }
   // No client is in an empty list.
   if (target.kind !== 'forward') return { ...route, allowLists: [[]], upstream: '' }

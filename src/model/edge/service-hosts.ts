@@ -7,7 +7,7 @@ import { describeOwner, isSharedWith } from './ownership.ts'
 import type { Matcher } from './route-model.ts'
 import { reachOf, takenBy } from './route-reach.ts'
 import { matchesName, overlapOf, termsOf, type RuleTerm } from './rule-overlap.ts'
-import { isSuccessorOf, routeOwnerOf, type HostBinding } from './scope/bindings.ts'
+import { bindsService, isSuccessorOf, routeOwnerOf, type HostBinding } from './scope/bindings.ts'
 import { isBuiltInEntryPoint, type EdgeSettings } from './settings.ts'
 import { hostMatchersOf, type HostMatcher } from './tls-requirement.ts'
 import type { EdgeUpstream } from './upstreams.ts'
@@ -55,6 +55,10 @@ const termsIn = ({ router: { matcher } }: LinkedRouter): RuleTerm[] =>
 export const sitesOf = (linked: LinkedRouter): string[] => [
   ...new Set(termsIn(linked).flatMap((term) => siteNamesOf(linked, term))),
 ]
+
+/** Lists the sites of those alternatives of a router's rule that are for all hosts. */
+export const hostlessSitesOf = (linked: LinkedRouter): string[] =>
+  termsIn(linked).flatMap((term) => (term.host === null ? siteNamesOf(linked, term) : []))
 
 /** Whether containers had all sites of a router before the service of `other` was created. */
 export function isHeldAgainst(
@@ -134,7 +138,10 @@ export function confineContainers(
   const all = [...base.routers, ...routers.filter(({ service }) => service === fileOwner)]
   const terms = all.filter(claimsHosts).flatMap((owner) =>
     termsIn(owner)
-      .filter((term) => !hasOnly(siteNamesOf(owner, term), (site) => held.has(site)))
+      .filter(
+        (term) =>
+          !hasOnly(siteNamesOf(owner, term), (site) => bindsService(held.get(site), owner.service)),
+      )
       .map(({ host }) => ({ host, owner })),
   )
   const byName = Map.groupBy(terms, ({ host }) => host && exactNameOf(host))

@@ -1,5 +1,5 @@
 // Keeps one stack from taking the requests of another, or from reaching its tasks past their guard.
-import { isTlsCatchAll, withoutRequests, type LinkedRouter } from './build-routes.ts'
+import { isTlsCatchAll, withoutRequests, withRefused, type LinkedRouter } from './build-routes.ts'
 import { fileOwner, type EdgeService } from './declarations.ts'
 import { isGuard } from './middleware.ts'
 import {
@@ -163,7 +163,6 @@ class TakeoverCheck {
   readonly #changed = new Map<LinkedRouter, LinkedRouter>()
   readonly #inactive = new Set<RouteReach>()
   readonly #refusals = new Map<RouteReach, number>()
-  readonly #refusalBudget = new Budget()
   readonly #ageOrder: AgeOrder
   #byId: ReadonlyMap<string, EdgeService> | undefined
   #withTls: ReadonlySet<EdgeService> | undefined
@@ -419,27 +418,16 @@ class TakeoverCheck {
     }
   }
 
-  /** Takes requests out of a route, and out of the routes that would get them next. Beyond the limits, it closes the route. */
+  /** Makes a route refuse some requests. Beyond `maxRefusals`, it closes the route. */
   #refuse(route: RouteReach, requests: Matcher, problem: string): void {
+    const { linked } = route
     const count = (this.#refusals.get(route) ?? 0) + 1
-    if (count === Infinity) return
-    const rivals = this.#index.rivalsOf(route)
-    const isAffordable = count <= maxRefusals && this.#refusalBudget.take(rivals.length)
-    this.#refusals.set(route, isAffordable ? count : Infinity)
-    if (!isAffordable) {
+    this.#refusals.set(route, count)
+    if (count <= maxRefusals) {
+      this.#warn(route, problem, false)
+      this.#changed.set(linked, withRefused(this.#changed.get(linked) ?? linked, [requests]))
+    } else if (count === maxRefusals + 1) {
       this.#change(route, problem, { middlewares: [], target: { kind: 'respond', status: 503 } })
-      return
-    }
-
-    this.#warn(route, problem, false)
-    this.#exclude(route, requests)
-    const lost: Matcher = { kind: 'and', operands: [requests, route.matcher] }
-    for (const next of rivals) {
-      const isAlike = next.linked.router.protocol === route.linked.router.protocol
-      if (!isAlike || next === route || this.#leavesOut(route, next) || isSettled(route, next)) {
-        continue
-      }
-      if (takenBy(route, next) !== 'none') this.#exclude(next, lost)
     }
   }
 

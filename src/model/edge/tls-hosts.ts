@@ -118,15 +118,10 @@ export class TlsHosts {
 
   /** Finds the new routers for all hosts that would replace the CAs of the oldest such router. */
   #findLocksForAnyHost(): (readonly [LinkedRouter, string])[] {
-    const [first, ...others] = this.#routers.filter(
-      (one) =>
-        verifyingCaOf(one) &&
-        servedHostsOf(one).some((host) => host.kind === 'host' && host.name === '*'),
-    )
+    const [first, ...others] = this.#routers.filter(verifiesAnyHost)
     if (first === undefined) return []
     return others
-      .filter((one) => one.service.isScoped && verifyingCaOf(one) !== verifyingCaOf(first))
-      .filter((one) => one.entryPoints.some((name) => first.entryPoints.includes(name)))
+      .filter((one) => one.service.isScoped && disputesAnyHost(one, first))
       .filter((one) => !this.#mayRestrict(one, first))
       .map((one) => [one, describeLock(one, first)])
   }
@@ -241,6 +236,17 @@ function verifyingCaOf({ tlsOptions, requiredCertificate }: LinkedRouter): strin
   const clientAuth = tlsOptions?.clientAuth ?? requiredCertificate
   return clientAuth?.isVerified ? clientAuth.caPem : undefined
 }
+
+const verifiesAnyHost = (linked: LinkedRouter): boolean =>
+  verifyingCaOf(linked) !== undefined &&
+  servedHostsOf(linked).some((host) => host.kind === 'host' && host.name === '*')
+
+/** Whether two routers for all hosts need different CAs in the handshakes of one entry point. */
+export const disputesAnyHost = (left: LinkedRouter, right: LinkedRouter): boolean =>
+  verifiesAnyHost(left) &&
+  verifiesAnyHost(right) &&
+  verifyingCaOf(left) !== verifyingCaOf(right) &&
+  left.entryPoints.some((name) => right.entryPoints.includes(name))
 
 /**
  * Whether two routers of one host must verify clients with the same CAs. One stack may verify a

@@ -37,6 +37,8 @@ export interface HostBinding {
   readonly Owner: RouteOwner
   /** The `order` of the newest service at that time. */
   readonly Order: number
+  /** Services had a rule for all hosts with this path or entry point too. It binds only later services. */
+  readonly IsShared?: true
   /** The keys of the other owners whose containers named the host at that time. */
   readonly NamedBy?: readonly string[]
   /** The hashes of the containers' routes that have been served on the host. */
@@ -48,6 +50,10 @@ export interface HostBinding {
   /** When a stack took the host from an absent project, in seconds since 1970. */
   readonly TakenAt?: number
 }
+
+/** Whether a binding keeps its site from a service. */
+export const bindsService = (binding: HostBinding | undefined, { order }: EdgeService): boolean =>
+  binding !== undefined && (!binding.IsShared || binding.Order < order)
 
 /** An owner of containers with routes or middlewares. */
 export interface RecordedOwner extends RouteOwner {

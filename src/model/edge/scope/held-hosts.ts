@@ -8,8 +8,10 @@ import { overlapOf, type RuleTerm } from '../rule-overlap.ts'
 import { belongsToService, isHeldAgainst, type LinkedEdge } from '../service-hosts.ts'
 import type { EdgeSettings } from '../settings.ts'
 import { displaces } from '../takeover.ts'
+import { disputesAnyHost } from '../tls-hosts.ts'
 import { coversClientAuth } from '../tls-requirement.ts'
 import {
+  bindsService,
   describeRouteOwner,
   isSuccessorOf,
   ownerKey,
@@ -19,7 +21,7 @@ import {
   type HostBinding,
 } from './bindings.ts'
 import { hasGuardsOf, hasMovedToStack } from './guard-strength.ts'
-import { bySite, describeAbsence, digestGuards, termsFor } from './host-claims.ts'
+import { bySite, describeAbsence, digestGuards, standsIn, termsFor } from './host-claims.ts'
 import { isImportedWithContainers } from './imported-guards.ts'
 
 /** The result of comparing the routes of services with the hosts of containers. */
@@ -54,9 +56,9 @@ export function findHeldHosts(
   // An inactive guard still counts for a takeover, but an inactive route without a guard does not.
   const isDisputed = bindings.some(({ Name }) => claimants.has(Name))
   const served = new Set(routesOf(isDisputed ? settle() : []).map(({ linked }) => linked.router))
-  const ofContainers = routesOf(routers.filter(({ service }) => service.container)).filter(
-    ({ isGuarded, linked }) => isGuarded || served.has(linked.router),
-  )
+  const declared = routesOf(routers.filter(({ service }) => service.container))
+  const ofContainers = declared.filter((one) => one.isGuarded || served.has(one.linked.router))
+  const unserved = bySite(declared.filter(({ linked }) => !served.has(linked.router)))
   const wideGuards = ofContainers.filter((one) => one.isGuarded && !one.hasExactHosts)
   const holders = bySite(ofContainers)
 
@@ -67,7 +69,9 @@ export function findHeldHosts(
     const { TakenBy: compared, TakenAt: _, ...binding } = stored
     const { Name } = binding
     const own = holders.get(Name) ?? []
-    const all = claimants.get(Name) ?? []
+    const all = (claimants.get(Name) ?? []).filter(({ linked }) =>
+      bindsService(binding, linked.service),
+    )
     const active = own.filter(({ linked }) => served.has(linked.router))
     const isOwners = ({ linked }: RouteReach) =>
       ownerKeyOf(linked.service) === ownerKey(binding.Owner)
@@ -81,7 +85,8 @@ export function findHeldHosts(
     const serving = all.length === 0 ? [] : [...successors, ...wideRoutes.filter(isHeir)]
     const fresh = serving.filter(({ linked }) => !compared?.includes(linked.service.id))
     const guards = [...own.filter(({ isGuarded }) => isGuarded), ...wideGuards]
-    const lost = guards.find((guard) => isWeakened(guard, Name, own, serving, fresh))
+    const site = { name: Name, holders: own, inactive: unserved.get(Name) ?? [] }
+    const lost = guards.find((guard) => isWeakened(guard, site, serving, fresh))
     const stranded = active.find((old) => !successors.some((one) => mayReplace(one, old)))
 
     // Without the containers, only the hash of their guards is known.
@@ -109,20 +114,20 @@ export function findHeldHosts(
       locks.getOrInsert(route.linked, problem)
     }
   }
-  // A router with two hosts that must wait for the second cannot take over the first either.
+
+  // A router that must wait for one host cannot take over another host either.
+  const relays = declared.filter(({ linked }) => linked.router.protocol === 'tcp')
+  const rivals = [...relays, ...wideGuards]
+  const newer = wideRoutes.filter(({ linked }) => isNewerService(linked, settings))
   for (let known = -1; known < locks.size;) {
     known = locks.size
     for (const binding of bindings) {
       if (!held.has(binding.Name)) judge(binding)
     }
-  }
-
-  const relays = routesOf(
-    routers.filter((one) => one.service.container && one.router.protocol === 'tcp'),
-  )
-  for (const route of wideRoutes.filter(({ linked }) => isNewerService(linked, settings))) {
-    const problem = findDisplacedRelay(route, relays, held)
-    if (problem !== undefined) locks.getOrInsert(route.linked, problem)
+    for (const route of newer) {
+      const problem = findLostConnections(route, rivals, held)
+      if (problem !== undefined) locks.getOrInsert(route.linked, problem)
+    }
   }
   return { held, taken: [...taken.values()], locks }
 }
@@ -133,22 +138,23 @@ const isNewerService = (linked: LinkedRouter, settings: EdgeSettings): boolean =
   !isImportedWithContainers(linked, settings)
 
 /**
- * Describes the TCP route of a container that an HTTPS route for all hosts would displace. Such a route
- * takes whole connections, so `spareHeldHosts` cannot leave them out.
+ * Describes the route of a container that would lose whole connections to an HTTPS route for all hosts:
+ * a TCP route, or a route whose clients have other CAs. `spareHeldHosts` can leave out only requests.
  */
-function findDisplacedRelay(
+function findLostConnections(
   route: RouteReach,
-  relays: readonly RouteReach[],
+  rivals: readonly RouteReach[],
   held: HeldHosts['held'],
 ): string | undefined {
   const { linked } = route
   if (linked.router.protocol !== 'http') return undefined
-  const relay = relays.find(
-    (one) =>
-      !mayReplace(route, one) && displaces(route, one) && isHeldAgainst(one.linked, linked, held),
-  )?.linked
-  if (relay === undefined) return undefined
-  return `it would take the connections of route ${relay.router.name} of ${describeOwner(relay.service)}; if that is intended, give that container the label ${shareLabelFor(linked.service)}`
+  const loses = (one: RouteReach): boolean =>
+    one.linked.router.protocol === 'tcp'
+      ? !mayReplace(route, one) && displaces(route, one)
+      : !isSharedWith(one.linked.service, linked.service) && disputesAnyHost(linked, one.linked)
+  const loser = rivals.find((one) => loses(one) && isHeldAgainst(one.linked, linked, held))?.linked
+  if (loser === undefined) return undefined
+  return `it would take the connections of route ${loser.router.name} of ${describeOwner(loser.service)}; if that is intended, give that container the label ${shareLabelFor(linked.service)}`
 }
 
 /**
@@ -214,17 +220,26 @@ function losesCertificate(
   )
 }
 
+/** A site with the routes that it has before a takeover. */
+interface HeldSite {
+  readonly name: string
+  /** The routes that are served or guarded. */
+  readonly holders: readonly RouteReach[]
+  /** The routes that are not served. A wider guard may have their requests. */
+  readonly inactive: readonly RouteReach[]
+}
+
 /** Whether the `fresh` routes among `successors` would serve a request of a site with less than `guard` asks of it now. */
 function isWeakened(
   guard: RouteReach,
-  site: string,
-  holders: readonly RouteReach[],
+  { name: site, holders, inactive }: HeldSite,
   successors: readonly RouteReach[],
   fresh: readonly RouteReach[],
 ): boolean {
   if (fresh.length === 0) return false
   const isOwn = holders.includes(guard)
-  if (!isOwn && holders.every((one) => takenBy(guard, one) === 'none')) return false
+  const outranksHolder = holders.some((one) => takenBy(guard, one) !== 'none')
+  if (!isOwn && !outranksHolder && !inactive.some((one) => standsIn(guard, one))) return false
   if (isOwn && losesCertificate(guard, site, successors)) return true
 
   const host = holders.flatMap((one) => termsFor(one, site))[0]?.host ?? null
@@ -239,6 +254,7 @@ function isWeakened(
     holders.some(
       (old) =>
         old !== guard &&
+        (inactive.includes(guard) || !inactive.includes(old) || !standsIn(guard, old)) &&
         isSameStack(old.linked.service, guard.linked.service) &&
         takenBy(guard, old) === 'none' &&
         hasInputsOf(old, route) &&
@@ -271,8 +287,9 @@ function findWeaker(
   fresh: readonly RouteReach[],
 ): RouteReach[] {
   const models = serving.filter((one) => !fresh.includes(one) && termsFor(one, site).length > 0)
+  const before = { name: site, holders: models, inactive: [] }
   return fresh.filter((route) =>
-    models.some((guard) => guard.isGuarded && isWeakened(guard, site, models, serving, [route])),
+    models.some((guard) => guard.isGuarded && isWeakened(guard, before, serving, [route])),
   )
 }
 

@@ -2,9 +2,9 @@
 import { hash32 } from '#mesh/base/hash.ts'
 import type { LinkedRouter } from '../build-routes.ts'
 import { isGuard } from '../middleware.ts'
-import { describeOwner, isSharedWith, shareLabelFor } from '../ownership.ts'
+import { describeOwner, isSameStack, isSharedWith, shareLabelFor } from '../ownership.ts'
 import { isRedirect, reachOf, type RouteReach } from '../route-reach.ts'
-import type { RuleTerm } from '../rule-overlap.ts'
+import { overlapOf, type RuleTerm } from '../rule-overlap.ts'
 import { siteNamesOf, sitesOf } from '../service-hosts.ts'
 import type { EdgeSettings } from '../settings.ts'
 import { displaces } from '../takeover.ts'
@@ -42,6 +42,12 @@ export const containerRoutesOf = (
 /** The alternatives of a rule that are for one site. */
 export const termsFor = ({ sites, linked }: RouteReach, site: string): RuleTerm[] =>
   sites.flat().filter((term) => siteNamesOf(linked, term).includes(site))
+
+/** Whether `wider` can get the requests of another route of its stack while that route is inactive. */
+export const standsIn = (wider: RouteReach, route: RouteReach): boolean =>
+  isSameStack(wider.linked.service, route.linked.service) &&
+  route.inputs.some((input) => wider.inputs.includes(input)) &&
+  route.sites.flat().some((term) => overlapOf(wider.matcher, term) !== 'none')
 
 /** Hashes which requests of a site have which guards. */
 export function digestGuards(routes: readonly RouteReach[], site: string): number {

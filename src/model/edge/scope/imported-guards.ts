@@ -1,5 +1,5 @@
 // Keeps closed what a router of the imported Traefik has guarded, although that router is inactive here.
-import { withoutRequests, type LinkedRouter } from '../build-routes.ts'
+import { withRefused, type LinkedRouter } from '../build-routes.ts'
 import { fileOwner } from '../declarations.ts'
 import { describeOwner, isKept } from '../ownership.ts'
 import { RivalIndex } from '../rival-index.ts'
@@ -83,7 +83,7 @@ function withoutGuarded(linked: LinkedRouter, guards: readonly RouteReach[]): Li
   if (guards.length > maxGuards) {
     return { ...warned, middlewares: [], target: { kind: 'respond', status: 503 } }
   }
-  return withoutRequests(
+  return withRefused(
     warned,
     guards.map(({ matcher }) => matcher),
   )

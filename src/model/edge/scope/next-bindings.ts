@@ -1,8 +1,10 @@
 // Derives the bindings to store from what the edge serves.
-import { isServed } from '../build-routes.ts'
+import { isServed, type LinkedRouter } from '../build-routes.ts'
 import type { CompiledEdge } from '../compile.ts'
 import { splitReference } from '../reference.ts'
-import { claimsHosts, sitesOf } from '../service-hosts.ts'
+import { reachOf } from '../route-reach.ts'
+import { claimsHosts, hostlessSitesOf, sitesOf } from '../service-hosts.ts'
+import type { EdgeSettings } from '../settings.ts'
 import {
   allServices,
   dnsOwner,
@@ -18,7 +20,7 @@ import {
   type NameBinding,
 } from './bindings.ts'
 import { backendsOf } from './container-order.ts'
-import { containerRoutesOf, withClaims } from './host-claims.ts'
+import { containerRoutesOf, standsIn, withClaims } from './host-claims.ts'
 
 /** The share of each list that one node's containers may fill, as JSON. It holds 200 to 400 entries. */
 const maxBytesPerNode = 48 * 1024
@@ -119,23 +121,54 @@ function nextHosts(
   const taken = edge.takenHosts.flatMap((one) =>
     isNamed(one) ? one : whileDeploying(one, edge, nowMs),
   )
-  const kept = [...edge.heldHosts.filter(isNeeded), ...taken]
+
+  // A host that only an inactive route has named goes to the first owner that serves it.
+  const routes = containerRoutesOf(routers, edge.settings)
+  const held = edge.heldHosts.filter(({ Name, Claims }) => Claims || !routes.has(Name))
+  const kept = [...held.filter(isNeeded), ...taken]
   const next = new Map(kept.map((one) => [one.Name, one]))
 
   const Order = edge.services.findLast(({ container }) => !container)?.order ?? 0
-  for (const linked of routers.filter(isServed)) {
+  for (const linked of [...routers.filter(isServed), ...behindWideRoutes(routers, edge.settings)]) {
     const Owner = routeOwnerOf(linked.service)
     for (const Name of sitesOf(linked)) {
-      if (claimed.has(Name) || next.has(Name)) continue
+      const IsShared = claimed.has(Name)
+      const mayShare = isServed(linked) && hostlessSitesOf(linked).includes(Name)
+      if (next.has(Name) || (IsShared && !mayShare)) continue
       const NamedBy = [...(named.get(Name) ?? [])]
         .filter((key) => key !== ownerKey(Owner))
         .slice(0, maxNamedBy)
-      next.set(Name, { Name, Owner, Order, ...(NamedBy.length > 0 && { NamedBy }) })
+      next.set(Name, {
+        Name,
+        Owner,
+        Order,
+        ...(IsShared && { IsShared }),
+        ...(NamedBy.length > 0 && { NamedBy }),
+      })
     }
   }
 
-  const routes = containerRoutesOf(routers, edge.settings)
   return [...next.values()].map((one) => withClaims(one, routes.get(one.Name) ?? []))
+}
+
+/**
+ * Lists the inactive routers whose hosts their owner still serves by a rule for many hosts, if that rule
+ * has a guard or the router requires a certificate. A takeover of these hosts must be compared too.
+ */
+function behindWideRoutes(
+  routers: readonly LinkedRouter[],
+  settings: EdgeSettings,
+): LinkedRouter[] {
+  const routes = routers.flatMap((one) => reachOf(one, settings) ?? [])
+  const wide = Map.groupBy(
+    routes.filter(({ hasExactHosts }) => !hasExactHosts),
+    ({ linked }) => ownerKeyOf(linked.service),
+  )
+  return routers.filter((linked) => {
+    const own = linked.isInactive && wide.get(ownerKeyOf(linked.service))
+    const route = own && reachOf({ ...linked, target: { kind: 'respond', status: 404 } }, settings)
+    return route && own.some((one) => (one.isGuarded || route.isGuarded) && standsIn(one, route))
+  })
 }
 
 /**
