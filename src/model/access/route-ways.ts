@@ -1,10 +1,15 @@
 // The ways through the edge: one for each alternative of a router's rule, on each of its entry points.
-import { byPrecedence, isTlsCatchAll, type LinkedRouter } from '../edge/build-routes.ts'
+import {
+  byPrecedence,
+  isTlsCatchAll,
+  servedMatcherOf,
+  type LinkedRouter,
+} from '../edge/build-routes.ts'
 import type { CompiledEdge } from '../edge/compile.ts'
 import { RivalIndex } from '../edge/rival-index.ts'
 import { reachOf, type RouteReach } from '../edge/route-reach.ts'
 import { redirectOf } from '../edge/router-defaults.ts'
-import { overlapOf, type RuleTerm } from '../edge/rule-overlap.ts'
+import { overlapOf, termsOf, type RuleTerm } from '../edge/rule-overlap.ts'
 import {
   httpEntryPoint,
   httpsEntryPoint,
@@ -137,8 +142,11 @@ export class RouteWays {
   }
 
   #clientsOf(linked: LinkedRouter, term: RuleTerm, { entryPoint, scheme, ahead }: WayInput) {
-    const isTaken = ahead.some(({ matcher }) => overlapOf(matcher, term) === 'all')
-    if (isTaken || redirectsAll(linked, term, scheme)) return 'nobody'
+    const isTaken = ahead.some(
+      (it) => overlapOf(servedMatcherOf(it.linked, it.matcher), term) === 'all',
+    )
+    const isRefused = linked.refused?.some((it) => overlapOf(it, term) === 'all')
+    if (isTaken || isRefused || redirectsAll(linked, term, scheme)) return 'nobody'
 
     const redirectsToHttps =
       redirectOf(this.#settings, entryPoint) !== undefined ||
@@ -152,10 +160,18 @@ export class RouteWays {
 const termCountOf = ({ sites }: RouteReach): number =>
   sites.reduce((sum, terms) => sum + terms.length, 0)
 
+/** Whether a router has yielded all the requests that two alternatives share. */
+function leavesOut({ excluded }: LinkedRouter, left: RuleTerm, right: RuleTerm): boolean {
+  if (excluded === undefined) return false
+  const shared = termsOf({ kind: 'and', operands: [...right.conditions, ...left.conditions] })
+  return shared.every((term) => overlapOf({ kind: 'or', operands: excluded }, term) === 'all')
+}
+
 function exceptionsOf(own: RuleTerm, { scheme, port, ahead }: WayInput): WayException[] {
   return ahead.flatMap(({ linked, sites }) =>
     sites.flat().flatMap((theirs) => {
       if (overlapOf({ kind: 'and', operands: theirs.conditions }, own) === 'none') return []
+      if (leavesOut(linked, theirs, own)) return []
       const isForAllHosts = theirs.host === null || overlapOf(theirs.host, own) === 'all'
       const term = isForAllHosts ? { ...theirs, host: own.host } : theirs
       // A client that fails a condition of the rule goes on to the next route, so that is no guard.

@@ -2,6 +2,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { examineRoutes } from '#api/edge/route-list.ts'
+import { accessStateOf } from '#model/access/access-state.ts'
+import { listWays } from '#model/access/list-ways.ts'
 import { withoutNames } from '#model/edge/scope/bindings.ts'
 import { defaultEdgeSettings } from '#model/edge/settings.ts'
 import { idOf } from '#test/support/fakes/fake-cluster.ts'
@@ -336,4 +338,16 @@ test("a new stack changes no client certificate of the file's hosts, nor of a ru
   site.deploy('c', 'web', secure('c', 'PathPrefix(`/c`)', 'staff@file'))
   site.deploy('d', 'web', secure('d', 'PathPrefix(`/longer`)', 'guests@file'))
   assert.deepEqual(site.fateOf('https://x.test/c').guards, ['certificate(staff)'])
+})
+
+test('the access list shows no guard on a host that the guard has yielded', () => {
+  for (const path of ['', ' && PathPrefix(`/admin`)']) {
+    const gate = { ...guarded('gate', 'PathPrefix(`/admin`)'), 'r.gate.priority': '900' }
+    const site = new OwnedEdge().run('gate', 'web', gate)
+    site.deploy('shop', 'web', open('shop', `Host(\`shop.test\`)${path}`))
+    assert.equal(site.get('shop.test/admin'), 'shop_web')
+
+    const way = listWays(accessStateOf(site.view)).find(({ name }) => name === 'shop')
+    assert.deepEqual([way?.clients.kind, way?.route?.exceptions.length], ['anyone', 0])
+  }
 })
