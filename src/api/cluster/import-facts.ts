@@ -1,6 +1,7 @@
 // Handlers for `/mesh/import`: what `meshctl import` cannot learn from a manager of the Swarm.
 import { isIPv4 } from 'node:net'
 import * as z from 'zod'
+import { guardsInLabels } from '#model/access/container-guards.ts'
 import type { SwarmHostFacts } from '#model/cluster/swarm-import.ts'
 import type { ApiNetwork } from '#model/responses/objects.ts'
 import { readMountTable, sharedMountPointsOf } from '#node/volumes/mount-table.ts'
@@ -17,10 +18,17 @@ const containerName = z
   .string()
   .regex(/^\w[\w.-]{0,255}$/)
   .catch('NAME')
+const guardSchema = z.object({ Rule: z.string(), Priority: z.number(), EntryPoints: z.array(text) })
 const factsSchema: z.ZodType<SwarmHostFacts> = z.object({
   Containers: z.array(z.object({ ID: text, VolumeTargets: z.array(text).max(256) })),
   StandAlone: z
-    .array(z.object({ Name: containerName, NetworkIDs: z.array(text).max(256) }))
+    .array(
+      z.object({
+        Name: containerName,
+        NetworkIDs: z.array(text).max(256),
+        Guards: z.array(guardSchema).optional(),
+      }),
+    )
     .optional(),
   MountPoints: z.array(z.object({ Path: text, IsShared: z.boolean() })),
   GatewayBridge: z.ipv4().optional(),
@@ -43,10 +51,11 @@ async function readFacts({ engine }: ApiContext): Promise<SwarmHostFacts> {
   const { tasks = [], others = [] } = Object.groupBy(containers ?? [], ({ Labels }) =>
     Labels?.['com.docker.swarm.task.id'] ? 'tasks' : 'others',
   )
-  const StandAlone = others.map(({ Id, Names, NetworkSettings }) => ({
+  const StandAlone = others.map(({ Id, Names, Labels, NetworkSettings }) => ({
     // A link adds a name of the form `/PARENT/ALIAS`.
     Name: Names?.find((name) => name.lastIndexOf('/') === 0)?.slice(1) ?? Id,
     NetworkIDs: Object.values(NetworkSettings?.Networks ?? {}).map(({ NetworkID }) => NetworkID),
+    Guards: guardsInLabels(Labels ?? {}),
   }))
   const Containers = tasks.map(({ Id, Mounts }) => ({
     ID: Id,

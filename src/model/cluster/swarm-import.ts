@@ -26,6 +26,14 @@ export const formerHostsLabel = 'meshd.import.hosts'
 export const formerHostOf = ({ Labels }: ServiceSpec, slot: number): string | undefined =>
   Labels?.[formerHostsLabel]?.split(',')[slot - 1]
 
+/** An HTTP router of a stand-alone container that may restrict access. */
+export interface ContainerGuard {
+  readonly Rule: string
+  readonly Priority: number
+  /** Empty for all. */
+  readonly EntryPoints: readonly string[]
+}
+
 /** What only a machine itself knows about the Swarm's tasks on it. */
 export interface SwarmHostFacts {
   /** The running containers of tasks, with the paths at which they have a volume. */
@@ -35,7 +43,11 @@ export interface SwarmHostFacts {
   }[]
   /** The running containers that are no tasks. */
   readonly StandAlone?:
-    | readonly { readonly Name: string; readonly NetworkIDs: readonly string[] }[]
+    | readonly {
+        readonly Name: string
+        readonly NetworkIDs: readonly string[]
+        readonly Guards?: readonly ContainerGuard[] | undefined
+      }[]
     | undefined
   /** The mount points of network file systems, and of the local file systems below them. */
   readonly MountPoints: readonly { readonly Path: string; readonly IsShared: boolean }[]

@@ -5,7 +5,7 @@ import { describeSource, storedFormOf } from '../edge/import-plan.ts'
 import { mergeConcerns, note, obstacle, risk, type Concern, type Plan } from '../migration/plan.ts'
 import type { Site, SiteList } from '../migration/sites.ts'
 import { markOf, unmarked } from '../swarm/import-mark.ts'
-import { compareAccess, swarmMoveOf } from './access.ts'
+import { checkContainerGuards, compareAccess, swarmMoveOf } from './access.ts'
 import { checkCallers } from './caller-rules.ts'
 import { checkLinks, describeLink } from './link-rules.ts'
 import { routedHostsOf, stackOf } from './links.ts'
@@ -95,12 +95,10 @@ export function planMove(facts: MoveFacts): MovePlan {
 
   const move = swarmMoveOf(sides, services, state?.spec, isBack)
   const access = compareAccess(move)
-  const routes = state
-    ? routesOf(
-        compileSpecs(edge, [...move.inCluster, ...move.moving.cluster]),
-        configuration?.entries,
-      )
-    : []
+  const planned = state && compileSpecs(edge, [...move.inCluster, ...move.moving.cluster])
+  const routes = planned ? routesOf(planned, configuration?.entries) : []
+  const lostGuards =
+    planned && traefik && !isBack ? checkContainerGuards(traefik, sides, services, planned) : []
   const { stages, concerns } = isBack
     ? planReturn(facts, traefik)
     : planTakeOver(facts, traefik, routes)
@@ -109,7 +107,12 @@ export function planMove(facts: MoveFacts): MovePlan {
   if (state && role.kind === 'moves') specs.push(state.spec)
   const asked = state ? { ...state, settings: edge } : keptTraefikOf(facts)
   return {
-    ...mergeConcerns([...checkSeparation(facts, traefik), ...concerns, ...access.risks]),
+    ...mergeConcerns([
+      ...checkSeparation(facts, traefik),
+      ...concerns,
+      ...access.risks,
+      ...lostGuards,
+    ]),
     stages,
     steps: stages.flat(),
     stacks: [...new Set(specs.map(stackOf))].sort(),

@@ -1,6 +1,7 @@
 // How `meshctl import` hands over ports 80 and 443 and the hosts, in both directions.
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
+import { guardsInLabels } from '#model/access/container-guards.ts'
 import type { PortConfig, ServiceSpec } from '#model/docker.ts'
 import { parseConfig } from '#clients/meshctl/edge/dynamic-files.ts'
 import { specOf, TwoSides } from './two-sides.ts'
@@ -284,6 +285,26 @@ test("routers in a task's container labels are a risk if Traefik reads them", as
   assert.match(await errorOf('docker', site), /shop_web would lose its routes.*risk route:shop_web/)
   assert.equal(await errorOf('swarm', site), '')
   assert.equal(await errorOf('docker', siteOf('shop', { Labels })), '')
+})
+
+test("an import stops before a site loses a stand-alone container's guard", async (t) => {
+  const errorOf = async (provider: string, options: Record<string, string> = {}) => {
+    const router = { rule: 'PathPrefix(`/admin`)', middlewares: 'lan@file', ...options }
+    const labels = Object.entries(router).map(([key, it]) => [`traefik.http.routers.a.${key}`, it])
+    const Guards = guardsInLabels({
+      ...Object.fromEntries(labels),
+      'traefik.http.middlewares.tls.redirectscheme.scheme': 'https',
+    })
+    const traefik = traefikOf({ Args: [...Args, `--providers.${provider}`] })
+    const sides = withTraefik(t, traefik, siteOf('shop'))
+    sides.standAlone = [{ Name: 'gate', NetworkIDs: [], Guards }]
+    return (await sides.run('shop --dry-run')).err
+  }
+  assert.match(await errorOf('docker'), /gate .* may guard requests of route shop.*access:gate/)
+  assert.equal(await errorOf('swarm'), '')
+  assert.equal(await errorOf('docker', { priority: '1' }), '')
+  assert.equal(await errorOf('docker', { middlewares: 'tls' }), '')
+  assert.equal(await errorOf('docker', { rule: 'Host(`another-site.test`)' }), '')
 })
 
 test('a service without a port is no risk, although Traefik exposes it by default', async (t) => {
