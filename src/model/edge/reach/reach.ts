@@ -25,6 +25,14 @@ export const reachOf: (settings: EdgeSettings) => ReadonlySet<string> = memoize(
   },
 )
 
+/** Whether the settings keep any route to the proxy's networks. */
+export function hasReachLimit(settings: EdgeSettings): boolean {
+  if (reachOf(settings).has(unlimited)) return false
+  const { TraefikReach, ExposedByDefault, IsNetworkLimit, Containers = [] } = settings
+  if (TraefikReach !== undefined || (ExposedByDefault && IsNetworkLimit)) return true
+  return Containers.some((it) => it.IsNetworkLimit && it.ExposedByDefault)
+}
+
 /** Whether 0.8 has imported a Traefik. It saved the rule syntax, but not where Traefik ran. */
 const isFormerImport = (settings: EdgeSettings): boolean =>
   hasImportedTraefik(settings) && settings.TraefikReach === undefined

@@ -283,7 +283,7 @@ function mayReplaceDns(other: EdgeService, { Name, Since = 0 }: NameBinding): bo
 }
 
 /** Whether a host means `other` only as `NAME.NETWORK` or as a container's alias, which 0.8 did not resolve. */
-const isNameSince09 = (other: EdgeService, host: string): boolean =>
+export const isNameSince09 = (other: EdgeService, host: string): boolean =>
   other.container
     ? host !== ownName(other) && host !== other.container.service?.toLowerCase()
     : !hostNamesOf(other).has(host.replace(/^tasks\./, ''))
