@@ -48,7 +48,8 @@ test('npm start serves on three addresses, prints example commands, and leaves n
     )
     await assertDashboardShowsTraffic(output)
     await assertServesAsPrinted(output)
-    await assertServesTwoSites(output)
+    await assertServesSites(output)
+    await assertTapShowsDemoTraffic(output)
     await assertHostCommandsDenied(output)
     await waitFor(
       'a bad canary is rolled back, and a site sleeps and wakes',
@@ -76,12 +77,12 @@ test('npm start serves on three addresses, prints example commands, and leaves n
 })
 
 async function assertDashboardShowsTraffic(output: string): Promise<void> {
-  const browser = new DashboardSession(/http:\S+#token=\S+/.exec(output)?.[0] ?? '')
+  const browser = new DashboardSession(/http:\S+#token=[^&\s]+/.exec(output)?.[0] ?? '')
   assert.equal(await browser.signIn(), 200)
   const stream = readWatch(await browser.open('/api/mesh/watch'))
   const { Nodes, Services } = (await nextEvent(stream)).data
   await stream.return()
-  assert.deepEqual([Nodes?.length, Services?.length], [3, 5])
+  assert.deepEqual([Nodes?.length, Services?.length], [3, 6])
   // The start sends each site too few requests for this rate.
   await waitFor(
     'both sites have traffic',
@@ -111,18 +112,44 @@ async function assertServesAsPrinted(output: string): Promise<void> {
   assert.ok(commands.length >= 3, `expected three example commands:\n${output}`)
 }
 
-async function assertServesTwoSites(output: string): Promise<void> {
-  const sites = [...output.matchAll(/^\s+(https:\S+)$/gm)].map(([, url]) => new URL(url ?? ''))
-  assert.equal(sites.length, 2, output)
-  assert.equal(sites[0]?.port, sites[1]?.port)
-  const tasks = new Set<string | undefined>()
-  for (const { host, port } of sites) {
-    const options = { host: '127.0.0.1', port, headers: { host }, rejectUnauthorized: false }
-    const [response] = (await once(httpsGet(options), 'response')) as [IncomingMessage]
-    assert.equal(response.statusCode, 200)
-    tasks.add(/^task: (.+)$/m.exec(await text(response))?.[1])
-  }
-  assert.equal(tasks.size, 2)
+async function assertServesSites(output: string): Promise<void> {
+  const sites = [...output.matchAll(/^\s+(https:\S+)/gm)].map(([, url]) => new URL(url ?? ''))
+  assert.equal(new Set(sites.map(({ port }) => port)).size, 1, output)
+  const login = /log in as (\S+)\)/.exec(output)?.[1]
+
+  const anonymous = await Promise.all(sites.map((site) => visit(site)))
+  assert.deepEqual(
+    anonymous.map(({ status }) => status),
+    [200, 200, 401],
+  )
+
+  const loggedIn = await Promise.all(sites.map((site) => visit(site, login)))
+  assert.deepEqual(
+    loggedIn.map(({ status }) => status),
+    [200, 200, 200],
+  )
+  assert.equal(new Set(loggedIn.map(({ task }) => task)).size, 3)
+}
+
+async function visit({ host, port }: URL, auth?: string) {
+  const options = { host: '127.0.0.1', port, headers: { host }, auth, rejectUnauthorized: false }
+  const [response] = (await once(httpsGet(options), 'response')) as [IncomingMessage]
+  return { status: response.statusCode, task: /^task: (.+)$/m.exec(await text(response))?.[1] }
+}
+
+async function assertTapShowsDemoTraffic(output: string): Promise<void> {
+  const host = /export MESH_HOST=(\S+)\n.*meshctl tap$/m.exec(output)?.[1] ?? assert.fail(output)
+  await waitFor('tap has the slow path and the refusal', async () => {
+    const { stdout } = await runProgram(join(root, 'bin/meshctl'), [
+      '-H',
+      host,
+      'tap',
+      '--no-stream',
+    ])
+    assert.match(stdout, / 200 .* 127\.0\.0\.100 GET shop\.localhost\/slow\?demo= .*answer=/)
+    assert.match(stdout, / 401 .* 127\.0\.0\.100 GET admin\.localhost\/\?demo= .*middleware=/)
+    return true
+  })
 }
 
 async function assertHostCommandsDenied(output: string): Promise<void> {

@@ -9,6 +9,9 @@ import { responseTo } from '#platform/runtime/http-request.ts'
 /** The demo service's published port. */
 export const demoPort = 8080
 
+/** The source address of all traffic that `meshd dev` sends, so that `tap` and logs tell it apart. */
+export const demoClientAddress = '127.0.0.100'
+
 /** Creates a service that runs the built-in whoami server, unless it exists. */
 export async function createWhoami(
   client: MeshClient,
@@ -37,7 +40,13 @@ export async function createDemo(client: MeshClient, replicas: number): Promise<
  * failure.
  */
 export function fetchTaskName(address: string): Promise<string | null> {
-  const outgoing = request({ host: address, port: demoPort, timeout: 2000, agent: false })
+  const outgoing = request({
+    host: address,
+    port: demoPort,
+    localAddress: demoClientAddress,
+    timeout: 2000,
+    agent: false,
+  })
   outgoing.once('timeout', () => outgoing.destroy())
   return responseTo(outgoing)
     .then(text)

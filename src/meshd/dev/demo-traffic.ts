@@ -1,28 +1,49 @@
-// A few requests a second to the demo services, so that the dashboard has traffic to show.
+// A few requests a second to the demo services, so that the dashboard and `tap` have traffic to show.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fetchTaskName } from './demo-service.ts'
-import { demoHosts, isSiteUp } from './demo-sites.ts'
+import { demoHosts, demoLogin, requestSite, type DemoRequest } from './demo-sites.ts'
 
-const meanPauseMs = 300
+/** A client that sends one request at a time. `count` is the number of its earlier requests. */
+interface Visitor {
+  readonly meanPauseMs: number
+  send(address: string, count: number): Promise<unknown>
+}
+
+/** Returns a visitor that requests these pages of `host` in turn. */
+function visitorOf(
+  host: string,
+  meanPauseMs: number,
+  pages: readonly Omit<DemoRequest, 'host'>[],
+): Visitor {
+  return {
+    meanPauseMs,
+    send: (address, count) => requestSite(address, { host, ...pages[count % pages.length] }),
+  }
+}
+
+const visitors: readonly Visitor[] = [
+  { meanPauseMs: 300, send: fetchTaskName },
+  visitorOf(demoHosts.blog, 600, [{ path: '/' }, { path: '/feed' }]),
+  visitorOf(demoHosts.shop, 900, [{ path: '/' }, { path: '/cart' }]),
+  visitorOf(demoHosts.shop, 5000, [{ path: '/slow' }]),
+  // Every other request lacks the password, and is refused.
+  visitorOf(demoHosts.admin, 2500, [{ path: '/' }, { path: '/', auth: demoLogin }]),
+]
 
 /**
- * Sends one request at a time through the nodes in turn, until `signal` aborts. The rate of each
- * service rises and falls within a few minutes. Failures are ignored.
+ * Sends requests through the nodes in turn, until `signal` aborts. The rate of each visitor rises
+ * and falls within a few minutes. Failures are ignored.
  */
 export async function sendDemoTraffic(
   addresses: readonly string[],
   signal: AbortSignal,
 ): Promise<void> {
-  const requests = [
-    fetchTaskName,
-    ...demoHosts.map((host) => (address: string) => isSiteUp(address, host)),
-  ]
-  const loops = requests.map(async (send, at) => {
+  const loops = visitors.map(async (visitor, at) => {
     for (let count = 0; !signal.aborted; count++) {
-      await send(addresses[count % addresses.length] ?? '')
+      await visitor.send(addresses[count % addresses.length] ?? '', count)
       const wave = 1 + 0.5 * Math.sin(performance.now() / 30_000 + 2 * at)
-      await sleep(meanPauseMs * (at + 1) * wave, undefined, { signal }).catch(() => {})
+      await sleep(visitor.meanPauseMs * wave, undefined, { signal }).catch(() => {})
     }
   })
   await Promise.all(loops)

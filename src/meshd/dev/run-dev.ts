@@ -10,8 +10,8 @@ import { startDashboard } from '#clients/dashboard/server/dashboard-server.ts'
 import { waitForSignal } from '#platform/runtime/shutdown.ts'
 import { meshctlCommand } from '#platform/runtime/paths.ts'
 import { createControlledSites, showDecisions } from './demo-decisions.ts'
-import { fetchTaskName, createDemo, demoPort } from './demo-service.ts'
-import { createDemoSites, demoEdgePorts, demoHosts, isSiteUp } from './demo-sites.ts'
+import { fetchTaskName, createDemo, demoClientAddress, demoPort } from './demo-service.ts'
+import { createDemoSites, demoEdgePorts, demoHosts, demoLogin, isSiteUp } from './demo-sites.ts'
 import { sendDemoTraffic } from './demo-traffic.ts'
 import { DevNode, type DevFlags } from './dev-node.ts'
 import { checkPorts, type RequiredPort } from './port-check.ts'
@@ -138,7 +138,7 @@ async function startCluster(
   })
   print('starting the demo services ...')
   await Promise.all(nodes.map((node) => waitForAllTasks(node, count)))
-  for (const host of demoHosts) {
+  for (const host of Object.values(demoHosts)) {
     await waitUntil(first, `${host} to respond`, () => isSiteUp(first.address, host))
   }
 }
@@ -195,28 +195,36 @@ async function waitUntil(
   throw new MeshError({ code: 'dev/not-started', reason, logTail: node.logTail() })
 }
 
+const urlOf = (host: string): string => `https://${host}:${demoEdgePorts.websecure}`
+
 function formatSuggestions(nodes: readonly DevNode[], dashboardAddress: string): string {
   const [first] = nodes as [DevNode]
   return [
     '',
-    `${nodes.length} nodes are up; the service "demo" is published on each of them:`,
-    ...nodes.map((node) => `  http://${node.address}:${demoPort}`),
+    `${nodes.length} nodes are up. See their traffic on the dashboard's map:`,
+    `  ${dashboardAddress}&page=map`,
     '',
-    'Two sites share one port of the edge, with a self-signed certificate:',
-    ...demoHosts.map((host) => `  https://${host}:${demoEdgePorts.websecure}`),
+    'Watch each request in another terminal:',
+    `  export MESH_HOST=unix://${first.socketPath}`,
+    `  ${meshctlCommand} tap`,
+    `The requests from ${demoClientAddress} with the query ?demo= are the demo's own traffic.`,
+    '',
+    'These sites share one port of the edge, with a self-signed certificate:',
+    `  ${urlOf(demoHosts.blog)}`,
+    `  ${urlOf(demoHosts.shop)}   (its path /slow is slow)`,
+    `  ${urlOf(demoHosts.admin)}  (log in as ${demoLogin})`,
+    '',
+    'The service "demo" is published on each node:',
+    ...nodes.map((node) => `  http://${node.address}:${demoPort}`),
     '',
     'Within a minute, a bad canary of "release" is rolled back, and "sleepy" sleeps and wakes.',
     '',
-    'The dashboard shows the cluster, with a few requests a second that this command sends:',
-    `  ${dashboardAddress}`,
-    '',
-    'Try these in another terminal:',
-    `  export MESH_HOST=unix://${first.socketPath}`,
+    'More to try:',
     `  curl http://${first.address}:${demoPort}`,
-    `  curl -k https://${demoHosts[0]}:${demoEdgePorts.websecure}`,
-    `  ${meshctlCommand} route ls`,
+    `  curl -k ${urlOf(demoHosts.blog)}`,
+    `  ${meshctlCommand} access`,
+    `  ${meshctlCommand} route explain ${urlOf(demoHosts.admin)}`,
     `  ${meshctlCommand} node ls`,
-    `  ${meshctlCommand} service ps demo`,
     `  ${meshctlCommand} service scale demo=9`,
     '  docker -H "$MESH_HOST" service ls',
     '',

@@ -1,7 +1,8 @@
 /**
  * The program of the built-in image `meshd/whoami`: an HTTP server that responds with its task, the
- * client's address and the request headers, one `name: value` per line. It is copied into the
- * image, so it imports only Node's modules and `proxy-protocol.ts`.
+ * client's address and the request headers, one `name: value` per line. The path `/slow` answers
+ * after 1.2 s. The program is copied into the image, so it imports only Node's modules and
+ * `proxy-protocol.ts`.
  */
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import { createServer as createTcpServer, type Server, type Socket } from 'node:net'
@@ -24,6 +25,8 @@ export interface Whoami {
   end(): void
 }
 
+const slowPath = /^\/slow(?:\?|$)/
+const slowDelayMs = 1_200
 const proxyHeaderTimeoutMs = 5_000
 // Longer than the idle timeout of proxies (nginx: 60 s), so that the proxy closes first and never
 // sends a request on a closing connection.
@@ -36,8 +39,10 @@ export function serveWhoami({ port, host, identity, status = 200 }: WhoamiOption
   const http = createServer((request, response) => {
     if (isClosing) response.setHeader('Connection', 'close')
     const client = clients.get(request.socket) ?? ''
+    const answer = (): void => respond(request, response, { ...identity, client }, status)
+    const isSlow = slowPath.test(request.url ?? '')
     request.resume()
-    request.once('end', () => respond(request, response, { ...identity, client }, status))
+    request.once('end', isSlow ? () => setTimeout(answer, slowDelayMs) : answer)
   })
   http.keepAliveTimeout = keepAliveTimeoutMs
   const server = createTcpServer({ allowHalfOpen: true }, (socket) => {
