@@ -21,7 +21,14 @@ import {
   type HostBinding,
 } from './bindings.ts'
 import { hasGuardsOf, hasMovedToStack } from './guard-strength.ts'
-import { bySite, describeAbsence, digestGuards, standsIn, termsFor } from './host-claims.ts'
+import {
+  bySite,
+  describeAbsence,
+  digestGuards,
+  hasClaim,
+  standsIn,
+  termsFor,
+} from './host-claims.ts'
 import { isImportedWithContainers } from './imported-guards.ts'
 
 /** The result of comparing the routes of services with the hosts of containers. */
@@ -151,7 +158,9 @@ function findLostConnections(
   const loses = (one: RouteReach): boolean =>
     one.linked.router.protocol === 'tcp'
       ? !mayReplace(route, one) && displaces(route, one)
-      : !isSharedWith(one.linked.service, linked.service) && disputesAnyHost(linked, one.linked)
+      : disputesAnyHost(linked, one.linked) &&
+        hasClaim(one, held) &&
+        !isSharedWith(one.linked.service, linked.service)
   const loser = rivals.find((one) => loses(one) && isHeldAgainst(one.linked, linked, held))?.linked
   if (loser === undefined) return undefined
   return `it would take the connections of route ${loser.router.name} of ${describeOwner(loser.service)}; if that is intended, give that container the label ${shareLabelFor(linked.service)}`

@@ -69,6 +69,10 @@ const ownerOf = ({ linked }: RouteReach): string => ownerKeyOf(linked.service)
 const claimOf = (route: RouteReach): number =>
   hash32(`${ownerOf(route)} ${route.priority} ${route.linked.router.rule}`)
 
+/** Whether a container's route has been served on a bound site. Another owner may have bound that site. */
+export const hasClaim = (route: RouteReach, bindings: ReadonlyMap<string, HostBinding>): boolean =>
+  sitesOf(route.linked).some((site) => bindings.get(site)?.Claims?.includes(claimOf(route)))
+
 /** Returns a binding with the claims and guards of the routes that serve its host now. */
 export function withClaims(binding: HostBinding, routes: readonly RouteReach[]): HostBinding {
   const { Guards: last, Claims: known = [], ...rest } = binding
