@@ -255,6 +255,8 @@ export interface VolumeRecord {
 export const nodeStoppingMessage: string = 'this node is being stopped'
 /** The `message` of a node that has just started. */
 export const engineAwaitedMessage: string = 'the container engine has not responded yet'
+/** The `secretsError` of a node that has just started. */
+export const secretsAwaitedError: string = 'not checked yet'
 /** How the `message` of a node begins if the engine's error follows. */
 export const engineDownPrefix: string = 'the container engine does not respond: '
 

@@ -6,7 +6,13 @@ import { findLocalOverlap } from '../allocator/subnets.ts'
 import { diskFaultLabel } from '#model/cluster/disk-fault.ts'
 import { whyCannotEnforce, type GuardedServices } from '#model/calls/enforcement.ts'
 import type { NodeView } from '#model/node.ts'
-import { nodeStoppingMessage, type NodeRecord, type Presence } from '#model/observed.ts'
+import {
+  engineAwaitedMessage,
+  nodeStoppingMessage,
+  secretsAwaitedError,
+  type NodeRecord,
+  type Presence,
+} from '#model/observed.ts'
 import { findUnsupportedSetting } from '#model/process-runtime.ts'
 import { referencesOf } from '#model/secrets/data-reference.ts'
 import type { Platform, TaskSpecView } from '#model/task-spec.ts'
@@ -140,7 +146,23 @@ export const notActive = (reason: 'drained' | 'paused'): FilterRejection => ({
   hint: 'meshctl node update --availability active NODE lets a node take tasks again',
 })
 
-function checkReadiness({ node, presence, record, isFollowing }: Candidate): CheckResult {
+/**
+ * Whether a node's daemon has yet to find out if it can run a task. A daemon reports its engine, its
+ * networks and its folder for secrets one after the other, and until then none of them is a fault.
+ */
+export function isStartingFor(record: NodeRecord | undefined, spec: TaskSpecView): boolean {
+  if (record === undefined) return true
+  if (!record.engineReady) return record.message === engineAwaitedMessage
+  const { secretsError, localSubnets, networkError, description } = record
+  if (secretsError === secretsAwaitedError && referencesOf(spec.settings).length > 0) return true
+  const needsNetworks = spec.overlayIds.length > 0 && description.Runtime !== 'process'
+  return needsNetworks && localSubnets === undefined && networkError === undefined
+}
+
+function checkReadiness(
+  { node, presence, record, isFollowing }: Candidate,
+  { spec }: TaskRequirements,
+): CheckResult {
   switch (presence) {
     case 'dead':
     case 'left':
@@ -151,7 +173,7 @@ function checkReadiness({ node, presence, record, isFollowing }: Candidate): Che
       return notReady('not responding')
     case 'alive':
       if (!isFollowing) return notReady('not connected to the managers')
-      if (record === undefined) return notReady('still starting')
+      if (record === undefined || isStartingFor(record, spec)) return notReady('still starting')
       if (record.engineReady) {
         return node.state === 'down' ? notReady(brokenPartReasons.dataPath) : null
       }
@@ -246,7 +268,6 @@ function checkNetworks(
   if (networkError !== undefined && !spec.overlayIds.every((id) => usableNetworks.includes(id))) {
     return { reason: `no overlay networks (${showHostError(networkError)})`, hint }
   }
-  if (record.localSubnets === undefined) return { reason: 'overlay networks not set up', hint }
 
   for (const id of spec.overlayIds) {
     const network = allocator?.network(id)
@@ -290,9 +311,9 @@ function checkAddresses({ allocator }: Candidate, { spec }: TaskRequirements): C
 }
 
 function checkSecrets({ record }: Candidate, { spec }: TaskRequirements): CheckResult {
-  if (record?.secretsError === '' || referencesOf(spec.settings).length === 0) return null
+  if (!record?.secretsError || referencesOf(spec.settings).length === 0) return null
   return {
-    reason: `no secrets or configs (${record ? showHostError(record.secretsError) : 'not checked yet'})`,
+    reason: `no secrets or configs (${showHostError(record.secretsError)})`,
     hint: 'start meshd with --secrets-dir set to a tmpfs that the engine sees under the same path',
   }
 }

@@ -11,6 +11,7 @@ import {
   engineAwaitedMessage,
   engineDownPrefix,
   nodeStoppingMessage,
+  secretsAwaitedError,
   type DiskFault,
   type DiskPressure,
   type HostFault,
@@ -57,7 +58,7 @@ export class NodeStatusReporter {
       },
       engineReady: false,
       message: engineAwaitedMessage,
-      secretsError: options.runtime === 'process' ? 'runtime process' : 'not checked yet',
+      secretsError: options.runtime === 'process' ? 'runtime process' : secretsAwaitedError,
       ingressReady: false,
       portConflicts: {},
     }

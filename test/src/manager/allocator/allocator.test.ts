@@ -143,7 +143,7 @@ test('replaces a task that an older leader assigned without an address', () => {
 for (const [fields, reason] of [
   [{ networkError: 'nft is missing' }, 'no overlay networks ("nft is missing")'],
   [{ networkError: 'no bridge', usableNetworks: ['other'] }, 'no overlay networks ("no bridge")'],
-  [{}, 'overlay networks not set up'],
+  [{}, 'still starting'],
   [{ localSubnets: ['10.9.0.128/25'] }, 'network back overlaps the local subnet 10.9.0.128/25'],
 ] as const) {
   test(`a node takes only tasks without networks, for the reason "${reason}"`, () => {

@@ -5,7 +5,7 @@ import { toJson, typedBody } from '#model/catalog-object.ts'
 import { volumeMoveLimitLabel } from '#model/cluster/cluster.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { project } from '#model/kinds.ts'
-import type { ClusterView, TransferRecord } from '#model/observed.ts'
+import { secretsAwaitedError, type ClusterView, type TransferRecord } from '#model/observed.ts'
 import { groupOf, startTransfer, transfersOf } from '#model/volumes/transfer-groups.ts'
 import { describeMovesFrom, reportTransfers } from '#model/volumes/transfer-report.ts'
 import type { Transfer, TransferCause } from '#model/volumes/transfer.ts'
@@ -109,6 +109,30 @@ describe('a move', () => {
     assert.deepEqual([cluster.placeOf('db'), cluster.volume.epoch], ['c', 2])
     assert.equal(cluster.running[0]?.generation, cluster.volume.version)
     assert.deepEqual(cluster.volume.body.OldCopies, { [idOf('b')]: 1 })
+  })
+
+  test('waits for a restarted destination to check its networks and its folder for secrets', () => {
+    const cluster = new MovingCluster()
+    const { ContainerSpec } = cluster.service('db').body.Spec.TaskTemplate
+    const Secrets = [{ SecretID: 'key', SecretName: 'key', File: { Name: 'key' } }]
+    const Networks = [{ Target: cluster.addNetwork('back', '10.9.0.0/24') }]
+    cluster.patchSpec('db', {
+      TaskTemplate: { ContainerSpec: { ...ContainerSpec, Secrets }, Networks },
+    })
+    cluster.wait(6000)
+    cluster.start('c')
+
+    const ready = cluster.nodeRecords.get(idOf('c')) ?? assert.fail()
+    const { localSubnets: _, ...withoutNetworks } = ready
+    for (const record of [withoutNetworks, { ...ready, secretsError: secretsAwaitedError }]) {
+      cluster.nodeRecords.set(idOf('c'), record)
+      cluster.reach('copied')
+      assert.deepEqual([cluster.error, cluster.transfer?.Phase], ['', 'copying'])
+    }
+    cluster.nodeRecords.set(idOf('c'), ready)
+    cluster.reach('copied')
+    cluster.reach('installed')
+    assert.equal(cluster.placeOf('db'), 'c')
   })
 
   test('takes every volume that shares a task, also through another service', () => {
