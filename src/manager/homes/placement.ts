@@ -2,6 +2,7 @@
 import { nodeId, type NodeId } from '#mesh/base/ids.ts'
 import { formerHostOf } from '#model/cluster/swarm-import.ts'
 import type { NodeView } from '#model/node.ts'
+import { presenceOf } from '#model/observed.ts'
 import type { ServiceView } from '#model/service.ts'
 import { newestFirst, runningAtMs, tasksOfService, type TaskView } from '#model/task.ts'
 import { trafficStateOf } from '#model/traffic/state.ts'
@@ -10,7 +11,7 @@ import { classifyTaskMounts, writesData, type ClassifiedMount } from '#model/vol
 import type { VolumeView } from '#model/volumes/volume.ts'
 import { findWriterConflict } from '#model/volumes/writers.ts'
 import { volumePhrase, volumeWaitPhrases } from '#model/phrases.ts'
-import type { DataPlacement, FilterRejection } from '../scheduler/filters.ts'
+import { isStartingFor, type DataPlacement, type FilterRejection } from '../scheduler/filters.ts'
 import { nodesForGroup, stackCompleteAtMs } from './first-home.ts'
 import { nameOf, usersOf, volumeRecordOf } from './home-store.ts'
 import {
@@ -78,9 +79,38 @@ export function placeData(store: HomeStore, task: TaskView): DataPlacement | nul
 
   if (kept.length + checks.length + preferred.length === 0) return null
   const check: NodeCheck = (node) => checks.map((one) => one(node)).find(Boolean) ?? null
-  if (home === undefined) return { check, preferred }
+  if (home === undefined) return awaitPreferred(store, task, preferred) ?? { check, preferred }
   const reason = `${volumePhrase(home.volume)} is on ${home.node.name}`
   return { check, preferred, home: { node: home.node.id, reason, hint: moveHint(home.volume) } }
+}
+
+/** Longest wait of a task for a starting node that has its data, but is not the home of a volume. */
+const maxPreferredWaitMs = 30_000
+
+/**
+ * Makes a task wait while it is not known whether the node with its data can take it, as just after
+ * a reboot of that node or of the leader. On another node the task would start without that data.
+ */
+function awaitPreferred(
+  store: HomeStore,
+  task: TaskView,
+  preferred: readonly NodeId[],
+): DataPlacement | null {
+  const { observed, nowMs } = store
+  const isUndecided = (id: NodeId): boolean => {
+    const node = store.node(id)
+    if (node?.availability !== 'active') return false
+    const presence = presenceOf(observed, id)
+    if (presence === 'unseen') return node.state !== 'down'
+    return presence === 'alive' && isStartingFor(observed.nodes.get(id), task.spec)
+  }
+  const [first] = preferred
+  const hasWaited = Math.abs(nowMs - task.createdAtMs) >= maxPreferredWaitMs
+  if (first === undefined || hasWaited || !preferred.every(isUndecided)) return null
+
+  store.requeueAt(task.serviceId, task.createdAtMs + maxPreferredWaitMs)
+  const reason = `its data is on ${nameOf(store, first)}, which is still starting`
+  return waitFor({ reason, hint: 'wait a few seconds' })
 }
 
 /**

@@ -6,7 +6,7 @@ import { findVolumeProblem } from '#manager/homes/locate.ts'
 import { toJson } from '#model/catalog-object.ts'
 import { volumePlacementLabel } from '#model/cluster/cluster.ts'
 import type { Mount } from '#model/container-spec.ts'
-import type { VolumeRecord } from '#model/observed.ts'
+import { engineAwaitedMessage, type VolumeRecord } from '#model/observed.ts'
 import type { ApiTask } from '#model/responses/objects.ts'
 import { adoptedVolume, volumesOf } from '#model/volumes/volume.ts'
 import { namespaceLabel } from '#model/service.ts'
@@ -30,6 +30,21 @@ function withDatabase(options: StatefulOptions = {}): HomeCluster {
 function lose(cluster: HomeCluster, node: string): void {
   cluster.setMember(node, 'dead')
   cluster.wait(3_600_000)
+}
+
+/** Lets a node report that its daemon has just started. Returns a function that ends the start. */
+function restart(cluster: HomeCluster, node: string): () => void {
+  const ready = cluster.nodeRecords.get(idOf(node)) ?? assert.fail()
+  cluster.nodeRecords.set(idOf(node), {
+    ...ready,
+    engineReady: false,
+    message: engineAwaitedMessage,
+  })
+  cluster.slow.add(node)
+  return () => {
+    cluster.nodeRecords.set(idOf(node), ready)
+    cluster.slow.delete(node)
+  }
 }
 
 function setPlacement(cluster: HomeCluster, value: string): void {
@@ -429,6 +444,30 @@ describe('one writer', () => {
     cluster.burden(node)
     cluster.redeploy('db')
     assert.equal(cluster.placeOf('db'), node)
+  })
+
+  test('a task with a writable bind mount waits 30 s for its last node to finish starting', () => {
+    for (const startMs of [10_000, 30_000]) {
+      const cluster = new HomeCluster()
+      cluster.deploy('db', { mounts: [{ Type: 'bind', Source: '/srv', Target: '/srv' }] })
+      const node = cluster.placeOf('db')
+      const finish = restart(cluster, node)
+      cluster.report(cluster.running[0] ?? assert.fail(), 'failed')
+      cluster.wait(startMs)
+      finish()
+      cluster.converge()
+      assert.equal(cluster.placeOf('db') === node, startMs < 30_000)
+    }
+  })
+
+  test('the search for existing data waits for a node that has just started', () => {
+    const cluster = new HomeCluster()
+    const finish = restart(cluster, 'b')
+    cluster.deploy('db')
+    cluster.setRecord('b', 'data', filled)
+    finish()
+    cluster.converge()
+    assert.equal(cluster.placeOf('db'), 'b')
   })
 
   test('after an adoption elsewhere, even start-first waits for the earlier task', () => {
