@@ -1,8 +1,14 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { Json } from '#mesh/base/json.ts'
+import { isFault } from '#mesh/base/mesh-error.ts'
 import type { StoredObject } from '#mesh/catalog/types.ts'
 import type { RecordKey } from '#mesh/discovery/types.ts'
-import type { ContainerEngine, ContainerSummary } from '../containers/container-engine.ts'
+import type {
+  ContainerEngine,
+  ContainerRequest,
+  ContainerSummary,
+} from '../containers/container-engine.ts'
+import { engineFault } from '../containers/engine-fault.ts'
 import { memoize } from '#model/catalog-object.ts'
 import type { Mount } from '#model/container-spec.ts'
 import { expandContainer, templateContext } from '#model/container-template.ts'
@@ -200,10 +206,7 @@ export class Agent {
         const { platform } = this.status
         return containerRequest(task, { cluster, node, hostname, platform, targetPorts, overlays })
       },
-      deliverFiles: async (request) => {
-        const context = templateContext(task, { node, hostname, platform: this.status.platform })
-        return (await this.#deps.secrets?.deliver(request, context)) ?? request
-      },
+      deliverFiles: (request) => this.#deliverFiles(task, request),
       deleteFiles: () => void this.#deps.secrets?.prune((id) => id === task.id),
       mounts: this.#mountsOf(task),
       gate: this.#gate,
@@ -221,6 +224,22 @@ export class Agent {
     if (this.#unclaimed === null || !this.#monitor.isReady) return
     controller.onListed(this.#unclaimed.get(task.id) ?? null)
     this.#unclaimed.delete(task.id)
+  }
+
+  /**
+   * Writes a task's secrets and configs. A worker does not save them, so after a reboot the task
+   * waits for a manager, as it does for an engine that does not respond.
+   */
+  async #deliverFiles(task: TaskView, request: ContainerRequest): Promise<ContainerRequest> {
+    const { node, hostname } = this.#options
+    const context = templateContext(task, { node, hostname, platform: this.status.platform })
+    const isCatalogCurrent = this.#tasks !== null
+    try {
+      return (await this.#deps.secrets?.deliver(request, context)) ?? request
+    } catch (error) {
+      if (isCatalogCurrent || !isFault(error, 'engine/data-missing')) throw error
+      throw engineFault('engine/unreachable', 'no manager has sent its secrets and configs yet')
+    }
   }
 
   /** Returns a function that expands a task's mounts, again whenever the platform becomes known. */
@@ -305,6 +324,10 @@ export class Agent {
     if (secrets === undefined || clock.monotonicMs() < this.#secretsCheckDueMs) return
     this.#secretsCheckDueMs = Infinity
     const reason = await secrets.check()
+    if (reason === null) {
+      this.#secretsCheckDueMs = 0
+      return
+    }
     if (reason !== '') this.#secretsCheckDueMs = clock.monotonicMs() + secretsRetryMs
     if (this.#isStopping || !this.status.setSecretsError(reason) || reason === '') return
     const hint = 'set --secrets-dir to a tmpfs that the engine sees under the same path'

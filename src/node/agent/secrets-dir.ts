@@ -17,7 +17,7 @@ import { SerialQueue } from '#mesh/base/fifo.ts'
 import type { Log } from '#mesh/base/log.ts'
 import { describeFault } from '#mesh/base/mesh-error.ts'
 import type { ContainerEngine, ContainerRequest } from '../containers/container-engine.ts'
-import { engineFault, isEngineFault } from '../containers/engine-fault.ts'
+import { engineFault, isEngineFault, isUnreachable } from '../containers/engine-fault.ts'
 import { targetPath } from '#model/secrets/data-reference.ts'
 import { buildFile, referencesByPath, type TaskFile, type TaskFileSource } from './task-files.ts'
 
@@ -58,6 +58,8 @@ export class SecretsDir {
   readonly #options: SecretsDirOptions
   readonly #candidates: readonly string[]
   #path: string | null = null
+  /** Whether a check has found no usable folder. */
+  #isRefused = false
   /** What the engine adds to ids in containers; not 0 with `userns-remap`. */
   #idOffsets = { uid: 0, gid: 0 }
   readonly #queue = new SerialQueue()
@@ -71,19 +73,23 @@ export class SecretsDir {
   /**
    * Selects a folder that is on a tmpfs and that the engine sees.
    *
-   * @returns Why there is none, or an empty string.
+   * @returns Why there is none, or an empty string. Null if the engine has not responded.
    */
-  check(): Promise<string> {
+  check(): Promise<string | null> {
     return this.#queue.run(async () => {
       const problems: string[] = []
       for (const path of this.#candidates) {
-        const problem = await this.#probe(path).catch(describeFault)
+        const problem = await this.#probe(path).catch((error: unknown) =>
+          isUnreachable(error) ? undefined : describeFault(error),
+        )
+        if (problem === undefined) return null
         if (problem === null) {
           this.#path = path
           return ''
         }
         problems.push(problem)
       }
+      this.#isRefused = true
       return problems.join(', ')
     })
   }
@@ -189,7 +195,10 @@ export class SecretsDir {
    * restart until a manager responds.
    */
   async #write(taskId: string, files: readonly (() => TaskFile)[]): Promise<string> {
-    if (this.#path === null) throw new Error('this node has no usable --secrets-dir')
+    if (this.#path === null) {
+      if (this.#isRefused) throw new Error('this node has no usable --secrets-dir')
+      throw engineFault('engine/unreachable', 'the engine has not confirmed --secrets-dir yet')
+    }
     const folder = join(this.#path, taskId)
     await this.#createFolder(this.#path)
     if ((await lstat(folder).catch(() => null)) !== null) return folder

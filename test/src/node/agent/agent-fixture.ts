@@ -7,7 +7,7 @@ import { Catalog } from '#mesh/catalog/catalog.ts'
 import type { StoredObject } from '#mesh/catalog/types.ts'
 import { discoveryDefaults } from '#mesh/discovery/limits.ts'
 import type { PublishRefusal } from '#mesh/discovery/types.ts'
-import { Agent } from '#node/agent/agent.ts'
+import { Agent, type AgentDeps } from '#node/agent/agent.ts'
 import type { Task } from '#model/docker.ts'
 import type { NodeRecord, TaskRecord } from '#model/observed.ts'
 import { createVolume, updateVolume, volumeById, type Volume } from '#model/volumes/volume.ts'
@@ -24,6 +24,8 @@ export class AgentFixture {
   readonly states: string[] = []
   readonly records = new Map<string, Json>()
   isAccepting = true
+  /** Whether the tasks come from a manager, and not from the catalog on disk. */
+  isCatalogCurrent = true
   readonly probes: string[] = []
   maxRecords = Infinity
   /** Ids of the containers whose process has ended. */
@@ -32,7 +34,7 @@ export class AgentFixture {
   readonly #tasks = new Map<string, StoredObject>()
   #catalog = Catalog.empty
 
-  constructor(engine: FakeEngine = new FakeEngine()) {
+  constructor(engine: FakeEngine = new FakeEngine(), deps: Partial<AgentDeps> = {}) {
     this.engine = engine
     this.agent = new Agent(
       {
@@ -43,6 +45,7 @@ export class AgentFixture {
         labels: {},
       },
       {
+        ...deps,
         engine,
         volumes: new VolumeKeeper({
           node: nodeId('n1'),
@@ -113,7 +116,7 @@ export class AgentFixture {
   }
 
   async update(): Promise<void> {
-    this.agent.update([...this.#tasks.values()])
+    this.agent[this.isCatalogCurrent ? 'update' : 'resume']([...this.#tasks.values()])
     await this.flush()
   }
 
