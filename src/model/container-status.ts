@@ -14,7 +14,7 @@ export interface ContainerStatus {
   readonly pid: number
   readonly exitCode: number | null
   readonly isOutOfMemory: boolean
-  /** The container exited with 0, but only because its engine or machine shut down. */
+  /** The container exited only because its engine or machine shut down. */
   readonly isInterrupted?: boolean
   /** The container runs, but has lost its network address. */
   readonly isDisconnected?: boolean

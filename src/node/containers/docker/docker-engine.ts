@@ -345,8 +345,12 @@ export class DockerEngine implements ContainerEngine {
       return { ...state, hasLostSocket: true }
     }
     if (state.exitCode === null) return state
-    if (state.exitCode !== 0) return stateOf(info, await this.#readLastLine(id, info.Config.Tty))
-    return { ...state, isInterrupted: await wasInterrupted(info, this.#deps) }
+
+    // A stopping engine sends SIGTERM and then SIGKILL. After a power cut, it records 255.
+    const mayBeStop = state.exitCode === 0 || (state.exitCode > 128 && !state.isOutOfMemory)
+    const isInterrupted = mayBeStop && (await wasInterrupted(info, this.#deps))
+    if (isInterrupted || state.exitCode === 0) return { ...state, isInterrupted }
+    return stateOf(info, await this.#readLastLine(id, info.Config.Tty))
   }
 
   async list(): Promise<readonly ContainerSummary[]> {

@@ -14,6 +14,7 @@ import { dockerEngineDeps } from '#test/support/docker/docker-engine-deps.ts'
 
 interface Scenario {
   readonly exitedMsAgo: number
+  readonly exitCode?: number
   /** Null for an engine with `--bridge=none`. */
   readonly engineStartedMsAgo: number | null
   readonly hadLiveRestore?: boolean
@@ -23,7 +24,7 @@ interface Scenario {
 
 const ago = (ms: number): string => new Date(Date.now() - ms).toISOString()
 
-/** Starts a stub engine with one container, `c1`, that has exited with 0. */
+/** Starts a stub engine with one container, `c1`, that has exited. */
 async function startStub(t: TestContext, scenario: Scenario) {
   const { exitedMsAgo, engineStartedMsAgo, hadLiveRestore, hasLiveRestore } = scenario
   const owner = { 'mesh.cluster': 'c', 'mesh.node': 'n' }
@@ -36,7 +37,7 @@ async function startStub(t: TestContext, scenario: Scenario) {
     },
     '/networks/bridge': engineStartedMsAgo === null ? null : { Created: ago(engineStartedMsAgo) },
     '/containers/c1/json': {
-      State: { Status: 'exited', ExitCode: 0, FinishedAt: ago(exitedMsAgo) },
+      State: { Status: 'exited', ExitCode: scenario.exitCode ?? 0, FinishedAt: ago(exitedMsAgo) },
       Config: { Labels: { ...owner, 'mesh.live-restore': String(hadLiveRestore) } },
       HostConfig: {},
       NetworkSettings: {},
@@ -68,6 +69,8 @@ const liveRestore = { hadLiveRestore: true, hasLiveRestore: true }
 const scenarios: readonly (readonly [string, Scenario, boolean])[] = [
   ['while this engine ran', { exitedMsAgo: 1_000, engineStartedMsAgo: 2_000 }, false],
   ['before this engine started', restarted, true],
+  ['by the SIGTERM of a stopping engine', { ...restarted, exitCode: 143 }, true],
+  ['in a power cut', { ...restarted, exitCode: 255 }, true],
   ['before an engine without a bridge started', { ...restarted, engineStartedMsAgo: null }, true],
   ['while an engine with live-restore was down', { ...restarted, ...liveRestore }, false],
   ['in the restart that enabled live-restore', { ...restarted, hasLiveRestore: true }, true],
