@@ -56,8 +56,11 @@ export const putData: DataHandler<`POST /mesh/${DataKind}s/put`> = async (
   const { DryRun: isDryRun = false, SkipServices: skipped = [] } = body
   const spec = decodeDataSpec(kind, body.Spec).value
 
-  const { outcome, id, name, revision, changes, former } = await planPut(context, kind, spec)
-  if (!isDryRun && changes.length > 0) await context.write(changes)
+  const { outcome, id, name, revision, former } = await retryOnContention(context, async (view) => {
+    const plan = planPut(context, view.catalog, kind, spec)
+    if (!isDryRun && plan.changes.length > 0) await context.write(plan.changes)
+    return plan
+  })
 
   const { catalog } = context.localView()
   const users = servicesUsing(catalog, former).filter((user) => !skipped.includes(user.name))
@@ -104,8 +107,12 @@ const beginsCanary = (service: ServiceView): boolean =>
   service.mode.replicas > 0 &&
   !isOnTrial(service)
 
-async function planPut(context: ApiContext, kind: DataKind, spec: DataSpec): Promise<PutPlan> {
-  const { catalog } = await context.linearizableView()
+function planPut(
+  context: ApiContext,
+  catalog: CatalogReader,
+  kind: DataKind,
+  spec: DataSpec,
+): PutPlan {
   const current = dataByName(catalog, kind, spec.Name)
   const versions = current === undefined ? [] : versionsOf(catalog, current)
   const name = current?.name ?? spec.Name

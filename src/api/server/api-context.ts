@@ -132,6 +132,9 @@ export class ApiContext {
     switch (refusal.code) {
       case 'catalog/claim-taken':
         if (refusal.claim.startsWith('address/')) return lostRace(`${refusal.claim} was taken`)
+        if (refusal.claim.startsWith('version/')) {
+          return lostRace('the secret or config was rotated meanwhile')
+        }
         return claimConflict(refusal.claim, refusal.holder.id, this.deps.view()).asInSwarm(
           claimError(refusal.claim, changes, this.deps.view()),
         )

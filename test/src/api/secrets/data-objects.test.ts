@@ -376,3 +376,17 @@ test('emits events with the name and version only', async () => {
     'remove pw 1',
   ])
 })
+
+test('a rotation that another has overtaken becomes the next version', async () => {
+  await using server = await startApi()
+  await create(server, 'secret', 'key')
+  const put = (text: string) =>
+    server.call('POST', '/mesh/secrets/put', { Spec: { Name: 'key', Data: btoa(text) } })
+  const propose = server.mesh.propose.bind(server.mesh)
+  server.mesh.propose = async (...proposal) => {
+    server.mesh.propose = propose
+    await put('two')
+    return propose(...proposal)
+  }
+  assert.partialDeepStrictEqual((await put('three')).json, { Outcome: 'rotated', Revision: 3 })
+})
