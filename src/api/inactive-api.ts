@@ -51,6 +51,8 @@ export interface InactiveNode {
    */
   readonly engine?: LocalEngine | null
   readonly state: () => InactiveState
+  /** Whether the daemon was asked to stop. Its state is then `pending`. */
+  readonly isStopping?: () => boolean
   /** Tries an unlock key. Resolves with false if it is wrong, else once the node runs. */
   readonly unlock: (key: string) => Promise<boolean>
   /** Creates a cluster. Like `join`, it resolves with the node's id once the node runs. */
@@ -134,6 +136,16 @@ const stateErrors: Readonly<Record<InactiveState, () => ApiError>> = {
 
 type InactiveRequest = Pick<RequestContext, 'req' | 'res' | 'path' | 'query'>
 
+/** Returns why the node cannot serve a request that needs a cluster. */
+const refusalOf = (node: InactiveNode): ApiError =>
+  node.isStopping?.() === true
+    ? unavailable(
+        'meshd is restarting or stopping on this node',
+        undefined,
+        'try again in a moment',
+      )
+    : stateErrors[node.state()]()
+
 /** Passes a request to the local engine, unless it needs the cluster's state. */
 async function forwardToEngine(
   node: InactiveNode,
@@ -145,13 +157,13 @@ async function forwardToEngine(
   if (method === 'POST' && node.state() !== 'inactive') {
     const prunesVolumes =
       path === '/volumes/prune' && (await engine.prunesNamedVolumes(req.url ?? '/'))
-    if (prunesVolumes || path === '/containers/prune') throw stateErrors[node.state()]()
+    if (prunesVolumes || path === '/containers/prune') throw refusalOf(node)
   }
 
   if (await serveMountRequest(engine, { req, res, path })) return
   const body = method === 'POST' && path === '/networks/create' ? await readBody(req) : undefined
   if (body === undefined || !isClusterNetwork(body)) return engine.forward(req, res, body)
-  const refusal = stateErrors[node.state()]()
+  const refusal = refusalOf(node)
   throw node.state() === 'inactive' ? new ApiError({ ...refusal.body, status: 403 }) : refusal
 }
 
@@ -175,7 +187,7 @@ async function handleRequest(node: InactiveNode, request: InactiveRequest): Prom
         await mergedInfo(engine, req.url ?? '/info', infoOf(node)),
       )
     case 'GET /mesh/doctor':
-      if (node.state() !== 'inactive') throw stateErrors[node.state()]()
+      if (node.state() !== 'inactive') throw refusalOf(node)
       return writeJson<DoctorReport>({ res }, 200, await node.diagnose())
     case 'POST /swarm/init': {
       if (node.state() !== 'inactive') throw alreadyMemberError()
@@ -186,22 +198,23 @@ async function handleRequest(node: InactiveNode, request: InactiveRequest): Prom
       await node.join(parseJoinRequest(await readJson(req)))
       break
     case 'POST /swarm/leave':
-      checkLeave(node.state(), queryFlag(query, 'force'))
+      checkLeave(node, queryFlag(query, 'force'))
       await node.leave()
       break
     case 'POST /swarm/unlock':
       await unlock(node, await readJson(req))
       break
     default:
-      throw stateErrors[node.state()]()
+      throw refusalOf(node)
   }
 
   res.writeHead(200, { 'content-length': 0 }).end()
 }
 
-function checkLeave(state: InactiveState, isForced: boolean): void {
+function checkLeave(node: InactiveNode, isForced: boolean): void {
+  const state = node.state()
   if (state === 'inactive') throw unavailable('This node is not part of a swarm')
-  if (state === 'pending') throw stateErrors.pending()
+  if (state === 'pending') throw refusalOf(node)
   if (state === 'locked' && !isForced) {
     const hint = 'unlock it first, or use --force to delete its state'
     throw unavailable('Swarm is encrypted and locked', undefined, hint).asInSwarm(
@@ -214,7 +227,7 @@ function checkLeave(state: InactiveState, isForced: boolean): void {
 }
 
 async function unlock(node: InactiveNode, body: unknown): Promise<void> {
-  if (node.state() !== 'locked') throw stateErrors[node.state()]()
+  if (node.state() !== 'locked') throw refusalOf(node)
   const { UnlockKey: key } = (body ?? {}) as { readonly UnlockKey?: unknown }
   if (typeof key !== 'string' || !(await node.unlock(key))) {
     throw badRequest('swarm could not be unlocked: invalid key provided')

@@ -140,6 +140,7 @@ export class Lifecycle implements AsyncDisposable {
       version: productVersion,
       engine: this.#engine,
       state: () => this.#state,
+      isStopping: () => this.#isStopped,
       unlock: (key) => this.#unlock(key),
       init: (request) => this.#exclusive(() => this.#init(request)),
       join: (request) => this.#exclusive(() => this.#join(request)),
