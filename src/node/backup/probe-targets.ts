@@ -39,6 +39,9 @@ export async function probeTargets(
         return `${backupPhrases.target} ${target.Name} does not have its repository ${stateRepositoryName}`
       } catch (error) {
         if (isFault(error, 'backup/program-missing')) return []
+        if (limit.signal.aborted) {
+          return `${backupPhrases.target} ${target.Name} is slow or silent: its check did not end within ${probeTimeoutMs / 1000} s`
+        }
         return `${backupPhrases.target} ${target.Name} cannot be reached: ${describeFault(error)}`
       }
     }),

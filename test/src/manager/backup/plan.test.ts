@@ -334,6 +334,15 @@ describe('doctor', () => {
     )
   })
 
+  test('does not call a target unreachable only because its check is late', async () => {
+    const cluster = backedUp()
+    cluster.addTarget('spare', { Address: 'node:n3', StoreNode: cluster.node(2) })
+    const clock = new FakeClock()
+    const open = () => clock.run(10_000).then(() => Promise.reject(new Error('aborted')))
+    const problems = await probeTargets(cluster.catalog, { open }, clock)
+    assert.match(problems.join(), /spare is slow/)
+  })
+
   test('points to the node of a target that cannot be reached, and not to a secret', async () => {
     const cluster = backedUp()
     cluster.addTarget('spare', { Address: 'node:n3', StoreNode: cluster.node(2) })
