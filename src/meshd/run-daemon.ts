@@ -47,6 +47,7 @@ import { createLog } from '#platform/runtime/log/logger.ts'
 import { closeTimeoutMs, ShutdownSteps, waitForSignal } from '#platform/runtime/shutdown.ts'
 import { systemClock as clock } from '#platform/runtime/system-clock.ts'
 import { systemRandom as random } from '#platform/runtime/system-random.ts'
+import { claimTemporaryFolders } from '#platform/runtime/temporary-folders.ts'
 import { feedAutolock } from '#node/state/autolock-feed.ts'
 import { ClusterStore } from '#node/state/cluster-store.ts'
 import { feedCredentials } from '#node/state/credentials-feed.ts'
@@ -113,6 +114,7 @@ export async function runDaemon(config: Config, sources: ConfigSources): Promise
   scope.use(await lockDataDir(config.dataDir))
   scope.use(await writePidFile(join(config.dataDir, 'meshd.pid')))
   await checkDataDirVersion(new FsDisk(config.dataDir), productVersion)
+  await claimTemporaryFolders(config.dataDir)
 
   const runtime = await chooseRuntime(config)
   const ingressUser = await chooseIngressUser(config)

@@ -1,8 +1,7 @@
 // The driver of restic, from 0.14 on.
 
 import { mkdir, mkdtempDisposable, readFile } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
-import { join, resolve } from 'node:path'
+import { resolve } from 'node:path'
 import type { Writable } from 'node:stream'
 import split from 'split2'
 import * as z from 'zod'
@@ -14,6 +13,7 @@ import type { ProgramJob } from '#platform/kernel/sandbox/program-job.ts'
 import { deadline, untilAborted } from '#platform/runtime/deadline.ts'
 import { runProgram, type ProgramOptions } from '#platform/runtime/run-program.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
+import { temporaryPrefix } from '#platform/runtime/temporary-folders.ts'
 import { commitFile } from './durable-folder.ts'
 import { requireProgram } from './program.ts'
 import { directAddressOf, openSftpFolder } from './repository.ts'
@@ -346,7 +346,7 @@ export class Restic {
     const forget = ids.length === 0 ? ['prune'] : ['forget', '--prune', ...ids]
     const silent = { movesData: true, output: () => {} }
     // Without a cache, each pass requests every folder of every snapshot. A lasting one would fill the disk.
-    await using cache = await mkdtempDisposable(join(tmpdir(), 'meshd-restic-cache-'))
+    await using cache = await mkdtempDisposable(temporaryPrefix('restic-cache'))
     const cached = { ...silent, cacheDir: cache.path }
 
     const hasNoDuplicates = async (): Promise<boolean> => {
@@ -509,7 +509,7 @@ export class Restic {
     for (const path of caches) await mkdir(path, { recursive: true, mode: 0o700 }).catch(() => {})
     const timeoutMs = call.movesData ? dataTimeoutMs : queryTimeoutMs
     // restic builds each pack in a temporary file.
-    await using temporary = await mkdtempDisposable(join(tmpdir(), 'meshd-restic-'))
+    await using temporary = await mkdtempDisposable(temporaryPrefix('restic'))
     const job = {
       ...access.job,
       access: files.access,

@@ -2,10 +2,10 @@
 // can keep both, even to the nanosecond. A program cannot set the ctime, so that decides.
 import { hash } from 'node:crypto'
 import { mkdtempDisposable, statfs, writeFile } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Clock } from '#mesh/base/clock.ts'
 import { dataRemedies } from '#model/remedies.ts'
+import { temporaryPrefix } from '#platform/runtime/temporary-folders.ts'
 import { copyFault, listing, runCopyProgram, syncFileSystem } from './programs.ts'
 import type { CopyPass } from './rsync.ts'
 
@@ -134,7 +134,7 @@ export async function planFinalCopy(
   }
 
   await using scope = new AsyncDisposableStack()
-  const { path: folder } = scope.use(await mkdtempDisposable(join(tmpdir(), 'meshd-copy-')))
+  const { path: folder } = scope.use(await mkdtempDisposable(temporaryPrefix('copy')))
   const passes = new Map<CopyPass, string>()
   for (const pass of ['changed', 'changed-sparse'] as const) {
     const { bytes, length } = lists[pass]

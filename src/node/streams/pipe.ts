@@ -3,7 +3,6 @@
 import { once } from 'node:events'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { createServer, type Socket } from 'node:net'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Duplex } from 'node:stream'
 import * as z from 'zod'
@@ -11,6 +10,7 @@ import type { ProgramJob } from '#platform/kernel/sandbox/program-job.ts'
 import { countBufferGarbage } from '#platform/runtime/buffer-garbage.ts'
 import { entryScripts, productFiles } from '#platform/runtime/paths.ts'
 import { runProgram, type ProgramOptions } from '#platform/runtime/run-program.ts'
+import { temporaryPrefix } from '#platform/runtime/temporary-folders.ts'
 
 /** A private unix socket, and the command line that connects to it. */
 export interface ProgramPipe extends AsyncDisposable {
@@ -37,7 +37,7 @@ const maxErrorLength = 2000
 export async function openPipe(
   connect: (args: readonly string[]) => Promise<Duplex>,
 ): Promise<ProgramPipe> {
-  const folder = await mkdtemp(join(tmpdir(), 'meshd-pipe-'))
+  const folder = await mkdtemp(temporaryPrefix('pipe'))
   const path = join(folder, 'socket')
   const clients = new Set<Socket>()
   let error: unknown = null
