@@ -42,7 +42,7 @@ import {
   lockOverlays,
 } from './host-support.ts'
 import type { TapOwner } from './link-plan.ts'
-import { hasDevice, syncLinks, wrongSysctls } from './links.ts'
+import { deleteStrayBridges, hasDevice, syncLinks, wrongSysctls } from './links.ts'
 import { dnsPortTaken, HostFaults } from './host-faults.ts'
 import { LostPeers } from './lost-peers.ts'
 import { arpRules, overlayRules, virtualIpsOf } from './overlay-rules.ts'
@@ -432,6 +432,8 @@ export class HostNetworks implements Disposable {
         if (await this.#remove(network)) existing = existing.filter((other) => other !== network)
       }
     }
+    const devices = existing.map(({ device }) => device)
+    await deleteStrayBridges(devices, this.#deps.run)
 
     const failures = new Map<string, NetworkFailure>()
     for (const network of needed) {

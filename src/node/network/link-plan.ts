@@ -72,8 +72,7 @@ export function planLinks(
   ])
   for (const { ifname, ifalias } of links) {
     if (ifalias !== restoredAlias || bridges.has(ifname)) continue
-    const isInUse = links.some((link) => link.master === ifname && !isTapDevice(link.ifname))
-    if (!isInUse) commands.push(`link delete ${ifname}`)
+    if (!hasContainers(ifname, links)) commands.push(`link delete ${ifname}`)
   }
 
   // Complete the bridge of each network, and restore it if it was deleted.
@@ -176,6 +175,13 @@ function deviceCommands(
   }
   return commands
 }
+
+/** Whether a bridge has a port other than its TAP device. */
+export const hasContainers = (bridge: string, links: readonly HostLink[]): boolean =>
+  links.some(({ master, ifname }) => master === bridge && !isTapDevice(ifname))
+
+/** Whether an interface has the name that `bridgeDevice` gives to a network's. */
+export const isBridgeDevice = (name: string): boolean => /^mb-[a-z0-9]{12}$/.test(name)
 
 /** Whether an interface has the name that `tapDevice` gives to a network's. */
 const isTapDevice = (name: string): boolean => /^mt-[a-z0-9]{12}$/.test(name)

@@ -1,4 +1,4 @@
-import { existsSync } from 'node:fs'
+import { existsSync, readdirSync } from 'node:fs'
 import { writeFile } from 'node:fs/promises'
 import { ifExists } from '#mesh/storage/fs-disk.ts'
 import { bridgeDevice } from '#model/network.ts'
@@ -7,6 +7,8 @@ import { TapQueue } from '#platform/kernel/tap.ts'
 import { readHostRoutes } from '#platform/runtime/host-routes.ts'
 import type { RunCommand } from './host-command.ts'
 import {
+  hasContainers,
+  isBridgeDevice,
   planLinks,
   sysctlsOf,
   tapsOfOthers,
@@ -58,6 +60,24 @@ export async function syncLinks(
       const names = new Set(state.links.map(({ ifname }) => ifname))
       return networks.map(({ id }) => id).filter((id) => !names.has(bridgeDevice(id)))
     }
+  }
+}
+
+/**
+ * Deletes the unused bridges of overlay networks that the engine no longer has. The engine leaves a
+ * device behind if it believes that another program has created it. A failure waits for the next call.
+ *
+ * @param known - The devices of the engine's networks. None may be in the making.
+ */
+export async function deleteStrayBridges(
+  known: readonly (string | null)[],
+  run: RunCommand,
+  devices: readonly string[] = readdirSync('/proc/sys/net/ipv4/conf'),
+): Promise<void> {
+  for (const name of devices.filter((it) => isBridgeDevice(it) && !known.includes(it))) {
+    const { output, error } = await run('ip', ['-json', 'link', 'show'])
+    const isUnused = error === null && !hasContainers(name, JSON.parse(output) as HostLink[])
+    if (isUnused) await run('ip', ['link', 'delete', name])
   }
 }
 
