@@ -25,7 +25,8 @@ const oldCopyKeptMs = 7 * 86_400_000
 /**
  * Sweeps one volume, to which no transfer may be writing.
  *
- * @returns False if it must be repeated soon: the catalog is not recent enough, or a disk is missing.
+ * @returns False if it must be repeated soon: the catalog is not recent enough, a disk is missing, or
+ *   the transfer goes on, and may end before this node begins its next attempt.
  */
 export async function sweepVolume(
   context: TransferContext,
@@ -46,7 +47,7 @@ export async function sweepVolume(
   const hasExpired = await expireOldCopies(context, name, paths, signal)
   if (hasExpired) context.onChanged(name)
   if (wasIncoming || hasExpired) await removeIfEmpty(context, name, paths)
-  return true
+  return outcome !== 'running'
 }
 
 /**

@@ -48,6 +48,7 @@ const maxIdleMs = 20_000
 const progressPeriodMs = 500
 const sweepPeriodMs = 10 * 60_000
 const sweepRetryMs = 5000
+const failedSweepRetryMs = 60_000
 /** A transfer fails without progress for this long, or for as long as it has run before. */
 const minStallMs = 30 * 60_000
 const maxErrorLength = 600
@@ -237,6 +238,7 @@ export class TransferReceiver implements AsyncDisposable {
         if (!(await sweepVolume(this.#deps, name, paths, signal))) this.#listingDueMs = 0
       } catch (error) {
         log.warn({ volume: name, reason: describeFault(error) }, 'cannot clean up after a transfer')
+        this.#listingDueMs = Math.min(this.#listingDueMs, clock.monotonicMs() + failedSweepRetryMs)
       }
       this.#sweeping = null
     }
