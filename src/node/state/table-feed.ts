@@ -196,7 +196,12 @@ export class TableFeed implements Disposable {
       for (const listener of this.#networkListeners) listener(networks)
     }
 
-    if (nowMs < this.#recordsDeadlineMs && awaitsRecords(view, self)) return
+    if (
+      nowMs < this.#recordsDeadlineMs &&
+      (awaitsRecords(view, self) || awaitsSubnets(view, self))
+    ) {
+      return
+    }
     this.#recordsDeadlineMs = 0
     const routes = this.#ifChanged('routes', this.#routeDeriver.derive(input, this.#rechecked))
     this.#rechecked = []
@@ -247,4 +252,13 @@ function awaitsRecords(view: ClusterView, self: NodeId): boolean {
     if (node !== self && (hasRecords || observedHealth(observed, node) === 'silent')) return false
     return hasUnreportedTasks(view, node)
   })
+}
+
+/**
+ * Whether this node has not listed its engine's networks yet. A route table would then count their
+ * containers among the trusted proxies.
+ */
+function awaitsSubnets({ observed }: ClusterView, self: NodeId): boolean {
+  const record = observed.nodes.get(self)
+  return record?.description.Runtime === 'docker' && record.localSubnets === undefined
 }

@@ -304,6 +304,19 @@ describe('after a restart of the daemon', () => {
     })
   }
 
+  test('an adopted ingress keeps its routes until the subnets of containers are known', () => {
+    const { localSubnets = [], ...starting } = cluster.nodeRecords.get(n1) ?? assert.fail()
+    const { feed, update } = restart(cluster.catalog, 2000)
+    let tables = 0
+    feed.onRoutes(() => tables++)
+    cluster.nodeRecords.set(n1, starting)
+    update(10_000)
+    assert.equal(tables, 0)
+    cluster.nodeRecords.set(n1, { ...starting, localSubnets })
+    update(100)
+    assert.equal(tables, 1)
+  })
+
   test('the successor of an adopted ingress that has crashed gets routes at once', () => {
     addTask('other', 4)
     const { feed, update } = restart(cluster.catalog, 2000)
