@@ -16,8 +16,9 @@ export class UsageLog implements Disposable {
       const usage = await eventually(() => meter.measure(daemons), 40_000, 5000)
       const figures: Record<string, number> = {}
       for (const kind of ['heapBytes', 'residentBytes', 'descriptors'] as const) {
-        for (const [name, value] of Object.entries(usage[kind]))
+        for (const [name, value] of Object.entries(usage[kind])) {
           figures[`${kind} of ${name}`] = value
+        }
       }
       for (const [node, bytes] of Object.entries(usage.otherBytes)) {
         figures[`dataBytes of ${node}`] = bytes + (usage.logBytes[node] ?? 0)

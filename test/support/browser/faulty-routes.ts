@@ -42,8 +42,10 @@ export async function plantRouteFaults(
   )
   return (host, path = '/') =>
     eventually(async () => {
-      const send = () => getOver(connect(webPort, manager.address), { host }, 30_000, path)
-      for (const { status } of await Promise.all(Array.from({ length: 8 }, send))) {
+      const responses = Array.from({ length: 8 }, () =>
+        getOver(connect(webPort, manager.address), { host }, 30_000, path),
+      )
+      for (const { status } of await Promise.all(responses)) {
         assert.equal(status, 200)
       }
     })

@@ -76,7 +76,7 @@ export const faults: Readonly<Record<string, SoakFault>> = {
     await machine.boot()
   },
   async 'fill the disk'({ machine, hold }) {
-    using _filler = machine.disk.fill()
+    using _ = machine.disk.fill()
     await hold()
   },
 

@@ -251,14 +251,14 @@ test('in a slow cluster, a link without traffic waits longer for a PONG', async 
 test('counts round trips in real time, also in a slow cluster', async () => {
   await open(0)
   await advance(10_000)
-  const before = { ...peers.counts()[0] }
+  const before = structuredClone(peers.of(peer.nodeId))
   peerClock.factor = 8
   for (const channel of channels.channels) channel.isLossy = true
   link.probe()
   await advance(1000)
   const { pongs, roundTripSumMs } = peers.of(peer.nodeId)
-  const roundTripMs = roundTripSumMs - (before.roundTripSumMs ?? 0)
-  assert.equal(pongs - (before.pongs ?? 0), 1)
+  const roundTripMs = roundTripSumMs - before.roundTripSumMs
+  assert.equal(pongs - before.pongs, 1)
   // The PING leaves with the next step of the clock.
   assert.ok(roundTripMs >= 300 && roundTripMs <= 400, String(roundTripMs))
 })
