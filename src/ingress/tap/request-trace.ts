@@ -34,6 +34,8 @@ export class RequestTrace {
   service = ''
   /** The task or server that was tried last. */
   endpoint: Endpoint | null = null
+  /** The whole milliseconds that had passed when `endpoint` was chosen. */
+  beforeAttemptMs = 0
   status = 0
   retries = 0
   isComplete = false
@@ -114,6 +116,7 @@ export class RequestTrace {
   connectTo(endpoint: Endpoint): void {
     this.endpoint = endpoint
     this.enter(phases.connect)
+    this.beforeAttemptMs = Math.floor(this.changedAtMs - this.#startedAtMs)
   }
 
   retry(): void {

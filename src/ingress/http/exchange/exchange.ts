@@ -794,7 +794,8 @@ export class Exchange
 
   #recordHostResponse(status: number): void {
     const { elapsedMs } = this.#record
-    this.#upstream.recordResponse(this.#requireHost(), status, elapsedMs)
+    const beforeAttemptMs = this.trace?.beforeAttemptMs ?? 0
+    this.#upstream.recordResponse(this.#requireHost(), status, elapsedMs, beforeAttemptMs)
     if (status === 404 || (status >= 500 && status <= 504)) this.#recordError(status, sentByTask)
   }
 

@@ -153,9 +153,14 @@ export class HttpUpstream implements HostStats {
     return Math.max(latencyFloorMs, host.latency.estimateMs(this.#nowMs())) * (inFlight + 1)
   }
 
-  /** Updates the counters, the latency estimate and outlier detection for a response head. */
-  recordResponse(host: UpstreamHost, status: number, latencyMs: number): void {
-    this.counters.recordResponse(status, latencyMs)
+  /**
+   * Updates the counters, the latency estimate and outlier detection for a response head.
+   *
+   * @param beforeAttemptMs - The part of `elapsedMs` that the host has not caused, such as a login.
+   */
+  recordResponse(host: UpstreamHost, status: number, elapsedMs: number, beforeAttemptMs = 0): void {
+    const latencyMs = elapsedMs - beforeAttemptMs
+    this.counters.recordResponse(status, elapsedMs)
     host.counters.recordResponse(status, latencyMs)
     if (isServerError(status)) {
       host.latency.observeError(latencyMs, this.#nowMs())

@@ -75,3 +75,27 @@ test('an incomplete response says which side ended it', async () => {
   })
   assert.equal(left.reason, 'the client left')
 })
+
+test("the wait for a login counts for the route's latency, but not for the task's", async () => {
+  const login = await edge.serve((_req, res) => void setTimeout(() => res.end(), 100))
+  const guard = {
+    kind: 'forward-auth',
+    url: `http://${login}/`,
+    trustsForwardHeaders: false,
+    skipsVerification: false,
+    requestHeaders: [],
+    responseHeaders: [],
+    responseCookies: [],
+  } as const
+  edge.route({
+    http: [httpRoute('crm.test', 'crm', { middlewares: [guard] })],
+    upstreams: { crm: { tasks: { guarded: edge.app } } },
+  })
+  await edge.seen('/', { host: 'crm.test' })
+
+  edge.node.worker.reportCounters()
+  const { counts } = edge.node.messages.findLast((it) => it.kind === 'counters') ?? assert.fail()
+  const route = counts.routes?.find(({ id }) => id === 'crm.test') ?? assert.fail()
+  const task = counts.httpTasks.find(({ id }) => id.endsWith('guarded')) ?? assert.fail()
+  assert.ok(route.latencySumMs - task.latencySumMs >= 90)
+})
