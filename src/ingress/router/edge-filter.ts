@@ -109,7 +109,7 @@ export class EdgeFilter {
   }
 
   /** The request with its normalised path, until `run`. Null if the path is malformed. */
-  get normalised(): RequestHead | null {
+  get normalised(): EdgeRequest | null {
     return this.#resolved === edgeReplies.malformedPath ? null : this.#request
   }
 

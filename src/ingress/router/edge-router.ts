@@ -185,6 +185,8 @@ export class EdgeRouter {
    * them across tables.
    */
   readonly counters = new Map<string, HttpCounters>()
+  /** Whether any route is left out of the access log. */
+  hasUnloggedRoutes = false
   readonly #deps: EdgeRouterDeps
   #edge: EdgeRoutes | undefined
   #unroutedCounters: HttpCounters | null = null
@@ -215,6 +217,7 @@ export class EdgeRouter {
     this.#checks.clear()
 
     const routes = edge?.http ?? []
+    this.hasUnloggedRoutes = routes.some(({ isUnlogged }) => isUnlogged)
     for (const [rank, config] of routes.entries()) {
       const route = new CompiledRoute(config, rank, this)
       for (const name of config.entryPoints) {
@@ -325,6 +328,25 @@ export class EdgeRouter {
     const secure = this.#indexes.get(httpsEntryPoint)?.tls.find(request, head)
     if (isPing(request) && !secure) return this.pingReply
     return redirectToScheme(request, { scheme: 'https', port, isPermanent: true })
+  }
+
+  /**
+   * Whether a tap must hide a request's path, because it is meant for a route that is left out of the
+   * access log. It may have missed that route by its scheme or its port.
+   *
+   * @param request - Null if its path is malformed, so that it could be meant for any route.
+   */
+  hidesPath(request: EdgeRequest | null, route: CompiledRoute | null): boolean {
+    if (!this.hasUnloggedRoutes) return false
+    if (request === null || route?.config.isUnlogged) return true
+    if (route !== null && request.isTls) return false
+
+    // A cleartext route may only be the redirect to HTTPS.
+    for (const { tls, cleartext } of this.#indexes.values()) {
+      if (tls.index.find(request)?.config.isUnlogged) return true
+      if (route === null && cleartext.index.find(request)?.config.isUnlogged) return true
+    }
+    return false
   }
 
   /** Names a route that would take an unrouted request on another entry point or scheme. Empty if none would. */

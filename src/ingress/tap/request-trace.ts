@@ -75,11 +75,11 @@ export class RequestTrace {
     for (let phase = 0; phase <= phases.send; phase++) this.spentMs[phase] = 0
   }
 
-  /** Copies the request line and the host. A route that is left out of the access log hides its paths. */
-  setRequest(head: RequestHead, route: HttpRoute | null): void {
+  /** Copies the request line and the host. */
+  setRequest(head: RequestHead, route: HttpRoute | null, hidesPath: boolean): void {
     const { fields, targetFrom } = head
     const { bytes } = fields
-    const targetTo = route?.isUnlogged === true ? targetFrom : head.targetTo
+    const targetTo = hidesPath ? targetFrom : head.targetTo
     this.route = route
     this.methodTo = this.#copy(0, bytes, head.methodFrom, head.methodTo, maxBytes.method)
     this.hostTo = this.#copy(this.methodTo, bytes, head.hostFrom, head.hostTo, maxBytes.host)

@@ -180,7 +180,8 @@ export class Exchange
     }
     this.#edge = null
     this.#record.setListener(listener, this.#upstream)
-    this.trace?.setRequest(head, null)
+    const mayBeUnlogged = listener.entryPoint !== null && this.#context.edge.hasUnloggedRoutes
+    this.trace?.setRequest(head, null, mayBeUnlogged)
     this.#record.sample(head, listener.options.accessLogEvery)
     if (listener.entryPoint !== null) this.#record.capture(head, peer, listener.entryPoint)
     if (refusal === null) this.#forward(head, null)
@@ -595,7 +596,12 @@ export class Exchange
       this.#record.sample(head, every)
       this.#record.capture(this.#edge.normalised ?? head, this.#downstream.peer, entryPoint)
     }
-    this.trace?.setRequest(this.#edge.normalised ?? head, route?.config ?? null)
+    const { normalised } = this.#edge
+    this.trace?.setRequest(
+      normalised ?? head,
+      route?.config ?? null,
+      edge.hidesPath(normalised, route),
+    )
     this.#edge.run()
   }
 

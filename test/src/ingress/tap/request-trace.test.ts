@@ -99,3 +99,23 @@ test("the wait for a login counts for the route's latency, but not for the task'
   const task = counts.httpTasks.find(({ id }) => id.endsWith('guarded')) ?? assert.fail()
   assert.ok(route.latencySumMs - task.latencySumMs >= 90)
 })
+
+test('the path of an unlogged route stays hidden if a request misses that route', async () => {
+  const secure = { isUnlogged: true, isTls: true, entryPoints: ['websecure'] } as const
+  edge.route({
+    http: [
+      httpRoute('own.test', 'app', { isUnlogged: true }),
+      httpRoute('port.test', 'app', { isUnlogged: true, entryPoints: ['other'] }),
+      httpRoute('tls.test', 'app', secure),
+      httpRoute('moved.test', 'app', secure),
+      httpRoute('moved.test', 'app', { name: 'cleartext' }),
+      httpRoute('logged.test', 'app'),
+    ],
+  })
+  const shown = async (site: string, path = '/token'): Promise<string> =>
+    (await tapped(() => edge.send(path, { host: `${site}.test` }))).path
+
+  for (const site of ['own', 'port', 'tls', 'moved']) assert.equal(await shown(site), '', site)
+  assert.equal(await shown('own', '/token%zz'), '')
+  for (const site of ['logged', 'unknown']) assert.equal(await shown(site), '/token', site)
+})

@@ -16,7 +16,7 @@ function setUp() {
     const head = new EdgeRequest()
     head.loadGet({ host, pathname: url.slice(host.length), search: '' } as URL)
     const trace = taps.begin(1, '192.0.2.7', { call: null })
-    trace.setRequest(head, httpRoute(host, 'web', host === 'quiet' ? { isUnlogged: true } : {}))
+    trace.setRequest(head, httpRoute(host, 'web'), host === 'quiet')
     during?.(trace)
     trace.respond(status)
     taps.end(trace, { serviceId: 'id', serviceName: 'web' }, true)
