@@ -58,6 +58,7 @@ export function renderRequests(
       ConnectMs: roundToTenth(connectMs),
       AnswerMs: roundToTenth(answerMs),
       SendMs: roundToTenth(sendMs),
+      IsFailed: line.notable === 'failed',
       IsEarlier: line.isEarlier,
     }
   })

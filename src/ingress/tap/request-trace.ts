@@ -1,5 +1,5 @@
 import type { HttpRoute } from '#model/edge/route-model.ts'
-import type { FailureKind } from '#wire/ingress-series.ts'
+import { isClientFailure, type FailureKind } from '#wire/ingress-series.ts'
 import type { Endpoint } from '#wire/tables/route-table.ts'
 import type { NotableKind } from '#wire/tap.ts'
 import type { RequestHead } from '../http/message/message.ts'
@@ -153,10 +153,11 @@ export class RequestTrace {
     return this.changedAtMs - this.#startedAtMs
   }
 
-  /** Why the ended request is kept for later taps, or null. */
+  /** Why the ended request is kept for later taps, or null. `failed` is what `RequestRecord` counts as an error. */
   get notable(): NotableKind | null {
-    const isBroken = this.failure === 'broken-answer' || this.failure === 'answer-timeout'
-    if (this.status >= 500 || isBroken) return 'failed'
+    const isBroken = this.failure !== null && !isClientFailure(this.failure)
+    const hasValidHead = this.methodTo > 0
+    if (hasValidHead && (this.status >= 500 || isBroken)) return 'failed'
     if (this.durationMs - this.spentIn(phases.send) >= slowMs) return 'slow'
     return this.status >= 400 && this.status !== clientClosedRequest ? 'refused' : null
   }

@@ -62,6 +62,8 @@ export interface TappedRequest extends TapPhases {
   readonly Reason: string
   readonly Retries: number
   readonly DurationMs: number
+  /** The figures count it as an error: a valid request got a 5xx, or the server broke its response off. */
+  readonly IsFailed: boolean
   /** The request failed or was slow before the tap was opened. */
   readonly IsEarlier: boolean
 }
