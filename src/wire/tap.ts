@@ -109,14 +109,22 @@ export const emptyTapReport = (gap: TapReport['gap'] = null): TapReport => ({
   gap,
 })
 
-/** Returns the newest few lines of each `NotableKind`. */
-export function selectEarlier<Line extends Pick<TapLine, 'ageMs' | 'notable'>>(
-  lines: readonly Line[],
-): Line[] {
+/**
+ * Returns a few new lines of each `NotableKind`. The routes and services take turns, so that a busy
+ * site does not hide the trouble of another.
+ */
+export function selectEarlier<
+  Line extends Pick<TapLine, 'ageMs' | 'notable' | 'route' | 'service'>,
+>(lines: readonly Line[]): Line[] {
   const newestFirst = lines.toSorted((left, right) => left.ageMs - right.ageMs)
-  return notableKinds.flatMap((kind) =>
-    newestFirst.filter(({ notable }) => notable === kind).slice(0, maxEarlierPerKind),
-  )
+  return notableKinds.flatMap((kind) => {
+    const ofKind = newestFirst.filter(({ notable }) => notable === kind)
+    return [...Map.groupBy(ofKind, ({ route, service }) => route || service).values()]
+      .flatMap((ofSite) => ofSite.map((entry, turn) => ({ entry, turn })))
+      .sort((left, right) => left.turn - right.turn)
+      .slice(0, maxEarlierPerKind)
+      .map(({ entry }) => entry)
+  })
 }
 
 /** Merges the reports of threads or processes. Lines beyond `maxLines` count as dropped. */

@@ -129,7 +129,13 @@ export class Taps {
     const nowMs = this.#context.nowMs()
     const candidates = [...this.#notable.values()]
       .flatMap((kept) => Object.values(kept).flat())
-      .map((trace) => ({ trace, notable: trace.notable, ageMs: nowMs - trace.changedAtMs }))
+      .map((trace) => ({
+        trace,
+        notable: trace.notable,
+        route: trace.route?.name ?? '',
+        service: trace.service,
+        ageMs: nowMs - trace.changedAtMs,
+      }))
       .filter(({ trace, ageMs }) => ageMs <= maxEarlierAgeMs && matches(trace))
     return selectEarlier(candidates).map(({ trace, ageMs }) => this.#describe(trace, ageMs))
   }

@@ -115,3 +115,12 @@ test("a new tap gets a route's failed and slow requests of the last hour, despit
   time.ms += 3_600_001
   assert.deepEqual(poll({}, 'b').earlier, [])
 })
+
+test("a busy site's slow requests leave room for those of another site", () => {
+  const { time, poll, serve } = setUp()
+  serve('quieter/', 200, () => (time.ms += 500))
+  for (let count = 0; count < 9; count++) serve('busy/', 200, () => (time.ms += 500))
+
+  const hosts = mergeTapReports([poll()], 20).earlier.map(({ host }) => host)
+  assert.deepEqual(hosts, ['busy', 'quieter', 'busy', 'busy', 'busy'])
+})
