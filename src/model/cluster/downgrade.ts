@@ -139,7 +139,7 @@ function ownershipLosses(view: ClusterView, edge: CompiledEdge): DowngradeLoss[]
   return [...ofRouters, ...ofNames]
 }
 
-const withoutScope = ({ isScoped: _, ...service }: EdgeService): EdgeService => service
+const withoutScope = (service: EdgeService): EdgeService => ({ ...service, isScoped: false })
 
 const isForwarding = ({ target, isInactive }: LinkedRouter): boolean =>
   target.kind === 'forward' && !isInactive
