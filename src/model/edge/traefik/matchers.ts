@@ -14,6 +14,13 @@ export interface RuleDialect {
 /** The error of a malformed rule. `parseRule` catches it, and returns its message. */
 export class RuleError extends Error {
   override readonly name: string = 'RuleError'
+  /** The message without any quotation that could be the value of a header field or a query. */
+  readonly redacted: string
+
+  constructor(message = '', redacted: string = message) {
+    super(message)
+    this.redacted = redacted
+  }
 }
 
 type Builder = (values: readonly string[], syntax: RuleDialect['syntax']) => Matcher
@@ -140,17 +147,21 @@ export function buildMatcher(
 function pair(values: readonly string[]): [string, string] {
   const [name, value] = values
   if (name !== undefined && value !== undefined && values.length === 2) return [name, value]
-  throw new RuleError(`${name} needs exactly one value`)
+  throw new RuleError(
+    `${name} needs exactly one value`,
+    'a header or a query needs exactly one value after its name',
+  )
 }
 
 function fieldName(name: string): string {
-  if (!isToken(name)) throw new RuleError(`${name} is not a header name`)
+  if (!isToken(name))
+    throw new RuleError(`${name} is not a header name`, 'a header name is invalid')
   return name.toLowerCase()
 }
 
 function checked(pattern: string): string {
   const error = findPatternError(pattern)
-  if (error !== null) throw new RuleError(error)
+  if (error !== null) throw new RuleError(error, 'a regular expression is invalid or too long')
   return pattern
 }
 
@@ -175,6 +186,7 @@ function expand(template: string, anyValue: string): string {
     else if (char !== '{') pattern += char.replace(/[\\.+*?()|[\]^$]/, '\\$&')
     if (char === '{') depth++
   }
-  if (depth !== 0) throw new RuleError(`${template} has unbalanced braces`)
+  if (depth !== 0)
+    throw new RuleError(`${template} has unbalanced braces`, 'a value has unbalanced braces')
   return pattern
 }

@@ -34,8 +34,10 @@ export function parseExpression(text: string, build: CallBuilder): RuleResult {
   try {
     return { kind: 'matcher', matcher: new RuleParser(tokenize(text), build).parse() }
   } catch (error) {
-    if (error instanceof RuleError) return { kind: 'malformed', problem: error.message }
-    throw error
+    if (!(error instanceof RuleError)) throw error
+    // A rule may compare a header field or a query with a token, and errors reach the dashboard.
+    const mayHaveSecret = /\b(?:header|query)\w*\s*\(/i.test(text)
+    return { kind: 'malformed', problem: mayHaveSecret ? error.redacted : error.message }
   }
 }
 
@@ -49,7 +51,10 @@ function tokenize(text: string): string[] {
   const rest = text.slice(end).trim()
   if (rest === '') return tokens
   const hint = rest.startsWith("'") ? '; put values in backticks' : ''
-  throw new RuleError(`unexpected ${rest.slice(0, 20)}${hint}`)
+  throw new RuleError(
+    `unexpected ${rest.slice(0, 20)}${hint}`,
+    `unexpected text after character ${end}${hint}`,
+  )
 }
 
 class RuleParser {
@@ -113,7 +118,10 @@ class RuleParser {
   }
 
   #expected(description: string): RuleError {
-    return new RuleError(`expected ${description}, found ${this.#tokens[this.#at] ?? 'the end'}`)
+    return new RuleError(
+      `expected ${description}, found ${this.#tokens[this.#at] ?? 'the end'}`,
+      `expected ${description}`,
+    )
   }
 }
 
@@ -125,5 +133,8 @@ function unquote(token: string): string {
   if (token.startsWith('`')) return token.slice(1, -1)
   const text = tryParseJson(token)
   if (typeof text === 'string') return text
-  throw new RuleError(`${token} has an invalid escape; put it in backticks`)
+  throw new RuleError(
+    `${token} has an invalid escape; put it in backticks`,
+    'a value has an invalid escape; put it in backticks',
+  )
 }

@@ -154,6 +154,11 @@ test('shows routing labels and rules, without credentials and values of header f
     'traefik.http.routers.a.rule':
       'Host(`a.test`) && Header(`X-Key`, `)MARKER`) && Query("k", "\\")MARKER")',
     'traefik.http.routers.b.rule': 'Host(`a.test`) && Query(`k=MARKER`)',
+    'traefik.http.routers.c.rule': 'HeaderRegexp(`X`, `(MARKER`)',
+    'traefik.http.routers.d.rule': "Header(`X`, 'MARKER')",
+    'traefik.http.routers.e.rule': 'Header(`X` `MARKER`)',
+    'traefik.http.routers.f.rule': 'Query("k", "\\qMARKER")',
+    'traefik.http.routers.g.rule': 'Query(`k={a:MARKER`)',
     'traefik.http.services.a.loadbalancer.healthcheck.headers.path': 'MARKER',
     [`${middleware}.b.basicauth.users`]: 'me:MARKER',
     [`${middleware}.c.headers.customRequestHeaders.realm`]: 'MARKER',
