@@ -1,6 +1,7 @@
 // Real clients and a real ingress worker, with the figures that the API then gives to the dashboard.
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
+import { connect as connectHttp2, type IncomingHttpHeaders } from 'node:http2'
 import { connect } from 'node:net'
 import { test } from 'node:test'
 import { ingressMetrics } from '#api/metrics/ingress-metrics.ts'
@@ -9,22 +10,27 @@ import { describeErrors } from '#clients/dashboard/ui/logic/traffic.ts'
 import { StatsAggregator } from '#ingress/stats/stats-aggregator.ts'
 import { edgeObject } from '#model/cluster/edge.ts'
 import { defaultEdgeSettings } from '#model/edge/settings.ts'
+import { internalHttpPort } from '#model/network.ts'
+import { serviceByName } from '#model/service.ts'
 import type { ClusterStats, RouteHistory } from '#model/stats/stats-api.ts'
 import { TrafficRecorder } from '#node/usage/traffic-recorder.ts'
 import { ingressCountsSchema } from '#wire/ingress-counts.ts'
-import type { ListenerConfig } from '#wire/tables/route-table.ts'
+import type { ListenerConfig, RouteTable } from '#wire/tables/route-table.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
 import { deriveRoutes } from '#test/support/derive-tables.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
 import { succeeded } from '#test/support/meshctl.ts'
+import { networkOf } from '#test/support/overlay/frames.ts'
+import { testCertificate, testCredentials } from '../../ingress/entry-point/test-certificate.ts'
 import { TestEdge } from '../../ingress/router/test-edge.ts'
 import { endpointOf, taskAt } from '../../ingress/test-routes.ts'
 import { freePort } from '../../ingress/test-tasks.ts'
 
 const edge = await TestEdge.open('127.0.71.82')
 const publishedPort = await freePort()
+const httpsPort = await freePort()
 const hanging = Promise.withResolvers<void>()
 const app = await edge.serve(({ url, socket }, response) => {
   if (url === '/hang') hanging.resolve()
@@ -43,9 +49,10 @@ const labelsOf = (name: string, middlewares = '') => ({
 /** Declares an outside server, a container and the services. Each has the host `NAME.test`. */
 async function deploySites(api: ApiServer): Promise<void> {
   const { mesh } = api
-  const EntryPoints = defaultEdgeSettings.EntryPoints.map((it) =>
-    it.Name === 'web' ? { ...it, Port: edge.port } : it,
-  )
+  const EntryPoints = defaultEdgeSettings.EntryPoints.map((it) => ({
+    ...it,
+    Port: it.Name === 'web' ? edge.port : httpsPort,
+  }))
   const settings = {
     ...defaultEdgeSettings,
     Enabled: true,
@@ -76,6 +83,7 @@ async function deploySites(api: ApiServer): Promise<void> {
   }
   mesh.listings.set(mesh.self, { records: new Map([['a'.repeat(12), wiki]]), omitted: 0 })
 
+  await api.call('POST', '/networks/create', { Name: 'back', Driver: 'overlay' })
   const services = {
     web: labelsOf('web'),
     down: labelsOf('down'),
@@ -83,6 +91,7 @@ async function deploySites(api: ApiServer): Promise<void> {
     members: labelsOf('members', 'login@file'),
     staff: labelsOf('staff', 'office@file'),
     secure: { 'mesh.route': 'secure.test:80' },
+    api: { 'mesh.http': '80' },
     direct: { [`mesh.ingress.${publishedPort}.protocol`]: 'http' },
   }
   for (const [Name, Labels] of Object.entries(services)) {
@@ -90,7 +99,10 @@ async function deploySites(api: ApiServer): Promise<void> {
     const spec = {
       Name,
       Labels,
-      TaskTemplate: { ContainerSpec: { Image: 'x' } },
+      TaskTemplate: {
+        ContainerSpec: { Image: 'x' },
+        Networks: Name === 'api' ? [{ Target: 'back' }] : [],
+      },
       EndpointSpec: { Ports },
     }
     const { status, text } = await api.call('POST', '/services/create', spec)
@@ -120,6 +132,32 @@ function statusOf(request: string, port: number): Promise<number> {
   )
 }
 
+/** Sends requests at once on one HTTP/2 connection with TLS, and returns their statuses. */
+async function statusesOverHttp2(host: string, paths: readonly string[]): Promise<unknown[]> {
+  const session = connectHttp2(`https://${edge.node.address}:${httpsPort}`, {
+    servername: host,
+    rejectUnauthorized: false,
+  })
+  const statuses = paths.map(async (path) => {
+    const stream = session.request({ ':authority': host, ':path': path })
+    const [headers] = (await once(stream, 'response')) as [IncomingHttpHeaders]
+    await stream.toArray()
+    return headers[':status']
+  })
+  return Promise.all(statuses).finally(() => session.destroy())
+}
+
+/** Makes the test a container whose connections to `internalHttpPort` the kernel has redirected from a service. */
+function redirectCallsTo(id: string): void {
+  const { worker, loop, id: self } = edge.node
+  const vip = '127.0.0.100'
+  const network = networkOf('back', '127.0.0', {
+    services: [{ id, name: 'api', aliases: [], vip }],
+  })
+  worker.receive({ kind: 'networks', table: { version: 1, self, networks: [network] } })
+  loop.originalDestination = () => ({ host: vip, port: 80 })
+}
+
 const exchanges: readonly (readonly [request: string, status: number, port?: number])[] = [
   [get('web'), 200],
   [get('web', '/500'), 500],
@@ -146,16 +184,24 @@ test("the dashboard's totals equal what a client sent, for every kind of answer"
   const { worker, messages, address, id: self } = edge.node
   const clock = new FakeClock()
   const traffic: TrafficRecorder = new TrafficRecorder({ clock, view: () => api.mesh.view() })
-  await using api = await startApi({ traffic }, { nodes: ['n1'] })
+  let derived: RouteTable | null = null
+  await using api = await startApi({ traffic, routeTable: () => derived }, { nodes: ['n1'] })
   await deploySites(api)
 
-  const derived = deriveRoutes({ view: api.mesh.view(), self: api.mesh.self, version: 1000 })
+  derived = deriveRoutes({ view: api.mesh.view(), self: api.mesh.self, version: 1000 })
   const listeners = derived.listeners.map(withApp)
   const edgeUpstreams = derived.edgeUpstreams?.map(withApp) ?? []
   const table = { ...derived, self, listeners, edgeUpstreams, localTasks: [taskAt('app', app)] }
   worker.receive({ kind: 'routes', table })
+  const credentials = testCredentials(testCertificate('all', 'secure.test'))
+  worker.receive({ kind: 'edge-credentials', version: 1, credentials })
+  redirectCallsTo(serviceByName(api.mesh.view().catalog, 'api')?.id ?? '')
   edge.node.listen(
-    [edge.port, publishedPort].map((port) => ({ protocol: 'tcp', host: address, port })),
+    [edge.port, httpsPort, publishedPort, internalHttpPort].map((port) => ({
+      protocol: 'tcp',
+      host: address,
+      port,
+    })),
   )
 
   const aggregator = new StatsAggregator()
@@ -168,9 +214,17 @@ test("the dashboard's totals equal what a client sent, for every kind of answer"
   }
   traffic.record(worker, readCounts())
 
+  const poll = { kind: 'tap-poll', id: 1, poll: { tap: 'a', filter: {}, maxLines: 99 } } as const
+  worker.receive(poll)
+
   for (const [request, status, port = edge.port] of exchanges) {
     assert.equal(await statusOf(request, port), status, request)
   }
+
+  const multiplexed = await statusesOverHttp2('secure.test', ['/', '/404', '/204'])
+  assert.deepEqual(multiplexed, [200, 404, 204])
+  assert.deepEqual(await statusesOverHttp2('unknown.test', ['/']), [404])
+  assert.equal(await statusOf(get('api', '/500'), internalHttpPort), 500)
 
   // The last client leaves before it has a response.
   const impatient = connect(edge.port, address)
@@ -183,11 +237,18 @@ test("the dashboard's totals equal what a client sent, for every kind of answer"
 
   const stats = JSON.parse((await api.call('GET', '/mesh/stats')).text) as ClusterStats
   const { Clients, Internal } = stats.Totals ?? assert.fail()
-  const Statuses = { '1xx': 0, '2xx': 6, '3xx': 1, '4xx': 5, '5xx': 6, None: 1 }
-  assert.deepEqual(Clients.Recent, { Requests: exchanges.length + 1, Errors: 6, Statuses })
-  assert.equal(Clients.RequestsPerSecond, exchanges.length + 1)
-  assert.equal(describeErrors(Clients.Recent).note, '6 of 19 requests in 5 min')
-  assert.equal(Internal.Recent.Requests, 1, 'the login is no second visitor')
+  const Statuses = { '1xx': 0, '2xx': 8, '3xx': 1, '4xx': 7, '5xx': 6, None: 1 }
+  assert.deepEqual(Clients.Recent, { Requests: 23, Errors: 6, Statuses })
+  assert.equal(Clients.RequestsPerSecond, 23)
+  assert.equal(describeErrors(Clients.Recent).note, '6 of 23 requests in 5 min')
+  // The login and the internal call are no visitors.
+  assert.partialDeepStrictEqual(Internal.Recent, { Requests: 2, Errors: 1 })
+
+  // A tap has a line for each visitor and for the call, and agrees on which have failed.
+  worker.receive(poll)
+  const lines = messages.findLast((it) => it.kind === 'tap-report')?.report.lines ?? []
+  assert.equal(lines.length, Clients.Recent.Requests + 1)
+  assert.equal(lines.filter((it) => it.notable === 'failed').length, Clients.Recent.Errors + 1)
 
   // Routers and ports divide the same requests among them.
   const { Routes = [], Ports = [], Services } = stats
@@ -199,17 +260,17 @@ test("the dashboard's totals equal what a client sent, for every kind of answer"
     closed: 1,
     members: 1,
     staff: 1,
-    'secure.test@mesh': 1,
-    '(none)': 4,
+    'secure.test@mesh': 4,
+    '(none)': 5,
   })
   assert.equal(Ports.find(({ Port }) => Port === publishedPort)?.Http?.Recent.Requests, 3)
   const query = `?name=${encodeURIComponent('secure.test@mesh')}`
   const history = JSON.parse(
     (await api.call('GET', `/mesh/stats/route${query}`)).text,
   ) as RouteHistory
-  assert.deepEqual([history.Total.Requests, history.Statuses['3xx'].at(-1)], [1, 0.1])
+  assert.deepEqual([history.Total.Requests, history.Statuses['3xx'].at(-1)], [4, 0.1])
   assert.equal(history.Latency.Counts.length, history.Latency.BoundsMs.length + 1)
-  assert.match((await api.call('GET', `/mesh/stats/self/route${query}`)).text, /\[0\.1,/)
+  assert.match((await api.call('GET', `/mesh/stats/self/route${query}`)).text, /\[0\.4,/)
 
   const drains = { inProgress: 0, byService: new Map() }
   const failover = { failovers: 0, isStandbyReady: false }
@@ -238,8 +299,9 @@ test("the dashboard's totals equal what a client sent, for every kind of answer"
   for (const row of [
     'wiki (container) 1.0 0.0%',
     'nas@file (server) 1.0 100.0%',
+    'api 1.0 100.0%',
     'closed 1.0 100.0%',
-    '(no route) 4.0 0.0%',
+    '(no route) 5.0 0.0%',
   ]) {
     assert.ok(out.split('\n').includes(row), `${row} in\n${out}`)
   }
