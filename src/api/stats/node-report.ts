@@ -3,7 +3,7 @@
 import * as z from 'zod'
 import { loadField, type Load } from '#model/stats/load.ts'
 import { trendSteps } from '#node/usage/load-windows.ts'
-import { toServiceLoad, type TrafficRecorder } from '#node/usage/traffic-recorder.ts'
+import type { TrafficRecorder } from '#node/usage/traffic-recorder.ts'
 import type { NodeUsage } from '#node/usage/usage-sampler.ts'
 import { figureSchema as amount } from '#wire/ingress-counts.ts'
 
@@ -47,6 +47,9 @@ export const historyReportSchema = z.array(amounts).max(1024).readonly()
 export function toStatsReport(traffic: TrafficRecorder, usage: NodeUsage): StatsReport {
   const { services, tasks } = traffic.current()
   const { overflow } = traffic
+  const encode = traffic.loadEncoder()
+  const entriesOf = (loads: ReadonlyMap<string, Load>) =>
+    [...loads].map(([id, load]) => [id, encode(load)] as const)
   return {
     Services: entriesOf(services),
     Tasks: entriesOf(tasks),
@@ -57,9 +60,6 @@ export function toStatsReport(traffic: TrafficRecorder, usage: NodeUsage): Stats
     Machine: usage.machine,
   }
 }
-
-const entriesOf = (loads: ReadonlyMap<string, Load>) =>
-  [...loads].map(([id, load]) => [id, toServiceLoad(load)] as const)
 
 const trendOf = (steps: readonly Load[]) => ({
   Requests: steps.map((load) => load[loadField.requests] ?? 0),

@@ -21,10 +21,11 @@ export const loadField = {
   latencies: 6,
   statuses: 21,
   ended: 27,
+  latencySumMs: 28,
 } as const
 
 /** The number of elements in a whole `Load`. */
-export const loadWidth: number = loadField.ended + 1
+export const loadWidth: number = loadField.latencySumMs + 1
 
 /** Adds loads, or any other lists of figures, element by element. */
 export function sumLoads(loads: readonly Load[]): number[] {
@@ -94,18 +95,37 @@ export const latenciesOf = (load: Load): number[] =>
   )
 
 /**
- * Estimates a quantile of the latency as Prometheus's `histogram_quantile` does: linearly within its
- * bucket, and as the highest bound if it lies beyond that.
+ * Estimates a quantile of the latency. It interpolates within the widest part of its bucket that
+ * agrees with the mean latency. A quantile beyond the highest bound is that bound.
  */
 export function latencyOf(share: number, load: Load, bounds: readonly number[]): number | null {
   const buckets = latenciesOf(load)
   let rank = share * buckets.reduce((sum, count) => sum + count, 0)
   if (rank === 0) return null
+
+  const middle = meanPositionOf(load, bounds) ?? 0.5
+  const spread = 2 * Math.min(middle, 1 - middle)
   for (const [at, upper] of bounds.entries()) {
     const count = buckets[at] ?? 0
     const lower = bounds[at - 1] ?? 0
-    if (count >= rank) return rounded(lower + (upper - lower) * (rank / count))
+    if (count >= rank)
+      return rounded(lower + (upper - lower) * (middle + spread * (rank / count - 0.5)))
     rank -= count
   }
   return bounds.at(-1) ?? null
+}
+
+/**
+ * Returns where the latencies lie within their buckets on average, from 0 at the lower bound to 1 at
+ * the upper bound. Null if their sum is unknown, or includes a latency beyond all bounds.
+ */
+function meanPositionOf(load: Load, bounds: readonly number[]): number | null {
+  const buckets = latenciesOf(load)
+  const sumMs = load[loadField.latencySumMs] ?? 0
+  if (sumMs === 0 || (buckets[bounds.length] ?? 0) > 0) return null
+
+  const leastMs = buckets.reduce((sum, count, at) => sum + count * (bounds[at - 1] ?? 0), 0)
+  const mostMs = buckets.reduce((sum, count, at) => sum + count * (bounds[at] ?? 0), 0)
+  // A node of 0.8 adds to the buckets, but not to the sum.
+  return sumMs < leastMs ? null : Math.min(1, (sumMs - leastMs) / (mostMs - leastMs))
 }

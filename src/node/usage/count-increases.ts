@@ -18,22 +18,25 @@ const addServerFailure = (sum: number, count: number, kind: number): number =>
 const errorsOf = ({ failures, statusClasses }: HttpCount): number =>
   failures.reduce(addServerFailure, statusClasses[5] ?? 0)
 
+const add = (sum: number, count: number): number => sum + count
+
+function requestLoadOf(count: HttpCount, errors: number): Load {
+  const { requests, latencies, statusClasses, latencySumMs } = count
+  const ended = statusClasses.reduce(add)
+  return [requests, errors, 0, 0, 0, 0, ...latencies, ...statusClasses, ended, latencySumMs]
+}
+
 /** Reads the requests that were sent to a task. */
 export const hostTotals: Totals<HttpCount> = {
   activity: (count) => count.requests + count.latencySumMs + errorsOf(count),
-  load: (count) => [count.requests, errorsOf(count), 0, 0, 0, 0, ...count.latencies],
+  load: (count) => requestLoadOf(count, errorsOf(count)),
 }
-
-const add = (sum: number, count: number): number => sum + count
 
 /** Reads the requests of a route or a port. */
 export const downstreamTotals: Totals<DownstreamCount> = {
   activity: ({ requests, errors = 0, statusClasses }) =>
     statusClasses.reduce(add, requests + errors),
-  load({ requests, statusClasses, errors = statusClasses[5] ?? 0, latencies }) {
-    const ended = statusClasses.reduce(add)
-    return [requests, errors, 0, 0, 0, 0, ...latencies, ...statusClasses, ended]
-  },
+  load: (count) => requestLoadOf(count, count.errors ?? count.statusClasses[5] ?? 0),
 }
 
 /** Reads the connections and bytes of a task or a port. */

@@ -1,8 +1,9 @@
 import type { Clock } from '#mesh/base/clock.ts'
 import { servedEdgeOf } from '#model/cluster/edge-containers.ts'
+import { nodesOlderThan } from '#model/cluster/node-versions.ts'
 import { maxFailingBackends, type ClusterView } from '#model/observed.ts'
 import { LoadHistory } from '#model/stats/load-history.ts'
-import { addLoad, loadField, rounded, sumLoads, type Load } from '#model/stats/load.ts'
+import { addLoad, loadField, loadWidth, rounded, sumLoads, type Load } from '#model/stats/load.ts'
 import { routeOwnersOf, type CountOwner } from '#model/stats/route-owners.ts'
 import { maxErrorAgeMs, type OutcomeTrend } from '#model/stats/serving.ts'
 import { taskById } from '#model/task.ts'
@@ -55,7 +56,7 @@ interface ClientSummaries {
 /**
  * Turns the totals that this node's ingress processes report into its part of the last 15 minutes.
  * Requests count on the node that accepted them, and a service's connections and bytes on the task's
- * node, so nothing counts twice. It takes 22 KiB for each service, router and port with traffic, and
+ * node, so nothing counts twice. It takes 23 KiB for each service, router and port with traffic, and
  * has no timer.
  */
 export class TrafficRecorder {
@@ -70,7 +71,7 @@ export class TrafficRecorder {
   readonly #tasks = new LoadHistory({
     bucketMs: 1000,
     spanMs: currentSpanMs,
-    width: loadField.statuses,
+    width: loadWidth,
     maxKeys: maxSeries.tasks + maxSeries.httpTasks,
   })
   #firstReportMs: number | null = null
@@ -241,12 +242,20 @@ export class TrafficRecorder {
 
   /** Returns the load per second of a service in each of the last `steps` steps, oldest first. */
   history(serviceId: string, steps: number): Load[] {
-    return this.#services.steps(serviceId, steps, this.#settle()).map(toServiceLoad)
+    return this.#services.steps(serviceId, steps, this.#settle()).map(this.loadEncoder())
   }
 
   /** Returns the load per second of a router in each step of its history, oldest first. */
   routeHistory(router: string): Load[] {
     return this.#routes.steps(router, historySteps, this.#settle())
+  }
+
+  /** Returns a function that prepares the load of a service or a task for a manager. */
+  loadEncoder(): (load: Load) => Load {
+    // 0.8 would read all elements after the histogram as further buckets.
+    const hasOldManager = nodesOlderThan(this.#view().catalog, '0.9', 'manager').length > 0
+    const width = hasOldManager ? loadField.statuses : loadWidth
+    return (load) => load.slice(0, width).map(rounded)
   }
 
   #rateWindowStartMs(endMs: number): number {
@@ -303,6 +312,3 @@ const isFull = (list: readonly { readonly id: string }[], limit: number): boolea
   list.length > limit
 
 const openLoad = (open: number): Load => [0, 0, 0, open]
-
-/** Prepares a service's load for a manager. It omits the statuses, which 0.8 would read as latencies. */
-export const toServiceLoad = (load: Load): Load => load.slice(0, loadField.statuses).map(rounded)

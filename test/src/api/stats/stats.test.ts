@@ -112,7 +112,7 @@ test('top prints the sums of all nodes, once and without escapes when it is pipe
   await using cluster = await startTwo()
   assert.deepEqual((await cluster.top()).rows, [
     'SERVICE|TASKS|CPU %|MEMORY|CONNS|REQ/S|P95|ERRORS|IN/S|OUT/S',
-    'web|2|50.0%|2KiB|0|100|175ms|10.0%|0B|0B',
+    'web|2|50.0%|2KiB|0|100|199ms|10.0%|0B|0B',
     'db|1|-|-|3|-|-|-|1KiB|0B',
     'worker|1|-|-|-|-|-|-|-|-',
   ])

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '#mesh/base/random.ts'
 import { TrafficRecorder } from '#node/usage/traffic-recorder.ts'
+import { getBody, toJson } from '#model/catalog-object.ts'
 import { loadField, ratesOf } from '#model/stats/load.ts'
 import { servingStateOf } from '#model/stats/serving.ts'
 import { latencyBoundsMs, maxSeries, othersId } from '#wire/ingress-series.ts'
@@ -46,13 +47,35 @@ test('sums the published and internal ports of a service, and computes errors an
     ingress.http(web).errors += 1
     ingress.http(web).recordNoResponse()
   })
-  // Of 98 responses, number 93.1 is the 5.1th of the 10 between 100 and 250 ms.
-  assert.deepEqual(rates().Http, { RequestsPerSecond: 100, ErrorRate: 0.11, P95Ms: 176.5 })
+  // Of 98 responses, number 93.1 is among the 10 that took 200 ms.
+  assert.deepEqual(rates().Http, { RequestsPerSecond: 100, ErrorRate: 0.11, P95Ms: 199.7 })
   const { tasks } = recorder.current()
   assert.deepEqual(
     ['t1', 't2'].map((id) => ratesOf(tasks.get(id) ?? [], latencyBoundsMs).Http?.ErrorRate),
     [0, 1],
   )
+})
+
+test('p95 is close to the real times at either end of a wide bucket', () => {
+  for (const slowestMs of [1150, 2450]) {
+    const { run, recorder, ingress } = setUp()
+    run(20, [ingress], () => {
+      for (const less of [0, 70, 140]) ingress.serve(web, 't1', 1, { latencyMs: slowestMs - less })
+    })
+    for (const load of [recorder.history('s1', 1)[0], recorder.current().tasks.get('t1')]) {
+      const p95Ms = ratesOf(load ?? [], latencyBoundsMs).Http?.P95Ms ?? 0
+      assert.ok(Math.abs(p95Ms - slowestMs) < 50, `${p95Ms} for ${slowestMs}`)
+    }
+  }
+})
+
+test('a manager of 0.8 gets nothing after the histogram', () => {
+  const { mesh, run, recorder, ingress } = setUp()
+  const node = getBody(mesh.view().catalog, 'node', mesh.self) ?? assert.fail()
+  const body = toJson({ ...node, Description: { ...node.Description, MeshVersion: '0.8.0' } })
+  run(3, [ingress], () => ingress.serve(web, 't1', 1))
+  mesh.apply([{ kind: 'create', object: { kind: 'node', id: 'old', claims: [], body } }])
+  assert.equal(recorder.history('s1', 1)[0]?.length, loadField.statuses)
 })
 
 test('a rate stays within 10 % when reports are late and their totals up to a second old', () => {
