@@ -69,8 +69,11 @@ function batch(count: number, fields: Partial<TappedRequest> = {}): TapBatch {
 const timesAfter = (...batches: TapBatch[]) => timesOf(batches.reduce(addBatch, noRequests))
 
 test('a failed request outlasts many others, and is listed once after a reconnection', () => {
-  const earlier = batch(1, { Status: 502 })
-  const { all, failed } = [earlier, earlier, batch(500)].reduce(addBatch, noRequests)
+  const earlier = batch(1, { Status: 200, IsFailed: true })
+  const { all, failed } = [earlier, earlier, batch(500, { Status: 404 })].reduce(
+    addBatch,
+    noRequests,
+  )
   assert.deepEqual([all.length, failed.length], [100, 1])
 })
 

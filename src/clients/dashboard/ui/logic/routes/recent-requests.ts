@@ -52,7 +52,7 @@ export function addBatch(
   )
   return {
     all: merge(recent.all, () => true).slice(0, maxListed),
-    failed: merge(recent.failed, ({ Status }) => Status >= 400).slice(0, maxListed),
+    failed: merge(recent.failed, ({ IsFailed }) => IsFailed).slice(0, maxListed),
     slow: merge(recent.slow, ({ DurationMs }) => DurationMs >= slowMs).slice(0, maxListed),
     samples: [...byTask.values()]
       .flatMap((own) => own.slice(0, maxSamplesPerTask))
