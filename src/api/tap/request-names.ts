@@ -46,7 +46,7 @@ export function renderRequests(
       Status: line.status,
       Route: router ? escapeTapText(router.name) : line.route,
       Service,
-      Task: task ? `${Service}.${task.slot || TaskNode}` : (container ?? line.task),
+      Task: task ? `${Service}.${task.slot || TaskNode}` : (container ?? nameOfUnknownTask(line)),
       TaskNode,
       Middleware: stepName(router, line.stoppedAt),
       SlowestGuard: stepName(router, line.slowestStep),
@@ -63,6 +63,10 @@ export function renderRequests(
     }
   })
 }
+
+/** Returns a server's address or a removed task's id. A stopped container has the short id that Docker shows. */
+const nameOfUnknownTask = ({ task, taskNode }: TapLine): string =>
+  task.endsWith(`.${taskNode}`) ? task.slice(0, task.indexOf('.')) : task
 
 const roundToTenth = (value: number): number => Math.round(value * 10) / 10
 

@@ -1,12 +1,14 @@
 // Turns the query of `GET /mesh/tap` into the filter that the nodes apply.
+import { formatHostPort } from '#mesh/base/host-port.ts'
 import { parseIpRange } from '#mesh/base/ip-address.ts'
 import { quote } from '#mesh/base/mesh-error.ts'
 import { servedEdgeOf } from '#model/cluster/edge-containers.ts'
 import { buildRoutes, type LinkedRouter } from '#model/edge/build-routes.ts'
 import type { CompiledEdge } from '#model/edge/compile.ts'
-import type { EdgeService } from '#model/edge/declarations.ts'
+import type { EdgeContainer, EdgeService } from '#model/edge/declarations.ts'
 import type { HttpRoute } from '#model/edge/route-model.ts'
 import { hostMatchersOf } from '#model/edge/tls-requirement.ts'
+import type { EdgeUpstream } from '#model/edge/upstreams.ts'
 import { parseGoDuration } from '#model/formats/units.ts'
 import { httpLabel } from '#model/labels/http-label.ts'
 import type { ClusterView } from '#model/observed.ts'
@@ -41,17 +43,34 @@ export function parseTapQuery(view: ClusterView, query: URLSearchParams): TapFil
   }
 }
 
-/** Warns of a service whose traffic the ingress does not read as HTTP, because its tap stays empty. */
+/** Explains why a tap stays empty, or shows other requests than its user may expect. */
 export function tapWarnings(
   view: ClusterView,
   table: RouteTable | null,
-  { target }: TapFilter,
+  { target, host }: TapFilter,
 ): string[] {
+  const edge = servedEdgeOf(view)
+  if (host !== undefined && !isNamedByRoute(edge, host)) {
+    return [
+      `no route names the host ${quote(host)}; if no requests appear, see \`meshctl route ls\``,
+    ]
+  }
+
+  const asked = edge?.upstreams.filter((it) => target?.services.includes(nameInIngress(it))) ?? []
+  const guarded = routesGuardedBy(edge, asked)
+  if (guarded.length > 0) {
+    const shown = guarded.filter((name) => target?.routes.includes(name)).length
+    const routes =
+      shown < guarded.length ? `${shown} of the ${guarded.length} routes` : 'the routes'
+    return [
+      `calls to a login server have no lines of their own, so this tap includes ${routes} that it guards; its time is in "guards"`,
+    ]
+  }
+
   const service = serviceByName(view.catalog, target?.services[0] ?? '')
   if (service === undefined || table === null) return []
 
   const isOwn = ({ serviceId }: { serviceId: string }): boolean => serviceId === service.id
-  const edge = servedEdgeOf(view)
   const hasHttp =
     service.body.Spec.Labels?.[httpLabel] !== undefined ||
     table.listeners.some((port) => isOwn(port) && port.options.protocol === 'http') ||
@@ -71,22 +90,50 @@ const httpRoutersOf = (edge: CompiledEdge | null): LinkedRouter[] =>
 const routesOf = (edge: CompiledEdge | null, routers: LinkedRouter[]): readonly HttpRoute[] =>
   edge === null ? [] : buildRoutes(edge.settings, routers).routes.http
 
-/** Resolves a service, a container, a service of Compose or of the dynamic file, or else a host. */
+/** Returns the name by which the ingress knows an upstream, which is that of its first member. */
+const nameInIngress = ({ members: [first], backend }: EdgeUpstream): string =>
+  first?.container?.name ?? first?.serviceName ?? backend.name
+
+const namesOfContainer = ({ name, defaultName, project, service }: EdgeContainer) => [
+  name,
+  defaultName,
+  project,
+  service,
+  service && `${project}_${service}`,
+]
+
+const isNamedByRoute = (edge: CompiledEdge | null, host: string): boolean =>
+  httpRoutersOf(edge)
+    .flatMap(({ router }) => (router.matcher ? hostMatchersOf(router.matcher) : []))
+    .some((matcher) => matcher.kind === 'host' && matcher.name === host)
+
+/** Returns the names of the routes whose login server is one of `upstreams`. */
+function routesGuardedBy(edge: CompiledEdge | null, upstreams: readonly EdgeUpstream[]): string[] {
+  const keys = new Set(upstreams.map(({ key }) => key))
+  return (edge?.routes.http ?? [])
+    .filter(({ middlewares }) =>
+      middlewares.some((it) => it.kind === 'forward-auth' && keys.has(it.upstream ?? '')),
+    )
+    .map(({ name }) => name)
+}
+
+/** Resolves a service, a container, a Compose service or project, an outside server, or else a host. */
 function resolveTarget(view: ClusterView, reference: string): Pick<TapFilter, 'target' | 'host'> {
   const edge = servedEdgeOf(view)
   const service = serviceByName(view.catalog, reference) ?? serviceById(view.catalog, reference)
   const isMeant = (id: string, container: EdgeService['container']): boolean =>
     service
       ? id === service.id
-      : [container?.name, container?.service, container?.defaultName].includes(reference)
+      : container !== undefined && namesOfContainer(container).includes(reference)
 
-  // The ingress knows an upstream by the name of its first member.
-  const upstreamNames = (edge?.upstreams ?? []).flatMap(({ backend, members }) => {
-    const [first] = members
-    if (first === undefined) return backend.name === reference ? [reference] : []
-    const isMember = members.some(({ serviceId, container }) => isMeant(serviceId, container))
-    return isMember ? [first.container?.name ?? first.serviceName] : []
+  const isSite = isNamedByRoute(edge, reference)
+  const upstreams = (edge?.upstreams ?? []).filter(({ backend, members, servers = [] }) => {
+    if (members.length > 0) return members.some((it) => isMeant(it.serviceId, it.container))
+    const addresses =
+      service || isSite ? [] : servers.flatMap((it) => [it.host, formatHostPort(it)])
+    return [backend.name, ...addresses].includes(reference)
   })
+  const upstreamNames = upstreams.map(nameInIngress)
   const services = [...new Set(service ? [service.name, ...upstreamNames] : upstreamNames)]
 
   // A route that answers by itself, such as an invalid route, has no upstream.
@@ -94,6 +141,7 @@ function resolveTarget(view: ClusterView, reference: string): Pick<TapFilter, 't
   const routes = routesOf(edge, routers)
     .filter(({ action }) => action.kind !== 'forward')
     .map(({ name }) => name)
+    .concat(routesGuardedBy(edge, upstreams))
 
   if (services.length + routes.length === 0) return { host: resolveHost(edge, reference) }
   return { target: { services: services.slice(0, maxNames), routes: routes.slice(0, maxNames) } }
@@ -111,10 +159,7 @@ function resolveHost(edge: CompiledEdge | null, reference: string): string {
   }
 
   const host = url?.hostname.replace(/\.$/, '') ?? ''
-  const isRouted = httpRoutersOf(edge)
-    .flatMap(({ router }) => (router.matcher ? hostMatchersOf(router.matcher) : []))
-    .some((matcher) => matcher.kind === 'host' && matcher.name === host)
-  if (isRouted || /^localhost$|^[^*]*[.:][^*]*$/.test(host)) return host
+  if (isNamedByRoute(edge, host) || /^localhost$|^[^*]*[.:][^*]*$/.test(host)) return host
   throw missing(
     `${quote(reference)} not found`,
     'no service, routed container or host has this name',
@@ -122,9 +167,11 @@ function resolveHost(edge: CompiledEdge | null, reference: string): string {
   )
 }
 
-/** Returns the names of a router's routes, such as its redirect to HTTPS. */
+/** Returns the names of a router's routes, such as its redirect to HTTPS. `@provider` may be left out. */
 function resolveRoute(edge: CompiledEdge | null, name: string): string[] {
-  const routers = httpRoutersOf(edge).filter((linked) => linked.name === name)
+  const all = httpRoutersOf(edge)
+  const exact = all.filter((linked) => linked.name === name)
+  const routers = exact.length > 0 ? exact : all.filter((it) => it.name.startsWith(`${name}@`))
   if (routers.length === 0 && !edge?.routes.http.some((route) => route.name === name)) {
     const why = 'no HTTP route has this name'
     throw missing(`route ${quote(name)} not found`, why, 'see `meshctl route ls`')

@@ -6,6 +6,8 @@ import type { AddressInfo } from 'node:net'
 import { createInterface } from 'node:readline'
 import { test } from 'node:test'
 import type { Clock } from '#mesh/base/clock.ts'
+import { edgeObject } from '#model/cluster/edge.ts'
+import { defaultEdgeSettings } from '#model/edge/settings.ts'
 import type { TapBatch } from '#model/responses/tap.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { emptyTapReport, type TapLine, type TapPoll, type TapReport } from '#wire/tap.ts'
@@ -153,4 +155,57 @@ test('the summary groups paths, names the slowest task, and leaves out earlier r
     'GET a.test/items/* 20 0 10 2.0ms 800ms answer 100% slow 800ms',
     'GET a.test/ 10 10 0 2.0ms 2.0ms answer 100% fast 2.0ms',
   ])
+})
+
+test('a tap finds a login server, a Compose project, a server and a router by their usual names', async () => {
+  const polled = new Set<string>()
+  let filter: TapPoll['filter'] = {}
+  await using api = await start((poll) => {
+    if (!polled.has(poll.tap)) filter = poll.filter
+    polled.add(poll.tap)
+    return { earlier: [{ ...line, task: '08e5dced26d5.node', taskNode: 'node', notable: 'slow' }] }
+  })
+  const { mesh } = api
+  const settings = { ...defaultEdgeSettings, Enabled: true, Containers: [{ Node: mesh.self }] }
+  mesh.apply([{ kind: 'create', object: edgeObject(settings) }])
+  await api.call('POST', '/services/create', {
+    Name: 'gate',
+    TaskTemplate: { ContainerSpec: { Image: 'x' } },
+  })
+  const http = {
+    routers: { nas: { rule: 'Host(`nas.test`)', service: 'nas', middlewares: ['login'] } },
+    services: { nas: { loadBalancer: { servers: [{ url: 'http://192.0.2.9:81' }] } } },
+    middlewares: { login: { forwardAuth: { address: 'http://gate:80/' } } },
+  }
+  await succeeded(
+    meshctl(api.socketPath, ['edge', 'apply', '-'], { input: JSON.stringify({ http }) }),
+  )
+  const container = {
+    name: 'shop-web-1',
+    compose: { project: 'shop', service: 'web' },
+    createdAt: 1,
+    isReady: true,
+    address: '172.20.0.2',
+    ports: [],
+    labels: { 'mesh.route': 'shop.test:80' },
+  }
+  mesh.listings.set(mesh.self, { records: new Map([['a'.repeat(12), container]]), omitted: 0 })
+
+  const filters = {
+    gate: { target: { services: ['gate'], routes: ['nas@file'] } },
+    shop: { target: { services: ['shop-web-1'] } },
+    shop_web: { target: { services: ['shop-web-1'] } },
+    '192.0.2.9': { target: { services: ['nas@file'] } },
+    '--route=nas': { routes: ['nas@file'] },
+  }
+  for (const [name, expected] of Object.entries(filters)) {
+    await succeeded(tap(api, name))
+    assert.partialDeepStrictEqual(filter, expected)
+  }
+
+  assert.match((await tap(api, 'gate')).err, /includes the routes that it guards/)
+  assert.match((await tap(api, 'typo.test')).err, /no route names the host/)
+  const { out, err } = await tap(api, 'nas.test')
+  assert.doesNotMatch(err, /warning/)
+  assert.match(out, / task=08e5dced26d5 /)
 })
