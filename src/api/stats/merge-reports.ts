@@ -9,11 +9,14 @@ import { nodeById, nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { servicesOf } from '#model/service.ts'
 import { addLoad, loadField, ratesOf, rounded, sumLoads, type Load } from '#model/stats/load.ts'
+import { findOutliers } from '#model/stats/outliers.ts'
 import { describeBackend, httpRoutersOf } from '#model/stats/route-owners.ts'
 import type {
   BackendStats,
   ClusterStats,
   NodeStats,
+  ReplicaOutlier,
+  RouteStats,
   ServiceHistory,
   ServiceStats,
   TaskStats,
@@ -43,6 +46,7 @@ export function mergeStats(
   const kinds = trafficKinds(table, view)
   const serviceLoads = sumById(all.flatMap(({ Services }) => Services))
   const taskLoads = sumById(all.flatMap(({ Tasks }) => Tasks))
+  const recentLoads = sumById(all.flatMap(({ RecentTasks = [] }) => RecentTasks))
   const trends = all.flatMap(({ Trends }) => Trends)
   const requestTrends = sumById(trends.map(([id, { Requests }]) => [id, Requests]))
   const byteTrends = sumById(trends.map(([id, { Bytes }]) => [id, Bytes]))
@@ -72,6 +76,8 @@ export function mergeStats(
       )
       .map((task) => toTaskStats(task, name))
     const trend = (kinds.get(id) === 'http' ? requestTrends : byteTrends).get(id) ?? []
+    const replicas = tasks.map(({ Name, TaskID }) => ({ Name, task: TaskID }))
+    const Outliers = outliersAmong(replicas, recentLoads)
     const service: ServiceStats = {
       ServiceID: id,
       Name: name,
@@ -80,24 +86,55 @@ export function mergeStats(
       ...sumConnections(tasks.map((task) => task.OverlayConnections)),
       Trend: trend.some((value) => value > 0) ? trend.map(rounded) : [],
       ...verdicts.get(id),
+      ...(Outliers.length > 0 && { Outliers }),
       Usage: sumUsage(tasks.flatMap(({ Usage }) => Usage ?? [])),
     }
     return { service, tasks }
   })
 
+  const Services = services.map(({ service }) => service)
   return {
-    Services: services.map(({ service }) => service),
+    Services,
     Tasks: services.flatMap(({ tasks }) => tasks),
     Nodes: nodesOf(view.catalog).map(({ id, name }): NodeStats => {
       const { Usage = null, Capacity = null } = reports.get(id)?.Machine ?? {}
       return { NodeID: id, Name: name, Usage, Capacity }
     }),
     Totals: mergeTotals(all),
-    Routes,
+    Routes: withOutliers(Routes, edge, Services, recentLoads),
     Ports: mergePorts(all, (id) => view.catalog.get('service', id) !== undefined),
     Backends: mergeBackends(edge, { serviceLoads, taskLoads, hasAllServices, hasAllTasks }),
     Missing: missing,
   }
+}
+
+const outliersAmong = (
+  replicas: readonly { Name: string; task: string }[],
+  recentLoads: ReadonlyMap<string, Load>,
+): ReplicaOutlier[] =>
+  findOutliers(
+    replicas.map(({ Name, task }) => ({ Name, load: recentLoads.get(task) ?? [] })),
+    latencyBoundsMs,
+  )
+
+/** Adds to each route the outliers among the tasks, containers and servers to which it leads. */
+function withOutliers(
+  routes: readonly RouteStats[],
+  edge: CompiledEdge | null,
+  services: readonly ServiceStats[],
+  recentLoads: ReadonlyMap<string, Load>,
+): RouteStats[] {
+  const targets = new Map(httpRoutersOf(edge).map(({ name, target }) => [name, target]))
+  const byService = new Map(services.map(({ ServiceID, Outliers }) => [ServiceID, Outliers]))
+  return routes.map((route) => {
+    const target = targets.get(route.Name)
+    if (target?.kind !== 'forward') return route
+    const Outliers = [
+      ...target.upstream.members.flatMap(({ serviceId }) => byService.get(serviceId) ?? []),
+      ...outliersAmong(targetsOf(target.upstream), recentLoads),
+    ]
+    return Outliers.length === 0 ? route : { ...route, Outliers }
+  })
 }
 
 /** The current loads of all nodes. To the ingress, a backend is a service and its targets are tasks. */

@@ -21,6 +21,8 @@ export const statsReportSchema = z.object({
   /** A `Load` per second for each service and task that has traffic now. */
   Services: byId(amounts),
   Tasks: byId(amounts),
+  /** `TrafficRecorder.recentTasks`. A node of 0.8 sends none. */
+  RecentTasks: byId(amounts).exactOptional(),
   Trends: byId(z.object({ Requests: amounts, Bytes: amounts })),
   /** Whether requests of some services or tasks are absent, because there are too many of them. */
   Overflow: z.object({ Services: z.boolean(), Tasks: z.boolean() }),
@@ -53,6 +55,7 @@ export function toStatsReport(traffic: TrafficRecorder, usage: NodeUsage): Stats
   return {
     Services: entriesOf(services),
     Tasks: entriesOf(tasks),
+    RecentTasks: entriesOf(traffic.recentTasks()),
     Trends: traffic.activeServices().map((id) => [id, trendOf(traffic.history(id, trendSteps))]),
     Overflow: { Services: overflow.services, Tasks: overflow.tasks },
     ...traffic.summaries(),

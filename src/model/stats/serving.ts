@@ -25,7 +25,7 @@ const minRepeats = 3
 const minFailureSpanMs = 60_000
 export const maxErrorAgeMs = 90_000
 
-/** Returns how the latest requests have ended, or null if there is none. */
+/** Returns how the latest requests have ended, or null if there is none to judge by. */
 export function servingStateOf({ Ended, Errors, Unanswered }: OutcomeTrend): ServingState | null {
   let sampled = 0
   let errors = 0
@@ -44,6 +44,8 @@ export function servingStateOf({ Ended, Errors, Unanswered }: OutcomeTrend): Ser
   if (sampled === 0) return null
   if (errors / sampled >= failingShare) return 'failing'
   if (Math.round(unanswered) >= minRepeats && unanswered > sampled / 2) return 'unanswered'
+  // Nobody was served. A single client may have left for reasons of its own.
+  if (unanswered >= sampled) return Math.round(unanswered) > 1 ? 'unanswered' : null
   return errors / sampled > degradedShare ? 'degraded' : 'served'
 }
 

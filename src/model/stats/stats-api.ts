@@ -71,10 +71,19 @@ export interface TotalStats {
 /** Stands for a router in the figures of the requests that the edge has answered without a route. */
 export const unroutedName = '(none)'
 
+/** A task, a container or an outside server that did much worse than its peers in the last 2 minutes. */
+export interface ReplicaOutlier {
+  /** As in `TaskStats`, or in `BackendStats.Targets`. */
+  readonly Name: string
+  readonly Kind: 'slow' | 'failing'
+}
+
 /** The requests of an HTTP router, over both HTTP and HTTPS. */
 export interface RouteStats extends RequestStats {
   /** Its name in `GET /mesh/routes`, or `unroutedName`. */
   readonly Name: string
+  /** The outliers among its targets. Absent if there is none. */
+  readonly Outliers?: readonly ReplicaOutlier[]
 }
 
 /** The traffic of a published port or an entry point. `Connections` are those of clients. */
@@ -125,6 +134,8 @@ export interface ServiceStats {
   readonly Serving?: ServingState
   /** Set if one of its routes answers 503 to all clients, because it could not be built. */
   readonly HasClosedRoute?: true
+  /** The outliers among its tasks. Absent if there is none. */
+  readonly Outliers?: readonly ReplicaOutlier[]
   /** The CPU and memory of all its tasks together. Null if no task was measured. */
   readonly Usage: UsageStats | null
 }

@@ -25,6 +25,9 @@ const maxReportSpanMs = 5000
 /** The time between two searches for failing backends. */
 const verdictIntervalMs = 15_000
 
+/** The time over which replicas are compared. It is long, because a slow replica gets few requests. */
+const comparisonSpanMs = 120_000
+
 const currentSpanMs = rateWindowMs + maxReportDelayMs
 
 /** The latest report of one ingress process. */
@@ -73,6 +76,12 @@ export class TrafficRecorder {
     spanMs: currentSpanMs,
     width: loadWidth,
     maxKeys: maxSeries.tasks + maxSeries.httpTasks,
+  })
+  readonly #recentTasks = new LoadHistory({
+    bucketMs: comparisonSpanMs / 8,
+    spanMs: comparisonSpanMs,
+    width: loadField.statuses,
+    maxKeys: maxSeries.httpTasks,
   })
   #firstReportMs: number | null = null
   #lastReportMs = -Infinity
@@ -148,7 +157,9 @@ export class TrafficRecorder {
 
     eachIncrease(hostTotals, before.httpTasks, after.httpTasks, (id, load) => {
       const task = parseListenerKey(id)?.task
-      if (task) this.#tasks.add(task, load, fromMs, toMs)
+      if (!task) return
+      this.#tasks.add(task, load, fromMs, toMs)
+      this.#recentTasks.add(task, load, fromMs, toMs)
     })
   }
 
@@ -198,6 +209,15 @@ export class TrafficRecorder {
       }
     }
     return { services, tasks }
+  }
+
+  /** Returns the sum of each task's requests in the last 2 minutes. */
+  recentTasks(): Map<string, Load> {
+    const endMs = this.#settle()
+    const history = this.#recentTasks
+    return new Map(
+      history.keys().map((id) => [id, history.sum(id, endMs - comparisonSpanMs, endMs)]),
+    )
   }
 
   /** Returns what the clients of the whole node, and of each router, port and service, have got. */
@@ -294,6 +314,7 @@ export class TrafficRecorder {
     this.#ports.expire(nowMs)
     this.#totals.expire(nowMs)
     this.#tasks.expire(nowMs)
+    this.#recentTasks.expire(nowMs)
   }
 
   #routeOwners(): ReadonlyMap<string, CountOwner> {

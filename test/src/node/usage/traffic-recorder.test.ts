@@ -4,6 +4,7 @@ import { SeededRandom } from '#mesh/base/random.ts'
 import { TrafficRecorder } from '#node/usage/traffic-recorder.ts'
 import { getBody, toJson } from '#model/catalog-object.ts'
 import { loadField, ratesOf } from '#model/stats/load.ts'
+import { findOutliers } from '#model/stats/outliers.ts'
 import { servingStateOf } from '#model/stats/serving.ts'
 import { latencyBoundsMs, maxSeries, othersId } from '#wire/ingress-series.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
@@ -223,4 +224,29 @@ test('a backend is named while its requests keep failing, but not for a burst', 
   assert.deepEqual(named, ['s1'])
   run(110, [ingress])
   assert.deepEqual(named, [])
+})
+
+test('a service whose only clients have left is not called served', () => {
+  const states = [1, 2].map((count) =>
+    servingStateOf({ Ended: [count], Errors: [], Unanswered: [count] }),
+  )
+  assert.deepEqual(states, [null, 'unanswered'])
+})
+
+test('slow and dead replicas with few requests are outliers for 2 minutes, but not for a slow path', () => {
+  const { run, recorder, ingress } = setUp()
+  const outliers = (): string[] => {
+    const replicas = [...recorder.recentTasks()].map(([Name, load]) => ({ Name, load }))
+    return findOutliers(replicas, latencyBoundsMs).map(({ Name, Kind }) => `${Name} ${Kind}`)
+  }
+  const serveFast = (): void => ingress.serve(web, 't1', 3)
+  run(2, [ingress], serveFast)
+  ingress.serve(web, 't2', 3, { latencyMs: 1000 })
+  ingress.http(`${web}/t3`).recordFailure('connect')
+  ingress.serve(web, 't4', 3, { latencyMs: 1000 })
+  ingress.serve(web, 't4', 3)
+  run(60, [ingress], serveFast)
+  assert.deepEqual(outliers(), ['t3 failing', 't2 slow'])
+  run(80, [ingress], serveFast)
+  assert.deepEqual(outliers(), [])
 })
