@@ -15,6 +15,10 @@ const indexOf = memoize(
     new RivalIndex(routers.flatMap((linked) => reachOf(linked, settings) ?? [])),
 )
 
+const upstreamsByKey = memoize(
+  ({ upstreams }: CompiledEdge) => new Map(upstreams.map((it) => [it.key, it])),
+)
+
 /** Describes which requests reach the targets of one of the edge's routers. */
 export function accessOfRouter(edge: CompiledEdge, linked: LinkedRouter): RouterAccess {
   if (linked.isDuplicate) return { IsDuplicate: true }
@@ -24,13 +28,27 @@ export function accessOfRouter(edge: CompiledEdge, linked: LinkedRouter): Router
   const shadows = route.sites.map((site) => findShadow(indexOf(edge), { ...route, sites: [site] }))
   const shadow = shadows.find((it) => it !== undefined)
   const IsPartial = shadows.includes(undefined)
+  const LoginServices = loginServicesOf(edge, linked)
   return {
     Guards: guardsOfRoute(edge, route),
+    ...(LoginServices.length > 0 && { LoginServices }),
     ...(isRedirect(route) && { IsRedirect: true }),
     ...(shadow && {
-      ShadowedBy: { Name: shadow.name, Protocol: shadow.router.protocol, IsPartial },
+      ShadowedBy: {
+        Name: shadow.name,
+        Protocol: shadow.router.protocol,
+        Priority: shadow.router.priority,
+        IsPartial,
+      },
     }),
   }
+}
+
+function loginServicesOf(edge: CompiledEdge, { middlewares }: LinkedRouter): string[] {
+  return middlewares
+    .flatMap((step) => (step.kind === 'forward-auth' && step.upstream) || [])
+    .flatMap((key) => upstreamsByKey(edge).get(key)?.members ?? [])
+    .flatMap(({ container, serviceName }) => (container ? [] : serviceName))
 }
 
 /** Names the guards of the kinds that every alternative of a route's rule has. */

@@ -74,6 +74,8 @@ export interface ApiIngressPort {
 export interface RouterAccess {
   /** What every client must pass, in the words of `meshctl access`. */
   readonly Guards?: readonly string[]
+  /** The names of the services that it asks for a login. Absent if there is none. */
+  readonly LoginServices?: readonly string[]
   /** An older owner, such as another replica, declares the same router, and stands for both. */
   readonly IsDuplicate?: true
   /** It sends every client to HTTPS. */
@@ -82,6 +84,7 @@ export interface RouterAccess {
   readonly ShadowedBy?: {
     readonly Name: string
     readonly Protocol: RouterDeclaration['protocol']
+    readonly Priority: number
     readonly IsPartial: boolean
   }
 }

@@ -72,6 +72,7 @@ test('the map is accessible in both themes, and no wider than a phone', async ()
 
 test("a node's page has its links and its tasks, and is accessible", async () => {
   await showPage(page, '#/', 'Cluster')
+  await page.getByRole('row', { name: 'blog_web → shop_db Call refused' }).waitFor()
   await page.locator('.node h2').getByText('n3').click()
   await page.getByRole('row', { name: 'n1 Direct Direct' }).waitFor()
   await page.getByRole('link', { name: 'shop_web.3' }).waitFor()

@@ -1,5 +1,9 @@
 // The dashboard's qualities in Chromium: accessibility, keyboard, phone width, roles and size.
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { createServer } from 'node:http'
+import { writeFile } from 'node:fs/promises'
+import { connect, type AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { after, afterEach, before, test } from 'node:test'
 import type { Browser, Page, Request } from 'playwright-core'
@@ -14,6 +18,7 @@ import {
 import { plantRouteFaults } from '#test/support/browser/faulty-routes.ts'
 import { DaemonCluster, waitUntilUp, type Daemon } from '#test/support/daemon.ts'
 import { eventually } from '#test/support/eventually.ts'
+import { getOver } from '#test/support/http.ts'
 import { lines, ok } from '#test/support/meshctl.ts'
 
 const cluster = new DaemonCluster()
@@ -22,6 +27,7 @@ let browser: Browser
 let dashboard: RunningDashboard
 let page: Page
 let faults: readonly string[]
+let visit: (host: string) => Promise<void>
 
 const run = (line: string): Promise<string> => ok(manager, ...line.split(' '))
 const create = (flags: string): Promise<string> => run(`service create -d --name ${flags}`)
@@ -39,7 +45,7 @@ before(async () => {
   await create('failing --restart-condition none none false')
   await run('notify add --name dead http://127.0.0.1:1/')
   await manager.meshctl('notify', 'test')
-  const visit = await plantRouteFaults(manager, 18180)
+  visit = await plantRouteFaults(manager, 18180)
   await visit('staff.test')
   browser = await launchChromium()
   dashboard = await runDashboard(manager.socketPath)
@@ -84,6 +90,56 @@ async function forEachPage(check: (hash: string) => Promise<void>): Promise<void
 
 const background = (): Promise<string> =>
   page.evaluate(() => getComputedStyle(document.body).backgroundColor)
+
+test('the first page and the map name a slow replica and a shadowed route', async () => {
+  const panel = page.getByRole('group', { name: 'Need attention' })
+  await panel.getByRole('row', { name: 'store.test/cart Shadowed by store' }).waitFor()
+  await eventually(async () => {
+    await visit('store.test')
+    assert.ok(await panel.getByRole('row', { name: 'store.test Slow replica store.2' }).isVisible())
+  }, 60_000)
+
+  await showPage(page, '#/map', 'Map')
+  await page.locator('.vertex.entry.warn', { hasText: 'Shadowed' }).waitFor()
+  await page.locator('.vertex.workload.warn', { hasText: 'Slow replica' }).waitFor()
+})
+
+test('the first page leads to a dead login server and a dead outside server', async () => {
+  await using server = createServer((_, res) => res.end()).listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  const dead = 'http://127.0.0.1:1'
+  const servers = [
+    { url: `http://127.0.0.1:${(server.address() as AddressInfo).port}` },
+    { url: dead },
+  ]
+  const http = {
+    routers: {
+      nas: { rule: 'Host(`nas.test`)', service: 'nas' },
+      locked: { rule: 'Host(`locked.test`)', service: 'nas', middlewares: ['gate'] },
+    },
+    middlewares: { gate: { forwardAuth: { address: 'http://gate:80' } } },
+    services: { nas: { loadBalancer: { servers } } },
+  }
+  await create('gate --replicas 0 meshd/whoami')
+  const file = join(cluster.dir, 'dynamic.yml')
+  await writeFile(file, JSON.stringify({ http }))
+  await run(`edge apply ${file}`)
+  for (let round = 0; round < 3; round++) await visit('nas.test')
+  await getOver(connect(18180, manager.address), { host: 'locked.test' }, 30_000)
+
+  const panel = page.getByRole('group', { name: 'Need attention' })
+  await showPage(page, '#/', 'Cluster')
+  await panel.getByRole('link', { name: 'nas.test' }).click()
+  await page.locator('.stage-item.bad', { hasText: '127.0.0.1:1' }).waitFor()
+
+  await showPage(page, '#/', 'Cluster')
+  await panel.getByRole('link', { name: 'locked.test' }).click()
+  await page.locator('.notice.bad', { hasText: 'Middleware gate@file fails' }).waitFor()
+  assert.equal(await page.getByText('is slow').count(), 0)
+
+  await showPage(page, '#/map', 'Map')
+  await page.getByRole('link', { name: /^locked.test.*asks gate for a login/ }).waitFor()
+})
 
 test('axe-core finds no violation on any page, in either theme', async () => {
   const backgrounds = new Set<string>()

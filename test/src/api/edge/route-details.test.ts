@@ -32,7 +32,7 @@ test('a route is shadowed only if another gets all its requests for a host', asy
     above: router('Host(`a.test`) && PathPrefix(`/up`)', { priority: 200 }),
     clear: router('Host(`a.test`)', { tls: undefined, entryPoints: ['web'] }),
   })
-  const site = { Name: 'site@file', Protocol: 'http' }
+  const site = { Name: 'site@file', Protocol: 'http', Priority: 100 }
   assert.deepEqual(shadows, {
     site: undefined,
     api: { ...site, IsPartial: false },

@@ -1,7 +1,7 @@
 // Sums up the state of a node, a service, a task or a certificate in a word and a colour.
 import type { CertificateReport } from '#model/certificates/certificate-report.ts'
 import type { NodeSummary, ServiceSummary, TaskSummary } from '#model/cluster/watch.ts'
-import type { ServiceStats, ServingState } from '#model/stats/stats-api.ts'
+import type { ReplicaOutlier, ServiceStats, ServingState } from '#model/stats/stats-api.ts'
 import { failingSlots } from './task-failures.ts'
 
 /** The meaning of a colour. `busy`: a change is in progress. `idle`: off on purpose. */
@@ -12,6 +12,13 @@ export interface HealthLabel {
   readonly tone: Tone
   readonly text: string
 }
+
+/** Whether a state is amber or red. */
+export const isProblem = ({ tone }: HealthLabel): boolean => tone === 'warn' || tone === 'bad'
+
+/** Orders red states before all others. */
+export const bySeverity = (a: HealthLabel, b: HealthLabel): number =>
+  Number(b.tone === 'bad') - Number(a.tone === 'bad')
 
 /** Returns the state of a node. */
 export function healthOfNode(node: NodeSummary): HealthLabel {
@@ -74,17 +81,24 @@ const servingStates = {
 export const healthOfServing = (state: ServingState | null | undefined): HealthLabel | null =>
   state ? servingStates[state] : null
 
+/** Returns the state of a service or a route that has outliers, or else null. */
+export function healthOfOutliers(outliers: readonly ReplicaOutlier[] = []): HealthLabel | null {
+  if (outliers.length === 0) return null
+  const isFailing = outliers.some(({ Kind }) => Kind === 'failing')
+  return { tone: 'warn', text: isFailing ? 'Failing replica' : 'Slow replica' }
+}
+
 /**
  * Corrects the state of a service by what its clients get, because running tasks do not show that they
  * are served. A state that is as bad stays, since it names the cause.
  */
 export function withServing(
   health: HealthLabel,
-  stats: Pick<ServiceStats, 'Serving' | 'HasClosedRoute'> | undefined,
+  stats: Pick<ServiceStats, 'Serving' | 'HasClosedRoute' | 'Outliers'> | undefined,
 ): HealthLabel {
   if (health.tone === 'idle' || health.tone === 'bad') return health
   if (stats?.HasClosedRoute) return { tone: 'bad', text: 'Route closed' }
-  const serving = healthOfServing(stats?.Serving)
+  const serving = healthOfServing(stats?.Serving) ?? healthOfOutliers(stats?.Outliers)
   return serving !== null && (serving.tone === 'bad' || health.tone === 'good') ? serving : health
 }
 

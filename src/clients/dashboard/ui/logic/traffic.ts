@@ -29,3 +29,11 @@ export function sparklinePoints(values: readonly number[]): string {
     .map((value, at) => `${(at * step).toFixed(1)},${(29 - (value / max) * 26).toFixed(1)}`)
     .join(' ')
 }
+
+/** Returns the positions of the values that lie between two gaps, and that a line therefore omits. */
+export function loneIndexesOf(values: ArrayLike<number | null | undefined>): number[] {
+  const isKnown = (at: number): boolean => typeof values[at] === 'number'
+  return Array.from(values, (_, at) => at).filter(
+    (at) => isKnown(at) && !isKnown(at - 1) && !isKnown(at + 1),
+  )
+}

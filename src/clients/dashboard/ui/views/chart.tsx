@@ -4,6 +4,7 @@ import { useEffect, useRef, useState } from 'preact/hooks'
 import uPlot from 'uplot'
 import 'uplot/dist/uPlot.min.css'
 import { formatClock, formatPercent, formatThroughput } from '../logic/format.ts'
+import { loneIndexesOf } from '../logic/traffic.ts'
 import { theme } from '../theme.ts'
 import { Figure } from './elements.tsx'
 import { ErrorRate } from './service-table.tsx'
@@ -113,7 +114,6 @@ function plotOptions(
     ...(format === formatThroughput && { incrs: binarySteps }),
   }
 
-  const line = { width: 1.75, points: { show: false } }
   const fill = `color-mix(in srgb, ${stroke} 12%, transparent)`
   return {
     width: element.clientWidth,
@@ -124,8 +124,8 @@ function plotOptions(
     axes: [timeAxis, valueAxis],
     series: [
       {},
-      { ...line, stroke, fill },
-      ...lines.map((it) => ({ ...line, stroke: style.getPropertyValue(it.color) })),
+      { ...lineOf(stroke), fill },
+      ...lines.map((it) => lineOf(style.getPropertyValue(it.color))),
     ],
     hooks: {
       setCursor: [({ cursor }) => onPoint(cursor.idx ?? null)],
@@ -133,6 +133,18 @@ function plotOptions(
     },
   }
 }
+
+/** A line, with a dot for each value that has no neighbour. */
+const lineOf = (stroke: string): uPlot.Series => ({
+  stroke,
+  width: 1.75,
+  points: {
+    show: false,
+    size: 5,
+    fill: stroke,
+    filter: ({ data }, series) => loneIndexesOf(data[series] ?? []),
+  },
+})
 
 function paintMarks(plot: uPlot, marks: readonly ChartMark[], color: string): void {
   const { ctx, bbox } = plot

@@ -2,14 +2,22 @@
 import type { JSX } from 'preact'
 import type { ServiceSummary } from '#model/cluster/watch.ts'
 import { countOf, formatNumber, formatThroughput } from '../logic/format.ts'
-import { isJobService } from '../logic/health.ts'
-import { activityOf, describeErrors } from '../logic/traffic.ts'
+import { isJobService, isProblem } from '../logic/health.ts'
+import { describeErrors } from '../logic/traffic.ts'
 import { cluster, currentHealthOf, nodes, services, stats, statsByServiceId } from '../store.ts'
+import { AttentionPanel } from './attention-panel.tsx'
 import { BackupNotices } from './backup-panel.tsx'
 import { Figure, PageHeader, Panel, Sparkline, Status } from './elements.tsx'
 import { NodeGrid } from './node-grid.tsx'
 import { ReceiverNotices } from './notify-panel.tsx'
-import { ErrorRate, NoServices, ServiceTable, StatsNotice, useRouting } from './service-table.tsx'
+import {
+  ErrorRate,
+  NoServices,
+  ServiceTable,
+  StatsNotice,
+  useRouting,
+  type PolledRouting,
+} from './service-table.tsx'
 
 const maxListedServices = 8
 
@@ -28,14 +36,26 @@ export function ClusterPage(): JSX.Element {
       <StatsNotice />
       <BackupNotices />
       <ReceiverNotices />
-      <NodeGrid />
-      <TopServices />
+      <WithRouting>
+        <NodeGrid />
+      </WithRouting>
     </>
   )
 }
 
-const needsAttention = (service: ServiceSummary): boolean =>
-  ['warn', 'bad'].includes(currentHealthOf(service).tone)
+/** Puts the two panels that need the routes around `children`, which a poll does not render again. */
+function WithRouting({ children }: { children: JSX.Element }): JSX.Element {
+  const routing = useRouting()
+  return (
+    <>
+      <AttentionPanel routers={routing.routers.data ?? []} />
+      {children}
+      <TopServices routing={routing} />
+    </>
+  )
+}
+
+const needsAttention = (service: ServiceSummary): boolean => isProblem(currentHealthOf(service))
 
 function Totals(): JSX.Element {
   const ready = nodes.value.filter(({ State }) => State === 'ready').length
@@ -87,26 +107,28 @@ function Totals(): JSX.Element {
   )
 }
 
+/** Ranks by the requests of 5 minutes, because current rates would make the rows jump. */
 const rankOf = (service: ServiceSummary): number => {
   if (needsAttention(service)) return Number.MAX_SAFE_INTEGER
-  const traffic = statsByServiceId.value.get(service.ID)?.Traffic
-  return traffic ? activityOf(traffic) : -1
+  const { Traffic, Trend = [] } = statsByServiceId.value.get(service.ID) ?? {}
+  if (!Traffic) return -1
+  return Traffic.Http
+    ? Trend.reduce((mean, rate) => mean + rate / Trend.length, 0)
+    : Traffic.Connections
 }
 
-function TopServices(): JSX.Element {
-  const routing = useRouting()
-  // The rank only selects. The rows stay in the order of their names, so they do not jump.
+function TopServices({ routing }: { routing: PolledRouting }): JSX.Element {
   const ranked = services.value.toSorted((a, b) => rankOf(b) - rankOf(a))
-  const top = new Set(ranked.slice(0, maxListedServices))
-  if (top.size === 0) return <NoServices />
+  const isCutOff = ranked.length > maxListedServices
+  if (ranked.length === 0) return <NoServices />
   return (
     <Panel
-      title={top.size < ranked.length ? 'Busiest and unhealthy services' : 'Services'}
+      title={isCutOff ? 'Unhealthy and busiest services' : 'Services'}
       aside={<a href="#/services">All {countOf(ranked.length, 'service')}</a>}
     >
       <ServiceTable
         label="Services"
-        services={services.value.filter((service) => top.has(service))}
+        services={isCutOff ? ranked.slice(0, maxListedServices) : services.value}
         routing={routing}
       />
     </Panel>

@@ -6,7 +6,7 @@ import { countOf, withoutDigest } from '../logic/format.ts'
 import { hasRollout, isJobService, isOverdue, isWanted } from '../logic/health.ts'
 import { getText } from '../api.ts'
 import { usePolled, useRepeated } from '../polling.ts'
-import { colors, currentHealthOf, services, tasksByServiceId } from '../store.ts'
+import { colors, currentHealthOf, services, statsByServiceId, tasksByServiceId } from '../store.ts'
 import {
   Bar,
   Empty,
@@ -23,7 +23,7 @@ import { AccessPanel, CallPanels, RefusedCalls } from './service-access.tsx'
 import { ServiceActions } from './service-actions.tsx'
 import { ServiceCharts } from './service-charts.tsx'
 import { ServiceLogs } from './service-logs.tsx'
-import { PortProblems, WhyFailing, WhyStuck } from './service-problems.tsx'
+import { OutlierNotices, PortProblems, WhyFailing, WhyStuck } from './service-problems.tsx'
 import { SpecPanel } from './service-spec.tsx'
 import { Endpoints, StatsNotice, useRouting } from './service-table.tsx'
 import { CurrentTasks, TaskHistory } from './service-tasks.tsx'
@@ -85,6 +85,7 @@ function ServiceDetails({ service }: { service: ServiceSummary }): JSX.Element {
         <ServiceActions service={service} />
       </PageHeader>
       <WhyFailing service={service} tasks={tasks} />
+      <OutlierNotices outliers={statsByServiceId.value.get(service.ID)?.Outliers} />
       <WhyStuck service={service} tasks={tasks} />
       {hasRollout(service) && service.Traffic?.CanaryPercent === undefined && (
         <Rollout service={service} />

@@ -2,6 +2,7 @@
 import type { JSX } from 'preact'
 import type { TaskSummary } from '#model/cluster/watch.ts'
 import { readHostError, showHostError } from '#model/node-errors.ts'
+import type { ReplicaOutlier } from '#model/stats/stats-api.ts'
 import { countOf } from '../logic/format.ts'
 import { hasEnded, isWanted } from '../logic/health.ts'
 import { failingSlots, groupByCause } from '../logic/task-failures.ts'
@@ -98,3 +99,24 @@ export function PortProblems({ service }: Pick<ServiceTasksProps, 'service'>): J
     </Notice>
   )
 }
+
+/** A notice for each replica that is slow or fails while its peers work. */
+export const OutlierNotices = ({
+  outliers = [],
+}: {
+  outliers: readonly ReplicaOutlier[] | undefined
+}): JSX.Element => (
+  <>
+    {outliers.slice(0, maxListed).map(({ Name, Kind }) =>
+      Kind === 'slow' ? (
+        <Notice tone="warn" title={`${Name} is slower than the other replicas.`}>
+          In the last 2 minutes, most of its answers took several times as long.
+        </Notice>
+      ) : (
+        <Notice tone="warn" title={`${Name} fails, while other replicas work.`}>
+          In the last 2 minutes, it could not be reached or answered with errors.
+        </Notice>
+      ),
+    )}
+  </>
+)

@@ -162,6 +162,7 @@ export function Endpoints(props: { service: ServiceSummary; routing: PolledRouti
       {links.slice(0, max).map((link) => (
         <Endpoint key={link.text} link={link} />
       ))}
+      {(routing.routers.data ?? routing.routers.error) === undefined && <span class="note">…</span>}
       {links.length > max && <span class="note">+{links.length - max}</span>}
     </span>
   )

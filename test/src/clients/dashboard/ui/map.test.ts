@@ -6,6 +6,7 @@ import {
   selectionDiagrams,
   type MapDiagram,
 } from '#clients/dashboard/ui/logic/map/diagrams.ts'
+import { MapFigures } from '#clients/dashboard/ui/logic/map/figures.ts'
 import { buildGraph, hasRefusal } from '#clients/dashboard/ui/logic/map/graph.ts'
 import {
   layOut,
@@ -16,6 +17,7 @@ import {
 import type { ServiceSummary } from '#model/cluster/watch.ts'
 import type { ApiWay } from '#model/responses/access.ts'
 import type { ApiServiceCall } from '#model/responses/calls.ts'
+import type { ApiRouter } from '#model/responses/extensions.ts'
 
 const At = '2030-01-01T12:00:00Z'
 const refused = { WasRefused: true, IsAllowed: false }
@@ -52,15 +54,25 @@ const route = (Name: string, Target: string, fields: Partial<ApiWay> = {}): ApiW
   ...fields,
 })
 
-function graphOf(names: string[], ways: ApiWay[], Calls: ApiServiceCall[]) {
+function graphOf(
+  names: string[],
+  ways: ApiWay[],
+  Calls: ApiServiceCall[],
+  routers: ApiRouter[] = [],
+) {
   const services = names.map((Name) => ({ ID: Name, Name, Stack: /^(.+)_/.exec(Name)?.[1] }))
-  return buildGraph(services as ServiceSummary[], ways, {
-    At,
-    WatchedSeconds: 1,
-    Calls,
-    Warnings: [],
-  })
+  const report = { At, WatchedSeconds: 1, Calls, Warnings: [] }
+  return buildGraph(services as ServiceSummary[], ways, report, routers)
 }
+
+const routerOf = (Name: string, fields: Partial<ApiRouter> = {}): ApiRouter => ({
+  Name,
+  Protocol: 'http',
+  ServiceID: '',
+  ServiceName: '',
+  Problems: [],
+  ...fields,
+})
 
 const times = <T>(length: number, make: (at: number) => T): T[] =>
   Array.from({ length }, (_, at) => make(at))
@@ -93,6 +105,49 @@ test('the map has the ways that clients can use, also to containers and outside 
     'site.test > web',
   ])
   assert.equal(graph.entries.get('service/web')?.[0]?.isGuarded, false)
+})
+
+test('the map has shadowed routes, and arrows to login servers in any diagram', () => {
+  const ShadowedBy = { Name: 'a', Protocol: 'http', Priority: 9, IsPartial: false } as const
+  const graph = graphOf(
+    ['crm_web', 'id_gate'],
+    [route('a', 'crm_web')],
+    [],
+    [
+      routerOf('a', { LoginServices: ['id_gate'] }),
+      routerOf('b', { ShadowedBy, Rule: 'Host(`b.test`)', Targets: ['crm_web:80'] }),
+    ],
+  )
+  for (const search of ['', 'crm']) {
+    assert.deepEqual(arrowsOf(overviewDiagrams(graph, search)[0]), [
+      'Outside > a.test',
+      'a.test > gate',
+      'a.test > web',
+      'b.test > web',
+    ])
+  }
+})
+
+test('a route shows its problem on the map, also when it is folded', () => {
+  const graph = graphOf(
+    ['web'],
+    times(8, (at) => route(`r${at}`, 'web')),
+    [],
+  )
+  const slow = { tone: 'warn', text: 'Slow' } as const
+  const states = { r0: slow, r6: slow, r7: { tone: 'bad', text: 'Closed' } } as const
+  const rows = Object.entries(states).map(([name, health]) => ({
+    name,
+    health,
+    router: routerOf(name),
+    traffic: undefined,
+  }))
+  const figures = new MapFigures(null, () => ({ tone: 'good', text: 'Running' }), rows)
+  const problems = figures.problemsOf(overviewDiagrams(graph)[0]?.vertices ?? [])
+  assert.deepEqual(
+    problems.map(({ vertex }) => `${vertex.title}, ${figures.of(vertex).text}`),
+    ['3 more, r7.test: Closed', 'r0.test, Slow'],
+  )
 })
 
 test('a refusal leaves the map once the caller is allowed, or has given up', () => {

@@ -3,10 +3,12 @@ import { test } from 'node:test'
 import { parseLocation, routeSearchHref } from '#clients/dashboard/ui/logic/location.ts'
 import {
   addBatch,
+  currentFailureOf,
   noRequests,
   timesOf,
 } from '#clients/dashboard/ui/logic/routes/recent-requests.ts'
 import { healthOfRoute, urlOfSearch } from '#clients/dashboard/ui/logic/routes/route-list.ts'
+import { loneIndexesOf } from '#clients/dashboard/ui/logic/traffic.ts'
 import type { ApiRouter, EdgeSummary } from '#model/responses/extensions.ts'
 import type { TapBatch, TappedRequest } from '#model/responses/tap.ts'
 import type { RouteStats } from '#model/stats/stats-api.ts'
@@ -26,6 +28,8 @@ test('a route is green only while it has a task and serves its clients', () => {
   assert.equal(healthOfRoute(router).tone, 'idle')
   assert.equal(healthOfRoute(router, { ...served, Serving: 'failing' }).tone, 'bad')
   assert.equal(healthOfRoute(router, { ...served, P95Ms: 900 }).text, 'Slow')
+  const Outliers = [{ Name: 'web.2', Kind: 'slow' }] as const
+  assert.equal(healthOfRoute(router, { ...served, Outliers }).text, 'Slow replica')
   assert.equal(healthOfRoute({ ...router, Tasks: 0 }, served).text, 'No ready task')
   assert.equal(healthOfRoute({ ...router, Tasks: 0 }, served, true).text, 'Asleep')
 })
@@ -88,4 +92,23 @@ test('a slow login is blamed on its middleware, until it has recovered', () => {
   const slow = batch(3, { SlowestGuard: 'sso', GuardsMs: 800 })
   assert.deepEqual(timesAfter(slow).slowGuards, ['sso'])
   assert.deepEqual(timesAfter(slow, batch(9)).slowGuards, [])
+})
+
+test('a dead login server is a failure and not slow, until the route has recovered', () => {
+  const dead = batch(2, {
+    Status: 500,
+    IsFailed: true,
+    Task: '',
+    Middleware: 'sso',
+    SlowestGuard: 'sso',
+    GuardsMs: 1000,
+  })
+  const recent = addBatch(noRequests, dead)
+  assert.deepEqual(timesOf(recent).slowGuards, [])
+  assert.equal(currentFailureOf(recent, 'failing')?.Middleware, 'sso')
+  assert.equal(currentFailureOf(recent, 'served'), undefined)
+})
+
+test('a chart has a dot for each value that no line reaches', () => {
+  assert.deepEqual(loneIndexesOf([1, null, 2, 3, null, 0, null, 4]), [0, 5, 7])
 })

@@ -16,6 +16,8 @@ interface ReferenceVertex {
   readonly note: string
   /** The workload whose own diagram shows more. */
   readonly workload: WorkloadVertex
+  /** The routes and ports that it stands for. */
+  readonly entries?: readonly EntryVertex[]
 }
 
 /** The vertex for all clients outside the cluster. */
@@ -69,7 +71,7 @@ export function overviewDiagrams(graph: MapGraph, search = ''): MapDiagram[] {
         ...(refusalsByCallee.get(id) ?? []),
       ])
       const entries = members.map((it) => entriesOf(graph, it, maxEntries.usual))
-      return assemble(title, members, entries, callsOf(graph, members, [...new Set(calls)]))
+      return assemble(graph, title, members, entries, callsOf(graph, members, [...new Set(calls)]))
     })
 }
 
@@ -87,7 +89,7 @@ export function selectionDiagrams(graph: MapGraph, selected: WorkloadVertex): Ma
       entriesOf(graph, selected, maxEntries.selected),
       ...callers.map((it) => entriesOf(graph, it, maxEntries.usual)),
     ]
-    return assemble(title, all, entries, callsOf(graph, all, calls))
+    return assemble(graph, title, all, entries, callsOf(graph, all, calls))
   })
 }
 
@@ -103,16 +105,19 @@ function split(title: string, members: readonly WorkloadVertex[]) {
 type DiagramPart = Pick<MapDiagram, 'vertices' | 'arrows'>
 
 function assemble(
+  graph: MapGraph,
   title: string,
   members: readonly WorkloadVertex[],
   entries: readonly DiagramPart[],
   calls: Omit<MapDiagram, 'title'>,
 ): MapDiagram {
-  const vertices = [...entries.flatMap((it) => it.vertices), ...members, ...calls.vertices]
+  const entryVertices = entries.flatMap((it) => it.vertices)
+  const logins = loginsOf(graph, members, entryVertices)
+  const vertices = [...entryVertices, ...members, ...calls.vertices, ...logins.vertices]
   return {
     title,
     vertices: [...new Map(vertices.map((it) => [it.id, it])).values()],
-    arrows: joinArrows([...entries, calls].flatMap((it) => it.arrows)),
+    arrows: joinArrows([...entries, calls, logins].flatMap((it) => it.arrows)),
     omittedCalls: calls.omittedCalls,
   }
 }
@@ -124,7 +129,7 @@ function entriesOf(graph: MapGraph, workload: WorkloadVertex, limit: number): Di
   const open: MapVertex[] = all.slice(0, limit).filter((it) => it.isPublic)
   if (all.length > limit) {
     const rest = referenceTo(workload, 'entries', `${all.length - limit} more`, 'routes and ports')
-    drawn.push(rest)
+    drawn.push({ ...rest, entries: all.slice(limit) })
     if (all.slice(limit).some((it) => it.isPublic)) open.push(rest)
   }
   return {
@@ -134,6 +139,26 @@ function entriesOf(graph: MapGraph, workload: WorkloadVertex, limit: number): Di
       ...drawn.map(({ id }) => ({ from: id, to: workload.id, calls: [] })),
     ],
   }
+}
+
+/** Returns the arrows from routes to their login servers, with a reference for each that is not among `members`. */
+function loginsOf(
+  graph: MapGraph,
+  members: readonly WorkloadVertex[],
+  drawn: readonly MapVertex[],
+): DiagramPart {
+  const vertices: MapVertex[] = []
+  const arrows: MapArrow[] = []
+  for (const entry of drawn.filter((it) => it.kind === 'entry')) {
+    for (const server of entry.logins.flatMap((id) => graph.workloads.get(id) ?? [])) {
+      const end = members.includes(server)
+        ? server
+        : referenceTo(server, 'to', server.title, placeOf(server))
+      vertices.push(end)
+      arrows.push({ from: entry.id, to: end.id, calls: [], isLogin: true })
+    }
+  }
+  return { vertices, arrows }
 }
 
 /** Returns the arrows of calls, with a reference for each end that is not among `members`. */
@@ -147,11 +172,10 @@ function callsOf(graph: MapGraph, members: readonly WorkloadVertex[], calls: rea
     const [workload, caller] = [call[end], call.from].map((id) => graph.workloads.get(id))
     if (!workload || !caller || memberIds.has(workload.id)) return call[end]
     const count = isLeaving(call) ? (leavingByCaller.get(caller.id)?.length ?? 0) : 0
-    const place = workload.stack === '' ? 'without a stack' : `in stack ${workload.stack}`
     const reference =
       count > maxReferences
         ? referenceTo(caller, 'callees', `${count} services`, 'elsewhere on the map')
-        : referenceTo(workload, end, workload.title, place)
+        : referenceTo(workload, end, workload.title, placeOf(workload))
     references.set(reference.id, reference)
     return reference.id
   }
@@ -166,6 +190,9 @@ function callsOf(graph: MapGraph, members: readonly WorkloadVertex[], calls: rea
   const vertices = [...references.values()].filter(({ id }) => ends.has(id))
   return { vertices, arrows, omittedCalls: all.length - arrows.length }
 }
+
+const placeOf = ({ stack }: WorkloadVertex): string =>
+  stack === '' ? 'without a stack' : `in stack ${stack}`
 
 const referenceTo = (
   workload: WorkloadVertex,

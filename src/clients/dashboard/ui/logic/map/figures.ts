@@ -2,9 +2,10 @@
 import type { ServiceSummary } from '#model/cluster/watch.ts'
 import type { ClusterStats, HttpRates, TrafficRates } from '#model/stats/stats-api.ts'
 import { countOf, formatLatency, formatNumber, formatPercent } from '../format.ts'
-import { healthOfServing, type HealthLabel } from '../health.ts'
+import { bySeverity, healthOfServing, isProblem, type HealthLabel } from '../health.ts'
+import type { RouteRow } from '../routes/route-list.ts'
 import type { MapVertex } from './diagrams.ts'
-import type { EntryVertex, WorkloadVertex } from './graph.ts'
+import { routeIdOf, type EntryVertex, type WorkloadVertex } from './graph.ts'
 
 export interface VertexFigures {
   /** The line below the vertex's name. */
@@ -24,11 +25,17 @@ export class MapFigures {
   readonly #hasRoutes: boolean
   readonly #services
   readonly #routes
+  readonly #routeStates
   readonly #ports
   /** The traffic of containers and outside servers, by their names. */
   readonly #backends
 
-  constructor(stats: ClusterStats | null, healthOf: (service: ServiceSummary) => HealthLabel) {
+  constructor(
+    stats: ClusterStats | null,
+    healthOf: (service: ServiceSummary) => HealthLabel,
+    routes: readonly RouteRow[],
+  ) {
+    this.#routeStates = new Map(routes.map(({ router, health }) => [routeIdOf(router), health]))
     this.#healthOf = healthOf
     this.#hasRoutes = stats?.Routes !== undefined
     this.#services = new Map(stats?.Services.map((it) => [it.ServiceID, it]))
@@ -41,10 +48,35 @@ export class MapFigures {
   of(vertex: MapVertex): VertexFigures {
     if (vertex.kind === 'entry') return this.#ofEntry(vertex)
     if (vertex.kind === 'workload') return this.#ofWorkload(vertex)
-    return plain(vertex.kind === 'reference' ? vertex.note : '')
+    if (vertex.kind === 'outside') return plain('')
+
+    // Folded entries lend their state to their box. Unfolding them would move the map.
+    const [worst] = this.problemsOf(vertex.entries ?? [])
+    if (worst === undefined) return plain(vertex.note)
+    return { ...plain(`${worst.vertex.title}: ${worst.health.text}`), health: worst.health }
   }
 
-  #ofEntry({ router, port, isPublic }: EntryVertex): VertexFigures {
+  /** Returns the red vertices, and then the amber vertices. */
+  problemsOf<Vertex extends MapVertex>(
+    vertices: readonly Vertex[],
+  ): { vertex: Vertex; health: HealthLabel }[] {
+    const problems = vertices.flatMap((vertex) => {
+      const { health } = this.of(vertex)
+      return health && isProblem(health) ? { vertex, health } : []
+    })
+    return problems.sort((a, b) => bySeverity(a.health, b.health))
+  }
+
+  /** Returns an entry's traffic, or for a route with a problem, its state as in the list of routes. */
+  #ofEntry(entry: EntryVertex): VertexFigures {
+    const traffic = this.#trafficOf(entry)
+    const health = this.#routeStates.get(entry.id)
+    if (health === undefined || !isProblem(health)) return traffic
+    const errorRate = this.#routes.get(entry.router?.Name ?? '')?.ErrorRate ?? 0
+    return { ...traffic, health, ...(errorRate < minShownErrorRate && { text: health.text }) }
+  }
+
+  #trafficOf({ router, port, isPublic }: EntryVertex): VertexFigures {
     const isHttpRoute = router?.Protocol === 'http'
     const traffic = port && this.#ports.get(`${port.PublishedPort}/${port.Protocol}`)
     const requests = isHttpRoute ? this.#routes.get(router.Name) : traffic?.Http

@@ -2,6 +2,8 @@
 import type { PortSummary, ServiceSummary } from '#model/cluster/watch.ts'
 import type { ApiWay } from '#model/responses/access.ts'
 import type { ApiServiceCall, CallReport } from '#model/responses/calls.ts'
+import type { ApiRouter } from '#model/responses/extensions.ts'
+import { routeLink } from '../links.ts'
 
 /** A service, a stand-alone container, or a server outside the cluster. */
 export interface WorkloadVertex {
@@ -29,6 +31,8 @@ export interface EntryVertex {
   readonly isPublic: boolean
   /** Whether each of its ways has a guard. */
   readonly isGuarded: boolean
+  /** The ids of the services that it asks for a login. */
+  readonly logins: readonly string[]
 }
 
 /** An arrow between two vertices, with the calls that it stands for. */
@@ -36,6 +40,8 @@ export interface MapArrow {
   readonly from: string
   readonly to: string
   readonly calls: readonly ApiServiceCall[]
+  /** It leads from a route to its login server. */
+  readonly isLogin?: true
 }
 
 export interface MapGraph {
@@ -54,6 +60,10 @@ const idOf = (type: WorkloadVertex['type'], name: string): string => `${type}/${
 const callerIdOf = ({ From, FromServiceID }: ApiServiceCall): string =>
   idOf(FromServiceID === null ? 'container' : 'service', From)
 
+/** Returns the id of a route's vertex. */
+export const routeIdOf = ({ Protocol, Name }: Pick<ApiRouter, 'Protocol' | 'Name'>): string =>
+  `route/${Protocol}/${Name}`
+
 /** Returns the id of an arrow. */
 export const arrowIdOf = ({ from, to }: MapArrow): string => `${from}\n${to}`
 
@@ -65,8 +75,12 @@ export function buildGraph(
   services: readonly ServiceSummary[],
   ways: readonly ApiWay[],
   report: CallReport | undefined,
+  routers: readonly ApiRouter[],
 ): MapGraph {
   const calls = report === undefined ? [] : currentCalls(report)
+  const routersById = new Map(
+    routers.filter((it) => !it.IsDuplicate).map((it) => [routeIdOf(it), it]),
+  )
   const usable = ways.filter(
     ({ ClientKind }) => ClientKind !== 'nobody' && ClientKind !== 'network',
   )
@@ -87,7 +101,17 @@ export function buildGraph(
   const workloads = new Map(all.sort(byStackThenId).map((it) => [it.id, it]))
 
   const waysByTarget = Map.groupBy(usable, (way) => idOf(way.TargetKind, way.Target))
-  const entries = new Map(all.map((it) => [it.id, entriesOf(it, waysByTarget.get(it.id) ?? [])]))
+  const entries = new Map(
+    all.map((it) => [it.id, entriesOf(it, waysByTarget.get(it.id) ?? [], routersById)]),
+  )
+  // A shadowed route has no way, but its owner will look for it. A container is named with its node.
+  const idsByName = new Map(all.map(({ id, name }) => [name.split(' ')[0], id]))
+  for (const router of routersById.values()) {
+    if (router.ShadowedBy?.IsPartial !== false) continue
+    for (const target of router.Targets ?? []) {
+      entries.get(idsByName.get(target.replace(/:\d+$/, '')) ?? '')?.push(shadowedEntryOf(router))
+    }
+  }
 
   const arrows = calls
     .map((call) => ({ from: callerIdOf(call), to: idOf('service', call.To), calls: [call] }))
@@ -103,7 +127,7 @@ export function joinArrows(arrows: readonly MapArrow[]): MapArrow[] {
 }
 
 /** Returns the calls whose verdict the present rules would repeat, without old refusals. */
-function currentCalls({ At, Calls }: CallReport): ApiServiceCall[] {
+export function currentCalls({ At, Calls }: CallReport): ApiServiceCall[] {
   return Calls.filter(({ WasRefused, IsAllowed, LastAt }) =>
     WasRefused ? !IsAllowed && Date.parse(At) - Date.parse(LastAt) < refusalShownMs : IsAllowed,
   )
@@ -129,9 +153,13 @@ const byStackThenId = (a: WorkloadVertex, b: WorkloadVertex): number =>
   collator.compare(a.stack, b.stack) ||
   collator.compare(a.id, b.id)
 
-function entriesOf({ id: target, service }: WorkloadVertex, all: readonly ApiWay[]): EntryVertex[] {
+function entriesOf(
+  { id: target, service }: WorkloadVertex,
+  all: readonly ApiWay[],
+  routersById: ReadonlyMap<string, ApiRouter>,
+): EntryVertex[] {
   const byId = Map.groupBy(all, ({ Router, Address }) =>
-    Router ? `route/${Router.Protocol}/${Router.Name}` : `port/${target}/${Address}`,
+    Router ? routeIdOf(Router) : `port/${target}/${Address}`,
   )
   const entries = [...byId].map(([id, ways]): EntryVertex => {
     const [first] = ways as [ApiWay]
@@ -145,9 +173,25 @@ function entriesOf({ id: target, service }: WorkloadVertex, all: readonly ApiWay
       port: first.Kind === 'published-port' ? portOf(first, service?.Ports ?? []) : undefined,
       isPublic: ways.some(({ ClientKind }) => ClientKind !== 'node'),
       isGuarded: ways.every(({ Guards }) => Guards.length > 0),
+      logins: routersById.get(id)?.LoginServices?.map((name) => idOf('service', name)) ?? [],
     }
   })
   return entries.sort((a, b) => collator.compare(a.id, b.id))
+}
+
+function shadowedEntryOf(router: ApiRouter): EntryVertex {
+  const { Name = '', Protocol = 'http' } = router
+  return {
+    kind: 'entry',
+    id: routeIdOf(router),
+    title: routeLink(router, undefined).text,
+    ways: [],
+    router: { Name, Protocol },
+    port: undefined,
+    isPublic: false,
+    isGuarded: false,
+    logins: [],
+  }
 }
 
 /** Leaves out the scheme and the port of a site, so that HTTP and HTTPS read as one address. */

@@ -1,5 +1,6 @@
 // The latest requests of a route, from the stream of `GET /mesh/tap`, and where their time went.
 import type { TapBatch, TappedRequest } from '#model/responses/tap.ts'
+import type { ServingState } from '#model/stats/stats-api.ts'
 import { findSlowReplicas, medianOf, noticeableMs, slowMs } from '../latency.ts'
 
 /** Most requests in each list. */
@@ -62,6 +63,15 @@ export function addBatch(
   }
 }
 
+/** Returns the latest failed request, unless the route has recovered. */
+export function currentFailureOf(
+  { failed }: RecentRequests,
+  serving: ServingState | null | undefined,
+): TappedRequest | undefined {
+  const hasErrors = serving === 'failing' || serving === 'degraded'
+  return hasErrors ? failed[0] : undefined
+}
+
 /** The median times of a route's parts, by name. */
 export interface RouteTimes {
   readonly guardsMs: ReadonlyMap<string, number>
@@ -72,12 +82,18 @@ export interface RouteTimes {
   readonly slowTasks: readonly string[]
 }
 
+/** Whether a middleware has answered with an error, as when its login server is down. */
+export const hasFailedInMiddleware = ({ Middleware, Task, Status }: TappedRequest): boolean =>
+  Middleware !== '' && Task === '' && Status >= 500
+
 const timeInTask = ({ ConnectMs, AnswerMs }: TappedRequest): number => ConnectMs + AnswerMs
 
 /** Sums up how long each middleware and each task has taken. */
 export function timesOf({ all, samples }: RecentRequests): RouteTimes {
   // A request that has passed a middleware without waiting, as with a cached password, counts as 0.
-  const passed = all.filter(({ Task, SlowestGuard }) => Task !== '' || SlowestGuard !== '')
+  const passed = all
+    .filter((it) => !hasFailedInMiddleware(it))
+    .filter(({ Task, SlowestGuard }) => Task !== '' || SlowestGuard !== '')
   const guardsMs = new Map<string, number>()
   for (const name of new Set(passed.flatMap(({ SlowestGuard }) => SlowestGuard || []))) {
     guardsMs.set(name, medianOf(passed.map((it) => (it.SlowestGuard === name ? it.GuardsMs : 0))))

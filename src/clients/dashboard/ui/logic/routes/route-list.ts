@@ -1,7 +1,7 @@
 // The state of each route, and the search of the list.
 import type { ApiRouter, EdgeSummary } from '#model/responses/extensions.ts'
 import type { RouteStats } from '#model/stats/stats-api.ts'
-import { healthOfServing, type HealthLabel } from '../health.ts'
+import { healthOfOutliers, healthOfServing, isProblem, type HealthLabel } from '../health.ts'
 import { slowMs } from '../latency.ts'
 
 /** A router with its traffic and its state. */
@@ -33,7 +33,7 @@ export function healthOfRoute(
     return isAsleep ? { tone: 'idle', text: 'Asleep' } : { tone: 'bad', text: 'No ready task' }
   }
 
-  const complaint = healthOfServing(traffic?.Serving)
+  const complaint = healthOfServing(traffic?.Serving) ?? healthOfOutliers(traffic?.Outliers)
   if (complaint !== null) return complaint
   if (ShadowedBy) return { tone: 'warn', text: 'Partly shadowed' }
   if ((traffic?.P95Ms ?? 0) >= slowMs) return { tone: 'warn', text: 'Slow' }
@@ -46,7 +46,7 @@ export const isUnguarded = ({ Guards, Targets = [], IsRedirect, State }: ApiRout
 
 /** Whether a route is amber or red, or has a problem in its labels. */
 export const needsAttention = ({ health, router }: RouteRow): boolean =>
-  health.tone === 'warn' || health.tone === 'bad' || router.Problems.length > 0
+  isProblem(health) || router.Problems.length > 0
 
 /** Whether each word of a search occurs in the route's name, rule, owner, middlewares, guards, targets or state. */
 export function matchesSearch({ name, router, health }: RouteRow, search: string): boolean {

@@ -64,7 +64,8 @@ export function Diagram({ diagram, figures, availableWidth, selected }: DiagramP
   const renderArrow = (arrow: MapArrow) => {
     const drawn = layout.arrows.get(arrowIdOf(arrow))
     const entry = vertices.get(arrow.from === outside.id ? arrow.to : arrow.from)
-    const traffic = entry?.kind === 'entry' ? figures.of(entry) : undefined
+    const traffic =
+      entry && arrow.calls.length === 0 && !arrow.isLogin ? figures.of(entry) : undefined
     const isActive = arrow.from === activeId || arrow.to === activeId
     return (
       drawn && (
@@ -164,9 +165,10 @@ function Arrow(props: {
   const isRefused = hasRefusal(arrow)
   const tone = isRefused ? 'bad refused' : (health?.tone ?? (activity > 0 ? 'busy' : 'quiet'))
   const hasPorts = arrow.from === subjectId || arrow.to === subjectId
-  const label = isRefused ? 'refused' : hasPorts && portsOf(arrow.calls)
+  const purpose = arrow.isLogin ? 'login' : hasPorts && portsOf(arrow.calls)
+  const label = isRefused ? 'refused' : purpose
   const otherEnd = arrow.from === subjectId ? 'end' : 'start'
-  const { x, y } = drawn.places[isRefused ? 'middle' : otherEnd]
+  const { x, y } = drawn.places[isRefused || arrow.isLogin ? 'middle' : otherEnd]
   return (
     <g class={`arrow ${tone} ${props.isActive ? 'active' : ''}`}>
       <path d={drawn.path} stroke-width={arrowWidthOf(activity)} />
@@ -189,7 +191,7 @@ function portsOf(calls: MapArrow['calls']): string {
 }
 
 /** Returns where a vertex leads. The first click selects a workload, and the second opens its page. */
-function hrefOf(vertex: MapVertex, selected: string | undefined): string {
+export function hrefOf(vertex: MapVertex, selected?: string): string {
   if (vertex.kind === 'outside') return routeSearchHref('')
   if (vertex.kind === 'entry') {
     return vertex.router ? routeHref(vertex.router.Name, vertex.router.Protocol) : '#/ingress'
@@ -199,7 +201,8 @@ function hrefOf(vertex: MapVertex, selected: string | undefined): string {
   return service === undefined ? routeSearchHref(name) : serviceHref(name)
 }
 
-const fullNameOf = (vertex: MapVertex): string =>
+/** Returns the name of a vertex with the prefix of its stack. */
+export const fullNameOf = (vertex: MapVertex): string =>
   vertex.kind === 'workload' ? vertex.name : vertex.title
 
 function describeVertex(vertex: MapVertex, { text, health }: VertexFigures): string[] {
@@ -216,9 +219,10 @@ function describeArrows(
   arrows: readonly MapArrow[],
   vertices: ReadonlyMap<string, MapVertex>,
 ): string[] {
-  return arrows.flatMap(({ from, to, calls }) => {
+  return arrows.flatMap(({ from, to, calls, isLogin }) => {
     const target = vertices.get(to)
     if (from !== id || from === outside.id || target === undefined) return []
+    if (isLogin) return `asks ${fullNameOf(target)} for a login`
     if (calls.length === 0) return `leads to ${fullNameOf(target)}`
     const callee = calls.every(({ To }) => To === calls[0]?.To) ? calls[0]?.To : target.title
     const byVerb = Map.groupBy(calls, ({ WasRefused }) => (WasRefused ? 'refused by' : 'calls'))

@@ -1,5 +1,4 @@
 // The map: from the outside, through hosts and ports, to services and the services that they call.
-import { computed } from '@preact/signals'
 import type { JSX } from 'preact'
 import { useLayoutEffect, useMemo, useRef, useState } from 'preact/hooks'
 import type { ApiServiceCall } from '#model/responses/calls.ts'
@@ -27,15 +26,14 @@ import {
   Table,
   type TableColumn,
 } from '../elements.tsx'
+import { currentRowsOf } from '../routes/route-table.tsx'
 import { NoServices, StatsNotice } from '../service-table.tsx'
-import { Diagram, MapIcon } from './diagram.tsx'
+import { Diagram, fullNameOf, hrefOf, MapIcon } from './diagram.tsx'
 
 /** Longer than for rates, because every node reads its calls from the kernel for a request. */
 const refreshMs = 10_000
 const diagramsPerPage = 20
 const maxProblemLinks = 6
-
-const figures = computed(() => new MapFigures(stats.value, currentHealthOf))
 
 const isSettled = ({ data, error }: Polled<unknown>): boolean => (data ?? error) !== undefined
 
@@ -44,11 +42,12 @@ export function MapPage(): JSX.Element {
   const name = page.value?.name
   const access = usePolled(refreshMs, 'GET /mesh/access')
   const calls = usePolled(refreshMs, 'GET /mesh/calls')
+  const routers = usePolled(refreshMs, 'GET /mesh/routes')
   const [search, setSearch] = useState('')
 
   const graph = useMemo(
-    () => buildGraph(services.value, access.data?.Ways ?? [], calls.data),
-    [services.value, access.data, calls.data],
+    () => buildGraph(services.value, access.data?.Ways ?? [], calls.data, routers.data ?? []),
+    [services.value, access.data, calls.data, routers.data],
   )
   const selected = [...graph.workloads.values()].find((it) => it.name === name)
   const diagrams = useMemo(() => {
@@ -56,9 +55,11 @@ export function MapPage(): JSX.Element {
     return selected === undefined ? [] : selectionDiagrams(graph, selected)
   }, [graph, name, search])
 
-  // With only one of the responses, the map would be rearranged a moment later.
-  if (!isSettled(access) || !isSettled(calls)) return <Loading what="the map" />
-  const gaps = [access.error ?? [], calls.error ?? [], calls.data?.Warnings ?? []].flat()
+  // With only some of the responses, the map would be rearranged a moment later.
+  const sources = [access, calls, routers]
+  if (!sources.every(isSettled)) return <Loading what="the map" />
+  const gaps = [...sources.flatMap(({ error }) => error ?? []), ...(calls.data?.Warnings ?? [])]
+  const figures = new MapFigures(stats.value, currentHealthOf, currentRowsOf(routers.data ?? []))
   return (
     <>
       <PageHeader
@@ -87,10 +88,10 @@ export function MapPage(): JSX.Element {
       ) : (
         <div class="card map">
           <div class="map-bar">
-            <Problems graph={graph} isIncomplete={gaps.length > 0} />
+            <Problems graph={graph} figures={figures} isIncomplete={gaps.length > 0} />
             <Legend />
           </div>
-          <Diagrams diagrams={diagrams} selected={selected} />
+          <Diagrams diagrams={diagrams} figures={figures} selected={selected} />
           {diagrams.length === 0 && (
             <Empty title="Nothing matches">The map has no “{name ?? search}”.</Empty>
           )}
@@ -120,6 +121,7 @@ function Summary(): JSX.Element {
 
 function Diagrams(props: {
   diagrams: readonly MapDiagram[]
+  figures: MapFigures
   selected: WorkloadVertex | undefined
 }) {
   const { diagrams, selected } = props
@@ -140,7 +142,7 @@ function Diagrams(props: {
         <Diagram
           key={diagram.title}
           diagram={diagram}
-          figures={figures.value}
+          figures={props.figures}
           availableWidth={width}
           selected={selected}
         />
@@ -153,34 +155,36 @@ function Diagrams(props: {
   )
 }
 
-/** Links to what is red on the map, which may be far down the page. */
+/** Links to what is red or amber on the map, which may be far down the page. */
 function Problems({
   graph,
+  figures,
   isIncomplete,
 }: {
   graph: MapGraph
+  figures: MapFigures
   isIncomplete: boolean
 }): JSX.Element {
   const refusals = graph.calls
     .filter(hasRefusal)
     .flatMap(({ calls: [call] }) =>
-      call ? { name: call.To, text: `${call.To} refuses ${call.From}` } : [],
+      call ? { href: mapHref(call.To), tone: 'bad', text: `${call.To} refuses ${call.From}` } : [],
     )
-  const failures = [...graph.workloads.values()].flatMap((workload) => {
-    const { id, name } = workload
-    const states = [workload, ...(graph.entries.get(id) ?? [])].map(
-      (it) => figures.value.of(it).health,
-    )
-    const failure = states.find((it) => it?.tone === 'bad')
-    return failure ? { name, text: `${name}: ${failure.text}` } : []
-  })
+  const entries = new Map([...graph.entries.values()].flat().map((it) => [it.id, it]))
+  const failures = figures
+    .problemsOf([...entries.values(), ...graph.workloads.values()])
+    .map(({ vertex, health }) => ({
+      href: hrefOf(vertex),
+      tone: health.tone,
+      text: `${fullNameOf(vertex)}: ${health.text}`,
+    }))
 
   const all = [...refusals, ...failures]
   return (
     <div class="map-problems">
       {isIncomplete && <Status tone="warn">May be incomplete; see below</Status>}
-      {all.slice(0, maxProblemLinks).map(({ name, text }) => (
-        <a key={text} href={mapHref(name)}>
+      {all.slice(0, maxProblemLinks).map(({ href, tone, text }) => (
+        <a key={href + text} class={tone} href={href}>
           {text}
         </a>
       ))}

@@ -3,12 +3,14 @@ import type { ComponentChildren, JSX } from 'preact'
 import { useState } from 'preact/hooks'
 import type { ApiRouter, EdgeSummary } from '#model/responses/extensions.ts'
 import type { ApiRouteTarget, RouteDetails } from '#model/responses/route-details.ts'
+import type { TappedRequest } from '#model/responses/tap.ts'
+import type { ReplicaOutlier } from '#model/stats/stats-api.ts'
 import { describeMiddlewareKind } from '../../../../api-client/explanation-text.ts'
 import { sortByName } from '../../logic/cluster-state.ts'
 import { formatLatency } from '../../logic/format.ts'
 import { healthOfCertificate, type Tone } from '../../logic/health.ts'
 import { serviceHref } from '../../logic/location.ts'
-import type { RouteTimes } from '../../logic/routes/recent-requests.ts'
+import { hasFailedInMiddleware, type RouteTimes } from '../../logic/routes/recent-requests.ts'
 import { nameOfNode, servicesById } from '../../store.ts'
 import { Guards, Health, RelativeTime, ShowMore, Status } from '../elements.tsx'
 
@@ -19,6 +21,8 @@ interface FlowProps {
   readonly details: RouteDetails
   readonly edge: EdgeSummary | undefined
   readonly times: RouteTimes
+  readonly failure: TappedRequest | undefined
+  readonly outliers: readonly ReplicaOutlier[]
 }
 
 export function RouteFlow(props: FlowProps): JSX.Element {
@@ -63,12 +67,29 @@ const Item = (props: {
   </div>
 )
 
-/** The median time that recent requests have spent in a middleware or a task. */
-const Timing = ({ ms, isSlow }: { ms: number; isSlow: boolean }): JSX.Element => (
-  <span class="timing" title="The median of its recent requests">
-    {isSlow ? <Status tone="warn">slow, {formatLatency(ms)}</Status> : formatLatency(ms)}
-  </span>
-)
+/** The colour of a box, and the text beside its title. */
+interface ItemMarks {
+  readonly tone?: Tone
+  readonly aside?: JSX.Element
+}
+
+const failureMarks = (text: string): ItemMarks => ({
+  tone: 'bad',
+  aside: <Status tone="bad">{text}</Status>,
+})
+
+/** Shows the median time that recent requests have spent in a middleware or a task, if it is known. */
+function timingMarks(ms: number | undefined, isSlow: boolean): ItemMarks {
+  if (ms === undefined) {
+    return isSlow ? { tone: 'warn', aside: <Status tone="warn">slow</Status> } : {}
+  }
+  const aside = (
+    <span class="timing" title="The median of its recent requests">
+      {isSlow ? <Status tone="warn">slow, {formatLatency(ms)}</Status> : formatLatency(ms)}
+    </span>
+  )
+  return { aside, ...(isSlow && { tone: 'warn' }) }
+}
 
 function describeTls({ TLS }: ApiRouter, entryPoint: string): string {
   if (TLS === 'passthrough') return 'TLS, passed through to the task'
@@ -132,7 +153,7 @@ function Rule({ router, details }: Pick<FlowProps, 'router' | 'details'>): JSX.E
   )
 }
 
-function middlewareItems({ router, details, times }: FlowProps): JSX.Element[] {
+function middlewareItems({ router, details, times, failure }: FlowProps): JSX.Element[] {
   // A router that could not be built has only the names that it declares.
   if (details.Middlewares.length === 0) {
     return (router.Middlewares ?? []).map((name) => (
@@ -140,17 +161,17 @@ function middlewareItems({ router, details, times }: FlowProps): JSX.Element[] {
     ))
   }
 
+  const failing = failure && hasFailedInMiddleware(failure) ? failure.Middleware : null
   return details.Middlewares.map(({ Name, Kind, Guard, ServiceID = '' }) => {
     const kind = describeMiddlewareKind(Kind, router.Protocol)
-    const ms = times.guardsMs.get(Name ?? Kind)
-    const isSlow = times.slowGuards.includes(Name ?? Kind)
+    const name = Name ?? Kind
+    const marks =
+      name === failing
+        ? failureMarks('failing')
+        : timingMarks(times.guardsMs.get(name), times.slowGuards.includes(name))
     const called = servicesById.value.get(ServiceID)?.Name
     return (
-      <Item
-        title={Name ?? kind}
-        tone={isSlow ? 'warn' : undefined}
-        aside={ms !== undefined && <Timing ms={ms} isSlow={isSlow} />}
-      >
+      <Item title={Name ?? kind} {...marks}>
         <div class="note">
           {kind}
           {called && (
@@ -168,7 +189,8 @@ function middlewareItems({ router, details, times }: FlowProps): JSX.Element[] {
   })
 }
 
-function targetItems({ router, details, times }: FlowProps): JSX.Element[] {
+function targetItems(props: FlowProps): JSX.Element[] {
+  const { router, details } = props
   if (details.Targets.length === 0) {
     return (router.Targets ?? []).map((name) => (
       <Item title={name} aside={<Status tone="idle">no ready task</Status>} />
@@ -176,40 +198,28 @@ function targetItems({ router, details, times }: FlowProps): JSX.Element[] {
   }
 
   // In a list that is cut off, the targets that need a look come first.
-  const isFine = ({ Name, State }: ApiRouteTarget): boolean =>
-    State === 'ready' && !times.slowTasks.includes(Name)
+  const isFine = (target: ApiRouteTarget): boolean => marksOf(target, props).tone === undefined
   const targets = sortByName(details.Targets)
   if (targets.length > itemsPerPage) targets.sort((a, b) => Number(isFine(a)) - Number(isFine(b)))
-  return targets.map((target) => <Target target={target} times={times} />)
+  return targets.map((target) => <Target target={target} marks={marksOf(target, props)} />)
 }
 
-function Target({ target, times }: { target: ApiRouteTarget; times: RouteTimes }): JSX.Element {
-  const { Name, Port, NodeID, ServiceID, State } = target
-  const service = servicesById.value.get(ServiceID)
-  const title = service ? <a href={serviceHref(service.Name)}>{Name}</a> : Name
-  const place = (
-    <div class="note">
-      {NodeID === '' ? 'outside the cluster' : `on ${nameOfNode(NodeID)}, port ${Port}`}
-    </div>
-  )
-  if (State !== 'ready') {
-    const state = <Status tone="bad">{State === 'closed' ? 'port closed' : 'unhealthy'}</Status>
-    return (
-      <Item title={title} tone="bad" aside={state}>
-        {place}
-      </Item>
-    )
-  }
+function marksOf({ Name, Port, State }: ApiRouteTarget, { times, outliers }: FlowProps): ItemMarks {
+  if (State !== 'ready') return failureMarks(State === 'closed' ? 'port closed' : 'unhealthy')
+  // The figures name a container with its port.
+  const kind = outliers.find((it) => it.Name === Name || it.Name === `${Name}:${Port}`)?.Kind
+  if (kind === 'failing') return failureMarks('failing')
+  return timingMarks(times.tasksMs.get(Name), kind === 'slow' || times.slowTasks.includes(Name))
+}
 
-  const ms = times.tasksMs.get(Name)
-  const isSlow = times.slowTasks.includes(Name)
+function Target({ target, marks }: { target: ApiRouteTarget; marks: ItemMarks }): JSX.Element {
+  const { Name, Port, NodeID, ServiceID } = target
+  const service = servicesById.value.get(ServiceID)
   return (
-    <Item
-      title={title}
-      tone={isSlow ? 'warn' : undefined}
-      aside={ms !== undefined && <Timing ms={ms} isSlow={isSlow} />}
-    >
-      {place}
+    <Item title={service ? <a href={serviceHref(service.Name)}>{Name}</a> : Name} {...marks}>
+      <div class="note">
+        {NodeID === '' ? 'outside the cluster' : `on ${nameOfNode(NodeID)}, port ${Port}`}
+      </div>
     </Item>
   )
 }

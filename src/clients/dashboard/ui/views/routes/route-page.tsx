@@ -1,14 +1,21 @@
 // The page of one route.
 import type { JSX } from 'preact'
 import type { ApiRouter, EdgeSummary } from '#model/responses/extensions.ts'
+import type { TappedRequest } from '#model/responses/tap.ts'
 import { formatLatency } from '../../logic/format.ts'
 import { medianOf } from '../../logic/latency.ts'
 import { isServed, routeLink } from '../../logic/links.ts'
 import { routeHref, routeSearchHref } from '../../logic/location.ts'
-import { timesOf, type RouteTimes } from '../../logic/routes/recent-requests.ts'
+import {
+  currentFailureOf,
+  hasFailedInMiddleware,
+  timesOf,
+  type RouteTimes,
+} from '../../logic/routes/recent-requests.ts'
 import type { RouteRow } from '../../logic/routes/route-list.ts'
 import { usePolled } from '../../polling.ts'
 import { Empty, Endpoint, Health, Loaded, Notice, PageHeader, WithCode } from '../elements.tsx'
+import { OutlierNotices } from '../service-problems.tsx'
 import { StatsNotice, useRouting } from '../service-table.tsx'
 import { LiveRequests, useTap } from './live-requests.tsx'
 import { RouteCharts } from './route-charts.tsx'
@@ -52,6 +59,8 @@ function ExistingRoute(props: {
   const details = usePolled(3000, 'GET /mesh/routes/inspect', { query: { name, protocol } })
   const tap = useTap(hasRequests ? name : null)
   const times = timesOf(tap.recent)
+  const failure = currentFailureOf(tap.recent, traffic?.Serving)
+  const outliers = traffic?.Outliers ?? []
   const isTarget = (task: string) => details.data?.Targets.some(({ Name }) => Name === task)
   const link = routeLink(router, props.edge)
 
@@ -73,10 +82,19 @@ function ExistingRoute(props: {
         )}
       </PageHeader>
       <RouteProblems router={router} shadowed={props.shadowed} />
+      {failure && <LatestFailure {...failure} />}
+      <OutlierNotices outliers={outliers.filter(({ Name }) => !times.slowTasks.includes(Name))} />
       <SlowParts {...times} slowTasks={times.slowTasks.filter(isTarget)} />
       <StatsNotice />
       <Loaded from={details} what="the middlewares and tasks">
-        {(data) => <RouteFlow router={router} details={data} edge={props.edge} times={times} />}
+        {(data) => (
+          <RouteFlow
+            router={router}
+            details={data}
+            edge={props.edge}
+            {...{ times, failure, outliers }}
+          />
+        )}
       </Loaded>
       {hasRequests && <RouteCharts name={name} current={traffic} />}
       {hasRequests && <LiveRequests {...tap} />}
@@ -103,7 +121,8 @@ function RouteProblems({
     <>
       {ShadowedBy && (
         <Notice tone="warn" title="This route is shadowed.">
-          Route <RouterLink to={ShadowedBy} /> comes first, and gets its requests
+          Route <RouterLink to={ShadowedBy} /> comes first with priority {ShadowedBy.Priority}, and
+          gets its requests
           {ShadowedBy.IsPartial && ' for some of its hosts'}. Give this route a higher priority, or
           narrow the other rule.
         </Notice>
@@ -126,6 +145,20 @@ function RouteProblems({
         </Notice>
       )}
     </>
+  )
+}
+
+function LatestFailure(request: TappedRequest): JSX.Element {
+  const { Middleware, Task, Status, Reason } = request
+  const title = hasFailedInMiddleware(request)
+    ? `Middleware ${Middleware} fails.`
+    : 'Clients get errors.'
+  return (
+    <Notice tone="bad" title={title}>
+      The latest failed request had status {Status}
+      {Task && ` at ${Task}`}
+      {Reason && `: ${Reason}`}.
+    </Notice>
   )
 }
 

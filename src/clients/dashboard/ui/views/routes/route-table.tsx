@@ -1,10 +1,14 @@
 // The table of routes, and the parts of it that a route's page shows too.
-import type { JSX } from 'preact'
+import type { ComponentChildren, JSX } from 'preact'
 import type { ApiRouter } from '#model/responses/extensions.ts'
-import { formatLatency, formatNumber } from '../../logic/format.ts'
+import type { RouteStats } from '#model/stats/stats-api.ts'
+import { countOf, formatLatency, formatNumber } from '../../logic/format.ts'
+import { isProblem } from '../../logic/health.ts'
+import { slowMs } from '../../logic/latency.ts'
 import { routeLink } from '../../logic/links.ts'
 import { routeHref } from '../../logic/location.ts'
 import { healthOfRoute, isUnguarded, type RouteRow } from '../../logic/routes/route-list.ts'
+import { describeErrors } from '../../logic/traffic.ts'
 import { servicesById, stats } from '../../store.ts'
 import { Guards, Health, Sparkline, Table, type TableColumn } from '../elements.tsx'
 import { ErrorRate, ServiceLink } from '../service-table.tsx'
@@ -60,20 +64,28 @@ export function RouterGuards({ router }: { router: ApiRouter }): JSX.Element {
   return <span class="note">{isUnguarded(router) ? 'no guard' : '–'}</span>
 }
 
-function RouteState({ router: { ShadowedBy, Problems }, health }: RouteRow): JSX.Element {
-  const problem = Problems.at(-1)
-  const note = ShadowedBy ? (
-    <>
-      by <RouterLink to={ShadowedBy} />
-    </>
-  ) : (
-    problem && (
-      <span class="clamped" title={problem}>
-        {problem}
-      </span>
+/** Returns the detail behind a route's state, or null if nothing is wrong. */
+export function causeOfState({ router, traffic, health }: RouteRow): ComponentChildren {
+  if (router.ShadowedBy) {
+    return (
+      <>
+        by <RouterLink to={router.ShadowedBy} />
+      </>
     )
-  )
-  return <Health of={health} note={note} />
+  }
+  const text = router.Problems.at(-1) ?? (traffic && isProblem(health) && describeTrouble(traffic))
+  return text ? (
+    <span class="clamped" title={text}>
+      {text}
+    </span>
+  ) : null
+}
+
+function describeTrouble({ Outliers, Serving, Recent, P95Ms }: RouteStats): string {
+  if (Serving === 'unanswered') return `${countOf(Recent.Statuses.None, 'client')} in 5 min`
+  if (Serving === 'failing' || Serving === 'degraded') return describeErrors(Recent).note
+  if (Outliers) return Outliers.map(({ Name }) => Name).join(', ')
+  return (P95Ms ?? 0) >= slowMs ? `p95 ${formatLatency(P95Ms)}` : ''
 }
 
 const columns: TableColumn<RouteRow>[] = [
@@ -95,7 +107,11 @@ const columns: TableColumn<RouteRow>[] = [
       </>
     ),
   },
-  { title: 'State', class: 'wrap', cell: (row) => <RouteState {...row} /> },
+  {
+    title: 'State',
+    class: 'wrap',
+    cell: (row) => <Health of={row.health} note={causeOfState(row)} />,
+  },
   { title: 'Guards', class: 'wrap wide', cell: ({ router }) => <RouterGuards router={router} /> },
   {
     title: 'Declared by',
