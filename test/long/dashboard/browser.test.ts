@@ -151,23 +151,6 @@ test('axe-core finds no violation on any page, in either theme', async () => {
   assert.equal(backgrounds.size, 2)
 })
 
-test('a failing receiver is a notice, and the doctor page has the alerts', async () => {
-  await showPage(page, '#/', 'Cluster')
-  await page.getByText('Receiver dead gets no notifications').waitFor()
-  await showPage(page, '#/doctor', 'Doctor')
-  await page.getByRole('group', { name: 'Receivers' }).getByText('ECONNREFUSED').waitFor()
-  await page.getByRole('group', { name: 'Alerts' }).getByText('waiting cannot be placed').waitFor()
-})
-
-test("the doctor's tab counts its findings, which link to their services", async () => {
-  await page
-    .getByRole('navigation')
-    .getByRole('link', { name: /^Doctor ?\d+$/ })
-    .click()
-  await page.getByRole('link', { name: 'Service waiting' }).first().click()
-  await page.getByText('1 task pending').waitFor()
-})
-
 test('the doctor page has the settings that are not defaults', async () => {
   await showPage(page, '#/doctor', 'Doctor')
   const settings = page.getByRole('group', { name: 'Settings' })
@@ -316,6 +299,26 @@ test('a reader has no buttons and cannot write, and a used address signs in no b
   await second.goto(remote.address())
   await second.getByRole('heading', { name: 'Cluster' }).waitFor()
   await second.context().close()
+})
+
+// This test comes late, because the alert takes over a minute to start.
+test('a failing receiver is a notice, and the doctor page has the alerts', async () => {
+  await showPage(page, '#/', 'Cluster')
+  await page.getByText('Receiver dead gets no notifications').waitFor()
+  await showPage(page, '#/doctor', 'Doctor')
+  await page.getByRole('group', { name: 'Receivers' }).getByText('ECONNREFUSED').waitFor()
+  await page.getByRole('group', { name: 'Alerts' }).getByText('waiting cannot be placed').waitFor()
+})
+
+test("the doctor's tab counts its findings, which link to their services", async () => {
+  // The doctor's page renews its report when it opens.
+  await showPage(page, '#/', 'Cluster')
+  await page
+    .getByRole('navigation')
+    .getByRole('link', { name: /^Doctor ?\d+$/ })
+    .click()
+  await page.getByRole('link', { name: 'Service waiting' }).first().click()
+  await page.getByText('1 task pending').waitFor()
 })
 
 test('the page reconnects after the manager has restarted', async () => {
