@@ -5,7 +5,8 @@ import { Agent } from 'node:http'
 import { connect } from 'node:net'
 import { HttpCounters } from '#ingress/stats/counters.ts'
 import { emptyCallRecord, type RecordedCall } from '#model/calls/call-record.ts'
-import { namespaceLabel, serviceByName } from '#model/service.ts'
+import type { TaskRecord } from '#model/observed.ts'
+import { namespaceLabel, serviceByName, servicesOf } from '#model/service.ts'
 import { tasksOfService } from '#model/task.ts'
 import { RouteDeriver } from '#node/routing/derive-routes.ts'
 import { TrafficRecorder } from '#node/usage/traffic-recorder.ts'
@@ -109,6 +110,20 @@ const samples = Object.entries(stacks).flatMap(([stack, services]) =>
 )
 type Sample = (typeof samples)[number]
 
+const readyTask: Omit<TaskRecord, 'service'> = {
+  generation: 1,
+  state: 'running',
+  at: new Date().toISOString(),
+  message: 'started',
+  err: '',
+  containerId: '',
+  exitCode: null,
+  pid: 1,
+  serving: true,
+  draining: false,
+  targets: { 80: '127.0.0.1:80' },
+}
+
 /** The API of three nodes, which all report the same figures. */
 export interface SampleCluster extends ApiServer {
   /** Creates the services of these stacks, by default of all. `shop_db` refuses `blog_web`. */
@@ -144,6 +159,14 @@ export async function startSampleCluster(): Promise<SampleCluster> {
     for (const sample of samples) {
       const isNew = serviceByName(view().catalog, sample.name) === undefined
       if (isNew && stackNames.includes(sample.stack)) await post('/services/create', specOf(sample))
+    }
+
+    const { catalog } = view()
+    for (const { id: service } of servicesOf(catalog)) {
+      for (const { id, node } of tasksOfService(catalog, service)) {
+        if (node === null) continue
+        api.mesh.taskRecords.getOrInsert(node, new Map()).set(id, { ...readyTask, service })
+      }
     }
   }
 

@@ -20,6 +20,7 @@ import { nodesOf, type NodeView } from '#model/node.ts'
 import type {
   ClusterView,
   ContainerRecord,
+  TaskRecord,
   NodeContact,
   NodeRecord,
   VolumeRecord,
@@ -46,6 +47,7 @@ export class FakeMesh {
   /** Ports that the first node could not bind, with the reason. */
   readonly portConflicts: Record<string, string> = {}
   readonly volumes = new Map<NodeId, Map<string, VolumeRecord>>()
+  readonly taskRecords = new Map<NodeId, Map<string, TaskRecord>>()
   readonly listings = new Map<NodeId, ContainerListing>()
   readonly containers = new Map<NodeId, Map<string, ContainerRecord>>()
   /** What every node reports as `localSubnets`. */
@@ -89,7 +91,7 @@ export class FakeMesh {
     catalog: this.#catalog,
     observed: {
       members: this.#members,
-      tasks: new Map(),
+      tasks: this.taskRecords,
       containers: this.containers,
       listings: this.listings,
       volumes: this.volumes,
