@@ -8,6 +8,9 @@ import { stackFile, type StackName } from './stacks.ts'
 /** After this time, the operator presses Ctrl-C. */
 const commandTimeoutMs = 120_000
 const maxInsistMs = 300_000
+const maxAttempts = 4
+const retryDelayMs = 3000
+const unreachableCode = 5
 
 interface CommandSettings {
   /** The values that the command sets; see `Intent`. */
@@ -36,11 +39,20 @@ export class SoakOperator {
     this.note = note
   }
 
-  /** Runs a meshctl command, whose words have no spaces. Returns whether it has succeeded. */
-  async run(command: string, settings?: CommandSettings): Promise<boolean> {
-    return (await this.output(command, settings)).code === 0
+  /**
+   * Runs a meshctl command, and returns whether it has succeeded. Unless the node is given, a command
+   * that finds no daemon or no quorum is repeated. Otherwise faults would cancel most actions.
+   */
+  async run(command: string, settings: CommandSettings = {}): Promise<boolean> {
+    for (let attempt = 1; ; attempt++) {
+      const { code } = await this.output(command, settings)
+      const mayRepeat = settings.on === undefined && attempt < maxAttempts
+      if (code !== unreachableCode || !mayRepeat) return code === 0
+      await sleep(retryDelayMs)
+    }
   }
 
+  /** Runs a meshctl command once. Its words have no spaces. */
   async output(command: string, settings: CommandSettings = {}): Promise<MeshctlResult> {
     const { sets = {}, on = await this.findManager(), input = '' } = settings
     const env = {
@@ -77,7 +89,7 @@ export class SoakOperator {
     while (!(await attempt())) {
       if (this.history.stuckCommands.length > 0) return
       if (Date.now() > deadlineMs) return void this.history.stuckCommands.push(command)
-      await sleep(3000)
+      await sleep(retryDelayMs)
     }
   }
 
