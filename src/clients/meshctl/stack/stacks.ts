@@ -132,25 +132,7 @@ async function removeStack(
   timeoutMs: number | null,
 ): Promise<void> {
   const { client, io } = session
-  const filters = filterFor(stack)
-  const [services, networks, ...data] = await Promise.all([
-    client.services(filters),
-    client.call('GET /networks', { query: { filters } }),
-    ...dataKinds.map(async (kind) =>
-      (await client.call(`GET /${kind}s`, { query: { filters } })).map(({ ID, Spec }) => ({
-        what: `${kind} ${Spec.Name}`,
-        remove: () => client.call(`DELETE /${kind}s/{}`, ID),
-      })),
-    ),
-  ])
-  const others = [
-    ...data.flat(),
-    ...networks.map(({ Id, Name }) => ({
-      what: `network ${Name}`,
-      remove: () => client.call('DELETE /networks/{}', Id),
-    })),
-  ]
-  if (services.length + others.length === 0) throw noSuchStack(stack)
+  const services = await client.services(filterFor(stack))
 
   // The services go first, because they use the other objects.
   for (const { ID, Spec } of services) {
@@ -161,10 +143,34 @@ async function removeStack(
     await waitForTasks(session, stack, services, timeoutMs)
   }
 
+  // Listed only now, because a secret that was rotated during the wait has a new id.
+  const others = await listOtherObjects(session, stack)
+  if (services.length + others.length === 0) throw noSuchStack(stack)
   await forEachItem(others, session, async ({ what, remove }) => {
     await remove()
     io.out(`removed ${what}\n`)
   })
+}
+
+/** Lists the secrets, configs and networks of a stack, each with the call that removes it. */
+async function listOtherObjects({ client }: Session, stack: string) {
+  const query = { filters: filterFor(stack) }
+  const [networks, ...data] = await Promise.all([
+    client.call('GET /networks', { query }),
+    ...dataKinds.map(async (kind) =>
+      (await client.call(`GET /${kind}s`, { query })).map(({ ID, Spec }) => ({
+        what: `${kind} ${Spec.Name}`,
+        remove: () => client.call(`DELETE /${kind}s/{}`, ID),
+      })),
+    ),
+  ])
+  return [
+    ...data.flat(),
+    ...networks.map(({ Id, Name }) => ({
+      what: `network ${Name}`,
+      remove: () => client.call('DELETE /networks/{}', Id),
+    })),
+  ]
 }
 
 const pollMs = 100

@@ -7,12 +7,13 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { listObjects } from '#api/server/lookup.ts'
 import type { ApiService, ApiTask } from '#model/responses/objects.ts'
+import { MeshClient } from '#clients/api-client/mesh-client.ts'
 import { describeLastState, stateOf } from '#clients/meshctl/stack/service-state.ts'
 import type { Service } from '#model/docker.ts'
 import { isSameContainer } from '#model/task-spec.ts'
 import { normalizeImage } from '#model/formats/image-reference.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
-import { meshctl, type FakeIoOptions } from '#test/support/fakes/fake-io.ts'
+import { meshctl, type FakeIoOptions, type MeshctlResult } from '#test/support/fakes/fake-io.ts'
 
 const deploy = (
   server: ApiServer,
@@ -195,6 +196,24 @@ test('a service that is not placed times out, and holds back only those that nee
 
 const config = (input: string, ...flags: string[]) =>
   meshctl('/none', ['stack', 'config', '-c', '-', ...flags, 's'], { input })
+
+test('stack rm removes a secret that is rotated while the services go', async (t) => {
+  await using server = await startApi()
+  await deploy(server, 'services: {a: {image: i, secrets: [p]}}\nsecrets: {p: {content: one}}')
+  const call = Reflect.get(MeshClient.prototype, 'call') as (...args: unknown[]) => unknown
+  const rotate = ['secret', 'rotate', '--detach', 's_p', '-']
+  let rotation = null as MeshctlResult | null
+  t.mock.method(MeshClient.prototype, 'call', async function (this: unknown, ...args: unknown[]) {
+    const isRemoval = args[0] === 'DELETE /services/{}'
+    if (isRemoval) rotation = await meshctl(server.socketPath, rotate, { input: 'two' })
+    return call.apply(this, args)
+  })
+
+  const { code, err } = await meshctl(server.socketPath, ['stack', 'rm', 's'])
+  assert.equal(rotation?.code, 0)
+  assert.equal(code, 0, err)
+  assert.deepEqual((await server.call('GET', '/secrets')).json, [])
+})
 
 test('a deployment does not overwrite a secret that is not part of the stack', async () => {
   await using server = await startApi()
