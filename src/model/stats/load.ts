@@ -108,8 +108,9 @@ export function latencyOf(share: number, load: Load, bounds: readonly number[]):
   for (const [at, upper] of bounds.entries()) {
     const count = buckets[at] ?? 0
     const lower = bounds[at - 1] ?? 0
-    if (count >= rank)
+    if (count >= rank) {
       return rounded(lower + (upper - lower) * (middle + spread * (rank / count - 0.5)))
+    }
     rank -= count
   }
   return bounds.at(-1) ?? null

@@ -154,8 +154,9 @@ function pair(values: readonly string[]): [string, string] {
 }
 
 function fieldName(name: string): string {
-  if (!isToken(name))
+  if (!isToken(name)) {
     throw new RuleError(`${name} is not a header name`, 'a header name is invalid')
+  }
   return name.toLowerCase()
 }
 
@@ -186,7 +187,8 @@ function expand(template: string, anyValue: string): string {
     else if (char !== '{') pattern += char.replace(/[\\.+*?()|[\]^$]/, '\\$&')
     if (char === '{') depth++
   }
-  if (depth !== 0)
+  if (depth !== 0) {
     throw new RuleError(`${template} has unbalanced braces`, 'a value has unbalanced braces')
+  }
   return pattern
 }
