@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { randomUUID } from 'node:crypto'
-import { globSync, mkdirSync, readFileSync, renameSync, rmSync } from 'node:fs'
+import { existsSync, globSync, mkdirSync, readFileSync, renameSync, rmSync } from 'node:fs'
 import { symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { orNull } from '#mesh/base/mesh-error.ts'
@@ -95,9 +95,14 @@ export class SoakMachine implements AsyncDisposable {
     await engine.createNamespaces()
     writeFileSync(join(dir, 'boot-id'), `${randomUUID()}\n`)
     await this.run('mount', '--bind', join(dir, 'boot-id'), '/proc/sys/kernel/random/boot_id')
-    await this.run('mount', '--bind', join(dir, 'volumes'), engine.volumeDir(''))
     await this.run('mount', '-t', 'tmpfs', 'tmpfs', join(dir, 'secrets'))
+
+    // Unless its data root is a shared mount, dockerd binds it onto itself and hides the mounts below.
+    const dataRoot = join(dir, 'engine/data')
+    await this.run('mount', '--bind', '--make-shared', dataRoot, dataRoot)
+    await this.run('mount', '--bind', join(dir, 'volumes'), engine.volumeDir(''))
     await engine.restart()
+    assert.ok(existsSync(join(dir, 'volumes/metadata.db')), 'the volumes are not on the disk')
 
     const environment = ['env', `TMPDIR=${join(dir, 'tmp')}`, ...this.#environment]
     this.#prefix.splice(0, Infinity, ...engine.prefix, ...environment)
