@@ -105,6 +105,7 @@ test('each check finds its planted bug', { skip: soakUnavailable() ?? false }, a
   for (const [check, { plant, expected }] of Object.entries(damages)) {
     await t.test(check, async () => {
       await using repairs = new AsyncDisposableStack()
+      repairs.defer(() => rounds.clients.stop())
       const reasons = async (): Promise<string> => {
         const violations = [...(await rounds.missedGoals(true)), ...(await rounds.end())]
         return violations.flatMap((it) => (it.check === check ? it.text : [])).join('\n')
