@@ -275,9 +275,13 @@ export const actions: Readonly<Record<string, SoakAction>> = {
 
 /** Removes a node in the steps of `docs/operations.md`, and joins its machine again. */
 async function rejoin(operator: SoakOperator, node: MachineName): Promise<void> {
-  const id = (await operator.membership(node))?.NodeID
+  let id = ''
+  await operator.insist(`info on ${node}`, async () => {
+    id = (await operator.membership(node))?.NodeID ?? ''
+    return id !== ''
+  })
   const sets = { ...anyHome, [`role ${node}`]: null }
-  if (!id || !(await operator.run(`node update --availability drain ${id}`, { sets }))) return
+  if (!(await operator.run(`node update --availability drain ${id}`, { sets }))) return
 
   await operator.insist(`swarm leave on ${node}`, async () => {
     if ((await operator.membership(node))?.LocalNodeState === 'inactive') return true
