@@ -17,6 +17,12 @@ interface EdgeBindingsDeps extends WhileLeaderDeps {
 /** When the controller runs. The minimum interval bounds the writes that a node's containers can cause. */
 const spec = { kinds: ['edge', 'service'], resyncMs: 300_000, minIntervalMs: 500 }
 
+/**
+ * The shortest timeout that resolv.conf(5) can set. Only its duration marks a lookup as timed out:
+ * `EAI_AGAIN` also results when systemd-resolved refuses a name without a dot.
+ */
+const minLookupTimeoutMs = 1000
+
 /** While this node leads, it records which owner each name of the edge leads to. */
 export function recordBindings(deps: EdgeBindingsDeps): Disposable {
   return followEdge('bindings', deps, () => bindingChangesOf(deps.view(), deps.clock.nowMs()))
@@ -24,15 +30,15 @@ export function recordBindings(deps: EdgeBindingsDeps): Disposable {
 
 /**
  * While this node leads, it looks up the file's vacant names. It is a controller of its own, so that a slow
- * name server delays no binding.
+ * name server delays no binding. A name whose lookup times out stays vacant until a later pass.
  *
- * @param lookUp - Rejects if a host has no address.
+ * @param lookUp - Rejects if it finds no address.
  */
 export function checkVacantNames(
   deps: EdgeBindingsDeps,
   lookUp: (host: string) => Promise<unknown>,
 ): Disposable {
-  const { node, view } = deps
+  const { node, view, clock } = deps
   return followEdge('vacant-names', deps, async () => {
     const edge = servedEdgeOf(view())
     const names = edge ? vacantNamesOf(edge) : []
@@ -42,8 +48,15 @@ export function checkVacantNames(
     // One at a time, because a lookup holds a thread of the pool that also writes the Raft log.
     const hasAddress = new Map<string, boolean>()
     for (const name of names) {
-      const [{ status }] = await Promise.allSettled([lookUp(name)])
-      hasAddress.set(name, status === 'fulfilled')
+      const startedAtMs = clock.monotonicMs()
+      try {
+        await lookUp(name)
+        hasAddress.set(name, true)
+      } catch (error) {
+        const isNotFound = (error as NodeJS.ErrnoException).code === 'ENOTFOUND'
+        const isRefused = clock.monotonicMs() - startedAtMs < minLookupTimeoutMs
+        if (isNotFound || isRefused) hasAddress.set(name, false)
+      }
     }
     return vacancyChangesOf(view(), hasAddress)
   })
