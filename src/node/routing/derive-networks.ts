@@ -119,7 +119,7 @@ export class NetworkDeriver {
     this.#hasOverlays = hasOverlays
 
     let hasChanged = changes === null
-    const affected = changes === null ? this.#reset(view) : this.#affected(view, changes)
+    const affected = changes === null ? this.#reset(input) : this.#affected(input, changes)
     for (const id of affected) {
       const before = this.#derived.get(id)
       const after = hasOverlays ? this.#deriveNetwork(input, id, changes) : undefined
@@ -139,13 +139,15 @@ export class NetworkDeriver {
    * Rebuilds the index of which tasks and services are on which network, and returns the ids of all
    * networks.
    */
-  #reset({ catalog }: ClusterView): Set<string> {
+  #reset({ view: { catalog }, self }: RouteInput): Set<string> {
     this.#tasks.clear()
     this.#services.clear()
     this.#names.clear()
     const ids = networksOf(catalog).map(({ id }) => id)
     if (this.#hasOverlays) {
-      for (const { id } of catalog.list('task')) this.#tasks.set(id, networksOfTask(catalog, id))
+      for (const { id } of catalog.list('task')) {
+        this.#tasks.set(id, networksOfTask(catalog, id, self))
+      }
       for (const { id } of catalog.list('service')) {
         this.#services.set(id, networksOfService(catalog, id))
       }
@@ -154,20 +156,20 @@ export class NetworkDeriver {
   }
 
   /** Returns the ids of the networks to recompute. It adds the tasks of changed nodes to `changes`. */
-  #affected({ catalog }: ClusterView, changes: InputChanges): Set<string> {
+  #affected({ view: { catalog }, self }: RouteInput, changes: InputChanges): Set<string> {
     const ids = new Set(changes.networks)
     if (!this.#hasOverlays) return ids
     for (const node of changes.nodes) {
       for (const { id } of catalog.lookup(tasksByNode, node)) changes.tasks.add(id)
     }
     for (const task of changes.tasks) {
-      for (const id of this.#tasks.set(task, networksOfTask(catalog, task))) ids.add(id)
+      for (const id of this.#tasks.set(task, networksOfTask(catalog, task, self))) ids.add(id)
     }
     for (const service of changes.services) {
       for (const id of this.#services.set(service, networksOfService(catalog, service))) ids.add(id)
       // Its old tasks may be on a network that it has left.
       for (const task of catalog.lookup(tasksByService, service)) {
-        for (const id of networksOfTask(catalog, task.id)) ids.add(id)
+        for (const id of networksOfTask(catalog, task.id, self)) ids.add(id)
       }
     }
     if (this.#updateNames(catalog, changes.services)) {
@@ -257,8 +259,14 @@ class NetworkMembers {
   }
 }
 
-function networksOfTask(catalog: CatalogReader, id: string): string[] {
+/** Whether the leader has released a task's addresses while its node was lost. Its container may still run. */
+const isAbandoned = (task: TaskView): boolean =>
+  task.body.Addresses === undefined && !task.isRunnable && !task.hasEnded
+
+function networksOfTask(catalog: CatalogReader, id: string, self: NodeId): readonly string[] {
   const { NodeID, Addresses } = getBody(catalog, 'task', id) ?? {}
+  const local = NodeID === self ? taskById(catalog, id) : undefined
+  if (local && isAbandoned(local)) return local.spec.overlayIds
   if (NodeID === undefined || Addresses === undefined) return []
   // A process has no interface on the network, so nothing would respond at its address.
   if (nodeById(catalog, NodeID)?.runtime === 'process') return []
@@ -355,7 +363,13 @@ function deriveNetwork(
   const newest = attachmentsOn(id, members.tasks).reverse()
   const endpointsOf = (isEnded: boolean): NetworkEndpoint[] =>
     newest.filter(({ task }) => task.hasEnded === isEnded).map(members.endpointOf)
-  return withContainers({ ...settings, endpoints: endpointsOf(false) }, endpointsOf(true), context)
+  // Without its endpoint, an abandoned task of this node would lose its guard before it stops.
+  const abandoned = members.tasks.filter(isAbandoned).flatMap((task): NetworkEndpoint[] => {
+    const last = context.previous.get(task.id)
+    return last === undefined ? [] : [{ ...last, state: 'down' }]
+  })
+  const ended = [...abandoned, ...endpointsOf(true)]
+  return withContainers({ ...settings, endpoints: endpointsOf(false) }, ended, context)
 }
 
 /** Derives what the services of a network accept. A task that outlives its service keeps its guard. */

@@ -104,7 +104,7 @@ export async function waitForPorts(
  * or for `timeoutMs`. The timeout does not cut the wait for other nodes short. While no other task
  * is ready, the wait is an outage, so idle connections count only with `waitsForIdle`.
  *
- * It returns at once if the task listens on nothing, or if its service was removed.
+ * It returns at once if the task listens on nothing or is down, or if its service was removed.
  */
 export async function drainTask(
   task: ObservedTask,
@@ -116,6 +116,7 @@ export async function drainTask(
     task
       .attachments()
       .filter(({ network }) => network.services.some(({ id }) => id === task.serviceId))
+      .filter(({ network }) => !isDown(task, network))
   const first = await task.sockets()
   if (first?.ports.length === 0) return
 
@@ -144,6 +145,10 @@ export async function drainTask(
     await sleep(clock, socketPollMs)
   }
 }
+
+/** Whether a task's endpoint is down, as after its replacement on a lost node. No node confirms such a task. */
+const isDown = (task: ObservedTask, { endpoints }: OverlayNetwork): boolean =>
+  endpoints.some(({ id, state }) => id === task.id && state === 'down')
 
 /** Whether another task of the same service is ready on a network. */
 const hasReadySibling = (task: ObservedTask, { endpoints }: OverlayNetwork): boolean =>

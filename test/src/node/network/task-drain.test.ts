@@ -93,6 +93,14 @@ const drains: readonly [name: string, seconds: number, fields: Partial<DrainFixt
     { isConfirmed: false, sockets: { ports: [], connections: [] } },
   ],
   [
+    'a task that is down waits for no connection',
+    0,
+    {
+      network: network({ endpoints: [endpoint(3, 'down')] }),
+      sockets: { ports: [80], connections: client(true) },
+    },
+  ],
+  [
     'an open connection holds it until the timeout',
     10,
     { sockets: { ports: [80], connections: client(true) } },

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { beforeEach, describe, test } from 'node:test'
 import { CatalogView } from '#mesh/catalog/catalog-view.ts'
 import { deleteChange, toJson } from '#model/catalog-object.ts'
+import { guardedTasksOf } from '#node/network/call-rules.ts'
 import { NetworkDeriver } from '#node/routing/derive-networks.ts'
 import { reduceCluster } from '#model/cluster/projection.ts'
 import { project } from '#model/kinds.ts'
@@ -401,4 +402,36 @@ test('a guard follows its names, and stays with a task whose service has left or
 
   cluster.apply([deleteChange('service', 'db', null)])
   assert.deepEqual([next()?.guards, next()?.endpoints[0]?.stack], [guards, 'shop'])
+})
+
+test('a task that was replaced while this node was lost keeps its guard until it ends', () => {
+  const Target = cluster.addNetwork('back', '10.0.2.0/24')
+  cluster.apply([deleteChange('service', 'api-id', null)])
+  cluster.addService('db', {
+    Labels: { 'mesh.allow': 'mon' },
+    TaskTemplate: { ContainerSpec: { Image: 'db' }, Networks: [{ Target }] },
+  })
+  cluster.converge()
+  const task = cluster.running[0] ?? assert.fail()
+  const self = task.node ?? assert.fail()
+  const name = self === n1 ? 'n1' : 'n2'
+  const deriver = new NetworkDeriver()
+  const guarded = () =>
+    deriver
+      .derive({ view: cluster.view, self, version: 1 })
+      .networks.flatMap(guardedTasksOf)
+      .filter(({ node }) => node === self)
+  const before = guarded()
+  assert.equal(before.length, 1)
+
+  cluster.setMember(name, 'dead')
+  cluster.pass()
+  cluster.advance(60_000)
+  cluster.converge()
+  assert.equal(cluster.task(task.id)?.body.Addresses, undefined)
+  cluster.setMember(name, 'alive')
+  assert.deepEqual(guarded(), before)
+
+  cluster.converge()
+  assert.deepEqual(guarded(), [])
 })
