@@ -54,7 +54,7 @@ class BackupLoop {
 
   async pass(signal: AbortSignal): Promise<void> {
     const { node, view, clock, random, derivePassword } = this.#deps
-    const { catalog } = view()
+    const { catalog, observed } = view()
     const transactions = [
       ...planGrants(catalog, derivePassword).map((change) => [change]),
       ...planBackups({
@@ -62,6 +62,7 @@ class BackupLoop {
         leader: node.self,
         nowMs: clock.nowMs(),
         recordOf: (from, key) => this.#records.get(recordId(from, key)),
+        hasRecordsOf: (from) => observed.nodes.has(from),
         newRunId: () => generateId(random),
       }),
     ]

@@ -27,6 +27,8 @@ export class BackupCluster {
   readonly mesh: FakeMesh
   /** By `NODE KEY`. */
   readonly records = new Map<string, RunRecord>()
+  /** False while the nodes' records have not reached the leader. */
+  hasRecords = true
   #runCount = 0
 
   /** @param nodes - The names of the nodes. Default: three. */
@@ -122,6 +124,7 @@ export class BackupCluster {
           leader: this.node(this.leader),
           nowMs: this.nowMs,
           recordOf: (node, key) => this.records.get(`${node} ${key}`),
+          hasRecordsOf: () => this.hasRecords,
           newRunId: () => `run${++this.#runCount}`,
         }),
       ]

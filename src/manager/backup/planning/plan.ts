@@ -54,6 +54,8 @@ export interface BackupPlanInput {
   readonly nowMs: number
   /** Looks up a node's gossiped record by its key. */
   readonly recordOf: (node: NodeId, key: string) => RunRecord | undefined
+  /** Whether a node's records have arrived. A leader that has just started may lack them. */
+  readonly hasRecordsOf: (node: NodeId) => boolean
   readonly newRunId: () => string
 }
 
@@ -467,16 +469,22 @@ function settleOrphans(subjects: readonly BackupSubject[], { catalog }: BackupPl
 
 /**
  * Sets and clears `IsHeldForBackup`, which keeps the tasks of a volume stopped. A volume is held
- * for exactly as long as the node of a current run asks for it.
+ * for exactly as long as the node of a current run asks for it. While that is not known, the hold
+ * stays as it is.
  */
 function updateHolds(input: BackupPlanInput): Change[] {
-  const requests = repositoriesOf(input.catalog).filter(
-    (body) => body.Run?.Action === 'backup' && recordOfRun(body, input)?.Result === 'needs-stop',
+  const running = repositoriesOf(input.catalog).filter(
+    ({ Run }) => Run?.Action === 'backup' && Run.Pruning === undefined,
   )
+  const requests = running.filter((body) => recordOfRun(body, input)?.Result === 'needs-stop')
+  const unreported = running.filter(({ Run }) => Run && !input.hasRecordsOf(Run.Node))
   const held = new Set(requests.map(({ Volume }) => Volume?.ID))
+  const unknown = new Set(unreported.map(({ Volume }) => Volume?.ID))
+
   return volumesOf(input.catalog).flatMap((volume) => {
     const { IsHeldForBackup = false, ...body } = volume.body
     if (IsHeldForBackup === held.has(volume.id)) return []
+    if (IsHeldForBackup && unknown.has(volume.id)) return []
     return updateVolume(volume, IsHeldForBackup ? body : { ...body, IsHeldForBackup: true })
   })
 }

@@ -192,6 +192,22 @@ describe('a run', () => {
     }
   })
 
+  test("keeps its hold under a leader that lacks its node's records, until the node is down", () => {
+    const cluster = started({ 'mesh.backup.method': 'stop' })
+    const isHeldWithoutRecords = (): boolean => {
+      cluster.records.clear()
+      cluster.hasRecords = false
+      cluster.settle()
+      cluster.hasRecords = true
+      return volumesOf(cluster.catalog).some(isHeld)
+    }
+    assert.ok(!isHeldWithoutRecords())
+    cluster.reportRun('data', { Result: 'needs-stop' })
+    assert.ok(isHeldWithoutRecords())
+    cluster.setNodeState(1, 'down')
+    assert.ok(!isHeldWithoutRecords())
+  })
+
   test('whose node is lost waits ten minutes for it, and then fails', () => {
     const cluster = started()
     cluster.setNodeState(1, 'down')
