@@ -17,7 +17,7 @@ import { needsNewTask } from './task-dirty.ts'
 import { createTask, removeTask, stopTask, vacateTask } from './task-lifecycle.ts'
 import { skipUnavailableSlots } from './unavailable-slots.ts'
 import { selectSlotsToReplace, type SlotInProgress } from './update-parallelism.ts'
-import { isUpdatePaused, isUpdating, slotProgress } from './update-progress.ts'
+import { isUpdating, slotProgress } from './update-progress.ts'
 import { advanceUpdate, isUpdateSuspended } from './update.ts'
 
 /** Scales a replicated service to its number of slots, and reconciles each slot to one task. */
@@ -42,10 +42,6 @@ export function reconcileReplicated(changeSet: ChangeSet, stored: ServiceView): 
   const after = advanceUpdate(changeSet, service, slots)
   // A rollback changed the spec, so the replica count and the dirty tasks must be determined again.
   if (after.specVersion !== service.specVersion) return reconcileReplicated(changeSet, after)
-  // A pause leaves the dirty tasks of drained nodes to the drain.
-  if (isUpdatePaused(after) && !isUpdatePaused(service)) {
-    return reconcileReplicated(changeSet, after)
-  }
   reconcileSlots(changeSet, after, slots)
 
   const isUpdate = isUpdateSuspended(changeSet, after)

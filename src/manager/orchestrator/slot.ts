@@ -7,18 +7,13 @@ import type { ChangeSet } from './change-set.ts'
 import { decideRestart, type RestartDecision } from './restart.ts'
 import { needsNewTask } from './task-dirty.ts'
 import { stopTask, type NewTaskOptions } from './task-lifecycle.ts'
-import {
-  awaitsFirstAttempt,
-  isUpdatePaused,
-  isUpdating,
-  type SlotTasks,
-} from './update-progress.ts'
+import { awaitsFirstAttempt, isUpdating, type SlotTasks } from './update-progress.ts'
 
 /** A slot of a replicated service, or a node of a global one, with its current and past tasks. */
 export interface Slot extends SlotTasks {
   /** 0 for a global service. */
   readonly number: number
-  /** The task on a node that is being drained, if any, unless an update replaces it. */
+  /** The task that is not dirty but runs on a node that is being drained, if any. */
   readonly draining: readonly TaskView[]
   /** Any further runnable tasks. They are stopped. */
   readonly surplus: readonly TaskView[]
@@ -40,11 +35,8 @@ export function buildSlot(
   const successor = mostAdvancedTask(current.filter((task) => !isDraining(task)))
   // Of the tasks that must be replaced, one keeps serving until then.
   const outgoing = mostAdvancedTask(runnable.filter((task) => isDirty(task) || isDraining(task)))
-  // As in Swarm, a drain does not wait for a paused update.
-  const isLeftToUpdate = (task: TaskView): boolean =>
-    isDirty(task) && !(isUpdatePaused(service) && isDraining(task))
-  const dirty = outgoing !== null && isLeftToUpdate(outgoing) ? [outgoing] : []
-  const draining = outgoing !== null && !isLeftToUpdate(outgoing) ? [outgoing] : []
+  const dirty = outgoing !== null && isDirty(outgoing) ? [outgoing] : []
+  const draining = outgoing !== null && !isDirty(outgoing) ? [outgoing] : []
   const surplus = runnable.filter((task) => task !== successor && task !== outgoing)
   return { number, tasks, dirty, draining, successor, surplus }
 }

@@ -449,26 +449,6 @@ test('a drain moves as many tasks at a time as the update parallelism allows', (
   assert.ok(cluster.running.every((task) => task.node !== idOf('n1')))
 })
 
-for (const Order of ['start-first', 'stop-first'] as const) {
-  test(`${Order}: a drain empties its node while an update is paused`, () => {
-    const cluster = running(3, { Order })
-    cluster.setImage('web', 'v2')
-    cluster.pass()
-    cluster.report(runnableOf(cluster, 'v2')[0] ?? assert.fail(), 'failed')
-    finish(cluster)
-    assert.deepEqual([state(cluster), runningOf(cluster, 'v1')], ['paused', 3])
-
-    cluster.setAvailability('n3', 'drain')
-    cluster.converge()
-    // The slot whose update has failed waits for its restart delay.
-    cluster.advance(10_000)
-    cluster.converge()
-    assert.ok(cluster.running.every((task) => task.node !== idOf('n3')))
-    assert.deepEqual([runningOf(cluster, 'v1'), runningOf(cluster, 'v2')], [2, 1])
-    assert.equal(state(cluster), 'paused')
-  })
-}
-
 test('a task whose node lost the label is rejected and replaced where it fits', () => {
   const cluster = running(1, {}, template({ Placement: { Constraints: ['node.labels.zone==a'] } }))
   const [waiting] = cluster.runnable
