@@ -131,7 +131,7 @@ export const actions: Readonly<Record<string, SoakAction>> = {
   'promote a canary': {
     run: commands(({ unique, detach }) => [
       `service update --detach --env-add VERSION=${unique} blog_api`,
-      `service promote ${detach} blog_api`,
+      `service promote --full ${detach} blog_api`,
     ]),
     inverse: (operator, draw) => rollBack(operator, { ...draw, service: 'blog_api' }),
   },
