@@ -24,6 +24,11 @@ export interface InterruptionDeps {
   readonly clock: Clock
 }
 
+/**
+ * The exit code that a starting engine records for a container whose process is gone, as after a
+ * power cut. The time of that exit is the engine's start, and so later than the boot.
+ */
+const lostExitCode = 255
 const closedSocketCodes = new Set(['ECONNREFUSED', 'ECONNRESET', 'ENOENT', 'EPIPE'])
 
 /**
@@ -39,7 +44,8 @@ export async function wasInterrupted(
   const { socketPath, calls, clock } = deps
   const finishedAtMs = Date.parse(container.State.FinishedAt)
   if (finishedAtMs < clock.nowMs() - uptime() * 1000) return true
-  if (container.Config.Labels[liveRestoreLabel] === 'true') {
+  const mayBeLost = container.State.ExitCode === lostExitCode
+  if (!mayBeLost && container.Config.Labels[liveRestoreLabel] === 'true') {
     const info = (await calls.run(() => calls.docker.info())) as { LiveRestoreEnabled?: boolean }
     // Such an engine leaves its containers running when it stops and when it starts.
     if (info.LiveRestoreEnabled === true) return false

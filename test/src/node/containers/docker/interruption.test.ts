@@ -71,6 +71,12 @@ const scenarios: readonly (readonly [string, Scenario, boolean])[] = [
   ['before this engine started', restarted, true],
   ['by the SIGTERM of a stopping engine', { ...restarted, exitCode: 143 }, true],
   ['in a power cut', { ...restarted, exitCode: 255 }, true],
+  ['in a power cut, with live-restore', { ...restarted, ...liveRestore, exitCode: 255 }, true],
+  [
+    'with 255 while an engine with live-restore ran',
+    { ...liveRestore, exitedMsAgo: 1_000, engineStartedMsAgo: 2_000, exitCode: 255 },
+    false,
+  ],
   ['before an engine without a bridge started', { ...restarted, engineStartedMsAgo: null }, true],
   ['while an engine with live-restore was down', { ...restarted, ...liveRestore }, false],
   ['in the restart that enabled live-restore', { ...restarted, hasLiveRestore: true }, true],
@@ -86,7 +92,7 @@ const scenarios: readonly (readonly [string, Scenario, boolean])[] = [
 for (const [name, scenario, expected] of scenarios) {
   test(`an exit ${name} is ${expected ? 'an interruption' : 'a completion'}`, async (t) => {
     const { engine } = await startStub(t, scenario)
-    assert.equal((await engine.inspect('c1'))?.isInterrupted, expected)
+    assert.equal((await engine.inspect('c1'))?.isInterrupted ?? false, expected)
   })
 }
 
