@@ -55,7 +55,7 @@ const benchmarks: Readonly<Record<BenchName, (options: BenchOptions) => ReturnTy
       ...options,
     }),
   traffic: (options) => measureTraffic({ rounds: 5, work: 100, ...options }),
-  tap: (options) => measureTap({ rounds: 11, seconds: 2, warmSeconds: 5, ...options }),
+  tap: (options) => measureTap({ rounds: 12, seconds: 3, warmSeconds: 5, ...options }),
   growth: (options) => measureGrowth({ rounds: 7, seconds: 1, warmSeconds: 5, ...options }),
   'open-loop': (options) => measureOpenLoop({ rounds: 7, seconds: 2, warmSeconds: 5, ...options }),
   'idle-connections': (options) => measureIdleConnections({ rounds: 7, ...options }),

@@ -59,8 +59,11 @@ export async function measureTap(options: TapBenchOptions): Promise<Result[]> {
       startEdge(ourCluster, roots.ours, backend, sandbox),
       startEdge(theirCluster, roots.theirs, backend, sandbox),
     ])
-    await costWithTap(ours, '', backend, warmSeconds)
-    await costOf(theirs, backend, warmSeconds)
+    // Each variant runs other code, which V8 must have compiled before it is measured.
+    for (const { query } of variants) {
+      await costWithTap(ours, query, backend, warmSeconds)
+      await costOf(theirs, backend, warmSeconds)
+    }
 
     for (let round = first; round < Math.min(rounds, first + roundsPerStart); round++) {
       printRound(round + 1, rounds)
