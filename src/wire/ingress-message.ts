@@ -20,7 +20,7 @@ import { heldAddressSchema } from './ingress-handover.ts'
 import { startupSettingsSchema } from './ingress-settings.ts'
 import { networkDeltaSchema, networkTableSchema, validItems } from './network-table-schema.ts'
 import { maxAccessTextLength } from './access-text.ts'
-import { tapPollSchema, tapReportSchema } from './tap.ts'
+import { tapPollSchema, tapReportSchema } from './tap-schema.ts'
 import { addressHolder } from './address-holder-schema.ts'
 
 /**

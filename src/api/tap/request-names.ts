@@ -9,7 +9,8 @@ import type { ClusterView } from '#model/observed.ts'
 import type { TappedRequest } from '#model/responses/tap.ts'
 import { serviceById } from '#model/service.ts'
 import { taskById } from '#model/task.ts'
-import { escapeTapText, type TapLine } from '#wire/tap.ts'
+import type { TapLine } from '#wire/tap.ts'
+import { escapeTapText } from '#wire/tap-limits.ts'
 import { routerOf } from '../edge/route-explanation.ts'
 
 /** A line, and the id of the node that has reported it. */

@@ -8,16 +8,9 @@ import { nodeById, nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { TapBatch } from '#model/responses/tap.ts'
 import type { MissingNode } from '#model/stats/stats-api.ts'
-import {
-  escapeTapText,
-  maxTapLines,
-  selectEarlier,
-  tapPollSchema,
-  tapReportSchema,
-  type TapFilter,
-  type TapPoll,
-  type TapReport,
-} from '#wire/tap.ts'
+import { selectEarlier, type TapFilter, type TapPoll, type TapReport } from '#wire/tap.ts'
+import { escapeTapText, maxTapLines } from '#wire/tap-limits.ts'
+import { tapPollSchema, tapReportSchema } from '#wire/tap-schema.ts'
 import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import { decode } from '../server/decode.ts'
 import type { NodeReports } from '../server/fan-out.ts'

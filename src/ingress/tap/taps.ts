@@ -2,13 +2,13 @@ import QuickLRU from 'quick-lru'
 import { ObjectPool } from '#platform/io/object-pool.ts'
 import {
   emptyTapReport,
-  maxEarlierPerKind,
   selectEarlier,
   type NotableKind,
   type TapLine,
   type TapPoll,
   type TapReport,
 } from '#wire/tap.ts'
+import { maxEarlierPerKind } from '#wire/tap-limits.ts'
 import type { DownstreamPeer } from '../http/message/forwarding.ts'
 import type { Upstream } from '../upstream/route-index.ts'
 import { RequestTrace } from './request-trace.ts'
