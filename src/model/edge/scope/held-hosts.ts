@@ -248,7 +248,8 @@ function isWeakened(
   if (fresh.length === 0) return false
   const isOwn = holders.includes(guard)
   const outranksHolder = holders.some((one) => takenBy(guard, one) !== 'none')
-  if (!isOwn && !outranksHolder && !inactive.some((one) => standsIn(guard, one))) return false
+  const guardsSite = isOwn || outranksHolder || inactive.some((one) => standsIn(guard, one))
+  if (!guardsSite) return false
   if (isOwn && losesCertificate(guard, site, successors)) return true
 
   const host = holders.flatMap((one) => termsFor(one, site))[0]?.host ?? null
@@ -258,12 +259,14 @@ function isWeakened(
   }
   const terms = termsOn(guard)
 
+  const isAnsweredByGuard = (route: RouteReach): boolean =>
+    !inactive.includes(guard) && inactive.includes(route) && standsIn(guard, route)
   // The containers have this route too, and the guard does not apply to it: a webhook beside a login.
   const isException = (route: RouteReach): boolean =>
     holders.some(
       (old) =>
         old !== guard &&
-        (inactive.includes(guard) || !inactive.includes(old) || !standsIn(guard, old)) &&
+        !isAnsweredByGuard(old) &&
         isSameStack(old.linked.service, guard.linked.service) &&
         takenBy(guard, old) === 'none' &&
         hasInputsOf(old, route) &&

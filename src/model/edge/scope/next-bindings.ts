@@ -165,9 +165,14 @@ function behindWideRoutes(
     ({ linked }) => ownerKeyOf(linked.service),
   )
   return routers.filter((linked) => {
-    const own = linked.isInactive && wide.get(ownerKeyOf(linked.service))
-    const route = own && reachOf({ ...linked, target: { kind: 'respond', status: 404 } }, settings)
-    return route && own.some((one) => (one.isGuarded || route.isGuarded) && standsIn(one, route))
+    const ownWideRoutes = wide.get(ownerKeyOf(linked.service))
+    if (!linked.isInactive || ownWideRoutes === undefined) return false
+
+    const ifServed = reachOf({ ...linked, target: { kind: 'respond', status: 404 } }, settings)
+    if (!ifServed) return false
+    return ownWideRoutes.some(
+      (one) => (one.isGuarded || ifServed.isGuarded) && standsIn(one, ifServed),
+    )
   })
 }
 
