@@ -301,7 +301,10 @@ function httpRoutes(linked: LinkedRouter, matcher: Matcher, settings: EdgeSettin
 /** Returns the names of the routes that an HTTP router yields, such as its redirect to HTTPS. */
 export function httpRouteNamesOf(linked: LinkedRouter, settings: EdgeSettings): string[] {
   const { matcher } = linked.router
-  return matcher === null ? [] : httpRoutes(linked, matcher, settings).map(({ name }) => name)
+  if (matcher === null) return []
+  return splitRefused(linked, matcher)
+    .flatMap((part) => httpRoutes(...part, settings))
+    .map(({ name }) => name)
 }
 
 const tlsOptionsOf = ({ tlsOptions }: LinkedRouter): { tlsOptions?: string } =>

@@ -6,6 +6,7 @@ import { accessStateOf } from '#model/access/access-state.ts'
 import { listWays } from '#model/access/list-ways.ts'
 import { withoutNames } from '#model/edge/scope/bindings.ts'
 import { defaultEdgeSettings } from '#model/edge/settings.ts'
+import { routeOwnersOf } from '#model/stats/route-owners.ts'
 import { idOf } from '#test/support/fakes/fake-cluster.ts'
 import { OwnedEdge, type ShortLabels } from '#test/support/owned-edge.ts'
 
@@ -150,6 +151,8 @@ test("the requests of an inactive guard reach no other owner's site", () => {
   site.deploy('', 'wiki', open('wiki'))
   site.run('', 'gate', guarded('gate', `Host(\`wiki.test\`) || ${admin}`))
   assert.deepEqual([site.get('shop.test'), site.get('shop.test/admin')], ['shop-web', '404'])
+  const refusal = site.edge.routes.http.find(({ name }) => name.endsWith('@refused'))
+  assert.ok(routeOwnersOf(site.edge).has(refusal?.name ?? ''), 'the refusals count to a router')
 })
 
 const shop = (): OwnedEdge =>
