@@ -75,8 +75,9 @@ class SoakRun {
     const violations = await rounds.run(plan)
     this.#elapsedMs += Date.now() - startMs
 
-    const { exchanges, writes } = rounds.operator.history
+    const { exchanges, writes, commands } = rounds.operator.history
     for (const { name } of [...plan.actions, ...plan.faults]) this.#count(name, 1)
+    for (const { name, code } of commands) this.#count(`exit ${code} of ${name}`, 1)
     this.#count('actions', plan.actions.length)
     this.#count('inverses', plan.actions.filter((it) => it.inverseAfterMs !== null).length)
     this.#count('faults', plan.faults.length)

@@ -1,5 +1,6 @@
 // What the operator of the soak test does. A new feature adds a row.
 import { join } from 'node:path'
+import type { VolumeReport } from '#model/volumes/report.ts'
 import { projectMachine, roles, type MachineName } from './cluster.ts'
 import type { SoakOperator } from './operator.ts'
 import { floatingAddress, image, pushedImage, servicesOf } from './stacks.ts'
@@ -29,14 +30,38 @@ export interface SoakAction {
   /** The services and nodes whose requests may fail. */
   readonly interrupts?: (draw: ActionDraw) => readonly string[]
   readonly restartsProcesses?: true
+  readonly changesRoles?: true
 }
 
 const anyHome = { 'home shop_data': null, 'home blog_data': null }
 
-/** An update of `blog` rolls back if a fault ends its task, so its version can be any. */
-const versionOf = (service: string, version: string | null) => ({
-  [`version ${service}`]: service.startsWith('blog') ? null : version,
-})
+type ServiceValues = Partial<Record<'version' | 'replicas' | 'state' | 'secret', string | null>>
+
+/** Returns the intents for services. `blog` rolls back if a fault ends a task, so its values can be any. */
+const valuesOf = (services: readonly string[], values: ServiceValues) =>
+  Object.fromEntries(
+    services.flatMap((service) =>
+      Object.entries(values).map(
+        ([key, value]) => [`${key} ${service}`, service.startsWith('blog') ? null : value] as const,
+      ),
+    ),
+  )
+
+const versionOf = (service: string, version: string) => valuesOf([service], { version })
+
+const setStackState =
+  (verb: string, state: string): ActionStep =>
+  (operator, { stack, detach }) =>
+    operator.run(`stack ${verb} ${detach} ${stack}`, {
+      sets: valuesOf(servicesOf(stack), { state }),
+    })
+
+const setDatabaseState =
+  (verb: string, state: string): ActionStep =>
+  (operator, { stack, detach }) =>
+    operator.run(`service ${verb} ${detach} ${stack}_db`, {
+      sets: valuesOf([`${stack}_db`], { state }),
+    })
 
 const setAvailability =
   (value: string): ActionStep =>
@@ -54,18 +79,24 @@ const scaleTo =
   (replicas: number): ActionStep =>
   (operator, { stack, detach }) =>
     operator.run(`service scale ${detach} ${stack}_web=${replicas}`, {
-      sets: { [`replicas ${stack}_web`]: stack === 'blog' ? null : String(replicas) },
+      sets: valuesOf([`${stack}_web`], { replicas: String(replicas) }),
     })
 
 const rollBack: ActionStep = (operator, { service, detach }) =>
   operator.run(`service rollback ${detach} ${service}`, {
-    sets: { ...versionOf(service, null), [`replicas ${service}`]: null },
+    sets: valuesOf([service], { version: null, replicas: null, state: null, secret: null }),
   })
 
 const moveVolume: ActionStep = (operator, { stack, node, detach }) =>
   operator.run(`volume move ${detach} ${stack}_data ${node}`, {
     sets: { [`home ${stack}_data`]: node },
   })
+
+/** Returns the home of the drawn stack's volume, or the empty string if no manager answers. */
+async function findHome(operator: SoakOperator, { stack }: ActionDraw): Promise<string> {
+  const { out } = await operator.output(`volume inspect --format {{.Home}} ${stack}_data`)
+  return out.trim()
+}
 
 const deployPreview: ActionStep = (operator, { unique, detach }) =>
   operator.run(`${operator.deployCommand('preview', unique)} ${detach}`, {
@@ -91,10 +122,12 @@ export const actions: Readonly<Record<string, SoakAction>> = {
     run: (operator, { stack, unique, detach }) =>
       operator.run(`${operator.deployCommand(stack, unique)} ${detach}`, {
         sets: {
-          ...Object.fromEntries(
-            servicesOf(stack).flatMap((service) => Object.entries(versionOf(service, unique))),
-          ),
-          [`replicas ${stack}_web`]: stack === 'blog' ? null : '2',
+          ...valuesOf(servicesOf(stack), {
+            version: unique,
+            secret: `${stack}-${unique}`,
+            state: null,
+          }),
+          ...valuesOf([`${stack}_web`], { replicas: '2' }),
         },
       }),
     inverse: rollBack,
@@ -110,12 +143,12 @@ export const actions: Readonly<Record<string, SoakAction>> = {
   },
   'stop a stack': {
     interrupts: ({ stack }) => servicesOf(stack),
-    run: commands(({ stack, detach }) => `stack stop ${detach} ${stack}`),
-    inverse: commands(({ stack, detach }) => `stack start ${detach} ${stack}`),
+    run: setStackState('stop', 'stopped'),
+    inverse: setStackState('start', 'started'),
   },
   'stop a database': {
-    run: commands(({ stack, detach }) => `service stop ${detach} ${stack}_db`),
-    inverse: commands(({ stack, detach }) => `service start ${detach} ${stack}_db`),
+    run: setDatabaseState('stop', 'stopped'),
+    inverse: setDatabaseState('start', 'started'),
   },
   'update a service': {
     weight: 3,
@@ -148,12 +181,17 @@ export const actions: Readonly<Record<string, SoakAction>> = {
     inverse: commands((it) => `service update ${it.detach} --network-rm spare ${it.service}`),
   },
   'isolate a network': {
-    run: commands(() => 'network isolate --force proxy'),
-    inverse: commands(() => 'network isolate --off proxy'),
+    run: (operator) =>
+      operator.run('network isolate --force proxy', { sets: { 'network proxy': '' } }),
+    inverse: (operator) =>
+      operator.run('network isolate --off proxy', { sets: { 'network proxy': 'open' } }),
   },
   'rotate a secret': {
     run: (operator, { stack, unique, detach }) =>
-      operator.run(`secret rotate ${detach} ${stack}_key -`, { input: `${stack}-${unique}\n` }),
+      operator.run(`secret rotate ${detach} ${stack}_key -`, {
+        input: `${stack}-${unique}\n`,
+        sets: valuesOf(servicesOf(stack), { secret: `${stack}-${unique}` }),
+      }),
   },
   'create a config': {
     run: (operator, { unique }) =>
@@ -170,13 +208,14 @@ export const actions: Readonly<Record<string, SoakAction>> = {
   'move a volume': {
     weight: 4,
     // Without the wait, success means that the move was accepted. It must then outlast the faults.
-    run: (operator, draw) => moveVolume(operator, { ...draw, detach: '--detach' }),
+    async run(operator, draw) {
+      const node = (await findHome(operator, draw)) === draw.node ? draw.otherNode : draw.node
+      await moveVolume(operator, { ...draw, node, detach: '--detach' })
+    },
     async inverse(operator, draw) {
-      // During the copy this cancels the move, and after it the volume moves on.
-      const name = `${draw.stack}_data`
-      const { out } = await operator.output(`volume inspect --format {{.Home}} ${name}`)
-      const home = out.trim() as MachineName
-      const node = home in roles && home !== draw.node ? home : draw.otherNode
+      // A move to the present home cancels the copy.
+      const home = await findHome(operator, draw)
+      const node = home in roles ? (home as MachineName) : draw.otherNode
       await moveVolume(operator, { ...draw, node })
     },
   },
@@ -186,16 +225,7 @@ export const actions: Readonly<Record<string, SoakAction>> = {
   'verify a backup': {
     run: commands(({ stack, detach }) => `backup verify ${detach} ${stack}_data`),
   },
-  'restore a backup': {
-    group: 'restore',
-    async run(operator) {
-      const restore = { service: 'blog_db', startMs: Date.now(), endMs: Infinity }
-      if (!(await operator.run('backup run blog_data'))) return
-      operator.history.restores.push(restore)
-      const isDone = await operator.run('volume restore --yes blog_data', { sets: anyHome })
-      if (isDone) restore.endMs = Date.now()
-    },
-  },
+  'restore a backup': { group: 'restore', run: restoreBlog },
 
   'drain a node': {
     weight: 3,
@@ -216,12 +246,14 @@ export const actions: Readonly<Record<string, SoakAction>> = {
   'change the role of a node': {
     weight: 3,
     group: 'role',
+    changesRoles: true,
     run: (operator, { node }) => setRole(operator, node, roles[node] !== 'manager'),
     inverse: (operator, { node }) => setRole(operator, node, roles[node] === 'manager'),
   },
   'leave and join again': {
     group: 'availability',
     restartsProcesses: true,
+    changesRoles: true,
     interrupts: (draw) => [leaverOf(draw)],
     run: (operator, draw) => rejoin(operator, leaverOf(draw)),
   },
@@ -273,6 +305,25 @@ export const actions: Readonly<Record<string, SoakAction>> = {
   },
 }
 
+/** Backs up a volume and restores it. Only a restore that may have taken place excuses lost writes. */
+async function restoreBlog(operator: SoakOperator): Promise<void> {
+  const startMs = Date.now()
+  if (!(await operator.run('backup run blog_data'))) return
+
+  const { code, err } = await operator.output('volume restore --yes blog_data', { sets: anyHome })
+  const conflict = 4
+  if (code === conflict || err.includes('its data is unchanged')) return
+
+  // The restore goes on after a command that has lost its daemon.
+  await operator.insist('the end of the restore', async () => {
+    const listed = await operator.output('volume inspect blog_data')
+    return (
+      listed.code === 0 && (JSON.parse(listed.out) as VolumeReport[]).every((it) => !it.Transfer)
+    )
+  })
+  operator.history.restores.push({ service: 'blog_db', startMs, endMs: Date.now() })
+}
+
 /** Removes a node in the steps of `docs/operations.md`, and joins its machine again. */
 async function rejoin(operator: SoakOperator, node: MachineName): Promise<void> {
   let id = ''
@@ -293,6 +344,18 @@ async function rejoin(operator: SoakOperator, node: MachineName): Promise<void> 
     return [0, notFound].includes((await operator.output(`node rm --force ${id}`)).code)
   })
   await operator.join(node)
+
+  // The new node has nothing that other actions have set for the former node.
+  const nowMs = Date.now()
+  for (const key of Object.keys(sets)) {
+    operator.history.intents.push({
+      key,
+      value: null,
+      startMs: nowMs,
+      endMs: nowMs + 1,
+      isAccepted: true,
+    })
+  }
 }
 
 /** Creates the cluster, and deploys all that runs at the start of a round. */

@@ -36,7 +36,7 @@ test('tasks that write in turns are two writers, and a late confirmation is not'
   ])
 })
 
-const intent = (value: string, startMs: number, isAccepted = true): Intent => ({
+const intent = (value: string | null, startMs: number, isAccepted = true): Intent => ({
   key: 'role',
   value,
   startMs,
@@ -46,7 +46,13 @@ const intent = (value: string, startMs: number, isAccepted = true): Intent => ({
 
 function mayEndAs(role: string, ...intents: Intent[]): boolean {
   const lists = { nodes: [], services: [], networkIds: [], machines: [], operations: [] }
-  const state: HealedState = { ...lists, exchanges: [], findings: [], values: { role } }
+  const state: HealedState = {
+    ...lists,
+    missing: [],
+    exchanges: [],
+    findings: [],
+    values: { role },
+  }
   return checkGoals(state, { ...emptyHistory(), intents }).length === 0
 }
 
@@ -55,6 +61,8 @@ test('the last accepted command stands, unless another overlaps it or has an unk
   assert.ok(!mayEndAs('a', intent('a', 0), intent('b', 20)))
   assert.ok(mayEndAs('a', intent('a', 0), intent('b', 5)))
   assert.ok(mayEndAs('a', intent('a', 0, false), intent('b', 20)))
+  assert.ok(mayEndAs('a', intent('b', 0), intent(null, 20)))
+  assert.ok(!mayEndAs('a', intent(null, 0), intent('b', 20)))
 })
 
 test('a leak and a replaced process are not level, but a warm-up and a peak are', () => {

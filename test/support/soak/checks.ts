@@ -1,5 +1,12 @@
 // The checks of the soak test. Each returns its violations as sentences.
-import type { ConfirmedWrite, HealedState, Intent, ProbeExchange, RoundHistory } from './history.ts'
+import type {
+  ConfirmedWrite,
+  HealedState,
+  Intent,
+  ProbeExchange,
+  RoundHistory,
+  SiteProbe,
+} from './history.ts'
 
 /** What must hold at all times. */
 export const invariants = {
@@ -43,6 +50,7 @@ export const invariants = {
 /** What must come to hold after the faults have ended, without any further command. */
 export const goals = {
   'the cluster converges': (state) => [
+    ...state.missing.map((name) => `${name} is missing`),
     ...state.nodes.flatMap(({ name, state, role, isReachable }) => {
       if (state !== 'ready') return `${name} is ${state}`
       return role === 'manager' && !isReachable ? `manager ${name} is unreachable` : []
@@ -58,11 +66,16 @@ export const goals = {
   'every accepted operation has ended': (state, { intents, faults }) => [
     ...state.operations,
     ...[...Map.groupBy(intents, ({ key }) => key)].flatMap(([key, attempts]) => {
-      const value = state.values[key] ?? ''
-      const mayHaveFailed = key.startsWith('home ') && faults.includes('fill the disk')
-      if (mayHaveFailed) return []
-      return isPossible(value, attempts) ? [] : `${key} is "${value}", which no last command set`
+      const hasDrain = state.nodes.some(({ availability }) => availability === 'drain')
+      const mayBeElsewhere = hasDrain || faults.includes('fill the disk')
+      if (key.startsWith('home ') && mayBeElsewhere) return []
+      return valuesOf(state, key)
+        .filter((value) => !isPossible(value, attempts))
+        .map((value) => `${key} is "${value}", which no last command set`)
     }),
+    ...state.exchanges
+      .filter(({ probe, answer }) => answer !== null && isClosed(probe, state))
+      .map(({ probe, node }) => `${probe.name} on ${node} is still open`),
     ...state.exchanges.flatMap(({ answer }) => {
       const service = state.services.find(({ name }) => name === answer?.service)
       if (service === undefined || service.version === answer?.version) return []
@@ -154,8 +167,21 @@ function isPossible(value: string, attempts: readonly Intent[]): boolean {
   const isOverwritten = ({ isAccepted, endMs }: Intent): boolean =>
     isAccepted && accepted.some(({ startMs }) => startMs >= endMs)
   if (accepted.length === 0) return true
-  return attempts.some((it) => it.value === null || (it.value === value && !isOverwritten(it)))
+  return attempts.some((it) => (it.value === null || it.value === value) && !isOverwritten(it))
 }
 
-const unserved = ({ exchanges }: HealedState): ProbeExchange[] =>
-  exchanges.filter(({ probe, answer }) => !probe.isForbidden && answer === null)
+/** Returns the present values for the key of an intent. Only the tasks can say what their secret is. */
+function valuesOf({ values, exchanges }: HealedState, key: string): string[] {
+  if (!key.startsWith('secret ')) return [values[key] ?? '']
+  return exchanges.flatMap(({ answer }) =>
+    answer && key === `secret ${answer.service}` ? answer.secret : [],
+  )
+}
+
+const isClosed = ({ opensWith }: SiteProbe, { values }: HealedState): boolean =>
+  opensWith !== undefined && !values[opensWith]
+
+const unserved = (state: HealedState): ProbeExchange[] =>
+  state.exchanges.filter(
+    ({ probe, answer }) => answer === null && !probe.isForbidden && !isClosed(probe, state),
+  )

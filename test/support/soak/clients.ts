@@ -54,7 +54,8 @@ export class SoakClients implements AsyncDisposable {
   async send(probe: SiteProbe, node: MachineName): Promise<ProbeExchange> {
     const { history } = this
     const startMs = Date.now()
-    const result = await request(probe, `${subnet}.${machineNames.indexOf(node) + 1}`)
+    const address = probe.address ?? `${subnet}.${machineNames.indexOf(node) + 1}`
+    const result = await request(probe, address)
     const exchange = { probe, node, startMs, endMs: Date.now(), ...result }
     history.exchanges.push(exchange)
     return exchange

@@ -12,6 +12,10 @@ export interface SiteProbe {
   readonly isForbidden?: true
   /** The service may run two tasks at once, so no action may fail the request. */
   readonly isPromised?: true
+  /** The key of the value that opens this way. While the value is empty, the request must fail. */
+  readonly opensWith?: string
+  /** The address to dial. Default: the node's address. */
+  readonly address?: string
   /** A host of the edge, or a published port. */
   readonly target: string | number
   readonly query?: string
@@ -71,8 +75,10 @@ export interface RoundHistory {
   /** Confirmed writes, also of earlier rounds, that a later request did not find. */
   readonly missingWrites: ConfirmedWrite[]
   /** The times whose writes the operator has given up by a restore. */
-  readonly restores: { readonly service: string; readonly startMs: number; endMs: number }[]
+  readonly restores: (TimeSpan & { readonly service: string })[]
   readonly intents: Intent[]
+  /** The first two words of each meshctl command, and its exit code. */
+  readonly commands: { readonly name: string; readonly code: number }[]
   /** The services and nodes that the operator has taken out of service. */
   readonly interrupted: Set<string>
   /** Processes that have ended or logged a bug, although no fault was aimed at them. */
@@ -90,6 +96,7 @@ export const emptyHistory = (faults: readonly string[] = []): RoundHistory => ({
   missingWrites: [],
   restores: [],
   intents: [],
+  commands: [],
   interrupted: new Set(),
   crashes: [],
   stuckCommands: [],
@@ -134,6 +141,8 @@ export interface MachineContents {
 export interface HealedState {
   readonly nodes: readonly ListedNode[]
   readonly services: readonly ListedService[]
+  /** The nodes and services that every round must end with, and that the API does not list. */
+  readonly missing: readonly string[]
   readonly networkIds: readonly string[]
   readonly machines: readonly MachineContents[]
   /** The present values for the keys of intents. An absent key has the empty value. */

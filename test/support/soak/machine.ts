@@ -205,6 +205,15 @@ export class SoakMachine implements AsyncDisposable {
   }
 }
 
+/** The errors that a node rightly logs during a fault, or when it is removed. */
+const expectedErrors = [
+  /\b(?:ENOSPC|EIO|EROFS)\b/,
+  /"the disk .*(?:hangs|is full|has free space)/,
+  /"the ingress is hung; killing it/,
+  /unless the process was suspended/,
+  /"this node was removed/,
+]
+
 const isLoggedBug = (line: string): boolean =>
-  /"level":50\b.*cannot reconcile|InvariantError|TypeError|RangeError/.test(line) &&
-  !/\b(?:ENOSPC|EIO|EROFS)\b/.test(line)
+  /"level":[56]0\b|the standby ingress exited|InvariantError|TypeError|RangeError/.test(line) &&
+  !expectedErrors.some((pattern) => pattern.test(line))

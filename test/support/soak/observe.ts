@@ -10,7 +10,7 @@ import { machineNames } from './cluster.ts'
 import type { HealedState, ListedNode, ListedService, MachineContents } from './history.ts'
 import type { SoakMachine } from './machine.ts'
 import type { SoakOperator } from './operator.ts'
-import { probes } from './stacks.ts'
+import { probes, servicesOf } from './stacks.ts'
 
 /** Reads the state, still without requests and findings. Rejects if a manager or an engine fails. */
 export async function observe(operator: SoakOperator): Promise<HealedState> {
@@ -36,10 +36,15 @@ export async function observe(operator: SoakOperator): Promise<HealedState> {
     values[`role ${name}`] = role
     values[`availability ${name}`] = availability
   }
-  for (const { name, version } of services) values[`version ${name}`] = version
+  for (const { name, version, isStopped } of services) {
+    values[`version ${name}`] = version
+    values[`state ${name}`] = isStopped ? 'stopped' : 'started'
+  }
   for (const { Spec } of apiServices) {
     values[`replicas ${Spec.Name}`] = String(Spec.Mode?.Replicated?.Replicas)
+    for (const port of Spec.EndpointSpec?.Ports ?? []) values[`port ${port.PublishedPort}`] = 'open'
   }
+  for (const { Name, Isolation } of networks) values[`network ${Name}`] = Isolation ? '' : 'open'
   for (const { Name, Home } of volumes) values[`home ${Name}`] = Home
   for (const { Spec } of configs) values[`config ${Spec.Name}`] = 'exists'
 
@@ -56,10 +61,13 @@ export async function observe(operator: SoakOperator): Promise<HealedState> {
     ...(swarm.RootRotationInProgress ? ['the CA is being rotated'] : []),
   ]
 
+  const listed = new Set([...nodes, ...services].map(({ name }) => name))
+  const required = [...machineNames, ...servicesOf('shop'), ...servicesOf('blog')]
   const networkIds = networks.map(({ Id }) => Id)
   return {
     nodes,
     services,
+    missing: required.filter((name) => !listed.has(name)),
     networkIds,
     machines,
     values,

@@ -73,6 +73,7 @@ export class SoakOperator {
     const endMs = Date.now()
     const reason = code === 0 ? '' : `: ${result.err.trim().slice(-500)}`
     this.note(`${on}: exit ${code} after ${endMs - startMs} ms of ${command}${reason}`)
+    this.history.commands.push({ name: command.split(/ +/, 2).join(' '), code })
     for (const [key, value] of Object.entries(sets)) {
       this.history.intents.push({ key, value, startMs, endMs, isAccepted: code === 0 })
     }

@@ -31,6 +31,9 @@ export interface RoundPlan {
 const windowMs = 25_000
 /** On both sides of the times after which a node is silent (2.5 s), lost (15 s) or unusable (30 s). */
 const durationsMs = [1000, 5000, 5000, 10_000, 20_000, 40_000]
+/** A fault starts within one of these times after its action. A move switches over late. */
+const faultWindowsMs = [6000, 6000, 30_000]
+const roundsPerBlackout = 8
 
 export const pick = <T>(items: readonly T[], random: Random): T =>
   items[random.below(items.length)] as T
@@ -53,11 +56,15 @@ export function planRound(seed: string, round: number, allowsRestarts: boolean):
   })
 
   const faultCount = allowsRestarts ? pick([0, 3, 4, 5], random) : 0
-  return {
-    actions: planned,
-    faults: Array.from({ length: faultCount }, () => drawFault(pick(planned, random), random)),
-  }
+  const drawn = Array.from({ length: faultCount }, () => drawFault(pick(planned, random), random))
+  const [first] = drawn
+  const isBlackout = first !== undefined && random.below(roundsPerBlackout) === 0
+  return { actions: planned, faults: isBlackout ? blackoutAt(first) : drawn }
 }
+
+/** Cuts the power of all machines at once, so that only what Raft has written to disk survives. */
+const blackoutAt = (fault: PlannedFault): PlannedFault[] =>
+  machineNames.map((node) => ({ ...fault, name: 'cut the power', node }))
 
 function drawArguments(unique: string, random: Random): ActionDraw {
   const [node, otherNode] = shuffled(machineNames, random) as [MachineName, MachineName]
@@ -72,7 +79,7 @@ function drawFault({ atMs, draw }: PlannedAction, random: Random): PlannedFault 
   const peers = machineNames.filter((name) => name !== node)
   return {
     name: pick([...Object.keys(faults), 'cut the power', 'cut the power'], random),
-    atMs: Math.max(0, atMs - 1500 + random.below(6000)),
+    atMs: Math.max(0, atMs - 1500 + random.below(pick(faultWindowsMs, random))),
     durationMs: pick(durationsMs, random),
     node,
     peer: pick(peers, random),

@@ -45,7 +45,8 @@ export class SoakRounds implements AsyncDisposable {
   }
 
   async run(plan: RoundPlan): Promise<SoakViolation[]> {
-    const hasFaults = plan.faults.length > 0
+    const mayLoseVotes =
+      plan.faults.length > 0 || plan.actions.some(({ name }) => actions[name]?.changesRoles)
     this.begin(plan.faults.map(({ name }) => name))
     const faultsByNode = Map.groupBy(plan.faults, ({ node }) => node)
     await Promise.all([
@@ -57,7 +58,7 @@ export class SoakRounds implements AsyncDisposable {
     // A cluster that has missed a goal stays as it is, for the evidence.
     const missed = await this.awaitGoals()
     if (!needsHelp(missed) && (await this.#reset())) missed.push(...(await this.awaitGoals()))
-    if (!needsHelp(missed) && hasFaults) {
+    if (!needsHelp(missed) && mayLoseVotes) {
       await this.testVotes()
       missed.push(...(await this.awaitGoals()))
     }

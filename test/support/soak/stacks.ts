@@ -15,17 +15,22 @@ export const pushedImage = 'soak/pushed:1'
 
 /** A task that finds its volume locked by another task notes that in the ledger. */
 const start = `#!/bin/sh
-trap 'exit 0' TERM
+trap 'sleep "\${STOP_DELAY:-0}"; exit 0' TERM
 if [ -d /data ]; then
   exec 9</data
   flock -n 9 || echo "locked volume at the start of $SERVICE $TASK" >>/data/ledger
+  [ -e /data/pages ] || truncate -s 6M /data/pages
 fi
 sleep "\${DELAY:-0}" & wait
 echo "version $VERSION"
+httpd -f -p 81 -h /www &
 httpd -f -p 80 -h /www & wait
 `
 
-/** Each record starts with a line break, so that a torn record does not damage the next one. */
+/**
+ * A write appends to `ledger`, and changes one page of `pages` in place, as a database does. Each
+ * record starts with a line break, so that a torn record does not damage the next record.
+ */
 const handler = String.raw`#!/bin/sh
 IFS=, read -r verb first second <<END
 $QUERY_STRING
@@ -39,6 +44,9 @@ case $verb in
   read) more=$(grep . /data/ledger); [ $? != 2 ] || [ ! -e /data/ledger ] || refuse '507 Failed' ;;
   write)
     grep -qsx "$second;" /data/ledger || more=missing
+    page=$(dd if=/data/pages bs=16 skip=$((second % 1500 * 256)) count=1 2>/dev/null)
+    [ "$page" = "$(printf %16s "$second")" ] || more=missing
+    printf %16s "$first" | dd of=/data/pages bs=4096 seek=$((first % 1500)) conv=notrunc,fsync 2>/dev/null || refuse '507 Failed'
     printf '\n%s;\n' "$first" | dd conv=fsync >>/data/ledger 2>/dev/null || refuse '507 Failed' ;;
 esac
 printf 'Content-Type: text/plain\r\n\r\n%s\n%s\nend\n' "$body" "$more"
@@ -87,7 +95,7 @@ const database: AppOptions = {
 const stacks = {
   shop: {
     web: { deploy: { replicas: 2 }, keys: { ports: ['8080:80'] } },
-    db: database,
+    db: { ...database, environment: { STOP_DELAY: '4' } },
     auth: { deploy: { mode: 'global' }, labels: { 'mesh.http': '80' } },
     admin: {
       labels: traefikRoute('shop-admin', ['forwardauth.address', 'http://auth/cgi-bin/app?login']),
@@ -105,7 +113,7 @@ const stacks = {
   },
   preview: {
     auth: { keys: { image: pushedImage }, labels: { 'mesh.sleep': '10s' } },
-    db: database,
+    db: { ...database, environment: { STOP_DELAY: '8' } },
   },
 } satisfies Record<string, Record<string, AppOptions>>
 
@@ -196,6 +204,8 @@ export const databases = ['shop_db', 'blog_db'] as const
 export const probes: readonly SiteProbe[] = [
   visit('shop_web', { isPromised: true }),
   visit('shop_web', { isPromised: true, name: 'port 8080', target: 8080 }),
+  visit('shop_web', { name: 'port 8081', target: 8081, opensWith: 'port 8081' }),
+  visit('shop_web', { name: 'the floating address', address: floatingAddress }),
   visit('shop_admin', { isPromised: true, authorization: 'Bearer staff', needs: 'shop_auth' }),
   visit('shop_admin', { isForbidden: true, authorization: 'Bearer guest' }),
   visit('shop_db'),
@@ -213,6 +223,7 @@ export const probes: readonly SiteProbe[] = [
   call('shop_web', 'auth', 'shop_auth', { isPromised: true }),
   call('blog_web', 'db', 'blog_db'),
   call('blog_api', 'web', 'blog_web', { isPromised: true }),
+  call('blog_web', 'shop_web', 'shop_web', { opensWith: 'network proxy' }),
   call('blog_web', 'shop_db', 'shop_db', { isForbidden: true }),
   call('blog_api', 'tasks.db', 'blog_db', { isForbidden: true }),
   call('shop_web', 'preview_db', 'preview_db', { isForbidden: true }),
