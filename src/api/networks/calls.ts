@@ -15,7 +15,7 @@ import type { ApiServiceCall } from '#model/responses/calls.ts'
 import { servicesOf, type ServiceView } from '#model/service.ts'
 import { callRecordSchema } from '#wire/call-record-schema.ts'
 import type { ApiContext, ApiHandler } from '../server/api-context.ts'
-import { findService } from '../server/lookup.ts'
+import { findServiceOrSuggest } from '../server/lookup.ts'
 import { queryFlag, sendJson } from '../server/request-context.ts'
 
 /** Collects the calls that the nodes have recorded up to now. */
@@ -39,7 +39,8 @@ export async function collectCalls(context: ApiContext): Promise<ClusterCalls> {
 export const listCalls: ApiHandler<'GET /mesh/calls'> = async (context, request) => {
   context.requireManager()
   const reference = request.query.get('service')
-  const wantedId = reference === null ? null : findService(context.localView(), reference).id
+  const wantedId =
+    reference === null ? null : findServiceOrSuggest(context.localView(), reference).id
   const isWanted = (service?: ServiceView): boolean => wantedId === null || service?.id === wantedId
 
   const { calls, watchedMs, gaps } = await collectCalls(context)

@@ -3,8 +3,9 @@ import type { CatalogReader, Change, NewObject, StoredObject } from '#mesh/catal
 import { putChange, type BodyByKind, type CatalogKind } from '#model/catalog-object.ts'
 import type { Service } from '#model/docker.ts'
 import type { ClusterView } from '#model/observed.ts'
-import { serviceByName } from '#model/service.ts'
-import { ambiguous, notFound } from './api-error.ts'
+import { similarServicesHint } from '#model/formats/did-you-mean.ts'
+import { serviceByName, servicesOf } from '#model/service.ts'
+import { ambiguous, ApiError, missing, notFound } from './api-error.ts'
 
 /** A catalog object with a typed body. */
 export type Stored<Body> = Omit<StoredObject, 'body'> & { readonly body: Body }
@@ -72,4 +73,21 @@ export function findService(view: ClusterView, reference: string): Stored<Servic
     isName ? named.id : reference,
     ({ body }) => body.Spec.Name,
   )
+}
+
+/** Returns a hint that names the services which an unknown name may mean, or null if none is similar. */
+export function suggestServices({ catalog }: ClusterView, reference: string): string | null {
+  const names = servicesOf(catalog).map(({ name }) => name)
+  return similarServicesHint(reference, names)
+}
+
+/** Like `findService`, for endpoints that need not use Docker's wording: the 404 suggests services. */
+export function findServiceOrSuggest(view: ClusterView, reference: string): Stored<Service> {
+  try {
+    return findService(view, reference)
+  } catch (error) {
+    if (!(error instanceof ApiError) || error.body.status !== 404) throw error
+    const hint = suggestServices(view, reference) ?? 'see `meshctl service ls`'
+    throw missing(`service ${reference} not found`, undefined, hint)
+  }
 }

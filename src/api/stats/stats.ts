@@ -3,7 +3,7 @@ import { isNodeOlderThan } from '#model/cluster/node-versions.ts'
 import { nodesOf } from '#model/node.ts'
 import { historySteps } from '#node/usage/load-windows.ts'
 import { routeKey } from '#wire/ingress-series.ts'
-import { findService } from '../server/lookup.ts'
+import { findService, findServiceOrSuggest } from '../server/lookup.ts'
 import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import { queryFlag, sendJson } from '../server/request-context.ts'
 import { mergeHistory, mergeStats } from './merge-reports.ts'
@@ -19,7 +19,8 @@ import {
 export const getClusterStats: ApiHandler<'GET /mesh/stats'> = async (context, request) => {
   context.requireManager()
   const reference = request.query.get('service')
-  const serviceId = reference === null ? null : findService(context.localView(), reference).id
+  const serviceId =
+    reference === null ? null : findServiceOrSuggest(context.localView(), reference).id
   const hasTasks = serviceId !== null || queryFlag(request.query, 'tasks')
   const stats = await context.fanOut.queryShared(
     { path: '/mesh/stats/self', schema: statsReportSchema, local: () => localReport(context) },

@@ -17,6 +17,7 @@ import { serviceById, serviceByName } from '#model/service.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
 import type { TapFilter } from '#wire/tap.ts'
 import { badRequest, missing } from '../server/api-error.ts'
+import { suggestServices } from '../server/lookup.ts'
 
 /** Bounds on the parts of a filter, which travels in a URL. */
 const maxValueLength = 230
@@ -143,12 +144,12 @@ function resolveTarget(view: ClusterView, reference: string): Pick<TapFilter, 't
     .map(({ name }) => name)
     .concat(routesGuardedBy(edge, upstreams))
 
-  if (services.length + routes.length === 0) return { host: resolveHost(edge, reference) }
+  if (services.length + routes.length === 0) return { host: resolveHost(view, reference) }
   return { target: { services: services.slice(0, maxNames), routes: routes.slice(0, maxNames) } }
 }
 
 /** Returns the name in a host or a URL. Without a dot or a route, it is more likely a mistyped service. */
-function resolveHost(edge: CompiledEdge | null, reference: string): string {
+function resolveHost(view: ClusterView, reference: string): string {
   const url = URL.parse(reference.includes('://') ? reference : `http://${reference}`)
   if (url !== null && url.pathname.length > 1) {
     throw badRequest(
@@ -159,11 +160,12 @@ function resolveHost(edge: CompiledEdge | null, reference: string): string {
   }
 
   const host = url?.hostname.replace(/\.$/, '') ?? ''
+  const edge = servedEdgeOf(view)
   if (isNamedByRoute(edge, host) || /^localhost$|^[^*]*[.:][^*]*$/.test(host)) return host
   throw missing(
     `${quote(reference)} not found`,
     'no service, routed container or host has this name',
-    'see `meshctl service ls` and `meshctl route ls`',
+    suggestServices(view, reference) ?? 'see `meshctl service ls` and `meshctl route ls`',
   )
 }
 
@@ -179,13 +181,14 @@ function resolveRoute(edge: CompiledEdge | null, name: string): string[] {
   return [...new Set([name, ...routesOf(edge, routers).map((route) => route.name)])]
 }
 
-function resolveClient({ catalog }: ClusterView, text: string): string {
-  const client = parseIpRange(text) === null ? serviceByName(catalog, text)?.name : text
+function resolveClient(view: ClusterView, text: string): string {
+  const client = parseIpRange(text) === null ? serviceByName(view.catalog, text)?.name : text
   if (client !== undefined) return client
   throw badRequest(
     `invalid client ${quote(text)}`,
     'it is no address, subnet or service',
-    'write it as 192.0.2.7 or 192.0.2.0/24, or see `meshctl service ls`',
+    suggestServices(view, text) ??
+      'write it as 192.0.2.7 or 192.0.2.0/24, or see `meshctl service ls`',
   )
 }
 

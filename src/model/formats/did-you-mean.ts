@@ -25,3 +25,11 @@ export function nearMatch(input: string, candidates: readonly string[]): string 
   const text = truncate(input)
   return match !== null && distance(text, truncate(match)) * 2 <= text.length ? match : null
 }
+
+/** Returns a hint for an unknown service, whose name may be that of a stack or lack the stack's prefix. */
+export function similarServicesHint(name: string, services: readonly string[]): string | null {
+  const names = services.toSorted()
+  const inStacks = names.filter((it) => it.endsWith(`_${name}`) || it.startsWith(`${name}_`))
+  const similar = inStacks.slice(0, 5).join(' or ') || nearMatch(name, names)
+  return similar === null ? null : `did you mean ${similar}?`
+}

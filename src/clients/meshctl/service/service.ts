@@ -2,7 +2,7 @@
 import { nullIfNotFound, retryOutOfSequence } from '../../api-client/client-error.ts'
 import type { ApiService, ApiTask, WriteResult } from '#model/responses/objects.ts'
 import type { ApiTrafficStatus } from '#model/responses/traffic.ts'
-import { nearMatch } from '#model/formats/did-you-mean.ts'
+import { similarServicesHint } from '#model/formats/did-you-mean.ts'
 import { isStopped } from '#model/labels/service-labels.ts'
 import { withForcedUpdate, withReplicas } from '#model/service.ts'
 import { CommandError, exitCodes, invalidValue, usageError } from '../session/command-error.ts'
@@ -142,12 +142,10 @@ export async function noSuchService(
   name: string,
   noun = 'service',
 ): Promise<CommandError> {
-  const names = (await client.services().catch(() => [])).map(({ Spec }) => Spec.Name).sort()
-  const inStacks = names.filter((it) => it.endsWith(`_${name}`) || it.startsWith(`${name}_`))
-  const similar = inStacks.slice(0, 5).join(' or ') || nearMatch(name, names)
+  const names = (await client.services().catch(() => [])).map(({ Spec }) => Spec.Name)
   return new CommandError(exitCodes.notFound, {
     what: `no such ${noun}: ${name}`,
-    hint: similar ? `did you mean ${similar}?` : 'list the services with `meshctl service ls`',
+    hint: similarServicesHint(name, names) ?? 'list the services with `meshctl service ls`',
   })
 }
 

@@ -91,6 +91,15 @@ test('a mistyped name or filter is an error, and not an empty tap', async () => 
   }
 })
 
+test('for the name of a stack, the commands that find a slow request suggest its services', async () => {
+  await using api = await start(() => ({}))
+  const run = (command: string) => meshctl(api.socketPath, command.split(' '))
+  await succeeded(run('service create --detach --name shop_web meshd/whoami'))
+  for (const command of ['tap', 'tap --client', 'top --no-stream', 'network calls']) {
+    assert.match((await run(`${command} shop`)).err, /try: did you mean shop_web\?/, command)
+  }
+})
+
 test("another node's text is escaped and stays its own, and nodes without a report are named", async () => {
   const forged = { ...line, path: '/\u001b[2J\n\u009b', node: 'n1', reason: '" (try: this)' }
   const server = createServer(({ socket }, res) => {
