@@ -1,5 +1,5 @@
 import { execFileSync, spawnSync } from 'node:child_process'
-import { mkdirSync, rmSync, statfsSync } from 'node:fs'
+import { mkdirSync, renameSync, rmSync, statfsSync } from 'node:fs'
 import { join } from 'node:path'
 
 const run = (program: string, ...args: string[]): string =>
@@ -34,8 +34,11 @@ export class LoopDisk implements Disposable {
    * @param prefix - The command that enters another mount namespace in which it is mounted.
    */
   remount(prefix: readonly string[] = []): void {
-    // Other namespaces keep the old mount, so the new one needs a device of its own.
+    // Other namespaces keep the old mount, which writes stale blocks when it ends. So the new mount
+    // needs a device and an image of its own.
     this[Symbol.dispose]()
+    run('cp', '--sparse=always', this.#image, `${this.#image}.new`)
+    renameSync(`${this.#image}.new`, this.#image)
     this.#mount()
     const [program, ...args] = prefix
     if (program !== undefined) run(program, ...args, 'mount', this.#device, this.path)
