@@ -172,7 +172,7 @@ const explanations: { readonly [Code in FaultCode]?: (field: FieldReader) => Exp
   }),
   'storage/io': (field) => ({
     what: `cannot ${field('operation')} ${field('path')} in the data directory`,
-    hint: 'check that the disk has free space (ENOSPC) and that this user can write to it (EACCES)',
+    hint: 'check that the disk has free space (ENOSPC) and that this user can write to it (EACCES); for other errors, see `dmesg`',
   }),
   'storage/key-missing': (field) => ({
     what: "the key that decrypts this node's data is missing",
