@@ -265,7 +265,14 @@ async function observe(context: ApiContext, appliedIndex: number): Promise<Timed
   return { startedAtMs, endedAtMs: parts.clock.nowMs(), observation }
 }
 
-const report = shared(async (context) => diagnose(doctorChecks, await examine(context)))
+const report = shared(async (context) => {
+  const wasManager = context.isManager
+  const examination = await examine(context)
+
+  // A demotion replaces the catalog by a worker's projection, which a manager's checks cannot read.
+  const hasSameRole = context.isManager === wasManager
+  return diagnose(doctorChecks, hasSameRole ? examination : await examine(context))
+})
 
 export const sendReport: ApiHandler<'GET /mesh/doctor'> = async (context, request) => {
   sendJson(request, 200, await report(context))

@@ -32,6 +32,24 @@ test('a write during the examination is no Raft lag', async () => {
   assert.ok(index > 1)
 })
 
+test('a manager that is demoted during the examination reports as a worker', async () => {
+  const mesh = new FakeMesh(systemClock, ['n1'])
+  await using server = await startApi({
+    node: mesh,
+    async probeTargets() {
+      mesh.role = 'worker'
+      return []
+    },
+  })
+  const statuses = async (): Promise<string[]> => {
+    const { Checks } = (await server.call('GET', '/mesh/doctor')).json as DoctorReport
+    return Checks.map(({ Name, Status }) => `${Name} ${Status}`)
+  }
+
+  const duringDemotion = await statuses()
+  assert.deepEqual(duringDemotion, await statuses())
+})
+
 test('the host-mode port of a task is probed', async (t) => {
   const mesh = new FakeMesh(systemClock, ['n1'])
   const listener = createServer((socket) => socket.destroy())
