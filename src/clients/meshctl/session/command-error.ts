@@ -89,6 +89,14 @@ function fromFault(fault: ClientFault): CommandError {
     })
   }
   const { what, why, hint } = fault
+  // Earlier releases have no code of their own for an unknown endpoint.
+  if (fault.status === 404 && what.startsWith('page not found: /mesh/')) {
+    return new CommandError(exitCodes.notFound, {
+      what: 'the daemon does not know this request',
+      why: what,
+      hint: 'it may be older than meshctl; compare them with `meshctl version`, and upgrade it',
+    })
+  }
   return new CommandError(exitCodeOf(fault), { what, why, hint })
 }
 
