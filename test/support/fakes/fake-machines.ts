@@ -14,6 +14,7 @@ interface FakeMachine {
   isMember: boolean
   /** Replaces fields of `Swarm` in its `/info`. */
   lies?: object
+  warnings?: string[]
 }
 
 interface FakeCallOptions {
@@ -147,7 +148,7 @@ export class FakeMachines implements MachineConnector {
   }
 
   #infoOf(name: string): object {
-    const { hostname, version, isMember, lies } = this.machine(name)
+    const { hostname, version, isMember, lies, warnings } = this.machine(name)
     const managers = [...this.nodes.keys()].filter((id) => this.#isManager(id))
     const Swarm = {
       NodeID: isMember ? name : '',
@@ -158,7 +159,7 @@ export class FakeMachines implements MachineConnector {
       RemoteManagers: managers.map((NodeID) => ({ NodeID, Addr: `${NodeID}:2377` })),
       ...lies,
     }
-    return { Name: hostname, Mesh: { Version: version }, Swarm }
+    return { Name: hostname, Mesh: { Version: version }, Swarm, Warnings: warnings }
   }
 
   #nodeOf(ID: string): object {

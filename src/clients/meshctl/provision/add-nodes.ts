@@ -4,8 +4,9 @@ import { isIP } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { isLoopbackIp } from '#mesh/base/ip-address.ts'
-import { oneLine } from '#mesh/base/mesh-error.ts'
+import { oneLine, printable } from '#mesh/base/mesh-error.ts'
 import { countOf, listOf } from '#model/diagnosis/report.ts'
+import { entryWarningPhrases } from '#model/phrases.ts'
 import type { ApiNode } from '#model/responses/objects.ts'
 import { refusalOf } from '../../api-client/client-error.ts'
 import type { MeshClient } from '../../api-client/mesh-client.ts'
@@ -288,6 +289,11 @@ async function joinCluster(run: Run, { ssh }: InspectedMachine, isManager: boole
   await ssh.client.call('POST /swarm/join', { body })
   const { Swarm, Warnings } = await ssh.client.call('GET /info')
   printEntryWarnings(run, Warnings)
+  if (Warnings?.some((it) => it.includes(entryWarningPhrases.outboundOnly))) {
+    run.io.err(
+      `  try: open the cluster's ports on ${ssh.name}; with ufw, run \`ufw allow from NODES_SUBNET to any app meshd\` there\n`,
+    )
+  }
   await waitForNode(run, Swarm.NodeID, run.version)
 }
 
@@ -310,6 +316,11 @@ async function printResult(run: Run): Promise<void> {
   }
   if (flags.force) return warnOfTwoManagers(run)
   const warnings = await retryFor(io, settleMs, () => requireHealthy(run, 'the cluster'))
-  io.out(`\`meshctl doctor\` finds no error and ${countOf(warnings.length, 'warning')}.\n`)
-  for (const warning of warnings) io.err(warning)
+  const found = warnings.length === 0 ? 'no problems' : countOf(warnings.length, 'warning')
+  io.out(`\`meshctl doctor\` finds ${found}.\n`)
+  for (const { Problem, Remedy } of warnings) {
+    // Two writes, because the lines of one warning are joined.
+    io.err(`warning: ${printable(Problem)}\n`)
+    io.err(`  try: ${printable(Remedy)}\n`)
+  }
 }

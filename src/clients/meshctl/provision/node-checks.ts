@@ -2,6 +2,7 @@
 import { oneLine, printable } from '#mesh/base/mesh-error.ts'
 import { describeClosed } from '#model/diagnosis/filtered-port.ts'
 import { handoverText } from '#model/diagnosis/paths.ts'
+import type { ReportedFinding } from '#model/diagnosis/report.ts'
 import type { ApiNode } from '#model/responses/objects.ts'
 import { isTransient } from '../../api-client/client-error.ts'
 import { CommandError, exitCodes, toCommandError } from '../session/command-error.ts'
@@ -60,18 +61,17 @@ export const waitForNode = ({ io, client }: Session, id: string, version: string
   })
 
 /**
- * Runs the doctor on a cluster, or on a machine that is in none. Returns the warnings as text.
+ * Runs the doctor on a cluster, or on a machine that is in none. Returns the warnings.
  *
  * @throws CommandError (unhealthy) with the first error.
  */
-export async function requireHealthy({ client }: Session, subject: string): Promise<string[]> {
+export async function requireHealthy(
+  { client }: Session,
+  subject: string,
+): Promise<readonly ReportedFinding[]> {
   const { Findings } = await client.call('GET /mesh/doctor')
   const error = Findings.find(({ Severity }) => Severity === 'error')
-  if (error === undefined) {
-    return Findings.map(
-      ({ Problem, Remedy }) => `warning: ${printable(Problem)}\n  try: ${printable(Remedy)}\n`,
-    )
-  }
+  if (error === undefined) return Findings
   throw new CommandError(exitCodes.unhealthy, {
     what: `stopped, because ${subject} has a problem`,
     why: printable(error.Problem),

@@ -113,7 +113,8 @@ function requireInstallable(machine: NamedMachine, version: string): void {
   const { name, info, freeBytes } = machine
   if (info !== null && isNewer(info.Mesh.Version, version)) {
     const what = `${name} runs meshd ${info.Mesh.Version}, which is newer than ${version}`
-    throw conflictError(what, 'name a newer package with --package')
+    const hint = 'name a newer package with --package, or see "Going back" in docs/operations.md'
+    throw conflictError(what, hint)
   }
   if (machine.architecture === null || (machine.hasDaemon && !machine.hasPackage)) {
     const what = `${name} lacks dpkg or systemd, or runs meshd from the tarball`

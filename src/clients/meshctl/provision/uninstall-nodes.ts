@@ -58,7 +58,7 @@ export async function uninstallNodes(
   using scope = new DisposableStack()
   const logins = names.map((name) => scope.use(connector.openLogin(name, io)))
 
-  for (const machine of await inspectMachines(logins)) {
+  for (const machine of await inspectMachines(logins).catch(explainUnreachable)) {
     using clients = new DisposableStack()
     const context = selectContext(local.connection, io.env)
     const open = (endpoint: string) =>
@@ -67,6 +67,16 @@ export async function uninstallNodes(
     const own = clients.use(machine.ssh.openPrivilegedClient())
     await uninstall({ io, flags, machine, own, context, ...endpoints })
   }
+}
+
+/** Throws the error of an inspection. If a machine does not answer, it adds how to remove its node anyway. */
+function explainUnreachable(error: unknown): never {
+  const { exitCode, text } = toCommandError(error)
+  if (exitCode !== exitCodes.unreachable) throw error
+  const otherwise =
+    'if the machine is gone for good, run `meshctl node rm NODE` without --uninstall'
+  const hint = text.hint ? `${text.hint}; ${otherwise}` : otherwise
+  throw new CommandError(exitCode, { ...text, hint })
 }
 
 /** Finds the endpoints that lead to the machine, under any name, and a manager that will remain. */

@@ -4,10 +4,16 @@ import { mkdtempDisposableSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { withEscapedControls } from '#clients/meshctl/output/control-characters.ts'
 import { addNodes } from '#clients/meshctl/provision/add-nodes.ts'
 import { withHeartbeat } from '#clients/meshctl/provision/heartbeat.ts'
 import { uninstallNodes } from '#clients/meshctl/provision/uninstall-nodes.ts'
-import { formatError, toCommandError } from '#clients/meshctl/session/command-error.ts'
+import {
+  CommandError,
+  exitCodes,
+  formatError,
+  toCommandError,
+} from '#clients/meshctl/session/command-error.ts'
 import { readContexts } from '#clients/meshctl/session/context-store.ts'
 import type { CliIo } from '#clients/meshctl/session/session.ts'
 import { FakeMachines } from '#test/support/fakes/fake-machines.ts'
@@ -28,7 +34,10 @@ async function createLaptop(members = '') {
     nowMs: () => nowMs,
     sleep: async (ms: number) => void (nowMs += ms),
   } as unknown as CliIo
-  const local = () => ({ io, connection: env['MESH_HOST'] ? {} : { context: 'prod' } })
+  const local = () => ({
+    io: withEscapedControls(io),
+    connection: env['MESH_HOST'] ? {} : { context: 'prod' },
+  })
 
   const laptop = {
     fake,
@@ -100,7 +109,7 @@ test('node add and its undo finish after an interruption at any step', async () 
 test('a refused machine keeps its groups', async () => {
   using it = await createLaptop('a')
   it.fake.machine('b').version = '0.8.1'
-  await it.assertRefuses(it.add('cb'), /is newer/)
+  await it.assertRefuses(it.add('cb'), /is newer[^]*Going back/)
 })
 
 test('a worker does not become an endpoint or a manager by lying', async () => {
@@ -126,6 +135,27 @@ test("node add prints a taken host name, and the doctor's warnings", async () =>
   }
   await it.add('b')
   assert.match(it.printed.join(''), /^warning: b has the host name A[^]*no backups\n.*add a target/)
+})
+
+test('node add says so if the doctor finds nothing', async () => {
+  using it = await createLaptop()
+  await it.add('a')
+  assert.equal(it.printed.at(-1), '`meshctl doctor` finds no problems.\n')
+})
+
+test('a worker that joins as outbound only is told how to open its ports', async () => {
+  using it = await createLaptop('a')
+  it.fake.machine('b').warnings = ['WARNING: this node is outbound only']
+  await it.add('b')
+  assert.match(it.printed.join(''), /outbound only\n.*ports on b; .*ufw allow/)
+})
+
+test('the undo says how to remove the node of a lost machine', async (t) => {
+  using it = await createLaptop('ab')
+  const lost = new CommandError(exitCodes.unreachable, { what: 'cannot log in', hint: 'check it' })
+  const login = { ...it.fake.openLogin('b'), inspect: () => Promise.reject(lost) }
+  t.mock.method(it.fake, 'openLogin', () => login)
+  await it.assertRefuses(it.undo('b'), /check it; .*node rm NODE` without --uninstall/)
 })
 
 test('a forgotten context or MESH_HOST is named', async () => {
