@@ -92,14 +92,8 @@ export class Reconciler {
       return { changes: [], requeueAtMs: null, state, hasMoreWork: true }
     }
 
-    const { addressCursors, leadsSinceMs } = state
-    const changeSet = new ChangeSet(view, {
-      nowMs,
-      leadsSinceMs,
-      random,
-      load: this.#load,
-      addressCursors,
-    })
+    const { addressCursors } = state
+    const changeSet = new ChangeSet(view, { nowMs, random, load: this.#load, addressCursors })
     const scheduler = new Scheduler(changeSet)
     const next = this.#runSteps(changeSet, scheduler, state)
     const edits = changeSet.changes()
@@ -157,7 +151,8 @@ export class Reconciler {
     this.#widenScope(changeSet, tracker.servicesAffectedByLoad(changeSet))
 
     // Settle the homes of volumes.
-    followRecords(changeSet)
+    const leadsSinceMs = state.leadsSinceMs ?? changeSet.nowMs
+    followRecords(changeSet, leadsSinceMs)
     releaseUnusedHomes(changeSet)
     advanceTransfers({ store: changeSet, scheduler })
     drainVolumes({ store: changeSet, scheduler })
@@ -194,7 +189,7 @@ export class Reconciler {
     for (const id of changeSet.serviceIds()) {
       tracker.queue.setWaits(id, changeSet.dependenciesOf(id), changeSet.timerOf(id))
     }
-    return { ...lost.state, leadsSinceMs: changeSet.leadsSinceMs }
+    return { ...lost.state, leadsSinceMs }
   }
 
   #fillScope(changeSet: ChangeSet, lost: readonly TaskView[]): void {
