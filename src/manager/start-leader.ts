@@ -1,6 +1,7 @@
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import { probeTcpConnect } from '#mesh/transport/control/reachability.ts'
 import { lookUpHost } from '#platform/runtime/name-lookup.ts'
+import { readResolverConfig } from '#platform/runtime/name-servers.ts'
 import { manageCertificates } from './acme/certificate-manager.ts'
 import { resolveAddresses } from './acme/dns/name-addresses.ts'
 import { manageBackups, type BackupLoopDeps } from './backup/backup-loop.ts'
@@ -43,7 +44,9 @@ export function startLeader(deps: StartLeaderDeps): RunningLeader {
   scope.use(clearOutboundOnlyMarks({ ...named('leader'), probeTcp: (at) => probeTcpConnect(at) }))
   scope.use(manageCertificates({ ...named('acme'), resolve: resolveAddresses }))
   scope.use(recordBindings(named('leader')))
-  scope.use(checkVacantNames(named('leader'), lookUpHost))
+  scope.use(
+    checkVacantNames(named('leader'), { lookUp: lookUpHost, readConfig: readResolverConfig }),
+  )
   scope.use(manageBackups(named('backup')))
   scope.use(startNotifier({ ...named('notify'), certificatePem, explanations }))
   return Object.assign(scope, {

@@ -75,3 +75,9 @@ export const interruptionPhrases = {
   tooManyStreams: 'too many streams',
   notServed: 'does not serve this kind',
 } as const
+
+/** The state of a node whose daemon does not know yet whether it can run a task, and the advice for it. */
+export const nodeStarting = {
+  reason: 'still starting',
+  hint: 'wait until the node has started; if that takes minutes, see its log',
+} as const

@@ -105,9 +105,8 @@ export function plannedChangeScenarios(): void {
     await underLoad(nodes, async () => {
       await ok(nodes[1], 'node', 'update', '--availability', 'drain', 'n3')
       const third = await idOf('n3')
-      await waitFor('no task of web is left on n3', async () => {
-        return (await runningTasksOf('web')).every((task) => task.NodeID !== third)
-      })
+      const left = (await runningTasksOf('web')).filter((task) => task.NodeID === third)
+      assert.deepEqual(left, [], 'the command returns only when the node may leave')
       await waitForWeb(8)
       await ok(nodes[1], 'node', 'update', '--availability', 'active', 'n3')
       // New tasks go to the node with the fewest.

@@ -37,6 +37,7 @@ export class FramedStream implements FrameStream {
     stream.addEventListener('close', () => this.#markClosed())
     // No protocol here uses half-close.
     stream.addEventListener('remoteCloseWrite', () => this.close())
+    this.#closeIfEnded()
   }
 
   get isClosed(): boolean {
@@ -62,6 +63,7 @@ export class FramedStream implements FrameStream {
     if (!isFirst || this.#isClosed) return
     this.#stream.addEventListener('message', (event) => this.#onMessage(event))
     this.#stream.resume()
+    this.#closeIfEnded()
   }
 
   /**
@@ -80,6 +82,15 @@ export class FramedStream implements FrameStream {
     const abort = (error: unknown): void => this.#stream.abort(error as Error)
     void this.#stream.close({ signal }).catch(abort)
     void this.#stream.closeRead({ signal }).catch(abort)
+  }
+
+  /**
+   * Closes the stream if the peer has closed it and nothing is left to read. A peer's FIN can arrive
+   * together with the protocol negotiation, before anything listens for `remoteCloseWrite`.
+   */
+  #closeIfEnded(): void {
+    const { remoteWriteStatus, readBufferLength } = this.#stream
+    if (remoteWriteStatus === 'closed' && readBufferLength === 0) this.close()
   }
 
   #onMessage(event: StreamMessageEvent): void {

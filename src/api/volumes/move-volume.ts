@@ -4,7 +4,9 @@ import type { Change } from '#mesh/catalog/types.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { nodeById, type NodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
+import { nodeStarting } from '#model/phrases.ts'
 import { adviseRestore } from '#model/volumes/advice.ts'
+import { isNodeStarting } from '#model/volumes/copies.ts'
 import { cancelledError, type MoveStarted } from '#model/volumes/transfer-report.ts'
 import {
   failTransfer,
@@ -84,6 +86,9 @@ function requireMovable(view: ClusterView, volume: VolumeView, to: NodeView['id'
     return refuse('no node has its data yet', `see meshctl volume inspect ${name}`)
   }
   if (isDown(home)) {
+    if (isNodeStarting(view, home)) {
+      refuse(`its home ${nameOfNode(view, home)} is ${nodeStarting.reason}`, nodeStarting.hint)
+    }
     const hint = `start that node again; if it is lost, ${adviseRestore(view, volume)}`
     refuse(`its home ${nameOfNode(view, home)} is down`, hint)
   }

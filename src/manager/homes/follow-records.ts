@@ -13,14 +13,12 @@ import { withSilentNodes } from './survey.ts'
 /**
  * Records what the homes report: the key of a marker, the first data, that a setup has ended, or that a
  * volume is shared after all. A machine that has joined again under a new id gets its volumes back.
- *
- * @param leadsSinceMs - The time of this leader's first pass.
  */
-export function followRecords(store: HomeStore, leadsSinceMs: number): void {
+export function followRecords(store: HomeStore): void {
   for (const stored of store.volumes.all()) {
     let volume = store.volumes.replace(stored, withDeviceOfSpecs(store, stored.body))
     if (volume.body.Transfer !== undefined) continue
-    volume = store.volumes.replace(volume, withSilentNodes(store, volume, leadsSinceMs))
+    volume = store.volumes.replace(volume, withSilentNodes(store, volume))
     volume = store.volumes.replace(volume, withoutExpiredMark(store, volume, store.nowMs))
     const { home } = volume
     if (home === null) followImport(store, volume)

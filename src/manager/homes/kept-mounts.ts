@@ -13,6 +13,8 @@ import { usersOf, type HomeReader } from './home-store.ts'
 /** The state that the rules read and edit. The orchestrator's `ChangeSet` implements it. */
 export interface HomeStore extends HomeReader {
   readonly nowMs: number
+  /** The time of this leader's first pass, or of its first since the clock was set. */
+  readonly leadsSinceMs: number
   /** `nowMs` in RFC 3339. */
   readonly timestamp: string
   readonly random: Random

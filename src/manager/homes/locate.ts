@@ -4,10 +4,10 @@ import { nodeById, nodesOf, type NodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { adviseRestore, describeCopy, fallbacksOf, restoreCommand } from '#model/volumes/advice.ts'
 import { suitsAll } from '#model/volumes/claims.ts'
-import { isNodeLost, listCopies } from '#model/volumes/copies.ts'
+import { isNodeLost, isNodeStarting, listCopies } from '#model/volumes/copies.ts'
 import { findLaterHome } from '#model/volumes/forced-recovery.ts'
 import { findDataFault, isHeld, type DataFault, type VolumeView } from '#model/volumes/volume.ts'
-import { volumePhrase, volumeWaitPhrases } from '#model/phrases.ts'
+import { nodeStarting, volumePhrase, volumeWaitPhrases } from '#model/phrases.ts'
 import type { FilterRejection } from '../scheduler/filters.ts'
 import { usersOf, volumeRecordOf, type HomeReader } from './home-store.ts'
 import { survey } from './survey.ts'
@@ -15,9 +15,10 @@ import { VolumeEdits } from './volume-edits.ts'
 
 /** Why no task can start on a volume now. `reason` is a sentence that names the volume. */
 export interface VolumeProblem extends FilterRejection {
-  /** The cause of the wait. `searching` and `held` end by themselves. */
+  /** The cause of the wait. `searching`, `starting` and `held` end by themselves. */
   readonly kind:
     | 'searching'
+    | 'starting'
     | 'held'
     | 'imported'
     | 'several'
@@ -98,6 +99,10 @@ function locateLaterHome(reader: HomeReader, volume: VolumeView): VolumeLocation
 function locateOn(reader: HomeReader, volume: VolumeView, node: NodeView): VolumeLocation {
   const { name, body } = volume
   if (isNodeLost(reader, node.id)) {
+    if (isNodeStarting(reader, node.id)) {
+      const reason = `${volumePhrase(name)} is on ${node.name}, which is ${nodeStarting.reason}`
+      return wait('starting', reason, nodeStarting.hint)
+    }
     const hasRejoined = listCopies(reader, volume).some(
       ({ Kind, Node }) => Kind === 'current' && Node === node.name,
     )
@@ -132,7 +137,7 @@ function locateData(reader: HomeReader, volume: VolumeView): VolumeLocation {
   if (result.kind === 'none') return { kind: 'anywhere', preferred: result.preferred }
   if (result.kind === 'found') {
     const location = locateOn(reader, volume, result.node)
-    if (location.kind !== 'wait') return location
+    if (location.kind !== 'wait' || location.problem.kind === 'starting') return location
     const hint = `make ${result.node.name} available again, or meshctl volume restore ${name} --empty`
     return wait(location.problem.kind, location.problem.reason, hint)
   }

@@ -10,7 +10,7 @@ import { suitsAll } from '#model/volumes/claims.ts'
 import { classifyTaskMounts, writesData, type ClassifiedMount } from '#model/volumes/mounts.ts'
 import type { VolumeView } from '#model/volumes/volume.ts'
 import { findWriterConflict } from '#model/volumes/writers.ts'
-import { volumePhrase, volumeWaitPhrases } from '#model/phrases.ts'
+import { nodeStarting, volumePhrase, volumeWaitPhrases } from '#model/phrases.ts'
 import { isStartingFor, type DataPlacement, type FilterRejection } from '../scheduler/filters.ts'
 import { nodesForGroup, stackCompleteAtMs } from './first-home.ts'
 import { nameOf, usersOf, volumeRecordOf } from './home-store.ts'
@@ -109,7 +109,7 @@ function awaitPreferred(
   if (first === undefined || hasWaited || !preferred.every(isUndecided)) return null
 
   store.requeueAt(task.serviceId, task.createdAtMs + maxPreferredWaitMs)
-  const reason = `its data is on ${nameOf(store, first)}, which is still starting`
+  const reason = `its data is on ${nameOf(store, first)}, which is ${nodeStarting.reason}`
   return waitFor({ reason, hint: 'wait a few seconds' })
 }
 

@@ -45,11 +45,7 @@ const hasResponded = (reader: HomeReader, { id, name }: VolumeView, node: NodeVi
  * Returns the body with the workers that have not answered in time, and asks for a pass at the next
  * deadline. A new leader waits again, because it may not have their earlier records yet.
  */
-export function withSilentNodes(
-  store: HomeStore,
-  volume: VolumeView,
-  leadsSinceMs: number,
-): Volume {
+export function withSilentNodes(store: HomeStore, volume: VolumeView): Volume {
   const { SilentNodes: earlier, ...body } = volume.body
   if (body.Home ?? body.IsShared ?? body.Setup ?? body.FormerHost) {
     return earlier ? body : volume.body
@@ -58,7 +54,7 @@ export function withSilentNodes(
     if (node.role === 'manager' || hasResponded(store, volume, node) || isDown(store, node)) {
       return []
     }
-    const sinceMs = Math.max(volume.updatedAtMs, node.createdAtMs, leadsSinceMs)
+    const sinceMs = Math.max(volume.updatedAtMs, node.createdAtMs, store.leadsSinceMs)
     // A time far in the future comes from a wrong clock.
     if (earlier?.includes(node.id) || Math.abs(store.nowMs - sinceMs) >= responseTimeoutMs) {
       return node.id

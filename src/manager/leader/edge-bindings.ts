@@ -1,3 +1,4 @@
+import type { Clock } from '#mesh/base/clock.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import type { Change } from '#mesh/catalog/types.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
@@ -6,12 +7,20 @@ import { servesEdge } from '#model/cluster/edge-nodes.ts'
 import { hasSameItems } from '#model/edge/declarations.ts'
 import { vacantNamesOf } from '#model/edge/scope/vacant-names.ts'
 import type { ClusterView } from '#model/observed.ts'
+import type { ResolverConfig } from '#platform/runtime/name-servers.ts'
 import { whileLeader, type WhileLeaderDeps } from './while-leader.ts'
 
 interface EdgeBindingsDeps extends WhileLeaderDeps {
   readonly node: WhileLeaderDeps['node'] & Pick<MeshNode, 'propose' | 'self'>
   readonly view: () => ClusterView
   readonly watchView: (listener: () => void) => () => void
+}
+
+/** The resolver of this node. */
+interface HostResolver {
+  /** Rejects if it finds no address. */
+  readonly lookUp: (host: string) => Promise<unknown>
+  readonly readConfig: () => ResolverConfig
 }
 
 /** When the controller runs. The minimum interval bounds the writes that a node's containers can cause. */
@@ -30,14 +39,9 @@ export function recordBindings(deps: EdgeBindingsDeps): Disposable {
 
 /**
  * While this node leads, it looks up the file's vacant names. It is a controller of its own, so that a slow
- * name server delays no binding. A name whose lookup times out stays vacant until a later pass.
- *
- * @param lookUp - Rejects if it finds no address.
+ * name server delays no binding. A name whose lookup fails stays vacant until a later pass.
  */
-export function checkVacantNames(
-  deps: EdgeBindingsDeps,
-  lookUp: (host: string) => Promise<unknown>,
-): Disposable {
+export function checkVacantNames(deps: EdgeBindingsDeps, resolver: HostResolver): Disposable {
   const { node, view, clock } = deps
   return followEdge('vacant-names', deps, async () => {
     const edge = servedEdgeOf(view())
@@ -48,18 +52,42 @@ export function checkVacantNames(
     // One at a time, because a lookup holds a thread of the pool that also writes the Raft log.
     const hasAddress = new Map<string, boolean>()
     for (const name of names) {
-      const startedAtMs = clock.monotonicMs()
-      try {
-        await lookUp(name)
-        hasAddress.set(name, true)
-      } catch (error) {
-        const isNotFound = (error as NodeJS.ErrnoException).code === 'ENOTFOUND'
-        const isRefused = clock.monotonicMs() - startedAtMs < minLookupTimeoutMs
-        if (isNotFound || isRefused) hasAddress.set(name, false)
-      }
+      const result = await checkName(name, resolver, clock)
+      if (result !== null) hasAddress.set(name, result)
     }
     return vacancyChangesOf(view(), hasAddress)
   })
+}
+
+/**
+ * Returns whether a name has an address, or null if that is not known. It has none only if
+ * the DNS says so for each search domain, and for the name itself unless systemd-resolved refuses to ask.
+ */
+async function checkName(
+  name: string,
+  { lookUp, readConfig }: HostResolver,
+  clock: Clock,
+): Promise<boolean | null> {
+  const { searchDomains, isSystemdStub } = readConfig()
+  const ask = (host: string): Promise<boolean | null> =>
+    lookUp(host).then(
+      () => true,
+      (error: unknown) => ((error as NodeJS.ErrnoException).code === 'ENOTFOUND' ? false : null),
+    )
+
+  const startedAtMs = clock.monotonicMs()
+  const result = await ask(name)
+  if (result === true) return true
+  const isQuick = clock.monotonicMs() - startedAtMs < minLookupTimeoutMs
+  const isRefused = isQuick && isSystemdStub && !name.includes('.')
+  if (result === null && !isRefused) return null
+
+  // The one error of the first lookup may hide the failure of a search domain.
+  for (const domain of searchDomains) {
+    const inDomain = await ask(`${name}.${domain}.`)
+    if (inDomain !== false) return inDomain
+  }
+  return false
 }
 
 /** Proposes the result of `decide` after each change of the edge, a service or a container. */

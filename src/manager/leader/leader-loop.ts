@@ -44,6 +44,8 @@ const maxDelayMs = 2_000
  * meanwhile.
  */
 const catchUpMs = 1_000
+/** Largest forward step of the wall clock that counts as time that has passed. */
+const maxClockStepMs = 5_000
 
 /** Runs the orchestrator and the scheduler whenever this node leads. */
 export const manageTasks = (deps: LeaderDeps): LeaderController<LeaderLoop> =>
@@ -63,6 +65,8 @@ export class LeaderLoop {
   /** The number of passes in a row that have conflicted with another write. */
   #refusals = 0
   #lastPassAtMs = 0
+  /** The wall clock minus the monotonic clock, at the last pass. */
+  #clockOffsetMs: number | null = null
   #cancelRequeue = (): void => {}
   /** The monotonic time of the next deadline, such as that of an update. */
   #dueAtMs = Infinity
@@ -157,9 +161,16 @@ export class LeaderLoop {
     return true
   }
 
-  /** Restarts the timers if the wall clock was set back, as a new leader would. */
+  /** Restarts the deadlines if the wall clock was set, as a new leader would. */
   #followClock(nowMs: number): void {
-    if (isInFuture(this.#lastPassAtMs, nowMs)) {
+    const offsetMs = nowMs - this.#deps.clock.monotonicMs()
+    const stepMs = Math.round(offsetMs - (this.#clockOffsetMs ?? offsetMs))
+    this.#clockOffsetMs = offsetMs
+    if (stepMs > maxClockStepMs) {
+      const seconds = Math.round(stepMs / 1000)
+      this.#deps.log.info({ seconds }, 'the clock was set forward; restarting deadlines')
+      this.#state = { ...postponeTimers(this.#state, stepMs, nowMs), leadsSinceMs: nowMs }
+    } else if (isInFuture(this.#lastPassAtMs, nowMs)) {
       const seconds = Math.round((this.#lastPassAtMs - nowMs) / 1000)
       this.#deps.log.warn({ seconds }, 'the clock was set back; correcting schedules and delays')
       this.#state = { ...initialLeaderState, evicted: this.#state.evicted }

@@ -172,7 +172,7 @@ function findTaskFailure(
       return { Reason: `${name} ended`, Err }
     }
     if (!task.isRunnable || task.state === 'running') continue
-    const dueAtMs = task.createdAtMs + deadlineMs(service)
+    const dueAtMs = Math.max(task.createdAtMs, changeSet.leadsSinceMs) + deadlineMs(service)
     if (changeSet.nowMs >= dueAtMs) return { Reason: `${name} did not run in time`, Err }
     changeSet.requeueAt(service.id, dueAtMs)
   }

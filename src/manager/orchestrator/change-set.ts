@@ -42,6 +42,7 @@ const maxPassLength = 640 * 1024
 /** The time of a pass on the leader's wall clock, and its source of task ids and tie-breaks. */
 export interface ChangeSetOptions {
   readonly nowMs: number
+  readonly leadsSinceMs?: number | undefined
   readonly random: Random
   /** The load of every node. It must have followed the catalog of the pass. */
   readonly load: ClusterLoad
@@ -61,6 +62,11 @@ type EditableKind = 'node' | 'service' | 'task'
  */
 export class ChangeSet {
   readonly nowMs: number
+  /**
+   * The time of this leader's first pass, or of its first since the clock was set. An earlier time
+   * may come from another clock, so a deadline that fails something counts from here at the earliest.
+   */
+  readonly leadsSinceMs: number
   /** `nowMs` as RFC 3339. */
   readonly timestamp: string
   readonly random: Random
@@ -89,7 +95,7 @@ export class ChangeSet {
 
   constructor(
     { catalog, observed }: ClusterView,
-    { nowMs, random, load, addressCursors }: ChangeSetOptions,
+    { nowMs, leadsSinceMs = nowMs, random, load, addressCursors }: ChangeSetOptions,
   ) {
     this.allocator = new Allocator(catalog, addressCursors)
     this.observed = observed
@@ -97,6 +103,7 @@ export class ChangeSet {
     this.volumes = new VolumeEdits(catalog)
     this.load = load
     this.nowMs = nowMs
+    this.leadsSinceMs = leadsSinceMs
     this.timestamp = formatRfc3339(nowMs)
     this.random = random
   }

@@ -81,7 +81,7 @@ function slotsOf(changeSet: ChangeSet, service: ServiceView, scheduler: Schedule
     const slot = slotOnNode(changeSet, service, scheduler, node, tasks.map(seenFromSlot))
     return slot.tasks.length === 0 && checkEligibility(node, service) !== null
       ? []
-      : [{ node: node.id, slot, progress: slotProgress(slot, service, changeSet.nowMs) }]
+      : [{ node: node.id, slot, progress: slotProgress(slot, service, changeSet) }]
   })
 }
 

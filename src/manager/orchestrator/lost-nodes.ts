@@ -260,7 +260,7 @@ export interface LeaderState {
   /** The times of the evictions in the last minute, for the rate limit. */
   readonly evictedAtMs: readonly number[]
   readonly addressCursors?: AddressCursors
-  /** The time of the first pass. */
+  /** The time of the first pass, or of the first since the clock was set. */
   readonly leadsSinceMs?: number
 }
 

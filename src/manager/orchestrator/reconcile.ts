@@ -92,8 +92,14 @@ export class Reconciler {
       return { changes: [], requeueAtMs: null, state, hasMoreWork: true }
     }
 
-    const { addressCursors } = state
-    const changeSet = new ChangeSet(view, { nowMs, random, load: this.#load, addressCursors })
+    const { addressCursors, leadsSinceMs } = state
+    const changeSet = new ChangeSet(view, {
+      nowMs,
+      leadsSinceMs,
+      random,
+      load: this.#load,
+      addressCursors,
+    })
     const scheduler = new Scheduler(changeSet)
     const next = this.#runSteps(changeSet, scheduler, state)
     const edits = changeSet.changes()
@@ -151,8 +157,7 @@ export class Reconciler {
     this.#widenScope(changeSet, tracker.servicesAffectedByLoad(changeSet))
 
     // Settle the homes of volumes.
-    const leadsSinceMs = state.leadsSinceMs ?? changeSet.nowMs
-    followRecords(changeSet, leadsSinceMs)
+    followRecords(changeSet)
     releaseUnusedHomes(changeSet)
     advanceTransfers({ store: changeSet, scheduler })
     drainVolumes({ store: changeSet, scheduler })
@@ -189,7 +194,7 @@ export class Reconciler {
     for (const id of changeSet.serviceIds()) {
       tracker.queue.setWaits(id, changeSet.dependenciesOf(id), changeSet.timerOf(id))
     }
-    return { ...lost.state, leadsSinceMs }
+    return { ...lost.state, leadsSinceMs: changeSet.leadsSinceMs }
   }
 
   #fillScope(changeSet: ChangeSet, lost: readonly TaskView[]): void {

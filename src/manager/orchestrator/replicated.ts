@@ -158,7 +158,7 @@ function slotsOf(changeSet: ChangeSet, service: ServiceView, occupied: Slots): S
   if ([...occupied.values()].every((tasks) => isSettled(changeSet, service, tasks))) return []
   const slots = [...occupied].map(([number, tasks]) => {
     const slot = buildSlot(changeSet, service, number, tasks)
-    return { slot, progress: slotProgress(slot, service, changeSet.nowMs) }
+    return { slot, progress: slotProgress(slot, service, changeSet) }
   })
   return skipUnavailableSlots(changeSet, slots)
 }

@@ -58,7 +58,11 @@ export function isUpdatePaused({ updateStatus }: ServiceView): boolean {
 }
 
 /** Computes the progress of the service's update in one slot. */
-export function slotProgress(slot: SlotTasks, service: ServiceView, nowMs: number): UpdateProgress {
+export function slotProgress(
+  slot: SlotTasks,
+  service: ServiceView,
+  { nowMs, leadsSinceMs }: { readonly nowMs: number; readonly leadsSinceMs: number },
+): UpdateProgress {
   const { tasks, dirty, successor } = slot
   const created = tasks.filter((task) => isCreatedByUpdate(task, service))
   const isEmpty = tasks.every((task) => !task.isRunnable)
@@ -73,7 +77,8 @@ export function slotProgress(slot: SlotTasks, service: ServiceView, nowMs: numbe
   const hasStarted = created.length > 0 || isRefilledByUpdate || isChanging || isStarting
 
   const pending = pendingSince(slot, service, { hasStarted, isVacant })
-  const deadlineAtMs = pending === null ? null : pending.sinceMs + deadlineMs(service)
+  const deadlineAtMs =
+    pending === null ? null : Math.max(pending.sinceMs, leadsSinceMs) + deadlineMs(service)
   const failed = created.find((task) => isFailedAttempt(task, service))
   let failure: UpdateFailure | null = failed ? { kind: 'ended-early', task: failed } : null
   if (pending !== null && nowMs >= (deadlineAtMs ?? Infinity)) {

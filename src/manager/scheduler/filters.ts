@@ -13,6 +13,7 @@ import {
   type NodeRecord,
   type Presence,
 } from '#model/observed.ts'
+import { nodeStarting } from '#model/phrases.ts'
 import { findUnsupportedSetting } from '#model/process-runtime.ts'
 import { referencesOf } from '#model/secrets/data-reference.ts'
 import type { Platform, TaskSpecView } from '#model/task-spec.ts'
@@ -173,7 +174,7 @@ function checkReadiness(
       return notReady('not responding')
     case 'alive':
       if (!isFollowing) return notReady('not connected to the managers')
-      if (record === undefined || isStartingFor(record, spec)) return notReady('still starting')
+      if (record === undefined || isStartingFor(record, spec)) return nodeStarting
       if (record.engineReady) {
         return node.state === 'down' ? notReady(brokenPartReasons.dataPath) : null
       }

@@ -7,6 +7,7 @@ import { GuardedServices } from '#model/calls/enforcement.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { NodeView } from '#model/node.ts'
 import { presenceOf, type Observed } from '#model/observed.ts'
+import { nodeStarting } from '#model/phrases.ts'
 import { newestFirst, type TaskView } from '#model/task.ts'
 import type { ClusterLoad } from './cluster-load.ts'
 import {
@@ -299,7 +300,8 @@ export class Scheduler {
 function atHome(home: FilterRejection, { filter, reason, hint }: NodeRejection): NodeRejection {
   const isState = filter === 'availability' || filter === 'readiness'
   const text = isState && !Object.values(brokenPartReasons).includes(reason) ? ', which is' : ':'
-  return { filter, reason: `${home.reason}${text} ${reason}`, hint: `${home.hint}; or ${hint}` }
+  const advice = reason === nodeStarting.reason ? hint : `${home.hint}; or ${hint}`
+  return { filter, reason: `${home.reason}${text} ${reason}`, hint: advice }
 }
 
 /** Whether a task is stopping, or will be when its start-first successor runs. */

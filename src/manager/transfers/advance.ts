@@ -1,5 +1,6 @@
 // The leader's state machine of a transfer. `src/node/transfer` does the work between its steps.
 import { backoffMs } from '#mesh/base/backoff.ts'
+import { isInFuture } from '#mesh/base/clock.ts'
 import { generateId, type NodeId } from '#mesh/base/ids.ts'
 import { withRemedy } from '#mesh/base/mesh-error.ts'
 import { formatRfc3339, parseRfc3339 } from '#model/formats/rfc3339.ts'
@@ -174,10 +175,15 @@ function resume(store: HomeStore, { transfer, volumes }: RunningTransfer, failur
   return { kind: 'update', change }
 }
 
-/** Whether `limitMs` have passed since an RFC 3339 time. A time far in the future comes from a wrong clock. */
+/**
+ * Whether `limitMs` have passed since an RFC 3339 time. That time may come from another clock, so
+ * only what this leader has seen pass counts.
+ */
 function hasPassed(store: HomeStore, since: string, limitMs: number): boolean {
-  const sinceMs = parseRfc3339(since) ?? 0
-  if (Math.abs(store.nowMs - sinceMs) >= limitMs) return true
+  const { nowMs, leadsSinceMs } = store
+  const storedMs = parseRfc3339(since) ?? 0
+  const sinceMs = isInFuture(storedMs, nowMs) ? leadsSinceMs : Math.max(storedMs, leadsSinceMs)
+  if (nowMs - sinceMs >= limitMs) return true
   store.requeueAt(null, sinceMs + limitMs)
   return false
 }

@@ -10,7 +10,13 @@ import {
 import { backupTargetByName } from '../backup/target.ts'
 import { formatRfc3339 } from '../formats/rfc3339.ts'
 import { nodeById, type NodeView } from '../node.ts'
-import { isPresent, presenceOf, type ClusterView, type VolumeRecord } from '../observed.ts'
+import {
+  engineAwaitedMessage,
+  isPresent,
+  presenceOf,
+  type ClusterView,
+  type VolumeRecord,
+} from '../observed.ts'
 import { serviceById } from '../service.ts'
 import { tasksOfNode, type TaskView } from '../task.ts'
 import { claimsTo, type VolumeClaim } from './claims.ts'
@@ -68,6 +74,13 @@ export function isNodeLost({ catalog, observed }: ClusterView, id: NodeId): bool
   const presence = presenceOf(observed, id)
   const state = nodeById(catalog, id)?.state ?? 'down'
   return state === 'down' || (!isPresent(presence) && presence !== 'unseen')
+}
+
+/** Whether a node's daemon runs, but has not heard from its engine yet. After a reboot, it is still Down then. */
+export function isNodeStarting({ catalog, observed }: ClusterView, id: NodeId): boolean {
+  if (!nodeById(catalog, id) || presenceOf(observed, id) !== 'alive') return false
+  const record = observed.nodes.get(id)
+  return record === undefined || (!record.engineReady && record.message === engineAwaitedMessage)
 }
 
 /** Whether a node may be the machine of an earlier entry, after `swarm leave` and a join. */

@@ -1,9 +1,9 @@
 // What an operator should know about one home. The doctor, listings and the dashboard show it.
-import { volumePhrase } from '../phrases.ts'
+import { nodeStarting, volumePhrase } from '../phrases.ts'
 import type { ClusterView } from '../observed.ts'
 import { tasksOfService } from '../task.ts'
 import { adviseOnStray, restoreCommand } from './advice.ts'
-import type { VolumeCopy } from './copies.ts'
+import { isNodeStarting, type VolumeCopy } from './copies.ts'
 import { wantsTasks, type VolumeUse } from './users.ts'
 import type { VolumeView } from './volume.ts'
 import { describeDuplicate, findWriterConflict, otherWritersOf } from './writers.ts'
@@ -17,7 +17,7 @@ export interface VolumeFinding {
   readonly Remedy: string
 }
 
-/** Returns why no task could start on a volume now. `searching` and `held` end by themselves. */
+/** Returns why no task could start on a volume now. `searching`, `starting` and `held` end by themselves. */
 export type FindObstacle = (
   view: ClusterView,
   volume: VolumeView,
@@ -118,7 +118,10 @@ function checkStart(
       )
     if (pending === undefined) return []
     const Problem = `a task of ${pending.serviceName} waits: ${pending.body.Status.Err}`
-    const Remedy = `let the task fit that node, or meshctl volume move ${volume.name} NODE`
+    const isStarting = volume.home !== null && isNodeStarting(view, volume.home)
+    const Remedy = isStarting
+      ? nodeStarting.hint
+      : `let the task fit that node, or meshctl volume move ${volume.name} NODE`
     return [{ Severity: 'error', Nodes, Problem, Remedy }]
   }
 
@@ -131,7 +134,7 @@ function checkStart(
   }
 
   // An unused volume can stay on a node that is away for a while.
-  if (kind === 'down' || kind === 'drained') return []
+  if (kind === 'down' || kind === 'starting' || kind === 'drained') return []
   const orRemove = `${Remedy}; meshctl volume rm ${volume.name} if it is no longer needed`
   return [{ Severity: 'warning', Nodes, Problem: reason, Remedy: orRemove }]
 }

@@ -30,6 +30,8 @@ export interface BridgeMember {
   readonly address: string
   readonly mac: string
   readonly containerId: string
+  /** Absent for a stand-alone container. */
+  readonly taskId?: string
   /** The engine's id of this attachment. A restart of the container changes it. */
   readonly endpointId: string
   /** The container's ports on the bridge, if they were looked up. */

@@ -9,12 +9,12 @@ import { temporaryPrefix } from '#platform/runtime/temporary-folders.ts'
 import { copyFault, listing, runCopyProgram, syncFileSystem } from './programs.ts'
 import type { CopyPass } from './rsync.ts'
 
-/** The state of a tree just before its pre-copy. */
-export interface CopyBaseline {
+/** The state of a tree just before its pre-copy. It watches the clock until its disposal. */
+export interface CopyBaseline extends Disposable {
   /** The time from which a ctime marks a file as changed. `-Infinity` if times prove nothing. */
   readonly sinceMs: number
-  /** The wall clock minus the monotonic clock, which changes when the wall clock is set. */
-  readonly clockOffsetMs: number
+  /** Whether the wall clock has been set since, even if it is right again. */
+  readonly wasClockSet: () => boolean
   /** The `digestOf` each directory. The files of a renamed directory keep their ctime. */
   readonly directories: ReadonlySet<string>
 }
@@ -36,6 +36,8 @@ export interface FinalCopy extends AsyncDisposable {
  */
 const marginMs = 2000
 const maxClockStepMs = 500
+/** How often a baseline reads the clock. It can miss a step that is undone within this time. */
+const clockCheckPeriodMs = 250
 /**
  * Most directories that a baseline remembers. The files of further directories count as changed.
  */
@@ -79,6 +81,14 @@ export async function takeBaseline(
   signal: AbortSignal,
 ): Promise<CopyBaseline> {
   const clockOffsetMs = clock.nowMs() - clock.monotonicMs()
+  let hasStepped = false
+  const wasClockSet = (): boolean => {
+    hasStepped ||= Math.abs(clock.nowMs() - clock.monotonicMs() - clockOffsetMs) > maxClockStepMs
+    return hasStepped
+  }
+  using scope = new DisposableStack()
+  scope.defer(clock.every(clockCheckPeriodMs, () => void wasClockSet()))
+
   const hasTimes = !memoryFileSystems.has((await statfs(root)).type)
   const sinceMs = hasTimes ? clock.nowMs() - marginMs : -Infinity
   await syncFileSystem(root, signal)
@@ -87,7 +97,7 @@ export async function takeBaseline(
   await walk(root, 'd', { signal, allowedCodes: [1] }, (entry) => {
     if (directories.size < maxDirectories) directories.add(digestOf(entry))
   })
-  return { sinceMs, clockOffsetMs, directories }
+  return Object.assign(scope.move(), { sinceMs, wasClockSet, directories })
 }
 
 /** Returns an empty list of paths. A joined string would keep all of find's output alive, through its slices. */
@@ -106,11 +116,9 @@ const digestOf = ({ inode, path }: TreeEntry): string =>
 export async function planFinalCopy(
   root: string,
   baseline: CopyBaseline,
-  clock: Clock,
   { signal, isLive = false }: { readonly signal: AbortSignal; readonly isLive?: boolean },
 ): Promise<FinalCopy> {
-  const stepMs = Math.abs(clock.nowMs() - clock.monotonicMs() - baseline.clockOffsetMs)
-  const sinceMs = stepMs > maxClockStepMs ? -Infinity : baseline.sinceMs
+  const sinceMs = baseline.wasClockSet() ? -Infinity : baseline.sinceMs
 
   /** The directories above the current entry, and whether each is new at its path. */
   const isNewAtDepth: boolean[] = []

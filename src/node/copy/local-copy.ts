@@ -4,7 +4,7 @@ import { planFinalCopy, takeBaseline } from './changed-files.ts'
 import { requireRsync, runPass } from './rsync.ts'
 
 /** A copy on one machine whose first pass is done. */
-export interface PreCopy {
+export interface PreCopy extends Disposable {
   /**
    * Makes the copy exact. Nothing may write to the source until it resolves. It does not flush the copy.
    *
@@ -27,14 +27,15 @@ export async function preCopy(
 ): Promise<PreCopy> {
   await requireRsync()
   await mkdir(to, { recursive: true })
-  const baseline = await takeBaseline(from, clock, signal)
+  using scope = new DisposableStack()
+  const baseline = scope.use(await takeBaseline(from, clock, signal))
   await runPass('pre-copy', { folder: from }, to, { signal })
-  return {
-    async finish(finalSignal) {
-      await using final = await planFinalCopy(from, baseline, clock, { signal: finalSignal })
+  return Object.assign(scope.move(), {
+    async finish(finalSignal: AbortSignal) {
+      await using final = await planFinalCopy(from, baseline, { signal: finalSignal })
       for (const [pass, listPath] of final.passes) {
         await runPass(pass, { folder: from, listPath }, to, { signal: finalSignal })
       }
     },
-  }
+  })
 }

@@ -451,7 +451,7 @@ export class HostNetworks implements Disposable {
       log.warn({ network: name, reason }, 'cannot create the bridge of an overlay network')
     }
 
-    const members = await this.#veths.addTo(await engine.members(existing), table.networks)
+    const members = await this.#veths.addTo(await engine.members(existing), table)
     const hasChanged = !jsonEqual([existing, members], [this.#existing, this.#members])
     this.#members = members
     this.#existing = existing

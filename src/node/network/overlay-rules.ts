@@ -20,6 +20,7 @@ import type { BridgeMember } from '../containers/engine-networks.ts'
 import { callRules, checkVipRule, matchCallers } from './call-rules.ts'
 import { exceptPorts, httpRules, redirectRules, toInternalHttp } from './http-rules.ts'
 import type { NftChain, NftTable, Ruleset } from './nft-script.ts'
+import { orphanChains, orphansOf } from './orphan-rules.ts'
 import { aliasMark, overlayMark } from './route-plan.ts'
 import {
   copyChain,
@@ -463,6 +464,7 @@ function bridgeTable(
       ...Object.fromEntries(networks.map((network) => [guardOf(network), tapGuard(network)])),
       ...Object.fromEntries(routed.map((network) => [routeChainOf(network), routeChain(network)])),
       ...sources.chains,
+      ...orphanChains(orphansOf(members, { self, networks })),
     },
   }
 }

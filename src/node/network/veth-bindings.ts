@@ -1,12 +1,13 @@
-// Finds the veth behind each container on a network with checked sources.
+// Finds the veth behind each container on a network with checked sources, and behind each orphan.
 import { orNull, withRemedy } from '#mesh/base/mesh-error.ts'
 import { bridgeDevice } from '#model/network.ts'
 import { hostRemedies } from '#model/remedies.ts'
 import { listBridgePortsOf } from '#platform/kernel/interfaces.ts'
 import { inNetworkNamespace } from '#platform/kernel/network-namespace.ts'
 import { readProcFile } from '#platform/kernel/syscalls.ts'
-import type { OverlayNetwork } from '#wire/tables/network-table.ts'
+import type { NetworkTable } from '#wire/tables/network-table.ts'
 import type { BridgeMember, EngineNetworks } from '../containers/engine-networks.ts'
+import { orphansOf } from './orphan-rules.ts'
 import { hasCheckedSources } from './source-rules.ts'
 
 export interface VethBindingsDeps {
@@ -50,13 +51,11 @@ export class VethBindings {
     )
   }
 
-  /** Returns the members, with the veths of those whose network needs them. */
-  async addTo(
-    members: readonly BridgeMember[],
-    networks: readonly OverlayNetwork[],
-  ): Promise<BridgeMember[]> {
-    const checked = new Set(networks.filter(hasCheckedSources).map(({ id }) => id))
-    const wanted = members.filter(({ overlayId }) => checked.has(overlayId))
+  /** Returns the members, with the veths of those whose rules need them. */
+  async addTo(members: readonly BridgeMember[], table: NetworkTable): Promise<BridgeMember[]> {
+    const checked = new Set(table.networks.filter(hasCheckedSources).map(({ id }) => id))
+    const orphans = new Set(orphansOf(members, table))
+    const wanted = members.filter((member) => checked.has(member.overlayId) || orphans.has(member))
 
     const found = new Map<string, readonly string[]>()
     const queue = wanted.values()

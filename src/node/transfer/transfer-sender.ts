@@ -167,7 +167,7 @@ export class TransferSender implements Disposable {
       return (stream) => sendPatch(stream, folder, path).then(() => null, describeFault)
     }
     if (step === 'pre-copy') {
-      session.baseline = await takeBaseline(folder, this.#context.clock, signal)
+      session.baseline = await this.#takeBaseline(session, folder, signal)
     } else if (session.final?.passes.has(step as CopyPass) !== true) throw copyFault('no such step')
     const pass = step as CopyPass
     const listPath = session.final?.passes.get(pass) ?? ''
@@ -245,9 +245,21 @@ export class TransferSender implements Disposable {
     return this.#plan(session, folder, { signal })
   }
 
+  /** Takes a baseline that lasts as long as the session. */
+  async #takeBaseline(
+    { ended }: Session,
+    folder: string,
+    signal: AbortSignal,
+  ): Promise<CopyBaseline> {
+    const baseline = await takeBaseline(folder, this.#context.clock, signal)
+    if (ended.signal.aborted) baseline[Symbol.dispose]()
+    ended.signal.addEventListener('abort', () => baseline[Symbol.dispose]())
+    return baseline
+  }
+
   /** Plans another round while the tasks run, which leaves less for the final copy. */
   async #catchUp(session: Session, folder: string, signal: AbortSignal): Promise<FinalPlan> {
-    const next = await takeBaseline(folder, this.#context.clock, signal)
+    const next = await this.#takeBaseline(session, folder, signal)
     const plan = await this.#plan(session, folder, { signal, isLive: true })
     session.baseline = next
     return plan
@@ -256,10 +268,10 @@ export class TransferSender implements Disposable {
   async #plan(
     session: Session,
     folder: string,
-    options: Parameters<typeof planFinalCopy>[3],
+    options: Parameters<typeof planFinalCopy>[2],
   ): Promise<FinalPlan> {
     if (session.baseline === undefined) throw copyFault('there was no pre-copy')
-    const final = await planFinalCopy(folder, session.baseline, this.#context.clock, options)
+    const final = await planFinalCopy(folder, session.baseline, options)
     const dispose = (): void => void Promise.resolve(final[Symbol.asyncDispose]()).catch(() => {})
     if (session.ended.signal.aborted) dispose()
     session.ended.signal.addEventListener('abort', dispose)

@@ -67,7 +67,12 @@ test('a program sees the host name of its job, and the machine keeps its name', 
 
 const callers: readonly [program: string, use: string, mask: string, () => Promise<unknown>][] = [
   ['du', 'measures', '4', () => diskUsage(data, signal)],
-  ['find', 'lists', '4', () => takeBaseline(data, systemClock, signal)],
+  [
+    'find',
+    'lists',
+    '4',
+    async () => (await takeBaseline(data, systemClock, signal))[Symbol.dispose](),
+  ],
   ['find', 'deletes', 'b', () => removeTree(data)],
   ['rsync', 'copies', '8820001b', () => runPass('rest', { folder: data }, data, { signal })],
   ['restic', 'backs up', '200004', () => restic.backup({ cwd: root, paths: ['data'] })],
@@ -184,7 +189,7 @@ test('a copy from a link into a mount point is exact', async (t) => {
     'mkdir disk mounted; mount --bind disk mounted; ln -s source link; ln -s mounted to',
   )
   t.after(() => void shellIn(root, 'umount mounted'))
-  const copy = await preCopy(join(root, 'link'), join(root, 'to'), { clock: systemClock, signal })
+  using copy = await preCopy(join(root, 'link'), join(root, 'to'), { clock: systemClock, signal })
   changeTree(join(root, 'source'))
   await copy.finish(signal)
   assert.deepEqual(describeTree(to), describeTree(join(root, 'source')))

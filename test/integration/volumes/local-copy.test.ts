@@ -4,7 +4,7 @@ import { mkdir, mkdtempDisposable, readFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import type { Clock } from '#mesh/base/clock.ts'
+import { sleep, type Clock } from '#mesh/base/clock.ts'
 import { describeFault } from '#mesh/base/mesh-error.ts'
 import { planFinalCopy, takeBaseline } from '#node/copy/changed-files.ts'
 import { preCopy } from '#node/copy/local-copy.ts'
@@ -21,7 +21,7 @@ test('a copy in two passes equals its source, whatever changed in between', asyn
   const to = join(folder.path, 'to')
   await mkdir(from)
   buildTree(from)
-  const copy = await preCopy(from, to, { clock: systemClock, signal })
+  using copy = await preCopy(from, to, { clock: systemClock, signal })
   assert.deepEqual(describeTree(to), describeTree(from))
   changeTree(from)
   await copy.finish(signal)
@@ -46,9 +46,11 @@ test('old files are skipped, unless their folder was renamed or the clock was se
   shellIn(folder.path, 'mkdir a b c; echo >a/x; echo >b/x; echo >c/x')
   let aheadMs = 60_000
   const clock: Clock = { ...systemClock, nowMs: () => Date.now() + aheadMs }
-  const baseline = { ...(await takeBaseline(folder.path, clock, signal)), sinceMs: Infinity }
+  using baseline = Object.assign(await takeBaseline(folder.path, clock, signal), {
+    sinceMs: Infinity,
+  })
   const listed = async (): Promise<string[]> => {
-    await using final = await planFinalCopy(folder.path, baseline, clock, { signal })
+    await using final = await planFinalCopy(folder.path, baseline, { signal })
     const list = final.passes.get('changed')
     return list ? (await readFile(list, 'latin1')).split('\0').filter(Boolean).toSorted() : []
   }
@@ -56,6 +58,8 @@ test('old files are skipped, unless their folder was renamed or the clock was se
   shellIn(folder.path, 'mv a swap; mv b a; mv swap b')
   assert.deepEqual(await listed(), ['./a/x', './b/x'])
   aheadMs = 0
+  await sleep(clock, 600)
+  aheadMs = 60_000
   assert.deepEqual(await listed(), ['./a/x', './b/x', './c/x'])
 })
 
@@ -67,11 +71,11 @@ test('a baseline keeps no paths, and a tree beyond PATH_MAX is refused but can b
   const nest = (depth: number): string =>
     shellIn(folder.path, `mkdir -p data/${`${'d'.repeat(250)}/`.repeat(depth)}`)
   nest(12)
-  const baseline = await takeBaseline(root, systemClock, signal)
+  using baseline = await takeBaseline(root, systemClock, signal)
   assert.equal([...baseline.directories].join('').length, 13 * 12)
   nest(40)
   await assert.rejects(takeBaseline(root, systemClock, signal), isTooLong)
-  await assert.rejects(planFinalCopy(root, baseline, systemClock, { signal }), isTooLong)
+  await assert.rejects(planFinalCopy(root, baseline, { signal }), isTooLong)
   shellIn(folder.path, 'mkdir kept; echo >kept/file; ln -s kept link; ln -s ../kept data/link')
   for (const name of ['data', 'link', 'missing']) await removeTree(join(folder.path, name))
   assert.deepEqual(
@@ -82,10 +86,10 @@ test('a baseline keeps no paths, and a tree beyond PATH_MAX is refused but can b
 
 test('with too many changed files for a list, the whole tree counts as changed', async () => {
   await using folder = await mkdtempDisposable(join(tmpdir(), 'copy-'))
-  const baseline = await takeBaseline(folder.path, systemClock, signal)
+  using baseline = await takeBaseline(folder.path, systemClock, signal)
   const deep = `${'d'.repeat(250)}/`.repeat(15)
   shellIn(folder.path, `mkdir -p ${deep}; cd ${deep}; seq 4600 | xargs touch`)
-  await using final = await planFinalCopy(folder.path, baseline, systemClock, { signal })
+  await using final = await planFinalCopy(folder.path, baseline, { signal })
   assert.deepEqual([...final.passes.keys()], ['changed-sparse', 'rest'])
   assert.equal(await readFile(final.passes.get('changed-sparse') ?? '', 'latin1'), '.\0')
 })

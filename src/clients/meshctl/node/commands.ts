@@ -52,7 +52,7 @@ export function addNodeCommands(
     .command('update <node>')
     .description('Change the role, availability or labels of a node')
     .option('--availability <availability>', 'Scheduling availability: active, pause or drain')
-    .option('-d, --detach', 'Return without waiting for the volumes that a drain moves')
+    .option('-d, --detach', 'Return without waiting for a drain to move the tasks and volumes')
     .option('--label-add <key=value>', 'Add a node label, or change its value', collect)
     .option('--label-rm <key>', 'Remove a node label', collect)
     .option('--role <role>', 'New role: manager or worker')

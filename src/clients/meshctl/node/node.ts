@@ -192,8 +192,10 @@ export async function updateNode(
   session.io.out(`${name}\n`)
 
   if (availability === 'drain' && flags.detach !== true) {
-    const { waitForDrain } = await import('../volume/wait-transfer.ts')
-    await waitForDrain(session, id)
+    const { waitForDrainedVolumes } = await import('../volume/wait-transfer.ts')
+    const { waitForEmptyNode } = await import('../rollout/wait-drain.ts')
+    await waitForDrainedVolumes(session, id)
+    await waitForEmptyNode(session, id)
   }
 }
 

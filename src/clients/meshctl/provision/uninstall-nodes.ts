@@ -4,12 +4,13 @@ import type { NodeSpec } from '#model/docker.ts'
 import type { ApiNode, ApiTask } from '#model/responses/objects.ts'
 import { retryOutOfSequence } from '../../api-client/client-error.ts'
 import type { MeshClient } from '../../api-client/mesh-client.ts'
+import { waitForEmptyNode } from '../rollout/wait-drain.ts'
 import { nullIfTransient } from '../rollout/wait.ts'
 import { CommandError, conflictError, exitCodes, toCommandError } from '../session/command-error.ts'
 import { selectContext, type LocalSession } from '../session/connection.ts'
 import { defaultContext, type CliContext } from '../session/context-store.ts'
 import { confirm, nodeName, printWarnings, type CliIo, type Session } from '../session/session.ts'
-import { waitForDrain } from '../volume/wait-transfer.ts'
+import { waitForDrainedVolumes } from '../volume/wait-transfer.ts'
 import { removeEndpoints } from './cluster-context.ts'
 import { withHeartbeat } from './heartbeat.ts'
 import {
@@ -168,7 +169,8 @@ async function removeMember(removal: MachineRemoval, session: Session): Promise<
   await ask(removal, node)
 
   await drain(removal, session, node)
-  await waitForTasks(session, node, tasks)
+  await waitForEmptyNode(session, node.ID)
+  await waitForSuccessors(session, tasks)
 
   if (isManager) {
     machine.ssh.report('demoting it')
@@ -232,7 +234,7 @@ async function drain(removal: MachineRemoval, session: Session, node: ApiNode): 
   const { machine, flags } = removal
   machine.ssh.report(`draining the node ${nodeName(node)}`)
   await changeSpec(session, node, { Availability: 'drain' })
-  await waitForDrain(session, node.ID)
+  await waitForDrainedVolumes(session, node.ID)
 
   const homes = findHomes(node, await session.client.call('GET /mesh/volumes'))
   if (homes.length > 0 && !flags.force) {
@@ -243,18 +245,11 @@ async function drain(removal: MachineRemoval, session: Session, node: ApiNode): 
   acceptLosses(removal, homes)
 }
 
-/** Waits until a drained node's tasks have stopped, and warns if their replacements do not start. */
-async function waitForTasks(
+/** Warns if the replacements of a drained node's tasks do not start. */
+async function waitForSuccessors(
   { io, client }: Session,
-  node: ApiNode,
   former: readonly ApiTask[],
 ): Promise<void> {
-  await retryFor(io, nodeTimeoutMs, async () => {
-    const tasks = await client.call('GET /tasks', { query: { filters: { node: [node.ID] } } })
-    if (!tasks.some(({ Status, IsLost }) => Status.State === 'running' && !IsLost)) return
-    throw conflictError(`${nodeName(node)} still runs tasks`, `meshctl node ps ${node.ID}`)
-  })
-
   const moved = new Set(former.map(({ ServiceID }) => ServiceID))
   await retryFor(io, settleMs, async () => {
     const names = (await client.services())

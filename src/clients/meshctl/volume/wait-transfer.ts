@@ -134,7 +134,7 @@ export async function waitForSetup(
  *
  * @throws CommandError if the user interrupts the wait.
  */
-export async function waitForDrain(session: Session, nodeId: string): Promise<void> {
+export async function waitForDrainedVolumes(session: Session, nodeId: string): Promise<void> {
   const { client, io } = session
   const isHere = ({ HomeID }: VolumeReport): boolean => HomeID === nodeId
   const used = (await client.call('GET /mesh/volumes', { query: { filters: '{}' } })).filter(

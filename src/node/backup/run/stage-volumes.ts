@@ -187,10 +187,11 @@ async function copyTogether(
   for (const { data } of sources) bytes += await diskUsage(`${data}/`, context.signal)
   await requireSpace(first.directory, bytes, 'the copy', dataRemedies.freeSpaceOrDump)
 
+  using scope = new DisposableStack()
   const copies: PreCopy[] = []
   for (const { item, volume, data } of sources) {
     const parent = await createScratch(context, volume.name, 'staged')
-    copies.push(await preCopy(data, join(parent, '_data'), context))
+    copies.push(scope.use(await preCopy(data, join(parent, '_data'), context)))
     staged.set(item, { parent, name: '_data' })
   }
 

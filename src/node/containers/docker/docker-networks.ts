@@ -8,7 +8,7 @@ import type {
 } from '../engine-networks.ts'
 import { isSwarmMember } from '../swarm-mode.ts'
 import type { DockerCalls } from './calls.ts'
-import type { ContainerOwner } from './container-state.ts'
+import { isOwnedBy, type ContainerOwner } from './container-state.ts'
 
 /** The option of a bridge network that names its Linux bridge. */
 export const deviceOption = 'com.docker.network.bridge.name'
@@ -88,7 +88,9 @@ export class DockerNetworks implements EngineNetworks {
     if (overlays.size === 0) return []
     const filters = { network: [...overlays.keys()] }
     const found = await this.#calls.listContainers({ filters })
-    return found.flatMap(({ Id: containerId, NetworkSettings, Ports }) => {
+    return found.flatMap((info) => {
+      const { Id: containerId, NetworkSettings, Ports, Labels } = info
+      const taskId = isOwnedBy(info, this.#owner) ? Labels['mesh.task'] : undefined
       // The engine lists ports in random order, and null for none.
       const ports = (Ports ?? [])
         .filter(({ PublicPort }) => PublicPort > 0)
@@ -98,7 +100,15 @@ export class DockerNetworks implements EngineNetworks {
         ({ NetworkID, EndpointID: endpointId, IPAddress, MacAddress }) => {
           const overlayId = overlays.get(NetworkID)?.overlayId
           if (overlayId === undefined || !IPAddress || !MacAddress) return []
-          return { overlayId, address: IPAddress, mac: MacAddress, containerId, endpointId, ports }
+          return {
+            overlayId,
+            address: IPAddress,
+            mac: MacAddress,
+            containerId,
+            endpointId,
+            ports,
+            ...(taskId !== undefined && { taskId }),
+          }
         },
       )
     })

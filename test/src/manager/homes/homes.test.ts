@@ -9,6 +9,7 @@ import type { Mount } from '#model/container-spec.ts'
 import { engineAwaitedMessage, type VolumeRecord } from '#model/observed.ts'
 import type { ApiTask } from '#model/responses/objects.ts'
 import { adoptedVolume, volumesOf } from '#model/volumes/volume.ts'
+import { reportVolumes } from '#model/volumes/report.ts'
 import { namespaceLabel } from '#model/service.ts'
 import { idOf } from '#test/support/fakes/fake-cluster.ts'
 import { generateMarkerSecret } from '#wire/marker-proof.ts'
@@ -122,6 +123,27 @@ describe('a home', () => {
     cluster.converge()
     assert.equal(cluster.placeOf('db'), 'b')
   })
+
+  for (const wasDown of [false, true]) {
+    test(`that is still starting${wasDown ? ' after an outage' : ''} gets only the advice to wait`, () => {
+      const cluster = withDatabase()
+      cluster.removeService('db')
+      if (wasDown) lose(cluster, 'b')
+      cluster.setMember('b', 'alive')
+      const finish = restart(cluster, 'b')
+      cluster.deploy('db')
+
+      const problems = reportVolumes(cluster.view, findVolumeProblem).flatMap((it) => it.Problems)
+      for (const text of [cluster.placeOf('db'), JSON.stringify(problems)]) {
+        assert.match(text, /on b, which is still starting.*wait until/)
+        assert.doesNotMatch(text, /restore|move|add a node/)
+      }
+
+      finish()
+      cluster.converge()
+      assert.equal(cluster.placeOf('db'), 'b')
+    })
+  }
 
   test('that a constraint excludes makes the task wait, and names volume move', () => {
     const cluster = withDatabase()

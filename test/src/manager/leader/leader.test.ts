@@ -336,3 +336,19 @@ test('explains why a service is pending', async () => {
   const { id } = mesh.cluster.service('web')
   assert.match(mesh.leader.current?.explanations.get(id)?.hint ?? '', /join-token/)
 })
+
+test('a clock that is set forward restarts the deadline of an update', async () => {
+  const mesh = meshWithService()
+  const state = (): unknown => mesh.cluster.service('web').updateStatus?.State
+  mesh.change(() => mesh.cluster.converge())
+  mesh.elect(1)
+  mesh.change(() => mesh.cluster.setImage('web', 'v2'))
+  await mesh.clock.run(1000)
+  const nowMs = mesh.clock.nowMs.bind(mesh.clock)
+  mesh.clock.nowMs = () => nowMs() + 7_200_000
+  mesh.notify()
+  await mesh.clock.run(590_000)
+  assert.equal(state(), 'updating')
+  await mesh.clock.run(20_000)
+  assert.equal(state(), 'paused')
+})

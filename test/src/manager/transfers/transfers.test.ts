@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import type { NodeId } from '#mesh/base/ids.ts'
+import { initialLeaderState } from '#manager/orchestrator/lost-nodes.ts'
 import { toJson, typedBody } from '#model/catalog-object.ts'
 import { volumeMoveLimitLabel } from '#model/cluster/cluster.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
@@ -238,6 +239,21 @@ describe('a move', () => {
       [countAttempts(Number), countAttempts(() => 0), countAttempts(Number, true)],
       [30, 15, 5],
     )
+  })
+
+  test('gets its full time from a leader with another clock', () => {
+    for (const stepMs of [7_200_000, -7_200_000]) {
+      const cluster = new MovingCluster()
+      cluster.start('c')
+      cluster.reach('copied')
+      cluster.advance(stepMs)
+      cluster.leaderState = initialLeaderState
+      cluster.converge()
+      cluster.wait(14 * 60_000)
+      assert.equal(cluster.transfer?.Phase, 'stopping')
+      cluster.wait(60_000)
+      assert.match(cluster.error, /too long/)
+    }
   })
 
   test('does not keep the task stopped for ever', () => {
