@@ -1,5 +1,6 @@
 // What the operator of the soak test does. A new feature adds a row.
 import { join } from 'node:path'
+import { exitCodes } from '#clients/meshctl/session/command-error.ts'
 import type { VolumeReport } from '#model/volumes/report.ts'
 import { projectMachine, roles, type MachineName } from './cluster.ts'
 import type { SoakOperator } from './operator.ts'
@@ -38,7 +39,7 @@ const anyHome = { 'home shop_data': null, 'home blog_data': null }
 type ServiceValues = Partial<Record<'version' | 'replicas' | 'state' | 'secret', string | null>>
 
 /** Returns the intents for services. `blog` rolls back if a fault ends a task, so its values can be any. */
-const valuesOf = (services: readonly string[], values: ServiceValues) =>
+const intentsOf = (services: readonly string[], values: ServiceValues) =>
   Object.fromEntries(
     services.flatMap((service) =>
       Object.entries(values).map(
@@ -47,20 +48,20 @@ const valuesOf = (services: readonly string[], values: ServiceValues) =>
     ),
   )
 
-const versionOf = (service: string, version: string) => valuesOf([service], { version })
+const versionOf = (service: string, version: string) => intentsOf([service], { version })
 
 const setStackState =
   (verb: string, state: string): ActionStep =>
   (operator, { stack, detach }) =>
     operator.run(`stack ${verb} ${detach} ${stack}`, {
-      sets: valuesOf(servicesOf(stack), { state }),
+      sets: intentsOf(servicesOf(stack), { state }),
     })
 
 const setDatabaseState =
   (verb: string, state: string): ActionStep =>
   (operator, { stack, detach }) =>
     operator.run(`service ${verb} ${detach} ${stack}_db`, {
-      sets: valuesOf([`${stack}_db`], { state }),
+      sets: intentsOf([`${stack}_db`], { state }),
     })
 
 const setAvailability =
@@ -79,12 +80,12 @@ const scaleTo =
   (replicas: number): ActionStep =>
   (operator, { stack, detach }) =>
     operator.run(`service scale ${detach} ${stack}_web=${replicas}`, {
-      sets: valuesOf([`${stack}_web`], { replicas: String(replicas) }),
+      sets: intentsOf([`${stack}_web`], { replicas: String(replicas) }),
     })
 
 const rollBack: ActionStep = (operator, { service, detach }) =>
   operator.run(`service rollback ${detach} ${service}`, {
-    sets: valuesOf([service], { version: null, replicas: null, state: null, secret: null }),
+    sets: intentsOf([service], { version: null, replicas: null, state: null, secret: null }),
   })
 
 const moveVolume: ActionStep = (operator, { stack, node, detach }) =>
@@ -122,12 +123,12 @@ export const actions: Readonly<Record<string, SoakAction>> = {
     run: (operator, { stack, unique, detach }) =>
       operator.run(`${operator.deployCommand(stack, unique)} ${detach}`, {
         sets: {
-          ...valuesOf(servicesOf(stack), {
+          ...intentsOf(servicesOf(stack), {
             version: unique,
             secret: `${stack}-${unique}`,
             state: null,
           }),
-          ...valuesOf([`${stack}_web`], { replicas: '2' }),
+          ...intentsOf([`${stack}_web`], { replicas: '2' }),
         },
       }),
     inverse: rollBack,
@@ -190,7 +191,7 @@ export const actions: Readonly<Record<string, SoakAction>> = {
     run: (operator, { stack, unique, detach }) =>
       operator.run(`secret rotate ${detach} ${stack}_key -`, {
         input: `${stack}-${unique}\n`,
-        sets: valuesOf(servicesOf(stack), { secret: `${stack}-${unique}` }),
+        sets: intentsOf(servicesOf(stack), { secret: `${stack}-${unique}` }),
       }),
   },
   'create a config': {
@@ -311,8 +312,7 @@ async function restoreBlog(operator: SoakOperator): Promise<void> {
   if (!(await operator.run('backup run blog_data'))) return
 
   const { code, err } = await operator.output('volume restore --yes blog_data', { sets: anyHome })
-  const conflict = 4
-  if (code === conflict || err.includes('its data is unchanged')) return
+  if (code === exitCodes.conflict || err.includes('its data is unchanged')) return
 
   // The restore goes on after a command that has lost its daemon.
   await operator.insist('the end of the restore', async () => {
@@ -339,23 +339,16 @@ async function rejoin(operator: SoakOperator, node: MachineName): Promise<void> 
     return (await operator.run(`node demote ${id}`)) && operator.run('swarm leave', { on: node })
   })
   await operator.insist(`node rm ${node}`, async () => {
-    const notFound = 3
     await operator.run(`node demote ${id}`)
-    return [0, notFound].includes((await operator.output(`node rm --force ${id}`)).code)
+    const { code } = await operator.output(`node rm --force ${id}`)
+    return code === 0 || code === exitCodes.notFound
   })
   await operator.join(node)
 
   // The new node has nothing that other actions have set for the former node.
   const nowMs = Date.now()
-  for (const key of Object.keys(sets)) {
-    operator.history.intents.push({
-      key,
-      value: null,
-      startMs: nowMs,
-      endMs: nowMs + 1,
-      isAccepted: true,
-    })
-  }
+  const anyValue = { value: null, startMs: nowMs, endMs: nowMs, isAccepted: true }
+  for (const key of Object.keys(sets)) operator.history.intents.push({ key, ...anyValue })
 }
 
 /** Creates the cluster, and deploys all that runs at the start of a round. */

@@ -62,6 +62,7 @@ test('the last accepted command stands, unless another overlaps it or has an unk
   assert.ok(mayEndAs('a', intent('a', 0), intent('b', 5)))
   assert.ok(mayEndAs('a', intent('a', 0, false), intent('b', 20)))
   assert.ok(mayEndAs('a', intent('b', 0), intent(null, 20)))
+  assert.ok(mayEndAs('a', { ...intent('a', 20), endMs: 20 }))
   assert.ok(!mayEndAs('a', intent(null, 0), intent('b', 20)))
 })
 

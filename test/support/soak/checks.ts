@@ -164,8 +164,8 @@ function alternatingWriters(writes: readonly ConfirmedWrite[]): string[] {
 /** Whether the commands on one key, in any order that their times allow, can leave this value. */
 function isPossible(value: string, attempts: readonly Intent[]): boolean {
   const accepted = attempts.filter(({ isAccepted }) => isAccepted)
-  const isOverwritten = ({ isAccepted, endMs }: Intent): boolean =>
-    isAccepted && accepted.some(({ startMs }) => startMs >= endMs)
+  const isOverwritten = (intent: Intent): boolean =>
+    intent.isAccepted && accepted.some((other) => other !== intent && other.startMs >= intent.endMs)
   if (accepted.length === 0) return true
   return attempts.some((it) => (it.value === null || it.value === value) && !isOverwritten(it))
 }

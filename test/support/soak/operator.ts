@@ -1,4 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises'
+import { exitCodes } from '#clients/meshctl/session/command-error.ts'
 import { SwarmApi } from '../docker/swarm-api.ts'
 import { meshctl, type MeshctlResult } from '../fakes/fake-io.ts'
 import { machineNames, roles, type MachineName, type SoakCluster } from './cluster.ts'
@@ -10,7 +11,6 @@ const commandTimeoutMs = 120_000
 const maxInsistMs = 300_000
 const maxAttempts = 4
 const retryDelayMs = 3000
-const unreachableCode = 5
 
 interface CommandSettings {
   /** The values that the command sets; see `Intent`. */
@@ -47,7 +47,7 @@ export class SoakOperator {
     for (let attempt = 1; ; attempt++) {
       const { code } = await this.output(command, settings)
       const mayRepeat = settings.on === undefined && attempt < maxAttempts
-      if (code !== unreachableCode || !mayRepeat) return code === 0
+      if (code !== exitCodes.unreachable || !mayRepeat) return code === 0
       await sleep(retryDelayMs)
     }
   }

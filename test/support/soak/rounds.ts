@@ -77,7 +77,9 @@ export class SoakRounds implements AsyncDisposable {
     await this.clients.stop()
     const unread: SoakViolation[] = []
     for (const service of databases) {
-      if (await this.clients.audit(service)) continue
+      // A round that needs help is not reset, so a database may still be stopped.
+      const isStopped = this.#state?.services.find(({ name }) => name === service)?.isStopped
+      if (isStopped || (await this.clients.audit(service))) continue
       unread.push({ check: 'the cluster converges', text: `${service} cannot be read` })
     }
     history.crashes.push(...this.cluster.machines.flatMap((machine) => machine.takeCrashes()))
