@@ -29,6 +29,7 @@ const mib = 2 ** 20
 const slack: Readonly<Record<Exclude<keyof Usage, 'residentBytes'>, number>> = {
   // Mostly compiled code.
   heapBytes: 4 * mib,
+  codeBytes: 4 * mib,
   // The Raft log between two snapshots.
   bufferBytes: 3 * mib,
   // Connection pools.

@@ -9,6 +9,7 @@ import { json } from 'node:stream/consumers'
 import { orNull } from '#mesh/base/mesh-error.ts'
 import type { Daemon } from '#test/support/daemon.ts'
 import { residentBytes } from '#test/support/load/process-cost.ts'
+import type { ThreadUsage } from './heap-probe.ts'
 
 /** Figures by name, such as `n1 meshd-main.js 4711`. */
 export type Figures = Record<string, number>
@@ -18,6 +19,8 @@ export interface Usage {
   /** For each thread that runs JavaScript: its heap after a collection, and the buffers outside it. */
   readonly heapBytes: Figures
   readonly bufferBytes: Figures
+  /** The compiled code in each heap. V8 adds to it for hours, as rarely used functions become hot. */
+  readonly codeBytes: Figures
   /** For each process. It includes garbage, and free memory that an allocator keeps. */
   readonly residentBytes: Figures
   readonly descriptors: Figures
@@ -49,6 +52,7 @@ export class UsageMeter {
     const usage: Usage = {
       heapBytes: {},
       bufferBytes: {},
+      codeBytes: {},
       residentBytes: {},
       descriptors: {},
       logBytes: {},
@@ -62,9 +66,11 @@ export class UsageMeter {
         const name = `${node} ${scriptOf(pid)} ${pid}`
         usage.descriptors[name] = readdirSync(`/proc/${pid}/fd`).length
         usage.residentBytes[name] = residentBytes(pid)
-        for (const [thread, { heapUsed, arrayBuffers }] of await this.#probeThreads(pid)) {
-          usage.heapBytes[`${name}, thread ${thread}`] = heapUsed
-          usage.bufferBytes[`${name}, thread ${thread}`] = arrayBuffers
+        for (const [thread, held] of await this.#probeThreads(pid)) {
+          const threadName = `${name}, thread ${thread}`
+          usage.heapBytes[threadName] = held.heapUsed
+          usage.bufferBytes[threadName] = held.arrayBuffers
+          usage.codeBytes[threadName] = held.codeBytes
         }
       }
       const dataDir = join(daemon.options.dir, 'data')
@@ -79,10 +85,10 @@ export class UsageMeter {
     return usage
   }
 
-  async #probeThreads(pid: number): Promise<Map<string, NodeJS.MemoryUsage>> {
-    const threads = new Map<string, NodeJS.MemoryUsage>()
+  async #probeThreads(pid: number): Promise<Map<string, ThreadUsage>> {
+    const threads = new Map<string, ThreadUsage>()
     for (const socket of readdirSync(this.#dir).filter((file) => file.startsWith(`${pid}-`))) {
-      const usage = (await json(connect(join(this.#dir, socket)))) as NodeJS.MemoryUsage
+      const usage = (await json(connect(join(this.#dir, socket)))) as ThreadUsage
       threads.set(basename(socket, '.sock').slice(`${pid}-`.length), usage)
     }
     assert.ok(threads.has('main'), `process ${pid} has loaded the probe`)
