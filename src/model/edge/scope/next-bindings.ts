@@ -165,8 +165,9 @@ function behindWideRoutes(
     ({ linked }) => ownerKeyOf(linked.service),
   )
   return routers.filter((linked) => {
+    if (!linked.isInactive) return false
     const ownWideRoutes = wide.get(ownerKeyOf(linked.service))
-    if (!linked.isInactive || ownWideRoutes === undefined) return false
+    if (ownWideRoutes === undefined) return false
 
     const ifServed = reachOf({ ...linked, target: { kind: 'respond', status: 404 } }, settings)
     if (!ifServed) return false
