@@ -9,6 +9,8 @@ import {
 } from '#model/diagnosis/observations.ts'
 import { listOf, namesOf, withCause, type Finding } from '#model/diagnosis/report.ts'
 import { isClosedRouter } from '#model/edge/build-routes.ts'
+import type { CompiledEdge } from '#model/edge/compile.ts'
+import { parseHttpUrl } from '#model/edge/http-url.ts'
 import { backendIdOf, type EdgeUpstream } from '#model/edge/upstreams.ts'
 import { nodesOf } from '#model/node.ts'
 import { taskRecordOf, type ClusterView } from '#model/observed.ts'
@@ -110,18 +112,29 @@ export function failingRequests(view: ClusterView, kind?: 'port' | 'route'): Con
       .map(({ node }) => node)
       .filter((node) => backend.Kind === 'service' || servesEdge(view.catalog, node.id))
     if (witnesses.length === 0) return []
+
+    // The errors of a route's login server count to the route's backend.
+    const logins = listOf(loginServersOf(edge, id))
+    const otherCause = logins && `; the cause may be its login server ${logins}`
     return {
       kind: 'requests-failing',
       id,
       subject: backend.Name,
       severity: 'error',
       what: `requests to ${backend.Kind} ${backend.Name} keep failing`,
-      why: `on ${listOf(namesOf(witnesses))}, at least a third of the latest requests got a 5xx or a broken response`,
-      hint: 'see why in `meshctl ingress errors`, and read its log',
+      why: `on ${listOf(namesOf(witnesses))}, at least a third of the latest requests got a 5xx or a broken response${otherCause}`,
+      hint: `see why in \`meshctl ingress errors\`, ${logins && 'check the login server, '}and read the log of ${backend.Name}`,
       holdMs: failingHoldMs,
     }
   })
 }
+
+/** Lists the hosts that the routes of a backend ask by forwardAuth. The rest of a URL may hold a token. */
+const loginServersOf = (edge: CompiledEdge | null, id: string): string[] =>
+  httpRoutersOf(edge)
+    .filter(({ target }) => target.kind === 'forward' && backendIdOf(target.upstream) === id)
+    .flatMap(({ middlewares }) => middlewares)
+    .flatMap((step) => (step.kind === 'forward-auth' && parseHttpUrl(step.url)?.host) || [])
 
 /** Names a backend that looks able to serve. Null for any other id. */
 function readyBackendOf(view: ClusterView, id: string, upstream: EdgeUpstream | undefined) {

@@ -202,6 +202,25 @@ test('a service that runs but keeps answering with errors is reported, and no un
   await expectEvents(cluster, /^Resolved: /)
 })
 
+test("failing requests name their route's login server as a possible cause", async () => {
+  const cluster = new NotifiedCluster()
+  cluster.put('edge', edgeId, { ...defaultEdgeSettings, Enabled: true })
+  const Labels = {
+    'traefik.enable': 'true',
+    'traefik.http.routers.web.rule': 'Host(`a.test`)',
+    'traefik.http.routers.web.middlewares': 'sso',
+    'traefik.http.middlewares.sso.forwardauth.address': 'https://sso.example.com/check?token=x',
+    'traefik.http.services.web.loadbalancer.server.port': '80',
+  }
+  cluster.addService('web', { Labels })
+  cluster.addService('open', { Labels: { 'mesh.route': 'b.test:80' } })
+  await cluster.run(10)
+  const failingBackends = tasksOf(cluster.view.catalog).map(({ serviceId }) => serviceId)
+  patchRecord(cluster, 'n2', { failingBackends })
+  assert.match(problemsOf(cluster, 'routes'), /service web .* login server sso.example.com$/m)
+  assert.match(problemsOf(cluster, 'routes'), /service open .* a broken response$/m)
+})
+
 test('a target port that no task opens is reported, but not a slow start', async () => {
   const cluster = new NotifiedCluster()
   cluster.addService('web')
