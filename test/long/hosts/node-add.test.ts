@@ -83,6 +83,8 @@ describe('meshctl node add', { skip: hostsUnavailable('ssh', 'docker') ?? false 
     const { stdout } = await laptop.attempt(add('root@h1 ops@h2'))
     const command = /try: on h1, ufw blocks .*`(ufw allow .*)`/.exec(stdout)?.[1]
     assert.ok(command, stdout)
+    await assertFails(add('ops@h3'), 4, /ops@h3 cannot reach the manager.*\n.*on h1, ufw blocks/)
+    assert.equal((await versions())[2], '')
     await h(1).run(command)
   })
 

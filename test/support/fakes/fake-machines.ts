@@ -15,6 +15,8 @@ interface FakeMachine {
   /** Replaces fields of `Swarm` in its `/info`. */
   lies?: object
   warnings?: string[]
+  /** Whether its test of a port fails. */
+  isBlocked?: boolean
 }
 
 interface FakeCallOptions {
@@ -72,6 +74,7 @@ export class FakeMachines implements MachineConnector {
         isInSwarm: false,
         hasContainers: false,
       }),
+      failsToReach: async () => machine.isBlocked === true,
       install: (path) => change('install', { version: packageVersionOf([path]) }),
       uninstall: () => change('purge', { version: null, hasAccess: false }),
       async grantAccess() {

@@ -29,8 +29,9 @@ import {
   type MachineConnector,
 } from './machine.ts'
 import {
-  findFirewallRemedy,
+  findBlockingFirewall,
   requireHealthy,
+  requireOpenFirewall,
   retryFor,
   settleMs,
   waitForNode,
@@ -99,6 +100,10 @@ export async function addNodes(
   for (const clash of findNameClashes(joins, nodes)) io.err(`warning: ${oneLine(clash)}\n`)
   const isNewCluster = nodes.length === 0
   const joining = isNewCluster ? joins.slice(1) : joins
+  if (!isNewCluster && joining.length > 0) {
+    const manager = context.isNew ? scope.use(first.ssh.openPrivilegedClient()) : client
+    await requireOpenFirewall(manager, joining)
+  }
   const newManagers = chooseManagers(joining, nodes, role)
   if (role === undefined && !flags.yes) {
     await confirmManagers({ io, client }, newManagers, findUnnamedWorkers(machines, nodes))
@@ -300,10 +305,10 @@ async function joinCluster(run: Run, { ssh }: InspectedMachine, isManager: boole
 /** Throws the error of a failed join, with the command for the manager's firewall if that blocks a port. */
 async function explainJoin(run: Run, error: unknown): Promise<never> {
   await warnOfTwoManagers(run)
-  const remedy = await findFirewallRemedy(run).catch(() => null)
-  if (remedy === null) throw error
+  const firewall = await findBlockingFirewall(run.client).catch(() => null)
+  if (firewall === null) throw error
   const { exitCode, text } = toCommandError(error)
-  throw new CommandError(exitCode, { ...text, hint: `${remedy}; then repeat this command` })
+  throw new CommandError(exitCode, { ...text, hint: firewall.hint })
 }
 
 async function printResult(run: Run): Promise<void> {

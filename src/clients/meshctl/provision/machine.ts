@@ -1,4 +1,5 @@
 // What `node add` and `node rm --uninstall` need of a machine, and how far they believe it.
+import type { HostPort } from '#mesh/base/host-port.ts'
 import type { ApiNode } from '#model/responses/objects.ts'
 import type { MeshClient } from '../../api-client/mesh-client.ts'
 import { conflictError, usageError } from '../session/command-error.ts'
@@ -18,6 +19,8 @@ export interface MachineLogin extends Disposable {
   report(text: string): void
   /** Logs in and collects the facts. It asks for sudo's password if needed, and changes nothing. */
   inspect(): Promise<MachineFacts>
+  /** Whether a TCP connection from the machine fails or times out. False if it cannot try one. */
+  failsToReach(address: HostPort): Promise<boolean>
   /** Copies and installs a package, which starts or restarts the daemon. */
   install(path: string): Promise<void>
   /** Purges the package. */

@@ -1,12 +1,15 @@
 // The conditions on which `node add` and its undo go on to their next step.
+import { formatHostPort, parseHostPort, type HostPort } from '#mesh/base/host-port.ts'
 import { oneLine, printable } from '#mesh/base/mesh-error.ts'
 import { describeClosed } from '#model/diagnosis/filtered-port.ts'
 import { handoverText } from '#model/diagnosis/paths.ts'
 import type { ReportedFinding } from '#model/diagnosis/report.ts'
 import type { ApiNode } from '#model/responses/objects.ts'
 import { isTransient } from '../../api-client/client-error.ts'
-import { CommandError, exitCodes, toCommandError } from '../session/command-error.ts'
+import type { MeshClient } from '../../api-client/mesh-client.ts'
+import { CommandError, conflictError, exitCodes, toCommandError } from '../session/command-error.ts'
 import { nodeName, type CliIo, type Session } from '../session/session.ts'
+import type { InspectedMachine } from './machine.ts'
 
 const pollMs = 1000
 /**
@@ -88,19 +91,45 @@ export async function warnOfTwoManagers({ io, client }: Session): Promise<void> 
   )
 }
 
-/** Returns how to open the cluster's ports in the connected manager's firewall, or null if it blocks none. */
-export async function findFirewallRemedy({ client }: Session): Promise<string | null> {
+/**
+ * Checks that the connected manager's firewall lets machines join. Its rules are judged for an arbitrary
+ * client and may still admit a machine's subnet, so the machine must also fail to connect.
+ *
+ * @throws CommandError (conflict) with the command that opens the ports.
+ */
+export async function requireOpenFirewall(
+  client: MeshClient,
+  joining: readonly InspectedMachine[],
+): Promise<void> {
+  const firewall = await findBlockingFirewall(client).catch(() => null)
+  if (firewall === null) return
+  for (const { name, ssh } of joining) {
+    if (!(await ssh.failsToReach(firewall.control))) continue
+    const what = `${name} cannot reach the manager at ${formatHostPort(firewall.control)}`
+    throw conflictError(what, firewall.hint)
+  }
+}
+
+/**
+ * Returns the connected manager's control address, and how to open the cluster's ports in its firewall.
+ * Null if that blocks none.
+ */
+export async function findBlockingFirewall(
+  client: MeshClient,
+): Promise<{ control: HostPort; hint: string } | null> {
   const { Name, Swarm } = await client.call('GET /info')
   const address = Swarm.RemoteManagers.find(({ NodeID }) => NodeID === Swarm.NodeID)?.Addr
-  const control = address?.split(':').at(-1)
+  const control = parseHostPort(address ?? '')
+  if (control === null) return null
+
   // The API does not tell the gossip port. Beside a Swarm, both default ports are one higher.
-  const gossip = control === '2378' ? 7947 : 7946
+  const gossip = control.port === 2378 ? 7947 : 7946
   const dataPath = Swarm.Cluster?.DataPathPort ?? 4789
-  const ports = `${control}/tcp,${gossip}/tcp,${gossip}/udp,${dataPath}/tcp`
+  const ports = `${control.port}/tcp,${gossip}/tcp,${gossip}/udp,${dataPath}/tcp`
 
   const filtered = await client.call('GET /mesh/doctor/firewall/self', { query: { ports } })
   const blocked = filtered.filter(({ state }) => state === 'blocked')
   if (blocked.length === 0) return null
   const { what, remedy } = describeClosed(blocked)
-  return `on ${Name}, ${what}: ${remedy}`
+  return { control, hint: `on ${Name}, ${what}: ${remedy}; then repeat this command` }
 }

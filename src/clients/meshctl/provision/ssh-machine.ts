@@ -3,6 +3,7 @@ import { once } from 'node:events'
 import { readFile } from 'node:fs/promises'
 import { promisify } from 'node:util'
 import { gzip } from 'node:zlib'
+import type { HostPort } from '#mesh/base/host-port.ts'
 import { parseDaemonAddress, type SshAddress } from '../../api-client/daemon-address.ts'
 import { MeshClient } from '../../api-client/mesh-client.ts'
 import { prepareSsh, renewLogin, shellCommand } from '../../api-client/ssh-connection.ts'
@@ -50,6 +51,10 @@ if ! command -v meshd; then
   for name in rsync restic rclone logrotate; do command -v $name || missing="$missing $name"; done
 fi
 add --no-install-recommends ./meshd.deb $missing`
+
+/** Connects to host `$1` and port `$2`. bash exits with 1 if that fails, and timeout(1) with 124. */
+const dialScript = `timeout 5 bash -c 'exec 3<>"/dev/tcp/$0/$1"' "$1" "$2" ||
+  case $? in 1 | 124) echo; echo dial=failed ;; esac`
 
 const purgeScript = `log=$(mktemp); trap 'rm -f "$log"' EXIT
 DEBIAN_FRONTEND=noninteractive apt-get -qqy -o DPkg::Lock::Timeout=300 purge meshd >"$log" 2>&1 ||
@@ -116,6 +121,11 @@ class SshMachine implements MachineLogin {
       isInSwarm: /^(active|pending|locked|error)$/.test(fields['swarm'] ?? ''),
       hasContainers: Number(fields['containers']) > 0,
     }
+  }
+
+  async failsToReach({ host, port }: HostPort): Promise<boolean> {
+    const output = await this.run('test a port', shellCommand(dialScript, host, String(port)))
+    return parseFields(output)['dial'] === 'failed'
   }
 
   async install(path: string): Promise<void> {

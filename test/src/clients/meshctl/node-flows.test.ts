@@ -112,6 +112,17 @@ test('a refused machine keeps its groups', async () => {
   await it.assertRefuses(it.add('cb'), /is newer[^]*Going back/)
 })
 
+test("the manager's firewall stops node add before any change, unless it admits the machine", async () => {
+  using it = await createLaptop('a')
+  it.fake.responses['GET /mesh/doctor/firewall/self'] = [
+    { port: '2377/tcp', state: 'blocked', closedBy: [{ name: 'ufw' }] },
+  ]
+  it.fake.machine('c').isBlocked = true
+  await it.assertRefuses(it.add('bc'), /c cannot reach the manager at a:2377\n.*ufw allow 2377/)
+  await it.add('b')
+  assert.equal(it.fake.changes.at(-1), 'join b')
+})
+
 test('a worker does not become an endpoint or a manager by lying', async () => {
   using it = await createLaptop('ab')
   const worker = it.fake.machine('b')
