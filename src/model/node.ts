@@ -34,6 +34,26 @@ export interface NodeView extends ObjectVersion {
   readonly body: Node
 }
 
+/** The fields of a node that a placement constraint can name. */
+export type NodeAttributes = Pick<
+  NodeView,
+  'id' | 'hostname' | 'role' | 'labels' | 'engineLabels' | 'platform' | 'address'
+>
+
+/** Returns the attributes of a stored node, or of a node from the API. */
+export const nodeAttributesOf = (
+  id: string,
+  { Spec, Description, Status }: Pick<Node, 'Spec' | 'Description' | 'Status'>,
+): NodeAttributes => ({
+  id: nodeId(id),
+  hostname: Description.Hostname,
+  role: Spec.Role,
+  labels: Spec.Labels ?? {},
+  engineLabels: Description.Engine?.Labels ?? {},
+  platform: { os: Description.Platform.OS, architecture: Description.Platform.Architecture },
+  address: Status.Addr,
+})
+
 /** Returns the cached view of a node. It also accepts the reduced body of a worker's projection. */
 export const nodeView: (object: StoredObject) => NodeView = memoize(buildNodeView)
 
@@ -41,17 +61,12 @@ function buildNodeView(object: StoredObject): NodeView {
   const body = typedBody('node', object)
   const { Spec: spec, Description: description, Status: status } = body
   return {
-    id: nodeId(object.id),
+    ...nodeAttributesOf(object.id, body),
     version: object.version,
     createdAtMs: object.createdAtMs,
     updatedAtMs: object.updatedAtMs,
     name: spec.Name || description.Hostname,
-    hostname: description.Hostname,
-    role: spec.Role,
     availability: spec.Availability,
-    labels: spec.Labels ?? {},
-    engineLabels: description.Engine?.Labels ?? {},
-    platform: { os: description.Platform.OS, architecture: description.Platform.Architecture },
     resources: {
       nanoCpus: description.Resources?.NanoCPUs ?? 0,
       memoryBytes: description.Resources?.MemoryBytes ?? 0,
@@ -59,7 +74,6 @@ function buildNodeView(object: StoredObject): NodeView {
     runtime: description.Runtime,
     state: status.State,
     message: status.Message ?? '',
-    address: status.Addr,
     mesh: body.Mesh,
     body,
   }

@@ -1,6 +1,6 @@
 // Placement constraints, such as `node.labels.zone==a`.
 import { isInSubnet } from '#mesh/base/ip-address.ts'
-import type { NodeView } from '../node.ts'
+import type { NodeAttributes } from '../node.ts'
 
 /**
  * A constraint in Swarm's grammar, `key==value` or `key!=value`. Only label names are
@@ -38,7 +38,7 @@ export function validateConstraint(text: string): string | null {
  * Evaluates a constraint. For a missing label, `==` fails and `!=` holds. An unknown key always
  * fails.
  */
-export function satisfies(node: NodeView, { key, isNegated, value }: Constraint): boolean {
+export function satisfies(node: NodeAttributes, { key, isNegated, value }: Constraint): boolean {
   if (equalsIgnoreCase(key, 'node.ip')) return isInSubnet(node.address, value) !== isNegated
   const actual = valueOf(node, key)
   if (actual === undefined) return false
@@ -47,7 +47,10 @@ export function satisfies(node: NodeView, { key, isNegated, value }: Constraint)
 }
 
 /** Returns the first constraint that a node fails. A malformed constraint is never satisfied. */
-export const findUnsatisfied = (node: NodeView, texts: readonly string[]): string | undefined =>
+export const findUnsatisfied = (
+  node: NodeAttributes,
+  texts: readonly string[],
+): string | undefined =>
   texts.find((text) => {
     const constraint = parseConstraint(text)
     return constraint === null || !satisfies(node, constraint)
@@ -64,7 +67,7 @@ export function normalizeArchitecture(name: string): string {
  * Returns the node's value for the key of a constraint: null for a label that the node lacks, and
  * undefined for an unknown key.
  */
-function valueOf(node: NodeView, key: string): string | null | undefined {
+function valueOf(node: NodeAttributes, key: string): string | null | undefined {
   switch (key.toLowerCase()) {
     case 'node.id':
       return node.id
@@ -85,7 +88,7 @@ function valueOf(node: NodeView, key: string): string | null | undefined {
  * Returns the value of the node label or engine label that a constraint's key names: null if the
  * node lacks the label, and undefined if `key` does not name a label.
  */
-export function labelOf(node: NodeView, key: string): string | null | undefined {
+export function labelOf(node: NodeAttributes, key: string): string | null | undefined {
   const lower = key.toLowerCase()
   if (lower.startsWith(nodeLabel)) return labelValue(node.labels, key.slice(nodeLabel.length))
   if (lower.startsWith(engineLabel)) {

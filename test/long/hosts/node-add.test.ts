@@ -189,10 +189,13 @@ describe('meshctl node add', { skip: hostsUnavailable('ssh', 'docker') ?? false 
     await laptop.run(`meshctl service create --quiet --name db --constraint node.hostname==h1 \\
       --mount src=data,dst=/data meshd/whoami`)
     await h(1).run(`echo kept >${file}`)
+    await assertFails(undo('root@h1'), 4, /without a node\n.*may run service db/)
+
+    await laptop.run(`meshctl service update --quiet db --label-add mesh.volume.on-drain=stay \\
+      --constraint-rm node.hostname==h1 --constraint-add node.hostname!=h2`)
     await assertFails(undo('root@h1'), 4, /active again\n[^]*would lose data\n.*volume data/)
 
-    await laptop.run(`meshctl service update --quiet db \\
-      --constraint-rm node.hostname==h1 --constraint-add node.hostname!=h2`)
+    await laptop.run('meshctl service update --quiet db --label-rm mesh.volume.on-drain')
     assert.match(await laptop.run(undo('root@h1')), /now on h3[^]*two managers/)
     assert.equal(await h(3).run(`cat ${file}`), 'kept')
     assert.equal(await laptop.run('docker -c meshd node ls --format {{.Hostname}}'), 'h2\nh3')

@@ -39,6 +39,7 @@ export class FakeMachines implements MachineConnector {
     'GET /mesh/doctor': { Findings: [] },
     'GET /mesh/volumes': [],
     'GET /mesh/backup-targets': [],
+    'GET /services': [],
     'GET /tasks': [],
     'GET /swarm/unlockkey': { UnlockKey: '' },
   }
@@ -106,7 +107,11 @@ export class FakeMachines implements MachineConnector {
       const subject = typeof rest[0] === 'string' ? rest[0] : name
       return this.responses[endpoint] ?? this.#respond(endpoint, subject, rest.at(-1) ?? {})
     }
-    return { call, services: async () => [], [Symbol.dispose]() {} } as unknown as MeshClient
+    return {
+      call,
+      services: () => call('GET /services'),
+      [Symbol.dispose]() {},
+    } as unknown as MeshClient
   }
 
   #respond(endpoint: string, name: string, { body, query }: FakeCallOptions): unknown {
@@ -177,7 +182,7 @@ export class FakeMachines implements MachineConnector {
       Spec,
       Version: { Index: 1 },
       Status: { State: isMember ? 'ready' : 'down', Addr: '10.0.0.1' },
-      Description: { Hostname: hostname, MeshVersion: version },
+      Description: { Hostname: hostname, MeshVersion: version, Platform: {} },
       ...(Spec?.Role === 'manager' && { ManagerStatus }),
     }
   }

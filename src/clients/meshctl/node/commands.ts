@@ -72,11 +72,11 @@ export function addNodeCommands(
     .description(
       'Remove nodes from the cluster. With --uninstall, name machines as [USER@]HOST[:PORT]: each ' +
         'is drained, demoted and removed, and meshd is purged there. That stops if the cluster ' +
-        'would lose data or its quorum, and is safe to repeat.',
+        'would lose data, a service or its quorum, and is safe to repeat.',
     )
     .option(
       '-f, --force',
-      'Remove a node even if it is not down; with --uninstall, even if it has data',
+      'Remove a node even if it is not down; with --uninstall, even if data or a service is lost',
     )
     .option('--uninstall', 'Undo `node add` over SSH')
     .option('-y, --yes', 'Do not ask before --uninstall')

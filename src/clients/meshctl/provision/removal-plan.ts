@@ -1,7 +1,10 @@
 // Decides whether a node may leave its cluster. It performs no I/O.
 import type { Problem } from '#mesh/base/mesh-error.ts'
+import { findUnsatisfied } from '#model/cluster/constraint.ts'
+import { nodeAttributesOf } from '#model/node.ts'
 import type { ApiBackupTarget } from '#model/responses/backups.ts'
-import type { ApiNode, ApiTask } from '#model/responses/objects.ts'
+import type { ApiNode, ApiService, ApiTask } from '#model/responses/objects.ts'
+import { isGlobal } from '#model/service-mode.ts'
 import type { VolumeReport } from '#model/volumes/report.ts'
 import { conflictError } from '../session/command-error.ts'
 import { nodeName } from '../session/session.ts'
@@ -10,6 +13,7 @@ import { nodeName } from '../session/session.ts'
 interface ClusterData {
   readonly volumes: readonly VolumeReport[]
   readonly targets: readonly ApiBackupTarget[]
+  readonly services: readonly ApiService[]
   readonly tasks: readonly ApiTask[]
 }
 
@@ -40,6 +44,30 @@ export function requireQuorumWithout(node: ApiNode, nodes: readonly ApiNode[]): 
   )
 }
 
+function meetsConstraints(node: ApiNode, { Spec }: ApiService): boolean {
+  const constraints = Spec.TaskTemplate.Placement?.Constraints ?? []
+  return findUnsatisfied(nodeAttributesOf(node.ID, node), constraints) === undefined
+}
+
+/** Lists the services whose constraints `node` satisfies, and no other node that takes tasks. */
+export function findPinnedServices(
+  node: ApiNode,
+  nodes: readonly ApiNode[],
+  services: readonly ApiService[],
+): Problem[] {
+  const others = nodes.filter(
+    ({ ID, Spec, Status }) =>
+      ID !== node.ID && Spec.Availability === 'active' && Status.State === 'ready',
+  )
+  return services
+    .filter((service) => meetsConstraints(node, service))
+    .filter((service) => !others.some((other) => meetsConstraints(other, service)))
+    .map(({ Spec }) => ({
+      what: `no other available node may run service ${Spec.Name}, or take its volumes`,
+      hint: 'change its constraints with `meshctl service update`, or make a node available that satisfies them',
+    }))
+}
+
 /** Lists the volumes among `volumes` whose current data is only on the node. */
 export const findHomes = (node: ApiNode, volumes: readonly VolumeReport[]): Problem[] =>
   volumes
@@ -52,7 +80,7 @@ export const findHomes = (node: ApiNode, volumes: readonly VolumeReport[]): Prob
 /** Lists the cluster's data on a node that a drain does not move. */
 export function findUnmovedData(
   node: ApiNode,
-  { volumes, targets, tasks }: ClusterData,
+  { volumes, targets, services, tasks }: ClusterData,
 ): Problem[] {
   const unused = volumes.filter(({ Services }) => Services.length === 0)
 
@@ -69,13 +97,20 @@ export function findUnmovedData(
     .map(({ Name }) => `it has its own data in the per-node volume ${Name}`)
 
   // A global service's task has no slot, and does not start again elsewhere.
-  const binds = tasks
-    .filter(({ Slot, DesiredState }) => Slot && DesiredState === 'running')
-    .flatMap(({ Spec }) => Spec.ContainerSpec.Mounts ?? [])
+  const placed = tasks
+    .filter(({ Slot, Status }) => Slot !== undefined && Status.State !== 'rejected')
+    .map(({ Spec }) => Spec)
+  // A service that sleeps or is scaled to 0 may have no task that shows where it ran.
+  const idle = services
+    .filter(({ Spec, ServiceStatus }) => !isGlobal(Spec.Mode) && !ServiceStatus?.RunningTasks)
+    .filter((service) => meetsConstraints(node, service))
+    .map(({ Spec }) => Spec.TaskTemplate)
+  const binds = [...placed, ...idle]
+    .flatMap(({ ContainerSpec }) => ContainerSpec.Mounts ?? [])
     .filter(
       ({ Type, ReadOnly, Source }) => Type === 'bind' && !ReadOnly && !Source?.endsWith('.sock'),
     )
-    .map(({ Source }) => `a task may write to its path ${Source}`)
+    .map(({ Source }) => `a task may have written to its path ${Source}`)
 
   const hint = 'copy what you need'
   const others = [...new Set([...ownCopies, ...binds])].map((what) => ({ what, hint }))

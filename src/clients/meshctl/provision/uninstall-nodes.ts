@@ -20,7 +20,13 @@ import {
   type MachineConnector,
 } from './machine.ts'
 import { nodeTimeoutMs, retryFor, settleMs, warnOfTwoManagers } from './node-checks.ts'
-import { findHomes, findUnmovedData, lossOfCluster, requireQuorumWithout } from './removal-plan.ts'
+import {
+  findHomes,
+  findPinnedServices,
+  findUnmovedData,
+  lossOfCluster,
+  requireQuorumWithout,
+} from './removal-plan.ts'
 import { sshConnector } from './ssh-machine.ts'
 
 export interface UninstallFlags {
@@ -160,12 +166,14 @@ async function removeMember(removal: MachineRemoval, session: Session): Promise<
   const node = requireNode(machine, nodes)
   const isManager = await verifyManager(client, nodes, machine)
   requireQuorumWithout(node, nodes)
-  const [volumes, targets, tasks] = await Promise.all([
+  const [volumes, targets, services, tasks] = await Promise.all([
     client.call('GET /mesh/volumes'),
     client.call('GET /mesh/backup-targets'),
+    client.services(),
     client.call('GET /tasks', { query: { filters: { node: [node.ID] } } }),
   ])
-  acceptLosses(removal, findUnmovedData(node, { volumes, targets, tasks }))
+  const data = findUnmovedData(node, { volumes, targets, services, tasks })
+  acceptLosses(removal, data, findPinnedServices(node, nodes, services))
   await ask(removal, node)
 
   await drain(removal, session, node)
@@ -201,11 +209,16 @@ function requireNode({ name, info }: InspectedMachine, nodes: readonly ApiNode[]
  *
  * @throws CommandError (conflict) if it loses anything, unless `--force` is set.
  */
-function acceptLosses({ io, flags, machine }: MachineRemoval, losses: readonly Problem[]): void {
+function acceptLosses(
+  { io, flags, machine }: MachineRemoval,
+  data: readonly Problem[],
+  services: readonly Problem[] = [],
+): void {
+  const losses = [...data, ...services]
   if (losses.length > 0 && !flags.force) {
     const hints = new Set(losses.map(({ hint }) => hint))
     throw new CommandError(exitCodes.conflict, {
-      what: `removing ${machine.name} would lose data`,
+      what: `removing ${machine.name} would ${data.length > 0 ? 'lose data' : 'leave a service without a node'}`,
       why: losses.map(({ what }) => what).join('; '),
       hint: `${[...hints].join('; ')}; --force accepts the loss`,
     })

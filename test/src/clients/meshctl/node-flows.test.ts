@@ -200,6 +200,8 @@ test('the undo leaves data behind only with --force', async () => {
     ['/mesh/volumes', { ...home, Kind: 'per-node', Copies }, /per-node volume db/],
     ['/mesh/backup-targets', { Name: 'local', StoreNode: 'b' }, /backups of target local/],
     ['/tasks', { Slot: 1, DesiredState: 'running', Status: {}, Spec }, /path \/srv/],
+    ['/tasks', { Slot: 1, DesiredState: 'shutdown', Status: {}, Spec }, /path \/srv/],
+    ['/services', { Spec: { TaskTemplate: Spec }, ServiceStatus: { RunningTasks: 0 } }, /\/srv/],
   ] as const) {
     using it = await createLaptop('ab')
     it.fake.responses[`GET ${endpoint}`] = [item]
@@ -210,6 +212,19 @@ test('the undo leaves data behind only with --force', async () => {
   }
   using last = await createLaptop('a')
   await last.assertRefuses(last.undo('a'), /it is the last node/)
+})
+
+test("the undo removes a service's last node only with --force", async () => {
+  using it = await createLaptop('abcde')
+  const TaskTemplate = { ContainerSpec: {}, Placement: { Constraints: ['node.role==worker'] } }
+  it.fake.responses['GET /services'] = [{ Spec: { Name: 'db', TaskTemplate } }]
+  it.fake.nodes.set('e', { Role: 'worker', Availability: 'drain' })
+  await it.assertRefuses(it.undo('d'), /without a node\n.*may run service db/)
+  await it.undo('e')
+  await it.undo('d', { force: true })
+  assert.match(it.printed.join(''), /warning: d: .*service db/)
+  // The service has no node either way.
+  await it.undo('c')
 })
 
 test('a silence gets a line within 10 s, except during a question', async (t) => {
