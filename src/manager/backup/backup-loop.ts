@@ -6,6 +6,7 @@ import { planGrants, type DerivePassword } from '#model/backup/planning/grants.t
 import { runRecordPrefix, type RunRecord } from '#model/backup/run-record.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { decodeRunRecord } from '#wire/backup-record.ts'
+import { ClockStepMeter } from '../leader/clock-step-meter.ts'
 import { whileLeader, type LeaderTerm, type WhileLeaderDeps } from '../leader/while-leader.ts'
 import { planBackups } from './planning/plan.ts'
 
@@ -37,9 +38,12 @@ const recordId = (node: NodeId, key: string): string => `${node} ${key}`
 class BackupLoop {
   readonly #deps: BackupLoopDeps
   readonly #records = new Map<string, RunRecord>()
+  readonly #clockSteps: ClockStepMeter
+  #leadsSinceMs: number | null = null
 
   constructor({ controller, scope }: LeaderTerm, deps: BackupLoopDeps) {
     this.#deps = deps
+    this.#clockSteps = new ClockStepMeter(deps.clock)
     const stopWatching = deps.node.watchRecords((records) => {
       for (const { node, key, value } of records) {
         if (!key.startsWith(runRecordPrefix)) continue
@@ -55,12 +59,17 @@ class BackupLoop {
   async pass(signal: AbortSignal): Promise<void> {
     const { node, view, clock, random, derivePassword } = this.#deps
     const { catalog, observed } = view()
+    const nowMs = clock.nowMs()
+    const wasClockSet = this.#clockSteps.take(nowMs) !== 0
+    if (wasClockSet || this.#leadsSinceMs === null) this.#leadsSinceMs = nowMs
+
     const transactions = [
       ...planGrants(catalog, derivePassword).map((change) => [change]),
       ...planBackups({
         catalog,
         leader: node.self,
-        nowMs: clock.nowMs(),
+        nowMs,
+        leadsSinceMs: this.#leadsSinceMs,
         recordOf: (from, key) => this.#records.get(recordId(from, key)),
         hasRecordsOf: (from) => observed.nodes.has(from),
         newRunId: () => generateId(random),

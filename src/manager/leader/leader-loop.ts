@@ -8,6 +8,7 @@ import { withFencing } from '../orchestrator/change-set.ts'
 import { initialLeaderState, postponeTimers, type LeaderState } from '../orchestrator/lost-nodes.ts'
 import { Reconciler, type ReconcileResult } from '../orchestrator/reconcile.ts'
 import type { Explanation } from '../scheduler/explain.ts'
+import { ClockStepMeter } from './clock-step-meter.ts'
 import { PauseMeter } from './pause-meter.ts'
 import { whileLeader } from './while-leader.ts'
 import type { LeaderController, LeaderTerm, WhileLeaderDeps } from './while-leader.ts'
@@ -44,8 +45,6 @@ const maxDelayMs = 2_000
  * meanwhile.
  */
 const catchUpMs = 1_000
-/** Largest forward step of the wall clock that counts as time that has passed. */
-const maxClockStepMs = 5_000
 
 /** Runs the orchestrator and the scheduler whenever this node leads. */
 export const manageTasks = (deps: LeaderDeps): LeaderController<LeaderLoop> =>
@@ -65,8 +64,7 @@ export class LeaderLoop {
   /** The number of passes in a row that have conflicted with another write. */
   #refusals = 0
   #lastPassAtMs = 0
-  /** The wall clock minus the monotonic clock, at the last pass. */
-  #clockOffsetMs: number | null = null
+  readonly #clockSteps: ClockStepMeter
   #cancelRequeue = (): void => {}
   /** The monotonic time of the next deadline, such as that of an update. */
   #dueAtMs = Infinity
@@ -77,6 +75,7 @@ export class LeaderLoop {
   constructor(term: LeaderTerm, deps: LeaderDeps) {
     this.#term = term
     this.#deps = deps
+    this.#clockSteps = new ClockStepMeter(deps.clock)
     this.#pauses = term.scope.use(new PauseMeter(deps.clock))
     term.scope.defer(deps.watchView(() => void term.controller.run()))
     term.scope.defer(() => this.#cancelRequeue())
@@ -163,10 +162,8 @@ export class LeaderLoop {
 
   /** Restarts the deadlines if the wall clock was set, as a new leader would. */
   #followClock(nowMs: number): void {
-    const offsetMs = nowMs - this.#deps.clock.monotonicMs()
-    const stepMs = Math.round(offsetMs - (this.#clockOffsetMs ?? offsetMs))
-    this.#clockOffsetMs = offsetMs
-    if (stepMs > maxClockStepMs) {
+    const stepMs = this.#clockSteps.take(nowMs)
+    if (stepMs > 0) {
       const seconds = Math.round(stepMs / 1000)
       this.#deps.log.info({ seconds }, 'the clock was set forward; restarting deadlines')
       this.#state = { ...postponeTimers(this.#state, stepMs, nowMs), leadsSinceMs: nowMs }

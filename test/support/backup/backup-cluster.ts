@@ -123,6 +123,7 @@ export class BackupCluster {
           catalog: this.catalog,
           leader: this.node(this.leader),
           nowMs: this.nowMs,
+          leadsSinceMs: 0,
           recordOf: (node, key) => this.records.get(`${node} ${key}`),
           hasRecordsOf: () => this.hasRecords,
           newRunId: () => `run${++this.#runCount}`,

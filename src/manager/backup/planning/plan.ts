@@ -52,6 +52,8 @@ export interface BackupPlanInput {
   readonly catalog: CatalogReader
   readonly leader: NodeId
   readonly nowMs: number
+  /** The time of this leader's first pass, or of its first since the clock was set. */
+  readonly leadsSinceMs: number
   /** Looks up a node's gossiped record by its key. */
   readonly recordOf: (node: NodeId, key: string) => RunRecord | undefined
   /** Whether a node's records have arrived. A leader that has just started may lack them. */
@@ -381,7 +383,7 @@ function afterFreeingSpace(
 }
 
 /** Stores how the restores of included mounts have ended. Their reports change no list. A node that is down is waited for. */
-function endRestores({ catalog, nowMs, recordOf }: BackupPlanInput): Change[] {
+function endRestores({ catalog, nowMs, leadsSinceMs, recordOf }: BackupPlanInput): Change[] {
   return repositoriesOf(catalog).flatMap(({ Restore: run, ...body }): Change[] => {
     if (run === undefined) return []
     const record = recordOf(run.Node, runRecordKey(run, body))
@@ -389,7 +391,9 @@ function endRestores({ catalog, nowMs, recordOf }: BackupPlanInput): Change[] {
     const node = nodeById(catalog, run.Node)
     const isDown = node?.state === 'down'
     const { DownAtMs = nowMs, ...resumed } = run
-    const isLost = node === undefined || (isDown && Math.abs(nowMs - DownAtMs) > maxOutageMs)
+    const sinceMs = isInFuture(DownAtMs, nowMs) ? leadsSinceMs : Math.max(DownAtMs, leadsSinceMs)
+    const isLost = node === undefined || (isDown && nowMs - sinceMs > maxOutageMs)
+    // A stuck restore holds up backups, so a daily change of leader must not renew this limit.
     const isLate = Math.abs(nowMs - run.StartedAtMs) > maxRunMs
     if (record === undefined && !isLost && !isLate) {
       if (isDown === (run.DownAtMs !== undefined)) return []

@@ -104,7 +104,8 @@ function enforceTimeout(changeSet: ChangeSet, service: ServiceView, run: JobRun)
   const startedMs = parseRfc3339(run[field] ?? '')
   if (jobTimeoutMs === null || startedMs === null) return run
   const isAhead = isInFuture(startedMs, changeSet.nowMs)
-  const deadlineMs = (isAhead ? changeSet.nowMs : startedMs) + jobTimeoutMs
+  const sinceMs = isAhead ? changeSet.nowMs : Math.max(startedMs, changeSet.leadsSinceMs)
+  const deadlineMs = sinceMs + jobTimeoutMs
   if (changeSet.nowMs < deadlineMs) {
     changeSet.requeueAt(service.id, deadlineMs)
     return isAhead ? { ...run, [field]: changeSet.timestamp } : run

@@ -391,6 +391,15 @@ describe('mesh.job.timeout', () => {
     })
   }
 
+  test('begins again under a leader whose clock is ahead', () => {
+    const cluster = start({ ...replicated(), Labels })
+    cluster.leaderState = initialLeaderState
+    for (const ms of [120 * minuteMs, minuteMs - 1]) wait(cluster, ms)
+    assert.equal(statusOf(cluster).State, 'running')
+    wait(cluster, 1)
+    assert.equal(statusOf(cluster).State, 'failed')
+  })
+
   test('begins again when a global job goes on for a later node', () => {
     const cluster = start({ ...globalJob, Labels })
     end(cluster, 'complete')
