@@ -210,8 +210,9 @@ export class SoakRounds implements AsyncDisposable {
   }
 }
 
-/** A violation without the counts and ages that change while it lasts. */
-const identityOf = ({ text }: SoakViolation): string => text.replaceAll(/\b\d+/g, '')
+/** A violation without the counts, ages and request ids that change while it lasts. */
+const identityOf = ({ text }: SoakViolation): string =>
+  text.replaceAll(/\(request [\w-]+|\b\d+/g, '')
 
 /** Whether the cluster is unfit for a further round. */
 export const needsHelp = (violations: readonly SoakViolation[]): boolean =>
