@@ -2,7 +2,7 @@
 // mounts that it had at its start, so the two differ after a disk was mounted or unmounted, or a folder replaced.
 import { opendir, readFile, realpath, stat } from 'node:fs/promises'
 import { join, relative } from 'node:path'
-import { parseMountInfo } from '#model/formats/mount-info.ts'
+import { parseMountInfo } from '#platform/kernel/mount-info.ts'
 
 /** One mount of a container. */
 export interface TaskMount {

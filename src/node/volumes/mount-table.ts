@@ -1,7 +1,7 @@
 // Finds the file system of a path in `/proc/self/mountinfo` (proc_pid_mountinfo(5)).
 import { readFile } from 'node:fs/promises'
 import type { SwarmHostFacts } from '#model/cluster/swarm-import.ts'
-import { parseMountInfo } from '#model/formats/mount-info.ts'
+import { parseMountInfo } from '#platform/kernel/mount-info.ts'
 
 const networkTypes =
   /^(?:nfs4?|cifs|smb3|ceph|glusterfs|lustre|gfs2|ocfs2|afs|beegfs|gpfs|pvfs2|fuse(?:\..+)?)$/

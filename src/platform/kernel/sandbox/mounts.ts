@@ -7,12 +7,14 @@ import {
   fstatSync,
   mkdirSync,
   openSync,
+  readFileSync,
   realpathSync,
   statSync,
   writeFileSync,
 } from 'node:fs'
 import { dirname } from 'node:path'
 import { orNull } from '#mesh/base/mesh-error.ts'
+import { parseMountInfo } from '../mount-info.ts'
 import { rawSyscall, unlessRefused } from './raw-syscall.ts'
 
 const CLONE_NEWNS = 0x2_0000
@@ -20,6 +22,7 @@ const MS_NOSUID = 0x2
 const MS_BIND = 0x1000
 const MS_REC = 0x4000
 const MS_SLAVE = 0x8_0000
+const MNT_DETACH = 2
 const O_PATH = 0o10_000_000
 const AT_FDCWD = -100
 const AT_EMPTY_PATH = 0x1000
@@ -39,6 +42,19 @@ const S_IFCHR = 0o2_0000
 export function enterMountNamespace(): void {
   rawSyscall('unshare', CLONE_NEWNS)
   rawSyscall('mount', 0, '/', 0, MS_REC | MS_SLAVE, 0)
+  releaseNamespaces()
+}
+
+/**
+ * Unmounts the copies of the containers' network namespaces that the engine's unmount would not reach,
+ * as on a machine without systemd. Such a copy keeps a dead container's address on its bridge, where it
+ * refuses the connections of the next container; see `findings/docker-crash-leaves-veth.sh`.
+ */
+function releaseNamespaces(): void {
+  const mountInfo = orNull(() => readFileSync('/proc/thread-self/mountinfo', 'utf8')) ?? ''
+  for (const { point, type, isSlave } of parseMountInfo(mountInfo)) {
+    if (type === 'nsfs' && !isSlave) unlessRefused(() => rawSyscall('umount2', point, MNT_DETACH))
+  }
 }
 
 /** Sets `MOUNT_ATTR_*` on a mount and on those below it. */
