@@ -208,7 +208,7 @@ export class SoakMachine implements AsyncDisposable {
 /** The errors that a node rightly logs during a fault, or when it is removed. */
 const expectedErrors = [
   /\b(?:ENOSPC|EIO|EROFS)\b/,
-  /"the disk .*(?:hangs|is full|has free space)/,
+  /"the disk .*(?:hangs|does not complete writes|is full|has free space)/,
   /"the ingress is hung; killing it/,
   /unless the process was suspended/,
   /"this node was removed/,
