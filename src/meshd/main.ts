@@ -11,6 +11,7 @@ import { loadSettings } from './config/saved-settings.ts'
 import type { DevFlags } from './dev/dev-node.ts'
 import { exportSnapshot } from './export-snapshot.ts'
 import { explainFault } from './lifecycle/explain-fault.ts'
+import { trimMallocRegularly } from '#platform/kernel/malloc.ts'
 import { releaseMemoryWhenIdle } from '#platform/runtime/idle-memory.ts'
 import { isJournalStream } from '#platform/runtime/log/logger.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
@@ -46,12 +47,14 @@ async function runUp(flags: Record<string, unknown>): Promise<void> {
   const config = parseConfig({ ...sources, saved: saved?.flags ?? {} })
   // No request of a published port waits for the daemon, so it collects sooner than the ingress.
   const stopReleasing = releaseMemoryWhenIdle(systemClock, { quietPeriods: 3 })
+  const stopTrimming = trimMallocRegularly(systemClock)
   try {
     await runDaemon(config, sources)
   } catch (error) {
     throw await diagnoseSwarmConflict(error, config.dockerSocket)
   } finally {
     stopReleasing()
+    stopTrimming()
     // A leftover timer or socket must not keep a stopped daemon alive.
     setTimeout(() => process.exit(), exitDelayMs).unref()
   }
