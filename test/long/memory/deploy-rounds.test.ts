@@ -14,7 +14,13 @@ import { ok } from '#test/support/meshctl.ts'
 import { NamespaceSockets } from '#test/support/namespace-sockets.ts'
 import { Lan, type LanHost } from '#test/support/namespaces.ts'
 import { edgePort, runRound, type RoundTarget } from './deploy-round.ts'
-import { countKernelObjects, UsageMeter, type Figures, type Usage } from './node-usage.ts'
+import {
+  countKernelObjects,
+  maxLogBytes,
+  UsageMeter,
+  type Figures,
+  type Usage,
+} from './node-usage.ts'
 
 const rounds = Number(process.env['MESH_DEPLOY_ROUNDS'] ?? 300)
 /**
@@ -34,8 +40,7 @@ const slack: Readonly<Record<Exclude<keyof Usage, 'residentBytes'>, number>> = {
   bufferBytes: 3 * mib,
   // Connection pools.
   descriptors: 8,
-  // Two segments of the Raft log, and two files each of events and of the audit log.
-  logBytes: 32 * mib,
+  logBytes: maxLogBytes,
   otherBytes: mib / 16,
   otherFiles: 2,
 }

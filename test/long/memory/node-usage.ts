@@ -31,6 +31,8 @@ export interface Usage {
 }
 
 const logFolders = /^(?:raft|events|audit|history)\//
+/** The bound of `logBytes`: two segments of the Raft log, and two files each of events and of the audit log. */
+export const maxLogBytes = 32 * 2 ** 20
 
 /** Measures the processes of nodes from outside. */
 export class UsageMeter {

@@ -54,6 +54,13 @@ class SoakRun {
   async #measureMemory(rounds: SoakRounds): Promise<void> {
     const meter = new UsageMeter(join(rounds.cluster.dir, 'probe'))
     await rounds.start(meter.prefix)
+
+    // A worker loads the code of a manager once, at its first promotion.
+    for (const verb of ['promote', 'demote']) {
+      await rounds.operator.insist(`node ${verb} n4`)
+      assert.deepEqual(await rounds.awaitGoals(), [])
+    }
+
     const daemons = rounds.cluster.machines.map(({ daemon }) => daemon)
     using usage = new UsageLog(meter, daemons, join(this.output, 'usage.jsonl'))
     while (!this.isOver) await this.#runRound(rounds)

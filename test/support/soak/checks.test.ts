@@ -77,6 +77,6 @@ test('a leak and a replaced process are not level, but a warm-up and a peak are'
     },
   }))
   const grown = compareUsage(samples).flatMap(({ line, isLevel }) => (isLevel ? [] : line))
-  assert.deepEqual(grown, ['leak: 430 → 485', 'replaced: 1 → gone'])
+  assert.deepEqual(grown, ['leak: 425 → 480', 'replaced: 1 → gone'])
   assert.equal(compareUsage([])[0]?.isLevel, false)
 })

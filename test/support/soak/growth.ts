@@ -7,7 +7,7 @@ export interface UsageSample {
 }
 
 const maxRatio = 1.1
-/** A figure depends on the action of the moment, so the medians of this many minutes are compared. */
+/** An action raises a figure for a while and a leak for good, so the least values of this many minutes are compared. */
 const windowMinutes = 10
 
 /**
@@ -28,15 +28,15 @@ export function compareUsage(
 
   const names = new Set(early.flatMap(({ figures }) => Object.keys(figures)))
   return [...names].flatMap((name) => {
-    const before = medianOf(early, name)
-    const after = medianOf(late, name)
+    const before = leastOf(early, name)
+    const after = leastOf(late, name)
     if (before === undefined) return []
     const isLevel = after !== undefined && after <= before * maxRatio
     return { line: `${name}: ${before} → ${after ?? 'gone'}`, isLevel }
   })
 }
 
-function medianOf(samples: readonly UsageSample[], name: string): number | undefined {
-  const values = samples.flatMap(({ figures }) => figures[name] ?? []).toSorted((a, b) => a - b)
-  return values.length > samples.length / 2 ? values[values.length >> 1] : undefined
+function leastOf(samples: readonly UsageSample[], name: string): number | undefined {
+  const values = samples.flatMap(({ figures }) => figures[name] ?? [])
+  return values.length > samples.length / 2 ? Math.min(...values) : undefined
 }
