@@ -294,7 +294,11 @@ export const actions: Readonly<Record<string, SoakAction>> = {
     interrupts: () => ['wiki_web', 'wiki_admin'],
     async run(operator, { detach }) {
       await operator.compose(detach === '' ? 'down' : 'stop')
-      await operator.insist('docker compose up', () => operator.compose('up --detach'))
+      if (await operator.compose('up --detach')) return
+
+      // An engine that was killed during a container's start may never start that container again.
+      const recreate = 'up --detach --force-recreate'
+      await operator.insist('docker compose up', () => operator.compose(recreate))
     },
   },
   'look around': {
