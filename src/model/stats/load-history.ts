@@ -26,6 +26,10 @@ export class LoadHistory {
     return [...this.#rings.keys()]
   }
 
+  has(key: string): boolean {
+    return this.#rings.has(key)
+  }
+
   /** Spreads `load` evenly over an interval, which must not be empty. */
   add(key: string, load: Load, fromMs: number, toMs: number): void {
     if (!this.#rings.has(key) && this.#rings.size >= this.#shape.maxKeys) return

@@ -8,7 +8,7 @@ import { routeOwnersOf, type CountOwner } from '#model/stats/route-owners.ts'
 import { maxErrorAgeMs, type OutcomeTrend } from '#model/stats/serving.ts'
 import { taskById } from '#model/task.ts'
 import type { IngressCounts } from '#wire/ingress-counts.ts'
-import { maxSeries, othersId, parseListenerKey } from '#wire/ingress-series.ts'
+import { maxSeries, othersId, parseListenerKey, unroutedId } from '#wire/ingress-series.ts'
 import { downstreamTotals, eachIncrease, hostTotals, trafficTotals } from './count-increases.ts'
 import { historySteps, LoadWindows, type LoadSummary } from './load-windows.ts'
 
@@ -69,6 +69,8 @@ export class TrafficRecorder {
   /** By backend id. Containers and outside servers have current rates, but no history. */
   readonly #services = new LoadWindows(maxSeries.ports, currentSpanMs)
   readonly #routes = new LoadWindows(maxSeries.routes, currentSpanMs)
+  /** The service behind each router that has a history. Containers and outside servers have no entry. */
+  readonly #serviceIdsByRouter = new Map<string, string>()
   readonly #ports = new LoadWindows(maxSeries.ports, currentSpanMs)
   readonly #totals = new LoadWindows(2, currentSpanMs)
   readonly #tasks = new LoadHistory({
@@ -140,7 +142,8 @@ export class TrafficRecorder {
       owners ??= this.#routeOwners()
       const owner = owners.get(id)
       this.#totals.add('clients', load, fromMs, toMs)
-      if (id !== othersId) this.#routes.add(owner?.router ?? id, load, fromMs, toMs)
+      if (id === unroutedId) this.#routes.add(id, load, fromMs, toMs)
+      if (owner !== undefined) this.#addToRouter(owner, load, fromMs, toMs)
       this.#addToBackend(owner?.backendId, load, fromMs, toMs)
     })
 
@@ -182,10 +185,15 @@ export class TrafficRecorder {
     })
   }
 
+  #addToRouter({ router, backendId }: CountOwner, load: Load, fromMs: number, toMs: number): void {
+    this.#routes.add(router, load, fromMs, toMs)
+    if (this.#isService(backendId)) this.#serviceIdsByRouter.set(router, backendId)
+    else this.#serviceIdsByRouter.delete(router)
+  }
+
   #addToBackend(id: string | undefined, load: Load, fromMs: number, toMs: number): void {
     if (!id) return
-    const isService = this.#view().catalog.get('service', id) !== undefined
-    if (isService) this.#services.add(id, load, fromMs, toMs)
+    if (this.#isService(id)) this.#services.add(id, load, fromMs, toMs)
     else this.#services.current.add(id, load, fromMs, toMs)
   }
 
@@ -307,14 +315,30 @@ export class TrafficRecorder {
     }
   }
 
+  /**
+   * Frees old histories, and at once the histories of a removed service, its ports and its routers.
+   * A container's router keeps its history while it is absent, because Compose recreates a container
+   * to update it.
+   */
   #expire(nowMs: number): void {
     const { catalog } = this.#view()
-    this.#services.expire(nowMs, (id) => catalog.get('service', id) === undefined)
-    this.#routes.expire(nowMs)
-    this.#ports.expire(nowMs)
+    const isRemoved = (serviceId = ''): boolean =>
+      serviceId !== '' && catalog.get('service', serviceId) === undefined
+
+    this.#services.expire(nowMs, isRemoved)
+    this.#ports.expire(nowMs, (id) => isRemoved(parseListenerKey(id)?.serviceId))
+    this.#routes.expire(nowMs, (router) => isRemoved(this.#serviceIdsByRouter.get(router)))
+    for (const router of this.#serviceIdsByRouter.keys()) {
+      if (!this.#routes.history.has(router)) this.#serviceIdsByRouter.delete(router)
+    }
+
     this.#totals.expire(nowMs)
     this.#tasks.expire(nowMs)
     this.#recentTasks.expire(nowMs)
+  }
+
+  #isService(id: string): boolean {
+    return this.#view().catalog.get('service', id) !== undefined
   }
 
   #routeOwners(): ReadonlyMap<string, CountOwner> {

@@ -305,4 +305,18 @@ test("the dashboard's totals equal what a client sent, for every kind of answer"
   ]) {
     assert.ok(out.split('\n').includes(row), `${row} in\n${out}`)
   }
+
+  // A removed service frees the histories of its router and its port. A container may return.
+  const held = (): string[] => {
+    const summaries = traffic.summaries()
+    return [...summaries.Routes, ...summaries.Ports].map(([key]) => key)
+  }
+  const heldBefore = held()
+  const directId = serviceByName(api.mesh.view().catalog, 'direct')?.id
+  for (const name of ['web', 'direct']) await api.call('DELETE', `/services/${name}`)
+  api.mesh.listings.delete(api.mesh.self)
+  clock.advance(1000)
+  traffic.record(worker, readCounts())
+  const freed = heldBefore.filter((key) => !held().includes(key))
+  assert.deepEqual(freed, ['web', `${directId}/tcp/${publishedPort}`])
 })
