@@ -64,7 +64,7 @@ test('the external CA of swarm init signs for the first node and for joining one
 test('while the CA is down, joins fail clearly and members go on, also after a restart', async () => {
   await cfssl.stop()
   assert.match((await joinWorker(n3)).stderr, /the external CA did not sign.*ECONNREFUSED/)
-  assert.doesNotMatch(await ok(n1, 'node', 'ls'), /n3/)
+  assert.doesNotMatch(await ok(n1, 'node', 'ls', '--format', '{{.Hostname}}'), /n3/)
   await outputOf(n1.docker('swarm', 'update', '--task-history-limit', '1'))
   await n2.stop()
   n2.start()
