@@ -425,12 +425,15 @@ function checkClocks({ nodes, self }: Examination): Finding[] {
       : [],
   )
 
-  const sorted = clocks.toSorted((a, b) => a.aheadMs - b.aheadMs)
+  // A slow response says little about a clock, so it must not set the time that the others are held to.
+  const sorted = clocks
+    .filter(({ uncertaintyMs }) => uncertaintyMs <= warnSkewMs)
+    .sort((a, b) => a.aheadMs - b.aheadMs)
   const middle = sorted.slice((sorted.length - 1) >> 1, (sorted.length >> 1) + 1)
   const median = middle.find(({ id }) => id === self) ?? middle[0]
   if (median === undefined) return []
-  // A node states its own uncertainty. A large one must not hide the skew between two other nodes.
-  const medianUncertaintyMs = Math.min(warnSkewMs, Math.max(0, median.uncertaintyMs))
+  // A node's own timestamps go into its uncertainty, so the value can be negative.
+  const medianUncertaintyMs = Math.max(0, median.uncertaintyMs)
 
   return mergeProblems(
     clocks.flatMap(({ name, traits, aheadMs, uncertaintyMs }): NodeProblem[] => {

@@ -42,7 +42,7 @@ interface Faults extends Partial<Examination> {
   readonly observations?: Readonly<Record<string, Partial<NodeObservation>>>
   readonly aheadMs?: Readonly<Record<string, number>>
   readonly uncertaintyMs?: number
-  readonly uncertainNode?: string
+  readonly uncertainNodes?: readonly string[]
   readonly transitions?: Readonly<Record<string, DaemonTransition>>
 }
 
@@ -82,7 +82,9 @@ function reportOf({ size = 3, isBlocked, dropsPackets, ...faults }: Faults, chec
     }
   }
   const nodes = names.map((name, at) => {
-    const uncertaintyMs = name === faults.uncertainNode ? dayMs : (faults.uncertaintyMs ?? 1)
+    const uncertaintyMs = faults.uncertainNodes?.includes(name)
+      ? dayMs
+      : (faults.uncertaintyMs ?? 1)
     const clock = { aheadMs: faults.aheadMs?.[name] ?? 0, uncertaintyMs }
     const result = faults.results?.[name] ?? { kind: 'observed', observation: observe(name), clock }
     const diskFault = faults.hanging?.includes(name)
@@ -548,7 +550,7 @@ const cases: Readonly<Record<string, readonly [Faults, ...RegExp[]]>> = {
     /^clocks error: n1: the clock is 60 s behind/,
   ],
   'a wrong clock beside a node that states a large uncertainty': [
-    { aheadMs: { n3: 60_000 }, uncertainNode: 'n2' },
+    { aheadMs: { n3: 60_000 }, uncertainNodes: ['n2'] },
     /^clocks error: n3: the clock is 60 s ahead/,
   ],
   'no quorum, although a worker says that it leads': [
@@ -565,6 +567,9 @@ const cases: Readonly<Record<string, readonly [Faults, ...RegExp[]]>> = {
     /^raft error: there is no quorum/,
   ],
   'an offset that slow responses explain': [{ aheadMs: { n2: 3000 }, uncertaintyMs: 2500 }],
+  'an offset that the slow responses of most nodes explain': [
+    { aheadMs: { n2: -6000, n3: -6000 }, uncertainNodes: ['n2', 'n3'] },
+  ],
   'overlay packets of one node': [
     { size: 10, dropsPackets: (from, to) => from === 'n4' || to === 'n4' },
     /^networks error: on net, no traffic passes between the containers on n4 and /,
@@ -808,7 +813,7 @@ test('a measurement that failed, or whose failure another check explains, is not
     ['kernel', without('sysctls')],
     ['disk', without('meshd-disk')],
     ['disk', without('engine-disk')],
-    ['clocks', { uncertainNode: 'n2' }],
+    ['clocks', { uncertainNodes: ['n2'] }],
     ['raft', { hanging: ['n2'], observations: { n2: lagging } }],
     ['networks', { isBlocked: (_, to, kind) => to === 'n2' && kind === 'data-path' }],
     ['cluster-ports', { transitions: { n2: 'starting' }, isBlocked: (_, to) => to === 'n2' }],
