@@ -321,9 +321,7 @@ export class TrafficRecorder {
    * to update it.
    */
   #expire(nowMs: number): void {
-    const { catalog } = this.#view()
-    const isRemoved = (serviceId = ''): boolean =>
-      serviceId !== '' && catalog.get('service', serviceId) === undefined
+    const isRemoved = (serviceId = ''): boolean => serviceId !== '' && !this.#isService(serviceId)
 
     this.#services.expire(nowMs, isRemoved)
     this.#ports.expire(nowMs, (id) => isRemoved(parseListenerKey(id)?.serviceId))
