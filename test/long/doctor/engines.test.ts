@@ -179,10 +179,13 @@ describe('meshctl doctor on real engines', { skip: enginesUnavailable() }, () =>
     await expect()
   })
 
+  // From here on, n3 is a worker.
+  const twoManagers = /^raft warning: the cluster has two managers, n1 and n2/
+
   test('a drained node is no problem, and a worker checks itself', async () => {
     await ok(n1, 'node', 'update', '--availability', 'drain', '--role', 'worker', 'n3')
     await waitForSpread(fixture, 'checked', [1, 1, 0])
-    await expect()
+    await expect(twoManagers)
     const { Nodes } = await expectFindings(n3.daemon, [])
     assert.deepEqual(
       Nodes.map(({ IsChecked }) => IsChecked),
@@ -192,6 +195,6 @@ describe('meshctl doctor on real engines', { skip: enginesUnavailable() }, () =>
 
   test('a machine is cut off', async () => {
     await using _ = await addFirewall(n3, 'input', 'iifname "eth0" drop')
-    await expect(/^nodes error: n3: no response on any cluster port/)
+    await expect(/^nodes error: n3: no response on any cluster port/, twoManagers)
   })
 })
