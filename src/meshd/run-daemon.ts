@@ -385,9 +385,10 @@ async function startTasks(context: AfterDataPlane) {
   const dockerd = new DockerdSettingsReader(config.dockerSocket, ({ dns }) =>
     tables.setNameServers(dns.servers),
   )
+  let containersReported = Promise.resolve()
   if (runtime === 'docker') {
     const deps = { clock, log: log.child('containers'), node, view: () => store.view, dockerd }
-    scope.use(new StandaloneContainers(docker, deps))
+    containersReported = scope.use(new StandaloneContainers(docker, deps)).reported
     const sharesPids = () => sharesPidsWithEngine(config.dockerSocket, dockerd)
     const isOwnPid = async (pid: number, id: string) =>
       (await findContainerProcess(pid, id, sharesPids)) !== null || (await sharesPids())
@@ -425,13 +426,13 @@ async function startTasks(context: AfterDataPlane) {
   scope.use(
     shutdown.withDeadline('transfers', startTransfers({ ...parts, docker, agent, backups })),
   )
-  return { parts, agent, backups }
+  return { parts, agent, backups, containersReported }
 }
 
 /** Starts the history of snapshots and the API, and then the controllers that need the API's event log. */
 async function serveApi(context: AfterTasks) {
   const { run, disk, scope, shutdown, node, store, shared, address, loopDelay } = context
-  const { peers, usage, leader, parts, agent, backups } = context
+  const { peers, usage, leader, parts, agent, backups, containersReported } = context
   const snapshots = new SnapshotHistory({ ...shared, disk, version: productVersion })
   scope.use(shutdown.withDeadline('snapshots', snapshots))
   void snapshots.run()
@@ -454,7 +455,7 @@ async function serveApi(context: AfterTasks) {
   })
   scope.use(shutdown.withDeadline('api', api))
   scope.use(leader.startAfterEventLog())
-  scope.use(finishRestoring({ node, store, clock }))
+  scope.use(finishRestoring({ node, store, clock, containersReported }))
   return { snapshots, api }
 }
 

@@ -61,7 +61,10 @@ export interface Observed {
 
 /** Identifies an entry of `Observed`. `map` is the name of the field that holds it. */
 export type ObservedKey =
-  | { readonly map: 'members' | 'nodes' | 'dataPath' | 'contacts'; readonly node: NodeId }
+  | {
+      readonly map: 'members' | 'nodes' | 'restoring' | 'dataPath' | 'contacts'
+      readonly node: NodeId
+    }
   | { readonly map: 'tasks' | 'containers' | 'volumes'; readonly node: NodeId; readonly id: string }
 
 /** The result of a manager's probe of another node. Workers do not probe. */

@@ -77,7 +77,7 @@ export class ChangeTracker {
     for (const key of keys) {
       if (key.map === 'tasks') changes.tasks.add(key.id)
       else if (key.map === 'volumes') continue
-      else if (key.map === 'containers') changes.hasContainers = true
+      else if (key.map === 'containers' || key.map === 'restoring') changes.hasContainers = true
       else if (key.map !== 'contacts') changes.nodes.add(key.node)
     }
     return changes

@@ -548,11 +548,9 @@ function reportedState(
  */
 function containerEndpoints(network: OverlayNetwork, context: Context): NetworkEndpoint[] {
   const { view, self, onNode } = context
-  const { containers, nodes } = view.observed
 
-  // The containers of a node whose records have not arrived stay as they were in the last table.
   const endpoints = [...context.previous.values()].filter(
-    (endpoint) => !isTask(endpoint) && !nodes.has(endpoint.node) && !containers.has(endpoint.node),
+    (endpoint) => !isTask(endpoint) && awaitsRecord(endpoint, context),
   )
 
   const subnet = parseIpv4Block(network.subnet)
@@ -565,7 +563,7 @@ function containerEndpoints(network: OverlayNetwork, context: Context): NetworkE
     blockContains(subnet, address) &&
     !ranges.some((range) => range.node !== node && blockContains(range.block, address))
 
-  for (const [node, records] of containers) {
+  for (const [node, records] of view.observed.containers) {
     for (const [id, record] of records) {
       const { name, hostname, attachments } = record
       const attachment = attachments.find(({ networkId }) => networkId === network.id)
@@ -594,6 +592,22 @@ function containerEndpoints(network: OverlayNetwork, context: Context): NetworkE
       names: endpoint.names.filter((name) => !isReserved(name)),
     }))
     .sort((left, right) => (rankOf(left, context) < rankOf(right, context) ? -1 : 1))
+}
+
+/**
+ * Whether the record of a container may still come, so that it stays as it was in the last table. Other
+ * nodes keep the records of a restarted daemon, but the daemon itself must inspect each container again.
+ */
+function awaitsRecord({ id, node, address }: NetworkEndpoint, { view, self }: Context): boolean {
+  const { containers, nodes, restoring } = view.observed
+  const records = containers.get(node)
+  const isRestoring = node === self && restoring?.has(self) === true
+  if (records === undefined) return isRestoring || !nodes.has(node)
+  if (!isRestoring || records.has(id)) return false
+
+  // A new container must not get the names of the former holder of its address.
+  const reported = [...records.values()].flatMap(({ attachments }) => attachments)
+  return reported.every((attachment) => attachment.address !== address)
 }
 
 /**

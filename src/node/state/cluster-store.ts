@@ -183,6 +183,7 @@ export class ClusterStore implements Disposable {
     if (key === restoringKey) {
       if (record.value === null) this.#restoring.delete(node)
       else this.#restoring.add(node)
+      return { map: 'restoring', node }
     }
 
     if (key.startsWith(taskPrefix)) {

@@ -17,6 +17,8 @@ export interface RestoringDeps {
   readonly node: Pick<MeshNode, 'self' | 'publish'>
   readonly store: Pick<ClusterStore, 'view' | 'onChange'>
   readonly clock: Clock
+  /** Resolves when the stand-alone containers on overlay networks, which the catalog lacks, have their records. */
+  readonly containersReported: Promise<void>
 }
 
 /** Whether the catalog has a running task on `node` for which there is no record, or its containers are not listed yet. */
@@ -30,23 +32,25 @@ export function hasUnreportedTasks({ catalog, observed }: ClusterView, node: Nod
 }
 
 /**
- * Deletes this node's `restoringKey` once the agent has reported its tasks. Call it when all ports are
- * open, because the doctor takes that record as the reason for a closed one.
+ * Deletes this node's `restoringKey` once its tasks and stand-alone containers are reported. Call it
+ * when all ports are open, because the doctor takes that record as the reason for a closed port.
  */
-export function finishRestoring({ node, store, clock }: RestoringDeps): Disposable {
-  const stop = (): void => {
-    unsubscribe()
-    cancelTimeout()
-  }
+export function finishRestoring(deps: RestoringDeps): Disposable {
+  const { node, store, clock, containersReported } = deps
+  const scope = new DisposableStack()
   const finish = (): void => {
-    stop()
+    scope.dispose()
     node.publish(restoringKey, null)
   }
   const check = (): void => {
     if (store.view.catalog.index > 0 && !hasUnreportedTasks(store.view, node.self)) finish()
   }
-  const unsubscribe = store.onChange(check)
-  const cancelTimeout = clock.after(recordsTimeoutMs, finish)
-  check()
-  return { [Symbol.dispose]: stop }
+
+  scope.defer(clock.after(recordsTimeoutMs, finish))
+  void containersReported.then(() => {
+    if (scope.disposed) return
+    scope.defer(store.onChange(check))
+    check()
+  })
+  return scope
 }

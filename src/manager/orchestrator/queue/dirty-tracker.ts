@@ -167,7 +167,7 @@ export class DirtyTracker {
   }
 
   #onObserved(catalog: CatalogReader, key: ObservedKey, events: Events): void {
-    if (key.map === 'containers') return
+    if (key.map === 'containers' || key.map === 'restoring') return
     if (key.map === 'volumes') {
       const named = volumesNamed(catalog, key.id)
       this.#addUsersOf(catalog, named)

@@ -86,6 +86,7 @@ export class StandaloneContainers implements Disposable {
   readonly #events: DockerEvents
   readonly #resync: ResyncTimer
   readonly #tracked = new Map<string, Tracked>()
+  readonly #reported = Promise.withResolvers<void>()
   #cancelRecheck = (): void => {}
   #dataRoot: string | null = null
   #engineServers: readonly string[] = []
@@ -118,7 +119,7 @@ export class StandaloneContainers implements Disposable {
         this.#cancelRecheck()
         this.#cancelRecheck = clock.after(recheckDelayMs, syncIfNeeded)
       },
-      // Does not wait for the catalog: the former daemon's records expire within seconds.
+      // Does not wait for the catalog: other nodes keep the former daemon's records only for a while.
       onConnect: () => {
         this.#resync.reset()
         this.#dataRoot = null
@@ -127,6 +128,11 @@ export class StandaloneContainers implements Disposable {
       },
     })
     this.#resync = new ResyncTimer(clock, listPeriodMs, syncIfNeeded)
+  }
+
+  /** Resolves once every container of a listing has been reported. It stays pending while the engine fails. */
+  get reported(): Promise<void> {
+    return this.#reported.promise
   }
 
   /** Stops watching. The records stay, because the containers keep running. */
@@ -156,15 +162,17 @@ export class StandaloneContainers implements Disposable {
       tracked.resolverFile.unfollow()
       void tracked.resolverFile.apply(withoutOverlay)
     }
-    const changed = containers.filter(
-      (each) => this.#tracked.get(each.Id)?.revision !== revisionOf(each),
-    )
+
+    const isUnreported = (container: ContainerInfo): boolean =>
+      this.#tracked.get(container.Id)?.revision !== revisionOf(container)
+    const changed = containers.filter(isUnreported)
     // An update can fail, and is then repeated.
     if (changed.length > 0) this.#resync.reset()
     for (let at = 0; at < changed.length; at += maxConcurrentInspections) {
       const batch = changed.slice(at, at + maxConcurrentInspections)
       await Promise.allSettled(batch.map((container) => this.#update(container, bridges)))
     }
+    if (!changed.some(isUnreported)) this.#reported.resolve()
   }
 
   async #listBridges(): Promise<OverlayBridge[]> {

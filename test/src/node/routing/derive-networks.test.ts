@@ -360,6 +360,26 @@ describe('after a restart of the daemon', () => {
     assert.deepEqual(states(), ['o down'])
   })
 
+  test("the node's own containers stay while it restores its records, unless their address is taken", () => {
+    addContainer('a', '10.0.1.225', [], n1)
+    addContainer('b', '10.0.1.226', [], n1)
+    const deriver = new NetworkDeriver(derive())
+    const restoring = new Set([n1])
+    const names = () => {
+      const { revision: _unused, ...observed } = cluster.view.observed
+      const view = { catalog: cluster.catalog, observed: { ...observed, restoring } }
+      const [network] = deriver.derive({ view, self: n1, version: 1 }).networks
+      return network?.endpoints.map((each) => each.names[0])
+    }
+
+    cluster.containers.clear()
+    assert.deepEqual(names(), ['name-a', 'name-b'])
+    addContainer('c', '10.0.1.225', [], n1)
+    assert.deepEqual(names(), ['name-b', 'name-c'])
+    restoring.clear()
+    assert.deepEqual(names(), ['name-c'])
+  })
+
   test('a catalog that lacks the last changes drops nothing, and failures still show', () => {
     addTask('one', 3)
     const saved = cluster.catalog

@@ -16,7 +16,9 @@ function restart() {
   cluster.records.clear()
   const listeners = new Set<() => void>()
   const published: unknown[] = []
+  const containers = Promise.withResolvers<void>()
   finishRestoring({
+    containersReported: containers.promise,
     clock,
     node: {
       self,
@@ -39,11 +41,16 @@ function restart() {
     cluster.records.set(...(unreported.pop() ?? assert.fail()))
     for (const listener of listeners) listener()
   }
-  return { clock, published, reportOne }
+  const reportContainers = (): Promise<void> => {
+    containers.resolve()
+    return containers.promise
+  }
+  return { clock, published, reportOne, reportContainers }
 }
 
-test('finishes once, when every running task is reported again', () => {
-  const { clock, published, reportOne } = restart()
+test('finishes once, when every running task is reported again', async () => {
+  const { clock, published, reportOne, reportContainers } = restart()
+  await reportContainers()
   reportOne()
   assert.equal(published.length, 0)
   reportOne()
@@ -52,8 +59,28 @@ test('finishes once, when every running task is reported again', () => {
   assert.deepEqual(published, [[restoringKey, null]])
 })
 
-test('finishes after a timeout if a task is never reported', () => {
-  const { clock, published } = restart()
+test('waits for the stand-alone containers, so that their names stay in the DNS', async () => {
+  const { published, reportOne, reportContainers } = restart()
+  reportOne()
+  reportOne()
+  assert.equal(published.length, 0)
+  await reportContainers()
+  assert.deepEqual(published, [[restoringKey, null]])
+})
+
+test('finishes once if the containers are reported after the timeout', async () => {
+  const { clock, published, reportOne, reportContainers } = restart()
+  reportOne()
+  reportOne()
+  clock.advance(recordsTimeoutMs)
+  assert.equal(published.length, 1)
+  await reportContainers()
+  assert.equal(published.length, 1)
+})
+
+test('finishes after a timeout if a task is never reported', async () => {
+  const { clock, published, reportContainers } = restart()
+  await reportContainers()
   clock.advance(recordsTimeoutMs)
   assert.deepEqual(published, [[restoringKey, null]])
 })
