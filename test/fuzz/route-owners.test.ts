@@ -311,7 +311,8 @@ test('a new owner never changes where a request or its login leads, nor weakens 
   }))
 
 test('the set-ups that have once failed keep their guards', () => {
-  for (const seed of [231, 381, 623, 1167, 1406, 1529, 2109, 2333, 2501, 2620, 2656, 3232]) {
-    checkSetUp(seed)
-  }
+  const seeds = [
+    231, 381, 623, 1167, 1406, 1529, 2109, 2333, 2501, 2620, 2656, 3232, 20262229, 20264582,
+  ]
+  for (const seed of seeds) checkSetUp(seed)
 })

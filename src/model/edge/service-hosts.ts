@@ -7,7 +7,13 @@ import { describeOwner, isSharedWith } from './ownership.ts'
 import type { Matcher } from './route-model.ts'
 import { reachOf, takenBy } from './route-reach.ts'
 import { matchesName, overlapOf, termsOf, type RuleTerm } from './rule-overlap.ts'
-import { bindsService, isSuccessorOf, routeOwnerOf, type HostBinding } from './scope/bindings.ts'
+import {
+  bindsService,
+  isSuccessorOf,
+  orderOnSite,
+  routeOwnerOf,
+  type HostBinding,
+} from './scope/bindings.ts'
 import { isBuiltInEntryPoint, type EdgeSettings } from './settings.ts'
 import { hostMatchersOf, type HostMatcher } from './tls-requirement.ts'
 import type { EdgeUpstream } from './upstreams.ts'
@@ -60,13 +66,17 @@ export const sitesOf = (linked: LinkedRouter): string[] => [
 export const hostlessSitesOf = (linked: LinkedRouter): string[] =>
   termsIn(linked).flatMap((term) => (term.host === null ? siteNamesOf(linked, term) : []))
 
-/** Whether containers had all sites of a router before the service of `other` was created. */
+/** Whether the owner of a container's router had all its sites before the service of `other` was created. */
 export function isHeldAgainst(
   linked: LinkedRouter,
   other: LinkedRouter,
   held: ReadonlyMap<string, HostBinding>,
 ): boolean {
-  const isOlder = (site: string) => (held.get(site)?.Order ?? Infinity) < other.service.order
+  const isOlder = (site: string): boolean => {
+    const binding = held.get(site)
+    const order = binding && orderOnSite(binding, linked.service)
+    return order !== undefined && order < other.service.order
+  }
   return termsIn(linked).every((term) => hasOnly(siteNamesOf(linked, term), isOlder))
 }
 

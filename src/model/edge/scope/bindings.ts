@@ -1,4 +1,5 @@
 // The record of which owner has which name. It is stored as JSON, so field names are wire names.
+import { hash32 } from '#mesh/base/hash.ts'
 import { fileOwner, type EdgeService } from '../declarations.ts'
 
 /** A stack, a Compose project, a lone service or container, or the dynamic file. */
@@ -37,6 +38,8 @@ export interface HostBinding {
   readonly Owner: RouteOwner
   /** The `order` of the newest service at that time. */
   readonly Order: number
+  /** By `ownerHashOf` each further owner: the `Order` at which it was first served on the host. */
+  readonly LaterOrders?: Readonly<Record<number, number>>
   /** Services had a rule for all hosts with this path or entry point too. It binds only later services. */
   readonly IsShared?: true
   /** The keys of the other owners whose containers named the host at that time. */
@@ -88,6 +91,18 @@ export const ownerKey = ({ Name, Node = '' }: RouteOwner): string => `${Node}/${
 
 /** Identifies the owner of a service or a container. */
 export const ownerKeyOf = (service: EdgeService): string => ownerKey(routeOwnerOf(service))
+
+/** Identifies the owner of a container in a few bytes, however long its name is. */
+export const ownerHashOf = (container: EdgeService): number => hash32(ownerKeyOf(container))
+
+/**
+ * Returns the `Order` since which the owner of a container has had a site, or undefined if it was never
+ * served there. A later project does not get the age of the first, or it could displace an older service.
+ */
+export function orderOnSite(binding: HostBinding, container: EdgeService): number | undefined {
+  const isFirst = !container.isScoped || ownerKeyOf(container) === ownerKey(binding.Owner)
+  return isFirst ? binding.Order : binding.LaterOrders?.[ownerHashOf(container)]
+}
 
 /** Whether an owner is a service or container outside of stacks and projects. */
 export const isLoneOwner = ({ Name }: RouteOwner): boolean => Name.startsWith('/')

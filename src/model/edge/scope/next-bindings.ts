@@ -2,7 +2,7 @@
 import { isServed, type LinkedRouter } from '../build-routes.ts'
 import type { CompiledEdge } from '../compile.ts'
 import { splitReference } from '../reference.ts'
-import { reachOf } from '../route-reach.ts'
+import { reachOf, type RouteReach } from '../route-reach.ts'
 import { claimsHosts, hostlessSitesOf, sitesOf } from '../service-hosts.ts'
 import type { EdgeSettings } from '../settings.ts'
 import {
@@ -11,6 +11,8 @@ import {
   isSuccessorOf,
   nameKey,
   noBindings,
+  orderOnSite,
+  ownerHashOf,
   ownerKey,
   ownerKeyOf,
   routeOwnerOf,
@@ -26,6 +28,8 @@ import { containerRoutesOf, standsIn, withClaims } from './host-claims.ts'
 const maxBytesPerNode = 48 * 1024
 /** The most owners in a host's `NamedBy`. */
 const maxNamedBy = 4
+/** The most owners in a host's `LaterOrders`. */
+const maxLaterOwners = 32
 /** The most backends of absent containers that an owner keeps when it gets another backend. */
 const maxAbsentBackends = 64
 /** How long new services count as part of the deploy that took a host from an absent project. */
@@ -148,7 +152,25 @@ function nextHosts(
     }
   }
 
-  return [...next.values()].map((one) => withClaims(one, routes.get(one.Name) ?? []))
+  return [...next.values()].map((binding) => {
+    const served = routes.get(binding.Name) ?? []
+    return withLaterOwners(withClaims(binding, served), served, Order)
+  })
+}
+
+/** Records `order` for each owner that is served on the host for the first time. */
+function withLaterOwners(
+  binding: HostBinding,
+  served: readonly RouteReach[],
+  order: number,
+): HostBinding {
+  const newcomers = served
+    .filter(({ linked }) => orderOnSite(binding, linked.service) === undefined)
+    .map(({ linked }) => [ownerHashOf(linked.service), order] as const)
+  if (newcomers.length === 0) return binding
+
+  const entries = [...Object.entries(binding.LaterOrders ?? {}), ...new Map(newcomers)]
+  return { ...binding, LaterOrders: Object.fromEntries(entries.slice(0, maxLaterOwners)) }
 }
 
 /**
