@@ -186,7 +186,7 @@ describe('meshctl doctor on real engines', { skip: enginesUnavailable() }, () =>
     await ok(n1, 'node', 'update', '--availability', 'drain', '--role', 'worker', 'n3')
     await waitForSpread(fixture, 'checked', [1, 1, 0])
     await expect(twoManagers)
-    const { Nodes } = await expectFindings(n3.daemon, [])
+    const { Nodes } = await expectFindings(n3.daemon, [twoManagers])
     assert.deepEqual(
       Nodes.map(({ IsChecked }) => IsChecked),
       [false, false, true],
