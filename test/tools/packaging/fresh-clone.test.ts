@@ -35,18 +35,17 @@ test("the README's service and the example stack publish different ports", () =>
 })
 
 test("the README's figures are results of docs/benchmarks.md", () => {
-  const results = readSourceFile('docs/benchmarks.md').matchAll(
-    /(?:Traefik|HAProxy|VXLAN) +\| \**([\d.]+)/g,
-  )
-  const known = new Set(Array.from(results, ([, result]) => result))
-  const percentages =
-    readSourceFile('README.md').match(/\d+(?= %)/g) ?? assert.fail('it has no figures')
-  assert.ok(percentages.length <= 3)
+  const benchmarks = readSourceFile('docs/benchmarks.md')
+  const quotedRows = [
+    /^\| `visit-login` +\|[^|]+\| \**([\d.]+)/m,
+    /^\| `overlay` +\| CPU for an HTTP request +\| VXLAN +\| \**([\d.]+)/m,
+  ]
+  const results = quotedRows.map((row) => row.exec(benchmarks)?.[1])
+
+  const percentages = readSourceFile('README.md').match(/\d+(?= %)/g) ?? []
   const figures = percentages.map((percent) => (Number(percent) / 100).toFixed(2))
-  assert.deepEqual(
-    figures.filter((figure) => !known.has(figure)),
-    [],
-  )
+
+  assert.deepEqual(figures, results)
 })
 
 test('the index links every page of docs', () => {
