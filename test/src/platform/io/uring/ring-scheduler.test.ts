@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict'
-import { afterEach, beforeEach, test, type TestContext } from 'node:test'
+import { afterEach, beforeEach, mock, test, type TestContext } from 'node:test'
 import type { Conn, Slab } from '#platform/io/loop.ts'
 import { RingLoop } from '#platform/io/uring/ring-loop.ts'
 import { NetDatagrams } from '#ingress/datagram/net-datagrams.ts'
@@ -12,11 +12,15 @@ const skip = probeRing() ?? false
 let loop: RingLoop
 
 beforeEach(() => {
+  // After a rest of a few milliseconds the ring does not block at all (see `ring.test.ts`). The clock
+  // stands still, so that a pause on a busy machine does not count as a rest.
+  mock.method(performance, 'now', () => 0)
   if (skip === false) loop = new RingLoop(systemClock)
 })
 
 afterEach(() => {
   if (skip === false) loop.stop()
+  mock.reset()
 })
 
 /** Runs a callback for each read, in the middle of the loop iteration. */
