@@ -121,7 +121,7 @@ function resultsOf(
       name: `programs that ${name} starts`,
       value: programs,
       unit: isWhole ? 'in five minutes' : `in five minutes, scaled from ${seconds} s`,
-      ...(isWhole && { target: { atMost: 15 } }),
+      ...(isWhole && { target: { atMost: former } }),
       spread: `${previousCommit}: ${formatNumber(former)}`,
     },
     compare(`anonymous memory of meshd on ${name}`, memory, 'MiB'),
