@@ -19,7 +19,6 @@ import {
   removeCertificate,
   renewCertificate,
 } from './certificates/certificates.ts'
-import { reportDowngrade } from './cluster/downgrade.ts'
 import { leaveSwarm } from './cluster/leave.ts'
 import { listNodePresets, putNodePreset } from './cluster/node-presets.ts'
 import { inspectNode, listNodes, removeNode, updateNode } from './cluster/nodes.ts'
@@ -278,7 +277,6 @@ const table: { readonly [Name in Exclude<EndpointName, EngineEndpoint>]: Row<Nam
   'POST /mesh/images/{*}/ports': ['deployer', 'audit', readExposedPorts],
   'DELETE /mesh/images/{*}': ['deployer', 'audit', removeImage],
   'GET /metrics': ['reader', 'no-audit', getMetrics],
-  'GET /mesh/downgrade': ['admin', 'no-audit', reportDowngrade],
   'GET /mesh/snapshot': ['admin', 'audit', saveSnapshot],
   'POST /mesh/snapshot': ['admin', 'audit', restoreSnapshot],
   'GET /mesh/snapshots': ['admin', 'no-audit', listKeptSnapshots],

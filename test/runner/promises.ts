@@ -14,7 +14,6 @@ export const promises: Readonly<Record<string, string>> = {
   'the loss of a node': 'the tasks of a lost node are rescheduled',
   'a volume has a home and one writer': 'a task starts on its own data',
   'the upgrade of a cluster': 'is upgraded node by node without a failed request',
-  'a downgrade drops no guard unnoticed': 'a downgrade names each guard that 0.8 ignores',
   'machines are added and removed from a laptop':
     'node add and its undo finish after an interruption at any step',
   'a hardened SSH server': 'clients that follow each other share one SSH login',

@@ -200,9 +200,6 @@ export async function buildDeb(
   // node that has settings, and ask which file to keep.
   write('usr/share/meshd/config.yaml', template('config.yaml'))
   mkdirSync(join(root, 'etc/meshd'), { recursive: true })
-  // The hook is no conffile either, so that it leaves together with its script.
-  write('etc/apt/apt.conf.d/50meshd', template('apt.conf'))
-  write('usr/lib/meshd/check-downgrade', expand('check-downgrade'))
   write('etc/logrotate.d/meshd', template('logrotate'))
   for (const [name, path] of Object.entries(firewallProfiles)) write(path, template(name))
   const bytes = globSync('**', { cwd: root }).map((path) => statSync(join(root, path)).size)

@@ -76,7 +76,6 @@ volumes: { data: {} }
 `
 
 const soon = <T>(check: () => Promise<T>): Promise<T> => eventually(check, timeoutMs, 500)
-const validate = (daemon: Daemon) => daemon.meshctl('cluster', 'downgrade', 'validate')
 const countHandovers = (daemon: Daemon): number =>
   daemon.log().split('new ingress has taken over').length - 1
 
@@ -185,21 +184,6 @@ test('a cluster with an imported Traefik upgrades and goes back', { skip }, asyn
       await ok(manager, 'backup', 'run', 's_data')
     }),
   )
-
-  await t.test('both nodes refuse a downgrade while a new guard is in use', async () => {
-    await ok(manager, 'service', 'update', '--detach', '--label-add', 'mesh.allow=none', 's_web')
-    for (const daemon of [manager, worker]) {
-      await soon(async () => {
-        const { code, stdout } = await validate(daemon)
-        assert.match(stdout, /^Guards that 0.8 drops:\n {2}service s_web: .*mesh.allow.*\n$/)
-        assert.equal(code, 4)
-      })
-    }
-
-    await ok(manager, 'service', 'update', '--detach', '--label-rm', 'mesh.allow', 's_web')
-    assert.equal(await outputOf(validate(manager)), 'Going back to 0.8 drops no guard.\n')
-    assert.match(await soon(() => outputOf(validate(worker))), /no guard that this node knows/)
-  })
 
   await t.test('going back fails no request, and keeps the containers', async () => {
     await underLoad(sockets, async () => {

@@ -1,5 +1,4 @@
 import type { Command } from 'commander'
-import { validateDowngrade } from './downgrade.ts'
 import { recoverCluster } from './recover.ts'
 import { backupTimeHelp } from '../flags/backup-time.ts'
 import { listFormatHelp, withFormatFlags, withOptions } from '../flags/common-flags.ts'
@@ -35,11 +34,6 @@ data has arrived. The command can be repeated, and then does what is missing.
 Example:
   meshctl cluster recover s3:s3.example.com/backups --credentials s3.env`
 
-const downgradeHelp = `
-It changes nothing, and exits with 4 if a guard would be lost, such as a site's
-password or a network's isolation. A worker checks the part that it knows.
-APT runs this command before it installs the package of an earlier release.`
-
 /** Declares `meshctl cluster` and its subcommands. */
 export function addClusterCommands(program: Command, withSession: WithSession): void {
   const cluster = program
@@ -54,14 +48,6 @@ export function addClusterCommands(program: Command, withSession: WithSession): 
     .option('--format <format>', listFormatHelp)
     .addHelpText('after', settingsHelp)
     .action(withSession(listSettings))
-
-  cluster
-    .command('downgrade')
-    .description('Prepare to go back to the previous minor release')
-    .command('validate')
-    .description('List the guards and features in use that the previous release ignores')
-    .addHelpText('after', downgradeHelp)
-    .action(withSession(validateDowngrade))
 
   const snapshot = cluster
     .command('snapshot')

@@ -2,7 +2,6 @@ import type { AddressReport, AddressResult } from '../../addresses/report.ts'
 import type { ProgramProblems } from '../../backup/programs.ts'
 import type { CallRecord } from '../../calls/call-record.ts'
 import type { CertificateReport } from '../../certificates/certificate-report.ts'
-import type { DowngradeReport } from '../../cluster/downgrade.ts'
 import type { NodeLabels } from '../../cluster/node-preset.ts'
 import type { ApiSwarmHostFacts, OwnImportFacts } from '../../cluster/swarm-import.ts'
 import type { AuditEntry } from '../../cluster/user.ts'
@@ -86,7 +85,6 @@ export interface Endpoints extends DataEndpoints {
     response: extensions.RestoreResult
   }
   'GET /mesh/snapshots': { response: extensions.KeptSnapshots }
-  'GET /mesh/downgrade': { response: DowngradeReport }
   'GET /mesh/snapshots/{}': object
 
   'GET /nodes': { query: Filtered; response: objects.ApiNode[] }
