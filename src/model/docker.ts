@@ -138,6 +138,21 @@ export type TaskState = (typeof taskStates)[number]
  */
 export type DesiredState = 'ready' | 'running' | 'shutdown' | 'remove'
 
+/** What a task's error means to a program. An error on which no program acts has no cause. */
+export type TaskCause =
+  | { readonly Code: 'exited'; readonly ExitCode: number | null }
+  | { readonly Code: 'unhealthy' }
+  /** A shutdown of the engine or the machine ended the task. */
+  | { readonly Code: 'interrupted' }
+  /** The task waits to replace a failed task, and shows its `PreviousErr`. */
+  | { readonly Code: 'restarting' }
+  /** The target ports in the port list `Ports` are closed, and the task listens on `Listeners`. */
+  | { readonly Code: 'ports-closed'; readonly Ports: string; readonly Listeners: readonly string[] }
+  /** The task waits for a volume, which is part of a healthy deploy and ends by itself. */
+  | { readonly Code: 'volume-wait'; readonly Reason: string }
+  /** The task fits no node that these volumes allow. */
+  | { readonly Code: 'volume-blocked'; readonly Volumes: readonly string[] }
+
 /** The observed state of a task, as the leader last stored it. */
 export interface TaskStatus {
   /** When the status was recorded, in RFC 3339. */
@@ -146,6 +161,8 @@ export interface TaskStatus {
   readonly Message?: string
   /** A human-readable error, if the task failed or cannot be scheduled. */
   readonly Err?: string
+  /** Extension: the code and the facts of `Err`. */
+  readonly Cause?: TaskCause
   readonly ContainerStatus?: {
     readonly ContainerID?: string
     readonly PID?: number
@@ -286,6 +303,8 @@ export interface Task {
   readonly ClockCorrectedAt?: string
   /** Extension: the error of the task that this one restarts. Shown during the restart delay. */
   readonly PreviousErr?: string
+  /** The code and the facts of `PreviousErr`. */
+  readonly PreviousCause?: TaskCause
   /** Extension: the ids of its kept volumes. It gets them with its node, which is their home. */
   readonly KeptVolumes?: readonly string[]
 }

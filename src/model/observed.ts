@@ -113,8 +113,9 @@ export function hasProcess(
 export const startConditions = ['health', 'ports'] as const
 export type StartCondition = (typeof startConditions)[number]
 
-/** `TaskRecord.message` after a `docker pause`. Other nodes compare it, so it must not change. */
-export const taskPausedMessage: string = 'container is paused'
+/** The codes of `TaskCause` that a node may report. */
+export const taskErrorCodes = ['exited', 'unhealthy', 'interrupted', 'ports-closed'] as const
+export type TaskErrorCode = (typeof taskErrorCodes)[number]
 
 /** The value of the gossiped record `task/<task id>`: the task's state as its node reports it. */
 export interface TaskRecord {
@@ -124,6 +125,12 @@ export interface TaskRecord {
   readonly at: string
   readonly message: string
   readonly err: string
+  /** The code of `err`, if a program acts on that error. */
+  readonly errCode?: TaskErrorCode | undefined
+  /** With `ports-closed`: where the task listens instead, such as `80` or `127.0.0.1:3000`. */
+  readonly listeners?: readonly string[] | undefined
+  /** The container was frozen by `docker pause`. */
+  readonly isPaused?: boolean
   readonly containerId: string
   readonly exitCode: number | null
   /**

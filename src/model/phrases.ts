@@ -11,8 +11,6 @@ export const apiPhrases = {
   noBlobSpace: 'too little space',
   /** Starts the reason for refusing an expired certificate, which `cert add` skips in an `acme.json`. */
   expiredCertificate: 'it expired',
-  /** Starts a warning about a route, which `stack deploy` prints only if it still holds at the end. */
-  routeWarning: 'route ',
   /** The reason of a 404 for which `ingress errors` looks for a route that is not served. */
   noRoute: 'no route matches this request',
 } as const
@@ -22,31 +20,6 @@ export const entryWarningPhrases = {
   unusedSetting: 'the swarm setting',
   rootless: 'the engine is rootless',
   outboundOnly: 'this node is outbound only',
-} as const
-
-/** Phrases in a task's `Status.Err`, by which the progress display recognises a wait or a repeated error. */
-export const taskPhrases = {
-  unscheduled: 'no suitable node',
-  restarting: 'restarting: ',
-  nonZeroExit: 'non-zero exit',
-  unhealthy: 'unhealthy',
-} as const
-
-/** Phrases in a task's warning about closed ports, from which an alert takes the numbers. */
-export const portPhrases = {
-  port: 'target port',
-  closed: 'closed: ',
-  listeners: '; it listens on ',
-} as const
-
-/** Names a volume in the scheduler's reason for a wait, by which `doctor` finds the tasks that wait for the volume. */
-export const volumePhrase = (name: string): string => `volume ${name}`
-
-/** Phrases in the scheduler's reasons that are part of a healthy deploy, and end by themselves. */
-export const volumeWaitPhrases = {
-  searching: 'looking for existing data',
-  settling: 'gets its home',
-  held: 'is being moved',
 } as const
 
 /** Phrases in the errors of backups that one node reports to another. */
@@ -74,10 +47,4 @@ export const interruptionPhrases = {
   preparing: 'being prepared',
   tooManyStreams: 'too many streams',
   notServed: 'does not serve this kind',
-} as const
-
-/** The state of a node whose daemon does not know yet whether it can run a task, and the advice for it. */
-export const nodeStarting = {
-  reason: 'still starting',
-  hint: 'wait until the node has started; if that takes minutes, see its log',
 } as const

@@ -46,3 +46,9 @@ export function isInPortRange(port: number, ports: ReadonlySet<number>): boolean
   }
   return neighbors >= rangeNeighbors
 }
+
+const maxShownLength = 60
+
+/** Cuts a long port list for a message. */
+export const shortenPortList = (list: string): string =>
+  list.length <= maxShownLength ? list : `${list.slice(0, list.lastIndexOf(',', maxShownLength))},…`

@@ -100,3 +100,6 @@ export function volumeRemedies(name: string): Record<VolumeRemedy, string> {
 /** Returns the hint for a backup that cannot be read, given its id and its folder on the target. */
 export const unreadableRemedy = (folder: string, id: string): string =>
   `if that lasts, check the target's disk, and delete its file ${folder}/snapshots/${id}*, which prevents pruning`
+
+/** The advice for a node whose daemon does not know yet whether it can run a task. */
+export const awaitStartHint = 'wait until the node has started; if that takes minutes, see its log'

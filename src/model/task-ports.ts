@@ -3,7 +3,6 @@
 import { memoize } from './catalog-object.ts'
 import type { IngressPortRange, RoutePort, Task } from './docker.ts'
 import type { TaskRecord } from './observed.ts'
-import { portPhrases } from './phrases.ts'
 import { formatPortList, parsePortList } from './port-list.ts'
 import { ingressPortsOf, type ServiceView } from './service.ts'
 
@@ -157,20 +156,3 @@ export const portsOfRecord: (record: TaskRecord) => ReportedPorts = memoize((rec
   }
   return { targets, closed: new Set(parsePortList(record.closedPorts ?? '')) }
 })
-
-const closedPattern = new RegExp(
-  String.raw`^${portPhrases.port}s? ([\d,-]*\d)\S* (?:is|are) ${portPhrases.closed}`,
-)
-const listenersPattern = new RegExp(String.raw`${portPhrases.listeners}([\d.:,[\] ]{1,200})$`)
-
-/**
- * Parses a task's error if it is the warning of `PortReadiness` that target ports are closed. Both
- * parts hold only numbers, so they may become part of an alert.
- *
- * @returns A port list, and where the task listens instead (`80, 127.0.0.1:3000`) if that is known.
- */
-export function readPortWarning(error = ''): { closed: string; listeners: string } | null {
-  const [, closed] = closedPattern.exec(error) ?? []
-  const [, listeners = ''] = listenersPattern.exec(error) ?? []
-  return closed === undefined ? null : { closed, listeners }
-}

@@ -150,11 +150,9 @@ export const hasEnded = (state: TaskState): boolean => stateOrder[state] > state
 export const isRunnable = (desired: DesiredState): boolean =>
   desired === 'ready' || desired === 'running'
 
-/**
- * `Status.Err` of a task that an engine or machine shutdown terminated. The orchestrator compares
- * stored tasks with this text, so it must not change.
- */
-export const interruptedErr = 'its container was stopped by a shutdown of the engine or the machine'
+/** Whether an engine restart or a reboot ended a task, which is no evidence against its spec. */
+export const wasInterrupted = (task: TaskView): boolean =>
+  task.body.Status.Cause?.Code === 'interrupted'
 
 /** When a task terminated. Meaningful only in a terminal state. */
 export const endedAtMs = (task: TaskView): number =>

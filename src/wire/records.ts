@@ -30,6 +30,7 @@ import {
   type TaskRecord,
   type TransferRecord,
   type VolumeRecord,
+  taskErrorCodes,
 } from '#model/observed.ts'
 import { parsePortList } from '#model/port-list.ts'
 import { maxListedFolders, setAsideAtMs } from '#model/volumes/folders.ts'
@@ -42,6 +43,7 @@ const maxPorts = 1024
 const maxPeers = 1024
 const maxSubnets = 256
 const maxNames = 256
+const maxListeners = 16
 
 const text = z.string().max(maxTextLength)
 /**
@@ -73,6 +75,9 @@ const publishedPort: z.ZodType<HostModePort> = z.object({
   publishedPort: portNumber,
 })
 
+/** A port, with or without an address. It has no letters, because it becomes part of an alert. */
+const listener = z.string().regex(/^[\d.:[\]]{1,32}$/)
+
 const taskRecord: z.ZodType<TaskRecord> = z.object({
   service: text,
   generation: count,
@@ -80,6 +85,10 @@ const taskRecord: z.ZodType<TaskRecord> = z.object({
   at: z.iso.datetime({ offset: true }),
   message: line,
   err: line,
+  // An unknown code or a strange listener must not take a task out of the routes.
+  errCode: z.enum(taskErrorCodes).optional().catch(undefined),
+  listeners: z.array(listener).max(maxListeners).optional().catch(undefined),
+  isPaused: z.boolean().exactOptional(),
   containerId: text,
   exitCode: z.int().nullable(),
   pid: count,

@@ -14,6 +14,7 @@ import { isGuard } from '#model/edge/middleware.ts'
 import type { EdgeRoutes, HandshakeOptions, HttpRoute, TcpRoute } from '#model/edge/route-model.ts'
 import { defaultEdgeSettings, type EdgeSettings } from '#model/edge/settings.ts'
 import { serviceView } from '#model/service.ts'
+import { renderWarnings } from '#model/responses/warnings.ts'
 import { FakeCluster, idOf } from './fakes/fake-cluster.ts'
 
 /** Labels in which `r.`, `s.` and `m.` stand for Traefik's HTTP routers, services and middlewares. */
@@ -95,7 +96,10 @@ export class OwnedEdge extends FakeCluster {
 
     const Routing = routingOf(this.catalog, serviceView({ ...draft, ...times }), this.isImporting)
     const object = { ...draft, body: toJson({ ...body, Routing }) }
-    const warnings = routeWarnings(this.view, serviceView({ ...object, ...times }))
+    const warnings = [
+      ...(renderWarnings(routeWarnings(this.view, serviceView({ ...object, ...times }))).Warnings ??
+        []),
+    ]
     this.apply([{ kind: 'create', object }])
     this.#bind()
     return warnings.join('\n')

@@ -27,12 +27,12 @@ import type { RouteExamination, UnservedRoute } from '#model/diagnosis/observati
 import type { ClusterView } from '#model/observed.ts'
 import { servicesOf, servingById, type ServiceView } from '#model/service.ts'
 import type { ApiRouter, RouterAccess } from '#model/responses/extensions.ts'
-import { apiPhrases } from '#model/phrases.ts'
 import { servingContainersOf, type ServingContainers } from '#node/routing/derive-containers.ts'
 import { endpointsOf, serverId } from '#node/routing/derive-edge.ts'
 import { observedHealth } from '#node/routing/node-health.ts'
 import { servingTasksOf, type ServingTasks } from '#node/routing/serving-tasks.ts'
 import { routeKey } from '#wire/ingress-series.ts'
+import type { ApiWarning, CodedWarning } from '#model/responses/warnings.ts'
 import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import { sendList } from '../server/streaming.ts'
 import { aliasProblemsOf } from './alias-status.ts'
@@ -281,7 +281,7 @@ const shorten = (text: string): string =>
   text.length <= maxProblemLength ? text : `${text.slice(0, maxProblemLength)}…`
 
 /** Returns the warnings about the routes of a service that is about to be stored. */
-export function routeWarnings(view: ClusterView, service: ServiceView): string[] {
+export function routeWarnings(view: ClusterView, service: ServiceView): ApiWarning[] {
   const { catalog } = view
   const settings = edgeSettingsOf(catalog)
   if (settings === null) {
@@ -379,7 +379,7 @@ export function allRouteWarnings(view: ClusterView): string[] {
   ])
 }
 
-const problemsOf = ({ routers, problems }: CompiledEdge, serviceId: string): string[] => [
+const problemsOf = ({ routers, problems }: CompiledEdge, serviceId: string): ApiWarning[] => [
   ...(problems.get(serviceId) ?? []).map(shorten),
   ...routers.filter(({ service }) => service.id === serviceId).flatMap(describeProblems),
 ]
@@ -390,20 +390,22 @@ const closedBehaviour: Readonly<Record<RouteProtocol, string>> = {
   udp: ' is not served',
 }
 
-function describeProblems(linked: LinkedRouter): string[] {
+function describeProblems(linked: LinkedRouter): CodedWarning[] {
   const { router, problems } = linked
   const state = stateOf(linked)
   const closed = closedBehaviour[router.protocol]
   const effect = { active: '', off: ' is not served', inactive: ' is inactive', closed }[state]
-  return problems.map(
-    (problem) => `${apiPhrases.routeWarning}${router.name}${effect}: ${shorten(problem)}`,
-  )
+  return problems.map((Problem) => ({
+    Code: 'route-problem',
+    Text: `route ${router.name}${effect}: ${shorten(Problem)}`,
+    Problem,
+  }))
 }
 
 const problemsWithOwner = (linked: LinkedRouter): string[] =>
-  describeProblems(linked).map((text) => `${ownerOf(linked)}: ${text}`)
+  describeProblems(linked).map(({ Text }) => `${ownerOf(linked)}: ${Text}`)
 
-function boundWarnings(warnings: readonly string[]): string[] {
+function boundWarnings<Warning>(warnings: readonly Warning[]): (Warning | string)[] {
   const more = warnings.length - maxWarnings
   const shown = warnings.slice(0, maxWarnings)
   return more > 0 ? [...shown, `${more} more problems; \`meshctl route ls\` lists them`] : shown

@@ -25,9 +25,8 @@ import { describeMovesFrom } from '#model/volumes/transfer-report.ts'
 import { volumeById } from '#model/volumes/volume.ts'
 import { describeWait, findVolumeProblem } from '#manager/homes/locate.ts'
 import { describePathsTo, detourWarning, handoverNote } from '#model/diagnosis/paths.ts'
-import { taskPhrases } from '#model/phrases.ts'
 import { dataPathWarning } from '#manager/orchestrator/node-health.ts'
-import { statusFrom } from '#manager/orchestrator/task-status.ts'
+import { statusFrom, reportedError, type TaskError } from '#manager/orchestrator/task-status.ts'
 import type { Stored } from './lookup.ts'
 
 /** Renders the fields that every Swarm object has: its id, version and timestamps. */
@@ -141,13 +140,18 @@ export function taskStatus(stored: Stored<Task>, view: ClusterView): TaskStatus 
   const end = unstoredEnd(stored.id, stored.body, view)
   const task = end && taskById(view.catalog, stored.id)
   if (end !== undefined && task !== undefined) return statusFrom(end, task)
-  return {
-    ...stored.body.Status,
-    ...restartReason(stored.body),
-    ...liveStatus(stored, view),
-    ...lostReason(stored.body),
-    ...homeReason(stored.body, view),
-  }
+
+  const { body } = stored
+  const live = liveRecord(stored, view)
+  const status = { ...body.Status, ...(live && { Message: live.message }) }
+  const error =
+    homeReason(body, view) ??
+    lostReason(body) ??
+    (live && reportedError(live)) ??
+    restartReason(body)
+  if (error === null) return status
+  const { Cause: _replaced, ...rest } = status
+  return { ...rest, ...error }
 }
 
 /** Whether a task is running according to the catalog, and its node has not reported its end. */
@@ -169,39 +173,38 @@ function unstoredEnd(id: string, task: Task, { observed }: ClusterView): TaskRec
 function homeReason(
   { KeptVolumes, DesiredState, NodeID }: Task,
   view: ClusterView,
-): Partial<TaskStatus> {
-  if (KeptVolumes === undefined || !isRunnable(DesiredState) || isNodeUp(NodeID, view)) return {}
+): TaskError | null {
+  if (KeptVolumes === undefined || !isRunnable(DesiredState) || isNodeUp(NodeID, view)) return null
   const volume = volumeById(view.catalog, KeptVolumes[0] ?? '')
   const problem = volume && findVolumeProblem(view, volume)
-  return volume && problem ? { Err: describeWait(view, volume, problem) } : {}
+  return volume && problem ? { Err: describeWait(view, volume, problem) } : null
 }
 
-const lostReason = ({ IsLost, DesiredState }: Task): Partial<TaskStatus> =>
+const lostReason = ({ IsLost, DesiredState }: Task): TaskError | null =>
   IsLost === true && isRunnable(DesiredState)
     ? { Err: 'its node is lost; the task is kept unless a successor runs before the node returns' }
-    : {}
+    : null
 
 /**
  * Returns the previous task's error for a task that waits to restart. Docker's progress display
  * shows only the newest task of a slot, so that task carries the error.
  */
-function restartReason({ PreviousErr, DesiredState, Status }: Task): Partial<TaskStatus> {
+function restartReason({ PreviousErr, DesiredState, Status }: Task): TaskError | null {
   const isWaiting = DesiredState === 'ready' && Status.Err === undefined
   return isWaiting && PreviousErr !== undefined
-    ? { Err: `${taskPhrases.restarting}${PreviousErr}` }
-    : {}
+    ? { Err: `restarting: ${PreviousErr}`, Cause: { Code: 'restarting' } }
+    : null
 }
 
 /**
- * Returns the message and error that a task's node reports now. Progress within a state, such as an
+ * Returns a task's record if it is about the stored state. Progress within a state, such as an
  * image pull, is only gossiped and never stored in the catalog.
  */
-function liveStatus({ id, body }: Stored<Task>, { observed }: ClusterView): Partial<TaskStatus> {
+function liveRecord({ id, body }: Stored<Task>, { observed }: ClusterView): TaskRecord | null {
   const record = observed.tasks.get(nodeId(body.NodeID ?? ''))?.get(id)
-  if (record === undefined) return {}
-  const { state, generation, message, err } = record
-  if (generation !== body.Generation || state !== body.Status.State) return {}
-  return { Message: message, ...(err !== '' && { Err: err }) }
+  return record?.generation === body.Generation && record.state === body.Status.State
+    ? record
+    : null
 }
 
 export function countServiceTasks(

@@ -11,6 +11,7 @@ import { modeView } from '#model/service-mode.ts'
 import { explainPending, startFirstWarning } from '#manager/orchestrator/dry-run/dry-run.ts'
 import { withRenewedRollbackAuth } from '#model/rollback.ts'
 import { neededRollbackSpecOf } from '#model/traffic/stable-version.ts'
+import { renderWarnings, type WarningFields } from '#model/responses/warnings.ts'
 import { accessWarnings } from './access-warnings.ts'
 import { routeWarnings, trustWarningsOf } from '../edge/route-list.ts'
 import { attachService, resolveServiceNetworks } from './service-networks.ts'
@@ -99,13 +100,13 @@ export const createService: ApiHandler<'POST /services/create'> = async (context
   const named = { ...submitted, Name: submitted.Name || `service-${id.slice(0, 8)}` }
   const { spec, warnings: authWarnings } = withRegistryAuth(named, registryAuthOf(request.req))
   const warnings = [...ignored, ...authWarnings]
-  const create = async (view: ClusterView): Promise<string[] | null> => {
+  const create = async (view: ClusterView): Promise<WarningFields> => {
     const resolved = await resolveServiceNetworks(context, view, spec)
     const draft = draftService(resolved, { view, deps: context.deps })
     return writeService(context, view, { id, draft, ifVersion: null, warnings, ...flags })
   }
-  const Warnings = await retryOnPortConflict(spec, () => retryOnContention(context, create))
-  sendJson(request, 201, { ID: id, Warnings })
+  const written = await retryOnPortConflict(spec, () => retryOnContention(context, create))
+  sendJson(request, 201, { ID: id, ...written })
 }
 
 interface ServiceWrite {
@@ -130,14 +131,12 @@ const writeFlagsOf = (
 
 /**
  * Stores a service, in one transaction with the networks, secrets and configs that it needs.
- *
- * @returns The warnings that Docker's clients print. Null if there are none, as in Swarm.
  */
 export async function writeService(
   context: ApiContext,
   view: ClusterView,
   { id, draft, ifVersion, warnings: ignored = [], isImported = false, isPreviewed }: ServiceWrite,
-): Promise<string[] | null> {
+): Promise<WarningFields> {
   const drafted = viewOfDraft(id, draft)
   const Routing = routingOf(view.catalog, drafted, isImported)
   const service = viewOfDraft(id, { ...draft, body: toJson({ ...drafted.body, Routing }) })
@@ -167,7 +166,7 @@ export async function writeService(
     ...attached.changes,
     ...checkReferences(object, view),
   ])
-  return warnings.length === 0 ? null : warnings
+  return renderWarnings(warnings)
 }
 
 const maxPortAttempts = 3
@@ -197,7 +196,7 @@ export const updateService: ApiHandler<'POST /services/{}/update'> = async (cont
     : decodeLeniently(serviceSpecSchema, body, 'service spec')
 
   const find = (view: ClusterView) => findService(view, request.reference)
-  const update = async (old: Stored<Service>, view: ClusterView): Promise<string[] | null> => {
+  const update = async (old: Stored<Service>, view: ClusterView): Promise<WarningFields> => {
     const draftContext = { view, deps: context.deps }
     const from = request.query.get('registryAuthFrom')
     const resolved =
@@ -219,8 +218,8 @@ export const updateService: ApiHandler<'POST /services/{}/update'> = async (cont
     })
   }
 
-  const Warnings = await updateFromVersion(context, { version, find }, update)
-  sendJson(request, 200, { Warnings })
+  const written = await updateFromVersion(context, { version, find }, update)
+  sendJson(request, 200, written)
 }
 
 /**

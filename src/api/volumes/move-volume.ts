@@ -4,7 +4,6 @@ import type { Change } from '#mesh/catalog/types.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { nodeById, type NodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
-import { nodeStarting } from '#model/phrases.ts'
 import { adviseRestore } from '#model/volumes/advice.ts'
 import { isNodeStarting } from '#model/volumes/copies.ts'
 import { cancelledError, type MoveStarted } from '#model/volumes/transfer-report.ts'
@@ -17,6 +16,7 @@ import {
 } from '#model/volumes/transfer-groups.ts'
 import { firstIdOf } from '#model/volumes/transfer.ts'
 import { updateVolume, volumesNamed, type VolumeView } from '#model/volumes/volume.ts'
+import { awaitStartHint } from '#model/remedies.ts'
 import { findNode } from '../cluster/nodes.ts'
 import { retryOnContention, type ApiHandler } from '../server/api-context.ts'
 import { conflict } from '../server/api-error.ts'
@@ -87,7 +87,7 @@ function requireMovable(view: ClusterView, volume: VolumeView, to: NodeView['id'
   }
   if (isDown(home)) {
     if (isNodeStarting(view, home)) {
-      refuse(`its home ${nameOfNode(view, home)} is ${nodeStarting.reason}`, nodeStarting.hint)
+      refuse(`its home ${nameOfNode(view, home)} is still starting`, awaitStartHint)
     }
     const hint = `start that node again; if it is lost, ${adviseRestore(view, volume)}`
     refuse(`its home ${nameOfNode(view, home)} is down`, hint)

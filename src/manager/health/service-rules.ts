@@ -9,20 +9,20 @@ import { findUnfinishedMoves } from '#model/diagnosis/unfinished-moves.ts'
 import { parseRfc3339 } from '#model/formats/rfc3339.ts'
 import { problemsOfJob } from '#model/jobs/job-problems.ts'
 import { nodeById, nodesOf } from '#model/node.ts'
-import { hasProcess, taskPausedMessage, taskRecordOf, type ClusterView } from '#model/observed.ts'
+import { hasProcess, taskRecordOf, type ClusterView } from '#model/observed.ts'
 import { isInPortRange, parsePortList } from '#model/port-list.ts'
 import { serviceByName, servicesOf, type ServiceView } from '#model/service.ts'
-import { portsOfTask, readPortWarning } from '#model/task-ports.ts'
+import { portsOfTask } from '#model/task-ports.ts'
 import {
   holdsSlot,
   hasEndedByItself,
-  interruptedErr,
   newestFirst,
   runningAtMs,
   runTimeMs,
   seenFromSlot,
   tasksOfService,
   type TaskView,
+  wasInterrupted,
 } from '#model/task.ts'
 import { trafficStateOf } from '#model/traffic/state.ts'
 import { reportVolumes } from '#model/volumes/report.ts'
@@ -292,9 +292,7 @@ function pausedTask(
   { id, name }: ServiceView,
   tasks: readonly TaskView[],
 ): Verdict | null {
-  const task = tasks.find(
-    (it) => isUp(it) && taskRecordOf(observed, it)?.message === taskPausedMessage,
-  )
+  const task = tasks.find((it) => isUp(it) && taskRecordOf(observed, it)?.isPaused === true)
   if (task === undefined) return null
   return {
     kind: 'service-failing',
@@ -325,7 +323,7 @@ export function judgeClosedPorts(closed: string): Pick<Condition, 'severity' | '
 /** Says where the tasks of a service with a closed target port do listen. Empty if that is not known. */
 export function describeListeners({ catalog, observed }: ClusterView, name: string): string {
   const [task] = newestFirst(tasksOfService(catalog, serviceByName(catalog, name)?.id ?? ''))
-  const listeners = task && readPortWarning(taskRecordOf(observed, task)?.err)?.listeners
+  const listeners = task && taskRecordOf(observed, task)?.listeners?.join(', ')
   return listeners ? `they listen on ${listeners}` : ''
 }
 
@@ -422,7 +420,7 @@ function healthAfterCrashes(
 }
 
 function isCrash(task: TaskView, service: ServiceView): boolean {
-  if (!hasEndedByItself(task) || task.body.Status.Err === interruptedErr) return false
+  if (!hasEndedByItself(task) || wasInterrupted(task)) return false
   const isFailed = task.state === 'failed' || task.state === 'rejected'
   const isShort = isFailed
     ? runTimeMs(task) < maxLoopRunMs

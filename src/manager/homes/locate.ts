@@ -7,7 +7,7 @@ import { suitsAll } from '#model/volumes/claims.ts'
 import { isNodeLost, isNodeStarting, listCopies } from '#model/volumes/copies.ts'
 import { findLaterHome } from '#model/volumes/forced-recovery.ts'
 import { findDataFault, isHeld, type DataFault, type VolumeView } from '#model/volumes/volume.ts'
-import { nodeStarting, volumePhrase, volumeWaitPhrases } from '#model/phrases.ts'
+import { awaitStartHint } from '#model/remedies.ts'
 import type { FilterRejection } from '../scheduler/filters.ts'
 import { usersOf, volumeRecordOf, type HomeReader } from './home-store.ts'
 import { survey } from './survey.ts'
@@ -45,7 +45,7 @@ const wait = (kind: VolumeProblem['kind'], reason: string, hint: string): Volume
 const held = (name: string): VolumeLocation =>
   wait(
     'held',
-    `${volumePhrase(name)} ${volumeWaitPhrases.held}, restored or backed up`,
+    `volume ${name} is being moved, restored or backed up`,
     `meshctl volume inspect ${name} shows the progress`,
   )
 
@@ -62,7 +62,7 @@ export function locateVolume(reader: HomeReader, volume: VolumeView): VolumeLoca
   if (node === undefined) {
     return wait(
       'removed',
-      `${volumePhrase(name)} is on a node that was removed`,
+      `volume ${name} is on a node that was removed`,
       adviseRestore(reader, volume),
     )
   }
@@ -88,10 +88,10 @@ function locateLaterHome(reader: HomeReader, volume: VolumeView): VolumeLocation
     ? `; ${restoreCommand(reader, volume)} --from ${live.ID} continues on ${live.Node}`
     : ''
   if (later.hasReported) {
-    const reason = `${volumePhrase(name)} has later data on ${later.node} than this cluster knows of`
+    const reason = `volume ${name} has later data on ${later.node} than this cluster knows of`
     return wait('outdated', reason, `${adviseRestore(reader, volume)}${stay}`)
   }
-  const reason = `${volumePhrase(name)} was being copied to ${later.node} when the managers were lost`
+  const reason = `volume ${name} was being copied to ${later.node} when the managers were lost`
   const hint = `start ${later.node}, which may have later data; if it is lost, remove that node`
   return wait('outdated', reason, hint)
 }
@@ -100,21 +100,21 @@ function locateOn(reader: HomeReader, volume: VolumeView, node: NodeView): Volum
   const { name, body } = volume
   if (isNodeLost(reader, node.id)) {
     if (isNodeStarting(reader, node.id)) {
-      const reason = `${volumePhrase(name)} is on ${node.name}, which is ${nodeStarting.reason}`
-      return wait('starting', reason, nodeStarting.hint)
+      const reason = `volume ${name} is on ${node.name}, which is still starting`
+      return wait('starting', reason, awaitStartHint)
     }
     const hasRejoined = listCopies(reader, volume).some(
       ({ Kind, Node }) => Kind === 'current' && Node === node.name,
     )
     const restart = hasRejoined ? '' : `start ${node.name} again; if it is lost, `
     const hint = `${restart}${adviseRestore(reader, volume)}`
-    return wait('down', `${volumePhrase(name)} is on ${node.name}, which is down`, hint)
+    return wait('down', `volume ${name} is on ${node.name}, which is down`, hint)
   }
   if (node.availability !== 'drain') return { kind: 'node', node }
   const hint = `meshctl volume move ${name} NODE, or meshctl node update --availability active ${node.name}`
   if (body.Transfer !== undefined) return held(name)
   const why = body.Drain === undefined ? '' : `; it was not moved: ${body.Drain.Reason}`
-  return wait('drained', `${volumePhrase(name)} is on ${node.name}, which is drained${why}`, hint)
+  return wait('drained', `volume ${name} is on ${node.name}, which is drained${why}`, hint)
 }
 
 function locateData(reader: HomeReader, volume: VolumeView): VolumeLocation {
@@ -127,7 +127,7 @@ function locateData(reader: HomeReader, volume: VolumeView): VolumeLocation {
     // Another node may have an older copy, so the survey must not decide.
     const host = body.FormerHost
     const hasJoined = reader.nodes().some(({ hostname }) => hostname.toLowerCase() === host)
-    const reason = `${volumePhrase(name)} was on ${host} in the Swarm, which ${hasJoined ? 'does not report it' : 'has not joined'}`
+    const reason = `volume ${name} was on ${host} in the Swarm, which ${hasJoined ? 'does not report it' : 'has not joined'}`
     const hint = `let ${host} join with its data, or copy the data and run meshctl volume restore ${name} --from NODE`
     return wait('imported', reason, hint)
   }
@@ -144,14 +144,14 @@ function locateData(reader: HomeReader, volume: VolumeView): VolumeLocation {
 
   const nodes = listNames(result.nodes)
   if (result.kind === 'awaited') {
-    const reason = `${volumeWaitPhrases.searching} of volume ${name}`
+    const reason = `looking for existing data of volume ${name}`
     return wait('searching', reason, `wait for the answer of ${nodes}; its log says what delays it`)
   }
   if (result.kind === 'several') {
     const hint = `meshctl volume inspect ${name} shows their ages; choose one with meshctl volume restore ${name} --from NODE`
-    return wait('several', `${volumePhrase(name)} has data on ${nodes}`, hint)
+    return wait('several', `volume ${name} has data on ${nodes}`, hint)
   }
-  const reason = `${volumePhrase(name)} has data on ${nodes}, which the constraints exclude`
+  const reason = `volume ${name} has data on ${nodes}, which the constraints exclude`
   const hint = `meshctl volume restore ${name} --from NODE copies it to a node that fits; --empty starts without it`
   return wait('excluded', reason, hint)
 }
@@ -206,6 +206,6 @@ export function findVolumeProblem(view: ClusterView, volume: VolumeView): Volume
   if (location.kind !== 'node') return null
   const excluded = usersOf(reader, volume).find((user) => !suitsAll(location.node, [user]))
   if (excluded === undefined) return null
-  const reason = `${volumePhrase(volume.name)} is on ${location.node.name}, which the constraints of ${excluded.name} exclude`
+  const reason = `volume ${volume.name} is on ${location.node.name}, which the constraints of ${excluded.name} exclude`
   return { kind: 'excluded', reason, hint: moveHint(volume.name) }
 }

@@ -10,7 +10,6 @@ import { suitsAll } from '#model/volumes/claims.ts'
 import { classifyTaskMounts, writesData, type ClassifiedMount } from '#model/volumes/mounts.ts'
 import type { VolumeView } from '#model/volumes/volume.ts'
 import { findWriterConflict } from '#model/volumes/writers.ts'
-import { nodeStarting, volumePhrase, volumeWaitPhrases } from '#model/phrases.ts'
 import { isStartingFor, type DataPlacement, type FilterRejection } from '../scheduler/filters.ts'
 import { nodesForGroup, stackCompleteAtMs } from './first-home.ts'
 import { nameOf, usersOf, volumeRecordOf } from './home-store.ts'
@@ -50,9 +49,12 @@ export function placeData(store: HomeStore, task: TaskView): DataPlacement | nul
   for (const volume of kept.map((mount) => enlist(store, service, mount))) {
     const location = locateVolume(store, volume)
     if (location.kind === 'wait') {
+      const { kind, hint } = location.problem
       return waitFor({
-        ...location.problem,
         reason: describeWait(store, volume, location.problem),
+        hint,
+        volumes: [volume.name],
+        isRoutine: kind === 'searching' || kind === 'held',
       })
     }
     if (location.kind === 'shared') {
@@ -66,22 +68,24 @@ export function placeData(store: HomeStore, task: TaskView): DataPlacement | nul
     } else if (home === undefined || home.node.id === location.node.id) {
       home ??= { node: location.node, volume: volume.name }
     } else {
-      const reason = `${volumePhrase(home.volume)} is on ${home.node.name}, but ${volumePhrase(volume.name)} is on ${location.node.name}`
-      return waitFor({ reason, hint: `meshctl volume move ${volume.name} ${home.node.name}` })
+      const reason = `volume ${home.volume} is on ${home.node.name}, but volume ${volume.name} is on ${location.node.name}`
+      const hint = `meshctl volume move ${volume.name} ${home.node.name}`
+      return waitFor({ reason, hint, volumes: [home.volume, volume.name] })
     }
   }
 
   if (settling !== undefined && home === undefined) {
     store.requeueAt(service.id, settling.atMs)
-    const reason = `${volumePhrase(settling.volume)} ${volumeWaitPhrases.settling} when the stack is complete`
-    return waitFor({ reason, hint: 'wait a few seconds' })
+    const reason = `volume ${settling.volume} gets its home when the stack is complete`
+    return waitFor({ reason, hint: 'wait a few seconds', isRoutine: true })
   }
 
   if (kept.length + checks.length + preferred.length === 0) return null
   const check: NodeCheck = (node) => checks.map((one) => one(node)).find(Boolean) ?? null
   if (home === undefined) return awaitPreferred(store, task, preferred) ?? { check, preferred }
-  const reason = `${volumePhrase(home.volume)} is on ${home.node.name}`
-  return { check, preferred, home: { node: home.node.id, reason, hint: moveHint(home.volume) } }
+  const reason = `volume ${home.volume} is on ${home.node.name}`
+  const elsewhere = { reason, hint: moveHint(home.volume), volumes: [home.volume] }
+  return { check, preferred, home: { node: home.node.id, ...elsewhere } }
 }
 
 /** Longest wait of a task for a starting node that has its data, but is not the home of a volume. */
@@ -109,7 +113,7 @@ function awaitPreferred(
   if (first === undefined || hasWaited || !preferred.every(isUndecided)) return null
 
   store.requeueAt(task.serviceId, task.createdAtMs + maxPreferredWaitMs)
-  const reason = `its data is on ${nameOf(store, first)}, which is ${nodeStarting.reason}`
+  const reason = `its data is on ${nameOf(store, first)}, which is still starting`
   return waitFor({ reason, hint: 'wait a few seconds' })
 }
 
@@ -129,7 +133,7 @@ export function checkOtherWriters(store: HomeStore, service: ServiceView): Filte
   })
   if (conflict === null) return null
   if (conflict.isTransient) store.requeueAt(service.id, store.nowMs + writerRecheckMs)
-  return { reason: conflict.reason, hint: conflict.hint }
+  return { reason: conflict.reason, hint: conflict.hint, volumes: [conflict.volume] }
 }
 
 /** Returns the nodes in both lists, or else the first list that has any. */
@@ -139,8 +143,8 @@ const narrow = (
 ): readonly NodeId[] | undefined =>
   [first.filter((node) => second.includes(node)), first, second].find(({ length }) => length > 0)
 
-const waitFor = ({ reason, hint }: FilterRejection): DataPlacement => ({
-  wait: { reason, hint },
+const waitFor = (wait: FilterRejection): DataPlacement => ({
+  wait,
   check: () => null,
   preferred: [],
 })
@@ -163,14 +167,15 @@ function checkNewHome(
   const { name } = volume
   if (store.volumes.named(name).some(({ home }) => home === node.id)) {
     return {
-      reason: `${volumePhrase(name)} belongs to other services`,
+      reason: `volume ${name} belongs to other services`,
       hint: 'rename one of the volumes',
+      volumes: [name],
     }
   }
   const users = usersOf(store, volume)
   if (suitsAll(node, users) || !store.nodes().some((other) => suitsAll(other, users))) return null
   const hint = `the services that share it must fit one node: ${users.map((user) => user.name).join(', ')}`
-  return { reason: `another service with ${volumePhrase(name)} does not fit`, hint }
+  return { reason: `another service with volume ${name} does not fit`, hint, volumes: [name] }
 }
 
 /**
@@ -181,7 +186,7 @@ function checkShared(store: HomeStore, volume: VolumeView, node: NodeView): Filt
   const record = volumeRecordOf(store, node.id, volume.name)
   if (record?.isShared === true || record?.hasData === true) return null
   const hint = `mount its storage on the node, or create it there with its options; after meshctl volume rm ${volume.name}, a local one is used`
-  return { reason: `shared ${volumePhrase(volume.name)} is not available`, hint }
+  return { reason: `shared volume ${volume.name} is not available`, hint, volumes: [volume.name] }
 }
 
 /**
@@ -203,9 +208,9 @@ function avoidHomes(
     const isOther = (node: NodeView): boolean =>
       node.id !== home && node.availability === 'active' && suitsAll(node, [service])
     if (!home || !store.nodes().some(isOther)) return []
-    const reason = `${volumePhrase(source)} belongs to the first replica`
+    const reason = `volume ${source} belongs to the first replica`
     const hint = `add a node besides ${nameOf(store, home)}, or set mesh.volume.cache if the replicas may share it`
-    return [(node) => (node.id === home ? { reason, hint } : null)]
+    return [(node) => (node.id === home ? { reason, hint, volumes: [source] } : null)]
   })
 }
 

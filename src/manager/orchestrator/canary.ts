@@ -7,10 +7,10 @@ import { rollbackSpecOf, serviceClaims, serviceView, type ServiceView } from '#m
 import {
   hasEndedByItself,
   holdsSlot,
-  interruptedErr,
   runningAtMs,
   taskName,
   type TaskView,
+  wasInterrupted,
 } from '#model/task.ts'
 import {
   canaryOnTrial,
@@ -168,7 +168,7 @@ function findTaskFailure(
     if (!holdsSlot(task)) continue
     const Err = changeSet.recordOf(task)?.err || task.body.Status.Err || task.state
     const name = `task ${task.id} (${taskName(task)}) of the canary`
-    if (hasEndedByItself(task) && task.body.Status.Err !== interruptedErr) {
+    if (hasEndedByItself(task) && !wasInterrupted(task)) {
       return { Reason: `${name} ended`, Err }
     }
     if (!task.isRunnable || task.state === 'running') continue

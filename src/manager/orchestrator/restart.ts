@@ -14,6 +14,7 @@ import {
   type IsTaskLost,
   type TaskView,
 } from '#model/task.ts'
+import type { TaskCause } from '#model/docker.ts'
 import type { ChangeSet } from './change-set.ts'
 import { hasCurrentContainer } from './task-dirty.ts'
 
@@ -27,6 +28,7 @@ export type TaskStart =
       readonly failures: number
       /** The error of the previous task. */
       readonly err?: string
+      readonly cause?: TaskCause
     }
 
 /** Whether and when a slot gets a new task. */
@@ -65,12 +67,13 @@ export function decideRestart(
   // The task was rejected before its delay ended. Replacing it at once would create a tight loop.
   if (nowMs < notBeforeMs(last)) return { kind: 'later', atMs: notBeforeMs(last) }
   const failures = countQuickFailures(last)
-  const { Err: err } = last.body.Status
+  const { Err: err, Cause: cause } = last.body.Status
   return {
     kind: 'after',
     delayMs: delayMs + restartBackoffMs(failures),
     failures,
     ...(err !== undefined && { err }),
+    ...(cause !== undefined && { cause }),
   }
 }
 

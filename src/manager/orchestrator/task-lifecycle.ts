@@ -88,13 +88,14 @@ const traitsOf = memoize(({ body, labels }: ServiceView) => ({
 const usesLabels = (text: string): boolean => text.includes('{{') && text.includes('.Labels')
 
 function afterFailure(
-  { delayMs, failures, err }: Extract<TaskStart, { readonly kind: 'after' }>,
+  { delayMs, failures, err, cause }: Extract<TaskStart, { readonly kind: 'after' }>,
   nowMs: number,
-): Pick<Task, 'NotBefore' | 'Restarts' | 'PreviousErr'> {
+): Pick<Task, 'NotBefore' | 'Restarts' | 'PreviousErr' | 'PreviousCause'> {
   return {
     ...(delayMs > 0 && { NotBefore: formatRfc3339(nowMs + delayMs) }),
     ...(failures > 0 && { Restarts: failures }),
     ...(err !== undefined && { PreviousErr: err }),
+    ...(cause !== undefined && { PreviousCause: cause }),
   }
 }
 

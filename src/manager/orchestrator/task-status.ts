@@ -69,11 +69,25 @@ function hostPortStatus(reported: readonly HostModePort[], task: TaskView): Port
  * Returns the state, message and error to store from a task's record. The error of a live task may
  * be transient, so only a final error is stored. The API adds the others.
  */
-const reportedStatus = ({ state, message, err }: TaskRecord): Omit<TaskStatus, 'Timestamp'> => ({
-  State: state,
-  Message: message,
-  ...(err !== '' && hasEnded(state) && { Err: err }),
+const reportedStatus = (record: TaskRecord): Omit<TaskStatus, 'Timestamp'> => ({
+  State: record.state,
+  Message: record.message,
+  ...(hasEnded(record.state) && reportedError(record)),
 })
+
+/** A task's error, as text and as a code. */
+export type TaskError = Pick<TaskStatus, 'Err' | 'Cause'>
+
+/** Returns the error in a task's record, or null if it has none. */
+export function reportedError(record: TaskRecord): TaskError | null {
+  const { err: Err, errCode: Code, exitCode, closedPorts = '', listeners = [] } = record
+  if (Err === '') return null
+  if (Code === undefined) return { Err }
+  if (Code === 'exited') return { Err, Cause: { Code, ExitCode: exitCode } }
+  if (Code === 'ports-closed')
+    return { Err, Cause: { Code, Ports: closedPorts, Listeners: listeners } }
+  return { Err, Cause: { Code } }
+}
 
 /**
  * The status of a task that the constraint enforcer has stopped, in Swarm's wording. Unlike in

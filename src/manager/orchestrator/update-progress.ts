@@ -5,11 +5,11 @@ import type { ServiceView } from '#model/service.ts'
 import {
   endedAtMs,
   hasEndedByItself,
-  interruptedErr,
   newestFirst,
   runningAtMs,
   runTimeMs,
   type TaskView,
+  wasInterrupted,
 } from '#model/task.ts'
 import { isTaskDirty } from './task-dirty.ts'
 
@@ -109,9 +109,6 @@ export function slotProgress(
 
 const isCreatedByUpdate = (task: TaskView, service: ServiceView): boolean =>
   task.body.IsUpdate === true && task.specVersion >= service.updateVersion
-
-/** An engine restart or a reboot ended the task, which is no evidence against its spec. */
-const wasInterrupted = (task: TaskView): boolean => task.body.Status.Err === interruptedErr
 
 /** Whether a task shows that the update failed in its slot. The reaper keeps one such task. */
 export const isFailedAttempt = (task: TaskView, service: ServiceView): boolean =>

@@ -1,7 +1,7 @@
 // Turns the filters' rejections into an explanation for the operator. The API returns it as JSON.
 import { withRemedy } from '#mesh/base/mesh-error.ts'
 import { countOf } from '#model/diagnosis/report.ts'
-import { taskPhrases } from '#model/phrases.ts'
+import type { TaskCause } from '#model/docker.ts'
 import { type FilterName, type FilterRejection, filters, joinHint } from './filters.ts'
 
 /** Why a task cannot be scheduled. */
@@ -48,11 +48,19 @@ export function explainVolume(rejection: NodeRejection, nodes: number): Explanat
 /** Formats an explanation in Swarm's style, for `Status.Err` of a pending task. */
 export function formatPendingError({ lines, hint, isForVolume }: Explanation): string {
   if (isForVolume === true) {
-    return withRemedy(`${taskPhrases.unscheduled} (${lines[0]?.reason})`, hint)
+    return withRemedy(`no suitable node (${lines[0]?.reason})`, hint)
   }
-  if (lines.length === 0) return `${taskPhrases.unscheduled} (there are no nodes)`
+  if (lines.length === 0) return 'no suitable node (there are no nodes)'
   const reasons = lines.map(({ reason, nodes }) => `${reason} on ${countOf(nodes, 'node')}`)
-  return `${taskPhrases.unscheduled} (${reasons.join('; ')})`
+  return `no suitable node (${reasons.join('; ')})`
+}
+
+/** Returns `Status.Cause` of a pending task, or null if no volume has a part in the wait. */
+export function pendingCauseOf({ lines, isForVolume }: Explanation): TaskCause | null {
+  const [first] = lines
+  if (isForVolume && first?.isRoutine) return { Code: 'volume-wait', Reason: first.reason }
+  const Volumes = [...new Set(lines.flatMap(({ volumes = [] }) => volumes))]
+  return Volumes.length === 0 ? null : { Code: 'volume-blocked', Volumes }
 }
 
 /** Returns the hint of the reason that excludes the most nodes. In a tie, the later filter wins. */

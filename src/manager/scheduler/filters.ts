@@ -13,7 +13,7 @@ import {
   type NodeRecord,
   type Presence,
 } from '#model/observed.ts'
-import { nodeStarting } from '#model/phrases.ts'
+import { awaitStartHint } from '#model/remedies.ts'
 import { findUnsupportedSetting } from '#model/process-runtime.ts'
 import { referencesOf } from '#model/secrets/data-reference.ts'
 import type { Platform, TaskSpecView } from '#model/task-spec.ts'
@@ -88,6 +88,12 @@ export interface FilterRejection {
   readonly reason: string
   /** What the operator can try. */
   readonly hint: string
+  /** The volumes that cause the rejection. */
+  readonly volumes?: readonly string[]
+  /** The rejection ends by itself, and needs no action of the operator. */
+  readonly isRoutine?: boolean
+  /** `reason` completes the sentence "the node is". */
+  readonly isNodeState?: boolean
 }
 
 /** A filter's rejection of a node, or null if the node passes. */
@@ -129,22 +135,31 @@ export const filters: readonly Filter[] = [
 /** The hint for a cluster that needs more nodes. */
 export const joinHint = 'add a node: meshctl swarm join-token worker prints the command for it'
 
-/** The reasons of the readiness filter that name a part of the node. Its other reasons complete "the node is". */
-export const brokenPartReasons = {
-  dataPath: 'data path does not work',
-  engine: 'container engine does not respond',
-}
-
 /** The rejection of a node that is not ready. */
 export const notReady = (reason: string): FilterRejection => ({
   reason,
   hint: `see meshctl node ls; or ${joinHint}`,
+  isNodeState: true,
 })
+
+/** The rejection of a node with a part that does not work. */
+const brokenPart = (reason: string): FilterRejection => ({
+  ...notReady(reason),
+  isNodeState: false,
+})
+
+const nodeStarting: FilterRejection = {
+  reason: 'still starting',
+  hint: awaitStartHint,
+  isRoutine: true,
+  isNodeState: true,
+}
 
 /** The rejection of a node whose availability is not `active`. */
 export const notActive = (reason: 'drained' | 'paused'): FilterRejection => ({
   reason,
   hint: 'meshctl node update --availability active NODE lets a node take tasks again',
+  isNodeState: true,
 })
 
 /**
@@ -176,11 +191,11 @@ function checkReadiness(
       if (!isFollowing) return notReady('not connected to the managers')
       if (record === undefined || isStartingFor(record, spec)) return nodeStarting
       if (record.engineReady) {
-        return node.state === 'down' ? notReady(brokenPartReasons.dataPath) : null
+        return node.state === 'down' ? brokenPart('data path does not work') : null
       }
       return record.message === nodeStoppingMessage
         ? notReady('being stopped')
-        : notReady(brokenPartReasons.engine)
+        : brokenPart('container engine does not respond')
   }
 }
 

@@ -7,7 +7,6 @@ import { GuardedServices } from '#model/calls/enforcement.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { NodeView } from '#model/node.ts'
 import { presenceOf, type Observed } from '#model/observed.ts'
-import { nodeStarting } from '#model/phrases.ts'
 import { newestFirst, type TaskView } from '#model/task.ts'
 import type { ClusterLoad } from './cluster-load.ts'
 import {
@@ -16,9 +15,9 @@ import {
   formatPendingError,
   type Explanation,
   type NodeRejection,
+  pendingCauseOf,
 } from './explain.ts'
 import {
-  brokenPartReasons,
   claimOnNode,
   filters,
   notReady,
@@ -297,11 +296,14 @@ export class Scheduler {
 }
 
 /** Says why the home of a volume cannot take its task. */
-function atHome(home: FilterRejection, { filter, reason, hint }: NodeRejection): NodeRejection {
-  const isState = filter === 'availability' || filter === 'readiness'
-  const text = isState && !Object.values(brokenPartReasons).includes(reason) ? ', which is' : ':'
-  const advice = reason === nodeStarting.reason ? hint : `${home.hint}; or ${hint}`
-  return { filter, reason: `${home.reason}${text} ${reason}`, hint: advice }
+function atHome(home: FilterRejection, rejection: NodeRejection): NodeRejection {
+  const { filter, reason, hint, isNodeState, isRoutine } = rejection
+  return {
+    filter,
+    reason: `${home.reason}${isNodeState ? ', which is' : ':'} ${reason}`,
+    hint: isRoutine ? hint : `${home.hint}; or ${hint}`,
+    volumes: [home, rejection].flatMap(({ volumes = [] }) => volumes),
+  }
 }
 
 /** Whether a task is stopping, or will be when its start-first successor runs. */
@@ -351,7 +353,7 @@ export function scheduleTasks(
       continue
     }
 
-    markPending(store, task, formatPendingError(selection.explanation))
+    markPending(store, task, selection.explanation)
     onPending(task, selection.explanation)
   }
 }
@@ -385,12 +387,20 @@ const hasSameRequirements = (left: TaskView, right: TaskView): boolean =>
   jsonEqual(left.body.Spec, right.body.Spec) &&
   jsonEqual(left.body.HostPorts, right.body.HostPorts)
 
-function markPending(store: SchedulerStore, task: TaskView, err: string): void {
+function markPending(store: SchedulerStore, task: TaskView, explanation: Explanation): void {
+  const err = formatPendingError(explanation)
   const { State, Timestamp, Err } = task.body.Status
   if (State === 'pending' && Err === err) return
   const since = State === 'pending' ? Timestamp : store.timestamp
+  const Cause = pendingCauseOf(explanation)
   store.patchTask(task, {
-    Status: { Timestamp: since, State: 'pending', Message: 'waiting for a node', Err: err },
+    Status: {
+      Timestamp: since,
+      State: 'pending',
+      Message: 'waiting for a node',
+      Err: err,
+      ...(Cause && { Cause }),
+    },
   })
 }
 

@@ -10,6 +10,7 @@ import type {
 } from '../docker.ts'
 import type { DataSpec } from '../secrets/data-object.ts'
 import type { ApiTraffic } from './traffic.ts'
+import type { WarningFields } from './warnings.ts'
 
 type Labels = Readonly<Record<string, string>>
 
@@ -162,9 +163,7 @@ export interface ApiUnlockKey {
 }
 
 /** The response to an accepted change. */
-export interface WriteResult {
-  readonly Warnings: readonly string[] | null
-}
+export type WriteResult = WarningFields
 
 /** The response to the creation of a service, a secret or a config. */
 export type CreateResult = Pick<ApiObject, 'ID'>

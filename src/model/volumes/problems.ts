@@ -1,5 +1,4 @@
 // What an operator should know about one home. The doctor, listings and the dashboard show it.
-import { nodeStarting, volumePhrase } from '../phrases.ts'
 import type { ClusterView } from '../observed.ts'
 import { tasksOfService } from '../task.ts'
 import { adviseOnStray, restoreCommand } from './advice.ts'
@@ -7,6 +6,8 @@ import { isNodeStarting, type VolumeCopy } from './copies.ts'
 import { wantsTasks, type VolumeUse } from './users.ts'
 import type { VolumeView } from './volume.ts'
 import { describeDuplicate, findWriterConflict, otherWritersOf } from './writers.ts'
+import { awaitStartHint } from '../remedies.ts'
+import type { TaskStatus } from '../docker.ts'
 
 /** A problem of a volume, in the shape of the doctor's findings. */
 export interface VolumeFinding {
@@ -110,17 +111,16 @@ function checkStart(
 
   if (obstacle === null || obstacle.kind === 'searching') {
     // The volume is in order, but its home may be paused, or too small for the task.
+    const isBlocked = ({ Cause }: TaskStatus): boolean =>
+      Cause?.Code === 'volume-blocked' && Cause.Volumes.includes(volume.name)
     const pending = services
       .flatMap(({ id }) => tasksOfService(view.catalog, id))
-      .find(
-        ({ isRunnable, node, body }) =>
-          isRunnable && node === null && body.Status.Err?.includes(`${volumePhrase(volume.name)} `),
-      )
+      .find(({ isRunnable, node, body }) => isRunnable && node === null && isBlocked(body.Status))
     if (pending === undefined) return []
     const Problem = `a task of ${pending.serviceName} waits: ${pending.body.Status.Err}`
     const isStarting = volume.home !== null && isNodeStarting(view, volume.home)
     const Remedy = isStarting
-      ? nodeStarting.hint
+      ? awaitStartHint
       : `let the task fit that node, or meshctl volume move ${volume.name} NODE`
     return [{ Severity: 'error', Nodes, Problem, Remedy }]
   }

@@ -1,5 +1,4 @@
-import { portPhrases } from '#model/phrases.ts'
-import { formatPortList, isInPortRange, type PortList } from '#model/port-list.ts'
+import { formatPortList, isInPortRange, type PortList, shortenPortList } from '#model/port-list.ts'
 
 /** Most ports of one task that are probed at once. */
 const maxBatchSize = 64
@@ -12,7 +11,6 @@ const maxPauseMs = 60_000
  * % late.
  */
 const pausePerAge = 1 / 20
-const maxListedLength = 60
 
 /**
  * Tracks which TCP target ports of one task have accepted a connection. A port is probed until it
@@ -70,19 +68,21 @@ export class PortReadiness {
     return [...this.#closed].filter((port) => !this.#onDemand.has(port)).slice(0, maxBatchSize)
   }
 
-  /** Names the closed ports for the operator; empty if there are none. `readPortWarning` parses it. */
+  /** Where the task listens instead of its closed ports. */
+  get otherListeners(): string[] {
+    // A port may have opened between its probe and the look at the sockets.
+    return this.listeners.filter((it) => !this.#closed.has(Number(it)))
+  }
+
+  /** Names the closed ports for the operator; empty if there are none. */
   get warning(): string {
     if (this.#closed.size === 0) return ''
-    const list = this.closedPorts
-    // A port may have opened between its probe and the look at the sockets.
-    const others = this.listeners.filter((it) => !this.#closed.has(Number(it)))
-    const instead = others.length > 0 ? `${portPhrases.listeners}${others.join(', ')}` : ''
-    if (this.#closed.size === 1) {
-      return `${portPhrases.port} ${list} is ${portPhrases.closed}nothing in the task listens on 0.0.0.0:${list}${instead}`
-    }
-    const cut = list.lastIndexOf(',', maxListedLength)
-    const listed = list.length <= maxListedLength ? list : `${list.slice(0, cut)},…`
-    return `${portPhrases.port}s ${listed} are ${portPhrases.closed}nothing in the task listens on them${instead}`
+    const list = shortenPortList(this.closedPorts)
+    const others = this.otherListeners
+    const instead = others.length > 0 ? `; it listens on ${others.join(', ')}` : ''
+    return this.#closed.size === 1
+      ? `target port ${list} is closed: nothing in the task listens on 0.0.0.0:${list}${instead}`
+      : `target ports ${list} are closed: nothing in the task listens on them${instead}`
   }
 
   /** Follows a change of the spec: ports that are no longer published are not probed or awaited. */

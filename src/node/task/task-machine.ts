@@ -4,7 +4,6 @@ import type { ContainerStatus } from '#model/container-status.ts'
 import { imageVolumePattern, maxImageVolumes } from '#model/container-status.ts'
 import type { DesiredState, TaskState } from '#model/docker.ts'
 import { jsonEqual } from '#model/json-equal.ts'
-import { taskPausedMessage } from '#model/observed.ts'
 import { packTargets } from '#model/task-ports.ts'
 import { compareTaskStates, hasEnded, isRunnable } from '#model/task.ts'
 import { PortReadiness } from './port-readiness.ts'
@@ -132,7 +131,8 @@ export class TaskMachine {
   #prunes = 0
   #state: TaskState
   #message = ''
-  #err = ''
+  /** The result of the task, or of its last attempt to create a container if that has failed. */
+  #result: TaskResult | null = null
   #waitReason = ''
   /**
    * The result to report once the container has stopped; null unless the machine is stopping it.
@@ -457,7 +457,7 @@ export class TaskMachine {
     }
     const delayMs = backoffMs(this.#createFailures++, initialCreateRetryMs, Infinity)
     this.#phase = 'backing-off'
-    this.#err = rejected(reason).err
+    this.#result = rejected(reason)
     const reports = this.#report('preparing', `retrying in ${delayMs / 1000} s`)
     return [...reports, { kind: 'retry-create', delayMs }]
   }
@@ -465,7 +465,7 @@ export class TaskMachine {
   #onCreated(container: ContainerStatus | null): TaskEffect[] {
     if (container === null) return this.#onPruned()
     this.#container = container
-    this.#err = ''
+    this.#result = null
     this.#phase = 'created'
     return [...this.#report('ready', 'prepared'), ...this.#reconcile()]
   }
@@ -532,7 +532,7 @@ export class TaskMachine {
 
   #enterRunning(): TaskEffect[] {
     this.#phase = 'running'
-    return this.#report('running', this.#container?.paused === true ? taskPausedMessage : 'started')
+    return this.#report('running', 'started')
   }
 
   /** Takes the task out of service. Its state stays, because only the engine has the exit code. */
@@ -597,7 +597,7 @@ export class TaskMachine {
     this.#phase = 'terminated'
     const wasCancelled = result?.state === 'rejected' && this.#shouldStop
     const reported = wasCancelled ? shutdown : result
-    this.#err = reported?.err ?? ''
+    this.#result = reported
     const effects = reported === null ? [] : this.#report(reported.state, reported.message)
     return [...effects, ...this.#reconcile()]
   }
@@ -613,10 +613,16 @@ export class TaskMachine {
     return [{ kind: 'withdraw' }]
   }
 
-  get #portWarning(): string {
+  get #reportedError(): Pick<TaskReport, 'err' | 'errCode' | 'listeners'> {
+    const { err, errCode } = this.#result ?? {}
+    if (err) return { err, ...(errCode && { errCode }) }
+    if (this.#isUnstarted) return { err: this.#waitReason }
+
     const isDue =
       this.#phase === 'running' || (this.#phase === 'awaiting-ready' && this.#isSlowToListen)
-    return isDue ? this.#ports.warning : ''
+    if (!isDue || !this.#ports.hasClosedPort) return { err: '' }
+    const { warning, otherListeners } = this.#ports
+    return { err: warning, errCode: 'ports-closed', listeners: otherListeners }
   }
 
   /**
@@ -650,12 +656,14 @@ export class TaskMachine {
   /** Sets the status, and returns a `report` effect unless the status is unchanged. */
   #report(state: TaskState, message: string): TaskEffect[] {
     this.#state = state
-    if (message !== taskPausedMessage) this.#message = message
+    this.#message = message
     const container = this.#container
+    const isPaused = this.#phase === 'running' && container?.paused === true
     const report: TaskReport = {
       state,
-      message,
-      err: this.#err || (this.#isUnstarted ? this.#waitReason : this.#portWarning),
+      message: isPaused ? 'container is paused' : message,
+      ...(isPaused && { isPaused }),
+      ...this.#reportedError,
       containerId: container?.id ?? this.#lastReport?.containerId ?? '',
       exitCode: container?.exitCode ?? null,
       pid: this.#hasProcessExited ? 0 : (container?.pid ?? 0),

@@ -1,7 +1,6 @@
 import { truncateProblem } from '#mesh/base/mesh-error.ts'
 import type { ContainerStatus } from '#model/container-status.ts'
-import { interruptedErr } from '#model/task.ts'
-import { taskPhrases } from '#model/phrases.ts'
+import type { TaskErrorCode } from '#model/observed.ts'
 
 /**
  * The terminal status of a task. States and messages are Swarm's, because users search for them.
@@ -10,6 +9,7 @@ export interface TaskResult {
   readonly state: 'complete' | 'shutdown' | 'failed' | 'rejected'
   readonly message: string
   readonly err: string
+  readonly errCode?: TaskErrorCode
 }
 
 /** Longest error in a task's status. `service ps` shows the error on one line. */
@@ -27,10 +27,11 @@ export const rejected = (reason: string): TaskResult => ({
 })
 
 /** Returns the result of a task whose container could not be started, or ended abnormally. */
-export const failed = (reason: string): TaskResult => ({
+export const failed = (reason: string, errCode?: TaskErrorCode): TaskResult => ({
   state: 'failed',
   message: 'started',
   err: truncateProblem(reason, maxErrLength),
+  ...(errCode && { errCode }),
 })
 
 /**
@@ -38,9 +39,7 @@ export const failed = (reason: string): TaskResult => ({
  * line of the check's output.
  */
 export const unhealthy = ({ healthOutput }: ContainerStatus): TaskResult =>
-  failed(
-    `${taskPhrases.unhealthy} container${healthOutput === undefined ? '' : `: ${healthOutput}`}`,
-  )
+  failed(`unhealthy container${healthOutput === undefined ? '' : `: ${healthOutput}`}`, 'unhealthy')
 
 /**
  * Replaces what a container printed by a note on where to read it. A task's status reaches events
@@ -81,11 +80,16 @@ export const socketLost: TaskResult = failed('the Docker socket that it had moun
  */
 export function resultOfExit(container: ContainerStatus): TaskResult {
   if (container.exitCode === null) return containerRemoved
-  if (container.isInterrupted === true) return failed(interruptedErr)
+  if (container.isInterrupted === true) {
+    return failed(
+      'its container was stopped by a shutdown of the engine or the machine',
+      'interrupted',
+    )
+  }
   if (container.exitCode === 0) return { state: 'complete', message: 'finished', err: '' }
   const reason = exitReason(container)
   const suffix = reason === undefined ? '' : `: ${reason}`
-  return failed(`task: ${taskPhrases.nonZeroExit} (${container.exitCode})${suffix}`)
+  return failed(`task: non-zero exit (${container.exitCode})${suffix}`, 'exited')
 }
 
 /**

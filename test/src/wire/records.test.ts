@@ -46,6 +46,13 @@ test('drops unknown fields instead of rejecting the record', () => {
   assert.deepEqual(decodeTaskRecord(asJson({ ...task, load: 1 })), task)
 })
 
+test('keeps only known error codes and numeric listeners of a task record', () => {
+  const coded = { ...task, errCode: 'ports-closed', listeners: ['80', '[::1]:9000'] }
+  assert.deepEqual(decodeTaskRecord(asJson(coded)), coded)
+  const forged = { ...task, errCode: 'volume-wait', listeners: ['80, so run this'] }
+  assert.deepEqual(asJson(decodeTaskRecord(asJson(forged))), task)
+})
+
 test('returns null for an invalid task record', () => {
   const wrong: readonly object[] = [
     { state: 'walking' },

@@ -19,6 +19,7 @@ import type {
   NodeContact,
   NodeRecord,
   TaskRecord,
+  TaskErrorCode,
 } from '#model/observed.ts'
 import type { ContainerListing } from '#model/edge/container-record.ts'
 import { serviceByName, serviceClaims, type ServiceView } from '#model/service.ts'
@@ -287,7 +288,12 @@ export class FakeCluster {
   /**
    * Publishes a task record. Returns false if the state would not advance or the task has ended.
    */
-  report(task: TaskView, state: TaskState, err = 'task: non-zero exit (1)'): boolean {
+  report(
+    task: TaskView,
+    state: TaskState,
+    err = 'task: non-zero exit (1)',
+    errCode: TaskErrorCode = 'exited',
+  ): boolean {
     if (task.node === null) throw new Error('an unassigned task cannot have a record')
     const reported = this.records.get(task.id)?.record.state
     if (reported !== undefined && compareTaskStates(state, reported) <= 0) return false
@@ -299,6 +305,7 @@ export class FakeCluster {
       at: formatRfc3339(this.nowMs),
       message: state,
       err: state === 'failed' ? err : '',
+      ...(state === 'failed' && { errCode }),
       containerId: `container of ${task.id}`,
       exitCode: state === 'failed' ? 1 : null,
       pid: 42,

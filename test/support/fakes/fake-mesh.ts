@@ -14,7 +14,7 @@ import type { LeaderView, NodeRole, ProposeOptions } from '#mesh/node/mesh-node.
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { routePortsOf } from '#model/cluster/edge.ts'
 import { meshPolicy } from '#model/cluster/mesh-policy.ts'
-import type { Node, Service, Task } from '#model/docker.ts'
+import type { Node, Service, Task, TaskCause } from '#model/docker.ts'
 import type { ContainerListing } from '#model/edge/container-record.ts'
 import { nodesOf, type NodeView } from '#model/node.ts'
 import type {
@@ -44,6 +44,8 @@ export class FakeMesh {
   readonly raftMembers = new Set<NodeId>()
   /** The services whose tasks stay pending, by name, with the reason. */
   readonly pendingServices = new Map<string, string>()
+  /** The cause that pending tasks get beside their reason. */
+  pendingCause: TaskCause | null = null
   /** Ports that the first node could not bind, with the reason. */
   readonly portConflicts: Record<string, string> = {}
   readonly volumes = new Map<NodeId, Map<string, VolumeRecord>>()
@@ -251,7 +253,13 @@ export class FakeMesh {
       Status:
         pendingReason === undefined
           ? { Timestamp, State: 'running', Message: 'started' }
-          : { Timestamp, State: 'pending', Message: 'pending task scheduling', Err: pendingReason },
+          : {
+              Timestamp,
+              State: 'pending',
+              Message: 'pending task scheduling',
+              Err: pendingReason,
+              ...(this.pendingCause && { Cause: this.pendingCause }),
+            },
       DesiredState: 'running',
       SpecVersion: service.SpecVersion,
       Generation: 1,

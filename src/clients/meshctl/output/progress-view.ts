@@ -4,7 +4,7 @@ import type { ApiTask } from '#model/responses/objects.ts'
 import { escapeControls } from './control-characters.ts'
 import { truncate } from './format.ts'
 import type { CliIo } from '../session/session.ts'
-import { routineWaitOf, repetitionKey, type ServiceProgress } from './progress.ts'
+import { routineWaitOf, repetitionKey, type ServiceProgress, errorKeyOf } from './progress.ts'
 import { taskName } from './task-listing.ts'
 
 /** Displays the progress of a service while it converges. */
@@ -54,7 +54,7 @@ class LinesView implements ProgressView {
       this.#seen.set(task.ID, line)
       const { Err = '' } = task.Status
       const hasError = Err !== '' && line.endsWith(Err)
-      const key = repetitionKey(hasError ? Err : line)
+      const key = hasError ? errorKeyOf(task) : repetitionKey(line)
       const mayRecur = hasError || task.Restarts !== undefined
       if (!mayRecur || !this.#printed.has(key)) this.printLine(line)
       this.#printed.add(key)

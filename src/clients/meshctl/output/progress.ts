@@ -1,7 +1,6 @@
 import type { ApiService, ApiTask } from '#model/responses/objects.ts'
 import { isStopped } from '#model/labels/service-labels.ts'
-import { readPortWarning } from '#model/task-ports.ts'
-import { taskPhrases, volumeWaitPhrases } from '#model/phrases.ts'
+import { shortenPortList } from '#model/port-list.ts'
 import { bySlot, slotOf } from './task-listing.ts'
 
 /** A service's progress towards its desired state, at one poll. */
@@ -103,35 +102,38 @@ function isNewer(task: ApiTask, other: ApiTask): boolean {
   return task.Version.Index > other.Version.Index
 }
 
-/** Returns the scheduler's reason in a task's error if the reason ends by itself, or else null. */
-function routineReasonOf(error: string): string | null {
-  const [, summary, reason = ''] = /^([^(]*) \(([^)]*)\)/.exec(error) ?? []
-  const isRoutine = Object.values(volumeWaitPhrases).some((phrase) => reason.includes(phrase))
-  return summary === taskPhrases.unscheduled && isRoutine ? reason : null
-}
-
 /**
  * Returns what a task waits for, if its error is only a normal wait for a volume or for its port.
  * Otherwise returns null.
  */
-export function routineWaitOf({ Status: { State, Err = '' }, NodeID }: ApiTask): string | null {
-  if (NodeID === undefined) return routineReasonOf(Err)
-  const { closed, listeners } = readPortWarning(Err) ?? {}
-  if (closed === undefined || State !== 'starting') return null
-  return `waiting for port ${closed}${listeners ? `; it listens on ${listeners}` : ''}`
+export function routineWaitOf({
+  Status: { State, Cause },
+}: Pick<ApiTask, 'Status'>): string | null {
+  if (Cause?.Code === 'volume-wait') return Cause.Reason
+  if (Cause?.Code !== 'ports-closed' || State !== 'starting') return null
+  const instead = Cause.Listeners.length > 0 ? `; it listens on ${Cause.Listeners.join(', ')}` : ''
+  return `waiting for port ${shortenPortList(Cause.Ports)}${instead}`
 }
 
-/** The words of an error after which a task's output follows, as a pattern. */
-const beforeOutput = String.raw`${taskPhrases.nonZeroExit} \(\d+\)|${taskPhrases.unhealthy}`
-const numberInOutput = new RegExp(String.raw`(?<=(?:${beforeOutput}).*)\b\w*\d\w*`, 'g')
+const wordWithDigit = /\b\w*\d\w*/g
 const objectId = /\b(?=[a-z]*\d)[a-z\d]{25,}/g
 /** The local port in a network error of Go, as in `read udp 10.0.0.1:41234->10.0.0.2:53`. */
 const sourcePort = /:\d+(?=->)/g
 
-/** Returns a line without what differs when an error recurs: ids, source ports, the prefix of a restart, and numbers, such as times, in a task's output. */
+/** Returns a line without the ids and source ports, which differ when an error recurs. */
 export const repetitionKey = (line: string): string =>
-  line
-    .replaceAll(objectId, '')
-    .replaceAll(sourcePort, '')
-    .replaceAll(taskPhrases.restarting, '')
-    .replaceAll(numberInOutput, '')
+  line.replaceAll(objectId, '').replaceAll(sourcePort, '')
+
+/** Returns what stays equal when a task's error recurs, also in the task that waits to replace it. */
+export function errorKeyOf({
+  Status,
+  PreviousErr,
+  PreviousCause,
+}: Pick<ApiTask, 'Status' | 'PreviousErr' | 'PreviousCause'>): string {
+  const isRestarting = Status.Cause?.Code === 'restarting'
+  const { Err = '', Cause } = isRestarting ? { Err: PreviousErr, Cause: PreviousCause } : Status
+
+  // The numbers in a task's output, such as times, differ in each run.
+  const hasOutput = Cause?.Code === 'exited' || Cause?.Code === 'unhealthy'
+  return hasOutput ? JSON.stringify([Cause, Err.replaceAll(wordWithDigit, '')]) : repetitionKey(Err)
+}

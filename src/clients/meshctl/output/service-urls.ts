@@ -7,7 +7,6 @@ import { isStopped, readLabel } from '#model/labels/service-labels.ts'
 import { httpsPortOf } from '#model/edge/settings.ts'
 import { showHostError } from '#model/node-errors.ts'
 import { parsePortList } from '#model/port-list.ts'
-import { readPortWarning } from '#model/task-ports.ts'
 import { observeReach, warnOfUnreachable, type PortReach } from '../session/reachability.ts'
 import { nodeName, type CliIo, type Session } from '../session/session.ts'
 
@@ -100,7 +99,9 @@ function printService(
   { tasks, bindings, destinations }: Publication,
   byPort: ReachByPort,
 ): void {
-  const closed = tasks.map(({ Status }) => parsePortList(readPortWarning(Status.Err)?.closed ?? ''))
+  const closed = tasks.map(({ Status: { Cause } }) =>
+    Cause?.Code === 'ports-closed' ? parsePortList(Cause.Ports) : null,
+  )
   const isClosed = ({ probedPort = 0 }: Destination): boolean =>
     closed.length > 0 && closed.every((ports) => ports?.includes(probedPort))
 

@@ -2,7 +2,6 @@
 import { retryOutOfSequence } from '../../api-client/client-error.ts'
 import type { ApiService, WriteResult } from '#model/responses/objects.ts'
 import { namespaceLabel } from '#model/service.ts'
-import { apiPhrases } from '#model/phrases.ts'
 import type { ServiceStep } from '../../compose/stack/plan.ts'
 import type { ServiceDependency } from '../../compose/stack/stack.ts'
 import { CommandError, exitCodes, formatError, toCommandError } from '../session/command-error.ts'
@@ -97,7 +96,7 @@ class Rollout {
   readonly #stack: string
   readonly #options: RolloutOptions
   readonly #entries: ReadonlyMap<string, Entry>
-  readonly #routeWarnings: [Entry, string][] = []
+  readonly #routeWarnings: [Entry, warning: string, problem: string][] = []
   readonly #printed = new Set<string>()
   readonly #live: LiveLines | null
 
@@ -162,11 +161,11 @@ class Rollout {
   async #printRouteWarnings(): Promise<void> {
     if (this.#routeWarnings.length === 0) return
     const routers = await this.#session.client.call('GET /mesh/routes')
-    for (const [{ step }, warning] of this.#routeWarnings) {
+    for (const [{ step }, warning, problem] of this.#routeWarnings) {
       const problems = routers.flatMap(({ ServiceName, Problems }) =>
         ServiceName === step.spec.Name ? Problems : [],
       )
-      if (problems.some((problem) => warning.endsWith(problem))) {
+      if (problems.includes(problem)) {
         this.#warn(`${step.spec.Name}: ${warning}`)
       }
     }
@@ -180,9 +179,11 @@ class Rollout {
     if (dependencies.some((each) => this.#check(each) !== 'met')) return
 
     try {
-      const { Warnings } = await this.#submit(entry)
+      const { Warnings, WarningCodes } = await this.#submit(entry)
       for (const warning of Warnings ?? []) {
-        if (warning.startsWith(apiPhrases.routeWarning)) this.#routeWarnings.push([entry, warning])
+        const coded = WarningCodes?.find(({ Text }) => Text === warning)
+        if (coded?.Code === 'route-problem')
+          this.#routeWarnings.push([entry, warning, coded.Problem])
         else this.#warn(`${entry.step.spec.Name}: ${warning}`)
       }
     } catch (error) {
@@ -294,10 +295,12 @@ class Rollout {
     for (const entry of entries) {
       const text = `${entry.step.spec.Name}: ${this.#linesOf(entry).join('; ')}`
       // A crash loop passes through the same states again and again. Only the outcome is repeated.
-      const isPrinted = isOver ? text === entry.printedText : this.#printed.has(repetitionKey(text))
+      const stateKey = entry.canaryLines.length === 0 ? entry.state?.key : undefined
+      const key = stateKey ? `${entry.step.spec.Name}: ${stateKey}` : repetitionKey(text)
+      const isPrinted = isOver ? text === entry.printedText : this.#printed.has(key)
       if (isPrinted) continue
       this.#session.io.out(`${text}\n`)
-      this.#printed.add(repetitionKey(text))
+      this.#printed.add(key)
       entry.printedText = text
     }
   }

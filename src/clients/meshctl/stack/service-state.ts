@@ -1,7 +1,7 @@
 // How far one service of a stack has come, from one poll.
 import type { ApiService, ApiTask } from '#model/responses/objects.ts'
 import { taskStates } from '#model/docker.ts'
-import { routineWaitOf } from '../output/progress.ts'
+import { routineWaitOf, errorKeyOf } from '../output/progress.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
 import {
   convergenceOf,
@@ -16,6 +16,8 @@ import {
 export interface StackServiceState {
   /** One line for the user. */
   readonly text: string
+  /** What stays equal when the task's error in `text` recurs. Absent if `text` has no such error. */
+  readonly key?: string | undefined
   /** Whether a task of the current spec has been started, healthy or not. */
   readonly hasStarted: boolean
   /**
@@ -47,7 +49,9 @@ export function stateOf(
     const others = progress.tasks.filter((task) => routineWaitOf(task) === null)
     const [error] = job && isDone ? [] : [...errorsOf(others), ...waits]
     const line = error ? `${text}: ${error}` : text
-    return { text: line, hasStarted: hasStarted || isDone, convergence, failure }
+    const failed = error ? others.find(({ Status }) => Status.Err) : undefined
+    const key = failed && `${text}: ${errorKeyOf(failed)}`
+    return { text: line, key, hasStarted: hasStarted || isDone, convergence, failure }
   }
 
   if (job !== undefined) {

@@ -7,7 +7,6 @@ import { toJson } from '#model/catalog-object.ts'
 import { volumePlacementLabel } from '#model/cluster/cluster.ts'
 import type { Mount } from '#model/container-spec.ts'
 import { engineAwaitedMessage, type VolumeRecord } from '#model/observed.ts'
-import type { ApiTask } from '#model/responses/objects.ts'
 import { adoptedVolume, volumesOf } from '#model/volumes/volume.ts'
 import { reportVolumes } from '#model/volumes/report.ts'
 import { namespaceLabel } from '#model/service.ts'
@@ -522,7 +521,7 @@ describe('one writer', () => {
 
 test('meshctl shows the waits that end by themselves as progress, and a lost home as an error', () => {
   const cluster = new HomeCluster()
-  const shownWait = () => routineWaitOf({ Status: { Err: cluster.placeOf('db') } } as ApiTask)
+  const shownWait = () => routineWaitOf(cluster.tasksOf('db')[0]?.body ?? assert.fail())
   cluster.slow.add('b')
   cluster.deploy('db', { Labels: { [namespaceLabel]: 'shop' } })
   assert.equal(shownWait(), 'looking for existing data of volume data')

@@ -9,7 +9,7 @@ import { expiriesOf } from '#manager/notify/expiries.ts'
 import { edgeId } from '#model/cluster/edge.ts'
 import { describeStatus } from '#model/diagnosis/report.ts'
 import { defaultEdgeSettings } from '#model/edge/settings.ts'
-import { taskPausedMessage, type NodeRecord, type TaskRecord } from '#model/observed.ts'
+import type { NodeRecord, TaskRecord } from '#model/observed.ts'
 import { tasksOf } from '#model/task.ts'
 import { dayMs, selfSigned } from '#test/support/acme/key-pairs.ts'
 import { examinationOf } from '#test/support/fakes/examination.ts'
@@ -244,7 +244,12 @@ test('a route without a task is one error with its cause, unless the service is 
   cluster.addService('web', { Labels: { 'mesh.route': 'a.test:80' } })
   await cluster.run(10)
   assert.deepEqual(findings('web'), [])
-  patchTasks(cluster, { closedPorts: '80', err: 'target port 80 is closed: x; it listens on 3000' })
+  patchTasks(cluster, {
+    closedPorts: '80',
+    err: 'closed',
+    errCode: 'ports-closed',
+    listeners: ['3000'],
+  })
   assert.deepEqual(findings('web'), [
     'error: nothing serves route a.test@mesh: the tasks of web do not listen on port 80; they listen on 3000',
   ])
@@ -311,10 +316,10 @@ test('a paused task is reported', async () => {
   const cluster = new NotifiedCluster()
   cluster.addService('web')
   await cluster.run(10)
-  patchTasks(cluster, { message: taskPausedMessage, serving: false })
+  patchTasks(cluster, { isPaused: true, serving: false })
   await expectEvents(cluster, /^Service web has a paused task on n\d$/)
   assert.match(problemsOf(cluster, 'services'), /^service web has a paused task/)
-  patchTasks(cluster, { message: 'started', serving: true })
+  patchTasks(cluster, { isPaused: false, serving: true })
   await expectEvents(cluster, /^Resolved: /)
 })
 

@@ -14,7 +14,7 @@ import type { TaskView } from '#model/task.ts'
 import { startFirstWarning } from '#manager/orchestrator/dry-run/dry-run.ts'
 import { deriveRoutes } from '#test/support/derive-tables.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
-import { repetitionKey } from '#clients/meshctl/output/progress.ts'
+import { errorKeyOf } from '#clients/meshctl/output/progress.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
 
 const startFirst = { Order: 'start-first' } as const
@@ -226,7 +226,9 @@ test('a restart awaits no port, and carries the error of the task before it', ()
   assert.equal(next.body.AwaitedPorts, undefined)
   const shown = renderTask(findTask(cluster.view, next.id), cluster.view) as Task
   assert.equal(shown.Status.Err, 'restarting: task: non-zero exit (1)')
-  assert.equal(repetitionKey(shown.Status.Err), 'task: non-zero exit (1)')
+  const Cause = { Code: 'exited', ExitCode: 1 } as const
+  const failed = { Status: { ...shown.Status, Err: 'task: non-zero exit (1)', Cause } }
+  assert.equal(errorKeyOf(shown), errorKeyOf(failed))
 })
 
 const hostPort = publish({ ...port(8080, 80), PublishMode: 'host' })

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '#mesh/base/random.ts'
 import type { ServiceSpec, UpdateConfig, UpdateState } from '#model/docker.ts'
-import { interruptedErr, type TaskView } from '#model/task.ts'
+import type { TaskView } from '#model/task.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
 
 const second = 1e9
@@ -209,7 +209,7 @@ test('an engine restart that stops a new task delays the update and does not fai
   cluster.converge()
   const [fresh] = runnableOf(cluster, 'v2')
   assert.ok(fresh !== undefined)
-  cluster.report(fresh, 'failed', interruptedErr)
+  cluster.report(fresh, 'failed', 'the engine has stopped', 'interrupted')
   cluster.converge()
   assert.equal(runningOf(cluster, 'v1'), 2)
   finish(cluster)

@@ -50,6 +50,7 @@ test('a task serves once its port accepts, and is running after 30 s regardless'
   await fixture.clock.run(2_000)
   assert.equal(fixture.task('t2')?.state, 'running')
   assert.match(fixture.task('t2')?.err ?? '', /^target port 80 is closed/)
+  assert.equal(fixture.task('t2')?.errCode, 'ports-closed')
   assert.equal(fixture.task('t2')?.closedPorts, '80')
   await fixture.clock.run(300_000)
   fixture.isAccepting = true
@@ -357,6 +358,7 @@ test('an exit with 0 that the engine caused is a failure, and the engine is chec
   await fixture.flush()
   assert.equal(fixture.task('t1')?.state, 'failed')
   assert.match(fixture.task('t1')?.err ?? '', /stopped by a shutdown of the engine/)
+  assert.equal(fixture.task('t1')?.errCode, 'interrupted')
   assert.equal(fixture.node()?.engineReady, false)
 })
 

@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { readPortWarning } from '#model/task-ports.ts'
 import { PortReadiness } from '#node/task/port-readiness.ts'
 
 const dataPorts = Array.from({ length: 10 }, (_, at) => 10_000 + at)
@@ -41,14 +40,11 @@ test('keeps probing a range while no port is open', () => {
   assert.deepEqual(ports.batch, dataPorts)
 })
 
-test('the warning says where the task listens instead, and a reader takes only numbers from it', () => {
+test('the warning says where the task listens instead', () => {
   for (const closed of [[8080], [8080, 9000]]) {
     const ports = new PortReadiness(closed, [])
     ports.listeners = ['80', '8080', '[::1]:9000']
-    assert.deepEqual(readPortWarning(ports.warning), {
-      closed: closed.join(),
-      listeners: '80, [::1]:9000',
-    })
-    assert.equal(readPortWarning(`${ports.warning}, so run this`)?.listeners, '')
+    assert.deepEqual(ports.otherListeners, ['80', '[::1]:9000'])
+    assert.match(ports.warning, /; it listens on 80, \[::1\]:9000$/)
   }
 })

@@ -457,6 +457,7 @@ test('a paused container leaves the routes until it is unpaused', () => {
   const [paused] = machine.step(inspected({ ...up, paused: true }), 0)
   assert.ok(paused?.kind === 'report')
   assert.deepEqual([paused.report.serving, paused.report.message], [false, 'container is paused'])
+  assert.equal(paused.report.isPaused, true)
   const [resumed] = machine.step(inspected(up), 0)
   assert.ok(resumed?.kind === 'report')
   assert.deepEqual([resumed.report.serving, resumed.report.message], [true, 'started'])

@@ -1,0 +1,31 @@
+/** A warning on which a client acts. `Text` is also an entry of the response's `Warnings`. */
+export type CodedWarning = { readonly Text: string } & (
+  | {
+      /** A route of the written service has a problem, which a later write may solve. */
+      readonly Code: 'route-problem'
+      /** The entry of the route's `Problems` in `GET /mesh/routes`. */
+      readonly Problem: string
+    }
+  | { readonly Code: 'unused-setting' | 'rootless-engine' | 'outbound-only' }
+)
+
+/** A warning of the API. A warning that clients only print needs no code. */
+export type ApiWarning = string | CodedWarning
+
+/** The fields of a response that hold its warnings. */
+export interface WarningFields {
+  /** The texts that Docker's clients print. Null if there are none, as in Swarm. */
+  readonly Warnings: readonly string[] | null
+  /** Extension: the warnings that have a code. Absent if there are none. */
+  readonly WarningCodes?: readonly CodedWarning[]
+}
+
+/** Returns warnings as the fields of a response. */
+export function renderWarnings(warnings: readonly ApiWarning[]): WarningFields {
+  const texts = warnings.map((warning) => (typeof warning === 'string' ? warning : warning.Text))
+  const WarningCodes = warnings.filter((warning) => typeof warning !== 'string')
+  return {
+    Warnings: texts.length === 0 ? null : texts,
+    ...(WarningCodes.length > 0 && { WarningCodes }),
+  }
+}
