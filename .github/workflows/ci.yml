@@ -28,11 +28,7 @@ jobs:
     steps: &steps
       - uses: actions/checkout@v4
         with:
-          # The upgrade tests build the previous release from the history.
-          fetch-depth: 0
           persist-credentials: false
-      - name: Let root read the history of the runner's checkout
-        run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
       - name: Provide etcd's Raft cases
         run: test/conformance/etcd-cases.sh fetch
       # Traefik and Compose come from conda-forge.

@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import { cpSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
-import { productRoot, productVersion } from '#platform/runtime/paths.ts'
+import { productRoot } from '#platform/runtime/paths.ts'
 import { exampleImages } from '#test/e2e/stacks/example-images.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { DebianLan, hostsUnavailable, type DebianHost } from '#test/support/hosts/debian-hosts.ts'
@@ -19,8 +19,8 @@ import {
 } from '#test/support/hosts/host-cluster.ts'
 import type { OpenLoopOptions } from '#test/support/load/open-loop.ts'
 import { buildPackages } from '#test/support/package/documents.ts'
+import { nextPatchVersion } from '#test/support/package/next-release.ts'
 
-const nextVersion = productVersion.replace(/\d+$/, (patch) => String(Number(patch) + 1))
 const skip = hostsUnavailable('nginx', 'perl') ?? false
 const urlOf = ({ address }: DebianHost): string => `http://${address}:8080/`
 
@@ -85,11 +85,11 @@ for (const [firewall, suites] of [
     })
 
     test('a restart and an upgrade of each node fail no request on any node', async () => {
-      await buildPackages(lan.share, '--no-compress', '--version', nextVersion)
+      await buildPackages(lan.share, '--no-compress', '--version', nextPatchVersion)
       const failed = await failuresDuring(loadOn(lan.hosts), async () => {
         for (const script of [
           'systemctl restart meshd',
-          `apt install --yes ./meshd_${nextVersion}_*.deb`,
+          `apt install --yes ./meshd_${nextPatchVersion}_*.deb`,
         ]) {
           for (const host of lan.hosts) {
             await host.run(script)
@@ -100,7 +100,7 @@ for (const [firewall, suites] of [
       if (failed.length > 0) console.log((await runOnAll(lan, logScript)).join('\n'))
       assert.deepEqual(failed, [])
       const versions = await runOnAll(lan, 'meshctl version --format {{.Server.Version}}')
-      assert.deepEqual(new Set(versions), new Set([nextVersion]))
+      assert.deepEqual(new Set(versions), new Set([nextPatchVersion]))
     })
 
     for (const at of suites.keys()) {

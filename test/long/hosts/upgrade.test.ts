@@ -1,12 +1,12 @@
-// Upgrades the package of the previous release on three managers and a worker, and goes back, with the steps of
+// Upgrades the package to a higher version on three managers and a worker, and goes back, with the steps of
 // docs/operations.md. Each test starts from the state that the previous test left.
 
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
-import { cpSync, writeFileSync } from 'node:fs'
+import { writeFileSync } from 'node:fs'
 import { connect, type Socket } from 'node:net'
-import { basename, join } from 'node:path'
+import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { productVersion } from '#platform/runtime/paths.ts'
 import { eventually } from '#test/support/eventually.ts'
@@ -20,9 +20,11 @@ import {
 } from '#test/support/hosts/host-cluster.ts'
 import { get } from '#test/support/http.ts'
 import { architecture, buildPackages } from '#test/support/package/documents.ts'
-import { buildPreviousPackage, previousVersion } from '#test/support/package/previous-release.ts'
+import { versionAfter } from '#test/support/package/next-release.ts'
 import { readSourceFile } from '#tools/packaging/release.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
+
+const nextVersion = versionAfter(1)
 
 /** `/` has the page of `store` and the secret, and `/version` the version. */
 const server = (version: number): string => `
@@ -37,7 +39,6 @@ const server = (version: number): string => `
         printf '#!/bin/sh -e\\npage=$$(wget -q -O - http://store/)\\nprintf "\\r\\n"; echo $$page $$(cat /run/secrets/password)' >/www/cgi-bin/index.cgi;
         chmod +x /www/cgi-bin/index.cgi; exec httpd -f -h /www`
 
-/** Some labels have the spellings of 0.6, which stored specs may still have. */
 const stackFile = (version: number): string => `
 services:
   store:
@@ -56,7 +57,7 @@ services:
     ports: ['8007:7']
     deploy:
       placement: { constraints: [node.hostname==h2] }
-      labels: { mesh.backup: 'off' }
+      labels: { mesh.backup: none }
   web:${server(version)}
     ports: ['8080:80', '8081:80']
     deploy:
@@ -64,13 +65,13 @@ services:
       labels:
         mesh.canary: 50%
         mesh.route: app.example.com:80
-        mesh.edge.escaped-separators: allow
-        mesh.edge.share-with: guest
+        mesh.route.escaped-separators: allow
+        mesh.route.share-with: guest
         mesh.ingress.8081.protocol: http
         mesh.ingress.8081.header-timeout: 10s
         mesh.ingress.8081.max-header-size: 16k
-        mesh.ingress.8081.idle-timeout: '0'
-        mesh.ingress.8081.response-timeout: '0'
+        mesh.ingress.8081.idle-timeout: none
+        mesh.ingress.8081.response-timeout: none
         mesh.ingress.8081.upload-timeout: 5m
         traefik.enable: 'true'
         traefik.http.services.web.loadbalancer.server.port: '80'
@@ -98,8 +99,7 @@ const settingsScript = `
   meshctl edge update --limit max-body-size=1k --limit header-timeout=45s --limit idle-timeout=none --access-log none
   meshctl edge enable`
 
-/** These have the spellings of 0.6 too. */
-const nodeSettings = 'max-log-bytes: 33554432\nimage-keep: forever'
+const nodeSettings = 'max-raft-bytes: 33554432\nimage-keep: unlimited'
 
 const createService = (name: string, flags: string): string => `
   meshctl service create --quiet --name ${name} --constraint node.labels.spare==true ${flags} \
@@ -109,11 +109,11 @@ const nodeOf = (name: string): string =>
   `meshctl service ps --filter desired-state=running --format '{{.Node}}' ${name}`
 
 /** Returns the command of the page's steps that begins with `start`. */
-function documented(start: string): string {
+function documented(start: string, version = productVersion): string {
   const sections = readSourceFile('docs/operations.md').split(/^## /m)
   const steps = sections.find((section) => section.startsWith('Upgrading\n')) ?? ''
   const command = new RegExp(`${start}[^\`\n]*`).exec(steps)?.[0] ?? assert.fail(start)
-  return command.replace('VERSION', productVersion).replace('amd64', architecture)
+  return command.replace('VERSION', version).replace('amd64', architecture)
 }
 
 async function assertEchoes(socket: Socket): Promise<void> {
@@ -123,7 +123,7 @@ async function assertEchoes(socket: Socket): Promise<void> {
 }
 
 describe(
-  'the package of the previous release',
+  'a cluster that was installed from the package',
   { skip: hostsUnavailable('openssl') ?? false },
   () => {
     let lan: DebianLan
@@ -188,8 +188,8 @@ describe(
         [ "$status" = "$expected" ] || { echo "$1: $status instead of $expected"; exit 1; }
       }
       request 403 ${site}/admin # the allow list
-      request 404 ${site}/admin/guest # mesh.edge.share-with
-      request 404 ${site}/a%2Fb # mesh.edge.escaped-separators
+      request 404 ${site}/admin/guest # mesh.route.share-with
+      request 404 ${site}/a%2Fb # mesh.route.escaped-separators
       request 413 ${site}/ --data ${large} # the edge's max-body-size
       request 431 $address:8081/version -H "X-Large: ${large}" # the port's max-header-size`
       await Promise.all(lan.hosts.map((host) => host.poll(`address=${host.address}; ${script}`)))
@@ -228,8 +228,8 @@ describe(
     async function install(host: DebianHost, version: string): Promise<void> {
       const countHandovers = "journalctl --unit meshd | grep -c 'new ingress has taken over'"
       const handovers = await host.run(`${countHandovers} || true`)
-      const start = version === previousVersion ? 'apt install --allow-downgrades' : 'apt install'
-      await host.run(`${documented(start)} --yes </dev/null`)
+      const start = version === productVersion ? 'apt install --allow-downgrades' : 'apt install'
+      await host.run(`${documented(start, version)} --yes </dev/null`)
       const printVersion = documented('meshctl node inspect').replace('NODE', host.name)
       await h(1).poll(`
       [ "$(${printVersion})" = ${version} ]
@@ -263,11 +263,10 @@ describe(
       lan = new DebianLan()
       await lan.boot(['bookworm', 'trixie', 'bookworm', 'trixie'])
       await buildPackages(lan.share, '--no-compress')
-      const previous = await buildPreviousPackage()
-      cpSync(previous, join(lan.share, basename(previous)))
+      await buildPackages(lan.share, '--no-compress', '--version', nextVersion)
       await runOnAll(
         lan,
-        `apt install --yes ./${basename(previous)} restic rclone rsync
+        `apt install --yes ./meshd_${productVersion}_${architecture}.deb restic rclone rsync
       echo '${nodeSettings}' >>/etc/meshd/config.yaml
       systemctl restart meshd`,
       )
@@ -280,7 +279,7 @@ describe(
     after(() => lan[Symbol.asyncDispose]())
 
     test('runs a stack with a volume, a backup, the edge, a floating address and two canaries', async () => {
-      assert.equal(await h(1).run('meshctl version --format {{.Server.Version}}'), previousVersion)
+      assert.equal(await h(1).run('meshctl version --format {{.Server.Version}}'), productVersion)
       writeFileSync(join(lan.share, 'stack.yaml'), stackFile(1))
       await h(1).run(`${settingsScript}
       meshctl address add ${floatingAddress}
@@ -288,7 +287,7 @@ describe(
       meshctl node update --label-add spare=true h4
       ${deploy} s
       ${createService('guest', '--route app.example.com/admin/guest:80')}
-      ${createService('single', '--label mesh.reschedule=never')}
+      ${createService('single', '--label mesh.reschedule=none')}
       meshctl backup target add spare node:h3
       meshctl backup run s_data`)
       oldBackup = await h(1).run(lastBackup)
@@ -308,13 +307,13 @@ describe(
 
     test('is upgraded node by node without a failed request, a closed connection or a new task', async () => {
       await h(1).run(documented('meshctl cluster snapshot save'))
-      await installInTurn(lan.hosts, productVersion)
+      await installInTurn(lan.hosts, nextVersion)
     })
 
-    test('comes back in the same way, and reads the backup of this release', async () => {
+    test('comes back in the same way, and reads the backup of the later version', async () => {
       const newBackup = await h(1).run(lastBackup)
       assert.notEqual(newBackup, oldBackup)
-      await installInTurn(lan.hosts.toReversed(), previousVersion)
+      await installInTurn(lan.hosts.toReversed(), productVersion)
       await assertLimitsAreKept()
       await h(4).run('echo damaged >/var/lib/docker/volumes/s_data/_data/index.html')
       await h(1).run(`meshctl volume restore --yes --at ${newBackup} s_data`)
@@ -324,7 +323,7 @@ describe(
     test('is upgraded again while another program takes all CPU time that it can get', async () => {
       await runOnAll(lan, 'systemd-run --unit busy sha256sum /dev/zero')
       try {
-        await installInTurn(lan.hosts, productVersion)
+        await installInTurn(lan.hosts, nextVersion)
       } finally {
         await runOnAll(lan, 'systemctl stop busy')
       }
@@ -374,7 +373,7 @@ describe(
       })
     })
 
-    test('leaves the task with mesh.reschedule=never on a lost node, and replaces another', async () => {
+    test('leaves the task with mesh.reschedule=none on a lost node, and replaces another', async () => {
       await h(1).run('meshctl node update --label-add spare=true h1')
       await h(4).cutPower()
       await h(1).poll(`[ "$(${nodeOf('guest')})" = h1 ]; docker ps | grep guest`)

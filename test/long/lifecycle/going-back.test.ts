@@ -1,5 +1,5 @@
-// A manager and a worker of the previous release, with an imported Traefik, Compose containers, a stack and a
-// backup, upgrade and go back. test/long/hosts/upgrade.test.ts does so with packages, and without an import.
+// A manager and a worker, with an imported Traefik, Compose containers, a stack and a backup, upgrade to a
+// higher version and go back. test/long/hosts/upgrade.test.ts does so with packages, and without an import.
 import assert from 'node:assert/strict'
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -14,18 +14,14 @@ import { getOver } from '#test/support/http.ts'
 import { lines, ok, outputOf } from '#test/support/meshctl.ts'
 import { NamespaceSockets } from '#test/support/namespace-sockets.ts'
 import { Lan, namespacesUnavailable, type LanHost } from '#test/support/namespaces.ts'
-import {
-  buildPreviousRelease,
-  previousRelease,
-  previousVersion,
-} from '#test/support/package/previous-release.ts'
+import { buildDaemonAs, versionAfter } from '#test/support/package/next-release.ts'
 
 const net = '198.18.97'
 const nodeAddresses = [`${net}.1`, `${net}.2`]
 const allowedClient = `${net}.3`
 const forbiddenClient = `${net}.4`
-const oldDaemon = join(previousRelease, 'bin/meshd')
-const newDaemon = process.env['MESH_TEST_DAEMON'] ?? join(productRoot, 'bin/meshd')
+const nextVersion = versionAfter(1)
+const oldDaemon = process.env['MESH_TEST_DAEMON'] ?? join(productRoot, 'bin/meshd')
 const timeoutMs = 90_000
 const skip = dockerUnavailable() ?? namespacesUnavailable('nft', 'restic', 'rclone') ?? false
 
@@ -79,7 +75,7 @@ const soon = <T>(check: () => Promise<T>): Promise<T> => eventually(check, timeo
 const countHandovers = (daemon: Daemon): number =>
   daemon.log().split('new ingress has taken over').length - 1
 
-/** Starts the cluster, and fills it with the `meshctl` of the previous release. */
+/** Starts the cluster, and fills it. */
 async function startOldCluster(scope: AsyncDisposableStack) {
   const addresses = [...nodeAddresses.map((it) => [it]), [allowedClient, forbiddenClient]]
   const lan = scope.use(new Lan('back', addresses))
@@ -103,7 +99,7 @@ async function startOldCluster(scope: AsyncDisposableStack) {
   const run = (...command: string[]): Promise<string> =>
     outputOf(runProgram('env', [...engines[0].host.prefix, ...command], options), command.join(' '))
   const oldMeshctl = (...args: string[]): Promise<string> =>
-    run(join(previousRelease, 'bin/meshctl'), '-H', `unix://${manager.socketPath}`, ...args)
+    run(join(oldDaemon, '../meshctl'), '-H', `unix://${manager.socketPath}`, ...args)
   const composePath = join(cluster.dir, 'compose.yaml')
   const stackPath = join(cluster.dir, 'stack.yaml')
   writeFileSync(composePath, composeFile(await condaProgram('traefik'), engines[0].socket))
@@ -161,7 +157,7 @@ async function install(daemon: Daemon, program: string, manager: Daemon): Promis
   await waitUntilUp(daemon)
 
   const format = '{{.Description.MeshVersion}} {{.Status.State}}'
-  const expected = `${program === oldDaemon ? previousVersion : productVersion} ready`
+  const expected = `${program === oldDaemon ? productVersion : nextVersion} ready`
   await soon(async () => {
     assert.ok(countHandovers(daemon) > handovers, daemon.log())
     assert.equal(await ok(manager, 'node', 'inspect', '-f', format, daemon.options.name), expected)
@@ -169,9 +165,9 @@ async function install(daemon: Daemon, program: string, manager: Daemon): Promis
 }
 
 test('a cluster with an imported Traefik upgrades and goes back', { skip }, async (t) => {
-  await buildPreviousRelease()
   await using scope = new AsyncDisposableStack()
   const { manager, worker, engines, sockets, oldMeshctl } = await startOldCluster(scope)
+  const newDaemon = await buildDaemonAs(nextVersion, manager.options.dir)
   const listContainers = () => Promise.all(engines.map((engine) => engine.docker('ps', '-q')))
   await soon(async () => assert.deepEqual(await requestSites(sockets), []))
   const containers = await listContainers()
@@ -192,7 +188,7 @@ test('a cluster with an imported Traefik upgrades and goes back', { skip }, asyn
     assert.deepEqual(await listContainers(), containers)
   })
 
-  await t.test('the previous release restores the backup of this release', async () => {
+  await t.test('the earlier version restores the backup of the later version', async () => {
     const [latest = ''] = await lines(manager, 'backup', 'ls', '--quiet', 's_data')
     writeFileSync(note, 'damaged')
     await oldMeshctl('volume', 'restore', '--yes', '--at', latest, 's_data')

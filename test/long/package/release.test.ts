@@ -11,11 +11,11 @@ import { eventually } from '#test/support/eventually.ts'
 import { architecture, buildPackages, documentedCommands } from '#test/support/package/documents.ts'
 import { bootMachine } from '#test/support/package/machine.ts'
 import { inRunnerNetwork } from '#test/support/namespaces.ts'
+import { versionAfter } from '#test/support/package/next-release.ts'
 
 const dir = mkdtempSync(join(tmpdir(), 'meshd-packages-'))
-const [major, minor] = productVersion.split('.')
 /** A release accepts only a data directory that is at most one minor release older. */
-const nextVersion = `${major}.${Number(minor) + 1}.0-rc.1`
+const nextVersion = `${versionAfter(1)}-rc.1`
 const online = inRunnerNetwork('env').join(' ')
 
 async function run(script: string): Promise<string> {
@@ -102,7 +102,7 @@ describe('npm run package -- --all', () => {
     await machine.run('systemctl stop meshd')
     assert.equal((await machine.attempt(request)).code, 7)
     await buildPackages(machine.share, '--version', nextVersion, '--no-compress')
-    await machine.run('apt install ./meshd_*~rc.1_*.deb')
+    await machine.run(`apt install ./meshd_${nextVersion}_*.deb`)
     assert.equal(await machine.run(property('ActiveState')), 'inactive')
     assert.equal(await machine.run('ls /usr/lib/meshd/releases'), nextVersion)
 

@@ -1,4 +1,4 @@
-// Clusters with nodes of this release and of the previous one. test/long/hosts/upgrade.test.ts has the upgrade under load.
+// Clusters with nodes of this version and of a higher version. test/long/hosts/upgrade.test.ts has the upgrade under load.
 
 import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
@@ -6,19 +6,15 @@ import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { productRoot, productVersion } from '#platform/runtime/paths.ts'
 import { enginesUnavailable } from '#test/e2e/engines/run-scenarios.ts'
-import { runProgram, waitUntilUp } from '#test/support/daemon.ts'
+import { waitUntilUp } from '#test/support/daemon.ts'
 import { EngineFixture, type Machine } from '#test/support/docker/engine-fixture.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { getOver } from '#test/support/http.ts'
 import { ok } from '#test/support/meshctl.ts'
-import {
-  buildPreviousRelease,
-  previousRelease,
-  previousVersion,
-} from '#test/support/package/previous-release.ts'
+import { buildDaemonAs, versionAfter } from '#test/support/package/next-release.ts'
 
-const oldDaemon = join(previousRelease, 'bin/meshd')
-const newDaemon = process.env['MESH_TEST_DAEMON'] ?? join(productRoot, 'bin/meshd')
+const nextVersion = versionAfter(1)
+const oldDaemon = process.env['MESH_TEST_DAEMON'] ?? join(productRoot, 'bin/meshd')
 const timeoutMs = 90_000
 
 /** `store` writes a random value to its volume once. `web` serves it, followed by the secret. */
@@ -82,18 +78,8 @@ async function deploy(fixture: EngineFixture): Promise<void> {
   const file = join(fixture.dir, 'stack.yaml')
   writeFileSync(file, stackFile)
   writeFileSync(join(fixture.dir, 'password'), 'hunter2')
-  const host = `unix://${fixture.machines[0].daemon.socketPath}`
-  for (const args of [
-    ['edge', 'enable'],
-    ['stack', 'deploy', '-c', file, 's'],
-  ]) {
-    const { code, stderr } = await runProgram(
-      join(previousRelease, 'bin/meshctl'),
-      ['-H', host, ...args],
-      { timeoutMs },
-    )
-    assert.equal(code, 0, stderr)
-  }
+  await ok(fixture.machines[0], 'edge', 'enable')
+  await ok(fixture.machines[0], 'stack', 'deploy', '-c', file, 's')
 }
 
 function assertVersions(machines: readonly Machine[], version: string): Promise<void> {
@@ -122,13 +108,13 @@ async function replaceTasks(machine: Machine): Promise<void> {
 }
 
 const skip = enginesUnavailable()
-if (!skip) await buildPreviousRelease()
 
-describe('a cluster of the previous release', { skip }, () => {
+describe('a cluster of two versions', { skip }, () => {
   test('runs its stack with a leader of either version, and a node can go back', async () => {
     await using fixture = await EngineFixture.ofEngines(['system', 'system', 'system'], {
       program: oldDaemon,
     })
+    const newDaemon = await buildDaemonAs(nextVersion, fixture.dir)
     const [first, second, last] = fixture.machines
     await deploy(fixture)
     const page = await readPage(fixture)
@@ -140,18 +126,18 @@ describe('a cluster of the previous release', { skip }, () => {
     // The node with the volume is new, and the leader is not. New tasks get the same data.
     const containers = await containersOf(fixture)
     await restart(second, newDaemon)
-    await assertVersions([second], productVersion)
+    await assertVersions([second], nextVersion)
     assert.equal(await readPage(fixture), page)
     assert.deepEqual(await containersOf(fixture), containers)
     assert.notEqual(await leader(), second.name)
     await replaceTasks(second)
     assert.equal(await readPage(fixture), page)
 
-    // The node with the volume returns to the previous release, under a new leader.
+    // The node with the volume returns to the earlier version, under a new leader.
     for (const machine of [last, first]) await restart(machine, newDaemon)
-    await assertVersions(fixture.machines, productVersion)
+    await assertVersions(fixture.machines, nextVersion)
     await restart(second, oldDaemon)
-    await assertVersions([second], previousVersion)
+    await assertVersions([second], productVersion)
     assert.notEqual(await eventually(leader), second.name)
     await replaceTasks(second)
     assert.equal(await readPage(fixture), page)
