@@ -1,5 +1,6 @@
 // Which versions of the software work together: those of one minor release or of two consecutive
-// ones, as in the version skew policies of etcd and Kubernetes. The patch number does not matter.
+// ones, as in the version skew policies of etcd and Kubernetes. The patch number does not matter, and a
+// prerelease such as `1.2.0-rc.1` counts as its release.
 
 /** Returns `MAJOR.MINOR` of a semantic version, or null if the text is none. */
 export const minorRelease = (version: string): string | null =>
@@ -12,20 +13,29 @@ export function isOlderRelease(left: string, right: string): boolean {
   return leftMajor < rightMajor || (leftMajor === rightMajor && leftMinor < rightMinor)
 }
 
+/** Whether a version is older than 1.0. No later version reads its data or shares a cluster with it. */
+export const isUnsupported = (version: string): boolean => isOlderRelease(version, '1.0')
+
+/** What to try with a node or with data of an unsupported version. */
+export const unsupportedHint = 'follow "Coming from 0.9" in docs/changelog.md'
+
 /**
  * Whether more than one minor release separates two versions. `X.0` follows every release of the
- * major version before it, because an older build cannot know which of them is the last.
+ * major version before it, because an older build cannot know which of them is the last. Only 1.0
+ * follows no release.
  */
 export function isTooFarApart(left: string, right: string): boolean {
   if (isOlderRelease(right, left)) return isTooFarApart(right, left)
   if (!isOlderRelease(left, right)) return false
+  if (isUnsupported(left) !== isUnsupported(right)) return true
   const [oldMajor, oldMinor] = numbersOf(left)
   const [major, minor] = numbersOf(right)
   return major === oldMajor ? minor > oldMinor + 1 : major > oldMajor + 1 || minor > 0
 }
 
 /** The version skew policy in words, for error messages. */
-export const skewRule = 'versions in one cluster may differ by one minor release at most'
+export const skewRule =
+  'versions in one cluster may differ by one minor release at most, from 1.0 on'
 
 function numbersOf(version: string): [major: number, minor: number] {
   const [major = Number.NaN, minor = Number.NaN] =

@@ -52,7 +52,8 @@ export type CertificateRequest = Readonly<z.infer<typeof certificateRequest>>
 
 /** The schema of `JoinRequest`. */
 export const joinRequest = z.object({
-  version: z.literal(1),
+  /** Nodes send 2, which a manager before 1.0 rejects. A node that sends 1 is told that it is too old. */
+  version: z.literal([1, 2]),
   secret: z.string().max(100),
   certificateRequest,
   name: z

@@ -7,6 +7,7 @@ import { diagnoseSwarmConflict } from './config/choose-runtime.ts'
 import { createDaemonProgram } from './config/command-line.ts'
 import { addConfigFile, readConfigFile } from './config/config-file.ts'
 import { parseConfig, parseDataDir } from './config/config.ts'
+import { requireSupportedDataDir } from './config/data-dir-version.ts'
 import { loadSettings } from './config/saved-settings.ts'
 import type { DevFlags } from './dev/dev-node.ts'
 import { exportSnapshot } from './export-snapshot.ts'
@@ -43,7 +44,10 @@ try {
 async function runUp(flags: Record<string, unknown>): Promise<void> {
   const prefersTextLog = process.stderr.isTTY || isJournalStream()
   const sources = await addConfigFile({ flags, env: process.env, prefersTextLog })
-  const saved = await loadSettings(new FsDisk(parseDataDir(sources)))
+  const dataDir = parseDataDir(sources)
+  await requireSupportedDataDir(dataDir)
+
+  const saved = await loadSettings(new FsDisk(dataDir))
   const config = parseConfig({ ...sources, saved: saved?.flags ?? {} })
   // No request of a published port waits for the daemon, so it collects sooner than the ingress.
   const stopReleasing = releaseMemoryWhenIdle(systemClock, { quietPeriods: 3 })
@@ -66,13 +70,14 @@ async function runSnapshot(
 ): Promise<void> {
   const given = { flags, env: process.env, prefersTextLog: false }
   const dataDir = parseDataDir({ ...given, file: await readConfigFile(given) })
+  await requireSupportedDataDir(dataDir)
   process.stdout.write(await exportSnapshot(dataDir, file, unlockKeyFile))
 }
 
-/** Prints `error` and returns the exit code: 2 for invalid usage, 1 for any other failure. */
+/** Prints `error` and returns the exit code: 2 for wrong usage, which systemd does not retry, and 1 for any other failure. */
 function reportError(error: unknown): number {
   // Commander has printed its own message. It also throws after --help, with exit code 0.
   if (error instanceof CommanderError) return error.exitCode === 0 ? 0 : 2
   process.stderr.write(`${explainFault(error)}\n`)
-  return isFault(error, 'config/invalid') ? 2 : 1
+  return isFault(error, 'config/invalid') || isFault(error, 'daemon/data-dir-too-old') ? 2 : 1
 }

@@ -169,14 +169,18 @@ export async function buildTarball(
   return archive
 }
 
+/**
+ * Returns a version as dpkg needs it, where a tilde sorts before the release (deb-version(7)). File names
+ * keep the hyphen, so that `VERSION` in the guides is the same for every package.
+ */
+export const debianVersionOf = (version: string): string => version.replace('-', '~')
+
 /** Builds `meshd_VERSION_ARCH.deb`, and returns its path. */
 export async function buildDeb(
   { release, version, workDir, outDir, isCompressed }: ArchiveInputs,
   architecture: Architecture,
 ): Promise<string> {
-  // In Debian, a tilde sorts before the release (deb-version(7)).
-  const debVersion = version.replace('-', '~')
-  const archive = join(outDir, `meshd_${debVersion}_${architecture}.deb`)
+  const archive = join(outDir, `meshd_${version}_${architecture}.deb`)
   const root = join(workDir, basename(archive, '.deb'))
   const write = (path: string, text: string): void => writeTreeFile(join(root, path), text)
   const expand = (name: string): string =>
@@ -215,7 +219,7 @@ export async function buildDeb(
   write(
     'DEBIAN/control',
     `Package: meshd
-Version: ${debVersion}
+Version: ${debianVersionOf(version)}
 Architecture: ${architecture}
 Maintainer: The meshd authors <meshd@localhost>
 Installed-Size: ${Math.ceil(bytes.reduce((sum, size) => sum + size, 0) / 1024)}

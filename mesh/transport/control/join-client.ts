@@ -113,7 +113,7 @@ export async function requestJoin(options: JoinOptions): Promise<JoinResult> {
     const request: JoinRequest = {
       ...options.request,
       ...(checkManagers && { probesManagers: true }),
-      version: 1,
+      version: 2,
       secret: token.secret,
       nowMs,
     }

@@ -10,7 +10,7 @@ import { authenticatePeer, clientTlsOptions, trustOf } from '../../identity/tls-
 /** The id under which multistream-select negotiates `ClusterTls`. */
 export const securityProtocol = '/mesh-tls/1'
 /** The ALPN id inside that TLS handshake. */
-export const securedAlpn = 'mesh-libp2p/2'
+export const securedAlpn = 'mesh-libp2p/3'
 /**
  * A dialer states its minor release in a second ALPN id with this prefix. A listener that cannot
  * work with that release selects the id, so that both sides know why the connection ends.

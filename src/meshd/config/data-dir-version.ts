@@ -2,10 +2,26 @@
 
 import type { Disk } from '#mesh/base/disk.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
-import { isOlderRelease, isTooFarApart } from '#mesh/base/version-skew.ts'
+import { isOlderRelease, isTooFarApart, isUnsupported } from '#mesh/base/version-skew.ts'
 import { protectedFiles } from '#mesh/node/node-state.ts'
+import { FsDisk } from '#mesh/storage/fs-disk.ts'
 
 const path = 'version'
+
+const readVersion = async (disk: Disk): Promise<string> =>
+  new TextDecoder().decode((await disk.read(path)) ?? undefined).trim()
+
+/**
+ * Refuses the data directory of a version before 1.0. It only reads, so it can precede the lock and
+ * every other use of the directory. `lockDataDir` reports a directory that is unreadable.
+ *
+ * @throws MeshError `daemon/data-dir-too-old`
+ */
+export async function requireSupportedDataDir(dataDir: string): Promise<void> {
+  const written = await readVersion(new FsDisk(dataDir)).catch(() => '')
+  if (isUnsupported(written))
+    throw new MeshError({ code: 'daemon/data-dir-too-old', dataDir, written })
+}
 
 /**
  * Checks that `version` can use the cluster state on `disk`, and records it. After a downgrade the
@@ -15,7 +31,7 @@ const path = 'version'
  * @throws MeshError `daemon/version-skew`
  */
 export async function checkDataDirVersion(disk: Disk, version: string): Promise<void> {
-  const written = new TextDecoder().decode((await disk.read(path)) ?? undefined).trim()
+  const written = await readVersion(disk)
   const isMember = (await disk.read(protectedFiles.anchor)) !== null
   if (isMember && isTooFarApart(written, version)) {
     const direction = isOlderRelease(written, version) ? 'upgrade' : 'downgrade'

@@ -8,6 +8,7 @@ import {
   type FaultCode,
   type Problem,
 } from '#mesh/base/mesh-error.ts'
+import { unsupportedHint } from '#mesh/base/version-skew.ts'
 import { wrongTokenReason } from '#mesh/wire/join-message.ts'
 import { ApiError } from '#api/server/api-error.ts'
 import { invalidArgument } from '#api/server/swarm-errors.ts'
@@ -47,6 +48,11 @@ const explanations: { readonly [Code in FaultCode]?: (field: FieldReader) => Exp
     what: 'another meshd is already running on this data directory',
     why: `a running process holds the lock in ${field('dataDir')}`,
     hint: 'stop it (its pid is in meshd.pid there), or use a different --data-dir',
+  }),
+  'daemon/data-dir-too-old': (field) => ({
+    what: `cannot use the data directory ${field('dataDir')}`,
+    why: `meshd ${field('written')} wrote it, and data is readable only from 1.0 on; nothing was changed`,
+    hint: `run meshd ${field('written')} on it, and ${unsupportedHint}`,
   }),
   'daemon/version-skew': (field) => ({
     what: `meshd ${field('version')} cannot use this data directory`,

@@ -3,25 +3,30 @@
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import {
+  mkdtempDisposableSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs'
 import type { Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { discoveryDefaults } from '#mesh/discovery/limits.ts'
-import { buildRelease, linkOrCopy, nodePath } from '#tools/packaging/release.ts'
-import { productVersion } from '#platform/runtime/paths.ts'
+import { productRoot, productVersion } from '#platform/runtime/paths.ts'
 import { enginesUnavailable } from '#test/e2e/engines/run-scenarios.ts'
 import { joinLine, runProgram, sleep, waitUntilUp } from '#test/support/daemon.ts'
 import { EngineFixture, type Machine } from '#test/support/docker/engine-fixture.ts'
 import { eventually, waitFor } from '#test/support/eventually.ts'
 import { ok } from '#test/support/meshctl.ts'
+import { buildDaemonAs, versionAfter } from '#test/support/package/next-release.ts'
 
 const ports = { tcp: 8080, http: 8081, echo: 8082 } as const
 /** By then, the other nodes have dropped the records of a restarted daemon's predecessor. */
 const settleMs = discoveryDefaults.restartGraceMs + 1500
-const [major, minor = 0] = productVersion.split('.').map(Number)
-const versionAfter = (releases: number): string => `${major}.${minor + releases}.0`
 
 /** It reports each request over the overlay, which needs DNS, and the end of one long connection. */
 const probeScript = `
@@ -53,20 +58,22 @@ async function assertEchoes(socket: Socket): Promise<void> {
   assert.equal(String(reply), 'ping\n')
 }
 
+test('the daemon refuses the data directory of 0.9, and leaves it as it is', async () => {
+  using dir = mkdtempDisposableSync(join(tmpdir(), 'meshd-old-'))
+  writeFileSync(join(dir.path, 'version'), '0.9.0\n')
+  writeFileSync(join(dir.path, 'settings.json'), 'another format')
+
+  const program = process.env['MESH_TEST_DAEMON'] ?? join(productRoot, 'bin/meshd')
+  const { code, stderr } = await runProgram(program, ['up', '--data-dir', dir.path])
+  assert.match(stderr, /meshd 0.9.0 wrote it.*\ntry: .*changelog/)
+  assert.equal(code, 2)
+  assert.deepEqual(readdirSync(dir.path).toSorted(), ['settings.json', 'version'])
+  assert.equal(readFileSync(join(dir.path, 'version'), 'utf8'), '0.9.0\n')
+})
+
 describe('a cluster of three engines', { skip: enginesUnavailable() }, () => {
   const dir = mkdtempSync(join(tmpdir(), 'releases-'))
   let fixture: EngineFixture
-
-  const base = join(process.env['MESH_TEST_DAEMON'] ?? join(dir, 'base/bin/meshd'), '../..')
-
-  /** Copies the release of this code under another version, and returns its `meshd`. */
-  function release(version: string): string {
-    const directory = join(dir, version)
-    cpSync(base, directory, { recursive: true, filter: (path) => !path.endsWith(nodePath) })
-    linkOrCopy(join(base, nodePath), join(directory, nodePath))
-    writeFileSync(join(directory, 'package.json'), JSON.stringify({ version, type: 'module' }))
-    return join(directory, 'bin/meshd')
-  }
 
   const versionOf = ({ name }: Machine): Promise<string> =>
     ok(fixture.machines[0], 'node', 'inspect', '-f', '{{.Description.MeshVersion}}', name)
@@ -92,8 +99,7 @@ describe('a cluster of three engines', { skip: enginesUnavailable() }, () => {
   }
 
   before(async () => {
-    if (process.env['MESH_TEST_DAEMON'] === undefined) await buildRelease({ directory: base })
-    const program = join(base, 'bin/meshd')
+    const program = await buildDaemonAs(productVersion, dir)
     const flags = ['--ingress-workers', '2']
     fixture = await EngineFixture.ofEngines(['system', 'system', 'system'], { program, flags })
     await ok(fixture.machines[0], 'network', 'create', '--driver', 'overlay', 'back')
@@ -114,7 +120,7 @@ describe('a cluster of three engines', { skip: enginesUnavailable() }, () => {
 
   test('is upgraded node by node without a failed request or a closed connection', async () => {
     const version = versionAfter(1)
-    const program = release(version)
+    const program = await buildDaemonAs(version, dir)
     const { machines } = fixture
     const containers = () => Promise.all(machines.map((it) => fixture.containers(it, 'web')))
     const containersBefore = await containers()
@@ -159,7 +165,7 @@ describe('a cluster of three engines', { skip: enginesUnavailable() }, () => {
 
   test('rejects a distant version as a new node, and on a data directory', async () => {
     const [first, , last] = fixture.machines
-    const program = release(versionAfter(3))
+    const program = await buildDaemonAs(versionAfter(3), dir)
     const up = (dataDir: string, ...flags: string[]) => {
       const [file = '', ...prefix] = last.daemon.options.prefix ?? []
       const where = ['--data-dir', dataDir, '--socket', join(dir, 'sock'), '--runtime', 'process']

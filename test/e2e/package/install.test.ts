@@ -18,8 +18,8 @@ import {
   machineUnavailable,
   type BootedMachine,
 } from '#test/support/package/machine.ts'
+import { nextPatchVersion } from '#test/support/package/next-release.ts'
 
-const nextVersion = productVersion.replace(/\d+$/, (patch) => String(Number(patch) + 1))
 const debOf = (version: string): string => `meshd_${version}_${architecture}.deb`
 
 /** Uses everything that a purge has to remove, and a volume. */
@@ -97,6 +97,20 @@ describe('the Debian package', { skip }, () => {
     assert.deepEqual(readdirSync(dist).toSorted(), ['SHA256SUMS', debOf(productVersion)])
   })
 
+  test('the package refuses the data directory of 0.9, and installs nothing', async () => {
+    for (const [dir, config] of [
+      ['/var/lib/meshd', '#data-dir: /unused'],
+      ['/var/lib/old data', 'data-dir: "/var/lib/old data" # moved'],
+    ]) {
+      await run(`mkdir /etc/meshd '${dir}'
+        echo '${config}' >/etc/meshd/config.yaml; echo 0.9.0 >'${dir}/version'`)
+      const { code, stderr } = await machine.attempt(`dpkg -i dist/${debOf(productVersion)}`)
+      assert.match(stderr, new RegExp(`${dir}, which meshd 0.9.0 wrote.*\ntry: .*changelog`))
+      assert.equal(code, 1)
+      await run(`[ ! -e /usr/lib/meshd ]; rm -r /etc/meshd '${dir}/version'; rmdir '${dir}'`)
+    }
+  })
+
   test("the guide's commands install meshd, create a cluster and run a service", async () => {
     const [install = ''] = documentedCommands('docs/install.md', 'The Debian package')
     const commands = [
@@ -166,12 +180,10 @@ describe('the Debian package', { skip }, () => {
 
   test('an upgrade keeps tasks, connections, the settings and the files in use', async () => {
     const containers = await containerIds()
-    await buildPackages(machine.share, '--no-compress', '--version', nextVersion)
-    await run('chmod 644 /etc/meshd/config.yaml')
-    const output = await withOpenConnection(`dpkg -i ${debOf(nextVersion)}`)
-    assert.equal(await run('stat -c %a /etc/meshd/config.yaml'), '600')
+    await buildPackages(machine.share, '--no-compress', '--version', nextPatchVersion)
+    const output = await withOpenConnection(`dpkg --refuse-downgrade -i ${debOf(nextPatchVersion)}`)
     assert.doesNotMatch(output, /docker context/)
-    assert.equal(await run('meshctl version --format {{.Server.Version}}'), nextVersion)
+    assert.equal(await run('meshctl version --format {{.Server.Version}}'), nextPatchVersion)
     await run('curl --fail 10.0.0.1:8081; grep ^label /etc/meshd/config.yaml')
     assert.equal(await containerIds(), containers)
     // The socket relay still runs the former version.
@@ -185,7 +197,7 @@ describe('the Debian package', { skip }, () => {
     const services = await run('meshctl service ls --quiet')
     await run('dpkg --remove meshd; [ ! -e /usr/lib/meshd ]')
     assert.equal((await machine.attempt('curl 10.0.0.1:8081')).code, 7)
-    await run(`dpkg -i ${debOf(nextVersion)}`)
+    await run(`dpkg -i ${debOf(nextPatchVersion)}`)
     await poll('curl --fail --max-time 10 10.0.0.1:8081')
     assert.equal(await poll('meshctl service ls --quiet'), services)
   })

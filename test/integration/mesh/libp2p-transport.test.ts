@@ -461,7 +461,7 @@ test("resets a connection that presents this node's own certificate", async () =
     await agreeOnSecurity(socket)
     const credentials = { cert: self.certificatePem, key: self.tlsKeyPem }
     const result = await dialTls(socket, {
-      alpn: ['mesh-libp2p/2'],
+      alpn: ['mesh-libp2p/3'],
       credentials,
       payload: 'hello',
     })
@@ -481,7 +481,7 @@ test('connects consecutive releases, and both sides log why distant ones do not'
     return { transport, reasons, target: targetOf(identity, transport) }
   }
   const [old, current, next, distant] = await Promise.all(
-    ['0.6.0', '0.7.0', '0.8.1', '0.9.0'].map(nodeOf),
+    ['1.6.0', '1.7.0', '1.8.1', '1.9.0'].map(nodeOf),
   )
   assert.ok(old && current && next && distant)
   old.transport.setTargets([current.target, next.target])
@@ -489,13 +489,13 @@ test('connects consecutive releases, and both sides log why distant ones do not'
   await eventually(() => {
     const expected = [old.target.node, next.target.node].toSorted()
     assert.deepEqual(current.transport.connected().toSorted(), expected)
-    assert.match(next.reasons.join(), /runs meshd 0.6, and this node 0.8.1; versions in one/)
-    assert.match(distant.reasons.join(), /runs meshd 0.7, and this node 0.9.0/)
-    assert.match(current.reasons.join(), /runs another version, and this node 0.7.0/)
+    assert.match(next.reasons.join(), /runs meshd 1.6, and this node 1.8.1; versions in one/)
+    assert.match(distant.reasons.join(), /runs meshd 1.7, and this node 1.9.0/)
+    assert.match(current.reasons.join(), /runs another version, and this node 1.7.0/)
   })
   assert.deepEqual(distant.transport.connected(), [])
 
-  const prober = await nodeOf('0.9.0')
+  const prober = await nodeOf('1.9.0')
   assert.equal(await prober.transport.probeIdentity(distant.target.address), distant.target.node)
   prober.transport.setTargets([distant.target])
   await eventually(() => assert.equal(distant.transport.connected().length, 1))

@@ -11,10 +11,10 @@ import { DebianLan, hostsUnavailable, type DebianHost } from '#test/support/host
 import { failuresDuring, runOnAll } from '#test/support/hosts/host-cluster.ts'
 import { createWorkstation, type Workstation } from '#test/support/hosts/workstation.ts'
 import { architecture, buildPackages } from '#test/support/package/documents.ts'
-import { buildPreviousPackage } from '#test/support/package/previous-release.ts'
 import { eventually } from '#test/support/eventually.ts'
+import { nextPatchVersion } from '#test/support/package/next-release.ts'
+import { debianVersionOf } from '#tools/packaging/archives.ts'
 
-const nextVersion = productVersion.replace(/\d+$/, (patch) => String(Number(patch) + 1))
 const password = 'a-sudo-password'
 const all = 'root@h1 ops@h2 ops@h3'
 const undo = (args: string): string => `meshctl node rm --uninstall --yes ${args} <<<${password}`
@@ -44,7 +44,7 @@ describe('meshctl node add', { skip: hostsUnavailable('ssh', 'docker') ?? false 
     await h(2).run(`useradd -m -G sudo ops; echo ops:${password} | chpasswd`)
     await h(3).run(`useradd -m ops; echo 'ops ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/ops
       systemctl stop docker.socket docker; apt-get remove docker.io; rm -f /run/docker.sock`)
-    for (const version of [productVersion, nextVersion]) {
+    for (const version of [productVersion, nextPatchVersion]) {
       await buildPackages(lan.share, '--no-compress', '--version', version)
     }
   })
@@ -158,14 +158,14 @@ describe('meshctl node add', { skip: hostsUnavailable('ssh', 'docker') ?? false 
     const urls = lan.hosts.map(({ address }) => `http://${address}:8080/`)
     const failed = await failuresDuring({ urls, periodMs: 50, keepAliveClients: 0 }, async () => {
       await second?.run('apt-mark hold meshd')
-      await assertFails(add(all, nextVersion), 1, /cannot install meshd\n.*Held packages/)
-      const expected = lan.hosts.map((host) => (host === first ? nextVersion : productVersion))
-      assert.deepEqual(await versions(), expected)
+      await assertFails(add(all, nextPatchVersion), 1, /cannot install meshd\n.*Held packages/)
+      const expected = lan.hosts.map((host) => (host === first ? nextPatchVersion : productVersion))
+      assert.deepEqual(await versions(), expected.map(debianVersionOf))
       await second?.run('apt-mark unhold meshd')
-      await laptop.run(add(all, nextVersion))
+      await laptop.run(add(all, nextPatchVersion))
     })
     assert.deepEqual(failed, [])
-    assert.deepEqual(await versions(), [nextVersion, nextVersion, nextVersion])
+    assert.deepEqual(await versions(), [nextPatchVersion, nextPatchVersion, nextPatchVersion])
     await assertFails(add(all), 4, /which is newer than/)
   })
 
@@ -209,10 +209,11 @@ describe('meshctl node add', { skip: hostsUnavailable('ssh', 'docker') ?? false 
     assert.doesNotMatch(await laptop.run('meshctl context ls; docker context ls'), /^meshd /m)
   })
 
-  test('a purged machine gets the previous release, and is upgraded from it', async () => {
-    const previous = `meshctl node add ops@h3 --package ${await buildPreviousPackage()}`
-    assert.match(await laptop.run(previous), /1 manager and 0 workers/)
-    assert.match(await laptop.run(add('ops@h3')), /upgrading to/)
-    assert.deepEqual(await versions(), ['', '', productVersion])
+  test('a purged machine is added again, but not with the data of 0.9', async () => {
+    await h(3).run('mkdir /var/lib/meshd; echo 0.9.0 >/var/lib/meshd/version')
+    await assertFails(add('ops@h3'), 1, /meshd 0.9.0 wrote[^]*changelog/)
+
+    await h(3).run('rm -r /var/lib/meshd')
+    assert.match(await laptop.run(add('ops@h3')), /1 manager and 0 workers/)
   })
 })

@@ -1,5 +1,5 @@
-// The previous release, built from the git history with its own dependencies. It is kept in the
-// user's cache directory.
+// The release with which the benchmarks compare, built from the git history with its own dependencies.
+// It is kept in the user's cache directory.
 
 import assert from 'node:assert/strict'
 import { existsSync, mkdirSync } from 'node:fs'
@@ -8,10 +8,9 @@ import { join } from 'node:path'
 import { productRoot } from '#platform/runtime/paths.ts'
 import { runProgram } from '../daemon.ts'
 import { inRunnerNetwork } from '../namespaces.ts'
-import { architecture } from './documents.ts'
 
-export const previousCommit = '5ee592ae'
-export const previousVersion = '0.8.0'
+/** Version 0.9.0. */
+export const previousCommit = 'ed94e5f4'
 const cacheDir = process.env['XDG_CACHE_HOME'] ?? join(homedir(), '.cache')
 const checkout = join(cacheDir, 'meshd-test', previousCommit)
 /** The folder with `bin/meshd` and `bin/meshctl`. */
@@ -30,16 +29,4 @@ export async function buildPreviousRelease(): Promise<void> {
   const args = inRunnerNetwork('sh', '-c', buildScript, 'sh', productRoot, checkout)
   const { code, stderr } = await runProgram('env', args, { timeoutMs: 600_000 })
   assert.equal(code, 0, stderr)
-}
-
-/** Builds its Debian package with its own script, unless that exists. Returns the path. */
-export async function buildPreviousPackage(): Promise<string> {
-  await buildPreviousRelease()
-  // The script writes the checksums last.
-  if (!existsSync(join(checkout, 'dist/SHA256SUMS'))) {
-    const args = ['-C', checkout, 'bin/node', 'tools/packaging/build-packages.ts', '--no-compress']
-    const { code, stderr } = await runProgram('env', args, { timeoutMs: 600_000 })
-    assert.equal(code, 0, stderr)
-  }
-  return join(checkout, 'dist', `meshd_${previousVersion}_${architecture}.deb`)
 }

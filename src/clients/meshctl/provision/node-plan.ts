@@ -1,5 +1,11 @@
 // Decides what `node add` does to which machine. It performs no I/O.
-import { isOlderRelease, isTooFarApart, skewRule } from '#mesh/base/version-skew.ts'
+import {
+  isOlderRelease,
+  isTooFarApart,
+  isUnsupported,
+  skewRule,
+  unsupportedHint,
+} from '#mesh/base/version-skew.ts'
 import { humanBytes } from '#model/formats/units.ts'
 import type { ApiNode } from '#model/responses/objects.ts'
 import type { ApiInfo } from '#model/responses/system.ts'
@@ -59,6 +65,9 @@ export function planNodes<Machine extends NamedMachine>(
   nodes: readonly ApiNode[],
   version: string,
 ): NodePlan<Machine> {
+  for (const { name, info } of machines) requireSupported(name, info?.Mesh.Version)
+  for (const node of nodes) requireSupported(nodeName(node), node.Description.MeshVersion)
+
   const nodeOf = ({ info }: Machine) => nodes.find(({ ID }) => ID === info?.Swarm.NodeID)
   const joins = machines.filter((machine) => nodeOf(machine) === undefined)
   for (const { name, info } of joins) {
@@ -107,6 +116,11 @@ export function requireUnlocked({ name, info }: NamedMachine): void {
   if (info?.Swarm.LocalNodeState === 'locked') {
     throw conflictError(`${name} is locked`, `run \`meshctl -H ssh://${name} swarm unlock\``)
   }
+}
+
+function requireSupported(name: string, running = ''): void {
+  if (!isUnsupported(running)) return
+  throw conflictError(`${name} runs meshd ${running}, which cannot be upgraded`, unsupportedHint)
 }
 
 function requireInstallable(machine: NamedMachine, version: string): void {

@@ -42,7 +42,7 @@ gzip -d >meshd.deb; [ "$(wc -c <meshd.deb)" = ${bytes} ]
 export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
 add() {
   apt-get -qqy --no-remove -o DPkg::Lock::Timeout=300 -o DPkg::Options::=--force-confold install "$@" >log 2>&1 ||
-    { grep -E '^E:|Depends:|No space' log || cat log; exit 1; } >&2
+    { grep -E '^(error|try): ' log || grep -E '^E:|Depends:|No space' log || cat log; exit 1; } >&2
 }
 missing=
 if ! command -v meshd; then

@@ -300,7 +300,7 @@ test('closes a connection after an oversized frame, a malformed request or a tim
   oversized.write(Uint8Array.of(0, 1, 0, 1))
   await closed(oversized)
   const garbage = joinConnection(server)
-  garbage.write(encodeControlMessage({ version: 2 }))
+  garbage.write(encodeControlMessage({ version: 3 }))
   await closed(garbage)
   const slow = joinConnection(server)
   slow.write(Uint8Array.of(0, 0, 0, 9, 1))

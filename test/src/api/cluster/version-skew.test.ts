@@ -29,29 +29,43 @@ function setVersions({ mesh }: ApiServer, ...versions: string[]): void {
 
 test('versions work together if at most one minor release separates them', () => {
   const pairs = [
-    ['0.4.0', '0.4.9', false],
-    ['0.3', '0.4.1-rc.1', false],
-    ['0.9.0', '0.10.0', false],
-    ['0.9.0', '1.0.2', false],
-    ['0.4.0', '', false],
-    ['0.3.9', '0.5.0', true],
-    ['0.9.0', '1.1.0', true],
-    ['0.9.0', '2.0.0', true],
+    ['1.4.0', '1.4.9', false],
+    ['1.0.0-rc.1', '1.0.0', false],
+    ['1.0.0-rc.1', '1.1', false],
+    ['1.9.0', '1.10.0', false],
+    ['1.9.0', '2.0.2', false],
+    ['1.4.0', '', false],
+    ['1.0.9', '1.2.0-rc.1', true],
+    ['1.9.0', '2.1.0', true],
+    ['1.9.0', '3.0.0', true],
+    ['0.9', '1.0.0-rc.1', true],
   ] as const
   for (const [left, right, expected] of pairs) {
     assert.deepEqual([isTooFarApart(left, right), isTooFarApart(right, left)], [expected, expected])
   }
 })
 
+test('a node and a snapshot of 0.9 are refused, with a pointer to the changelog', async () => {
+  await using server = await startApi()
+  setVersions(server, '1.0.0-rc.1', '1.0.0-rc.1', '1.0.0-rc.1')
+  const refusal = explainJoinSkew(server.mesh.view().catalog, 'worker', { MeshVersion: '0.9.0' })
+  assert.match(refusal ?? '', /runs meshd 0.9.0.*changelog/)
+
+  const file = Buffer.from('meshd-cluster-snapshot 1 checksum\n{}')
+  const { status, text } = await server.call('POST', '/mesh/snapshot?force=1', file)
+  assert.equal(status, 400)
+  assert.match(text, /0.9 or older.*changelog/s)
+})
+
 test('a joining node must fit every node, and a manager must not be behind all others', async () => {
   await using server = await startApi()
-  setVersions(server, '0.8.0', '0.8.1', '0.7.0')
+  setVersions(server, '1.8.0', '1.8.1', '1.7.0')
   const explain = (role: 'manager' | 'worker', MeshVersion: string) =>
     explainJoinSkew(server.mesh.view().catalog, role, { MeshVersion })
-  assert.deepEqual([explain('manager', '0.8.2'), explain('worker', '0.7.0')], [null, null])
-  assert.match(explain('worker', '0.6.0') ?? '', /runs meshd 0.6.0, but n[12] runs 0.8.*one minor/)
-  assert.match(explain('worker', '0.9.0') ?? '', /runs meshd 0.9.0, but n3 runs 0.7.0;/)
-  assert.match(explain('manager', '0.7.0') ?? '', /every manager a newer .* as a worker/)
+  assert.deepEqual([explain('manager', '1.8.2'), explain('worker', '1.7.0')], [null, null])
+  assert.match(explain('worker', '1.6.0') ?? '', /runs meshd 1.6.0, but n[12] runs 1.8.*one minor/)
+  assert.match(explain('worker', '1.9.0') ?? '', /runs meshd 1.9.0, but n3 runs 1.7.0;/)
+  assert.match(explain('manager', '1.7.0') ?? '', /every manager a newer .* as a worker/)
 })
 
 test('a node that is older than every manager is not promoted', async () => {
@@ -61,38 +75,38 @@ test('a node that is older than every manager is not promoted', async () => {
     const spec = { Role: 'manager', Availability: 'active' }
     return server.call('POST', `/nodes/n3/update?version=${Version.Index}`, spec)
   }
-  setVersions(server, '0.8.0', '0.8.0', '0.7.0')
+  setVersions(server, '1.8.0', '1.8.0', '1.7.0')
   const { status, text } = await promote()
   assert.equal(status, 409)
-  assert.match(text, /n3 can't be promoted.*runs meshd 0.7.*upgrade it first/s)
-  setVersions(server, '0.8.0', '0.7.0', '0.7.0')
+  assert.match(text, /n3 can't be promoted.*runs meshd 1.7.*upgrade it first/s)
+  setVersions(server, '1.8.0', '1.7.0', '1.7.0')
   assert.equal((await promote()).status, 200)
 })
 
 test('a snapshot is restored only when every manager has the version that took it', async () => {
   await using server = await startApi()
-  setVersions(server, '0.9.0', '0.8.0', '0.8.0')
+  setVersions(server, '1.9.0', '1.8.0', '1.8.0')
   const metadata = { clusterId: server.mesh.clusterId, takenAtMs: 0 }
-  const snapshot = takeSnapshot(server.mesh.view().catalog, metadata, '0.9.1')
+  const snapshot = takeSnapshot(server.mesh.view().catalog, metadata, '1.9.1')
   const file = Buffer.concat(await encodeSnapshot(snapshot))
   const { status, text } = await server.call('POST', '/mesh/snapshot', file)
   assert.equal(status, 409)
-  assert.match(text, /meshd 0.9.1 took it, but n2 runs 0.8.0/)
-  setVersions(server, '0.9.0', '0.9.0', '0.8.0')
+  assert.match(text, /meshd 1.9.1 took it, but n2 runs 1.8.0/)
+  setVersions(server, '1.9.0', '1.9.0', '1.8.0')
   assert.equal((await server.call('POST', '/mesh/snapshot', file)).status, 200)
 })
 
 test('a feature is refused while a node of the required role lacks its version', async () => {
   await using server = await startApi()
   const catalog = () => server.mesh.view().catalog
-  setVersions(server, '0.8.0', '0.8.1', '0.7.0')
+  setVersions(server, '1.8.0', '1.8.1', '1.7.0')
   assert.throws(
-    () => requireVersion(catalog(), 'a feature', { version: '0.8' }),
-    /a feature needs meshd 0.8 on every node/,
+    () => requireVersion(catalog(), 'a feature', { version: '1.8' }),
+    /a feature needs meshd 1.8 on every node/,
   )
-  const ofManagers = { version: '0.8', role: 'manager' } as const
+  const ofManagers = { version: '1.8', role: 'manager' } as const
   requireVersion(catalog(), 'a feature', ofManagers)
-  setVersions(server, '0.8.0', '0.7.0', '0.8.0')
+  setVersions(server, '1.8.0', '1.7.0', '1.8.0')
   assert.throws(() => requireVersion(catalog(), 'a feature', ofManagers), /on every manager/)
 })
 

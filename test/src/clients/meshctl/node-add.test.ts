@@ -34,7 +34,7 @@ const empty: NamedMachine = {
   info: null,
 }
 
-function running(name: string, Version = '0.7.0', LocalNodeState = 'active'): NamedMachine {
+function running(name: string, Version = '1.7.0', LocalNodeState = 'active'): NamedMachine {
   const Swarm = { NodeID: LocalNodeState === 'active' ? name : '', LocalNodeState }
   const info = { Swarm, Mesh: { Version } } as ApiInfo
   return { ...empty, name, hasDaemon: true, hasPackage: true, info }
@@ -45,7 +45,7 @@ const nodeOf = (ID: string, fields: object = {}): ApiNode =>
     ID,
     Spec: {},
     Status: { State: 'ready' },
-    Description: { Hostname: ID, MeshVersion: '0.7.0' },
+    Description: { Hostname: ID, MeshVersion: '1.7.0' },
     ...fields,
   }) as ApiNode
 
@@ -68,27 +68,34 @@ test('a cluster gets three managers as soon as it can, and never two or more tha
 })
 
 test('followers are upgraded before the leader, and workers last', () => {
-  const { upgrades, joins } = planNodes([empty, ...members], nodes, '0.8.0')
+  const { upgrades, joins } = planNodes([empty, ...members], nodes, '1.8.0')
   assert.deepEqual([upgrades, joins].map(namesOf), [['follower', 'leader', 'worker'], ['new']])
 })
 
 test('a repetition only joins a machine that has the version, also one without dpkg', () => {
-  const idle = { ...running('idle', '0.7.0', 'inactive'), architecture: null }
-  const plan = planNodes([...members, idle], nodes, '0.7.0')
+  const idle = { ...running('idle', '1.7.0', 'inactive'), architecture: null }
+  const plan = planNodes([...members, idle], nodes, '1.7.0')
   assert.deepEqual(plan, { installs: [], upgrades: [], joins: [idle] })
 })
 
 test('only a manager may get ahead of a manager, and only by one minor release', () => {
   for (const machine of [empty, running('worker')]) {
-    assert.throws(() => planNodes([machine], nodes, '0.8.0'), /leader runs meshd 0.7.0/)
-    assert.equal(planNodes([machine], nodes, '0.7.1').installs.length, 1)
+    assert.throws(() => planNodes([machine], nodes, '1.8.0'), /leader runs meshd 1.7.0/)
+    assert.equal(planNodes([machine], nodes, '1.7.1').installs.length, 1)
   }
-  assert.equal(planNodes([running('follower')], nodes, '0.8.0').upgrades.length, 1)
-  assert.throws(() => planNodes(members, nodes, '0.9.0'), /the package is 0.9.0/)
+  assert.equal(planNodes([running('follower')], nodes, '1.8.0').upgrades.length, 1)
+  assert.throws(() => planNodes(members, nodes, '1.9.0'), /the package is 1.9.0/)
+})
+
+test('neither a machine nor a cluster of 0.9 gets a package', () => {
+  const oldNode = nodeOf('old', { Description: { Hostname: 'old', MeshVersion: '0.9.0' } })
+  const refusal = /old runs meshd 0.9.0, which cannot be upgraded/
+  assert.throws(() => planNodes([running('old', '0.9.0', 'inactive')], [], '1.0.0-rc.1'), refusal)
+  assert.throws(() => planNodes([empty], [oldNode], '1.0.0-rc.1'), refusal)
 })
 
 test('no machine is downgraded', () => {
-  const ascending = ['0.8.0-rc.2', '0.8.0-rc.10', '0.8.0', '0.8.9', '0.8.10', '0.10.0']
+  const ascending = ['1.8.0-rc.2', '1.8.0-rc.10', '1.8.0', '1.8.9', '1.8.10', '1.10.0']
   for (const [index, newer] of ascending.entries()) {
     for (const older of ascending.slice(0, index)) {
       assert.equal(planNodes([running('a', older, 'inactive')], [], newer).installs.length, 1)
@@ -100,25 +107,25 @@ test('no machine is downgraded', () => {
 test('a machine of another cluster, or one that cannot take the package, is refused', () => {
   for (const [machine, message] of [
     [running('other'), /belongs to another cluster/],
-    [running('removed', '0.7.0', 'error'), /was removed/],
+    [running('removed', '1.7.0', 'error'), /was removed/],
     [{ ...running('worker'), hasPackage: false }, /from the tarball/],
     [{ ...empty, architecture: null }, /lacks dpkg/],
     [{ ...empty, freeBytes: 5e8 }, /free disk space/],
   ] as const) {
-    assert.throws(() => planNodes([machine], nodes, '0.7.1'), message)
+    assert.throws(() => planNodes([machine], nodes, '1.7.1'), message)
   }
-  assert.throws(() => requireUnlocked(running('leader', '0.7.0', 'locked')), /is locked/)
+  assert.throws(() => requireUnlocked(running('leader', '1.7.0', 'locked')), /is locked/)
 })
 
 test('an upgraded node is ready only with the new version and the new ingress', () => {
-  assert.equal(explainUnready(nodeOf('a'), '0.7.0'), null)
+  assert.equal(explainUnready(nodeOf('a'), '1.7.0'), null)
   for (const fields of [
-    { Description: { MeshVersion: '0.6.0' } },
+    { Description: { MeshVersion: '1.6.0' } },
     { Status: { State: 'down' } },
     { Status: { State: 'ready', Message: `a note; ${handoverText}` } },
     { ManagerStatus: { Reachability: 'unreachable' } },
   ]) {
-    assert.ok(explainUnready(nodeOf('a', fields), '0.7.0'), JSON.stringify(fields))
+    assert.ok(explainUnready(nodeOf('a', fields), '1.7.0'), JSON.stringify(fields))
   }
 })
 

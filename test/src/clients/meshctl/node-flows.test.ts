@@ -18,7 +18,7 @@ import { readContexts } from '#clients/meshctl/session/context-store.ts'
 import type { CliIo } from '#clients/meshctl/session/session.ts'
 import { FakeMachines } from '#test/support/fakes/fake-machines.ts'
 
-/** Creates a laptop without docker, whose user answers no. `members` form a cluster of 0.8. */
+/** Creates a laptop without docker, whose user answers no. `members` form a cluster of 1.8. */
 async function createLaptop(members = '') {
   const dir = mkdtempDisposableSync(join(tmpdir(), 'meshd-flows-'))
   const fake = new FakeMachines()
@@ -44,7 +44,7 @@ async function createLaptop(members = '') {
     io,
     env,
     printed,
-    add(names: string, flags = {}, version = '0.8.0') {
+    add(names: string, flags = {}, version = '1.8.0') {
       const file = join(dir.path, `meshd_${version}_amd64.deb`)
       writeFileSync(file, '')
       return addNodes(local(), names.split(''), { package: [file], ...flags }, fake)
@@ -72,7 +72,7 @@ const flows: [string, (laptop: Laptop) => Promise<void>, string, string][] = [
   ['a', (it) => it.add('bc'), 'install b, install c, grant b, grant c, join b, join c', 'abc'],
   [
     'abcd',
-    (it) => it.add('dabc', {}, '0.9.0'),
+    (it) => it.add('dabc', {}, '1.9.0'),
     'install b, install c, install a, install d',
     'abc',
   ],
@@ -108,7 +108,7 @@ test('node add and its undo finish after an interruption at any step', async () 
 
 test('a refused machine keeps its groups', async () => {
   using it = await createLaptop('a')
-  it.fake.machine('b').version = '0.8.1'
+  it.fake.machine('b').version = '1.8.1'
   await it.assertRefuses(it.add('cb'), /is newer[^]*Going back/)
 })
 
