@@ -90,12 +90,12 @@ const peerCount = z.object({
   pings: count,
   /** PING frames whose PONG did not arrive in time. */
   latePings: count,
-  /** The PONG frames, and the sum of their round trips. An ingress of 0.8 lacks these and the next fields. */
-  pongs: count.exactOptional(),
-  roundTripSumMs: count.exactOptional(),
+  /** The PONG frames, and the sum of their round trips. */
+  pongs: count,
+  roundTripSumMs: count,
   /** The size of the overlay packets, which have connections of their own. */
-  packetBytesIn: count.exactOptional(),
-  packetBytesOut: count.exactOptional(),
+  packetBytesIn: count,
+  packetBytesOut: count,
 })
 
 const networkCount = z.object({
@@ -127,8 +127,8 @@ const id = z.string().max(256)
 
 const downstreamCount = httpCount.extend({
   id,
-  /** Valid requests with a 5xx response, or one that the server broke off. 0.8 does not send it. */
-  errors: count.exactOptional(),
+  /** Valid requests with a 5xx response, or one that the server broke off. */
+  errors: count,
 })
 
 /**

@@ -1,7 +1,6 @@
 import type { Json } from '#mesh/base/json.ts'
 import type { CatalogReader, Change, NewObject, StoredObject } from '#mesh/catalog/types.ts'
 import { targetKind } from '#model/backup/target.ts'
-import { allowLabel } from '#model/labels/allow-label.ts'
 import { deleteChange, getBody, toJson, typedBody } from '#model/catalog-object.ts'
 import { withNewSpec, type SpecVersioned } from '#model/cluster/spec-version.ts'
 import type { Service } from '#model/docker.ts'
@@ -9,11 +8,9 @@ import { withNextExecution } from '#model/jobs/job.ts'
 import { scheduleOf } from '#model/labels/schedule-labels.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { isInternalKind, kindsWhere } from '#model/kinds.ts'
-import { guardLabelsIn } from '#model/labels/route-declarations.ts'
 import { serviceClaims, serviceView, servingOf } from '#model/service.ts'
 import { volumesNamed } from '#model/volumes/volume.ts'
 import type { ClusterSnapshot } from './snapshot-file.ts'
-import { requireVersion } from '../server/version-guards.ts'
 
 /** The kinds that a restore creates and deletes. It never adds or removes a node. */
 export const restoredKinds = kindsWhere(({ snapshot }) => snapshot === 'restored')
@@ -37,8 +34,6 @@ export interface RestorePlan {
 /**
  * Computes the changes that make the catalog match a snapshot. Changes that free names and ports
  * come first, so that no batch conflicts with an existing claim.
- *
- * @throws ApiError 409 if a manager would serve a restored site without its guard.
  */
 export function planRestore(
   catalog: CatalogReader,
@@ -46,8 +41,6 @@ export function planRestore(
   { clusterId, nowMs }: { readonly clusterId: string; readonly nowMs: number },
 ): RestorePlan {
   const saved = snapshot.objects.filter(isRestored).map((one) => withCurrentAddresses(one, catalog))
-  checkManagersKnowGuards(catalog, saved)
-  checkNodesKnowCallRules(catalog, saved)
   const isSameCluster = snapshot.clusterId === clusterId
   const removals = restoredKinds.flatMap((kind) => removalsOf(kind, catalog, saved))
   const additions = snapshot.objects.flatMap((object) =>
@@ -87,25 +80,6 @@ export function planRestore(
     removed: countVisible(removals),
     missingNodes: nodes.filter(({ id }) => catalog.get('node', id) === undefined).map(nameOfNode),
   }
-}
-
-/** An older worker needs no check, because its projection turns its edge off. */
-function checkManagersKnowGuards(catalog: CatalogReader, saved: readonly NewObject[]): void {
-  const [guard] = saved
-    .filter(({ kind }) => kind === 'service')
-    .map((object) => typedBody('service', object))
-    .flatMap(({ Spec, PreviousSpec }) => guardLabelsIn({ ...PreviousSpec?.Labels, ...Spec.Labels }))
-  if (guard === undefined) return
-  requireVersion(catalog, `restoring the label ${guard}`, { version: '0.9', role: 'manager' })
-}
-
-const hasCallRule = (object: NewObject): boolean =>
-  (object.kind === 'network' && typedBody('network', object).Isolation !== undefined) ||
-  (object.kind === 'service' && allowLabel in (typedBody('service', object).Spec.Labels ?? {}))
-
-function checkNodesKnowCallRules(catalog: CatalogReader, saved: readonly NewObject[]): void {
-  if (!saved.some(hasCallRule)) return
-  requireVersion(catalog, `restoring ${allowLabel} or an isolated network`, { version: '0.9' })
 }
 
 const countVisible = (changes: readonly Change[]): number =>

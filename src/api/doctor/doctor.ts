@@ -101,10 +101,10 @@ export const observationSchema: z.ZodType<NodeObservation> = z.object({
     conntrackUsage: z.number(),
   }),
   firewall: firewallSchema.optional(),
-  filteredPorts: filteredPortsSchema.nullable().optional(),
+  filteredPorts: filteredPortsSchema.nullable(),
   load: loadCountsSchema.optional(),
-  refusingTargets: z.array(text).max(256).exactOptional(),
-  gatewayErrors: ingressErrorsSchema.optional(),
+  refusingTargets: z.array(text).max(256),
+  gatewayErrors: ingressErrorsSchema,
   disks: z.array(
     z.object({
       use: z.enum(['meshd', 'engine']),
@@ -202,8 +202,7 @@ export const observationSchema: z.ZodType<NodeObservation> = z.object({
     .exactOptional(),
   routingFaults: z
     .array(z.object({ kind: z.enum(routingFaultKinds), network: text, gateway: text }))
-    .max(1024)
-    .exactOptional(),
+    .max(1024),
 })
 
 /**

@@ -4,15 +4,13 @@ import { sleep } from '#mesh/base/clock.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { containerNodesOf, providerOf } from '#model/cluster/edge-containers.ts'
 import { selectedNodes } from '#model/cluster/edge-nodes.ts'
-import { edgeSettingsOf, ignoresGuards } from '#model/cluster/edge.ts'
+import { edgeSettingsOf } from '#model/cluster/edge.ts'
 import { isNodeOlderThan } from '#model/cluster/node-versions.ts'
 import type { ListingProblem } from '#model/diagnosis/observations.ts'
 import type { ContainerProvider, EdgeContainerRecord } from '#model/edge/container-record.ts'
-import { routeLabel } from '#model/edge/mesh-route.ts'
 import { newSettingsOf } from '#model/edge/setting-rows.ts'
 import { parseConstraints } from '#model/edge/traefik/constraints.ts'
-import { guardLabelsIn } from '#model/labels/route-declarations.ts'
-import { nodeById, type NodeView } from '#model/node.ts'
+import { nodeById } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { isDown, observedHealth } from '#node/routing/node-health.ts'
 import { nodeNameOf } from '../cluster/node-role.ts'
@@ -113,7 +111,7 @@ export function listingProblemsOf(view: ClusterView): ListingProblem[] {
     ...ofChosen,
     ...ofOthers,
     ...oldNodeProblemsOf(catalog),
-    ...ignoredGuardsOf(view),
+
     ...uncheckedAddressesOf(view),
   ]
 }
@@ -130,7 +128,7 @@ function uncheckedAddressesOf({ catalog, observed }: ClusterView): ListingProble
     return {
       subject: `the containers on ${name}`,
       problem: `meshd cannot check that ${unchecked.name} keeps its address, so a request may reach another container while Docker restarts`,
-      hint: "run meshd 0.9 or later on that node, as root and in the engine's PID namespace",
+      hint: "run meshd on that node as root and in the engine's PID namespace",
     }
   })
 }
@@ -150,34 +148,4 @@ function oldNodeProblemsOf(catalog: CatalogReader): ListingProblem[] {
     const problem = `it does not serve the edge, because ${unknown.name} needs meshd ${unknown.since}`
     return { subject: `node ${name}`, problem, hint: 'upgrade that node' }
   })
-}
-
-/** Returns a problem for each node of 0.8 that has to do with a guard of `mesh.route`, or may have. */
-function ignoredGuardsOf({ catalog, observed }: ClusterView): ListingProblem[] {
-  const settings = edgeSettingsOf(catalog)
-  if (settings === null) return []
-  const isOld = ({ id }: NodeView): boolean => isNodeOlderThan(catalog, id, '0.9')
-  const labelsOn = ({ id }: NodeView) =>
-    [...(observed.listings?.get(id)?.records.values() ?? [])].map(({ labels = {} }) => labels)
-  const problems: ListingProblem[] = []
-  const report = ({ name }: NodeView, problem: string): void => {
-    problems.push({ subject: `node ${name}`, problem, hint: 'upgrade that node to meshd 0.9' })
-  }
-
-  const chosen = containerNodesOf(catalog)
-  for (const node of chosen.filter(isOld)) {
-    if (!labelsOn(node).some((labels) => routeLabel in labels)) continue
-    report(node, `if its containers have guards beside ${routeLabel}, they have no effect`)
-  }
-
-  for (const node of selectedNodes(catalog, settings).filter(isOld)) {
-    if (ignoresGuards(catalog, node.id)) {
-      const effect =
-        node.role === 'manager' ? 'serves their sites to anyone' : 'does not serve the edge'
-      report(node, `it does not know the guards of ${routeLabel}, so it ${effect}`)
-    } else if (chosen.flatMap(labelsOn).some((labels) => guardLabelsIn(labels).length > 0)) {
-      report(node, `it answers 503 for the containers whose ${routeLabel} has a guard`)
-    }
-  }
-  return problems
 }

@@ -219,7 +219,7 @@ function downstreamSpecs(where: string): MetricSpec<DownstreamCount>[] {
       name: 'errors_total',
       type: 'counter',
       help: 'Valid HTTP requests with a 5xx response, or with one that the server broke off.',
-      samples: ({ errors = 0 }, labels) => [{ labels, value: errors }],
+      samples: ({ errors }, labels) => [{ labels, value: errors }],
     },
   ]
 }

@@ -26,7 +26,6 @@ import { badRequest, conflict } from '../server/api-error.ts'
 import { decodeBody } from '../server/decode.ts'
 import { createOrUpdate, type Stored } from '../server/lookup.ts'
 import { sendJson } from '../server/request-context.ts'
-import { requireVersion } from '../server/version-guards.ts'
 import { collectCalls } from './calls.ts'
 import { resolveNetwork } from './networks.ts'
 
@@ -119,7 +118,6 @@ function checkIsolation(
       'name the callers, or set mesh.allow=* on the services that all may call',
     )
   }
-  requireVersion(catalog, 'isolating a network', { version: '0.9' })
 
   const guarded = servicesOf(catalog)
     .filter((service) => networksOfVersions(service).some(({ Target }) => Target === id))

@@ -35,7 +35,6 @@ import { findLabelConflict } from '#model/traffic/conflicts.ts'
 import { validateConstraint } from '#model/cluster/constraint.ts'
 import { declaresRoutes } from '#model/cluster/edge.ts'
 import { guardLabelsIn, redirectsOf } from '#model/labels/route-declarations.ts'
-import { routeOptionsIn } from '#model/labels/route-options.ts'
 import { ApiError, badRequest, conflict, notImplemented, tooLarge } from '../server/api-error.ts'
 import type { ApiDeps } from '../server/deps.ts'
 import type { Stored } from '../server/lookup.ts'
@@ -47,7 +46,6 @@ import {
   rpcError,
   type SwarmError,
 } from '../server/swarm-errors.ts'
-import { requireVersion } from '../server/version-guards.ts'
 import { continueUpdate } from './continue-update.ts'
 import { checkHttpLabel } from './check-http-label.ts'
 import type { SubmittedSpec } from './service-schema.ts'
@@ -140,7 +138,6 @@ export function draftRollback(old: Stored<Service>, context: DraftContext): Serv
   if (rolledBack.kind === 'refused') {
     throw conflict(`service ${name} cannot be rolled back`, rolledBack.problem)
   }
-  checkNodesKnowOptions(rolledBack.body.Spec, old.body, context.view)
   checkAllowLabel(rolledBack.body.Spec, old, context.view)
   return { claims: rolledBack.claims, body: toJson(rolledBack.body) }
 }
@@ -161,7 +158,6 @@ function draft(
   checkPortRanges(ports)
   checkLabels(spec, ports)
   checkRouteOptions(spec)
-  checkNodesKnowOptions(spec, current, context.view)
   checkAllowLabel(spec, old, context.view)
 
   const endpoint: EndpointSpec = { Mode: 'vip', ...spec.EndpointSpec }
@@ -264,16 +260,6 @@ function checkRouteOptions({ Labels: labels = {}, TaskTemplate }: ServiceSpec): 
   )
 }
 
-/** Refuses a new option of `mesh.route` while a node would ignore it. */
-function checkNodesKnowOptions(
-  spec: ServiceSpec,
-  current: Service | null,
-  view: ClusterView,
-): void {
-  const added = routeOptionsIn(spec.Labels).find((it) => current?.Spec.Labels?.[it] === undefined)
-  if (added !== undefined) requireVersion(view.catalog, `the label ${added}`, { version: '0.9' })
-}
-
 /** Refuses a new `mesh.allow` that would not be enforced. */
 function checkAllowLabel(
   { Labels, TaskTemplate }: ServiceSpec,
@@ -290,7 +276,6 @@ function checkAllowLabel(
   }
   if (value === undefined || value === old?.body.Spec.Labels?.[allowLabel]) return
 
-  requireVersion(view.catalog, `the label ${allowLabel}`, { version: '0.9' })
   const why = old && value !== '*' && findUnenforced(view, { id: old.id, name: old.body.Spec.Name })
   if (why) throw conflict(`a node cannot enforce ${allowLabel}`, why, 'repair or drain that node')
 }

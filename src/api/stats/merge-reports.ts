@@ -46,7 +46,7 @@ export function mergeStats(
   const kinds = trafficKinds(table, view)
   const serviceLoads = sumById(all.flatMap(({ Services }) => Services))
   const taskLoads = sumById(all.flatMap(({ Tasks }) => Tasks))
-  const recentLoads = sumById(all.flatMap(({ RecentTasks = [] }) => RecentTasks))
+  const recentLoads = sumById(all.flatMap(({ RecentTasks }) => RecentTasks))
   const trends = all.flatMap(({ Trends }) => Trends)
   const requestTrends = sumById(trends.map(([id, { Requests }]) => [id, Requests]))
   const byteTrends = sumById(trends.map(([id, { Bytes }]) => [id, Bytes]))

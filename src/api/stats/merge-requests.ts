@@ -30,7 +30,7 @@ import type { StatsReport } from './node-report.ts'
 
 /** Merges the totals of the cluster. */
 export function mergeTotals(reports: readonly StatsReport[]): TotalStats {
-  const totals = groupById(reports.flatMap((report) => report.Totals ?? totalsOfServices(report)))
+  const totals = groupById(reports.flatMap(({ Totals }) => Totals))
   const clients = totals.get('clients') ?? []
   const load = currentOf(clients)
   return {
@@ -40,19 +40,12 @@ export function mergeTotals(reports: readonly StatsReport[]): TotalStats {
   }
 }
 
-/** Estimates the rates of a node of 0.8, which reports only what it has forwarded. */
-function totalsOfServices({ Services, Trends }: StatsReport): (readonly [string, LoadSummary])[] {
-  const Current = sumLoads(Services.map(([, load]) => load))
-  const Requests = sumLoads(Trends.map(([, trend]) => trend.Requests))
-  return [['clients', { Current, Recent: [], Requests, Outcomes: sumOutcomes([]) }]]
-}
-
 /** Merges the routers' figures. It drops the names that the edge lacks, because a worker can send any. */
 export function mergeRoutes(
   reports: readonly StatsReport[],
   edge: CompiledEdge | null,
 ): RouteStats[] {
-  const routes = groupById(reports.flatMap(({ Routes = [] }) => Routes))
+  const routes = groupById(reports.flatMap(({ Routes }) => Routes))
   return [...httpRoutersOf(edge).map(({ name }) => name), unroutedId].flatMap((Name) => {
     const summaries = routes.get(Name)
     return summaries === undefined ? [] : { Name, ...requestStatsOf(summaries) }
@@ -64,7 +57,7 @@ export function mergePorts(
   reports: readonly StatsReport[],
   isService: (id: string) => boolean,
 ): PortStats[] {
-  return [...groupById(reports.flatMap(({ Ports = [] }) => Ports))].flatMap(([id, summaries]) => {
+  return [...groupById(reports.flatMap(({ Ports }) => Ports))].flatMap(([id, summaries]) => {
     const key = parseListenerKey(id)
     if (key === null || (key.serviceId !== '' && !isService(key.serviceId))) return []
     const http = requestStatsOf(summaries)
@@ -90,7 +83,7 @@ export function judgeServices(
   const note = (id: string, verdict: ServiceVerdict): void =>
     void verdicts.set(id, { ...verdicts.get(id), ...verdict })
 
-  for (const [id, trends] of groupById(reports.flatMap(({ Outcomes = [] }) => Outcomes))) {
+  for (const [id, trends] of groupById(reports.flatMap(({ Outcomes }) => Outcomes))) {
     const Serving = servingStateOf(sumOutcomes(trends))
     if (Serving !== null) note(id, { Serving })
   }

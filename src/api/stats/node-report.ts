@@ -1,7 +1,7 @@
 // One node's part of the statistics, as it sends it to a manager. All field names are wire names. A report
 // has rates and ages but no timestamp, so the clocks of the nodes need not agree.
 import * as z from 'zod'
-import { loadField, type Load } from '#model/stats/load.ts'
+import { loadField, rounded, type Load } from '#model/stats/load.ts'
 import { trendSteps } from '#node/usage/load-windows.ts'
 import type { TrafficRecorder } from '#node/usage/traffic-recorder.ts'
 import type { NodeUsage } from '#node/usage/usage-sampler.ts'
@@ -21,19 +21,19 @@ export const statsReportSchema = z.object({
   /** A `Load` per second for each service and task that has traffic now. */
   Services: byId(amounts),
   Tasks: byId(amounts),
-  /** `TrafficRecorder.recentTasks`. A node of 0.8 sends none. */
-  RecentTasks: byId(amounts).exactOptional(),
+  /** `TrafficRecorder.recentTasks`. */
+  RecentTasks: byId(amounts),
   Trends: byId(z.object({ Requests: amounts, Bytes: amounts })),
   /** Whether requests of some services or tasks are absent, because there are too many of them. */
   Overflow: z.object({ Services: z.boolean(), Tasks: z.boolean() }),
-  /** The four lists of `TrafficRecorder.summaries`. A node of 0.8 sends none. */
-  Totals: summaries.exactOptional(),
-  Routes: summaries.exactOptional(),
-  Ports: summaries.exactOptional(),
-  Outcomes: byId(outcomes).exactOptional(),
+  /** The four lists of `TrafficRecorder.summaries`. */
+  Totals: summaries,
+  Routes: summaries,
+  Ports: summaries,
+  Outcomes: byId(outcomes),
   TaskUsage: byId(usage),
-  /** `TaskStats.OverlayConnections`, by task id. A node of 0.8 sends none. */
-  OverlayConnections: byId(amount).exactOptional(),
+  /** `TaskStats.OverlayConnections`, by task id. */
+  OverlayConnections: byId(amount),
   Machine: z
     .object({ Usage: usage, Capacity: z.object({ Cpus: amount, MemoryBytes: amount }) })
     .nullable(),
@@ -46,12 +46,15 @@ export type StatsReport = z.infer<typeof statsReportSchema>
 export const historyReportSchema = z.array(amounts).max(1024).readonly()
 
 /** Builds this node's report. */
-export function toStatsReport(traffic: TrafficRecorder, usage: NodeUsage): StatsReport {
+export function toStatsReport(
+  traffic: TrafficRecorder,
+  usage: NodeUsage,
+  OverlayConnections: StatsReport['OverlayConnections'],
+): StatsReport {
   const { services, tasks } = traffic.current()
   const { overflow } = traffic
-  const encode = traffic.loadEncoder()
   const entriesOf = (loads: ReadonlyMap<string, Load>) =>
-    [...loads].map(([id, load]) => [id, encode(load)] as const)
+    [...loads].map(([id, load]) => [id, load.map(rounded)] as const)
   return {
     Services: entriesOf(services),
     Tasks: entriesOf(tasks),
@@ -60,6 +63,7 @@ export function toStatsReport(traffic: TrafficRecorder, usage: NodeUsage): Stats
     Overflow: { Services: overflow.services, Tasks: overflow.tasks },
     ...traffic.summaries(),
     TaskUsage: [...usage.tasks],
+    OverlayConnections,
     Machine: usage.machine,
   }
 }

@@ -1,6 +1,4 @@
 // Handlers for `/mesh/stats`, the data behind `meshctl top` and the dashboard. None needs a leader.
-import { isNodeOlderThan } from '#model/cluster/node-versions.ts'
-import { nodesOf } from '#model/node.ts'
 import { historySteps } from '#node/usage/load-windows.ts'
 import { routeKey } from '#wire/ingress-series.ts'
 import { findService, findServiceOrSuggest } from '../server/lookup.ts'
@@ -59,14 +57,7 @@ export const getRouteHistory: ApiHandler<'GET /mesh/stats/route'> = async (conte
   const local = () => context.deps.traffic.routeHistory(name)
   const history = await context.fanOut.queryShared(
     { path, schema: historyReportSchema, local },
-    ({ reports, missing }) => {
-      // A node of 0.8 takes `route` for the id of a service, and reports no traffic.
-      const { catalog } = context.localView()
-      const older = nodesOf(catalog)
-        .filter(({ id }) => reports.has(id) && isNodeOlderThan(catalog, id, '0.9'))
-        .map((node) => ({ NodeID: node.id, Name: node.name, Error: 'needs meshd 0.9 for this' }))
-      return mergeRouteHistory({ reports, missing: [...missing, ...older] }, name)
-    },
+    (reports) => mergeRouteHistory(reports, name),
   )
   sendJson(request, 200, history)
 }
@@ -87,9 +78,9 @@ export const reportRouteHistory: ApiHandler<'GET /mesh/stats/self/route'> = ({ d
 }
 
 async function localReport({ deps }: ApiContext): Promise<StatsReport> {
-  const [usage, OverlayConnections] = await Promise.all([
+  const [usage, connections] = await Promise.all([
     deps.sampler.read(),
     deps.reporter.overlayConnections(),
   ])
-  return { ...toStatsReport(deps.traffic, usage), OverlayConnections }
+  return toStatsReport(deps.traffic, usage, connections)
 }

@@ -3,7 +3,6 @@ import { randomUUID } from 'node:crypto'
 import { sleep } from '#mesh/base/clock.ts'
 import { parseJsonObject } from '#mesh/base/json.ts'
 import { asData } from '#mesh/base/mesh-error.ts'
-import { isNodeOlderThan } from '#model/cluster/node-versions.ts'
 import { nodeById, nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { TapBatch } from '#model/responses/tap.ts'
@@ -101,9 +100,7 @@ async function readBatch(
 function missingNodes({ catalog }: ClusterView, polled: NodeReports<TapReport>): MissingNode[] {
   const silent = polled.missing.map((node) => ({
     ...node,
-    Error: isNodeOlderThan(catalog, node.NodeID, '0.9')
-      ? 'runs a release before 0.9, which has no tap'
-      : asData(escapeTapText(node.Error)),
+    Error: asData(escapeTapText(node.Error)),
   }))
   const incomplete = [...polled.reports].flatMap(([NodeID, { gap }]) => {
     const Name = nodeById(catalog, NodeID)?.name ?? NodeID

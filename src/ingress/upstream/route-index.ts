@@ -247,7 +247,7 @@ export class RouteIndex {
 
   /**
    * Takes the containers that fail their health check out of their upstreams. If all of an upstream fail,
-   * all stay, as in Envoy's panic mode: 0.8 has served them without a check.
+   * all stay, as in Envoy's panic mode.
    */
   excludeFailingContainers(failures: ReadonlyMap<string, string>): void {
     for (const { key, healthCheck, endpoints } of this.#table?.edgeUpstreams ?? []) {

@@ -3,7 +3,6 @@ import { quote } from '#mesh/base/mesh-error.ts'
 import { recordOfContainer, servedEdgeOf } from '#model/cluster/edge-containers.ts'
 import { selectedNodes } from '#model/cluster/edge-nodes.ts'
 import { storedEdgeSettings } from '#model/cluster/edge.ts'
-import { isNodeOlderThan } from '#model/cluster/node-versions.ts'
 import {
   observedNodes,
   type Examination,
@@ -145,14 +144,11 @@ function checkFallbackPorts({ view: { catalog, observed } }: Examination): Findi
   const { Servers = [], Ports = {} } = storedEdgeSettings(catalog).Fallback ?? {}
   return Servers.flatMap(({ Node, Address }) => {
     const node = nodeById(catalog, Node)
-    const hasRules =
-      node &&
-      !isNodeOlderThan(catalog, node.id, '0.9') &&
-      !observed.nodes.get(node.id)?.networkError
+    const hasRules = node && !observed.nodes.get(node.id)?.networkError
     if (hasRules) return []
     const what = `ports ${Object.values(Ports).join(', ')} of the Swarm's Traefik on ${node?.name ?? Address} may be open to outsiders`
-    const why = 'only a node with meshd 0.9 and working nftables closes them'
-    return { ...finding(what, 'upgrade or repair that node, or close them in your firewall'), why }
+    const why = 'only a node with working nftables closes them'
+    return { ...finding(what, 'repair that node, or close them in your firewall'), why }
   })
 }
 
@@ -171,9 +167,9 @@ function selectionFindings({ selection }: RouteExamination): Finding[] {
 /** Reports targets that look usable but fail, such as a task that has closed its port again, or speaks TLS. */
 function checkResponses(examination: Examination): Finding[] {
   const explained = new Set(examination.routes?.unserved?.map(({ service }) => service))
-  const refusing = observedNodes(examination).flatMap((it) => it.observation.refusingTargets ?? [])
+  const refusing = observedNodes(examination).flatMap((it) => it.observation.refusingTargets)
   return checkEachNode(examination, function* ({ observation }): Generator<Finding> {
-    const { refusingTargets = [], gatewayErrors = [], ports } = observation
+    const { refusingTargets, gatewayErrors, ports } = observation
     for (const target of refusingTargets) {
       const [name = '', port] = target.split(':')
       const what = `${asArgument(name, 'a target')} runs, but refuses connections to port ${Number(port)} of its route`

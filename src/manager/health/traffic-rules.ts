@@ -45,7 +45,7 @@ export const publishedPortsCheck: DoctorCheck = {
     const unread = nodesWhere(
       examination,
       ({ filteredPorts }) =>
-        filteredPorts === null || filteredPorts?.some(({ state }) => state === 'unknown'),
+        filteredPorts === null || filteredPorts.some(({ state }) => state === 'unknown'),
     )
     return [
       ...gapOf('the firewall of', unread, 'its rules could not be read or understood'),
@@ -246,7 +246,7 @@ const probedNetworks = (examination: Examination): Set<string> =>
 function shouldCarryOverlays({ diskFault, observation }: ObservedNode): boolean {
   // A node with a disk fault may lack the addresses of new tasks.
   if (diskFault !== undefined) return false
-  if (observation.routingFaults?.some(({ kind }) => kind === 'misrouted')) return false
+  if (observation.routingFaults.some(({ kind }) => kind === 'misrouted')) return false
   const hasIngress = observation.ports !== null
   return hasIngress && !hasBrokenEngine(observation) && observation.kernel.overlayError === null
 }
@@ -289,7 +289,7 @@ function checkNetworks(examination: Examination, reachability: Reachability): Fi
     })),
   )
   for (const { name, observation } of observed) {
-    for (const fault of observation.routingFaults ?? []) problems.push(routingProblem(name, fault))
+    for (const fault of observation.routingFaults) problems.push(routingProblem(name, fault))
   }
 
   const paths = brokenPaths(failed, hasWorkingPath).map((finding) => {

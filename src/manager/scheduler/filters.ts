@@ -306,7 +306,7 @@ function checkGuards(
   if (reason === null || !guarded?.needsEnforcement(serviceId, spec.overlayIds)) return null
   return {
     reason: `cannot enforce mesh.allow or network isolate (${reason})`,
-    hint: 'upgrade or repair that node, or let the service run on another node',
+    hint: 'repair that node, or let the service run on another node',
   }
 }
 

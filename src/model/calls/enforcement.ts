@@ -1,8 +1,6 @@
 // Which nodes can enforce the rules on calls, and which services need such a node.
-import { isOlderRelease } from '#mesh/base/version-skew.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { getBody } from '../catalog-object.ts'
-import { meshVersionOf } from '../cluster/node-versions.ts'
 import { allowLabel } from '../labels/allow-label.ts'
 import { showHostError } from '../node-errors.ts'
 import { nodeById, type NodeView } from '../node.ts'
@@ -15,7 +13,6 @@ import { callerIdentityOf, callGuardOf } from './call-guard.ts'
 /** Returns why a node cannot enforce guards, or null if no reason is known. */
 export function whyCannotEnforce(node: NodeView, record: NodeRecord | undefined): string | null {
   if (node.runtime === 'process') return 'runtime process has no networks'
-  if (isOlderRelease(meshVersionOf(node.body), '0.9')) return 'meshd is older than 0.9'
   return record?.guardError === undefined ? null : showHostError(record.guardError)
 }
 

@@ -1,6 +1,5 @@
 // Reads the record of a stand-alone container as the edge reads a service.
 import type { NodeId } from '#mesh/base/ids.ts'
-import { withoutClosingRouter } from '../labels/guards-for-08.ts'
 import { besideGuards, declareSites } from '../labels/route-declarations.ts'
 import { readLabel } from '../labels/service-labels.ts'
 import type { ContainerObstacle, EdgeContainerRecord } from '../edge/container-record.ts'
@@ -45,8 +44,7 @@ export type ContainerInput = Omit<
  * containers of one node are one stack, until `rankContainers` tells their owners apart.
  */
 export function containerServiceOf(input: ContainerInput): EdgeService {
-  const { shortId, node, nodeName, name, compose, ports, obstacle } = input
-  const labels = withoutClosingRouter(input.labels ?? {})
+  const { shortId, node, nodeName, name, compose, ports, obstacle, labels = {} } = input
   const defaultName = compose === undefined ? name : `${compose.service}_${compose.project}`
   const service = input.isOneOff ? undefined : compose?.service
   const aliases = [...(service === undefined ? [] : [service]), ...(input.aliases ?? [])]

@@ -28,7 +28,7 @@ import { upstreamKey } from '../edge/upstreams.ts'
 import { getBody, memoize, newObject, typedBody } from '../catalog-object.ts'
 import type { RoutePort, ServiceRouting } from '../docker.ts'
 import { jsonEqual } from '../json-equal.ts'
-import { besideGuards, declareSites, guardLabelsIn } from '../labels/route-declarations.ts'
+import { besideGuards, declareSites } from '../labels/route-declarations.ts'
 import { readLabel, serviceLabels } from '../labels/service-labels.ts'
 import {
   namespaceLabel,
@@ -39,7 +39,6 @@ import {
   servingOf,
   type ServiceView,
 } from '../service.ts'
-import { isNodeOlderThan } from './node-versions.ts'
 
 /** The id of the only `edge` object. */
 export const edgeId = 'default'
@@ -90,16 +89,6 @@ const meshEdgeLabels = new Set([
 /** Whether the edge reads a service label. Workers that serve it get these labels. */
 export const isEdgeLabel = (label: string): boolean =>
   meshEdgeLabels.has(label) || isBelowRouteLabel(label) || isTraefikLabel(label)
-
-const servicesByGuard: CatalogIndex = {
-  kind: 'service',
-  keyOf: (service) =>
-    guardLabelsIn(servingOf(serviceView(service)).labels).length > 0 ? 'guarded' : 'open',
-}
-
-/** Whether a node is too old to know a guard that the `mesh.route` of some service has. */
-export const ignoresGuards = (catalog: CatalogReader, node: string): boolean =>
-  isNodeOlderThan(catalog, node, '0.9') && catalog.lookup(servicesByGuard, 'guarded').length > 0
 
 /** Whether the labels of a container ask for a route, as they would on a service. */
 export function declaresRoutes(labels: Readonly<Record<string, string>>): boolean {

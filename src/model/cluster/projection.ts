@@ -8,7 +8,7 @@ import { newSettingsOf } from '../edge/setting-rows.ts'
 import { labelsNamedBy } from '../edge/traefik/default-rule.ts'
 import { isNetworkLabel } from './edge-network.ts'
 import { servesEdge } from './edge-nodes.ts'
-import { edgeSettingsOf, ignoresGuards, isEdgeLabel, storedEdgeSettings } from './edge.ts'
+import { edgeSettingsOf, isEdgeLabel, storedEdgeSettings } from './edge.ts'
 import { constrainedAddressesOf, isSelectedFor } from './floating-address.ts'
 import { isNodeOlderThan } from './node-versions.ts'
 import { siteOf } from './sites.ts'
@@ -67,12 +67,10 @@ function extraLabelsOf(catalog: CatalogReader): string[] {
 }
 
 /**
- * Whether the edge has a setting or a guard label that a worker's release does not know. Such a worker
- * serves no edge, because it would ignore a guard.
+ * Whether the edge has a setting that a worker's release does not know. Such a worker
+ * serves no edge, because the setting may be a guard.
  */
 function isTooOldForEdge(catalog: CatalogReader, worker: NodeId): boolean {
-  if (ignoresGuards(catalog, worker)) return true
-
   const newSettings = newSettingsOf(storedEdgeSettings(catalog))
   return newSettings.some(({ since }) => isNodeOlderThan(catalog, worker, since))
 }

@@ -240,8 +240,8 @@ export interface NodeObservation {
     readonly conntrackUsage: number
   }
   readonly firewall?: FirewallObservation | undefined
-  /** What its firewall does with the ports of the ingress. Null after a timeout, and absent before 0.9. */
-  readonly filteredPorts?: readonly FilteredPort[] | null | undefined
+  /** What its firewall does with the ports of the ingress. Null after a timeout. */
+  readonly filteredPorts: readonly FilteredPort[] | null
   readonly disks: readonly DiskObservation[]
   readonly standalone?: StandaloneObservation | undefined
   /** Why its last cleanup of unused images failed. */
@@ -287,10 +287,10 @@ export interface NodeObservation {
   readonly mtu?: MtuObservation
   readonly load?: LoadObservation | undefined
   /** The targets of routes, as `web:80`, that refuse connections on this node. */
-  readonly refusingTargets?: readonly string[]
+  readonly refusingTargets: readonly string[]
   /** The edge's own 500, 502 and 504 responses of the last minute. */
-  readonly gatewayErrors?: readonly IngressError[] | undefined
-  readonly routingFaults?: readonly RoutingFault[]
+  readonly gatewayErrors: readonly IngressError[]
+  readonly routingFaults: readonly RoutingFault[]
 }
 
 /** The part of an observation that needs no cluster. */

@@ -3,7 +3,7 @@ import { parseIpRange } from '#mesh/base/ip-address.ts'
 import { isHostName, routeLabel } from '../edge/mesh-route.ts'
 import { passwordHashPattern } from '../edge/middleware.ts'
 import { parseList, readerOf } from './label-row.ts'
-import type { LabelReader, LabelRows, LabelValues } from './label-row.ts'
+import type { LabelReader, LabelRows } from './label-row.ts'
 
 export const passwordLabel = 'mesh.route.password'
 export const allowLabel = 'mesh.route.allow'
@@ -65,9 +65,5 @@ export const routeOptionLabels: LabelRows<RouteOptionValues> = {
 /** Reads one of `routeOptionLabels`. Returns null if it is absent or malformed. */
 export const readRouteOption: LabelReader<RouteOptionValues> = readerOf(routeOptionLabels)
 
-/** Whether a label is one of `routeOptionLabels`. A node of 0.8 ignores them. */
+/** Whether a label is one of `routeOptionLabels`. */
 export const isRouteOption = (label: string): boolean => Object.hasOwn(routeOptionLabels, label)
-
-/** Lists the options of `mesh.route` among the labels. */
-export const routeOptionsIn = (labels: LabelValues = {}): string[] =>
-  Object.keys(labels).filter(isRouteOption)

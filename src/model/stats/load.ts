@@ -127,6 +127,6 @@ function meanPositionOf(load: Load, bounds: readonly number[]): number | null {
 
   const leastMs = buckets.reduce((sum, count, at) => sum + count * (bounds[at - 1] ?? 0), 0)
   const mostMs = buckets.reduce((sum, count, at) => sum + count * (bounds[at] ?? 0), 0)
-  // A node of 0.8 adds to the buckets, but not to the sum.
+  // The figures are rounded, and a worker can report any sum.
   return sumMs < leastMs ? null : Math.min(1, (sumMs - leastMs) / (mostMs - leastMs))
 }

@@ -180,7 +180,7 @@ export interface ClusterStats {
   /** The running tasks of those services. Empty without `?tasks=1` or `?service=`. */
   readonly Tasks: readonly TaskStats[]
   readonly Nodes: readonly NodeStats[]
-  /** This field and the next three are absent with `?service=`, and from a manager of 0.8. */
+  /** This field and the next three are absent with `?service=`. */
   readonly Totals?: TotalStats
   /** The routers with requests in the last 5 minutes. Each node counts up to 512 one by one. */
   readonly Routes?: readonly RouteStats[]

@@ -54,9 +54,7 @@ interface NodeStreamsDeps {
 
 const pathPrefix = '/mesh/streams/'
 const protocol = 'meshd-stream'
-const switchingProtocols = `HTTP/1.1 101 Switching Protocols\r\nconnection: Upgrade\r\nupgrade: ${protocol}\r\n`
-/** Announces `FramedSocket`. Both sides send it, because version 0.8 uses no framing without it. */
-const framingHeader = 'meshd-framing'
+const switchingProtocols = `HTTP/1.1 101 Switching Protocols\r\nconnection: Upgrade\r\nupgrade: ${protocol}\r\n\r\n`
 /** The heartbeat of a request whose handler is still at work. */
 const processing = 'HTTP/1.1 102 Processing\r\n\r\n'
 /**
@@ -125,7 +123,7 @@ export class NodeStreams implements Disposable {
     signal: AbortSignal,
   ): Promise<Duplex> {
     const path = `${pathPrefix}${service}?${new URLSearchParams(params).toString()}` as const
-    const headers = { connection: 'Upgrade', upgrade: protocol, [framingHeader]: '1' }
+    const headers = { connection: 'Upgrade', upgrade: protocol }
 
     return new Promise((resolve, reject) => {
       const request = this.#deps.request(node, path, { method: 'POST', headers, signal })
@@ -182,7 +180,7 @@ export class NodeStreams implements Disposable {
       waiting.defer(this.#deps.clock.every(heartbeatMs, beat))
       const receive = await handler({ peer, params, signal: closed.signal })
 
-      socket.write(`${switchingProtocols}${framingHeader}: 1\r\n\r\n`)
+      socket.write(switchingProtocols)
       if (socket.destroyed) return receive(socket)
       receive(this.#frame(peer, socket))
     } catch (error) {

@@ -41,11 +41,6 @@ export const descriptionSchema = z.object({
   bytes: z.number(),
   idRange: z.string(),
   labels: z.record(z.string(), z.string()),
-  /**
-   * Whether the sender can continue an interrupted copy, which is always true. It is still sent,
-   * because a receiver of 0.8 starts anew without it.
-   */
-  canResume: z.boolean().optional(),
 })
 
 /** The files to patch, and the passes to run. The response to `stop` comes once nothing writes to the volume. */

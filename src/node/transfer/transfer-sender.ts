@@ -126,7 +126,6 @@ export class TransferSender implements Disposable {
         bytes: await diskUsage(`${folder}/`, signal),
         idRange,
         labels: {},
-        canResume: true,
       })
     }
     if (step !== 'pre-copy') throw copyFault('no such step')
@@ -213,7 +212,7 @@ export class TransferSender implements Disposable {
     const hidden = await engine.findHiddenFiles(volume.name, session.folder)
     if (hidden !== null) throw copyFault(hidden.what, hidden.hint)
     const bytes = await diskUsage(`${session.folder}/`, signal)
-    return { bytes, idRange: idRangeOf(dataRoot), labels: found?.labels ?? {}, canResume: true }
+    return { bytes, idRange: idRangeOf(dataRoot), labels: found?.labels ?? {} }
   }
 
   /**

@@ -34,9 +34,8 @@ export const hostTotals: Totals<HttpCount> = {
 
 /** Reads the requests of a route or a port. */
 export const downstreamTotals: Totals<DownstreamCount> = {
-  activity: ({ requests, errors = 0, statusClasses }) =>
-    statusClasses.reduce(add, requests + errors),
-  load: (count) => requestLoadOf(count, count.errors ?? count.statusClasses[5] ?? 0),
+  activity: ({ requests, errors, statusClasses }) => statusClasses.reduce(add, requests + errors),
+  load: (count) => requestLoadOf(count, count.errors),
 }
 
 /** Reads the connections and bytes of a task or a port. */

@@ -15,8 +15,8 @@ interface PeerTotals {
   readonly peers: ReadonlyMap<string, PeerCount>
 }
 
-const sentOf = ({ bytesOut, packetBytesOut = 0 }: PeerCount): number => bytesOut + packetBytesOut
-const receivedOf = ({ bytesIn, packetBytesIn = 0 }: PeerCount): number => bytesIn + packetBytesIn
+const sentOf = ({ bytesOut, packetBytesOut }: PeerCount): number => bytesOut + packetBytesOut
+const receivedOf = ({ bytesIn, packetBytesIn }: PeerCount): number => bytesIn + packetBytesIn
 
 /** Turns the totals of this node's ingress processes into the round trip and the traffic to each peer. */
 export class LinkRecorder {
@@ -38,7 +38,7 @@ export class LinkRecorder {
     const report = { atMs: this.#clock.monotonicMs(), peers }
     this.#reports.set(source, [...earlier, report].slice(-maxReports))
 
-    for (const { id, pongs = 0, roundTripSumMs = 0 } of counts.peers) {
+    for (const { id, pongs, roundTripSumMs } of counts.peers) {
       const before = earlier.at(-1)?.peers.get(id)
       const answered = pongs - (before?.pongs ?? 0)
       const sumMs = roundTripSumMs - (before?.roundTripSumMs ?? 0)

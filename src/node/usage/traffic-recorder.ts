@@ -1,6 +1,5 @@
 import type { Clock } from '#mesh/base/clock.ts'
 import { servedEdgeOf } from '#model/cluster/edge-containers.ts'
-import { nodesOlderThan } from '#model/cluster/node-versions.ts'
 import { maxFailingBackends, type ClusterView } from '#model/observed.ts'
 import { LoadHistory } from '#model/stats/load-history.ts'
 import { addLoad, loadField, loadWidth, rounded, sumLoads, type Load } from '#model/stats/load.ts'
@@ -270,20 +269,12 @@ export class TrafficRecorder {
 
   /** Returns the load per second of a service in each of the last `steps` steps, oldest first. */
   history(serviceId: string, steps: number): Load[] {
-    return this.#services.steps(serviceId, steps, this.#settle()).map(this.loadEncoder())
+    return this.#services.steps(serviceId, steps, this.#settle()).map((load) => load.map(rounded))
   }
 
   /** Returns the load per second of a router in each step of its history, oldest first. */
   routeHistory(router: string): Load[] {
     return this.#routes.steps(router, historySteps, this.#settle())
-  }
-
-  /** Returns a function that prepares the load of a service or a task for a manager. */
-  loadEncoder(): (load: Load) => Load {
-    // 0.8 would read all elements after the histogram as further buckets.
-    const hasOldManager = nodesOlderThan(this.#view().catalog, '0.9', 'manager').length > 0
-    const width = hasOldManager ? loadField.statuses : loadWidth
-    return (load) => load.slice(0, width).map(rounded)
   }
 
   #rateWindowStartMs(endMs: number): number {

@@ -182,7 +182,11 @@ export async function startSampleCluster(): Promise<SampleCluster> {
         routes.set(name, ingress.http(`${id}/edge/80`))
       }
       clock.advance(1000)
-      const counts = [...routes].map(([id, counters]) => ({ id, ...counters.snapshot() }))
+      const counts = [...routes].map(([id, counters]) => ({
+        id,
+        ...counters.snapshot(),
+        errors: counters.statusClasses[5] ?? 0,
+      }))
       traffic.record(ingress, { ...ingress.report(), routes: counts })
     }
   }

@@ -100,10 +100,7 @@ async function applyOrReport(
 
     // The error may quote a password hash, so the cluster gets only the path.
     const body = { UnappliedPath: resolve(path) }
-    await session.client.call('POST /mesh/edge', { body }).catch((refusal: unknown) => {
-      // A cluster with a node of 0.8 refuses the field.
-      if (isOutage(refusal)) throw refusal
-    })
+    await session.client.call('POST /mesh/edge', { body })
     session.io.err(`${formatError(toCommandError(error))}The last good routes stay in effect.\n`)
   }
 }

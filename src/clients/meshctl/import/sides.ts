@@ -1,5 +1,4 @@
 // Reads what the rules of a move need to know: the Swarm, meshd, and each machine.
-import { nullIfNotFound } from '../../api-client/client-error.ts'
 import { usageError } from '../session/command-error.ts'
 import type { Session } from '../session/session.ts'
 import type { BothSides } from './plan.ts'
@@ -29,11 +28,10 @@ export async function readSides({ client }: Session, swarm: SwarmClient): Promis
       client.call('GET /mesh/volumes'),
       client.call('GET /mesh/edge'),
       client.call('GET /info'),
-      // A manager of 0.8 lacks the endpoint.
-      client.call('GET /mesh/import').catch(nullIfNotFound),
+      client.call('GET /mesh/import'),
     ],
   )
   const id = info.Swarm.Cluster?.ID
-  const machines = new Map(facts?.map((it) => [hostnameOf(nodes, it.NodeID) ?? '', it]))
+  const machines = new Map(facts.map((it) => [hostnameOf(nodes, it.NodeID) ?? '', it]))
   return { there, here: { id, nodes, networks, services, tasks, configs, volumes, edge }, machines }
 }

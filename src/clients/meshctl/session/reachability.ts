@@ -29,8 +29,7 @@ const dialTimeoutMs = 2000
 const dialDelaysMs = [0, 500, 1500]
 
 /**
- * Asks the ready nodes what their firewalls do with ports. A port without a report, as from an older
- * node, is `unknown`.
+ * Asks the ready nodes what their firewalls do with ports. A port without a report is `unknown`.
  *
  * @param ports - Such as `80/tcp`. Empty: the ports of each node's ingress.
  */

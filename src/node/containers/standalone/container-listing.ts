@@ -16,7 +16,6 @@ import { containerReachOf, type ContainerReach } from '#model/edge/reach/reach.t
 import { defaultEdgeSettings } from '#model/edge/settings.ts'
 import { parseConstraints } from '#model/edge/traefik/constraints.ts'
 import { parseGoBool } from '#model/edge/traefik/options.ts'
-import { withClosingRouter } from '#model/labels/guards-for-08.ts'
 import { besideSwarmSuffix } from '#model/network.ts'
 import { hasTaskName } from '../docker/container-state.ts'
 import { isSwarmTask } from '../swarm-mode.ts'
@@ -78,7 +77,7 @@ export function listingOf(
     const record = {
       ...recordOf(container),
       access: containerAccessOf(container, networkOwnerOf(container, containers)),
-      ...(isExposed && { labels: withClosingRouter(Object.fromEntries(labels)) }),
+      ...(isExposed && { labels: Object.fromEntries(labels) }),
       ...(way.verdict !== 'inside' && { reach: way.verdict }),
       ...(isOnHostNetwork && { isOnHostNetwork }),
     }

@@ -1,17 +1,14 @@
 // The options of `mesh.route`, on services of a fake cluster and on containers.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { planRestore } from '#api/cluster/restore-plan.ts'
 import { compileReplacement } from '#ingress/middleware/replacement.ts'
-import type { Viewer } from '#mesh/catalog/policy.ts'
-import { toJson, typedBody } from '#model/catalog-object.ts'
+import { typedBody } from '#model/catalog-object.ts'
 import { containerServiceOf } from '#model/cluster/container-services.ts'
-import { compiledEdgeOf, edgeId, edgeObject, storedEdgeSettings } from '#model/cluster/edge.ts'
-import { reduceEdge, reduceService } from '#model/cluster/projection.ts'
+import { compiledEdgeOf, edgeObject, storedEdgeSettings } from '#model/cluster/edge.ts'
+import { reduceService } from '#model/cluster/projection.ts'
 import { compileEdge, type CompiledEdge } from '#model/edge/compile.ts'
 import { defaultEdgeSettings } from '#model/edge/settings.ts'
 import { readDynamicFile } from '#model/edge/traefik/dynamic-file.ts'
-import { withClosingRouter } from '#model/labels/guards-for-08.ts'
 import { listSpecFields } from '#model/spec-changes.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
 import { idOf } from '#test/support/fakes/fake-cluster.ts'
@@ -126,34 +123,6 @@ test('a wrong option is refused, and no password or hash is shown', async () => 
   assert.ok(!JSON.stringify(shown).includes(hash))
 })
 
-test('a node of 0.8 stops a new guard, also by rollback or restore, and gets no edge if it comes later', async () => {
-  await using api = await startApi()
-  await run(api, 'edge enable')
-  await succeeded(create(api, 'a', password))
-  const snapshot = { objects: catalogOf(api).list('service') } as never
-  const node = catalogOf(api).list('node')[0] ?? assert.fail()
-  const isServed = () => {
-    const viewer = { catalog: catalogOf(api), worker: node.id, isGranted: false } as Viewer
-    const edge = viewer.catalog.get('edge', edgeId) ?? assert.fail()
-    return typedBody('edge', reduceEdge(edge, viewer)).Enabled
-  }
-  assert.equal(isServed(), true)
-
-  const body = typedBody('node', node)
-  const older = toJson({ ...body, Description: { ...body.Description, MeshVersion: '0.8.0' } })
-  api.mesh.apply([{ kind: 'update', object: { ...node, body: older }, ifVersion: null }])
-  assert.equal(isServed(), false)
-  assert.match((await run(api, 'route ls')).out, /does not know the guards/)
-  await succeeded(run(api, 'service update -d --replicas 2 a'))
-  await succeeded(run(api, 'service update -d --label-rm mesh.route.password a'))
-  assert.equal(isServed(), true)
-
-  const refusal = /mesh.route.password needs meshd 0.9/
-  assert.match((await create(api, 'b', password)).err, refusal)
-  assert.match((await run(api, 'service rollback -d a')).err, refusal)
-  assert.throws(() => planRestore(catalogOf(api), snapshot, { clusterId: '', nowMs: 0 }), refusal)
-})
-
 test('a wrong guard closes the site of a container', () => {
   for (const option of [
     'password=ann:hunter2',
@@ -164,7 +133,7 @@ test('a wrong guard closes the site of a container', () => {
     'middlewares=gone',
   ]) {
     const [label = '', value = ''] = `mesh.route.${option}`.split('=')
-    const edge = compileContainer(withClosingRouter({ ...site, [label]: value }))
+    const edge = compileContainer({ ...site, [label]: value })
     assert.deepEqual(summaryOf(edge), closed, option)
     assert.doesNotMatch(edge.routers.flatMap(({ problems }) => problems).join(), /hunter2|^$/)
   }
@@ -173,21 +142,11 @@ test('a wrong guard closes the site of a container', () => {
 })
 
 test('no default router leads past the guard of a container', () => {
-  const labels = withClosingRouter({ ...site, ...ownMiddleware, 'mesh.route.middlewares': 'm' })
+  const labels = { ...site, ...ownMiddleware, 'mesh.route.middlewares': 'm' }
   assert.deepEqual(summaryOf(compileContainer(labels)), [
     'a.test@mesh ip-allow-list forward',
     'a.test@mesh-redirect redirect-scheme ip-allow-list forward',
   ])
-})
-
-test("a container's record closes its site for a reader that knows no guards", () => {
-  for (const others of [{}, ownMiddleware, { 'traefik.enable': 'false' }]) {
-    const record = withClosingRouter({ ...site, ...others, 'mesh.route.allow': '::1' })
-    const asIn08 = Object.entries(record)
-      .filter(([label]) => label !== 'mesh.route.allow')
-      .map(([label, value]) => [label.replace('needs-meshd', 'kept'), value])
-    assert.deepEqual(summaryOf(compileContainer(Object.fromEntries(asIn08))), closed)
-  }
 })
 
 test('mesh.route has both entry points, whichever is the default', () => {

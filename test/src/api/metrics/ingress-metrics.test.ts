@@ -50,6 +50,10 @@ const counts: IngressCounts = {
       bytesOut: 2,
       pings: 3,
       latePings: 1,
+      pongs: 6,
+      roundTripSumMs: 12,
+      packetBytesIn: 0,
+      packetBytesOut: 0,
     },
   ],
 }

@@ -44,7 +44,7 @@ async function startTwo() {
     const id = url.split('/')[4]
     const usage = { machine: null, tasks: new Map([[web2, { Cpus: 0.5, MemoryBytes: 2048 }]]) }
     const { traffic } = second
-    res.end(JSON.stringify(id ? traffic.history(id, 90) : toStatsReport(traffic, usage)))
+    res.end(JSON.stringify(id ? traffic.history(id, 90) : toStatsReport(traffic, usage, [])))
   })
   await new Promise<void>((resolve) => void other.listen(0, '127.0.0.1', resolve))
   const agent = new Agent()

@@ -58,7 +58,11 @@ function reportOf({ size = 3, isBlocked, dropsPackets, ...faults }: Faults, chec
       return { node, error: errorIf(isCut.includes(true)) }
     })
     return {
-      version: '0.7.0',
+      version: '1.0.0',
+      filteredPorts: [],
+      refusingTargets: [],
+      gatewayErrors: [],
+      routingFaults: [],
       engine: { version: '28.0.0', error: null },
       kernel: { overlayError: null, secretsError: null, lacksForwarding: false, conntrackUsage: 0 },
       disks: [],
@@ -127,6 +131,9 @@ function observationOf(text: string): NodeObservation {
     capabilityCount: 0,
   }
   return observationSchema.parse({
+    filteredPorts: [],
+    refusingTargets: [],
+    gatewayErrors: [],
     version: text,
     engine: { version: text, error: text },
     kernel: { overlayError: text, secretsError: text, lacksForwarding: false, conntrackUsage: 0 },

@@ -2,7 +2,6 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { diagnose } from '#manager/health/diagnose.ts'
 import { routesCheck } from '#manager/health/route-rules.ts'
-import { toJson, typedBody } from '#model/catalog-object.ts'
 import { edgeObject } from '#model/cluster/edge.ts'
 import { defaultEdgeSettings } from '#model/edge/settings.ts'
 import { examinationOf } from '#test/support/fakes/examination.ts'
@@ -10,18 +9,11 @@ import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
 
 test("doctor names the nodes that may leave the ports of a Swarm's Traefik open", () => {
   const cluster = new FakeCluster()
-  const versions = { sound: '0.9.0', old: '0.8.0', broken: '0.9.0' }
-  for (const [name, MeshVersion] of Object.entries(versions)) {
-    const id = cluster.addNode(name)
-    const stored = cluster.catalog.get('node', id) ?? assert.fail()
-    const node = typedBody('node', stored)
-    const body = toJson({ ...node, Description: { ...node.Description, MeshVersion } })
-    cluster.apply([{ kind: 'update', object: { ...stored, body }, ifVersion: null }])
-  }
+  for (const name of ['sound', 'broken']) cluster.addNode(name)
   const record = cluster.nodeRecords.get(idOf('broken')) ?? assert.fail()
   cluster.nodeRecords.set(idOf('broken'), { ...record, networkError: 'nft is missing' })
 
-  const Servers = [...Object.keys(versions), 'gone'].map((name) => ({
+  const Servers = ['sound', 'broken', 'gone'].map((name) => ({
     Node: idOf(name),
     Address: '192.0.2.1',
   }))
@@ -30,5 +22,5 @@ test("doctor names the nodes that may leave the ports of a Swarm's Traefik open"
 
   const report = JSON.stringify(diagnose([routesCheck], examinationOf({ view: cluster.view })))
   const named = report.match(/(?<=ports 18080, 18443 of the Swarm's Traefik on )\S+/g)
-  assert.deepEqual(new Set(named), new Set(['old', 'broken', '192.0.2.1']))
+  assert.deepEqual(new Set(named), new Set(['broken', '192.0.2.1']))
 })

@@ -2,10 +2,9 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { mayCall } from '#model/calls/call-grant.ts'
 import { callerIdentityOf, callGuardOf } from '#model/calls/call-guard.ts'
-import { GuardedServices, whyCannotEnforce } from '#model/calls/enforcement.ts'
+import { GuardedServices } from '#model/calls/enforcement.ts'
 import { allowLabelWarnings } from '#model/calls/guard-warnings.ts'
 import { parseMeshLabels } from '#model/labels/mesh-labels.ts'
-import { nodeById } from '#model/node.ts'
 import { namespaceLabel, serviceByName, servicesOf } from '#model/service.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
 
@@ -78,15 +77,4 @@ test('a malformed label and an unknown name get the nearest valid form', () => {
     'the allowed caller mom is no service or stack yet; the nearest name is mon',
     'web in mesh.allow of shop_db admits only shop_web, but would admit the service web if shop_web were removed; write service/shop_web or service/web',
   ])
-})
-
-test('a node of 0.8 cannot enforce guards', () => {
-  const cluster = new FakeCluster()
-  const id = cluster.addNode('n1')
-  const node = nodeById(cluster.catalog, id) ?? assert.fail()
-  const reasons = ['0.8.0', '0.9.0'].map((MeshVersion) => {
-    const body = { ...node.body, Description: { ...node.body.Description, MeshVersion } }
-    return whyCannotEnforce({ ...node, body }, undefined)
-  })
-  assert.deepEqual(reasons, ['meshd is older than 0.9', null])
 })

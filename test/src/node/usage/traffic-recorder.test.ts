@@ -2,7 +2,6 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '#mesh/base/random.ts'
 import { TrafficRecorder } from '#node/usage/traffic-recorder.ts'
-import { getBody, toJson } from '#model/catalog-object.ts'
 import { loadField, ratesOf } from '#model/stats/load.ts'
 import { findOutliers } from '#model/stats/outliers.ts'
 import { servingStateOf } from '#model/stats/serving.ts'
@@ -70,15 +69,6 @@ test('p95 is close to the real times at either end of a wide bucket', () => {
   }
 })
 
-test('a manager of 0.8 gets nothing after the histogram', () => {
-  const { mesh, run, recorder, ingress } = setUp()
-  const node = getBody(mesh.view().catalog, 'node', mesh.self) ?? assert.fail()
-  const body = toJson({ ...node, Description: { ...node.Description, MeshVersion: '0.8.0' } })
-  run(3, [ingress], () => ingress.serve(web, 't1', 1))
-  mesh.apply([{ kind: 'create', object: { kind: 'node', id: 'old', claims: [], body } }])
-  assert.equal(recorder.history('s1', 1)[0]?.length, loadField.statuses)
-})
-
 test('a rate stays within 10 % when reports are late and their totals up to a second old', () => {
   const { clock, recorder, rates, ingress } = setUp()
   const random = new SeededRandom(3)
@@ -133,7 +123,7 @@ test('a series that leaves the sum of the others does not count its past again',
   const report = ingress.report()
   recorder.record(ingress, {
     ...report,
-    httpPorts: report.http.map((one) => ({ ...one, id: othersId })),
+    httpPorts: report.http.map((one) => ({ ...one, id: othersId, errors: 0 })),
   })
   run(3, [ingress], () => ingress.serve(web, 't1', 10))
   assert.equal(total(), 20)
