@@ -674,11 +674,6 @@ export interface Cluster {
   readonly AddressPools?: { readonly Pools: readonly string[]; readonly SubnetSize: number }
   /** The data path port that joining nodes adopt, if `swarm init` named one. */
   readonly DataPathPort?: number
-  /**
-   * The release whose defaults its HTTP ports have. It is absent if the cluster was created before 0.7. It is
-   * not in `Spec`, because a client that replaces the spec must not change a limit.
-   */
-  readonly Defaults?: '0.7'
 }
 
 /** A CA rotation in progress. */

@@ -12,8 +12,7 @@ const introductions: Readonly<Record<LabelSection, string>> = {
   Services: 'See [Operations](../operations.md) and [Networks](../networks.md).',
   'Published ports':
     '`PORT` is the published port. See [Ingress](../ingress.md). A UDP port has only these options:\n' +
-    `${udpOptions.map((option) => `\`${option}\``).join(', ')}.\n` +
-    'A cluster that was created before 0.7 keeps [some earlier defaults](../ingress.md#clusters-from-before-07).',
+    `${udpOptions.map((option) => `\`${option}\``).join(', ')}.`,
   Containers: 'A change replaces the tasks. See [Operations](../operations.md#container-labels).',
   Jobs: 'See [Jobs](../jobs.md).',
   Traffic: 'See [Canaries](../canaries.md) and [Scaling](../scaling.md).',

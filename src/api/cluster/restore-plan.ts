@@ -197,15 +197,13 @@ function jobStatusOf(
 function restoreSettings(existing: StoredObject, saved: NewObject, isSameCluster: boolean): Json {
   if (saved.kind === 'cluster') {
     // The CA and the gossip keys are not restored, because the current members depend on them.
-    const { Defaults: _replaced, ...current } = typedBody('cluster', existing)
+    const current = typedBody('cluster', existing)
     const restored = typedBody('cluster', saved)
     const { JoinSecrets } = isSameCluster ? restored.Secrets : current.Secrets
     // Autolock keeps its current setting and key.
     const { EncryptionConfig = {} } = current.Spec
     const Spec = { ...restored.Spec, EncryptionConfig }
-    // The restored services keep the default limits that they had, also in a new cluster.
-    const defaults = restored.Defaults && { Defaults: restored.Defaults }
-    return toJson({ ...current, ...defaults, Spec, Secrets: { ...current.Secrets, JoinSecrets } })
+    return toJson({ ...current, Spec, Secrets: { ...current.Secrets, JoinSecrets } })
   }
   if (saved.kind !== 'node' || !isSameCluster) return existing.body
   // The role is not restored, because a file must never change the Raft membership.

@@ -1,14 +1,8 @@
 // Handlers for `/mesh/settings`: every setting in effect, with the place where it is changed.
 import * as z from 'zod'
 import { isJsonObject, type Json } from '#mesh/base/json.ts'
-import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { addressPoolsOf } from '#manager/allocator/subnets.ts'
-import {
-  clusterOf,
-  hasFormerDefaults,
-  volumeMoveLimitLabel,
-  type ClusterSettings,
-} from '#model/cluster/cluster.ts'
+import { clusterOf, volumeMoveLimitLabel, type ClusterSettings } from '#model/cluster/cluster.ts'
 import { storedEdgeSettings } from '#model/cluster/edge.ts'
 import { defaultClusterSpec } from '#model/cluster/mesh-policy.ts'
 import { challengeTypeFor, directoryOf, type AcmeSettings } from '#model/edge/acme-settings.ts'
@@ -58,7 +52,7 @@ export const listSettings: ApiHandler<'GET /mesh/settings'> = async (context, re
   const Settings = [
     ...(cluster === null ? [] : clusterRows(cluster)),
     ...edgeRows(storedEdgeSettings(catalog)),
-    ...portRows(catalog),
+    ...portRows(),
     ...byName(nodesOf(catalog)).flatMap(({ id, name }) =>
       (reports.get(id) ?? []).map((setting) => ({ Scope: `node ${name}`, ...setting })),
     ),
@@ -218,13 +212,12 @@ function acmeValues(acme: AcmeSettings): FlagValue[] {
  * Returns a row for each default limit of HTTP ports, which applies where a port has no label for
  * it.
  */
-function portRows(catalog: CatalogReader): ApiSetting[] {
-  const isFormer = hasFormerDefaults(catalog)
-  return [...limitRows].map(([Name, { defaultValue, formerDefault }]) => ({
+function portRows(): ApiSetting[] {
+  return [...limitRows].map(([Name, { defaultValue }]) => ({
     Scope: 'http ports',
     Name,
-    Value: (isFormer && formerDefault) || defaultValue,
-    Source: isFormer && formerDefault ? 'default of 0.6' : 'default',
+    Value: defaultValue,
+    Source: 'default',
     Place: `label mesh.ingress.PORT.${Name}`,
   }))
 }

@@ -3,7 +3,6 @@ import { clusterOf } from '#model/cluster/cluster.ts'
 import { allowLabelWarnings } from '#model/calls/guard-warnings.ts'
 import type { ContainerSpec } from '#model/container-spec.ts'
 import { privilegedLabelsIn } from '#model/labels/container-options.ts'
-import { formerLabelWarnings } from '#model/labels/mesh-labels.ts'
 import { cronPattern, scheduleLabel } from '#model/labels/schedule-labels.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { serviceById, type ServiceView } from '#model/service.ts'
@@ -26,7 +25,6 @@ export function specWarnings({ catalog }: ClusterView, service: ServiceView): st
       (key) =>
         `the preference spread=${key} is ignored, because it names neither node.labels.KEY nor engine.labels.KEY; tasks are spread over the nodes anyway`,
     ),
-    ...formerLabelWarnings(service.labels),
     ...taskWarnings(service),
     ...allowLabelWarnings(catalog, service),
     ...cronjobWarnings(service),

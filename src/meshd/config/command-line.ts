@@ -81,7 +81,6 @@ flags of a node. Use meshctl, or docker -H, to manage a running cluster.`,
       '--max-raft-bytes <n>',
       "Maximum size of a manager's Raft log, not counting two snapshots (default: 67108864)",
     )
-    .addOption(new Option('--max-log-bytes <n>').hideHelp())
     .option('--reset-settings', 'Discard the saved settings and use defaults for absent flags')
     .optionsGroup('Network:')
     .option('--socket <path>', 'Unix socket of the API (default: /run/meshd.sock)')

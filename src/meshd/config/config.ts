@@ -11,22 +11,13 @@ import { keyValueMap } from '#model/formats/key-value.ts'
 import { parseGoDuration } from '#model/formats/units.ts'
 import type { GivenSetting } from '#model/responses/settings.ts'
 import { defaultHandoverTimeoutMs } from '#wire/ingress-handover.ts'
-import { formerSettingWarnings, withCurrentSpellings } from './former-settings.ts'
 
 type RawSettings = Readonly<Record<string, unknown>>
 
 /**
  * The settings that `parseConfig` converts or renames. All others pass into `Config` as they are.
  */
-type ConvertedName =
-  | 'socket'
-  | 'port'
-  | 'join'
-  | 'label'
-  | 'publishAddr'
-  | 'logFormat'
-  | 'maxRaftBytes'
-  | 'maxLogBytes'
+type ConvertedName = 'socket' | 'port' | 'join' | 'label' | 'publishAddr' | 'logFormat'
 
 /** The settings of `meshd up`, validated and with all defaults applied. */
 export interface Config extends Readonly<Omit<Settings, ConvertedName | 'resetSettings'>> {
@@ -40,12 +31,9 @@ export interface Config extends Readonly<Omit<Settings, ConvertedName | 'resetSe
   readonly file: RawSettings
   /** The settings that do not come from a default, for `meshctl cluster settings`. It has no secret. */
   readonly given: readonly GivenSetting[]
-  /** A warning for each spelling of 0.6 among the flags, the variables and the file. */
-  readonly deprecations: readonly string[]
   /** The path of the file, if it has a join token and other users can read it. */
   readonly exposedTokenFile: string | null
   readonly socketPath: string
-  readonly maxRaftBytes: number
   readonly controlPort: number
   /** The cluster to join on the first start. */
   readonly join: JoinSetting | null
@@ -71,9 +59,6 @@ const integer = (min: number, max: number) =>
     .transform(Number)
     .pipe(z.int().min(min).max(max))
 const port = integer(1, 65_535)
-const raftBytes = integer(16 << 20, 999_999_999)
-  .nullable()
-  .default(null)
 const ip = z.union([z.ipv4(), z.ipv6()], { error: 'must be an IP address' })
 const ownIp = ip.refine((address) => !isWildcard(address), 'must be an address of this machine')
 
@@ -91,13 +76,11 @@ const duration = z
   .transform((text) => parseGoDuration(text) ?? -1)
   .refine((ms) => ms >= 0 && ms <= 168 * 3_600_000, 'must be a duration such as 30m, at most 168h')
 
-/** A duration that may also be in days, or `unlimited` (in 0.6, `forever`), in milliseconds. */
+/** A duration that may also be in days, or `unlimited`, in milliseconds. */
 const retention = z
   .string()
   .transform((text) =>
-    /^(?:unlimited|forever)$/.test(text)
-      ? Infinity
-      : (parseGoDuration(text, { allowDays: true }) ?? -1),
+    text === 'unlimited' ? Infinity : (parseGoDuration(text, { allowDays: true }) ?? -1),
   )
   .refine((ms) => ms >= 0, 'must be a duration such as 12h or 30d, or unlimited')
 
@@ -121,9 +104,7 @@ const settings = z.strictObject({
   /** Enable autolock. It applies only when this start creates a cluster. */
   autolock: toggle,
   /** Disk quota of a manager's Raft log, not counting its two snapshots. */
-  maxRaftBytes: raftBytes,
-  /** The name of `maxRaftBytes` in 0.6. */
-  maxLogBytes: raftBytes,
+  maxRaftBytes: integer(16 << 20, 999_999_999).default(64 << 20),
   /** Bind address of the control, gossip and data path ports. */
   listenAddr: ip.default('0.0.0.0'),
   publishAddr: ip
@@ -242,28 +223,19 @@ const neverEmptyNames: ReadonlySet<string> = new Set(['config', 'dataDir', 'join
  * @throws MeshError `config/invalid`
  */
 export function parseConfig(sources: ConfigSources): Config {
-  const flags = withCurrentSpellings(sources.flags)
-  const typed = { ...withCurrentSpellings(fromEnvironment(sources.env)), ...flags }
+  const typed = explicitSettings(sources)
   const isCleared = (key: string): boolean => String(typed[key]) === '' && !neverEmptyNames.has(key)
   const withoutCleared = (values: RawSettings = {}): RawSettings =>
     Object.fromEntries(Object.entries(values).filter(([key]) => !isCleared(key)))
   const explicit = withoutCleared(typed)
   const isReset = toggle.safeParse(explicit['resetSettings']).data === true
   const saved = Object.entries(isReset ? {} : (sources.saved ?? {}))
-  const file = withoutCleared(withCurrentSpellings(sources.file))
+  const file = withoutCleared(sources.file)
   const inherited = Object.fromEntries(saved.filter(([key]) => !(key in typed || key in file)))
   const result = settings.safeParse({ ...inherited, ...file, ...explicit })
   if (!result.success) throw invalid(result.error.issues.map(describeIssue).join('; '))
 
-  const {
-    socket,
-    port: controlPort,
-    join,
-    label,
-    maxLogBytes: _former,
-    resetSettings: _,
-    ...values
-  } = result.data
+  const { socket, port: controlPort, join, label, resetSettings: _, ...values } = result.data
   if (new Set([controlPort, values.gossipPort, values.dataPathPort]).size < 3) {
     throw invalid('--port, --gossip-port and --data-path-port must differ')
   }
@@ -284,11 +256,9 @@ export function parseConfig(sources: ConfigSources): Config {
     explicit,
     inherited,
     file,
-    given: listGiven(flags, { explicit, file, inherited }, values.config),
-    deprecations: formerSettingWarnings({ ...sources.file, ...explicitSettings(sources) }),
+    given: listGiven(sources.flags, { explicit, file, inherited }, values.config),
     exposedTokenFile: sources.exposedTokenFile ?? null,
     socketPath: socket,
-    maxRaftBytes: values.maxRaftBytes ?? 64 << 20,
     controlPort,
     join: join === null ? null : parseJoin(join),
     labels: keyValueMap(label),

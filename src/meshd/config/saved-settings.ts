@@ -11,7 +11,6 @@ import { jsonEqual } from '#model/json-equal.ts'
 import { portsBesideSwarm } from './choose-runtime.ts'
 import { flagName, settingNames, type Config } from './config.ts'
 import * as z from 'zod'
-import { withCurrentSpellings } from './former-settings.ts'
 
 const path = 'settings.json'
 
@@ -71,7 +70,7 @@ export async function loadSettings(disk: Disk): Promise<SavedSettings | null> {
   const bytes = await disk.read(path).catch(() => null)
   if (bytes === null) return null
   const saved = decodeJson(savedSettings, bytes)
-  if (!isRefused(saved)) return { ...saved, flags: pickSavable(withCurrentSpellings(saved.flags)) }
+  if (!isRefused(saved)) return { ...saved, flags: pickSavable(saved.flags) }
   const hint = `delete ${path} from the data directory, and start with all of this node's flags`
   throw new MeshError({ code: 'storage/corrupt', path, what: saved.refused, hint })
 }
@@ -150,7 +149,7 @@ export interface StartState {
 /** Returns warnings about the flags of this start that have no effect or change a saved setting. */
 export function settingWarnings(startup: Startup, state: StartState): string[] {
   const { config, saved, name, runtime, address, isLocalAddress } = startup
-  const warnings = [...config.deprecations]
+  const warnings: string[] = []
   const warnIf = (applies: boolean, text: string): void => void (applies && warnings.push(text))
 
   warnIf(

@@ -94,10 +94,6 @@ export function clusterOf(catalog: CatalogReader): ClusterSettings | null {
 export const lostAfterMs = (catalog: CatalogReader): number =>
   3 * (clusterOf(catalog)?.heartbeatMs ?? defaultHeartbeatMs)
 
-/** Whether the HTTP ports keep the default limits of 0.6, because the cluster was created before 0.7. */
-export const hasFormerDefaults = (catalog: CatalogReader): boolean =>
-  clusterOf(catalog)?.body.Defaults === undefined
-
 /**
  * Builds the change that replaces the cluster's keys or CA, but not its spec. It applies only to the
  * version that was read.

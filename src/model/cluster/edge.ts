@@ -29,7 +29,7 @@ import { getBody, memoize, newObject, typedBody } from '../catalog-object.ts'
 import type { RoutePort, ServiceRouting } from '../docker.ts'
 import { jsonEqual } from '../json-equal.ts'
 import { besideGuards, declareSites } from '../labels/route-declarations.ts'
-import { readLabel, serviceLabels } from '../labels/service-labels.ts'
+import { readLabel } from '../labels/service-labels.ts'
 import {
   namespaceLabel,
   portClaim,
@@ -79,12 +79,7 @@ export function describePortHolder(catalog: CatalogReader, claim: string): strin
   return `the edge's entry point ${entryPoint?.Name}`
 }
 
-const meshEdgeLabels = new Set([
-  routeLabel,
-  namespaceLabel,
-  serviceLabels[shareLabel].formerName,
-  serviceLabels[separatorsLabel].formerName,
-])
+const meshEdgeLabels = new Set([routeLabel, namespaceLabel])
 
 /** Whether the edge reads a service label. Workers that serve it get these labels. */
 export const isEdgeLabel = (label: string): boolean =>

@@ -105,7 +105,6 @@ function newCluster({ settings, root }: NewCluster, ca: ClusterSecrets, atMs: nu
   const cluster: Cluster = {
     Spec: defaultClusterSpec,
     ...settings,
-    Defaults: '0.7',
     CreatedAt: formatRfc3339(atMs),
     Secrets: {
       CaKeyPem: ca.caKeyPem,

@@ -153,7 +153,7 @@ export function reduceTraffic(object: StoredObject): StoredObject {
  */
 export function reduceCluster(object: StoredObject): StoredObject {
   const cluster = typedBody('cluster', object)
-  const { CreatedAt, CaCertificatePem, CaIntermediatePem, CaRotation, Defaults } = cluster
+  const { CreatedAt, CaCertificatePem, CaIntermediatePem, CaRotation } = cluster
   const { GossipKeys } = cluster.Secrets
   const Dispatcher = cluster.Spec?.['Dispatcher']
   return withBody(object, {
@@ -163,7 +163,6 @@ export function reduceCluster(object: StoredObject): StoredObject {
     GossipKeys,
     ...(CaIntermediatePem !== undefined && { CaIntermediatePem }),
     ...(CaRotation !== undefined && { CaRotation }),
-    ...(Defaults !== undefined && { Defaults }),
   })
 }
 

@@ -56,8 +56,7 @@ const rows = {
     section,
     description: "When to back up, as for mesh.schedule, or none. Default: the target's schedule.",
     ...cronPattern,
-    parse: (text) => (text === 'none' || text === 'off' ? 'none' : cronPattern.parse(text)),
-    formerNone: 'off',
+    parse: (text) => (text === 'none' ? 'none' : cronPattern.parse(text)),
   },
   'mesh.backup.timezone': {
     section,

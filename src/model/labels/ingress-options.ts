@@ -1,7 +1,7 @@
 import { canonicalIp, isBindableIp, parseIpRange } from '#mesh/base/ip-address.ts'
 import type { UpstreamConnections } from '../edge/route-model.ts'
 import { parseByteSize } from '../formats/units.ts'
-import { describeValues, isZeroDuration, parseDuration, type LabelRow } from './label-row.ts'
+import { describeValues, parseDuration, type LabelRow } from './label-row.ts'
 
 /**
  * The options of one published port, set by the labels `mesh.ingress.<published>.<option>`.
@@ -89,7 +89,7 @@ export interface IngressOptions {
  */
 export const defaultOutageTimeoutMs = 300_000
 
-/** The options of a port that has no labels. An HTTP port has those of `httpPortOptions`, unless its cluster is from 0.6. */
+/** The options of a port that has no labels. An HTTP port has those of `httpPortOptions`. */
 export const defaultIngressOptions: IngressOptions = {
   protocol: 'tcp',
   balance: 'p2c',
@@ -119,11 +119,6 @@ const needsHttp = { parent: 'mesh.ingress.PORT.protocol=http' }
 interface LimitRow extends OptionRow {
   /** Its default on the edge and on HTTP ports, as an operator would write it. */
   readonly defaultValue: string
-  /**
-   * Its default on HTTP ports in 0.6, if that was different. `defaultIngressOptions` has the former
-   * defaults.
-   */
-  readonly formerDefault?: string
   /** The exceptions to the default. */
   readonly note?: string
 }
@@ -134,7 +129,6 @@ export const limitRows: ReadonlyMap<string, LimitRow> = new Map(
     'connect-timeout': {
       description: 'Maximum time for a task to accept a connection',
       defaultValue: '30s',
-      formerDefault: '3s',
       note: '3s if another task can be tried, and on a TCP port',
       ...timeoutOption((connectTimeoutMs) => ({ connectTimeoutMs }), {}),
     },
@@ -174,13 +168,11 @@ export const limitRows: ReadonlyMap<string, LimitRow> = new Map(
     'header-timeout': {
       description: 'Maximum time for a request head, or for a TLS handshake',
       defaultValue: '60s',
-      formerDefault: '10s',
       ...timeoutOption((headTimeoutMs) => ({ headTimeoutMs })),
     },
     'body-timeout': {
       description: 'Maximum time for which a client neither sends nor reads a body',
       defaultValue: '1h',
-      formerDefault: '25s',
       ...timeoutOption((bodyTimeoutMs) => ({ bodyTimeoutMs })),
     },
     'upload-timeout': {
@@ -197,13 +189,11 @@ export const limitRows: ReadonlyMap<string, LimitRow> = new Map(
       description: 'Maximum idle time between two requests',
       // Google's load balancers keep a connection for 600 s, and fail a request if it closes earlier.
       defaultValue: '11m',
-      formerDefault: '60s',
       ...timeoutOption((keepAliveTimeoutMs) => ({ keepAliveTimeoutMs })),
     },
     'max-header-size': {
       description: 'Maximum size of the head of a request or a response',
       defaultValue: '1m',
-      formerDefault: '16k',
       ...sizeOption([1024, 1024 * 1024], (maxHeadBytes) => ({ maxHeadBytes }), '1k to 1m'),
     },
     'max-header-memory': {
@@ -350,9 +340,8 @@ function optionalTimeoutOption(
 ): OptionParser {
   const { parse } = timeoutOption(toOptions)
   return {
-    parse: (value) => (value === 'none' || isZeroDuration(value) ? toOptions(0) : parse(value)),
+    parse: (value) => (value === 'none' ? toOptions(0) : parse(value)),
     values: 'a duration such as 10s or 2d, or none',
-    formerNone: '0',
     ...condition,
   }
 }

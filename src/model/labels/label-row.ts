@@ -23,8 +23,6 @@ export interface ValueParser<Value> {
   readonly parse: (text: string) => Value | null
   /** Returns a more exact error message for a malformed value than `values` gives, or null. */
   readonly explain?: (text: string) => string | null
-  /** What 0.6 had in place of `none`. `parse` still accepts it. */
-  readonly formerNone?: 'off' | 'never' | '0'
 }
 
 /**
@@ -38,8 +36,6 @@ export interface LabelRow<Value = unknown> extends ValueParser<Value> {
   readonly parent?: string
   /** Its value may hold a password, so no message or list shows it. */
   readonly isSecret?: true
-  /** Its name in 0.6, which counts if the label itself is absent. */
-  readonly formerName?: string
 }
 
 /** The definitions of a group of labels, by name. `Values` has the type of each label's value. */
@@ -57,9 +53,8 @@ export type LabelReader<Values> = <Label extends keyof Values & string>(
 export const readerOf =
   <Values>(rows: LabelRows<Values>): LabelReader<Values> =>
   (labels, label) => {
-    const { formerName = label, parse } = rows[label]
-    const text = labels?.[label] ?? labels?.[formerName]
-    return text === undefined ? null : parse(text)
+    const text = labels?.[label]
+    return text === undefined ? null : rows[label].parse(text)
   }
 
 /** Returns the valid values as a phrase, such as `pause, stop or live`. */
@@ -111,10 +106,3 @@ export function parseDuration(
   const ms = parseGoDuration(text, { allowDays: true })
   return ms !== null && ms >= minMs && ms <= maxMs ? Math.min(ms, maxDurationMs) : null
 }
-
-/** Whether a text is a duration of zero, such as `0` or `0s`. */
-export const isZeroDuration = (text: string): boolean => parseDuration(text) === 0
-
-/** Whether a value is the former spelling of `none`. */
-export const isFormerNone = (parser: ValueParser<unknown> | undefined, text: string): boolean =>
-  parser?.formerNone === '0' ? isZeroDuration(text) : parser?.formerNone === text

@@ -16,13 +16,17 @@ export const defaultLimit = 'default'
 
 /**
  * The default options of the edge and of HTTP ports. No limit is stricter than Traefik's, except
- * that Traefik lets a download pause for ever. The limits without a former default have theirs in
- * `defaultIngressOptions` already.
+ * that Traefik lets a download pause for ever.
  */
-const defaultOptions = [...limitRows.values()].reduce<IngressOptions>(
-  (options, row) => ({ ...options, ...(row.formerDefault && row.parse(row.defaultValue)) }),
-  { ...defaultIngressOptions, failoverTimeoutMs: defaultIngressOptions.connectTimeoutMs },
-)
+const defaultOptions: IngressOptions = {
+  ...defaultIngressOptions,
+  connectTimeoutMs: 30_000,
+  failoverTimeoutMs: defaultIngressOptions.connectTimeoutMs,
+  headTimeoutMs: 60_000,
+  maxHeadBytes: 1024 * 1024,
+  bodyTimeoutMs: 3_600_000,
+  keepAliveTimeoutMs: 660_000,
+}
 
 /** @returns What is wrong with a limit, or null. */
 export function findLimitError(name: string, value: string): string | null {

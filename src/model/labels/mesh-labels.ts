@@ -16,13 +16,7 @@ import {
   udpOptions,
   type IngressOptions,
 } from './ingress-options.ts'
-import {
-  explainMalformed,
-  isFormerNone,
-  isZeroDuration,
-  type LabelRow,
-  type LabelValues,
-} from './label-row.ts'
+import { explainMalformed, type LabelRow, type LabelValues } from './label-row.ts'
 import { routeOptionLabels } from './route-options.ts'
 import { scheduleLabels, scheduleOf, type Schedule } from './schedule-labels.ts'
 import { isStopped, jobTimeoutLabel, readLabel, serviceLabels } from './service-labels.ts'
@@ -119,29 +113,11 @@ export function parseMeshLabels(labels: LabelValues): MeshLabels {
   }
 }
 
-const namesByFormerName = new Map(
-  [...labelTable].flatMap(([label, { formerName }]) => (formerName ? [[formerName, label]] : [])),
-)
-
-/** Returns the row of a label, also by its former name, or undefined for an unknown one. */
+/** Returns the row of a label, or undefined if the label is unknown. */
 export const labelRowOf = (label: string): LabelRow | undefined =>
   label.startsWith('mesh.ingress.')
     ? ingressOptions.get(splitPortLabel(label)?.option ?? '')
-    : labelTable.get(namesByFormerName.get(label) ?? label)
-
-/** Lists the names and values of 0.6 among the labels, each with what replaces it. */
-export const formerSpellingsIn = (labels: LabelValues): [former: string, replacement: string][] =>
-  Object.entries(labels).flatMap(([label, value]): [string, string][] => {
-    const name = namesByFormerName.get(label)
-    if (name !== undefined) return [[label, name]]
-    return isFormerNone(labelRowOf(label), value) ? [[`${label}=${value}`, `${label}=none`]] : []
-  })
-
-/** Returns a warning for each name and value of 0.6 among the labels. */
-export const formerLabelWarnings = (labels: LabelValues): string[] =>
-  formerSpellingsIn(labels).map(
-    ([former, replacement]) => `the label ${former} is deprecated; use ${replacement}`,
-  )
+    : labelTable.get(label)
 
 /** Splits the name of a published port's label. Returns null for any other label. */
 function splitPortLabel(label: string): { readonly port: number; readonly option: string } | null {
@@ -258,8 +234,7 @@ export function findIneffectiveLabel(
     }
 
     const isLimit = option.startsWith('max-connections') && labels[label] !== 'none'
-    const idleTimeout = labels[`mesh.ingress.${digits}.idle-timeout`] ?? ''
-    const hasNoIdleTimeout = idleTimeout === 'none' || isZeroDuration(idleTimeout)
+    const hasNoIdleTimeout = labels[`mesh.ingress.${digits}.idle-timeout`] === 'none'
     if (appliesToUdp && isLimit && hasNoIdleTimeout) {
       return `${label} would block port ${digits}/udp permanently: with idle-timeout=none its flows never end`
     }

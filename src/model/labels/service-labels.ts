@@ -70,16 +70,14 @@ export const serviceLabels: LabelRows<ServiceLabelValues> = {
     section: 'Jobs',
     description: 'How long a run of a job may take, with its retries. Default: none.',
     values: `${duration.values}, or none`,
-    parse: (text) => (text === 'none' ? 0 : parseDuration(text)),
-    formerNone: '0',
+    parse: (text) => (text === 'none' ? 0 : parseDuration(text, 1)),
   },
   'mesh.reschedule': {
     section: 'Services',
     description:
       'How long a node must be silent before its tasks are replaced; with none they never are. Default: 15s, three periods of --dispatcher-heartbeat.',
     values: 'none, or a duration such as 5s or 10m',
-    parse: (text) => (text === 'none' || text === 'never' ? Infinity : parseDuration(text)),
-    formerNone: 'never',
+    parse: (text) => (text === 'none' ? Infinity : parseDuration(text)),
   },
   'mesh.discovery': {
     section: 'Services',
@@ -121,14 +119,12 @@ export const serviceLabels: LabelRows<ServiceLabelValues> = {
   },
   [shareLabel]: {
     section: 'Sites',
-    formerName: 'mesh.edge.share-with',
     description: 'Their routes may take the requests, or use the tasks, of this service.',
     values: 'names of stacks or services separated by commas, or *',
     parse: (text) => parseList(text, /^(?:\*|\w[\w.-]*)$/),
   },
   [separatorsLabel]: {
     section: 'Sites',
-    formerName: 'mesh.edge.escaped-separators',
     description:
       'With allow, its routes get paths with %2F and %5C on a host with a guarded path rule too. Default: refuse.',
     ...oneOf('allow', 'refuse'),

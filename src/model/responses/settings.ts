@@ -18,11 +18,8 @@ export interface ApiSetting extends Omit<GivenSetting, 'Source'> {
    * `service NAME`.
    */
   readonly Scope: string
-  /**
-   * Where the value comes from. `set`: a command has set it. `default of 0.6`: see
-   * `hasFormerDefaults`.
-   */
-  readonly Source: GivenSetting['Source'] | 'default' | 'default of 0.6' | 'set' | 'label'
+  /** Where the value comes from. `set`: a command has set it. */
+  readonly Source: GivenSetting['Source'] | 'default' | 'set' | 'label'
 }
 
 /** The response of `GET /mesh/settings`. */

@@ -1,7 +1,7 @@
 import { nodeId, type NodeId } from '#mesh/base/ids.ts'
 import { withRemedy } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
-import { hasFormerDefaults, lostAfterMs } from '#model/cluster/cluster.ts'
+import { lostAfterMs } from '#model/cluster/cluster.ts'
 import { edgeNetworkOf } from '#model/cluster/edge-network.ts'
 import {
   containerSourcesOf,
@@ -78,11 +78,6 @@ export class RouteDeriver {
    */
   #sources: ContainerSources | undefined
   #localNode: NodeView | undefined
-  /**
-   * Whether the cluster had the former defaults for HTTP ports at the last call. The restore of a
-   * snapshot can change that.
-   */
-  #hasFormerDefaults: boolean | undefined
   #listeners: readonly ListenerConfig[] = []
   #peers: readonly Peer[] = []
   #localTasks: readonly LocalTask[] = []
@@ -100,10 +95,8 @@ export class RouteDeriver {
 
     // Find the services to recompute. Null changes mean that anything may have changed.
     const tracked = this.#tracker.read(input)
-    const hasSameDefaults = this.#hasFormerDefaults === hasFormerDefaults(catalog)
-    const changes = hasSameDefaults && hasSameSettings(this.#localNode, localNode) ? tracked : null
+    const changes = hasSameSettings(this.#localNode, localNode) ? tracked : null
     this.#localNode = localNode
-    this.#hasFormerDefaults = hasFormerDefaults(catalog)
     const services =
       changes === null ? this.#allServices(view) : this.#affectedServices(view, changes, healthOf)
     for (const id of rechecked) services.add(id)
@@ -258,14 +251,13 @@ function listenersOf(
   const service = servingById(catalog, id)
   if (service === undefined || ingressPortsOf(service).length === 0) return []
   const control = controlOf(catalog, id)
-  return deriveListeners(catalog, service, serving(id), node).map((one) => ({ ...one, ...control }))
+  return deriveListeners(service, serving(id), node).map((one) => ({ ...one, ...control }))
 }
 
 /**
  * Returns a listener for every published port of a service, even if no task accepts connections.
  */
 function deriveListeners(
-  catalog: CatalogReader,
   service: ServiceView,
   serving: readonly ServingTask[],
   node: NodeView | undefined,
@@ -273,20 +265,19 @@ function deriveListeners(
   return ingressPortsOf(service)
     .filter(isPublished)
     .map((port) => ({
-      ...deriveListener(service, port, serving, optionsOfPort(catalog, service, port)),
+      ...deriveListener(service, port, serving, optionsOfPort(service, port)),
       ...labelError(service, port),
       ...reservedPortError(node, port.publishedPort, port.protocol),
     }))
 }
 
 function optionsOfPort(
-  catalog: CatalogReader,
   { labels, mesh }: ServiceView,
   { protocol, publishedPort }: PortView,
 ): IngressOptions {
   const options = mesh.ingress.get(publishedPort) ?? defaultIngressOptions
   const isHttp = protocol !== 'udp' && options.protocol === 'http'
-  return isHttp && !hasFormerDefaults(catalog) ? httpPortOptions(labels, publishedPort) : options
+  return isHttp ? httpPortOptions(labels, publishedPort) : options
 }
 
 /**

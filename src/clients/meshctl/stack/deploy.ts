@@ -16,7 +16,6 @@ import { Diagnostics } from '../../compose/syntax/diagnostics.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import { pushedImageNotice } from '#model/images/image.ts'
 import { findListedImage } from '#model/images/report.ts'
-import { formerLabelWarnings } from '#model/labels/mesh-labels.ts'
 import { normalizeImage } from '#model/formats/image-reference.ts'
 import type { AccessProposal } from '#model/responses/access.ts'
 import { previewAccess, printPreview } from '../access/preview.ts'
@@ -83,11 +82,6 @@ export async function deployStack(
   // For a service that is submitted, the API gives these warnings.
   const unsubmitted = plan.services.filter(({ action }) => isDryRun || action === 'keep')
   await warnOfPushedImages(session, unsubmitted)
-  for (const { spec } of unsubmitted) {
-    for (const warning of formerLabelWarnings(spec.Labels ?? {})) {
-      io.err(`warning: ${spec.Name}: ${warning}\n`)
-    }
-  }
 
   const lines = describePlan(plan, { prunes })
   if (isDryRun || !wait.isQuiet) io.out(`${lines.join('\n') || 'no changes'}\n`)

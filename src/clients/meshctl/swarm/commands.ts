@@ -2,14 +2,7 @@ import type { Command } from 'commander'
 import { switchOption } from '../flags/cluster-flags.ts'
 import { collect } from '../flags/common-flags.ts'
 import { initSwarm, joinSwarm, updateSwarm } from './swarm-settings.ts'
-import {
-  leaveSwarm,
-  rotateGossipKey,
-  showJoinToken,
-  showOrRotateCa,
-  showUnlockKey,
-  unlock,
-} from './swarm.ts'
+import { leaveSwarm, showJoinToken, showOrRotateCa, showUnlockKey, unlock } from './swarm.ts'
 import type { WithSession } from '../session/session.ts'
 
 /** Declares `meshctl swarm` and its subcommands. */
@@ -62,11 +55,6 @@ export function addSwarmCommands(program: Command, withSession: WithSession): vo
     .option('-d, --detach', 'Return without waiting for the rotation to finish')
     .option('-q, --quiet', 'Do not print progress')
     .action(withSession(showOrRotateCa))
-  // The key is rotated every 12 hours, and whenever a node is removed. This remains for scripts.
-  swarm
-    .command('rotate-gossip-key', { hidden: true })
-    .description('Rotate the gossip encryption key now (automatic every 12 hours)')
-    .action(withSession(rotateGossipKey))
 
   swarm
     .command('leave')

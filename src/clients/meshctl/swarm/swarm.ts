@@ -45,12 +45,6 @@ export async function showJoinToken(
 const rotate = ({ client }: Session, flag: keyof RotationQuery) =>
   client.updateSwarm(async (spec) => spec, { [flag]: 'true' })
 
-/** `swarm rotate-gossip-key`: starts a rotation of the key that encrypts gossip. */
-export async function rotateGossipKey({ client, io }: Session): Promise<void> {
-  await client.call('POST /mesh/gossip-key/rotate')
-  io.out('Rotating the gossip key. All nodes will use the new one in about half a minute.\n')
-}
-
 export async function leaveSwarm(
   session: Session,
   flags: { readonly force?: boolean },

@@ -67,12 +67,10 @@ test('meshctl turns autolock on and off, and shows and rotates the unlock key', 
   assert.equal((await run('update', '--autolock=false')).out, 'Swarm updated.\n')
 })
 
-test('rotate-gossip-key adds a new key behind the current one', async () => {
+test('a rotation of the gossip key adds a new key behind the current one', async () => {
   await using server = await startApi()
   const before = gossipKeys(server.mesh.view().catalog)
-  const { code, out } = await meshctl(server.socketPath, ['swarm', 'rotate-gossip-key'])
-  assert.equal(code, 0)
-  assert.match(out, /half a minute/)
+  await server.call('POST', '/mesh/gossip-key/rotate')
   const keyring = gossipKeys(server.mesh.view().catalog)
   assert.equal(keyring?.length, 2)
   assert.equal(keyring[0], before?.[0], 'the old key encrypts until all nodes have the new one')

@@ -2,11 +2,6 @@
 import assert from 'node:assert/strict'
 import { Agent } from 'node:http'
 import { test } from 'node:test'
-import { planRestore } from '#api/cluster/restore-plan.ts'
-import { takeSnapshot } from '#api/cluster/snapshot-file.ts'
-import { typedBody } from '#model/catalog-object.ts'
-import { clusterOf, updateCluster } from '#model/cluster/cluster.ts'
-import { reduceCluster } from '#model/cluster/projection.ts'
 import type { ApiSetting } from '#model/responses/settings.ts'
 import { RouteDeriver } from '#node/routing/derive-routes.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
@@ -62,55 +57,23 @@ test('names the nodes that do not respond', async () => {
   )
 })
 
-test('HTTP ports have the defaults of the edge, unless the cluster or its snapshot is from 0.6', async () => {
+test('HTTP ports have the defaults of the edge', async () => {
   await using api = await startApi({}, { nodes: ['n1'] })
   const { mesh } = api
   const labels = '-l mesh.ingress.80.protocol=http -l mesh.ingress.80.body-timeout=5m'
   await run(api, `service create -d --name web -p 80:80 -p 81:81 ${labels} x`)
-  const deriver = new RouteDeriver()
-  const limits = () =>
-    deriver
-      .derive({ view: mesh.view(), self: mesh.self, version: 1 })
-      .listeners.map(({ options }) => [
-        options.headTimeoutMs,
-        options.bodyTimeoutMs,
-        options.keepAliveTimeoutMs,
-        options.connectTimeoutMs,
-        options.maxHeadBytes,
-      ])
-  const cluster = () => clusterOf(mesh.view().catalog) ?? assert.fail()
-  const ofTcp = [10_000, 25_000, 60_000, 3000, 16_384]
-  const current = [[60_000, 300_000, 660_000, 30_000, 1_048_576], ofTcp]
-  const former = [ofTcp.with(1, 300_000), ofTcp]
-  const snapshot = () => takeSnapshot(mesh.view().catalog, { clusterId: 'lost', takenAtMs: 1 })
-  const restore = (saved: ReturnType<typeof snapshot>): void => {
-    const target = { clusterId: cluster().id, nowMs: 1 }
-    for (const batch of planRestore(mesh.view().catalog, saved, target).batches) mesh.apply(batch)
-  }
-  assert.deepEqual(limits(), current)
-  const stored = mesh.view().catalog.list('cluster')[0] ?? assert.fail()
-  assert.equal(typedBody('cluster', reduceCluster(stored)).Defaults, '0.7', 'workers get it')
-  const of07 = snapshot()
 
-  const { Defaults: _, ...body } = cluster().body
-  mesh.apply([updateCluster(cluster(), body)])
-  await run(api, 'swarm update --task-history-limit 2')
-  assert.deepEqual(limits(), former)
-  assert.deepEqual(
-    (await settingsOf(api)).flatMap(
-      (row) => /^http ports \| (.*) \| default of 0.6/.exec(row)?.[1] ?? [],
-    ),
-    [
-      'connect-timeout | 3s',
-      'header-timeout | 10s',
-      'body-timeout | 25s',
-      'keep-alive-timeout | 60s',
-      'max-header-size | 16k',
-    ],
-  )
-  const of06 = snapshot()
-  restore(of07)
-  assert.deepEqual(limits(), current)
-  restore(of06)
-  assert.deepEqual(limits(), former)
+  const { listeners } = new RouteDeriver().derive({
+    view: mesh.view(),
+    self: mesh.self,
+    version: 1,
+  })
+  assert.partialDeepStrictEqual(listeners[0]?.options, {
+    headTimeoutMs: 60_000,
+    bodyTimeoutMs: 300_000,
+    keepAliveTimeoutMs: 660_000,
+    connectTimeoutMs: 30_000,
+    maxHeadBytes: 1_048_576,
+  })
+  assert.equal(listeners[1]?.options.connectTimeoutMs, 3000)
 })

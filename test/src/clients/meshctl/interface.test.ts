@@ -7,10 +7,6 @@ import type { Command } from 'commander'
 import { commandsByTask } from '#clients/meshctl/overview.ts'
 import { createProgram } from '#clients/meshctl/program.ts'
 import type { CliIo } from '#clients/meshctl/session/session.ts'
-import { isEdgeLabel } from '#model/cluster/edge.ts'
-import { backupSettingsOf } from '#model/labels/backup-labels.ts'
-import { formerSpellingsIn, labelTable, parseMeshLabels } from '#model/labels/mesh-labels.ts'
-import { readLabel } from '#model/labels/service-labels.ts'
 import { productRoot } from '#platform/runtime/paths.ts'
 import { startApi } from '#test/support/api-server.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
@@ -41,31 +37,6 @@ test('the reference shows every visible flag', () => {
   const [reference = ''] = read('docs/reference/meshctl.md').split('\n## Common options')
   const rows = reference.match(/^\| `-|`-(?<=^\[Common options.*)/gm)
   assert.equal(rows?.length, flags.length)
-})
-
-const meaningOf = (labels: Record<string, string>) => [
-  parseMeshLabels(labels),
-  backupSettingsOf(labels),
-  readLabel(labels, 'mesh.route.share-with'),
-  readLabel(labels, 'mesh.route.escaped-separators'),
-  Object.keys(labels).map(isEdgeLabel),
-]
-
-test('a former label means what its replacement means, and is in the changelog', () => {
-  const changelog = read('docs/changelog.md')
-  const rows = [...labelTable].filter(([, row]) => row.formerName ?? row.formerNone)
-  assert.equal(rows.length, 8)
-  for (const [name, { formerName, formerNone }] of rows) {
-    const label = name.replace('PORT', '80')
-    const http = { 'mesh.ingress.80.protocol': 'http' }
-    const former = { ...http, [formerName ?? label]: formerNone ?? 'allow' }
-    const current = { ...http, [label]: formerNone ? 'none' : 'allow' }
-    assert.deepEqual(meaningOf(former), meaningOf(current))
-    assert.deepEqual(parseMeshLabels(current).problems, [])
-    assert.deepEqual([formerSpellingsIn(former).length, formerSpellingsIn(current)], [1, []])
-    const renamed = changelog.slice(changelog.indexOf('### Renamed'))
-    assert.ok(renamed.includes(formerName ?? name.replace('mesh.ingress.PORT.', '')), name)
-  }
 })
 
 test('an empty variable in a script removes no setting of the edge', async () => {

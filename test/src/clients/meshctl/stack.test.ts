@@ -42,18 +42,6 @@ test('stack deploy prints the plan, the progress and the URLs', async () => {
   assert.ok(again.out.startsWith('no changes\n\x1b[Js_db   1/1 running\x1b[K\n'), again.out)
 })
 
-test('a former label gets one warning in a dry run, a deploy and a deploy without changes', async () => {
-  await using server = await startApi()
-  const file = 'services: {a: {image: i, deploy: {labels: [mesh.reschedule=never]}}}'
-  for (const flags of [['--dry-run'], [], []]) {
-    const { code, err } = await deploy(server, file, flags)
-    assert.equal(code, 0, err)
-    assert.deepEqual(err.match(/.*deprecated.*/g), [
-      'warning: s_a: the label mesh.reschedule=never is deprecated; use mesh.reschedule=none',
-    ])
-  }
-})
-
 test("only a remote deploy warns that the project's files are not copied", async () => {
   await using server = await startApi()
   await using proxy = createServer((socket) => socket.pipe(connect(server.socketPath)).pipe(socket))

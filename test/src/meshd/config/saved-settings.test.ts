@@ -72,45 +72,9 @@ test('an empty flag returns a saved setting to its default, also for later start
   for (const flags of [{ join: '' }, { dataDir: '' }]) await assert.rejects(start(disk, flags))
 })
 
-test('forever is unlimited, with a warning', async () => {
-  const former = await start(new MemoryDisk(), { imageKeep: 'forever' })
-  const current = await start(new MemoryDisk(), { imageKeep: 'unlimited' })
-  assert.deepEqual([former.config.imageKeep, current.config.imageKeep], [Infinity, Infinity])
-  assert.match(String(former.warnings), /use --image-keep unlimited/)
-  assert.deepEqual(current.warnings, [])
-})
-
-test('the former name of a limit keeps its effect, with a warning', async () => {
-  const disk = new MemoryDisk()
-  const first = await start(disk, { maxLogBytes: '20000000' })
-  assert.deepEqual(first.warnings, ['--max-log-bytes is deprecated; use --max-raft-bytes'])
-  assert.equal((await start(disk, {})).config.maxRaftBytes, 20_000_000)
-  assert.equal((await start(disk, { maxRaftBytes: '30000000' })).config.maxRaftBytes, 30_000_000)
-})
-
-test('the two names of a limit are one setting', async () => {
-  const disk = new MemoryDisk()
-  await start(disk, { maxLogBytes: '20000000' })
-  const changed = await start(disk, { maxRaftBytes: '30000000' })
-  assert.deepEqual(changed.warnings, ['--max-raft-bytes changes from 20000000 to 30000000'])
-  const limits = changed.config.given.filter(({ Name }) => Name.endsWith('-bytes'))
-  assert.deepEqual(
-    limits.map(({ Place }) => Place),
-    ['meshd up --max-raft-bytes'],
-  )
-  await start(disk, { maxRaftBytes: '' })
-  assert.equal((await start(disk, {})).config.maxRaftBytes, 64 << 20)
-})
-
-test('reads a saved file with the spellings of 0.6, without a warning', async () => {
-  const disk = new MemoryDisk()
-  await start(disk, { maxRaftBytes: '30000000', imageKeep: 'unlimited' })
-  const text = new TextDecoder().decode((await disk.read('settings.json')) ?? assert.fail())
-  const former = text.replace('maxRaftBytes', 'maxLogBytes').replace('unlimited', 'forever')
-  assert.match(former, /maxLogBytes.*forever/s)
-  await disk.replace('settings.json', new TextEncoder().encode(former))
-  const { config, warnings } = await start(disk, {})
-  assert.deepEqual([config.maxRaftBytes, config.imageKeep, warnings], [30_000_000, Infinity, []])
+test('images can be kept without a limit', async () => {
+  const { config } = await start(new MemoryDisk(), { imageKeep: 'unlimited' })
+  assert.equal(config.imageKeep, Infinity)
 })
 
 test('does not save one-time flags such as the join token', async () => {

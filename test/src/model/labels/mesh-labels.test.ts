@@ -239,7 +239,6 @@ test('rejects a limit on UDP flows that never expire', () => {
 test('reads none as no timeout, and durations beyond a day', () => {
   for (const [value, ms] of [
     ['none', 0],
-    ['0s', 0],
     ['2000h', 7.2e9],
   ] as const) {
     const { ingress, problems } = parseMeshLabels({
