@@ -13,8 +13,7 @@
  *
  *     synced(4) records
  *
- * `synced` is the length of the segment that had been synced when the frame was written. Earlier
- * releases wrote version 1 batches, which lack it, and before that one frame per record.
+ * `synced` is the length of the segment that had been synced when the frame was written.
  */
 import { randomBytes } from 'node:crypto'
 import { crc32c } from './crc32c.ts'
@@ -152,13 +151,13 @@ export function readSegment(
  */
 function recordsIn(content: RawRecord): readonly RawRecord[] {
   const { type, version, payload } = content
-  if (type !== batch.type || version > batch.version) return [content]
-  return splitRecords(version === 1 ? payload : payload.subarray(syncedBytes)) ?? [content]
+  if (type !== batch.type || version !== batch.version) return [content]
+  return splitRecords(payload.subarray(syncedBytes)) ?? [content]
 }
 
 /**
- * Returns how many bytes of the segment were synced when the frame was written. Older formats do
- * not record that, so all bytes before the frame count as synced.
+ * Returns how many bytes of the segment were synced when the frame was written. For an unknown
+ * format, all bytes before the frame count as synced.
  */
 function syncedBefore({ offset, content: { type, version, payload } }: DecodedFrame): number {
   const hasSyncedLength =

@@ -39,7 +39,8 @@ export function templateContext(
   host: { node: string; hostname: string; platform: TemplateContext['Node']['Platform'] },
 ): TemplateContext {
   const { serviceId: ID, serviceName: Name, body } = task
-  const Slot = body.IsSlotNodeId ? host.node : String(visibleSlot(body) ?? 0)
+  // As in Swarm, the node's id stands for the slot that the task of a global service lacks.
+  const Slot = String(visibleSlot(body) ?? host.node)
   return {
     Service: { ID, Name, Labels: body.ServiceLabels ?? {} },
     Node: { ID: host.node, Hostname: host.hostname, Platform: host.platform },

@@ -216,11 +216,6 @@ export interface Task {
   readonly ServiceName: string
   /** Extension: the service's labels. Present only if a template in the spec uses them. */
   readonly ServiceLabels?: Readonly<Record<string, string>>
-  /**
-   * Extension: `{{.Task.Slot}}` expands to the node's id. It is copied from the service, and the
-   * API omits it.
-   */
-  readonly IsSlotNodeId?: true
   /** Extension: the cluster allowed the task's privileged labels when the task was created. */
   readonly AllowsPrivileged?: true
   /** Extension: the host-mode ports that the service published when the task was created. */
@@ -362,11 +357,6 @@ export interface Service {
    */
   readonly Routing?: ServiceRouting
   /**
-   * Extension of a global service, which the API omits: `{{.Task.Slot}}` is the node's id, as in Swarm.
-   * A service that was created while a node ran 0.7 keeps the slot 0, which may name its data.
-   */
-  readonly IsSlotNodeId?: true
-  /**
    * Hashes of the service's images, from `imageKeysOf`. Present only in a worker's projection,
    * which has no image names.
    */
@@ -407,7 +397,7 @@ export interface Amendment {
 export interface StableVersion {
   /** Its effective ports, which the service still claims. */
   readonly Ports: readonly PortConfig[]
-  /** The ports, routes and labels of the new spec are in effect: after the promotion, or if 0.6 began the canary. */
+  /** The ports, routes and labels of the new spec are in effect: after the promotion, or if the API expected no canary. */
   readonly IsSuperseded?: true
 }
 
@@ -464,7 +454,7 @@ export interface UpdateStatus {
   readonly StartedAt: string
   readonly CompletedAt?: string
   readonly Message: string
-  /** Extension, which the API omits: why meshd has paused it or rolled it back. Version 0.6 stored none. */
+  /** Extension, which the API omits: why meshd has paused it or rolled it back. */
   readonly Cause?: UpdateCause
 }
 

@@ -231,10 +231,7 @@ export interface VolumeRecord {
    */
   readonly hasData: boolean
   readonly marker?: VolumeMarker
-  /**
-   * Shows that the node has the marker's secret. Absent for a marker of version 0.6, which has no
-   * secret.
-   */
+  /** Shows that the node has the marker's secret. */
   readonly proof?: MarkerProof
   /** It is empty or missing, and not the folder in which this node saw the data of this marker. */
   readonly isOtherFolder?: true

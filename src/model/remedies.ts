@@ -44,7 +44,6 @@ export const bindRemedies = {
 /** The hints that an error of a backup, a restore or a move can select. */
 export const dataRemedies = {
   seeDoctor: 'see `meshctl doctor`',
-  upgradeManagers: 'upgrade all managers',
   stopContainer: 'stop it',
   removeVolume: 'remove it there',
   shortenPath: 'remove or shorten it',

@@ -84,8 +84,8 @@ function buildServiceView(object: StoredObject): ServiceView {
 }
 
 /**
- * Returns the view of a service's stable version during a canary, or else null. A leader of 0.6
- * leaves `Stable` in place, so the update's state decides whether it counts.
+ * Returns the view of a service's stable version during a canary, or else null. The leader removes
+ * `Stable` only after the update has ended, so the update's state decides whether it counts.
  */
 function stableViewOf(object: StoredObject, body: Service): ServiceView | null {
   if (body.Stable === undefined) return null

@@ -9,7 +9,6 @@ import type {
   TaskSpec,
   UpdateConfig,
 } from './docker.ts'
-import { isForeignAuth } from './formats/registry-auth.ts'
 import { inSwarmForm } from './formats/swarm-spec-form.ts'
 import { jsonEqual } from './json-equal.ts'
 import { overlayIdsOf } from './network.ts'
@@ -103,7 +102,7 @@ export function taskSpecView(
     stopGraceMs: nsToMs(container.StopGracePeriod ?? defaultStopGraceNs),
     settings: container,
     logDriver: logDriverOf(spec?.LogDriver),
-    registryAuth: hasForeignAuth(container) ? null : container.PullOptions?.RegistryAuth || null,
+    registryAuth: container.PullOptions?.RegistryAuth || null,
     limits: limitsOf(spec?.Resources),
     reservations: amountsOf(spec?.Resources?.Reservations),
     genericResources: genericResourcesOf(spec?.Resources),
@@ -114,10 +113,6 @@ export function taskSpecView(
     overlayIds: overlayIdsOf(spec),
   }
 }
-
-/** Whether the stored credentials belong to another registry than the image, and must not be used. */
-export const hasForeignAuth = ({ Image, PullOptions }: ContainerSpec): boolean =>
-  PullOptions?.RegistryAuth !== undefined && isForeignAuth(PullOptions.RegistryAuth, Image)
 
 /** Removes the registry credentials. */
 export function withoutAuth(task: TaskSpec): TaskSpec {

@@ -72,7 +72,7 @@ const updateSchema = z.strictObject({
 export const listTargets: ApiHandler<'GET /mesh/backup-targets'> = async (context, request) => {
   const { catalog } = await context.requestedView(request)
   const targets = backupTargetsOf(catalog).map(
-    ({ Password: _a, HostKeys: _b, SharedSecretID: _c, StoreRemovedAtMs: _d, ...rest }) => rest,
+    ({ Password: _a, HostKeys: _b, StoreRemovedAtMs: _c, ...rest }) => rest,
   )
   sendJson(request, 200, targets)
 }
@@ -107,7 +107,7 @@ async function checkAndStore(
   const target: BackupTarget = {
     ...wanted,
     ...(await placeOf(catalog, wanted.Name, wanted.Address)),
-    ...(secret && { Secret: secret.name, SharedSecretID: '' }),
+    ...(secret && { Secret: secret.name }),
     Password: Password ?? newTargetPassword(),
   }
 
@@ -176,12 +176,12 @@ async function checkAndUpdate(
   const placed = isMoved
     ? { ...unplaced, ...formerStoresOf(former), ...(await placeOf(catalog, name, Address)) }
     : former
-  const { Secret: _d, SharedSecretID = '', ...rest } = placed
+  const { Secret: _d, ...rest } = placed
   const target = {
     ...rest,
     Schedule,
     TimeZone,
-    ...(secret && { Secret: secret.name, SharedSecretID }),
+    ...(secret && { Secret: secret.name }),
   }
 
   // Try a new address or secret before it is stored.

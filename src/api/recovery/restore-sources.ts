@@ -157,8 +157,8 @@ const withoutPartner = (named: VolumeView, other: VolumeView, lack: string): Api
   )
 
 /**
- * Whether a volume is known never to have held data. Version 0.6 did not note that a volume had
- * data, and stored no key either.
+ * Whether a volume is known never to have held data. Without a `MarkerKey` or a backup, its home
+ * may never have reported on it.
  */
 function hasNeverHadData(view: ClusterView, volume: VolumeView): boolean {
   const { HasHadData, MarkerKey } = volume.body

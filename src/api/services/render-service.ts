@@ -21,13 +21,7 @@ export function renderService(
   view: ClusterView,
   nowMs: number,
 ): ApiService {
-  const {
-    Amendment: _a,
-    Routing: _b,
-    Stable: _c,
-    IsSlotNodeId: _d,
-    ...body
-  } = withoutServiceAuth(stored.body)
+  const { Amendment: _a, Routing: _b, Stable: _c, ...body } = withoutServiceAuth(stored.body)
 
   const service = serviceById(view.catalog, stored.id)
   // These are the ports that are open, which during a canary are those of the stable version.
@@ -68,7 +62,7 @@ function withNetworkIds(task: TaskSpec, { catalog }: ClusterView): TaskSpec {
 
 /** Renders a task, without its registry credentials. */
 export function renderTask(stored: Stored<Task>, view: ClusterView): ApiTask {
-  const { Addresses: _stored, IsSlotNodeId: _internal, ...body } = withoutTaskAuth(stored.body)
+  const { Addresses: _stored, ...body } = withoutTaskAuth(stored.body)
   const { Runtime: _implied, ...spec } = withNetworkIds(body.Spec, view)
   return {
     ...renderMeta(stored),

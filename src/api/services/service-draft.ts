@@ -29,7 +29,7 @@ import {
   validateServiceName,
   type ServiceView,
 } from '#model/service.ts'
-import { isGlobal, modeView } from '#model/service-mode.ts'
+import { modeView } from '#model/service-mode.ts'
 import { defaultUpdateConfig, withStoredDefaults, withTaskDefaults } from '#model/task-spec.ts'
 import { findLabelConflict } from '#model/traffic/conflicts.ts'
 import { validateConstraint } from '#model/cluster/constraint.ts'
@@ -163,10 +163,8 @@ function draft(
   const endpoint: EndpointSpec = { Mode: 'vip', ...spec.EndpointSpec }
   const { VirtualIPs } = current?.Endpoint ?? {}
   const nowMs = context.deps.clock.nowMs()
-  const isSlotNodeId = current === null ? isGlobal(spec.Mode) : current.IsSlotNodeId
   const body: Service = {
     Spec: spec,
-    ...(isSlotNodeId && { IsSlotNodeId: true }),
     ...(current === null ? {} : { PreviousSpec: current.Spec }),
     Endpoint: {
       Spec: endpoint,

@@ -45,13 +45,7 @@ export const backupsCheck: DoctorCheck = {
   summary: ({ view, nowMs }) => summarize(backupOverviewOf(view.catalog, nowMs)),
 }
 
-function checkBackups({
-  reports,
-  skipped,
-  unserved,
-  storedAtHome,
-  toRotate,
-}: BackupOverview): Finding[] {
+function checkBackups({ reports, skipped, unserved, storedAtHome }: BackupOverview): Finding[] {
   const addTarget = '`meshctl backup target add`'
   return [
     ...reports.flatMap(checkBackup),
@@ -61,14 +55,6 @@ function checkBackups({
     // Without a target, the summary names them.
     ...(reports.length === 0 ? [] : skipped).flatMap(({ Service, Mount, Reason, Remedy }) =>
       warning([Mount], `no backup holds ${Mount} of service ${Service}: ${Reason}`, Remedy),
-    ),
-
-    ...toRotate.flatMap(({ target, secret }) =>
-      warning(
-        [target],
-        `workers had the credentials of backup target ${target} under meshd 0.6, and can delete its backups with them`,
-        `create new credentials, store them with \`meshctl secret rotate ${secret} FILE\`, and revoke the old ones`,
-      ),
     ),
 
     ...warning(

@@ -29,10 +29,7 @@ export function followRecords(store: HomeStore): void {
   }
 }
 
-/**
- * Returns the volume with the `Device` that the specs of its services name. This also removes a
- * path that version 0.6 has copied from a worker's record.
- */
+/** Returns the volume with the `Device` that the specs of its services name. */
 function withDeviceOfSpecs({ catalog }: HomeReader, volume: Volume): Volume {
   const { Device: before, ...body } = volume
   const Device = deviceInSpecs(catalog, volume)

@@ -147,7 +147,7 @@ function reviewTrial(changeSet: ChangeSet, service: ServiceView, canary: CanaryS
     return failUpdate(changeSet, service, { ...failure, Reason: `because ${failure.Reason}` })
   }
   if (stepOf(canary, service) !== undefined) return service
-  // The API refuses to remove the label now, but a canary that 0.6 has stored may lack it.
+  // The API refuses to remove the label, except from a canary that it did not expect.
   const after =
     returnToLastStep(state, canary, service) ??
     endStep(state, canary, service, { reason: 'its label was removed', nowMs })

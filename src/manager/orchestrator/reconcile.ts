@@ -285,16 +285,8 @@ function retireTasks(changeSet: ChangeSet): void {
     if (!task.isRunnable) continue
     if (task.state === 'orphaned') stopTask(changeSet, task, 'node-lost')
     else if (task.hasEnded) changeSet.patchTask(task, { DesiredState: 'shutdown' })
-    else if (lacksAddresses(task)) stopTask(changeSet, task, 'updated')
   }
 }
-
-/**
- * Whether an assigned task has overlay networks but no address. During an upgrade, a leader without
- * overlay networks assigns tasks and gives them no address.
- */
-const lacksAddresses = ({ node, spec, body }: TaskView): boolean =>
-  node !== null && spec.overlayIds.length > 0 && body.Addresses === undefined
 
 function removeTasksWithoutService(changeSet: ChangeSet): void {
   for (const id of changeSet.serviceIds()) {

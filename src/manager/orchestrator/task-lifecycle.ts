@@ -52,7 +52,6 @@ export function createTask(
   const body: Task = {
     ServiceID: service.id,
     ...(slot > 0 && { Slot: slot }),
-    ...(service.body.IsSlotNodeId && { IsSlotNodeId: true }),
     Labels: meshLabels(service),
     ...(isPrivileged && { AllowsPrivileged: true }),
     Spec: service.body.Spec.TaskTemplate,

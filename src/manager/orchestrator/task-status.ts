@@ -12,15 +12,9 @@ import type { ChangeSet } from './change-set.ts'
 export function adoptObservedStatus(changeSet: ChangeSet): void {
   for (const task of changeSet.tasks()) {
     const record = task.hasEnded ? undefined : changeSet.recordOf(task)
-    if (record === undefined) continue
-    // A task that version 0.6 has started reports these only after the upgrade.
-    const ImageVolumes = task.body.ImageVolumes === undefined ? record.imageVolumes : undefined
-    if (compareTaskStates(record.state, task.state) <= 0) {
-      if (ImageVolumes !== undefined) changeSet.patchTask(task, { ImageVolumes })
-      continue
-    }
+    if (record === undefined || compareTaskStates(record.state, task.state) <= 0) continue
     changeSet.patchTask(task, {
-      ...(ImageVolumes !== undefined && { ImageVolumes }),
+      ...(record.imageVolumes && { ImageVolumes: record.imageVolumes }),
       Status: statusFrom(record, task),
       ...(record.state === 'running' && { RunningAt: record.at }),
     })

@@ -57,10 +57,9 @@ export function failureOfUpdate({
   updateStatus,
 }: ServiceView): { readonly isPaused: boolean; readonly cause: UpdateCause } | null {
   if (updateStatus === null) return null
-  const { State, Message, Cause } = updateStatus
+  const { State, Cause } = updateStatus
   const isPaused = State.endsWith('paused')
-  // The status that version 0.6 stored has only its message.
-  const isAutomatic = Cause !== undefined || Message.includes(rolledBackPrefix)
+  const isAutomatic = Cause !== undefined
   if (!isPaused && !(State.startsWith('rollback') && isAutomatic)) return null
   return { isPaused, cause: Cause ?? { Reason: 'due to a failure' } }
 }

@@ -88,12 +88,8 @@ export class Sleeper {
     if (Sleep?.IsAsleep) {
       // The new spec may have other ports.
       if (!isAsleep(state, service)) {
-        return wakeUp(
-          state,
-          { IsAsleep: true, At: Sleep.At, Nodes: Sleep.Nodes },
-          'for an update',
-          nowMs,
-        )
+        const { Ports: _outdated, ...withoutPorts } = Sleep
+        return wakeUp(state, withoutPorts, 'for an update', nowMs)
       }
       const by = this.#needed.get(service.id)?.by
       return by === undefined ? state : wakeUp(state, Sleep, `for ${by.name}`, nowMs)

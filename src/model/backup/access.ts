@@ -20,7 +20,7 @@ declare module '../catalog-object.ts' {
        * folder.
        */
       readonly Nodes: readonly NodeId[]
-      readonly Access?: { readonly Password: string }
+      readonly Password: string
     }
   }
 }
@@ -51,5 +51,5 @@ export function grantedPassword(
   node: NodeId,
 ): string | undefined {
   const body = getBody(catalog, accessKind, repositoryId(target, folder))
-  return body?.Nodes.includes(node) === true ? body.Access?.Password : undefined
+  return body?.Nodes.includes(node) === true ? body.Password : undefined
 }

@@ -99,7 +99,6 @@ export interface NodeMount {
 /** The restore of a backup of a `NodeMount`. */
 export interface MountRestore extends BackupRun {
   readonly Action: 'restore'
-  readonly Folder: string
   readonly Snapshot: string
   /** The path or the volume that receives the data. */
   readonly Into: string
@@ -117,8 +116,8 @@ export interface BackupRun {
   readonly Action: BackupAction | 'restore'
   readonly Node: NodeId
   readonly StartedAtMs: number
-  /** The folder that the run writes or reads. A leader of 0.6 sets none. */
-  readonly Folder?: string
+  /** The folder that the run writes or reads. */
+  readonly Folder: string
   /**
    * Present in the second step of a backup, whose `Node` is a manager. It confirms the newest backup
    * and removes expired ones. With `Error` the snapshot is incomplete, and only that is removed.
@@ -159,11 +158,8 @@ export interface TrialCheck {
   readonly Env: readonly string[]
   readonly User: string
   readonly Dir: string
-  /**
-   * The resource and security limits of the check's container. Absent in a run that version 0.6 has
-   * started.
-   */
-  readonly Limits?: TrialLimits
+  /** The resource and security limits of the check's container. */
+  readonly Limits: TrialLimits
 }
 
 /**

@@ -28,11 +28,6 @@ export interface BackupTarget {
   readonly FormerStoreNodes?: readonly NodeId[]
   /** The name of the secret with the credentials. Its current version is used. */
   readonly Secret?: string
-  /**
-   * The id of the secret's version that workers may know, because 0.6 gave it to them. It is empty for a
-   * target that 0.7 has added, and absent until a leader of 0.7 has seen one of 0.6.
-   */
-  readonly SharedSecretID?: string
   /** The keys that an SFTP server had when the target was added, as lines of `known_hosts`. */
   readonly HostKeys?: string
   /** The password from which that of each repository is derived. It never leaves the managers. */

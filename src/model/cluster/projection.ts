@@ -22,7 +22,6 @@ import {
   serviceView,
   servingOf,
 } from '../service.ts'
-import { hasForeignAuth, withoutAuth } from '../task-spec.ts'
 import { taskView } from '../task.ts'
 import { imageRefOf, type PushedImageRef } from '../formats/image-reference.ts'
 
@@ -108,15 +107,9 @@ export function reduceData(object: StoredObject, { isGranted }: Viewer): StoredO
 export const reduceImage = (object: StoredObject, viewer: Viewer): StoredObject | undefined =>
   viewer.isGranted ? object : undefined
 
-/**
- * Returns what a worker receives of a backup grant that names it: only the password, because an
- * object that 0.6 has stored also has the target's credentials.
- */
-export function reduceAccess(object: StoredObject, { worker }: Viewer): StoredObject | undefined {
-  const { Nodes, Access } = typedBody('backup-access', object)
-  if (Access === undefined || !Nodes.includes(worker)) return undefined
-  return withBody(object, { Nodes, Access: { Password: Access.Password } })
-}
+/** Passes the password of a backup folder only to the workers that it is granted to. */
+export const reduceAccess = (object: StoredObject, { worker }: Viewer): StoredObject | undefined =>
+  typedBody('backup-access', object).Nodes.includes(worker) ? object : undefined
 
 /**
  * Passes a backup repository to a worker only while the worker has a run or a restore to perform on
@@ -267,10 +260,7 @@ export function reduceTask(
 ): StoredObject | undefined {
   const task = typedBody('task', object)
   if (task.NodeID === undefined) return undefined
-  if (task.NodeID === worker) {
-    const isWithheld = hasForeignAuth(task.Spec.ContainerSpec)
-    return isWithheld ? withBody(object, { ...task, Spec: withoutAuth(task.Spec) }) : object
-  }
+  if (task.NodeID === worker) return object
 
   const { ServiceID, Slot, NodeID, DesiredState, Generation, IngressPorts, RoutePorts } = task
   const Status = { State: task.Status.State }

@@ -46,12 +46,6 @@ export function hostOfImage(image: string): string {
 /** Returns the `host[:port]` of an image's registry. It is equal for all spellings of that registry. */
 export const registryOfImage = (image: string): string => canonicalHost(hostOfImage(image))
 
-/** Whether credentials name another registry than that of `image`. Version 0.6 stored such. */
-export function isForeignAuth(auth: string, image: string): boolean {
-  const registry = parseRegistryAuth(auth)?.registry ?? null
-  return registry !== null && registry !== registryOfImage(image)
-}
-
 function canonicalHost(address: string): string {
   const [authority = ''] = address
     .trim()

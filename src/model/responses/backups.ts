@@ -4,10 +4,7 @@ import type { BackupTarget } from '../backup/target.ts'
 import type { BackupMethod } from '../labels/backup-labels.ts'
 
 /** A backup target as the API returns it, without its password. */
-export type ApiBackupTarget = Omit<
-  BackupTarget,
-  'Password' | 'HostKeys' | 'SharedSecretID' | 'StoreRemovedAtMs'
->
+export type ApiBackupTarget = Omit<BackupTarget, 'Password' | 'HostKeys' | 'StoreRemovedAtMs'>
 
 /** The body of `POST /mesh/backup-targets`. */
 export interface NewBackupTarget {
@@ -88,6 +85,4 @@ export interface BackupOverview {
   readonly unserved: readonly string[]
   /** The volumes whose only target is their own home. */
   readonly storedAtHome: readonly string[]
-  /** The targets whose current credentials workers had under 0.6. */
-  readonly toRotate: readonly { readonly target: string; readonly secret: string }[]
 }

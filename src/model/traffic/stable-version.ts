@@ -44,10 +44,8 @@ const claimOf = ({ Protocol }: PortConfig, port = 0): string => portClaim(Protoc
  * history, as in Swarm.
  */
 export function neededRollbackSpecOf(service: ServiceView): ServiceSpec | undefined {
-  const { stable, updateStatus, mesh, body } = service
-  // A canary that 0.6 began has no `stable` until a leader of this version has seen it.
-  const isCanary = updateStatus?.State === 'updating' && mesh.traffic.canary !== null
-  const isNeeded = stable !== null || isCanary || updateStatus?.State === 'paused'
+  const { stable, updateStatus, body } = service
+  const isNeeded = stable !== null || updateStatus?.State === 'paused'
   return isNeeded ? rollbackSpecOf(body) : undefined
 }
 

@@ -63,8 +63,8 @@ export interface SleepState {
   readonly IsAsleep: boolean
   /** When it fell asleep or woke. */
   readonly At: string
-  /** When the idle time began that last made the service fall asleep. Version 0.6 stored none. */
-  readonly IdleSince?: string
+  /** When the idle time began that last made the service fall asleep. */
+  readonly IdleSince: string
   /** The nodes of its last tasks, which have its image. */
   readonly Nodes: readonly string[]
   /** The ports on which its last tasks listened, as a port list. */

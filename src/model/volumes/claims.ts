@@ -49,7 +49,7 @@ interface ClaimedVolume {
 
 /**
  * Lists the claims to a volume, the best first. A manager needs no secret where the catalog cannot know one:
- * for a marker of version 0.6, and for an epoch that began after a restored snapshot was taken.
+ * before the home has reported its key, and for an epoch that began after a restored snapshot was taken.
  */
 export function claimsTo(
   observed: Observed,

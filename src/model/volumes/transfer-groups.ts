@@ -116,8 +116,7 @@ export function startTransfer(
   }))
   const services = users.map(({ service }) => service)
   return volumes.map((volume) => {
-    // Version 0.6 may have stored a `Device` from a worker's record, so it is replaced too.
-    const { Device: _unchecked, ...body } = volume.body
+    const { Device: _replaced, ...body } = volume.body
     const Device = deviceOf(services, volume.name)
     const device = Device === undefined ? {} : { Device }
     const transfer = { ...fields, ...device, Source: sourceOf(volume), Images }

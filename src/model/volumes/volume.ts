@@ -31,10 +31,7 @@ export interface Volume extends TransferFields {
   readonly Services: readonly string[]
   /** By service id: the slot of the replica that has the volume, if that is not slot 1. */
   readonly Slots?: Readonly<Record<string, number>>
-  /**
-   * The directory or block device that the specs of its services name. Such a volume never moves.
-   * Version 0.6 also stored that of a worker's record, so no node reads or writes data at this path.
-   */
+  /** The directory or block device that the specs of its services name. Such a volume never moves. */
   readonly Device?: string
   /** The public key of the secret in the home's marker, and the epoch in which the home reported it. */
   readonly MarkerKey?: { readonly Epoch: number; readonly Key: string }

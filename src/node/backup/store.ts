@@ -160,8 +160,8 @@ async function requireReadableConfig(folder: string): Promise<void> {
 }
 
 /**
- * Removes what a power cut has left: uploads, the key of a repository that was never completed, and the
- * empty files of version 0.7, with which restic refuses to prune. No session may use the folder.
+ * Removes what a power cut has left: uploads, the key of a repository that was never completed, and
+ * empty files, with which restic refuses to prune. No session may use the folder.
  */
 async function removeRemains(folder: string): Promise<void> {
   // An error of the disk must not pass for an empty repository, because no backup opens without the key.
@@ -176,8 +176,8 @@ async function removeRemains(folder: string): Promise<void> {
 }
 
 /**
- * Gives the store's user the files that root owns, because rclone runs as the owner of the folder. Version
- * 0.6 has written such files, and so does a run of restic by hand. On a file system that
+ * Gives the store's user the files that root owns, because rclone runs as the owner of the folder. A run
+ * of restic by hand writes such files. On a file system that
  * refuses the change, the folder keeps its owner.
  */
 async function takeFromRoot(folder: string, signal: AbortSignal): Promise<void> {

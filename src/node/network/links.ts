@@ -4,7 +4,6 @@ import { ifExists } from '#mesh/storage/fs-disk.ts'
 import { bridgeDevice } from '#model/network.ts'
 import { readProcFile } from '#platform/kernel/syscalls.ts'
 import { TapQueue } from '#platform/kernel/tap.ts'
-import { readHostRoutes } from '#platform/runtime/host-routes.ts'
 import type { RunCommand } from './host-command.ts'
 import {
   hasContainers,
@@ -85,14 +84,13 @@ export async function deleteStrayBridges(
 export const hasDevice = (name: string): boolean => existsSync(`/proc/sys/net/ipv4/conf/${name}`)
 
 async function readState(run: RunCommand): Promise<RoutingState> {
-  const [links, { output, error }, mainRoutes] = await Promise.all([
+  const [links, { output, error }] = await Promise.all([
     run('ip', ['-json', '-details', 'address', 'show']),
     run('ip', ['-4', '-batch', '-'], routeListing),
-    readHostRoutes(),
   ])
   if (links.error !== null) throw new Error(links.error)
   if (error !== null && !error.includes('table does not exist')) throw new Error(error)
-  return { links: JSON.parse(links.output) as HostLink[], mainRoutes, listing: output }
+  return { links: JSON.parse(links.output) as HostLink[], listing: output }
 }
 
 /**

@@ -4,7 +4,6 @@
 // where it would go without the overlay. A packet uses that table if it comes from the network's
 // bridge or from its gateway's address, or if nftables has marked it (ip-rule(8)).
 import { bridgeDevice, overlayRoutingTable, tapDevice } from '#model/network.ts'
-import type { HostRoute } from '#platform/runtime/host-routes.ts'
 import { transparentMark } from '#wire/tables/route-table.ts'
 import type { HostLink, WantedLinks } from './link-plan.ts'
 
@@ -22,7 +21,6 @@ route show table ${overlayRoutingTable}
 /** The links, routes and policy rules that the kernel has now. */
 export interface RoutingState {
   readonly links: readonly HostLink[]
-  readonly mainRoutes: readonly HostRoute[]
   /** The output of `routeListing`. */
   readonly listing: string
 }
@@ -79,7 +77,6 @@ export function planRoutes(networks: readonly WantedLinks[], state: RoutingState
     const bridge = bridgeDevice(id)
     if (links.get(bridge)?.addr_info?.some(({ local }) => local === gateway)) return []
     // Installers take the first global address outside `docker*`, `br-*` and `veth*` for the machine's.
-    // An address of an earlier version keeps its scope, because a change would reset connections.
     const address = subnet.replace(/.*\//, `${gateway}/`)
     return `address add ${address} dev ${bridge} scope link noprefixroute`
   })
@@ -91,10 +88,6 @@ export function planRoutes(networks: readonly WantedLinks[], state: RoutingState
     ...addresses,
     ...missing(presentRules, wantedRules).map((rule) => `rule delete ${rule}`),
     ...missing(presentRoutes, wantedRoutes).map((route) => `route delete ${route} ${ownTable}`),
-    // The engine adds these for a bridge that an earlier version has created.
-    ...state.mainRoutes
-      .filter(({ device }) => devices.has(device))
-      .map(({ destination, device }) => `route delete ${destination} dev ${device}`),
     // The kernel adds these with every address.
     ...lines.flatMap((line) => {
       const [route, device = ''] = /^broadcast \S+ dev (\S+)/.exec(line) ?? []

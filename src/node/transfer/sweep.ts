@@ -62,9 +62,7 @@ async function endTransfer(
   const volume = volumeById(view().catalog, state.volumeId)
   const running = volume?.body.Transfer
   // A later attempt takes over what an earlier one has left.
-  if (running && (running.Id === state.transferId || firstIdOf(running) === state.firstId)) {
-    return 'running'
-  }
+  if (running && firstIdOf(running) === state.firstId) return 'running'
 
   const last = volume?.body.LastTransfer
   const isEarlier = (volume?.epoch ?? Infinity) < state.epoch

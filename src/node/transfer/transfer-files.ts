@@ -11,7 +11,7 @@ const undoSchema = z.object({
   marker: z
     .object({
       marker: z.object({ id: z.string(), epoch: z.number() }),
-      secret: z.string().nullable(),
+      secret: z.string(),
       folder: z.string().optional(),
       isUnconfirmed: z.literal(true).optional(),
     })
@@ -27,8 +27,8 @@ export type UndoRecord = z.infer<typeof undoSchema>
 
 const stateSchema = z.object({
   transferId: z.string(),
-  /** The id that all attempts share. Version 0.7 wrote none. */
-  firstId: z.string().optional(),
+  /** The id that all attempts share. */
+  firstId: z.string(),
   volumeId: z.string(),
   /** The id of this node when it wrote the file. It has another id in another cluster. */
   node: z.string(),
@@ -44,7 +44,7 @@ const stateSchema = z.object({
    * of the transfer have their new data.
    */
   step: z.enum(['copying', 'copied', 'installing', 'installed']),
-  /** What an undo needs, from the step `installing` on. Version 0.6 wrote none. */
+  /** What an undo needs, from the step `installing` on. */
   undo: undoSchema.optional(),
 })
 

@@ -92,7 +92,7 @@ export class DiskVolumes implements LocalVolumes {
   }
 
   #prove(file: MarkerFile | null): Pick<VolumeRecord, 'proof'> {
-    if (!file?.secret) return {}
+    if (!file) return {}
     const { marker, secret } = file
     const content = JSON.stringify(file)
     const proof = this.#proofs.get(content) ?? proveMarker(this.#node, marker, secret)

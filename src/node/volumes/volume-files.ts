@@ -32,10 +32,10 @@ export function volumePaths(dataRoot: string, name: string): VolumePaths {
   return { directory, data, incoming, marker: join(directory, 'meshd.json') }
 }
 
-/** The content of `meshd.json`. The secret never leaves the node; version 0.6 wrote none. */
+/** The content of `meshd.json`. The secret never leaves the node. */
 export interface MarkerFile {
   readonly marker: VolumeMarker
-  readonly secret: string | null
+  readonly secret: string
   /** The identity of the folder in which the data was last seen; see `identifyFolder`. */
   readonly folder?: string | undefined
   /**
@@ -54,10 +54,10 @@ export async function readMarkerFile(paths: VolumePaths): Promise<MarkerFile | n
   const text = await ifExists(readFile(paths.marker, 'utf8'))
   const { id, epoch, secret, folder, isUnconfirmed } = parseJsonObject(text ?? '') ?? {}
   if (typeof id !== 'string' || typeof epoch !== 'number') return null
-  const isValid = typeof secret === 'string' && markerKeyPattern.test(secret)
+  if (typeof secret !== 'string' || !markerKeyPattern.test(secret)) return null
   return {
     marker: { id, epoch },
-    secret: isValid ? secret : null,
+    secret,
     folder: typeof folder === 'string' ? folder : undefined,
     isUnconfirmed: isUnconfirmed === true || undefined,
   }

@@ -230,7 +230,7 @@ export class VolumeKeeper implements TaskVolumes {
       let record = await volumes.look(name, surveyed[0]?.body.Device)
       if (own !== undefined && own.body.Transfer === undefined) {
         if (own.body.Setup !== undefined) record = await this.#setUp(own, record, mount)
-        record = await this.#confirm(own, await this.#addSecret(own, record))
+        record = await this.#confirm(own, record)
         // No event tells that a disk has been mounted.
         if (record.isOtherFolder === true) this.#looksLeft.set(name, 1)
         else if (record.hasData) this.#looksLeft.delete(name)
@@ -286,20 +286,6 @@ export class VolumeKeeper implements TaskVolumes {
     await volumes.mark(name, { id, epoch })
     log.info({ volume: name, epoch }, 'this node is now the home of a volume')
     return volumes.look(name)
-  }
-
-  /** Gives a marker of version 0.6 its secret. Tasks do not need it, so a failure only waits for a scan. */
-  async #addSecret({ id, name, epoch }: VolumeView, record: VolumeRecord): Promise<VolumeRecord> {
-    const { volumes, log } = this.#deps
-    const { marker, proof } = record
-    if (proof !== undefined || marker?.id !== id || marker.epoch < epoch) return record
-    try {
-      await volumes.mark(name, marker)
-      return await volumes.look(name)
-    } catch (cause) {
-      log.warn({ volume: name, reason: describeFault(cause) }, 'cannot add a secret to a marker')
-      return record
-    }
   }
 
   /**

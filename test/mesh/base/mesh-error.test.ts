@@ -38,7 +38,7 @@ test('splitRemedy returns the parts that withRemedy has joined', () => {
   for (const parts of cases) assert.deepEqual(splitRemedy(withRemedy(parts[0], parts[1])), parts)
 })
 
-test('a hint in the middle of a text, as version 0.6 writes one, stays in the problem', () => {
+test('a hint in the middle of a text stays in the problem', () => {
   const text = 'chains are missing (try: restart the engine): driver failed (exit status 1)'
   assert.deepEqual(splitRemedy(text, 'read the log'), [text, 'read the log'])
 })

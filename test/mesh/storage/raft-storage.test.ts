@@ -9,17 +9,6 @@ import { entries, entry, open, save, snapshotAt, textsOf } from './storage-fixtu
 
 const walPath = 'raft/wal/0000000000000001.wal'
 
-/** A log in the earliest format: two entries and a hard state, each in its own frame. */
-const oldLog = {
-  key: '{"version":1,"key":"bpWNxCtfIIP37Z/JMlLkIoxQFkIE203qFVy46prpUo0="}',
-  segment: [
-    'TUVTSFdBTDEAAAAAAAAAAeW1ipQAAAAAEV5wIvyiXQacfiISF2IuVrB2VhgAAAA127EoxQEB5bWKlGteEdW/wMt0',
-    'bFAUlKdeYP8enmqiesuRFZLa0dG6LnBSWBeYutHGWU813TEe7KI6AAAANdfw8oIBAeW1ipQ50/ZmN20zIoRV31+V',
-    'Y7ZgG58LS9mfffWY/epFTA4tbsg8AWylqcdbRr9NHHdMKgAAADo3YTtKAgHltYqUY9TLzuOUkRCbU8n2EasbVfNS',
-    'WiV+CKNvhPSbNw7Slvc0zhJlPlPFRSbJMzuRqHUcQU8jdg==',
-  ].join(''),
-}
-
 test('entries and hard state survive a crash', async () => {
   const disk = new MemoryDisk()
   const storage = await open(disk)
@@ -69,17 +58,6 @@ test('defers a change of only the commit index until the next write or close', a
   await save(storage, { hardState: { term: 1, vote: 1, commit: 3 }, mustSync: false })
   await storage.close()
   assert.equal((await open(disk)).initialState().hardState.commit, 3)
-})
-
-test('reads and continues a log in the old format of one record per frame', async () => {
-  const disk = new MemoryDisk()
-  await disk.replace('storage.key', Buffer.from(oldLog.key))
-  await disk.replace(walPath, Buffer.from(oldLog.segment, 'base64'))
-  const storage = await open(disk)
-  assert.deepEqual(textsOf(storage), ['e1', 'e2'])
-  assert.deepEqual(storage.initialState().hardState, { term: 3, vote: 1, commit: 1 })
-  await save(storage, { entries: [entry(3, 3)] })
-  assert.deepEqual(textsOf(await open(disk)), ['e1', 'e2', 'e3'])
 })
 
 test('truncates a torn tail of any length, logs a warning and continues', async () => {

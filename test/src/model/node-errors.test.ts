@@ -7,7 +7,7 @@ import { readDataError, readHostError, readVolumeError } from '#model/node-error
 import { unreadableRemedy } from '#model/remedies.ts'
 import { lastLineOf } from '#node/containers/container-engine.ts'
 
-test('the errors that nodes of 0.7 write select their remedies', () => {
+test('the errors that nodes write select their remedies', () => {
   for (const [read, why, hint] of [
     [readHostError, 'nft and ip are not installed', 'apt install nftables iproute2'],
     [readHostError, 'the unit docker.service is stopped', 'systemctl start docker.service'],

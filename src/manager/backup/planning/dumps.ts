@@ -81,8 +81,7 @@ function needsWake({ body }: BackupSubject, user: VolumeUse, catalog: CatalogRea
   if (state.Sleep === undefined || !isAsleep(state, user.service) || !getsTask(user)) return false
   const dump = body.Backups.find(({ IsDump }) => IsDump)
   if (dump === undefined || isShrunken(dump) || dump.MissingSinceMs !== undefined) return true
-  const { At, IdleSince = At } = state.Sleep
-  return dump.AtMs <= (parseRfc3339(IdleSince) ?? Infinity) + idleMarginMs
+  return dump.AtMs <= (parseRfc3339(state.Sleep.IdleSince) ?? Infinity) + idleMarginMs
 }
 
 /**

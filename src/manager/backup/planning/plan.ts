@@ -166,8 +166,6 @@ function withEndedRun(subject: BackupSubject, input: BackupPlanInput): BackupRep
   const body = isBlocked || !Requested ? idle : { ...idle, Requested }
 
   if (run === undefined) return isBlocked && Requested ? body : subject.body
-  // A leader of 0.6 has started it. The backup stays due.
-  if (run.Folder === undefined) return body
 
   const fail = (Error: string): BackupRepository =>
     withResult({ ...subject, body }, run, { Result: 'failed', Error }, nowMs)
@@ -280,7 +278,7 @@ function afterReport(
   // A snapshot was stored, and the leader prunes next.
   const { ID, Bytes, Error } = record
   if (run.Action !== 'backup' || body.Backups.some((it) => it.ID === ID)) return end(invalid)
-  const { Dump, Folder = body.Name, ...step } = run
+  const { Dump, Folder, ...step } = run
   const Run = { ...step, Folder, Node: leader, Pruning: Error === undefined ? {} : { Error } }
   if (Error !== undefined) return { ...body, Run }
 

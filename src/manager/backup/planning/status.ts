@@ -17,7 +17,6 @@ import {
 import { explainShrinkage } from '#model/backup/size-check.ts'
 import { explainRemovedStore } from '#model/backup/store-node.ts'
 import { backupTargetByName, backupTargetsOf } from '#model/backup/target.ts'
-import { targetsToRotate } from '#model/backup/upgrade.ts'
 import { backupSettingsOf, isBackupLabel } from '#model/labels/backup-labels.ts'
 import { nodeById } from '#model/node.ts'
 import type { BackupOverview, BackupReport } from '#model/responses/backups.ts'
@@ -88,7 +87,6 @@ export function backupOverviewOf(catalog: CatalogReader, nowMs: number): BackupO
     skipped,
     unserved,
     storedAtHome,
-    toRotate: targetsToRotate(catalog),
   }
 }
 

@@ -10,7 +10,6 @@ import { backupSubjectsOf } from './coverage.ts'
 import { foldersOf, repositoriesOf, repositoryId, stateRepositoryName } from '../repository.ts'
 import type { BackupRepository } from '../repository.ts'
 import { backupTargetByName, type BackupTarget } from '../target.ts'
-import { planSharedSecrets } from '../upgrade.ts'
 
 /** Computes a repository's password. Pure code has no hash function of its own. */
 export type DerivePassword = (targetPassword: string, repository: string) => string
@@ -108,7 +107,7 @@ export function planGrants(catalog: CatalogReader, derive: DerivePassword): Chan
   const puts = [...wanted].flatMap(([id, grants]) =>
     grants.slice(0, 1).flatMap(([target, name]): Change[] => {
       const Nodes = [...new Set(grants.map(([, , node]) => node))]
-      const body = toJson({ Nodes, Access: { Password: derive(target.Password, name) } })
+      const body = toJson({ Nodes, Password: derive(target.Password, name) })
       const object = { kind: accessKind, id, claims: [], body }
       const stored = catalog.get(accessKind, id)
       if (stored === undefined) return [{ kind: 'create', object }]
@@ -116,5 +115,5 @@ export function planGrants(catalog: CatalogReader, derive: DerivePassword): Chan
     }),
   )
   const removals = revoked.map(({ id }) => deleteChange(accessKind, id, null))
-  return [...planSharedSecrets(catalog), ...removals, ...puts]
+  return [...removals, ...puts]
 }

@@ -8,6 +8,7 @@ import { cleanPath } from '../../formats/posix-path.ts'
 import { backupSettingsOf } from '../../labels/backup-labels.ts'
 import { nodeById, type NodeView } from '../../node.ts'
 import { servicesOf, servingOf, type ServiceView } from '../../service.ts'
+import { isGlobal } from '../../service-mode.ts'
 import { endedAtMs, runningAtMs, tasksOfService, type TaskView } from '../../task.ts'
 import {
   classifyMounts,
@@ -74,7 +75,7 @@ export function sourceOnNode(
   const expanded = expandTemplate(mount.source, {
     Service: { ID: service.id, Name: service.name, Labels: service.labels },
     Node: { ID: node.id, Hostname, Platform },
-    Task: { ID: '', Name: '', Slot: service.body.IsSlotNodeId ? node.id : String(slot) },
+    Task: { ID: '', Name: '', Slot: isGlobal(service.body.Spec.Mode) ? node.id : String(slot) },
   })
   if (expanded.kind !== 'text') return null
   const { text } = expanded

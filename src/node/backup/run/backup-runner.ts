@@ -7,10 +7,8 @@ import { repositoriesOf, repositoryKind } from '#model/backup/repository.ts'
 import { maxRunErrorLength, runRecordKey } from '#model/backup/run-record.ts'
 import type { RunRecord, RunResult, StoredSnapshot } from '#model/backup/run-record.ts'
 import { toJson } from '#model/catalog-object.ts'
-import { dataRemedies } from '#model/remedies.ts'
 import { Controller } from '#platform/runtime/controller.ts'
 import { removeTree } from '../../copy/programs.ts'
-import { backupFault } from '../restic-errors.ts'
 import type { Restic } from '../restic.ts'
 import { restoreMount } from './node-mounts.ts'
 import { pruneBackups } from './prune-backups.ts'
@@ -127,8 +125,7 @@ export class BackupRunner implements AsyncDisposable {
           Run.StartedAtMs < this.#startedAtMs ||
           (Run.Pruning ? Run.Pruning.IsRepeated : Interruptions?.[Run.Action]),
       ),
-      open: (item, folder = item.Run.Folder ?? item.Name) =>
-        openFolder(item.Target, folder, signal),
+      open: (item, folder = item.Run.Folder) => openFolder(item.Target, folder, signal),
       reportUploading: () => items.forEach((item) => report(item, { Result: 'uploading' })),
       requestStop: (held) => {
         for (const item of held) report(item, { Result: 'needs-stop' })
@@ -185,13 +182,6 @@ async function performStep(
   if (Restore !== undefined) {
     await restoreMount(first, Restore, context)
     return new Map([[first, { Result: 'succeeded' }]])
-  }
-  // Such a leader would record a success without listing the backup.
-  if (Run.Folder === undefined) {
-    throw backupFault(
-      'backups on this node wait until the leader is upgraded',
-      dataRemedies.upgradeManagers,
-    )
   }
   if (Run.Pruning) return pruneBackups(items, context)
   return Run.Action === 'verify' ? verifyBackups(items, context) : takeBackups(items, context)

@@ -50,7 +50,7 @@ async function prune(
   context: BackupContext,
   errors: Map<string, unknown>,
 ): Promise<RunResult> {
-  const { Folder: current = item.Name, Pruning: { Upload, IsReadOnly, IsRepeated } = {} } = item.Run
+  const { Folder: current, Pruning: { Upload, IsReadOnly, IsRepeated } = {} } = item.Run
 
   // List the snapshots in every folder of the repository.
   const snapshots: TargetSnapshot[] = []

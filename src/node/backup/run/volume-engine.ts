@@ -152,7 +152,7 @@ export class DockerVolumeEngine implements VolumeEngine {
       Labels: { [checkLabel]: this.#options.node },
       Healthcheck: { Test: ['NONE'] },
       HostConfig: {
-        ...(Limits && limitsConfig(Limits.Resources, Limits.Settings, Limits.SecurityOptions)),
+        ...limitsConfig(Limits.Resources, Limits.Settings, Limits.SecurityOptions),
         NetworkMode: 'none',
         LogConfig: { Type: 'json-file', Config: { 'max-size': '1m' } },
         Binds: mounts.map(({ Source, Target }) => `${Source}:${Target}:z`),

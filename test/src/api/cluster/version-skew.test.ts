@@ -6,11 +6,6 @@ import { encodeSnapshot, takeSnapshot } from '#api/cluster/snapshot-file.ts'
 import { toJson, typedBody } from '#model/catalog-object.ts'
 import { explainJoinSkew } from '#model/cluster/node-versions.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
-import { includedMountsOf, sourceOnNode } from '#model/backup/planning/included-mounts.ts'
-import { nodesOf } from '#model/node.ts'
-import { servicesOf } from '#model/service.ts'
-import { meshctl } from '#test/support/fakes/fake-io.ts'
-import { succeeded } from '#test/support/meshctl.ts'
 
 /** Sets the versions of n1 to n3, and makes n3 a worker. */
 function setVersions({ mesh }: ApiServer, ...versions: string[]): void {
@@ -108,28 +103,4 @@ test('a feature is refused while a node of the required role lacks its version',
   requireVersion(catalog(), 'a feature', ofManagers)
   setVersions(server, '1.8.0', '1.7.0', '1.8.0')
   assert.throws(() => requireVersion(catalog(), 'a feature', ofManagers), /on every manager/)
-})
-
-test('a global service that 0.7 has stored keeps the slot 0, also after an update and a rollback', async () => {
-  await using server = await startApi()
-  const run = (line: string) => succeeded(meshctl(server.socketPath, `service ${line}`.split(' ')))
-  const flags =
-    '-d --mode global -l mesh.backup.include=all --mount src=d-{{.Task.Slot}},dst=/d img'
-  await run(`create --name old ${flags}`)
-  const [stored = assert.fail()] = server.mesh.view().catalog.list('service')
-  const { IsSlotNodeId: _, ...body } = typedBody('service', stored)
-  server.mesh.apply([
-    { kind: 'update', object: { ...stored, body: toJson(body) }, ifVersion: null },
-  ])
-
-  await run(`create --name new ${flags}`)
-  for (const change of ['update -d --env-add A=1', 'rollback -d']) {
-    for (const name of ['old', 'new']) await run(`${change} ${name}`)
-    const { catalog } = server.mesh.view()
-    const [node = assert.fail()] = nodesOf(catalog)
-    const sources = servicesOf(catalog).flatMap((service) =>
-      includedMountsOf(service).map((mount) => sourceOnNode({ service, mount }, node)),
-    )
-    assert.deepEqual(sources, ['d-0', `d-${node.id}`])
-  }
 })

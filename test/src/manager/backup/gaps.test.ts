@@ -242,7 +242,7 @@ function removed(Upload: UploadFailure, keep: string, absent = ''): string {
     tags: ['cluster=us'],
   }))
   const plan = planPruning(
-    { ...repository, Run: { ...Run, Pruning: { Error: 'e', Upload } } },
+    { ...repository, Run: { ...Run, Folder: 'f', Pruning: { Error: 'e', Upload } } },
     snapshots,
     'us',
   )

@@ -481,10 +481,6 @@ describe('a worker', () => {
     assert.match(seenBy(cluster, 1), /"Password":"13-volume-data-data"/)
     assert.doesNotMatch(seenBy(cluster, 1), /main-password|13-cluster|credentials/)
     assert.doesNotMatch(seenBy(cluster, 2), /Password|offsite|spare/)
-    // A leader of 0.6 writes the credentials into the object.
-    const Access = { Password: 'own', Credentials: 'credentials' }
-    cluster.put('backup-access', 'offsite/old', { Nodes: [cluster.node(1)], Access })
-    assert.doesNotMatch(seenBy(cluster, 1), /credentials/)
     assert.ok(meshPolicy.unsavedKinds.includes('backup-access'))
     for (const kind of ['target', 'access', 'repository']) {
       assert.equal(rowOf(`backup-${kind}`)?.debug, 'private')
@@ -658,30 +654,5 @@ describe('the pruning after a backup', () => {
     })
     assert.deepEqual(idsOf(cluster).slice(0, 2), ['new', 'found'])
     assert.equal(cluster.repository('data').RecoveredFolders, undefined)
-  })
-})
-
-describe('the objects of 0.6', () => {
-  test('starts the run of an old leader again', () => {
-    const cluster = started()
-    const body = cluster.repository('data')
-    const { Folder: _, ...Run } = body.Run ?? assert.fail()
-    cluster.put('backup-repository', `offsite/${body.Name}`, { ...body, Run })
-    cluster.settle()
-    assert.equal(cluster.repository('data').Run?.Folder, body.Name)
-  })
-
-  test('names a secret until it is rotated', () => {
-    const cluster = backedUp()
-    const isNamed = (revision: number): boolean => {
-      addSecret(cluster, 'keys', revision)
-      cluster.settle()
-      return reportOf(cluster).Findings.some(({ Remedy }) => Remedy.includes('secret rotate keys'))
-    }
-    cluster.addTarget('offsite', { Secret: 'keys', SharedSecretID: '' })
-    assert.ok(!isNamed(1))
-    cluster.addTarget('offsite', { Secret: 'keys' })
-    assert.ok(isNamed(1))
-    assert.ok(!isNamed(2))
   })
 })

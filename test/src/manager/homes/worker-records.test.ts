@@ -4,7 +4,6 @@ import { describe, test } from 'node:test'
 import { initialLeaderState } from '#manager/orchestrator/lost-nodes.ts'
 import { planSurvivors } from '#model/volumes/survivors.ts'
 import { findImmovable, groupOf, startTransfer } from '#model/volumes/transfer-groups.ts'
-import { adoptedVolume } from '#model/volumes/volume.ts'
 import { idOf } from '#test/support/fakes/fake-cluster.ts'
 import { generateMarkerSecret } from '#wire/marker-proof.ts'
 import { HomeCluster, statefulSpec, volumeMount, type StatefulOptions } from './home-cluster.ts'
@@ -210,15 +209,6 @@ describe('the device of a volume', () => {
       findImmovable(cluster.view.observed, cluster.volume) ?? '',
       /tied to \/srv\/chosen/,
     )
-  })
-
-  test('that version 0.6 has stored without a spec reaches no other node, and is removed', () => {
-    const cluster = withHome()
-    cluster.setVolume({ ...cluster.volume.body, Device: '/srv/chosen' })
-    assert.deepEqual(pathsOfFailover(cluster), [undefined, undefined])
-    cluster.setVolume(adoptedVolume(cluster.volume, null, 'empty'))
-    cluster.pass()
-    assert.equal(cluster.volume.body.Device, undefined)
   })
 
   test('comes from the spec, whatever the home reports', () => {

@@ -264,12 +264,12 @@ test('a canary after updates that never started a task is tried against the cont
 })
 
 for (const outcome of ['promoted', 'rolled back']) {
-  test(`a canary that 0.6 began keeps its step and the ports that it has opened, and is ${outcome}`, () => {
+  test(`a canary that the API did not expect keeps its step and the ports that it has opened, and is ${outcome}`, () => {
     const cluster = new TrafficCluster(canary, 2)
     deploy(cluster, 'v2', moved)
     cluster.converge()
     const { id, body: stored } = cluster.service('web')
-    const { Stable: _unknownTo06, ...body } = stored
+    const { Stable: _unset, ...body } = stored
     const object = { kind: 'service', id, claims: serviceClaims(body), body: toJson(body) }
     cluster.apply([{ kind: 'update', object, ifVersion: null }])
     const { Canary } = cluster.state

@@ -84,6 +84,7 @@ describe('the pruning', () => {
     Action: 'backup',
     Node: nodeId('n'),
     StartedAtMs: 3 * day,
+    Folder: 'r',
     Pruning: {},
   } as const
   const repository = {

@@ -20,21 +20,6 @@ test("sends registry credentials only to the nodes that run the service's tasks"
   assert.deepEqual([sees('n1'), sees('n2')], [true, false])
 })
 
-test('withholds stored credentials that name another registry than that of the image', () => {
-  const cluster = new FakeCluster()
-  cluster.addNode('n1', { role: 'worker' })
-  const RegistryAuth = btoa(JSON.stringify({ password: 'p', serveraddress: 'ours.test' }))
-  for (const name of ['ours', 'other']) {
-    const ContainerSpec = { Image: `${name}.test/a`, PullOptions: { RegistryAuth } }
-    cluster.addService(name, { TaskTemplate: { ContainerSpec } })
-  }
-  cluster.pass()
-  const pulls = cluster.tasks.map(({ spec }) => [spec.image, spec.registryAuth])
-  assert.deepEqual(Object.fromEntries(pulls), { 'ours.test/a': RegistryAuth, 'other.test/a': null })
-  const projected = JSON.stringify(project(cluster.catalog, idOf('n1')))
-  assert.equal(projected.split(RegistryAuth).length - 1, 1)
-})
-
 test("sends the addresses and names of other nodes' tasks, and nothing else of their specs", () => {
   const cluster = new FakeCluster()
   for (const name of ['n1', 'n2']) cluster.addNode(name, { role: 'worker' })

@@ -113,7 +113,6 @@ const rulesAt = (preference: number): string[] =>
 const lastRule = 'pref 32800 from all lookup 7947'
 const routed = {
   links: [link(bridge, { addr_info: [{ local: '10.0.1.1' }] })],
-  mainRoutes: [{ device: 'eth0', destination: '10.0.0.0/8' }],
   listing: [
     '0:\tfrom all lookup local',
     ...[...rulesAt(78), lastRule].map((rule) => rule.replace(/^pref (\d+) /, '$1:\t')),
@@ -124,7 +123,7 @@ const routed = {
 }
 
 test('a bridge gets its routes in a table of their own, and only then its address', () => {
-  assert.deepEqual(planRoutes(wanted, { links: [link(bridge)], mainRoutes: [], listing: '' }), [
+  assert.deepEqual(planRoutes(wanted, { links: [link(bridge)], listing: '' }), [
     `route replace 10.0.1.0/24 dev ${bridge} table 7947 protocol kernel`,
     `route replace 10.0.1.2 dev ${tap} table 7947 protocol kernel`,
     ...[...rulesAt(78), lastRule].map((rule) => `rule add ${rule} protocol kernel`),
@@ -134,17 +133,15 @@ test('a bridge gets its routes in a table of their own, and only then its addres
 })
 
 test("a bridge's routes leave the host's tables, and its rules go with the last network", () => {
-  const mainRoutes = [...routed.mainRoutes, { device: bridge, destination: '10.0.1.0/24' }]
   const listing = `${routed.listing}broadcast 10.0.1.255 dev ${bridge} proto kernel scope link\n`
-  assert.deepEqual(planRoutes(wanted, { ...routed, mainRoutes, listing }), [
-    `route delete 10.0.1.0/24 dev ${bridge}`,
+  assert.deepEqual(planRoutes(wanted, { ...routed, listing }), [
     `route delete broadcast 10.0.1.255 dev ${bridge} table local`,
   ])
   const detached = routed.listing
     .replaceAll(/iif m\S+/g, '$& [detached]')
     .replaceAll(/^10\..*/gm, '')
   assert.deepEqual(
-    planRoutes([], { links: [], mainRoutes: [], listing: detached }),
+    planRoutes([], { links: [], listing: detached }),
     [...rulesAt(78), lastRule].map((rule) => `rule delete ${rule}`),
   )
 })

@@ -32,6 +32,7 @@ test('a sweep that finds the partial copy of a running transfer must be repeated
   await mkdir(paths.incoming, { recursive: true })
   await writeState(paths, {
     transferId: 't',
+    firstId: 't',
     volumeId,
     node: self,
     index: 1,

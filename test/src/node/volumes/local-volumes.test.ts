@@ -14,14 +14,11 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
 import { silentLog } from '#mesh/base/log.ts'
-import { createVolume } from '#model/volumes/volume.ts'
 import type { EngineVolume } from '#node/containers/engine-volumes.ts'
 import { DiskVolumes } from '#node/volumes/local-volumes.ts'
 import { isOnSharedFileSystem } from '#node/volumes/mount-table.ts'
 import { VolumeKeeper } from '#node/volumes/volume-keeper.ts'
-import { systemClock } from '#platform/runtime/system-clock.ts'
 import { isProofValid } from '#wire/marker-proof.ts'
-import { eventually } from '#test/support/eventually.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
 import { volumeUser } from '#test/support/fakes/fake-volumes.ts'
@@ -81,33 +78,6 @@ test("a record proves the marker's secret for its own node, and does not reveal 
   )
   await volumes.mark('data', { id: 'v1', epoch: 2 })
   assert.notEqual((await volumes.look('data')).proof?.key, record.proof?.key)
-})
-
-test('a marker of version 0.6 gets a secret on the home, and on no other node', async (context) => {
-  for (const Home of [self, idOf('b')]) {
-    const { directory, volumes } = await setUp(context, { driver: 'local', options: {} })
-    await writeFile(join(directory, 'meshd.json'), '{"id":"v1","epoch":3}')
-    const cluster = new FakeCluster()
-    cluster.apply([createVolume('v1', { Name: 'data', Home, Epoch: 3, Services: [] })])
-    const published: unknown[] = []
-    const keeper = new VolumeKeeper({
-      node: self,
-      volumes,
-      catalog: () => cluster.catalog,
-      publish: (_key, value) => {
-        published.push(value)
-        return null
-      },
-      clock: systemClock,
-      log: silentLog,
-    })
-    keeper.follow()
-    keeper.refresh('data')
-    await eventually(() => assert.equal(published.length, 1))
-    const record = await volumes.look('data')
-    assert.deepEqual([published[0], record.marker], [record, { id: 'v1', epoch: 3 }])
-    assert.equal(isProofValid(self, record), Home === self)
-  }
 })
 
 test('an empty folder is told from the one that had the data, which may be emptied', async (context) => {
