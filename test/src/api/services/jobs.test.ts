@@ -97,6 +97,12 @@ function runAndRender(spec: Partial<ServiceSpec>, ...outcomes: TaskState[]) {
   return { cluster, service, tasks }
 }
 
+test("the slot of a global task is its node's id in templates", () => {
+  const host = { node: 'n-id', hostname: '', platform: { Architecture: '', OS: '' } }
+  const [task = assert.fail()] = runAndRender({ Mode: { GlobalJob: {} } }, 'complete').cluster.tasks
+  assert.equal(templateContext(task, host).Task.Slot, 'n-id')
+})
+
 test('numbers slots from 0, wants tasks complete, and counts them as Swarm does', () => {
   const Mode = { ReplicatedJob: { TotalCompletions: 3, MaxConcurrent: 2 } }
   const { tasks, cluster } = runAndRender({ Mode }, 'complete')

@@ -73,7 +73,9 @@ test('an engine that ends during the check of a trial restore gives no verdict',
   await once(server, 'listening')
   const client = new DockerClient(join(folder.path, 'socket'))
   const engine = new DockerVolumeEngine({ client, clock: systemClock, dataDir: '/' } as never)
-  const check = () => engine.check({ Env: [], mounts: [] } as never, new AbortController().signal)
+  const Limits = { Resources: {}, Settings: {}, SecurityOptions: [] }
+  const check = () =>
+    engine.check({ Limits, Env: [], mounts: [] } as never, new AbortController().signal)
   assert.equal((await check())[0], 3)
   isEnding = true
   await assert.rejects(check(), isUnreachable)
