@@ -69,7 +69,7 @@ export const joinRequest = z.object({
   /** The node's platform and resources, which the mesh does not interpret. */
   description: jsonObject,
   /** The node's wall-clock time, for detecting clock skew. */
-  nowMs: z.number().exactOptional(),
+  nowMs: z.number(),
   /** Asks to be refused with `dataPathPort` if the cluster uses another port. */
   adoptsDataPathPort: z.boolean().exactOptional(),
   /** Asks to be refused with `managers` instead of being admitted as outbound only. */

@@ -261,6 +261,7 @@ describe('three nodes on an isolated network', { skip: namespacesUnavailable() ?
       gossipAddress: ':7946',
       controlAddress: ':2377',
       dataPathAddress: ':4789',
+      nowMs: Date.now(),
       nonce: '0123456789abcdef0123456789abcdef',
       availability: 'active',
       description: {},

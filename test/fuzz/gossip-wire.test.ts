@@ -111,6 +111,7 @@ const joinRequests: JoinRequest[] = [
     secret: 'a'.repeat(25),
     certificateRequest,
     availability: 'active',
+    nowMs: 1,
     nonce: '0123456789abcdef'.repeat(2),
     description: { Hostname: 'n1', Platform: { OS: 'linux' }, Labels: ['a', 1, null] },
   },

@@ -308,7 +308,7 @@ async function controlProbes(node: NodeIdentity): Promise<TlsProbe[]> {
     {
       port: 2377,
       alpn: joinAlpn,
-      payload: encodeControlMessage({ ...common, ...machine, ...more }),
+      payload: encodeControlMessage({ ...common, ...machine, ...more, nowMs: Date.now() }),
     },
     {
       port: 2377,

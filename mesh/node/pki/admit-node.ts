@@ -168,7 +168,7 @@ async function admit(
 }
 
 function checkClockSkew({ nowMs }: JoinRequest, { clock, selfName }: AdmitDeps): string | null {
-  const aheadMs = nowMs === undefined ? 0 : nowMs - clock.nowMs()
+  const aheadMs = nowMs - clock.nowMs()
   if (Math.abs(aheadMs) <= maxClockSkewMs) return null
   const minutes = Math.round(Math.abs(aheadMs) / 60_000)
   return `its clock is ${minutes} minutes ${aheadMs > 0 ? 'ahead of' : 'behind'} that of ${selfName()}`

@@ -17,6 +17,7 @@ const request: JoinRequest = {
   gossipAddress: ':7946',
   controlAddress: '10.0.0.1:2377',
   dataPathAddress: '[2001:db8::1]:4789',
+  nowMs: 1,
   nonce: '0123456789abcdef0123456789abcdef',
   availability: 'active',
   description: { Hostname: 'n1', Platform: { OS: 'linux' } },

@@ -153,7 +153,9 @@ function joinConnection(at: Running, localAddress = '127.0.0.1'): TLSSocket {
 /** Sends a valid join request from `localAddress`, and returns the raw reply. */
 async function joinFrom(localAddress: string, at: Running): Promise<string> {
   const socket = joinConnection(at, localAddress)
-  socket.write(encodeControlMessage({ ...(await createRequest()), version: 1, secret }))
+  socket.write(
+    encodeControlMessage({ ...(await createRequest()), version: 1, secret, nowMs: Date.now() }),
+  )
   const chunks: Buffer[] = []
   socket.on('data', (chunk: Buffer) => chunks.push(chunk))
   await once(socket, 'close')
