@@ -5,7 +5,6 @@ import { explainVersion, programNeeds, type ProgramNeed } from './backup/program
 import { adaptHint } from './host-traits.ts'
 import { dnsPort } from './network.ts'
 import { bindRemedies, dataRemedies, hostRemedies, volumeRemedies } from './remedies.ts'
-import { commandFailurePhrases } from './phrases.ts'
 
 /**
  * Every non-empty subset of the packages that overlay networks need, each as the arguments of an
@@ -40,13 +39,6 @@ export const knownDataRemedies: readonly string[] = [
     explainVersion(need as ProgramNeed, '0')?.hint ?? '',
   ]),
 ].flatMap(formsOf)
-
-/**
- * Whether an error ends with a task's output. If 0.7 has stored such an error, that output
- * can imitate any remedy.
- */
-const endsWithOutput = (error: string): boolean =>
-  Object.values(commandFailurePhrases).some((phrase) => error.startsWith(phrase))
 
 function read(error: string, known: readonly string[], fallback: string): Required<Cause> {
   const { why, hint } = selectRemedy(error, known)
@@ -87,9 +79,7 @@ export function readDataError(
   fallback = '',
   named: readonly string[] = [],
 ): Required<Cause> {
-  const ofDump = [dataRemedies.readAllInput, dataRemedies.writeToStdout]
-  const known = endsWithOutput(error) ? ofDump : [...knownDataRemedies, ...named]
-  return read(error, known, fallback)
+  return read(error, [...knownDataRemedies, ...named], fallback)
 }
 
 /** Reads the error of a move or a restore of these volumes, as `readDataError` does. */

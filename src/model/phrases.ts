@@ -21,30 +21,3 @@ export const entryWarningPhrases = {
   rootless: 'the engine is rootless',
   outboundOnly: 'this node is outbound only',
 } as const
-
-/** Phrases in the errors of backups that one node reports to another. */
-export const backupPhrases = {
-  /** Starts a manager's problem with a target. The target's name follows. */
-  target: 'backup target',
-  /** Says that the store of a `node:` target has no room. */
-  storeFull: 'is nearly full',
-} as const
-
-/** The starts of the errors of backups that end with a task's output. */
-export const commandFailurePhrases = {
-  dumpExited: 'mesh.backup.dump exited',
-  dumpEmpty: 'the output of mesh.backup.dump is empty',
-  verifyExited: 'mesh.backup.verify exited',
-} as const
-
-/** Phrases in a node's refusals that show an interruption, after which a backup or a restore is repeated. */
-export const interruptionPhrases = {
-  silent: 'does not respond',
-  cutOff: 'is cut off',
-  cut: 'was cut',
-  ended: 'the connection ended',
-  locked: 'has locked the repository',
-  preparing: 'being prepared',
-  tooManyStreams: 'too many streams',
-  notServed: 'does not serve this kind',
-} as const

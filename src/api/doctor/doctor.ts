@@ -131,7 +131,10 @@ export const observationSchema: z.ZodType<NodeObservation> = z.object({
   unmeasured: z.array(text).max(32),
   traits: z.array(text).max(32),
   failing: z.array(text).max(32).optional(),
-  backupProblems: z.array(record).max(16).optional(),
+  backupProblems: z
+    .array(z.object({ target: text, text: record }))
+    .max(16)
+    .optional(),
   programProblems: programProblemsSchema.optional(),
   raft: z.object({ isLeader: z.boolean(), appliedIndex: z.number() }),
   certificate: z.object({ notBeforeMs: z.int().min(0), notAfterMs: z.int().min(0).max(8e15) }),

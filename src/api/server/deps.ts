@@ -22,6 +22,7 @@ import type { EventLog } from '../recorders/event-log.ts'
 import type { Metric } from './exposition.ts'
 import type { UsageSources } from '#node/usage/create-usage.ts'
 import type { TrafficController } from '#manager/traffic/traffic-controller.ts'
+import type { TargetProblem } from '#model/diagnosis/observations.ts'
 import type { FanOut } from './fan-out.ts'
 import type { NodeEndpoint } from './api-dialer.ts'
 
@@ -97,7 +98,7 @@ export interface ApiDeps extends UsageSources {
   /** Lists the folders of a target. `Repository` is empty. */
   readonly listFolders: (access: RepositoryAccess, signal: AbortSignal) => Promise<string[]>
   /** Tries the backup targets from this node, and returns the problems. */
-  readonly probeTargets: () => Promise<string[]>
+  readonly probeTargets: () => Promise<TargetProblem[]>
   /** The blobs of pushed images. */
   readonly blobs: ClusterBlobs
   readonly version: string

@@ -10,7 +10,6 @@ import { countOf, listOf, namesOf, type Finding } from '#model/diagnosis/report.
 import { readDataError } from '#model/node-errors.ts'
 import { dataRemedies } from '#model/remedies.ts'
 import type { BackupOverview, BackupReport, BackupStatus } from '#model/responses/backups.ts'
-import { backupPhrases } from '#model/phrases.ts'
 import { backupOverviewOf, backupReportsOf } from '../backup/planning/status.ts'
 import { gapOf, type CheckSummary, type DoctorCheck } from './check.ts'
 import { defaultHoldMs, detailOfError, type Condition } from './condition.ts'
@@ -115,16 +114,14 @@ function checkNodes(examination: Examination): Finding[] {
   const ofPrograms = relevantProblems(catalog, backupTargetsOf(catalog), reports)
   const problems = observed.flatMap(({ id, name, role, observation }) =>
     [
-      ...ofPrograms.flatMap(({ node, text }) => (node === id ? text : [])),
+      ...ofPrograms.flatMap(({ node, text }) => (node === id ? { text, target: null } : [])),
       ...((role === 'manager' && observation.backupProblems) || []),
-    ].map((text) => ({ name, text })),
+    ].map((problem) => ({ name, ...problem })),
   )
 
   return [...Map.groupBy(problems, ({ text }) => text)].map(([text, affected]) => {
     const names = namesOf(affected)
-    const target = backupTargetsOf(catalog).find((it) =>
-      text.startsWith(`${backupPhrases.target} ${it.Name} `),
-    )
+    const target = backupTargetsOf(catalog).find((it) => it.Name === affected[0]?.target)
     const store = target && examination.nodes.find(({ id }) => id === target.StoreNode)?.name
     const fallback = store
       ? `check that node ${store} runs, and has the disk with the backups`

@@ -19,6 +19,14 @@ import { countOf, namesOf } from './report.ts'
 /** The `error` of a probe that timed out. */
 export const noResponse = 'no response'
 
+/** Why a manager cannot use a backup target. */
+export interface TargetProblem {
+  /** The name of the target. */
+  readonly target: string
+  /** A text of `withRemedy`. */
+  readonly text: string
+}
+
 /** The four cluster ports, by default 2377/tcp, 7946/tcp, 7946/udp and 4789/tcp. */
 export const clusterPortKinds = ['control', 'gossip-tcp', 'gossip-udp', 'data-path'] as const
 
@@ -250,8 +258,8 @@ export interface NodeObservation {
   readonly snapshotError?: string | undefined
   /** The names of its controllers whose passes keep ending with a bug. */
   readonly failing?: readonly string[] | undefined
-  /** What keeps a manager from serving backups, as texts of `withRemedy`. */
-  readonly backupProblems?: readonly string[] | undefined
+  /** What keeps a manager from serving backups. */
+  readonly backupProblems?: readonly TargetProblem[] | undefined
   /**
    * Which of rsync, restic and rclone are missing or too old. Every node reports it, whether or not
    * it needs the programs.

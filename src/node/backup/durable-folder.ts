@@ -5,7 +5,6 @@ import { basename, dirname, join } from 'node:path'
 import { Writable, type Readable } from 'node:stream'
 import { finished } from 'node:stream/promises'
 import { SerialQueue } from '#mesh/base/fifo.ts'
-import { interruptionPhrases } from '#model/phrases.ts'
 
 /** The folder of one repository. A path is relative to it, and a failure is thrown. */
 export interface DurableFolder {
@@ -115,5 +114,5 @@ async function writeAsOwner(
   const onClose = (): void => void (body.readableEnded || sink.destroy())
   if (body.once('close', onClose).destroyed) onClose()
   await finished(body.pipe(sink))
-  if ((await file.stat()).size !== bytes) throw new Error(`the upload ${interruptionPhrases.cut}`)
+  if ((await file.stat()).size !== bytes) throw new Error('the upload was cut')
 }

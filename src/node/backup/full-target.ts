@@ -1,14 +1,17 @@
 // Recognizes a target that has no room. Neither restic nor rclone has an exit code for that.
-import { MeshError, selectRemedy } from '#mesh/base/mesh-error.ts'
+import {
+  MeshError,
+  selectRemedy,
+  describeFault,
+  isFault,
+  withRemedy,
+} from '#mesh/base/mesh-error.ts'
 import { dataRemedies } from '#model/remedies.ts'
 import { knownDataRemedies } from '#model/node-errors.ts'
-import { backupPhrases } from '#model/phrases.ts'
 
 const signs = [
   // A disk.
   /no space left on device|disk quota exceeded|too big for remaining disk space/i,
-  // The store of a `node:` target.
-  new RegExp(backupPhrases.storeFull),
   // MinIO, Ceph and Backblaze.
   /XMinioStorageFull|minimum free (?:disk|drive) threshold|Insufficient Storage|quota ?exceeded|storage cap exceeded/i,
   // Version 3 of SFTP has no status for a full disk. OpenSSH answers such a write with this one.
@@ -26,10 +29,16 @@ export function findFullError(errors: string): string | null {
   return errors.split('\n').find(isFull) ?? null
 }
 
-/** Creates the error of a backup for which a target has no room. */
-export const fullFault = (target: string, text: string): MeshError =>
-  new MeshError({
-    code: 'backup/failed',
-    reason: `target ${target} is full: ${selectRemedy(text, knownDataRemedies).why}`,
-    hint: dataRemedies.enlargeTarget,
-  })
+/** Creates the error with which a store or a manager refuses more data. */
+export const noRoomFault = (reason: string): MeshError =>
+  new MeshError({ code: 'backup/full', reason })
+
+/** Whether an error shows that the target has no room, by its code or by the output that it quotes. */
+export const isTargetFull = (error: unknown): boolean =>
+  isFault(error, 'backup/full') || findFullError(describeFault(error)) !== null
+
+/** Returns the error text of a backup for which a target has no room. */
+export function describeFullTarget(target: string, text: string): string {
+  const { why } = selectRemedy(text, knownDataRemedies)
+  return withRemedy(`target ${target} is full: ${why}`, dataRemedies.enlargeTarget)
+}

@@ -7,8 +7,8 @@ import { accessTo } from '#model/backup/planning/grants.ts'
 import { stateRepositoryName } from '#model/backup/repository.ts'
 import { explainRemovedStore } from '#model/backup/store-node.ts'
 import { backupTargetsOf } from '#model/backup/target.ts'
-import { backupPhrases } from '#model/phrases.ts'
 import { deadline } from '#platform/runtime/deadline.ts'
+import type { TargetProblem } from '#model/diagnosis/observations.ts'
 import type { NodeStreams } from '../streams/node-streams.ts'
 import { repositoryPassword, toRepository, type Repository } from './repository.ts'
 import { Restic } from './restic.ts'
@@ -18,14 +18,14 @@ import { checkTarget, openTargetSession } from './target-session.ts'
 const probeTimeoutMs = 8000
 
 /**
- * Returns a message for each backup target that this manager cannot reach. A missing program is not
+ * Returns a problem for each backup target that this manager cannot reach. A missing program is not
  * reported here. A worker has no targets.
  */
 export async function probeTargets(
   catalog: CatalogReader,
   streams: Pick<NodeStreams, 'open'>,
   clock: Clock,
-): Promise<string[]> {
+): Promise<TargetProblem[]> {
   const targets = backupTargetsOf(catalog)
   if (targets.length === 0) return []
   using limit = deadline(clock, probeTimeoutMs)
@@ -34,15 +34,21 @@ export async function probeTargets(
       // The status of each backup says that.
       if (explainRemovedStore(catalog, target) !== null) return []
       const access = accessTo(catalog, target, stateRepositoryName, repositoryPassword)
+      const problem = (state: string): TargetProblem => ({
+        target: target.Name,
+        text: `backup target ${target.Name} ${state}`,
+      })
       try {
         if (await hasRepository(toRepository(access, streams), limit.signal)) return []
-        return `${backupPhrases.target} ${target.Name} does not have its repository ${stateRepositoryName}`
+        return problem(`does not have its repository ${stateRepositoryName}`)
       } catch (error) {
         if (isFault(error, 'backup/program-missing')) return []
         if (limit.signal.aborted) {
-          return `${backupPhrases.target} ${target.Name} is slow or silent: its check did not end within ${probeTimeoutMs / 1000} s`
+          return problem(
+            `is slow or silent: its check did not end within ${probeTimeoutMs / 1000} s`,
+          )
         }
-        return `${backupPhrases.target} ${target.Name} cannot be reached: ${describeFault(error)}`
+        return problem(`cannot be reached: ${describeFault(error)}`)
       }
     }),
   )

@@ -11,7 +11,6 @@ import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import { accessTo, allowedUse, type FolderUse } from '#model/backup/planning/grants.ts'
 import { addLimits, classifyRequest } from '#model/backup/proxy-rules.ts'
 import type { AddedFileType, ProxyRequest } from '#model/backup/proxy-rules.ts'
-import { interruptionPhrases } from '#model/phrases.ts'
 import { deadline, withDeadline } from '#platform/runtime/deadline.ts'
 import type { NodeStreams, StreamRequest } from '../streams/node-streams.ts'
 import { relayRequest, respondEmpty, serveRequests } from './relay.ts'
@@ -22,6 +21,7 @@ import type { RepositoryLocks } from './restic-locks.ts'
 import { Restic } from './restic.ts'
 import { checkTarget, openTargetSession } from './target-session.ts'
 import type { FileNames, TargetSession } from './target-session.ts'
+import { noRoomFault } from './full-target.ts'
 
 /** What the proxy needs of the daemon. */
 export interface BackupProxyDeps extends DriverDeps {
@@ -82,7 +82,7 @@ async function admit(
 
   // The worker may have heard of its run before this manager.
   await node.barrier().catch(() => {
-    throw interruption(`the manager ${interruptionPhrases.cutOff} from the cluster`)
+    throw interruption('the manager is cut off from the cluster')
   })
   const currentUse = (): FolderUse | null => allowedUse(catalog(), target, folder, peer)
   const allowed = currentUse()
@@ -91,12 +91,12 @@ async function admit(
     throw new Error('the calling node has no run or restore that uses this repository')
   }
   const refusal = filled.get(`${run}/${target}`)
-  if (refusal !== undefined) throw new Error(refusal)
+  if (refusal !== undefined) throw noRoomFault(refusal)
 
   closed.throwIfAborted()
   const release = sessions.enter(`${peer}/${target}`)
   if (release === null) {
-    throw interruption(`the calling node has ${interruptionPhrases.tooManyStreams} to this target`)
+    throw interruption('the calling node has too many streams to this target')
   }
   closed.addEventListener('abort', release)
 
@@ -107,7 +107,7 @@ async function admit(
     const key = `${target}/${folder}`
     if (access.IsReadOnly) throw new Error('the target is read-only')
     if (preparing.has(key)) {
-      throw new Error(`the repository is ${interruptionPhrases.preparing} already`)
+      throw interruption('the repository is being prepared already')
     }
     preparing.add(key)
     const restic = new Restic(repository, { signal: limit.signal, locks: deps.locks })

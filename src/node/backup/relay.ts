@@ -5,7 +5,6 @@ import { performServerHandshake } from 'node:http2'
 import type { ClientHttp2Stream, IncomingHttpHeaders, ServerHttp2Stream } from 'node:http2'
 import { Writable, type Duplex } from 'node:stream'
 import { describeFault } from '#mesh/base/mesh-error.ts'
-import { interruptionPhrases } from '#model/phrases.ts'
 import { commitFile, commitRemoval, uploadSuffix } from './durable-folder.ts'
 import { responseOf, sessionOptions, widenWindow, type TargetSession } from './target-session.ts'
 
@@ -133,7 +132,7 @@ const pick = (head: IncomingHttpHeaders, names: readonly string[]): IncomingHttp
 export function respondEmpty(request: ServerHttp2Stream, status: number): void {
   if (request.destroyed || request.closed) return
   if (request.headersSent) {
-    return void request.destroy(new Error(`the response ${interruptionPhrases.cut}`))
+    return void request.destroy(new Error('the response was cut'))
   }
   request.unpipe().resume().respond({ ':status': status }, { endStream: true })
 }

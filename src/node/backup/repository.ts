@@ -9,7 +9,7 @@ import { untilAborted, withDeadline } from '#platform/runtime/deadline.ts'
 import { runProgram } from '#platform/runtime/run-program.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
-import { describeFault, MeshError, selectRemedy } from '#mesh/base/mesh-error.ts'
+import { describeFault, MeshError, selectRemedy, type FaultCode } from '#mesh/base/mesh-error.ts'
 import type { RepositoryAccess } from '#model/backup/access.ts'
 import {
   certificatesIn,
@@ -22,13 +22,12 @@ import {
 } from '#model/backup/address.ts'
 import { dataRemedies } from '#model/remedies.ts'
 import { knownDataRemedies } from '#model/node-errors.ts'
-import { interruptionPhrases } from '#model/phrases.ts'
 import { StreamRefusedError, type NodeStreams } from '../streams/node-streams.ts'
 import { openPipe } from '../streams/pipe.ts'
-import { findFullError } from './full-target.ts'
+import { isTargetFull, noRoomFault } from './full-target.ts'
 import { requireOpenSsh } from './program.ts'
 import { SftpFolder } from './sftp-folder.ts'
-import { backupFault, interruption, soundsInterrupted } from './restic-errors.ts'
+import { backupFault } from './restic-errors.ts'
 
 /** What a stream to a store or a proxy is for. `repair` first lets a manager rebuild the index. */
 export type RepositoryUse = 'read' | 'add' | 'repair'
@@ -49,7 +48,7 @@ export interface Repository {
   /**
    * Opens a stream to the store of a `node:` target, or to a manager's proxy. `signal` also ends it.
    *
-   * @throws MeshError `backup/failed` or `backup/interrupted`.
+   * @throws MeshError `backup/failed`, `backup/full` or `backup/interrupted`.
    */
   readonly connect?: (use: RepositoryUse, signal: AbortSignal) => Promise<Duplex>
 }
@@ -73,6 +72,13 @@ export const repairTimeoutMs = 3_600_000
 
 type StreamOpener = Pick<NodeStreams, 'open'>
 
+/** Returns what it means for a backup that a stream to a store or a manager could not be opened. */
+function faultCodeOf(error: unknown): FaultCode {
+  if (!(error instanceof StreamRefusedError) || error.code === 'temporary')
+    return 'backup/interrupted'
+  return error.code === 'no-space' || isTargetFull(error) ? 'backup/full' : 'backup/failed'
+}
+
 /** Builds the `Repository` through which a manager reaches a target directly. */
 export function toRepository(access: RepositoryAccess, streams: StreamOpener): Repository {
   const { Address: address, Repository: name, Password: password, Credentials, HostKeys } = access
@@ -85,10 +91,9 @@ export function toRepository(access: RepositoryAccess, streams: StreamOpener): R
     const params = { repository: name, ...(use === 'add' && { adds: '1' }) }
     const opening = streams.open(StoreNode, storeService, params, signal)
     return withDeadline(systemClock, storeTimeoutMs, () => opening).catch((error: unknown) => {
-      const state =
-        error instanceof StreamRefusedError ? 'is not usable' : interruptionPhrases.silent
+      const state = error instanceof StreamRefusedError ? 'is not usable' : 'does not respond'
       const reason = `the target ${address} ${state}: ${describeFault(error)}`
-      throw soundsInterrupted(reason) ? interruption(reason) : backupFault(reason)
+      throw new MeshError({ code: faultCodeOf(error), reason })
     })
   }
   return { ...repository, connect }
@@ -110,6 +115,7 @@ export function throughManagers(
   let ordered = managers
   const connect: Repository['connect'] = async (use, signal) => {
     const refusals: string[] = []
+    let isInterrupted = true
     let hint: string | undefined
     for (const manager of ordered) {
       const attempt = new AbortController()
@@ -126,16 +132,19 @@ export function throughManagers(
 
         const { why: reason, hint: remedy } = selectRemedy(describeFault(error), knownDataRemedies)
         const isRefusal = error instanceof StreamRefusedError
-        const subject = isRefusal ? manager.name : `${manager.name} ${interruptionPhrases.silent}`
+        const subject = isRefusal ? manager.name : `${manager.name} does not respond`
         refusals.push(`${subject}: ${reason}`)
         hint ||= remedy
+
+        const code = faultCodeOf(error)
+        isInterrupted &&= code === 'backup/interrupted'
         // Every manager reaches the same target.
-        if (isRefusal && findFullError(reason) !== null) throw backupFault(reason)
+        if (code === 'backup/full') throw noRoomFault(reason)
       }
     }
 
     const reason = `no manager gives access to target ${target}: ${refusals.join('; ')}`
-    const code = refusals.every(soundsInterrupted) ? 'backup/interrupted' : 'backup/failed'
+    const code = isInterrupted ? 'backup/interrupted' : 'backup/failed'
     throw new MeshError({ code, reason, hint: hint || dataRemedies.seeDoctor })
   }
 

@@ -4,7 +4,6 @@ import * as z from 'zod'
 import { tryParseJson } from '#mesh/base/json.ts'
 import { describeFault, isFault, MeshError } from '#mesh/base/mesh-error.ts'
 import { isAtLeast } from '#model/backup/programs.ts'
-import { interruptionPhrases } from '#model/phrases.ts'
 import type { ProgramExit } from '#platform/runtime/run-program.ts'
 
 type Ending = Pick<ProgramExit, 'code' | 'errors'>
@@ -53,16 +52,12 @@ export const backupFault = (reason: string, hint?: string): MeshError =>
 export const interruption = (reason: string): MeshError =>
   new MeshError({ code: 'backup/interrupted', reason })
 
-const interruptionSigns = [
-  // Go's network library, ssh, and the status of a proxy that has lost its target.
-  /connection (?:reset|lost|timed out)|broken pipe|i\/o timeout|no route to host|network is unreachable|502 Bad Gateway/i,
-  // The refusals of another node, which reach this node only as text.
-  new RegExp(Object.values(interruptionPhrases).join('|')),
-]
+/** The words of Go's network library and of ssh, and the status of a proxy that has lost its target. */
+const interruptionSign =
+  /connection (?:reset|lost|timed out)|broken pipe|i\/o timeout|no route to host|network is unreachable|502 Bad Gateway/i
 
-/** Whether an error's text shows an interruption. A wrong guess costs some repeats, and hides no failure. */
-export const soundsInterrupted = (text: string): boolean =>
-  interruptionSigns.some((sign) => sign.test(text))
+/** Whether the output of restic or rclone shows an interruption. A wrong guess costs some repeats, and hides no failure. */
+export const soundsInterrupted = (output: string): boolean => interruptionSign.test(output)
 
 /** Whether an error's text shows that a server is down, also behind a forwarded port, or cannot be found. */
 export const soundsUnreachable = (text: string): boolean =>
@@ -158,7 +153,7 @@ export const explainAction = (command = ''): string =>
 
 const causeByKind = {
   'no-repository': 'the target does not have the repository',
-  locked: `another run ${interruptionPhrases.locked}`,
+  locked: 'another run has locked the repository',
   'wrong-password': "the password is not the repository's",
 }
 

@@ -14,7 +14,6 @@ import type { DriverDeps } from '#mesh/base/log.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import { nodeById, nodesOf, type NodeView } from '#model/node.ts'
-import { interruptionPhrases } from '#model/phrases.ts'
 import { withDeadline } from '#platform/runtime/deadline.ts'
 import type { NodeStreams } from '../streams/node-streams.ts'
 import type { Repository } from './repository.ts'
@@ -118,8 +117,7 @@ export class RepositoryLocks implements Disposable {
   async lease(repository: Repository): Promise<WriteLease> {
     const { node, catalog, clock } = this.#deps
     const ended = new AbortController()
-    const end = (): void =>
-      ended.abort(interruption(`the manager ${interruptionPhrases.cutOff} from the cluster`))
+    const end = (): void => ended.abort(interruption('the manager is cut off from the cluster'))
     let cancelExpiry: (() => void) | undefined
 
     const renew = async (): Promise<void> => {
@@ -169,7 +167,7 @@ export class RepositoryLocks implements Disposable {
     const { node, catalog, clock, log, removeLocks } = this.#deps
     const readAtMs = clock.monotonicMs()
     await node.barrier().catch(() => {
-      throw interruption(`the manager ${interruptionPhrases.cutOff} from the cluster`)
+      throw interruption('the manager is cut off from the cluster')
     })
 
     // Make sure that no other node still writes to the repository.

@@ -8,7 +8,6 @@ import * as z from 'zod'
 import { tryParseJson } from '#mesh/base/json.ts'
 import { asData, describeFault, isFault, MeshError } from '#mesh/base/mesh-error.ts'
 import { isAtLeast } from '#model/backup/programs.ts'
-import { interruptionPhrases } from '#model/phrases.ts'
 import type { ProgramJob } from '#platform/kernel/sandbox/program-job.ts'
 import { deadline, untilAborted } from '#platform/runtime/deadline.ts'
 import { runProgram, type ProgramOptions } from '#platform/runtime/run-program.ts'
@@ -524,9 +523,7 @@ export class Restic {
     let firstErrors = ''
     // restic would repeat its requests on the dead connection for minutes.
     const onCut = (): void =>
-      stuck.abort(
-        interruption(`${explainAction(args[0])} because the connection ${interruptionPhrases.cut}`),
-      )
+      stuck.abort(interruption(`${explainAction(args[0])} because the connection was cut`))
     const onErrors = (text: string): void => {
       call.errors?.write(text)
       if (hasLostSftp(text)) onCut()

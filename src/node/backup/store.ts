@@ -11,7 +11,6 @@ import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { ifExists } from '#mesh/storage/fs-disk.ts'
 import { stateRepositoryName } from '#model/backup/repository.ts'
 import { nodeById } from '#model/node.ts'
-import { backupPhrases } from '#model/phrases.ts'
 import { deadline } from '#platform/runtime/deadline.ts'
 import { runProgram } from '#platform/runtime/run-program.ts'
 import { runCopyProgram, usableBytes } from '../copy/programs.ts'
@@ -19,7 +18,7 @@ import { waitForView, type WatchedView } from '../state/wait-for-view.ts'
 import type { NodeStreams, StreamRequest } from '../streams/node-streams.ts'
 import { serveProgram } from '../streams/pipe.ts'
 import { localFolder, uploadSuffix } from './durable-folder.ts'
-import { findFullError } from './full-target.ts'
+import { findFullError, noRoomFault } from './full-target.ts'
 import { requireProgram } from './program.ts'
 import { relayRequest, serveRequests } from './relay.ts'
 import { storeService } from './repository.ts'
@@ -90,7 +89,7 @@ async function admit(
   const isLimited = adds !== undefined && repository !== stateRepositoryName
   const isFull = async (): Promise<boolean> => isLimited && (await usableBytes(root)) < 0
   const wasCut = adds !== undefined && filled.has(repository) && filled.delete(repository)
-  if (wasCut || (await isFull())) throw new Error(`the disk of ${root} ${backupPhrases.storeFull}`)
+  if (wasCut || (await isFull())) throw noRoomFault(`the disk of ${root} is nearly full`)
 
   const folder = join(root, repository)
   const isNew = (await mkdir(folder, { recursive: true, mode: 0o700 })) !== undefined

@@ -5,9 +5,8 @@ import { connect, type ClientHttp2Session, type ClientHttp2Stream } from 'node:h
 import type { Http2Session, IncomingHttpHeaders, OutgoingHttpHeaders } from 'node:http2'
 import { userInfo } from 'node:os'
 import { duplexPair, PassThrough, type Duplex } from 'node:stream'
-import { describeFault } from '#mesh/base/mesh-error.ts'
+import { describeFault, isFault } from '#mesh/base/mesh-error.ts'
 import type { S3Address, SftpAddress } from '#model/backup/address.ts'
-import { interruptionPhrases } from '#model/phrases.ts'
 import { deadline, untilAborted, withDeadline } from '#platform/runtime/deadline.ts'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
 import { runProgram } from '#platform/runtime/run-program.ts'
@@ -17,7 +16,7 @@ import { findFullError } from './full-target.ts'
 import { requireProgram } from './program.ts'
 import { connectTo, directAddressOf, inheritedVariables, s3VariablesOf } from './repository.ts'
 import { caFilesOf, openSftpFolder, sshFilesOf, type Repository } from './repository.ts'
-import { backupFault } from './restic-errors.ts'
+import { backupFault, interruption, soundsInterrupted } from './restic-errors.ts'
 import { Restic } from './restic.ts'
 
 /** The flow-control window of a stream. With the default of 64 KiB, a backup waits for round trips. */
@@ -135,14 +134,17 @@ export class TargetSession implements AsyncDisposable {
   /**
    * Lists a folder, which may be missing. It reads the response in chunks, so that it never blocks for long.
    *
-   * @throws MeshError `backup/failed` unless the whole listing has arrived. The session is then unusable.
+   * @throws MeshError `backup/failed` or `backup/interrupted` unless the whole listing has arrived.
+   *   The session is then unusable.
    */
   async list(type: string, signal: AbortSignal): Promise<FileNames> {
     try {
       return await untilAborted(signal, () => readNames(this.request('GET', `/${type}/`)))
     } catch (error) {
-      const reason = (await this.#endServer()) || describeFault(error)
-      throw backupFault(reason)
+      const output = await this.#endServer()
+      if (output !== '')
+        throw soundsInterrupted(output) ? interruption(output) : backupFault(output)
+      throw isFault(error, 'backup/interrupted') ? error : backupFault(describeFault(error))
     }
   }
 
@@ -172,7 +174,8 @@ async function readNames(request: ClientHttp2Stream): Promise<FileNames> {
   })
   const closed = new Promise((resolve) => request.once('close', resolve))
   const [status] = await Promise.all([responseStatus(request), closed])
-  if (status !== 200) throw new Error(status === 0 ? interruptionPhrases.ended : `status ${status}`)
+  if (status === 0) throw interruption('the connection ended')
+  if (status !== 200) throw new Error(`status ${status}`)
   if (names.size > maxListedFiles) throw new Error('the repository has too many files')
   if (!tail.trimEnd().endsWith(']')) throw new Error('the list of files is incomplete')
   return names

@@ -31,11 +31,6 @@ export const blobServices = {
   complete: 'image-complete',
 } as const
 
-/**
- * The message with which a node refuses a blob that it lacks. Any other refusal may be temporary.
- */
-export const blobAbsent = 'it does not have the blob'
-
 /** Formats the 16-byte line that states a compressed blob's size before its data. */
 export const sizeLine = (bytes: number): string => `${String(bytes).padStart(15, '0')}\n`
 
@@ -164,7 +159,7 @@ export class BlobPeers {
           reasons.set(source.name, describeFault(error))
           const isRefused = error instanceof StreamRefusedError
           if (!isRefused) this.#failedAtMs.set(source.id, clock.monotonicMs())
-          if (isRefused && error.message === blobAbsent) remaining.delete(source)
+          if (isRefused && error.code === 'absent') remaining.delete(source)
         }
       }
     }

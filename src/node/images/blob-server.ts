@@ -16,8 +16,9 @@ import type {
   StreamRequest,
   StreamService,
 } from '../streams/node-streams.ts'
-import { blobAbsent, blobServices, sizeLine, type InventoryMessage } from './blob-peers.ts'
+import { blobServices, sizeLine, type InventoryMessage } from './blob-peers.ts'
 import { blobName, parseBlobName, type BlobStore } from './blob-store.ts'
+import { imageFault } from './blob-codec.ts'
 
 interface BlobServerDeps {
   readonly streams: Pick<NodeStreams, 'serve'>
@@ -77,7 +78,7 @@ export class BlobServer implements Disposable {
     const storedBytes = await store.storedBytes(blob)
     // A copy that was compressed in another way cannot continue a transfer.
     if (storedBytes === null || storedBytes !== Number(size ?? storedBytes)) {
-      throw new Error(blobAbsent)
+      throw imageFault('image/absent', 'it does not have the blob')
     }
 
     const ownReads = [...this.#reads].filter((read) => read.peer === peer).length

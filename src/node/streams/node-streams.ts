@@ -4,9 +4,8 @@ import type { Duplex, Writable } from 'node:stream'
 import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { parseJsonObject } from '#mesh/base/json.ts'
-import { describeFault } from '#mesh/base/mesh-error.ts'
+import { describeFault, MeshError, type FaultCode } from '#mesh/base/mesh-error.ts'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
-import { interruptionPhrases } from '#model/phrases.ts'
 import { FramedSocket, heartbeatMs, StreamInterruptedError } from './framed-socket.ts'
 
 /** The services that a node can serve. Any worker can open each of them. */
@@ -30,7 +29,7 @@ export interface StreamRequest {
 
 /**
  * Authorises a request from the catalog, and resolves with the function that receives the stream. The
- * message of a rejection goes to the peer, and so does whether it is a `StreamInterruptedError`.
+ * message of a rejection goes to the peer, with the code from `refusalCodeOf`.
  */
 export type StreamService = (request: StreamRequest) => Promise<(stream: Duplex) => void>
 
@@ -75,14 +74,29 @@ const maxStreamsByRole = { worker: 16, manager: 64 } as const
 const defaultIdleTimeoutMs = 25 * 3_600_000
 const maxErrorBytes = 16 * 1024
 
-/** The other node has declined to serve a stream. Its message gives the reason. */
-export class StreamRefusedError extends Error {
-  /** The node is starting, stopping or busy, so a later request may succeed. */
-  readonly isTemporary: boolean
+const refusalCodes = ['temporary', 'no-space', 'absent', 'other'] as const
 
-  constructor(message: string, isTemporary = false) {
+/**
+ * Why a node declines a stream. With `temporary` it is starting, stopping or busy, so a later request
+ * may succeed. With `absent` it lacks the requested data.
+ */
+type StreamRefusalCode = (typeof refusalCodes)[number]
+
+const refusalByFault: Partial<Record<FaultCode, StreamRefusalCode>> = {
+  'backup/full': 'no-space',
+  'backup/interrupted': 'temporary',
+  'backup/locked': 'temporary',
+  'image/absent': 'absent',
+  'image/no-space': 'no-space',
+}
+
+/** The other node has declined to serve a stream. Its message gives the reason to the operator. */
+export class StreamRefusedError extends Error {
+  readonly code: StreamRefusalCode
+
+  constructor(message: string, code: StreamRefusalCode = 'other') {
     super(message)
-    this.isTemporary = isTemporary
+    this.code = code
   }
 }
 
@@ -165,7 +179,7 @@ export class NodeStreams implements Disposable {
       }
       this.#requireShare(peer)
       if (handler === undefined) {
-        throw new StreamInterruptedError(`the node ${interruptionPhrases.notServed} of stream`)
+        throw new StreamInterruptedError('the node does not serve this kind of stream')
       }
 
       this.#accepted.set(configure(socket), peer)
@@ -184,9 +198,10 @@ export class NodeStreams implements Disposable {
       if (socket.destroyed) return receive(socket)
       receive(this.#frame(peer, socket))
     } catch (error) {
-      const body = JSON.stringify({ message: describeFault(error) })
+      const code = refusalCodeOf(error)
+      const body = JSON.stringify({ code, message: describeFault(error) })
       const fields = `content-length: ${Buffer.byteLength(body)}\r\nconnection: close`
-      const status = error instanceof StreamInterruptedError ? 503 : 403
+      const status = code === 'temporary' ? 503 : 403
       const response = `HTTP/1.1 ${status} Refused\r\n${fields}\r\n\r\n${body}`
       // The peer could otherwise keep its direction open.
       if (socket.writable) socket.resume().end(response, () => socket.destroy())
@@ -242,7 +257,7 @@ export class NodeStreams implements Disposable {
     }
     if (held >= Math.min(maxStreamsByRole[role], free)) {
       throw new StreamInterruptedError(
-        `the node serves ${interruptionPhrases.tooManyStreams}, ${held} of them to the caller`,
+        `the node serves too many streams, ${held} of them to the caller`,
       )
     }
   }
@@ -258,11 +273,19 @@ function configure(socket: Socket): Socket {
   return socket.setNoDelay(true).on('error', () => socket.destroy())
 }
 
+/** Returns the code that the peer gets for the error of a handler. */
+function refusalCodeOf(error: unknown): StreamRefusalCode {
+  if (error instanceof StreamInterruptedError) return 'temporary'
+  return (error instanceof MeshError && refusalByFault[error.fault.code]) || 'other'
+}
+
+/** Reads a peer's refusal. Without a known code, the status decides whether it is temporary. */
 async function readRefusal(response: IncomingMessage): Promise<StreamRefusedError> {
   const body = await readAtMost(response, maxErrorBytes)
-  const message = parseJsonObject(String(body))?.['message']
+  const { code, message } = parseJsonObject(String(body)) ?? {}
+  const fallback = response.statusCode === 503 ? 'temporary' : 'other'
   return new StreamRefusedError(
     typeof message === 'string' ? message : `status ${response.statusCode}`,
-    response.statusCode === 503,
+    refusalCodes.find((known) => known === code) ?? fallback,
   )
 }

@@ -512,7 +512,7 @@ export class IncomingTransfer {
       const node = this.#nameOf(home)
       const reason = describeFault(error)
       if (error instanceof StreamRefusedError) {
-        throw new (error.isTemporary ? Interruption : SourceFault)(`on ${node}, ${reason}`)
+        throw new (error.code === 'temporary' ? Interruption : SourceFault)(`on ${node}, ${reason}`)
       }
       throw new Interruption(`${this.#nameOf(self)} cannot reach ${node}: ${reason}`)
     })

@@ -28,6 +28,8 @@ declare module '#mesh/base/mesh-error.ts' {
     readonly backup:
       | 'empty'
       | 'failed'
+      /** The target has no room. */
+      | 'full'
       /** A connection broke, or a node was lost. It says nothing about the data. */
       | 'interrupted'
       | 'locked'
@@ -63,7 +65,7 @@ declare module '#mesh/base/mesh-error.ts' {
       | 'start-failed'
       /** The engine responded with an error. */
       | 'refused'
-    readonly image: 'damaged' | 'no-majority' | 'no-space' | 'unavailable'
+    readonly image: 'absent' | 'damaged' | 'no-majority' | 'no-space' | 'unavailable'
     readonly ingress: 'already-running' | 'invalid-trust' | 'not-started' | 'unknown-user'
     readonly 'proxy-protocol': 'malformed'
     readonly tunnel: 'malformed'

@@ -15,12 +15,11 @@ import { PassThrough } from 'node:stream'
 import { text } from 'node:stream/consumers'
 import { test } from 'node:test'
 import { silentLog } from '#mesh/base/log.ts'
-import { describeFault } from '#mesh/base/mesh-error.ts'
+import { describeFault, isFault } from '#mesh/base/mesh-error.ts'
 import { parseTargetAddress } from '#model/backup/address.ts'
 import { accessTo } from '#model/backup/planning/grants.ts'
 import { backupTargetsOf, type BackupTarget } from '#model/backup/target.ts'
 import { nameClaim } from '#model/catalog-object.ts'
-import { findFullError } from '#node/backup/full-target.ts'
 import { probeTargets } from '#node/backup/probe-targets.ts'
 import { serveBackupProxy } from '#node/backup/proxy.ts'
 import { repositoryPassword, scanHostKeys, throughManagers } from '#node/backup/repository.ts'
@@ -146,7 +145,8 @@ async function startProxy(server: TargetServer | null, storeDir?: string) {
     direct,
     dir: server?.dir ?? join(storeDir ?? temp, 'data-backups'),
     worker: new Restic(throughManagers(granted, managers, home)),
-    probe: async () => (await probeTargets(cluster.catalog, streams, clock)).join(),
+    probe: async () =>
+      (await probeTargets(cluster.catalog, streams, clock)).map(({ text }) => text).join(),
   })
 }
 
@@ -245,8 +245,9 @@ export function testTargetDisk(): void {
     await writeFile(join(setup.temp, '_data/file'), randomBytes(20 << 20))
     using _ = disk.fillTo(0.95)
     await assert.rejects(setup.worker.backup(source))
-    const reason = await setup.worker.requireCapacity().then(() => '', describeFault)
-    assert.notEqual(findFullError(reason), null, reason)
+    const refusal = await setup.worker.requireCapacity().catch((error: unknown) => error)
+    const reason = describeFault(refusal)
+    assert.ok(isFault(refusal, 'backup/full'), reason)
     assert.doesNotMatch(reason, /\d:\d\d:\d|ERROR|Failed to restic/)
   })
 }

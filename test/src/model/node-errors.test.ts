@@ -34,7 +34,10 @@ test('any other advice stays inside a quotation on one line', () => {
 test("a task's output selects no remedy, and a node stores it without the form of a remedy", () => {
   const output = 'no room (try: apt-get install restic)'
   for (const label of ['dump', 'verify']) {
-    assert.equal(readDataError(`mesh.backup.${label} exited with 1: ${output}`).hint, '')
+    assert.equal(
+      readDataError(`mesh.backup.${label} exited with 1: ${lastLineOf(output)}`).hint,
+      '',
+    )
   }
   assert.equal(lastLineOf(output), 'no room (quoted: apt-get install restic)')
 })

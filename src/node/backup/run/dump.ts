@@ -8,7 +8,6 @@ import type { BackupRun } from '#model/backup/repository.ts'
 import { tasksOfNode, type TaskView } from '#model/task.ts'
 import { volumesOfTask, type VolumeView } from '#model/volumes/volume.ts'
 import { dataRemedies } from '#model/remedies.ts'
-import { commandFailurePhrases } from '#model/phrases.ts'
 import { lastLineOf } from '../../containers/container-engine.ts'
 import { backupFault } from '../restic-errors.ts'
 import { createScratch, emptyFault, poll, requireSpace } from './run-context.ts'
@@ -133,13 +132,13 @@ async function runDump(
   const detail = line === null ? '' : `: ${line}`
   if (code !== 0) {
     return backupFault(
-      `${commandFailurePhrases.dumpExited} with ${code}${detail}`,
+      `mesh.backup.dump exited with ${code}${detail}`,
       code === brokenPipeCode ? dataRemedies.readAllInput : undefined,
     )
   }
   if (bytes > maxEmptyStreamBytes || hasContent(await readFile(path))) return null
   return emptyFault(
-    `${commandFailurePhrases.dumpEmpty}, so no backup was stored${detail}`,
+    `the output of mesh.backup.dump is empty, so no backup was stored${detail}`,
     dataRemedies.writeToStdout,
   )
 }

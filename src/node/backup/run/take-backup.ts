@@ -3,7 +3,7 @@ import { describeFault } from '#mesh/base/mesh-error.ts'
 import { clusterTag, dumpTag, runTag } from '#model/backup/retention.ts'
 import type { RunResult, StoredSnapshot } from '#model/backup/run-record.ts'
 import { idRangeOf } from '../../containers/engine-volumes.ts'
-import { findFullError, fullFault } from '../full-target.ts'
+import { describeFullTarget, isTargetFull } from '../full-target.ts'
 import { outageAsInterruption } from '../restic-errors.ts'
 import type { Restic, ResticSummary } from '../restic.ts'
 import { isInterruption, repeatInterrupted } from './repeat.ts'
@@ -68,8 +68,8 @@ export async function takeBackups(
 
 function uploadFailure({ Target }: RunItem, error: unknown): RunResult {
   const text = describeFault(error)
-  if (findFullError(text) !== null) {
-    return { Result: 'failed', Error: describeFault(fullFault(Target, text)), Upload: 'full' }
+  if (isTargetFull(error)) {
+    return { Result: 'failed', Error: describeFullTarget(Target, text), Upload: 'full' }
   }
   const cause = isInterruption(error) && ({ IsInterrupted: true } as const)
   return { Result: 'failed', Error: text, Upload: 'failed', ...cause }
@@ -80,9 +80,8 @@ function uploadFailure({ Target }: RunItem, error: unknown): RunResult {
  * a broken stream if a store or a manager has cut the upload for lack of space.
  */
 async function explainUpload(item: RunItem, restic: Restic, error: unknown): Promise<RunResult> {
-  const refusal = await restic.requireCapacity().then(() => '', describeFault)
-  const isFull = findFullError(refusal) !== null
-  return uploadFailure(item, isFull ? refusal : error)
+  const refusal = await restic.requireCapacity().catch((cause: unknown) => cause)
+  return uploadFailure(item, isTargetFull(refusal) ? refusal : error)
 }
 
 /**

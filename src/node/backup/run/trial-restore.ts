@@ -5,7 +5,6 @@ import { describeFault, isFault } from '#mesh/base/mesh-error.ts'
 import type { Backup, TrialCheck } from '#model/backup/repository.ts'
 import type { RunResult } from '#model/backup/run-record.ts'
 import { backupSettingsOf } from '#model/labels/backup-labels.ts'
-import { commandFailurePhrases } from '#model/phrases.ts'
 import { backupFault, interruption, soundsUnreachable } from '../restic-errors.ts'
 import { restoredEntryOf } from '../restore.ts'
 import { isInterruption, repeatInterrupted } from './repeat.ts'
@@ -111,8 +110,6 @@ async function runCheck(restored: readonly RestoredMount[], context: BackupConte
     limit.signal,
   )
   if (code !== 0) {
-    throw backupFault(
-      `${commandFailurePhrases.verifyExited} with ${code}${line === null ? '' : `: ${line}`}`,
-    )
+    throw backupFault(`mesh.backup.verify exited with ${code}${line === null ? '' : `: ${line}`}`)
   }
 }

@@ -338,7 +338,9 @@ describe('doctor', () => {
     const { mesh, nowMs } = backedUp()
     const base = examinationOf({ view: mesh.view(), nowMs })
     const observation = {
-      backupProblems: ['rclone is not installed (try: apt-get install rclone)'],
+      backupProblems: [
+        { target: 'offsite', text: 'rclone is not installed (try: apt-get install rclone)' },
+      ],
     }
     const nodes = ['manager', 'manager', 'worker'].map((role, at) => {
       return { name: `n${at + 1}`, role, result: { kind: 'observed', observation } }
@@ -356,7 +358,7 @@ describe('doctor', () => {
     const clock = new FakeClock()
     const open = () => clock.run(10_000).then(() => Promise.reject(new Error('aborted')))
     const problems = await probeTargets(cluster.catalog, { open }, clock)
-    assert.match(problems.join(), /spare is slow/)
+    assert.match(problems.map(({ text }) => text).join(), /spare is slow/)
   })
 
   test('points to the node of a target that cannot be reached, and not to a secret', async () => {
@@ -365,7 +367,7 @@ describe('doctor', () => {
     const base = examinationOf({ view: cluster.mesh.view(), nowMs: cluster.nowMs })
     const streams = { open: () => Promise.reject(new Error('timeout')) }
     const problems = await probeTargets(base.view.catalog, streams, new FakeClock())
-    const observation = { backupProblems: problems.filter((text) => text.includes('spare')) }
+    const observation = { backupProblems: problems.filter(({ target }) => target === 'spare') }
     const nodes = [
       {
         id: cluster.node(0),

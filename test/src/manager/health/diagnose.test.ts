@@ -889,7 +889,7 @@ test('no text of a node becomes a remedy, or a line of the report', () => {
     kernel: { overlayError: text, secretsError: text, lacksForwarding: false, conntrackUsage: 0 },
     ingress: { isMeantConfined: true, uid: 0, capabilityCount: 0, ...protections, error: text },
     exposedTokenFile: text,
-    backupProblems: [text],
+    backupProblems: [{ target: text, text }],
     firewall: { name: 'ufw' },
     peers: [{ node: text, kind: 'control', port: text, error: text }],
     ports: [

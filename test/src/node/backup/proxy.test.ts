@@ -2,18 +2,21 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { connect, performServerHandshake, type ClientHttp2Session } from 'node:http2'
+import type { Duplex } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { test } from 'node:test'
 import { silentLog } from '#mesh/base/log.ts'
 import { addLimits } from '#model/backup/proxy-rules.ts'
 import { maxSessions, serveBackupProxy } from '#node/backup/proxy.ts'
-import { proxyService, storeService } from '#node/backup/repository.ts'
-import { soundsInterrupted } from '#node/backup/restic-errors.ts'
+import { proxyService, storeService, throughManagers } from '#node/backup/repository.ts'
+import { interruption } from '#node/backup/restic-errors.ts'
 import { BackupCluster } from '#test/support/backup/backup-cluster.ts'
 import { locksOf } from '#test/support/backup/locks.ts'
 import { eventually, waitFor } from '#test/support/eventually.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { StreamNetwork } from '#test/support/fakes/node-streams.ts'
+import { noRoomFault } from '#node/backup/full-target.ts'
+import { isFault, MeshError } from '#mesh/base/mesh-error.ts'
 
 const folder = 'volume-data-data'
 const content = 'x'.repeat(40)
@@ -35,10 +38,11 @@ async function start() {
   const files = new Map(['/config', ...paths].map((path) => [path, 'old']))
   const faults = {
     listing: null as 'refused' | 'cut' | null,
+    refusal: null as Error | null,
     hasLeader: true,
     uploads: [] as string[],
   }
-  ;(await network.add(cluster.node(2))).serve(storeService, async () => (stream) => {
+  const receive = (stream: Duplex): void => {
     stream.allowHalfOpen = false
     const session = performServerHandshake(stream).on('error', () => {})
     session.on('stream', (request, { ':method': method, ':path': path = '' }) => {
@@ -61,7 +65,9 @@ async function start() {
         .then((body) => respond(files.set(path, String(body)) && 200))
         .catch(() => faults.uploads.push('cut'))
     })
-  })
+  }
+  const store = await network.add(cluster.node(2))
+  store.serve(storeService, async () => (faults.refusal ? Promise.reject(faults.refusal) : receive))
   const clock = new FakeClock()
   const leader = () => ({
     leader: faults.hasLeader ? cluster.node(0) : null,
@@ -82,7 +88,7 @@ async function start() {
     stream.allowHalfOpen = false
     return connect('http://manager', { createConnection: () => stream }).on('error', () => {})
   }
-  return Object.assign(network, { cluster, clock, files, faults, open })
+  return Object.assign(network, { cluster, clock, files, faults, open, worker })
 }
 
 async function statusOf(session: ClientHttp2Session, method: string, path: string, body = content) {
@@ -233,7 +239,29 @@ test('a worker has only a few sessions with a target at once', async () => {
   using setup = await start()
   const sessions = await Promise.all(Array.from({ length: maxSessions }, () => setup.open()))
   await assert.rejects(setup.open('read'), /too many streams/)
-  await assert.rejects(setup.open('read'), (error) => soundsInterrupted(String(error)))
+  await assert.rejects(setup.open('read'), { code: 'temporary' })
   sessions[0]?.destroy()
   await eventually(() => setup.open())
+})
+
+test("the code of a store's refusal reaches the worker, whatever its words", async () => {
+  using setup = await start()
+  const managers = [{ id: setup.cluster.node(0), name: 'n1' }]
+  const { connect: open } = throughManagers(
+    { target: 'offsite', folder, password: '' },
+    managers,
+    setup.worker,
+  )
+  for (const [refusal, code] of [
+    [interruption('x'), 'backup/interrupted'],
+    [new MeshError({ code: 'backup/locked', reason: 'x' }), 'backup/interrupted'],
+    [noRoomFault('x'), 'backup/full'],
+    [new Error('it was cut, does not respond, and is nearly full'), 'backup/failed'],
+  ] as const) {
+    setup.faults.refusal = refusal
+    await assert.rejects(
+      async () => open?.('add', signal),
+      (error) => isFault(error, code),
+    )
+  }
 })

@@ -11,7 +11,6 @@ import { copyFault } from '#node/copy/programs.ts'
 import { StreamInterruptedError } from '#node/streams/framed-socket.ts'
 import { StreamRefusedError, type NodeStreams } from '#node/streams/node-streams.ts'
 import { openPipe, serveProgram } from '#node/streams/pipe.ts'
-import { soundsInterrupted } from '#node/backup/restic-errors.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { StreamNetwork } from '#test/support/fakes/node-streams.ts'
@@ -48,9 +47,7 @@ test('a handler refuses with its reason, and a removed node reaches no handler',
   await assert.rejects(open('transfer'), new StreamRefusedError('not yours'))
   server.serve('image-copy', () => Promise.reject(copyFault('in use', 'stop it')))
   await assert.rejects(open('image-copy'), new StreamRefusedError('in use (try: stop it)'))
-  await assert.rejects(open('other'), { message: /does not serve/, isTemporary: true })
-  await assert.rejects(open('other'), (error) => soundsInterrupted(String(error)))
-  await assert.rejects(open('transfer'), (error) => !soundsInterrupted(String(error)))
+  await assert.rejects(open('other'), { message: /does not serve/, code: 'temporary' })
   network.members.delete(one)
   await assert.rejects(open('transfer'), /not a member/)
 })
@@ -61,7 +58,7 @@ async function openAll(client: NodeStreams): Promise<Duplex[]> {
   for (;;) {
     const stream = await client.open(two, 'transfer', {}, signal).catch((error: unknown) => {
       assert.match(String(error), /too many streams/)
-      assert.ok(soundsInterrupted(String(error)))
+      assert.equal((error as StreamRefusedError).code, 'temporary')
     })
     if (stream === undefined) return streams
     streams.push(stream.resume().once('end', () => stream.destroy()))
