@@ -14,8 +14,6 @@ export const maxJoinRequestBytes = 64 * 1024
 export const maxJoinReplyBytes = 1024 * 1024
 /** Most managers that a joining node dials to check its path to them. It dials them all at once. */
 export const maxManagersProbed = 9
-/** The reason for refusing a wrong token. A joining node recognises the refusal by this text, so the text cannot change. */
-export const wrongTokenReason = 'the token is not valid (wrong, or rotated since)'
 const maxDescriptionBytes = 16 * 1024
 const maxDescriptionLevels = 32
 
@@ -111,6 +109,8 @@ export const joinReply = z.discriminatedUnion('kind', [
   z.object({
     kind: z.literal('refused'),
     reason: z.string().max(1000),
+    /** The token's secret is not valid. */
+    isWrongToken: z.boolean().exactOptional(),
     /** The clock skew between the node and the manager is too large. */
     isClockSkew: z.boolean().exactOptional(),
     /** The failure is temporary, so the same request may be retried. */

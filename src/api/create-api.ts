@@ -9,7 +9,6 @@ import { ApiContext } from './server/api-context.ts'
 import {
   ApiError,
   internalError,
-  missing,
   notImplemented,
   toErrorBody,
   type ErrorBody,
@@ -132,7 +131,11 @@ async function handleRequest(
         hint: `use ${matched.allowed.join(' or ')}`,
       })
     case 'not-found':
-      throw missing(`page not found: ${path}`).asInSwarm(engineError('page not found', 404))
+      throw new ApiError({
+        ...engineError('page not found', 404),
+        code: 'api/unknown-endpoint',
+        what: `page not found: ${path}`,
+      })
   }
 }
 

@@ -469,6 +469,8 @@ export interface UpdateCause {
   readonly Err?: string
   /** Why the update cannot be rolled back. */
   readonly Obstacle?: string
+  /** The update has failed during its canary. */
+  readonly IsCanary?: true
 }
 
 /** One address block of a network, in the form of Docker's `IPAM.Config`. */

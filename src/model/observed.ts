@@ -256,25 +256,19 @@ export interface VolumeRecord {
   readonly surveys?: readonly string[]
 }
 
-/**
- * `NodeRecord.message` during a graceful shutdown. Other nodes compare it, so it must not change.
- */
-export const nodeStoppingMessage: string = 'this node is being stopped'
-/** The `message` of a node that has just started. */
-export const engineAwaitedMessage: string = 'the container engine has not responded yet'
-/** The `secretsError` of a node that has just started. */
-export const secretsAwaitedError: string = 'not checked yet'
-/** How the `message` of a node begins if the engine's error follows. */
-export const engineDownPrefix: string = 'the container engine does not respond: '
-
 /** The value of the gossiped record `node/status`: a node's report about itself. */
 export interface NodeRecord extends IngressStatus, NetworkStatus {
   readonly description: NodeDescription
   /** The node accepts tasks: its container engine responds, and it is not shutting down. */
   readonly engineReady: boolean
+  /** Why `engineReady` is false without a fault: the engine has yet to respond, or the daemon shuts down. */
+  readonly phase?: 'starting' | 'stopping'
+  /** The error of an engine that does not respond; otherwise empty. */
   readonly message: string
   /** Why the node takes no tasks with secrets or configs; empty if it does. */
   readonly secretsError: string
+  /** The daemon has yet to check its folder for secrets, so `secretsError` is no fault. */
+  readonly isCheckingSecrets?: boolean
   /** The state of the edge's aliases on the node. */
   readonly edgeAliases?: readonly AliasRecord[]
   /** Why the node cannot write to its data directory. Absent while that disk is usable. */

@@ -32,6 +32,7 @@ export const ingressErrorsSchema: z.ZodType<readonly IngressError[]> = z
     z.object({
       Status: errorText,
       Reason: errorText,
+      Code: z.enum(['no-route', 'from-task']).optional().catch(undefined),
       Target: errorText,
       Detail: errorText,
       Client: errorText,

@@ -4,9 +4,6 @@ import type { IngressError } from '#model/responses/extensions.ts'
 /** One failed request or handshake. */
 export type IngressErrorEvent = Omit<IngressError, 'Count' | 'LastAtMs'>
 
-/** The reason of an error response that the ingress has only passed on. */
-export const sentByTask = 'the application itself sent this status'
-
 const maxReasons = 128
 const maxRowsPerReason = 8
 /** The most rows of an `ErrorTable`. Their schema is in `ingress-counts.ts`, which no worker thread loads. */

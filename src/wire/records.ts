@@ -266,8 +266,10 @@ const aliasRecord: z.ZodType<AliasRecord> = z.object({
 const nodeRecord: z.ZodType<NodeRecord> = z.object({
   description: nodeDescription,
   engineReady: z.boolean(),
+  phase: z.enum(['starting', 'stopping']).exactOptional(),
   message: line,
   secretsError: line,
+  isCheckingSecrets: z.boolean().exactOptional(),
   edgeAliases: z.array(aliasRecord).max(maxAliases).exactOptional(),
   diskFault: z.object({ kind: z.enum(['full', 'hanging', 'failing']), path: line }).exactOptional(),
   diskPressure: z

@@ -13,7 +13,6 @@ import { probePort, type PortAddress } from '../../transport/control/reachabilit
 import {
   maxManagersProbed,
   withSeenHost,
-  wrongTokenReason,
   type JoinRefused,
   type JoinReply,
   type JoinRequest,
@@ -97,7 +96,9 @@ async function admit(
 
   // Check the token first, and then the rest of the request.
   const role = roleOfSecret(request.secret, ca)
-  if (role === null) return refuse(wrongTokenReason)
+  if (role === null) {
+    return { ...refuse('the token is not valid (wrong, or rotated since)'), isWrongToken: true }
+  }
   const refusal = deps.policy.explainRefusal?.(deps.catalog(), role, request.description) ?? null
   if (refusal !== null) return refuse(refusal)
   const skew = checkClockSkew(request, deps)

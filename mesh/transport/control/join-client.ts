@@ -205,11 +205,14 @@ function checkReply(
   }
 }
 
-function toJoinError({ reason, isClockSkew, isTemporary, dataPathPort }: JoinRefused): MeshError {
+/** Converts a manager's refusal to the fault of the join. */
+export function toJoinError(refusal: JoinRefused): MeshError {
+  const { reason, isWrongToken, isClockSkew, isTemporary, dataPathPort } = refusal
   if (dataPathPort !== undefined) {
     return new MeshError({ code: 'join/data-path-port', port: dataPathPort })
   }
   if (isClockSkew === true) return clocksDiffer(reason)
+  if (isWrongToken === true) return new MeshError({ code: 'join/refused', reason, isWrongToken })
   return new MeshError({ code: isTemporary === true ? 'join/not-now' : 'join/refused', reason })
 }
 

@@ -19,9 +19,8 @@ import {
 import { servedCertificate } from '#model/certificates/derive-credentials.ts'
 import { forceOrder, isBackingOff } from '#model/certificates/order-machine.ts'
 import { demandOf } from '#model/certificates/order-plan.ts'
-import { apiPhrases } from '#model/phrases.ts'
 import { retryOnContention, type ApiContext, type ApiHandler } from '../server/api-context.ts'
-import { badRequest, conflict, notFound } from '../server/api-error.ts'
+import { badRequest, conflict, notFound, ApiError } from '../server/api-error.ts'
 import { decodeBody } from '../server/decode.ts'
 import { sendJson } from '../server/request-context.ts'
 
@@ -118,7 +117,8 @@ export const addCertificate: ApiHandler<'POST /mesh/certificates'> = async (cont
     throw badRequest(what, 'it has no DNS name', 'add --default to serve it to all other clients')
   }
   if (pair.NotAfterMs <= clock.nowMs()) {
-    throw badRequest(what, `${apiPhrases.expiredCertificate} at ${formatRfc3339(pair.NotAfterMs)}`)
+    const why = `it expired at ${formatRfc3339(pair.NotAfterMs)}`
+    throw new ApiError({ status: 400, code: 'api/certificate-expired', what, why })
   }
 
   const ID = await retryOnContention(context, async ({ catalog }) => {

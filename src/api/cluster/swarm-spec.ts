@@ -8,7 +8,6 @@ import { volumeMoveLimitLabel, volumePlacementLabel } from '#model/cluster/clust
 import { parseByteSize } from '#model/formats/units.ts'
 import { allowPrivilegedLabel } from '#model/labels/container-options.ts'
 import { rebalanceLabel } from '#model/labels/traffic-labels.ts'
-import { entryWarningPhrases } from '#model/phrases.ts'
 import { int64 } from '../server/decode.ts'
 import { isZeroValue } from '../server/go-input.ts'
 
@@ -122,9 +121,6 @@ export function specWarnings(spec: JsonObject): string[] {
     const defaults = sectionOf(defaultClusterSpec, name)
     return Object.entries(sectionOf(spec, name))
       .filter(([field, value]) => !isZeroValue(value) && !jsonEqual(value, defaults[field]))
-      .map(
-        ([field]) =>
-          `${entryWarningPhrases.unusedSetting} ${name}.${field} is stored but has no effect: ${reason}`,
-      )
+      .map(([field]) => `the swarm setting ${name}.${field} is stored but has no effect: ${reason}`)
   })
 }

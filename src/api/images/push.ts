@@ -21,7 +21,6 @@ import { nodeById, nodesOf, type NodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { isWhoami } from '#model/process-runtime.ts'
 import type { ImageOffer, ImagePlatform } from '#model/responses/images.ts'
-import { apiPhrases } from '#model/phrases.ts'
 import { failOnStall } from '#node/images/blob-codec.ts'
 import type { LocatedBlob } from '#node/images/cluster-blobs.ts'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
@@ -127,11 +126,8 @@ async function assemble(context: ApiContext, name: string, config: string, signa
   const find = (located: ReadonlyMap<string, LocatedBlob>, kind: string, Digest: string) => {
     const blob = located.get(Digest)
     if (blob !== undefined) return { Digest, Size: blob.Size }
-    throw conflict(
-      `${apiPhrases.missingBlob} the ${kind} ${Digest} of ${name}`,
-      undefined,
-      'push again',
-    )
+    const what = `the cluster lacks the ${kind} ${Digest} of ${name}`
+    throw new ApiError({ status: 409, code: 'image/absent', what, hint: 'push again' })
   }
   const Config = find(await blobs.locate([config]), 'config', config)
   const text = await blobs.read(Config, signal, (content) => readAtMost(content, maxConfigBytes))
@@ -229,7 +225,8 @@ function toApiError(context: ApiContext, error: unknown): unknown {
   if (code === 'image/no-space') {
     return create(507, `manager ${self} has no space for the image`, freeSpace)
   }
-  if (code !== 'image/no-majority') return create(503, 'a transfer has failed', 'push again')
+  const lacksMajority = code === 'image/no-majority' || code === 'image/no-majority-space'
+  if (!lacksMajority) return create(503, 'a transfer has failed', 'push again')
   const hint = `bring back the managers that are down, or ${freeSpace}; then push again`
   return create(503, 'the image could not be copied to a majority of the managers', hint)
 }

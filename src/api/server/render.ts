@@ -61,6 +61,7 @@ export function renderNode(
       PublishAddr: record?.publishAddr,
       Paths: describePathsTo(view, nodeId(stored.id)) || undefined,
       UdpBlocked: view.observed.members.get(nodeId(stored.id))?.isUdpBlocked === true,
+      IsHandingOver: record?.isHandingOver,
       IngressEngine: record?.ingressEngine ?? '',
     },
     ManagerStatus: body.Spec.Role === 'manager' ? managerStatus(stored, view, leader) : undefined,

@@ -2,6 +2,7 @@
 import type { ServerResponse } from 'node:http'
 import type { ApiInfo, ApiVersion } from '#model/responses/system.ts'
 import { isRootless, rootlessWarning } from '#node/containers/dockerd-settings.ts'
+import { renderWarnings, type ApiWarning, type WarningFields } from '#model/responses/warnings.ts'
 import { minorOf, maxApiMinor } from '../server/request-context.ts'
 import type { LocalEngine } from '../server/local-engine.ts'
 
@@ -63,20 +64,24 @@ export async function mergedVersion(
 export async function mergedInfo(
   engine: LocalEngine | null,
   url: string,
-  meshdFields: ApiInfo,
+  meshdFields: Omit<ApiInfo, keyof WarningFields>,
+  meshdWarnings: readonly ApiWarning[] = [],
 ): Promise<ApiInfo> {
-  if (engine === null) return meshdFields
+  if (engine === null) return { ...meshdFields, ...renderWarnings(meshdWarnings) }
   const info = (await engine.optionalJson(url)) as Omit<ApiInfo, 'Swarm' | 'Mesh'> | null
   const fromEngine = info === null ? [engineWarning] : listOf(info.Warnings)
-  const rootless = info !== null && isRootless(info) ? [`WARNING: ${rootlessWarning}`] : []
-  const warnings = [...listOf(meshdFields.Warnings), ...rootless, ...fromEngine]
+  const rootless: ApiWarning[] =
+    info !== null && isRootless(info)
+      ? [{ Code: 'rootless-engine', Text: `WARNING: ${rootlessWarning}` }]
+      : []
+  const warnings = [...meshdWarnings, ...rootless, ...fromEngine]
   const { Name, Swarm, Mesh } = meshdFields
   return {
     ...(info ?? meshdFields),
     Name,
     Swarm,
     Mesh,
-    Warnings: warnings.length === 0 ? null : warnings,
+    ...renderWarnings(warnings),
   }
 }
 

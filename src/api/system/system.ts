@@ -8,7 +8,7 @@ import type { ClusterView } from '#model/observed.ts'
 import { tasksOfNode } from '#model/task.ts'
 import type { ApiInfo, MeshInfo } from '#model/responses/system.ts'
 import { findPushedImage, manifestMediaType, manifestOf } from '#model/images/image.ts'
-import { entryWarningPhrases } from '#model/phrases.ts'
+import type { ApiWarning } from '#model/responses/warnings.ts'
 import { specWarnings } from '../cluster/swarm-spec.ts'
 import { findCluster, renderCluster } from '../cluster/swarm.ts'
 import { mergedInfo, mergedVersion, sendPing } from './system-info.ts'
@@ -88,17 +88,19 @@ export const getInfo: ApiHandler<'GET /info'> = async (context, request) => {
       Leader: leader,
       Runtime: deps.engine.runtime,
     } satisfies MeshInfo,
-    Warnings: clusterWarnings(view, context.deps.node.self),
   }
-  sendJson(request, 200, await mergedInfo(context.engine, request.req.url ?? '/info', meshdFields))
+  const warnings = clusterWarnings(view, deps.node.self)
+  const url = request.req.url ?? '/info'
+  sendJson(request, 200, await mergedInfo(context.engine, url, meshdFields, warnings))
 }
 
-/** Warnings about settings, blocked UDP and clock skew. Null if there are none, as in Docker. */
-function clusterWarnings(view: ClusterView, self: string): readonly string[] | null {
+/** Warnings about settings, blocked UDP and clock skew. */
+function clusterWarnings(view: ClusterView, self: string): ApiWarning[] {
   const { observed } = view
-  const warnings = specWarnings(findCluster(view)?.body.Spec ?? {}).map(
-    (text) => `WARNING: ${text}`,
-  )
+  const warnings = specWarnings(findCluster(view)?.body.Spec ?? {}).map((text): ApiWarning => ({
+    Code: 'unused-setting',
+    Text: `WARNING: ${text}`,
+  }))
   for (const { id, meta, isUdpBlocked } of observed.members.values()) {
     const aheadMs = observed.contacts.get(id)?.clockAheadMs ?? 0
     if (isUdpBlocked === true && !isOutboundOnly(view, id) && !describeFamilyGap(view, self, id)) {
@@ -109,17 +111,17 @@ function clusterWarnings(view: ClusterView, self: string): readonly string[] | n
   const own = nodeById(view.catalog, self)
   if (own?.mesh.OutboundOnly) {
     const cutOff = explainCutOff(view, own.id)
-    warnings.push(
+    const Text =
       cutOff === null
         ? outboundOnlyWarning
-        : `WARNING: ${entryWarningPhrases.outboundOnly} and ${cutOff.problem}: ${cutOff.remedy}`,
-    )
+        : `WARNING: this node is outbound only and ${cutOff.problem}: ${cutOff.remedy}`
+    warnings.push({ Code: 'outbound-only', Text })
   }
-  return warnings.length === 0 ? null : warnings
+  return warnings
 }
 
 const outboundOnlyWarning =
-  `WARNING: ${entryWarningPhrases.outboundOnly}, because the manager could not dial it when it joined. It is reached ` +
+  'WARNING: this node is outbound only, because the manager could not dial it when it joined. It is reached ' +
   'through connections that it opens, and cannot be promoted. If it is not behind NAT, check --advertise-addr and the firewall'
 
 const udpWarning = (name: string, address: string): string =>

@@ -10,7 +10,6 @@ import type {
   RespondAction,
 } from '#model/edge/route-model.ts'
 import { httpsEntryPoint } from '#model/edge/settings.ts'
-import { apiPhrases } from '#model/phrases.ts'
 import { unroutedId } from '#wire/ingress-series.ts'
 import { ascii } from '../http/message/char-classes.ts'
 import type { EdgeRequest } from '../http/message/edge-request.ts'
@@ -49,7 +48,13 @@ export const edgeReplies = {
     status: 400,
     reason: `the path has empty or dot segments that could lead past a rule or a guard, so ${sanitizePathLabel}=false does not pass it`,
   },
-  noRoute: { status: 404, reason: apiPhrases.noRoute },
+  noRoute: {
+    status: 404,
+    reason: 'no route matches this request',
+    code: 'no-route',
+    // RFC 9209. It lets a probe tell this response from an application's 404.
+    fields: [['Proxy-Status', 'meshd; error=destination_not_found']],
+  },
   needsTls: { status: 403, reason: 'this host needs HTTPS with a client certificate' },
   pong: { status: 200, reason: '', body: 'OK' },
   draining: { status: 503, reason: 'this node is draining' },

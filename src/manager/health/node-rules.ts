@@ -22,7 +22,7 @@ import { listOf, rootlessEngine, type Finding } from '#model/diagnosis/report.ts
 import { describeDiskPressure, diskPressureOf, diskPressureRemedy } from '#model/disk/pressure.ts'
 import { readHostError } from '#model/node-errors.ts'
 import type { NodeView } from '#model/node.ts'
-import { hostFaults, nodeStoppingMessage } from '#model/observed.ts'
+import { hostFaults } from '#model/observed.ts'
 import type { ClusterView, HostFault } from '#model/observed.ts'
 import { tasksOfNode, type TaskView } from '#model/task.ts'
 import {
@@ -36,6 +36,7 @@ import {
 import { defaultHoldMs, liveRecordOf, maintenanceMs, undecided } from './condition.ts'
 import type { Condition, ManagerFacts, Verdict } from './condition.ts'
 import { replacedFiles } from './process-rules.ts'
+import { engineFaultOf } from '../orchestrator/node-health.ts'
 
 const mebibyte = 2 ** 20
 /**
@@ -265,10 +266,14 @@ function* engineProblems(node: ObservedNode, { view }: Examination): Generator<F
   yield* standaloneProblems(node)
   if (engine.error === null) {
     // The agent's own health check can fail although the doctor's request has succeeded.
-    const { engineReady, message = '' } = view.observed.nodes.get(nodeId(node.id)) ?? {}
-    if (engineReady !== false || node.transition || message === nodeStoppingMessage) return
+    const record = view.observed.nodes.get(nodeId(node.id))
+    if (record?.engineReady !== false || node.transition || record.phase === 'stopping') return
     const hint = 'read `journalctl -u docker -u containerd` there'
-    yield { severity: 'error', what: `it takes no tasks, because ${asData(message)}`, hint }
+    yield {
+      severity: 'error',
+      what: `it takes no tasks, because ${asData(engineFaultOf(record))}`,
+      hint,
+    }
   }
 }
 

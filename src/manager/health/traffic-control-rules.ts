@@ -123,7 +123,7 @@ function failedCanary(
 ): Warning | null {
   const failure = Decisions.findLast(({ Kind }) => Kind === 'canary-failed')
   if (failure === undefined || ageOf(failure.At, nowMs) > 24 * hourMs) return null
-  if (updateStatus?.Message.endsWith(failure.Text) !== true) return null
+  if (updateStatus?.Cause?.IsCanary !== true || updateStatus.State === 'paused') return null
   return {
     what: `the last update of ${name} was ${asData(failure.Text)}`,
     hint: `read \`meshctl service logs ${name}\`, and deploy a corrected version`,

@@ -1,7 +1,7 @@
 // Looks for the existing data of a volume that has no home yet.
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { NodeView } from '#model/node.ts'
-import { engineAwaitedMessage, presenceOf } from '#model/observed.ts'
+import { presenceOf } from '#model/observed.ts'
 import { runningAtMs, tasksOfService } from '#model/task.ts'
 import { confirmsShared, hasSecret, suitsAll } from '#model/volumes/claims.ts'
 import { classifyTaskMounts } from '#model/volumes/mounts.ts'
@@ -121,7 +121,7 @@ export function survey(reader: HomeReader, volume: VolumeView): SurveyResult {
 function isDown({ observed }: HomeReader, { id, state }: NodeView): boolean {
   if (state === 'down' || observed.contacts.get(id)?.isFollowing === false) return true
   const record = presenceOf(observed, id) === 'alive' ? observed.nodes.get(id) : undefined
-  const isEngineDown = record?.engineReady === false && record.message !== engineAwaitedMessage
+  const isEngineDown = record?.engineReady === false && record.phase !== 'starting'
   return isEngineDown || record?.diskFault?.kind === 'hanging'
 }
 

@@ -144,7 +144,8 @@ function reviewTrial(changeSet: ChangeSet, service: ServiceView, canary: CanaryS
     if (canary.Failure === undefined) {
       changeSet.replaceTraffic(service.id, failCanary(state, canary, describeCause(failure), nowMs))
     }
-    return failUpdate(changeSet, service, { ...failure, Reason: `because ${failure.Reason}` })
+    const Reason = `because ${failure.Reason}`
+    return failUpdate(changeSet, service, { ...failure, Reason, IsCanary: true })
   }
   if (stepOf(canary, service) !== undefined) return service
   // The API refuses to remove the label, except from a canary that it did not expect.

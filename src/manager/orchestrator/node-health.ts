@@ -5,10 +5,7 @@ import { explainCutOff, findUnreachableManagers, isOutboundOnly } from '#model/d
 import { nodeById } from '#model/node.ts'
 import { showHostError } from '#model/node-errors.ts'
 import {
-  engineAwaitedMessage,
-  engineDownPrefix,
   isPresent,
-  nodeStoppingMessage,
   presenceOf,
   type ClusterView,
   type NodeRecord,
@@ -25,10 +22,11 @@ const maxNames = 3
 export type NodeFaults = ReadonlyMap<NodeId, string>
 
 /** The reason to show for a node whose engine is not ready. The node's own words are quoted. */
-export function engineFaultOf({ message }: NodeRecord): string {
+export function engineFaultOf({ phase, message }: NodeRecord): string {
+  if (phase === 'stopping') return 'this node is being stopped'
+  if (phase === 'starting') return 'the container engine has not responded yet'
   if (message === '') return 'the container engine is unavailable'
-  if (message === nodeStoppingMessage || message === engineAwaitedMessage) return message
-  return engineDownPrefix + showHostError(message.replace(engineDownPrefix, ''))
+  return `the container engine does not respond: ${showHostError(message)}`
 }
 
 /** Finds the live nodes whose engine, ingress or data path is unusable at this moment. */
@@ -37,7 +35,7 @@ export function findNodeFaults(view: ClusterView): NodeFaults {
   const unreachable = findUnreachable(view)
   const faults = new Map<NodeId, string>()
   for (const [node, record] of observed.nodes) {
-    if (!isPresent(presenceOf(observed, node)) || record.message === nodeStoppingMessage) continue
+    if (!isPresent(presenceOf(observed, node)) || record.phase === 'stopping') continue
     if (!record.engineReady) faults.set(node, engineFaultOf(record))
     else if (!record.ingressReady) {
       faults.set(node, 'its ingress process is not running; see its log')

@@ -50,8 +50,6 @@ export const isUpdateSuspended = (changeSet: ChangeSet, { id, body }: ServiceVie
   body.Amendment !== undefined &&
   !changeSet.tasksOf(id).some(holdsSlot)
 
-const rolledBackPrefix = 'update rolled back'
-
 /** Why the latest update was paused or rolled back. Null if it was not, or if a client requested that. */
 export function failureOfUpdate({
   updateStatus,
@@ -105,7 +103,7 @@ export function failUpdate(
   if (isRollback || service.rollout.failureAction !== 'rollback') {
     return pauseUpdate(changeSet, service, Cause)
   }
-  const Message = `${rolledBackPrefix} ${describeCause(Cause)}`
+  const Message = `update rolled back ${describeCause(Cause)}`
   const rolledBack = rollBack(service.body, {
     id: service.id,
     catalog: changeSet.catalog,
@@ -150,13 +148,13 @@ function completeUpdate(changeSet: ChangeSet, service: ServiceView): ServiceView
     ...status,
     State: isRollback ? 'rollback_completed' : 'completed',
     CompletedAt: changeSet.timestamp,
-    Message: isRollback ? rollbackCompleted(status.Message) : 'update completed',
+    Message: isRollback ? rollbackCompleted(status) : 'update completed',
   })
 }
 
 /** Returns the final message of a rollback. An automatic rollback keeps its reason in it. */
-const rollbackCompleted = (message: string): string =>
-  message.startsWith(rolledBackPrefix) ? `rollback completed: ${message}` : 'rollback completed'
+const rollbackCompleted = ({ Cause, Message }: UpdateStatus): string =>
+  Cause ? `rollback completed: ${Message}` : 'rollback completed'
 
 const statusOf = ({ updateStatus }: ServiceView, { timestamp }: ChangeSet): UpdateStatus =>
   updateStatus ?? { State: 'updating', StartedAt: timestamp, Message: '' }

@@ -6,13 +6,7 @@ import { findLocalOverlap } from '../allocator/subnets.ts'
 import { diskFaultLabel } from '#model/cluster/disk-fault.ts'
 import { whyCannotEnforce, type GuardedServices } from '#model/calls/enforcement.ts'
 import type { NodeView } from '#model/node.ts'
-import {
-  engineAwaitedMessage,
-  nodeStoppingMessage,
-  secretsAwaitedError,
-  type NodeRecord,
-  type Presence,
-} from '#model/observed.ts'
+import type { NodeRecord, Presence } from '#model/observed.ts'
 import { awaitStartHint } from '#model/remedies.ts'
 import { findUnsupportedSetting } from '#model/process-runtime.ts'
 import { referencesOf } from '#model/secrets/data-reference.ts'
@@ -168,9 +162,9 @@ export const notActive = (reason: 'drained' | 'paused'): FilterRejection => ({
  */
 export function isStartingFor(record: NodeRecord | undefined, spec: TaskSpecView): boolean {
   if (record === undefined) return true
-  if (!record.engineReady) return record.message === engineAwaitedMessage
-  const { secretsError, localSubnets, networkError, description } = record
-  if (secretsError === secretsAwaitedError && referencesOf(spec.settings).length > 0) return true
+  if (!record.engineReady) return record.phase === 'starting'
+  const { isCheckingSecrets, localSubnets, networkError, description } = record
+  if (isCheckingSecrets && referencesOf(spec.settings).length > 0) return true
   const needsNetworks = spec.overlayIds.length > 0 && description.Runtime !== 'process'
   return needsNetworks && localSubnets === undefined && networkError === undefined
 }
@@ -193,7 +187,7 @@ function checkReadiness(
       if (record.engineReady) {
         return node.state === 'down' ? brokenPart('data path does not work') : null
       }
-      return record.message === nodeStoppingMessage
+      return record.phase === 'stopping'
         ? notReady('being stopped')
         : brokenPart('container engine does not respond')
   }

@@ -9,7 +9,6 @@ import {
   type Problem,
 } from '#mesh/base/mesh-error.ts'
 import { unsupportedHint } from '#mesh/base/version-skew.ts'
-import { wrongTokenReason } from '#mesh/wire/join-message.ts'
 import { ApiError } from '#api/server/api-error.ts'
 import { invalidArgument } from '#api/server/swarm-errors.ts'
 import { explainBindError } from '#model/bind-error.ts'
@@ -234,7 +233,7 @@ export function explainToClient(cause: unknown): unknown {
   const { what, why } = explanation
   const hint = code === 'config/invalid' ? undefined : explanation.hint
   const status = requestFaults.includes(code) ? 400 : 503
-  const isWrongToken = code === 'join/refused' && why.startsWith(wrongTokenReason)
+  const isWrongToken = code === 'join/refused' && cause.fault['isWrongToken'] === true
   return new ApiError({ status, code, what, why, hint }).asInSwarm(
     isWrongToken ? invalidArgument('A valid join token is necessary to join this cluster') : null,
   )

@@ -137,14 +137,8 @@ export function detourWarning(view: ClusterView, id: NodeId): string | null {
   return `reached from ${listOf(names.sort())} only by a detour: check firewall, packet loss and --advertise-addr`
 }
 
-/**
- * The text in a node's `Status.Message` while its new ingress has not taken over. An upgrade by
- * `meshctl node add` waits until it is gone.
- */
-export const handoverText = 'handover not finished: the old ingress still serves'
-
 /** Says that the new ingress of a live node has not taken over yet. Null for any other node. */
 export const handoverNote = ({ observed }: ClusterView, id: NodeId): string | null =>
   observed.nodes.get(id)?.isHandingOver === true && isPresent(presenceOf(observed, id))
-    ? handoverText
+    ? 'handover not finished: the old ingress still serves'
     : null

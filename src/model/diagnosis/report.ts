@@ -1,6 +1,5 @@
 // The response of `GET /mesh/doctor`, and the wording that the rules share.
 import { printable, type Problem } from '#mesh/base/mesh-error.ts'
-import { entryWarningPhrases } from '../phrases.ts'
 
 /** What a health rule returns. An `error` affects the cluster now, and a `warning` may do so later. */
 export interface Finding extends Problem {
@@ -90,7 +89,7 @@ export interface DoctorReport {
 
 /** What a rootless engine means for a node, and what to do about it. */
 export const rootlessEngine: { readonly what: string; readonly hint: string } = {
-  what: `${entryWarningPhrases.rootless}, which meshd does not support: the node cannot reach its containers, so published ports and overlay networks do not work`,
+  what: 'the engine is rootless, which meshd does not support: the node cannot reach its containers, so published ports and overlay networks do not work',
   hint: 'run the engine as root (`systemctl enable --now docker`), and restart meshd with that socket as --docker-socket',
 }
 

@@ -1,6 +1,6 @@
 // Tells a daemon that is starting or stopping from one whose ports are blocked.
 import type { NodeId } from '#mesh/base/ids.ts'
-import { isPresent, nodeStoppingMessage, presenceOf, type Observed } from '../observed.ts'
+import { isPresent, presenceOf, type Observed } from '../observed.ts'
 import type { DaemonTransition } from './observations.ts'
 
 /**
@@ -27,5 +27,5 @@ export function transitionOf(
   const ageMs = Math.abs(nowMs - (observed.members.get(node)?.incarnation ?? 0))
   if (observed.restoring?.has(node)) return ageMs < maxStartMs ? 'starting' : 'stuck'
   if (ageMs < announceMs) return 'starting'
-  return observed.nodes.get(node)?.message === nodeStoppingMessage ? 'stopping' : undefined
+  return observed.nodes.get(node)?.phase === 'stopping' ? 'stopping' : undefined
 }

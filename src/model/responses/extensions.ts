@@ -28,6 +28,8 @@ export interface IngressError {
   readonly Status: string
   /** Why they failed: a constant of meshd or OpenSSL, without bytes of the client. */
   readonly Reason: string
+  /** The code of `Reason`, if a program acts on it. With `from-task`, the ingress has only passed the status on. */
+  readonly Code?: 'no-route' | 'from-task' | undefined
   /**
    * What they were for: `SERVICE:PORT`, or the host that the client has named. No path is kept,
    * because it may hold a token.

@@ -32,6 +32,8 @@ export interface ApiNode extends ApiObject, Omit<Node, 'ManagerStatus'> {
     readonly NetworkError: string | undefined
     /** Why the node takes no tasks with secrets or configs. */
     readonly SecretsError: string | undefined
+    /** Its new ingress has not taken over yet. An upgrade by `meshctl node add` waits for that. */
+    readonly IsHandingOver?: boolean | undefined
     /** The IPv4 CIDRs of its engine's own bridge networks. */
     readonly BridgeSubnets?: readonly string[] | undefined
     /** The address of its published ports; absent if they listen on all addresses. */

@@ -10,13 +10,7 @@ import {
 import { backupTargetByName } from '../backup/target.ts'
 import { formatRfc3339 } from '../formats/rfc3339.ts'
 import { nodeById, type NodeView } from '../node.ts'
-import {
-  engineAwaitedMessage,
-  isPresent,
-  presenceOf,
-  type ClusterView,
-  type VolumeRecord,
-} from '../observed.ts'
+import { isPresent, presenceOf, type ClusterView, type VolumeRecord } from '../observed.ts'
 import { serviceById } from '../service.ts'
 import { tasksOfNode, type TaskView } from '../task.ts'
 import { claimsTo, type VolumeClaim } from './claims.ts'
@@ -80,7 +74,7 @@ export function isNodeLost({ catalog, observed }: ClusterView, id: NodeId): bool
 export function isNodeStarting({ catalog, observed }: ClusterView, id: NodeId): boolean {
   if (!nodeById(catalog, id) || presenceOf(observed, id) !== 'alive') return false
   const record = observed.nodes.get(id)
-  return record === undefined || (!record.engineReady && record.message === engineAwaitedMessage)
+  return record === undefined || (!record.engineReady && record.phase === 'starting')
 }
 
 /** Whether a node may be the machine of an earlier entry, after `swarm leave` and a join. */

@@ -8,10 +8,6 @@ import { jsonEqual } from '#model/json-equal.ts'
 import {
   maxGenericResources,
   maxPlugins,
-  engineAwaitedMessage,
-  engineDownPrefix,
-  nodeStoppingMessage,
-  secretsAwaitedError,
   type DiskFault,
   type DiskPressure,
   type HostFault,
@@ -57,8 +53,10 @@ export class NodeStatusReporter {
         ...(options.version !== undefined && { MeshVersion: options.version }),
       },
       engineReady: false,
-      message: engineAwaitedMessage,
-      secretsError: options.runtime === 'process' ? 'runtime process' : secretsAwaitedError,
+      phase: 'starting',
+      message: '',
+      secretsError: options.runtime === 'process' ? 'runtime process' : 'not checked yet',
+      isCheckingSecrets: options.runtime !== 'process',
       ingressReady: false,
       portConflicts: {},
     }
@@ -85,7 +83,7 @@ export class NodeStatusReporter {
         ...(engine.plugins && { Plugins: engine.plugins.slice(0, maxPlugins) }),
       },
     }
-    this.#update({ description, engineReady: true, message: '' })
+    this.#updateEngine({ description, engineReady: true, message: '' })
   }
 
   /** Sets the trust root, the issuer and the validity of the node's current certificate. */
@@ -112,8 +110,8 @@ export class NodeStatusReporter {
    * tasks may still be running.
    */
   setEngineDown(reason: string): void {
-    const message = truncateProblem(engineDownPrefix + reason, maxMessageLength)
-    this.#update({ engineReady: false, message })
+    const message = truncateProblem(reason, maxMessageLength)
+    this.#updateEngine({ engineReady: false, message })
   }
 
   /**
@@ -123,7 +121,7 @@ export class NodeStatusReporter {
    */
   setSecretsError(reason: string): boolean {
     const before = this.#record.secretsError
-    this.#update({ secretsError: reason.slice(0, maxMessageLength) })
+    this.#update({ secretsError: reason.slice(0, maxMessageLength), isCheckingSecrets: false })
     return this.#record.secretsError !== before
   }
 
@@ -160,8 +158,15 @@ export class NodeStatusReporter {
     this.#update({})
   }
 
+  /** Records the state of the engine, which ends the phase `starting`. */
+  #updateEngine(fields: Partial<NodeRecord>): void {
+    const { phase: _former, ...record } = this.#record
+    this.#record = record
+    this.#update(fields)
+  }
+
   #update(fields: Partial<NodeRecord>): void {
-    const stopping = { engineReady: false, message: nodeStoppingMessage }
+    const stopping = { engineReady: false, phase: 'stopping' } as const
     this.#record = { ...this.#record, ...fields, ...(this.#isStopping && stopping) }
     if (jsonEqual(this.#published, this.#record)) return
     this.#published = this.#record

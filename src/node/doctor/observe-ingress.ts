@@ -3,7 +3,6 @@ import type { IngressPrivileges } from '#model/diagnosis/observations.ts'
 import type { IngressError } from '#model/responses/extensions.ts'
 import { permittedCapabilities } from '#platform/kernel/sandbox/credentials.ts'
 import { hasSeccompFilter } from '#platform/kernel/syscalls.ts'
-import { sentByTask } from '#wire/ingress-errors.ts'
 import type { DiagnosticSources, ObservedParts } from './node-parts.ts'
 
 /**
@@ -35,5 +34,5 @@ export function observeGatewayErrors({ errors, routes, clock }: ObservedParts): 
   const targets = new Set(routes()?.edgeUpstreams?.map((it) => `${it.serviceName}:${it.port}`))
   return (errors?.() ?? [])
     .filter((it) => it.Status === '500' || (/50[24]/.test(it.Status) && targets.has(it.Target)))
-    .filter(({ Reason, LastAtMs }) => Reason !== sentByTask && clock.nowMs() - LastAtMs < 60_000)
+    .filter(({ Code, LastAtMs }) => Code !== 'from-task' && clock.nowMs() - LastAtMs < 60_000)
 }

@@ -10,7 +10,6 @@ import { noSpaceCodes } from '#mesh/storage/disk-reserve.ts'
 import { ifExists } from '#mesh/storage/fs-disk.ts'
 import { humanBytes } from '#model/formats/units.ts'
 import type { ImageBlob } from '#model/images/image.ts'
-import { apiPhrases } from '#model/phrases.ts'
 import {
   blobChunkBytes,
   copyBlob,
@@ -291,10 +290,7 @@ export class BlobStore {
   }
 
   #noSpace(reason: string): MeshError {
-    return imageFault(
-      'image/no-space',
-      `${apiPhrases.noBlobSpace} in ${this.#directory}: ${reason}`,
-    )
+    return imageFault('image/no-space', `too little space in ${this.#directory}: ${reason}`)
   }
 
   #readFile(blob: ImageBlob): AsyncIterable<Buffer> {

@@ -8,7 +8,7 @@ import type { ImageBlob } from '#model/images/image.ts'
 import type { BlobInventory, ManagerInventory } from '#model/images/report.ts'
 import { managersOf, type NodeView } from '#model/node.ts'
 import { presenceOf, type ClusterView } from '#model/observed.ts'
-import type { NodeStreams } from '../streams/node-streams.ts'
+import { type NodeStreams, StreamRefusedError } from '../streams/node-streams.ts'
 import { decodeBlob, imageFault } from './blob-codec.ts'
 import { BlobPeers } from './blob-peers.ts'
 import { BlobServer } from './blob-server.ts'
@@ -106,7 +106,8 @@ export class ClusterBlobs implements Disposable {
    * Copies the blobs to all managers, and resolves when a majority has them, this manager included.
    * The other copies go on.
    *
-   * @throws MeshError as `copy`, or `image/no-majority` with the reason of each manager.
+   * @throws MeshError as `copy`, or `image/no-majority` with the reason of each manager. The code
+   *   is `image/no-majority-space` if any of them has no room.
    */
   async replicate(blobs: readonly LocatedBlob[], signal: AbortSignal): Promise<void> {
     await this.copy(blobs)
@@ -116,10 +117,12 @@ export class ClusterBlobs implements Disposable {
     const { promise, resolve, reject } = Promise.withResolvers<void>()
     const failures: string[] = []
     let copies = 0
+    let lacksSpace = false
     const count = (): void => {
       if (copies >= needed) resolve()
       else if (others.length - failures.length < needed) {
-        reject(imageFault('image/no-majority', failures.join('; ')))
+        const code = lacksSpace ? 'image/no-majority-space' : 'image/no-majority'
+        reject(imageFault(code, failures.join('; ')))
       }
     }
 
@@ -130,7 +133,10 @@ export class ClusterBlobs implements Disposable {
       void request
         .then(
           () => copies++,
-          (error: unknown) => failures.push(`${name}: ${describeFault(error)}`),
+          (error: unknown) => {
+            lacksSpace ||= error instanceof StreamRefusedError && error.code === 'no-space'
+            failures.push(`${name}: ${describeFault(error)}`)
+          },
         )
         .then(count)
     }

@@ -9,6 +9,7 @@ declare module '#mesh/base/mesh-error.ts' {
     readonly api:
       | 'bad-request'
       | 'bug'
+      | 'certificate-expired'
       | 'conflict'
       | 'forbidden'
       | 'host-commands-denied'
@@ -25,6 +26,7 @@ declare module '#mesh/base/mesh-error.ts' {
       | 'task-not-running'
       | 'too-large'
       | 'unavailable'
+      | 'unknown-endpoint'
     readonly backup:
       | 'empty'
       | 'failed'
@@ -65,7 +67,13 @@ declare module '#mesh/base/mesh-error.ts' {
       | 'start-failed'
       /** The engine responded with an error. */
       | 'refused'
-    readonly image: 'absent' | 'damaged' | 'no-majority' | 'no-space' | 'unavailable'
+    readonly image:
+      | 'absent'
+      | 'damaged'
+      | 'no-majority'
+      | 'no-majority-space'
+      | 'no-space'
+      | 'unavailable'
     readonly ingress: 'already-running' | 'invalid-trust' | 'not-started' | 'unknown-user'
     readonly 'proxy-protocol': 'malformed'
     readonly tunnel: 'malformed'

@@ -76,7 +76,8 @@ after(() => {
 const ignored =
   /^\w+ (connection|keep-alive|date|transfer-encoding|x-request-id|x-retry-in)$|^auth cdn-loop$/
 /** The proxy's own responses differ in their text. */
-const ownBody = /^response (content-type|content-length|cache-control|x-content-type-options)$/
+const ownBody =
+  /^response (content-type|content-length|cache-control|proxy-status|x-content-type-options)$/
 
 async function observe(
   proxy: ProxyAddress,

@@ -6,6 +6,7 @@ import type { MachineConnector, MachineLogin } from '#clients/meshctl/provision/
 import { packageVersionOf } from '#clients/meshctl/provision/package-files.ts'
 import type { CliContext } from '#clients/meshctl/session/context-store.ts'
 import type { NodeSpec } from '#model/docker.ts'
+import { renderWarnings, type ApiWarning } from '#model/responses/warnings.ts'
 
 interface FakeMachine {
   hostname: string
@@ -14,7 +15,7 @@ interface FakeMachine {
   isMember: boolean
   /** Replaces fields of `Swarm` in its `/info`. */
   lies?: object
-  warnings?: string[]
+  warnings?: ApiWarning[]
   /** Whether its test of a port fails. */
   isBlocked?: boolean
 }
@@ -167,7 +168,7 @@ export class FakeMachines implements MachineConnector {
       RemoteManagers: managers.map((NodeID) => ({ NodeID, Addr: `${NodeID}:2377` })),
       ...lies,
     }
-    return { Name: hostname, Mesh: { Version: version }, Swarm, Warnings: warnings }
+    return { Name: hostname, Mesh: { Version: version }, Swarm, ...renderWarnings(warnings ?? []) }
   }
 
   #nodeOf(ID: string): object {
@@ -183,6 +184,7 @@ export class FakeMachines implements MachineConnector {
       Version: { Index: 1 },
       Status: { State: isMember ? 'ready' : 'down', Addr: '10.0.0.1' },
       Description: { Hostname: hostname, MeshVersion: version, Platform: {} },
+      Mesh: {},
       ...(Spec?.Role === 'manager' && { ManagerStatus }),
     }
   }

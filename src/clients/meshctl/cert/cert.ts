@@ -2,7 +2,6 @@
 import { parseAcmeJson } from '#model/formats/acme-json.ts'
 import type { CertificateReport } from '#model/certificates/certificate-report.ts'
 import { humanDuration } from '#model/formats/units.ts'
-import { apiPhrases } from '#model/phrases.ts'
 import { CommandError, exitCodes, toCommandError, usageError } from '../session/command-error.ts'
 import { shortId } from '../output/format.ts'
 import { printListing, printObjects, type ListingOptions } from '../output/listing.ts'
@@ -82,10 +81,8 @@ async function addFromAcmeJson(session: Session, file: string, text: string): Pr
 }
 
 /** Whether the API has refused an uploaded certificate as expired. An expired user gets another code. */
-function isExpiredCertificate(error: unknown): boolean {
-  const { code, why = '' } = refusalOf(error) ?? {}
-  return code === 'api/bad-request' && why.startsWith(apiPhrases.expiredCertificate)
-}
+const isExpiredCertificate = (error: unknown): boolean =>
+  refusalOf(error)?.code === 'api/certificate-expired'
 
 const columns = {
   ID: 'ID',

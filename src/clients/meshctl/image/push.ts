@@ -9,7 +9,6 @@ import { createZstdCompress } from 'node:zlib'
 import { humanBytes } from '#model/formats/units.ts'
 import { normalizeImage } from '#model/formats/image-reference.ts'
 import type { ImagePlatform } from '#model/responses/images.ts'
-import { apiPhrases } from '#model/phrases.ts'
 import { refusalOf } from '../../api-client/client-error.ts'
 import { CommandError, exitCodes, toCommandError } from '../session/command-error.ts'
 import { createRepeat } from '../session/repeat.ts'
@@ -75,9 +74,9 @@ export async function pushImage(
  * have had its only copy. A lack of space is not, because free space does not return by itself.
  */
 export function isInterruption(error: unknown): boolean {
-  const refusal = refusalOf(error)
-  if (refusal?.code === 'api/conflict') return refusal.what.startsWith(apiPhrases.missingBlob)
-  if (refusal?.why?.includes(apiPhrases.noBlobSpace)) return false
+  const code = refusalOf(error)?.code
+  if (code === 'image/absent') return true
+  if (code === 'image/no-space' || code === 'image/no-majority-space') return false
   return toCommandError(error).exitCode === exitCodes.unreachable
 }
 

@@ -2,7 +2,6 @@ import type { ApiIngress, ApiIngressPort, ApiRouter } from '#model/responses/ext
 import { withCause } from '#model/diagnosis/report.ts'
 import { humanDuration } from '#model/formats/units.ts'
 import { showPortWarning } from '#model/node-errors.ts'
-import { apiPhrases } from '#model/phrases.ts'
 import {
   printListing,
   withDashes,
@@ -108,10 +107,9 @@ export async function listErrors({ client, io }: Session, flags: ListingOptions)
     .flatMap(({ NodeName, Errors = [] }) => Errors.map((error) => ({ ...error, Node: NodeName })))
     .filter(({ LastAtMs }) => io.nowMs() - LastAtMs < maxErrorAgeMs)
     .sort((left, right) => right.LastAtMs - left.LastAtMs)
-    .map(({ LastAtMs, Count, Reason, Detail, ...others }) => {
+    .map(({ LastAtMs, Count, Reason, Code, Detail, ...others }) => {
       const Last = `${humanDuration(io.nowMs() - LastAtMs)} ago`
-      const cause =
-        (Reason === apiPhrases.noRoute && explainMiss(others.Target, unserved)) || Detail
+      const cause = (Code === 'no-route' && explainMiss(others.Target, unserved)) || Detail
       const fields = { ...others, Last, Count: String(Count), Reason: withCause(Reason, cause) }
       return withDashes(fields, ['Target'])
     })

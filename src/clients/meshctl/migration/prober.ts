@@ -5,12 +5,11 @@ import { connect, isIP, type Socket } from 'node:net'
 import { text } from 'node:stream/consumers'
 import { checkServerIdentity, connect as connectTls, TLSSocket } from 'node:tls'
 import type { SiteAnswer } from '#model/diagnosis/site-answer.ts'
-import { apiPhrases } from '#model/phrases.ts'
 import type { Site } from './sites.ts'
 
 /** How long a silent connection must last to count as open. A proxy accepts before it dials. */
 const holdMs = 300
-/** The longest body of a 404 that is read, to see whether the proxy has sent it. */
+/** The longest body of a 404 that is read, to see whether Traefik has sent it. */
 const maxNoRouteBytes = 256
 const traefikNoRouteBody = '404 page not found\n'
 const certificateAlert = /ALERT_(CERTIFICATE_REQUIRED|BAD_CERTIFICATE)/
@@ -70,9 +69,10 @@ async function get(site: Extract<Site, { path: string }>, socket: Socket): Promi
   })
 
   const { statusCode: status = 0, headers } = response
+  if (headers['proxy-status']?.includes('error=destination_not_found')) return { kind: 'no-route' }
   const mayLackRoute = status === 404 && Number(headers['content-length']) <= maxNoRouteBytes
   const body = mayLackRoute ? await text(response) : ''
-  if (body === traefikNoRouteBody || body.includes(apiPhrases.noRoute)) return { kind: 'no-route' }
+  if (body === traefikNoRouteBody) return { kind: 'no-route' }
   return { kind: 'response', status, ...(headers.location && { location: headers.location }) }
 }
 

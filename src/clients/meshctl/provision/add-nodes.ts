@@ -6,7 +6,6 @@ import { join } from 'node:path'
 import { isLoopbackIp } from '#mesh/base/ip-address.ts'
 import { oneLine, printable } from '#mesh/base/mesh-error.ts'
 import { countOf, listOf } from '#model/diagnosis/report.ts'
-import { entryWarningPhrases } from '#model/phrases.ts'
 import type { ApiNode } from '#model/responses/objects.ts'
 import { refusalOf } from '../../api-client/client-error.ts'
 import type { MeshClient } from '../../api-client/mesh-client.ts'
@@ -292,9 +291,9 @@ async function joinCluster(run: Run, { ssh }: InspectedMachine, isManager: boole
   ssh.report(`joining ${RemoteAddrs.join()} as a ${isManager ? 'manager' : 'worker'}`)
   const body = { RemoteAddrs, JoinToken, AdvertiseAddr: run.flags.advertiseAddr }
   await ssh.client.call('POST /swarm/join', { body })
-  const { Swarm, Warnings } = await ssh.client.call('GET /info')
-  printEntryWarnings(run, Warnings)
-  if (Warnings?.some((it) => it.includes(entryWarningPhrases.outboundOnly))) {
+  const { Swarm, WarningCodes } = await ssh.client.call('GET /info')
+  printEntryWarnings(run, WarningCodes)
+  if (WarningCodes?.some(({ Code }) => Code === 'outbound-only')) {
     run.io.err(
       `  try: open the cluster's ports on ${ssh.name}; with ufw, run \`ufw allow from NODES_SUBNET to any app meshd\` there\n`,
     )

@@ -2,7 +2,6 @@
 import { formatHostPort, parseHostPort, type HostPort } from '#mesh/base/host-port.ts'
 import { oneLine, printable } from '#mesh/base/mesh-error.ts'
 import { describeClosed } from '#model/diagnosis/filtered-port.ts'
-import { handoverText } from '#model/diagnosis/paths.ts'
 import type { ReportedFinding } from '#model/diagnosis/report.ts'
 import type { ApiNode } from '#model/responses/objects.ts'
 import { isTransient } from '../../api-client/client-error.ts'
@@ -44,7 +43,7 @@ export async function retryFor<T>(io: CliIo, ms: number, check: () => Promise<T>
 /** Returns why a node does not yet serve with `version`, or null if it does. */
 export function explainUnready(node: ApiNode, version: string): string | null {
   const { State, Message = '' } = node.Status
-  if (State !== 'ready' || Message.includes(handoverText)) return Message || `it is ${State}`
+  if (State !== 'ready' || node.Mesh.IsHandingOver) return Message || `it is ${State}`
   if (node.ManagerStatus?.Reachability === 'unreachable') return 'the managers do not reach it'
   return node.Description.MeshVersion === version ? null : `it does not report version ${version}`
 }

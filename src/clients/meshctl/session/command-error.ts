@@ -89,8 +89,7 @@ function fromFault(fault: ClientFault): CommandError {
     })
   }
   const { what, why, hint } = fault
-  // Earlier releases have no code of their own for an unknown endpoint.
-  if (fault.status === 404 && what.startsWith('page not found: /mesh/')) {
+  if (fault.code === 'api/unknown-endpoint') {
     return new CommandError(exitCodes.notFound, {
       what: 'the daemon does not know this request',
       why: what,

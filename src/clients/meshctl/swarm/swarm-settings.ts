@@ -1,7 +1,7 @@
 // `swarm init`, `join` and `update`, and the flags that change the swarm's spec.
 import { formatHostPort } from '#mesh/base/host-port.ts'
 import type { ApiSwarm } from '#model/responses/objects.ts'
-import { entryWarningPhrases } from '#model/phrases.ts'
+import type { CodedWarning } from '#model/responses/warnings.ts'
 import { invalidValue, usageError } from '../session/command-error.ts'
 import {
   ifGiven,
@@ -66,20 +66,20 @@ export async function initSwarm(session: Session, flags: InitFlags): Promise<voi
   io.out(
     "To add a manager to this swarm, run 'meshctl swarm join-token manager' and follow the instructions.\n",
   )
-  printEntryWarnings(session, (await client.call('GET /info')).Warnings)
+  printEntryWarnings(session, (await client.call('GET /info')).WarningCodes)
   const { UnlockKey: key } = await client.call('GET /swarm/unlockkey')
   if (key !== '') io.out(`\n${describeUnlockKey(key)}`)
 }
 
+const entryWarningCodes = new Set<CodedWarning['Code']>([
+  'unused-setting',
+  'rootless-engine',
+  'outbound-only',
+])
+
 /** Prints those warnings of `GET /info` that concern a node that has just entered a cluster. */
-export function printEntryWarnings(
-  { io }: Session,
-  warnings: readonly string[] | null | undefined,
-): void {
-  const phrases = Object.values(entryWarningPhrases)
-  for (const warning of warnings ?? []) {
-    if (phrases.some((phrase) => warning.includes(phrase))) io.err(`${warning}\n`)
-  }
+export function printEntryWarnings({ io }: Session, warnings: readonly CodedWarning[] = []): void {
+  for (const { Code, Text } of warnings) if (entryWarningCodes.has(Code)) io.err(`${Text}\n`)
 }
 
 export async function joinSwarm(
@@ -91,10 +91,10 @@ export async function joinSwarm(
   await client.call('POST /swarm/join', {
     body: { ...entryFields(flags), RemoteAddrs: [manager], JoinToken: flags.token },
   })
-  const { Swarm, Warnings } = await client.call('GET /info')
+  const { Swarm, WarningCodes } = await client.call('GET /info')
   const role = Swarm.ControlAvailable ? 'manager' : 'worker'
   io.out(`This node joined a swarm as a ${role}.\n`)
-  printEntryWarnings(session, Warnings)
+  printEntryWarnings(session, WarningCodes)
 }
 
 const entryFields = (flags: JoinFlags): object => ({

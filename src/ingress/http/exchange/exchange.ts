@@ -4,7 +4,6 @@ import type { EntryPoint } from '#model/edge/route-model.ts'
 import type { ByteStream, DialFailure, DialHandler } from '#platform/io/byte-stream.ts'
 import { loopLimits, type Slab } from '#platform/io/loop.ts'
 import type { Endpoint } from '#wire/tables/route-table.ts'
-import { sentByTask } from '#wire/ingress-errors.ts'
 import { unroutedId, type FailureKind } from '#wire/ingress-series.ts'
 import { Permit } from '../../limits/permit.ts'
 import type { WaitingDownload } from '../../limits/stalled-downloads.ts'
@@ -750,7 +749,7 @@ export class Exchange
     this.trace?.explain(reply.reason, this.#replyDetail)
     // No client gets the reply to a subrequest, which has no port. Its middleware reports the failure.
     const isOwnError = reply.status >= 400 && reply.reason !== ''
-    if (isOwnError && this.#listener.port !== 0) this.#recordError(reply.status, reply.reason)
+    if (isOwnError && this.#listener.port !== 0) this.#recordError(reply)
     if (mayShowPage && this.#edge?.showErrorPage(reply.status) === true) {
       return this.#downstream.restartTimeout()
     }
@@ -802,10 +801,13 @@ export class Exchange
     const { elapsedMs } = this.#record
     const beforeAttemptMs = this.trace?.beforeAttemptMs ?? 0
     this.#upstream.recordResponse(this.#requireHost(), status, elapsedMs, beforeAttemptMs)
-    if (status === 404 || (status >= 500 && status <= 504)) this.#recordError(status, sentByTask)
+    if (status === 404 || (status >= 500 && status <= 504)) {
+      const reason = 'the application itself sent this status'
+      this.#recordError({ status, reason, code: 'from-task' })
+    }
   }
 
-  #recordError(status: number, Reason: string): void {
+  #recordError({ status, reason: Reason, code: Code }: DirectResponse): void {
     const { serviceName, port } = this.#route.upstream
     const [Target, Detail] = this.#edge?.describeRefusal() ?? [
       `${serviceName}:${port}`,
@@ -813,7 +815,8 @@ export class Exchange
     ]
     this.#replyDetail = ''
     const Client = this.#clientAddress
-    this.#context.deps.onErrorResponse?.({ Status: `${status}`, Reason, Target, Detail, Client })
+    const error = { Status: `${status}`, Reason, Code, Target, Detail, Client }
+    this.#context.deps.onErrorResponse?.(error)
   }
 
   #recordLoss(host: UpstreamHost): void {

@@ -1,6 +1,7 @@
 // The responses that the proxy generates itself, which Envoy calls local replies.
 import { STATUS_CODES } from 'node:http'
 import type { FailureKind, RefusalReason } from '#wire/ingress-series.ts'
+import type { IngressErrorEvent } from '#wire/ingress-errors.ts'
 import type { ConnectFailure } from '../../upstream/connector.ts'
 import { isForwardingLoop } from './forwarding.ts'
 import type { RequestHead, TextFields } from './message.ts'
@@ -13,6 +14,8 @@ export interface DirectResponse {
    * request.
    */
   readonly reason: string
+  /** The code of `reason` in `GET /mesh/ingress`. */
+  readonly code?: IngressErrorEvent['Code']
   /** Further header fields, without those that describe the framing or the connection. */
   readonly fields?: TextFields
   /**

@@ -27,7 +27,10 @@ test('swarm update stores every setting, and warns of those without effect', asy
   const { code, err } = await meshctl(server.socketPath, ['swarm', 'update', ...flags.split(' ')])
   assert.equal(code, 0, err)
   assert.deepEqual(err.match(/(?<=setting )\S+/g), ['Raft.KeepOldSnapshots'])
-  assert.match((await server.call('GET', '/info')).text, /WARNING: the swarm setting Raft\.Keep/)
+  assert.match(
+    (await server.call('GET', '/info')).text,
+    /"unused-setting","Text":"WARNING: the swarm setting Raft\.Keep/,
+  )
   assert.equal(meshPolicy.clusterCa(server.mesh.view().catalog)?.lifetimeMs, 7_200_000)
 
   const { Spec } = await swarmOf(server)

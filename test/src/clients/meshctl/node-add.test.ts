@@ -15,7 +15,6 @@ import {
 import { packageFor, packageVersionOf } from '#clients/meshctl/provision/package-files.ts'
 import { writeContexts } from '#clients/meshctl/session/context-store.ts'
 import type { CliIo } from '#clients/meshctl/session/session.ts'
-import { handoverText } from '#model/diagnosis/paths.ts'
 import type { ApiNode } from '#model/responses/objects.ts'
 import type { ApiInfo } from '#model/responses/system.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
@@ -46,6 +45,7 @@ const nodeOf = (ID: string, fields: object = {}): ApiNode =>
     Spec: {},
     Status: { State: 'ready' },
     Description: { Hostname: ID, MeshVersion: '1.7.0' },
+    Mesh: {},
     ...fields,
   }) as ApiNode
 
@@ -122,7 +122,7 @@ test('an upgraded node is ready only with the new version and the new ingress', 
   for (const fields of [
     { Description: { MeshVersion: '1.6.0' } },
     { Status: { State: 'down' } },
-    { Status: { State: 'ready', Message: `a note; ${handoverText}` } },
+    { Mesh: { IsHandingOver: true } },
     { ManagerStatus: { Reachability: 'unreachable' } },
   ]) {
     assert.ok(explainUnready(nodeOf('a', fields), '1.7.0'), JSON.stringify(fields))

@@ -156,7 +156,9 @@ test('node add says so if the doctor finds nothing', async () => {
 
 test('a worker that joins as outbound only is told how to open its ports', async () => {
   using it = await createLaptop('a')
-  it.fake.machine('b').warnings = ['WARNING: this node is outbound only']
+  it.fake.machine('b').warnings = [
+    { Code: 'outbound-only', Text: 'WARNING: this node is outbound only' },
+  ]
   await it.add('b')
   assert.match(it.printed.join(''), /outbound only\n.*ports on b; .*ufw allow/)
 })

@@ -6,7 +6,7 @@ import { findVolumeProblem } from '#manager/homes/locate.ts'
 import { toJson } from '#model/catalog-object.ts'
 import { volumePlacementLabel } from '#model/cluster/cluster.ts'
 import type { Mount } from '#model/container-spec.ts'
-import { engineAwaitedMessage, type VolumeRecord } from '#model/observed.ts'
+import type { VolumeRecord } from '#model/observed.ts'
 import { adoptedVolume, volumesOf } from '#model/volumes/volume.ts'
 import { reportVolumes } from '#model/volumes/report.ts'
 import { namespaceLabel } from '#model/service.ts'
@@ -38,7 +38,7 @@ function restart(cluster: HomeCluster, node: string): () => void {
   cluster.nodeRecords.set(idOf(node), {
     ...ready,
     engineReady: false,
-    message: engineAwaitedMessage,
+    phase: 'starting',
   })
   cluster.slow.add(node)
   return () => {

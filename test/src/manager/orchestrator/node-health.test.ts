@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { nodeById, nodesOf } from '#model/node.ts'
-import { nodeStoppingMessage, type NodeRecord } from '#model/observed.ts'
+import type { NodeRecord } from '#model/observed.ts'
 import { refusedNameOf } from '#model/cluster/node-names.ts'
 import { initialLeaderState } from '#manager/orchestrator/lost-nodes.ts'
 import { dataPathWarning } from '#manager/orchestrator/node-health.ts'
@@ -37,7 +37,7 @@ function run(cluster: FakeCluster, ms: number): void {
   cluster.converge()
 }
 
-const engineDown = { engineReady: false, message: 'the container engine does not respond: ENOENT' }
+const engineDown = { engineReady: false, message: 'ENOENT' }
 const engineUp = { engineReady: true, message: '' }
 
 const down = (cluster: FakeCluster): string[] =>
@@ -111,7 +111,7 @@ test('a restart of the daemon does not reset the timer of a dead engine', () => 
 
 test('a slow graceful shutdown does not make a node unhealthy', () => {
   const cluster = createCluster(2)
-  report(cluster, 'n2', { engineReady: false, message: nodeStoppingMessage })
+  report(cluster, 'n2', { engineReady: false, phase: 'stopping' })
   run(cluster, 60_000)
   assert.deepEqual([down(cluster), tasksOn(cluster, 'n2')], [[], 1])
 })

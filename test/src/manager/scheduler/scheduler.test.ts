@@ -2,7 +2,6 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ServiceSpec, TaskSpec } from '#model/docker.ts'
 import { nodeById } from '#model/node.ts'
-import { nodeStoppingMessage } from '#model/observed.ts'
 import { formatPendingError } from '#manager/scheduler/explain.ts'
 import { explainPending } from '#manager/orchestrator/dry-run/dry-run.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
@@ -156,7 +155,7 @@ test('a node gets nothing while it is down, starting, stopping, without engine, 
   cluster.nodeRecords.set(idOf('n6'), {
     ...record,
     engineReady: false,
-    message: nodeStoppingMessage,
+    phase: 'stopping',
   })
   cluster.setAvailability('n4', 'pause')
   cluster.setAvailability('n5', 'drain')

@@ -6,7 +6,7 @@ import { toJson, typedBody } from '#model/catalog-object.ts'
 import { volumeMoveLimitLabel } from '#model/cluster/cluster.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { project } from '#model/kinds.ts'
-import { secretsAwaitedError, type ClusterView, type TransferRecord } from '#model/observed.ts'
+import type { ClusterView, TransferRecord } from '#model/observed.ts'
 import { groupOf, startTransfer, transfersOf } from '#model/volumes/transfer-groups.ts'
 import { describeMovesFrom, reportTransfers } from '#model/volumes/transfer-report.ts'
 import type { Transfer, TransferCause } from '#model/volumes/transfer.ts'
@@ -125,7 +125,10 @@ describe('a move', () => {
 
     const ready = cluster.nodeRecords.get(idOf('c')) ?? assert.fail()
     const { localSubnets: _, ...withoutNetworks } = ready
-    for (const record of [withoutNetworks, { ...ready, secretsError: secretsAwaitedError }]) {
+    for (const record of [
+      withoutNetworks,
+      { ...ready, secretsError: 'not checked yet', isCheckingSecrets: true },
+    ]) {
       cluster.nodeRecords.set(idOf('c'), record)
       cluster.reach('copied')
       assert.deepEqual([cluster.error, cluster.transfer?.Phase], ['', 'copying'])

@@ -3,12 +3,13 @@ import { test } from 'node:test'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import { silentLog } from '#mesh/base/log.ts'
 import { admitNode, type AdmitDeps } from '#mesh/node/pki/admit-node.ts'
-import type { JoinRequest } from '#mesh/wire/join-message.ts'
+import type { JoinRequest, JoinRefused } from '#mesh/wire/join-message.ts'
 import { explainFault, explainToClient } from '#meshd/lifecycle/explain-fault.ts'
 import { meshPolicy } from '#model/cluster/mesh-policy.ts'
 import { toErrorBody } from '#api/server/api-error.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { FakeMesh } from '#test/support/fakes/fake-mesh.ts'
+import { toJoinError } from '#mesh/transport/control/join-client.ts'
 
 test("gives a failed bind of the daemon's own ports the remedy for its errno", () => {
   const control = {
@@ -48,8 +49,8 @@ test('gives a remedy for a damaged file whose fault names none', () => {
   assert.match(explainFault(new MeshError(fault)), /try: restore the file/)
 })
 
-const messageOf = (reason: string) =>
-  toErrorBody(explainToClient(new MeshError({ code: 'join/refused', reason })))?.message
+const messageOf = (refusal: JoinRefused) =>
+  toErrorBody(explainToClient(toJoinError(refusal)))?.message
 
 test("gives a manager's refusal of a wrong token Swarm's message", async () => {
   const { catalog } = new FakeMesh(new FakeClock()).view()
@@ -64,6 +65,6 @@ test("gives a manager's refusal of a wrong token Swarm's message", async () => {
   const reply = await admitNode(request as JoinRequest, '192.0.2.1', deps as AdmitDeps)
   assert.ok(reply.kind === 'refused')
 
-  assert.match(messageOf(reply.reason) ?? '', /A valid join token is necessary/)
-  assert.equal(messageOf('another reason'), undefined)
+  assert.match(messageOf(reply) ?? '', /A valid join token is necessary/)
+  assert.equal(messageOf({ kind: 'refused', reason: 'another reason' }), undefined)
 })

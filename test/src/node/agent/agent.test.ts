@@ -223,6 +223,7 @@ test('reports an engine outage, and resyncs its tasks afterwards', async () => {
   await fixture.clock.run(6_000)
   assert.equal(fixture.node()?.engineReady, false)
   assert.match(fixture.node()?.message ?? '', /connection refused/)
+  assert.equal(fixture.node()?.phase, undefined)
   assert.equal(fixture.node()?.description.Resources.NanoCPUs, 2e9, 'the description is kept')
   assert.equal(fixture.task('t1')?.serving, true, 'a running task keeps its routes')
 
@@ -420,8 +421,8 @@ test('a stopping node reports that at once, and accepts no new tasks', async () 
   await fixture.flush()
   const status = fixture.node()
   assert.deepEqual(
-    [status?.engineReady, status?.message, fixture.task('t1')?.draining],
-    [false, 'this node is being stopped', true],
+    [status?.engineReady, status?.phase, fixture.task('t1')?.draining],
+    [false, 'stopping', true],
   )
   await fixture.assign('t2')
   assert.equal(fixture.task('t2'), null)

@@ -10,6 +10,7 @@ import { describeAnswer, verdictOf } from '#clients/meshctl/migration/verdict.ts
 import type { CliIo } from '#clients/meshctl/session/session.ts'
 import type { SiteAnswer } from '#model/diagnosis/site-answer.ts'
 import type { HttpRoute, Matcher } from '#model/edge/route-model.ts'
+import { edgeReplies } from '#ingress/router/edge-router.ts'
 
 const site = { kind: 'https', host: 'a.test', port: 443, path: '/' } as const
 const http = (status: number): SiteAnswer => ({ kind: 'response', status })
@@ -152,6 +153,7 @@ test('a probe names the host to the given address, and ends at its timeout', asy
   await using server = createServer(({ url, headers }, res) => {
     if (url === '/') res.writeHead(302, { location: `//${headers.host}` }).end()
     res.statusCode = 404
+    if (url === '/edge') res.writeHead(404, Object.fromEntries(edgeReplies.noRoute.fields)).end()
     if (url === '/none') res.end('404 page not found\n')
   })
   await once(server.listen(0, '127.0.0.1'), 'listening')
@@ -161,6 +163,7 @@ test('a probe names the host to the given address, and ends at its timeout', asy
 
   assert.deepEqual(await ask('/'), to(`//a.test:${port}`))
   assert.deepEqual(await ask('/none'), { kind: 'no-route' })
+  assert.deepEqual(await ask('/edge'), { kind: 'no-route' })
   assert.deepEqual(await ask('/silent', 50), { kind: 'failed', code: 'ETIMEDOUT' })
   assert.deepEqual(await prober.ask({ kind: 'tcp', port }, '127.0.0.1'), { kind: 'open' })
 })
