@@ -30,12 +30,15 @@ export function probePort(port: PortAddress, nonce: string): Promise<string | nu
 export const probeTcpConnect = (address: string, localAddress?: string): Promise<string | null> =>
   probeTcp(address, '', localAddress)
 
+/** The result of a probe that timed out. */
+export const noResponse = 'no response'
+
 /**
  * Starts the timer that fails a probe with `no response`. After a pause of this process, timers run
  * before sockets are read, so the failure waits for one more read.
  */
 const startProbeTimeout = (resolve: (reason: string) => void): NodeJS.Timeout =>
-  setTimeout(() => setImmediate(resolve, 'no response'), probeTimeoutMs)
+  setTimeout(() => setImmediate(resolve, noResponse), probeTimeoutMs)
 
 function probeTcp(address: string, nonce: string, localAddress?: string): Promise<string | null> {
   const target = parseHostPort(address)

@@ -82,7 +82,13 @@ const firewallSchema = z.discriminatedUnion('name', [
   }),
 ])
 
-const peerProbeSchema = z.object({ node, kind: z.enum(clusterPortKinds), port, error })
+const peerProbeSchema = z.object({
+  node,
+  kind: z.enum(clusterPortKinds),
+  port,
+  error,
+  isTimeout: z.boolean().exactOptional(),
+})
 
 /** What a manager accepts of another node's observation. */
 export const observationSchema: z.ZodType<NodeObservation> = z.object({

@@ -5,7 +5,6 @@ import {
   clusterAddressOf,
   countObserved,
   nodesWhere,
-  noResponse,
   observedNodes,
   type ClusterPortKind,
   type DaemonTransition,
@@ -143,8 +142,8 @@ export function judgeReachability(examination: Examination): Reachability {
 
   // A failed probe points to a firewall only if nothing else explains it.
   const failed = observed.flatMap((sender) => failedProbesOf(sender, view))
-  const isLostPacket = ({ sender, node, error }: SentProbe): boolean =>
-    error === noResponse && hasPath(packetLoss, sender.id, node)
+  const isLostPacket = ({ sender, node, isTimeout }: SentProbe): boolean =>
+    isTimeout === true && hasPath(packetLoss, sender.id, node)
   const unexplained = failed.filter(
     (probe) => !down.has(probe.node) && !changing.has(probe.node) && !isLostPacket(probe),
   )

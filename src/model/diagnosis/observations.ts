@@ -16,9 +16,6 @@ import { servicesOf } from '../service.ts'
 import { tasksOfService } from '../task.ts'
 import { countOf, namesOf } from './report.ts'
 
-/** The `error` of a probe that timed out. */
-export const noResponse = 'no response'
-
 /** Why a manager cannot use a backup target. */
 export interface TargetProblem {
   /** The name of the target. */
@@ -45,6 +42,8 @@ export interface PeerProbe {
   /** The probed port and its protocol, such as `7946/udp`. */
   readonly port: string
   readonly error: string | null
+  /** The probe got no response, which a lost packet can explain. */
+  readonly isTimeout?: boolean
 }
 
 /** The free space of the file system that holds meshd's or the engine's directory. */

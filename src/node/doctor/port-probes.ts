@@ -2,12 +2,11 @@
 import { sleep } from '#mesh/base/clock.ts'
 import { formatHostPort, parseHostPort } from '#mesh/base/host-port.ts'
 import { isLoopbackIp } from '#mesh/base/ip-address.ts'
-import { probeTcpConnect } from '#mesh/transport/control/reachability.ts'
+import { probeTcpConnect, noResponse } from '#mesh/transport/control/reachability.ts'
 import { isLocalAddress, isWildcard } from '#mesh/transport/local-address.ts'
 import {
   clusterAddressOf,
   clusterPortKinds,
-  noResponse,
   type ClusterPortKind,
   type NodeObservation,
   type PeerProbe,
@@ -97,7 +96,8 @@ async function probeClusterPorts(
       return { node, kind, port: `${port}/udp`, error: (await acked).has(node) ? null : noResponse }
     }
     await sleep(parts.clock, at * peerIntervalMs)
-    return Promise.all(kinds.map(probe))
+    const results = await Promise.all(kinds.map(probe))
+    return results.map((it) => (it.error === noResponse ? { ...it, isTimeout: true } : it))
   })
 
   const [results] = await Promise.all([Promise.all(probes), acked])

@@ -12,7 +12,9 @@ const expectErrors = ({ node }: EntryFixture, expected: readonly string[]) =>
   eventually(() => {
     node.worker.reportCounters()
     const rows = node.messages.flatMap((it) => (it.kind === 'counters' && it.counts.errors) || [])
-    const lines = rows.map((it) => `${it.Status} ${it.Target} ${it.Reason} [${it.Detail}]`)
+    const lines = rows.map(
+      (it) => `${it.Status} ${it.Target} ${it.Code ?? it.Reason} [${it.Detail}]`,
+    )
     assert.deepEqual(new Set(lines), new Set(expected))
   })
 
@@ -50,10 +52,10 @@ test('an error response has a reason, which tells the edge from the application'
   for (const host of ['deaf.test', 'app.test']) await getOnce(proxy, host)
   await expectErrors(edge, [
     '401 https://login.test a valid user name and password are required [route login@file]',
-    '404 https://unknown.test no route matches this request []',
-    '404 http://open.test no route matches this request [route open@file serves HTTPS on main]',
+    '404 https://unknown.test no-route []',
+    '404 http://open.test no-route [route open@file serves HTTPS on main]',
     '502 deaf:80 no task accepts a connection [connect: refused]',
-    '503 app:80 the application itself sent this status []',
+    '503 app:80 from-task []',
   ])
 })
 
