@@ -7,11 +7,11 @@ import { BoundSocket, Socket } from 'node:net'
 import dnsPacket from 'dns-packet'
 import { sleep, withTimeout, type Clock } from '#mesh/base/clock.ts'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
-import { type OverlayObservation } from '#model/diagnosis/observations.ts'
+import { noResponse } from '#mesh/transport/control/reachability.ts'
+import type { OverlayObservation } from '#model/diagnosis/observations.ts'
 import { overlayProbePort } from '#model/network.ts'
 import { inNetworkNamespace } from '#platform/kernel/network-namespace.ts'
 import type { NetworkEndpoint, OverlayNetwork } from '#wire/tables/network-table.ts'
-import { noResponse } from '#mesh/transport/control/reachability.ts'
 import type { ObservedParts } from './node-parts.ts'
 
 /**

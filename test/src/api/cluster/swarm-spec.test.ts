@@ -9,6 +9,9 @@ import { printEntryWarnings } from '#clients/meshctl/swarm/swarm-settings.ts'
 import { rootlessWarning } from '#node/containers/dockerd-settings.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
+import { mergedInfo } from '#api/system/system-info.ts'
+import type { LocalEngine } from '#api/server/local-engine.ts'
+import type { ApiInfo } from '#model/responses/system.ts'
 
 async function swarmOf(server: ApiServer) {
   const { json } = await server.call('GET', '/swarm')
@@ -101,11 +104,18 @@ test('a node that enters a cluster hears of unused settings, NAT and a rootless 
   const node = typedBody('node', object)
   const body = toJson({ ...node, Mesh: { ...node.Mesh, OutboundOnly: true } })
   mesh.apply([{ kind: 'update', object: { ...object, body }, ifVersion: null }])
-  const { Warnings } = (await server.call('GET', '/info')).json as { Warnings: string[] }
-  assert.equal(Warnings.length, 2)
+  const info = (await server.call('GET', '/info')).json as ApiInfo
+  const own = info.Warnings ?? []
+  assert.equal(own.length, 2)
+  const ofEngine = {
+    SecurityOptions: ['name=rootless'],
+    Warnings: ['WARNING: No swap limit support'],
+  }
+  const engine = { optionalJson: async () => ofEngine } as unknown as LocalEngine
+  const { WarningCodes } = await mergedInfo(engine, '/info', info, info.WarningCodes)
 
   const printed: string[] = []
   const session = { io: { err: (text: string): void => void printed.push(text.trim()) } } as Session
-  printEntryWarnings(session, [...Warnings, rootlessWarning, 'WARNING: No swap limit support'])
-  assert.deepEqual(printed, [...Warnings, rootlessWarning])
+  printEntryWarnings(session, WarningCodes)
+  assert.deepEqual(printed, [...own, `WARNING: ${rootlessWarning}`])
 })

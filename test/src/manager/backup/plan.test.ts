@@ -343,7 +343,8 @@ describe('doctor', () => {
       ],
     }
     const nodes = ['manager', 'manager', 'worker'].map((role, at) => {
-      return { name: `n${at + 1}`, role, result: { kind: 'observed', observation } }
+      const result = { kind: 'observed', observation }
+      return { id: mesh.nodeIds[at], name: `n${at + 1}`, role, result }
     }) as unknown as typeof base.nodes
     const [finding, ...others] = backupsCheck.findings({ ...base, nodes }, null as never)
     assert.deepEqual(

@@ -70,13 +70,8 @@ function reportOf({ size = 3, isBlocked, dropsPackets, ...faults }: Faults, chec
       certificate: { notBeforeMs: nowMs - 70 * dayMs, notAfterMs: nowMs + 20 * dayMs },
       peers: others.flatMap((node) =>
         clusterPortKinds.map((kind) => {
-          return {
-            node,
-            kind,
-            port: ports[kind],
-            isTimeout: true,
-            error: errorIf(isBlocked?.(self, node, kind)),
-          }
+          const isTimeout = isBlocked?.(self, node, kind) ?? false
+          return { node, kind, port: ports[kind], isTimeout, error: errorIf(isTimeout) }
         }),
       ),
       ports: [],
