@@ -1,4 +1,5 @@
 // Turns a submitted spec into the service to store, with the checks that a schema cannot make.
+import type { Clock } from '#mesh/base/clock.ts'
 import type { Json } from '#mesh/base/json.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { findGrantsTakenBy } from '#model/calls/caller-names.ts'
@@ -62,7 +63,7 @@ export const viewOfDraft = (id: string, draft: ServiceDraft): ServiceView =>
 
 interface DraftContext {
   readonly view: ClusterView
-  readonly deps: Pick<ApiDeps, 'clock' | 'random' | 'hostCommands'>
+  readonly deps: Pick<ApiDeps, 'random' | 'hostCommands'> & { readonly clock: Pick<Clock, 'nowMs'> }
   /** For a dry run: ports of other services that will be free by the time of the write. */
   readonly freedPorts?: readonly PortConfig[]
 }

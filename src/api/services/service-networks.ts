@@ -10,6 +10,7 @@ import { isNodeLocal, predefinedNetworks, scopedNetworksOf } from '#model/networ
 import { nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { serviceById, serviceClaims, servicesOf, type ServiceView } from '#model/service.ts'
+import type { ApiNetwork } from '#model/responses/objects.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { badRequest, conflict, invalid, notFound } from '../server/api-error.ts'
 import type { ServiceDraft } from './service-draft.ts'
@@ -32,23 +33,39 @@ import {
 export async function resolveServiceNetworks<Spec extends SubmittedSpec>(
   context: ApiContext,
   view: ClusterView,
-  { Networks: legacy = [], ...spec }: Spec,
+  spec: Spec,
   current?: ServiceSpec,
   planned: readonly string[] = [],
 ): Promise<Omit<Spec, 'Networks'>> {
-  const { Networks: own = [], ...template } = spec.TaskTemplate
-  const attachments = own.length > 0 ? own : legacy
-
-  const known = [...predefinedNetworks, ...(current?.TaskTemplate.Networks ?? []).map(targetOf)]
-  const isKnown = (target: string): boolean =>
-    planned.includes(target) || (known.includes(target) && !isId(target))
-  const needsEngine = attachments.some(
-    ({ Target }) => !isKnown(Target) && !findNetwork(view, Target),
+  const attached = (current?.TaskTemplate.Networks ?? []).map(targetOf)
+  const known = [...predefinedNetworks, ...planned, ...attached.filter((target) => !isId(target))]
+  const needsEngine = attachmentsOf(spec).some(
+    ({ Target }) => !known.includes(Target) && !findNetwork(view, Target),
   )
-  const local = needsEngine ? await listEngineNetworks(context) : []
+  return withStoredNetworks(view, spec, known, needsEngine ? await listEngineNetworks(context) : [])
+}
+
+const attachmentsOf = (spec: SubmittedSpec): readonly NetworkAttachmentConfig[] =>
+  spec.TaskTemplate.Networks?.length ? spec.TaskTemplate.Networks : (spec.Networks ?? [])
+
+/**
+ * The pure part of `resolveServiceNetworks`.
+ *
+ * @param known - Names that are stored without a lookup.
+ * @param local - The engine's networks, or null if the engine did not respond.
+ */
+export function withStoredNetworks<Spec extends SubmittedSpec>(
+  view: ClusterView,
+  submitted: Spec,
+  known: readonly string[],
+  local: ApiNetwork[] | null,
+): Omit<Spec, 'Networks'> {
+  const { Networks: _legacy, ...spec } = submitted
+  const { Networks: _own, ...template } = spec.TaskTemplate
+  const attachments = attachmentsOf(submitted)
 
   const resolve = (target: string): string => {
-    if (isKnown(target)) return target
+    if (known.includes(target)) return target
     const isLocal = local?.some(({ Name }) => Name === target)
     const network =
       findNetwork(view, target) ?? (isLocal ? undefined : findNetworkByPrefix(view, target))

@@ -101,7 +101,12 @@ export const defaultClusterSpec: JsonObject = {
   EncryptionConfig: { AutoLockManagers: false },
 }
 
-function newCluster({ settings, root }: NewCluster, ca: ClusterSecrets, atMs: number): Cluster {
+/** Builds the body of the cluster object. */
+export function newCluster(
+  { settings, root }: NewCluster,
+  ca: ClusterSecrets,
+  atMs: number,
+): Cluster {
   const cluster: Cluster = {
     Spec: defaultClusterSpec,
     ...settings,
