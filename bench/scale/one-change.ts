@@ -51,7 +51,8 @@ class InstantMesh extends FakeMesh {
   openStore(cluster: FakeCluster): ClusterStore {
     const members = [...this.view().observed.members.values(), ...cluster.members.values()]
     const statuses = [...cluster.nodeRecords].map(([node, it]) => record(node, 'node/status', it))
-    this.apply(cluster.catalog.all().map((object) => ({ kind: 'create', object })))
+    const objects = [...cluster.catalog.list('node'), ...cluster.catalog.list('service')]
+    this.apply(objects.map((object) => ({ kind: 'create', object })))
     const store = new ClusterStore({
       watchCatalog: (listener) => this.watchCatalog(listener),
       watchMembers: (listener) => {

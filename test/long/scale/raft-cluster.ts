@@ -10,7 +10,6 @@ import type { DiscoveryRecord } from '#mesh/discovery/types.ts'
 import type { Member } from '#mesh/membership/types.ts'
 import { bootstrapLog } from '#mesh/node/consensus/bootstrap-log.ts'
 import { Consensus } from '#mesh/node/consensus/consensus.ts'
-import { raftIdOf } from '#mesh/node/consensus/raft-incarnation.ts'
 import { defaultMaxLogBytes, segmentBytesOf } from '#mesh/node/consensus/snapshotter.ts'
 import { Watchers } from '#mesh/node/watchers.ts'
 import { RaftStorage } from '#mesh/storage/raft-storage.ts'
@@ -75,10 +74,7 @@ export class RaftCluster implements Disposable {
 
   /** Starts the managers, and waits until all are voters. The workers are `nodeName(0)` and up. */
   async start(nodes: number): Promise<void> {
-    for (const name of managerNames) {
-      const RaftId = raftIdOf(this.#model.addNode(name, { role: 'manager' }))
-      this.#model.patchNode(name, (node) => ({ ...node, Mesh: { ...node.Mesh, RaftId } }))
-    }
+    for (const name of managerNames) this.#model.addNode(name, { role: 'manager' })
     for (let at = 0; at < nodes - managerNames.length; at++) this.#model.addNode(nodeName(at))
     for (const name of managerNames) await this.#startManager(name)
     const statuses = [...this.#model.nodeRecords].map(([id, it]) => record(id, 'node/status', it))

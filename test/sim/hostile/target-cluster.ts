@@ -62,7 +62,6 @@ export class TargetCluster extends FakeCluster {
   constructor(seed: number) {
     super(seed)
     const count = 2 + ((seed - 1) % 4)
-    // The length of its name decides the address of a node.
     for (let at = 1; at <= count; at++) {
       this.addNode('n'.repeat(at), { role: at === 1 ? 'manager' : 'worker' })
     }

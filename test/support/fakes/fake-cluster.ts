@@ -1,15 +1,14 @@
 import { nodeId, type NodeId } from '#mesh/base/ids.ts'
-import { formatIpv4, parseIpv4Block } from '#mesh/base/ipv4.ts'
+import { formatIpv4 } from '#mesh/base/ipv4.ts'
 import { SeededRandom } from '#mesh/base/random.ts'
 import { applyTransaction } from '#mesh/catalog/apply-transaction.ts'
 import { Catalog } from '#mesh/catalog/catalog.ts'
 import type { Change } from '#mesh/catalog/types.ts'
 import type { Member, MemberState } from '#mesh/membership/types.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
-import { toJson, typedBody } from '#model/catalog-object.ts'
-import type { Network, NetworkSpec, Node, Service, ServiceSpec, TaskState } from '#model/docker.ts'
-import { isJob, jobStatusAfterChange } from '#model/jobs/job.ts'
-import { nodeById } from '#model/node.ts'
+import { newObject, toJson, typedBody, updateChange } from '#model/catalog-object.ts'
+import type { Cluster, NetworkSpec, Node, ServiceSpec, TaskState } from '#model/docker.ts'
+import { nodeById, sanitizeDescription } from '#model/node.ts'
 import type {
   ClusterView,
   ContainerRecord,
@@ -22,32 +21,51 @@ import type {
   TaskErrorCode,
 } from '#model/observed.ts'
 import type { ContainerListing } from '#model/edge/container-record.ts'
-import { serviceByName, serviceClaims, type ServiceView } from '#model/service.ts'
+import { serviceByName, type ServiceView } from '#model/service.ts'
 import { compareTaskStates, taskById, tasksOf, type TaskView } from '#model/task.ts'
-import { continueUpdate } from '#api/services/continue-update.ts'
 import { initialLeaderState, type LeaderState } from '#manager/orchestrator/lost-nodes.ts'
 import { reconcile, type FullPassResult } from '#test/support/full-pass.ts'
 import { isProofValid } from '#wire/marker-proof.ts'
+import { createNetwork, createService, updateService } from '#test/support/api-writes.ts'
+import { meshPolicy, newCluster } from '#model/cluster/mesh-policy.ts'
+import { clusterClaims } from '#model/cluster/cluster.ts'
+import { createRootCa } from '#mesh/identity/certificate-authority.ts'
+import {
+  mergeSwarmSpec,
+  swarmSpecSchema,
+  type SubmittedSwarmSpec,
+} from '#api/cluster/swarm-spec.ts'
+import { findService } from '#api/server/lookup.ts'
+import { decodeDataSpec, draftVersion } from '#api/secrets/data-draft.ts'
+import { dataByName } from '#model/secrets/data-object.ts'
+import type { SecretReference } from '#model/container-spec.ts'
+import { joiningNode, memberOf, type MachineOptions } from './fake-node.ts'
 
 /** The properties of a node that tests vary. */
-export interface FakeNodeOptions {
+export interface FakeNodeOptions extends MachineOptions {
   readonly labels?: Readonly<Record<string, string>>
-  readonly role?: 'manager' | 'worker'
-  readonly runtime?: 'docker' | 'process'
-  readonly memoryBytes?: number
-  readonly nanoCpus?: number
 }
 
 /** Pads a readable name to an id of 25 characters. */
 export const idOf = (name: string): NodeId => nodeId(name.toLowerCase().padEnd(25, '0'))
 
+const clusterId = idOf('cluster')
+const startMs = 1_700_000_000_000
+const clusterSecrets = {
+  clusterId,
+  ...createRootCa(clusterId, startMs),
+  joinSecrets: { manager: idOf('managersecret'), worker: idOf('workersecret') },
+  gossipKeys: [Buffer.alloc(32).toString('base64')],
+}
+
 /**
  * An in-memory cluster for testing pure logic: a real catalog, the observed state, and a manual
  * clock. `runAgents` stands in for the agents, and moves every task to its desired state at once.
+ * The product's own functions build its objects, so it throws where the API refuses a request.
  */
 export class FakeCluster {
   catalog: Catalog = Catalog.empty
-  nowMs = 1_700_000_000_000
+  nowMs = startMs
   leaderState: LeaderState = initialLeaderState
   lastPass: FullPassResult | null = null
   readonly members = new Map<NodeId, Member>()
@@ -60,11 +78,14 @@ export class FakeCluster {
   readonly contacts = new Map<NodeId, NodeContact>()
   /** Tasks with one of these images fail instead of running. */
   readonly failingImages = new Set<string>()
-  readonly #random: SeededRandom
+  readonly random: SeededRandom
   #requests = 0
+  #joins = 0
 
   constructor(seed = 1) {
-    this.#random = new SeededRandom(seed)
+    this.random = new SeededRandom(seed)
+    const body = newCluster({}, clusterSecrets, this.nowMs)
+    this.#commit([{ kind: 'create', object: newObject('cluster', clusterId, body, clusterClaims) }])
   }
 
   get view(): ClusterView {
@@ -93,15 +114,17 @@ export class FakeCluster {
     return this.runnable.filter((task) => task.desired === 'running' && task.state === 'running')
   }
 
+  /** Admits a node. The first node has the address 10.0.0.1, the second 10.0.0.2, and so on. */
   addNode(name: string, options: FakeNodeOptions = {}): NodeId {
     const id = idOf(name)
-    const node = nodeBody(name, options)
-    this.apply([create('node', id, node)])
+    const joiner = joiningNode(id, name, formatIpv4(0x0a_00_00_00 + ++this.#joins), options)
+    this.apply(meshPolicy.admit(joiner, this.nowMs, this.catalog))
+    if (options.labels !== undefined) this.setLabels(name, options.labels)
     this.nodeRecords.set(id, {
-      description: node.Description,
+      description: sanitizeDescription(joiner),
       engineReady: true,
       message: '',
-      secretsError: '',
+      secretsError: options.runtime === 'process' ? 'runtime process' : '',
       ingressReady: true,
       portConflicts: {},
       unreachablePeers: [],
@@ -111,24 +134,23 @@ export class FakeCluster {
     return id
   }
 
-  /** Creates the cluster object with only these fields. */
-  addCluster(body: object): void {
-    const object = { kind: 'cluster', id: idOf('cluster'), claims: [], body: toJson(body) }
-    this.apply([{ kind: 'create', object }])
+  patchCluster(patch: (cluster: Cluster) => Cluster): void {
+    const object = this.catalog.get('cluster', clusterId)
+    if (object === undefined) throw new Error('no cluster')
+    this.apply([updateChange(object, patch(typedBody('cluster', object)))])
+  }
+
+  /** Changes settings as `swarm update` does. */
+  updateSwarm(spec: SubmittedSwarmSpec): void {
+    const submitted = swarmSpecSchema.parse(spec)
+    this.patchCluster((cluster) => ({ ...cluster, Spec: mergeSwarmSpec(cluster.Spec, submitted) }))
   }
 
   setMember(name: string, state: MemberState): void {
     const id = idOf(name)
     const node = nodeById(this.catalog, id)
     if (node === undefined) throw new Error(`no node ${name}`)
-    const { GossipAddress, ControlAddress, DataPathAddress } = node.mesh
-    const meta = {
-      name,
-      gossipAddress: GossipAddress,
-      controlAddress: ControlAddress,
-      dataPathAddress: DataPathAddress,
-    }
-    this.members.set(id, { id, state, incarnation: 1, sinceMs: 0, meta })
+    this.members.set(id, memberOf(node, state))
   }
 
   setDiskFault(name: string, kind: DiskFault['kind'] | null): void {
@@ -163,24 +185,25 @@ export class FakeCluster {
   /** Creates an overlay network whose gateway is the first address of its subnet. */
   addNetwork(name: string, Subnet: string, spec: Partial<NetworkSpec> = {}): string {
     const id = `network${name}`.padEnd(25, '0')
-    const Gateway = formatIpv4((parseIpv4Block(Subnet)?.first ?? 0) + 1)
-    this.apply([create('network', id, { Spec: { Name: name, ...spec }, Subnet, Gateway })])
+    const IPAM = { Config: [{ Subnet, ...spec.IPAM?.Config?.[0] }] }
+    this.apply([createNetwork(this.view, id, { Name: name, ...spec, IPAM })])
     return id
+  }
+
+  /** Creates a secret, or its next version. */
+  putSecret(Name: string, text = 'text'): SecretReference {
+    const { catalog, random } = this
+    const spec = decodeDataSpec('secret', { Name, Data: btoa(text) }).value
+    const current = dataByName(catalog, 'secret', Name)
+    const { id, changes } = draftVersion(spec, { kind: 'secret', catalog, random, current })
+    this.apply(changes)
+    return { SecretID: id, SecretName: Name, File: { Name } }
   }
 
   addService(name: string, spec: Partial<ServiceSpec> = {}): string {
     const id = `service${name}`.padEnd(25, '0')
-    const body: Service = {
-      Spec: { Name: name, TaskTemplate: { ContainerSpec: { Image: 'nginx' } }, ...spec },
-      Endpoint: { Ports: spec.EndpointSpec?.Ports ?? [] },
-      SpecVersion: { Index: this.catalog.index + 1 },
-    }
-    this.apply([
-      {
-        kind: 'create',
-        object: { kind: 'service', id, claims: serviceClaims(body), body: toJson(body) },
-      },
-    ])
+    const TaskTemplate = { ContainerSpec: { Image: 'nginx' } }
+    this.apply(createService(this, id, { Name: name, TaskTemplate, ...spec }))
     return id
   }
 
@@ -190,29 +213,15 @@ export class FakeCluster {
     return service
   }
 
-  /** Updates a service as the API does: see `continueUpdate`. */
   patchSpec(name: string, patch: Partial<ServiceSpec>): void {
-    const { id, body } = this.service(name)
-    const { UpdateStatus: _a, Amendment: _b, Stable: _c, ...rest } = body
-    const Spec = { ...body.Spec, ...patch }
-    const Ports = Spec.EndpointSpec?.Ports ?? []
-    const SpecVersion = { Index: this.catalog.index + 1 }
-    const next: Service = {
-      ...rest,
-      Spec,
-      PreviousSpec: body.Spec,
-      Endpoint: { ...body.Endpoint, Ports },
-      SpecVersion,
-      ...(isJob(Spec.Mode) && { JobStatus: jobStatusAfterChange(Spec, body, this) }),
-    }
-    this.#replaceService(id, continueUpdate(this.catalog, id, next, this.nowMs))
+    const service = this.service(name)
+    this.apply(updateService(this, service, { ...service.body.Spec, ...patch }))
   }
 
-  #replaceService(id: string, body: Service): void {
-    const object = this.catalog.get('service', id)
-    if (object === undefined) throw new Error(`no service ${id}`)
-    const changed = { ...object, claims: serviceClaims(body), body: toJson(body) }
-    this.apply([{ kind: 'update', object: changed, ifVersion: null }])
+  /** Stores a spec that this API refuses, as the manager of another release might. */
+  storeUncheckedSpec(name: string, patch: Partial<ServiceSpec>): void {
+    const stored = findService(this.view, name)
+    this.apply([updateChange(stored, { ...stored.body, Spec: { ...stored.body.Spec, ...patch } })])
   }
 
   setImage(name: string, image: string): void {
@@ -233,6 +242,11 @@ export class FakeCluster {
   }
 
   apply(changes: readonly Change[]): void {
+    this.#commit(changes)
+  }
+
+  /** The body of `apply`. The constructor must not call the override of a subclass. */
+  #commit(changes: readonly Change[]): void {
     const request = `request ${this.#requests++}`
     const transaction = { request, atMs: this.nowMs, changes }
     const applied = applyTransaction(this.catalog, transaction, this.catalog.index + 1)
@@ -245,7 +259,7 @@ export class FakeCluster {
   /** Runs one reconciliation pass and applies its changes. */
   pass(): FullPassResult {
     const { view, nowMs, leaderState } = this
-    const result = reconcile({ view, nowMs, random: this.#random, state: leaderState })
+    const result = reconcile({ view, nowMs, random: this.random, state: leaderState })
     this.leaderState = result.state
     this.lastPass = result
     if (result.changes.length > 0) this.apply(result.changes)
@@ -323,38 +337,3 @@ function nextStateOf(task: TaskView): TaskState | null {
   if (task.desired === 'running') return 'running'
   return task.desired === 'ready' ? 'ready' : 'shutdown'
 }
-
-function nodeBody(name: string, options: FakeNodeOptions): Node {
-  const address = `10.0.0.${name.length}`
-  return {
-    Spec: {
-      Role: options.role ?? 'worker',
-      Availability: 'active',
-      Labels: options.labels ?? {},
-    },
-    Description: {
-      Hostname: name,
-      Platform: { Architecture: 'x86_64', OS: 'linux' },
-      Resources: {
-        NanoCPUs: options.nanoCpus ?? 4e9,
-        MemoryBytes: options.memoryBytes ?? 8 * 2 ** 30,
-      },
-      Engine: { EngineVersion: '28.2.2' },
-      Runtime: options.runtime ?? 'docker',
-    },
-    Status: { State: 'unknown', Addr: address },
-    Mesh: {
-      PeerId: `peer of ${name}`,
-      RaftId: 1,
-      KeyDigest: 'digest',
-      GossipAddress: `${address}:7946`,
-      ControlAddress: `${address}:2377`,
-      DataPathAddress: `${address}:4789`,
-    },
-  }
-}
-
-const create = (kind: string, id: string, body: Node | Network): Change => ({
-  kind: 'create',
-  object: { kind, id, claims: [], body: toJson(body) },
-})

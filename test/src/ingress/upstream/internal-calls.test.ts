@@ -18,7 +18,9 @@ function setUp() {
   const cluster = new FakeCluster()
   cluster.addNode('n1')
   const empty = deriveRoutes({ view: cluster.view, self, version: 1 })
+  const Networks = [{ Target: cluster.addNetwork('back', '10.0.1.0/24') }]
   cluster.addService('api', {
+    TaskTemplate: { ContainerSpec: { Image: 'api' }, Networks },
     Labels: { 'mesh.http': '80/h2c,81' },
     EndpointSpec: { Ports: [{ Protocol: 'tcp', PublishedPort: 8081, TargetPort: 81 }] },
   })

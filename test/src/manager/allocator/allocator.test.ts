@@ -51,7 +51,7 @@ test('gives a task one address on each overlay network, together with its node',
 test('keeps to the IP range, and skips the gateway and auxiliary addresses', () => {
   const Config = [{ IPRange: '10.9.0.0/29', AuxiliaryAddresses: { router: '10.9.0.3' } }]
   const { cluster, id, network } = clusterWith('10.9.0.0/24', { IPAM: { Config } })
-  cluster.addService('web', { ...specOn(id, 9), EndpointSpec: { Mode: 'dnsrr' } })
+  cluster.addService('web', { ...specOn(id, 5), EndpointSpec: { Mode: 'dnsrr' } })
   cluster.converge()
   assert.deepEqual(hostsOf(cluster), [2, 4, 5, 6, 7])
   assert.equal(capacityOf(network()), 5)
@@ -86,13 +86,12 @@ test('a task on a full network is pending with the reason, until an address is r
   const { cluster, id } = clusterWith('10.9.0.0/29')
   cluster.addService('first', specOn(id, 4))
   cluster.converge()
-  cluster.addService('second', specOn(id, 1))
-  cluster.converge()
-  assert.match(pendingErrorOf(cluster) ?? '', /network back has no free address/)
   cluster.scale('first', 2)
+  cluster.addService('second', specOn(id, 1))
+  // The API counts the new replicas, but a task that is still stopping keeps its address.
   cluster.pass()
   cluster.pass()
-  assert.ok(pendingErrorOf(cluster), 'a task that is still stopping keeps its address')
+  assert.match(pendingErrorOf(cluster) ?? '', /network back has no free address/)
   cluster.converge()
   assert.equal(cluster.running.length, 3)
   assert.equal(vipsOf(cluster, 'second').length, 1)
@@ -202,7 +201,8 @@ test('tasks use the part of a /24 that no node has, and a later range avoids the
   cluster.converge()
   const ranges = ['10.9.0.240/28', '10.9.0.224/28', '10.9.0.216/29']
   assert.deepEqual(Object.values(network().NodeRanges ?? {}), ranges)
-  cluster.scale('web', 250)
+  assert.throws(() => cluster.scale('web', 214), /too few free addresses/)
+  cluster.scale('web', 213)
   cluster.converge()
   assert.equal(cluster.running.length + 1, capacityOf(network()))
   assert.equal(hostsOf(cluster).at(-1), 215)

@@ -3,7 +3,6 @@ import { describe, test } from 'node:test'
 import { asStored } from '#api/server/lookup.ts'
 import { taskStatus } from '#api/server/render.ts'
 import { findVolumeProblem } from '#manager/homes/locate.ts'
-import { toJson } from '#model/catalog-object.ts'
 import { volumePlacementLabel } from '#model/cluster/cluster.ts'
 import type { Mount } from '#model/container-spec.ts'
 import type { VolumeRecord } from '#model/observed.ts'
@@ -48,10 +47,7 @@ function restart(cluster: HomeCluster, node: string): () => void {
 }
 
 function setPlacement(cluster: HomeCluster, value: string): void {
-  const body = toJson({ Spec: { Labels: { [volumePlacementLabel]: value } } })
-  const object = { kind: 'cluster', id: 'cluster', claims: [], body }
-  const isNew = cluster.catalog.list('cluster').length === 0
-  cluster.apply([isNew ? { kind: 'create', object } : { kind: 'update', object, ifVersion: null }])
+  cluster.updateSwarm({ Labels: { [volumePlacementLabel]: value } })
 }
 
 describe('a home', () => {
@@ -223,9 +219,7 @@ describe('a home', () => {
   test('is shared by the services and jobs that mount the volume', () => {
     const cluster = withDatabase()
     cluster.deploy('reader', { mounts: [volumeMount('data', { ReadOnly: true })] })
-    cluster.addService('dump', statefulSpec({ command: 'dump' }))
-    cluster.patchSpec('dump', { Mode: { ReplicatedJob: { MaxConcurrent: 2 } } })
-    cluster.converge()
+    cluster.deploy('dump', { command: 'dump', Mode: { ReplicatedJob: { MaxConcurrent: 2 } } })
     assert.deepEqual([cluster.placeOf('reader'), cluster.placeOf('dump')], ['b', 'b and b'])
     assert.deepEqual(cluster.volume.body.Services, ['db', 'reader', 'dump'])
   })

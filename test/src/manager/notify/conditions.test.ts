@@ -239,9 +239,11 @@ test('a task that waits for the backup of its volume is not reported', async () 
 })
 
 test('a failed job is reported once, until a run completes', async () => {
-  const cluster = await withService(template({ RestartPolicy: { Condition: 'none' } }))
+  const cluster = new NotifiedCluster()
+  const job = { Mode: { ReplicatedJob: {} }, ...template({ RestartPolicy: { Condition: 'none' } }) }
   const runJob = async (state: TaskState): Promise<void> => {
-    cluster.patchSpec('web', { Mode: { ReplicatedJob: {} } })
+    if (cluster.tasks.length === 0) cluster.addService('web', job)
+    else cluster.patchSpec('web', job)
     await cluster.run(100)
     endTasks(cluster, state)
   }
@@ -256,10 +258,10 @@ test('a failed job is reported once, until a run completes', async () => {
 test('a job that is retried is reported only if that goes on', async () => {
   for (const [failingSeconds, titles] of [
     [30, []],
-    [120, ['Job web has failed']],
+    [120, ['Job dump has failed']],
   ] as const) {
     const cluster = await withService()
-    cluster.patchSpec('web', { Mode: { ReplicatedJob: {} }, ...template({}, 'broken') })
+    cluster.addService('dump', { Mode: { ReplicatedJob: {} }, ...template({}, 'broken') })
     await cluster.run(failingSeconds)
     cluster.failingImages.clear()
     await cluster.run(300)

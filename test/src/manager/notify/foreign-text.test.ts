@@ -17,8 +17,7 @@ for (const [kind, fields] of [
     const cluster = new NotifiedCluster()
     const record = cluster.nodeRecords.get(idOf('n3')) ?? assert.fail()
     cluster.nodeRecords.set(idOf('n3'), { ...record, ...fields })
-    cluster.put('secret', idOf('key'), { Spec: { Name: 'key' } })
-    const Secrets = [{ SecretID: idOf('key'), SecretName: 'key', File: { Name: 'key' } }]
+    const Secrets = [cluster.putSecret('key')]
     const TaskTemplate = { ContainerSpec: { Image: 'nginx', Secrets } }
     cluster.addService('agent', { Mode: { Global: {} }, TaskTemplate })
     await cluster.run(240)

@@ -11,6 +11,8 @@ import { reportReceivers } from '#model/notify/report.ts'
 import { selfSigned } from '#test/support/acme/key-pairs.ts'
 import { FakeClock, settleMicrotasks } from '#test/support/fakes/fake-clock.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
+import { Catalog } from '#mesh/catalog/catalog.ts'
+import { viewOfCatalog } from '#test/support/api-writes.ts'
 
 const clusterId = idOf('cluster')
 const newCertificate = selfSigned([], new FakeClock().nowMs()).cert
@@ -47,7 +49,6 @@ export class NotifiedCluster extends FakeCluster {
 
   constructor() {
     super()
-    this.addCluster({})
     for (const name of managers) this.addNode(name, { role: 'manager' })
     for (const name of managers) this.startDaemon(name)
     this.addReceiver('hook')
@@ -86,7 +87,7 @@ export class NotifiedCluster extends FakeCluster {
     const notifier = startNotifier({
       node: this.#nodeOf(name),
       certificatePem: () => this.certificates.get(name) ?? newCertificate,
-      view: () => (this.hasCatalog ? this : new FakeCluster()).view,
+      view: () => (this.hasCatalog ? this.view : viewOfCatalog(Catalog.empty)),
       explanations: () => this.lastPass?.explanations ?? new Map(),
       disk: {
         read: async () => this.#files.get(name) ?? null,

@@ -31,7 +31,7 @@ test('stops a task on a drained node once its successor runs elsewhere', () => {
 })
 
 test('never has two runnable tasks in a slot when draining a stop-first service', () => {
-  const cluster = onOneNode({ UpdateConfig: { Order: 'stop-first' } })
+  const cluster = onOneNode({ UpdateConfig: { Order: 'stop-first', Parallelism: 1 } })
   cluster.addNode('n2')
   cluster.setAvailability('n1', 'drain')
   cluster.pass()

@@ -53,7 +53,7 @@ test('a failure from a clock ahead does not stay in the restart window', () => {
 })
 
 test('the delay and the monitor period of an update last their own intervals', () => {
-  const UpdateConfig = { Delay: 10e9, Monitor: 20e9 }
+  const UpdateConfig = { Parallelism: 1, Delay: 10e9, Monitor: 20e9 }
   const cluster = start({ Mode: { Replicated: { Replicas: 2 } }, UpdateConfig })
   whileAhead(cluster, () => cluster.setImage('web', 'v2'))
   const progress = [9999, 1, 19_999, 1].map((ms) => {

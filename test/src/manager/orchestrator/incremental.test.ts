@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { SeededRandom, type Random } from '#mesh/base/random.ts'
+import type { Random } from '#mesh/base/random.ts'
 import { Revision } from '#mesh/base/revision.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import type { ClusterView, ObservedKey } from '#model/observed.ts'
@@ -16,16 +16,14 @@ const seeds = Number(process.env['MESH_INCREMENTAL_SEEDS'] ?? 6)
 
 /** A `FakeCluster` with a revision of its observed state, as `ClusterStore` has. */
 class TrackedCluster extends FakeCluster {
-  readonly random: Random
   readonly #reconciler: Reconciler
   readonly #seen = new WeakSet<object>()
   #revision = new Revision<ObservedKey>()
 
   constructor(seed: number, reconciler: Reconciler) {
     super(seed)
-    this.random = new SeededRandom(seed)
     this.#reconciler = reconciler
-    for (const name of nodes) this.addNode(name, { memoryBytes: 4, labels: { zone: 'a' } })
+    for (const name of nodes) this.addNode(name, { memoryBytes: 4e9, labels: { zone: 'a' } })
   }
 
   /** Runs an incremental pass. If `isLost`, its changes are not committed. */
@@ -60,10 +58,10 @@ function pick<T>(items: readonly T[], random: Random): T {
 function randomSpec(name: string, random: Random): Partial<ServiceSpec> {
   return {
     Mode: name === 'a' ? { Global: {} } : { Replicated: { Replicas: random.below(6) } },
-    UpdateConfig: { Order: pick(['start-first', 'stop-first'] as const, random) },
+    UpdateConfig: { Parallelism: 1, Order: pick(['start-first', 'stop-first'] as const, random) },
     TaskTemplate: {
       ContainerSpec: { Image: pick(['v1', 'v2'], random) },
-      Resources: { Reservations: { MemoryBytes: random.below(3) } },
+      Resources: { Reservations: { MemoryBytes: random.below(3) * 1e9 } },
       Placement: { Constraints: pick([[], [], ['node.labels.zone==a']], random) },
     },
   }
@@ -122,7 +120,7 @@ test('passes of one service each leave nothing that a full pass would change', (
 
 test('a new service does not make a pass read the other services, also if they are pending', (t) => {
   const cluster = new TrackedCluster(1, new Reconciler())
-  const Resources = { Reservations: { MemoryBytes: 5 } }
+  const Resources = { Reservations: { MemoryBytes: 5e9 } }
   const pending = { TaskTemplate: { ContainerSpec: { Image: 'v1' }, Resources } }
   const others = [cluster.addService('runs'), cluster.addService('waits', pending)]
   for (let round = 0; round < 4; round++) {
@@ -141,7 +139,7 @@ test('a new service does not make a pass read the other services, also if they a
 
 test('an earlier run of a global job gets freed resources while the latest waits for a node', () => {
   const cluster = new TrackedCluster(1, new CheckedReconciler(assert.fail))
-  const Resources = { Reservations: { MemoryBytes: 2 } }
+  const Resources = { Reservations: { MemoryBytes: 2e9 } }
   const TaskTemplate = { ContainerSpec: { Image: 'v1' }, Resources }
   const settle = (): void => {
     for (let round = 0; round < 5; round++) {

@@ -4,6 +4,7 @@ import { nodeById } from '#model/node.ts'
 import type { TaskView } from '#model/task.ts'
 import { initialLeaderState } from '#manager/orchestrator/lost-nodes.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
+import { withUnlockKey } from '#model/cluster/cluster.ts'
 
 /** A converged cluster of the nodes `n1`, `n2` … that runs the service `web`. */
 function createCluster(nodes: number, replicas: number): FakeCluster {
@@ -89,7 +90,7 @@ test('counts the silence of a dead daemon from when its data path fails too', ()
 
 test('the wait follows --dispatcher-heartbeat', () => {
   const cluster = createCluster(3, 3)
-  cluster.addCluster({ Spec: { Dispatcher: { HeartbeatPeriod: 60e9 } } })
+  cluster.updateSwarm({ Dispatcher: { HeartbeatPeriod: 60e9 } })
   cluster.setMember('n1', 'dead')
   assertReplacedAfter(cluster, 180_000)
 })
@@ -126,7 +127,7 @@ test('with mesh.reschedule=none, not even an update starts a task beside the los
 
 test('a manager under autolock keeps its tasks for ten minutes while its data path answers', () => {
   const cluster = createCluster(3, 3)
-  cluster.addCluster({ Secrets: { UnlockKey: { Serial: 1, Key: 'key' } } })
+  cluster.patchCluster((body) => withUnlockKey(body, 'key'))
   cluster.patchNode('n1', (node) => ({ ...node, Spec: { ...node.Spec, Role: 'manager' } }))
   cluster.setMember('n1', 'left')
   cluster.dataPath.set(idOf('n1'), true)

@@ -17,7 +17,7 @@ import type { RouteTable } from '#wire/tables/route-table.ts'
 import { errorKeyOf } from '#clients/meshctl/output/progress.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
 
-const startFirst = { Order: 'start-first' } as const
+const startFirst = { Parallelism: 1, Order: 'start-first' } as const
 const global = { Mode: { Global: {} } }
 const replicas = (Replicas: number): Partial<ServiceSpec> => ({
   Mode: { Replicated: { Replicas } },
@@ -160,7 +160,7 @@ test('a starting task gets traffic on its open TCP ports only', () => {
 for (const Order of ['start-first', 'stop-first'] as const) {
   test(`${Order}: a successor that never accepts halts the update and is rolled back`, () => {
     const ports = publish(port(8080, 80), port(8081, 81), { ...port(53, 53), Protocol: 'udp' })
-    const UpdateConfig = { Order, FailureAction: 'rollback' } as const
+    const UpdateConfig = { Order, Parallelism: 1, FailureAction: 'rollback' } as const
     const cluster = createCluster({ ...replicas(2), ...ports, UpdateConfig })
     for (const task of cluster.running) patchRecord(cluster, task, { closedPorts: '81' })
     cluster.setImage('web', 'v2')
@@ -277,7 +277,7 @@ test('start-first is kept while a node is free, also for the slots that wait for
 test('tasks with a large spec are written in several transactions', () => {
   const cluster = new FakeCluster()
   cluster.addNode('n1')
-  const ContainerSpec = { Image: 'v1', Args: ['x'.repeat(400_000)] }
+  const ContainerSpec = { Image: 'v1', Args: Array<string>(8).fill('x'.repeat(50_000)) }
   cluster.addService('web', { ...replicas(6), TaskTemplate: { ContainerSpec } })
   assert.ok(JSON.stringify(cluster.pass().changes).length < maxTransactionBytes)
   cluster.converge()

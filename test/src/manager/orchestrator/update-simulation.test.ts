@@ -35,12 +35,12 @@ function startCluster(seed: number): FakeCluster {
   cluster.addService('db', {
     TaskTemplate,
     Mode: { Replicated: { Replicas: 3 } },
-    UpdateConfig: { Order: 'stop-first', Delay: 2 * second, MaxFailureRatio: 0.4 },
+    UpdateConfig: { Order: 'stop-first', Parallelism: 1, Delay: 2 * second, MaxFailureRatio: 0.4 },
   })
   cluster.addService('agent', {
     TaskTemplate,
     Mode: { Global: {} },
-    UpdateConfig: { Order: 'start-first', FailureAction: 'continue' },
+    UpdateConfig: { Order: 'start-first', Parallelism: 1, FailureAction: 'continue' },
   })
   cluster.converge()
   return cluster

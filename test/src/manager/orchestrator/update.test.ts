@@ -17,7 +17,7 @@ function running(
   for (const name of ['n1', 'n2', 'n3']) cluster.addNode(name)
   cluster.addService('web', {
     Mode: { Replicated: { Replicas: replicas } },
-    UpdateConfig: update,
+    UpdateConfig: { Parallelism: 1, ...update },
     TaskTemplate: { ContainerSpec: { Image: 'v1' }, RestartPolicy: { Delay: second } },
     ...more,
   })
@@ -114,7 +114,7 @@ for (const Order of ['stop-first', 'start-first'] as const) {
       for (const z of ['n1', 'n2', 'n3']) cluster.setLabels(z, { z })
       cluster.addService('web', {
         Mode: { Replicated: { Replicas } },
-        UpdateConfig: { Order },
+        UpdateConfig: { Order, Parallelism: 1 },
         TaskTemplate: { ContainerSpec: { Image: 'v1' }, Placement: { Preferences } },
       })
       cluster.converge()
@@ -524,6 +524,7 @@ test('a failed rollback pauses, also if its failure action is rollback', () => {
 })
 
 const rollsBack: UpdateConfig = {
+  Parallelism: 1,
   FailureAction: 'rollback',
   Monitor: 60 * second,
   Order: 'start-first',

@@ -14,12 +14,12 @@ function spec(template: Partial<TaskSpec>, replicas = 1): Partial<ServiceSpec> {
   }
 }
 
-/** Two nodes in zone `b`, and one with 1 MiB of memory in zone `a`. */
+/** Two nodes in zone `b`, and one with 1 GiB of memory in zone `a`. */
 function twoZones(): FakeCluster {
   const cluster = new FakeCluster()
   cluster.addNode('n1', { labels: { zone: 'b' } })
   cluster.addNode('n2', { labels: { zone: 'b' } })
-  cluster.addNode('n3', { labels: { zone: 'a' }, memoryBytes: 2 ** 20 })
+  cluster.addNode('n3', { labels: { zone: 'a' }, memoryBytes: 2 ** 30 })
   return cluster
 }
 
@@ -35,7 +35,7 @@ test('explains a pending task by reason with a hint, and assigns it once a node 
     'web',
     spec({
       Placement: { Constraints: ['node.labels.zone==a'] },
-      Resources: { Reservations: { MemoryBytes: 2 ** 21 } },
+      Resources: { Reservations: { MemoryBytes: 2 ** 31 } },
     }),
   )
   assert.equal(
@@ -297,7 +297,7 @@ test('treats nodes without the label as one group, and skips a full group', () =
 
 test('explains an unschedulable successor while its predecessor still serves', () => {
   const cluster = twoZones()
-  cluster.addService('web', { ...spec({}), UpdateConfig: { Order: 'start-first' } })
+  cluster.addService('web', { ...spec({}), UpdateConfig: { Order: 'start-first', Parallelism: 1 } })
   cluster.converge()
   cluster.patchSpec('web', spec({ Resources: { Reservations: { MemoryBytes: 2 ** 50 } } }))
   cluster.pass()
@@ -307,11 +307,14 @@ test('explains an unschedulable successor while its predecessor still serves', (
 
 test('explains that a node has no capacity for the updated task of a global service', () => {
   const cluster = twoZones()
-  const Resources = { Reservations: { MemoryBytes: 2 ** 19 + 1 } }
-  const service = { Mode: { Global: {} }, UpdateConfig: { Order: 'start-first' } } as const
+  const Resources = { Reservations: { MemoryBytes: 2 ** 29 + 1 } }
+  const service = {
+    Mode: { Global: {} },
+    UpdateConfig: { Order: 'start-first', Parallelism: 1 },
+  } as const
   cluster.addService('web', { ...spec({ Resources }), ...service })
   cluster.converge()
-  const more = { Reservations: { MemoryBytes: 2 ** 20 + 1 } }
+  const more = { Reservations: { MemoryBytes: 2 ** 30 + 1 } }
   cluster.patchSpec('web', { TaskTemplate: { ContainerSpec: { Image: 'v2' }, Resources: more } })
   cluster.converge()
   const lines = explainPending(cluster.view, cluster.service('web'))?.lines.map((line) => line.text)

@@ -66,7 +66,7 @@ test('the tasks that a sleep ends stay in the history within its limit, until th
   }
   assert.equal(cluster.tasks.length, 2 * defaultTaskHistoryLimit)
   assert.equal(cluster.service('web').updateStatus, null)
-  cluster.scale('web', 0)
+  cluster.patchSpec('web', { Labels: { ...cluster.service('web').labels, 'mesh.stopped': 'true' } })
   cluster.converge()
   assert.deepEqual(cluster.tasks, [])
 })
@@ -190,7 +190,10 @@ test("a backup's dump delays the sleep until it ends", () => {
 
 test('a service that it needs stays awake with it, sleeps with it and wakes with it', () => {
   const cluster = sleepy({ 'mesh.sleep.needs': 'db' })
-  cluster.addService('db', { Labels: { 'mesh.sleep': '4s', 'mesh.sleep.needs': 'web' } })
+  cluster.addService('db', {
+    Labels: { 'mesh.sleep': '4s', 'mesh.sleep.needs': 'web' },
+    EndpointSpec: { Ports: [{ TargetPort: 5432, PublishedPort: 5432 }] },
+  })
   cluster.run(40, () => cluster.countLoad({ requests: 1 }))
   assert.equal(cluster.running.length, 3)
   cluster.run(26)
@@ -201,7 +204,7 @@ test('a service that it needs stays awake with it, sleeps with it and wakes with
 
 test('an update wakes it, and is rolled back if its tasks fail', () => {
   const cluster = sleepy()
-  cluster.patchSpec('web', { UpdateConfig: { FailureAction: 'rollback' } })
+  cluster.patchSpec('web', { UpdateConfig: { Parallelism: 1, FailureAction: 'rollback' } })
   cluster.run(30)
   cluster.failingImages.add('v2')
   cluster.setImage('web', 'v2')
@@ -213,7 +216,9 @@ test('an update wakes it, and is rolled back if its tasks fail', () => {
 
 test('stays awake while a paused update has left old tasks', () => {
   const cluster = sleepy()
-  cluster.patchSpec('web', { UpdateConfig: { FailureAction: 'pause', Order: 'start-first' } })
+  cluster.patchSpec('web', {
+    UpdateConfig: { Parallelism: 1, FailureAction: 'pause', Order: 'start-first' },
+  })
   cluster.failingImages.add('v2')
   cluster.setImage('web', 'v2')
   cluster.run(60)

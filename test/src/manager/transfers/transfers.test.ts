@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { initialLeaderState } from '#manager/orchestrator/lost-nodes.ts'
-import { toJson, typedBody } from '#model/catalog-object.ts'
+import { typedBody } from '#model/catalog-object.ts'
 import { volumeMoveLimitLabel } from '#model/cluster/cluster.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { project } from '#model/kinds.ts'
@@ -115,7 +115,7 @@ describe('a move', () => {
   test('waits for a restarted destination to check its networks and its folder for secrets', () => {
     const cluster = new MovingCluster()
     const { ContainerSpec } = cluster.service('db').body.Spec.TaskTemplate
-    const Secrets = [{ SecretID: 'key', SecretName: 'key', File: { Name: 'key' } }]
+    const Secrets = [cluster.putSecret('key')]
     const Networks = [{ Target: cluster.addNetwork('back', '10.9.0.0/24') }]
     cluster.patchSpec('db', {
       TaskTemplate: { ContainerSpec: { ...ContainerSpec, Secrets }, Networks },
@@ -383,8 +383,7 @@ describe('a drain', () => {
     cluster.drain()
     cluster.reach('failed', { error: 'too large', isSourceFault: true })
     assert.equal(cluster.destination, 'none')
-    const body = toJson({ Spec: { Labels: { [volumeMoveLimitLabel]: '1t' } } })
-    cluster.apply([{ kind: 'create', object: { kind: 'cluster', id: 'c', claims: [], body } }])
+    cluster.updateSwarm({ Labels: { [volumeMoveLimitLabel]: '1t' } })
     cluster.converge()
     assert.equal(cluster.transfer?.MaxBytes, 1024 ** 4)
   })

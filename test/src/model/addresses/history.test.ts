@@ -15,6 +15,7 @@ import { pendingEvents } from '#model/notify/delivery.ts'
 import type { AddressRecord, ClusterView } from '#model/observed.ts'
 import { examinationOf } from '#test/support/fakes/examination.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
+import { CatalogView } from '#mesh/catalog/catalog-view.ts'
 
 const Address = '10.0.0.50'
 const plain: FloatingAddress = { Address, Constraints: [] }
@@ -61,9 +62,10 @@ test("the constraints, or else the edge's, decide the same on a worker as on a m
     const view = viewOf(address, { n3: holding }, (cluster) => {
       if (address === plain) cluster.apply([{ kind: 'create', object: edge }])
     })
-    const worker = new FakeCluster()
-    worker.apply(project(view.catalog, idOf('n3')).map((object) => ({ kind: 'create', object })))
-    for (const catalog of [view.catalog, worker.catalog]) {
+    const worker = new CatalogView()
+    const upserts = project(view.catalog, idOf('n3'))
+    worker.apply({ index: view.catalog.index, reset: true, upserts, removals: [] })
+    for (const catalog of [view.catalog, worker]) {
       const { candidates, holders } = elect({ ...view, catalog }, address)
       assert.deepEqual([candidates.map(({ name }) => name).sort(), holders], [['n1', 'n2'], []])
     }

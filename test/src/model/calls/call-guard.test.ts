@@ -8,20 +8,24 @@ import { parseMeshLabels } from '#model/labels/mesh-labels.ts'
 import { namespaceLabel, serviceByName, servicesOf } from '#model/service.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
 
-const network = idOf('net')
+const network = idOf('networkback')
+const malformed = 'web;mon'
 
 /** Builds a cluster in which `shop_db` has this value of `mesh.allow`. */
 function clusterWith(allow: string | null) {
   const cluster = new FakeCluster()
+  cluster.addNetwork('back', '10.9.0.0/24')
   const stacks = { shop_db: 'shop', shop_web: 'shop', shop_fake: '', web: '', mon_a: 'mon' }
   for (const [name, stack] of Object.entries(stacks)) {
     cluster.addService(name, {
-      Labels: {
-        [namespaceLabel]: stack,
-        ...(name === 'shop_db' && allow !== null && { 'mesh.allow': allow }),
-      },
+      Labels: { [namespaceLabel]: stack },
       TaskTemplate: { ContainerSpec: { Image: 'a' }, Networks: [{ Target: network }] },
     })
+  }
+  if (allow !== null) {
+    const Labels = { [namespaceLabel]: 'shop', 'mesh.allow': allow }
+    if (allow === malformed) cluster.storeUncheckedSpec('shop_db', { Labels })
+    else cluster.patchSpec('shop_db', { Labels })
   }
   const { catalog } = cluster
   return { catalog, db: serviceByName(catalog, 'shop_db') ?? assert.fail() }
@@ -42,7 +46,7 @@ for (const [allow, Allow, expected] of [
   ['stack/web,stack/mon:80', null, 'mon_a shop_db'],
   ['fake', null, 'shop_db'],
   ['mon_a:80,shop:81,*:82', null, 'mon_a shop_db'],
-  ['web;mon', null, 'shop_db'],
+  [malformed, null, 'shop_db'],
 ] as const) {
   test(`the label ${allow} and the isolation ${JSON.stringify(Allow)} admit ${expected}`, () => {
     const { catalog, db } = clusterWith(allow)

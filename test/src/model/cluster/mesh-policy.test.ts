@@ -132,6 +132,7 @@ const plantedSecret = {
 /** A cluster with a marker string in every place that a worker must not see. */
 function createCluster(): { readonly cluster: FakeCluster; readonly catalog: CatalogReader } {
   const cluster = new FakeCluster()
+  cluster.catalog = Catalog.empty
   cluster.apply(meshPolicy.bootstrap(secrets, joiningNode('initial'), atMs))
   cluster.addNode('n1', { labels: { note: 'planted-node-label' } })
   cluster.addNode('n2', { labels: { note: 'planted-own-label' } })

@@ -2,16 +2,17 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { findAmbiguousNames } from '#model/diagnosis/ambiguous-names.ts'
 import { namespaceLabel } from '#model/service.ts'
-import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
+import { FakeCluster } from '#test/support/fakes/fake-cluster.ts'
 
 test('a short name is reported if a service uses it, and only other stacks have it', () => {
   const cluster = new FakeCluster()
+  const Target = cluster.addNetwork('shared', '10.9.0.0/24')
   const add = (stack: string, name: string, ...Env: string[]) =>
     cluster.addService(`${stack}_${name}`, {
       Labels: { [namespaceLabel]: stack },
       TaskTemplate: {
         ContainerSpec: { Image: 'a', Env },
-        Networks: [{ Target: idOf('net'), Aliases: [name] }],
+        Networks: [{ Target, Aliases: [name] }],
       },
     })
   add('shop', 'db')

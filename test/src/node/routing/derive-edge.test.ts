@@ -22,7 +22,7 @@ const site = { 'mesh.route': 'a.test:80' }
 function createCluster(Labels: Record<string, string>): FakeCluster {
   const cluster = new FakeCluster()
   for (const name of ['n1', 'n2']) cluster.addNode(name)
-  const UpdateConfig = { Order: 'start-first', Monitor: 0 } as const
+  const UpdateConfig = { Order: 'start-first', Parallelism: 1 } as const
   cluster.addService('web', { Labels, Mode: { Replicated: { Replicas: 2 } }, UpdateConfig })
   cluster.converge()
   return cluster

@@ -190,7 +190,7 @@ describe('the state of a task', () => {
   })
 
   test('on a worker, an endpoint is down only after three heartbeat periods of silence', () => {
-    cluster.addCluster({ Spec: { Dispatcher: { HeartbeatPeriod: 20e9 } }, Secrets: {} })
+    cluster.updateSwarm({ Dispatcher: { HeartbeatPeriod: 20e9 } })
     addTask('one', 3)
     report('one', 'running')
     const [settings = assert.fail()] = cluster.catalog.list('cluster')

@@ -213,7 +213,7 @@ test('lists all other nodes as peers, at their gossiped address', () => {
   fake.members.delete(idOf('n3'))
   assert.deepEqual(routes(fake).peers, [
     { node: idOf('n2'), hostname: 'n2', address: '10.9.9.9:4789' },
-    { node: idOf('n3'), hostname: 'n3', address: '10.0.0.2:4789' },
+    { node: idOf('n3'), hostname: 'n3', address: '10.0.0.3:4789' },
   ])
 })
 
@@ -263,9 +263,9 @@ test('maps the ids of nodes, services and tasks to names', () => {
 test('marks only the listener whose stored label is malformed', () => {
   const fake = createCluster()
   fake.addService('old', {
-    Labels: { 'mesh.ingress.90.trust': '010.0.0.1' },
     EndpointSpec: { Ports: [90, 900].map((port) => ({ TargetPort: 80, PublishedPort: port })) },
   })
+  fake.storeUncheckedSpec('old', { Labels: { 'mesh.ingress.90.trust': '010.0.0.1' } })
   const [failed, ...others] = routes(fake).listeners
   assert.match(failed?.error ?? '', /^invalid label mesh\.ingress\.90\.trust=010\.0\.0\.1: must be/)
   assert.deepEqual(

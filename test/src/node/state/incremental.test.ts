@@ -25,6 +25,7 @@ import type { RouteTable } from '#wire/tables/route-table.ts'
 import { ClusterStore } from '#node/state/cluster-store.ts'
 import { toIngressSchema } from '#wire/ingress-message.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
+import type { SecretReference } from '#model/container-spec.ts'
 
 const nodeNames = ['n1', 'n2', 'n3']
 const self = idOf('n1')
@@ -34,6 +35,7 @@ class History {
   readonly cluster: FakeCluster
   readonly #random: SeededRandom
   readonly #networks: readonly string[]
+  readonly #secrets: SecretReference[] = []
   #created = 0
 
   constructor(seed: number) {
@@ -97,8 +99,7 @@ class History {
 
   #spec(): Partial<ServiceSpec> {
     const number = ++this.#created
-    const File = { Name: 'key', UID: '0', GID: '0', Mode: 0o444 }
-    const Secrets = [{ SecretID: `s${this.#random.below(3)}`, SecretName: 'key', File }]
+    const Secrets = [this.#pick(this.#secrets) ?? assert.fail()]
     const Networks = this.#networks.filter(() => this.#isOneIn(2)).map((Target) => ({ Target }))
     const Ports = (['udp', 'tcp'] as const)
       .filter(() => this.#isOneIn(2))
@@ -115,9 +116,8 @@ class History {
     this.#put(edgeObject({ ...defaultEdgeSettings, Enabled: !this.#isOneIn(4) }))
   }
 
-  #putSecret(id: string): void {
-    const body = { Spec: { Name: id, Data: `${++this.#created}` }, NameID: id, Revision: 1 }
-    this.#put({ kind: 'secret', id, claims: [], body })
+  #putSecret(name: string): void {
+    this.#secrets.push(this.cluster.putSecret(name))
   }
 
   #putContainer(node: NodeId): void {
@@ -244,7 +244,7 @@ test("a worker's projection and tables, and the ingress's copies, equal a full r
         removals,
       })
       const { view } = mirror.store
-      const kinds = ['node', 'edge', 'network', 'service', 'task', 'secret']
+      const kinds = ['cluster', 'node', 'edge', 'network', 'service', 'task', 'secret']
       const projected = meshPolicy.project(cluster.catalog, self)
       assert.deepEqual(byKey(kinds.flatMap((it) => view.catalog.list(it))), byKey(projected), where)
 
