@@ -4,11 +4,11 @@ import { generateId } from '#mesh/base/ids.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import { serviceByName } from '#model/service.ts'
 import { tasksOf } from '#model/task.ts'
+import { createService } from '#test/support/api-writes.ts'
 import { firstSeed } from '../support/failed-seeds.ts'
 import { describeTask } from './control/checker.ts'
 import type { Commit } from './control/committed-log.ts'
 import { FaultInjector } from './control/fault-injector.ts'
-import { createService } from './control/services.ts'
 import { ControlWorld } from './control/world.ts'
 
 const seeds = Number(process.env['MESH_SIM_CONTROL_SEEDS'] ?? 3)
@@ -71,7 +71,7 @@ for (let seed = firstSeed; seed < firstSeed + seeds; seed++) {
     const { clock, log, random } = world
     const checker = new JobChecker(world)
     const faults = new FaultInjector(world)
-    const changes = specs.map((spec) => createService(generateId(random), spec, log.index + 1))
+    const changes = specs.flatMap((spec) => createService(world.manager, generateId(random), spec))
     log.append({ request: 'operator', atMs: clock.nowMs(), changes })
     await clock.run(5000)
     faults.start()

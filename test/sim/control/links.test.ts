@@ -6,8 +6,9 @@ import { nodesOf } from '#model/node.ts'
 import { tasksOf } from '#model/task.ts'
 import { eligibleBackends, virtualIpsOf } from '#node/network/overlay-rules.ts'
 import { deriveNetworks } from '#test/support/derive-tables.ts'
+import { createService } from '#test/support/api-writes.ts'
 import { detourDelayMs } from './connectivity.ts'
-import { createNetwork, createService, specs } from './services.ts'
+import { createSmallNetwork, specs } from './services.ts'
 import { ControlWorld } from './world.ts'
 
 /** Lists the pairs `FROM>TO` in which the virtual IP of a global service on FROM skips the task on TO. */
@@ -25,7 +26,12 @@ test('a cut link changes the virtual IPs of its two ends only, and costs no node
   const world = new ControlWorld(1)
   const { clock, connectivity, log, random } = world
   const global = specs.find(({ Mode }) => Mode?.Global !== undefined) ?? assert.fail()
-  const changes = [createNetwork, createService('global'.padEnd(25, '0'), global, log.index + 1)]
+  log.append({
+    request: 'network',
+    atMs: clock.nowMs(),
+    changes: [createSmallNetwork(world.manager)],
+  })
+  const changes = createService(world.manager, 'global'.padEnd(25, '0'), global)
   log.append({ request: 'deploy', atMs: clock.nowMs(), changes })
   await clock.run(45_000)
   const runnable = () =>

@@ -16,6 +16,7 @@ import { manageTraffic } from '#manager/leader/traffic-loop.ts'
 import { serviceById } from '#model/service.ts'
 import { planWake } from '#model/traffic/sleep.ts'
 import type { TrafficReport } from '#model/traffic/figures.ts'
+import { productVersion } from '#platform/runtime/paths.ts'
 import { MachineClock } from '../raft/machine-clock.ts'
 import type { ReportViolation } from '../seed-search.ts'
 import type { CatalogFeeds } from './catalog-feeds.ts'
@@ -26,7 +27,7 @@ import type { Connectivity } from './connectivity.ts'
 import { FaultyEngine, type EngineSession } from './faulty-engine.ts'
 import { performBackups } from './simulated-backups.ts'
 import type { SimulatedGossip } from './simulated-gossip.ts'
-import type { SimulatedMembership } from './simulated-membership.ts'
+import { hostOf, type SimulatedMembership } from './simulated-membership.ts'
 import type { SimulatedRaft } from './simulated-raft.ts'
 import { SimulatedIngress } from './simulated-ingress.ts'
 import type { TrafficChecker } from './traffic-checker.ts'
@@ -252,7 +253,14 @@ export class ControlMachine {
       log: silentLog,
     })
     const agent = new Agent(
-      { cluster: clusterId, node: id, hostname: id, apiAddress: '10.0.0.1:2377', labels: {} },
+      {
+        cluster: clusterId,
+        node: id,
+        hostname: id,
+        apiAddress: `${hostOf(id)}:2377`,
+        version: productVersion,
+        labels: {},
+      },
       {
         engine: session,
         volumes,

@@ -9,14 +9,9 @@ import type { ServiceSpec } from '#model/docker.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { groupOf, startTransfer } from '#model/volumes/transfer-groups.ts'
 import { adoptedVolume, updateVolume, volumesOf, type VolumeView } from '#model/volumes/volume.ts'
-import {
-  createNetwork,
-  createService,
-  renamedSpecs,
-  specs,
-  updateNode,
-  updateService,
-} from './services.ts'
+import { createService, updateService } from '#test/support/api-writes.ts'
+import { serviceView } from '#model/service.ts'
+import { createSmallNetwork, renamedSpecs, specs, updateNode } from './services.ts'
 import type { ControlWorld } from './world.ts'
 
 const images = ['good-1', 'good-2', 'good-3', 'slow-1', 'crash-1', 'missing-1']
@@ -71,7 +66,10 @@ export class Operator {
   }
 
   start(): void {
-    this.#write(createNetwork, { kind: 'create', object: targetObject(target) })
+    this.#write(createSmallNetwork(this.#world.manager), {
+      kind: 'create',
+      object: targetObject(target),
+    })
     this.#world.clock.every(backupPeriodMs, () => this.#requestBackup())
     for (const spec of [...specs, ...renamedSpecs]) this.#create(spec)
     this.#scheduleNext()
@@ -231,12 +229,12 @@ export class Operator {
   }
 
   #create(spec: ServiceSpec): void {
-    const { random, log } = this.#world
-    this.#write(createService(generateId(random), spec, log.index + 1))
+    const { random, manager } = this.#world
+    this.#write(...createService(manager, generateId(random), spec))
   }
 
   #update(object: StoredObject, spec: ServiceSpec): void {
-    this.#write(updateService(this.#world.log.catalog, object, spec))
+    this.#write(...updateService(this.#world.manager, serviceView(object), spec))
   }
 
   /** Commits directly. How a client reaches a manager is outside this simulation. */

@@ -1,27 +1,22 @@
-import type { CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
+import type { Change, StoredObject } from '#mesh/catalog/types.ts'
 import { toJson, typedBody } from '#model/catalog-object.ts'
-import type { NetworkAttachmentConfig, Node, Service, ServiceSpec } from '#model/docker.ts'
-import { serviceClaims } from '#model/service.ts'
+import type { NetworkAttachmentConfig, Node, ServiceSpec } from '#model/docker.ts'
+import { createNetwork, type ManagerState } from '#test/support/api-writes.ts'
 
 const second = 1e9
 
 const networkId = 'network'.padEnd(25, '0')
-/** Attaches a service to the network of `createNetwork`. */
+/** Attaches a service to the network of `createSmallNetwork`. */
 export const Networks: readonly NetworkAttachmentConfig[] = [{ Target: networkId }]
 
 /** Creates a network that is small enough for the allocation to wrap around in one run. */
-export const createNetwork: Change = {
-  kind: 'create',
-  object: {
-    kind: 'network',
-    id: networkId,
-    claims: [],
-    body: { Spec: { Name: 'back' }, Subnet: '10.9.0.0/26', Gateway: '10.9.0.1' },
-  },
-}
+export const createSmallNetwork = ({ view }: ManagerState): Change =>
+  createNetwork(view, networkId, { Name: 'back', IPAM: { Config: [{ Subnet: '10.9.0.0/26' }] } })
 
 /** Most faults are shorter than the default wait. */
 const rescheduleSoon = { 'mesh.reschedule': '2s' }
+
+const stopFirst = { Order: 'stop-first', Parallelism: 1 } as const
 
 function withVolume(Name: string, Source: string, Replicas: number): ServiceSpec {
   const Mounts = [{ Type: 'volume', Source, Target: '/data' } as const]
@@ -30,8 +25,8 @@ function withVolume(Name: string, Source: string, Replicas: number): ServiceSpec
     Labels: rescheduleSoon,
     TaskTemplate: { ContainerSpec: { Image: 'good-1', Mounts }, RestartPolicy: { Delay: second } },
     Mode: { Replicated: { Replicas } },
-    UpdateConfig: { Order: 'stop-first', FailureAction: 'rollback' },
-    RollbackConfig: { Order: 'stop-first' },
+    UpdateConfig: { ...stopFirst, FailureAction: 'rollback' },
+    RollbackConfig: stopFirst,
   }
 }
 
@@ -60,8 +55,8 @@ export const specs: readonly ServiceSpec[] = [
       RestartPolicy: { Delay: second },
     },
     Mode: { Replicated: { Replicas: 3 } },
-    UpdateConfig: { Order: 'stop-first', Delay: 2 * second, MaxFailureRatio: 0.4 },
-    RollbackConfig: { Order: 'stop-first' },
+    UpdateConfig: { ...stopFirst, Delay: 2 * second, MaxFailureRatio: 0.4 },
+    RollbackConfig: stopFirst,
   },
   {
     Name: 'agent',
@@ -72,8 +67,8 @@ export const specs: readonly ServiceSpec[] = [
       Networks,
     },
     Mode: { Global: {} },
-    UpdateConfig: { Order: 'stop-first', Parallelism: 2, FailureAction: 'continue' },
-    RollbackConfig: { Order: 'stop-first' },
+    UpdateConfig: { ...stopFirst, Parallelism: 2, FailureAction: 'continue' },
+    RollbackConfig: stopFirst,
   },
   {
     Name: 'edge',
@@ -84,8 +79,8 @@ export const specs: readonly ServiceSpec[] = [
       RestartPolicy: { Delay: second, Condition: 'on-failure' },
     },
     Mode: { Replicated: { Replicas: 3 } },
-    UpdateConfig: { Order: 'stop-first', Parallelism: 1 },
-    RollbackConfig: { Order: 'stop-first' },
+    UpdateConfig: stopFirst,
+    RollbackConfig: stopFirst,
     EndpointSpec: {
       Ports: [{ Protocol: 'tcp', TargetPort: 53, PublishedPort: 53, PublishMode: 'host' }],
     },
@@ -99,8 +94,8 @@ export const specs: readonly ServiceSpec[] = [
     },
     Mode: { Replicated: { Replicas: 2 } },
     // As in Swarm, an update counts a task that completes early as a failure.
-    UpdateConfig: { Order: 'stop-first', FailureAction: 'continue' },
-    RollbackConfig: { Order: 'stop-first' },
+    UpdateConfig: { ...stopFirst, FailureAction: 'continue' },
+    RollbackConfig: stopFirst,
   },
   withVolume('store', 'store', 1),
   withVolume('shards', 'shard-{{.Task.Slot}}', 2),
@@ -110,39 +105,6 @@ export const specs: readonly ServiceSpec[] = [
 export const renamedSpecs: readonly ServiceSpec[] = ['ledger', 'journal'].map((name) =>
   withVolume(name, 'ledger', 1),
 )
-
-/** The change with which the API creates a service. */
-export function createService(id: string, spec: ServiceSpec, index: number): Change {
-  const body: Service = {
-    Spec: spec,
-    Endpoint: { Ports: spec.EndpointSpec?.Ports ?? [] },
-    SpecVersion: { Index: index },
-  }
-  const object = { kind: 'service', id, claims: serviceClaims(body), body: toJson(body) }
-  return { kind: 'create', object }
-}
-
-/**
- * The change with which the API updates a service: it keeps the previous spec and clears the
- * status.
- */
-export function updateService(
-  catalog: CatalogReader,
-  object: StoredObject,
-  Spec: ServiceSpec,
-): Change {
-  const { UpdateStatus: _former, ...before } = typedBody('service', object)
-  const body: Service = {
-    ...before,
-    Spec,
-    PreviousSpec: before.Spec,
-    Endpoint: { ...before.Endpoint, Ports: Spec.EndpointSpec?.Ports ?? [] },
-    SpecVersion: { Index: catalog.index + 1 },
-  }
-  const { kind, id, version } = object
-  const changed = { kind, id, claims: serviceClaims(body), body: toJson(body) }
-  return { kind: 'update', object: changed, ifVersion: version }
-}
 
 /** The change that patches the spec of a node. */
 export function updateNode(object: StoredObject, spec: Partial<Node['Spec']>): Change {

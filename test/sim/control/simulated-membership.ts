@@ -83,15 +83,15 @@ export class SimulatedMembership {
 }
 
 function memberOf(id: NodeId, state: MemberState): Member {
-  const address = addressOf(id)
+  const host = hostOf(id)
   const meta = {
     name: id,
-    gossipAddress: address,
-    controlAddress: address,
-    dataPathAddress: address,
+    gossipAddress: `${host}:7946`,
+    controlAddress: `${host}:2377`,
+    dataPathAddress: `${host}:4789`,
   }
   return { id, state, incarnation: 1, sinceMs: 0, meta }
 }
 
 /** The same address serves for all ports, because nothing dials it. */
-export const addressOf = (node: NodeId): string => `10.0.0.${node.charCodeAt(1)}:1`
+export const hostOf = (node: NodeId): string => `10.0.0.${node.charCodeAt(1)}`

@@ -1,13 +1,9 @@
 // The operator and the clients of services with canaries, sleep and autoscaling.
-import { continueUpdate } from '#api/services/continue-update.ts'
 import { unreachable } from '#mesh/base/assert.ts'
 import { generateId } from '#mesh/base/ids.ts'
 import type { Change } from '#mesh/catalog/types.ts'
-import { toJson } from '#model/catalog-object.ts'
-import type { Service, ServiceSpec } from '#model/docker.ts'
-import { formatRfc3339 } from '#model/formats/rfc3339.ts'
-import { rollBack } from '#model/rollback.ts'
-import { serviceClaims, servicesOf, withReplicas, type ServiceView } from '#model/service.ts'
+import type { ServiceSpec } from '#model/docker.ts'
+import { servicesOf, withReplicas, type ServiceView } from '#model/service.ts'
 import { endStep, stepOf } from '#model/traffic/canary.ts'
 import {
   canaryOnTrial,
@@ -16,7 +12,9 @@ import {
   storeTrafficState,
   trafficStateOf,
 } from '#model/traffic/state.ts'
-import { createNetwork, createService, Networks, updateNode } from './services.ts'
+import { createService, rollBackService, updateService } from '#test/support/api-writes.ts'
+import { ApiError } from '#api/server/api-error.ts'
+import { createSmallNetwork, Networks, updateNode } from './services.ts'
 import { portOfRelease } from './traffic-checker.ts'
 import type { ControlWorld } from './world.ts'
 
@@ -82,11 +80,11 @@ export class TrafficOperator {
   }
 
   start(): void {
-    const { clock, random, log, demand } = this.#world
-    this.#write(createNetwork)
+    const { clock, random, demand } = this.#world
+    this.#write(createSmallNetwork(this.#world.manager))
     for (const [name, { rates }] of Object.entries(services)) {
       const spec = specOf(name as ServiceName, 'good-1')
-      this.#write(createService(generateId(random), spec, log.index + 1))
+      this.#write(...createService(this.#world.manager, generateId(random), spec))
       demand.set(name, rates[0])
     }
     clock.every(2500, () => (this.#stoppedAtMs === null ? this.#act() : this.#finish()))
@@ -169,17 +167,8 @@ export class TrafficOperator {
     this.#update(service, specOf(service.name as ServiceName, image, Replicas))
   }
 
-  /** Writes what the API would. */
-  #update(service: ServiceView, Spec: ServiceSpec): void {
-    const { log, clock } = this.#world
-    const { id, body } = service
-    const next: Service = {
-      Spec,
-      PreviousSpec: body.Spec,
-      Endpoint: { ...body.Endpoint, Ports: Spec.EndpointSpec?.Ports ?? [] },
-      SpecVersion: { Index: log.index + 1 },
-    }
-    this.#store(service, continueUpdate(log.catalog, id, next, clock.nowMs()))
+  #update(service: ServiceView, spec: ServiceSpec): void {
+    this.#write(...updateService(this.#world.manager, service, spec))
   }
 
   /** Ends a step without a time. A release that does not work gets no further than its first share. */
@@ -198,19 +187,14 @@ export class TrafficOperator {
   }
 
   #rollBack(service: ServiceView): void {
-    const { log, clock, random } = this.#world
+    const { manager, random } = this.#world
     if (service.stable === null || random.below(2) === 0) return
-    const StartedAt = formatRfc3339(clock.nowMs())
-    const status = { State: 'rollback_started', StartedAt, Message: 'by hand' } as const
-    const request = { id: service.id, catalog: log.catalog, random, status, isManual: true }
-    const result = rollBack(service.body, request)
-    if (result.kind === 'refused') this.#world.report('way back', result.problem)
-    else this.#store(service, result.body)
-  }
-
-  #store({ id, version }: ServiceView, body: Service): void {
-    const object = { kind: 'service', id, claims: serviceClaims(body), body: toJson(body) }
-    this.#write({ kind: 'update', object, ifVersion: version })
+    try {
+      this.#write(...rollBackService(manager, service.id))
+    } catch (error) {
+      if (!(error instanceof ApiError)) throw error
+      this.#world.report('way back', error.message)
+    }
   }
 
   #write(...changes: Change[]): void {

@@ -2,6 +2,8 @@ import { nodeId, type NodeId } from '#mesh/base/ids.ts'
 import { SeededRandom } from '#mesh/base/random.ts'
 import { meshPolicy } from '#model/cluster/mesh-policy.ts'
 import { FakeClock, settleMicrotasks } from '#test/support/fakes/fake-clock.ts'
+import { viewOfCatalog, type ManagerState } from '#test/support/api-writes.ts'
+import { joiningNode } from '#test/support/fakes/fake-node.ts'
 import { Trace } from '../digest.ts'
 import { EventCounts, type ReportViolation, type Violation } from '../seed-search.ts'
 import { CommittedLog } from './committed-log.ts'
@@ -9,7 +11,7 @@ import { ControlChecker } from './checker.ts'
 import { CatalogFeeds } from './catalog-feeds.ts'
 import { ControlMachine } from './machine.ts'
 import { SimulatedRaft } from './simulated-raft.ts'
-import { addressOf, SimulatedMembership } from './simulated-membership.ts'
+import { hostOf, SimulatedMembership } from './simulated-membership.ts'
 import { Connectivity } from './connectivity.ts'
 import { SimulatedGossip } from './simulated-gossip.ts'
 import type { TransferStep } from './simulated-transfers.ts'
@@ -76,6 +78,11 @@ export class ControlWorld {
     return this.clock.monotonicMs()
   }
 
+  /** What the API decides by when it handles a request of the operator. */
+  get manager(): ManagerState {
+    return { view: viewOfCatalog(this.log.catalog), nowMs: this.clock.nowMs(), random: this.random }
+  }
+
   readonly report: ReportViolation = (rule, detail) => {
     this.trace.record(rule)
     this.violations.push({ rule, detail, atMs: Math.round(this.nowMs) })
@@ -86,25 +93,10 @@ export class ControlWorld {
   }
 
   #bootstrap(nodes: readonly NodeId[], managers: readonly NodeId[]): void {
-    const [first, ...joiners] = nodes.map((node, at) => ({
-      node,
-      role: managers.includes(node) ? ('manager' as const) : ('worker' as const),
-      name: node.slice(0, 2),
-      peerId: `peer ${node}`,
-      keyDigest: '00',
-      raftId: at + 1,
-      gossipAddress: addressOf(node),
-      controlAddress: addressOf(node),
-      dataPathAddress: addressOf(node),
-      availability: 'active' as const,
-      description: {
-        Hostname: node.slice(0, 2),
-        Platform: { Architecture: 'x86_64', OS: 'linux' },
-        Resources: { NanoCPUs: 4e9, MemoryBytes: 4e9 },
-        Engine: { EngineVersion: '1', Labels: {} },
-        Runtime: 'docker',
-      },
-    }))
+    const [first, ...joiners] = nodes.map((node) => {
+      const role = managers.includes(node) ? 'manager' : 'worker'
+      return joiningNode(node, node.slice(0, 2), hostOf(node), { role, memoryBytes: 4e9 })
+    })
     if (first === undefined) return
     const atMs = this.clock.nowMs()
     const ca = {

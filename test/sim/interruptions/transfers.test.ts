@@ -6,8 +6,9 @@ import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { nodeById } from '#model/node.ts'
 import { groupOf, startTransfer } from '#model/volumes/transfer-groups.ts'
 import { updateVolume, volumesOf } from '#model/volumes/volume.ts'
+import { createService } from '#test/support/api-writes.ts'
 import type { ControlMachine } from '../control/machine.ts'
-import { createService, specs, updateNode } from '../control/services.ts'
+import { specs, updateNode } from '../control/services.ts'
 import { backupData, transferSteps, type TransferStep } from '../control/simulated-transfers.ts'
 import { ControlWorld } from '../control/world.ts'
 
@@ -60,7 +61,7 @@ async function simulate({ operation, step, role, fault }: Combination, seed: num
   const [proxy, , , home, other] = machines
   assert.ok(proxy && home && other)
   for (const machine of machines) if (machine !== home) setAvailability(machine, 'pause')
-  write(createService('store'.padEnd(25, '0'), store, log.index + 1))
+  write(...createService(world.manager, 'store'.padEnd(25, '0'), store))
   assert.ok(await until(() => isRunningOn(home) && volume().body.Setup === undefined))
   setAvailability(other, 'active')
 
