@@ -18,6 +18,7 @@ import { Restic } from '#node/backup/restic.ts'
 import { ClusterBlobs } from '#node/images/cluster-blobs.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { systemRandom } from '#platform/runtime/system-random.ts'
+import { productVersion } from '#platform/runtime/paths.ts'
 import { FakeMesh } from './fakes/fake-mesh.ts'
 
 /** The API of a fake cluster on a real unix socket. */
@@ -75,7 +76,7 @@ export async function startApi(
       ...eventDeps,
       disk: new FsDisk(directory),
       log: silentLog,
-      version: '0.7.0',
+      version: productVersion,
     }),
     taskLogs: async function* () {},
     cleanup: {
@@ -94,7 +95,7 @@ export async function startApi(
     blobs,
     engine: { runtime: 'process', socketPath: null },
     hostCommands: 'allow',
-    version: '0.1.0',
+    version: productVersion,
     eventLoopDelayMs: () => 12.5,
     ingressMetrics: () => [],
     ...createUsage({ ...eventDeps, random: systemRandom, log: silentLog, ...overrides }, null),

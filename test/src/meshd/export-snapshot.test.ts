@@ -10,6 +10,7 @@ import { SnapshotHistory } from '#api/cluster/snapshot-history.ts'
 import { exportSnapshot } from '#meshd/export-snapshot.ts'
 import { systemClock as clock } from '#platform/runtime/system-clock.ts'
 import { FakeMesh } from '#test/support/fakes/fake-mesh.ts'
+import { productVersion } from '#platform/runtime/paths.ts'
 
 test('saves the newest undamaged snapshot of a stopped manager, and overwrites no file', async () => {
   await using dir = await mkdtempDisposable(join(tmpdir(), 'meshd-export-'))
@@ -23,7 +24,7 @@ test('saves the newest undamaged snapshot of a stopped manager, and overwrites n
     view: node.view,
     clock,
     log,
-    version: '0.7.0',
+    version: productVersion,
   })
   for (const id of ['a', 'b', 'c']) {
     node.apply([{ kind: 'create', object: { kind: 'data-name', id, claims: [], body: {} } }])

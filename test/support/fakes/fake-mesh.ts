@@ -1,6 +1,5 @@
 import type { Clock } from '#mesh/base/clock.ts'
 import { generateId, nodeId, type NodeId } from '#mesh/base/ids.ts'
-import type { Json } from '#mesh/base/json.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import { SeededRandom } from '#mesh/base/random.ts'
 import { applyTransaction } from '#mesh/catalog/apply-transaction.ts'
@@ -9,14 +8,11 @@ import type { JoiningNode } from '#mesh/catalog/policy.ts'
 import type { ApplyResult, CatalogDelta, Change, StoredObject } from '#mesh/catalog/types.ts'
 import { createRootCa } from '#mesh/identity/certificate-authority.ts'
 import type { Member, MemberState } from '#mesh/membership/types.ts'
-import { raftIdOf } from '#mesh/node/consensus/raft-incarnation.ts'
 import type { LeaderView, NodeRole, ProposeOptions } from '#mesh/node/mesh-node.ts'
-import { formatRfc3339 } from '#model/formats/rfc3339.ts'
-import { routePortsOf } from '#model/cluster/edge.ts'
 import { meshPolicy } from '#model/cluster/mesh-policy.ts'
-import type { Node, Service, Task, TaskCause } from '#model/docker.ts'
+import type { Task, TaskCause } from '#model/docker.ts'
 import type { ContainerListing } from '#model/edge/container-record.ts'
-import { nodesOf, type NodeView } from '#model/node.ts'
+import { nodeById, nodesOf, type NodeView } from '#model/node.ts'
 import type {
   ClusterView,
   ContainerRecord,
@@ -25,8 +21,16 @@ import type {
   NodeRecord,
   VolumeRecord,
 } from '#model/observed.ts'
-import { serviceById } from '#model/service.ts'
+import { serviceById, servicesOf, type ServiceView } from '#model/service.ts'
 import { isProofValid } from '#wire/marker-proof.ts'
+import { deleteChange, newObject, typedBody, updateChange } from '#model/catalog-object.ts'
+import { isGlobal } from '#model/service-mode.ts'
+import { addressClaims } from '#model/network.ts'
+import { tasksOf, tasksOfService, type TaskView } from '#model/task.ts'
+import { ChangeSet } from '#manager/orchestrator/change-set.ts'
+import { createTask } from '#manager/orchestrator/task-lifecycle.ts'
+import { ClusterLoad } from '#manager/scheduler/cluster-load.ts'
+import { joiningNode, memberOf } from './fake-node.ts'
 
 /**
  * An in-memory cluster for API tests, seen from its first node. It uses the real catalog and model,
@@ -151,16 +155,9 @@ export class FakeMesh {
   }
 
   setMember(id: NodeId, state: MemberState, isUdpBlocked = false): void {
-    const stored = this.#catalog.get('node', id)
-    const body = stored?.body as unknown as { Mesh: { GossipAddress: string } } | undefined
-    const address = body?.Mesh.GossipAddress ?? ''
-    const meta = {
-      name: id,
-      gossipAddress: address,
-      controlAddress: address,
-      dataPathAddress: address,
-    }
-    this.#members.set(id, { id, state, incarnation: 1, sinceMs: 0, meta, isUdpBlocked })
+    const node = nodeById(this.#catalog, id)
+    if (node === undefined) throw new Error(`no node ${id}`)
+    this.#members.set(id, { ...memberOf(node, state), isUdpBlocked })
   }
 
   #recordOf({ id, body }: NodeView): NodeRecord {
@@ -178,27 +175,12 @@ export class FakeMesh {
   }
 
   #joiningNode(name: string, at: number): JoiningNode {
-    const host = `127.0.0.${at + 1}`
-    const node = nodeId(generateId(this.#random))
-    return {
-      node,
+    return joiningNode(nodeId(generateId(this.#random)), name, `127.0.0.${at + 1}`, {
       role: 'manager',
-      name,
-      peerId: `peer-${name}`,
-      keyDigest: '00',
-      raftId: raftIdOf(node),
-      gossipAddress: `${host}:7946`,
-      controlAddress: `${host}:2377`,
-      dataPathAddress: `${host}:4789`,
-      availability: 'active',
-      description: {
-        Hostname: name,
-        Platform: { Architecture: 'x86_64', OS: 'linux' },
-        Resources: { NanoCPUs: 2e9, MemoryBytes: 4 * 1024 ** 3 },
-        Engine: { EngineVersion: '0.1.0', Labels: {} },
-        Runtime: 'process',
-      },
-    }
+      runtime: 'process',
+      nanoCpus: 2e9,
+      memoryBytes: 4 * 1024 ** 3,
+    })
   }
 
   #bootstrapSecrets(): Parameters<typeof meshPolicy.bootstrap>[0] {
@@ -213,68 +195,60 @@ export class FakeMesh {
 
   /** Does the work of the leader and the agents synchronously: one task per slot or node. */
   #reconcile(): void {
-    const services = this.#catalog.list('service')
-    const tasks = this.#catalog.list('task')
-    const orphaned = tasks.filter((task) => !services.some(({ id }) => id === serviceIdOf(task)))
+    const tasks = tasksOf(this.#catalog)
+    const orphaned = tasks.filter(({ serviceId }) => !serviceById(this.#catalog, serviceId))
+    const options = { nowMs: this.#clock.nowMs(), random: this.#random, load: new ClusterLoad() }
+    const changeSet = new ChangeSet(this.view(), options)
     const changes = [
-      ...orphaned.map((task): Change => ({ kind: 'delete', ref: task, ifVersion: null })),
-      ...services.flatMap((service) => this.#reconcileService(service, tasks)),
+      ...orphaned.map(deleteTask),
+      ...servicesOf(this.#catalog).flatMap((service) => this.#reconcileService(changeSet, service)),
     ]
     if (changes.length > 0) this.apply(changes)
   }
 
-  #reconcileService(service: StoredObject, tasks: readonly StoredObject[]): Change[] {
-    const body = service.body as unknown as Service
-    const existing = tasks.filter((task) => serviceIdOf(task) === service.id)
-    const isGlobal = body.Spec.Mode?.Global !== undefined
-    const desired = isGlobal ? this.nodeIds.length : (body.Spec.Mode?.Replicated?.Replicas ?? 1)
-    const surplus = existing.slice(desired)
-    const missing = Math.max(0, desired - existing.length)
-    const slots = Array.from({ length: missing }, (_, at) => existing.length + at)
+  #reconcileService(changeSet: ChangeSet, service: ServiceView): Change[] {
+    const { Mode } = service.body.Spec
+    const existing = tasksOfService(this.#catalog, service.id)
+    const desired = isGlobal(Mode) ? this.nodeIds.length : (Mode?.Replicated?.Replicas ?? 1)
+    const missing = Array.from({ length: desired }, (_, at) => at).slice(existing.length)
+    changeSet.include([service.id])
     return [
-      ...surplus.map((task): Change => ({ kind: 'delete', ref: task, ifVersion: null })),
-      ...slots.map((slot): Change => this.#newTask(service.id, body, isGlobal ? null : slot)),
+      ...existing.slice(desired).map(deleteTask),
+      ...missing.map((at) => this.#newTask(changeSet, service, at)),
     ]
   }
 
-  #newTask(serviceId: string, service: Service, slot: number | null): Change {
-    const pendingReason = this.pendingServices.get(service.Spec.Name)
-    const nodes = this.nodeIds
-    const node = nodes[(slot ?? 0) % nodes.length] ?? this.self
-    const Timestamp = formatRfc3339(this.#clock.nowMs())
-    const view = serviceById(this.#catalog, serviceId)
-    const RoutePorts = view === undefined ? [] : routePortsOf(this.#catalog, view)
-    const task: Task = {
-      ServiceID: serviceId,
-      ServiceName: service.Spec.Name,
-      ...(slot === null ? {} : { Slot: slot + 1 }),
-      ...(pendingReason === undefined ? { NodeID: node } : {}),
-      Spec: service.Spec.TaskTemplate,
-      Status:
-        pendingReason === undefined
-          ? { Timestamp, State: 'running', Message: 'started' }
-          : {
-              Timestamp,
-              State: 'pending',
-              Message: 'pending task scheduling',
-              Err: pendingReason,
-              ...(this.pendingCause && { Cause: this.pendingCause }),
-            },
-      DesiredState: 'running',
-      SpecVersion: service.SpecVersion,
-      Generation: 1,
-      ...(RoutePorts.length > 0 && { RoutePorts }),
+  /** Creates the orchestrator's task. The nodes take turns, so that tests know where it runs. */
+  #newTask(changeSet: ChangeSet, service: ServiceView, at: number): Change {
+    const slot = isGlobal(service.body.Spec.Mode) ? 0 : at + 1
+    const { id, body, spec } = createTask(changeSet, service, { slot, start: { kind: 'now' } })
+    const { timestamp: Timestamp, allocator } = changeSet
+
+    const Err = this.pendingServices.get(service.name)
+    if (Err !== undefined) {
+      const Status = { Timestamp, State: 'pending', Message: 'pending task scheduling', Err }
+      return {
+        kind: 'create',
+        object: newObject('task', id, { ...body, Status, DesiredState: 'running' }),
+      }
     }
-    const id = generateId(this.#random)
-    const object = { kind: 'task', id, claims: [], body: task as unknown as Json }
-    return { kind: 'create', object }
+
+    const Addresses = spec.overlayIds.map((network) => allocator.allocateTaskAddress(network))
+    const running: Task = {
+      ...body,
+      NodeID: this.nodeIds[at % this.nodeIds.length] ?? this.self,
+      ...(Addresses.length > 0 && { Addresses }),
+      Status: { Timestamp, State: 'running', Message: 'started' },
+      DesiredState: 'running',
+      Generation: 1,
+    }
+    return { kind: 'create', object: newObject('task', id, running, addressClaims(Addresses)) }
   }
 }
 
-function markReady({ kind, id, claims, body }: StoredObject): Change {
-  const node = body as unknown as Node
-  const ready = { ...node, Status: { ...node.Status, State: 'ready' } } as unknown as Json
-  return { kind: 'update', object: { kind, id, claims, body: ready }, ifVersion: null }
+function markReady(object: StoredObject): Change {
+  const node = typedBody('node', object)
+  return updateChange(object, { ...node, Status: { ...node.Status, State: 'ready' } })
 }
 
-const serviceIdOf = (task: StoredObject): string => (task.body as unknown as Task).ServiceID
+const deleteTask = ({ id }: TaskView): Change => deleteChange('task', id, null)

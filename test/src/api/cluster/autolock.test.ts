@@ -9,6 +9,7 @@ import { gossipKeys } from '#model/cluster/keyring.ts'
 import { startApi, callApi, type ApiServer } from '#test/support/api-server.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
 import { lockedNode } from '#test/support/fakes/locked-node.ts'
+import { productVersion } from '#platform/runtime/paths.ts'
 
 interface Swarm {
   readonly Version: { readonly Index: number }
@@ -90,7 +91,7 @@ test('a locked node serves only the system endpoints and unlock', async () => {
     assert.equal((await call('GET', '/v1.41/_ping')).text, 'OK')
     assert.equal((await call('GET', '/version')).status, 200)
     const version = await meshctl(socketPath, ['version', '-f', '{{.Server.Version}}'])
-    assert.deepEqual([version.out, version.err], ['0.1.0\n', ''])
+    assert.deepEqual([version.out, version.err], [`${productVersion}\n`, ''])
     const info = (await call('GET', '/v1.41/info')).json as { Swarm: { LocalNodeState: string } }
     assert.equal(info.Swarm.LocalNodeState, 'locked')
     for (const path of ['/swarm', '/nodes', '/services', '/mesh/snapshot', '/swarm/unlockkey']) {

@@ -6,6 +6,7 @@ import { systemClock as clock } from '#platform/runtime/system-clock.ts'
 import { startApi } from '#test/support/api-server.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
 import { MemoryDisk } from '#test/support/fakes/memory-disk.ts'
+import { productVersion } from '#platform/runtime/paths.ts'
 
 test('a removed service comes back from a kept snapshot, and that restore can be undone', async () => {
   await using api = await startApi()
@@ -37,7 +38,7 @@ test('snapshots are encrypted, need free space, and end with the role of a manag
   let freeBytes = 32 << 20
   const freeSpace = () => Promise.resolve({ freeBytes, where: '/data' })
   const disk = Object.assign(new MemoryDisk(), { freeSpace })
-  const deps = { node, disk, view: api.mesh.view, clock, log: silentLog, version: '0.7.0' }
+  const deps = { node, disk, view: api.mesh.view, clock, log: silentLog, version: productVersion }
   await using history = new SnapshotHistory(deps)
   await history.capture()
   assert.deepEqual([await history.list(), history.error], [[], 'the disk of /data is nearly full'])

@@ -61,7 +61,7 @@ test('a failed `user add` leaves no file, and an existing key is not overwritten
 })
 
 test('`version` prints the client also without a daemon', async () => {
-  assert.equal((await run(`version -f {{.Server.Version}} -H ${host}`)).out, '0.1.0\n')
+  assert.equal((await run(`version -f {{.Server.Version}} -H ${host}`)).out, `${productVersion}\n`)
   const { code, out } = await run('version -H unix:///missing.sock')
   assert.equal(code, 5)
   assert.ok(out.includes(productVersion))
