@@ -35,7 +35,7 @@ class History {
   readonly cluster: FakeCluster
   readonly #random: SeededRandom
   readonly #networks: readonly string[]
-  readonly #secrets: SecretReference[] = []
+  readonly #secrets = new Map<string, SecretReference>()
   #created = 0
 
   constructor(seed: number) {
@@ -99,7 +99,7 @@ class History {
 
   #spec(): Partial<ServiceSpec> {
     const number = ++this.#created
-    const Secrets = [this.#pick(this.#secrets) ?? assert.fail()]
+    const Secrets = [this.#pick([...this.#secrets.values()]) ?? assert.fail()]
     const Networks = this.#networks.filter(() => this.#isOneIn(2)).map((Target) => ({ Target }))
     const Ports = (['udp', 'tcp'] as const)
       .filter(() => this.#isOneIn(2))
@@ -117,7 +117,7 @@ class History {
   }
 
   #putSecret(name: string): void {
-    this.#secrets.push(this.cluster.putSecret(name))
+    this.#secrets.set(name, this.cluster.putSecret(name))
   }
 
   #putContainer(node: NodeId): void {
