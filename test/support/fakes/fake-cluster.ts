@@ -1,3 +1,4 @@
+import { hash } from 'node:crypto'
 import { nodeId, type NodeId } from '#mesh/base/ids.ts'
 import { formatIpv4 } from '#mesh/base/ipv4.ts'
 import { SeededRandom } from '#mesh/base/random.ts'
@@ -39,6 +40,7 @@ import { findService } from '#api/server/lookup.ts'
 import { decodeDataSpec, draftVersion } from '#api/secrets/data-draft.ts'
 import { dataByName } from '#model/secrets/data-object.ts'
 import type { SecretReference } from '#model/container-spec.ts'
+import { packTargets, portsOfTask } from '#model/task-ports.ts'
 import { joiningNode, memberOf, type MachineOptions } from './fake-node.ts'
 
 /** The properties of a node that tests vary. */
@@ -312,6 +314,10 @@ export class FakeCluster {
     const reported = this.records.get(task.id)?.record.state
     if (reported !== undefined && compareTaskStates(state, reported) <= 0) return false
     if (reported !== undefined && compareTaskStates(reported, 'running') > 0) return false
+
+    const isRunning = state === 'running'
+    const hasContainer = compareTaskStates(state, 'ready') >= 0 && state !== 'rejected'
+    const ports = isRunning ? [...portsOfTask(task.body).targetPorts] : []
     const record: TaskRecord = {
       service: task.serviceId,
       generation: task.generation,
@@ -320,17 +326,19 @@ export class FakeCluster {
       message: state,
       err: state === 'failed' ? err : '',
       ...(state === 'failed' && { errCode }),
-      containerId: `container of ${task.id}`,
-      exitCode: state === 'failed' ? 1 : null,
-      pid: 42,
-      serving: state === 'running',
+      containerId: hasContainer ? hash('sha256', task.id) : '',
+      exitCode: exitCodes[state] ?? null,
+      pid: isRunning ? 42 : 0,
+      serving: isRunning,
       draining: false,
-      targets: { 80: '127.0.0.1:32001' },
+      targets: packTargets(Object.fromEntries(ports.map((port) => [port, `172.18.0.2:${port}`]))),
     }
     this.records.set(task.id, { node: task.node, record })
     return true
   }
 }
+
+const exitCodes: Partial<Record<TaskState, number>> = { complete: 0, shutdown: 0, failed: 1 }
 
 function nextStateOf(task: TaskView): TaskState | null {
   if (task.hasEnded) return null

@@ -15,6 +15,8 @@ import { VolumeKeeper } from '#node/volumes/volume-keeper.ts'
 import { decodeNodeRecord, decodeTaskRecord } from '#wire/records.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { FakeEngine } from '#test/support/fakes/fake-engine.ts'
+import { productVersion } from '#platform/runtime/paths.ts'
+import { toJson } from '#model/catalog-object.ts'
 
 /** An `Agent` on a fake engine and a fake clock. It records what the agent publishes and drains. */
 export class AgentFixture {
@@ -42,6 +44,7 @@ export class AgentFixture {
         node: nodeId('n1'),
         hostname: 'host',
         apiAddress: '10.0.0.1:2377',
+        version: productVersion,
         labels: {},
       },
       {
@@ -95,7 +98,7 @@ export class AgentFixture {
       IngressPorts: [{ Protocol: 'tcp', PublishedPort: 8080, TargetPort: 80, Count: 1 }],
       ...fields,
     }
-    const json = body as unknown as Json
+    const json = toJson(body)
     const times = { createdAtMs: 0, updatedAtMs: 0 }
     this.#tasks.set(id, { kind: 'task', id, claims: [], body: json, version: 1, ...times })
     await this.update()
