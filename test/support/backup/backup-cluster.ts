@@ -10,9 +10,10 @@ import { repositoriesOf, type BackupAction } from '#model/backup/repository.ts'
 import type { BackupRepository } from '#model/backup/repository.ts'
 import { runRecordKey, type RunRecord } from '#model/backup/run-record.ts'
 import { targetKind, type BackupTarget } from '#model/backup/target.ts'
-import { getBody, nameClaim, toJson } from '#model/catalog-object.ts'
+import { getBody, toJson } from '#model/catalog-object.ts'
 import type { BackupReport } from '#model/responses/backups.ts'
 import { createVolume, volumeById, type Volume } from '#model/volumes/volume.ts'
+import type { Mount } from '#model/container-spec.ts'
 import { FakeClock } from '../fakes/fake-clock.ts'
 import { FakeMesh } from '../fakes/fake-mesh.ts'
 
@@ -35,6 +36,7 @@ export class BackupCluster {
   constructor(nodes?: readonly string[]) {
     const clock = Object.assign(new FakeClock(), { nowMs: () => this.nowMs })
     this.mesh = new FakeMesh(clock, nodes)
+    this.mesh.useDocker()
   }
 
   get catalog(): CatalogReader {
@@ -72,30 +74,28 @@ export class BackupCluster {
 
   /** Creates or replaces a service that mounts each volume at `/NAME`; `NAME:ro` is read-only. */
   putService(Name: string, volumes: readonly string[], Labels: Record<string, string> = {}): void {
-    const Mounts = volumes.map((text) => {
+    const Mounts = volumes.map((text): Mount => {
       const [Source = '', mode] = text.split(':')
       const Type = Source.startsWith('/') ? 'bind' : 'volume'
-      return { Type, Source, Target: `/${Source}`, ReadOnly: mode === 'ro' }
+      return { Type, Source, Target: `/${Source || 'anonymous'}`, ReadOnly: mode === 'ro' }
     })
     const TaskTemplate = { ContainerSpec: { Image: 'image', Env: ['TOKEN=hidden'], Mounts } }
-    const body = { Spec: { Name, Labels, TaskTemplate }, Endpoint: {}, SpecVersion: { Index: 1 } }
-    this.put('service', Name, body, [nameClaim('service', Name)])
+    // A service may sleep only if a client can wake it.
+    const EndpointSpec = { Ports: [{ TargetPort: 5432 }] }
+    this.mesh.putService(Name, { Name, Labels, TaskTemplate, EndpointSpec })
   }
 
   /** Adds a running task on the home of a volume. */
   addTask(ServiceID: string, volume: string): void {
-    const NodeID = volumeById(this.catalog, volume)?.home
-    const state = { DesiredState: 'running', Status: { State: 'running' }, Generation: 1 }
-    this.put('task', `${ServiceID}-task`, { ServiceID, NodeID, KeptVolumes: [volume], ...state })
+    const NodeID = volumeById(this.catalog, volume)?.home ?? assert.fail()
+    this.mesh.putTask(`${ServiceID}-task`, ServiceID, { NodeID, KeptVolumes: [volume] })
   }
 
   /** Adds or replaces a task of a service on a node. It has the spec of its service. */
   putTask(ServiceID: string, at: number, State: 'running' | 'shutdown' = 'running'): void {
     const Timestamp = new Date(this.nowMs).toISOString()
-    const Spec = getBody(this.catalog, 'service', ServiceID)?.Spec.TaskTemplate
     const state = { DesiredState: State, Status: { State, Timestamp }, RunningAt: Timestamp }
-    const task = { ServiceID, NodeID: this.node(at), Slot: 1, Spec, Generation: 1, ...state }
-    this.put('task', `${ServiceID}-${at}`, task)
+    this.mesh.putTask(`${ServiceID}-${at}`, ServiceID, { NodeID: this.node(at), ...state })
   }
 
   setNodeState(at: number, State: 'ready' | 'down'): void {

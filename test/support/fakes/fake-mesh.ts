@@ -1,3 +1,4 @@
+import assert from 'node:assert/strict'
 import type { Clock } from '#mesh/base/clock.ts'
 import { generateId, nodeId, type NodeId } from '#mesh/base/ids.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
@@ -5,12 +6,18 @@ import { SeededRandom } from '#mesh/base/random.ts'
 import { applyTransaction } from '#mesh/catalog/apply-transaction.ts'
 import { Catalog } from '#mesh/catalog/catalog.ts'
 import type { JoiningNode } from '#mesh/catalog/policy.ts'
-import type { ApplyResult, CatalogDelta, Change, StoredObject } from '#mesh/catalog/types.ts'
+import type {
+  ApplyResult,
+  CatalogDelta,
+  Change,
+  NewObject,
+  StoredObject,
+} from '#mesh/catalog/types.ts'
 import { createRootCa } from '#mesh/identity/certificate-authority.ts'
 import type { Member, MemberState } from '#mesh/membership/types.ts'
 import type { LeaderView, NodeRole, ProposeOptions } from '#mesh/node/mesh-node.ts'
 import { meshPolicy } from '#model/cluster/mesh-policy.ts'
-import type { Task, TaskCause } from '#model/docker.ts'
+import type { ServiceSpec, Task, TaskCause } from '#model/docker.ts'
 import type { ContainerListing } from '#model/edge/container-record.ts'
 import { nodeById, nodesOf, type NodeView } from '#model/node.ts'
 import type {
@@ -23,13 +30,20 @@ import type {
 } from '#model/observed.ts'
 import { serviceById, servicesOf, type ServiceView } from '#model/service.ts'
 import { isProofValid } from '#wire/marker-proof.ts'
-import { deleteChange, newObject, typedBody, updateChange } from '#model/catalog-object.ts'
+import {
+  deleteChange,
+  newObject,
+  putChange,
+  typedBody,
+  updateChange,
+} from '#model/catalog-object.ts'
 import { isGlobal } from '#model/service-mode.ts'
 import { addressClaims } from '#model/network.ts'
 import { tasksOf, tasksOfService, type TaskView } from '#model/task.ts'
 import { ChangeSet } from '#manager/orchestrator/change-set.ts'
 import { createTask } from '#manager/orchestrator/task-lifecycle.ts'
 import { ClusterLoad } from '#manager/scheduler/cluster-load.ts'
+import { createService, updateService } from '#test/support/api-writes.ts'
 import { joiningNode, memberOf } from './fake-node.ts'
 
 /**
@@ -150,6 +164,37 @@ export class FakeMesh {
     return () => void this.#watchers.delete(listener)
   }
 
+  /** Gives every node a Docker engine. Nodes start with the `process` runtime, which has no volumes. */
+  useDocker(): void {
+    const changes = this.#catalog.list('node').map((object) => {
+      const node = typedBody('node', object)
+      return updateChange(object, {
+        ...node,
+        Description: { ...node.Description, Runtime: 'docker' },
+      })
+    })
+    this.apply(changes)
+  }
+
+  /** Creates or updates a service as the API does, but starts no task. */
+  putService(id: string, spec: ServiceSpec): void {
+    const state = { view: this.view(), nowMs: this.#clock.nowMs(), random: this.#random }
+    const old = serviceById(this.#catalog, id)
+    const changes = old ? updateService(state, old, spec) : createService(state, id, spec)
+    assert.equal(this.apply(changes).kind, 'applied')
+  }
+
+  /** Creates or replaces a task of a service. By default, it runs in slot 1 on the first node. */
+  putTask(id: string, serviceId: string, fields: Partial<Task> = {}): void {
+    const service = serviceById(this.#catalog, serviceId) ?? assert.fail(`no service ${serviceId}`)
+    const changeSet = this.#newChangeSet()
+    changeSet.include([serviceId])
+    const body = { ...typedBody('task', this.#newTask(changeSet, service, 0)), ...fields }
+    const object = newObject('task', id, body, addressClaims(body.Addresses))
+    const change = putChange(object, this.#catalog.get('task', id)?.version)
+    assert.equal(this.apply([change]).kind, 'applied')
+  }
+
   get watcherCount(): number {
     return this.#watchers.size
   }
@@ -197,13 +242,17 @@ export class FakeMesh {
   #reconcile(): void {
     const tasks = tasksOf(this.#catalog)
     const orphaned = tasks.filter(({ serviceId }) => !serviceById(this.#catalog, serviceId))
-    const options = { nowMs: this.#clock.nowMs(), random: this.#random, load: new ClusterLoad() }
-    const changeSet = new ChangeSet(this.view(), options)
+    const changeSet = this.#newChangeSet()
     const changes = [
       ...orphaned.map(deleteTask),
       ...servicesOf(this.#catalog).flatMap((service) => this.#reconcileService(changeSet, service)),
     ]
     if (changes.length > 0) this.apply(changes)
+  }
+
+  #newChangeSet(): ChangeSet {
+    const options = { nowMs: this.#clock.nowMs(), random: this.#random, load: new ClusterLoad() }
+    return new ChangeSet(this.view(), options)
   }
 
   #reconcileService(changeSet: ChangeSet, service: ServiceView): Change[] {
@@ -214,23 +263,24 @@ export class FakeMesh {
     changeSet.include([service.id])
     return [
       ...existing.slice(desired).map(deleteTask),
-      ...missing.map((at) => this.#newTask(changeSet, service, at)),
+      ...missing.map((at): Change => ({
+        kind: 'create',
+        object: this.#newTask(changeSet, service, at),
+      })),
     ]
   }
 
   /** Creates the orchestrator's task. The nodes take turns, so that tests know where it runs. */
-  #newTask(changeSet: ChangeSet, service: ServiceView, at: number): Change {
+  #newTask(changeSet: ChangeSet, service: ServiceView, at: number): NewObject {
     const slot = isGlobal(service.body.Spec.Mode) ? 0 : at + 1
     const { id, body, spec } = createTask(changeSet, service, { slot, start: { kind: 'now' } })
     const { timestamp: Timestamp, allocator } = changeSet
 
     const Err = this.pendingServices.get(service.name)
     if (Err !== undefined) {
-      const Status = { Timestamp, State: 'pending', Message: 'pending task scheduling', Err }
-      return {
-        kind: 'create',
-        object: newObject('task', id, { ...body, Status, DesiredState: 'running' }),
-      }
+      const reason = { Err, ...(this.pendingCause && { Cause: this.pendingCause }) }
+      const Status = { Timestamp, State: 'pending', Message: 'pending task scheduling', ...reason }
+      return newObject('task', id, { ...body, Status, DesiredState: 'running' })
     }
 
     const Addresses = spec.overlayIds.map((network) => allocator.allocateTaskAddress(network))
@@ -242,7 +292,7 @@ export class FakeMesh {
       DesiredState: 'running',
       Generation: 1,
     }
-    return { kind: 'create', object: newObject('task', id, running, addressClaims(Addresses)) }
+    return newObject('task', id, running, addressClaims(Addresses))
   }
 }
 

@@ -71,14 +71,7 @@ export async function startCluster(targets: FakeTargets = new Map(), nodes?: rea
     nodes && { nodes },
   )
   const { mesh } = api
-  for (const { id, claims, body } of mesh.view().catalog.list('node')) {
-    const withEngine = JSON.parse(
-      JSON.stringify(body).replace('"process"', '"docker"'),
-    ) as typeof body
-    mesh.apply([
-      { kind: 'update', object: { kind: 'node', id, claims, body: withEngine }, ifVersion: null },
-    ])
-  }
+  mesh.useDocker()
   const put = (kind: string, id: string, body: object): void =>
     void mesh.apply([{ kind: 'create', object: { kind, id, claims: [], body: toJson(body) } }])
   return {

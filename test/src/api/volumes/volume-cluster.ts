@@ -5,8 +5,6 @@ import { createServer, type Server } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { NodeId } from '#mesh/base/ids.ts'
-import { toJson } from '#model/catalog-object.ts'
-import { nodesOf } from '#model/node.ts'
 import type { VolumeRecord } from '#model/observed.ts'
 import { createVolume, volumesOf, type Volume } from '#model/volumes/volume.ts'
 import { EngineAgent } from '#node/containers/docker/engine-agent.ts'
@@ -65,17 +63,7 @@ export class VolumeCluster implements AsyncDisposable {
     const directory = await mkdtemp(join(tmpdir(), 'mesh-volumes-'))
     cluster.#resources.defer(() => rm(directory, { recursive: true }))
     for (const name of ['n1', 'n2', 'n3']) await cluster.#addNode(join(directory, name))
-    const { mesh } = cluster.api
-    mesh.apply(
-      nodesOf(mesh.view().catalog).map(({ id, body }) => {
-        const node = toJson({ ...body, Description: { ...body.Description, Runtime: 'docker' } })
-        return {
-          kind: 'update',
-          object: { kind: 'node', id, claims: [], body: node },
-          ifVersion: null,
-        }
-      }),
-    )
+    cluster.api.mesh.useDocker()
     return cluster
   }
 

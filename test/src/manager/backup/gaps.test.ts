@@ -39,8 +39,11 @@ describe('a writable mount without a backup', () => {
     cluster.putService('db', mounts)
     assert.equal(gapsOf(cluster)[0], 'data: there is no backup target')
     cluster.addTarget()
-    assert.deepEqual(gapsOf(cluster), ['/srv: it is a bind mount', '/: it ends with its task'])
-    cluster.putService('db', mounts, { ...include, 'mesh.volume.cache': '/' })
+    assert.deepEqual(gapsOf(cluster), [
+      '/srv: it is a bind mount',
+      '/anonymous: it ends with its task',
+    ])
+    cluster.putService('db', mounts, { ...include, 'mesh.volume.cache': '/anonymous' })
     assert.deepEqual(gapsOf(cluster), ['/srv: no task shows which node has it'])
     cluster.putTask('db', 1)
     cluster.settle()

@@ -47,9 +47,7 @@ function rejoin(cluster: HomeCluster): void {
   const { id, body } = nodeById(cluster.catalog, idOf('again')) ?? assert.fail()
   const description = { ...body.Description, Hostname: 'b' }
   cluster.nodeRecords.set(id, { ...(cluster.nodeRecords.get(id) ?? assert.fail()), description })
-  const renamed = toJson({ ...body, Description: description })
-  const object = { kind: 'node', id, claims: [], body: renamed }
-  cluster.apply([{ kind: 'update', object, ifVersion: null }])
+  cluster.patchNode('again', (node) => ({ ...node, Description: description }))
 }
 
 const forceNewCluster = (cluster: HomeCluster) =>

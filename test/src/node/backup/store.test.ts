@@ -6,6 +6,8 @@ import { serveBackupStore } from '#node/backup/store.ts'
 import type { NodeStreams, StreamService } from '#node/streams/node-streams.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { FakeMesh } from '#test/support/fakes/fake-mesh.ts'
+import { meshPolicy } from '#model/cluster/mesh-policy.ts'
+import { joiningNode } from '#test/support/fakes/fake-node.ts'
 
 test('a store waits for a promotion that arrives late, and refuses a worker even its own repository', async (t) => {
   const path = process.env['PATH']
@@ -38,8 +40,8 @@ test('a store waits for a promotion that arrives late, and refuses a worker even
   // The store looks for rclone only after it has admitted the request.
   const granted = assert.rejects(admit({ peer: promoted, params, signal }), /rclone/)
   const other = assert.rejects(admit({ peer: worker, params, signal }), /only a manager/)
-  const { body } = mesh.view().catalog.get('node', mesh.self) ?? assert.fail()
-  await mesh.propose([{ kind: 'create', object: { kind: 'node', id: promoted, claims: [], body } }])
+  const manager = joiningNode(promoted, 'promoted', '127.0.0.9', { role: 'manager' })
+  await mesh.propose(meshPolicy.admit(manager, clock.nowMs()))
   await granted
   assert.equal(mesh.watcherCount, 1)
   clock.advance(3000)

@@ -17,11 +17,10 @@ const steps = (count: number, value: number) => Array<number>(count).fill(value)
 function setUp() {
   const clock = new FakeClock()
   const mesh = new FakeMesh(clock, ['n1'])
-  const body = { ServiceID: 's1', DesiredState: 'running', Status: { State: 'running' } }
-  mesh.apply([{ kind: 'create', object: { kind: 'task', id: 't1', claims: [], body } }])
   const create = (id: string): void =>
-    void mesh.apply([{ kind: 'create', object: { kind: 'service', id, claims: [], body: {} } }])
+    mesh.putService(id, { Name: id, TaskTemplate: { ContainerSpec: { Image: 'web' } } })
   create('s1')
+  mesh.putTask('t1', 's1')
   const recorder = new TrafficRecorder({ clock, view: mesh.view })
   /** Runs `work` and reports, once a second. */
   const run = (seconds: number, sources: readonly IngressTotals[], work = () => {}): void => {
