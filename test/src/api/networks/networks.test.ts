@@ -270,7 +270,7 @@ test('reports the creation and removal of a network as events, and its usage as 
   await addNetwork(server, 'back', '10.7.0.0/24')
   await postService(server, 'web', ['back'])
   const { text: metrics } = await server.call('GET', '/metrics')
-  assert.match(metrics, /^meshd_network_addresses_used{network="back"} 1$/m)
+  assert.match(metrics, /^meshd_network_addresses_used{network="back"} 2$/m, 'a VIP and a task')
   assert.match(metrics, /^meshd_network_addresses_capacity{network="back"} 253$/m)
   await server.call('DELETE', '/services/web')
   await server.call('DELETE', '/networks/back')

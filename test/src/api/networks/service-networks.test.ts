@@ -44,7 +44,7 @@ test('refuses a rollback to a network that was removed', async () => {
   await using server = await startApi()
   await addNetwork(server, 'back')
   await postService(server, 'web', ['back'])
-  await update(server, specOn('web', []))
+  await update(server, specOn('web', [], replicas(0)))
   await server.call('DELETE', '/networks/back')
   assertError(await update(server, { Name: 'web' }, '&rollback=previous'), 409, /was removed/)
 })
