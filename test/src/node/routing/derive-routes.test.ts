@@ -222,7 +222,7 @@ test('lists the serving and draining tasks that the local agent reports', () => 
   const [local] = routes(fake).localTasks
   assert.equal(routes(fake).localTasks.length, 1)
   assert.equal(fake.task(local?.task ?? '')?.node, idOf('n1'))
-  assert.deepEqual(local?.targets, { 80: '172.18.0.2:80' })
+  assert.deepEqual(local?.targets, { 80: '172.18.0.2:80', 81: '172.18.0.2:81' })
   patchRecord(fake, 'n1', { serving: false, draining: true })
   assert.equal(routes(fake).localTasks[0]?.draining, true)
   patchRecord(fake, 'n1', { serving: false, draining: false })
