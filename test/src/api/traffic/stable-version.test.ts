@@ -19,12 +19,13 @@ class ApiCluster extends FakeCluster {
     this.#api = api
     // This leaves out the fake's own leader, which knows no updates.
     api.mesh.propose = (changes) => Promise.resolve(api.mesh.apply(changes))
-    this.nowMs = Date.now()
     this.read()
     this.addNode('worker')
   }
 
   read(): void {
+    // The mesh stamps each write with the system's time, and a leader's clock is never behind its writes.
+    this.nowMs = Math.max(this.nowMs, Date.now())
     this.catalog = this.#api.mesh.view().catalog as Catalog
   }
 
