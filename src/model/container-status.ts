@@ -23,8 +23,11 @@ export interface ContainerStatus {
   /** The container's memory limit. Absent if it has none. */
   readonly memoryLimitBytes?: number
   readonly health: 'none' | 'starting' | 'healthy' | 'unhealthy'
-  /** Target port → the `host:port` that the ingress dials. Set while the container runs. */
-  readonly targets: Readonly<Record<string, string>>
+  /**
+   * Where the ingress dials the container: an IPv4 address, or the `host:port` of a process, which
+   * stands for all its target ports. Null unless the container runs and has a network.
+   */
+  readonly address: string | null
   /** The IPv4 CIDRs of all its networks. Absent for a process and on the host's network. */
   readonly subnets?: readonly string[]
   /** The output of the last health check. Set once the container is unhealthy. */

@@ -306,10 +306,12 @@ export interface Task {
 
 /** The target port of a task for one upstream of the edge, or for a port of `mesh.http`. */
 export interface RoutePort {
-  /** The key of the upstream. */
+  /** The protocol and the name of the backend, such as `http/web`. */
   readonly Name: string
   readonly Protocol: 'tcp' | 'udp'
   readonly TargetPort: number
+  /** The port before a change of the labels. It is dialled until the task's record has `TargetPort`. */
+  readonly FormerPort?: number
 }
 
 /** `Count` consecutive published ports that lead to as many consecutive target ports. */

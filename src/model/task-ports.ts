@@ -76,7 +76,7 @@ export const mappingsOf: (ranges: readonly IngressPortRange[]) => PortMappings =
 /** The ports of a task's own spec. They differ from its service's during an update. */
 export interface TaskPorts {
   readonly mappings: PortMappings
-  /** The ports behind routes of the edge, by upstream key. */
+  /** The ports behind routes of the edge, by `RoutePort.Name`. */
   readonly routes: ReadonlyMap<string, RoutePort>
   /** All target ports, TCP and UDP. */
   readonly targetPorts: ReadonlySet<number>
@@ -118,24 +118,16 @@ export const portsOfTask: (task: Task) => TaskPorts = memoize((task) => {
   }
 })
 
-/**
- * Compacts a container's addresses for its record.
- *
- * @param targets - Target port → `host:port`.
- * @returns See `TaskRecord.targets`.
- */
-export function packTargets(targets: Readonly<Record<string, string>>): TaskRecord['targets'] {
-  const entries = Object.entries(targets)
-  if (entries.length <= 1) return targets
-  const byAddress = Map.groupBy(entries, ([port, address]) =>
-    address.endsWith(`:${port}`) ? address.slice(0, -port.length - 1) : address,
-  )
-  const packed: Record<string, string> = {}
-  for (const [address, group] of byAddress) {
-    packed[formatPortList(group.map(([port]) => Number(port)))] = address
-  }
-  return packed
-}
+/** Returns the `host:port` of a target port. `address` is a `ContainerStatus.address`. */
+export const targetAt = (address: string, port: number): string =>
+  /:\d+$/.test(address) ? address : `${address}:${port}`
+
+/** Returns `TaskRecord.targets` for a container's address and its task's target ports. */
+export const packTargets = (
+  address: string | null,
+  ports: ReadonlySet<number>,
+): TaskRecord['targets'] =>
+  address === null || ports.size === 0 ? {} : { [formatPortList(ports)]: address }
 
 /** The port lists of a task record, expanded. */
 export interface ReportedPorts {
@@ -149,10 +141,7 @@ export interface ReportedPorts {
 export const portsOfRecord: (record: TaskRecord) => ReportedPorts = memoize((record) => {
   const targets: Record<string, string> = {}
   for (const [list, address] of Object.entries(record.targets)) {
-    const hasPort = /:\d+$/.test(address)
-    for (const port of parsePortList(list) ?? []) {
-      targets[port] = hasPort ? address : `${address}:${port}`
-    }
+    for (const port of parsePortList(list) ?? []) targets[port] = targetAt(address, port)
   }
   return { targets, closed: new Set(parsePortList(record.closedPorts ?? '')) }
 })

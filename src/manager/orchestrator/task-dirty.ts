@@ -1,13 +1,15 @@
 import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { getBody } from '#model/catalog-object.ts'
 import type { PortConfig, RoutePort, ServiceSpec } from '#model/docker.ts'
 import { routePortsOf, usedRoutePorts } from '#model/cluster/edge.ts'
+import { internalRoutePortsOf } from '#model/cluster/internal-ports.ts'
 import { hasSameContainerLabels } from '#model/labels/container-options.ts'
 import type { NodeView } from '#model/node.ts'
 import { isSameContainer } from '#model/task-spec.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { ServiceView } from '#model/service.ts'
 import { mappingsOf, portRangesOf, portsOfTask } from '#model/task-ports.ts'
-import type { TaskView } from '#model/task.ts'
+import { compareTaskStates, type TaskView } from '#model/task.ts'
 import { findUnsatisfied } from '#model/cluster/constraint.ts'
 import type { ChangeSet } from './change-set.ts'
 
@@ -30,16 +32,31 @@ export function isTaskDirty(
 }
 
 /**
- * Whether a task must be replaced: it is dirty, or the edge routes to a port that it lacks. The
- * latter needs no change of its spec, because another service's middleware can name that port.
+ * Whether a task must be replaced: it is dirty, it lacks a port of `mesh.http`, or the edge routes to
+ * it and cannot reach it. The last needs no change of its spec, because another service's middleware
+ * can name it.
  */
-export const needsNewTask = (
+export function needsNewTask(
   catalog: CatalogReader,
   task: TaskView,
   service: ServiceView,
   node: NodeView | undefined,
-): boolean =>
-  isTaskDirty(task, service, node) || !hasTargets(task, usedRoutePorts(catalog, service))
+): boolean {
+  if (isTaskDirty(task, service, node)) return true
+  if (!hasTargets(task, internalRoutePortsOf(service))) return true
+  return !isReachable(catalog, task) && usedRoutePorts(catalog, service).length > 0
+}
+
+/**
+ * Whether the ingress can dial a task, at any port. A task with only internal or node-local networks
+ * is reachable only if it was created with a port; see `needsTaskBridge`.
+ */
+function isReachable(catalog: CatalogReader, { body, spec }: TaskView): boolean {
+  if (body.RoutePorts !== undefined || portsOfTask(body).targetPorts.size > 0) return true
+  if (spec.networks.length === 0 || spec.networks.some(({ Target }) => Target === 'host'))
+    return true
+  return spec.overlayIds.some((id) => getBody(catalog, 'network', id)?.Spec.Internal !== true)
+}
 
 const hasTargets = ({ body }: TaskView, ports: readonly RoutePort[]): boolean =>
   ports.every(({ TargetPort }) => portsOfTask(body).targetPorts.has(TargetPort))
@@ -80,16 +97,35 @@ function lacksPorts({ body }: TaskView, service: ServiceView): boolean {
 export function syncIngressPorts(changeSet: ChangeSet): void {
   for (const service of changeSet.services()) {
     const IngressPorts = portRangesOf(service)
-    const RoutePorts = routePortsOf(changeSet.catalog, service)
+    const routes = routePortsOf(changeSet.catalog, service)
     for (const task of changeSet.tasksOf(service.id)) {
       if (!task.isRunnable) continue
-      const hasNewRoutes =
-        !jsonEqual(task.body.RoutePorts ?? [], RoutePorts) && hasTargets(task, RoutePorts)
+      const RoutePorts = nextRoutePorts(changeSet.catalog, task, routes)
+      const hasNewRoutes = !jsonEqual(task.body.RoutePorts ?? [], RoutePorts)
       if (!hasNewRoutes && jsonEqual(task.body.IngressPorts, IngressPorts)) continue
       if (needsNewTask(changeSet.catalog, task, service, undefined)) continue
       changeSet.patchTask(task, { IngressPorts, ...(hasNewRoutes && { RoutePorts }) })
     }
   }
+}
+
+/** Returns the `RoutePorts` with which a task follows the routes of its service. */
+function nextRoutePorts(
+  catalog: CatalogReader,
+  task: TaskView,
+  routes: readonly RoutePort[],
+): readonly RoutePort[] {
+  if (!isReachable(catalog, task)) return []
+  // A task keeps its last routes until its container exists, because `isReachable` relies on them.
+  const hasContainer = compareTaskStates(task.state, 'ready') >= 0
+  if (routes.length === 0 && !hasContainer) return task.body.RoutePorts ?? []
+
+  return routes.map((route) => {
+    const current = portsOfTask(task.body).routes.get(route.Name) ?? route
+    return current.TargetPort === route.TargetPort
+      ? current
+      : { ...route, FormerPort: current.TargetPort }
+  })
 }
 
 /** The ports that a service publishes in host mode. */

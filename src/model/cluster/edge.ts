@@ -12,6 +12,7 @@ import { internalRoutePortsOf } from './internal-ports.ts'
 import {
   hasSameItems,
   noDeclarations,
+  type BackendDeclaration,
   type EdgeService,
   type FileDeclarations,
 } from '../edge/declarations.ts'
@@ -313,9 +314,13 @@ export function compiledEdgeOf(catalog: CatalogReader): CompiledEdge | null {
   return compilation.result
 }
 
-const routePort = (Name: string, TargetPort: number): RoutePort => ({
-  Name,
-  Protocol: Name.startsWith('udp/') ? 'udp' : 'tcp',
+/** Returns the `RoutePort.Name` for a backend. Unlike the key of its upstream, it depends on no other stack. */
+export const routePortName = ({ protocol, name }: BackendDeclaration): string =>
+  upstreamKey(protocol, name)
+
+const routePort = (backend: BackendDeclaration, TargetPort: number): RoutePort => ({
+  Name: routePortName(backend),
+  Protocol: backend.protocol === 'udp' ? 'udp' : 'tcp',
   TargetPort,
 })
 
@@ -323,16 +328,16 @@ const declaredPortsOf: (service: ServiceView) => readonly RoutePort[] = memoize(
   const { mesh, traefik, isEnabled, hasTraefikLabels } = edgeServiceOf(service)
   const mayBeExposed = isEnabled ?? hasTraefikLabels
   const backends = [...mesh.backends, ...(mayBeExposed ? traefik.backends : [])]
-  return backends.map(({ protocol, name, port }) => routePort(upstreamKey(protocol, name), port))
+  return backends.map((backend) => routePort(backend, backend.port))
 })
 
 /** By service id, the ports to which the edge sends traffic. */
 export const usedPortsByService: (edge: CompiledEdge) => ReadonlyMap<string, readonly RoutePort[]> =
   memoize(({ upstreams }: CompiledEdge) => {
     const ports = new Map<string, RoutePort[]>()
-    for (const { key, members } of upstreams) {
+    for (const { backend, members } of upstreams) {
       for (const { serviceId, port } of members) {
-        ports.getOrInsert(serviceId, []).push(routePort(key, port))
+        ports.getOrInsert(serviceId, []).push(routePort(backend, port))
       }
     }
     return ports
@@ -369,7 +374,7 @@ export const usedRoutePorts = (
 ): readonly RoutePort[] => [...usedEdgePorts(catalog, service), ...internalRoutePortsOf(service)]
 
 /**
- * Returns the ports that a new task exposes for the edge's routes. The ports that its labels
+ * Returns the ports that a task exposes for the edge's routes. The ports that its labels
  * declare are included while the edge is disabled too, so that enabling the edge replaces no task.
  */
 export function routePortsOf(catalog: CatalogReader, service: ServiceView): readonly RoutePort[] {

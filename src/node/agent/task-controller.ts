@@ -123,7 +123,8 @@ export class TaskController {
   #isRemoved = false
   #isWithdrawn = false
   #isClosed = false
-  #isProbing = false
+  /** Counts the probe loops that have begun. Only the latest loop goes on. */
+  #probeLoops = 0
   #isRefreshing = false
   #shouldRefreshAgain = false
   #creation = new AbortController()
@@ -140,7 +141,7 @@ export class TaskController {
     this.#machine = new TaskMachine({
       desired: task.desired,
       lastState: task.state,
-      hasPorts: this.#ports.targetPorts.size > 0,
+      targetPorts: this.#ports.targetPorts,
       hasOverlays: this.#overlays !== null,
       hasSecrets: (task.body.Spec.ContainerSpec.Secrets ?? []).length > 0,
       probedPorts: this.#ports.probedPorts,
@@ -192,12 +193,13 @@ export class TaskController {
     this.checkData()
     const ports = portsOfTask(task.body)
     if (ports === this.#ports) return
-    const { probedPorts, awaitedPorts } = ports
+    const { targetPorts, probedPorts, awaitedPorts } = ports
     const isSame =
+      jsonEqual([...targetPorts], [...this.#ports.targetPorts]) &&
       jsonEqual(probedPorts, this.#ports.probedPorts) &&
       jsonEqual(awaitedPorts, this.#ports.awaitedPorts)
     this.#ports = ports
-    if (!isSame) this.#step({ kind: 'ports-changed', probedPorts, awaitedPorts })
+    if (!isSame) this.#step({ kind: 'ports-changed', targetPorts, probedPorts, awaitedPorts })
   }
 
   /** Passes the desired state to the machine, as far as the task's data allows it. */
@@ -530,10 +532,9 @@ export class TaskController {
     await this.#publish()
   }
 
-  /** Probes the task's TCP ports until none is left to probe. At most one such loop runs. */
+  /** Probes the task's TCP ports until none is left to probe. It replaces an earlier loop, which may be in a long pause. */
   async #probe(): Promise<void> {
-    if (this.#isProbing) return
-    this.#isProbing = true
+    const loop = ++this.#probeLoops
     for (let round = 0; this.#machine.shouldProbe && !this.#isClosed; round++) {
       const accepted: number[] = []
       const refused: number[] = []
@@ -548,8 +549,8 @@ export class TaskController {
       this.#step({ kind: 'probed', accepted, refused, listeners })
       const pauseMs = this.#machine.probePauseMs(this.#deps.clock.monotonicMs())
       if (this.#machine.shouldProbe) await this.#sleep(pauseMs)
+      if (loop !== this.#probeLoops) return
     }
-    this.#isProbing = false
   }
 
   /**
@@ -561,9 +562,7 @@ export class TaskController {
     const timeout = this.#timer(deadlineMs + drainMarginMs)
     try {
       const drains = Promise.all([
-        portsOfTask(this.#task.body).targetPorts.size > 0
-          ? this.#deps.drain(this.id, deadlineMs)
-          : null,
+        this.#machine.hasPorts ? this.#deps.drain(this.id, deadlineMs) : null,
         this.#overlays?.drain(this.#task, this.#record?.pid ?? 0, deadlineMs),
         this.#sampleListening(),
       ])

@@ -155,7 +155,7 @@ export interface ContainerRequest {
   readonly registryAuth: string | null
   /** Host-mode ports. The process engine passes the first one to the task as `PORT`. */
   readonly hostPorts: readonly HostModePort[]
-  /** Container ports that the ingress dials. The process engine maps all of them to `PORT`. */
+  /** The ports that the ingress dials at first. A container that has any must be reachable from the host. */
   readonly targetPorts: readonly number[]
   readonly overlays?: readonly OverlayAttachment[]
   /** Networks that the engine has by itself, such as `host`. The process engine ignores both kinds. */

@@ -33,7 +33,7 @@ import type {
   ListenerConfig,
   RouteTable,
 } from '#wire/tables/route-table.ts'
-import { controlOf, targetState, type ServingTasks } from './serving-tasks.ts'
+import { controlOf, routedPortOf, targetState, type ServingTasks } from './serving-tasks.ts'
 
 /**
  * Most addresses of edge nodes in a network table: as many as fit into a DNS response of 512 bytes.
@@ -242,7 +242,7 @@ function controlOfMembers(
 
 /** Sorts the tasks of an upstream by whether their port has accepted a connection. */
 export function endpointsOf(
-  { key, backend, members }: EdgeUpstream,
+  { backend, members }: EdgeUpstream,
   serving: ServingTasks,
   containers: ServingContainers,
 ): { readonly open: Endpoint[]; readonly closed: Endpoint[] } {
@@ -254,8 +254,7 @@ export function endpointsOf(
     const container = containers(member)
     if (container !== undefined) endpoints.open.push(container)
     for (const task of serving(serviceId)) {
-      // During an update, an old task is dialled at the port of its own spec.
-      const targetPort = task.ports.routes.get(key)?.TargetPort ?? port
+      const targetPort = routedPortOf(task, backend) ?? port
       const state = targetState(task, protocol, targetPort)
       if (state === 'unavailable') continue
       const { endpoint, edgeNetwork: network } = task

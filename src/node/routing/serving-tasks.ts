@@ -2,7 +2,9 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { edgeNetworkOf } from '#model/cluster/edge-network.ts'
+import { routePortName } from '#model/cluster/edge.ts'
 import { siteOf } from '#model/cluster/sites.ts'
+import type { BackendDeclaration } from '#model/edge/declarations.ts'
 import { nodeById } from '#model/node.ts'
 import {
   presenceOf,
@@ -45,6 +47,19 @@ export function targetState(
   const isRunning = record.state === 'running'
   if (protocol === 'udp' ? isRunning : !closed.has(targetPort)) return 'open'
   return isRunning ? 'closed' : 'unavailable'
+}
+
+/**
+ * Returns the port at which a task serves a backend, or undefined if its spec lacks that backend.
+ * During an update, an old task keeps the port of its own spec.
+ */
+export function routedPortOf(
+  { ports, record }: ServingTask,
+  backend: BackendDeclaration,
+): number | undefined {
+  const route = ports.routes.get(routePortName(backend))
+  if (route?.FormerPort === undefined) return route?.TargetPort
+  return route.TargetPort in portsOfRecord(record).targets ? route.TargetPort : route.FormerPort
 }
 
 /** Whether the task can be dialled from a client's own address. */

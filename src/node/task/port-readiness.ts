@@ -24,11 +24,11 @@ export class PortReadiness {
   listeners: readonly string[] = []
   /** The ports that have not accepted yet, in the order in which they are probed next. */
   readonly #closed: Set<number>
+  readonly #open = new Set<number>()
   /** Closed ports that are no longer probed. */
   readonly #onDemand = new Set<number>()
   readonly #acceptedOnce = new Set<number>()
   #awaited: readonly number[]
-  #hasOpenPort = false
   #probedInSweep = 0
 
   /**
@@ -51,7 +51,12 @@ export class PortReadiness {
   }
 
   get hasOpenPort(): boolean {
-    return this.#hasOpenPort
+    return this.#open.size > 0
+  }
+
+  /** The ports that have accepted, also if the spec no longer has them. */
+  get openPorts(): ReadonlySet<number> {
+    return this.#open
   }
 
   /** Whether a port that the task's predecessor served is still closed. */
@@ -85,13 +90,21 @@ export class PortReadiness {
       : `target ports ${list} are closed: nothing in the task listens on them${instead}`
   }
 
-  /** Follows a change of the spec: ports that are no longer published are not probed or awaited. */
-  retain(probed: readonly number[], awaited: readonly number[]): void {
+  /**
+   * Follows a change of the spec. A removed port is no longer probed or awaited.
+   *
+   * @returns Whether there is a new port to probe.
+   */
+  follow(probed: readonly number[], awaited: readonly number[]): boolean {
     const kept = new Set(probed)
     for (const ports of [this.#closed, this.#onDemand]) {
       for (const port of ports) if (!kept.has(port)) ports.delete(port)
     }
     this.#awaited = awaited
+
+    const added = kept.difference(this.#open).difference(this.#closed)
+    for (const port of added) this.#closed.add(port)
+    return added.size > 0
   }
 
   /** Records the result of one batch. Ports that refused move to the end of the queue. */
@@ -101,7 +114,7 @@ export class PortReadiness {
       (port) => refused.length === 0 || this.#acceptedOnce.has(port) || !this.#mayBeOnDemand(port),
     )
     this.#acceptedOnce.clear()
-    for (const port of open) if (this.#closed.delete(port)) this.#hasOpenPort = true
+    for (const port of open) if (this.#closed.delete(port)) this.#open.add(port)
     // These stay at the front of the queue, so the next batch repeats them.
     for (const port of accepted) if (this.#closed.has(port)) this.#acceptedOnce.add(port)
     for (const port of refused) if (this.#closed.delete(port)) this.#closed.add(port)
@@ -128,6 +141,6 @@ export class PortReadiness {
   }
 
   #mayBeOnDemand(port: number): boolean {
-    return this.#hasOpenPort && isInPortRange(port, this.#closed)
+    return this.hasOpenPort && isInPortRange(port, this.#closed)
   }
 }

@@ -48,6 +48,7 @@ export type TaskInput =
   /** The published ports changed in a way that needs no new container. */
   | {
       readonly kind: 'ports-changed'
+      readonly targetPorts: ReadonlySet<number>
       readonly probedPorts: readonly number[]
       readonly awaitedPorts: readonly number[]
     }

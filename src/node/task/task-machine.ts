@@ -4,7 +4,7 @@ import type { ContainerStatus } from '#model/container-status.ts'
 import { imageVolumePattern, maxImageVolumes } from '#model/container-status.ts'
 import type { DesiredState, TaskState } from '#model/docker.ts'
 import { jsonEqual } from '#model/json-equal.ts'
-import { packTargets } from '#model/task-ports.ts'
+import { packTargets, targetAt } from '#model/task-ports.ts'
 import { compareTaskStates, hasEnded, isRunnable } from '#model/task.ts'
 import { PortReadiness } from './port-readiness.ts'
 import type { TaskEffect, TaskInput, TaskReport } from './task-io.ts'
@@ -72,8 +72,8 @@ export interface TaskMachineOptions {
   readonly desired: DesiredState
   /** The task's state in the catalog, which may have been reported by an earlier daemon. */
   readonly lastState: TaskState
-  /** Whether the ingress dials the task, which must then be drained before it stops. */
-  readonly hasPorts: boolean
+  /** The TCP and UDP ports that the ingress dials. A task that has any is drained before it stops. */
+  readonly targetPorts: ReadonlySet<number>
   /** Whether other containers can connect to the task, which must then be drained too. */
   readonly hasOverlays?: boolean
   /** Whether the task receives secrets. Its output then stays out of its status. */
@@ -117,6 +117,7 @@ const maxReportedHostPorts = 64
 export class TaskMachine {
   readonly #options: TaskMachineOptions
   readonly #ports: PortReadiness
+  #targetPorts: ReadonlySet<number>
   /** When this daemon first saw the container running. */
   #startedAtMs = 0
   #isSlowToListen = false
@@ -143,6 +144,7 @@ export class TaskMachine {
   constructor(options: TaskMachineOptions) {
     this.#options = options
     this.#ports = new PortReadiness(options.probedPorts, options.awaitedPorts)
+    this.#targetPorts = options.targetPorts
     this.#desired = options.desired
     this.#state = options.lastState
   }
@@ -165,15 +167,20 @@ export class TaskMachine {
     return this.#isUp && this.#isHealthy && !this.#hasProcessExited && this.#ports.hasPortToProbe
   }
 
+  /** Whether the ingress may have connections to the task. */
+  get hasPorts(): boolean {
+    return this.#targetPorts.size > 0
+  }
+
   /** The next ports to probe, each with its `host:port`, or undefined if it has no address. */
   get probeTargets(): readonly (readonly [port: number, address: string | undefined])[] {
-    return this.#ports.batch.map((port) => [port, this.#container?.targets[port]])
+    const address = this.#container?.address
+    return this.#ports.batch.map((port) => [port, address ? targetAt(address, port) : undefined])
   }
 
   /** The container's process and address. Null on the host's network, which has the sockets of other programs. */
   get ownNetwork(): [pid: number, address: string] | null {
-    const { pid = 0, subnets, targets = {} } = this.#container ?? {}
-    const address = Object.values(targets)[0]?.split(':')[0]
+    const { pid = 0, subnets, address } = this.#container ?? {}
     return subnets && address ? [pid, address] : null
   }
 
@@ -222,8 +229,7 @@ export class TaskMachine {
         if (input.listeners) this.#ports.listeners = input.listeners
         return this.#checkPorts(nowMs)
       case 'ports-changed':
-        this.#ports.retain(input.probedPorts, input.awaitedPorts)
-        return this.#isUp && this.#isHealthy ? this.#checkPorts(nowMs) : []
+        return this.#onPortsChanged(input, nowMs)
       case 'record-too-large':
         return this.#onRecordTooLarge()
       default:
@@ -514,6 +520,19 @@ export class TaskMachine {
     return this.#phase === 'awaiting-ready' ? this.#checkReadiness() : this.#enterRunning()
   }
 
+  /** Follows a change of the target ports. A new TCP port is reported after its first probe. */
+  #onPortsChanged(
+    ports: Extract<TaskInput, { readonly kind: 'ports-changed' }>,
+    nowMs: number,
+  ): TaskEffect[] {
+    // An open port stays a target, because other nodes dial it until they learn of the change.
+    this.#targetPorts = ports.targetPorts.union(this.#ports.openPorts)
+    const hasNewPort = this.#ports.follow(ports.probedPorts, ports.awaitedPorts)
+
+    if (hasNewPort && this.shouldProbe) return [{ kind: 'probe-ports' }]
+    return this.#isUp && this.#isHealthy ? this.#checkPorts(nowMs) : []
+  }
+
   /** Reports the state of the ports, and moves a starting task to `running` if they allow it. */
   #checkPorts(nowMs: number): TaskEffect[] {
     const ageMs = nowMs - this.#startedAtMs
@@ -568,8 +587,8 @@ export class TaskMachine {
   /** Stops a running container. If the task gets traffic, it is drained first. */
   #drainAndStop(result: TaskResult): TaskEffect[] {
     this.#pendingResult = result
-    const { hasPorts, hasOverlays = false } = this.#options
-    if (!this.#isServing || !(hasPorts || hasOverlays)) return this.#stop()
+    const { hasOverlays = false } = this.#options
+    if (!this.#isServing || !(this.hasPorts || hasOverlays)) return this.#stop()
     this.#phase = 'draining'
     return [...this.#report(this.#state, this.#message), { kind: 'drain' }]
   }
@@ -638,9 +657,10 @@ export class TaskMachine {
 
   get #reportedPorts(): Pick<TaskReport, 'targets' | 'subnets' | 'closedPorts' | 'hostPorts'> {
     if (this.#isRecordTooLarge || this.#container === null) return { targets: {} }
-    const { targets, subnets, hostPorts } = this.#container
+    const { address, subnets, hostPorts } = this.#container
+    const targets = packTargets(address, this.#targetPorts)
     return {
-      targets: packTargets(targets),
+      targets,
       ...(subnets !== undefined && Object.keys(targets).length > 0 && { subnets }),
       ...(this.#ports.hasClosedPort && { closedPorts: this.#ports.closedPorts }),
       ...(hostPorts !== undefined && { hostPorts: hostPorts.slice(0, maxReportedHostPorts) }),

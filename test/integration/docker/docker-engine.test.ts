@@ -35,7 +35,7 @@ async function serve(engine: DockerEngine, taskId: string) {
   const request = containerRequest(taskId, { image, args, targetPorts: [80] })
   const { id } = await engine.create(request)
   await engine.start(id)
-  const [address = ''] = (await engine.inspect(id))?.targets['80']?.split(':') ?? []
+  const address = (await engine.inspect(id))?.address ?? ''
   await eventually(() => fetch(`http://${address}/`))
   return { id, address }
 }
@@ -240,7 +240,7 @@ describe('with a real dockerd', { skip: unavailable ?? false }, () => {
     dockerd.docker('network', 'disconnect', 'meshd-node-1', second.id)
     await eventually(() => assert.ok(events.includes(second.id)))
     const state = await engine.inspect(second.id)
-    assert.deepEqual([state?.isDisconnected, state?.targets], [true, {}])
+    assert.deepEqual([state?.isDisconnected, state?.address], [true, null])
     await Promise.all([engine.remove(first.id), engine.remove(second.id)])
   })
 

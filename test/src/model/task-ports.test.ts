@@ -16,8 +16,11 @@ test('a port list joins consecutive ports, and rejects malformed or huge ranges'
 test('the targets of a container and of a process pack to one entry, and unpack unchanged', () => {
   const container = { 80: '[fd00::2]:80', 81: '[fd00::2]:81', 443: '[fd00::2]:443' }
   const process = { 80: '127.0.0.1:4711', 81: '127.0.0.1:4711', 443: '127.0.0.1:4711' }
-  for (const targets of [container, process]) {
-    const packed = packTargets(targets)
+  for (const [address, targets] of [
+    ['[fd00::2]', container],
+    ['127.0.0.1:4711', process],
+  ] as const) {
+    const packed = packTargets(address, new Set([80, 81, 443]))
     assert.deepEqual(Object.keys(packed), ['80-81,443'])
     assert.deepEqual(portsOfRecord({ targets: packed } as TaskRecord).targets, targets)
   }

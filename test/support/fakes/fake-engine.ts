@@ -73,15 +73,9 @@ export class FakeEngine implements ContainerEngine {
 
   async start(id: string): Promise<void> {
     await this.#respond(id)
-    const { request } = this.#find(id)
+    this.#find(id)
     this.calls.push(`start ${id}`)
-    const targets = request.targetPorts.map((port) => [port, `10.0.0.1:${port}`])
-    this.change(id, {
-      running: true,
-      started: true,
-      pid: 7,
-      targets: Object.fromEntries(targets) as Record<string, string>,
-    })
+    this.change(id, { running: true, started: true, pid: 7, address: '10.0.0.1' })
   }
 
   async stop(id: string, options: { signal: string | null; graceMs: number }): Promise<void> {
@@ -141,7 +135,7 @@ export class FakeEngine implements ContainerEngine {
 
   /** Simulates the exit of a container's program. */
   exit(id: string, exitCode: number, lastLine?: string): void {
-    const end = { running: false, pid: 0, exitCode, targets: {} }
+    const end = { running: false, pid: 0, exitCode, address: null }
     this.change(id, { ...end, ...(lastLine !== undefined && { lastLine }) })
   }
 
@@ -194,5 +188,5 @@ const initialState: Omit<ContainerState, 'id' | 'taskId'> = {
   exitCode: null,
   isOutOfMemory: false,
   health: 'none',
-  targets: {},
+  address: null,
 }

@@ -20,11 +20,10 @@ export interface ContainerOwner {
 /** The name that the engine gives to an anonymous volume. */
 export const anonymousName: RegExp = /^[0-9a-f]{64}$/
 
-const portsLabel = 'mesh.ports'
 const addressLabel = 'mesh.address'
 const neverStarted = '0001-01-01T00:00:00Z'
 
-/** Returns the labels that mark ownership, and that record the address and the target ports. */
+/** Returns the labels that mark ownership, and that record the address. */
 export function ownerLabels(
   owner: ContainerOwner,
   request: ContainerRequest,
@@ -36,7 +35,6 @@ export function ownerLabels(
     'mesh.task': request.taskId,
     // The image may have the label too, so it is always set.
     [addressLabel]: address ?? '',
-    [portsLabel]: request.targetPorts.join(','),
   }
 }
 
@@ -104,7 +102,7 @@ export function stateOf(info: ContainerInspectInfo, lastLine: string | null): Co
     ...(State.Running && addressOf(info) === null && { isDisconnected: true }),
     ...(State.Running && info.HostConfig.NetworkMode !== 'host' && { subnets: subnetsOf(info) }),
     health,
-    targets: State.Running ? targetsOf(info) : {},
+    address: (State.Running && addressOf(info)) || null,
     ...(health === 'unhealthy' && lastHealthOutput(State.Health?.Log)),
     ...(State.Running && hostPortsOf(info)),
     ...(imageVolumes.length > 0 && { imageVolumes }),
@@ -203,17 +201,6 @@ export function addressOf(info: ContainerInspectInfo): string | null {
   )
   if (first === undefined || !isIntact) return null
   return first.network === 'host' ? '127.0.0.1' : (first.address ?? '')
-}
-
-/**
- * Maps each target port of a container to its `address:port`. Docker publishes nothing for these
- * ports: the ingress dials the container directly.
- */
-function targetsOf(info: ContainerInspectInfo): Record<string, string> {
-  const address = addressOf(info)
-  const ports = info.Config.Labels?.[portsLabel] ?? ''
-  if (!address || ports === '') return {}
-  return Object.fromEntries(ports.split(',').map((port) => [port, `${address}:${port}`]))
 }
 
 /** The last line on stderr, where programs report errors; otherwise the last line of any stream. */

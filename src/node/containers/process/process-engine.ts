@@ -250,9 +250,7 @@ export class ProcessEngine implements ContainerEngine {
 
   #stateOf(container: ProcessContainer): ContainerState {
     const { id, request, child, exitCode, port, health, startedAt } = container
-    const targets = child === null ? [] : request.targetPorts
     const lastLine = exitCode === null ? null : container.output.lastLine()
-    const address = dialAddress(this.#hostOf(request), port)
     const hostPort = child === null ? undefined : hostPortOf(request)
     const healthOutput = health?.status === 'unhealthy' ? health.output : null
     return {
@@ -267,7 +265,7 @@ export class ProcessEngine implements ContainerEngine {
       isOutOfMemory: false,
       health: health?.status ?? 'none',
       ...(healthOutput !== null && { healthOutput }),
-      targets: Object.fromEntries(targets.map((target) => [target, address])),
+      address: child === null ? null : dialAddress(this.#hostOf(request), port),
       ...(hostPort !== undefined && { hostPorts: [{ ...hostPort, publishedPort: port }] }),
       ...(lastLine !== null && { lastLine }),
     }

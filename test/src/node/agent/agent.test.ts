@@ -23,7 +23,7 @@ test('an assigned task becomes a running container, and each state is reported',
     pid: 7,
     serving: true,
     draining: false,
-    targets: { '80': '10.0.0.1:80' },
+    targets: { '80': '10.0.0.1' },
   })
   const { request } = fixture.engine.containers.get('c1') ?? assert.fail()
   assert.equal(request.name, 'web.1.t1')
@@ -66,6 +66,27 @@ test('the warning about a closed port ends when the port is unpublished', async 
   assert.match(fixture.task('t1')?.err ?? '', /is closed/)
   await fixture.assign('t1', { IngressPorts: [] })
   assert.deepEqual([fixture.task('t1')?.state, fixture.task('t1')?.err], ['running', ''])
+})
+
+const routedAt = (TargetPort: number) =>
+  ({ IngressPorts: [], RoutePorts: [{ Name: 'http/web', Protocol: 'tcp', TargetPort }] }) as const
+
+test('a running task probes a new route port at once, and keeps the ports that were open', async () => {
+  const fixture = await startAgent()
+  const portsAfter = async (port: number, isAccepting: boolean): Promise<unknown[]> => {
+    fixture.isAccepting = isAccepting
+    await fixture.assign('t1', routedAt(port))
+    const { targets, closedPorts, containerId, serving } = fixture.task('t1') ?? assert.fail()
+    assert.deepEqual([containerId, serving], ['c1', true])
+    return [...Object.keys(targets), closedPorts]
+  }
+  await fixture.assign('t1', { IngressPorts: [] })
+  await fixture.clock.run(600_000)
+
+  assert.deepEqual(await portsAfter(80, true), ['80', undefined])
+  assert.deepEqual(await portsAfter(90, false), ['80,90', '90'])
+  assert.deepEqual(await portsAfter(70, true), ['70,80', undefined])
+  assert.deepEqual(await portsAfter(90, false), ['70,80,90', '90'])
 })
 
 test('a range of 4,000 ports has a small record and is probed in batches', async () => {
@@ -244,8 +265,8 @@ const unreportedChanges: Record<string, [(engine: FakeEngine) => void, Partial<T
   'a disconnect': [(engine) => engine.change('c1', { isDisconnected: true }), { draining: true }],
   'a pause': [(engine) => engine.change('c1', { paused: true }), { serving: false }],
   'a new address': [
-    (engine) => engine.change('c1', { targets: { '80': '10.0.0.9:80' } }),
-    { targets: { '80': '10.0.0.9:80' } },
+    (engine) => engine.change('c1', { address: '10.0.0.9' }),
+    { targets: { '80': '10.0.0.9' } },
   ],
 }
 
@@ -367,7 +388,7 @@ test('a container that was disconnected while no daemon ran is not adopted', asy
   const former = await startAgent()
   await former.assign('t1')
   await former.agent.stop()
-  former.engine.change('c1', { isDisconnected: true, targets: {} })
+  former.engine.change('c1', { isDisconnected: true, address: null })
   const fixture = await startAgent(former.engine)
   await fixture.assign('t1', { Status: { Timestamp: '2026-11-24T00:00:00Z', State: 'running' } })
   assert.equal(fixture.task('t1')?.err, 'its container was disconnected from the task network')

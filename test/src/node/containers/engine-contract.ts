@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { get } from 'node:http'
 import { text } from 'node:stream/consumers'
 import { after, before, describe, test } from 'node:test'
+import { targetAt } from '#model/task-ports.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import type {
   ContainerEngine,
@@ -110,14 +111,13 @@ export function engineContract(name: string, open: () => Promise<EngineUnderTest
       assert.ok((await subject.engine.list()).some((listed) => listed.id === id))
     })
 
-    test('a started container runs and has a target for each of its ports', async () => {
-      const id = await run(shell('exec sleep 60', { targetPorts: [80, 443] }))
+    test('a started container runs and has an address, also without target ports', async () => {
+      const id = await run(shell('exec sleep 60'))
       const state = await subject.engine.inspect(id)
       assert.equal(state?.running, true)
       assert.equal(state?.started, true)
       assert.ok((state?.pid ?? 0) > 0)
-      assert.deepEqual(Object.keys(state?.targets ?? {}), ['80', '443'])
-      assert.match(state?.targets['80'] ?? '', /^\d+\.\d+\.\d+\.\d+:\d+$/)
+      assert.match(targetAt(state?.address ?? '', 80), /^\d+\.\d+\.\d+\.\d+:\d+$/)
       await subject.engine.stop(id, { signal: 'SIGKILL', graceMs: 1_000 })
     })
 
@@ -159,7 +159,7 @@ export function engineContract(name: string, open: () => Promise<EngineUnderTest
       const state = await waitForExit(id)
       assert.equal(state.exitCode, 3)
       assert.equal(state.lastLine, 'two is bad')
-      assert.deepEqual(state.targets, {})
+      assert.equal(state.address, null)
       await eventually(() => assert.ok(notified.has(id)))
       unwatch()
     })
@@ -200,7 +200,7 @@ export function engineContract(name: string, open: () => Promise<EngineUnderTest
       const request = containerRequest(`task${++taskCount}`, { targetPorts: [80] })
       const id = await run(request)
       const state = await subject.engine.inspect(id)
-      const body = await eventually(() => getOnce(`http://${state?.targets['80']}/`))
+      const body = await eventually(() => getOnce(`http://${targetAt(state?.address ?? '', 80)}/`))
       assert.match(body, new RegExp(`^task: ${request.taskId}\nslot: 1\nnode: node-1\nclient: `))
       await subject.engine.stop(id, defaultStop)
       assert.equal((await waitForExit(id)).exitCode, 0)

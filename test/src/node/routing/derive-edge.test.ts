@@ -205,10 +205,46 @@ test('another name for a routed port replaces no task', () => {
   assert.deepEqual(idsOf(cluster), before)
 })
 
-test('after a change of the port, old tasks serve at theirs, and a new task awaits its own', () => {
+test('another port replaces no task, and each task is dialled there once its node reports it', () => {
   const cluster = enable(createCluster(site))
   const before = idsOf(cluster)
   cluster.patchSpec('web', { Labels: { 'mesh.route': 'a.test:81' } })
+  cluster.pass()
+  cluster.pass()
+  assert.deepEqual([targetsOf(cluster), idsOf(cluster)], [[80, 80], before])
+
+  const [[id, entry] = assert.fail()] = cluster.records
+  const record = { ...entry.record, targets: { '80-81': '10.0.0.1' } }
+  cluster.records.set(id, { ...entry, record })
+  assert.deepEqual(new Set(targetsOf(cluster)), new Set([80, 81]))
+})
+
+const probedPortsOf = (cluster: FakeCluster): number[] =>
+  cluster.runnable.flatMap(({ body }) => portsOfTask(body).probedPorts)
+
+test('running tasks follow new, renamed, broken and removed routes', () => {
+  const cluster = enable(createCluster({}))
+  const before = idsOf(cluster)
+  const steps: [labels: Record<string, string>, ports: number[]][] = [
+    [site, [80, 80]],
+    [{ 'mesh.route': 'b.test:81' }, [81, 81]],
+    [{ ...site, 'mesh.route.middlewares': 'missing@file' }, [80, 80]],
+    [labelsOf('web', { 's.one.loadbalancer.server.port': '82' }), [82, 82]],
+    [labelsOf('web', { 's.two.loadbalancer.server.port': '83' }), [83, 83]],
+    [{}, []],
+  ]
+  for (const [Labels, ports] of steps) {
+    cluster.patchSpec('web', { Labels })
+    cluster.converge()
+    assert.deepEqual([probedPortsOf(cluster), idsOf(cluster)], [ports, before])
+  }
+})
+
+test('after a change of image and port, old tasks serve at their port, and a new task awaits its own', () => {
+  const cluster = enable(createCluster(site))
+  const before = idsOf(cluster)
+  const TaskTemplate = { ContainerSpec: { Image: 'next' } }
+  cluster.patchSpec('web', { Labels: { 'mesh.route': 'a.test:81' }, TaskTemplate })
   cluster.pass()
   assert.deepEqual(targetsOf(cluster), [80, 80])
   const created = cluster.runnable.filter(({ id }) => !before.includes(id))
@@ -218,8 +254,11 @@ test('after a change of the port, old tasks serve at theirs, and a new task awai
   )
 })
 
-test('new route labels replace tasks only while the edge is enabled', () => {
+test('tasks that the ingress cannot reach are replaced for their first route, once the edge is enabled', () => {
   const cluster = createCluster({})
+  const TaskTemplate = { ContainerSpec: { Image: 'i' }, Networks: [{ Target: 'bridge' }] }
+  cluster.patchSpec('web', { TaskTemplate })
+  cluster.converge()
   const before = idsOf(cluster)
   cluster.patchSpec('web', { Labels: site })
   cluster.converge()
@@ -230,6 +269,13 @@ test('new route labels replace tasks only while the edge is enabled', () => {
     [[80], [80]],
   )
   assert.ok(idsOf(cluster).every((id) => !before.includes(id)))
+
+  const reachable = idsOf(cluster)
+  for (const Labels of [{}, { 'mesh.route': 'a.test:81' }]) {
+    cluster.patchSpec('web', { Labels })
+    cluster.converge()
+  }
+  assert.deepEqual([probedPortsOf(cluster), idsOf(cluster)], [[81, 81], reachable])
 })
 
 test("tasks get the port that another service's forward authentication names", () => {

@@ -12,14 +12,14 @@ const created: ContainerStatus = {
   exitCode: null,
   isOutOfMemory: false,
   health: 'none',
-  targets: {},
+  address: null,
 }
 const up: ContainerStatus = {
   ...created,
   running: true,
   started: true,
   pid: 7,
-  targets: { '80': '127.0.0.1:4711' },
+  address: '127.0.0.1:4711',
 }
 const exited = (exitCode: number, lastLine?: string): ContainerStatus => ({
   ...created,
@@ -31,12 +31,12 @@ const exited = (exitCode: number, lastLine?: string): ContainerStatus => ({
 const defaults: TaskMachineOptions = {
   desired: 'running',
   lastState: 'assigned',
-  hasPorts: true,
+  targetPorts: new Set([80]),
   probedPorts: [80],
   awaitedPorts: [],
   maxAwaitMs: 60_000,
 }
-const portless = { hasPorts: false, probedPorts: [] }
+const portless = { targetPorts: new Set<number>(), probedPorts: [] }
 
 /**
  * Returns an effect's kind. For a report, returns its state, with `+` if serving and `~` if
@@ -123,9 +123,7 @@ test('a task with only UDP ports is not probed, but is drained', () => {
 })
 
 test('probes only the TCP ports', () => {
-  const both = { ...up, targets: { '80': '127.0.0.1:4711', '53': '127.0.0.1:4712' } }
-  const started = [{ kind: 'started', container: both }, 'probe-ports'] as const
-  const machine = runSteps({ probedPorts: [80] }, toCreating, toStarting, started)
+  const machine = runSteps({ targetPorts: new Set([53, 80]) }, toCreating, toStarting, toProbing)
   assert.deepEqual(machine.probeTargets, [[80, '127.0.0.1:4711']])
 })
 
@@ -163,7 +161,12 @@ test('a successor serves its open ports, and runs only when all awaited ones acc
   const started = [toCreating, toStarting, toProbing, partly] as const
   runSteps(twoPorts, ...started, late, [probed([80]), 'running+'])
   runSteps(twoPorts, ...started, [desire('shutdown'), 'starting~, drain'])
-  const unpublished = { kind: 'ports-changed', probedPorts: [9090], awaitedPorts: [9090] } as const
+  const unpublished = {
+    kind: 'ports-changed',
+    targetPorts: new Set([9090]),
+    probedPorts: [9090],
+    awaitedPorts: [9090],
+  } as const
   runSteps(twoPorts, ...started, late, [unpublished, 'running+'])
   runSteps({ ...twoPorts, maxAwaitMs: 60_000 }, ...started, [
     probed([], [80]),

@@ -61,7 +61,7 @@ test('each task gets a different port, and the spec cannot change PORT and HOST'
       }),
     )
     await engine.start(id)
-    const target = (await engine.inspect(id))?.targets['8080'] ?? ''
+    const target = (await engine.inspect(id))?.address ?? ''
     ports.add(target)
     await eventually(() => {
       assert.equal(readFileSync(join(folder, taskId), 'utf8'), `${target}:\n`)
