@@ -43,6 +43,7 @@ import { listAliases } from './edge/alias-status.ts'
 import { inspectEdge, updateEdge } from './edge/edge-settings.ts'
 import { inspectRoute } from './edge/route-details.ts'
 import { listRoutes } from './edge/route-list.ts'
+import { listRouteOutages } from './edge/route-outages.ts'
 import { streamEvents } from './events/events.ts'
 import { listImages, readExposedPorts, removeImage } from './images/images.ts'
 import { pushImage, uploadBlob, validatePush } from './images/push.ts'
@@ -179,6 +180,7 @@ const table: { readonly [Name in Exclude<EndpointName, EngineEndpoint>]: Row<Nam
   'GET /mesh/edge/aliases': ['reader', 'no-audit', listAliases],
   'POST /mesh/edge': ['deployer', 'audit', updateEdge],
   'GET /mesh/routes': ['reader', 'no-audit', listRoutes],
+  'GET /mesh/routes/outages': ['reader', 'no-audit', listRouteOutages],
   'GET /mesh/routes/inspect': ['reader', 'no-audit', inspectRoute],
   'GET /mesh/routes/explain': [
     'reader',

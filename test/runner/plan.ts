@@ -174,7 +174,7 @@ export const slowTests: readonly string[] = Object.entries({
     'task-sessions/',
     'volumes/volumes',
   ],
-  'src/clients/meshctl': ['access', 'image', 'import/handover', 'stack'],
+  'src/clients/meshctl': ['access', 'image', 'import/handover', 'rollout/route-watch', 'stack'],
   'src/ingress': [
     'dead-task',
     'detour/detours',

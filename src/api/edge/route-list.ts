@@ -277,7 +277,8 @@ function causeOf({ router, isTakenOver }: LinkedRouter): Pick<ApiRouter, 'Cause'
   return router.isInvalidInTraefik ? { Cause: 'invalid-in-traefik' } : {}
 }
 
-const shorten = (text: string): string =>
+/** Cuts the text of a problem to a length that a response can hold many times. */
+export const shorten = (text: string): string =>
   text.length <= maxProblemLength ? text : `${text.slice(0, maxProblemLength)}…`
 
 /** Returns the warnings about the routes of a service that is about to be stored. */

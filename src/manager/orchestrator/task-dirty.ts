@@ -53,8 +53,8 @@ export function needsNewTask(
  */
 function isReachable(catalog: CatalogReader, { body, spec }: TaskView): boolean {
   if (body.RoutePorts !== undefined || portsOfTask(body).targetPorts.size > 0) return true
-  if (spec.networks.length === 0 || spec.networks.some(({ Target }) => Target === 'host'))
-    return true
+  const isOnHostNetwork = spec.networks.some(({ Target }) => Target === 'host')
+  if (spec.networks.length === 0 || isOnHostNetwork) return true
   return spec.overlayIds.some((id) => getBody(catalog, 'network', id)?.Spec.Internal !== true)
 }
 

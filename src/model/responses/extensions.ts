@@ -120,6 +120,18 @@ export interface ApiRouter extends RouterAccess {
   readonly Problems: readonly string[]
 }
 
+/** An entry of `GET /mesh/routes/outages`: a route of a service that is not served. */
+export interface ApiRouteOutage {
+  readonly Name: string
+  readonly ServiceID: string
+  readonly ServiceName: string
+  /** `broken`: its state is not `active`. `no-listener`: no task accepts on its TCP port. */
+  readonly Cause: 'broken' | 'no-listener'
+  readonly Problem: string
+  /** With `no-listener`: how long the youngest of its tasks has been running. */
+  readonly UptimeMs?: number
+}
+
 /** What the dashboard's proxy passes on of `GET /mesh/edge`. */
 export type EdgeSummary = Pick<EdgeSettings, 'Enabled' | 'EntryPoints' | 'Constraints'>
 

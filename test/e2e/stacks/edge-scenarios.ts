@@ -24,7 +24,7 @@ version: '3.8'
 services:
   app:
     image: busybox
-    command: [sh, -c, 'hostname | tee /tmp/verify >/tmp/index.html && exec httpd -f -p 80 -h /tmp']
+    command: [sh, -c, 'hostname | tee /tmp/verify >/tmp/index.html && httpd -p 81 -h /tmp && exec httpd -f -p 80 -h /tmp']
     stop_signal: SIGKILL
     deploy:
       replicas: 2
@@ -77,8 +77,16 @@ const traefikStack: Scenario = {
     })
 
     const before = idsOf(await runningTasksOf(fixture, 'site_app'))
+    const broken = await n1.daemon.meshctl('service', 'update', 'site_app')
+    assert.equal(broken.code, 1)
+    assert.match(broken.stderr, /is not served\nwhy: route admin: .*missing@file/)
+
+    const portFlag = '--label-add=traefik.http.services.app.loadbalancer.server.port'
+    const repair = '--label-add=traefik.http.routers.admin.middlewares=sso'
     const failures = await fixture.underLoad(port, fixture.machines, async () => {
-      await ok(n1, 'service', 'update', '--force', 'site_app')
+      await ok(n1, 'service', 'update', repair, `${portFlag}=81`, 'site_app')
+      assert.deepEqual(idsOf(await runningTasksOf(fixture, 'site_app')), before)
+      await ok(n1, 'service', 'update', '--force', `${portFlag}=80`, 'site_app')
     })
     assert.deepEqual(failures, [])
     assert.ok(idsOf(await runningTasksOf(fixture, 'site_app')).every((id) => !before.includes(id)))

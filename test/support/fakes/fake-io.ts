@@ -73,7 +73,10 @@ export async function meshctl(
     },
     ...(options.hasVirtualTime && {
       nowMs: () => virtualMs,
-      sleep: async (ms) => void (virtualMs += ms),
+      sleep: async (ms) => {
+        options.onSleep?.()
+        virtualMs += ms
+      },
     }),
     watchInterrupt: () => options.interrupt ?? new AbortController().signal,
   }

@@ -68,15 +68,16 @@ export async function printUrls(
   warnOfUnreachable(session.io, reaches)
 }
 
+/** Whether a service has labels from which the edge may make a route. */
+export const hasRouteLabels = ({ Spec }: ApiService): boolean =>
+  Object.keys(Spec.Labels ?? {}).some((label) => label === routeLabel || /^traefik\./i.test(label))
+
 /** Lists the ports of the edge, if it routes to one of the services. */
 async function edgePortsOf(
   { client }: Session,
   deployed: readonly DeployedService[],
 ): Promise<string[]> {
-  const isRouted = ({ service: { Spec } }: DeployedService): boolean =>
-    readLabel(Spec.Labels, routeLabel) !== null ||
-    Object.keys(Spec.Labels ?? {}).some((key) => key.startsWith('traefik.'))
-  if (!deployed.some(isRouted)) return []
+  if (!deployed.some(({ service }) => hasRouteLabels(service))) return []
   const settings = await client.call('GET /mesh/edge', { query: { brief: true } })
   return settings.Enabled ? settings.EntryPoints.map((it) => `${it.Port}/${it.Protocol}`) : []
 }

@@ -18,6 +18,7 @@ import {
   type Convergence,
   type ServiceChange,
 } from './convergence.ts'
+import { RouteWatch } from './route-watch.ts'
 import { nullIfTransient, pollUntil, WaitTimer, type WaitOptions } from './wait.ts'
 
 const explainAfterMs = 2_000
@@ -26,7 +27,8 @@ const explainAfterMs = 2_000
  * Waits until a service's tasks match its spec, and prints the progress and finally its URLs.
  * For a job, it waits for the run that the latest create, update or `run` started, if there is one.
  *
- * @throws CommandError if the wait times out or is interrupted, or if the update or the run fails.
+ * @throws CommandError if the wait times out or is interrupted, if the update or the run fails, or if
+ *   a route is not served after a change of the spec.
  */
 export const converge = (
   session: Session,
@@ -69,15 +71,19 @@ class ServiceWatcher {
   async run(): Promise<void> {
     const { io } = this.#session
     const timer = new WaitTimer(this.#options, this.#startedMs)
+    const routes = new RouteWatch(this.#session, this.#options, (it) => this.#view.printLine(it))
     const hasEnded = await pollUntil(io, async () => {
       this.#state = await this.#poll().catch(nullIfTransient)
       if (this.#state?.failure) throw this.#state.failure
       if (this.#jobOutcome !== null || this.#needsNextPromotion) return true
       timer.observe(this.#state, io.nowMs())
       if (timer.expiredMs !== null) throw await this.#timedOut(timer.expiredMs)
-      return timer.isStable
+      if (!timer.isStable || this.#service === null) return false
+      const keepsRoutes = this.#change === 'scale' || this.#change === 'none'
+      return keepsRoutes || routes.poll([this.#service], this.#startedMs)
     }).finally(() => this.#view.end())
     if (!hasEnded) throw this.#interrupted()
+    if (routes.failure) throw routes.failure
     if (this.#needsNextPromotion) return
     if (this.#jobOutcome !== null) this.#view.printLine(`job ${this.#name} ${this.#jobOutcome}`)
     else if (this.#service !== null) await this.#report(this.#service)

@@ -6,6 +6,7 @@ import type { ServiceStep } from '../../compose/stack/plan.ts'
 import type { ServiceDependency } from '../../compose/stack/stack.ts'
 import { CommandError, exitCodes, formatError, toCommandError } from '../session/command-error.ts'
 import { CanaryWatch } from '../rollout/canary-watch.ts'
+import { RouteWatch } from '../rollout/route-watch.ts'
 import { nullIfTransient, pollUntil, WaitTimer, type WaitOptions } from '../rollout/wait.ts'
 import { LiveLines } from '../output/progress-view.ts'
 import { repetitionKey } from '../output/progress.ts'
@@ -34,7 +35,8 @@ export interface RolloutOptions extends WaitOptions {
  * Creates or updates a stack's services in the order of their dependencies, and waits for them. A
  * failure holds back only the services that depend on the failed service.
  *
- * @throws CommandError for the first service that failed, after printing the other failures.
+ * @throws CommandError for the first service that failed, after printing the other failures, or if
+ *   a route of the stack is not served.
  */
 export const rollOut = (
   session: Session,
@@ -130,6 +132,9 @@ class Rollout {
   async run(): Promise<void> {
     const { io, client } = this.#session
     const entries = [...this.#entries.values()]
+    const routes = new RouteWatch(this.#session, this.#options, (line) =>
+      this.#live === null ? io.out(`${line}\n`) : this.#live.printLine(line),
+    )
     const hasEnded = await pollUntil(io, async () => {
       for (const entry of entries) await this.#advance(entry)
       if (this.#options.isDetached && !entries.some(isPending)) return true
@@ -137,13 +142,18 @@ class Rollout {
         entries.filter(({ submittedMs, state }) => submittedMs !== null && !state?.failure),
       )
       this.#show(entries)
-      return entries.every(isSettled)
+      if (!entries.every(isSettled)) return false
+      if (entries.some(({ state }) => state?.failure)) return true
+
+      const services = entries.flatMap(({ service }) => service ?? [])
+      return routes.poll(services, Math.max(...entries.map(({ submittedMs }) => submittedMs ?? 0)))
     })
     if (!hasEnded) throw this.#interrupted(entries)
 
     await this.#printRouteWarnings()
     this.#live?.end()
     this.#failIfIncomplete(entries)
+    if (routes.failure) throw routes.failure
 
     if (this.#options.isQuiet || this.#options.isDetached) return
     io.out(`stack ${this.#stack} converged\n`)

@@ -166,6 +166,7 @@ export interface Endpoints extends DataEndpoints {
   'GET /mesh/edge/aliases': { query: Stale; response: extensions.ApiAliasStatus[] }
   'POST /mesh/edge': { body: requests.EdgeChange; response: extensions.EdgeResult }
   'GET /mesh/routes': { query: Stale; response: extensions.ApiRouter[] }
+  'GET /mesh/routes/outages': { query: Stale; response: extensions.ApiRouteOutage[] }
   'GET /mesh/routes/inspect': {
     query: Stale & { name: string; protocol?: string }
     response: RouteDetails

@@ -12,6 +12,7 @@ import { reduceService } from '#model/cluster/projection.ts'
 import { serviceView } from '#model/service.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
 import { meshctl, type MeshctlResult } from '#test/support/fakes/fake-io.ts'
+import { reportListening } from '#test/support/fakes/listening-tasks.ts'
 import { succeeded } from '#test/support/meshctl.ts'
 import { testCertificate } from '../../ingress/entry-point/test-certificate.ts'
 import { htpasswd, labelsOf } from '../../model/edge/label-cases.ts'
@@ -145,6 +146,7 @@ test('--route, --route-add and --route-rm edit the label', async () => {
   assert.match(err, /no effect until you run `meshctl edge enable`/)
   await succeeded(run(api, 'edge update --entrypoint-add websecure=8443'))
   await succeeded(run(api, 'edge enable'))
+  reportListening(api.mesh, [80, 81])
   const { out } = await succeeded(
     run(api, 'service update --route-rm a.test --route-add b.test/x:80,c.test:81 web'),
   )

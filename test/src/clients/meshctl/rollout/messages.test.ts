@@ -8,6 +8,7 @@ import { errorKeyOf } from '#clients/meshctl/output/progress.ts'
 import { resultOfExit, unhealthy } from '#node/task/task-result.ts'
 import { startApi } from '#test/support/api-server.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
+import { reportListening } from '#test/support/fakes/listening-tasks.ts'
 import { reportedError } from '#manager/orchestrator/task-status.ts'
 import type { TaskRecord } from '#model/observed.ts'
 import type { ContainerStatus } from '#model/container-status.ts'
@@ -26,17 +27,21 @@ const closedPorts = (Ports: string, ...Listeners: string[]): TaskCause => ({
 })
 
 const commands = {
-  service: 'service create --name web --route a.test:8080 -p 81:8080 -p 82:80 i',
+  service: 'service create --name web --route a.test:80 -p 81:8080 -p 82:80 i',
   stack: 'stack deploy -c - s',
 }
 const input = `services:
-  web: {image: i, ports: ["81:8080", "82:80"], deploy: {labels: {mesh.route: "a.test:8080"}}}`
+  web: {image: i, ports: ["81:8080", "82:80"], deploy: {labels: {mesh.route: "a.test:80"}}}`
 
 /** Runs a command, and lets its task take one step between two polls. */
-async function deploy(command: string, steps: Step[]): Promise<{ out: string; err: string }> {
+async function deploy(
+  command: string,
+  steps: Step[],
+  hasEdge = true,
+): Promise<{ out: string; err: string }> {
   await using server = await startApi()
   const { mesh, socketPath } = server
-  await meshctl(socketPath, ['edge', 'enable'])
+  if (hasEdge) await meshctl(socketPath, ['edge', 'enable'])
   const reason = 'looking for existing data of volume v'
   const explanation = explainVolume({ filter: 'volume', reason, hint: 'wait', isRoutine: true }, 3)
   const pending = formatPendingError(explanation)
@@ -55,6 +60,7 @@ async function deploy(command: string, steps: Step[]): Promise<{ out: string; er
     const fields = { NodeID: mesh.self, Restarts, ...progress }
     const body = JSON.parse(JSON.stringify({ ...(task.body as object), ...fields })) as Json
     mesh.apply([{ kind: 'update', object: { ...task, body }, ifVersion: task.version }])
+    if (hasEdge) reportListening(mesh, [80])
   }
   const result = await meshctl(socketPath, command.split(' '), { input, onSleep })
   assert.equal(result.code, 0, result.err)
@@ -104,16 +110,18 @@ for (const [name, command] of Object.entries(commands)) {
     ])
     assert.match(out, /waiting for port 8080; it listens on 80\n/)
     assert.equal((out + err).match(/is closed/g)?.length, 1)
-    assert.match(out, /reachable at:\n( {2}http:\S+:82\n){3}waiting for .*\n {2}https:\/\/a.test\n/)
+    assert.match(out, /a.test\n( {2}http:\S+:82\n){3}waiting for .*\n {2}http:\S+:81\n/)
     assert.doesNotMatch(err, /no task serves/)
   })
 
-  test(`${name}: a task without any open port gets a warning`, async () => {
-    const { out, err } = await deploy(command, [
-      ['running', 'target ports 80,8080 are closed: x', 0, closedPorts('80,8080')],
-    ])
+  test(`${name}: a task without a route or an open port gets a warning`, async () => {
+    const { out, err } = await deploy(
+      command,
+      [['running', 'target ports 80,8080 are closed: x', 0, closedPorts('80,8080')]],
+      false,
+    )
     assert.doesNotMatch(out, /reachable/)
-    assert.match(err, /warning: no task serves https:\/\/a.test, http:\/\/127.0.0.1:81/)
+    assert.match(err, /warning: no task serves http:\/\/127.0.0.1:81/)
   })
 }
 

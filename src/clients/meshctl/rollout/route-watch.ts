@@ -1,0 +1,89 @@
+// The last step of a deploy that waits: its routes must be served.
+import { asData } from '#mesh/base/mesh-error.ts'
+import type { ApiRouteOutage } from '#model/responses/extensions.ts'
+import type { ApiService } from '#model/responses/objects.ts'
+import { hasRouteLabels } from '../output/service-urls.ts'
+import { CommandError, exitCodes } from '../session/command-error.ts'
+import type { Session } from '../session/session.ts'
+import { defaultTimeoutMs, nullIfTransient, type WaitOptions } from './wait.ts'
+
+const maxListedRoutes = 5
+
+/** Decides when the wait for the routes of converged services ends, and whether it has failed. */
+export class RouteWatch {
+  /** The error with which the command must end, once `poll` has returned true. */
+  failure: CommandError | null = null
+  readonly #session: Session
+  readonly #options: WaitOptions
+  readonly #printLine: (line: string) => void
+  #deadlineMs: number | null = null
+  /** The line that announced the current wait, or an empty string. */
+  #waitLine = ''
+
+  constructor(session: Session, options: WaitOptions, printLine: (line: string) => void) {
+    this.#session = session
+    this.#options = options
+    this.#printLine = printLine
+  }
+
+  /**
+   * Checks the routes of `services` once, and returns whether the wait has ended.
+   *
+   * @param submittedMs - The time from which `--timeout` counts. The default timeout counts from the
+   *   first poll, because a canary may have taken hours.
+   */
+  async poll(services: readonly ApiService[], submittedMs: number): Promise<boolean> {
+    const { client, io } = this.#session
+    const { timeoutMs, isQuiet } = this.#options
+    const ids = new Set(services.filter(hasRouteLabels).map(({ ID }) => ID))
+    if (ids.size === 0) return true
+
+    this.#deadlineMs ??=
+      timeoutMs === null ? io.nowMs() + defaultTimeoutMs : submittedMs + timeoutMs
+    const isOverdue = io.nowMs() >= this.#deadlineMs
+    const request = client.call('GET /mesh/routes/outages')
+    const all = await (isOverdue ? request : request.catch(nullIfTransient))
+    if (all === null) return false
+
+    const outages = all.filter(({ ServiceID }) => ids.has(ServiceID))
+    const failed = isOverdue ? outages : outages.filter((outage) => this.#isFinal(outage))
+    if (failed.length > 0) {
+      this.failure = outageError(failed)
+      return true
+    }
+
+    // After a wait, one more poll gives the caller the tasks without their warnings of closed ports.
+    const formerLine = this.#waitLine
+    this.#waitLine = outages.length === 0 ? '' : `waiting for ${describeOutages(outages)}`
+    if (outages.length === 0) return formerLine === ''
+    if (this.#waitLine !== formerLine && !isQuiet) this.#printLine(this.#waitLine)
+    return false
+  }
+
+  /** Whether waiting is of no use: the route is broken, or its tasks have long had the time to listen. */
+  #isFinal({ Cause, UptimeMs = 0 }: ApiRouteOutage): boolean {
+    return (
+      Cause === 'broken' || UptimeMs >= Math.max(defaultTimeoutMs, this.#options.timeoutMs ?? 0)
+    )
+  }
+}
+
+function describeOutages(outages: readonly ApiRouteOutage[]): string {
+  const listed = outages
+    .slice(0, maxListedRoutes)
+    .map(({ Name, Problem }) => asData(`route ${Name}: ${Problem}`))
+  const more = outages.length - listed.length
+  return listed.join('; ') + (more > 0 ? `; and ${more} more` : '')
+}
+
+function outageError(outages: readonly ApiRouteOutage[]): CommandError {
+  const names = [...new Set(outages.map(({ ServiceName }) => ServiceName))].join(', ')
+  return new CommandError(exitCodes.error, {
+    what:
+      outages.length === 1
+        ? `a route of ${names} is not served`
+        : `${outages.length} routes of ${names} are not served`,
+    why: describeOutages(outages),
+    hint: 'the change stays in effect; see `meshctl route ls`, correct the cause, and deploy again',
+  })
+}

@@ -1,0 +1,182 @@
+// Exit code 0 of a command that waits means that its routes are served.
+import assert from 'node:assert/strict'
+import { test, type TestContext } from 'node:test'
+import { toJson } from '#model/catalog-object.ts'
+import { formatRfc3339 } from '#model/formats/rfc3339.ts'
+import { serviceView } from '#model/service.ts'
+import { storeTrafficState } from '#model/traffic/state.ts'
+import { startApi } from '#test/support/api-server.ts'
+import { meshctl, type FakeIoOptions } from '#test/support/fakes/fake-io.ts'
+import type { FakeMesh } from '#test/support/fakes/fake-mesh.ts'
+import { reportListening } from '#test/support/fakes/listening-tasks.ts'
+
+type Labels = Record<string, string>
+
+const site = { 'mesh.route': 'a.test:80' }
+const wrongPort = { 'mesh.route': 'a.test:81' }
+const misspelt = { ...site, 'mesh.route.middlewares': 'logn@file' }
+/** A person who agrees to every question before a change. */
+const agreeing = { isTerminal: true, line: 'y' }
+
+const traefikSite = (name: string, priority: number, port = 80): Labels => ({
+  'traefik.enable': 'true',
+  [`traefik.http.routers.${name}.rule`]: 'Host(`a.test`)',
+  [`traefik.http.routers.${name}.priority`]: `${priority}`,
+  [`traefik.http.services.${name}.loadbalancer.server.port`]: `${port}`,
+})
+
+function deleteTasks(mesh: FakeMesh): void {
+  for (const ref of mesh.view().catalog.list('task')) {
+    mesh.apply([{ kind: 'delete', ref, ifVersion: null }])
+  }
+}
+
+/** Completes a rollback or a stop, which the fake cluster does not do by itself. */
+function actAsLeader(mesh: FakeMesh): void {
+  for (const object of mesh.view().catalog.list('service')) {
+    const service = serviceView(object)
+    if (service.mesh.isStopped) deleteTasks(mesh)
+    if (service.updateStatus?.State !== 'rollback_started') continue
+    const UpdateStatus = { ...service.updateStatus, State: 'rollback_completed' }
+    const body = toJson({ ...service.body, UpdateStatus })
+    mesh.apply([{ kind: 'update', object: { ...object, body }, ifVersion: null }])
+  }
+}
+
+/** Starts a cluster with an edge. Its tasks listen on `ports`. */
+async function start(t: TestContext) {
+  const server = await startApi()
+  t.after(() => server[Symbol.asyncDispose]())
+  const { mesh, socketPath } = server
+  const ports = [80]
+  const onSleep = (): void => {
+    actAsLeader(mesh)
+    reportListening(mesh, ports)
+  }
+
+  const run = (command: string, options: FakeIoOptions = {}) =>
+    meshctl(socketPath, command.split(' '), {
+      hasVirtualTime: true,
+      onSleep,
+      ...options,
+    })
+  const deploy = (stack: string, labels: Labels, options: FakeIoOptions = {}) => {
+    const input = JSON.stringify({ services: { web: { image: 'i', deploy: { labels } } } })
+    return run(`stack deploy --timeout 2s -c - ${stack}`, { input, ...options })
+  }
+  await run('edge enable')
+  return { mesh, ports, run, deploy }
+}
+
+test('a broken route fails its deploy at once, also an unchanged deploy, and nothing is undone', async (t) => {
+  const { run, deploy } = await start(t)
+  for (let round = 0; round < 2; round++) {
+    const { code, out, err } = await deploy('s', misspelt)
+    assert.equal(code, 1, err)
+    assert.match(err, /a route of s_web is not served\nwhy: route a.test@mesh: .*logn@file/)
+    assert.doesNotMatch(out, /converged|waiting for route/)
+  }
+  assert.match((await run('service inspect s_web')).out, /logn@file/)
+  assert.equal((await deploy('other', { 'mesh.route': 'b.test:80' })).code, 0)
+  assert.equal((await deploy('s', site)).code, 0)
+})
+
+test('an update or a rollback that breaks a working site fails, but a scale does not', async (t) => {
+  const { run } = await start(t)
+  const steps = [
+    ['create --name web --route a.test:80 i', 0],
+    ['update -q --label-add mesh.route.middlewares=logn@file web', 1],
+    ['update --label-rm mesh.route.middlewares web', 0],
+    ['rollback web', 1],
+    ['scale web=2', 0],
+    ['update --detach web', 0],
+  ] as const
+  for (const [command, expected] of steps) {
+    const { code, err } = await run(`service ${command}`, agreeing)
+    assert.equal(code, expected, `${command}: ${err}`)
+  }
+})
+
+test('a closed port fails at the timeout, and a port that opens before it does not', async (t) => {
+  const { ports, run, deploy } = await start(t)
+  const created = await run('service create --timeout 2s --name web --route b.test:81 i')
+  for (const { code, out, err } of [created, await deploy('s', wrongPort)]) {
+    assert.equal(code, 1, err)
+    assert.equal(out.match(/waiting for route/g)?.length, 1)
+    assert.match(err, /no task of \S*web accepts connections on port 81/)
+  }
+
+  const onOutput = (text: string): void => {
+    if (text.startsWith('waiting for route')) ports.push(81)
+  }
+  const { code, out } = await deploy('s', wrongPort, { onOutput })
+  assert.equal(code, 0)
+  assert.match(out, /waiting for route.*\nstack s converged\n/)
+})
+
+test('a closed port of a task that has run for an hour fails without a wait', async (t) => {
+  const { mesh, deploy } = await start(t)
+  await deploy('s', site)
+  const [task = assert.fail()] = mesh.view().catalog.list('task')
+  const body = toJson({
+    ...(task.body as object),
+    RunningAt: formatRfc3339(Date.now() - 3_600_000),
+  })
+  mesh.apply([{ kind: 'update', object: { ...task, body }, ifVersion: null }])
+
+  const { code, out, err } = await deploy('s', wrongPort)
+  assert.equal(code, 1, err)
+  assert.doesNotMatch(out, /waiting for route/)
+})
+
+test('a stack that joins a site succeeds only if its own route is active and its own port accepts', async (t) => {
+  const { run, deploy } = await start(t)
+  await deploy('blue', traefikSite('blue', 100))
+  const create = (stack: string, labels: Labels) => {
+    const flags = Object.entries({ ...labels, 'com.docker.stack.namespace': stack }).map(
+      ([name, value]) => `--label=${name}=${value}`,
+    )
+    return run(`service create --timeout 2s --name ${stack}_web ${flags.join(' ')} i`, agreeing)
+  }
+
+  assert.equal((await create('replica', traefikSite('blue', 100, 81))).code, 1)
+  assert.equal((await create('standby', traefikSite('standby', 50))).code, 0)
+  const green = await create('green', traefikSite('green', 200))
+  const { out: state } = await run('route ls -f name=green --format {{.State}}')
+  assert.equal(green.code, state.trim() === 'active' ? 0 : 1, state)
+})
+
+const withoutListener = {
+  'zero replicas': '--replicas=0 --route=a.test:81',
+  'a stopped service': '--label=mesh.stopped=true --route=a.test:81',
+  'a dummy port without a rule':
+    '--label=traefik.enable=true --label=traefik.http.services.x.loadbalancer.server.port=9999',
+}
+
+for (const [name, flags] of Object.entries(withoutListener)) {
+  test(`no failure: ${name}`, async (t) => {
+    const { run } = await start(t)
+    const { code, err } = await run(`service create --timeout 2s --name web ${flags} i`)
+    assert.equal(code, 0, err)
+  })
+}
+
+test('no failure: a disabled edge', async (t) => {
+  const { run, deploy } = await start(t)
+  await run('edge disable')
+  assert.equal((await deploy('s', { ...misspelt, ...wrongPort })).code, 0)
+})
+
+test('no failure: a sleeping service', async (t) => {
+  const { mesh, deploy } = await start(t)
+  const labels = { ...site, 'mesh.sleep': '10m' }
+  await deploy('s', labels)
+  const { catalog } = mesh.view()
+  const [service = assert.fail()] = catalog.list('service')
+  const Sleep = { IsAsleep: true, Nodes: [], At: formatRfc3339(Date.now()) }
+  mesh.apply([storeTrafficState(catalog, service.id, { Sleep })])
+  deleteTasks(mesh)
+
+  const { code, err } = await deploy('s', labels)
+  assert.equal(code, 0, err)
+})
