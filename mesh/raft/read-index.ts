@@ -10,9 +10,8 @@ const maxPostponedReads = 4096
 
 /** Responds with the commit index, once it is certain that this node is still the leader. */
 export function handleReadIndex(raft: Raft, request: Message): void {
-  if (isSingleton(raft.tracker.configuration)) {
-    respond(raft, request, raft.log.committed)
-  } else if (raft.hasCommittedInTerm) {
+  // A sole voter waits too: after a crash, its stored commit index may lack acknowledged writes.
+  if (raft.hasCommittedInTerm) {
     confirmLeadership(raft, request)
   } else if (raft.postponedReads.length < maxPostponedReads) {
     raft.postponedReads.push(request)
@@ -34,9 +33,9 @@ export function respondToConfirmedReads(raft: Raft): void {
   }
 }
 
-/** Starts a round of heartbeats for the read. The leader acknowledges it at once. */
+/** Starts a round of heartbeats for the read, unless the leader needs no other node's confirmation. */
 function confirmLeadership(raft: Raft, request: Message): void {
-  if (raft.options.readOnly === 'lease-based') {
+  if (raft.options.readOnly === 'lease-based' || isSingleton(raft.tracker.configuration)) {
     respond(raft, request, raft.log.committed)
     return
   }

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import type { Message } from '#mesh/raft/types.ts'
 import { bytes, RaftNetwork, type NetworkNode } from './raft-network.ts'
 
 const contexts = ({ reads }: NetworkNode): string[] => reads.map(({ context }) => context)
@@ -44,6 +45,30 @@ test('heartbeats sent before a read do not confirm it', () => {
   assert.deepEqual(contexts(leader), ['r'])
 })
 
+test('a late response to a heartbeat confirms only the reads that arrived before the heartbeat', () => {
+  const network = new RaftNetwork({ voters: [1, 2, 3] })
+  network.commit('a')
+  const leader = network.leader()
+  const delayed: Message[] = []
+  network.filter = (message) => {
+    if (message.to === leader.id) delayed.push(message)
+    return message.to !== leader.id
+  }
+  leader.node.readIndex(bytes('before'))
+  network.stabilize()
+
+  // From here on, the other nodes may have elected a leader and committed writes.
+  network.isolate(leader.id)
+  leader.node.readIndex(bytes('after'))
+  for (const message of delayed) leader.node.step(message)
+  network.stabilize()
+  assert.deepEqual(contexts(leader), ['before'])
+
+  network.heal()
+  network.tick()
+  assert.deepEqual(contexts(leader), ['before', 'after'])
+})
+
 test('one round of heartbeats confirms all pending reads', () => {
   const network = new RaftNetwork({ voters: [1, 2, 3] })
   network.commit('a')
@@ -75,6 +100,23 @@ test('a new leader serves reads only after it has committed an entry of its term
   network.filter = () => true
   network.tick(3)
   assert.deepEqual(contexts(leader), ['early'])
+})
+
+test('a sole voter that has lost its commit index serves no read from before its last write', () => {
+  const network = new RaftNetwork({ voters: [1] })
+  const sole = network.leader()
+  const { hardState } = sole.log.initialState()
+  network.commit('a')
+  const { commit } = sole.node.status()
+  // A change of only the commit index is not synced, so a crash can undo the change.
+  sole.log.setHardState(hardState)
+  sole.restart()
+
+  sole.node.campaign()
+  while (sole.node.hasReady() && sole.node.status().role !== 'leader') sole.processReady()
+  sole.node.readIndex(bytes('early'))
+  network.stabilize()
+  assert.ok((sole.reads[0]?.index ?? 0) >= commit)
 })
 
 test('drops a read when no leader is known', () => {

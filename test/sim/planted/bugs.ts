@@ -105,8 +105,8 @@ export const plantedBugs: readonly PlantedBug[] = [
   {
     name: 'a read is served without a quorum',
     file: 'mesh/raft/read-index.ts',
-    find: "if (raft.options.readOnly === 'lease-based') {",
-    replace: "if (raft.role === 'leader') {",
+    find: "raft.options.readOnly === 'lease-based'",
+    replace: "raft.role === 'leader'",
   },
   {
     name: 'the scheduler forgets the home of a volume',

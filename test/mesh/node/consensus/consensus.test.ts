@@ -34,6 +34,23 @@ test('a bootstrapped manager becomes leader and applies its first transaction', 
   await cluster.stop()
 })
 
+test('a read during the election of a sole manager sees the last write before its crash', async () => {
+  const cluster = await ConsensusCluster.bootstrap(['ann'])
+  await cluster.write('ann', createService('web'))
+  cluster.crash('ann')
+  const { consensus } = await cluster.start('ann')
+
+  // The read arrives while the manager stores its vote.
+  const release = cluster.disks.get('ann')?.holdSyncs()
+  await cluster.clock.run(100)
+  assert.equal(consensus.leader().isSelf, false)
+  const read = consensus.barrier().then(() => hasService(consensus.catalog(), 'web'))
+  release?.()
+
+  assert.equal(await cluster.runUntilSettled(read), true)
+  await cluster.stop()
+})
+
 test('managers added to the catalog become voters and receive the full catalog', async () => {
   const cluster = await ConsensusCluster.bootstrap(five)
   for (const name of five) {
