@@ -104,7 +104,6 @@ export class Raft {
   }
 
   #load({ term, vote, commit }: HardState): void {
-    if (term === 0 && vote === 0 && commit === 0) return
     assert(commit <= this.log.lastIndex, `stored commit ${commit} is beyond the stored log`)
     this.log.commitTo(commit)
     this.term = term

@@ -105,6 +105,15 @@ test('two objects may swap their names in one transaction', () => {
   assert.equal(last(steps).holder('n/2')?.id, 'a')
 })
 
+test('a claim conflicts with an object of another kind and the same id, but not with its holder', () => {
+  const network: Change = { kind: 'create', object: { ...object('a', ['n']), kind: 'network' } }
+  const steps = applyAll([transaction('1', create('a', ['n', 'n'])), transaction('2', network)])
+  assert.deepEqual(
+    steps.map(({ result }) => result.kind),
+    ['applied', 'refused'],
+  )
+})
+
 test('a name is free again once its holder is deleted', () => {
   const removal: Change = { kind: 'delete', ref: { kind: 'service', id: 'a' }, ifVersion: 1 }
   const steps = applyAll([
@@ -114,6 +123,13 @@ test('a name is free again once its holder is deleted', () => {
   ])
   assert.deepEqual(steps[1]?.delta.removals, [{ kind: 'service', id: 'a' }])
   assert.equal(last(steps).holder('n')?.id, 'b')
+})
+
+test('the delta and the revision name exactly the objects that a transaction has written', () => {
+  const before = last(applyAll([transaction('1', create('a'))]))
+  const { catalog, delta } = applyTransaction(before, transaction('2', create('b')), 2)
+  assert.deepEqual([delta.upserts, delta.removals], [[catalog.get('service', 'b')], []])
+  assert.deepEqual(catalog.revision.since(before.revision), [{ kind: 'service', id: 'b' }])
 })
 
 test('a retried request returns its original result, even a refusal', () => {

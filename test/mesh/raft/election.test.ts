@@ -116,3 +116,66 @@ test('drops proposals during a leadership transfer, and accepts them after it fa
   network.tick(5)
   assert.equal(leader.node.propose(bytes('c')), 'ok')
 })
+
+test('a transferee that is behind gets the missing entries before it campaigns', () => {
+  const network = new RaftNetwork({ voters: [1, 2, 3] })
+  network.commit('a')
+  const leader = network.leader()
+  const behind = network.up.find(({ id }) => id !== leader.id) ?? assert.fail()
+  network.isolate(behind.id)
+  leader.node.propose(bytes('b'))
+  network.stabilize()
+
+  network.heal()
+  leader.node.transferLeader(behind.id)
+  network.stabilize()
+  assert.deepEqual([behind.node.status().role, behind.applied], ['leader', ['a', 'b']])
+})
+
+test('repeated requests do not prolong a transfer, and a transfer to the leader cancels it', () => {
+  const network = new RaftNetwork({ voters: [1, 2, 3] })
+  network.commit('a')
+  const leader = network.leader()
+  const lost = network.up.find(({ id }) => id !== leader.id) ?? assert.fail()
+  lost.isUp = false
+  for (let tick = 0; tick < 5; tick++) {
+    leader.node.transferLeader(lost.id)
+    network.tick()
+  }
+  assert.equal(leader.node.propose(bytes('b')), 'ok')
+
+  leader.node.transferLeader(lost.id)
+  leader.node.transferLeader(leader.id)
+  assert.equal(leader.node.propose(bytes('c')), 'ok')
+})
+
+for (const [kind, response] of [
+  ['heartbeat', 'append-response'],
+  ['append', 'append-response'],
+  ['pre-vote', 'pre-vote-response'],
+] as const) {
+  test(`the sender of an outdated ${kind} learns the current term`, () => {
+    const voter = new RaftNetwork({ voters: [1, 2, 3] }).at(3)
+    voter.node.step(makeMessage('vote', 3, { from: 1, term: 7, index: 1, logTerm: 1 }))
+    voter.processReady()
+
+    voter.node.step(makeMessage(kind, 3, { from: 2, term: 5, index: 1, logTerm: 1 }))
+    assert.deepEqual(voter.processReady(), [
+      makeMessage(response, 2, { from: 3, term: 7, reject: kind === 'pre-vote' }),
+    ])
+  })
+}
+
+test('a node does not campaign until it has stored the snapshot that it received', () => {
+  const follower = new RaftNetwork({ voters: [1, 2, 3] }).at(3)
+  const { meta, data } = follower.log.snapshot() ?? assert.fail()
+  const snapshot = { meta: { ...meta, index: 9, term: 2 }, data }
+  follower.node.step(makeMessage('snapshot', 3, { from: 1, term: 2, snapshot }))
+  const roleAfterTimeout = () => {
+    for (let tick = 0; tick < 10; tick++) follower.node.tick()
+    return follower.node.status().role
+  }
+  assert.equal(roleAfterTimeout(), 'follower')
+  follower.processReady()
+  assert.equal(roleAfterTimeout(), 'pre-candidate')
+})

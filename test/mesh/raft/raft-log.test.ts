@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { InvariantError } from '#mesh/base/assert.ts'
+import { entriesSize } from '#mesh/raft/entry-size.ts'
 import { MemoryLog } from '#mesh/raft/memory-log.ts'
 import { noBytes } from '#mesh/raft/message.ts'
 import { RaftLog } from '#mesh/raft/raft-log.ts'
@@ -31,6 +32,14 @@ test('reads stable and unstable entries as one log', () => {
     [0, 3, 4, 6].map((index) => log.term(index)),
     [0, 2, 2, 'unavailable'],
   )
+})
+
+test('a size limit cuts stable and unstable entries alike', () => {
+  const all = entries(1, 1, 1, 2, 2, 3)
+  for (let count = 1; count <= all.length; count++) {
+    const fitting = all.slice(0, count)
+    assert.deepEqual(sampleLog().entriesFrom(1, entriesSize(fitting) + 1), fitting)
+  }
 })
 
 test('rejects an append whose previous entry does not match', () => {

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { encodeConfChange } from '#mesh/raft/confchange/conf-change.ts'
 import { makeMessage, noBytes } from '#mesh/raft/message.ts'
 import type { ConfChange, ConfChangeSingle } from '#mesh/raft/types.ts'
-import { RaftNetwork } from './raft-network.ts'
+import { bytes, RaftNetwork } from './raft-network.ts'
 
 const change = (
   changes: ConfChangeSingle[],
@@ -146,8 +146,11 @@ test('a node does not campaign while a committed conf change is unapplied', () =
   const network = new RaftNetwork({ voters: [1, 2, 3], raft: { isPreVoteOn: false } })
   const { node } = network.at(1)
   const data = encodeConfChange(change([{ kind: 'remove-node', node: 1 }]))
-  const entries = [{ term: 2, index: 2, kind: 'conf-change-v2', data }] as const
-  const append = { from: 2, term: 2, index: 1, logTerm: 1, entries, commit: 2 }
+  const entries = [
+    { term: 2, index: 2, kind: 'normal', data: bytes('a') },
+    { term: 2, index: 3, kind: 'conf-change-v2', data },
+  ] as const
+  const append = { from: 2, term: 2, index: 1, logTerm: 1, entries, commit: 3 }
   node.step(makeMessage('append', 1, append))
   node.campaign()
   assert.equal(node.status().role, 'follower')

@@ -167,6 +167,11 @@ test('a leader drops proposals while too much is uncommitted', () => {
   assert.equal(leader.node.propose(bytes('x'.repeat(90))), 'ok')
 })
 
+test('a proposal above the limit of uncommitted bytes is accepted while nothing else waits', () => {
+  const network = new RaftNetwork({ voters: [1, 2, 3], raft: { maxUncommittedBytes: 100 } })
+  assert.equal(network.leader().node.propose(bytes('x'.repeat(200))), 'ok')
+})
+
 test('limits the size of the committed entries per Ready', () => {
   const network = new RaftNetwork({ voters: [1], raft: { maxCommittedBytesPerReady: 100 } })
   const { node, log } = network.leader()
