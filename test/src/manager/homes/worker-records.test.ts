@@ -66,6 +66,21 @@ describe('a volume whose home was removed', () => {
     assert.equal(isTaken(cluster), false)
   })
 
+  test('does not go to the older copy of a manager, which needs no secret', () => {
+    const cluster = withHome()
+    cluster.addNode('m', { role: 'manager' })
+    cluster.setRecord('m', 'data', filled)
+    cluster.setVolume(adoptedVolume(cluster.volume, idOf('m'), 'as-is'))
+    cluster.converge()
+    cluster.showMarker('m', generateMarkerSecret())
+    cluster.converge()
+
+    // An operator returns to the copy on b, which is removed before it reports its new key.
+    cluster.setVolume(adoptedVolume(cluster.volume, idOf('b'), 'as-is'))
+    removeNode(cluster, 'b')
+    assert.equal(isTaken(cluster), false)
+  })
+
   test('does not go to the home that a snapshot knows while another node reports a later epoch', () => {
     const cluster = withHome()
     removeNode(cluster, 'b')

@@ -2,7 +2,13 @@ import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import type { Backup } from '#model/backup/repository.ts'
 import { nodeId } from '#mesh/base/ids.ts'
-import { expiredBackups, planPruning, type TargetSnapshot } from '#model/backup/retention.ts'
+import {
+  expiredBackups,
+  hasExpiredBackups,
+  planPruning,
+  unlistedBackups,
+  type TargetSnapshot,
+} from '#model/backup/retention.ts'
 import { cutBackups, maxListedBackups } from '#model/backup/run-record.ts'
 import { backupSettingsOf } from '#model/labels/backup-labels.ts'
 import { parseMeshLabels } from '#model/labels/mesh-labels.ts'
@@ -29,6 +35,18 @@ test('a year of daily backups leaves seven days, four weeks and six months', () 
     '12-31 12-30 12-29 12-28 12-27 12-26 12-25 12-22 12-15 11-30 10-31 09-30 08-31 07-31',
   )
 })
+
+for (const [rule, earlier, start, end] of [
+  ['hourly', '2030-01-01T09:59Z', '2030-01-01T10:00Z', '2030-01-01T10:59Z'],
+  ['monthly', '2029-12-31', '2030-01-01', '2030-01-31'],
+  ['monthly', '2029-01-31', '2030-01-01', '2030-01-31'],
+  ['yearly', '2029-12-31', '2030-01-01', '2030-12-31'],
+] as const) {
+  test(`the rule ${rule} counts ${start} with ${end}, and apart from ${earlier}`, () => {
+    const expired = expiredBackups(on(end), [on(earlier), on(start)], { [rule]: 3 })
+    assert.deepEqual(idsOf(expired), [start])
+  })
+}
 
 test('the newest verified backup, a backup of the other form and one from the future stay', () => {
   const verified = { VerifiedAtMs: 1 }
@@ -116,6 +134,33 @@ describe('the pruning', () => {
     assert.equal(forgotten(stored.toSpliced(2, 1)), '')
   })
 
+  test('does not take a snapshot in another folder for a listed backup with the same id', () => {
+    const forged = { ...snapshot('c', 2 * day, 'cluster=us'), folder: 'r.2' }
+    assert.equal(forgotten(stored.with(2, forged)), '')
+  })
+
+  test('leaves an expired backup that another cluster has stored, also after a failed upload', () => {
+    const inherited = stored.with(0, snapshot('a', 0, 'cluster=lost', 'run=a'))
+    const failed = { ...Run, ID: 'e', Pruning: { Error: 'refused', Upload: 'failed' } }
+    for (const fields of [{}, { Run: failed }]) {
+      assert.deepEqual([forgotten(stored, fields), forgotten(inherited, fields)], ['a', ''])
+    }
+  })
+
+  test('has something to remove only if the list is longer than its rules allow', () => {
+    const hasExpired = (count: number): boolean =>
+      hasExpiredBackups({ ...repository, Backups: repository.Backups.slice(0, count) })
+    assert.deepEqual([0, 3, 4].map(hasExpired), [false, false, true])
+  })
+
+  test('describes an unlisted backup with the folder and the form that a restore needs', () => {
+    const { Run: _ended, ...idle } = repository
+    const dump = { ...snapshot('1', day, 'dump'), folder: 'r.2' }
+    assert.deepEqual(unlistedBackups(idle, [...stored, dump]), [
+      { ID: '11111111', AtMs: day, Folder: 'r.2', IsDump: true },
+    ])
+  })
+
   const planAfter = (days?: number) => {
     const mark = days === undefined ? {} : { MissingSinceMs: (3 - days) * day }
     const Backups = repository.Backups.map((it, at) => (at === 0 ? it : { ...it, ...mark }))
@@ -144,6 +189,8 @@ describe('the pruning', () => {
     const plan = planPruning(recovered, stored.slice(1), 'us')
     assert.deepEqual([plan.missing, plan.dropped], [[], ['aaaaaaaa']])
     assert.equal(planPruning(recovered, stored.slice(3), 'us').missing.length, 3)
+    const withUnlisted = [snapshot('1', day, 'cluster=lost'), ...stored.slice(3)]
+    assert.deepEqual(planPruning(recovered, withUnlisted, 'us').missing, [])
   })
 
   test('removes only the snapshot of a run that is incomplete', () => {
