@@ -35,6 +35,28 @@ describe('the first home', () => {
     assert.deepEqual([cluster.placeOf('app'), cluster.placeOf('proxy')], ['c', 'c'])
   })
 
+  test('suits the services of another volume that must be on the same node', () => {
+    const cluster = new HomeCluster()
+    cluster.burden('c')
+    const [data, files] = [volumeMount('data'), volumeMount('files')]
+    for (const [name, options] of Object.entries({
+      db: { mounts: [data] },
+      app: { mounts: [files], on: 'c' },
+      dump: { mounts: [data, files] },
+    })) {
+      cluster.deploy(name, { Labels, command: name, ...options })
+      cluster.wait(1000)
+    }
+    cluster.wait(3000)
+    assert.deepEqual([cluster.homes, cluster.running.length], [['data@c', 'files@c'], 6])
+  })
+
+  test('does not wait for the rest of the stack if only one node fits', () => {
+    const cluster = new HomeCluster()
+    cluster.deploy('db', { Labels, on: 'b' })
+    assert.equal(cluster.placeOf('db'), 'b')
+  })
+
   test('is not given again to a service without constraints if the node was removed', () => {
     const cluster = new HomeCluster()
     cluster.deploy('db', { on: 'b' })
@@ -47,6 +69,8 @@ describe('the first home', () => {
 /** Lets the first node of `db` reject every task, and returns whether one ran elsewhere. */
 function leavesRejectingNode(record: Partial<VolumeRecord>): boolean {
   const cluster = new HomeCluster()
+  cluster.addNode('m', { role: 'manager' })
+  cluster.burden('m')
   const report = cluster.report.bind(cluster)
   let first: string | null = null
   cluster.report = (task, state) => {
@@ -59,12 +83,16 @@ function leavesRejectingNode(record: Partial<VolumeRecord>): boolean {
   }
   cluster.deploy('db')
   for (let round = 0; round < 20; round++) cluster.wait(5000)
-  return cluster.running.length === 1
+  return cluster.tasksOf('db')[0]?.state === 'running'
 }
 
 describe('a home that rejects its tasks', () => {
   test('ends if the volume is empty', () => {
     assert.equal(leavesRejectingNode({}), true)
+  })
+
+  test('stays if the volume is a directory of the host, whose disk may not be mounted', () => {
+    assert.equal(leavesRejectingNode({ device: '/srv/db' }), false)
   })
 
   test('stays if the volume has data or is not the marked one', () => {

@@ -191,6 +191,39 @@ describe('a home', () => {
     assert.equal(cluster.volume.body.HasHadData, undefined)
   })
 
+  test('that is to start empty stops the task with the former data, and only that task', () => {
+    const cluster = withDatabase()
+    const old = cluster.tasksOf('db')[0] ?? assert.fail()
+    cluster.setVolume(adoptedVolume(cluster.volume, idOf('b'), 'empty'))
+    cluster.pass()
+    assert.equal(cluster.task(old.id)?.stopCause, 'volume-moved')
+    const next = cluster.tasksOf('db')[0] ?? assert.fail()
+    cluster.pass()
+    cluster.converge()
+    assert.equal(cluster.task(next.id)?.state, 'running')
+  })
+
+  test('is not set up by the marker that an unfinished transfer has left', () => {
+    const cluster = withDatabase()
+    cluster.setVolume(adoptedVolume(cluster.volume, idOf('b'), 'as-is'))
+    const marked = cluster.showMarker('b', generateMarkerSecret())
+    const setupAfter = (record: VolumeRecord): string | undefined => {
+      cluster.setRecord('b', 'data', record)
+      cluster.pass()
+      return cluster.volume.body.Setup
+    }
+    assert.equal(setupAfter({ ...marked, isUnconfirmed: true }), 'as-is')
+    assert.equal(setupAfter(marked), undefined)
+  })
+
+  test('whose volume has vanished does not create an empty one, also if it cannot write markers', () => {
+    const cluster = withDatabase()
+    cluster.removeService('db')
+    cluster.setRecord('b', 'data', { exists: false, hasData: false, isOpaque: true })
+    cluster.deploy('db')
+    assert.match(cluster.placeOf('db'), /volume data was deleted on b/)
+  })
+
   test('that cannot write markers starts empty only once it lacks the volume', () => {
     const cluster = withDatabase()
     const setupAfter = (exists: boolean): string | undefined => {
@@ -319,7 +352,7 @@ describe('existing data', () => {
     cluster.deploy('db')
     assert.match(
       cluster.placeOf('db'),
-      /volume data has data on a, c.*meshctl volume restore data --from/,
+      /volume data has data on a, c.*choose one with meshctl volume restore data --from/,
     )
     cluster.setVolume(adoptedVolume(cluster.volume, idOf('c'), 'as-is'))
     cluster.converge()
@@ -359,6 +392,31 @@ describe('existing data', () => {
     assert.match(cluster.placeOf('other'), /^[ab]$/)
   })
 
+  test('is not awaited from a manager whose disk hangs', () => {
+    const cluster = new HomeCluster()
+    cluster.addNode('m', { role: 'manager' })
+    cluster.slow.add('m')
+    cluster.setDiskFault('m', 'hanging')
+    cluster.deploy('db')
+    assert.match(cluster.placeOf('db'), /^[abc]$/)
+  })
+
+  test('in the directory of o=bind draws the task, although the volume does not exist yet', () => {
+    const cluster = new HomeCluster()
+    cluster.burden('b')
+    cluster.setRecord('b', 'data', { exists: false, hasData: true })
+    const DriverConfig = { Options: { type: 'none', o: 'bind', device: '/srv/db' } }
+    cluster.deploy('db', { mounts: [volumeMount('data', { VolumeOptions: { DriverConfig } })] })
+    assert.equal(cluster.placeOf('db'), 'b')
+  })
+
+  test('is looked for under each name of the new volumes of a service', () => {
+    const cluster = new HomeCluster()
+    cluster.addService('db', statefulSpec({ mounts: [volumeMount('data'), volumeMount('logs')] }))
+    cluster.pass()
+    assert.deepEqual(cluster.homes, ['data@none', 'logs@none'])
+  })
+
   test('on a node that the constraints exclude is not replaced by an empty volume', () => {
     const cluster = new HomeCluster()
     cluster.setRecord('a', 'data', filled)
@@ -378,6 +436,20 @@ describe('existing data', () => {
     cluster.converge()
     assert.deepEqual([cluster.homes, cluster.running.map(({ id }) => id)], [homes.sort(), ids])
     assert.ok(volumesOf(cluster.catalog).every(({ body }) => body.Services.length === 1))
+  })
+
+  test('stays with a stopped service when the other user has moved before a change of the placement', () => {
+    const cluster = withDatabase()
+    cluster.deploy('tool', { command: 'tool' })
+    cluster.scale('tool', 0)
+    setPlacement(cluster, 'swarm')
+    cluster.redeploy('db')
+    setPlacement(cluster, 'home')
+    cluster.converge()
+    cluster.scale('tool', 1)
+    cluster.converge()
+    assert.match(cluster.placeOf('db'), /^[ac]$/)
+    assert.equal(cluster.placeOf('tool'), 'b')
   })
 
   test('is awaited after a change of the placement from the lost node of the last task', () => {
@@ -409,11 +481,46 @@ describe('scaling', () => {
     assert.deepEqual(cluster.homes, ['data@b'])
   })
 
+  test('down removes the highest slots, also if a lower slot has the newest task', () => {
+    const cluster = new HomeCluster()
+    cluster.deploy('db', { mounts: [volumeMount('data-{{.Task.Slot}}')], replicas: 5 })
+    cluster.report(cluster.tasksOf('db')[1] ?? assert.fail(), 'failed')
+    cluster.wait(60_000)
+    cluster.scale('db', 2)
+    cluster.converge()
+    assert.deepEqual(
+      cluster.tasksOf('db').map(({ slot }) => slot),
+      [1, 2],
+    )
+  })
+
+  test('down to another replica than the first does not make its copy the valid one', () => {
+    const cluster = withDatabase()
+    cluster.scale('db', 2)
+    cluster.converge()
+    setPlacement(cluster, 'swarm')
+    cluster.report(cluster.tasksOf('db')[0] ?? assert.fail(), 'failed')
+    cluster.scale('db', 1)
+    cluster.wait(60_000)
+    assert.match(cluster.placeOf('db'), /^[ac]$/)
+
+    setPlacement(cluster, 'home')
+    cluster.wait(60_000)
+    assert.deepEqual([cluster.homes, cluster.placeOf('db')], [['data@b'], 'b'])
+  })
+
   test('puts all replicas on the home if there is no other node', () => {
     const cluster = withDatabase({ on: 'b' })
     cluster.scale('db', 2)
     cluster.converge()
     assert.equal(cluster.placeOf('db'), 'b and b')
+  })
+
+  test('lets a further replica that only reads the volume run on the home', () => {
+    const cluster = withDatabase({ mounts: [volumeMount('data', { ReadOnly: true })] })
+    cluster.scale('db', 6)
+    cluster.converge()
+    assert.deepEqual(cluster.placesOf('db').toSorted(), ['a', 'a', 'b', 'b', 'c', 'c'])
   })
 
   test('down to one replica gives a home to the node of slot 1', () => {

@@ -4,6 +4,7 @@ import { describe, test } from 'node:test'
 import { initialLeaderState } from '#manager/orchestrator/lost-nodes.ts'
 import { planSurvivors } from '#model/volumes/survivors.ts'
 import { findImmovable, groupOf, startTransfer } from '#model/volumes/transfer-groups.ts'
+import { adoptedVolume } from '#model/volumes/volume.ts'
 import { idOf } from '#test/support/fakes/fake-cluster.ts'
 import { generateMarkerSecret } from '#wire/marker-proof.ts'
 import { HomeCluster, statefulSpec, volumeMount, type StatefulOptions } from './home-cluster.ts'
@@ -224,6 +225,15 @@ describe('the device of a volume', () => {
       findImmovable(cluster.view.observed, cluster.volume) ?? '',
       /tied to \/srv\/chosen/,
     )
+  })
+
+  test('follows an update of the service', () => {
+    const cluster = withHome()
+    const DriverConfig = { Options: { type: 'none', o: 'bind', device: '/srv/db' } }
+    const mounts = [volumeMount('data', { VolumeOptions: { DriverConfig } })]
+    cluster.patchSpec('db', statefulSpec({ mounts }))
+    cluster.converge()
+    assert.equal(cluster.volume.body.Device, '/srv/db')
   })
 
   test('comes from the spec, whatever the home reports', () => {

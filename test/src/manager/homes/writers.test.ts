@@ -3,6 +3,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { volumeWarnings } from '#api/services/volume-warnings.ts'
 import { describeVolumes } from '#api/volumes/volume-status.ts'
+import { Reconciler } from '#manager/orchestrator/reconcile.ts'
+import { SeededRandom } from '#mesh/base/random.ts'
 import type { ContainerSpec } from '#model/container-spec.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import { load, stackOf } from '../../clients/compose/fixture.ts'
@@ -49,6 +51,21 @@ test('the former service waits in turn if it is scaled up again', () => {
   cluster.scale('db', 1)
   cluster.wait(5000)
   assert.match(cluster.placeOf('renamed'), /^[abc]$/)
+  assert.match(cluster.placeOf('db'), /renamed already writes/)
+})
+
+test('a service also waits if a pass has no time to look at the current writer', () => {
+  const cluster = withBoth()
+  cluster.scale('db', 0)
+  cluster.wait(5000)
+  cluster.scale('db', 1)
+
+  const reconciler = new Reconciler(1)
+  const random = new SeededRandom(99)
+  for (let pass = 0; pass < 10; pass++) {
+    const { view, nowMs, leaderState: state } = cluster
+    cluster.apply(reconciler.pass({ view, nowMs, random, state }).changes)
+  }
   assert.match(cluster.placeOf('db'), /renamed already writes/)
 })
 

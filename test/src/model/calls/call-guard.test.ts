@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { mayCall } from '#model/calls/call-grant.ts'
 import { callerIdentityOf, callGuardOf } from '#model/calls/call-guard.ts'
+import { findGrantsTakenBy, withKind } from '#model/calls/caller-names.ts'
 import { GuardedServices } from '#model/calls/enforcement.ts'
 import { allowLabelWarnings } from '#model/calls/guard-warnings.ts'
 import { parseMeshLabels } from '#model/labels/mesh-labels.ts'
@@ -62,6 +63,34 @@ for (const [allow, Allow, expected] of [
     assert.equal(mayCall(guard, {}, 80), expected === all)
   })
 }
+
+test('on an isolated network, a service without a stack admits only its own tasks', () => {
+  const { catalog } = clusterWith(null)
+  const web = serviceByName(catalog, 'web') ?? assert.fail()
+  assert.deepEqual(callGuardOf(catalog, web, { Allow: [] }), [{ serviceId: web.id }])
+})
+
+test('a service that is allowed but does not exist opens nothing', () => {
+  const { catalog, db } = clusterWith('service/gone')
+  assert.deepEqual(callGuardOf(catalog, db, { Allow: ['service/gone'] }), [{ serviceId: db.id }])
+})
+
+test('a service that admits everyone has no guard for its node to enforce', () => {
+  const { catalog, db } = clusterWith('*')
+  assert.equal(callGuardOf(catalog, db, { Allow: [] }), undefined)
+})
+
+test('an allowed name gets the kind of its owner, and none while it has no owner', () => {
+  const { catalog } = clusterWith(null)
+  const kinds = ['web', 'mon', 'later'].map((name) => withKind(catalog, { name }, []).kind)
+  assert.deepEqual(kinds, ['service', 'stack', undefined])
+})
+
+test('a new service may take an allowed name, unless a stack has the name', () => {
+  const { catalog } = clusterWith('mon,later')
+  assert.deepEqual(findGrantsTakenBy(catalog, 'mon'), ['mesh.allow of shop_db'])
+  assert.deepEqual(findGrantsTakenBy(catalog, 'later'), [])
+})
 
 test('a guarded service and its named callers need a node that enforces', () => {
   const { catalog } = clusterWith('mon,*:80')
