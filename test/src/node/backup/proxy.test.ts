@@ -42,7 +42,9 @@ async function start() {
     hasLeader: true,
     uploads: [] as string[],
   }
+  const storeStreams: Duplex[] = []
   const receive = (stream: Duplex): void => {
+    storeStreams.push(stream)
     stream.allowHalfOpen = false
     const session = performServerHandshake(stream).on('error', () => {})
     session.on('stream', (request, { ':method': method, ':path': path = '' }) => {
@@ -75,7 +77,7 @@ async function start() {
     term: 1,
   })
   serveBackupProxy({
-    node: { barrier: async () => {}, leader },
+    node: { barrier: async () => assert.ok(faults.hasLeader), leader },
     streams: manager,
     locks: locksOf(cluster, 0, manager, clock),
     catalog: () => cluster.catalog,
@@ -88,7 +90,7 @@ async function start() {
     stream.allowHalfOpen = false
     return connect('http://manager', { createConnection: () => stream }).on('error', () => {})
   }
-  return Object.assign(network, { cluster, clock, files, faults, open, worker })
+  return Object.assign(network, { cluster, clock, files, faults, open, worker, storeStreams })
 }
 
 async function statusOf(session: ClientHttp2Session, method: string, path: string, body = content) {
@@ -199,12 +201,16 @@ test('access ends with the run, and the locks of the worker are removed', async 
 
 test('a manager without a leader stops serving', async () => {
   using setup = await start()
-  const session = await setup.open()
+  // A session that adds would also end with its lease.
+  const session = await setup.open('read')
   setup.faults.hasLeader = false
+  await assert.rejects(setup.open('read'), { code: 'temporary' })
   setup.clock.advance(5000)
   assert.equal(await statusOf(session, 'GET', '/config'), 200)
+  const closed = closeOf(session).then(() => 'closed')
   setup.clock.advance(30_000)
-  await closeOf(session)
+  const served = statusOf(session, 'GET', '/config').catch(() => closed)
+  assert.equal(await Promise.race([closed, served]), 'closed')
 })
 
 test('a trial restore only reads, and no run opens another folder', async () => {
@@ -233,6 +239,22 @@ test('a worker cannot take over a lock that another party has added after the li
   session.destroy()
   await waitFor('its own lock is removed', () => !setup.files.has(`/locks/${nameOf(1)}`))
   assert.equal(setup.files.get(`/locks/${old}`), 'old')
+})
+
+test('a worker cannot delete a lock by adding another file with its name', async () => {
+  using setup = await start()
+  const session = await setup.open()
+  setup.files.set(`/locks/${nameOf(1)}`, 'old')
+  assert.equal(await statusOf(session, 'POST', `/data/${nameOf(1)}`), 200)
+  assert.equal(await statusOf(session, 'DELETE', `/locks/${nameOf(1)}`), 403)
+})
+
+test('the locks of a worker are removed after the store has ended the session', async () => {
+  using setup = await start()
+  const session = await setup.open()
+  assert.equal(await statusOf(session, 'POST', `/locks/${nameOf(1)}`), 200)
+  for (const stream of setup.storeStreams) stream.destroy()
+  await waitFor('the lock is removed', () => !setup.files.has(`/locks/${nameOf(1)}`))
 })
 
 test('a worker has only a few sessions with a target at once', async () => {
