@@ -317,7 +317,6 @@ export class FakeCluster {
 
     const isRunning = state === 'running'
     const hasContainer = compareTaskStates(state, 'ready') >= 0 && state !== 'rejected'
-    const ports = isRunning ? [...portsOfTask(task.body).targetPorts] : []
     const record: TaskRecord = {
       service: task.serviceId,
       generation: task.generation,
@@ -331,7 +330,7 @@ export class FakeCluster {
       pid: isRunning ? 42 : 0,
       serving: isRunning,
       draining: false,
-      targets: packTargets(Object.fromEntries(ports.map((port) => [port, `172.18.0.2:${port}`]))),
+      targets: packTargets(isRunning ? '172.18.0.2' : null, portsOfTask(task.body).targetPorts),
     }
     this.records.set(task.id, { node: task.node, record })
     return true
