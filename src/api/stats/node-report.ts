@@ -45,6 +45,9 @@ export type StatsReport = z.infer<typeof statsReportSchema>
 /** Validates the response of `GET /mesh/stats/self/{service id}`: a `Load` for each step. */
 export const historyReportSchema = z.array(amounts).max(1024).readonly()
 
+const entriesOf = (loads: ReadonlyMap<string, Load>) =>
+  [...loads].map(([id, load]) => [id, load.map(rounded)] as const)
+
 /** Builds this node's report. */
 export function toStatsReport(
   traffic: TrafficRecorder,
@@ -53,8 +56,6 @@ export function toStatsReport(
 ): StatsReport {
   const { services, tasks } = traffic.current()
   const { overflow } = traffic
-  const entriesOf = (loads: ReadonlyMap<string, Load>) =>
-    [...loads].map(([id, load]) => [id, load.map(rounded)] as const)
   return {
     Services: entriesOf(services),
     Tasks: entriesOf(tasks),
