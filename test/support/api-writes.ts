@@ -25,7 +25,7 @@ import { withRegistryAuth } from '#api/services/registry-auth.ts'
 import { isProofValid } from '#wire/marker-proof.ts'
 
 /** What a manager knows when it handles a request. */
-export interface ManagerState {
+export interface HandlerState {
   readonly view: ClusterView
   readonly nowMs: number
   readonly random: Random
@@ -40,12 +40,12 @@ export function viewOfCatalog(catalog: CatalogReader): ClusterView {
 }
 
 /** Returns the changes of `POST /services/create`. */
-export function createService(state: ManagerState, id: string, spec: ServiceSpec): Change[] {
+export function createService(state: HandlerState, id: string, spec: ServiceSpec): Change[] {
   return storeService(state, id, draftService(readSpec(state, spec), draftContextOf(state)))
 }
 
 /** Returns the changes of `POST /services/{id}/update`. */
-export function updateService(state: ManagerState, old: ServiceView, spec: ServiceSpec): Change[] {
+export function updateService(state: HandlerState, old: ServiceView, spec: ServiceSpec): Change[] {
   const { view, nowMs } = state
   const counted = withStoredCount(view.catalog, old, readSpec(state, spec), nowMs)
   const draft = draftUpdate(findService(view, old.id), counted.spec, draftContextOf(state))
@@ -53,7 +53,7 @@ export function updateService(state: ManagerState, old: ServiceView, spec: Servi
 }
 
 /** Returns the changes of `POST /services/{id}/update?rollback=previous`. */
-export function rollBackService(state: ManagerState, id: string): Change[] {
+export function rollBackService(state: HandlerState, id: string): Change[] {
   return storeService(state, id, draftRollback(findService(state.view, id), draftContextOf(state)))
 }
 
@@ -68,17 +68,17 @@ export function createNetwork(view: ClusterView, id: string, request: NetworkSpe
  * Reads a spec from its JSON, on a manager whose engine has only the predefined networks. Its
  * `RegistryAuth` stands for the request's header.
  */
-function readSpec({ view }: ManagerState, spec: ServiceSpec): ServiceSpec {
+function readSpec({ view }: HandlerState, spec: ServiceSpec): ServiceSpec {
   const submitted = decode(serviceSpecSchema, JSON.parse(JSON.stringify(spec)), 'service spec')
   const resolved = withStoredNetworks(view, submitted, predefinedNetworks, [])
   const auth = spec.TaskTemplate.ContainerSpec.PullOptions?.RegistryAuth ?? null
   return withRegistryAuth({ ...resolved, Name: spec.Name }, auth).spec
 }
 
-const draftContextOf = ({ view, nowMs, random }: ManagerState) =>
+const draftContextOf = ({ view, nowMs, random }: HandlerState) =>
   ({ view, deps: { clock: { nowMs: () => nowMs }, random, hostCommands: 'allow' } }) as const
 
-function storeService({ view }: ManagerState, id: string, draft: ServiceDraft): Change[] {
+function storeService({ view }: HandlerState, id: string, draft: ServiceDraft): Change[] {
   const attached = attachService(viewOfDraft(id, draft), view)
   const object = { kind: 'service', id, ...attached.draft }
   const write = putChange(object, view.catalog.get('service', id)?.version)

@@ -1,7 +1,7 @@
 import type { Change, StoredObject } from '#mesh/catalog/types.ts'
 import { toJson, typedBody } from '#model/catalog-object.ts'
 import type { NetworkAttachmentConfig, Node, ServiceSpec } from '#model/docker.ts'
-import { createNetwork, type ManagerState } from '#test/support/api-writes.ts'
+import { createNetwork, type HandlerState } from '#test/support/api-writes.ts'
 
 const second = 1e9
 
@@ -10,7 +10,7 @@ const networkId = 'network'.padEnd(25, '0')
 export const Networks: readonly NetworkAttachmentConfig[] = [{ Target: networkId }]
 
 /** Creates a network that is small enough for the allocation to wrap around in one run. */
-export const createSmallNetwork = ({ view }: ManagerState): Change =>
+export const createSmallNetwork = ({ view }: HandlerState): Change =>
   createNetwork(view, networkId, { Name: 'back', IPAM: { Config: [{ Subnet: '10.9.0.0/26' }] } })
 
 /** Most faults are shorter than the default wait. */

@@ -2,7 +2,7 @@ import { nodeId, type NodeId } from '#mesh/base/ids.ts'
 import { SeededRandom } from '#mesh/base/random.ts'
 import { meshPolicy } from '#model/cluster/mesh-policy.ts'
 import { FakeClock, settleMicrotasks } from '#test/support/fakes/fake-clock.ts'
-import { viewOfCatalog, type ManagerState } from '#test/support/api-writes.ts'
+import { viewOfCatalog, type HandlerState } from '#test/support/api-writes.ts'
 import { joiningNode } from '#test/support/fakes/fake-node.ts'
 import { Trace } from '../digest.ts'
 import { EventCounts, type ReportViolation, type Violation } from '../seed-search.ts'
@@ -79,7 +79,7 @@ export class ControlWorld {
   }
 
   /** What the API decides by when it handles a request of the operator. */
-  get manager(): ManagerState {
+  get manager(): HandlerState {
     return { view: viewOfCatalog(this.log.catalog), nowMs: this.clock.nowMs(), random: this.random }
   }
 
