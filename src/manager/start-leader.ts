@@ -1,12 +1,9 @@
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import { probeTcpConnect } from '#mesh/transport/control/reachability.ts'
-import { lookUpHost } from '#platform/runtime/name-lookup.ts'
-import { readResolverConfig } from '#platform/runtime/name-servers.ts'
 import { manageCertificates } from './acme/certificate-manager.ts'
 import { resolveAddresses } from './acme/dns/name-addresses.ts'
 import { manageBackups, type BackupLoopDeps } from './backup/backup-loop.ts'
 import { recordHolders } from './leader/address-history.ts'
-import { checkVacantNames, recordBindings } from './leader/edge-bindings.ts'
 import { manageTasks, type LeaderDeps } from './leader/leader-loop.ts'
 import { clearOutboundOnlyMarks } from './leader/outbound-only-marks.ts'
 import { manageTraffic, type TrafficLoopDeps } from './leader/traffic-loop.ts'
@@ -43,10 +40,6 @@ export function startLeader(deps: StartLeaderDeps): RunningLeader {
   const traffic = scope.use(manageTraffic(named('traffic')))
   scope.use(clearOutboundOnlyMarks({ ...named('leader'), probeTcp: (at) => probeTcpConnect(at) }))
   scope.use(manageCertificates({ ...named('acme'), resolve: resolveAddresses }))
-  scope.use(recordBindings(named('leader')))
-  scope.use(
-    checkVacantNames(named('leader'), { lookUp: lookUpHost, readConfig: readResolverConfig }),
-  )
   scope.use(manageBackups(named('backup')))
   scope.use(startNotifier({ ...named('notify'), certificatePem, explanations }))
   return Object.assign(scope, {

@@ -353,32 +353,13 @@ export interface Service {
   readonly Stable?: StableVersion
   /** The latest run of a job. Other services have none. */
   readonly JobStatus?: JobStatus
-  /**
-   * Extension: the precedence of the service's routes over those of other stacks. The API omits it,
-   * and only workers that serve the edge get it.
-   */
-  readonly Routing?: ServiceRouting
+  /** Extension, which the API omits: `meshctl import` has written it. `doctor` finds unfinished moves by that. */
+  readonly IsImported?: true
   /**
    * Hashes of the service's images, from `imageKeysOf`. Present only in a worker's projection,
    * which has no image names.
    */
   readonly ImageKeys?: readonly number[]
-}
-
-/**
- * The facts about a service that decide whose route wins when the routes of different stacks
- * conflict.
- */
-export interface ServiceRouting {
-  /**
-   * The service's position in the order of creation: higher for a newer service. Unlike the time of
-   * creation, it survives a restore.
-   */
-  readonly Order: number
-  /** Fingerprints of the routers and backends that it had at its import. */
-  readonly Kept?: readonly number[]
-  /** It was created by 0.9 or later; see `EdgeService.isScoped`. */
-  readonly IsScoped?: true
 }
 
 /**

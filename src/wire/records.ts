@@ -146,9 +146,9 @@ const edgeContainerRecord: z.ZodType<EdgeContainerRecord> = z.object({
     .array(z.object({ protocol: z.enum(['tcp', 'udp']), targetPort: portNumber.min(1) }))
     .max(2),
   labels: z.record(z.string(), z.string()).exactOptional(),
-  access: containerAccess.exactOptional(),
+  access: containerAccess,
   obstacle: z.enum(containerObstacles).exactOptional(),
-  reach: z.enum(['outside', 'unknown']).exactOptional(),
+  reach: z.literal('outside').exactOptional(),
   isOnHostNetwork: z.boolean().exactOptional(),
 })
 

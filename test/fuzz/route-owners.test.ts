@@ -1,10 +1,11 @@
-// Adds generated owners with clashing names to an edge, and compares where each request leads.
+// Deploys generated stacks and projects with clashing names in different orders, and compares the routes.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom, shuffled, type Random } from '#mesh/base/random.ts'
-import { hostsOf } from '#model/edge/build-routes.ts'
+import { defaultEdgeSettings, type EdgeSettings } from '#model/edge/settings.ts'
+import { htpasswd } from '#test/src/model/edge/label-cases.ts'
 import { withFuzzSeeds } from '#test/support/fuzz.ts'
-import { OwnedEdge, type RequestFate, type ShortLabels } from '#test/support/owned-edge.ts'
+import { OwnedEdge, type ShortLabels } from '#test/support/owned-edge.ts'
 
 const hosts = ['a.test', 'b.test', 'c.test', 'file.test']
 const urls = ['http', 'https'].flatMap((scheme) =>
@@ -17,15 +18,21 @@ const definitions = [
   ['ipallowlist.sourcerange', '198.51.100.0/24'],
   ['forwardauth.address', 'http://auth/'],
   ['forwardauth.address', 'http://sso/'],
+  ['basicauth.users', htpasswd],
+  ['basicauth.users', `${htpasswd},other${htpasswd}`],
+  ['chain.middlewares', 'office'],
   ['compress', 'true'],
 ] as const
+
+const udpRouter = {
+  'traefik.udp.routers.dns.entrypoints': 'dns',
+  'traefik.udp.services.dns.loadbalancer.server.port': '53',
+}
 
 interface GeneratedRule {
   /** Empty for all hosts. */
   readonly hosts: readonly string[]
   readonly path: string
-  /** Its router names a middleware or a client certificate. */
-  mayGuard?: boolean
 }
 
 interface GeneratedOwner {
@@ -34,7 +41,6 @@ interface GeneratedOwner {
   readonly name: string
   readonly network: 'proxy' | 'back'
   readonly members: Record<string, ShortLabels>
-  readonly rules: readonly GeneratedRule[]
 }
 
 const pick = <Item>(random: Random, items: readonly Item[]): Item =>
@@ -52,11 +58,11 @@ function textOf({ hosts: names, path }: GeneratedRule): string {
   return path === '' ? byHost : `(${byHost}) && PathPrefix(\`${path}\`)`
 }
 
-/** Generates an owner whose middlewares and backends all exist. The host `sso` may be left to the DNS. */
+/** Generates an owner. Its names may be its own, foreign, ambiguous or missing. */
 function generateOwner(random: Random, name: string, isContainer: boolean): GeneratedOwner {
   const network = pick(random, ['proxy', 'back'] as const)
   if (name === '') {
-    return { isContainer, name, network, members: { web: {}, auth: {}, sso: {} }, rules: [] }
+    return { isContainer, name, network, members: { web: {}, auth: {}, sso: {} } }
   }
 
   const unique = `${name}${isContainer ? 'c' : 's'}`
@@ -66,6 +72,9 @@ function generateOwner(random: Random, name: string, isContainer: boolean): Gene
   const web: ShortLabels = {
     [`s.${backend}.loadbalancer.server.port`]: '80',
     [`m.${middleware}.${option}`]: value,
+    ...pick(random, [{}, {}, { 'mesh.route.share-with': pick(random, ['*', 'p,q']) }]),
+    ...pick(random, [{}, {}, { 'mesh.route': `${pick(random, hosts)}:80` }]),
+    ...pick(random, [{}, {}, udpRouter]),
   }
 
   const rules = Array.from({ length: 1 + random.below(2) }, () => generateRule(random))
@@ -73,8 +82,8 @@ function generateOwner(random: Random, name: string, isContainer: boolean): Gene
     const options = {
       rule: textOf(rule),
       priority: pick(random, ['', '', '1', '900']),
-      middlewares: pick(random, ['', '', middleware, middleware, 'lan@file']),
-      service: pick(random, ['', '', '', '', 'nas@file']),
+      middlewares: pick(random, ['', '', middleware, middleware, 'office', 'lan@file']),
+      service: pick(random, ['', '', '', '', 'app', 'nas@file']),
       'tls.options': pick(random, [
         '',
         '',
@@ -86,15 +95,14 @@ function generateOwner(random: Random, name: string, isContainer: boolean): Gene
         'guests@file',
       ]),
     }
-    rule.mayGuard = options.middlewares !== '' || /staff|guests/.test(options['tls.options'])
     const router = `${pick(random, ['site', unique, unique])}${at}`
     for (const [key, text] of Object.entries(options)) if (text) web[`r.${router}.${key}`] = text
   }
-  if (random.below(3) > 0) return { isContainer, name, network, members: { auth: {}, web }, rules }
+  if (random.below(3) > 0) return { isContainer, name, network, members: { auth: {}, web } }
 
   const host = pick(random, [...hosts, '*'])
   const members = { auth: {}, web: { ...web, ...generateTcpRouter(random, unique, host) } }
-  return { isContainer, name, network, members, rules: [...rules, { hosts: [host], path: '' }] }
+  return { isContainer, name, network, members }
 }
 
 function generateTcpRouter(random: Random, unique: string, host: string): ShortLabels {
@@ -121,25 +129,8 @@ const signedBy = (name: string) => ({
   },
 })
 
-function add(site: OwnedEdge, { isContainer, name, network, members }: GeneratedOwner): void {
-  for (const [member, labels] of Object.entries(members)) {
-    if (isContainer) site.run(name, member, labels)
-    else site.deploy(name, member, labels, network)
-  }
-}
-
-/** Creates an edge whose dynamic file names the hosts, the backend and the middleware of a first owner. */
-function createSite(random: Random): OwnedEdge {
-  const site = new OwnedEdge()
-  const web = {
-    'r.first.rule': 'Host(`first.test`)',
-    's.app.loadbalancer.server.port': '80',
-    'm.office.ipallowlist.sourcerange': '192.0.2.0/24',
-  }
-  const isContainer = random.below(2) === 0
-  site.run('', 'traefik')
-  add(site, { isContainer, name: 'first', network: 'proxy', members: { auth: {}, web }, rules: [] })
-
+/** Generates a dynamic file that names the hosts, backends and middlewares of owners. */
+function generateSettings(random: Random): Partial<EdgeSettings> {
   const file = {
     rule: 'Host(`file.test`)',
     service: pick(random, ['named', 'app@docker']),
@@ -163,156 +154,87 @@ function createSite(random: Random): OwnedEdge {
       guests: signedBy('guests'),
     },
   }
-  return site.configure({ Dynamic: { http, tls } })
+  const EntryPoints = [
+    ...defaultEdgeSettings.EntryPoints,
+    { Name: 'dns', Protocol: 'udp', Port: 53 } as const,
+  ]
+  return { Dynamic: { http, tls }, EntryPoints }
 }
 
-const isRefused = ({ target }: RequestFate): boolean => target === '404' || target === '503'
-const isSiteOf = ({ route, relay }: RequestFate, url: URL): boolean =>
-  [route, relay].some((it) => it !== undefined && hostsOf(it.matcher).includes(url.host))
-const matches = ({ hosts: names, path }: GeneratedRule, url: URL): boolean =>
-  (names.length === 0 || names.includes(url.host)) && url.pathname.startsWith(path)
-const show = ({ guards, target }: RequestFate): string => [...guards, target].join(' ')
-
-/** Whether `docs/reference/edge.md` allows a new owner to change the fate of a request in this way. */
-function isAllowed(
-  url: URL,
-  before: RequestFate,
-  after: RequestFate,
-  owner: GeneratedOwner,
-): boolean {
-  if (before.target === '404' || (isRefused(before) && isRefused(after))) return true
-  const keepsGuards = before.guards.every((one) => after.guards.includes(one))
-  if (after.target === before.target && keepsGuards) return true
-  if (owner.rules.length === 0) return false
-
-  // The requests of a guard that cannot be served reach no task, because that guard may have had them.
-  const isGuarded = owner.rules.some((rule) => rule.mayGuard && matches(rule, url))
-  if (isGuarded && isRefused(after) && after.route?.name.endsWith('@refused')) return true
-
-  const isOwn = after.target.startsWith(owner.name) || after.target === 'dns' || isRefused(after)
-  const namesHost = owner.rules.some((rule) => rule.hosts.includes(url.host))
-  const addsPath = owner.rules.some(({ path }) => path !== '' && url.pathname.startsWith(path))
-  const isFallback = !isSiteOf(before, url)
-  // A host that gets a site leaves the rules for all hosts, but none of its older sites may gain by that.
-  const isOlderSite = !isOwn && isSiteOf(after, url)
-  if (isFallback && namesHost && !isOlderSite) return true
-
-  // A container's rule for all hosts yields the host of a service, also to the file's route for that host.
-  const hasYielded = before.target === 'dns' || before.target.endsWith('-web')
-  const isFiles = after.route?.name === 'file@file'
-  if (isFallback && namesHost && !owner.isContainer && hasYielded && isFiles) return keepsGuards
-
-  // A closed rule for all hosts closes no route of another stack. Without it, a TCP route may get the connection.
-  if (isFallback && isRefused(before)) return isOwn || after.relay !== undefined
-  return addsPath && isOwn && keepsGuards && !isRefused(before)
+function deploy(
+  site: OwnedEdge,
+  { isContainer, name, network, members }: GeneratedOwner,
+  random: Random,
+): void {
+  for (const [member, labels] of shuffled(Object.entries(members), random)) {
+    if (isContainer) site.run(name, member, labels)
+    else site.deploy(name, member, labels, network)
+  }
 }
 
-/** Runs one set-up, and returns the number of requests that had a target to lose. */
+function remove(site: OwnedEdge, { isContainer, name, members }: GeneratedOwner): void {
+  for (const member of Object.keys(members)) {
+    if (isContainer) site.removeContainer(name ? `${name}-${member}` : member)
+    else site.removeService(name ? `${name}_${member}` : member)
+  }
+}
+
+/** Returns all that the ingress and the operator get, without the ids, which no file has. */
+const outcomeOf = ({ edge }: OwnedEdge): unknown => ({
+  routes: edge.routes,
+  certificateNames: edge.certificateNames,
+  problems: edge.routers.map(({ name, problems }) => [name, problems]),
+  upstreams: edge.upstreams.map((upstream) => ({
+    ...upstream,
+    members: upstream.members.map(({ serviceName, port }) => [serviceName, port]),
+  })),
+})
+
+/** Deploys one set-up directly, and again with detours. Returns the number of requests that reach a target. */
 function checkSetUp(seed: number): number {
   const random = new SeededRandom(seed)
-  const site = createSite(random)
-  const owners: GeneratedOwner[] = []
-  let served = 0
+  const anyOwner = (name: string) => generateOwner(random, name, random.below(2) === 0)
+  const settings = generateSettings(random)
+  const original = anyOwner('p')
+  const copy = { ...original, name: 'copy', isContainer: random.below(2) === 0 }
+  const owners = [original, copy, ...['', 'q', 'r'].map(anyOwner)]
 
-  const compare = (
-    step: string,
-    change: () => void,
-    accepts: (url: URL, before: RequestFate, after: RequestFate) => boolean,
-  ): void => {
-    const fates = urls.map((url) => [url, site.fateOf(url)] as const)
-    change()
-    for (const [url, before] of fates) {
-      const after = site.fateOf(url)
-      if (!isRefused(before)) served++
-      if (accepts(new URL(url), before, after)) continue
-      const routes = site.edge.routers.map(({ service, name, router, problems }) =>
-        [
-          service.name,
-          name,
-          router.rule,
-          router.priority,
-          router.tls,
-          router.tlsOptions,
-          router.middlewares,
-          router.backend,
-          ...problems,
-        ].join(' | '),
-      )
-      assert.fail(
-        `seed ${seed}, ${step}: ${url} went from "${show(before)}" to "${show(after)}"\n${routes.join('\n')}`,
-      )
-    }
+  const direct = new OwnedEdge().configure(settings)
+  for (const owner of owners) deploy(direct, owner, random)
+  const expected = outcomeOf(direct)
+  const served = urls.filter((url) => !/^\d+$/.test(direct.fateOf(url).target))
+
+  // Each list keeps its order, and the lists are interleaved at random.
+  const site = new OwnedEdge()
+  const up = (owner: GeneratedOwner) => () => deploy(site, owner, random)
+  const down = (owner: GeneratedOwner) => () => remove(site, owner)
+  const guest = anyOwner('guest')
+  const histories = [
+    [() => site.configure(generateSettings(random)), () => site.configure(settings)],
+    [up(guest), down(guest)],
+    ...owners.map((owner) => {
+      const former = generateOwner(random, owner.name, owner.isContainer)
+      return [...pick(random, [[], [up(owner)], [up(former)], [up(owner), down(owner)]]), up(owner)]
+    }),
+  ]
+  for (const history of shuffled(
+    histories.flatMap((steps) => steps.map(() => steps)),
+    random,
+  )) {
+    history.shift()?.()
+    // A node compiles after every change, which fills the caches.
+    outcomeOf(site)
   }
 
-  for (const name of shuffled(['', 'p', 'q', 'r', 's'], random).slice(0, 4)) {
-    const owner = generateOwner(random, name, random.below(2) === 0)
-    owners.push(owner)
-    compare(
-      `adding ${name}`,
-      () => add(site, owner),
-      (url, before, after) => isAllowed(url, before, after, owner),
-    )
-  }
-
-  const project = owners.find(({ isContainer, name }) => isContainer && name !== '')
-  if (project === undefined) return served
-  compare(
-    `creating ${project.name} anew`,
-    () => add(site, project),
-    (_, before, after) => show(before) === show(after),
-  )
-
-  // The stack of the project's name has its routes, but may have lost some of their guards.
-  const labels = Object.entries(project.members['web'] ?? {}).flatMap(([label, value]) => {
-    if (!/\.(?:middlewares|options)$/.test(label) || random.below(2) === 0) {
-      return [[label, value] as const]
-    }
-    return label.endsWith('.options') ? [[label, 'default'] as const] : []
-  })
-  // Its first service may serve only a path that no request here asks for.
-  const early = {
-    'r.early.rule': textOf({ hosts: project.rules[0]?.hosts ?? [], path: '/early' }),
-    'r.early.middlewares': 'lan@file',
-    's.early.loadbalancer.server.port': '80',
-  }
-  const members = { ...pick(random, [{}, { early }]), auth: {}, web: Object.fromEntries(labels) }
-  compare(
-    `taking over ${project.name}`,
-    () => add(site, { ...project, isContainer: false, members }),
-    (url, before, after) => {
-      const isServedBySite =
-        after.target.startsWith(`${project.name}_`) || (!isRefused(after) && isSiteOf(after, url))
-      const keepsGuards = before.guards.every((one) =>
-        after.guards.some((other) => other.replace('_', '-') === one.replace('_', '-')),
-      )
-      const isSite = isSiteOf(before, url) || after.target === before.target.replace('-', '_')
-      return !isSite || isRefused(before) || !isServedBySite || keepsGuards
-    },
-  )
-  return served
+  assert.deepEqual(outcomeOf(site), expected, `seed ${seed}`)
+  return served.length
 }
 
-test('a new owner never changes where a request or its login leads, nor weakens its guards', (t) =>
+test('any order of the same files, with removals and repeats, gives the same routes', (t) =>
   withFuzzSeeds('route owners', (inputs, seed) => {
-    const count = inputs / 20
-    const failures: unknown[] = []
+    const count = inputs / 40
     let served = 0
-    for (let at = 0; at < count; at++) {
-      try {
-        served += checkSetUp(seed + at)
-      } catch (error) {
-        failures.push(error)
-      }
-    }
-    const first = failures.slice(0, 3).join('\n\n')
-    assert.ok(failures.length === 0, `${failures.length} of ${count} set-ups fail:\n${first}`)
-    assert.ok(served > 20 * count)
-    t.diagnostic(`${count} set-ups, ${served} served requests compared`)
+    for (let at = 0; at < count; at++) served += checkSetUp(seed + at)
+    assert.ok(served > 4 * count)
+    t.diagnostic(`${count} set-ups, in which ${served} requests reach a target`)
   }))
-
-test('the set-ups that have once failed keep their guards', () => {
-  const seeds = [
-    231, 381, 623, 1167, 1406, 1529, 2109, 2333, 2501, 2620, 2656, 3232, 20262229, 20264582,
-  ]
-  for (const seed of seeds) checkSetUp(seed)
-})

@@ -5,16 +5,17 @@ import { ConnectionRoutes } from '#ingress/entry-point/connection-routes.ts'
 import { EdgeRequest } from '#ingress/http/message/edge-request.ts'
 import { compileMatcher } from '#ingress/router/matcher.ts'
 import { requiredCertificateOfHost } from '#ingress/tls/tls-requirements.ts'
-import { memoize, toJson } from '#model/catalog-object.ts'
-import { bindingChangesOf, servedEdgeOf } from '#model/cluster/edge-containers.ts'
-import { edgeId, edgeObject, routingOf, storedEdgeSettings } from '#model/cluster/edge.ts'
+import { memoize } from '#model/catalog-object.ts'
+import { servedEdgeOf } from '#model/cluster/edge-containers.ts'
+import { edgeId, edgeObject, storedEdgeSettings } from '#model/cluster/edge.ts'
 import type { CompiledEdge } from '#model/edge/compile.ts'
 import type { EdgeContainerRecord } from '#model/edge/container-record.ts'
 import { isGuard } from '#model/edge/middleware.ts'
 import type { EdgeRoutes, HandshakeOptions, HttpRoute, TcpRoute } from '#model/edge/route-model.ts'
 import { defaultEdgeSettings, type EdgeSettings } from '#model/edge/settings.ts'
-import { serviceView } from '#model/service.ts'
+import { serviceByName } from '#model/service.ts'
 import { renderWarnings } from '#model/responses/warnings.ts'
+import { createService, updateService } from './api-writes.ts'
 import { FakeCluster, idOf } from './fakes/fake-cluster.ts'
 
 /** Labels in which `r.`, `s.` and `m.` stand for Traefik's HTTP routers, services and middlewares. */
@@ -48,7 +49,7 @@ const connectionsOf = memoize((routes: EdgeRoutes) => new ConnectionRoutes(route
 const certificatesOf = (clientAuth: HandshakeOptions['clientAuth']): string[] =>
   clientAuth?.isRequired ? [`certificate(${clientAuth.caPem.split('-').at(-1)?.trim()})`] : []
 
-/** One chosen node, and the edge's network `proxy`. Each change ends with a pass of the leader. */
+/** One chosen node, and the edge's network `proxy`. */
 export class OwnedEdge extends FakeCluster {
   readonly #networks = {
     proxy: this.addNetwork('proxy', '10.0.1.0/24'),
@@ -56,10 +57,6 @@ export class OwnedEdge extends FakeCluster {
   }
   #containers: EdgeContainerRecord[] = []
   #seconds = 1
-  /** False while the leader runs 0.8. */
-  isBinding = true
-  /** New services come from a Swarm. */
-  isImporting = false
 
   constructor(base: EdgeSettings = defaultEdgeSettings) {
     super()
@@ -76,10 +73,10 @@ export class OwnedEdge extends FakeCluster {
     const object = edgeObject({ ...storedEdgeSettings(this.catalog), ...change })
     const { version } = this.catalog.get('edge', edgeId) ?? assert.fail()
     this.apply([{ kind: 'update', object, ifVersion: version }])
-    return this.#bind()
+    return this
   }
 
-  /** Creates a service, outside of a stack if `stack` is empty. Returns the API's warnings. */
+  /** Creates or updates a service, outside of a stack if `stack` is empty. Returns the API's warnings. */
   deploy(
     stack: string,
     name: string,
@@ -90,19 +87,13 @@ export class OwnedEdge extends FakeCluster {
     const Labels = { ...expand(labels), ...(stack && { 'com.docker.stack.namespace': stack }) }
     const Networks = [{ Target: this.#networks[network], Aliases: [name] }]
     const Spec = { Name, Labels, TaskTemplate: { ContainerSpec: { Image: 'x' }, Networks } }
-    const body = { Spec, Endpoint: { Ports: [] }, SpecVersion: { Index: 1 } }
-    const draft = { kind: 'service', id: Name, claims: [], body: toJson(body) }
-    const times = { version: 1, createdAtMs: 0, updatedAtMs: 0 }
-
-    const Routing = routingOf(this.catalog, serviceView({ ...draft, ...times }), this.isImporting)
-    const object = { ...draft, body: toJson({ ...body, Routing }) }
-    const warnings = [
-      ...(renderWarnings(routeWarnings(this.view, serviceView({ ...object, ...times }))).Warnings ??
-        []),
-    ]
-    this.apply([{ kind: 'create', object }])
-    this.#bind()
-    return warnings.join('\n')
+    const before = this.view
+    const old = serviceByName(this.catalog, Name)
+    // As in a cluster, a service that is created again gets another id.
+    const id = idOf(`s${++this.#seconds}x`)
+    this.apply(old ? updateService(this, old, Spec) : createService(this, id, Spec))
+    const warnings = routeWarnings(before, this.service(Name))
+    return renderWarnings(warnings).Warnings?.join('\n') ?? ''
   }
 
   /** Creates a container, or creates it anew; outside of a Compose project if `project` is empty. */
@@ -119,6 +110,7 @@ export class OwnedEdge extends FakeCluster {
       ...(project && { compose: { project, service } }),
       createdAt: ++this.#seconds,
       isReady: true,
+      access: { published: [], networks: ['proxy'], openWays: [] },
       address: '172.20.0.2',
       ports: [{ protocol: 'tcp', targetPort: 80 }],
       ...(Object.keys(labels).length > 0 && { labels: expand(labels) }),
@@ -127,14 +119,14 @@ export class OwnedEdge extends FakeCluster {
     return this.#list()
   }
 
+  removeService(name: string): this {
+    this.remove('service', this.service(name).id)
+    return this
+  }
+
   removeContainer(name: string): this {
     this.#containers = this.#containers.filter((one) => one.name !== name)
     return this.#list()
-  }
-
-  passSeconds(seconds: number): this {
-    this.#seconds += seconds
-    return this.#bind()
   }
 
   fateOf(text: string): RequestFate {
@@ -199,16 +191,6 @@ export class OwnedEdge extends FakeCluster {
   #list(): this {
     const records = new Map(this.#containers.map((one) => [String(one.createdAt), one]))
     this.listings.set(idOf('n1'), { records, omitted: 0 })
-    return this.#bind()
-  }
-
-  #bind(): this {
-    for (let pass = 0; this.isBinding; pass++) {
-      const changes = bindingChangesOf(this.view, this.#seconds * 1000)
-      if (changes.length === 0) break
-      assert.ok(pass < 3, 'the bindings do not settle')
-      this.apply(changes)
-    }
     return this
   }
 }

@@ -103,6 +103,21 @@ describe('imports', () => {
     assert.deepEqual(offences, [])
   })
 
+  test("no stage of the edge's compiler imports a later stage", () => {
+    const stages = ['read/', 'resolve/', 'link/', 'order/', 'table/', 'compile.ts']
+    const stageOf = (path: string): number =>
+      stages.findIndex((stage) => path.startsWith(`src/model/edge/${stage}`))
+    const staged = productFiles.filter(({ path }) => stageOf(path) >= 0)
+    assert.equal(new Set(staged.map(({ path }) => stageOf(path))).size, stages.length)
+
+    const offences = staged.flatMap(({ path, imports }) =>
+      imports
+        .filter((target) => stageOf(target) > stageOf(path))
+        .map((target) => `${path} imports ${target}`),
+    )
+    assert.deepEqual(offences, [])
+  })
+
   test('an import of another group uses its subpath', () => {
     const offences = allFiles.flatMap(({ path, relativeImports }) =>
       relativeImports

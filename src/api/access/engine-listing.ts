@@ -2,9 +2,9 @@
 // chosen, so `edge import` sends its engine's list.
 import type { ContainerInfo } from 'dockerode'
 import * as z from 'zod'
-import { containerReachOf } from '#model/edge/reach/reach.ts'
+import { containerReachOf } from '#model/edge/link/reach/reach.ts'
 import type { EdgeSettings } from '#model/edge/settings.ts'
-import { labelsNamedBy } from '#model/edge/traefik/default-rule.ts'
+import { labelsNamedBy } from '#model/edge/read/traefik/default-rule.ts'
 import { nodeById } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { listingOf } from '#node/containers/standalone/container-listing.ts'

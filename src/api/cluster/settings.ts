@@ -147,7 +147,7 @@ function edgeRows(edge: EdgeSettings): ApiSetting[] {
         false,
       ]),
       ['trust', edge.Trust.join(','), ''],
-      ['trust-proxy-protocol', (edge.ProxyProtocolTrust ?? edge.Trust).join(','), ''],
+      ['trust-proxy-protocol', (edge.ProxyProtocolTrust ?? []).join(','), ''],
       ['access-log', AccessLogFormat ?? share, ''],
       ...plainSettingsOf('text').map(({ key, flag }): FlagValue => [flag, edge[key] ?? '', '']),
       ['acme', edge.Acme !== undefined, false],

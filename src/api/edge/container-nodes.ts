@@ -3,13 +3,10 @@ import * as z from 'zod'
 import { sleep } from '#mesh/base/clock.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { containerNodesOf, providerOf } from '#model/cluster/edge-containers.ts'
-import { selectedNodes } from '#model/cluster/edge-nodes.ts'
 import { edgeSettingsOf } from '#model/cluster/edge.ts'
-import { isNodeOlderThan } from '#model/cluster/node-versions.ts'
 import type { ListingProblem } from '#model/diagnosis/observations.ts'
 import type { ContainerProvider, EdgeContainerRecord } from '#model/edge/container-record.ts'
-import { newSettingsOf } from '#model/edge/setting-rows.ts'
-import { parseConstraints } from '#model/edge/traefik/constraints.ts'
+import { parseConstraints } from '#model/edge/read/traefik/constraints.ts'
 import { nodeById } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { isDown, observedHealth } from '#node/routing/node-health.ts'
@@ -62,7 +59,7 @@ export function changeProviders(
     }
     const problem = parseConstraints(provider.Constraints ?? '')
     if (typeof problem === 'string') throw badRequest('the constraints are invalid', problem)
-    providers.set(id, { ...provider, Node: id, IsNetworkLimit: true })
+    providers.set(id, { ...provider, Node: id })
   }
   return [...providers.values()]
 }
@@ -107,13 +104,7 @@ export function listingProblemsOf(view: ClusterView): ListingProblem[] {
         hint: 'if you trust the node with routes, run `meshctl edge update --containers-add NODE`',
       })),
   )
-  return [
-    ...ofChosen,
-    ...ofOthers,
-    ...oldNodeProblemsOf(catalog),
-
-    ...uncheckedAddressesOf(view),
-  ]
+  return [...ofChosen, ...ofOthers, ...uncheckedAddressesOf(view)]
 }
 
 /** Whether a record has an address without a holder, or an address on a bridge without a link. */
@@ -130,22 +121,5 @@ function uncheckedAddressesOf({ catalog, observed }: ClusterView): ListingProble
       problem: `meshd cannot check that ${unchecked.name} keeps its address, so a request may reach another container while Docker restarts`,
       hint: "run meshd on that node as root and in the engine's PID namespace",
     }
-  })
-}
-
-/**
- * Returns a problem for each edge node that is too old for the edge's settings. An older worker may
- * join after the settings were made. It then gets no edge.
- */
-function oldNodeProblemsOf(catalog: CatalogReader): ListingProblem[] {
-  const settings = edgeSettingsOf(catalog)
-  if (settings === null) return []
-
-  const newSettings = newSettingsOf(settings)
-  return selectedNodes(catalog, settings).flatMap(({ id, name }) => {
-    const unknown = newSettings.find(({ since }) => isNodeOlderThan(catalog, id, since))
-    if (unknown === undefined) return []
-    const problem = `it does not serve the edge, because ${unknown.name} needs meshd ${unknown.since}`
-    return { subject: `node ${name}`, problem, hint: 'upgrade that node' }
   })
 }

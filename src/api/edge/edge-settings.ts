@@ -16,11 +16,10 @@ import {
   type EdgeSettings,
   type EntryPointSettings,
 } from '#model/edge/settings.ts'
-import { readDynamicFile, withoutKeys } from '#model/edge/traefik/dynamic-file.ts'
-import { withoutNames, type EdgeBindings } from '#model/edge/scope/bindings.ts'
-import { findDefaultsError } from '#model/edge/check-defaults.ts'
-import { parseConstraints } from '#model/edge/traefik/constraints.ts'
-import { findDefaultRuleError } from '#model/edge/traefik/default-rule.ts'
+import { readDynamicFile, withoutKeys } from '#model/edge/read/traefik/dynamic-file.ts'
+import { findDefaultsError } from '#model/edge/read/check-defaults.ts'
+import { parseConstraints } from '#model/edge/read/traefik/constraints.ts'
+import { findDefaultRuleError } from '#model/edge/read/traefik/default-rule.ts'
 import { validateConstraint } from '#model/cluster/constraint.ts'
 import { isSelfReported, selectedNodes } from '#model/cluster/edge-nodes.ts'
 import { clientAuthOptionsOf, edgeObject, storedEdgeSettings } from '#model/cluster/edge.ts'
@@ -29,7 +28,6 @@ import type { ClusterView } from '#model/observed.ts'
 import { validatePublishedPort } from '#model/published-ports.ts'
 import type { EdgeChange } from '#model/responses/endpoints/requests.ts'
 import { portClaim, servicesOf } from '#model/service.ts'
-import { newSettingsOf } from '#model/edge/setting-rows.ts'
 import { hasRole } from '../auth/authorize.ts'
 import { acmeChangeSchema, applyAcmeChange } from '../certificates/acme-schema.ts'
 import { retryOnContention, type ApiHandler } from '../server/api-context.ts'
@@ -37,7 +35,6 @@ import { badRequest, conflict, forbidden } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
 import { readJson } from '../server/request-body.ts'
 import { queryFlag, sendJson } from '../server/request-context.ts'
-import { requireVersion } from '../server/version-guards.ts'
 import { aliasFields, bridgeAliasesOf, changeAliases } from './alias-settings.ts'
 import { awaitListings, changeProviders, containerFields } from './container-nodes.ts'
 import { defaultsSchema, entryPointName, findLiftedDefaults } from './entry-point-defaults.ts'
@@ -137,8 +134,6 @@ const changeSchema = z.strictObject({
       IsDraining: z.boolean().exactOptional(),
     })
     .exactOptional(),
-  /** The names and hosts to release from their owners. */
-  RemovedBindings: z.array(z.string().max(1024)).max(256).exactOptional(),
   RemovesFallback: z.boolean().exactOptional(),
 } satisfies Record<keyof EdgeChange, z.ZodType>)
 
@@ -152,13 +147,7 @@ type SettingsChange = z.infer<typeof changeSchema>
 export const inspectEdge: ApiHandler<'GET /mesh/edge'> = async (context, request) => {
   const { catalog } = await context.requestedView(request)
   const settings = storedEdgeSettings(catalog)
-  const {
-    Dynamic = {},
-    TraefikLabels,
-    Bindings: _,
-    ImportDigests: _digests,
-    ...withoutFile
-  } = settings
+  const { Dynamic = {}, TraefikLabels, ImportDigests: _digests, ...withoutFile } = settings
   const { caller, query, actor, res } = request
   if (queryFlag(query, 'brief') || !hasRole(catalog, caller, 'deployer')) {
     return sendJson(request, 200, withoutFile)
@@ -201,8 +190,7 @@ export const updateEdge: ApiHandler<'POST /mesh/edge'> = async (context, request
     if (change.Constraints !== undefined) checkConstraints(settings, catalog)
     const defaultsError = findDefaultsError(settings)
     if (defaultsError !== null) throw badRequest('the edge was not changed', defaultsError)
-    checkVersions(current, settings, catalog)
-    checkReach(catalog, settings, change)
+    checkReach(settings, change)
 
     liftWarnings = [
       ...checkLiftedRequirements(current, change.Dynamic),
@@ -240,16 +228,6 @@ export const updateEdge: ApiHandler<'POST /mesh/edge'> = async (context, request
     ...trustWarningsOf(context, trustedRangesOf(change)),
   ]
   sendJson(request, 200, { Settings, Nodes, Warnings })
-}
-
-/**
- * Refuses a setting that a node's release does not know. Only changed settings count, so that an old node
- * which has joined since does not keep an admin from changing the other settings.
- */
-function checkVersions(current: EdgeSettings, next: EdgeSettings, catalog: CatalogReader): void {
-  for (const { key, name, since } of newSettingsOf(next)) {
-    if (!jsonEqual(next[key], current[key])) requireVersion(catalog, name, { version: since })
-  }
 }
 
 /** Decodes the body of `POST /mesh/edge`, with the checks that need no catalog. */
@@ -297,7 +275,6 @@ function applyChange(
     EntryPointDefaults: defaults,
     Containers: chosen,
     RemovedContainers,
-    RemovedBindings,
     RemovesFallback,
     RemovesSwitch,
     Reach,
@@ -326,17 +303,12 @@ function applyChange(
     if (!entryPoints.has(name)) throw badRequest(`there is no entry point ${name}`)
   }
 
-  // Where 0.8 has stored only `Trust`, its proxies may rely on the PROXY protocol, and keep it.
-  const isFirstTrust = current.Trust.length === 0 && Boolean(others.Trust?.length)
   return {
-    ...(isFirstTrust && { ProxyProtocolTrust: [] }),
     ...kept,
     ...(AccessLogFormat && others.AccessLogEvery === undefined && { AccessLogFormat }),
     ...(others.AccessLogFormat && { AccessLogEvery: 0 }),
     ...others,
     ...changeReach(current, Reach, RemovedReach),
-    ...(others.ExposedByDefault && { IsNetworkLimit: true }),
-    ...(RemovedBindings && { Bindings: releaseNames(current, RemovedBindings) }),
     ...(RemovesSwitch && { Switch: null }),
     ...(RemovesFallback && { Fallback: null }),
     ...(others.Dynamic && { Dynamic: withoutKeys(others.Dynamic) }),
@@ -350,17 +322,6 @@ function applyChange(
     ...(Acme && { Acme }),
     ...mergeDefaults(current, defaults ?? {}, [...entryPoints.keys()]),
   }
-}
-
-function releaseNames({ Bindings }: EdgeSettings, names: readonly string[]): EdgeBindings {
-  const bound = [...(Bindings?.Names ?? []), ...(Bindings?.Hosts ?? [])].map(({ Name }) => Name)
-  const unknown = names.filter((name) => !bound.includes(name))
-  if (Bindings !== undefined && unknown.length === 0) return withoutNames(Bindings, names)
-  throw badRequest(
-    `no owner has the name ${unknown.join(', ')}`,
-    undefined,
-    '`meshctl edge inspect` lists the names under Bindings',
-  )
 }
 
 function mergeLimits(current: EdgeLimits | undefined, change: EdgeLimits): EdgeLimits {

@@ -1,10 +1,8 @@
 // The fields of `POST /mesh/edge` that limit the targets of routes.
 import * as z from 'zod'
-import type { CatalogReader } from '#mesh/catalog/types.ts'
-import { containerReachOf, reachOf, reachTargetPattern } from '#model/edge/reach/reach.ts'
+import { containerReachOf, reachOf, reachTargetPattern } from '#model/edge/link/reach/reach.ts'
 import type { EdgeSettings } from '#model/edge/settings.ts'
 import { badRequest } from '../server/api-error.ts'
-import { requireVersion } from '../server/version-guards.ts'
 
 const maxTargets = 1024
 const text = z.string().max(255)
@@ -50,12 +48,11 @@ export function changeReach(
 }
 
 /**
- * Refuses a limit that a node would ignore, and default routes without a limit.
+ * Refuses default routes without a limit.
  *
  * @param settings - The settings after the change.
  */
 export function checkReach(
-  catalog: CatalogReader,
   settings: EdgeSettings,
   change: Partial<
     Pick<EdgeSettings, 'TraefikReach' | 'Containers' | 'ExposedByDefault' | 'Network'>
@@ -63,16 +60,12 @@ export function checkReach(
 ): void {
   const { TraefikReach, Containers = [] } = change
   const exposing = Containers.filter(({ ExposedByDefault }) => ExposedByDefault)
-  if (TraefikReach !== undefined || exposing.length > 0) {
-    requireVersion(catalog, "keeping routes to the proxy's networks", { version: '0.9' })
-  }
   if (TraefikReach !== undefined) return
 
   if (exposing.some((it) => containerReachOf(settings, it).networks.length === 0)) {
     throw missingNetworkError('containers', '--containers-opt network=NAME')
   }
 
-  // Settings from 0.8 may lack a network, which must not block other changes.
   const changesExposure = change.ExposedByDefault === true || change.Network !== undefined
   const hasNetwork = Boolean(settings.Network) || reachOf(settings).size > 0
   if (changesExposure && settings.ExposedByDefault && !hasNetwork) {

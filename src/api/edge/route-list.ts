@@ -3,24 +3,17 @@
 import { formatHostPort } from '#mesh/base/host-port.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
-import { stateOf, type LinkedRouter } from '#model/edge/build-routes.ts'
+import { stateOf, type LinkedRouter } from '#model/edge/link/linked-router.ts'
 import type { CompiledEdge } from '#model/edge/compile.ts'
 import { fileOwner, type EdgeService, type RouteProtocol } from '#model/edge/declarations.ts'
-import { routeLabel } from '#model/edge/mesh-route.ts'
-import { describeOwner, isSameStack } from '#model/edge/ownership.ts'
-import { TargetLimit } from '#model/edge/reach/target-limit.ts'
-import { describeRouteOwner } from '#model/edge/scope/bindings.ts'
-import { hostNamesOf } from '#model/edge/scope/name-scope.ts'
+import { routeLabel } from '#model/edge/read/mesh-route.ts'
+import { describeOwner, isSameOwner } from '#model/edge/ownership.ts'
+import { findNameWarnings, isNamedByUrl } from '#model/edge/name-warnings.ts'
 import { httpsEntryPoint, trustedRangesOf, type EdgeSettings } from '#model/edge/settings.ts'
-import { isTraefikLabel } from '#model/edge/traefik/labels.ts'
+import { isTraefikLabel } from '#model/edge/read/traefik/labels.ts'
 import { plannedEdgeOf, servedEdgeOf } from '#model/cluster/edge-containers.ts'
 import { selectedNodes } from '#model/cluster/edge-nodes.ts'
-import {
-  clientAuthOptionsOf,
-  declaresRoutes,
-  edgeServiceOf,
-  edgeSettingsOf,
-} from '#model/cluster/edge.ts'
+import { declaresRoutes, edgeServiceOf, edgeSettingsOf } from '#model/cluster/edge.ts'
 import { findNetworkProblem } from '#model/cluster/edge-network.ts'
 import { containerSourcesOf, trustWarnings } from '#model/cluster/proxy-trust.ts'
 import type { RouteExamination, UnservedRoute } from '#model/diagnosis/observations.ts'
@@ -116,7 +109,7 @@ export function examineRoutes(
   const compiled = servedEdgeOf(view)
   if (compiled === null) return null
 
-  const broken = compiled.routers.filter((one) => stateOf(one) !== 'active' && !one.isTakenOver)
+  const broken = compiled.routers.filter((one) => stateOf(one) !== 'active')
   const { Constraints: constraints = [] } = compiled.settings
   const nodes = selectedNodes(view.catalog, compiled.settings).map(({ id, name }) => {
     return { name, isDown: observedHealth(view.observed, id) === 'silent' }
@@ -132,13 +125,12 @@ export function examineRoutes(
       ),
     ],
     conflicts: [
-      ...compiled.exposures.map(shorten),
-      ...nameProblemsOf(compiled),
+      ...findNameWarnings(compiled).map(shorten),
       ...servicesOf(view.catalog).flatMap((service) =>
         findContainerLabels(service).map((text) => `service ${service.name}: ${shorten(text)}`),
       ),
       ...compiled.routers.flatMap((linked) =>
-        linked.conflict === undefined || linked.isInactive
+        linked.conflict === undefined || stateOf(linked) !== 'active'
           ? []
           : `${ownerOf(linked)}: route ${linked.router.name}: ${shorten(linked.conflict)}`,
       ),
@@ -147,28 +139,7 @@ export function examineRoutes(
     failingServers: [...failures].map(([server, reason]) => `${server} (${reason})`),
     listings: [...aliasProblemsOf(view), ...listingProblemsOf(view)],
     unserved: unservedRoutes(view, compiled),
-    takenOver: takenOverContainers(compiled),
-    unlimited: unlimitedRoutes(compiled),
   }
-}
-
-function unlimitedRoutes({ settings, services, networkNames, routers }: CompiledEdge): string[] {
-  const limit = new TargetLimit(settings, services, networkNames)
-  return routers
-    .filter((linked) => stateOf(linked) === 'active')
-    .flatMap((linked) =>
-      limit
-        .unknownTargetsOf(linked)
-        .map((target) => shorten(`route ${linked.name} leads to ${target}`)),
-    )
-}
-
-/** Names the containers all of whose routes a stack has taken over. */
-function takenOverContainers({ routers }: CompiledEdge): string[] {
-  const ofContainers = routers.filter(({ service }) => service.container)
-  return [...Map.groupBy(ofContainers, ({ service }) => service.name)]
-    .filter(([, own]) => own.every(({ isTakenOver }) => isTakenOver))
-    .map(([name]) => name)
 }
 
 function unservedRoutes(view: ClusterView, { routers }: CompiledEdge): UnservedRoute[] {
@@ -267,14 +238,9 @@ export function renderRouter(
     Targets: [...members, ...servers.map(formatHostPort)],
     Tasks: open.length + servers.length - failing.length,
     State: stateOf(linked),
-    ...causeOf(linked),
+    ...(router.isInvalidInTraefik && { Cause: 'invalid-in-traefik' }),
     Problems: [...problems, ...failing],
   }
-}
-
-function causeOf({ router, isTakenOver }: LinkedRouter): Pick<ApiRouter, 'Cause'> {
-  if (isTakenOver) return { Cause: 'taken-over' }
-  return router.isInvalidInTraefik ? { Cause: 'invalid-in-traefik' } : {}
 }
 
 /** Cuts the text of a problem to a length that a response can hold many times. */
@@ -294,49 +260,18 @@ export function routeWarnings(view: ClusterView, service: ServiceView): ApiWarni
   const hasRoutes = Object.keys(service.labels).some(
     (key) => key === routeLabel || isTraefikLabel(key),
   )
-  // A router of the dynamic file may require a certificate for a port that the service publishes.
-  const mayBeProtected = service.ports.length > 0 && clientAuthOptionsOf(settings).length > 0
+  // The dynamic file or a login may name a service that has no routes of its own.
   const before = servedEdgeOf(view)
-  const names = hostNamesOf(edgeServiceOf(service))
-  const isNamed = [...(before?.names.values() ?? [])].some(({ name }) =>
-    names.has(name.replace(/^tasks\./, '')),
-  )
-  if (!hasRoutes && !mayBeProtected && !isNamed && !settings.ExposedByDefault) {
-    return findContainerLabels(service)
-  }
+  const isNamed = before !== null && isNamedByUrl(before, edgeServiceOf(service))
+  if (!hasRoutes && !isNamed && !settings.ExposedByDefault) return findContainerLabels(service)
 
   const compiled = plannedEdgeOf(view, settings, service)
   return boundWarnings([
-    ...(before === null ? [] : describeMoves(before, compiled)),
     ...problemsOf(compiled, service.id),
     ...findNetworkProblem(catalog, service),
     ...findContainerLabels(service),
     ...(before === null ? [] : effectsOnOtherStacks(before, compiled, edgeServiceOf(service))),
   ])
-}
-
-const nameProblemsOf = ({ names }: CompiledEdge): string[] =>
-  [...names.values()].flatMap(({ user, problem }) =>
-    problem === undefined ? [] : shorten(`in ${describeOwner(user)}, ${problem}`),
-  )
-
-/** Says which hosts and names of other owners lead elsewhere after the change of a service. */
-function describeMoves(before: CompiledEdge, after: CompiledEdge): string[] {
-  const held = new Set(after.heldHosts.map(({ Name }) => Name))
-  const hosts = before.heldHosts
-    .filter(({ Name }) => !held.has(Name))
-    .map(({ Name, Owner }) => `it takes over ${Name} from ${describeRouteOwner(Owner)}`)
-
-  const names = [...after.names].flatMap(([key, { user, name, target }]) => {
-    const old = before.names.get(key)
-    if (!old || !target || old.target?.id === target.id || isSameStack(user, target)) return []
-    const former = old.target ? `, and no longer to ${describeOwner(old.target)}` : ''
-    return `in ${describeOwner(user)}, ${name} now leads to ${describeOwner(target)}${former}`
-  })
-
-  const known = new Set(nameProblemsOf(before))
-  const problems = nameProblemsOf(after).filter((text) => !known.has(text))
-  return [...[...hosts, ...names].map(shorten), ...problems]
 }
 
 /** Lists the problems that the change of a service causes outside its stack, and conflicts within it. */
@@ -348,11 +283,10 @@ function effectsOnOtherStacks(
   const problemsIn = ({ routers }: CompiledEdge): string[] =>
     routers
       .filter(({ service, problems }) => problems.length > 0 && service.id !== changed.id)
-      .filter(({ service, conflict }) => conflict !== undefined || !isSameStack(service, changed))
+      .filter(({ service, conflict }) => conflict !== undefined || !isSameOwner(service, changed))
       .flatMap(problemsWithOwner)
-  const known = new Set([...problemsIn(before), ...before.exposures])
-  const exposures = after.exposures.filter((text) => !text.startsWith(`${describeOwner(changed)}:`))
-  return [...problemsIn(after), ...exposures].filter((text) => !known.has(text))
+  const known = new Set(problemsIn(before))
+  return problemsIn(after).filter((text) => !known.has(text))
 }
 
 /**
@@ -373,7 +307,6 @@ export function allRouteWarnings(view: ClusterView): string[] {
       texts.map((text) => `${describeOwner(owner)}: ${shorten(text)}`),
     ),
     ...compiled.routers.flatMap(problemsWithOwner),
-    ...nameProblemsOf(compiled),
     ...listingProblemsOf(view).map(
       ({ subject, problem, hint }) => `${subject}: ${problem}; ${hint}`,
     ),

@@ -1,9 +1,9 @@
 // Which routes of services are not served. A deploy that waits takes its exit code from this.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { servedEdgeOf } from '#model/cluster/edge-containers.ts'
-import { stateOf, type LinkedRouter } from '#model/edge/build-routes.ts'
+import { stateOf, type LinkedRouter } from '#model/edge/link/linked-router.ts'
 import type { EdgeSettings } from '#model/edge/settings.ts'
-import type { UpstreamMember } from '#model/edge/upstreams.ts'
+import type { UpstreamMember } from '#model/edge/resolve/upstreams.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { ApiRouteOutage } from '#model/responses/extensions.ts'
 import { serviceById } from '#model/service.ts'
@@ -55,10 +55,10 @@ function routeOutagesOf(view: ClusterView, nowMs: number): ApiRouteOutage[] {
 
 /** Returns the members of a router's upstream of which one must accept connections. */
 function checkedMembersOf(
-  { service, router, target }: LinkedRouter,
+  { service, router, target, onlyRedirects }: LinkedRouter,
   { DefaultRule }: EdgeSettings,
 ): readonly UpstreamMember[] {
-  if (target.kind !== 'forward' || router.protocol === 'udp') return []
+  if (target.kind !== 'forward' || router.protocol === 'udp' || onlyRedirects) return []
   // Traefik's built-in rule names no site. A service that only defines middlewares gets that rule,
   // and has a dummy port because Traefik demands a port.
   if (router.hasDefaultRule && !DefaultRule) return []

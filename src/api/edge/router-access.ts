@@ -1,18 +1,19 @@
 // Sums up for one router who gets through it: its guards, and the router that shadows it.
 import { memoize } from '#model/catalog-object.ts'
-import { byPrecedence, servedMatcherOf, type LinkedRouter } from '#model/edge/build-routes.ts'
+import { byPrecedence } from '#model/edge/order/precedence.ts'
+import { servedMatcherOf, type LinkedRouter } from '#model/edge/link/linked-router.ts'
 import type { CompiledEdge } from '#model/edge/compile.ts'
-import { RivalIndex } from '#model/edge/rival-index.ts'
-import { isRedirect, reachOf, takenBy, type RouteReach } from '#model/edge/route-reach.ts'
+import { RivalIndex } from '#model/edge/order/rival-index.ts'
+import { coverageOf, takenBy, type RouteCoverage } from '#model/edge/order/route-coverage.ts'
 import type { RouterAccess } from '#model/responses/extensions.ts'
-import { certificateGuard, guardsOf, verifiedHostsOf } from '#model/access/guards.ts'
+import { guardsOf } from '#model/access/guards.ts'
 
 /** Most routes with which one host of a route is compared. A host may have thousands. */
 const maxRivals = 64
 
 const indexOf = memoize(
-  ({ routers, settings }: CompiledEdge) =>
-    new RivalIndex(routers.flatMap((linked) => reachOf(linked, settings) ?? [])),
+  ({ routers }: CompiledEdge) =>
+    new RivalIndex(routers.flatMap((linked) => coverageOf(linked) ?? [])),
 )
 
 const upstreamsByKey = memoize(
@@ -22,7 +23,7 @@ const upstreamsByKey = memoize(
 /** Describes which requests reach the targets of one of the edge's routers. */
 export function accessOfRouter(edge: CompiledEdge, linked: LinkedRouter): RouterAccess {
   if (linked.isDuplicate) return { IsDuplicate: true }
-  const route = reachOf(linked, edge.settings)
+  const route = coverageOf(linked)
   if (route === null) return {}
 
   const shadows = route.sites.map((site) => findShadow(indexOf(edge), { ...route, sites: [site] }))
@@ -30,9 +31,9 @@ export function accessOfRouter(edge: CompiledEdge, linked: LinkedRouter): Router
   const IsPartial = shadows.includes(undefined)
   const LoginServices = loginServicesOf(edge, linked)
   return {
-    Guards: guardsOfRoute(edge, route),
+    Guards: guardsOfRoute(route),
     ...(LoginServices.length > 0 && { LoginServices }),
-    ...(isRedirect(route) && { IsRedirect: true }),
+    ...(linked.onlyRedirects && { IsRedirect: true }),
     ...(shadow && {
       ShadowedBy: {
         Name: shadow.name,
@@ -52,26 +53,23 @@ function loginServicesOf(edge: CompiledEdge, { middlewares }: LinkedRouter): str
 }
 
 /** Names the guards of the kinds that every alternative of a route's rule has. */
-function guardsOfRoute(edge: CompiledEdge, { linked, sites }: RouteReach): string[] {
+function guardsOfRoute({ linked, sites }: RouteCoverage): string[] {
   const byTerm = sites.flat().map((term) => guardsOf(linked, term))
   const guards = [...Map.groupBy(byTerm.flat(), ({ kind }) => kind)]
     .filter(([kind]) => byTerm.every((own) => own.some((guard) => guard.kind === kind)))
     .flatMap(([, ofKind]) => ofKind)
-  if (!linked.requiredCertificate && verifiedHostsOf(edge).hasOnlyProtectedHosts(linked)) {
-    guards.unshift(certificateGuard)
-  }
   return [...new Set(guards.map(({ text }) => text))]
 }
 
 /** Finds the first router that gets all requests of a route. A redirect loses nothing to another redirect. */
-function findShadow(index: RivalIndex, route: RouteReach): LinkedRouter | undefined {
-  const takesAll = (rival: RouteReach): boolean =>
+function findShadow(index: RivalIndex, route: RouteCoverage): LinkedRouter | undefined {
+  const takesAll = (rival: RouteCoverage): boolean =>
     takenBy({ ...rival, matcher: servedMatcherOf(rival.linked, rival.matcher) }, route) === 'all'
   return index
     .rivalsOf(route)
     .filter((rival) => rival.linked !== route.linked && route.pathStart.startsWith(rival.pathStart))
     .slice(0, maxRivals)
-    .filter((rival) => !(isRedirect(rival) && isRedirect(route)))
-    .sort(byPrecedence)
+    .filter((rival) => !(rival.linked.onlyRedirects && route.linked.onlyRedirects))
+    .sort((left, right) => byPrecedence(left.linked, right.linked))
     .find(takesAll)?.linked
 }

@@ -4,7 +4,6 @@ import { listWays } from '#model/access/list-ways.ts'
 import type { AccessTarget } from '#model/access/way.ts'
 import { plannedEdgeOf } from '#model/cluster/edge-containers.ts'
 import { edgeServiceOf, edgeSettingsOf } from '#model/cluster/edge.ts'
-import { isGuard } from '#model/edge/middleware.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { ServiceView } from '#model/service.ts'
 
@@ -17,7 +16,7 @@ export function accessWarnings(view: ClusterView, service: ServiceView): string[
   if (!hasTraefikLabels && mesh.routers.length === 0 && !mayBeRoutedByFile) return []
 
   const edge = plannedEdgeOf(view, settings, service)
-  const hasGuards = edge.routers.some(({ middlewares }) => middlewares.some(isGuard))
+  const hasGuards = edge.routers.some(({ isGuarded }) => isGuarded)
   if (!hasGuards && !hasTraefikLabels) return []
 
   const state = accessStateOf(view)

@@ -32,7 +32,7 @@ import { stablePortsOf } from '#model/traffic/stable-version.ts'
 import { stableTasksOf } from '#manager/orchestrator/canary.ts'
 import { withRenewedRollbackAuth } from '#model/rollback.ts'
 import { isEdgeLabel } from '#model/cluster/edge.ts'
-import { routeLabel } from '#model/edge/mesh-route.ts'
+import { routeLabel } from '#model/edge/read/mesh-route.ts'
 
 /**
  * Returns the service to store after a write, with the status and rollback target of any update

@@ -2,7 +2,6 @@
 import { retryWhile } from '#mesh/base/backoff.ts'
 import { generateId } from '#mesh/base/ids.ts'
 import { deleteChange, toJson, updateChange } from '#model/catalog-object.ts'
-import { routingOf } from '#model/cluster/edge.ts'
 import type { Service, ServiceSpec } from '#model/docker.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { ClusterView } from '#model/observed.ts'
@@ -116,7 +115,7 @@ interface ServiceWrite {
   readonly ifVersion: number | null
   /** What the request contained that has no effect. */
   readonly warnings?: readonly string[]
-  /** The parameter `imported`, an extension: the service's routes were active in a Swarm. */
+  /** The parameter `imported`, an extension: the service comes from a Swarm. */
   readonly isImported?: boolean
   /** The parameter `previewed`, an extension: the client has the warnings about its whole stack's access. */
   readonly isPreviewed?: boolean
@@ -138,8 +137,10 @@ export async function writeService(
   { id, draft, ifVersion, warnings: ignored = [], isImported = false, isPreviewed }: ServiceWrite,
 ): Promise<WarningFields> {
   const drafted = viewOfDraft(id, draft)
-  const Routing = routingOf(view.catalog, drafted, isImported)
-  const service = viewOfDraft(id, { ...draft, body: toJson({ ...drafted.body, Routing }) })
+  const IsImported = isImported || serviceById(view.catalog, id)?.body.IsImported
+  const service = IsImported
+    ? viewOfDraft(id, { ...draft, body: toJson({ ...drafted.body, IsImported }) })
+    : drafted
   const attached = attachService(service, view)
   const object = { kind: 'service', id, ...attached.draft }
 

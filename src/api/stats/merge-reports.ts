@@ -3,7 +3,7 @@
 import { formatHostPort } from '#mesh/base/host-port.ts'
 import { servedEdgeOf } from '#model/cluster/edge-containers.ts'
 import type { CompiledEdge } from '#model/edge/compile.ts'
-import { backendIdOf, type EdgeUpstream } from '#model/edge/upstreams.ts'
+import { backendIdOf, type EdgeUpstream } from '#model/edge/resolve/upstreams.ts'
 import { visibleSlot } from '#model/jobs/job.ts'
 import { nodeById, nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'

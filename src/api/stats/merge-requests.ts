@@ -1,5 +1,5 @@
 // Sums what the clients of all nodes got: for the whole cluster, for each router and for each port.
-import { isClosedRouter } from '#model/edge/build-routes.ts'
+import { isClosedRouter } from '#model/edge/link/linked-router.ts'
 import type { CompiledEdge } from '#model/edge/compile.ts'
 import {
   byStatus,

@@ -1,9 +1,9 @@
 // Turns the nodes' lines into the API's requests, with the names that an operator knows.
 import { asData } from '#mesh/base/mesh-error.ts'
 import { servedEdgeOf } from '#model/cluster/edge-containers.ts'
-import type { LinkedRouter } from '#model/edge/build-routes.ts'
+import type { LinkedRouter } from '#model/edge/link/linked-router.ts'
 import type { CompiledEdge } from '#model/edge/compile.ts'
-import { nameOfStep } from '#model/edge/middleware-registry.ts'
+import { nameOfStep } from '#model/edge/resolve/middlewares.ts'
 import { nodeById } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { TappedRequest } from '#model/responses/tap.ts'

@@ -1,4 +1,5 @@
-import { fallbackSuffix } from '#model/edge/fallback.ts'
+import { fallbackSuffix } from '#model/edge/table/fallback.ts'
+import { stateOf } from '#model/edge/link/linked-router.ts'
 import { quote } from '#mesh/base/mesh-error.ts'
 import { recordOfContainer, servedEdgeOf } from '#model/cluster/edge-containers.ts'
 import { selectedNodes } from '#model/cluster/edge-nodes.ts'
@@ -58,7 +59,7 @@ export const routesCheck: DoctorCheck = {
 
 function checkRoutes({ routes }: Examination): Finding[] {
   if (!routes) return []
-  const { broken, conflicts, trust, failingServers, listings, takenOver = [] } = routes
+  const { broken, conflicts, trust, failingServers, listings } = routes
   const correct = 'correct the label or the file; `meshctl route ls` lists all problems'
   const findings = [
     ...broken.map((what): Finding => ({ severity: 'error', what, hint: correct })),
@@ -67,10 +68,6 @@ function checkRoutes({ routes }: Examination): Finding[] {
 
   for (const text of trust.slice(0, maxBrokenRoutes)) {
     findings.push(finding(text, 'list the proxies exactly with `meshctl edge update --trust`'))
-  }
-  if (takenOver.length > 0) {
-    const what = `a stack has taken over the routes of ${listOf(takenOver)}`
-    findings.push(finding(what, 'remove the old containers, such as with `docker compose down`'))
   }
   if (failingServers.length > 0) {
     const problem = `the health check fails for ${listOf(failingServers)}`
@@ -82,7 +79,7 @@ function checkRoutes({ routes }: Examination): Finding[] {
   for (const { subject, problem, hint } of listings.slice(0, maxBrokenRoutes)) {
     findings.push(finding(`${subject}: ${problem}`, hint))
   }
-  return [...selectionFindings(routes), ...findings, ...reachFindings(routes)]
+  return [...selectionFindings(routes), ...findings]
 }
 
 /** Reports files that `edge apply --watch` could not apply. They may hold a new guard. */
@@ -93,16 +90,6 @@ function checkWatchedFiles({ view }: Examination): Finding[] {
   const why = 'a dynamic file is broken or missing, so the edge keeps the last good routes'
   const hint = 'correct the mistake that the log of `meshctl edge apply --watch` names'
   return [{ ...finding(what, hint), why }]
-}
-
-function reachFindings({ unlimited = [] }: RouteExamination): Finding[] {
-  const why = "the edge dials from the host, and does not know the proxy's networks"
-  const hint =
-    'repeat `meshctl edge import`, which closes what Traefik could not reach; if the route is meant, run `meshctl edge update --reach-add` with its network, or with localhost'
-  const texts = unlimited.slice(0, maxBrokenRoutes).map((text) => `${text}, which may be private`)
-  const more = unlimited.length - texts.length
-  if (more > 0) texts.push(`${countOf(more, 'more route')} may lead to private targets`)
-  return texts.map((what) => ({ ...finding(what, hint), why }))
 }
 
 /** Reports a switch from Traefik that has stopped halfway, and a retired Traefik that runs again. */
@@ -204,15 +191,10 @@ export function closedEdge(view: ClusterView): Condition[] {
   const compiled = servedEdgeOf(view)
   if (compiled === null) return []
   const about = { kind: 'edge', severity: 'error' } as const
-  const closed = compiled.routers.filter((router) => {
-    const { target, problems, entryPoints, isDuplicate, isInactive } = router
-    if (isDuplicate || isInactive || problems.length === 0) return false
-    const isUnavailable = target.kind === 'respond' && target.status === 503
-    return entryPoints.length === 0 || target.kind === 'none' || isUnavailable
-  })
+  const closed = compiled.routers.filter((it) => stateOf(it) !== 'active' && !it.isDuplicate)
   const ofRoutes = [...Map.groupBy(closed, (it) => it.service)].map(([{ id, name }, routers]) => {
     const what = `the edge does not serve a route of ${name}`
-    const why = `a label of ${listOf(namesOf(routers))} is wrong, or names something that was removed`
+    const why = `a label of ${listOf(namesOf(routers))} is wrong, or names something that was removed or is not shared`
     return { ...about, id, subject: name, what, why, hint: '`meshctl route ls` names the cause' }
   })
 
@@ -224,8 +206,8 @@ export function closedEdge(view: ClusterView): Condition[] {
 
 /** Reports the stand-alone containers of routes for which no container is ready. */
 export function unreadyContainers(view: ClusterView): Condition[] {
-  const unready = (servedEdgeOf(view)?.routers ?? []).flatMap(({ target, isInactive }) => {
-    const members = target.kind === 'forward' && !isInactive ? target.upstream.members : []
+  const unready = (servedEdgeOf(view)?.routers ?? []).flatMap(({ target }) => {
+    const members = target.kind === 'forward' ? target.upstream.members : []
     const isUnserved = members.every(({ container, isNamedByUrl }) => {
       const record = container && recordOfContainer(view, container)
       return record?.isReady === false && !(isNamedByUrl && record.isUnhealthy)

@@ -8,10 +8,10 @@ import {
   type Examination,
 } from '#model/diagnosis/observations.ts'
 import { listOf, namesOf, withCause, type Finding } from '#model/diagnosis/report.ts'
-import { isClosedRouter } from '#model/edge/build-routes.ts'
+import { isClosedRouter } from '#model/edge/link/linked-router.ts'
 import type { CompiledEdge } from '#model/edge/compile.ts'
 import { parseHttpUrl } from '#model/edge/http-url.ts'
-import { backendIdOf, type EdgeUpstream } from '#model/edge/upstreams.ts'
+import { backendIdOf, type EdgeUpstream } from '#model/edge/resolve/upstreams.ts'
 import { nodesOf } from '#model/node.ts'
 import { taskRecordOf, type ClusterView } from '#model/observed.ts'
 import { formatPortList } from '#model/port-list.ts'

@@ -7,7 +7,7 @@ import { certificatesOf, type StoredCertificate } from '#model/certificates/cert
 import { edgeSettingsOf } from '#model/cluster/edge.ts'
 import type { Expiry } from '#model/diagnosis/observations.ts'
 import type { EdgeSettings } from '#model/edge/settings.ts'
-import { dynamicFileOf } from '#model/edge/traefik/dynamic-file.ts'
+import { dynamicFileOf } from '#model/edge/read/traefik/dynamic-file.ts'
 import { receiversOf, type NotifyReceiver } from '#model/notify/receiver.ts'
 import { dataByName, type DataView } from '#model/secrets/data-object.ts'
 import { userExpiriesOf } from '../health/certificate-rules.ts'

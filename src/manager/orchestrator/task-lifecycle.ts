@@ -1,5 +1,5 @@
 // Creates, stops and removes tasks in a change set.
-import { routeLabel } from '#model/edge/mesh-route.ts'
+import { routeLabel } from '#model/edge/read/mesh-route.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { memoize } from '#model/catalog-object.ts'
 import { clusterOf } from '#model/cluster/cluster.ts'

@@ -2,7 +2,6 @@
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { nameClaim, toJson } from '../catalog-object.ts'
 import { recordOfContainer, servedEdgeOf } from '../cluster/edge-containers.ts'
-import { routingOf } from '../cluster/edge.ts'
 import type { NetworkIsolation, PortConfig, ServiceSpec } from '../docker.ts'
 import type { CompiledEdge } from '../edge/compile.ts'
 import type { EdgeContainerRecord } from '../edge/container-record.ts'
@@ -55,14 +54,8 @@ export const withServices = (
 /**
  * Returns the service that a spec would become, as far as access depends on it. A new port that the
  * cluster will choose has the number 0.
- *
- * @param isImported - Its routes were active in a Swarm.
  */
-export function plannedService(
-  catalog: CatalogReader,
-  spec: ServiceSpec,
-  isImported = false,
-): ServiceView {
+export function plannedService(catalog: CatalogReader, spec: ServiceSpec): ServiceView {
   const stored = serviceByName(catalog, spec.Name)
   const Networks = (spec.TaskTemplate.Networks ?? []).map((attachment) => ({
     ...attachment,
@@ -77,8 +70,7 @@ export function plannedService(
   const body = { Spec, Endpoint: { Ports }, SpecVersion: { Index: 0 } }
   const id = stored?.id ?? `planned/${spec.Name}`
   const object = { kind: 'service', id, claims: [], version: 0, createdAtMs: 0, updatedAtMs: 0 }
-  const Routing = routingOf(catalog, serviceView({ ...object, body: toJson(body) }), isImported)
-  return serviceView({ ...object, body: toJson({ ...body, Routing }) })
+  return serviceView({ ...object, body: toJson(body) })
 }
 
 /** Returns the port that the cluster has chosen earlier for a port without a number, or 0. */

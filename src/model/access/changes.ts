@@ -2,7 +2,7 @@
 import type { EdgeService } from '../edge/declarations.ts'
 import { describeOwner } from '../edge/ownership.ts'
 import { overlapOf } from '../edge/rule-overlap.ts'
-import { coversChecks, hasMovedToStack } from '../edge/scope/guard-strength.ts'
+import { coversChecks, hasMovedToStack } from './guard-strength.ts'
 import { findBypassed } from './bypasses.ts'
 import { allPorts, describeClients, describeGuards, isOpenToAnyone, wayKeyOf } from './way.ts'
 import { describeAllowed, withoutRepeats, type AccessWay, type AllowedCaller } from './way.ts'

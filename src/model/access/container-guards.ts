@@ -1,12 +1,12 @@
 // Finds the guards of stand-alone containers that a service loses when it leaves a Swarm. Traefik
 // applies a container's router to any host, but the edge keeps it from the hosts of services.
 import type { ContainerGuard } from '../cluster/swarm-import.ts'
-import type { LinkedRouter } from '../edge/build-routes.ts'
+import type { LinkedRouter } from '../edge/link/linked-router.ts'
 import type { RouterDeclaration } from '../edge/declarations.ts'
 import { isGuard } from '../edge/middleware.ts'
 import { overlapOf, termsOf } from '../edge/rule-overlap.ts'
-import { readTraefikLabels } from '../edge/traefik/labels.ts'
-import { parseRule } from '../edge/traefik/rule.ts'
+import { readTraefikLabels } from '../edge/read/traefik/labels.ts'
+import { parseRule } from '../edge/read/traefik/rule.ts'
 
 /** Lists a container's HTTP routers that may restrict access. A middleware from elsewhere may be a guard. */
 export function guardsInLabels(labels: Readonly<Record<string, string>>): ContainerGuard[] {

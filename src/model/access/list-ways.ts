@@ -3,7 +3,7 @@ import { formatHostPort } from '#mesh/base/host-port.ts'
 import { isLoopbackIp } from '#mesh/base/ip-address.ts'
 import { memoize } from '../catalog-object.ts'
 import type { CompiledEdge } from '../edge/compile.ts'
-import type { RouteReach } from '../edge/route-reach.ts'
+import type { RouteCoverage } from '../edge/order/route-coverage.ts'
 import { jsonEqual } from '../json-equal.ts'
 import { containerOptionsOf, isSameHostPort } from '../labels/container-options.ts'
 import { openLabel, readLabel } from '../labels/service-labels.ts'
@@ -114,7 +114,7 @@ const serverTarget = (name: string): AccessTarget => ({
 })
 
 /** Caches the ways of the routers that have their hosts to themselves, with the targets of those ways. */
-const lastWays = new WeakMap<RouteReach, { ends: readonly WayEnd[]; ways: AccessWay[] }>()
+const lastWays = new WeakMap<RouteCoverage, { ends: readonly WayEnd[]; ways: AccessWay[] }>()
 
 interface WayEnd {
   readonly target: AccessTarget
@@ -147,8 +147,8 @@ function edgeWays(
     if (ends.length === 0) return []
 
     routeWays ??= new RouteWays(edge)
-    const reach = routeWays.independentReachOf(linked)
-    const last = reach && lastWays.get(reach)
+    const coverage = routeWays.independentCoverageOf(linked)
+    const last = coverage && lastWays.get(coverage)
     const isSame =
       last?.ends.length === ends.length && ends.every((end, at) => isSameEnd(end, last.ends[at]))
     if (isSame) return last.ways
@@ -159,7 +159,7 @@ function edgeWays(
       .flatMap((way) =>
         ends.map(({ target, port }) => ({ ...way, target, port: `${port}/${transport}` })),
       )
-    if (reach !== null) lastWays.set(reach, { ends, ways })
+    if (coverage !== null) lastWays.set(coverage, { ends, ways })
     return ways
   })
 }

@@ -1,14 +1,10 @@
 // The ways through the edge: one for each alternative of a router's rule, on each of its entry points.
-import {
-  byPrecedence,
-  isTlsCatchAll,
-  servedMatcherOf,
-  type LinkedRouter,
-} from '../edge/build-routes.ts'
+import { byPrecedence } from '../edge/order/precedence.ts'
+import { isTlsCatchAll, servedMatcherOf, type LinkedRouter } from '../edge/link/linked-router.ts'
 import type { CompiledEdge } from '../edge/compile.ts'
-import { RivalIndex } from '../edge/rival-index.ts'
-import { reachOf, type RouteReach } from '../edge/route-reach.ts'
-import { redirectOf } from '../edge/router-defaults.ts'
+import { RivalIndex } from '../edge/order/rival-index.ts'
+import { coverageOf, type RouteCoverage } from '../edge/order/route-coverage.ts'
+import { redirectedRequestsOf } from '../edge/link/guards.ts'
 import { overlapOf, termsOf, type RuleTerm } from '../edge/rule-overlap.ts'
 import {
   httpEntryPoint,
@@ -17,8 +13,7 @@ import {
   publicEntryPointsOf,
 } from '../edge/settings.ts'
 import type { EdgeSettings } from '../edge/settings.ts'
-import type { TlsHosts } from '../edge/tls-hosts.ts'
-import { certificateGuard, guardsOf, redirectsAll, verifiedHostsOf } from './guards.ts'
+import { guardsOf } from './guards.ts'
 import { routeAddressOf } from './route-address.ts'
 import type { AccessClients, AccessWay, WayException } from './way.ts'
 
@@ -27,11 +22,13 @@ type RouterWay = Omit<AccessWay, 'target' | 'port'>
 
 /** The traffic of one entry point, with or without TLS. */
 interface WayInput {
+  /** The entry of `LinkedRouter.inputs`. */
+  readonly name: string
   readonly entryPoint: string
   readonly scheme: string
   readonly port: number
   /** The routes with a higher priority that may take some of it. */
-  readonly ahead: readonly RouteReach[]
+  readonly ahead: readonly RouteCoverage[]
 }
 
 /**
@@ -46,14 +43,12 @@ const maxRivals = 256
 export class RouteWays {
   readonly #settings: EdgeSettings
   readonly #index: RivalIndex
-  readonly #verifiedHosts: TlsHosts
   #reserve = maxFurtherComparisons
 
   constructor(edge: CompiledEdge) {
     const { settings, routers } = edge
     this.#settings = settings
-    this.#index = new RivalIndex(routers.flatMap((linked) => reachOf(linked, settings) ?? []))
-    this.#verifiedHosts = verifiedHostsOf(edge)
+    this.#index = new RivalIndex(routers.flatMap((linked) => coverageOf(linked) ?? []))
   }
 
   /**
@@ -61,7 +56,7 @@ export class RouteWays {
    * router has no usual way in use: the operator may rely on that guard.
    */
   of(linked: LinkedRouter): RouterWay[] {
-    const route = reachOf(linked, this.#settings)
+    const route = coverageOf(linked)
     if (route === null) return []
 
     const rivals = this.#routesAheadOf(route)
@@ -72,7 +67,7 @@ export class RouteWays {
       const { protocol } = linked.router
       const scheme = tls === undefined ? protocol : protocol === 'http' ? 'https' : 'tls'
       const ahead = rivals.filter(({ inputs }) => inputs.includes(input))
-      const from = { entryPoint, scheme, port: this.#portOf(entryPoint), ahead }
+      const from = { name: input, entryPoint, scheme, port: this.#portOf(entryPoint), ahead }
       return route.sites.flat().map((term) => this.#wayOf(linked, term, from))
     })
 
@@ -81,18 +76,17 @@ export class RouteWays {
     return ways.filter((way) => isUsable(way) || (!isInUse && way.guards.length > 0))
   }
 
-  /** Returns a router's reach if its ways depend on nothing else: no other router, and not the dynamic file. */
-  independentReachOf(linked: LinkedRouter): RouteReach | null {
-    const route = reachOf(linked, this.#settings)
-    if (route === null || !this.#index.isAlone(route)) return null
-    return this.#verifiedHosts.hasOnlyProtectedHosts(linked) ? null : route
+  /** Returns a router's coverage if its ways depend on no other router. */
+  independentCoverageOf(linked: LinkedRouter): RouteCoverage | null {
+    const route = coverageOf(linked)
+    return route !== null && this.#index.isAlone(route) ? route : null
   }
 
   #portOf(entryPoint: string): number {
     return this.#settings.EntryPoints.find(({ Name }) => Name === entryPoint)?.Port ?? 0
   }
 
-  #routesAheadOf(route: RouteReach): RouteReach[] {
+  #routesAheadOf(route: RouteCoverage): RouteCoverage[] {
     const found = this.#index.rivalsOf({ ...route, isGuarded: false })
     if (found.length > maxRivals) return []
     const rivals = [...new Set(found)].filter(
@@ -104,16 +98,14 @@ export class RouteWays {
     if (cost > this.#reserve) return []
     this.#reserve -= cost
     return rivals.filter(
-      (rival) => !isTlsCatchAll(rival.linked.router) && byPrecedence(rival, route) < 0,
+      (rival) =>
+        !isTlsCatchAll(rival.linked.router) && byPrecedence(rival.linked, route.linked) < 0,
     )
   }
 
   #wayOf(linked: LinkedRouter, term: RuleTerm, input: WayInput): RouterWay {
     const { entryPoint, scheme, port } = input
     const guards = guardsOf(linked, term)
-    if (!linked.requiredCertificate && this.#verifiedHosts.hasOnlyProtectedHosts(linked)) {
-      guards.unshift(certificateGuard)
-    }
     const lacksTls = scheme === 'http' && guards.some(({ kind }) => kind === 'certificate')
 
     const usual = scheme === 'http' ? httpEntryPoint : httpsEntryPoint
@@ -141,23 +133,20 @@ export class RouteWays {
     return through.length > 0 ? { kind, through } : { kind: 'node' }
   }
 
-  #clientsOf(linked: LinkedRouter, term: RuleTerm, { entryPoint, scheme, ahead }: WayInput) {
+  #clientsOf(linked: LinkedRouter, term: RuleTerm, { name, ahead }: WayInput) {
     const isTaken = ahead.some(
       (it) => overlapOf(servedMatcherOf(it.linked, it.matcher), term) === 'all',
     )
-    const isRefused = linked.refused?.some((it) => overlapOf(it, term) === 'all')
-    if (isTaken || isRefused || redirectsAll(linked, term, scheme)) return 'nobody'
+    const redirected = redirectedRequestsOf(linked, term, name, this.#settings)
+    if (isTaken || redirected === 'all') return 'nobody'
+    if (redirected === 'none') return 'anyone'
 
-    const redirectsToHttps =
-      redirectOf(this.#settings, entryPoint) !== undefined ||
-      linked.middlewares.some((it) => it.kind === 'redirect-scheme' && it.scheme === 'https')
-    if (scheme !== 'http' || !redirectsToHttps) return 'anyone'
     // A request passes the redirect if a trusted proxy has received it over HTTPS.
     return this.#settings.Trust.length > 0 ? 'proxies' : 'nobody'
   }
 }
 
-const termCountOf = ({ sites }: RouteReach): number =>
+const termCountOf = ({ sites }: RouteCoverage): number =>
   sites.reduce((sum, terms) => sum + terms.length, 0)
 
 /** Whether a router has yielded all the requests that two alternatives share. */

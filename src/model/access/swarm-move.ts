@@ -14,7 +14,7 @@ import type { AccessWay } from './way.ts'
 export interface SwarmMove {
   /** The services that stay in the Swarm, without its Traefik. */
   readonly inSwarm: readonly ServiceSpec[]
-  /** The services that stay in this cluster, oldest first. */
+  /** The services that stay in this cluster. */
   readonly inCluster: readonly ServiceSpec[]
   /** The services that move, with the spec that each side runs. */
   readonly moving: Readonly<Record<'swarm' | 'cluster', readonly ServiceSpec[]>>
@@ -67,14 +67,14 @@ export function accessOfMove(move: SwarmMove): MoveAccess {
 export const compileSpecs = (settings: EdgeSettings, specs: readonly ServiceSpec[]): CompiledEdge =>
   compileServices(
     settings,
-    specs.map((spec) => plannedService(Catalog.empty, spec, true)),
+    specs.map((spec) => plannedService(Catalog.empty, spec)),
   )
 
 function stateOf(
   { edge, networks, traefikNetworks }: SwarmMove,
   specs: readonly ServiceSpec[],
 ): AccessState {
-  const services = specs.map((spec) => plannedService(Catalog.empty, spec, true))
+  const services = specs.map((spec) => plannedService(Catalog.empty, spec))
   const isEnabled = edge.Enabled || traefikNetworks !== null
   return { services, networks, edge: isEnabled ? compileServices(edge, services) : null }
 }

@@ -1,9 +1,10 @@
 // The routes that the edge serves, but that a Traefik with the same labels did not.
 import type { CompiledEdge } from '../edge/compile.ts'
 import { isSameDeclaration, type EdgeService } from '../edge/declarations.ts'
-import { routeLabel } from '../edge/mesh-route.ts'
+import { routeLabel } from '../edge/read/mesh-route.ts'
 import { labelProviderOf } from '../edge/ownership.ts'
-import { splitReference } from '../edge/reference.ts'
+import { importedDeclarationsOf } from '../edge/read/active-declarations.ts'
+import { splitReference } from '../edge/read/reference.ts'
 import type { AccessWay } from './way.ts'
 
 /** Says why Traefik has kept a way closed, or returns null. */
@@ -34,6 +35,15 @@ export function traefikRefusalOf({ services, settings }: CompiledEdge): TraefikR
     const { service, router } = route.linked
     const declared = router.declared ?? router
     if (service.mesh.routers.includes(declared)) return `Traefik does not read ${routeLabel}`
+    const isNamesake = importedDeclarationsOf(settings).routers.some(
+      ({ protocol, name, rule }) =>
+        protocol === router.protocol &&
+        `${name}@docker` === declared.name &&
+        rule !== declared.rule,
+    )
+    if (isNamesake)
+      return `Traefik drops the router ${declared.name}, which its own labels define differently`
+
     const key = [
       keyOf(service, `${router.protocol} router`, declared.name),
       ...router.middlewares.map((name) => keyOf(service, `${router.protocol} middleware`, name)),

@@ -1,8 +1,8 @@
 // A way: one address at which clients reach a service, a container or a server, and what guards it.
 import { listOf } from '../diagnosis/report.ts'
-import type { LinkedRouter } from '../edge/build-routes.ts'
+import type { LinkedRouter } from '../edge/link/linked-router.ts'
 import type { RuleTerm } from '../edge/rule-overlap.ts'
-import type { GuardCheck } from '../edge/scope/guard-strength.ts'
+import type { GuardCheck } from '../edge/link/guards.ts'
 import { isFieldCondition } from './route-address.ts'
 
 /** What a way leads to. A server is an address outside the cluster that the dynamic file names. */

@@ -9,10 +9,10 @@ import {
   type Declarations,
   type EdgeService,
 } from '../edge/declarations.ts'
-import { routeLabel } from '../edge/mesh-route.ts'
+import { routeLabel } from '../edge/read/mesh-route.ts'
 import { sanitizePathLabel, separatorsLabel, shareLabel } from '../edge/ownership.ts'
 import { hostMatchersOf } from '../edge/tls-requirement.ts'
-import { readTraefikLabels } from '../edge/traefik/labels.ts'
+import { readTraefikLabels } from '../edge/read/traefik/labels.ts'
 
 const obstacleTexts: Readonly<Record<ContainerObstacle, string>> = {
   'no-network':
@@ -39,10 +39,7 @@ export type ContainerInput = Omit<
   readonly isOnHostNetwork: boolean
 }
 
-/**
- * Describes a stand-alone container as a service of the edge, with the routes of its labels. The
- * containers of one node are one stack, until `rankContainers` tells their owners apart.
- */
+/** Describes a stand-alone container as a service of the edge, with the routes of its labels. */
 export function containerServiceOf(input: ContainerInput): EdgeService {
   const { shortId, node, nodeName, name, compose, ports, obstacle, labels = {} } = input
   const defaultName = compose === undefined ? name : `${compose.service}_${compose.project}`
@@ -71,7 +68,6 @@ export function containerServiceOf(input: ContainerInput): EdgeService {
     ...fileOwner,
     id: containerIdOf(node, shortId),
     name: `${name} on ${nodeName}`,
-    stack: `@${node}`,
     aliases,
     container: {
       node,
@@ -80,13 +76,12 @@ export function containerServiceOf(input: ContainerInput): EdgeService {
       defaultName,
       project: compose?.project,
       ...(service && { service }),
-      ...(input.access && { networks: input.access.networks }),
+      networks: input.access.networks,
       ...(input.reach && { reach: input.reach }),
     },
     isOnHostNetwork: input.isOnHostNetwork,
     isEnabled: input.labels !== undefined && (traefik.isEnabled ?? wantsTraefik),
     hasTraefikLabels,
-    order: input.createdAt,
     sharedWith: readLabel(labels, shareLabel) ?? [],
     allowsSeparators: readLabel(labels, separatorsLabel) === 'allow',
     keepsPath: readLabel(labels, sanitizePathLabel) === false,
@@ -104,7 +99,7 @@ const maxRouters = 1024
 const maxWideHosts = 64
 
 /**
- * Enforces a node's limits on routes: the newest containers, which exceed the limits, lose their
+ * Enforces a node's limits on routes: the last containers, which exceed the limits, lose their
  * routes.
  */
 export function withinLimits(containers: readonly EdgeService[]): EdgeService[] {

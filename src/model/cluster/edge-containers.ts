@@ -1,8 +1,8 @@
 // The stand-alone containers of the nodes that an admin has chosen, and the edge with their routes.
 import type { NodeId } from '#mesh/base/ids.ts'
-import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { memoize } from '../catalog-object.ts'
-import { compileEdge, type CompiledEdge } from '../edge/compile.ts'
+import { byServiceName, compileEdge, type CompiledEdge } from '../edge/compile.ts'
 import {
   maxEdgeContainers,
   type ContainerListing,
@@ -11,22 +11,12 @@ import {
 } from '../edge/container-record.ts'
 import { containerServiceOf, withinLimits, type ContainerInput } from './container-services.ts'
 import { hasSameItems, type EdgeContainer, type EdgeService } from '../edge/declarations.ts'
-import { rankContainers } from '../edge/scope/container-order.ts'
-import { nextBindings } from '../edge/scope/next-bindings.ts'
-import { settleVacantNames } from '../edge/scope/vacant-names.ts'
 import type { EdgeSettings } from '../edge/settings.ts'
 import { jsonEqual } from '../json-equal.ts'
 import { nodeById, type NodeView } from '../node.ts'
 import type { ClusterView } from '../observed.ts'
 import { servicesOf, servingOf, type ServiceView } from '../service.ts'
-import {
-  compiledEdgeOf,
-  compileServices,
-  edgeId,
-  edgeObject,
-  edgeSettingsOf,
-  networkNamesOf,
-} from './edge.ts'
+import { compiledEdgeOf, compileServices, edgeSettingsOf, networkNamesOf } from './edge.ts'
 
 /** Returns the options with which a node reports its containers, if it is chosen and the edge is enabled. */
 export const providerOf = (catalog: CatalogReader, node: string): ContainerProvider | undefined =>
@@ -59,8 +49,14 @@ const readListing = memoize(({ records }: ContainerListing) =>
     // Sorted first, so that all nodes keep the same ones.
     const sorted = [...records].sort(([left], [right]) => (left < right ? -1 : 1))
     for (const [shortId, record] of sorted.slice(0, maxEdgeContainers)) {
-      const { isReady: _, isUnhealthy: _health, holder: _holder, address, ...fields } = record
-      const input = { isOnHostNetwork: address === '127.0.0.1', ...fields, shortId, node, nodeName }
+      const {
+        isReady: _,
+        isUnhealthy: _health,
+        holder: _holder,
+        address: _address,
+        ...fields
+      } = record
+      const input = { isOnHostNetwork: false, ...fields, shortId, node, nodeName }
       const last = lastRead.get(records)?.get(shortId)
       read.set(
         shortId,
@@ -69,11 +65,11 @@ const readListing = memoize(({ records }: ContainerListing) =>
     }
     lastRead.set(records, read)
     const all = [...read.values()].map(([, one]) => one)
-    return withinLimits(all.sort((left, right) => left.order - right.order))
+    return withinLimits(all.sort(byServiceName))
   }),
 )
 
-/** Lists the containers of one node, oldest first. The list is the same until the node's records change. */
+/** Lists the containers of one node by name. The list is the same until the node's records change. */
 export function containersOn({ observed }: ClusterView, node: NodeView): readonly EdgeService[] {
   const listing = observed.listings?.get(node.id)
   return listing === undefined ? noContainers : readListing(listing)(node)
@@ -82,12 +78,11 @@ export function containersOn({ observed }: ClusterView, node: NodeView): readonl
 const noContainers: readonly EdgeService[] = []
 
 const compilerFor = memoize((base: CompiledEdge) => {
-  const { settings, file, services } = base
-  const compile = (containers: readonly EdgeService[]): CompiledEdge => {
-    if (containers.length === 0 && !settings.Bindings?.Owners.length) return base
-    const all = [...services, ...rankContainers(containers, settings.Bindings)]
-    return compileEdge(settings, file, all, base)
-  }
+  const { settings, file, services, networkNames } = base
+  const compile = (containers: readonly EdgeService[]): CompiledEdge =>
+    containers.length === 0
+      ? base
+      : compileEdge(settings, file, [...services, ...containers], networkNames)
 
   let last: { lists: unknown[]; containers: EdgeService[]; result: CompiledEdge } | undefined
   return (lists: (readonly EdgeService[])[]): CompiledEdge => {
@@ -130,34 +125,4 @@ export function plannedEdgeOf(
   )
   if (changed && !services.includes(changed)) services.push(changed)
   return withContainers(view, compileServices(settings, services, networkNamesOf(view.catalog)))
-}
-
-/** Returns the write that brings the edge's bindings up to date, if they are not. */
-export function bindingChangesOf(view: ClusterView, nowMs: number): Change[] {
-  const edge = servedEdgeOf(view)
-  const stored = view.catalog.get('edge', edgeId)
-  if (edge === null || stored === undefined) return []
-
-  const listedNodes = containerNodesOf(view.catalog)
-    .map(({ id }) => id)
-    .filter((id) => view.observed.listings?.get(id)?.omitted !== undefined)
-  const Bindings = nextBindings(edge, listedNodes, nowMs)
-  if (jsonEqual(Bindings, edge.settings.Bindings)) return []
-  const object = edgeObject({ ...edge.settings, Bindings })
-  return [{ kind: 'update', object, ifVersion: stored.version }]
-}
-
-/** Returns the write that follows from a lookup of the file's vacant names, if any does. */
-export function vacancyChangesOf(
-  view: ClusterView,
-  hasAddress: ReadonlyMap<string, boolean>,
-): Change[] {
-  const edge = servedEdgeOf(view)
-  const stored = view.catalog.get('edge', edgeId)
-  if (!edge?.settings.Bindings || stored === undefined) return []
-
-  const Bindings = settleVacantNames(edge, hasAddress)
-  if (jsonEqual(Bindings, edge.settings.Bindings)) return []
-  const object = edgeObject({ ...edge.settings, Bindings })
-  return [{ kind: 'update', object, ifVersion: stored.version }]
 }

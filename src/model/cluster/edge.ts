@@ -1,40 +1,32 @@
 // The `edge` kind, and the routes and task ports that follow from it and from the services' labels.
 import QuickLRU from 'quick-lru'
-import type {
-  CatalogIndex,
-  CatalogReader,
-  NewObject,
-  ObjectRef,
-  StoredObject,
-} from '#mesh/catalog/types.ts'
+import type { CatalogReader, NewObject, ObjectRef, StoredObject } from '#mesh/catalog/types.ts'
 import { compileEdge, type CompiledEdge } from '../edge/compile.ts'
 import { internalRoutePortsOf } from './internal-ports.ts'
 import {
   hasSameItems,
   noDeclarations,
-  type BackendDeclaration,
   type EdgeService,
   type FileDeclarations,
 } from '../edge/declarations.ts'
-import { isBelowRouteLabel, routeLabel } from '../edge/mesh-route.ts'
-import { fingerprintOf, sanitizePathLabel, separatorsLabel, shareLabel } from '../edge/ownership.ts'
-import type { NetworkNames } from '../edge/reach/reach.ts'
-import { staticSettingsOf } from '../edge/reuse.ts'
+import { isBelowRouteLabel, routeLabel } from '../edge/read/mesh-route.ts'
+import { sanitizePathLabel, separatorsLabel, shareLabel } from '../edge/ownership.ts'
+import type { NetworkNames } from '../edge/declarations.ts'
+import { staticSettingsOf } from '../edge/static-settings.ts'
 import type { NamedTlsOptions } from '../edge/route-model.ts'
 import { defaultEdgeSettings, type EdgeSettings } from '../edge/settings.ts'
-import { dynamicFileOf } from '../edge/traefik/dynamic-file.ts'
-import { isTraefikLabel, readTraefikLabels } from '../edge/traefik/labels.ts'
-import { parseGoBool } from '../edge/traefik/options.ts'
-import { upstreamKey } from '../edge/upstreams.ts'
+import { dynamicFileOf } from '../edge/read/traefik/dynamic-file.ts'
+import { isTraefikLabel, readTraefikLabels } from '../edge/read/traefik/labels.ts'
+import { parseGoBool } from '../edge/read/traefik/options.ts'
+import { upstreamKey } from '../edge/resolve/upstreams.ts'
 import { getBody, memoize, newObject, typedBody } from '../catalog-object.ts'
-import type { RoutePort, ServiceRouting } from '../docker.ts'
+import type { RoutePort } from '../docker.ts'
 import { jsonEqual } from '../json-equal.ts'
 import { besideGuards, declareSites } from '../labels/route-declarations.ts'
 import { readLabel } from '../labels/service-labels.ts'
 import {
   namespaceLabel,
   portClaim,
-  serviceById,
   serviceView,
   servingById,
   servingOf,
@@ -126,7 +118,6 @@ export const edgeServiceOf: (service: ServiceView) => EdgeService = memoize((ser
     edgeLabels,
     ports,
     networks: template.networks,
-    routing: service.body.Routing ?? null,
   }
   const last = lastRead.get(id)
   if (last !== undefined && jsonEqual(last.input, input)) return last.result
@@ -145,7 +136,6 @@ function readService(service: ServiceView): EdgeService {
   const routes = readLabel(labels, routeLabel)
   const problems = service.mesh.problems.flatMap((it) => (it.label === routeLabel ? it.text : []))
   const { isEnabled, declarations } = besideGuards(labels, readTraefikLabels(service))
-  const { Routing } = service.body
 
   return {
     id,
@@ -158,59 +148,14 @@ function readService(service: ServiceView): EdgeService {
       template.networks.map(({ Target, Aliases = [] }) => [Target, Aliases]),
     ),
     isOnHostNetwork: template.networks.some(({ Target }) => Target === 'host'),
-    publishedTargets: service.ports.flatMap((it) => (it.protocol === 'tcp' ? it.targetPort : [])),
     isEnabled,
     hasTraefikLabels: Object.keys(labels).some((key) => /^traefik\.(?:http|tcp|udp)\./i.test(key)),
     traefik: declarations,
-    order: Routing?.Order ?? 0,
-    isScoped: Routing?.IsScoped === true,
-    isImported: Routing?.Kept !== undefined,
-    kept: new Set(Routing?.Kept),
     sharedWith: readLabel(labels, shareLabel) ?? [],
     allowsSeparators: readLabel(labels, separatorsLabel) === 'allow',
     keepsPath: readLabel(labels, sanitizePathLabel) === false,
   }
 }
-
-/**
- * Returns the `Routing` to store with a service that is created or updated.
- *
- * @param isImported - Its routes were active in a Swarm, so they are kept.
- */
-export function routingOf(
-  catalog: CatalogReader,
-  service: ServiceView,
-  isImported: boolean,
-): ServiceRouting {
-  const known = serviceById(catalog, service.id)
-  const stored = known?.body.Routing
-  const scope = (known === undefined || stored?.IsScoped) && ({ IsScoped: true } as const)
-  const Order = stored?.Order ?? lastOrder(catalog) + 1
-  if (!isImported) return stored ?? { Order, ...scope }
-  const { mesh, traefik, isEnabled } = edgeServiceOf(service)
-  const Kept = (isEnabled === false ? [mesh] : [mesh, traefik])
-    .flatMap(({ routers, backends }) => [...routers, ...backends])
-    .map(fingerprintOf)
-  return { Order, ...scope, Kept }
-}
-
-const orderOf = (service: StoredObject): number => typedBody('service', service).Routing?.Order ?? 0
-
-/**
- * Indexes the services by their routing order, in blocks of 64. A create then reads few keys and
- * few services, also if there are thousands.
- */
-const servicesByOrder: CatalogIndex = {
-  kind: 'service',
-  keyOf: (service) => String(Math.floor(orderOf(service) / 64)),
-}
-
-function lastOrder(catalog: CatalogReader): number {
-  const lastBlock = Math.max(0, ...catalog.keys(servicesByOrder).map(Number))
-  return Math.max(0, ...catalog.lookup(servicesByOrder, String(lastBlock)).map(orderOf))
-}
-
-const byOrder = (left: EdgeService, right: EdgeService): number => left.order - right.order
 
 const noNetworkNames: NetworkNames = new Map()
 
@@ -235,9 +180,7 @@ let latest: { readonly services: readonly EdgeService[]; readonly result: Compil
 function latestFor(settings: EdgeSettings, file: FileDeclarations): typeof latest {
   if (latest?.result.file !== file) return undefined
   const { services, result } = latest
-  const isEqual =
-    staticSettingsOf(result.settings) === staticSettingsOf(settings) &&
-    jsonEqual(result.settings.Bindings, settings.Bindings)
+  const isEqual = staticSettingsOf(result.settings) === staticSettingsOf(settings)
   return isEqual ? { services, result: { ...result, settings } } : undefined
 }
 
@@ -249,7 +192,7 @@ const compilerFor = memoize((settings: EdgeSettings) => {
     if (last?.result.networkNames !== names || !hasSameItems(last.services, services)) {
       last = {
         services,
-        result: compileEdge(settings, file, services.toSorted(byOrder), undefined, names),
+        result: compileEdge(settings, file, services, names),
       }
       latest = last
     }
@@ -257,7 +200,7 @@ const compilerFor = memoize((settings: EdgeSettings) => {
   }
 })
 
-/** Compiles the edge for services that need not be stored yet, oldest first. */
+/** Compiles the edge for services that need not be stored yet. */
 export const compileServices = (
   settings: EdgeSettings,
   services: readonly ServiceView[],
@@ -314,13 +257,9 @@ export function compiledEdgeOf(catalog: CatalogReader): CompiledEdge | null {
   return compilation.result
 }
 
-/** Returns the `RoutePort.Name` for a backend. Unlike the key of its upstream, it depends on no other stack. */
-export const routePortName = ({ protocol, name }: BackendDeclaration): string =>
-  upstreamKey(protocol, name)
-
-const routePort = (backend: BackendDeclaration, TargetPort: number): RoutePort => ({
-  Name: routePortName(backend),
-  Protocol: backend.protocol === 'udp' ? 'udp' : 'tcp',
+const routePort = (Name: string, TargetPort: number): RoutePort => ({
+  Name,
+  Protocol: Name.startsWith('udp/') ? 'udp' : 'tcp',
   TargetPort,
 })
 
@@ -328,16 +267,17 @@ const declaredPortsOf: (service: ServiceView) => readonly RoutePort[] = memoize(
   const { mesh, traefik, isEnabled, hasTraefikLabels } = edgeServiceOf(service)
   const mayBeExposed = isEnabled ?? hasTraefikLabels
   const backends = [...mesh.backends, ...(mayBeExposed ? traefik.backends : [])]
-  return backends.map((backend) => routePort(backend, backend.port))
+  return backends.map(({ protocol, name, port }) => routePort(upstreamKey(protocol, name), port))
 })
 
 /** By service id, the ports to which the edge sends traffic. */
 export const usedPortsByService: (edge: CompiledEdge) => ReadonlyMap<string, readonly RoutePort[]> =
   memoize(({ upstreams }: CompiledEdge) => {
     const ports = new Map<string, RoutePort[]>()
-    for (const { backend, members } of upstreams) {
-      for (const { serviceId, port } of members) {
-        ports.getOrInsert(serviceId, []).push(routePort(backend, port))
+    for (const { members } of upstreams) {
+      for (const { serviceId, port, portName } of members) {
+        const own = ports.getOrInsert(serviceId, [])
+        if (!own.some(({ Name }) => Name === portName)) own.push(routePort(portName, port))
       }
     }
     return ports

@@ -4,13 +4,11 @@ import type { Viewer } from '#mesh/catalog/policy.ts'
 import type { CatalogReader, ObjectRef, StoredObject } from '#mesh/catalog/types.ts'
 import { toJson, typedBody } from '../catalog-object.ts'
 import { taskHostname } from '../container-template.ts'
-import { newSettingsOf } from '../edge/setting-rows.ts'
-import { labelsNamedBy } from '../edge/traefik/default-rule.ts'
+import { labelsNamedBy } from '../edge/read/traefik/default-rule.ts'
 import { isNetworkLabel } from './edge-network.ts'
 import { servesEdge } from './edge-nodes.ts'
-import { edgeSettingsOf, isEdgeLabel, storedEdgeSettings } from './edge.ts'
+import { edgeSettingsOf, isEdgeLabel } from './edge.ts'
 import { constrainedAddressesOf, isSelectedFor } from './floating-address.ts'
-import { isNodeOlderThan } from './node-versions.ts'
 import { siteOf } from './sites.ts'
 import { nodeById, nodeView } from '../node.ts'
 import { dataView } from '../secrets/data-object.ts'
@@ -66,25 +64,15 @@ function extraLabelsOf(catalog: CatalogReader): string[] {
 }
 
 /**
- * Whether the edge has a setting that a worker's release does not know. Such a worker
- * serves no edge, because the setting may be a guard.
- */
-function isTooOldForEdge(catalog: CatalogReader, worker: NodeId): boolean {
-  const newSettings = newSettingsOf(storedEdgeSettings(catalog))
-  return newSettings.some(({ since }) => isNodeOlderThan(catalog, worker, since))
-}
-
-/**
  * Returns a key that changes whenever a worker's whole projection must be recomputed. It covers
  * what the reducers read beyond their own object: the nodes of the edge and of addresses, and the
- * worker's labels and version.
+ * worker's labels.
  */
 export const scopeOf = (catalog: CatalogReader, worker: NodeId): string =>
   JSON.stringify([
     servesEdge(catalog, worker),
     edgeSettingsOf(catalog)?.Constraints ?? [],
     extraLabelsOf(catalog),
-    isTooOldForEdge(catalog, worker),
     constrainedAddressesOf(catalog).map(({ Address, Constraints }) => [Address, Constraints]),
     nodeById(catalog, worker)?.labels,
   ])
@@ -174,7 +162,6 @@ export function reduceEdge(object: StoredObject, { catalog, worker }: Viewer): S
   } = typedBody('edge', object)
   return withBody(object, {
     ...settings,
-    ...(isTooOldForEdge(catalog, worker) && { Enabled: false }),
     ...(Dynamic && servesEdge(catalog, worker) && { Dynamic }),
     ...(TraefikLabels && servesEdge(catalog, worker) && { TraefikLabels }),
   })
@@ -220,7 +207,7 @@ export function reduceNode(object: StoredObject, { catalog, worker }: Viewer): S
  */
 export function reduceService(object: StoredObject, { catalog, worker }: Viewer): StoredObject {
   const service = serviceView(object)
-  const { Spec, Endpoint, SpecVersion, Routing } = servingOf(service).body
+  const { Spec, Endpoint, SpecVersion } = servingOf(service).body
   const ruleLabels = extraLabelsOf(catalog)
   const isVisible = (label: string): boolean => {
     if (isEdgeLabel(label)) return isNetworkLabel(label) || servesEdge(catalog, worker)
@@ -246,7 +233,6 @@ export function reduceService(object: StoredObject, { catalog, worker }: Viewer)
     },
     SpecVersion,
     ImageKeys: imageKeysOf(service.body),
-    ...(Routing !== undefined && servesEdge(catalog, worker) && { Routing }),
   })
 }
 

@@ -379,10 +379,6 @@ export interface RouteExamination {
   readonly listings: readonly ListingProblem[]
   /** The routes without a task that accepts connections, once for each of their services. */
   readonly unserved?: readonly UnservedRoute[]
-  /** The routes with a target that may be private, because the edge's reach is not known. */
-  readonly unlimited?: readonly string[]
-  /** The containers whose hosts a stack has taken over. */
-  readonly takenOver?: readonly string[]
 }
 
 /**

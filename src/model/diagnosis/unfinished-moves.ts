@@ -13,7 +13,7 @@ export function findUnfinishedMoves(examination: Examination): Finding[] {
   if (witness?.observation.swarmServices === undefined) return []
 
   const imported = new Set(
-    servicesOf(examination.view.catalog).flatMap((it) => (it.body.Routing?.Kept ? it.name : [])),
+    servicesOf(examination.view.catalog).flatMap((it) => (it.body.IsImported ? it.name : [])),
   )
   const unfinished = witness.observation.swarmServices.filter(
     ({ name, state }) => state !== 'running' || imported.has(name),

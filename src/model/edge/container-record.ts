@@ -5,21 +5,19 @@ import type { RecordKey } from '#mesh/discovery/types.ts'
 export interface ContainerProvider {
   /** The id of the node. */
   readonly Node: string
-  /** Containers without `traefik.enable` are exposed. */
+  /** Containers on `Network` without `traefik.enable` are exposed. */
   readonly ExposedByDefault?: boolean
   /**
    * The preferred networks, separated by commas. Without `traefik.docker.network`, a container is
    * dialled on the first of them that it is on.
    */
   readonly Network?: string
-  /** Only containers on `Network` are exposed by default. Absent if 0.8 has chosen the node. */
-  readonly IsNetworkLimit?: true
   /** An expression of `Label` and `LabelRegex`. A container that fails it is not exposed. */
   readonly Constraints?: string
 }
 
-/** Whether a target is within the edge's reach. An `unknown` target is served, and `doctor` names it. */
-export type ReachVerdict = 'inside' | 'outside' | 'unknown'
+/** Whether a target is within the edge's reach. */
+export type ReachVerdict = 'inside' | 'outside'
 
 /** Why a container cannot be dialled, or has no routes. `container-services.ts` words each. */
 export const containerObstacles = ['no-network', 'several-networks', 'too-large'] as const
@@ -53,8 +51,8 @@ export interface EdgeContainerRecord {
   /** Its Compose project and service. */
   readonly compose?: { readonly project: string; readonly service: string }
   /**
-   * When the container was created, in seconds since 1970. Of two containers that define one name,
-   * the older keeps it.
+   * When the container was created, in seconds since 1970. Routes do not depend on it, but a node
+   * with too many containers reports the oldest.
    */
   readonly createdAt: number
   /** It runs, and is neither paused nor waiting for a good health check. */
@@ -67,18 +65,16 @@ export interface EdgeContainerRecord {
   readonly aliases?: readonly string[]
   /** The IPv4 address that its own node dials. No other node uses it. */
   readonly address?: string
-  /** Absent if its node runs 0.8, or cannot see the engine's processes. The address is then not checked. */
+  /** Absent if its node cannot see the engine's processes. The address is then not checked. */
   readonly holder?: AddressHolder
   /** Its lowest exposed or published port of each protocol. */
   readonly ports: readonly { readonly protocol: 'tcp' | 'udp'; readonly targetPort: number }[]
   /** The labels that the edge reads. Without them it is not exposed, but a URL may name it. */
   readonly labels?: Readonly<Record<string, string>>
-  /** Absent if its node runs 0.8. */
-  readonly access?: ContainerAccess
+  readonly access: ContainerAccess
   readonly obstacle?: ContainerObstacle
   /** Absent if it is within the edge's reach. */
-  readonly reach?: Exclude<ReachVerdict, 'inside'>
-  /** A node of 0.8 shows this only by the address 127.0.0.1. */
+  readonly reach?: 'outside'
   readonly isOnHostNetwork?: boolean
 }
 

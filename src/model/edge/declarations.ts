@@ -183,7 +183,7 @@ export interface EdgeService {
   readonly id: string
   readonly name: string
   readonly container?: EdgeContainer
-  /** The stack that it belongs to, or an empty string. */
+  /** The stack of a service, or an empty string. */
   readonly stack: string
   /** The ids or names of its networks. */
   readonly networks: readonly string[]
@@ -191,29 +191,13 @@ export interface EdgeService {
   readonly aliases: readonly string[]
   /** The aliases of a service, by the entries of `networks`. */
   readonly aliasesByNetwork?: ReadonlyMap<string, readonly string[]>
-  /**
-   * It takes no site and joins no backend of an older owner, with or without a guard. False for what
-   * 0.8 or a Traefik has served, which may rely on doing so.
-   */
-  readonly isScoped?: boolean
-  /** It comes from a Swarm. */
-  readonly isImported?: boolean
   /** Whether its tasks run on the host's network, where they share their ports with the ingress. */
   readonly isOnHostNetwork: boolean
-  /** The TCP ports of its tasks that it publishes. */
-  readonly publishedTargets: readonly number[]
   /** `traefik.enable`, or null without that label. */
   readonly isEnabled: boolean | null
   /** It has labels of Traefik v2 or v3 that declare something. */
   readonly hasTraefikLabels: boolean
-  /** Its position in the order of creation; see `ServiceRouting`. */
-  readonly order: number
-  /**
-   * The fingerprints of the routers and backends that the service had when `meshctl import` moved it
-   * from a Swarm. They stay active even if they overlap another stack's routes, as behind Traefik.
-   */
-  readonly kept: ReadonlySet<number>
-  /** The stacks and services that may share its routes, or `*`, from `mesh.route.share-with`. */
+  /** The owners that may use its guarded tasks and its hosts, or `*`, from `mesh.route.share-with`. */
   readonly sharedWith: readonly string[]
   /**
    * Whether its routes get paths with `%2F` or `%5C` even on a host with a guarded path rule, from
@@ -231,6 +215,9 @@ export interface EdgeService {
   readonly traefik: Declarations
 }
 
+/** The names of the cluster's networks, by id. */
+export type NetworkNames = ReadonlyMap<string, string>
+
 /** A placeholder service that owns the routers of the dynamic file. */
 export const fileOwner: EdgeService = {
   id: '',
@@ -239,11 +226,8 @@ export const fileOwner: EdgeService = {
   networks: [],
   aliases: [],
   isOnHostNetwork: false,
-  publishedTargets: [],
   isEnabled: true,
   hasTraefikLabels: false,
-  order: 0,
-  kept: new Set(),
   sharedWith: [],
   allowsSeparators: false,
   keepsPath: false,

@@ -252,5 +252,18 @@ const isGuardByKind: Readonly<Record<Middleware['kind'], boolean>> = {
   'strip-prefix-regex': false,
 }
 
-/** Whether a middleware is a guard, which decides who may use a route. */
-export const isGuard = ({ kind }: Middleware): boolean => isGuardByKind[kind]
+/**
+ * Whether a middleware is a guard, which decides who may use a route. An allow list that admits a whole
+ * address family is no guard.
+ */
+export const isGuard = (step: Middleware): boolean =>
+  isGuardByKind[step.kind] &&
+  !(step.kind === 'ip-allow-list' && step.ranges.some((range) => range.endsWith('/0')))
+
+/** Returns the permanent redirect to HTTPS on `port`. */
+export const redirectToHttps = (port: number): Middleware => ({
+  kind: 'redirect-scheme',
+  scheme: 'https',
+  ...(port !== 443 && { port }),
+  isPermanent: true,
+})

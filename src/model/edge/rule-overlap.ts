@@ -63,6 +63,12 @@ const isHostPattern = (matcher: Matcher): matcher is PatternMatcher =>
 export const exactHostOf = ({ host }: RuleTerm): string | null =>
   host?.kind === 'host' && !host.name.startsWith('*') ? host.name : null
 
+/** Lists the host names that a matcher asks for, without the negated names. */
+export function hostsOf(matcher: Matcher): string[] {
+  if (matcher.kind === 'host') return [matcher.name]
+  return matcher.kind === 'and' || matcher.kind === 'or' ? matcher.operands.flatMap(hostsOf) : []
+}
+
 const opposites = { none: 'all', some: 'some', all: 'none' } as const
 
 /** Returns the part of the requests of `term` that `matcher` matches. */

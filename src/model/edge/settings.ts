@@ -4,7 +4,6 @@ import type { EdgeAlias } from './aliases/alias.ts'
 import type { AcmeSettings } from './acme-settings.ts'
 import type { ContainerProvider } from './container-record.ts'
 import type { AccessLogFormat } from './route-model.ts'
-import { noBindings, type EdgeBindings } from './scope/bindings.ts'
 
 /** What `meshctl edge update` and `edge apply` set. It corresponds to Traefik's static settings. */
 export interface EdgeSettings {
@@ -18,13 +17,13 @@ export interface EdgeSettings {
   readonly RedirectHttps: boolean
   /** Routers without a `tls` label use TLS on `websecure`. */
   readonly TlsDefault: boolean
-  /** Services without `traefik.enable` are exposed. */
+  /** Services without `traefik.enable` are exposed, if they are within the edge's reach. */
   readonly ExposedByDefault: boolean
   /** The certificates of tasks are not verified, unless a servers transport asks for it. */
   readonly InsecureSkipVerify: boolean
-  /** Addresses or CIDRs of proxies that may state the client's address. */
+  /** Addresses or CIDRs of proxies that may state the client's address in HTTP headers. */
   readonly Trust: readonly string[]
-  /** The proxies that may send a PROXY header; `Trust` then counts only for HTTP headers. Absent: `Trust`. */
+  /** The proxies that may send a PROXY header. Empty or absent: none. */
   readonly ProxyProtocolTrust?: readonly string[]
   /** One request in this many goes to the node's log. 0 or absent: none. */
   readonly AccessLogEvery?: number
@@ -34,9 +33,7 @@ export interface EdgeSettings {
   readonly Limits?: Readonly<Record<string, string>>
   /** The network to dial from, for services without `traefik.swarm.network`. Empty or absent: none. */
   readonly Network?: string
-  /** Only services on `Network` are exposed by default. Absent if 0.8 has set `ExposedByDefault`. */
-  readonly IsNetworkLimit?: true
-  /** What the imported Traefik could dial. Absent without an import, and after an import by 0.8. */
+  /** What the imported Traefik could dial. Absent without an import. */
   readonly TraefikReach?: TraefikReach
   /** The targets of `--reach-add`: names of networks, `localhost[:PORT]` or `unlimited`. */
   readonly Reach?: readonly string[]
@@ -86,8 +83,6 @@ export interface EdgeSettings {
    * it while the edge stands in front of that Traefik.
    */
   readonly Fallback?: EdgeFallback | null
-  /** Which owner has which name, as the leader has recorded it. Absent in settings of 0.8. */
-  readonly Bindings?: EdgeBindings
 }
 
 /** Where an imported Traefik ran, which limits the targets of its labels and files. */
@@ -275,7 +270,6 @@ export const defaultEdgeSettings: EdgeSettings = {
   ExposedByDefault: false,
   InsecureSkipVerify: false,
   Trust: [],
-  Bindings: noBindings,
 }
 
 /** The port of `websecure`, to which redirects lead. */

@@ -10,9 +10,9 @@ import {
   declareRedirect,
   isBelowRouteLabel,
   routeLabel,
-} from '../edge/mesh-route.ts'
+} from '../edge/read/mesh-route.ts'
 import type { Middleware } from '../edge/middleware.ts'
-import type { readTraefikLabels } from '../edge/traefik/labels.ts'
+import type { readTraefikLabels } from '../edge/read/traefik/labels.ts'
 import { explainMalformed, type LabelValues } from './label-row.ts'
 import { describeUnknown, labelRowOf } from './mesh-labels.ts'
 import {

@@ -1,6 +1,6 @@
 // The labels beside `mesh.route` that guard its sites, or redirect other names to them.
 import { parseIpRange } from '#mesh/base/ip-address.ts'
-import { isHostName, routeLabel } from '../edge/mesh-route.ts'
+import { isHostName, routeLabel } from '../edge/read/mesh-route.ts'
 import { passwordHashPattern } from '../edge/middleware.ts'
 import { parseList, readerOf } from './label-row.ts'
 import type { LabelReader, LabelRows } from './label-row.ts'

@@ -1,5 +1,5 @@
 // The labels that belong to no port, container, schedule, backup or traffic feature.
-import { parseMeshRoutes, routeLabel, type MeshRoute } from '../edge/mesh-route.ts'
+import { parseMeshRoutes, routeLabel, type MeshRoute } from '../edge/read/mesh-route.ts'
 import { sanitizePathLabel, separatorsLabel, shareLabel } from '../edge/ownership.ts'
 import { allowLabel, allowRow, type CallerName } from './allow-label.ts'
 import { httpLabel, httpRow, type InternalPort } from './http-label.ts'
@@ -119,8 +119,8 @@ export const serviceLabels: LabelRows<ServiceLabelValues> = {
   },
   [shareLabel]: {
     section: 'Sites',
-    description: 'Their routes may take the requests, or use the tasks, of this service.',
-    values: 'names of stacks or services separated by commas, or *',
+    description: 'Their routes may lead to the guarded tasks of this service, and have its hosts.',
+    values: 'names of stacks, Compose projects or services separated by commas, or *',
     parse: (text) => parseList(text, /^(?:\*|\w[\w.-]*)$/),
   },
   [separatorsLabel]: {

@@ -78,9 +78,9 @@ export interface RouterAccess {
   readonly Guards?: readonly string[]
   /** The names of the services that it asks for a login. Absent if there is none. */
   readonly LoginServices?: readonly string[]
-  /** An older owner, such as another replica, declares the same router, and stands for both. */
+  /** A replica declares the same router, and its route leads to the tasks of both. */
   readonly IsDuplicate?: true
-  /** It sends every client to HTTPS. */
+  /** It answers every request with a redirect. */
   readonly IsRedirect?: true
   /** The router that gets all its requests instead; with `IsPartial`, only for some of its hosts. */
   readonly ShadowedBy?: {
@@ -112,11 +112,11 @@ export interface ApiRouter extends RouterAccess {
   readonly Tasks?: number
   /**
    * Whether the router is served. `closed`: it answers 503. `off`: it is not served. `inactive`: it
-   * is not served, so that another stack's route stays in effect.
+   * belongs to a container, and a service has its host.
    */
   readonly State?: 'active' | 'closed' | 'off' | 'inactive'
   /** Why the router is not active. Set only for the causes that an import tells apart. */
-  readonly Cause?: 'invalid-in-traefik' | 'taken-over'
+  readonly Cause?: 'invalid-in-traefik'
   readonly Problems: readonly string[]
 }
 

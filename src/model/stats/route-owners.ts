@@ -1,8 +1,9 @@
 // Tells to which router, and to which service, containers or servers, the requests of a route count.
 import { memoize } from '../catalog-object.ts'
-import { httpRouteNamesOf, isServed, type LinkedRouter } from '../edge/build-routes.ts'
+import { httpRouteNamesOf } from '../edge/table/build-routes.ts'
+import { isServed, type LinkedRouter } from '../edge/link/linked-router.ts'
 import type { CompiledEdge } from '../edge/compile.ts'
-import { backendIdOf, type EdgeUpstream } from '../edge/upstreams.ts'
+import { backendIdOf, type EdgeUpstream } from '../edge/resolve/upstreams.ts'
 
 /** What the requests of one route count to. */
 export interface CountOwner {

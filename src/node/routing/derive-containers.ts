@@ -8,7 +8,7 @@ import {
   servedEdgeOf,
 } from '#model/cluster/edge-containers.ts'
 import { hasSameItems } from '#model/edge/declarations.ts'
-import type { UpstreamMember } from '#model/edge/upstreams.ts'
+import type { UpstreamMember } from '#model/edge/resolve/upstreams.ts'
 import { nodeById, type NodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { Endpoint, LocalTask } from '#wire/tables/route-table.ts'

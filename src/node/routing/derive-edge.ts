@@ -4,14 +4,15 @@ import { canonicalIp, isLoopbackIp } from '#mesh/base/ip-address.ts'
 import { ipv4ToNumber } from '#mesh/base/ipv4.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { internalEdgeAddress } from '#model/edge/aliases/alias.ts'
-import type { CompiledEdge } from '#model/edge/compile.ts'
+import { routesWithStandbys, type CompiledEdge } from '#model/edge/compile.ts'
+import type { LinkedRouter } from '#model/edge/link/linked-router.ts'
 import { changeOptions, limitedOptions } from '#model/labels/limits.ts'
 import { hasSameItems } from '#model/edge/declarations.ts'
-import { fallbackSuffix } from '#model/edge/fallback.ts'
-import { judgeLoopback } from '#model/edge/reach/reach.ts'
-import { staticSettingsOf } from '#model/edge/reuse.ts'
+import { fallbackSuffix } from '#model/edge/table/fallback.ts'
+import { judgeLoopback } from '#model/edge/link/reach/reach.ts'
+import { staticSettingsOf } from '#model/edge/static-settings.ts'
 import { dockerHostName, isBuiltInEntryPoint, type EdgeSettings } from '#model/edge/settings.ts'
-import { backendIdOf, type EdgeUpstream } from '#model/edge/upstreams.ts'
+import { backendIdOf, type EdgeUpstream } from '#model/edge/resolve/upstreams.ts'
 import { memoize } from '#model/catalog-object.ts'
 import { selectedNodes, servesEdge } from '#model/cluster/edge-nodes.ts'
 import { containerNodesOf, servedEdgeOf } from '#model/cluster/edge-containers.ts'
@@ -116,10 +117,9 @@ const listenersOf = memoize((settings: EdgeSettings) => {
   const {
     EntryPoints,
     Trust: trust,
-    ProxyProtocolTrust: proxyProtocolTrust,
+    ProxyProtocolTrust: proxyProtocolTrust = [],
     AccessLogEvery,
   } = settings
-  const proxies = { trust, ...(proxyProtocolTrust && { proxyProtocolTrust }) }
   const { limited, http } = optionsFor(settings)
   // The Swarm's Traefik keeps its other ports, and could not restart if the edge took one meanwhile.
   const opened = EntryPoints.filter(({ Name }) => !settings.Fallback || isBuiltInEntryPoint(Name))
@@ -130,7 +130,7 @@ const listenersOf = memoize((settings: EdgeSettings) => {
     serviceName: 'edge',
     options: {
       ...(Protocol === 'tcp'
-        ? { ...http, ...proxies, accessLogEvery: AccessLogEvery || null }
+        ? { ...http, trust, proxyProtocolTrust, accessLogEvery: AccessLogEvery || null }
         : limited),
       ...(IsInternal && { listen: [internalEdgeAddress] }),
     },
@@ -154,6 +154,9 @@ export class EdgeDeriver {
   #positions = new Map<string, number[]>()
   /** What the endpoints of containers depend on: the listing and the health of each chosen node. */
   #containerStates: readonly unknown[] = []
+  /** The routers of containers that stand by for a service, and those of them that serve now. */
+  #standbys: readonly LinkedRouter[] = []
+  #servingStandbys: readonly LinkedRouter[] = []
 
   /**
    * Returns the edge's routes and upstreams for the route table.
@@ -199,7 +202,23 @@ export class EdgeDeriver {
       configs[at] = config
     }
     if (configs !== undefined) this.#part = { ...this.#part, edgeUpstreams: configs }
+
+    this.#placeStandbys(
+      compiled,
+      (upstream) => endpointsOf(upstream, serving, containers).open.length > 0,
+    )
     return this.#part
+  }
+
+  /** Puts the route of a ready container before the equal route of a service that has no ready task. */
+  #placeStandbys(compiled: CompiledEdge, isReady: (upstream: EdgeUpstream) => boolean): void {
+    const serving = this.#standbys.filter(
+      ({ standbyFor, target }) =>
+        standbyFor && !isReady(standbyFor) && target.kind === 'forward' && isReady(target.upstream),
+    )
+    if (hasSameItems(serving, this.#servingStandbys)) return
+    this.#servingStandbys = serving
+    this.#part = { ...this.#part, edge: routesWithStandbys(compiled, serving) }
   }
 
   /** Takes over newly compiled routes. An upstream that is defined as before keeps its endpoints. */
@@ -210,6 +229,8 @@ export class EdgeDeriver {
     const earlierSettings = this.#compiled && staticSettingsOf(this.#compiled.settings)
     this.#compiled = compiled
     this.#positions = new Map()
+    this.#standbys = compiled?.routers.filter(({ standbyFor }) => standbyFor) ?? []
+    this.#servingStandbys = []
     this.#part = {}
     if (compiled === null) return
 
@@ -254,7 +275,7 @@ export function endpointsOf(
     const container = containers(member)
     if (container !== undefined) endpoints.open.push(container)
     for (const task of serving(serviceId)) {
-      const targetPort = routedPortOf(task, backend) ?? port
+      const targetPort = routedPortOf(task, member) ?? port
       const state = targetState(task, protocol, targetPort)
       if (state === 'unavailable') continue
       const { endpoint, edgeNetwork: network } = task

@@ -2,9 +2,8 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { edgeNetworkOf } from '#model/cluster/edge-network.ts'
-import { routePortName } from '#model/cluster/edge.ts'
 import { siteOf } from '#model/cluster/sites.ts'
-import type { BackendDeclaration } from '#model/edge/declarations.ts'
+import type { UpstreamMember } from '#model/edge/resolve/upstreams.ts'
 import { nodeById } from '#model/node.ts'
 import {
   presenceOf,
@@ -55,9 +54,9 @@ export function targetState(
  */
 export function routedPortOf(
   { ports, record }: ServingTask,
-  backend: BackendDeclaration,
+  { portName }: UpstreamMember,
 ): number | undefined {
-  const route = ports.routes.get(routePortName(backend))
+  const route = ports.routes.get(portName)
   if (route?.FormerPort === undefined) return route?.TargetPort
   return route.TargetPort in portsOfRecord(record).targets ? route.TargetPort : route.FormerPort
 }

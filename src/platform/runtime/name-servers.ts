@@ -40,24 +40,6 @@ export function readNameServers(): string[] {
   return [...new Set(servers)]
 }
 
-/** The settings that decide how the host looks up a name without a dot. */
-export interface ResolverConfig {
-  /** The search list, without final dots. */
-  readonly searchDomains: readonly string[]
-  /** Whether the only name server is systemd-resolved, which forwards no name without a dot. */
-  readonly isSystemdStub: boolean
-}
-
-/** Reads the host's `ResolverConfig`. */
-export function readResolverConfig(): ResolverConfig {
-  const text = orNull(() => readFileSync('/etc/resolv.conf', 'utf8')) ?? ''
-  const list = [...text.matchAll(/^(?:search|domain)[ \t]+([^\n#;]*)/gm)].at(-1)?.[1] ?? ''
-  return {
-    searchDomains: list.split(/\s+/).flatMap((domain) => domain.replace(/\.$/, '') || []),
-    isSystemdStub: parseNameServers(text).join() === '127.0.0.53',
-  }
-}
-
 function parseNameServers(text: string): string[] {
   const listed = Array.from(text.matchAll(/^nameserver[ \t]+([^\s#;]+)/gm), ([, host = '']) => host)
   return listed.filter((host) => isIP(host) !== 0)

@@ -236,7 +236,7 @@ const siteFile = (page: string, labels: readonly string[]): string =>
   })
 
 const guardedSite: Scenario = {
-  name: 'a guarded site is taken by no newer stack, and trusts a container only by its exact subnet',
+  name: 'a guarded site wins a tie with another stack, and trusts a container only by its exact subnet',
   only: 'docker',
   needsDockerCli: true,
   longReason: 'rule-tested-in-ci',
@@ -245,12 +245,11 @@ const guardedSite: Scenario = {
     const ports = ['--entrypoint-add', `web=${port},websecure=${port + 1}`]
     await ok(n1, 'edge', 'update', ...ports, '--trust', '0.0.0.0/0')
     await ok(n1, 'edge', 'enable')
-    const deploy = async (name: string, labels: readonly string[]): Promise<string> => {
+    const deploy = async (name: string, labels: readonly string[]): Promise<void> => {
       const file = join(fixture.dir, `${name}.json`)
       await writeFile(file, siteFile(name, labels))
       const args = ['stack', 'deploy', '--resolve-image', 'never', '-c', file, name]
       await dockerOn(n1)(...args)
-      return (await n1.daemon.docker(...args)).stderr
     }
     await deploy('first', [
       'routers.site.rule=Host(`a.test`)',
@@ -260,7 +259,8 @@ const guardedSite: Scenario = {
       'middlewares.office.ipallowlist.ipstrategy.depth=1',
     ])
     const rules = ['routers.early.rule=Host(`a.test`)', 'routers.own.rule=Host(`b.test`)']
-    assert.match(await deploy('second', rules), /route early is inactive.*first_web/)
+    // In a tie, the guarded route comes first, although `early` has the first name.
+    await deploy('second', rules)
     await waitForStatus(fixture, 'b.test', 200)
     await waitForStatus(fixture, 'a.test', 403)
 

@@ -166,7 +166,7 @@ export class HostileRecords {
       address: '10.6.6.6',
       ports: [{ protocol: 'tcp', targetPort: 80 }],
       labels: Object.fromEntries(labels.map(([name, value = '']) => [`traefik.${name}`, value])),
-      reach: 'unknown',
+      reach: 'outside',
       isOnHostNetwork: false,
       obstacle: this.#pick(containerObstacles),
     }

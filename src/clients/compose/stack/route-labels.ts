@@ -3,7 +3,7 @@
 import { declaresRoutes } from '#model/cluster/edge.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import type { Declarations } from '#model/edge/declarations.ts'
-import { isTraefikLabel, readTraefikLabels } from '#model/edge/traefik/labels.ts'
+import { isTraefikLabel, readTraefikLabels } from '#model/edge/read/traefik/labels.ts'
 import { namespaceLabel } from '#model/service.ts'
 import type { ComposeService } from '../schema/compose-file.ts'
 import { positionOf } from '../schema/shape.ts'

@@ -1,7 +1,7 @@
 // Makes one document of Traefik's dynamic files, with the content of every file that they name.
 import { posix } from 'node:path'
 import { isJsonObject, type Json, type JsonObject } from '#mesh/base/json.ts'
-import { entriesOf, readDynamicFile } from '#model/edge/traefik/dynamic-file.ts'
+import { entriesOf, readDynamicFile } from '#model/edge/read/traefik/dynamic-file.ts'
 import { parseGoTemplate, type TemplateFunction } from '#model/formats/go-template.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { NewCertificate } from '#model/responses/endpoints/requests.ts'

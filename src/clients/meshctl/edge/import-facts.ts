@@ -106,13 +106,6 @@ async function readEngine(engine: HttpClient, Node: string): Promise<AccessPropo
 /** The most broken routes about which Traefik is asked. The other routes count as lost. */
 const maxAskedRoutes = 100
 
-/** Whether the edge fails to serve a route that may have been Traefik's. */
-function isBroken({ State, Cause, ServiceID }: ApiRouter, { services }: ImportFacts): boolean {
-  if (State !== 'inactive') return State === 'closed' || State === 'off'
-  // While a site moves from containers to a stack, one side is meant to be inactive.
-  return Cause !== 'taken-over' && !services.some(({ ID }) => ID === ServiceID)
-}
-
 /**
  * Returns a risk for each route that the edge does not serve, or a note if Traefik does not serve it
  * either. Traefik's answer decides that; if it cannot be asked, the route's cause does.
@@ -143,7 +136,7 @@ export async function findLostRoutes(
   }
 
   const broken = routers
-    .filter((router) => isBroken(router, facts))
+    .filter(({ State }) => State !== undefined && State !== 'active')
     .filter((router) => reachedEntryPointsOf(router, stored).length > 0)
   const areUnused = await Promise.all(broken.slice(0, maxAskedRoutes).map(isUnused))
   const concerns = broken.map(({ Name = '', State, Problems }, at) => {

@@ -1,7 +1,7 @@
 // Reads all files of a Traefik, and makes the plan of its import. It needs no cluster.
 import { posix } from 'node:path'
-import { findDefaultsError } from '#model/edge/check-defaults.ts'
-import { importedDeclarationsOf } from '#model/edge/compile.ts'
+import { findDefaultsError } from '#model/edge/read/check-defaults.ts'
+import { importedDeclarationsOf } from '#model/edge/read/active-declarations.ts'
 import {
   flagEntriesOf,
   isShellScript,
@@ -10,15 +10,15 @@ import {
 } from '#model/edge/import/deployment.ts'
 import { isProviderVariable } from '#model/edge/import/resolvers.ts'
 import { translateTraefik, type TraefikTranslation } from '#model/edge/import/translate.ts'
-import { findAddressProblems } from '#model/edge/reach/target-limit.ts'
+import { findAddressProblems } from '#model/edge/link/reach/target-limit.ts'
 import {
   defaultEdgeSettings,
   mergeDefaults,
   type EdgeSettings,
   type EntryPointSettings,
 } from '#model/edge/settings.ts'
-import { flatten, readDynamicFile } from '#model/edge/traefik/dynamic-file.ts'
-import type { OptionEntry } from '#model/edge/traefik/options.ts'
+import { flatten, readDynamicFile } from '#model/edge/read/traefik/dynamic-file.ts'
+import type { OptionEntry } from '#model/edge/read/traefik/options.ts'
 import { parseAcmeJson } from '#model/formats/acme-json.ts'
 import { toCommandError, usageError, type CommandError } from '../session/command-error.ts'
 import {

@@ -1,8 +1,8 @@
 // Derives sites from the route list. Unlike the route table, the list has the routes that are not served. It is pure.
 import type { Matcher } from '#model/edge/route-model.ts'
-import { redirectOf } from '#model/edge/router-defaults.ts'
+import { redirectOf } from '#model/edge/read/router-defaults.ts'
 import { httpsEntryPoint, httpsPortOf, type EdgeSettings } from '#model/edge/settings.ts'
-import { parseRule } from '#model/edge/traefik/rule.ts'
+import { parseRule } from '#model/edge/read/traefik/rule.ts'
 import type { ApiRouter } from '#model/responses/extensions.ts'
 import { sitesOf, type SiteList } from '../migration/sites.ts'
 

@@ -84,10 +84,6 @@ export const updateOptions = (): Option[] => [
   repeatedOption('--containers-add <node>', "Route to a node's stand-alone containers"),
   repeatedOption('--containers-opt <name=value>', 'Set an option of --containers-add; see below'),
   repeatedOption('--containers-rm <node>', "Stop routing to a node's stand-alone containers"),
-  repeatedOption(
-    '--binding-rm <name>',
-    'Release a host or a name, so that another stack or project can have it',
-  ),
 
   ...booleanOptions(
     '--fallback-rm',
@@ -172,7 +168,6 @@ export async function edgeChangeOf(options: object, io: CliIo): Promise<EdgeChan
   )
   const Constraints = flags.texts('constraint')?.filter((text) => !isUnset(text))
   const [Reach, RemovedReach] = ['reach-add', 'reach-rm'].map(listOf)
-  const RemovedBindings = flags.texts('binding-rm')
   const accessLog = flags.text('access-log')
   const limits = flags.texts('limit')?.map(parseLimit)
   const defaults = flags.texts('entrypoint-opt')
@@ -190,7 +185,6 @@ export async function edgeChangeOf(options: object, io: CliIo): Promise<EdgeChan
     EntryPoints: listOf('entrypoint-add')?.map(parseEntryPoint) ?? [],
     RemovedEntryPoints: listOf('entrypoint-rm') ?? [],
     ...(flags.isOn('fallback-rm') && { RemovesFallback: true }),
-    ...(RemovedBindings && { RemovedBindings }),
     ...containerChangeOf(flags),
     ...aliasChangeOf(flags),
     ...(Constraints && { Constraints }),

@@ -177,9 +177,7 @@ export async function switchBack(context: ImportContext, flags: SwitchFlags): Pr
 }
 
 const providersOn = ({ Containers = [] }: EdgeSettings, { ID }: ApiNode) =>
-  Containers.filter(({ Node }) => Node === ID).map(
-    ({ IsNetworkLimit: _limit, ...provider }) => provider,
-  )
+  Containers.filter(({ Node }) => Node === ID)
 
 /** Reads the retired container, and throws unless it can start as it was. */
 async function findRetired(

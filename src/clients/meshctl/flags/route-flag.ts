@@ -1,4 +1,4 @@
-import { parseMeshRoutes, routeLabel, siteOf, type MeshRoute } from '#model/edge/mesh-route.ts'
+import { parseMeshRoutes, routeLabel, siteOf, type MeshRoute } from '#model/edge/read/mesh-route.ts'
 import { invalidValue } from '../session/command-error.ts'
 import { withValue, type FlagSpec } from './flag-specs.ts'
 import { repeatedOption } from './flag-values.ts'

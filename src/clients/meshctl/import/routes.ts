@@ -1,15 +1,16 @@
 // The routes of a move, as the edge will serve them. It is pure.
 import type { SiteAnswer } from '#model/diagnosis/site-answer.ts'
-import { redirectsAll } from '#model/access/guards.ts'
 import type { ContainerProvider } from '#model/edge/container-record.ts'
-import { hostsOf, stateOf, type LinkedRouter } from '#model/edge/build-routes.ts'
-import { findUnknownAuthService, type CompiledEdge } from '#model/edge/compile.ts'
+import { hostsOf } from '#model/edge/rule-overlap.ts'
+import { stateOf, type LinkedRouter } from '#model/edge/link/linked-router.ts'
+import { findUnknownAuthService } from '#model/edge/link/link-routers.ts'
+import type { CompiledEdge } from '#model/edge/compile.ts'
 import { fileOwner } from '#model/edge/declarations.ts'
-import { redirectOf } from '#model/edge/router-defaults.ts'
+import { redirectOf } from '#model/edge/read/router-defaults.ts'
 import { exactHostOf, termsOf } from '#model/edge/rule-overlap.ts'
 import type { EdgeSettings } from '#model/edge/settings.ts'
-import { parseGoBool, type OptionEntry } from '#model/edge/traefik/options.ts'
-import type { EdgeUpstream } from '#model/edge/upstreams.ts'
+import { parseGoBool, type OptionEntry } from '#model/edge/read/traefik/options.ts'
+import type { EdgeUpstream } from '#model/edge/resolve/upstreams.ts'
 import { note, risk, type Concern } from '../migration/plan.ts'
 import { anyHost, describeSite, isMetByGet, type Site } from '../migration/sites.ts'
 import type { MoveSelection } from './selection.ts'
@@ -93,11 +94,7 @@ function useOf(
     return { kind: 'broken', problem, sites: sitesOfRouter(linked, settings) }
   }
 
-  const terms = router.matcher ? termsOf(router.matcher) : []
-  const onlyRedirects =
-    terms.every((term) => redirectsAll(linked, term, isCleartext ? 'http' : 'https')) ||
-    (isCleartext && middlewares.some(({ kind }) => kind === 'redirect-scheme'))
-  return { kind: onlyRedirects ? 'idle' : 'forwards' }
+  return { kind: linked.onlyRedirects ? 'idle' : 'forwards' }
 }
 
 /** Whether a router names only entry points that neither the edge nor Traefik has. */

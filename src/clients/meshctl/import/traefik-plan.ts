@@ -8,7 +8,7 @@ import {
   OptionReader,
   parseGoBool,
   type OptionEntry,
-} from '#model/edge/traefik/options.ts'
+} from '#model/edge/read/traefik/options.ts'
 import type { ApiData, ApiNode, ApiService } from '#model/responses/objects.ts'
 import { engineRange } from '#model/task-addresses.ts'
 import { defaultUpdateConfig } from '#model/task-spec.ts'

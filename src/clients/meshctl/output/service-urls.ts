@@ -1,7 +1,7 @@
 import { isLoopbackIp } from '#mesh/base/ip-address.ts'
 import type { ApiNode, ApiService, ApiTask } from '#model/responses/objects.ts'
 import { listOf } from '#model/diagnosis/report.ts'
-import { routeLabel } from '#model/edge/mesh-route.ts'
+import { routeLabel } from '#model/edge/read/mesh-route.ts'
 import { portStates, type PortState } from '#model/diagnosis/filtered-port.ts'
 import { isStopped, readLabel } from '#model/labels/service-labels.ts'
 import { httpsPortOf } from '#model/edge/settings.ts'

@@ -9,8 +9,8 @@ import {
   type EntryPointDefaults,
   type EntryPointSettings,
 } from '../settings.ts'
-import { escapeOptions } from '../traefik/middlewares.ts'
-import { groupEntries, OptionReader, type OptionEntry } from '../traefik/options.ts'
+import { escapeOptions } from '../read/traefik/middlewares.ts'
+import { groupEntries, OptionReader, type OptionEntry } from '../read/traefik/options.ts'
 import { sectionOf, type ImportRemarks, type TraefikDeployment } from './deployment.ts'
 
 /** The part of the settings that follows from the entry points. */

@@ -1,9 +1,9 @@
 // Translates Traefik's static configuration as a whole.
 import type { ContainerProvider } from '../container-record.ts'
 import type { EdgeSettings, EntryPointSettings } from '../settings.ts'
-import { parseConstraints } from '../traefik/constraints.ts'
-import { findDefaultRuleError } from '../traefik/default-rule.ts'
-import { OptionReader, parseGoBool, type OptionEntry } from '../traefik/options.ts'
+import { parseConstraints } from '../read/traefik/constraints.ts'
+import { findDefaultRuleError } from '../read/traefik/default-rule.ts'
+import { OptionReader, parseGoBool, type OptionEntry } from '../read/traefik/options.ts'
 import type { ImportRemarks, TraefikDeployment } from './deployment.ts'
 import { formatLimit, translateEntryPoints } from './entry-points.ts'
 import { keepOwnLabels } from './own-labels.ts'

@@ -111,7 +111,7 @@ export interface UserRequest {
 export type NewAddress = { readonly Address: string; readonly Constraints: readonly string[] }
 
 /** The body of `POST /mesh/edge`. `EntryPoints` and `Acme` are merged into the current ones. */
-export type EdgeChange = Partial<Omit<EdgeSettings, 'Bindings' | 'Acme' | 'IsNetworkLimit'>> & {
+export type EdgeChange = Partial<Omit<EdgeSettings, 'Acme'>> & {
   /**
    * The ACME settings to change. `Enabled: false` turns ACME off, and `Removed` names the fields to
    * clear.
@@ -129,8 +129,6 @@ export type EdgeChange = Partial<Omit<EdgeSettings, 'Bindings' | 'Acme' | 'IsNet
   readonly RemovesSwitch?: boolean
   /** The targets to remove from `Reach`, whose other targets stay. */
   readonly RemovedReach?: readonly string[]
-  /** The names and hosts to release from their owners. */
-  readonly RemovedBindings?: readonly string[]
   /** The aliases to remove. An item of `Aliases` is added, or replaces the alias on its network. */
   readonly RemovedAliases?: readonly AliasKey[]
   readonly RemovedEntryPoints?: readonly string[]

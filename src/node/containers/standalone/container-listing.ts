@@ -11,11 +11,11 @@ import {
   type EdgeContainerRecord,
   type ReachVerdict,
 } from '#model/edge/container-record.ts'
-import { routeLabel } from '#model/edge/mesh-route.ts'
-import { containerReachOf, type ContainerReach } from '#model/edge/reach/reach.ts'
+import { routeLabel } from '#model/edge/read/mesh-route.ts'
+import { containerReachOf, type ContainerReach } from '#model/edge/link/reach/reach.ts'
 import { defaultEdgeSettings } from '#model/edge/settings.ts'
-import { parseConstraints } from '#model/edge/traefik/constraints.ts'
-import { parseGoBool } from '#model/edge/traefik/options.ts'
+import { parseConstraints } from '#model/edge/read/traefik/constraints.ts'
+import { parseGoBool } from '#model/edge/read/traefik/options.ts'
 import { besideSwarmSuffix } from '#model/network.ts'
 import { hasTaskName } from '../docker/container-state.ts'
 import { isSwarmTask } from '../swarm-mode.ts'
@@ -118,7 +118,7 @@ function isEnabled(container: ContainerInfo, { ExposedByDefault }: ContainerProv
   return enable === undefined ? ExposedByDefault === true : parseGoBool(enable) !== false
 }
 
-function recordOf(container: ContainerInfo): EdgeContainerRecord {
+function recordOf(container: ContainerInfo): Omit<EdgeContainerRecord, 'access'> {
   const { Id, Names, Labels, Created, State, Status, Ports } = container
   // A legacy link adds a name of the form `/other/alias`.
   const name = Names.map((one) => one.slice(1)).find((one) => namePattern.test(one))
@@ -275,5 +275,5 @@ function judgeElsewhere(
 ): ReachVerdict {
   if (reach.hasAllBridges) return 'inside'
   const isDefault = provider.ExposedByDefault && labelOf(container, 'traefik.enable') === undefined
-  return isDefault ? reach.ofDefault : reach.ofEnabled
+  return isDefault ? 'outside' : reach.ofEnabled
 }

@@ -14,8 +14,8 @@ import {
   listedRecordKey,
   type ContainerProvider,
 } from '#model/edge/container-record.ts'
-import { containerReachOf, type ContainerReach } from '#model/edge/reach/reach.ts'
-import { labelsNamedBy } from '#model/edge/traefik/default-rule.ts'
+import { containerReachOf, type ContainerReach } from '#model/edge/link/reach/reach.ts'
+import { labelsNamedBy } from '#model/edge/read/traefik/default-rule.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { overlayLabel } from '#model/network.ts'
 import { engineRange } from '#model/task-addresses.ts'

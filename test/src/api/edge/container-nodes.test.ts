@@ -45,9 +45,7 @@ test('only an admin chooses a node, with valid options', async () => {
   await succeeded(
     run(api, `${add} --containers-opt network=proxy --containers-opt constraints=Label("a","b")`),
   )
-  const chosen = [
-    { Node: id, Network: 'proxy', Constraints: 'Label("a","b")', IsNetworkLimit: true },
-  ]
+  const chosen = [{ Node: id, Network: 'proxy', Constraints: 'Label("a","b")' }]
   const admin = await userCallerOf(api, 'admin')
   Object.assign(caller, await userCallerOf(api, 'deployer'))
   for (const line of [add, `edge update --containers-rm ${name}`]) {
@@ -68,6 +66,7 @@ test('route ls and doctor name a container that cannot be dialled, and a node th
   const web = {
     name: 'web',
     createdAt: 1,
+    access: { published: [], networks: [], openWays: [] },
     isReady: true,
     ports,
     labels,

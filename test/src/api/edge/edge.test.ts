@@ -7,7 +7,7 @@ import { test } from 'node:test'
 import { defaultEdgeSettings } from '#model/edge/settings.ts'
 import { expiriesOf } from '#manager/notify/expiries.ts'
 import { examineRoutes } from '#api/edge/route-list.ts'
-import { compileServices, storedEdgeSettings } from '#model/cluster/edge.ts'
+import { compiledEdgeOf, compileServices, storedEdgeSettings } from '#model/cluster/edge.ts'
 import { reduceService } from '#model/cluster/projection.ts'
 import { serviceView } from '#model/service.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
@@ -64,7 +64,6 @@ test('edge update changes only the named settings, and edge enable and disable k
     ...defaultEdgeSettings,
     RedirectHttps: true,
     Trust: ['10.0.0.0/8', '::1'],
-    ProxyProtocolTrust: [],
     EntryPoints: [
       { Name: 'web', Protocol: 'tcp', Port: 8000 },
       { Name: 'websecure', Protocol: 'tcp', Port: 8443 },
@@ -203,22 +202,23 @@ const statesOf = async (api: ApiServer): Promise<string> =>
     .sort()
     .join(' ')
 
-test('the deploy, route ls and doctor say why a route is inactive, until a label allows it', async () => {
+test('the deploy, route ls and doctor say why a route to guarded tasks is closed, until a label allows it', async () => {
   await using api = await startApi()
   await succeeded(run(api, 'edge enable'))
   await create(api, 'old', guardedSite)
-  const why = /would take the requests of the guarded route z of service old.*share-with=new/
-  const warnings = String(await create(api, 'new', { 'r.a.rule': site }))
-  assert.match(warnings, /^route a is inactive/)
+  const why = /would reach the tasks of the guarded route z of service old.*share-with=new/
+  const warnings = String(
+    await create(api, 'new', { 'r.a.rule': 'Host(`b.test`)', 'r.a.service': 'old' }),
+  )
+  assert.match(warnings, /^route a answers 503/)
   assert.match(warnings, why)
   assert.match((await succeeded(run(api, 'route ls'))).out, why)
   assert.match(examine(api)?.broken.join() ?? '', why)
-  assert.equal(await statesOf(api), 'a:inactive z:active')
-  await succeeded(run(api, 'service update -d --label-add mesh.route.share-with=new old'))
+  assert.equal(await statesOf(api), 'a:closed z:active')
+
+  await api.call('DELETE', '/services/old')
+  await create(api, 'old', { ...guardedSite, 'mesh.route.share-with': 'new' })
   assert.equal(await statesOf(api), 'a:active z:active')
-  const { err } = await run(api, 'service update -d --label-rm mesh.route.share-with old')
-  assert.match(err, /service new: route a is inactive/)
-  assert.doesNotMatch((await api.call('GET', '/services')).text, /Routing/)
 })
 
 test('route ls and doctor name the labels that docker stack deploy leaves on the containers', async () => {
@@ -249,7 +249,7 @@ test('edge update and doctor say which networks a trusted range leaves out', asy
   assert.deepEqual(examine(api)?.trust, [])
 })
 
-test('a restore and a worker know which service is the older one', async () => {
+test('a worker compiles the same routes as a manager', async () => {
   await using api = await startApi()
   await succeeded(run(api, 'edge enable'))
   await create(api, 'old', guardedSite)
@@ -260,25 +260,12 @@ test('a restore and a worker know which service is the older one', async () => {
     .list('service')
     .toReversed()
     .map((it) => serviceView(reduceService(it, viewer)))
-  const { routers } = compileServices(storedEdgeSettings(catalog), reversed)
+  const { routes } = compileServices(storedEdgeSettings(catalog), reversed)
   assert.deepEqual(
-    routers.map(({ name, isInactive }) => `${name} ${isInactive}`),
-    ['z undefined', 'a true'],
+    routes.http.map(({ name }) => name),
+    ['z', 'a'],
   )
-})
-
-test('an imported route stays active through updates, and a new one is checked', async () => {
-  await using api = await startApi()
-  await succeeded(run(api, 'edge enable'))
-  await create(api, 'old', guardedSite)
-  const Labels = labelsOf('new', { 'r.a.rule': site })
-  const spec = { Name: 'new', Labels, TaskTemplate: { ContainerSpec: { Image: 'x' } } }
-  await api.call('POST', '/services/create?imported=1', spec)
-  assert.equal(await statesOf(api), 'a:active z:active')
-  assert.match(examine(api)?.conflicts.join() ?? '', /takes its/)
-  await succeeded(run(api, 'service update -d --label-add a=b old'))
-  await succeeded(run(api, `service update -d --label-add traefik.http.routers.b.rule=${site} new`))
-  assert.equal(await statesOf(api), 'a:active b:inactive z:active')
+  assert.deepEqual(routes, compiledEdgeOf(catalog)?.routes)
 })
 
 const allowListFile = (range: string): string =>
@@ -453,5 +440,5 @@ test('a service that lets requests past a guard is warned once', async () => {
     'traefik.http.middlewares.login.basicauth.users': htpasswd,
   })
   const { text } = await createInStack('open', {})
-  assert.equal(text.match(/past its guard/g)?.length, 1, text)
+  assert.equal(text.match(/without the password/g)?.length, 1, text)
 })

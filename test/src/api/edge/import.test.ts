@@ -457,7 +457,6 @@ test("the import chooses the node that has Traefik's container, with the Docker 
       ExposedByDefault: true,
       Network: 'proxy,auth',
       Constraints,
-      IsNetworkLimit: true,
     },
   ])
 

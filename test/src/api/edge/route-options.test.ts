@@ -4,11 +4,11 @@ import { test } from 'node:test'
 import { compileReplacement } from '#ingress/middleware/replacement.ts'
 import { typedBody } from '#model/catalog-object.ts'
 import { containerServiceOf } from '#model/cluster/container-services.ts'
-import { compiledEdgeOf, edgeObject, storedEdgeSettings } from '#model/cluster/edge.ts'
+import { compiledEdgeOf } from '#model/cluster/edge.ts'
 import { reduceService } from '#model/cluster/projection.ts'
 import { compileEdge, type CompiledEdge } from '#model/edge/compile.ts'
 import { defaultEdgeSettings } from '#model/edge/settings.ts'
-import { readDynamicFile } from '#model/edge/traefik/dynamic-file.ts'
+import { readDynamicFile } from '#model/edge/read/traefik/dynamic-file.ts'
 import { listSpecFields } from '#model/spec-changes.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
 import { idOf } from '#test/support/fakes/fake-cluster.ts'
@@ -44,12 +44,13 @@ function compileContainer(labels: Record<string, string>, settings = defaultEdge
     node: idOf('n1'),
     nodeName: 'n1',
     createdAt: 1,
+    access: { published: [], networks: [], openWays: [] },
     isOnHostNetwork: false,
     ports: [{ protocol: 'tcp', targetPort: 80 }],
     labels,
   })
   const file = readDynamicFile({})
-  return compileEdge(settings, file, [container], compileEdge(settings, file, []))
+  return compileEdge(settings, file, [container], new Map())
 }
 
 const site = { 'mesh.route': 'a.test:80' }
@@ -75,20 +76,12 @@ test('the guards of mesh.route stand before HTTP and HTTPS, and belong to one se
   assert.ok(summaryOf(edgeOf(api)).includes('c.test@mesh 503'))
 })
 
-test('a redirect has a certificate, keeps the target, and takes no host of another service', async () => {
+test('a redirect has a certificate, and keeps the target', async () => {
   await using api = await startApi()
   await run(api, 'edge enable')
-  await succeeded(create(api, 'old', password))
   await succeeded(create(api, 'a', 'mesh.route.redirect-from=WWW.a.test,old.test'))
   const edge = edgeOf(api)
   assert.deepEqual(edge.certificateNames, ['a.test', 'old.test', 'www.a.test'])
-  assert.deepEqual(
-    summaryOf(edge).filter((it) => it.startsWith('old')),
-    [
-      'old.test@mesh basic-auth forward',
-      'old.test@mesh-redirect redirect-scheme basic-auth forward',
-    ],
-  )
 
   const step = edge.routes.http.find(({ name }) => name === 'www.a.test@mesh')?.middlewares[0]
   assert.ok(step?.kind === 'redirect-regex')
@@ -152,13 +145,4 @@ test('no default router leads past the guard of a container', () => {
 test('mesh.route has both entry points, whichever is the default', () => {
   const settings = { ...defaultEdgeSettings, EntryPointDefaults: { web: { AsDefault: true } } }
   assert.deepEqual(compileContainer(site, settings).routers[0]?.entryPoints, ['web', 'websecure'])
-})
-
-test('a trust list of 0.8 goes on admitting PROXY headers after a change', async () => {
-  await using api = await startApi()
-  api.mesh.apply([
-    { kind: 'create', object: edgeObject({ ...defaultEdgeSettings, Trust: ['::1'] }) },
-  ])
-  await succeeded(run(api, 'edge update --trust ::1,::2'))
-  assert.equal(storedEdgeSettings(catalogOf(api)).ProxyProtocolTrust, undefined)
 })

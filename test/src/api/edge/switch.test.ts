@@ -284,7 +284,13 @@ test('doctor names a Traefik that has come back, and an unfinished switch', asyn
   await succeeded(machine.run(toEdge))
   assert.doesNotMatch(await report(), /container traefik/)
 
-  machine.listed.set('traefik', { name: 'traefik', createdAt: 0, isReady: true, ports: [] })
+  machine.listed.set('traefik', {
+    name: 'traefik',
+    createdAt: 0,
+    access: { published: [], networks: [], openWays: [] },
+    isReady: true,
+    ports: [],
+  })
   assert.match(await report(), /runs again, as the container traefik/)
   machine.writesLeft = 3
   await machine.run(toTraefik)

@@ -76,6 +76,7 @@ async function deploySites(api: ApiServer): Promise<void> {
   const wiki = {
     name: 'wiki',
     createdAt: 1,
+    access: { published: [], networks: [], openWays: [] },
     isReady: true,
     address: '172.20.0.2',
     ports: [],

@@ -193,6 +193,7 @@ test('a tap finds a login server, a Compose project, a server and a router by th
     name: 'shop-web-1',
     compose: { project: 'shop', service: 'web' },
     createdAt: 1,
+    access: { published: [], networks: [], openWays: [] },
     isReady: true,
     address: '172.20.0.2',
     ports: [],

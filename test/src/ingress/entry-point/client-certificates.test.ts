@@ -3,7 +3,7 @@ import { X509Certificate } from 'node:crypto'
 import { once } from 'node:events'
 import { text } from 'node:stream/consumers'
 import { test } from 'node:test'
-import { redirectToHttps } from '#model/edge/middleware-registry.ts'
+import { redirectToHttps } from '#model/edge/middleware.ts'
 import {
   addressOf,
   admittedBy,

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Middleware } from '#model/edge/middleware.ts'
 import type { HttpRoute } from '#model/edge/route-model.ts'
-import { parseRule } from '#model/edge/traefik/rule.ts'
+import { parseRule } from '#model/edge/read/traefik/rule.ts'
 import { httpRoute } from './edge-table.ts'
 import { TestEdge } from './test-edge.ts'
 

@@ -129,7 +129,7 @@ const bypassCases: Record<string, [ServiceView[], string?]> = {
   'mesh.route that takes all requests of a login': [
     [
       service({
-        ...guarded('site', host, { tls: 'true', entrypoints: 'websecure' }),
+        ...guarded('site', host, { tls: 'true', entrypoints: 'websecure', priority: '1' }),
         'mesh.route': 'a.test:80',
       }),
     ],

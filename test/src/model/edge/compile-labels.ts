@@ -1,36 +1,36 @@
 // Compiles labels through the catalog's model, as a node does.
-import { Catalog } from '#mesh/catalog/catalog.ts'
 import type { CompiledEdge } from '#model/edge/compile.ts'
 import { defaultEdgeSettings, type EdgeSettings } from '#model/edge/settings.ts'
-import { compileServices, routingOf } from '#model/cluster/edge.ts'
-import type { PortConfig, ServiceRouting } from '#model/docker.ts'
-import { toJson } from '#model/catalog-object.ts'
-import { serviceView, type ServiceView } from '#model/service.ts'
+import { compileServices } from '#model/cluster/edge.ts'
+import type { PortConfig } from '#model/docker.ts'
+import type { ServiceView } from '#model/service.ts'
+import { createNetwork, createService } from '#test/support/api-writes.ts'
+import { FakeCluster } from '#test/support/fakes/fake-cluster.ts'
 import { labelsOf, type ServiceLabels } from './label-cases.ts'
 
-/** Builds a service whose id is its name. */
+/** Creates a service as the API does. The ids of the service and of its network are their names. */
 export function serviceWith(
   name: string,
   Labels: Readonly<Record<string, string>>,
   {
     Ports = [],
     network,
-    isImported = false,
   }: {
     readonly Ports?: readonly PortConfig[]
     readonly network?: string
-    readonly isImported?: boolean
   } = {},
 ): ServiceView {
-  const Networks = network === undefined ? [] : [{ Target: network }]
-  const Spec = { Name: name, Labels, TaskTemplate: { ContainerSpec: { Image: 'x' }, Networks } }
-  const viewWith = (Routing: ServiceRouting): ServiceView => {
-    const body = toJson({ Spec, Endpoint: { Ports }, SpecVersion: { Index: 1 }, Routing })
-    const times = { version: 1, createdAtMs: 0, updatedAtMs: 0 }
-    return serviceView({ kind: 'service', id: name, claims: [], body, ...times })
+  const cluster = new FakeCluster()
+  if (network !== undefined && network !== 'host') {
+    cluster.apply([createNetwork(cluster.view, network, { Name: network, Driver: 'overlay' })])
   }
-  const service = viewWith({ Order: 1 })
-  return isImported ? viewWith(routingOf(Catalog.empty, service, true)) : service
+
+  const Networks = network === undefined ? [] : [{ Target: network }]
+  const TaskTemplate = { ContainerSpec: { Image: 'x' }, Networks }
+  cluster.apply(
+    createService(cluster, name, { Name: name, Labels, TaskTemplate, EndpointSpec: { Ports } }),
+  )
+  return cluster.service(name)
 }
 
 /** Compiles services with the default settings, except for `settings`. */

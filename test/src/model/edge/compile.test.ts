@@ -2,10 +2,10 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { JsonObject } from '#mesh/base/json.ts'
 import type { CompiledEdge } from '#model/edge/compile.ts'
-import { parseMeshRoutes } from '#model/edge/mesh-route.ts'
+import { parseMeshRoutes } from '#model/edge/read/mesh-route.ts'
 import { defaultEdgeSettings } from '#model/edge/settings.ts'
-import { readDynamicFile } from '#model/edge/traefik/dynamic-file.ts'
-import { parseRule } from '#model/edge/traefik/rule.ts'
+import { readDynamicFile } from '#model/edge/read/traefik/dynamic-file.ts'
+import { parseRule } from '#model/edge/read/traefik/rule.ts'
 import { fuzzTest } from '#test/support/fuzz.ts'
 import { compileLabels, compileViews, problemsOf, serviceWith } from './compile-labels.ts'
 import { allCases, htpasswd, labelsOf } from './label-cases.ts'
@@ -37,28 +37,21 @@ test('rejects malformed entries of mesh.route', () => {
   for (const entry of entries) assert.equal(parseMeshRoutes(entry).kind, 'malformed', entry)
 })
 
-test('the older service keeps a site', () => {
-  const compiled = compileViews(
-    ['old', 'new'].map((name) => serviceWith(name, { 'mesh.route': 'a.test:80' })),
-  )
-  const forwards = compiled.routes.http.map(
-    ({ action }) => action.kind === 'forward' && action.upstream,
-  )
-  assert.deepEqual(new Set(forwards), new Set(['http/old/a.test@mesh']))
-  assert.match(problemsOf(compiled), /older service old/)
-})
-
 test('exposes a service without traefik.enable only by default, at its one published port', () => {
   const Ports = [{ TargetPort: 81, PublishedPort: 8081 }]
   const services = [
-    serviceWith('web', { 'traefik.http.routers.a.rule': 'Host(`a.test`)' }, { Ports }),
-    serviceWith('db', {}),
-    serviceWith('hidden', { 'traefik.enable': 'false' }, { Ports }),
+    serviceWith(
+      'web',
+      { 'traefik.http.routers.a.rule': 'Host(`a.test`)' },
+      { Ports, network: 'proxy' },
+    ),
+    serviceWith('db', {}, { network: 'proxy' }),
+    serviceWith('hidden', { 'traefik.enable': 'false' }, { Ports, network: 'proxy' }),
   ]
   const off = compileViews(services)
   assert.deepEqual(off.routes.http, [])
   assert.equal(problemsOf(off), 'its traefik.* labels have no effect without traefik.enable=true')
-  const on = compileViews(services, { ExposedByDefault: true })
+  const on = compileViews(services, { ExposedByDefault: true, Network: 'proxy' })
   assert.deepEqual([membersOf(on), problemsOf(on)], [[['web:81']], ''])
 })
 
@@ -73,13 +66,8 @@ const shared = (port: string) => ({ ...hostA, 's.app.loadbalancer.server.port': 
 test('balances services with the same backend together, unless they define it differently', () => {
   const green = { ...shared('82'), 's.app.loadbalancer.server.scheme': 'h2c' }
   const compiled = compileLabels({ a: shared('80'), b: shared('81'), green })
-  assert.deepEqual(membersOf(compiled), [['a:80', 'b:81']])
-  assert.equal(compiled.routes.http.length, 1)
-  assert.deepEqual([...compiled.problems.keys()], ['b', 'green'])
-  assert.match(
-    problemsOf(compiled),
-    /also declared by a, so both share.*\n.*defined differently by a/,
-  )
+  assert.deepEqual(membersOf(compiled), [['a:80', 'b:81'], ['green:82']])
+  assert.deepEqual([compiled.routes.http.length, problemsOf(compiled)], [2, ''])
 })
 
 test('applies the settings of entry points, and their aliases', () => {
@@ -136,12 +124,12 @@ test('compiles TCP and UDP routers, and closes a TCP router whose allow list is 
   assert.deepEqual(
     tcp.map(({ name, tls, allowLists }) => [name, tls, allowLists]),
     [
-      ['pass', 'passthrough', []],
       ['term', 'terminate', [[]]],
+      ['pass', 'passthrough', []],
       ['any', 'none', [['10.0.0.0/8']]],
     ],
   )
-  assert.deepEqual(udp, [{ name: 'log', entryPoints: ['syslog'], upstream: 'udp/log' }])
+  assert.deepEqual(udp, [{ name: 'log', entryPoints: ['syslog'], upstream: 'udp/log service/db' }])
   assert.equal(compiled.upstreams[0]?.backend.proxyProtocol, 'v1')
   assert.deepEqual(compiled.certificateNames, ['t.test'])
   assert.match(problemsOf(compiled), /without TLS there is no server name/)

@@ -4,16 +4,18 @@ import { test } from 'node:test'
 import type { ContainerInfo } from 'dockerode'
 import { hash } from 'node:crypto'
 import type { Json } from '#mesh/base/json.ts'
-import { examineRoutes } from '#api/edge/route-list.ts'
+import { accessStateOf } from '#model/access/access-state.ts'
+import { listWays } from '#model/access/list-ways.ts'
+import { traefikRefusalOf } from '#model/access/traefik-refusals.ts'
 import { demandOf } from '#model/certificates/order-plan.ts'
 import { servedEdgeOf } from '#model/cluster/edge-containers.ts'
 import { compiledEdgeOf, edgeObject, storedEdgeSettings } from '#model/cluster/edge.ts'
 import type { ContainerProvider } from '#model/edge/container-record.ts'
-import { containerReachOf } from '#model/edge/reach/reach.ts'
+import { containerReachOf } from '#model/edge/link/reach/reach.ts'
 import { overlapOf } from '#model/edge/rule-overlap.ts'
 import { defaultEdgeSettings, type EdgeSettings } from '#model/edge/settings.ts'
-import { parseConstraints } from '#model/edge/traefik/constraints.ts'
-import { labelsNamedBy } from '#model/edge/traefik/default-rule.ts'
+import { parseConstraints } from '#model/edge/read/traefik/constraints.ts'
+import { labelsNamedBy } from '#model/edge/read/traefik/default-rule.ts'
 import { listingOf } from '#node/containers/standalone/container-listing.ts'
 import { RouteDeriver } from '#node/routing/derive-routes.ts'
 import { hasUnreportedTasks } from '#node/state/restoring.ts'
@@ -76,7 +78,7 @@ class Site extends FakeCluster {
     this.apply([{ kind: 'create', object }])
   }
 
-  /** Replaces the containers of a node, oldest first. Its records pass the decoder. */
+  /** Replaces the containers of a node. Its records pass the decoder. */
   run(specs: Record<string, ContainerSpec>, node = 'n1'): this {
     const infos = Object.entries(specs).map(([name, spec], at) => infoOf(name, spec, at))
     const bridges = new Set(['proxy', 'back', 'shop_front'])
@@ -86,7 +88,10 @@ class Site extends FakeCluster {
       { Node: idOf(node), ...this.#options },
       labelsNamedBy(storedEdgeSettings(this.catalog).DefaultRule),
       containerReachOf(storedEdgeSettings(this.catalog), { Node: idOf(node), ...this.#options }),
-      new Map([['proxy', '172.20.0.1']]),
+      new Map([
+        ['proxy', '172.20.0.1'],
+        ['bridge', '172.17.0.1'],
+      ]),
     )
     const records = (this.listings.get(idOf(node))?.records ?? new Map()) as Map<string, unknown>
     records.clear()
@@ -226,7 +231,7 @@ const cases: Record<string, readonly [Record<string, ContainerSpec>, Labels, Reg
     },
     { 'a.test': '172.21.0.2:9091', 'b.test': '404' },
   ],
-  "the host's network is dialled at 127.0.0.1, and needs a port label": [
+  "the host's network is dialled at a bridge's gateway, and needs a port label": [
     {
       a: {
         labels: host('a', { 'services.a.loadbalancer.server.port': '8123' }),
@@ -237,7 +242,7 @@ const cases: Record<string, readonly [Record<string, ContainerSpec>, Labels, Reg
       b: { labels: host('b'), mode: 'host', networks: { host: '' }, ports: [] },
       loop: { labels: host('loop'), mode: 'host', networks: { host: '' } },
     },
-    { 'a.test': '127.0.0.1:8123', 'b.test': '404', 'loop.test': '404' },
+    { 'a.test': '172.17.0.1:8123', 'b.test': '404', 'loop.test': '404' },
   ],
   'of several networks the label chooses, and without it none is used (Traefik picks at random)': [
     {
@@ -266,11 +271,8 @@ const cases: Record<string, readonly [Record<string, ContainerSpec>, Labels, Reg
     },
     { 'a.test': `${first},172.20.0.3:81` },
   ],
-  'of equal routers with different default services, the older stays (Traefik drops both)': [
-    { a: { labels: host('a') }, b: { labels: host('a') } },
-    { 'a.test': first },
-    /defined differently by the older container a on n1/,
-  ],
+  'of equal routers with different default services, the first by name serves (Traefik drops both)':
+    [{ a: { labels: host('a') }, b: { labels: host('a') } }, { 'a.test': first }],
   'a middleware that two containers define differently closes the routes of the others': [
     {
       a: { labels: office },
@@ -373,25 +375,10 @@ test('imported and default routes reach only the containers that Traefik could',
     [{}, '404 404 404 back back 172.20.0.1:9100'],
   ] as const
   for (const [settings, expected] of rows) {
-    assert.equal(reachedBy(new Site({ ...byDefault, IsNetworkLimit: true }, settings)), expected)
+    assert.equal(reachedBy(new Site(byDefault, settings)), expected)
   }
   const unknown = new Site({ ExposedByDefault: true }, importedFrom())
-  assert.equal(reachedBy(unknown), '404 404 404 503 back 503')
-})
-
-const doubtedIn = (site: Site) =>
-  examineRoutes(site.run(beyondProxy).view, new Map(), idOf('n1'))?.unlimited?.map(
-    (it) => it.split(' ')[1],
-  )
-
-test('after an import by 0.8, containers keep their routes, and doctor names them', () => {
-  const site = new Site(byDefault, { RuleSyntax: 'v3' })
-  assert.equal(reachedBy(site), '404 back back back back 127.0.0.1:9100')
-  assert.deepEqual(doubtedIn(site), ['cache@docker', 'queue@docker', 'a@docker', 'h@docker'])
-  assert.deepEqual(
-    doubtedIn(new Site(byDefault, { RuleSyntax: 'v3', Reach: ['back', 'localhost'] })),
-    [],
-  )
+  assert.equal(reachedBy(unknown), '404 404 404 503 back 172.17.0.1:9100')
 })
 
 test('the default rule reads the names and the labels of a container', () => {
@@ -418,7 +405,10 @@ test('the guard of an entry point precedes the routes of containers, and no cont
     `ip-allow-list ${first}`,
   )
   imported.run({ a, b: { labels: host('b', { 'middlewares.office.headers.framedeny': 'true' }) } })
-  assert.deepEqual([imported.get('a.test'), imported.get('b.test')], ['503', '503'])
+  assert.deepEqual(
+    [imported.get('a.test'), imported.get('b.test')],
+    [`ip-allow-list ${first}`, `ip-allow-list ${second}`],
+  )
 })
 
 const meets = (text: string): unknown => {
@@ -474,9 +464,6 @@ const intrusions: Record<string, Labels> = {
   'the same host': { 'routers.x.rule': 'Host(`web.test`)' },
   'a path of it': { 'routers.x.rule': 'Host(`web.test`) && PathPrefix(`/other`)' },
   'another entry point': { 'routers.x.rule': 'Host(`web.test`)', 'routers.x.tls': 'true' },
-  'a pattern': { 'routers.x.rule': 'HostRegexp(`^w.b`)' },
-  'a trailing dot': { 'routers.x.rule': 'HostRegexp(`^web[.]test[.]$`)' },
-  'a name under its wildcard': { 'routers.x.rule': 'Host(`a.apps.test`)' },
   'a TCP router': {
     'traefik.tcp.routers.x.rule': 'HostSNI(`*`)',
     'traefik.tcp.routers.x.entrypoints': 'web',
@@ -498,7 +485,7 @@ const intrusions: Record<string, Labels> = {
 }
 
 for (const [name, labels] of Object.entries(intrusions)) {
-  test(`an older container gets nothing of a service by ${name}`, () => {
+  test(`a container gets nothing of a service by ${name}`, () => {
     const site = new Site().run({ x: { labels } })
     site.deploy('web', {
       'routers.web.rule': '(Host(`web.test`) || Host(`*.apps.test`)) && PathPrefix(`/app`)',
@@ -512,22 +499,22 @@ for (const [name, labels] of Object.entries(intrusions)) {
       ['web'],
     )
     assert.equal(edgeUpstreams?.length, 1)
-    assert.match(
-      site.problems,
-      /a container cannot have a host of route web|a container's labels cannot name/,
-    )
+    assert.match(site.problems, /web.test is a host of route web|a container's labels cannot name/)
   })
 }
 
-for (const rule of ['Host(`*.test`)', '!Host(`own.test`)', 'PathPrefix(`/`)']) {
+for (const rule of [
+  'Host(`*.test`)',
+  'HostRegexp(`test`)',
+  '!Host(`own.test`)',
+  'PathPrefix(`/`)',
+]) {
   test(`a container's rule ${rule} gets no path of a service's hosts, and keeps the others`, () => {
     const labels = { 'routers.x.rule': rule, 'routers.x.priority': '900' }
     const site = new Site().run({ x: { labels } }).deploy('web', {
       'routers.web.rule': '(Host(`web.test`) || Host(`*.apps.test`)) && PathPrefix(`/app`)',
     })
-    for (const name of ['web.test', 'a.apps.test']) {
-      assert.deepEqual([site.get(name, '/app'), site.get(name)], ['task', '404'])
-    }
+    assert.deepEqual([site.get('web.test', '/app'), site.get('web.test')], ['task', '404'])
     assert.equal(site.get('other.test'), first)
   })
 }
@@ -560,20 +547,42 @@ test("a container's names replace no middleware, backend or authentication serve
   )
 })
 
-test('a route of a service without a host yields to a container only if it has a priority', () => {
-  const containers = { a: { labels: host('a', { 'routers.a.priority': '100' }) } }
-  const rule = { 'routers.web.rule': 'PathPrefix(`/`)' }
-  assert.equal(new Site().run(containers).deploy('web', rule).get('a.test'), 'task')
-  assert.equal(
-    new Site()
-      .run(containers)
-      .deploy('web', { ...rule, 'routers.web.priority': '1' })
-      .get('a.test'),
-    first,
-  )
+test("a service's wildcard, pattern or catch-all names no host, so the priority decides", () => {
+  for (const rule of ['PathPrefix(`/`)', 'Host(`*.test`)', 'HostRegexp(`test$`)']) {
+    const targetAt = (priority: string): string =>
+      new Site()
+        .run({ a: { labels: host('a') } })
+        .deploy('web', { 'routers.web.rule': rule, 'routers.web.priority': priority })
+        .get('a.test')
+    assert.deepEqual([targetAt('1'), targetAt('900')], [first, 'task'])
+  }
 })
 
-test('the requests of a guarded router that is inactive reach no open router of its container', () => {
+test('a container serves a shared site while the service has no ready task, unless only the service is guarded', () => {
+  const guard = { 'routers.a.middlewares': 'office', ...office }
+  for (const [ofContainer, ofService, meanwhile] of [
+    [{}, {}, 'a@docker'],
+    [guard, guard, 'a@docker'],
+    [guard, {}, 'a@docker'],
+    [{}, guard, 'a'],
+  ] as const) {
+    const site = new Site().run({ old: { labels: host('a', ofContainer) } })
+    const deriver = new RouteDeriver()
+    const firstRoute = () =>
+      deriver.derive({ view: site.view, self: idOf('n3'), version: 1 }).edge?.http[0]?.name
+
+    const shared = { 'mesh.route.share-with': 'old', 'services.a.loadbalancer.server.port': '80' }
+    site.addService('web', { Labels: expand(host('a', { ...shared, ...ofService })) })
+    assert.equal(firstRoute(), meanwhile)
+    site.converge()
+    assert.equal(firstRoute(), 'a')
+    site.scale('web', 0)
+    site.converge()
+    assert.equal(firstRoute(), meanwhile)
+  }
+})
+
+test('a guarded router that loses one host to a service keeps its other hosts', () => {
   const admin = {
     'routers.admin.rule': '(Host(`a.test`) || Host(`web.test`)) && PathPrefix(`/admin`)',
     'routers.admin.middlewares': 'office',
@@ -581,7 +590,11 @@ test('the requests of a guarded router that is inactive reach no open router of 
   }
   const site = new Site().run({ a: { labels: host('a', admin) } })
   assert.equal(site.get('a.test', '/admin'), `ip-allow-list ${first}`)
-  assert.equal(site.deploy('web', host('web')).get('a.test', '/admin'), '404')
+  site.deploy('web', host('web'))
+  assert.deepEqual(
+    [site.get('a.test', '/admin'), site.get('web.test', '/admin')],
+    [`ip-allow-list ${first}`, 'task'],
+  )
 })
 
 const guardedRoute = (name: string, service: string) => ({
@@ -661,21 +674,21 @@ test('labels cannot use up the records of their node, and a restart waits for th
 const db = (label: string) => ({ db: { rawLabels: { [label]: 'false' } } })
 
 test('a misspelt traefik.enable keeps a container private, as in Traefik 2.11 and 3.7', () => {
-  const site = new Site({ ExposedByDefault: true })
+  const site = new Site(byDefault)
   assert.equal(site.run(db('traefik.other')).get('db'), first)
   assert.equal(site.run(db('traefik.enabled')).get('db'), '404')
   assert.match(site.problems, /traefik.enabled is unknown/)
 })
 
-test("a label that was copied from Traefik's own router opens no default host", () => {
-  const app = { labels: { 'routers.dash.priority': '5' } }
-  assert.equal(new Site().run({ app }).get('app'), first)
+test('an import knows that Traefik has dropped a router with the name of its own router', () => {
   const labels = host('dash', { 'routers.dash.service': 'api@internal' })
   const site = new Site({}, { TraefikLabels: expand(labels) })
-  assert.doesNotMatch(site.run({ traefik: { labels } }).problems, /defined differently/)
-  assert.equal(site.run({ app }).get('app'), '404')
-  const withoutRule = new Site({}, { TraefikLabels: expand(app.labels) })
-  assert.equal(withoutRule.run({ app }).get('app'), '404')
+  const state = accessStateOf(site.run({ app: { labels: { 'routers.dash.priority': '5' } } }).view)
+  const way = listWays(state).find(({ route }) => route) ?? assert.fail()
+  assert.match(
+    traefikRefusalOf(state.edge ?? assert.fail())(way) ?? '',
+    /drops the router dash@docker/,
+  )
 })
 
 test("the route of Traefik's dashboard answers 404 without its login, and keeps its place", () => {

@@ -272,7 +272,7 @@ const labelCases: readonly LabelCase[] = [
     services: { b: { 'r.same.rule': hostA }, a: { 'r.same.rule': 'Host(`b.test`)' } },
     probes: [
       ['http://a.test/', 'b', 404],
-      ['http://b.test/', 404],
+      ['http://b.test/', 'a', 404],
     ],
   },
   {
@@ -283,7 +283,7 @@ const labelCases: readonly LabelCase[] = [
     },
     probes: [
       ['http://a.test/', 'a', 404],
-      ['http://b.test/', 503, 404],
+      ['http://b.test/', 401, 404],
     ],
   },
   {
@@ -392,17 +392,12 @@ const guardCases: readonly LabelCase[] = [
     ['http://a.test/a%20b?%25', 'a'],
   ),
   {
-    name: 'a newer router for a guarded site',
+    name: "a higher router for another service's guarded site",
     services: { a: guardedSite, b: sameSite },
-    probes: [['http://a.test/', 401, 'b']],
-  },
-  {
-    name: 'a newer router that the guarded service allows',
-    services: { a: { ...guardedSite, 'mesh.route.share-with': 'b' }, b: sameSite },
     probes: [['http://a.test/', 'b']],
   },
   {
-    name: 'a newer router for a longer path of a guarded site',
+    name: 'a router for a longer path of a guarded site',
     services: { a: guardedSite, b: { 'r.b.rule': `${hostA} && PathPrefix(\`/oauth2/\`)` } },
     probes: [
       ['http://a.test/', 401],
@@ -423,7 +418,7 @@ const guardCases: readonly LabelCase[] = [
       a: { 'r.a.rule': hostA },
       b: { 'r.b.rule': 'HostRegexp(`^.+$`)', 'r.b.middlewares': 'auht' },
     },
-    probes: [['http://a.test/', 'a']],
+    probes: [['http://a.test/', 503, 'a']],
   },
 ]
 

@@ -4,10 +4,10 @@ import { test } from 'node:test'
 import { SeededRandom } from '#mesh/base/random.ts'
 import { listWays } from '#model/access/list-ways.ts'
 import { compileEdge, type CompiledEdge } from '#model/edge/compile.ts'
-import { RivalIndex } from '#model/edge/rival-index.ts'
-import { reachOf } from '#model/edge/route-reach.ts'
+import { RivalIndex } from '#model/edge/order/rival-index.ts'
+import { coverageOf } from '#model/edge/order/route-coverage.ts'
 import { defaultEdgeSettings, type EdgeSettings } from '#model/edge/settings.ts'
-import { readDynamicFile } from '#model/edge/traefik/dynamic-file.ts'
+import { readDynamicFile } from '#model/edge/read/traefik/dynamic-file.ts'
 import { namespaceLabel, type ServiceView } from '#model/service.ts'
 import { firstSeed } from '#test/support/failed-seeds.ts'
 import { compileViews, serviceWith } from './compile-labels.ts'
@@ -106,7 +106,12 @@ const waysOf = (edge: CompiledEdge, services: readonly ServiceView[] = []) =>
 function compileAnew({ services }: CompiledEdge, changes: Partial<EdgeSettings>): CompiledEdge {
   const settings = { ...defaultEdgeSettings, Enabled: true, ...changes }
   readDynamicFile({})
-  return compileEdge(settings, readDynamicFile(settings.Dynamic ?? {}), structuredClone(services))
+  return compileEdge(
+    settings,
+    readDynamicFile(settings.Dynamic ?? {}),
+    structuredClone(services),
+    new Map(),
+  )
 }
 
 test('after any series of changes, routes and ways equal those of a compilation without caches', () => {
@@ -121,13 +126,13 @@ test('after any series of changes, routes and ways equal those of a compilation 
       const where = `seed ${seed}, step ${step}`
       assert.deepEqual(
         edge.services.map(({ id }) => id),
-        services.map(({ id }) => id),
+        services.map(({ id }) => id).toSorted(),
         where,
       )
       assert.deepEqual(edge, expected, where)
       assert.equal(JSON.stringify(ways), JSON.stringify(waysOf(expected, services)), where)
 
-      const routes = edge.routers.flatMap((linked) => reachOf(linked, edge.settings) ?? [])
+      const routes = edge.routers.flatMap((linked) => coverageOf(linked) ?? [])
       const index = new RivalIndex(routes)
       for (const route of routes.filter((it) => index.isAlone(it))) {
         assert.ok(

@@ -2,10 +2,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { compileServices } from '#model/cluster/edge.ts'
-import { findDefaultsError } from '#model/edge/check-defaults.ts'
+import { findDefaultsError } from '#model/edge/read/check-defaults.ts'
 import type { CompiledEdge } from '#model/edge/compile.ts'
 import { defaultEdgeSettings, type EdgeSettings } from '#model/edge/settings.ts'
-import { findDefaultRuleError, labelsNamedBy } from '#model/edge/traefik/default-rule.ts'
+import { findDefaultRuleError, labelsNamedBy } from '#model/edge/read/traefik/default-rule.ts'
 import { compileLabels, compileViews, problemsOf, serviceWith } from './compile-labels.ts'
 import { htpasswd, labelsOf } from './label-cases.ts'
 
@@ -96,8 +96,8 @@ test("the guard of an entry point does not let another stack past a router's own
   const settings = withDefaults({ web: { Middlewares: ['office@file'], AsDefault: true } })
   assert.deepEqual(routesOf(compileLabels({ a: guarded, b: rival }, settings)), [
     'a web plain ip-allow-list basic-auth forward',
+    'b web plain 503',
   ])
-  assert.equal(routesOf(compileLabels({ a: site, b: rival }, settings)).length, 2)
 })
 
 test("a service that does not meet an imported Traefik's constraints gets no routes, and is told so", () => {

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { parseRule } from '#model/edge/traefik/rule.ts'
+import { parseRule } from '#model/edge/read/traefik/rule.ts'
 
 function problemOf(rule: string): string {
   const parsed = parseRule(rule, { protocol: 'http', syntax: '' })

@@ -38,7 +38,14 @@ function engineWith(changes: Partial<typeof defaults>) {
   })
 
   const lookUp = async (): Promise<string> => {
-    const listed = { name: 'web', createdAt: 1, isReady: true, ports: [], address }
+    const listed = {
+      name: 'web',
+      createdAt: 1,
+      access: { published: [], networks: [], openWays: [] },
+      isReady: true,
+      ports: [],
+      address,
+    }
     const { records, isComplete } = await holders.addTo(new Map([['a', listed]]))
     const record = records.get('a') ?? assert.fail()
     if (record.address === undefined) return isComplete ? 'removed' : 'removed until a retry'

@@ -24,7 +24,6 @@ export function healthOfRoute(
   isAsleep = false,
 ): HealthLabel {
   const { State, ShadowedBy, Targets = [], Tasks, IsRedirect } = router
-  if (router.Cause === 'taken-over') return { tone: 'idle', text: 'Taken over' }
   if (State === 'inactive') return { tone: 'warn', text: 'Inactive' }
   if (State === 'off') return { tone: 'warn', text: 'Not served' }
   if (State === 'closed') return { tone: 'bad', text: 'Closed' }

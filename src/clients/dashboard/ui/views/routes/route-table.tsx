@@ -60,7 +60,7 @@ export function RouterOwner({
 /** The guards of a router, or that it has none. */
 export function RouterGuards({ router }: { router: ApiRouter }): JSX.Element {
   if (router.Guards?.length) return <Guards texts={router.Guards} />
-  if (router.IsRedirect) return <span class="note">redirects to HTTPS</span>
+  if (router.IsRedirect) return <span class="note">only redirects</span>
   return <span class="note">{isUnguarded(router) ? 'no guard' : '–'}</span>
 }
 

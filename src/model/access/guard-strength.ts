@@ -1,0 +1,49 @@
+// Decides whether some guards are as strict as others. Only the check before a change compares guards.
+import { isInRanges, parseIpRange } from '#mesh/base/ip-address.ts'
+import { jsonEqual } from '../json-equal.ts'
+import type { EdgeService } from '../edge/declarations.ts'
+import { subrequestOf } from '../edge/resolve/middlewares.ts'
+import { coversClientAuth } from '../edge/tls-requirement.ts'
+import type { GuardCheck } from '../edge/link/guards.ts'
+
+/** Whether one login server stands for another with the same URL. Undefined is a server in the DNS. */
+type ServerSuccession = (server?: EdgeService, former?: EdgeService) => boolean
+
+/** Whether a login server has moved from a Compose project to the stack of that name. */
+export const hasMovedToStack: ServerSuccession = (server, former) =>
+  Boolean(server?.stack) && server?.stack === former?.container?.project
+
+/** Whether `checks` are known to refuse every client that `wanted` refuse. */
+export const coversChecks = (
+  checks: readonly GuardCheck[],
+  wanted: readonly GuardCheck[],
+  succeeds: ServerSuccession = () => false,
+): boolean => wanted.every((model) => checks.some((check) => isAsStrict(check, model, succeeds)))
+
+function isAsStrict(step: GuardCheck, wanted: GuardCheck, succeeds: ServerSuccession): boolean {
+  if (step.kind === 'certificate' && wanted.kind === 'certificate') {
+    return coversClientAuth(step.required, wanted.required)
+  }
+  if (step.kind === 'basic-auth' && wanted.kind === 'basic-auth') {
+    const users = new Set(wanted.users.map((user) => user.join(':')))
+    return step.users.every((user) => users.has(user.join(':')))
+  }
+  if (step.kind === 'forward-auth' && wanted.kind === 'forward-auth') {
+    const [server, former] = [step, wanted].map((one) => subrequestOf(one)?.server)
+    return (
+      step.url === wanted.url && (step.upstream === wanted.upstream || succeeds(server, former))
+    )
+  }
+  if (step.kind === 'ip-allow-list' && wanted.kind === 'ip-allow-list') {
+    const isListed = (range: string) =>
+      wanted.ranges.includes(range) || wanted.ranges.some((outer) => isWithin(range, outer))
+    return jsonEqual(step.ipStrategy, wanted.ipStrategy) && step.ranges.every(isListed)
+  }
+  return false
+}
+
+function isWithin(innerText: string, outerText: string): boolean {
+  const [inner, outer] = [innerText, outerText].map(parseIpRange)
+  if (!inner || !outer || inner.prefixLength < outer.prefixLength) return false
+  return isInRanges(inner.address.toString(), [outer])
+}
