@@ -19,8 +19,8 @@ const readVersion = async (disk: Disk): Promise<string> =>
  */
 export async function requireSupportedDataDir(dataDir: string): Promise<void> {
   const written = await readVersion(new FsDisk(dataDir)).catch(() => '')
-  if (isUnsupported(written))
-    throw new MeshError({ code: 'daemon/data-dir-too-old', dataDir, written })
+  if (!isUnsupported(written)) return
+  throw new MeshError({ code: 'daemon/data-dir-too-old', dataDir, written })
 }
 
 /**
