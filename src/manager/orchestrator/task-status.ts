@@ -78,8 +78,9 @@ export function reportedError(record: TaskRecord): TaskError | null {
   if (Err === '') return null
   if (Code === undefined) return { Err }
   if (Code === 'exited') return { Err, Cause: { Code, ExitCode: exitCode } }
-  if (Code === 'ports-closed')
+  if (Code === 'ports-closed') {
     return { Err, Cause: { Code, Ports: closedPorts, Listeners: listeners } }
+  }
   return { Err, Cause: { Code } }
 }
 

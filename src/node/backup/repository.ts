@@ -74,8 +74,9 @@ type StreamOpener = Pick<NodeStreams, 'open'>
 
 /** Returns what it means for a backup that a stream to a store or a manager could not be opened. */
 function faultCodeOf(error: unknown): FaultCode {
-  if (!(error instanceof StreamRefusedError) || error.code === 'temporary')
+  if (!(error instanceof StreamRefusedError) || error.code === 'temporary') {
     return 'backup/interrupted'
+  }
   return error.code === 'no-space' || isTargetFull(error) ? 'backup/full' : 'backup/failed'
 }
 

@@ -142,8 +142,9 @@ export class TargetSession implements AsyncDisposable {
       return await untilAborted(signal, () => readNames(this.request('GET', `/${type}/`)))
     } catch (error) {
       const output = await this.#endServer()
-      if (output !== '')
+      if (output !== '') {
         throw soundsInterrupted(output) ? interruption(output) : backupFault(output)
+      }
       throw isFault(error, 'backup/interrupted') ? error : backupFault(describeFault(error))
     }
   }

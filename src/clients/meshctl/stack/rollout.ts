@@ -192,9 +192,9 @@ class Rollout {
       const { Warnings, WarningCodes } = await this.#submit(entry)
       for (const warning of Warnings ?? []) {
         const coded = WarningCodes?.find(({ Text }) => Text === warning)
-        if (coded?.Code === 'route-problem')
+        if (coded?.Code === 'route-problem') {
           this.#routeWarnings.push([entry, warning, coded.Problem])
-        else this.#warn(`${entry.step.spec.Name}: ${warning}`)
+        } else this.#warn(`${entry.step.spec.Name}: ${warning}`)
       }
     } catch (error) {
       const { exitCode, text } = toCommandError(error)
