@@ -43,7 +43,7 @@ export const areas: Readonly<Record<string, MutationArea>> = {
   },
   callers: {
     sources: [
-      'src/model/calls/{call-grant,call-guard,caller-names}.ts',
+      'src/model/calls/{call-grant,call-policy,caller-names}.ts',
       'src/model/labels/allow-label.ts',
     ],
     tests: ['test/src/model/calls/*.test.ts', 'test/src/api/networks/calls.test.ts'],

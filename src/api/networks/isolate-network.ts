@@ -1,6 +1,6 @@
 // `POST /mesh/networks/{id}/isolation`, which keeps the stacks on a network apart.
 import * as z from 'zod'
-import { callersOfNetwork, callGuardOf } from '#model/calls/call-guard.ts'
+import { callersOfNetwork, callPolicyOf } from '#model/calls/call-policy.ts'
 import { withKind } from '#model/calls/caller-names.ts'
 import {
   describeCall,
@@ -121,7 +121,7 @@ function checkIsolation(
 
   const guarded = servicesOf(catalog)
     .filter((service) => networksOfVersions(service).some(({ Target }) => Target === id))
-    .filter((service) => callGuardOf(catalog, service, isolation) !== undefined)
+    .filter((service) => callPolicyOf(catalog, service, isolation) !== undefined)
   const [why] = guarded.flatMap((service) => findUnenforced(view, service) ?? [])
   if (why !== undefined) {
     throw conflict(

@@ -1,5 +1,5 @@
 // What the neighbours of a service on a network may call, and which guards of the edge they get past.
-import { callGuardOf } from '../calls/call-guard.ts'
+import { callPolicyOf } from '../calls/call-policy.ts'
 import { listOf } from '../diagnosis/report.ts'
 import type { NetworkIsolation } from '../docker.ts'
 import { openLabel } from '../labels/service-labels.ts'
@@ -19,7 +19,7 @@ export function callerLookupOf(services: readonly ServiceView[]): CallerLookup {
   const byId = new Map(services.map((it) => [it.id, it]))
   return (name, isolation) => {
     const service = byName.get(name)
-    const guard = service && callGuardOf((other) => byName.get(other), service, isolation)
+    const guard = service && callPolicyOf((other) => byName.get(other), service, isolation)
     return guard?.flatMap(({ serviceId = '', ...grant }) => {
       const caller = byId.get(serviceId)
       if (caller === service) return []

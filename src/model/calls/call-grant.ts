@@ -1,4 +1,4 @@
-// Whether a guard admits a call. It imports nothing, because each thread of the ingress loads it.
+// Whether a policy admits a call. It imports nothing, because each thread of the ingress loads it.
 
 /** Who makes a call. A stand-alone container has neither field. */
 export interface CallSource {
@@ -15,13 +15,17 @@ export interface CallGrant {
 }
 
 /** All that a guarded service accepts on one network. */
-export type CallGuard = readonly CallGrant[]
+export type CallPolicy = readonly CallGrant[]
 
 /** Whether a grant concerns a caller, on whichever port. */
 export const isGrantedTo = ({ serviceId, stack }: CallGrant, caller: CallSource): boolean =>
   (serviceId === undefined || serviceId === caller.serviceId) &&
   (stack === undefined || stack === caller.stack)
 
-/** Whether a call to a port is allowed. Without a guard, every call is. */
-export const mayCall = (guard: CallGuard | undefined, caller: CallSource, port: number): boolean =>
-  guard?.some((grant) => isGrantedTo(grant, caller) && (grant.port ?? port) === port) ?? true
+/** Whether a call to a port is allowed. Without a policy, every call is. */
+export const mayCall = (
+  policy: CallPolicy | undefined,
+  caller: CallSource,
+  port: number,
+): boolean =>
+  policy?.some((grant) => isGrantedTo(grant, caller) && (grant.port ?? port) === port) ?? true

@@ -10,7 +10,7 @@ import {
   stackOfService,
   type ServiceView,
 } from '../service.ts'
-import { callersOfNetwork, grantOf } from './call-guard.ts'
+import { callersOfNetwork, grantOf } from './call-policy.ts'
 
 /** Returns the services that a name can mean: the service with that full name, and those of that stack. */
 export type NameOwners = (name: string) => readonly ServiceView[]

@@ -9,7 +9,7 @@ import type { ClusterView } from '../observed.ts'
 import { networksOfVersions, serviceByName, type ServiceView } from '../service.ts'
 import { tasksOfNode } from '../task.ts'
 import { mayCall, type CallSource } from './call-grant.ts'
-import { callerIdentityOf, callGuardOf } from './call-guard.ts'
+import { callerIdentityOf, callPolicyOf } from './call-policy.ts'
 import { callRetentionMs, joinCalls, type CallRecord, type RecordedCall } from './call-record.ts'
 
 /** A recorded call whose services are still on its network. */
@@ -152,7 +152,7 @@ export const isCallAllowed = (
   catalog: CatalogReader,
   call: ClusterCall,
   isolation: NetworkIsolation | undefined = call.overlay.body.Isolation,
-): boolean => mayCall(callGuardOf(catalog, call.callee, isolation), sourceOfCall(call), call.port)
+): boolean => mayCall(callPolicyOf(catalog, call.callee, isolation), sourceOfCall(call), call.port)
 
 /** Selects the calls that were answered, and that the present rules still allow. */
 export const workingCalls = (

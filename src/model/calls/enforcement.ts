@@ -7,8 +7,8 @@ import { nodeById, type NodeView } from '../node.ts'
 import type { ClusterView, NodeRecord } from '../observed.ts'
 import { serviceById, servicesOf, type ServiceView } from '../service.ts'
 import { tasksOfService } from '../task.ts'
-import { isGrantedTo, type CallGuard } from './call-grant.ts'
-import { callerIdentityOf, callGuardOf } from './call-guard.ts'
+import { isGrantedTo, type CallPolicy } from './call-grant.ts'
+import { callerIdentityOf, callPolicyOf } from './call-policy.ts'
 
 /** Returns why a node cannot enforce guards, or null if no reason is known. */
 export function whyCannotEnforce(node: NodeView, record: NodeRecord | undefined): string | null {
@@ -33,11 +33,11 @@ export function findUnenforced(
 export const listGuardedServices = (catalog: CatalogReader): ServiceView[] =>
   servicesOf(catalog).filter((service) =>
     service.template.overlayIds.some((id) =>
-      callGuardOf(catalog, service, getBody(catalog, 'network', id)?.Isolation),
+      callPolicyOf(catalog, service, getBody(catalog, 'network', id)?.Isolation),
     ),
   )
 
-/** Finds the services that are guarded or that a guard admits, in one version of the catalog. */
+/** Finds the services that are guarded or that a policy admits, in one version of the catalog. */
 export class GuardedServices {
   readonly #catalog: CatalogReader
   #labelled: readonly ServiceView[] | undefined
@@ -56,15 +56,15 @@ export class GuardedServices {
     if (service === undefined || networkIds.length === 0) return false
     if (networkIds.some((id) => getBody(catalog, 'network', id)?.Isolation)) return true
 
-    // Every guard admits its own service.
+    // Every policy admits its own service.
     const caller = callerIdentityOf(service)
-    const namesCaller = (guard: CallGuard = []): boolean =>
-      guard.some((grant) => isGrantedTo(grant, caller) && !isGrantedTo(grant, {}))
+    const namesCaller = (policy: CallPolicy = []): boolean =>
+      policy.some((grant) => isGrantedTo(grant, caller) && !isGrantedTo(grant, {}))
     this.#labelled ??= servicesOf(catalog).filter(
       ({ labels, stable }) => allowLabel in labels || allowLabel in (stable?.labels ?? {}),
     )
     return this.#labelled
       .filter(({ template }) => template.overlayIds.some((id) => networkIds.includes(id)))
-      .some((callee) => namesCaller(callGuardOf(catalog, callee, undefined)))
+      .some((callee) => namesCaller(callPolicyOf(catalog, callee, undefined)))
   }
 }

@@ -4,7 +4,7 @@ import { closestMatch } from '../formats/did-you-mean.ts'
 import { allowLabel, type CallerName } from '../labels/allow-label.ts'
 import { readLabel } from '../labels/service-labels.ts'
 import { serviceById, servicesOf, stackOfService, type ServiceView } from '../service.ts'
-import { grantOf } from './call-guard.ts'
+import { grantOf } from './call-policy.ts'
 import { nameOwnersOf, type NameOwners } from './caller-names.ts'
 
 /** The most unknown names that get a warning, because each is compared with all services. */

@@ -9,7 +9,7 @@ import {
 import { readLabel } from '../labels/service-labels.ts'
 import { serviceByName, servingOf, stackOfService, type ServiceView } from '../service.ts'
 import { mayCall } from './call-grant.ts'
-import { grantOf } from './call-guard.ts'
+import { grantOf } from './call-policy.ts'
 import { sourceOfCall, workingCalls, type ClusterCall } from './cluster-calls.ts'
 
 /** What a hint says in place of a label, if the caller is a stand-alone container. */

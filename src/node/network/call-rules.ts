@@ -1,7 +1,7 @@
 // The nftables rules that decide and record the calls between containers. They trust source
 // addresses, which `source-rules.ts` checks. Pure.
 import type { NodeId } from '#mesh/base/ids.ts'
-import { isGrantedTo, type CallGrant, type CallGuard } from '#model/calls/call-grant.ts'
+import { isGrantedTo, type CallGrant, type CallPolicy } from '#model/calls/call-grant.ts'
 import { bridgeDevice } from '#model/network.ts'
 import type { NetworkEndpoint, OverlayNetwork } from '#wire/tables/network-table.ts'
 import { addressSet, type NftTable } from './nft-script.ts'
@@ -33,7 +33,7 @@ const callSet = (size: number): NftTable['sets'][string] => ({
 /** The address of a guarded task or virtual IP. */
 interface GuardedAddress {
   readonly address: string
-  readonly guard: CallGuard
+  readonly guard: CallPolicy
   /** The task's node. Absent for a virtual IP. */
   readonly node?: NodeId
 }

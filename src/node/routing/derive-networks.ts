@@ -4,8 +4,8 @@ import { blockContains, ipv4ToNumber, parseIpv4Block, parseIpv4Blocks } from '#m
 import { byCreation } from '#mesh/catalog/object-groups.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { getBody, memoize } from '#model/catalog-object.ts'
-import type { CallGuard } from '#model/calls/call-grant.ts'
-import { callGuardOf } from '#model/calls/call-guard.ts'
+import type { CallPolicy } from '#model/calls/call-grant.ts'
+import { callPolicyOf } from '#model/calls/call-policy.ts'
 import type { NetworkIsolation } from '#model/docker.ts'
 import { nodesOfSite } from '#model/cluster/sites.ts'
 import { containerName, taskHostname } from '#model/container-template.ts'
@@ -379,11 +379,11 @@ function deriveGuards(
   isolation: NetworkIsolation | undefined,
 ): Pick<OverlayNetwork, 'guards'> {
   const ids = new Set([...services.map(({ id }) => id), ...tasks.map(({ serviceId }) => serviceId)])
-  const guards: Record<string, CallGuard> = {}
+  const guards: Record<string, CallPolicy> = {}
   for (const id of ids) {
     const service = serviceById(catalog, id)
     const guard = service
-      ? callGuardOf(catalog, service, isolation)
+      ? callPolicyOf(catalog, service, isolation)
       : (previousGuards?.[id] ?? (isolation && []))
     if (guard !== undefined) guards[id] = guard
   }

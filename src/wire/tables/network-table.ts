@@ -1,6 +1,6 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { StartCondition } from '#model/observed.ts'
-import type { CallGuard } from '#model/calls/call-grant.ts'
+import type { CallPolicy } from '#model/calls/call-grant.ts'
 import type { OverlayIdentity } from '#model/network.ts'
 
 /**
@@ -65,7 +65,7 @@ export interface OverlayNetwork extends OverlayIdentity {
    * What each guarded service accepts, by service id. It includes a service of which only tasks are
    * left on the network. Absent if no service is guarded.
    */
-  readonly guards?: Readonly<Record<string, CallGuard>>
+  readonly guards?: Readonly<Record<string, CallPolicy>>
 }
 
 /** The block from which a node's engine gives addresses to stand-alone containers. */

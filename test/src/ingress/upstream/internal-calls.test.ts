@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { describePeer } from '#ingress/http/message/forwarding.ts'
 import { InternalCalls } from '#ingress/upstream/internal-calls.ts'
 import { RouteIndex } from '#ingress/upstream/route-index.ts'
-import type { CallGuard } from '#model/calls/call-grant.ts'
+import type { CallPolicy } from '#model/calls/call-grant.ts'
 import { redirectedPortsOf } from '#node/routing/derive-internal.ts'
 import { applyRouteDelta, diffRoutes } from '#wire/tables/route-delta.ts'
 import { deriveRoutes } from '#test/support/derive-tables.ts'
@@ -31,7 +31,7 @@ function setUp() {
 
   const { id: task, serviceId } = cluster.running[0] ?? assert.fail()
   const calls = new InternalCalls(routes)
-  const setGuard = (guard?: CallGuard): void => {
+  const setGuard = (guard?: CallPolicy): void => {
     const network = networkOf('back', '10.0.1', {
       isAttachable: false,
       endpoints: [

@@ -4,7 +4,7 @@ import type { NetworkIsolation } from '../docker.ts'
 import { allowLabel, parseCallerNames, type CallerName } from '../labels/allow-label.ts'
 import { readLabel } from '../labels/service-labels.ts'
 import { serviceByName, servingOf, stackOfService, type ServiceView } from '../service.ts'
-import { isGrantedTo, type CallSource, type CallGrant, type CallGuard } from './call-grant.ts'
+import { isGrantedTo, type CallSource, type CallGrant, type CallPolicy } from './call-grant.ts'
 
 /** Returns the identity with which the tasks of a service call. */
 export const callerIdentityOf = (service: ServiceView): CallSource => ({
@@ -46,11 +46,11 @@ export const callersOfNetwork = (isolation: NetworkIsolation | undefined): Calle
  *
  * @param isolation - That of the network, if it is isolated.
  */
-export function callGuardOf(
+export function callPolicyOf(
   services: ServiceNames,
   service: ServiceView,
   isolation: NetworkIsolation | undefined,
-): CallGuard | undefined {
+): CallPolicy | undefined {
   const { labels } = servingOf(service)
   const hasLabel = allowLabel in labels
   if (!hasLabel && isolation === undefined) return undefined

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { mayCall } from '#model/calls/call-grant.ts'
-import { callerIdentityOf, callGuardOf } from '#model/calls/call-guard.ts'
+import { callerIdentityOf, callPolicyOf } from '#model/calls/call-policy.ts'
 import { findGrantsTakenBy, withKind } from '#model/calls/caller-names.ts'
 import { GuardedServices } from '#model/calls/enforcement.ts'
 import { allowLabelWarnings } from '#model/calls/guard-warnings.ts'
@@ -51,7 +51,7 @@ for (const [allow, Allow, expected] of [
 ] as const) {
   test(`the label ${allow} and the isolation ${JSON.stringify(Allow)} admit ${expected}`, () => {
     const { catalog, db } = clusterWith(allow)
-    const guard = callGuardOf(catalog, db, Allow ? { Allow } : undefined)
+    const guard = callPolicyOf(catalog, db, Allow ? { Allow } : undefined)
     const admitted = servicesOf(catalog).filter((it) => mayCall(guard, callerIdentityOf(it), 80))
     assert.equal(
       admitted
@@ -67,17 +67,17 @@ for (const [allow, Allow, expected] of [
 test('on an isolated network, a service without a stack admits only its own tasks', () => {
   const { catalog } = clusterWith(null)
   const web = serviceByName(catalog, 'web') ?? assert.fail()
-  assert.deepEqual(callGuardOf(catalog, web, { Allow: [] }), [{ serviceId: web.id }])
+  assert.deepEqual(callPolicyOf(catalog, web, { Allow: [] }), [{ serviceId: web.id }])
 })
 
 test('a service that is allowed but does not exist opens nothing', () => {
   const { catalog, db } = clusterWith('service/gone')
-  assert.deepEqual(callGuardOf(catalog, db, { Allow: ['service/gone'] }), [{ serviceId: db.id }])
+  assert.deepEqual(callPolicyOf(catalog, db, { Allow: ['service/gone'] }), [{ serviceId: db.id }])
 })
 
 test('a service that admits everyone has no guard for its node to enforce', () => {
   const { catalog, db } = clusterWith('*')
-  assert.equal(callGuardOf(catalog, db, { Allow: [] }), undefined)
+  assert.equal(callPolicyOf(catalog, db, { Allow: [] }), undefined)
 })
 
 test('an allowed name gets the kind of its owner, and none while it has no owner', () => {
