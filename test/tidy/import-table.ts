@@ -43,12 +43,22 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'src/platform',
     'src/wire',
   ],
+  'src/api': [
+    'mesh',
+    'src/ingress',
+    'src/manager',
+    'src/model',
+    'src/node',
+    'src/platform',
+    'src/wire',
+  ],
   // The clients also run on machines that are not nodes.
   'src/clients': [
     'mesh/base',
     'src/model',
     'src/platform/completion',
     'src/platform/runtime',
+    'src/wire/site-probe',
     'src/wire/task-session',
   ],
 }

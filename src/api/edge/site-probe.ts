@@ -1,7 +1,7 @@
 // Sends the probes of an import whose meshctl cannot reach this node's ports.
 import * as z from 'zod'
 import { orNull } from '#mesh/base/mesh-error.ts'
-import { prober } from '#clients/meshctl/migration/prober.ts'
+import { prober } from '#wire/site-probe/prober.ts'
 import { ownAddresses } from '#platform/runtime/own-network.ts'
 import type { ApiHandler } from '../server/api-context.ts'
 import { badRequest, forbidden } from '../server/api-error.ts'

@@ -1,4 +1,15 @@
-// The result of a probe that an import sends, from meshctl or from a node.
+// A probe that an import sends, from meshctl or from a node, and its result.
+
+/** What one probe asks: a URL with a GET, a server name with a handshake, or a port with a dial. */
+export type ProbedSite = {
+  readonly port: number
+  /** The port to connect to, if it is not the port that the request names. */
+  readonly connectPort?: number
+} & (
+  | { readonly kind: 'http' | 'https'; readonly host: string; readonly path: string }
+  | { readonly kind: 'tls'; readonly host: string }
+  | { readonly kind: 'tcp' }
+)
 
 /** What a probe has observed. */
 export type SiteAnswer = {

@@ -1,22 +1,16 @@
 // Derives the hosts, paths and ports that a move probes. It is pure.
+import type { ProbedSite } from '#model/diagnosis/site-answer.ts'
 import type { EdgeRoutes, HttpRoute, Matcher, TcpRoute } from '#model/edge/route-model.ts'
 import { exactHostOf, termsOf, type RuleTerm } from '#model/edge/rule-overlap.ts'
 import type { RiskId } from './plan.ts'
 
-/** What one probe asks: a URL with a GET, a server name with a handshake, or a port with a dial. */
-export type Site = {
-  readonly port: number
+/** A site of a move. */
+export type Site = ProbedSite & {
   /** The address to connect to, if only a certain node serves the site. */
   readonly address?: string
   /** Its route is for certain addresses, and refuses others by a 404 or by closing the connection. */
   readonly selectsClients?: true
-  /** The port to connect to, if it is not the port that the request names. */
-  readonly connectPort?: number
-} & (
-  | { readonly kind: 'http' | 'https'; readonly host: string; readonly path: string }
-  | { readonly kind: 'tls'; readonly host: string }
-  | { readonly kind: 'tcp' }
-)
+}
 
 /** The sites of a move. */
 export interface SiteList {

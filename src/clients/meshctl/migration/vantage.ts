@@ -3,10 +3,10 @@ import { isIPv4 } from 'node:net'
 import { isLoopbackIp, isPublicIp } from '#mesh/base/ip-address.ts'
 import type { SiteAnswer } from '#model/diagnosis/site-answer.ts'
 import { ownAddresses, ownNetworkId } from '#platform/runtime/own-network.ts'
+import { prober } from '#wire/site-probe/prober.ts'
 import { refusalOf } from '../../api-client/client-error.ts'
 import { remoteAddressOf } from '../session/reachability.ts'
 import type { Session } from '../session/session.ts'
-import { prober } from './prober.ts'
 import type { Site } from './sites.ts'
 
 /** Sends the probes of one move. A site's answers are comparable only if they share a vantage point. */

@@ -1,11 +1,10 @@
-// Sends one probe from this machine. The daemon uses it too, for `GET /mesh/import/probe`.
+// Sends one probe to a site, for meshctl and for the daemon's `GET /mesh/import/probe`.
 import { once } from 'node:events'
 import { request, type IncomingMessage } from 'node:http'
 import { connect, isIP, type Socket } from 'node:net'
 import { text } from 'node:stream/consumers'
 import { checkServerIdentity, connect as connectTls, TLSSocket } from 'node:tls'
-import type { SiteAnswer } from '#model/diagnosis/site-answer.ts'
-import type { Site } from './sites.ts'
+import type { ProbedSite, SiteAnswer } from '#model/diagnosis/site-answer.ts'
 
 /** How long a silent connection must last to count as open. A proxy accepts before it dials. */
 const holdMs = 300
@@ -20,7 +19,7 @@ export const prober = {
    * Asks a site at `address`, whatever DNS says about its host. It sends no credentials, follows no
    * redirect, and never rejects.
    */
-  async ask(site: Site, address: string, timeoutMs = 5000): Promise<SiteAnswer> {
+  async ask(site: ProbedSite, address: string, timeoutMs = 5000): Promise<SiteAnswer> {
     const socket = open(site, address).on('error', () => null)
     const timeout = Object.assign(new Error('timed out'), { code: 'ETIMEDOUT' })
     const timer = setTimeout(() => socket.destroy(timeout), timeoutMs)
@@ -37,7 +36,7 @@ export const prober = {
   },
 }
 
-function open(site: Site, address: string): Socket {
+function open(site: ProbedSite, address: string): Socket {
   const target = { host: address, port: site.connectPort ?? site.port }
   if (site.kind === 'tcp' || site.kind === 'http') return connect(target)
   return connectTls({
@@ -54,7 +53,10 @@ function failureOf(error: unknown): SiteAnswer {
   return certificateAlert.test(code) ? { kind: 'needs-certificate' } : { kind: 'failed', code }
 }
 
-async function get(site: Extract<Site, { path: string }>, socket: Socket): Promise<SiteAnswer> {
+async function get(
+  site: Extract<ProbedSite, { path: string }>,
+  socket: Socket,
+): Promise<SiteAnswer> {
   const response = await new Promise<IncomingMessage>((resolve, reject) => {
     const options = {
       createConnection: () => socket,
