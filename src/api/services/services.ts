@@ -10,7 +10,7 @@ import { modeView } from '#model/service-mode.ts'
 import { explainPending, startFirstWarning } from '#manager/orchestrator/dry-run/dry-run.ts'
 import { withRenewedRollbackAuth } from '#model/rollback.ts'
 import { neededRollbackSpecOf } from '#model/traffic/stable-version.ts'
-import { renderWarnings, type WarningFields } from '#model/responses/warnings.ts'
+import { renderWarnings, type ResponseWarnings } from '#model/responses/warnings.ts'
 import { accessWarnings } from './access-warnings.ts'
 import { routeWarnings, trustWarningsOf } from '../edge/route-list.ts'
 import { attachService, resolveServiceNetworks } from './service-networks.ts'
@@ -99,7 +99,7 @@ export const createService: ApiHandler<'POST /services/create'> = async (context
   const named = { ...submitted, Name: submitted.Name || `service-${id.slice(0, 8)}` }
   const { spec, warnings: authWarnings } = withRegistryAuth(named, registryAuthOf(request.req))
   const warnings = [...ignored, ...authWarnings]
-  const create = async (view: ClusterView): Promise<WarningFields> => {
+  const create = async (view: ClusterView): Promise<ResponseWarnings> => {
     const resolved = await resolveServiceNetworks(context, view, spec)
     const draft = draftService(resolved, { view, deps: context.deps })
     return writeService(context, view, { id, draft, ifVersion: null, warnings, ...flags })
@@ -135,7 +135,7 @@ export async function writeService(
   context: ApiContext,
   view: ClusterView,
   { id, draft, ifVersion, warnings: ignored = [], isImported = false, isPreviewed }: ServiceWrite,
-): Promise<WarningFields> {
+): Promise<ResponseWarnings> {
   const drafted = viewOfDraft(id, draft)
   const IsImported = isImported || serviceById(view.catalog, id)?.body.IsImported
   const service = IsImported
@@ -197,7 +197,7 @@ export const updateService: ApiHandler<'POST /services/{}/update'> = async (cont
     : decodeLeniently(serviceSpecSchema, body, 'service spec')
 
   const find = (view: ClusterView) => findService(view, request.reference)
-  const update = async (old: Stored<Service>, view: ClusterView): Promise<WarningFields> => {
+  const update = async (old: Stored<Service>, view: ClusterView): Promise<ResponseWarnings> => {
     const draftContext = { view, deps: context.deps }
     const from = request.query.get('registryAuthFrom')
     const resolved =

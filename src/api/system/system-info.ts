@@ -2,7 +2,11 @@
 import type { ServerResponse } from 'node:http'
 import type { ApiInfo, ApiVersion } from '#model/responses/system.ts'
 import { isRootless, rootlessWarning } from '#node/containers/dockerd-settings.ts'
-import { renderWarnings, type ApiWarning, type WarningFields } from '#model/responses/warnings.ts'
+import {
+  renderWarnings,
+  type ApiWarning,
+  type ResponseWarnings,
+} from '#model/responses/warnings.ts'
 import { minorOf, maxApiMinor } from '../server/request-context.ts'
 import type { LocalEngine } from '../server/local-engine.ts'
 
@@ -64,7 +68,7 @@ export async function mergedVersion(
 export async function mergedInfo(
   engine: LocalEngine | null,
   url: string,
-  meshdFields: Omit<ApiInfo, keyof WarningFields>,
+  meshdFields: Omit<ApiInfo, keyof ResponseWarnings>,
   meshdWarnings: readonly ApiWarning[] = [],
 ): Promise<ApiInfo> {
   if (engine === null) return { ...meshdFields, ...renderWarnings(meshdWarnings) }

@@ -10,7 +10,7 @@ import type {
 } from '../docker.ts'
 import type { DataSpec } from '../secrets/data-object.ts'
 import type { ApiTraffic } from './traffic.ts'
-import type { WarningFields } from './warnings.ts'
+import type { ResponseWarnings } from './warnings.ts'
 
 type Labels = Readonly<Record<string, string>>
 
@@ -165,7 +165,7 @@ export interface ApiUnlockKey {
 }
 
 /** The response to an accepted change. */
-export type WriteResult = WarningFields
+export type WriteResult = ResponseWarnings
 
 /** The response to the creation of a service, a secret or a config. */
 export type CreateResult = Pick<ApiObject, 'ID'>

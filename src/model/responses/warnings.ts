@@ -13,7 +13,7 @@ export type CodedWarning = { readonly Text: string } & (
 export type ApiWarning = string | CodedWarning
 
 /** The fields of a response that hold its warnings. */
-export interface WarningFields {
+export interface ResponseWarnings {
   /** The texts that Docker's clients print. Null if there are none, as in Swarm. */
   readonly Warnings: readonly string[] | null
   /** Extension: the warnings that have a code. Absent if there are none. */
@@ -21,7 +21,7 @@ export interface WarningFields {
 }
 
 /** Returns warnings as the fields of a response. */
-export function renderWarnings(warnings: readonly ApiWarning[]): WarningFields {
+export function renderWarnings(warnings: readonly ApiWarning[]): ResponseWarnings {
   const texts = warnings.map((warning) => (typeof warning === 'string' ? warning : warning.Text))
   const WarningCodes = warnings.filter((warning) => typeof warning !== 'string')
   return {
