@@ -129,7 +129,7 @@ test('a closed port of a task that has run for an hour fails without a wait', as
   assert.doesNotMatch(out, /waiting for route/)
 })
 
-test('a stack that joins a site succeeds only if its own route is active and its own port accepts', async (t) => {
+test('a stack that joins a site succeeds only if its own port accepts', async (t) => {
   const { run, deploy } = await start(t)
   await deploy('blue', traefikSite('blue', 100))
   const create = (stack: string, labels: Labels) => {
@@ -141,9 +141,23 @@ test('a stack that joins a site succeeds only if its own route is active and its
 
   assert.equal((await create('replica', traefikSite('blue', 100, 81))).code, 1)
   assert.equal((await create('standby', traefikSite('standby', 50))).code, 0)
-  const green = await create('green', traefikSite('green', 200))
-  const { out: state } = await run('route ls -f name=green --format {{.State}}')
-  assert.equal(green.code, state.trim() === 'active' ? 0 : 1, state)
+  assert.equal((await create('green', traefikSite('green', 200))).code, 0)
+  assert.match((await run('route explain http://a.test')).out, /green_web/)
+})
+
+test("a new password leaves another stack's path on the site served", async (t) => {
+  const { deploy } = await start(t)
+  const api = { 'mesh.route': 'a.test/api:80' }
+  const guarded = { ...site, 'mesh.route.password': 'ann:{SHA}GpHWL3ymc5liWkNopqtdSjuqYHM=' }
+  for (const [stack, labels] of [
+    ['front', site],
+    ['api', api],
+    ['front', guarded],
+    ['api', api],
+  ] as const) {
+    const { code, err } = await deploy(stack, labels)
+    assert.equal(code, 0, err)
+  }
 })
 
 const withoutListener = {
