@@ -40,7 +40,7 @@ import { findService } from '#api/server/lookup.ts'
 import { decodeDataSpec, draftVersion } from '#api/secrets/data-draft.ts'
 import { dataByName } from '#model/secrets/data-object.ts'
 import type { SecretReference } from '#model/container-spec.ts'
-import { packTargets, portsOfTask } from '#model/task-ports.ts'
+import { packTargets, portsOfRecord, portsOfTask } from '#model/task-ports.ts'
 import { joiningNode, memberOf, type MachineOptions } from './fake-node.ts'
 
 /** The properties of a node that tests vary. */
@@ -288,6 +288,7 @@ export class FakeCluster {
     let hasProgressed = false
     for (const task of this.tasks) {
       if (task.node === null || this.members.get(task.node)?.state !== 'alive') continue
+      this.#reportNewPorts(task)
       const nextState = nextStateOf(task)
       if (nextState === null) continue
       const isRunning = this.records.get(task.id)?.record.state === 'running'
@@ -299,6 +300,17 @@ export class FakeCluster {
       if (this.catalog.get('task', id) === undefined) this.records.delete(id)
     }
     return hasProgressed
+  }
+
+  /** Adds to the record of a running task the target ports that its routes have gained. */
+  #reportNewPorts({ id, body }: TaskView): void {
+    const entry = this.records.get(id)
+    if (body.RoutePorts === undefined || entry?.record.state !== 'running') return
+    const reported = new Set(Object.keys(portsOfRecord(entry.record).targets).map(Number))
+    const ports = portsOfTask(body).targetPorts.union(reported)
+    if (ports.size === reported.size) return
+    const record = { ...entry.record, targets: packTargets('172.18.0.2', ports) }
+    this.records.set(id, { ...entry, record })
   }
 
   /**
