@@ -187,7 +187,8 @@ test('no failure: a sleeping service', async (t) => {
   await deploy('s', labels)
   const { catalog } = mesh.view()
   const [service = assert.fail()] = catalog.list('service')
-  const Sleep = { IsAsleep: true, Nodes: [], At: formatRfc3339(Date.now()) }
+  const At = formatRfc3339(Date.now())
+  const Sleep = { IsAsleep: true, Nodes: [], At, IdleSince: At }
   mesh.apply([storeTrafficState(catalog, service.id, { Sleep })])
   deleteTasks(mesh)
 
