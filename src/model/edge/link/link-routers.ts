@@ -224,7 +224,6 @@ function withoutTarget(router: RouterDeclaration, resolved: ResolvedRouter): Lin
     ...(requiredCertificate && { requiredCertificate }),
   }
   return {
-    ...checks,
     service,
     name: router.name,
     entryPoints,
@@ -232,6 +231,7 @@ function withoutTarget(router: RouterDeclaration, resolved: ResolvedRouter): Lin
     target: { kind: 'none' },
     isGuarded: typeof steps === 'string' || hasGuard(checks),
     onlyRedirects: redirectsEveryRequest(checks, settings),
+    ...checks,
     ...(typeof backend === 'object' && { backend }),
     ...(router.tlsOptions !== undefined && tlsOptions && { tlsOptions }),
     ...(unknownLogins[0] && { conflict: unknownLogins[0] }),

@@ -78,7 +78,9 @@ const unverifiedTransport = { skipsVerification: true }
 /** The backends of all exposed services and of the dynamic file. */
 export class UpstreamRegistry {
   readonly #names: NameTable<BackendDeclaration>
+  /** The upstreams so far. Only those of the dynamic file differ for a user that sees containers. */
   readonly #resolved = new Map<Definitions<BackendDeclaration>, EdgeUpstream | string>()
+  readonly #withContainers = new Map<Definitions<BackendDeclaration>, EdgeUpstream | string>()
   readonly #hosts: HostNames
   readonly #transports: ReadonlyMap<string, ServersTransport>
   readonly #defaultTransport: ServersTransport
@@ -113,12 +115,13 @@ export class UpstreamRegistry {
       return `the servers transport ${backend.transport} does not exist; define it with \`meshctl edge apply\``
     }
 
-    const upstream =
+    const cache =
+      service === fileOwner && user.seesContainers ? this.#withContainers : this.#resolved
+    const upstream = cache.getOrInsertComputed(definitions, () =>
       service === fileOwner
         ? this.#resolveServers(backend, transport, innerUserOf(user, fileOwner))
-        : this.#resolved.getOrInsertComputed(definitions, () =>
-            balanceTogether(definitions, transport),
-          )
+        : balanceTogether(definitions, transport),
+    )
     const isRefused =
       user.service.container && typeof upstream !== 'string' && leadsToService(upstream)
     return isRefused ? `${reference} ${notForContainers}` : upstream
