@@ -2,7 +2,7 @@
 import { fileOwner, type EdgeService, type RouteProtocol } from '../declarations.ts'
 import { labelProviderOf, ownerKeyOf } from '../ownership.ts'
 import type { Declared } from '../read/active-declarations.ts'
-import { meaningsOf } from '../read/reference.ts'
+import { meaningsOf, qualifyReference } from '../read/reference.ts'
 import type { EdgeSettings } from '../settings.ts'
 
 /** The service, container or file in which a name stands. */
@@ -55,8 +55,9 @@ export class NameTable<Declaration extends { readonly protocol: RouteProtocol }>
     reference: string,
     provider: string = labelProviderOf(service),
   ): Definitions<Declaration> | undefined {
-    const isOfContainer = this.#hasBothProviders && reference.endsWith('@docker')
-    for (const name of isOfContainer ? [reference] : meaningsOf(reference, provider)) {
+    const qualified = qualifyReference(reference, provider)
+    const isOfContainer = this.#hasBothProviders && qualified.endsWith('@docker')
+    for (const name of isOfContainer ? [qualified] : meaningsOf(reference, provider)) {
       const all = this.#all[protocol].get(name)
       if (all === undefined) continue
 
