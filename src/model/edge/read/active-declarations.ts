@@ -87,7 +87,7 @@ function explainIgnoredLabels(service: EdgeService, settings: EdgeSettings): str
  * Whether the `traefik.*` labels of a service are in effect. A service that has only `mesh.route` does
  * not get Traefik's default router.
  */
-function isExposed(service: EdgeService, settings: EdgeSettings): boolean {
+export function isExposed(service: EdgeService, settings: EdgeSettings): boolean {
   const wantsTraefik = service.hasTraefikLabels || service.mesh.routers.length === 0
   const isEnabled = service.isEnabled ?? (settings.ExposedByDefault && wantsTraefik)
   return isEnabled && meetsConstraints(service, settings)
