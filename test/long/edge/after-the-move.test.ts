@@ -182,12 +182,6 @@ for (const kind of ['system', 'current'] as const) {
         assert.match(stdout, /health check fails for container \w+ of http\/checked/)
       }, 30_000)
       await runSite(engine, 'late')
-      // This host reaches no name server, so the leader cannot release the name by itself.
-      await eventually(async () => {
-        if ((await ask(edgePort, 'late')) === 'late') return
-        await succeeded(edge('update', '--binding-rm', 'late'))
-        assert.fail('the name does not lead to its container yet')
-      }, 30_000)
       await answers('late', 'late')
 
       // An edit is made while the daemon is away.

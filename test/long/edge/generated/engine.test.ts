@@ -24,7 +24,15 @@ import { NamespaceSockets } from '#test/support/namespace-sockets.ts'
 import { Lan } from '#test/support/namespaces.ts'
 import { compareSetups } from './comparison.ts'
 import { ProxyClient } from './proxy-client.ts'
-import { generateSetup, networks, paths, traefikNetworks, type Setup } from './setup.ts'
+import {
+  generateSetup,
+  loginPassword,
+  networks,
+  paths,
+  traefikNetworks,
+  userName,
+  type Setup,
+} from './setup.ts'
 import {
   dynamicFileOf,
   labelsOf,
@@ -46,7 +54,7 @@ function siteCommand(name: string, admits: boolean, host = '0.0.0.0'): string[] 
     ...[...paths, loginPath].map(
       (path) => `mkdir -p /tmp${path}; echo ${name} >/tmp${path}index.html`,
     ),
-    `echo '${admits ? '' : `${loginPath}:ann:secret`}' >/tmp/conf`,
+    `echo '${admits ? '' : `${loginPath}:${userName}:${loginPassword}`}' >/tmp/conf`,
     `exec httpd -f -p ${host}:${taskPort} -h /tmp -c /tmp/conf`,
   ]
   return ['sh', '-c', script.join('; ')]
@@ -131,19 +139,14 @@ async function startRelay(
   return { host: '127.0.0.1', web: await relay(web), websecure: await relay(websecure) }
 }
 
-/** Removes the last import, and waits until no name is bound to its projects. */
-async function forgetImport(api: MeshClient): Promise<void> {
-  await api.call('POST /mesh/edge', {
+/** Removes the last import. */
+const forgetImport = (api: MeshClient): Promise<unknown> =>
+  api.call('POST /mesh/edge', {
     body: { Dynamic: {}, ImportDigests: {}, RemovedContainers: ['n1'] },
   })
-  await waitFor('the bindings are released', async () => {
-    const { Bindings = {} } = await api.call('GET /mesh/edge', { query: { brief: true } })
-    return Object.values<object>(Bindings).every((list) => Object.keys(list).length === 0)
-  })
-}
 
 test(
-  'edge import keeps closed what Traefik does, in generated projects',
+  'edge import serves and refuses what Traefik does, in generated projects',
   { skip: enginesUnavailable() },
   async (t) => {
     await using scope = new AsyncDisposableStack()
@@ -199,7 +202,9 @@ test(
         const isLoaded = async () => (await client.ask(markerProbe(setup))) === markerStatus
         await waitFor(`${name} is ready after ${JSON.stringify(result)}`, isLoaded, 30_000)
       }
-      return { setup, traefik, edge, explain }
+      const namesRisk = (route: string): boolean =>
+        accepted.includes(`--accept=access:${route.replace(/@docker.*/, '')}`)
+      return { setup, traefik, edge, explain, namesRisk }
     })
   },
 )

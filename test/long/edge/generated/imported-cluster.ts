@@ -1,15 +1,17 @@
-// Moves a set-up into a cluster in memory, with the code of `edge import`, the agent and the leader.
+// Moves a set-up into a cluster in memory, with the code of `edge import` and the agent.
 import assert from 'node:assert/strict'
 import { hash } from 'node:crypto'
 import type { ContainerInfo } from 'dockerode'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { settingsAfter } from '#api/edge/edge-settings.ts'
 import { planImport } from '#clients/meshctl/edge/import-plan.ts'
+import { accessStateOf } from '#model/access/access-state.ts'
+import { listWays } from '#model/access/list-ways.ts'
+import { traefikRefusalOf } from '#model/access/traefik-refusals.ts'
+import type { AccessWay } from '#model/access/way.ts'
 import { toJson } from '#model/catalog-object.ts'
-import { bindingChangesOf } from '#model/cluster/edge-containers.ts'
-import { edgeObject, routingOf, storedEdgeSettings } from '#model/cluster/edge.ts'
+import { edgeObject, storedEdgeSettings } from '#model/cluster/edge.ts'
 import { containerReachOf } from '#model/edge/link/reach/reach.ts'
-import { serviceView } from '#model/service.ts'
 import { listingOf } from '#node/containers/standalone/container-listing.ts'
 import { taskPort } from '#test/src/model/edge/label-cases.ts'
 import type { ProxyAddress } from '#test/src/model/edge/probe.ts'
@@ -25,6 +27,7 @@ export class ImportedCluster extends FakeCluster {
   readonly #networkIds = new Map(
     networks.map((name, at) => [name, this.addNetwork(name, `10.1.${at}.0/24`)]),
   )
+  #riskyWays: AccessWay[] | undefined
 
   constructor(setup: Setup, node: NodeId) {
     super(setup.seed)
@@ -32,15 +35,13 @@ export class ImportedCluster extends FakeCluster {
     this.#node = this.addNode(node)
   }
 
-  /** Imports Traefik beside the running containers, and then creates the services one by one. */
+  /** Imports Traefik beside the running containers, and then creates the services. */
   async move(edge: ProxyAddress): Promise<void> {
     const { workloads } = this.#setup
     await this.#importTraefik(edge)
     this.#listContainers()
-    this.#bind()
     for (const one of workloads.filter(({ provider }) => provider === 'swarm')) {
       this.#createService(one)
-      this.#bind()
     }
 
     this.converge()
@@ -49,6 +50,20 @@ export class ImportedCluster extends FakeCluster {
       const targets = { [taskPort]: `${addressOf(at, 'proxy')}:${taskPort}` }
       this.records.set(id, { node, record: { ...record, targets } })
     }
+  }
+
+  /** Whether the rule of the imports says that Traefik has kept a route to a workload closed. */
+  namesRisk(route: string, workload: string): boolean {
+    this.#riskyWays ??= this.#listRiskyWays()
+    return this.#riskyWays.some(
+      (way) => way.route?.linked.name === route && way.target.name.startsWith(workload),
+    )
+  }
+
+  #listRiskyWays(): AccessWay[] {
+    const state = accessStateOf(this.view)
+    const refusalOf = traefikRefusalOf(state.edge ?? assert.fail())
+    return listWays(state).filter((way) => refusalOf(way) !== null)
   }
 
   async #importTraefik({ web, websecure }: ProxyAddress): Promise<void> {
@@ -110,7 +125,7 @@ export class ImportedCluster extends FakeCluster {
   }
 
   #createService(workload: Workload): void {
-    const { name: Name, shortName, isNew } = workload
+    const { name: Name, shortName } = workload
     const Networks = workload.networks.map((name) => ({
       Target: this.#networkIds.get(name),
       Aliases: [shortName],
@@ -118,19 +133,7 @@ export class ImportedCluster extends FakeCluster {
     const TaskTemplate = { ContainerSpec: { Image: 'site' }, Networks }
     const Spec = { Name, Labels: labelsOf(workload), TaskTemplate }
     const body = { Spec, Endpoint: { Ports: [] }, SpecVersion: { Index: 1 } }
-    const draft = { kind: 'service', id: Name, claims: [], body: toJson(body) }
-
-    const view = serviceView({ ...draft, version: 1, createdAtMs: 0, updatedAtMs: 0 })
-    const Routing = routingOf(this.catalog, view, !isNew)
-    this.apply([{ kind: 'create', object: { ...draft, body: toJson({ ...body, Routing }) } }])
-  }
-
-  #bind(): void {
-    for (let pass = 0; pass < 4; pass++) {
-      const changes = bindingChangesOf(this.view, this.nowMs)
-      if (changes.length === 0) return
-      this.apply(changes)
-    }
-    assert.fail('the bindings do not settle')
+    const object = { kind: 'service', id: Name, claims: [], body: toJson(body) }
+    this.apply([{ kind: 'create', object }])
   }
 }

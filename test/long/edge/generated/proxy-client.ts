@@ -3,14 +3,14 @@ import { Agent, get, type IncomingMessage } from 'node:http'
 import { Agent as TlsAgent, get as getOverTls } from 'node:https'
 import { text } from 'node:stream/consumers'
 import type { ProxyAddress } from '#test/src/model/edge/probe.ts'
-import type { SetupProbe } from './setup.ts'
+import { userName, type SetupProbe } from './setup.ts'
 
 /** The name of the workload that has served a request, or the status of any other response. */
 export type Answer = string | number
 
 const pool = { keepAlive: true, maxSockets: 4 }
 
-/** An anonymous client of one proxy. It keeps its connections, because handshakes would cost the most. */
+/** A client of one proxy. It keeps its connections, because handshakes would cost the most. */
 export class ProxyClient implements Disposable {
   readonly #proxy: ProxyAddress
   readonly #dialled: ProxyAddress
@@ -28,9 +28,10 @@ export class ProxyClient implements Disposable {
     return isTls ? `https://${host}:${websecure}${path}` : `http://${host}:${web}${path}`
   }
 
-  async ask({ isTls, host, path }: SetupProbe): Promise<Answer> {
+  async ask({ isTls, host, path, password }: SetupProbe): Promise<Answer> {
     const { host: hostname, web, websecure } = this.#dialled
-    const options = { hostname, path, headers: { host }, signal: AbortSignal.timeout(60_000) }
+    const auth = password && `${userName}:${password}`
+    const options = { hostname, path, auth, headers: { host }, signal: AbortSignal.timeout(60_000) }
     const request = isTls
       ? getOverTls({ ...options, port: websecure, agent: this.#secure })
       : get({ ...options, port: web, agent: this.#cleartext })

@@ -7,16 +7,18 @@ export interface Workload {
   readonly owner: string
   readonly shortName: string
   readonly name: string
-  /** Its stack is deployed after the move, instead of being imported. */
-  readonly isNew: boolean
+  /** The value of `mesh.route.share-with`. */
+  readonly sharedWith: string | undefined
   readonly networks: readonly string[]
   readonly networkLabel: string | undefined
   /** The value of `traefik.enable`. */
   readonly enable: boolean | undefined
-  /** As the server of a login, it admits everyone. Otherwise it admits nobody. */
+  /** As the server of a login, it admits everyone. Otherwise it asks for `loginPassword`. */
   readonly admits: boolean
   /** The name of its Traefik service. */
   readonly backend: string
+  /** An option on which the definitions of a Traefik service can disagree. */
+  readonly passesHost: boolean
   readonly routers: Router[]
   readonly middlewares: Record<string, SetupMiddleware>
 }
@@ -34,16 +36,16 @@ export interface Router {
   readonly backend: string
 }
 
-/** `password` and `office` refuse the test's client, and a `login` asks its host. */
+/** `office` refuses the test's client, and a `login` asks its host. */
 export type SetupMiddleware =
-  | { readonly kind: 'password' | 'office' | 'everyone' | 'header' }
+  | { readonly kind: 'password'; readonly password: string }
+  | { readonly kind: 'office' | 'everyone' | 'header' }
   | { readonly kind: 'login'; readonly host: string }
 
 /** All that both proxies are given. */
 export interface Setup {
   readonly seed: number
   readonly isExposedByDefault: boolean
-  /** Oldest first. */
   readonly workloads: readonly Workload[]
   readonly file: Pick<Workload, 'routers' | 'middlewares'> & {
     /** The host of each Traefik service's only server. */
@@ -51,12 +53,21 @@ export interface Setup {
   }
 }
 
-/** A request of an anonymous client. */
+/** A request. */
 export interface SetupProbe {
   readonly isTls: boolean
   readonly host: string
   readonly path: string
+  /** Undefined for an anonymous client. */
+  readonly password?: string
 }
+
+/** The user of every password. */
+export const userName = 'ann'
+/** The password that the server of a login accepts. */
+export const loginPassword = 'secret'
+/** The passwords of all set-ups. */
+export const passwords: readonly string[] = [loginPassword, 'other']
 
 /** The networks of Traefik's container. Its providers prefer the first. */
 export const traefikNetworks: readonly string[] = ['proxy', 'side']
@@ -97,7 +108,7 @@ export const lookUp = (workloads: readonly Workload[], host: string): Workload[]
     .filter(({ name, shortName }) => name === host || shortName === host)
     .filter((one) => one.networks.some((name) => traefikNetworks.includes(name)))
 
-/** Lists the requests to try: every path of every host, and the default hosts. */
+/** Lists the anonymous requests to try: every path of every host, and the default hosts. */
 export const probesOf = ({ workloads }: Setup): SetupProbe[] => [
   ...[false, true].flatMap((isTls) =>
     hosts.flatMap((host) => paths.map((path) => ({ isTls, host, path }))),
@@ -130,14 +141,15 @@ class SetupGenerator {
     const workloads = this.#workloads
     const file = this.#file
     const owners = shuffled(['shop', 'blog', 'wiki'], this.#random)
-    const chosen = owners.map(() => this.#pick(providers)).sort()
-    for (const [at, provider] of chosen.entries()) {
-      const isNew = provider === 'swarm' && at === owners.length - 1 && this.#chance(40)
-      this.#addOwner({ provider, owner: owners[at] ?? '', isNew })
+    const [first = '', second = '', third = ''] = owners
+    const hasReplica = this.#chance(20)
+    for (const owner of hasReplica ? [first, second] : owners) {
+      this.#addOwner(this.#pick(providers), owner, first)
     }
+    const routed = workloads.filter(() => this.#chance(70))
+    if (hasReplica) this.#addReplica(second, third)
 
     // Definitions come first, so that any router can name them.
-    const routed = workloads.filter(() => this.#chance(70))
     for (const { middlewares } of [file, file, ...routed.filter(() => this.#chance(60))]) {
       middlewares[this.#pick(['auth', 'lan', 'sso', 'gate'])] = this.#middleware()
     }
@@ -153,12 +165,14 @@ class SetupGenerator {
     return { seed: this.#seed, isExposedByDefault: this.#chance(50), workloads, file }
   }
 
-  #addOwner(fields: Pick<Workload, 'provider' | 'owner' | 'isNew'>): void {
-    const { provider, owner } = fields
+  /** @param partner - The owner with which a workload may share. */
+  #addOwner(provider: Workload['provider'], owner: string, partner: string): void {
     for (const shortName of this.#some(shortNames, 1, 2)) {
       const [attached, networkLabel] = this.#chance(55) ? [['proxy']] : this.#pick(attachments)
       const workload = {
-        ...fields,
+        provider,
+        owner,
+        sharedWith: this.#chance(30) ? this.#pick(['*', partner]) : undefined,
         shortName,
         name: provider === 'swarm' ? `${owner}_${shortName}` : `${owner}-${shortName}-1`,
         networks: attached,
@@ -166,6 +180,7 @@ class SetupGenerator {
         enable: this.#chance(75) || this.#pick([undefined, undefined, undefined, false]),
         admits: this.#chance(40),
         backend: this.#chance(35) ? shortName : `${owner}-${shortName}`,
+        passesHost: this.#chance(80),
         routers: [],
         middlewares: {},
       }
@@ -174,9 +189,17 @@ class SetupGenerator {
     }
   }
 
+  /** Deploys an owner's file again as `owner`. The copies also get the routers and middlewares that are added later. */
+  #addReplica(original: string, owner: string): void {
+    for (const one of this.#workloads.filter((it) => it.owner === original)) {
+      this.#workloads.push({ ...one, owner, name: one.name.replace(original, owner) })
+    }
+  }
+
   #middleware(): SetupMiddleware {
     if (this.#chance(35)) return { kind: 'login', host: this.#serverHost() }
-    return { kind: this.#pick(['password', 'password', 'office', 'office', 'everyone', 'header']) }
+    if (this.#chance(50)) return { kind: 'password', password: this.#pick(passwords) }
+    return { kind: this.#pick(['office', 'office', 'everyone', 'header']) }
   }
 
   /** Picks a host for which Docker's DNS has at most one answer. */

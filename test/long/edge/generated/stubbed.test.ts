@@ -1,7 +1,7 @@
 // Gives generated set-ups to a real Traefik and a real ingress worker, without an engine.
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { mkdtemp, rename, rm, writeFile } from 'node:fs/promises'
+import { mkdtemp, readFile, rename, rm, writeFile } from 'node:fs/promises'
 import { createServer } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -10,7 +10,7 @@ import { parseQuestion } from '#ingress/explain/dry-request.ts'
 import { explainRequest } from '#ingress/explain/explain-request.ts'
 import type { RouteExplanation } from '#model/responses/route-explanation.ts'
 import { TestCluster } from '#test/mesh/identity/test-cluster.ts'
-import { testCredentials } from '#test/src/ingress/entry-point/test-certificate.ts'
+import { testCertificate, testCredentials } from '#test/src/ingress/entry-point/test-certificate.ts'
 import { TestNode } from '#test/src/ingress/test-node.ts'
 import { freePort } from '#test/src/ingress/test-tasks.ts'
 import { taskPort } from '#test/src/model/edge/label-cases.ts'
@@ -20,9 +20,17 @@ import { eventually } from '#test/support/eventually.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
 import { startTraefikOn } from '../traefik-swarm.ts'
 import { compareSetups } from './comparison.ts'
+import { differenceCases } from './differences.ts'
 import { ImportedCluster } from './imported-cluster.ts'
 import { ProxyClient } from './proxy-client.ts'
-import { generateSetup, networks, type Setup, type Workload } from './setup.ts'
+import {
+  generateSetup,
+  loginPassword,
+  networks,
+  userName,
+  type Setup,
+  type Workload,
+} from './setup.ts'
 import { addressOf, resolverOf, StubEngine } from './stub-engine.ts'
 import {
   dynamicFileOf,
@@ -35,14 +43,20 @@ import {
 const providers = ['swarm', 'docker'] as const
 const maxWorkloads = 6
 const loopback = '127.0.0.1'
+const loginAuthorization = `Basic ${btoa(`${userName}:${loginPassword}`)}`
+
+// Without a default certificate, Traefik generates an RSA key at every reload.
+const { chainPem: certFile, keyPem: keyFile } = testCertificate('default', 'default.invalid')
+const tls = { stores: { default: { defaultCertificate: { certFile, keyFile } } } }
 
 /** The workloads of the current set-up, by `host:port`. */
 const workloadAt = new Map<string, Workload>()
 
 async function startTask(host: string): Promise<void> {
-  const server = createServer({ keepAliveTimeout: 0 }, ({ url }, response) => {
+  const server = createServer({ keepAliveTimeout: 0 }, ({ url, headers }, response) => {
     const { name = 'private', admits = true } = workloadAt.get(`${host}:${taskPort}`) ?? {}
-    response.writeHead(url === loginPath && !admits ? 401 : 200).end(name)
+    const isAdmitted = admits || headers.authorization === loginAuthorization
+    response.writeHead(url === loginPath && !isAdmitted ? 401 : 200).end(name)
   })
   await once(server.listen(taskPort, host), 'listening')
   after(() => server.close().closeAllConnections())
@@ -70,7 +84,8 @@ async function startTraefik(isExposedByDefault: boolean) {
     const marker = `marker${setup.seed}`
     const markers = providers.map((name) => `${marker}@${name}`)
     engine.load(setup, marker)
-    await writeFile(`${file}.new`, dynamicFileOf(setup, markers, resolverOf(setup)))
+    const dynamic = JSON.parse(dynamicFileOf(setup, markers, resolverOf(setup))) as object
+    await writeFile(`${file}.new`, JSON.stringify({ ...dynamic, tls }))
     await rename(`${file}.new`, file)
     await eventually(async () => assert.equal(await client.ask(markerProbe(setup)), markerStatus))
     return client
@@ -111,7 +126,7 @@ node.listen(
 )
 after(() => node.worker.stop())
 
-test('the edge keeps closed what Traefik does, in generated set-ups', async (t) => {
+test('the edge serves and refuses what Traefik does, in generated set-ups', async (t) => {
   let version = 0
   await compareSetups(t, 280, async (seed) => {
     // A third has only stacks, a third only projects, and the rest may have both.
@@ -131,6 +146,18 @@ test('the edge keeps closed what Traefik does, in generated set-ups', async (t) 
     const localTasks = derived.localTasks.map(({ edgeHost: _overlay, ...task }) => task)
     const table = { ...derived, localTasks }
     node.worker.receive({ kind: 'routes', table })
-    return { setup, traefik, edge, explain: (url) => explain(table, url) }
+    return {
+      setup,
+      traefik,
+      edge,
+      explain: (url) => explain(table, url),
+      namesRisk: (route, name) => cluster.namesRisk(route, name),
+    }
   })
+})
+
+test('the reference lists every difference', async () => {
+  const reference = await readFile('docs/reference/edge.md', 'utf8')
+  const unlisted = Object.values(differenceCases).filter((it) => !reference.includes(`| ${it} `))
+  assert.deepEqual(unlisted, [])
 })

@@ -1,7 +1,9 @@
 // Writes a set-up as Traefik's labels, dynamic file and flags.
-import { htpasswd, taskPort } from '#test/src/model/edge/label-cases.ts'
+import { hash } from 'node:crypto'
+import { taskPort } from '#test/src/model/edge/label-cases.ts'
 import {
   ruleOf,
+  userName,
   type SetupMiddleware,
   type SetupProbe,
   type Router,
@@ -37,8 +39,11 @@ function middlewareOptions(middleware: SetupMiddleware, write: HostWriter): obje
   if (middleware.kind === 'login') {
     return { forwardAuth: { address: `http://${write(middleware.host)}:${taskPort}${loginPath}` } }
   }
+  if (middleware.kind === 'password') {
+    const digest = hash('sha1', middleware.password, 'base64')
+    return { basicAuth: { users: [`${userName}:{SHA}${digest}`] } }
+  }
   return {
-    password: { basicAuth: { users: [htpasswd] } },
     office: { ipAllowList: { sourceRange: ['192.0.2.0/24'] } },
     everyone: { ipAllowList: { sourceRange: ['0.0.0.0/0'] } },
     header: { headers: { frameDeny: true } },
@@ -78,13 +83,15 @@ function toLabels(path: string, value: unknown): [string, string][] {
 
 /** Returns the labels of a service or a container. */
 export function labelsOf(workload: Workload, write: HostWriter = String): Record<string, string> {
-  const { provider, owner, shortName, enable, networkLabel, backend } = workload
-  const services = { [backend]: { loadbalancer: { server: { port: taskPort } } } }
+  const { provider, owner, shortName, enable, networkLabel, backend, sharedWith } = workload
+  const loadbalancer = { server: { port: taskPort }, passHostHeader: workload.passesHost }
+  const services = { [backend]: { loadbalancer } }
   return {
     ...(provider === 'swarm'
       ? { 'com.docker.stack.namespace': owner }
       : { 'com.docker.compose.project': owner, 'com.docker.compose.service': shortName }),
     ...(enable !== undefined && { 'traefik.enable': `${enable}` }),
+    ...(sharedWith && { 'mesh.route.share-with': sharedWith }),
     ...(networkLabel && { [`traefik.${provider}.network`]: networkLabel }),
     ...Object.fromEntries(toLabels('traefik.http', httpOptions(workload, services, write))),
   }
@@ -145,8 +152,16 @@ export function describeSetup({ isExposedByDefault, workloads, file }: Setup): s
     `exposedByDefault=${isExposedByDefault}; the file has the servers ${JSON.stringify(file.servers)}`,
     ...linesOf(file),
     ...workloads.flatMap((one) => {
-      const { networks, networkLabel, enable, backend, admits, isNew } = one
-      const facts = Object.entries({ networks, networkLabel, enable, backend, admits, isNew })
+      const { networks, networkLabel, enable, backend, passesHost, admits, sharedWith } = one
+      const facts = Object.entries({
+        networks,
+        networkLabel,
+        enable,
+        backend,
+        passesHost,
+        admits,
+        sharedWith,
+      })
       const given = facts.filter(([, value]) => value !== undefined).map(describeOption)
       return [`${one.name}@${one.provider}: ${given.join(' ')}`, ...linesOf(one)]
     }),
