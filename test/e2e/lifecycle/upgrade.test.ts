@@ -65,7 +65,7 @@ test('the daemon refuses the data directory of 0.9, and leaves it as it is', asy
 
   const program = process.env['MESH_TEST_DAEMON'] ?? join(productRoot, 'bin/meshd')
   const { code, stderr } = await runProgram(program, ['up', '--data-dir', dir.path])
-  assert.match(stderr, /meshd 0.9.0 wrote it.*\ntry: .*changelog/)
+  assert.match(stderr, /meshd 0.9.0 wrote it.*\n +try: .*changelog/)
   assert.equal(code, 2)
   assert.deepEqual(readdirSync(dir.path).toSorted(), ['settings.json', 'version'])
   assert.equal(readFileSync(join(dir.path, 'version'), 'utf8'), '0.9.0\n')
