@@ -1,27 +1,35 @@
-// `POST /mesh/access/validate`: what a change would open and close.
+// `POST /mesh/access/validate`: what a change would open and close, and its risks.
 import { setImmediate } from 'node:timers/promises'
 import * as z from 'zod'
 import { accessStateOf, plannedService, withServices } from '#model/access/access-state.ts'
 import type { AccessState } from '#model/access/access-state.ts'
 import { bypassWarnings, findBypasses, type GuardBypass } from '#model/access/bypasses.ts'
+import { findChangeRisks } from '#model/access/change-check.ts'
 import { describeWayChange, diffWays } from '#model/access/changes.ts'
 import { listWays } from '#model/access/list-ways.ts'
 import { traefikRefusalOf } from '#model/access/traefik-refusals.ts'
 import { recordOfContainer, withContainers } from '#model/cluster/edge-containers.ts'
 import { compileServices, networkNamesOf, storedEdgeSettings } from '#model/cluster/edge.ts'
+import type { ServiceSpec } from '#model/docker.ts'
+import { fileOwner } from '#model/edge/declarations.ts'
+import { jsonEqual } from '#model/json-equal.ts'
 import type { ClusterView } from '#model/observed.ts'
+import { unnamedService } from '#model/responses/access.ts'
 import { settingsAfter } from '../edge/edge-settings.ts'
 import { renderRouter, targetsOf } from '../edge/route-list.ts'
 import type { ApiHandler } from '../server/api-context.ts'
 import { decode } from '../server/decode.ts'
+import { findService } from '../server/lookup.ts'
 import { readJson } from '../server/request-body.ts'
 import { sendJson } from '../server/request-context.ts'
+import { draftRollback, viewOfDraft } from '../services/service-draft.ts'
 import { serviceSpecSchema } from '../services/service-schema.ts'
 import { engineSchema, withEngineListing } from './engine-listing.ts'
 
 const proposalSchema = z.strictObject({
   Services: z.array(serviceSpecSchema).default([]),
   RemovedServices: z.array(z.string()).default([]),
+  RolledBackServices: z.array(z.string()).default([]),
   NewNetworks: z.array(z.strictObject({ Name: z.string(), Attachable: z.boolean() })).default([]),
   Edge: z.unknown().optional(),
   ListsRoutes: z.boolean().default(false),
@@ -40,7 +48,14 @@ export const previewAccess: ApiHandler<'POST /mesh/access/validate'> = async (co
   const proposal = decode(proposalSchema, await readJson(request.req), 'request')
   const view = await context.linearizableView()
   const current = accessStateOf(view)
-  const proposed = proposedState(view, current, proposal)
+  const specs = [
+    ...proposal.Services.map((spec) => ({ ...spec, Name: spec.Name || unnamedService })),
+    ...proposal.RolledBackServices.map((name) => {
+      const old = findService(view, name)
+      return viewOfDraft(old.id, draftRollback(old, { view, deps: context.deps })).body.Spec
+    }),
+  ]
+  const proposed = proposedState(view, current, proposal, specs)
 
   // Each step visits all services, so other work runs between the steps.
   await setImmediate()
@@ -55,10 +70,19 @@ export const previewAccess: ApiHandler<'POST /mesh/access/validate'> = async (co
   await setImmediate()
 
   const known = new Set(findBypasses(before, current.edge).map(bypassKeyOf))
-  const names = new Set(proposal.Services.map(({ Name }) => Name))
+  const names = new Set(specs.map(({ Name }) => Name))
   const bypasses = findBypasses(after, proposed.edge).filter(
     (it) => names.has(it.target.name) || !known.has(bypassKeyOf(it)),
   )
+
+  const changed = new Set([...names, ...proposal.RemovedServices])
+  const [file, nextFile] = [current, proposed].map(({ edge }) => edge?.settings.Dynamic)
+  if (!jsonEqual(file, nextFile)) changed.add(fileOwner.name)
+  const Risks = findChangeRisks(
+    { edge: current.edge, ways: before },
+    { edge: proposed.edge, ways: after },
+    changed,
+  ).map(({ id, text }) => ({ ID: id, Text: text }))
 
   const refusalOf = proposal.Engine && proposed.edge && traefikRefusalOf(proposed.edge)
   const Changes = changes.map((change) => {
@@ -77,7 +101,12 @@ export const previewAccess: ApiHandler<'POST /mesh/access/validate'> = async (co
   const edge = proposal.ListsRoutes ? proposed.edge : null
   const targets = targetsOf(view)
   const Routes = edge?.routers.map((it) => renderRouter(it, edge.settings, targets, new Map()))
-  sendJson(request, 200, { Changes, ...(Routes && { Routes }), Warnings: bypassWarnings(bypasses) })
+  sendJson(request, 200, {
+    Changes,
+    Risks,
+    ...(Routes && { Routes }),
+    Warnings: bypassWarnings(bypasses),
+  })
 }
 
 const bypassKeyOf = ({ target, what }: GuardBypass): string => `${target.name} ${what}`
@@ -86,17 +115,21 @@ function proposedState(
   view: ClusterView,
   current: AccessState,
   proposal: DecodedProposal,
+  specs: readonly ServiceSpec[],
 ): AccessState {
   const { catalog } = view
-  const { Services, RemovedServices, NewNetworks, Edge, Engine } = proposal
+  const { RemovedServices, NewNetworks, Edge, Engine } = proposal
   const removed = new Set(RemovedServices)
   const services = withServices(
     current.services.filter(({ name }) => !removed.has(name)),
-    Services.map((spec) => plannedService(catalog, { ...spec, Name: spec.Name ?? '' })),
+    specs.map((spec) => plannedService(catalog, spec)),
   )
   const created = NewNetworks.map((it) => ({ ...it, Id: it.Name, Driver: 'overlay' }))
 
-  const settings = Edge === undefined ? storedEdgeSettings(catalog) : settingsAfter(catalog, Edge)
+  const settings =
+    Edge === undefined
+      ? storedEdgeSettings(catalog)
+      : settingsAfter(catalog, Edge, !proposal.ListsRoutes)
   const listed = Engine === undefined ? view : withEngineListing(view, settings, Engine)
   const base = settings.Enabled
     ? compileServices(settings, services, networkNamesOf(catalog))

@@ -186,14 +186,10 @@ export const updateEdge: ApiHandler<'POST /mesh/edge'> = async (context, request
       )
     }
 
-    checkEntryPoints(settings, catalog)
-    if (change.Constraints !== undefined) checkConstraints(settings, catalog)
-    const defaultsError = findDefaultsError(settings)
-    if (defaultsError !== null) throw badRequest('the edge was not changed', defaultsError)
-    checkReach(settings, change)
+    checkSettings(settings, change, catalog)
 
     liftWarnings = [
-      ...checkLiftedRequirements(current, change.Dynamic),
+      ...findLiftedRequirements(current, change.Dynamic),
       ...findLiftedDefaults(current, settings),
     ]
     await context.write([createOrUpdate(catalog, edgeObject(settings))])
@@ -245,10 +241,31 @@ function decodeChange(body: unknown): { change: SettingsChange; fileWarnings: re
 /**
  * Returns the settings that a body of `POST /mesh/edge` would lead to.
  *
+ * @param isStrict - Also makes the checks of a write. An import previews while its ports are still in use.
  * @throws ApiError 400 if the body is malformed.
  */
-export const settingsAfter = (catalog: CatalogReader, body: unknown): EdgeSettings =>
-  applyChange(storedEdgeSettings(catalog), decodeChange(body).change, catalog)
+export function settingsAfter(
+  catalog: CatalogReader,
+  body: unknown,
+  isStrict: boolean,
+): EdgeSettings {
+  const { change } = decodeChange(body)
+  const settings = applyChange(storedEdgeSettings(catalog), change, catalog)
+  if (isStrict) checkSettings(settings, change, catalog)
+  return settings
+}
+
+function checkSettings(
+  settings: EdgeSettings,
+  change: SettingsChange,
+  catalog: CatalogReader,
+): void {
+  checkEntryPoints(settings, catalog)
+  if (change.Constraints !== undefined) checkConstraints(settings, catalog)
+  const defaultsError = findDefaultsError(settings)
+  if (defaultsError !== null) throw badRequest('the edge was not changed', defaultsError)
+  checkReach(settings, change)
+}
 
 function checkConstraints(settings: EdgeSettings, catalog: CatalogReader): void {
   const { Constraints = [] } = settings
@@ -357,24 +374,15 @@ function checkDynamicFile(document: JsonObject): readonly string[] {
 /**
  * Returns a warning for the TLS options that no longer require a client certificate. Routers whose options
  * are missing are closed, but no router names `default`.
- *
- * @throws ApiError 409 if the file leaves out `default` options that require one.
  */
-function checkLiftedRequirements(current: EdgeSettings, document?: JsonObject): string[] {
+function findLiftedRequirements(current: EdgeSettings, document?: JsonObject): string[] {
   const required = clientAuthOptionsOf(current).filter(({ clientAuth }) => clientAuth?.isRequired)
   if (document === undefined || required.length === 0) return []
   const { tlsOptions } = readDynamicFile(document)
   return required.flatMap(({ name, clientAuth }) => {
     const next = tlsOptions.get(name)
-    if (next === undefined && name === 'default') {
-      throw conflict(
-        'the file was not applied',
-        'it replaces the whole earlier file, and lacks tls.options.default, which requires client certificates',
-        'add those options to it; to open the sites, give them clientAuthType: NoClientCert',
-      )
-    }
-    if (next === undefined) return []
-    if (!next.clientAuth?.isRequired) {
+    if (next === undefined && name !== 'default') return []
+    if (!next?.clientAuth?.isRequired) {
       return `tls.options.${name} no longer requires a client certificate`
     }
     return clientAuth?.isVerified && !next.clientAuth.isVerified

@@ -1,29 +1,66 @@
 import { accessStateOf, withServices } from '#model/access/access-state.ts'
 import { bypassWarnings, findBypasses } from '#model/access/bypasses.ts'
+import { findChangeRisks } from '#model/access/change-check.ts'
 import { listWays } from '#model/access/list-ways.ts'
 import type { AccessTarget } from '#model/access/way.ts'
-import { plannedEdgeOf } from '#model/cluster/edge-containers.ts'
-import { edgeServiceOf, edgeSettingsOf } from '#model/cluster/edge.ts'
+import { plannedEdgeOf, servedEdgeOf } from '#model/cluster/edge-containers.ts'
+import { edgeServiceOf } from '#model/cluster/edge.ts'
+import type { CompiledEdge } from '#model/edge/compile.ts'
+import type { EdgeService } from '#model/edge/declarations.ts'
+import { isNamedByUrl } from '#model/edge/name-warnings.ts'
 import type { ClusterView } from '#model/observed.ts'
-import type { ServiceView } from '#model/service.ts'
+import { servingById, type ServiceView } from '#model/service.ts'
 
-/** Returns the warnings about the unguarded ways to a service that is about to be stored. */
+const maxRiskWarnings = 20
+
+/**
+ * Returns the warnings about a service that is about to be stored: the risks for which `meshctl`
+ * would stop, and the unguarded ways to guarded tasks.
+ */
 export function accessWarnings(view: ClusterView, service: ServiceView): string[] {
-  const settings = edgeSettingsOf(view.catalog)
-  if (settings === null) return []
-  const { mesh, hasTraefikLabels, isOnHostNetwork, stack } = edgeServiceOf(service)
-  const mayBeRoutedByFile = settings.Dynamic && (service.ports.length > 0 || isOnHostNetwork)
-  if (!hasTraefikLabels && mesh.routers.length === 0 && !mayBeRoutedByFile) return []
+  const before = servedEdgeOf(view)
+  if (before === null) return []
+  const { hasTraefikLabels } = edgeServiceOf(service)
+  const stored = servingById(view.catalog, service.id) ?? service
+  if (![stored, service].some((it) => concernsEdge(before, edgeServiceOf(it)))) return []
 
-  const edge = plannedEdgeOf(view, settings, service)
-  const hasGuards = edge.routers.some(({ isGuarded }) => isGuarded)
-  if (!hasGuards && !hasTraefikLabels) return []
+  const edge = plannedEdgeOf(view, before.settings, service)
+  // The ways are left out, because a new bypass gets its own warning, with a hint.
+  const risks = findChangeRisks(
+    { edge: before, ways: [] },
+    { edge, ways: [] },
+    new Set([service.name]),
+  )
+  const mayHaveGuards = hasTraefikLabels || edge.routers.some(({ isGuarded }) => isGuarded)
+  return [
+    ...risks.slice(0, maxRiskWarnings).map(({ text }) => text),
+    ...(mayHaveGuards ? bypassWarningsOf(view, edge, service) : []),
+  ]
+}
 
+/** Whether a service may have routes, or be the server of a route or a login. Others need no compilation. */
+const concernsEdge = (edge: CompiledEdge, service: EdgeService): boolean =>
+  service.hasTraefikLabels ||
+  service.mesh.routers.length > 0 ||
+  (service.isEnabled ?? edge.settings.ExposedByDefault) ||
+  isNamedByUrl(edge, service)
+
+/** Warns of the bypasses to a service, and to the services whose tasks its routers borrow. */
+function bypassWarningsOf(view: ClusterView, edge: CompiledEdge, service: ServiceView): string[] {
+  const members = edge.routers
+    .filter((linked) => linked.service.id === service.id)
+    .map(({ backend }) => backend?.members ?? [])
+    .filter((all) => all.every(({ serviceId }) => serviceId !== service.id))
+    .flat()
+  const names = new Set([service.name, ...members.map(({ serviceName }) => serviceName)])
+  const isOwn = ({ name }: AccessTarget): boolean => names.has(name)
+
+  const { stack } = edgeServiceOf(service)
   const state = accessStateOf(view)
   const services = withServices(state.services, [service])
-  const isOwn = ({ name }: AccessTarget): boolean => name === service.name
-  const ways = listWays({ ...state, services, edge }, (it) =>
-    stack ? it.stack === stack : isOwn(it),
+  const ways = listWays(
+    { ...state, services, edge },
+    (it) => isOwn(it) || (stack !== '' && it.stack === stack),
   )
   return bypassWarnings(findBypasses(ways, edge).filter(({ target }) => isOwn(target)))
 }

@@ -88,16 +88,26 @@ export class MeshClient implements Disposable {
   updateService(
     id: string,
     version: number,
-    change: { spec: ServiceSpec; registryAuth?: string | null; isImported?: boolean },
+    change: {
+      spec: ServiceSpec
+      registryAuth?: string | null
+      isImported?: boolean
+      isPreviewed?: boolean
+    },
   ): Promise<WriteResult> {
     const { spec: body, registryAuth = null, isImported: imported } = change
-    const query = { version, imported }
+    const query = { version, imported, previewed: change.isPreviewed }
     return this.call('POST /services/{}/update', id, { query, body, registryAuth })
   }
 
   /** Reverts to the previous spec. The API expects the current spec as the body. */
-  rollBackService(id: string, version: number, body: ServiceSpec): Promise<WriteResult> {
-    const query = { version, rollback: 'previous' } as const
+  rollBackService(
+    id: string,
+    version: number,
+    body: ServiceSpec,
+    { isPreviewed }: { isPreviewed?: boolean } = {},
+  ): Promise<WriteResult> {
+    const query = { version, rollback: 'previous', previewed: isPreviewed } as const
     return this.call('POST /services/{}/update', id, { query, body })
   }
 

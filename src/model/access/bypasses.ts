@@ -28,9 +28,8 @@ const maxGuardedWays = 64
  */
 export function findBypasses(ways: readonly AccessWay[], edge: CompiledEdge | null): GuardBypass[] {
   if (edge === null) return []
-  // The compiler reports the ways past a client certificate.
   const guarded = withoutRepeats(
-    ways.filter(({ guards }) => guards.some(({ kind }) => kind !== 'certificate')),
+    ways.filter(({ guards }) => guards.length > 0),
     (way) => way,
   )
   const guardedByTarget = Map.groupBy(guarded, ({ target }) => target)
@@ -110,20 +109,35 @@ const withoutHost = ({ conditions }: RuleTerm): Matcher => ({
   operands: conditions.filter((it) => !isHostCondition(it)),
 })
 
-const pathChanges: ReadonlySet<Middleware['kind']> = new Set([
-  'strip-prefix',
-  'strip-prefix-regex',
-  'add-prefix',
-  'replace-path',
-  'replace-path-regex',
-] as const)
+/** Whether a middleware changes the path that a task gets. A new kind does not compile without a row. */
+const pathChanges: Readonly<Record<Middleware['kind'], boolean>> = {
+  'strip-prefix': true,
+  'strip-prefix-regex': true,
+  'add-prefix': true,
+  'replace-path': true,
+  'replace-path-regex': true,
+  'basic-auth': false,
+  'body-limit': false,
+  'client-certificate': false,
+  compress: false,
+  'encoded-characters': false,
+  'error-page': false,
+  'forward-auth': false,
+  headers: false,
+  'in-flight': false,
+  'ip-allow-list': false,
+  'rate-limit': false,
+  'redirect-regex': false,
+  'redirect-scheme': false,
+  retry: false,
+}
 
 const pathChangesOf = ({ linked }: WayRoute): string =>
-  JSON.stringify(linked.middlewares.filter(({ kind }) => pathChanges.has(kind)))
+  JSON.stringify(linked.middlewares.filter(({ kind }) => pathChanges[kind]))
 
 /**
- * By the router of a `mesh.route`: the guarded way of the same stack from which it takes a path. The
- * compiler reports that only between stacks.
+ * By the router of a `mesh.route`: the guarded way of the same stack from which it takes a path. Between
+ * stacks, the check before a change asks instead.
  */
 const outrankedGuardsOf = (guarded: readonly AccessWay[]) =>
   new Map(

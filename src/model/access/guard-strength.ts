@@ -2,6 +2,8 @@
 import { isInRanges, parseIpRange } from '#mesh/base/ip-address.ts'
 import { jsonEqual } from '../json-equal.ts'
 import type { EdgeService } from '../edge/declarations.ts'
+import { parseHttpUrl } from '../edge/http-url.ts'
+import { ownerNameOf } from '../edge/ownership.ts'
 import { subrequestOf } from '../edge/resolve/middlewares.ts'
 import { coversClientAuth } from '../edge/tls-requirement.ts'
 import type { GuardCheck } from '../edge/link/guards.ts'
@@ -47,3 +49,29 @@ function isWithin(innerText: string, outerText: string): boolean {
   if (!inner || !outer || inner.prefixLength < outer.prefixLength) return false
   return isInRanges(inner.address.toString(), [outer])
 }
+
+/**
+ * Whether `check` continues the guard `former`, so that the change needs no answer. Any list of
+ * passwords does, and so does a login that calls the same server by another name.
+ */
+export function keepsCheck(check: GuardCheck, former: GuardCheck): boolean {
+  if (check.kind === 'basic-auth') return former.kind === 'basic-auth'
+  if (check.kind !== 'forward-auth' || former.kind !== 'forward-auth') {
+    return coversChecks([check], [former])
+  }
+
+  const [server, formerServer] = [check, former].map((it) => subrequestOf(it)?.server)
+  if (lacksServer(check) || lacksServer(former)) return true
+  if (formerServer === undefined) return server === undefined && check.url === former.url
+  if (server === undefined || ownerNameOf(server) !== ownerNameOf(formerServer)) return false
+  const isSameServer = server.name === formerServer.name || formerServer.container !== undefined
+  return isSameServer && withoutOrigin(check.url) === withoutOrigin(former.url)
+}
+
+/** Whether a login admits nobody, because its host is the name of a service that does not exist. */
+export const lacksServer = (check: GuardCheck): boolean =>
+  check.kind === 'forward-auth' &&
+  check.upstream === undefined &&
+  /^(?!localhost$)(?:tasks\.)?[\w-]+$/.test(parseHttpUrl(check.url)?.host ?? '')
+
+const withoutOrigin = (url: string): string => url.replace(/^\w+:\/\/[^/?]*\/?/, '')

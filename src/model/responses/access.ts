@@ -29,12 +29,17 @@ export interface AccessReport {
   readonly Warnings: readonly string[]
 }
 
+/** Stands for a proposed service without a name, which gets a random name only when it is created. */
+export const unnamedService = 'unnamed'
+
 /** A change whose effect on access is to be shown. Nothing of it is stored. */
 export interface AccessProposal {
   /** Each is created, or replaces the service with its name. */
   readonly Services?: readonly ServiceSpec[]
   /** The names of the services to remove. */
   readonly RemovedServices?: readonly string[]
+  /** The names of the services that get their previous spec. */
+  readonly RolledBackServices?: readonly string[]
   readonly NewNetworks?: readonly { readonly Name: string; readonly Attachable: boolean }[]
   readonly Edge?: EdgeChange
   /** Asks for `AccessPreview.Routes`. */
@@ -46,6 +51,12 @@ export interface AccessProposal {
     readonly Bridges: readonly string[]
   }
 }
+
+/** The kinds of risk of a change. They are part of the command line, so they stay as they are. */
+export type ChangeRiskKind = 'guard' | 'login' | 'open-path' | 'route' | 'site' | 'unchecked'
+
+/** `KIND:SITE:OWNERS`. It names no router, priority or object id, so a CI job can keep it. */
+export type ChangeRiskId = `${ChangeRiskKind}:${string}`
 
 /** The response of `POST /mesh/access/validate`. */
 export interface AccessPreview {
@@ -59,6 +70,8 @@ export interface AccessPreview {
     /** With `Engine`: why Traefik has kept this way closed, or an empty string. */
     readonly TraefikRefusal: string
   }[]
+  /** What the change would take, break or open; see `findChangeRisks`. */
+  readonly Risks: readonly { readonly ID: ChangeRiskId; readonly Text: string }[]
   /** With `ListsRoutes`: the routers after the change, as `GET /mesh/routes` would list them. */
   readonly Routes?: readonly ApiRouter[]
   /** The unguarded ways to guarded ports: those of the proposal's services, and all that are new. */

@@ -91,7 +91,8 @@ const traefikStack: Scenario = {
     assert.deepEqual(failures, [])
     assert.ok(idsOf(await runningTasksOf(fixture, 'site_app')).every((id) => !before.includes(id)))
 
-    await ok(n1, 'service', 'rm', 'site_auth')
+    const accept = ['sso', 'admin'].map((name) => `--accept=route:${name}.example.com:site`)
+    await ok(n1, 'service', 'rm', ...accept, 'site_auth')
     await waitForStatus(fixture, 'sso.example.com', 500)
     await ok(n1, 'stack', 'rm', 'site')
     await ok(n1, 'edge', 'disable')

@@ -3,34 +3,22 @@ import type { AccessPreview, AccessProposal } from '#model/responses/access.ts'
 import { refusalOf } from '../../api-client/client-error.ts'
 import { printWarnings, type CliIo, type Session } from '../session/session.ts'
 
-/** By status: why the API has no preview of a change that it would accept. */
-const reasons: Readonly<Record<number, string>> = {
-  404: 'the manager needs meshd 0.9 for that',
-  413: 'the change is too large',
-}
-
 /**
  * Asks the API what a change would open and close.
  *
- * @param onUnknown - Gets the reason if the API cannot tell. By default, a warning says so.
+ * @param onUnknown - Gets the reason if the API cannot tell.
  */
 export async function previewAccess(
   { client }: Session,
   body: AccessProposal,
-  onUnknown: (reason: string) => AccessPreview = unknownPreview,
+  onUnknown: (reason: string) => AccessPreview,
 ): Promise<AccessPreview> {
   try {
     return await client.call('POST /mesh/access/validate', { body })
   } catch (error) {
-    const reason = reasons[refusalOf(error)?.status ?? 0]
-    if (reason === undefined) throw error
-    return onUnknown(reason)
+    if (refusalOf(error)?.status !== 413) throw error
+    return onUnknown('the change is too large')
   }
-}
-
-/** Returns a preview that only warns that the changes are not known. */
-export function unknownPreview(reason: string): AccessPreview {
-  return { Changes: [], Warnings: [`what opens and closes is not known, because ${reason}`] }
 }
 
 /** Prints the changes and the warnings of a preview. */
@@ -43,6 +31,10 @@ export function printPreview(session: Session, preview: AccessPreview): void {
 }
 
 /** Prints the lines of `describeWayChange` under a heading, or nothing if there are none. */
-export function printAccessChanges(io: CliIo, lines: readonly string[]): void {
-  if (lines.length > 0) io.out(`${['Access:', ...lines].join('\n  ')}\n`)
+export function printAccessChanges(
+  io: CliIo,
+  lines: readonly string[],
+  stream: 'out' | 'err' = 'out',
+): void {
+  if (lines.length > 0) io[stream](`${['Access:', ...lines].join('\n  ')}\n`)
 }

@@ -1,7 +1,7 @@
 // `meshctl edge apply`, once or with `--watch`.
 import { dirname, resolve } from 'node:path'
 import { ClientError, refusalOf } from '../../api-client/client-error.ts'
-import { previewAccess, printPreview } from '../access/preview.ts'
+import { checkChange } from '../access/check.ts'
 import { formatError, toCommandError, usageError } from '../session/command-error.ts'
 import { printWarnings, readText, type Session } from '../session/session.ts'
 import { localFiles, type ConfigFiles } from './config-files.ts'
@@ -17,13 +17,19 @@ import { addCertificates } from './edge.ts'
 /** Time between two looks at the files, and for which they must stay the same before they are applied. */
 const pollMs = 1000
 
+interface ApplyFlags {
+  readonly watch?: boolean
+  readonly 'dry-run'?: boolean
+}
+
 /** `edge apply`: replaces all `NAME@file` objects with those of a file or a folder, and adds their certificates. */
 export async function applyDynamicFiles(
   session: Session,
   path: string,
-  flags: { readonly watch?: boolean },
+  flags: ApplyFlags,
 ): Promise<void> {
-  if (!flags.watch) return apply(session, path, await readContent(session, path))
+  if (!flags.watch) return apply(session, path, await readContent(session, path), flags)
+  if (flags['dry-run']) throw usageError('--dry-run may not be combined with --watch')
   if (path === '-') throw usageError('standard input cannot be watched', 'name a file or a folder')
   await watch(session, path)
 }
@@ -47,12 +53,18 @@ async function readContent(
   return mergeDynamicFiles(contents, context, folder !== null)
 }
 
-async function apply(session: Session, path: string, content: DynamicContent): Promise<void> {
+async function apply(
+  session: Session,
+  path: string,
+  content: DynamicContent,
+  flags: ApplyFlags,
+): Promise<void> {
   const body = { Dynamic: content.document }
-  const preview = await previewAccess(session, { Edge: body })
-  const { Warnings } = await session.client.call('POST /mesh/edge', { body })
-  printPreview(session, preview)
-  printWarnings(session, { Warnings: [...content.warnings, ...Warnings] })
+  printWarnings(session, { Warnings: content.warnings })
+  const style = { listsOn: 'out', isUnattended: flags.watch === true } as const
+  if (!(await checkChange(session, { Edge: body }, flags, style))) return
+
+  printWarnings(session, await session.client.call('POST /mesh/edge', { body }))
   await addCertificates(session, content.certificates)
   session.io.out(`Applied ${path === '-' ? 'standard input' : path}\n`)
 }
@@ -94,7 +106,7 @@ async function applyOrReport(
   content: Promise<DynamicContent>,
 ): Promise<void> {
   try {
-    await apply(session, path, await content)
+    await apply(session, path, await content, { watch: true })
   } catch (error) {
     if (isOutage(error) || isDenied(error)) throw error
 

@@ -1,4 +1,5 @@
 import type { Command } from 'commander'
+import { checkOptions } from '../access/flags.ts'
 import { disableEdge, enableEdge, inspectEdge, listRoutes, updateEdge } from './edge.ts'
 import { explainRoute } from './explain.ts'
 import { enableOptions, updateHelp, updateOptions } from './settings-flags.ts'
@@ -35,7 +36,7 @@ export function addEdgeCommands(program: Command, withSession: WithSession): voi
     .addHelpText('after', '\nExample:\n  meshctl edge enable --acme-email ops@example.com')
     .showHelpAfterError('try: `meshctl edge update` has the other settings, also before `enable`')
     .action(withSession(enableEdge))
-  withOptions(edge.command('update'), updateOptions())
+  withOptions(edge.command('update'), [...updateOptions(), ...checkOptions])
     .description('Change the settings of the edge, also before it is enabled')
     .addHelpText('after', updateHelp)
     .action(withSession(updateEdge))
@@ -46,8 +47,7 @@ export function addEdgeCommands(program: Command, withSession: WithSession): voi
     .option('-f, --format <format>', objectFormatHelp)
     .action(withSession(inspectEdge))
 
-  edge
-    .command('apply <file|folder>')
+  withOptions(edge.command('apply <file|folder>'), checkOptions)
     .description(
       "Replace the NAME@file routers, services and middlewares with those of Traefik's dynamic files",
     )

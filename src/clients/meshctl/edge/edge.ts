@@ -7,6 +7,7 @@ import type { ApiRouter } from '#model/responses/extensions.ts'
 import type { EdgeChange, NewCertificate } from '#model/responses/endpoints/requests.ts'
 import { edgeSettingKeys } from '#model/edge/setting-rows.ts'
 import { refusalOf } from '../../api-client/client-error.ts'
+import { checkChange } from '../access/check.ts'
 import { invalidValue, toCommandError, usageError } from '../session/command-error.ts'
 import { observeReach, warnOfUnreachable } from '../session/reachability.ts'
 import type { NamedCertificate } from './dynamic-files.ts'
@@ -36,10 +37,11 @@ export async function enableEdge(session: Session, options: object): Promise<voi
  * @throws CommandError (usage) if no flag is given.
  */
 export async function updateEdge(session: Session, options: object): Promise<void> {
-  if (Object.keys(options).length === 0) {
+  if (Object.keys(options).every((name) => name === 'accept' || name === 'dry-run')) {
     throw usageError('nothing to change', 'add a flag; `meshctl edge update --help` lists them')
   }
-  await changeEdge(session, await edgeChangeOf(options, session.io))
+  const Edge = await edgeChangeOf(options, session.io)
+  if (await checkChange(session, { Edge }, options)) await changeEdge(session, Edge)
 }
 
 /**

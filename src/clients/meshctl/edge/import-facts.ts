@@ -5,7 +5,7 @@ import type { ApiRouter } from '#model/responses/extensions.ts'
 import type { ApiNode, ApiService } from '#model/responses/objects.ts'
 import type { ImportedSettings } from '#model/edge/import/repeat.ts'
 import type { HttpClient } from '../../api-client/http-client.ts'
-import { previewAccess, unknownPreview } from '../access/preview.ts'
+import { previewAccess } from '../access/preview.ts'
 import { mergeConcerns, note, risk, type Concerns, type Risk } from '../migration/plan.ts'
 import { chooseVantage, type Vantage } from '../migration/vantage.ts'
 import type { Session } from '../session/session.ts'
@@ -67,8 +67,11 @@ export async function previewImport(
 ): Promise<{ preview: AccessPreview; risks: Risk[] }> {
   const risks: Risk[] = []
   const onUnknown = (reason: string): AccessPreview => {
-    for (const text of unknownPreview(reason).Warnings) risks.push({ id: 'access:unknown', text })
-    return { Changes: [], Warnings: [] }
+    risks.push({
+      id: 'access:unknown',
+      text: `what opens and closes is not known, because ${reason}`,
+    })
+    return { Changes: [], Risks: [], Warnings: [] }
   }
 
   // The DNS provider's secret does not exist yet.

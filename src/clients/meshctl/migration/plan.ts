@@ -1,4 +1,5 @@
 // The plan of a move, which `import` and `edge import` share. It is pure.
+import type { ChangeRiskKind } from '#model/responses/access.ts'
 
 /** One change. It describes, applies and undoes itself. `Context` has the clients that it needs. */
 export interface Step<Context> {
@@ -40,7 +41,7 @@ export type RiskKind =
   | 'unread-volumes'
 
 /** What `--accept` takes: a kind and its subject, such as `anonymous-volume:shop_redis`. */
-export type RiskId = `${RiskKind}:${string}`
+export type RiskId = `${RiskKind | ChangeRiskKind}:${string}`
 
 /** A possible loss, which stops the move unless the operator accepts it. */
 export interface Risk {

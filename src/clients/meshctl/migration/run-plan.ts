@@ -2,7 +2,7 @@
 import { oneLine } from '#mesh/base/mesh-error.ts'
 import { CommandError, exitCodes, formatError, toCommandError } from '../session/command-error.ts'
 import { confirm, type CliIo, type Session } from '../session/session.ts'
-import { acceptFlagsOf, mergeConcerns, type Plan, type Step } from './plan.ts'
+import { acceptFlagsOf, mergeConcerns, type Plan, type Risk, type Step } from './plan.ts'
 
 /** The flags that both imports have. */
 export interface PlanFlags {
@@ -38,14 +38,7 @@ export async function approvePlan(
 ): Promise<boolean> {
   const { obstacles, risks } = mergeConcerns([plan])
   const open = risks.filter(({ id }) => !flags.accept?.includes(id))
-  if (obstacles.length + open.length > 0) {
-    const errors = [...obstacles, ...open.map(({ id, text }) => `${text} (risk ${id})`)]
-    const accepting = acceptFlagsOf(open.map(({ id }) => id))
-    throw new CommandError(exitCodes.conflict, {
-      what: [...errors.map(oneLine), 'nothing was changed'].join('\nerror: '),
-      hint: open.length > 0 ? `remove the cause of each risk, or add ${accepting}` : undefined,
-    })
-  }
+  if (obstacles.length + open.length > 0) throw refusalFor(open, obstacles)
 
   if (flags.dryRun) {
     session.io.out('This was a dry run, so nothing was changed.\n')
@@ -54,6 +47,22 @@ export async function approvePlan(
   const hasChanges = plan.steps.some((step) => step.describe.length > 0)
   if (hasChanges && !flags.yes) await confirm(session, 'Continue?')
   return true
+}
+
+/** Words a risk with its id. */
+export const describeRisk = ({ id, text }: Risk): string => `${text} (risk ${id})`
+
+/** Returns the error for the risks that are not accepted, and for obstacles. */
+export function refusalFor(
+  risks: readonly Risk[],
+  obstacles: readonly string[] = [],
+): CommandError {
+  const errors = [...obstacles, ...risks.map(describeRisk)]
+  const accepting = acceptFlagsOf(risks.map(({ id }) => id))
+  return new CommandError(exitCodes.conflict, {
+    what: [...errors.map(oneLine), 'nothing was changed'].join('\nerror: '),
+    hint: risks.length > 0 ? `remove the cause of each risk, or add ${accepting}` : undefined,
+  })
 }
 
 /** What a failed run does and says. */

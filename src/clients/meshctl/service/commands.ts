@@ -1,4 +1,5 @@
 import type { Command } from 'commander'
+import { checkOptions } from '../access/flags.ts'
 import { imageOptions } from '../rollout/image-pin.ts'
 import { withWaitFlags } from '../rollout/wait.ts'
 import { addListCommand } from './list.ts'
@@ -34,7 +35,7 @@ export function addServiceCommands(program: Command, withSession: WithSession): 
     .command('create <image> [args...]')
     .description('Create a service (arguments after the image go to the container)')
     .passThroughOptions()
-  withWaitFlags(withOptions(withSpecFlags(create, 'create'), imageOptions))
+  withWaitFlags(withOptions(withSpecFlags(create, 'create'), [...imageOptions, ...checkOptions]))
     .addHelpText('after', '\nExample:\n  meshctl service create --name web -p 8080:80 nginx:1')
     .action(withSession(createService))
 
@@ -64,10 +65,16 @@ export function addServiceCommands(program: Command, withSession: WithSession): 
   const update = service
     .command('update <service>')
     .description('Change a service and roll out the change')
-  withWaitFlags(withOptions(withSpecFlags(update, 'update'), [...updateOptions, ...imageOptions]))
+  withWaitFlags(
+    withOptions(withSpecFlags(update, 'update'), [
+      ...updateOptions,
+      ...imageOptions,
+      ...checkOptions,
+    ]),
+  )
     .addHelpText('after', '\nExample:\n  meshctl service update --image nginx:2 web')
     .action(withSession(updateService))
-  withWaitFlags(service.command('rollback <service>'))
+  withWaitFlags(withOptions(service.command('rollback <service>'), checkOptions))
     .description('Revert a service to its previous spec')
     .action(withSession(rollBackService))
 
@@ -100,8 +107,7 @@ export function addServiceCommands(program: Command, withSession: WithSession): 
     .description('Wake services that are asleep')
     .action(withSession(wakeServices))
 
-  service
-    .command('rm <service...>')
+  withOptions(service.command('rm <service...>'), checkOptions)
     .description('Remove services')
     .action(withSession(removeServices))
 }

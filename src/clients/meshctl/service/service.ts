@@ -1,10 +1,13 @@
 // The `service` commands, except for those that have a file of their own.
-import { nullIfNotFound, retryOutOfSequence } from '../../api-client/client-error.ts'
+import { nullIfNotFound, refusalOf, retryOutOfSequence } from '../../api-client/client-error.ts'
+import type { ServiceSpec } from '#model/docker.ts'
+import { unnamedService } from '#model/responses/access.ts'
 import type { ApiService, ApiTask, WriteResult } from '#model/responses/objects.ts'
 import type { ApiTrafficStatus } from '#model/responses/traffic.ts'
 import { similarServicesHint } from '#model/formats/did-you-mean.ts'
 import { isStopped } from '#model/labels/service-labels.ts'
 import { withForcedUpdate, withReplicas } from '#model/service.ts'
+import { checkChange } from '../access/check.ts'
 import { CommandError, exitCodes, invalidValue, usageError } from '../session/command-error.ts'
 import { resolveData } from '../flags/data-flags.ts'
 import { FlagValues } from '../flags/flag-values.ts'
@@ -39,7 +42,11 @@ export async function createService(
   const flagValues = new FlagValues(flags, session.io.env)
   const requested = await resolveData(session.client, buildSpec(image, args, flagValues))
   const { spec, registryAuth } = await pinImage(session, requested, flagValues)
+  const style = { listsOn: 'none', validate: () => validateNewSpec(session, spec) } as const
+  if (!(await checkChange(session, { Services: [spec] }, flags, style))) return
+
   const { ID, ...response } = await session.client.call('POST /services/create', {
+    query: { previewed: true },
     body: spec,
     registryAuth,
   })
@@ -47,6 +54,22 @@ export async function createService(
   session.io.out(`${ID}\n`)
   if (flags.detach !== true) await converge(session, ID, options)
 }
+
+/** Validates the spec of a new service. The API's validation would take a name in use for an update. */
+async function validateNewSpec(session: Session, spec: ServiceSpec): Promise<void> {
+  const Name = spec.Name || unnamedService
+  const similar = await session.client.services({ name: [Name] })
+  if (similar.some(({ Spec }) => Spec.Name === spec.Name)) {
+    const hint = `change it with \`meshctl service update ${Name}\``
+    throw new CommandError(exitCodes.conflict, { what: `service ${Name} already exists`, hint })
+  }
+  await validateSpec(session, { ...spec, Name })
+}
+
+const validateSpec = ({ client }: Session, spec: ServiceSpec): Promise<unknown> =>
+  client.call('POST /mesh/services/validate', {
+    body: { Spec: spec, NewNetworks: [], ChangedServices: [] },
+  })
 
 /**
  * `service ps`: lists the tasks of services. It also explains why tasks are pending, and what
@@ -220,7 +243,25 @@ export async function restartServices(
 }
 
 /** `service rm`: removes services. */
-export async function removeServices(session: Session, names: readonly string[]): Promise<void> {
+export async function removeServices(
+  session: Session,
+  names: readonly string[],
+  flags: object,
+): Promise<void> {
+  const RemovedServices: string[] = []
+  for (const name of names) {
+    // The removal reports a name that is unknown or ambiguous, and goes on with the other names.
+    const service = await session.client.call('GET /services/{}', name).catch((error: unknown) => {
+      if (![400, 404].includes(refusalOf(error)?.status ?? 0)) throw error
+    })
+    if (service) RemovedServices.push(service.Spec.Name)
+  }
+  if (!(await checkChange(session, { RemovedServices }, flags))) {
+    return forEachItem(names, session, async (name) => {
+      session.io.out(`remove service ${(await findService(session, name)).Spec.Name}\n`)
+    })
+  }
+
   await removeEach(names, session, async (name) => {
     const { ID } = await findService(session, name)
     await session.client.call('DELETE /services/{}', ID)
@@ -230,6 +271,8 @@ export async function removeServices(session: Session, names: readonly string[])
 /** The flags that may be combined with `--rollback`. */
 const nonSpecFlags: ReadonlySet<string> = new Set([
   'rollback',
+  'accept',
+  'dry-run',
   'detach',
   'quiet',
   'timeout',
@@ -261,7 +304,10 @@ export async function updateService(
     // Without --image, the service keeps the digest that it runs.
     const shouldPin = flagValues.has('image') || flagValues.isOn('with-registry-auth') === true
     const change = shouldPin ? await pinImage(session, spec, flagValues) : { spec }
-    return session.client.updateService(ID, Version.Index, change)
+
+    const style = { validate: () => validateSpec(session, change.spec) }
+    if (!(await checkChange(session, { Services: [change.spec] }, flags, style))) return 'dry-run'
+    return session.client.updateService(ID, Version.Index, { ...change, isPreviewed: true })
   })
 }
 
@@ -274,8 +320,10 @@ export async function rollBackService(
   name: string,
   flags: WaitFlags,
 ): Promise<void> {
-  const submit = ({ ID, Version, Spec }: ApiService) =>
-    session.client.rollBackService(ID, Version.Index, Spec)
+  const submit = async ({ ID, Version, Spec }: ApiService) => {
+    if (!(await checkChange(session, { RolledBackServices: [Spec.Name] }, flags))) return 'dry-run'
+    return session.client.rollBackService(ID, Version.Index, Spec, { isPreviewed: true })
+  }
   await submitAndWait(session, name, flags, submit, 'rollback')
 }
 
@@ -286,15 +334,19 @@ async function submitAndWait(
   session: Session,
   name: string,
   flags: WaitFlags,
-  submit: (service: ApiService) => Promise<WriteResult>,
+  submit: (service: ApiService) => Promise<WriteResult | 'dry-run'>,
   change: ServiceChange = 'update',
 ): Promise<void> {
   const options = waitOptions(flags)
   const id = await retryOutOfSequence(async () => {
     const service = await findService(session, name)
-    printWarnings(session, await submit(service))
+    const result = await submit(service)
+    if (result === 'dry-run') return null
+    printWarnings(session, result)
     return service.ID
   })
+  if (id === null) return
+
   session.io.out(`${name}\n`)
   if (flags.detach !== true) await converge(session, id, options, change)
 }

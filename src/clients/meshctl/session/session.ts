@@ -114,13 +114,17 @@ export const readText = (file: string, io?: CliIo): Promise<string> =>
     throw fileError(`cannot read ${file}`, error)
   })
 
+/** Asks the operator a yes-or-no question, and returns whether the answer is yes. */
+export const isConfirmed = async ({ io }: Pick<Session, 'io'>, prompt: string): Promise<boolean> =>
+  /^y(es)?$/i.test((await io.readLine(`${prompt} [y/N] `)).trim())
+
 /**
  * Asks the operator a yes-or-no question.
  *
  * @throws CommandError unless the operator agrees.
  */
 export async function confirm({ io }: Pick<Session, 'io'>, prompt: string): Promise<void> {
-  if (/^y(es)?$/i.test((await io.readLine(`${prompt} [y/N] `)).trim())) return
+  if (await isConfirmed({ io }, prompt)) return
   const hint = 'confirm with y, or add --yes'
   throw new CommandError(exitCodes.error, { what: 'nothing was changed', hint })
 }

@@ -18,7 +18,7 @@ import { pushedImageNotice } from '#model/images/image.ts'
 import { findListedImage } from '#model/images/report.ts'
 import { normalizeImage } from '#model/formats/image-reference.ts'
 import type { AccessProposal } from '#model/responses/access.ts'
-import { previewAccess, printPreview } from '../access/preview.ts'
+import { checkChange } from '../access/check.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
 import type { PinnedImage } from '../image/push.ts'
 import { pinImage, withPinnedImage, type PinnedSpec } from '../rollout/image-pin.ts'
@@ -85,9 +85,7 @@ export async function deployStack(
 
   const lines = describePlan(plan, { prunes })
   if (isDryRun || !wait.isQuiet) io.out(`${lines.join('\n') || 'no changes'}\n`)
-  const preview = await previewAccess(session, proposalOf(plan, prunes))
-  printPreview(session, isDryRun || !wait.isQuiet ? preview : { ...preview, Changes: [] })
-  if (isDryRun) return
+  if (!(await checkChange(session, proposalOf(plan, prunes), options, { listsOn: 'out' }))) return
 
   await prepare(session, plan, prunes)
   const changed = stack.data.filter(({ kind, name }) =>
@@ -109,11 +107,7 @@ const proposalOf = (
   { services, orphans, networks }: StackPlan,
   prunes: boolean,
 ): AccessProposal => ({
-  Services: services.map(({ spec: { Name, Labels = {}, EndpointSpec = {}, TaskTemplate } }) => {
-    const { ContainerSpec, Networks = [] } = TaskTemplate
-    const task = { ContainerSpec: { Image: ContainerSpec.Image }, Networks }
-    return { Name, Labels, EndpointSpec, TaskTemplate: task }
-  }),
+  Services: services.map(({ spec }) => spec),
   RemovedServices: prunes ? orphans.map(({ Spec }) => Spec.Name) : [],
   NewNetworks: networks.map(({ name, spec }) => ({
     Name: name,

@@ -1,5 +1,6 @@
 // The flags of the `stack` commands.
 import type { Option } from 'commander'
+import { checkOptions } from '../access/flags.ts'
 import { booleanOptions, repeatedOption, valueOption } from '../flags/flag-values.ts'
 
 /** The flags of the commands that read Compose files. */
@@ -33,7 +34,7 @@ export const deployOptions: readonly Option[] = [
     '--build',
     'Build the images of the services that have a build key, and push them to the cluster',
   ),
-  ...booleanOptions('--dry-run', 'Show what the deployment would change, and change nothing'),
+  ...checkOptions,
   ...booleanOptions(
     '--with-registry-auth',
     'Pass your registry credentials to the nodes that pull the images',
@@ -43,4 +44,5 @@ export const deployOptions: readonly Option[] = [
 export const removeOptions: readonly Option[] = [
   ...booleanOptions('-d, --detach', 'Return without waiting for the tasks to stop'),
   valueOption('--timeout <duration>', 'Maximum time to wait for the tasks (default 10m)'),
+  ...checkOptions,
 ]

@@ -8,6 +8,7 @@ import { isJob } from '#model/jobs/job.ts'
 import { scheduleOf } from '#model/labels/schedule-labels.ts'
 import { isStopped } from '#model/labels/service-labels.ts'
 import { dataKinds } from '#model/secrets/data-object.ts'
+import { checkChange } from '../access/check.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
 import { defaultTimeoutMs, waitOptions, type WaitFlags } from '../rollout/wait.ts'
 import { listServices } from '../service/list.ts'
@@ -121,9 +122,27 @@ export async function removeStacks(
   flags: WaitFlags,
 ): Promise<void> {
   const timeoutMs = waitOptions(flags).timeoutMs ?? defaultTimeoutMs
+  const services = await Promise.all(stacks.map((it) => session.client.services(filterFor(it))))
+  const RemovedServices = services.flat().map(({ Spec }) => Spec.Name)
+  if (!(await checkChange(session, { RemovedServices }, flags))) {
+    return forEachItem(stacks, session, (stack) => printRemoval(session, stack))
+  }
+
   await forEachItem(stacks, session, (stack) =>
     removeStack(session, stack, flags.detach === true ? null : timeoutMs),
   )
+}
+
+/** Lists what `stack rm` would remove. */
+async function printRemoval(session: Session, stack: string): Promise<void> {
+  const services = await session.client.services(filterFor(stack))
+  const others = await listOtherObjects(session, stack)
+  const names = [
+    ...services.map(({ Spec }) => `service ${Spec.Name}`),
+    ...others.map(({ what }) => what),
+  ]
+  if (names.length === 0) throw noSuchStack(stack)
+  for (const name of names) session.io.out(`remove ${name}\n`)
 }
 
 async function removeStack(

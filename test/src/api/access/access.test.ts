@@ -84,7 +84,7 @@ test('edge apply says that a file lifts a guard, and nothing if it changes nothi
   await using api = await startApi()
   await run(api, 'edge enable')
   const apply = (middlewares: string[]) =>
-    run(api, 'edge apply FILE', {
+    run(api, 'edge apply --accept guard:nas.test:@file FILE', {
       http: {
         routers: { nas: { rule: 'Host(`nas.test`)', service: 'nas', middlewares } },
         services: { nas: { loadBalancer: { servers: [{ url: 'http://192.0.2.7' }] } } },

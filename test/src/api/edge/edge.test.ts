@@ -4,6 +4,10 @@ import { mkdtempDisposableSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { rootCertificates } from 'node:tls'
+import { accessCheck } from '#manager/health/access-rules.ts'
+import type { Reachability } from '#manager/health/check.ts'
+import type { Examination } from '#model/diagnosis/observations.ts'
 import { defaultEdgeSettings } from '#model/edge/settings.ts'
 import { expiriesOf } from '#manager/notify/expiries.ts'
 import { examineRoutes } from '#api/edge/route-list.ts'
@@ -288,7 +292,7 @@ test('edge apply defines NAME@file, and refuses a file with an error as a whole'
   )
   assert.equal(await state(), 'active')
   assert.match(
-    (await succeeded(run(api, 'edge apply -', ''))).err,
+    (await succeeded(run(api, 'edge apply --accept route:web:web -', ''))).err,
     /service web: route web answers 503/,
   )
   assert.equal(await state(), 'closed')
@@ -352,34 +356,47 @@ test('edge apply reads the certificates of caFiles, and no key beside them', asy
   assert.partialDeepStrictEqual(expiriesOf(api.mesh.view().catalog), [{ key: 'client-ca/mtls' }])
 })
 
+const verifying = (name: string): string =>
+  JSON.stringify({
+    tls: { options: { [name]: { clientAuth: { caFiles: [rootCertificates[0]] } } } },
+  })
+
 const requiring = (name: string, type = 'RequireAnyClientCert'): string =>
   `tls: { options: { ${name}: { clientAuth: { clientAuthType: ${type} } } } }`
 
-test('edge apply lifts the default requirement of a certificate only if the file says so', async () => {
+test('edge apply lifts the default requirement of a certificate only if that is accepted', async () => {
   await using api = await startApi()
-  await succeeded(run(api, 'edge apply -', requiring('default')))
-  const partial = await run(api, 'edge apply -', 'http: {}')
-  assert.match(partial.err, /lacks tls.options.default/)
-  assert.equal(partial.code, 4)
-  const opened = await run(api, 'edge apply -', requiring('default', 'NoClientCert'))
+  await succeeded(run(api, 'edge enable'))
+  await succeeded(run(api, 'edge apply -', verifying('default')))
+  await create(api, 'web', { 'r.web.rule': 'Host(`a.test`)', 'r.web.tls': 'true' })
+
+  for (const file of ['http: {}', requiring('default'), requiring('default', 'NoClientCert')]) {
+    const { code, err } = await run(api, 'edge apply -', file)
+    assert.match(err, /lifts the client certificate from a.test/)
+    assert.equal(code, 4)
+  }
+  const opened = await succeeded(run(api, 'edge apply --accept guard:a.test:web -', 'http: {}'))
   assert.match(opened.err, /default no longer requires a client certificate/)
-  await succeeded(run(api, 'edge apply -', 'http: {}'))
 })
 
 test('the deploy and doctor name the ways past a client certificate', async () => {
   await using api = await startApi()
   await succeeded(run(api, 'edge enable'))
-  await succeeded(run(api, 'edge apply -', requiring('staff')))
+  await succeeded(run(api, 'edge apply -', verifying('staff')))
   await create(api, 'web', {
     'r.web.rule': 'Host(`a.test`)',
     'r.web.tls.options': 'staff@file',
     's.web.loadbalancer.server.port': '80',
   })
   const change = '--publish-add 8080:80 --label-add mesh.route=b.test:80'
-  const { err } = await run(api, `service update --detach ${change} web`)
-  const routes = examineRoutes(api.mesh.view(), new Map(), api.mesh.nodeIds[0] ?? assert.fail())
-  for (const text of [err, routes?.conflicts.join() ?? '']) {
-    assert.match(text, /port 80 is published.*reaches the tasks of router web without/s)
+  const accept = '--accept guard:b.test:web --accept guard:published-port/8080:web'
+  const { err } = await succeeded(run(api, `service update --detach ${change} ${accept} web`))
+  const findings = accessCheck.findings(
+    { view: api.mesh.view() } as Examination,
+    {} as Reachability,
+  )
+  for (const text of [err, findings[0]?.what ?? '']) {
+    assert.match(text, /through https:..b.test.* port 8080, without the client certificate/)
   }
 })
 

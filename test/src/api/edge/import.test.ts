@@ -858,7 +858,7 @@ test('the import closes a route to the loopback, until an operator adds that tar
 
   await run('edge update --reach-add localhost:8080')
   await succeeded(runImport(api, files))
-  await run('edge update --reach-rm localhost:8080')
+  await run('edge update --reach-rm localhost:8080 --accept route:own.test:@file')
   assert.equal((await run('route ls --format {{.State}}')).out, 'closed\n')
 })
 

@@ -207,6 +207,25 @@ for (const [name, [services, address]] of Object.entries(bypassCases)) {
   })
 }
 
+test('warns of the ways past a client certificate', () => {
+  const staff = { clientAuth: { caFiles: ['-----BEGIN CERTIFICATE-----'] } }
+  const verified = router('site', host, { 'tls.options': 'staff@file' })
+  const bypassOf = (labels: object, more = {}) => {
+    const state = stateOf([service({ ...verified, ...labels }, more)], {
+      Dynamic: { tls: { options: { staff } } },
+    })
+    const found = findBypasses(listWays(state), state.edge)
+    return found.map(({ what }) => /through (.+), without the client certificate/.exec(what)?.[1])
+  }
+  assert.deepEqual(bypassOf({}, { Ports }), ['port 8081'])
+  assert.deepEqual(
+    bypassOf({ 'traefik.http.services.s_web.loadbalancer.server.port': '81' }, { network: 'host' }),
+    ['network host'],
+  )
+  assert.deepEqual(bypassOf(router('b', 'Host(`b.test`)')), ['https://b.test'])
+  assert.deepEqual(bypassOf({ ...hook, ...toHttps }), [])
+})
+
 const db = service({}, { Name: 's_db', network: 'back' })
 const withLoginServer = [
   service({}, { Name: 'auth' }),

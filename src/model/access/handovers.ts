@@ -1,0 +1,195 @@
+// Finds the route that gets the same requests before and after a change of the edge.
+import {
+  isTlsCatchAll,
+  isTlsInput,
+  secureInput,
+  type LinkedRouter,
+} from '../edge/link/linked-router.ts'
+import { byPrecedence } from '../edge/order/precedence.ts'
+import type { CompiledEdge } from '../edge/compile.ts'
+import { RivalIndex } from '../edge/order/rival-index.ts'
+import type { Matcher } from '../edge/route-model.ts'
+import { coverageOf, type RouteCoverage } from '../edge/order/route-coverage.ts'
+import { exactHostOf, overlapOf, termsOf, type RuleTerm } from '../edge/rule-overlap.ts'
+import { httpEntryPoint, httpsEntryPoint } from '../edge/settings.ts'
+import { jsonEqual } from '../json-equal.ts'
+
+/** A route, with the alternative of its rule that matches some requests. */
+interface MatchingRoute {
+  readonly route: RouteCoverage
+  readonly term: RuleTerm
+}
+
+/** The route that gets some requests in one edge. */
+export interface RouteChoice {
+  readonly edge: CompiledEdge
+  readonly linked: LinkedRouter
+  readonly term: RuleTerm
+  /** All routes that match the requests, on any entry point. */
+  readonly matches: readonly MatchingRoute[]
+  /** The router that requires a client certificate for the host. A handshake precedes all paths. */
+  readonly certifier: LinkedRouter | undefined
+}
+
+/** Some requests that had a route before a change. Their route may be the same afterwards. */
+export interface RouteHandover {
+  readonly requests: RuleTerm
+  /** One of the `inputs` of both routers. */
+  readonly input: string
+  readonly from: RouteChoice
+  readonly to: RouteChoice | undefined
+}
+
+/** The most comparisons of two rules for one change. Bounded, because they block the manager. */
+const maxComparisons = 500_000
+
+/**
+ * Lists the handovers of the requests that a changed router matches. Those requests are divided by
+ * the alternatives of its rule, and by their intersections with other rules.
+ *
+ * @returns Null if there are too many overlapping rules to compare.
+ */
+export const findHandovers = (before: CompiledEdge, after: CompiledEdge): RouteHandover[] | null =>
+  new HandoverSearch(before, after).run()
+
+/** Returns the matcher for the requests that meet all conditions. */
+export const allOf = (operands: readonly Matcher[]): Matcher => ({ kind: 'and', operands })
+
+interface ServedRoutes {
+  readonly edge: CompiledEdge
+  readonly routes: ReadonlySet<RouteCoverage>
+  /** By the JSON of a condition on the host: a router that requires a certificate for it. */
+  readonly certifiers: ReadonlyMap<string, LinkedRouter>
+}
+
+function servedRoutesOf(edge: CompiledEdge): ServedRoutes {
+  const routes = edge.routers.flatMap((linked) => coverageOf(linked) ?? [])
+  const certifiers = new Map<string, LinkedRouter>()
+  for (const { linked, sites } of routes) {
+    if (!linked.requiredCertificate || linked.router.protocol !== 'http') continue
+    for (const [term] of sites) {
+      const key = JSON.stringify(term?.host)
+      const isVerified = certifiers.get(key)?.requiredCertificate?.isVerified
+      if (term?.host && !isVerified) certifiers.set(key, linked)
+    }
+  }
+  return { edge, routes: new Set(routes), certifiers }
+}
+
+class HandoverSearch {
+  readonly #before: ServedRoutes
+  readonly #after: ServedRoutes
+  readonly #index: RivalIndex
+  #comparisons = 0
+
+  constructor(before: CompiledEdge, after: CompiledEdge) {
+    this.#before = servedRoutesOf(before)
+    this.#after = servedRoutesOf(after)
+    this.#index = new RivalIndex([...this.#before.routes.union(this.#after.routes)])
+  }
+
+  run(): RouteHandover[] | null {
+    const handovers = new Map<string, RouteHandover[]>()
+    // The compiler keeps the identity of a router that has not changed.
+    for (const route of this.#before.routes.symmetricDifference(this.#after.routes)) {
+      for (const requests of this.#partsOf(route)) {
+        if (this.#comparisons > maxComparisons) return null
+        const key = JSON.stringify(requests.conditions)
+        handovers.getOrInsertComputed(key, () => this.#handoversOf(requests, route))
+      }
+    }
+    return [...handovers.values()].flat()
+  }
+
+  /** Yields the sets of requests on which a route may have an effect. */
+  *#partsOf(route: RouteCoverage): Generator<RuleTerm> {
+    const affectsHost = route.linked.requiredCertificate !== undefined
+    const pathStart = affectsHost ? '' : route.pathStart
+    for (const own of route.sites.flat()) {
+      yield own
+      const query = { ...route, sites: [[own]], pathStart, isGuarded: true }
+      for (const { term } of this.#rivalsOf(query)) {
+        const overlap = overlapOf(allOf(own.conditions), term)
+        if (overlap === 'all' || (affectsHost && jsonEqual(own.host, term.host))) yield term
+        if (overlap !== 'some') continue
+
+        // A term has the first of its hosts, which must be the narrower host.
+        const pair = exactHostOf(own) === null ? [term, own] : [own, term]
+        yield* termsOf(allOf(pair.flatMap(({ conditions }) => conditions)))
+      }
+    }
+  }
+
+  #rivalsOf(query: RouteCoverage): MatchingRoute[] {
+    // A rule may list hundreds of hosts, of which only the wanted host counts.
+    const [wanted] = query.sites.flat().map(exactHostOf)
+    const mayOverlap = (term: RuleTerm): boolean =>
+      !wanted || (exactHostOf(term) ?? wanted) === wanted
+    const rivals = [...new Set(this.#index.rivalsOf(query))].flatMap((route) =>
+      route.sites
+        .flat()
+        .filter(mayOverlap)
+        .map((term) => ({ route, term })),
+    )
+    this.#comparisons += rivals.length
+    return rivals
+  }
+
+  #handoversOf(requests: RuleTerm, changed: RouteCoverage): RouteHandover[] {
+    const pathStart = requests.path?.path ?? ''
+    const query = { ...changed, sites: [[requests]], pathStart, isGuarded: false }
+    const coversRequests = (matcher: Matcher): boolean => overlapOf(matcher, requests) === 'all'
+    const matches = this.#rivalsOf(query).filter(
+      ({ route, term }) =>
+        coversRequests(allOf(term.conditions)) && !route.linked.excluded?.some(coversRequests),
+    )
+
+    return [...new Set(matches.flatMap(({ route }) => route.inputs))].flatMap((input) => {
+      const [from, to] = [this.#before, this.#after].map((it) => choose(it, matches, input))
+      return from && !repeatsUsualInput(input, from.linked) ? { requests, input, from, to } : []
+    })
+  }
+}
+
+/** A router without entry points also gets TLS on the HTTP port, or the reverse. No client relies on that. */
+const repeatsUsualInput = (input: string, { inputs }: LinkedRouter): boolean =>
+  (input === httpsEntryPoint && inputs.includes(httpEntryPoint)) ||
+  (input === `${httpEntryPoint} tls` && inputs.includes(secureInput))
+
+function choose(
+  { edge, routes, certifiers }: ServedRoutes,
+  candidates: readonly MatchingRoute[],
+  input: string,
+): RouteChoice | undefined {
+  const matches = candidates.filter(({ route }) => routes.has(route))
+  const first = matches
+    .filter(({ route }) => route.inputs.includes(input))
+    .sort((left, right) => byPrecedence(left.route.linked, right.route.linked))
+    .find((match, _, all) => !yieldsConnection(match, all, isTlsInput(input)))
+  if (first === undefined) return undefined
+
+  const { route, term } = first
+  const { linked } = route
+  const ofHost = isHttp(first) ? certifiers.get(JSON.stringify(term.host)) : undefined
+  const certifier = linked.requiredCertificate ? linked : ofHost
+  return { edge, linked, term, matches, certifier }
+}
+
+const isHttp = ({ route }: MatchingRoute): boolean => route.linked.router.protocol === 'http'
+
+/**
+ * Whether the connection goes to another route, whatever the priorities. TCP comes before HTTP. With
+ * TLS, an HTTPS route that names the host comes first, and HostSNI(`*`) comes last.
+ */
+function yieldsConnection(
+  match: MatchingRoute,
+  all: readonly MatchingRoute[],
+  isTls: boolean,
+): boolean {
+  const isLast = ({ route }: MatchingRoute): boolean => isTlsCatchAll(route.linked.router)
+  if (isLast(match)) return !all.every(isLast)
+
+  const isNamedByHttps = isTls && all.some((it) => isHttp(it) && exactHostOf(it.term) !== null)
+  if (isNamedByHttps) return !isHttp(match)
+  return isHttp(match) && all.some((it) => !isHttp(it) && !isLast(it))
+}

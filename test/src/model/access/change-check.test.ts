@@ -1,0 +1,412 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { Catalog } from '#mesh/catalog/catalog.ts'
+import { accessStateOf, plannedService } from '#model/access/access-state.ts'
+import { findChangeRisks } from '#model/access/change-check.ts'
+import { listWays } from '#model/access/list-ways.ts'
+import { defaultEdgeSettings, type EdgeSettings } from '#model/edge/settings.ts'
+import { OwnedEdge } from '#test/support/owned-edge.ts'
+import { compileViews } from '../edge/compile-labels.ts'
+import { htpasswd, labelsOf } from '../edge/label-cases.ts'
+
+type Labels = Record<string, string>
+/** By stack: the labels of its service `STACK_web`, in the form of `labelsOf`. Null removes the stack. */
+type Stacks = Record<string, Labels | null>
+
+const caOf = (name: string) => ({ clientAuth: { caFiles: [`-----BEGIN CERTIFICATE-----${name}`] } })
+const settings: Partial<EdgeSettings> = {
+  EntryPoints: [
+    ...defaultEdgeSettings.EntryPoints,
+    { Name: 'db', Protocol: 'tcp', Port: 5432 },
+    { Name: 'dns', Protocol: 'udp', Port: 53 },
+  ],
+  Dynamic: {
+    tls: { options: { staff: caOf('staff'), guests: caOf('guests') } },
+    http: {
+      routers: { nas: { rule: 'Host(`nas.test`)', service: 'nas', tls: {} } },
+      services: { nas: { loadBalancer: { servers: [{ url: 'http://nas_web' }] } } },
+    },
+  },
+}
+
+function serviceOf(stack: string, { published, ...short }: Labels) {
+  const isForTraefik = Object.keys(short).some((key) => !key.startsWith('mesh.'))
+  return plannedService(Catalog.empty, {
+    Name: `${stack}_web`,
+    Labels: {
+      'com.docker.stack.namespace': stack,
+      ...(isForTraefik ? labelsOf('web', short) : short),
+    },
+    TaskTemplate: { ContainerSpec: { Image: 'x' }, Networks: [{ Target: 'proxy' }] },
+    EndpointSpec: {
+      Ports: published ? [{ PublishedPort: Number(published), TargetPort: 80 }] : [],
+    },
+  })
+}
+
+function stateOf(stacks: Stacks) {
+  const services = Object.entries(stacks).flatMap(([name, it]) => (it ? serviceOf(name, it) : []))
+  const edge = compileViews(services, settings)
+  return { edge, ways: listWays({ services, networks: [], edge }) }
+}
+
+function riskIdsOf(before: Stacks, change: Stacks): string[] {
+  const changed = new Set(Object.keys(change).map((stack) => `${stack}_web`))
+  const risks = findChangeRisks(stateOf(before), stateOf({ ...before, ...change }), changed)
+  return risks.map(({ id }) => id).sort()
+}
+
+const prefixed = (prefix: string, options: Labels): Labels =>
+  Object.fromEntries(Object.entries(options).map(([key, value]) => [`${prefix}.${key}`, value]))
+const router = (rule: string, options: Labels = {}, name = 'web'): Labels =>
+  prefixed(`r.${name}`, { rule, tls: 'true', ...options })
+const stream = (protocol: string, options: Labels, name = 'web'): Labels =>
+  prefixed(`traefik.${protocol}`, {
+    ...prefixed(`routers.${name}`, options),
+    [`services.${name}.loadbalancer.server.port`]: '80',
+  })
+const guarded = (rule: string, options: Labels = {}, name = 'web'): Labels => ({
+  ...router(rule, { middlewares: 'pw', ...options }, name),
+  'm.pw.basicauth.users': htpasswd,
+})
+const mesh = (site: string, options: Labels = {}): Labels => ({
+  'mesh.route': `${site}:80`,
+  ...prefixed('mesh.route', options),
+})
+
+const host = 'Host(`a.test`)'
+const api = `${host} && PathPrefix(\`/api\`)`
+const office = `${host} && ClientIP(\`10.0.0.0/8\`)`
+const anyHost = 'PathPrefix(`/`)'
+const high = { priority: '900' }
+const low = { priority: '1' }
+const password = { password: htpasswd }
+const otherPassword = { password: htpasswd.replace('user', 'ann') }
+const sharing = { 'mesh.route.share-with': 'b' }
+const staff = { 'tls.options': 'staff@file' }
+const site = router(host)
+const db = { rule: 'HostSNI(`*`)', entrypoints: 'db' }
+const passthrough = stream('tcp', { rule: 'HostSNI(`a.test`)', 'tls.passthrough': 'true' })
+const withLogin = router(host, { middlewares: 'login' })
+const asking = (url: string): Labels => ({ ...withLogin, 'm.login.forwardauth.address': url })
+const loginOf = (stack: string, server = `${stack}_web`): Labels => ({
+  ...router(`Host(\`${stack}.test\`)`),
+  'm.login.forwardauth.address': `http://${server}/verify`,
+})
+const toHttps = {
+  ...prefixed('r.all', { rule: anyHost, middlewares: 'https', ...high }),
+  'm.https.redirectscheme.scheme': 'https',
+}
+
+/** By case: the deployed stacks, the change, and the ids of its risks. */
+const cases: Record<string, [Stacks, Stacks, ...string[]]> = {
+  'a new site': [{ a: guarded(host) }, { b: mesh('b.test') }],
+  'a repeated deploy of a stack that has taken a site': [
+    { a: guarded(host), b: router(host, high) },
+    { b: router(host, { priority: '901' }) },
+  ],
+  'a removed site': [{ a: guarded(host) }, { a: null }],
+  'another host for a guarded site': [
+    { a: mesh('a.test', password) },
+    { a: mesh('b.test', password) },
+  ],
+  'a renamed router': [{ a: guarded(host) }, { a: guarded(host, {}, 'other') }],
+  "a move from Traefik's labels to mesh.route": [
+    { a: guarded(host) },
+    { a: mesh('a.test', password) },
+  ],
+  'a first password above the path of another stack': [
+    { a: mesh('a.test'), b: mesh('a.test/api') },
+    { a: mesh('a.test', password) },
+  ],
+  'a new password': [{ a: mesh('a.test', password) }, { a: mesh('a.test', otherPassword) }],
+  'a path beside an open site': [{ a: mesh('a.test') }, { b: mesh('a.test/api') }],
+  'a site around a guarded path': [{ a: guarded(api) }, { b: site }],
+  'a path with other passwords': [
+    { a: mesh('a.test', password) },
+    { b: mesh('a.test/api', otherPassword) },
+  ],
+  'a path with another guard': [
+    { a: mesh('a.test', password) },
+    { b: mesh('a.test/api', { allow: '10.0.0.1' }) },
+  ],
+  'a standby of lower priority': [{ a: site }, { b: router(host, low) }],
+  'a stack that yields to its standby': [
+    { a: router(host, high), b: site },
+    { a: router(host, low) },
+  ],
+  'a removed replica': [{ a: site, b: site }, { a: null }],
+  'a handover with share-with': [{ a: { ...site, ...sharing } }, { b: router(host, high) }],
+  'a replica with share-with': [{ a: { ...site, ...sharing } }, { b: site }],
+  'a site beside a catch-all': [{ a: guarded(anyHost, low) }, { b: site }],
+  'a site beside a wildcard': [{ a: router('Host(`*.test`)', low) }, { b: site }],
+  'a removed site that falls to a catch-all': [
+    { a: guarded(host), b: router(anyHost, low) },
+    { a: null },
+  ],
+  'a redirect of all hosts to HTTPS': [{ a: mesh('a.test', password) }, { b: toHttps }],
+  'a repaired route': [{ a: withLogin }, { a: site }],
+  'a login server that arrives late': [{ a: asking('http://sso_web/') }, { sso: {} }],
+  'another name of the same login server': [
+    { a: asking('http://sso_web/'), sso: {} },
+    { a: asking('http://tasks.sso_web/') },
+  ],
+  'a service that the file has awaited': [{}, { nas: {} }],
+  'a webhook that is open on purpose': [
+    { a: guarded(host) },
+    { a: { ...guarded(host), ...router(api, {}, 'hook'), 'mesh.open': 'hook' } },
+  ],
+  "the end of the office's exemption": [
+    { a: { ...guarded(host), ...router(office, {}, 'lan') } },
+    { a: guarded(host) },
+  ],
+
+  'a removed password': [{ a: mesh('a.test', password) }, { a: mesh('a.test') }, 'guard:a.test:a'],
+  'the loss of one of two guards': [
+    { a: mesh('a.test', { ...password, allow: '10.0.0.1' }) },
+    { a: mesh('a.test', { allow: '10.0.0.1' }) },
+    'guard:a.test:a',
+  ],
+  'a wider allow list': [
+    { a: mesh('a.test', { allow: '10.0.0.1' }) },
+    { a: mesh('a.test', { allow: '10.0.0.0/8' }) },
+    'guard:a.test:a',
+  ],
+  'a removed ClientIP': [{ a: router(office) }, { a: site }, 'guard:a.test:a'],
+  'a removed router of a guarded path': [
+    { a: { ...site, ...guarded(api, {}, 'api') } },
+    { a: site },
+    'guard:a.test/api:a',
+  ],
+  'a removed guard for a path of all hosts': [
+    { a: site, b: guarded('PathPrefix(`/admin`)', high) },
+    { b: null },
+    'guard:a.test/admin:a,b',
+    'guard:nas.test/admin:@file,b',
+  ],
+  'a removal that wakes an open standby': [
+    { a: guarded(host), b: router(host, low) },
+    { a: null },
+    'guard:a.test:a,b',
+  ],
+  'another host without the password': [
+    { a: mesh('a.test', password) },
+    { a: mesh('b.test') },
+    'guard:b.test:a',
+  ],
+  'a published port of a guarded site': [
+    { a: mesh('a.test', password) },
+    { a: { ...mesh('a.test', password), published: '81' } },
+    'guard:published-port/81:a',
+  ],
+  'a handover with share-with that lifts a guard': [
+    { a: { ...guarded(host), ...sharing } },
+    { b: router(host, high) },
+    'guard:a.test:a,b',
+  ],
+  'lent tasks without their guard': [
+    { a: { ...guarded(host), ...sharing, 's.app.loadbalancer.server.port': '80' } },
+    { b: router('Host(`b.test`)', { service: 'app' }) },
+    'guard:b.test:a,b',
+  ],
+  'an open path under a guarded site': [
+    { a: { ...mesh('a.test', password), ...sharing } },
+    { b: mesh('a.test/api') },
+    'open-path:a.test/api:a,b',
+  ],
+  'an open path under a site for the office': [
+    { a: router(office) },
+    { b: router(api, high) },
+    'open-path:a.test/api:a,b',
+  ],
+  'an open path of all hosts': [
+    { a: guarded(host) },
+    { b: router('Path(`/robots.txt`)', high) },
+    'open-path:a.test/robots.txt:a,b',
+  ],
+
+  'a misspelt middleware': [
+    { a: mesh('a.test') },
+    { a: mesh('a.test', { middlewares: 'logn@file' }) },
+    'route:a.test:a',
+  ],
+  'a malformed rule': [{ a: site }, { a: router('Hots(`a.test`)') }, 'route:a.test:a'],
+  'a renamed router with a misspelt service': [
+    { a: site },
+    { a: router(host, { service: 'wbe' }, 'other') },
+    'route:a.test:a',
+  ],
+  'the removal of a middleware that another stack uses': [
+    { a: withLogin, sso: loginOf('sso') },
+    { sso: null },
+    'route:a.test:a',
+  ],
+  'a second middleware of that name': [
+    { a: withLogin, sso: loginOf('sso') },
+    { id: loginOf('id') },
+    'route:a.test:a',
+  ],
+  'the removal of a service that the file names': [
+    { nas: {} },
+    { nas: null },
+    'route:nas.test:@file',
+  ],
+  'the removal of a login server': [
+    { a: asking('http://sso_web/'), sso: {} },
+    { sso: null },
+    'route:a.test:a',
+  ],
+  'a login that asks another server': [
+    { a: withLogin, sso: loginOf('sso'), id: {} },
+    { sso: loginOf('sso', 'id_web') },
+    'login:a.test:a,id',
+  ],
+
+  'a higher priority': [{ a: site }, { b: router(host, high) }, 'site:a.test:a,b'],
+  'the same takeover in the other direction': [
+    { b: site },
+    { a: router(host, high) },
+    'site:a.test:a,b',
+  ],
+  'a further host in a rule': [
+    { a: site, b: router('Host(`b.test`)') },
+    { b: router(`Host(\`b.test\`) || ${host}`) },
+    'site:a.test:a,b',
+  ],
+  'the GET requests of a site': [
+    { a: site },
+    { b: router(`${host} && Method(\`GET\`)`) },
+    'site:a.test:a,b',
+  ],
+  'a site that its own catch-all serves': [
+    { a: { ...site, ...router(anyHost, {}, 'all') } },
+    { b: router(host, high) },
+    'site:a.test:a,b',
+  ],
+  'a replica': [{ a: site }, { b: site }, 'site:a.test:a,b'],
+  'a replica whose name comes first': [{ b: site }, { a: site }, 'site:a.test:a,b'],
+  'the same mesh.route': [{ a: mesh('a.test') }, { b: mesh('a.test') }, 'site:a.test:a,b'],
+  'a replica that outranks the other': [
+    { a: site, b: site },
+    { a: router(host, high) },
+    'site:a.test:a,b',
+  ],
+  'a maintenance page': [
+    { a: site },
+    { b: router(anyHost, high) },
+    'site:a.test:a,b',
+    'site:nas.test:@file,b',
+  ],
+  'a redirect of a site without HTTPS': [
+    { a: { 'r.web.rule': host } },
+    { b: toHttps },
+    'site:a.test:a,b',
+  ],
+
+  'a TCP route of higher priority': [
+    { a: stream('tcp', db) },
+    { b: stream('tcp', { ...db, ...high }) },
+    'site:tcp/db:a,b',
+  ],
+  'a removed allow list of a TCP route': [
+    {
+      a: {
+        ...stream('tcp', { ...db, middlewares: 'lan' }),
+        'traefik.tcp.middlewares.lan.ipallowlist.sourcerange': '10.0.0.1',
+      },
+    },
+    { a: stream('tcp', db) },
+    'guard:tcp/db:a',
+  ],
+  'a TCP route on the port of HTTP': [
+    { a: mesh('a.test') },
+    { b: stream('tcp', { ...db, entrypoints: 'web' }) },
+    'site:a.test:a,b',
+  ],
+  'an HTTPS path on the host of a TCP route': [
+    { a: passthrough },
+    { b: router(api) },
+    'site:tcp/a.test:a,b',
+  ],
+  'a TCP route behind an HTTPS site': [{ a: site }, { b: passthrough }],
+  'a second UDP route': [
+    { b: stream('udp', { entrypoints: 'dns' }, 'b') },
+    { a: stream('udp', { entrypoints: 'dns' }, 'a') },
+    'site:udp/dns:a,b',
+  ],
+
+  "a client certificate for another stack's host": [
+    { a: site },
+    { b: router(api, staff) },
+    'site:a.test:a,b',
+  ],
+  'a path on a host that requires a certificate': [{ a: router(host, staff) }, { b: router(api) }],
+  'a removed client certificate': [{ a: router(host, staff) }, { a: site }, 'guard:a.test:a'],
+  'another CA': [
+    { a: router(host, staff) },
+    { a: router(host, { 'tls.options': 'guests@file' }) },
+    'guard:a.test:a',
+  ],
+  'the removal of the router that requires the certificate': [
+    { a: router(host, staff), b: router(api) },
+    { a: null },
+    'guard:a.test/api:b',
+  ],
+}
+
+for (const [name, [before, change, ...ids]] of Object.entries(cases)) {
+  test(`${ids.length > 0 ? 'stops' : 'does not stop'} for ${name}`, () => {
+    assert.deepEqual(riskIdsOf(before, change), ids)
+  })
+}
+
+test('stops if too many rules overlap to compare them', () => {
+  const routers = Array.from({ length: 150 }, (_, at) =>
+    router(`Header(\`x\`,\`${at}\`)`, {}, `r${at}`),
+  )
+  assert.deepEqual(riskIdsOf({}, { a: Object.assign({}, ...routers) }), ['unchecked:routes'])
+})
+
+const withProject = { 'mesh.route.share-with': 'front' }
+
+/** By case: the labels of the Compose project `front` and of the new stack `b`, and the ids of the risks. */
+const projectCases: Record<string, [Labels, Labels, ...string[]]> = {
+  'takes its host': [site, site, 'site:a.test:b,front'],
+  'displaces it from its host by one path': [
+    { ...site, ...sharing },
+    router(api),
+    'route:a.test:front',
+  ],
+  'displaces it from one of two hosts': [
+    router(`${host} || Host(\`b.test\`)`),
+    router(api),
+    'route:a.test:front',
+  ],
+  'shares the host': [site, { ...router(api), ...withProject }],
+  'succeeds it': [guarded(host), { ...guarded(host), ...withProject }],
+  'succeeds it without its password': [
+    guarded(host),
+    { ...site, ...withProject },
+    'guard:a.test:b,front',
+  ],
+  'succeeds it without its guard for all hosts': [
+    { ...site, ...sharing, ...guarded('PathPrefix(`/admin`)', high, 'admin') },
+    site,
+    'open-path:a.test/admin:b,front',
+  ],
+  'adds a host beside its catch-all': [router(anyHost, low), router(api)],
+}
+
+for (const [name, [project, stack, ...ids]] of Object.entries(projectCases)) {
+  test(`beside a project, ${ids.length > 0 ? 'stops' : 'does not stop'} a stack that ${name}`, () => {
+    const cluster = new OwnedEdge().run('front', 'web', project)
+    const current = () => ({ edge: cluster.edge, ways: listWays(accessStateOf(cluster.view)) })
+    const before = current()
+    cluster.deploy('b', 'web', { ...stack, 's.web.loadbalancer.server.port': '80' })
+    const risks = findChangeRisks(before, current(), new Set(['b_web']))
+    assert.deepEqual(
+      risks.map(({ id }) => id),
+      ids,
+    )
+  })
+}
