@@ -16,13 +16,9 @@ export class RaftLog {
   readonly #storage: LogStorage
   readonly #maxApplyingBytes: number
   readonly unstable: Unstable
-  /** The highest index known to be stored on a quorum. `applied <= applying <= committed`. */
+  /** The highest index known to be stored on a quorum. `applied <= committed`. */
   #committed: number
-  /** The highest index returned in a `Ready` for applying. */
-  #applying: number
   #applied: number
-  #applyingBytes = 0
-  #isApplyingPaused = false
 
   constructor(storage: LogStorage, maxApplyingBytes: number) {
     this.#storage = storage
@@ -30,7 +26,6 @@ export class RaftLog {
     this.unstable = new Unstable(storage.lastIndex() + 1)
     const before = storage.firstIndex() - 1
     this.#committed = before
-    this.#applying = before
     this.#applied = before
   }
 
@@ -169,9 +164,7 @@ export class RaftLog {
   }
 
   get hasNextCommitted(): boolean {
-    return (
-      !this.#isApplyingPaused && this.unstable.snapshot === null && this.#applying < this.#committed
-    )
+    return this.unstable.snapshot === null && this.#applied < this.#committed
   }
 
   /**
@@ -179,30 +172,16 @@ export class RaftLog {
    */
   nextCommitted(): readonly Entry[] {
     if (!this.hasNextCommitted) return []
-    const budget = this.#maxApplyingBytes - this.#applyingBytes
-    const entries = this.slice(this.#applying + 1, this.#committed + 1, budget)
+    const entries = this.slice(this.#applied + 1, this.#committed + 1, this.#maxApplyingBytes)
     assert(entries !== 'compacted', 'entries were compacted before they were applied')
     return entries
   }
 
-  acceptApplying(entries: readonly Entry[]): void {
-    const last = entries.at(-1)
-    if (last === undefined) return
-    this.#applying = last.index
-    this.#applyingBytes += entriesSize(entries)
-    // If the size limit cut the batch short, pause until some entries have been applied.
-    this.#isApplyingPaused =
-      this.#applyingBytes >= this.#maxApplyingBytes || last.index < this.#committed
-  }
-
-  appliedTo(index: number, bytes: number): void {
+  appliedTo(index: number): void {
     assert(
       index >= this.#applied && index <= this.#committed,
       `applied ${index} is outside of [${this.#applied}, ${this.#committed}]`,
     )
     this.#applied = index
-    this.#applying = Math.max(this.#applying, index)
-    this.#applyingBytes = Math.max(0, this.#applyingBytes - bytes)
-    this.#isApplyingPaused = this.#applyingBytes >= this.#maxApplyingBytes
   }
 }

@@ -1,6 +1,6 @@
 import { assert } from '../base/assert.ts'
 import { encodeConfChange } from './confchange/conf-change.ts'
-import { entriesSize, payloadSize } from './entry-size.ts'
+import { payloadSize } from './entry-size.ts'
 import { isLocalKind, isResponseKind, makeMessage, noBytes } from './message.ts'
 import type { EntryId } from './raft-log.ts'
 import type { RaftOptions } from './raft-options.ts'
@@ -187,12 +187,12 @@ export class RaftNode {
     }
     if (snapshotIndex !== null) {
       raft.log.unstable.stableSnapshotTo(snapshotIndex)
-      this.#appliedTo(snapshotIndex, 0)
+      this.#appliedTo(snapshotIndex)
     }
 
     const last = applied.at(-1)
     if (last === undefined) return
-    this.#appliedTo(last.index, entriesSize(applied))
+    this.#appliedTo(last.index)
     raft.reduceUncommitted(payloadSize(applied))
   }
 
@@ -211,13 +211,12 @@ export class RaftNode {
     raft.messagesAfterAppend = []
     raft.readStates = []
     unstable.acceptInProgress()
-    raft.log.acceptApplying(ready.committed)
   }
 
-  #appliedTo(index: number, bytes: number): void {
+  #appliedTo(index: number): void {
     const raft = this.#raft
     const applied = Math.max(index, raft.log.applied)
-    raft.log.appliedTo(applied, bytes)
+    raft.log.appliedTo(applied)
     const { configuration } = raft.tracker
     if (!configuration.autoLeave || !isJoint(configuration) || raft.role !== 'leader') return
     if (applied < raft.pendingConfIndex) return

@@ -92,7 +92,7 @@ export class Raft {
     const { hardState, confState } = deps.storage.initialState()
     this.tracker.setMembership(restoreMembership(confState, limits, this.log.lastIndex))
     this.#load(hardState)
-    if (options.applied !== undefined && options.applied > 0) this.log.appliedTo(options.applied, 0)
+    if (options.applied !== undefined && options.applied > 0) this.log.appliedTo(options.applied)
     this.becomeFollower(this.term, 0)
 
     const { last } = this.log
