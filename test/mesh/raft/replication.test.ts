@@ -72,6 +72,17 @@ test('a follower that is too far behind gets a snapshot and then the rest of the
   assert.equal(behind.log.snapshot()?.meta.index, leader.log.snapshot()?.meta.index)
 })
 
+test('a restart does not apply the entries again that the log keeps beside their snapshot', () => {
+  const network = new RaftNetwork({ voters: [1] })
+  network.commit('a')
+  const sole = network.at(1)
+  const { confState } = sole.log.initialState()
+  sole.log.createSnapshot(sole.node.status().applied, confState, bytes('["a"]'))
+  sole.restart()
+  network.commit('b')
+  assert.deepEqual(sole.applied, ['a', 'b'])
+})
+
 test('resends a snapshot that was lost', () => {
   const network = new RaftNetwork({ voters: [1, 2, 3] })
   network.commit('a')

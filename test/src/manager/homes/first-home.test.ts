@@ -37,18 +37,19 @@ describe('the first home', () => {
 
   test('suits the services of another volume that must be on the same node', () => {
     const cluster = new HomeCluster()
-    cluster.burden('c')
+    for (const node of ['b', 'c']) cluster.burden(node)
     const [data, files] = [volumeMount('data'), volumeMount('files')]
+    const Placement = { Constraints: ['node.hostname!=a'] }
     for (const [name, options] of Object.entries({
-      db: { mounts: [data] },
-      app: { mounts: [files], on: 'c' },
+      app: { mounts: [data] },
+      web: { TaskTemplate: { ContainerSpec: { Image: 'web', Mounts: [files] }, Placement } },
       dump: { mounts: [data, files] },
     })) {
       cluster.deploy(name, { Labels, command: name, ...options })
       cluster.wait(1000)
     }
     cluster.wait(3000)
-    assert.deepEqual([cluster.homes, cluster.running.length], [['data@c', 'files@c'], 6])
+    assert.match(cluster.placeOf('dump'), /^[bc]$/)
   })
 
   test('does not wait for the rest of the stack if only one node fits', () => {
@@ -70,7 +71,7 @@ describe('the first home', () => {
 function leavesRejectingNode(record: Partial<VolumeRecord>): boolean {
   const cluster = new HomeCluster()
   cluster.addNode('m', { role: 'manager' })
-  cluster.burden('m')
+  cluster.setAvailability('m', 'drain')
   const report = cluster.report.bind(cluster)
   let first: string | null = null
   cluster.report = (task, state) => {
@@ -83,7 +84,9 @@ function leavesRejectingNode(record: Partial<VolumeRecord>): boolean {
   }
   cluster.deploy('db')
   for (let round = 0; round < 20; round++) cluster.wait(5000)
-  return cluster.tasksOf('db')[0]?.state === 'running'
+  const hasLeft = cluster.running.length === 1
+  assert.equal(cluster.volume.epoch > 1, hasLeft)
+  return hasLeft
 }
 
 describe('a home that rejects its tasks', () => {

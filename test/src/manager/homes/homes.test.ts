@@ -603,6 +603,19 @@ describe('one writer', () => {
     assert.equal(cluster.tasksOf('db')[0]?.state, 'running')
   })
 
+  test('a task that its node has stopped for a held volume returns, whatever the restart policy says', () => {
+    const { TaskTemplate = assert.fail() } = statefulSpec()
+    const RestartPolicy = { Condition: 'none' } as const
+    const cluster = withDatabase({ TaskTemplate: { ...TaskTemplate, RestartPolicy } })
+    const { body } = cluster.volume
+    cluster.setVolume({ ...body, IsHeldForBackup: true })
+    cluster.report(cluster.tasksOf('db')[0] ?? assert.fail(), 'shutdown')
+    cluster.converge()
+    cluster.setVolume(body)
+    cluster.converge()
+    assert.equal(cluster.tasksOf('db')[0]?.state, 'running')
+  })
+
   test('a held volume has no task, and gets one again whatever the restart policy says', () => {
     const cluster = new HomeCluster()
     const { TaskTemplate = assert.fail() } = statefulSpec({ on: 'b' })

@@ -142,6 +142,15 @@ test('a volume that has had a home is not drawn to the data that a worker report
   assert.match(cluster.placeOf('db'), /^[ab]$/)
 })
 
+test('a new survey of a volume passes over a worker that has never reported a volume', () => {
+  const cluster = withHome()
+  cluster.removeService('db')
+  cluster.addNode('d')
+  cluster.setVolume({ ...cluster.volume.body, Home: null, Epoch: 2 })
+  cluster.deploy('db')
+  assert.equal(cluster.placeOf('db'), 'b')
+})
+
 /** Deploys `db` while c reports a shared volume, and returns the node of its task. */
 const placeAfter = (prepare: (cluster: HomeCluster) => void, options = {}): string => {
   const cluster = new HomeCluster()
