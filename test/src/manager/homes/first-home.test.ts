@@ -38,7 +38,8 @@ describe('the first home', () => {
   test('suits the services of another volume that must be on the same node', () => {
     const cluster = new HomeCluster()
     for (const node of ['b', 'c']) cluster.burden(node)
-    const [data, files] = [volumeMount('data'), volumeMount('files')]
+    const data = volumeMount('data')
+    const files = volumeMount('files')
     const Placement = { Constraints: ['node.hostname!=a'] }
     for (const [name, options] of Object.entries({
       app: { mounts: [data] },

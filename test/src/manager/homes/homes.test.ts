@@ -328,6 +328,7 @@ describe('no home', () => {
     lose(cluster, first)
     assert.deepEqual([first, cluster.placeOf('db')].sort(), ['a', 'b'])
     assert.deepEqual([cluster.volume.home, cluster.volume.body.IsShared], [null, true])
+    assert.equal(findVolumeProblem(cluster.view, cluster.volume), null)
   })
 
   test("with Swarm's placement; afterwards the node of the running task is the home", () => {

@@ -148,9 +148,9 @@ describe('the pruning', () => {
   })
 
   test('has something to remove only if the list is longer than its rules allow', () => {
-    const hasExpired = (count: number): boolean =>
-      hasExpiredBackups({ ...repository, Backups: repository.Backups.slice(0, count) })
-    assert.deepEqual([0, 3, 4].map(hasExpired), [false, false, true])
+    const lists = [0, 3, 4].map((count) => repository.Backups.slice(0, count))
+    const results = lists.map((Backups) => hasExpiredBackups({ ...repository, Backups }))
+    assert.deepEqual(results, [false, false, true])
   })
 
   test('describes an unlisted backup with the folder and the form that a restore needs', () => {
