@@ -10,7 +10,7 @@ import {
   unsupportedHint,
 } from '#mesh/base/version-skew.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
-import { getBody, typedBody } from '../catalog-object.ts'
+import { typedBody } from '../catalog-object.ts'
 import type { Node } from '../docker.ts'
 
 /** The version of meshd that a node reported last. */
@@ -32,12 +32,6 @@ export const nodesOlderThan = (
     .filter(({ Spec }) => role === undefined || Spec.Role === role)
     .filter((node) => isOlderRelease(meshVersionOf(node), version))
     .map(describeVersion)
-
-/** Whether a node has reported an earlier release than `version`. */
-export function isNodeOlderThan(catalog: CatalogReader, id: string, version: string): boolean {
-  const node = getBody(catalog, 'node', id)
-  return node !== undefined && isOlderRelease(meshVersionOf(node), version)
-}
 
 /**
  * Returns why a node of `version` cannot be a manager, or null. Once every manager runs a newer

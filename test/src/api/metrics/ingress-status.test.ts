@@ -153,7 +153,13 @@ test('ingress errors names the nodes whose errors it does not know', async () =>
 })
 
 test('ingress errors names a route that is off, for its own host only', async () => {
-  const miss = { Status: '404', Reason: edgeReplies.noRoute.reason, Detail: '', Client: '' }
+  const miss = {
+    Status: '404',
+    Reason: edgeReplies.noRoute.reason,
+    Code: 'no-route',
+    Detail: '',
+    Client: '',
+  }
   const Errors = ['https://off.test', 'https://ff.test'].map((Target) => ({
     ...miss,
     Target,
