@@ -170,5 +170,5 @@ test('a read of the edge is audited if and only if its response has the dynamic 
     entries.filter(({ Method }) => Method === 'GET').map(({ User, Path }) => `${User} ${Path}`),
     ['admin /mesh/edge'],
   )
-  assert.equal(await hasFile({ kind: 'local' }), true)
+  assert.equal(await hasFile({ kind: 'local', id: undefined }), true)
 })
