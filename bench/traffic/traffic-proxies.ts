@@ -120,7 +120,6 @@ async function startMeshd(sandbox: Sandbox, certificate: CertificateFiles): Prom
   await meshctl('edge', 'update', '--entrypoint-add', `web=8080,websecure=${httpsPort}`)
   await meshctl('edge', 'enable')
   await meshctl('cert', 'add', certificate.certFile, certificate.keyFile)
-  // The service exists before the file names it, or the name would stay with the DNS.
   const loginFlags = ['--name=auth', '--replicas=0', `--publish=${loginPort}:80`]
   await meshctl('service', 'create', '--detach', ...loginFlags, 'meshd/whoami')
   await routeByFile()

@@ -172,6 +172,12 @@ const cases: Record<string, [Stacks, Stacks, ...string[]]> = {
     { a: mesh('a.test', { allow: '10.0.0.0/8' }) },
     'guard:a.test:a',
   ],
+  'a wider ClientIP': [
+    { a: router(office.replace('/8', '/16')) },
+    { a: router(office) },
+    'guard:a.test:a',
+  ],
+  'a narrower ClientIP': [{ a: router(office) }, { a: router(office.replace('/8', '/16')) }],
   'a removed ClientIP': [{ a: router(office) }, { a: site }, 'guard:a.test:a'],
   'a removed router of a guarded path': [
     { a: { ...site, ...guarded(api, {}, 'api') } },
