@@ -5,7 +5,7 @@ import { accessStateOf, plannedService, withServices } from '#model/access/acces
 import type { AccessState } from '#model/access/access-state.ts'
 import { bypassWarnings, findBypasses, type GuardBypass } from '#model/access/bypasses.ts'
 import { findChangeRisks } from '#model/access/change-check.ts'
-import { describeWayChange, diffWays } from '#model/access/changes.ts'
+import { describeWayChange, diffWays, withoutUnchangedRoutes } from '#model/access/changes.ts'
 import { listWays } from '#model/access/list-ways.ts'
 import { traefikRefusalOf } from '#model/access/traefik-refusals.ts'
 import { recordOfContainer, withContainers } from '#model/cluster/edge-containers.ts'
@@ -63,8 +63,9 @@ export const previewAccess: ApiHandler<'POST /mesh/access/validate'> = async (co
   await setImmediate()
   const after = listWays(proposed)
   await setImmediate()
+  const [formerWays, nextWays] = withoutUnchangedRoutes(before, after)
   // The edge's settings open only routes. A container had its ports before it got a route.
-  const changes = diffWays(before, after).filter(
+  const changes = diffWays(formerWays, nextWays).filter(
     ({ way }) => way.kind === 'route' || way.target.kind !== 'container',
   )
   await setImmediate()
@@ -79,8 +80,8 @@ export const previewAccess: ApiHandler<'POST /mesh/access/validate'> = async (co
   const [file, nextFile] = [current, proposed].map(({ edge }) => edge?.settings.Dynamic)
   if (!jsonEqual(file, nextFile)) changed.add(fileOwner.name)
   const Risks = findChangeRisks(
-    { edge: current.edge, ways: before },
-    { edge: proposed.edge, ways: after },
+    { edge: current.edge, ways: formerWays },
+    { edge: proposed.edge, ways: nextWays },
     changed,
   ).map(({ id, text }) => ({ ID: id, Text: text }))
 

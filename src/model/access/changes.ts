@@ -19,6 +19,20 @@ export interface WayChange {
   readonly lost?: readonly string[]
 }
 
+/**
+ * Leaves out the open routes that are the same object in both lists. `listWays` reuses only the ways of a
+ * router that has its hosts to itself, so no comparison depends on them.
+ */
+export function withoutUnchangedRoutes(
+  before: readonly AccessWay[],
+  after: readonly AccessWay[],
+): [AccessWay[], AccessWay[]] {
+  const unchanged = new Set(before).intersection(new Set(after))
+  const matters = (way: AccessWay): boolean =>
+    !unchanged.has(way) || way.kind !== 'route' || way.guards.length > 0
+  return [before.filter(matters), after.filter(matters)]
+}
+
 /** Compares the ways before and after a change. The result is empty if no client would notice it. */
 export function diffWays(before: readonly AccessWay[], after: readonly AccessWay[]): WayChange[] {
   const old = usableWays(before)
