@@ -4,9 +4,10 @@ import * as z from 'zod'
 import { accessStateOf, plannedService, withServices } from '#model/access/access-state.ts'
 import type { AccessState } from '#model/access/access-state.ts'
 import { bypassWarnings, findBypasses, type GuardBypass } from '#model/access/bypasses.ts'
-import { findChangeRisks } from '#model/access/change-check.ts'
+import { findChangeRisks, servicesHandingOverGuards } from '#model/access/change-check.ts'
 import { describeWayChange, diffWays, withoutUnchangedRoutes } from '#model/access/changes.ts'
 import { listWays } from '#model/access/list-ways.ts'
+import type { ChangeRisk } from '#model/access/risk.ts'
 import { traefikRefusalOf } from '#model/access/traefik-refusals.ts'
 import { recordOfContainer, withContainers } from '#model/cluster/edge-containers.ts'
 import { compileServices, networkNamesOf, storedEdgeSettings } from '#model/cluster/edge.ts'
@@ -79,11 +80,20 @@ export const previewAccess: ApiHandler<'POST /mesh/access/validate'> = async (co
   const changed = new Set([...names, ...proposal.RemovedServices])
   const [file, nextFile] = [current, proposed].map(({ edge }) => edge?.settings.Dynamic)
   if (!jsonEqual(file, nextFile)) changed.add(fileOwner.name)
-  const Risks = findChangeRisks(
+  const risks = findChangeRisks(
     { edge: current.edge, ways: formerWays },
     { edge: proposed.edge, ways: nextWays },
     changed,
-  ).map(({ id, text }) => ({ ID: id, Text: text }))
+  )
+  const interim = findInterimRisks(current, proposed, (first) =>
+    proposedState(
+      view,
+      current,
+      proposal,
+      specs.filter(({ Name }) => first.has(Name)),
+    ),
+  ).filter(({ id }) => risks.every((it) => it.id !== id))
+  const Risks = [...risks, ...interim].map(({ id, text }) => ({ ID: id, Text: text }))
 
   const refusalOf = proposal.Engine && proposed.edge && traefikRefusalOf(proposed.edge)
   const Changes = changes.map((change) => {
@@ -108,6 +118,31 @@ export const previewAccess: ApiHandler<'POST /mesh/access/validate'> = async (co
     ...(Routes && { Routes }),
     Warnings: bypassWarnings(bypasses),
   })
+}
+
+/**
+ * Finds the guards that are missing in the middle of a deploy. A deploy prunes first and then writes one
+ * service at a time, and it may fail before it writes the service that gets a guarded router.
+ *
+ * @param stateAfter - Returns the state after the removals and the writes of only some services.
+ */
+function findInterimRisks(
+  { edge: before }: AccessState,
+  { edge: after }: AccessState,
+  stateAfter: (first: ReadonlySet<string>) => AccessState,
+): ChangeRisk[] {
+  const first = before && after && servicesHandingOverGuards(before, after)
+  if (!first?.size) return []
+  return findChangeRisks(
+    { edge: before, ways: [] },
+    { edge: stateAfter(first).edge, ways: [] },
+    first,
+  )
+    .filter(({ kind }) => kind === 'guard')
+    .map((risk) => ({
+      ...risk,
+      text: `until all services are written, ${risk.text}; add the new guarded route in one deploy, and remove the old route in the next`,
+    }))
 }
 
 const bypassKeyOf = ({ target, what }: GuardBypass): string => `${target.name} ${what}`

@@ -5,7 +5,7 @@ import { fileOwner } from '../edge/declarations.ts'
 import { ownerKeyOf } from '../edge/ownership.ts'
 import { termsOf } from '../edge/rule-overlap.ts'
 import { findBypassed, isOpenOnPurpose } from './bypasses.ts'
-import { brokenRouteRisk, risksOfHandover } from './handover-risks.ts'
+import { brokenRouteRisk, findDroppedGuards, risksOfHandover } from './handover-risks.ts'
 import { findHandovers } from './handovers.ts'
 import { changeRisk, siteNameOf, uncheckedRisk, type ChangeRisk } from './risk.ts'
 import { describeGuards, isOpenToAnyone, withoutRepeats, type AccessWay } from './way.ts'
@@ -31,7 +31,10 @@ export function findChangeRisks(
   if (before.edge === null || after.edge === null) return []
   const services = [fileOwner, ...before.edge.services, ...after.edge.services]
   const authors = new Set(services.filter(({ name }) => changed.has(name)).map(ownerKeyOf))
-  const change = { authors, after: after.edge }
+  const openRouters = new Set(
+    after.ways.filter(isOpenOnPurpose).flatMap(({ route }) => route?.linked ?? []),
+  )
+  const change = { authors, after: after.edge, openRouters }
 
   const handovers = findHandovers(before.edge, after.edge)
   const risks = [
@@ -39,16 +42,62 @@ export function findChangeRisks(
     ...(handovers?.flatMap((it) => risksOfHandover(it, change)) ?? [
       uncheckedRisk('too many rules overlap'),
     ]),
+    ...findRouterRisks(before.edge, after.edge),
     ...findNewBypasses(before.ways, after.ways),
   ]
   return [...Map.groupBy(risks, ({ id }) => id).values()].flatMap((same) => same.slice(0, 1))
 }
 
-/** Identifies a router among those of two edges: by its name, or after a rename by its rule. */
-const identitiesOf = ({ service, router }: LinkedRouter): string[] =>
-  [`name ${router.name}`, `rule ${router.rule} ${router.tls} ${router.entryPoints.join()}`].map(
-    (key) => `${ownerKeyOf(service)} ${router.protocol} ${key}`,
+/** Identifies a router among those of two edges by its rule, which a rename keeps. */
+const ruleIdentityOf = ({ service, router }: LinkedRouter): string =>
+  `${ownerKeyOf(service)} ${router.protocol} rule ${router.rule} ${router.tls} ${router.entryPoints.join()}`
+
+/** Identifies a router by its name, and by its rule. */
+const identitiesOf = (linked: LinkedRouter): string[] => [
+  `${ownerKeyOf(linked.service)} ${linked.router.protocol} name ${linked.router.name}`,
+  ruleIdentityOf(linked),
+]
+
+/** Lists the routers of `edge` that `other` lacks. The compiler keeps the identity of an unchanged router. */
+const changedRoutersOf = (edge: CompiledEdge, other: CompiledEdge): LinkedRouter[] => [
+  ...new Set(edge.routers).difference(new Set(other.routers)),
+]
+
+/** Finds the routers that stay in their labels, but lose a guard or their `traefik.enable`. */
+function findRouterRisks(before: CompiledEdge, after: CompiledEdge): ChangeRisk[] {
+  const successors = Map.groupBy(changedRoutersOf(after, before), ruleIdentityOf)
+  const mayBeHidden = after.settings.ExposedByDefault ? [] : after.services
+  const hidden = new Set(
+    mayBeHidden.flatMap((it) => (it.isEnabled === null && it.hasTraefikLabels ? it.id : [])),
   )
+
+  return changedRoutersOf(before, after).flatMap((linked) => {
+    const { service, router } = linked
+    const candidates = successors.get(ruleIdentityOf(linked)) ?? []
+    const next =
+      candidates.find((it) => it.service.id === service.id && it.router.name === router.name) ??
+      candidates[0]
+    if (next !== undefined) return findDroppedGuards(linked, next)
+
+    const isHidden = hidden.has(service.id) && router.tls !== 'redirect' && !router.hasDefaultRule
+    if (!isHidden || router.matcher === null || stateOf(linked) !== 'active') return []
+    return termsOf(router.matcher).map((term) =>
+      brokenRouteRisk({ linked, term }, after.problems.get(service.id) ?? []),
+    )
+  })
+}
+
+/** Names the services that hand a guarded router to another service of their stack. */
+export function servicesHandingOverGuards(before: CompiledEdge, after: CompiledEdge): Set<string> {
+  const guarded = changedRoutersOf(after, before).filter(({ isGuarded }) => isGuarded)
+  const successors = Map.groupBy(guarded, ruleIdentityOf)
+  const moved = changedRoutersOf(before, after).filter(
+    (linked) =>
+      linked.isGuarded &&
+      successors.get(ruleIdentityOf(linked))?.every((it) => it.service.id !== linked.service.id),
+  )
+  return new Set(moved.map(({ service }) => service.name))
+}
 
 const brokenRoutersOf = ({ routers }: CompiledEdge): Map<string, LinkedRouter> =>
   new Map(

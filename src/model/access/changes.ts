@@ -1,11 +1,18 @@
 // The difference between two lists of ways: what opens, and what closes.
 import type { EdgeService } from '../edge/declarations.ts'
+import type { LinkedRouter } from '../edge/link/linked-router.ts'
 import { describeOwner } from '../edge/ownership.ts'
 import { overlapOf } from '../edge/rule-overlap.ts'
 import { coversChecks, hasMovedToStack } from './guard-strength.ts'
 import { findBypassed } from './bypasses.ts'
 import { allPorts, describeClients, describeGuards, isOpenToAnyone, wayKeyOf } from './way.ts'
-import { describeAllowed, withoutRepeats, type AccessWay, type AllowedCaller } from './way.ts'
+import {
+  describeAllowed,
+  withoutRepeats,
+  type AccessTarget,
+  type AccessWay,
+  type AllowedCaller,
+} from './way.ts'
 
 /** A change of one way. */
 export interface WayChange {
@@ -149,7 +156,10 @@ function addLostExceptions(from: Map<string, AccessWay>, to: Map<string, AccessW
 
       const usualAddress = way.route.usualAddress && withOriginOf(way.route.usualAddress, address)
       const route = { linked, term, exceptions: [], ...(usualAddress && { usualAddress }) }
-      const clients = guards.length > 0 ? way.clients : ({ kind: 'nobody' } as const)
+      const clients =
+        guards.length > 0 && leadsTo(linked, way.target)
+          ? way.clients
+          : ({ kind: 'nobody' } as const)
       const part = { ...way, address, guards, clients, route }
       from.getOrInsert(wayKeyOf(part), part)
       const open = {
@@ -160,6 +170,14 @@ function addLostExceptions(from: Map<string, AccessWay>, to: Map<string, AccessW
       to.getOrInsert(wayKeyOf(part), open)
     }
   }
+}
+
+function leadsTo({ backend }: LinkedRouter, { name }: AccessTarget): boolean {
+  const { members = [], servers = [] } = backend ?? {}
+  return (
+    members.some(({ serviceName }) => serviceName === name) ||
+    servers.some(({ host }) => host === name)
+  )
 }
 
 const originPattern = /^\w+:\/\/[^/ ]*/

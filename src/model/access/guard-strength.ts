@@ -61,17 +61,23 @@ export function keepsCheck(check: GuardCheck, former: GuardCheck): boolean {
   }
 
   const [server, formerServer] = [check, former].map((it) => subrequestOf(it)?.server)
-  if (lacksServer(check) || lacksServer(former)) return true
+  // A name that no service had may have been a host in the DNS, so only a service may succeed it unasked.
+  if (lacksServer(check) || (lacksServer(former) && server !== undefined)) return true
   if (formerServer === undefined) return server === undefined && check.url === former.url
   if (server === undefined || ownerNameOf(server) !== ownerNameOf(formerServer)) return false
   const isSameServer = server.name === formerServer.name || formerServer.container !== undefined
-  return isSameServer && withoutOrigin(check.url) === withoutOrigin(former.url)
+  return isSameServer && portAndPathOf(check.url) === portAndPathOf(former.url)
 }
+
+/** Whether a host has no domain, and so most likely means a service. */
+export const looksLikeServiceName = (host: string): boolean =>
+  /^(?!localhost$)(?:tasks\.)?[\w-]+$/.test(host)
 
 /** Whether a login admits nobody, because its host is the name of a service that does not exist. */
 export const lacksServer = (check: GuardCheck): boolean =>
   check.kind === 'forward-auth' &&
   check.upstream === undefined &&
-  /^(?!localhost$)(?:tasks\.)?[\w-]+$/.test(parseHttpUrl(check.url)?.host ?? '')
+  looksLikeServiceName(parseHttpUrl(check.url)?.host ?? '')
 
-const withoutOrigin = (url: string): string => url.replace(/^\w+:\/\/[^/?]*\/?/, '')
+const portAndPathOf = (url: string): string =>
+  `${parseHttpUrl(url)?.port} ${url.replace(/^\w+:\/\/[^/?]*\/?/, '')}`

@@ -13,10 +13,10 @@ import {
   ownerKeyOf,
   ownerNameOf,
 } from '../edge/ownership.ts'
-import { exactHostOf, overlapOf } from '../edge/rule-overlap.ts'
+import { exactHostOf, overlapOf, termsOf } from '../edge/rule-overlap.ts'
 import { coversClientAuth } from '../edge/tls-requirement.ts'
 import { jsonEqual } from '../json-equal.ts'
-import { keepsCheck, lacksServer } from './guard-strength.ts'
+import { keepsCheck, lacksServer, looksLikeServiceName } from './guard-strength.ts'
 import { guardsOf } from './guards.ts'
 import { allOf, type RouteChoice, type RouteHandover } from './handovers.ts'
 import { changeRisk, describeRoute, siteNameOf, type ChangeRisk } from './risk.ts'
@@ -28,6 +28,8 @@ interface JudgedChange {
   /** The keys of the owners whose declarations the change writes. */
   readonly authors: ReadonlySet<string>
   readonly after: CompiledEdge
+  /** The routers of `after` that `mesh.open` names. */
+  readonly openRouters: ReadonlySet<LinkedRouter>
 }
 
 /** A handover whose requests still have a route. */
@@ -41,7 +43,20 @@ export function risksOfHandover(handover: RouteHandover, change: JudgedChange): 
   if (to === undefined) return broken
 
   const served = { ...handover, to }
-  return [...broken, ...findTakenSite(served, change), ...findLiftedGuard(served)]
+  // `mesh.open` allows an exemption beside a guarded route, but not the loss of that route's guard.
+  const staysGuarded = to.matches.some(
+    ({ route, term }) =>
+      route.isGuarded && route.linked !== to.linked && jsonEqual(term, from.term),
+  )
+  const isExemption =
+    staysGuarded &&
+    change.openRouters.has(to.linked) &&
+    isSameOwner(from.linked.service, to.linked.service)
+  return [
+    ...broken,
+    ...findTakenSite(served, change),
+    ...(isExemption ? [] : findLiftedGuard(served)),
+  ]
 }
 
 const maxProblemLength = 300
@@ -124,7 +139,9 @@ function findOutage(
   // A name in the dynamic file that no service has is left to the DNS.
   const [urls, nextUrls] = [from, to].map(({ linked }) => upstreamOf(linked)?.backend.servers)
   const [server] = membersOf(from)
-  const isLost = server && urls && jsonEqual(urls, nextUrls) && membersOf(to).length === 0
+  const meansService =
+    jsonEqual(urls, nextUrls) || nextUrls?.some(({ host }) => looksLikeServiceName(host))
+  const isLost = server && urls && meansService && membersOf(to).length === 0
   return isLost ? [`it no longer leads to ${describeOwner(server)}`] : undefined
 }
 
@@ -191,12 +208,32 @@ function findTakenSite(handover: ServedHandover, { authors }: JudgedChange): Cha
     const risks = newMembersOf(handover).flatMap((it) =>
       riskOf(it, `joins ${site}, and gets requests of`),
     )
+    for (const loser of newTieLosersOf(handover)) {
+      risks.push(
+        ...riskOf(loser, `gets no requests for ${site}, because it has the same priority as`),
+      )
+    }
     const [had, has] = [from, to].map(({ certifier }) => certifier?.requiredCertificate)
     if (to.certifier && to.certifier !== to.linked && !coversClientAuth(had, has)) {
       risks.push(...riskOf(to.certifier.service, `requires a client certificate for ${site} of`))
     }
     return risks
   })
+}
+
+/** Lists the services that newly declare a site at the priority of its route. Only the alphabet keeps them from taking it. */
+function newTieLosersOf({ from, to, input }: ServedHandover): EdgeService[] {
+  const tiedIn = ({ matches, linked, term: site }: RouteChoice): EdgeService[] =>
+    matches
+      .filter(({ route, term }) => route.inputs.includes(input) && jsonEqual(term, site))
+      .map(({ route }) => route.linked)
+      .filter(
+        ({ router }) =>
+          router.protocol === linked.router.protocol && router.priority === linked.router.priority,
+      )
+      .map(({ service }) => service)
+  const known = new Set([...tiedIn(from), ...holdersOf(from), ...holdersOf(to)].map(ownerKeyOf))
+  return tiedIn(to).filter((service) => !known.has(ownerKeyOf(service)))
 }
 
 /** Lists the services that get requests which the tasks of other owners had to themselves. */
@@ -210,8 +247,10 @@ function newMembersOf({ from, to }: ServedHandover): EdgeService[] {
   )
 }
 
+type GuardedChoice = Pick<RouteChoice, 'linked' | 'term' | 'certifier'>
+
 /** Lists the guards of a route, with the certificate of its host. `ClientIP` counts only with `hasRule`. */
-function guardsOfChoice({ linked, term, certifier }: RouteChoice, hasRule = true): AccessGuard[] {
+function guardsOfChoice({ linked, term, certifier }: GuardedChoice, hasRule = true): AccessGuard[] {
   const requiredCertificate = certifier?.requiredCertificate
   return guardsOf(
     requiredCertificate ? { ...linked, requiredCertificate } : linked,
@@ -264,9 +303,27 @@ function findLiftedGuard(handover: ServedHandover): ChangeRisk[] {
   return [changeRisk('open-path', site, owners, text)]
 }
 
+/**
+ * Finds the guards that a router loses, whether or not it gets requests now. Its site would open
+ * unasked when a maintenance page goes.
+ */
+export function findDroppedGuards(former: LinkedRouter, next: LinkedRouter): ChangeRisk[] {
+  const { matcher } = former.router
+  if (matcher === null || next.target.kind !== 'forward' || next.onlyRedirects) return []
+  return termsOf(matcher).flatMap((term) => {
+    const from = { linked: former, term, certifier: undefined }
+    const to = { ...from, linked: next }
+    return liftRisks(
+      { from, to },
+      siteNameOf(former, term),
+      missingIn(guardsOfChoice(to), guardsOfChoice(from)),
+    )
+  })
+}
+
 /** Words the lost guards of a site. A login that another login replaces is a risk of its own kind. */
 function liftRisks(
-  { from, to }: ServedHandover,
+  { from, to }: Record<'from' | 'to', GuardedChoice>,
   site: string,
   lost: readonly AccessGuard[],
 ): ChangeRisk[] {

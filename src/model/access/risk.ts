@@ -7,6 +7,7 @@ import type { ChangeRiskId, ChangeRiskKind } from '../responses/access.ts'
 
 /** One risk of a change. */
 export interface ChangeRisk {
+  readonly kind: ChangeRiskKind
   readonly id: ChangeRiskId
   readonly text: string
 }
@@ -19,11 +20,12 @@ export function changeRisk(
   text: string,
 ): ChangeRisk {
   const owners = new Set(parties.map((it) => (it === fileOwner ? '@file' : ownerNameOf(it))))
-  return { id: `${kind}:${site}:${[...owners].sort().join(',')}`, text }
+  return { kind, id: `${kind}:${site}:${[...owners].sort().join(',')}`, text }
 }
 
 /** The risk of a change whose effects are not known. */
 export const uncheckedRisk = (reason: string): ChangeRisk => ({
+  kind: 'unchecked',
   id: 'unchecked:routes',
   text: `the effects on routes and guards are not known, because ${reason}`,
 })

@@ -1,6 +1,11 @@
 // The ways through the edge: one for each alternative of a router's rule, on each of its entry points.
 import { byPrecedence } from '../edge/order/precedence.ts'
-import { isTlsCatchAll, servedMatcherOf, type LinkedRouter } from '../edge/link/linked-router.ts'
+import {
+  isClosedRouter,
+  isTlsCatchAll,
+  servedMatcherOf,
+  type LinkedRouter,
+} from '../edge/link/linked-router.ts'
 import type { CompiledEdge } from '../edge/compile.ts'
 import { RivalIndex } from '../edge/order/rival-index.ts'
 import { coverageOf, type RouteCoverage } from '../edge/order/route-coverage.ts'
@@ -164,7 +169,7 @@ function exceptionsOf(own: RuleTerm, { scheme, port, ahead }: WayInput): WayExce
       const isForAllHosts = theirs.host === null || overlapOf(theirs.host, own) === 'all'
       const term = isForAllHosts ? { ...theirs, host: own.host } : theirs
       // A client that fails a condition of the rule goes on to the next route, so that is no guard.
-      const guards = guardsOf(linked, { ...term, conditions: [] })
+      const guards = isClosedRouter(linked) ? [] : guardsOf(linked, { ...term, conditions: [] })
       const isRestricted = guards.length > 0 || linked.target.kind !== 'forward'
       return { linked, term, address: routeAddressOf(scheme, port, term), guards, isRestricted }
     }),

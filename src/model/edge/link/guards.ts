@@ -17,7 +17,7 @@ export type GuardCheck =
 /** The part of a router that decides whether a request gets through. */
 type RouterChecks = Pick<
   LinkedRouter,
-  'router' | 'inputs' | 'middlewares' | 'requiredCertificate' | 'hostCertificate'
+  'router' | 'inputs' | 'middlewares' | 'guardSteps' | 'requiredCertificate' | 'hostCertificate'
 >
 
 /**
@@ -26,14 +26,14 @@ type RouterChecks = Pick<
  * sign its own.
  */
 export function guardChecksOf(
-  { requiredCertificate, hostCertificate, middlewares }: RouterChecks,
+  { requiredCertificate, hostCertificate, guardSteps }: RouterChecks,
   { conditions }: Pick<RuleTerm, 'conditions'>,
 ): GuardCheck[] {
   const required = [requiredCertificate, hostCertificate].find((it) => it?.isVerified)
   const ofRule = conditions.flatMap((it): Middleware | [] =>
     it.kind === 'client-ip' ? { kind: 'ip-allow-list', ranges: [it.range], rejectStatus: 404 } : [],
   )
-  const steps = [...ofRule, ...middlewares].filter(isGuard)
+  const steps = [...ofRule.filter(isGuard), ...guardSteps]
   return required ? [{ kind: 'certificate', required }, ...steps] : steps
 }
 

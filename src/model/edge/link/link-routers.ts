@@ -13,7 +13,7 @@ import { isGuard, type Middleware } from '../middleware.ts'
 import { ownerKeyOf } from '../ownership.ts'
 import type { Declared } from '../read/active-declarations.ts'
 import { entryPointsFor } from '../read/router-defaults.ts'
-import type { MiddlewareRegistry } from '../resolve/middlewares.ts'
+import type { MiddlewareRegistry, RouterSteps } from '../resolve/middlewares.ts'
 import type { NameUser } from '../resolve/names.ts'
 import { leadsToService, type EdgeUpstream, type UpstreamRegistry } from '../resolve/upstreams.ts'
 import { closedHandshake, type NamedTlsOptions } from '../route-model.ts'
@@ -47,7 +47,7 @@ export interface LinkContext {
 interface ResolvedRouter {
   readonly service: EdgeService
   readonly settings: EdgeSettings
-  readonly steps: readonly Middleware[] | string
+  readonly middlewares: RouterSteps
   /** Undefined if nothing has the backend's name. */
   readonly backend: EdgeUpstream | string | undefined
   /** The TLS options that the router names, or else the default options. */
@@ -73,7 +73,7 @@ export function linkRouters(
     return linkCached(router, {
       service,
       settings: context.settings,
-      steps: context.middlewares.resolve(user, router),
+      middlewares: context.middlewares.resolve(user, router),
       backend: context.upstreams.resolve(user, router.protocol, router.backend),
       tlsOptions: context.file.tlsOptions.get(router.tlsOptions ?? 'default'),
     })
@@ -138,8 +138,8 @@ function withRuleSyntax(
 
   const text =
     'the imported Traefik 3 does not understand its v2 rule; rewrite the rule, or set ruleSyntax=v2'
-  const ownSteps = middlewares.resolve(user, declared)
-  const mayGuard = declared.tlsOptions || typeof ownSteps === 'string' || ownSteps.some(isGuard)
+  const own = middlewares.resolve(user, declared)
+  const mayGuard = declared.tlsOptions || own.problem !== undefined || own.steps.some(isGuard)
   return matcher === null || mayGuard
     ? { problem: text, ...router }
     : { ...router, matcher, warning: text }
@@ -161,12 +161,11 @@ const isSameResolution = (left: ResolvedRouter, right: ResolvedRouter): boolean 
   left.settings === right.settings &&
   left.backend === right.backend &&
   left.tlsOptions === right.tlsOptions &&
-  (typeof left.steps === 'string' || typeof right.steps === 'string'
-    ? left.steps === right.steps
-    : hasSameItems(left.steps, right.steps))
+  left.middlewares.problem === right.middlewares.problem &&
+  hasSameItems(left.middlewares.steps, right.middlewares.steps)
 
 function linkRouter(router: RouterDeclaration, resolved: ResolvedRouter): LinkedRouter {
-  const { settings, steps, backend, tlsOptions } = resolved
+  const { settings, middlewares, backend, tlsOptions } = resolved
   const linked = withoutTarget(router, resolved)
   // A router that restricts access keeps its place, or a lower router would get its requests.
   const fail = (problem: string): LinkedRouter =>
@@ -180,10 +179,13 @@ function linkRouter(router: RouterDeclaration, resolved: ResolvedRouter): Linked
       `the TLS options ${router.tlsOptions} do not exist or are invalid; define them with \`meshctl edge apply\``,
     )
   }
-  if (typeof steps === 'string') {
+  if (middlewares.problem !== undefined) {
     // No task is behind Traefik's dashboard, so its route answers 404 with or without its middlewares.
     const isDashboard = router.protocol === 'http' && router.backend === 'api@internal'
-    return { ...fail(steps), ...(isDashboard && { target: { kind: 'respond', status: 404 } }) }
+    return {
+      ...fail(middlewares.problem),
+      ...(isDashboard && { target: { kind: 'respond', status: 404 } }),
+    }
   }
 
   if (router.protocol === 'http' && router.backend.endsWith('@internal')) {
@@ -205,8 +207,8 @@ function linkRouter(router: RouterDeclaration, resolved: ResolvedRouter): Linked
 
 /** Links all of a router but its target, with the problems that leave the router served. */
 function withoutTarget(router: RouterDeclaration, resolved: ResolvedRouter): LinkedRouter {
-  const { service, settings, steps, backend, tlsOptions } = resolved
-  const middlewares = typeof steps === 'string' ? [] : steps
+  const { service, settings, backend, tlsOptions } = resolved
+  const { steps: middlewares, problem: unresolved } = resolved.middlewares
 
   const { entryPoints, problems } = resolveEntryPoints(router, settings)
   if (router.warning !== undefined) problems.push(router.warning)
@@ -221,6 +223,7 @@ function withoutTarget(router: RouterDeclaration, resolved: ResolvedRouter): Lin
     router,
     inputs,
     middlewares,
+    guardSteps: middlewares.filter(isGuard),
     ...(requiredCertificate && { requiredCertificate }),
   }
   return {
@@ -229,7 +232,7 @@ function withoutTarget(router: RouterDeclaration, resolved: ResolvedRouter): Lin
     entryPoints,
     problems: [...problems, ...unknownLogins],
     target: { kind: 'none' },
-    isGuarded: typeof steps === 'string' || hasGuard(checks),
+    isGuarded: unresolved !== undefined || hasGuard(checks),
     onlyRedirects: redirectsEveryRequest(checks, settings),
     ...checks,
     ...(typeof backend === 'object' && { backend }),

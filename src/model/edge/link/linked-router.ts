@@ -27,6 +27,8 @@ export interface LinkedRouter {
     | { readonly kind: 'none' }
   /** The backend that the router names, also while the router is not served, and without its replicas. */
   readonly backend?: EdgeUpstream
+  /** The guards among its middlewares, as far as they are known. A closed router keeps them here. */
+  readonly guardSteps: readonly Middleware[]
   /** It has a guard, or names a middleware that is unknown and may be a guard. */
   readonly isGuarded: boolean
   /** It answers all requests with a redirect. */

@@ -43,6 +43,13 @@ interface ReferenceSite {
   readonly depth: number
 }
 
+/** The middlewares of one router, with chains expanded. */
+export interface RouterSteps {
+  /** With a problem, only the steps of the references that could be resolved. */
+  readonly steps: readonly Middleware[]
+  readonly problem: string | undefined
+}
+
 /** The middlewares of all exposed services and of the dynamic file. */
 export class MiddlewareRegistry {
   readonly #names: NameTable<ProvidedMiddleware>
@@ -79,23 +86,34 @@ export class MiddlewareRegistry {
     }
   }
 
-  /** Returns the steps for a router of `user`, with chains expanded, or a problem. */
-  resolve(user: NameUser, router: RouterDeclaration): readonly Middleware[] | string {
+  /** Returns the steps for a router of `user`. */
+  resolve(user: NameUser, router: RouterDeclaration): RouterSteps {
     const { protocol, middlewares, ownMiddlewares, declared = router } = router
     const site = { user, protocol, provider: labelProviderOf(user.service), depth: 0 }
     const inheritedCount = middlewares.length - declared.middlewares.length
-
-    const result = expandAll(middlewares, (text, at) => {
+    const expand = (text: string, at: number): ExpansionResult => {
       // The operator has named the middlewares of an entry point, so no stack replaces them with its own.
-      if (at < inheritedCount)
+      if (at < inheritedCount) {
         return this.#expand(text, { ...site, user: innerUserOf(user, fileOwner) })
+      }
 
       const own = ownMiddlewares?.[text]
       if (own?.kind === 'invalid') return own.problem
       return own?.kind === 'steps' ? namedSteps(text, own.steps) : this.#expand(text, site)
+    }
+
+    let problem: string | undefined
+    const result = expandAll(middlewares, (text, at) => {
+      const expansion = expand(text, at)
+      if (typeof expansion !== 'string') return expansion
+      problem ??= expansion
+      return { steps: [], referenceCount: 0 }
     })
-    if (result === null) return `its middlewares form a cycle, or number more than ${maxReferences}`
-    return typeof result === 'string' ? result : result.steps
+    if (result !== null && typeof result !== 'string') return { steps: result.steps, problem }
+    return {
+      steps: [],
+      problem: `its middlewares form a cycle, or number more than ${maxReferences}`,
+    }
   }
 
   #expand(text: string, site: ReferenceSite): ExpansionResult {

@@ -42,12 +42,48 @@ const lender: Step = [
   }),
 ]
 
+/** A stack whose service `name` guards `/admin` of an open site. */
+const withAdmin = (name: string): Step => {
+  const labels = { 'mesh.route': 'b.test/admin:80', 'mesh.route.password': user }
+  const { services } = stackWith({ 'mesh.route': 'b.test:80' })
+  return [
+    `${deploy} --prune b`,
+    { services: { ...services, [name]: { image: 'x', deploy: { labels } } } },
+  ]
+}
+const traefikSite = {
+  'traefik.http.routers.b.rule': 'Host(`b.test`)',
+  'traefik.http.services.b.loadbalancer.server.port': '80',
+}
+const fileFor = (url: string): Step => {
+  const routers = { f: { rule: 'Host(`f.test`)', service: 'f' } }
+  return [
+    'edge apply -',
+    { http: { routers, services: { f: { loadBalancer: { servers: [{ url }] } } } } },
+  ]
+}
+
 /** By command: the steps before it, the command, and the id of its risk. */
 const cases: Record<string, [Step[], Step, string]> = {
   'stack deploy': [
     [addPassword],
     [`${deploy} b`, stackWith({ 'mesh.route': 'a.test/api:80' })],
     'open-path:a.test/api:a,b',
+  ],
+  'stack deploy of a renamed guard': [
+    [withAdmin('admin')],
+    withAdmin('office'),
+    'guard:b.test/admin:b',
+  ],
+  'stack deploy without traefik.enable': [
+    [[`${deploy} b`, stackWith({ ...traefikSite, 'traefik.enable': 'true' })]],
+    [`${deploy} b`, stackWith(traefikSite)],
+    'route:b.test:b',
+  ],
+  'edge apply of a misspelt server': [
+    [fileFor('http://a')],
+    fileFor('http://aa'),
+    'route:f.test:@file',
   ],
   'stack rm': [[lender, useMiddleware('pw')], 'stack rm -d sso', 'route:a.test:a'],
   'service create': [

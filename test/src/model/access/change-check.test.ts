@@ -156,6 +156,16 @@ const cases: Record<string, [Stacks, Stacks, ...string[]]> = {
     { a: guarded(host) },
     { a: { ...guarded(host), ...router(api, {}, 'hook'), 'mesh.open': 'hook' } },
   ],
+  'preflight requests that are open on purpose': [
+    { a: guarded(host) },
+    {
+      a: {
+        ...guarded(host),
+        ...router(`${host} && Method(\`OPTIONS\`)`, {}, 'cors'),
+        'mesh.open': 'cors',
+      },
+    },
+  ],
   "the end of the office's exemption": [
     { a: { ...guarded(host), ...router(office, {}, 'lan') } },
     { a: guarded(host) },
@@ -178,6 +188,21 @@ const cases: Record<string, [Stacks, Stacks, ...string[]]> = {
     'guard:a.test:a',
   ],
   'a narrower ClientIP': [{ a: router(office) }, { a: router(office.replace('/8', '/16')) }],
+  'a password that is removed behind a maintenance page': [
+    { a: guarded(host), b: router(anyHost, high) },
+    { a: site },
+    'guard:a.test:a',
+  ],
+  'a password that is removed from a closed route': [
+    { a: mesh('a.test', { ...password, middlewares: 'x@file' }) },
+    { a: mesh('a.test') },
+    'guard:a.test:a',
+  ],
+  'a removed password of a router that mesh.open names': [
+    { a: guarded(host) },
+    { a: { ...site, 'mesh.open': 'web' } },
+    'guard:a.test:a',
+  ],
   'a removed ClientIP': [{ a: router(office) }, { a: site }, 'guard:a.test:a'],
   'a removed router of a guarded path': [
     { a: { ...site, ...guarded(api, {}, 'api') } },
@@ -268,6 +293,18 @@ const cases: Record<string, [Stacks, Stacks, ...string[]]> = {
     'login:a.test:a,id',
   ],
 
+  'a login at another port': [
+    { a: asking('http://sso_web:9091/'), sso: {} },
+    { a: asking('http://sso_web:9959/') },
+    'login:a.test:a,sso',
+  ],
+  'a login that leaves a host of the LAN': [
+    { a: asking('http://gate/') },
+    { a: asking('http://gate.example/') },
+    'login:a.test:a',
+  ],
+
+  'a route that loses a tie': [{ a: site }, { b: router(host, {}, 'zed') }, 'site:a.test:a,b'],
   'a higher priority': [{ a: site }, { b: router(host, high) }, 'site:a.test:a,b'],
   'the same takeover in the other direction': [
     { b: site },
