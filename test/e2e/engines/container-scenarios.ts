@@ -197,7 +197,10 @@ export const containerScenarios: readonly Scenario[] = [
       )
       const [placed] = await placedTasksOf(fixture, 'well')
       assert.ok(placed)
-      await execInTask(placed, 'touch', healthFile)
+      // A task is `starting` already before the engine has started its container.
+      await waitFor('the container runs', () =>
+        execInTask(placed, 'touch', healthFile).then(() => true),
+      )
       const { task } = await waitForSingleTask(fixture, 'well')
       assert.equal((await fixture.get(fixture.machines[0], healthPort)).status, 200)
       await execInTask(placed, 'rm', healthFile)
