@@ -1,6 +1,7 @@
 // The `mesh.backup` labels of a service, which apply to its kept volumes and its included mounts.
 import { cleanPath } from '../formats/posix-path.ts'
 import {
+  explainMalformed,
   oneOf,
   parseList,
   readerOf,
@@ -57,6 +58,7 @@ const rows = {
     description: "When to back up, as for mesh.schedule, or none. Default: the target's schedule.",
     ...cronPattern,
     parse: (text) => (text === 'none' ? 'none' : cronPattern.parse(text)),
+    explain: (text) => `${explainMalformed(cronPattern, text)}, or none`,
   },
   'mesh.backup.timezone': {
     section,
