@@ -113,7 +113,7 @@ export const trafficRows: readonly TrafficRow[] = [
   page('br', 0.85),
   page('zstd', 0.7),
   script('gzip'),
-  // The output of 0.8 was already 1.101 of Traefik's.
+  // Brotli's output for this script is 1.101 of Traefik's.
   { ...script('br'), maxSizeRatio: 1.12 },
   script('zstd'),
 

@@ -28,7 +28,7 @@ test('a changelog without the version is an error, and not a pass', () => {
 })
 
 test(
-  'the changelog of the pinned Node names the security releases that meshd 0.8 lacked',
+  'the changelog of the pinned Node names the security releases that an earlier Node lacks',
   { skip: process.platform !== 'linux' && 'npm brings Node only on Linux' },
   () => {
     const path = join(productRoot, `node_modules/node-linux-${process.arch}/CHANGELOG.md`)

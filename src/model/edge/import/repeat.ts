@@ -36,8 +36,7 @@ function filterFields<T extends object>(object: T, isKept: (key: keyof T & strin
 }
 
 /**
- * Leaves out of an import each setting that only the edge has changed since the last import. Version
- * 0.8 stored no digests, so after its import every setting counts as having been empty.
+ * Leaves out of an import each setting that only the edge has changed since the last import.
  *
  * @param digestOf - A hash function. The last import is stored as digests, because its files are large.
  */
@@ -49,14 +48,10 @@ export function mergeImport(
   const ImportDigests = { ...edge.ImportDigests }
   const kept: string[] = []
   const conflicts: string[] = []
+  const isRepeat = hasImportedTraefik(edge)
 
   /** Records one setting, and returns whether the import writes it. */
-  const merge = (
-    name: string,
-    inTraefik: unknown,
-    inEdge: unknown,
-    isRepeat = hasImportedTraefik(edge),
-  ): boolean => {
+  const merge = (name: string, inTraefik: unknown, inEdge: unknown): boolean => {
     const [theirs, ours] = [inTraefik, inEdge]
       .map(canonicalText)
       .map((text) => text && digestOf(text))
@@ -70,8 +65,6 @@ export function mergeImport(
     return theirs !== base
   }
 
-  // Ports and nodes are never empty, so without digests they would always conflict.
-  const hasDigests = edge.ImportDigests !== undefined
   const {
     EntryPoints = [],
     EntryPointDefaults = {},
@@ -81,16 +74,11 @@ export function mergeImport(
   } = imported
   const ports = EntryPoints.filter((entryPoint) => {
     const current = edge.EntryPoints.find(({ Name }) => Name === entryPoint.Name)
-    return merge(`entrypoint.${entryPoint.Name}`, entryPoint, current, hasDigests)
+    return merge(`entrypoint.${entryPoint.Name}`, entryPoint, current)
   })
   const providers = Containers.filter((provider) => {
     const current = edge.Containers?.find(({ Node }) => Node === provider.Node)
-    return merge(
-      `containers.${provider.Node}`,
-      { ...provider, IsNetworkLimit: true },
-      current,
-      hasDigests,
-    )
+    return merge(`containers.${provider.Node}`, provider, current)
   })
 
   const names = new Set([...edge.EntryPoints, ...ports].map(({ Name }) => Name))

@@ -128,17 +128,6 @@ test('a change of networks replaces the tasks, and the old virtual IP outlasts t
   )
 })
 
-test('replaces a task that an older leader assigned without an address', () => {
-  const { cluster, id } = clusterWith('10.9.0.0/24')
-  cluster.addService('web', specOn(id, 1))
-  cluster.converge()
-  const [old] = cluster.catalog.list('task')
-  const { Addresses: _dropped, ...body } = old!.body as Record<string, never>
-  cluster.apply([{ kind: 'update', object: { ...old!, claims: [], body }, ifVersion: null }])
-  cluster.converge()
-  assert.deepEqual([hostsOf(cluster), cluster.running.length], [[3], 1])
-})
-
 for (const [fields, reason] of [
   [{ networkError: 'nft is missing' }, 'no overlay networks ("nft is missing")'],
   [{ networkError: 'no bridge', usableNetworks: ['other'] }, 'no overlay networks ("no bridge")'],

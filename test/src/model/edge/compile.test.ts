@@ -375,7 +375,7 @@ test('warns of each option that has no effect, and still serves the route', () =
   }
 })
 
-test('retry becomes a wait of the route, and no step that an older ingress would not know', () => {
+test('retry becomes a wait of the route, and no step', () => {
   const retry = { 'm.m.retry.attempts': '5', 'm.m.retry.initialinterval': '1s' }
   const routeWith = (labels = {}) =>
     compileLabels({ a: { ...hostA, 'r.a.middlewares': 'm', ...retry, ...labels } }).routes.http[0]
