@@ -229,15 +229,15 @@ export const plantedBugs: readonly PlantedBug[] = [
   {
     name: 'a container may have the host of a service',
     file: 'src/model/edge/compile.ts',
-    find: 'confine({ ...base, routers }, active, held)',
-    replace: 'active.map((one) => [one])',
+    find: 'reserveServiceHosts(linked, servicesById)',
+    replace: 'linked',
     isAboutTrust: true,
   },
   {
     name: "a container's middleware opens the route of a service",
-    file: 'src/model/edge/service-hosts.ts',
-    find: 'relinked.isInactive || [linked, relinked].some(belongsToService) ? linked : relinked',
-    replace: 'relinked',
+    file: 'src/model/edge/link/link-routers.ts',
+    find: 'seesContainers: service.container !== undefined',
+    replace: 'seesContainers: true',
     isAboutTrust: true,
   },
   {

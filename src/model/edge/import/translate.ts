@@ -10,7 +10,7 @@ import { keepOwnLabels } from './own-labels.ts'
 import { translateResolvers, type ImportedResolvers } from './resolvers.ts'
 
 /** The options of Traefik's provider for containers or for services. */
-type ProviderOptions = Required<Omit<ContainerProvider, 'Node' | 'IsNetworkLimit'>>
+type ProviderOptions = Required<Omit<ContainerProvider, 'Node'>>
 
 /** The edge's settings for one Traefik, and the files that are still to be read. */
 export interface TraefikTranslation extends ImportRemarks, Omit<ImportedResolvers, 'acme'> {

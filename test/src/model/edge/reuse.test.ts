@@ -67,11 +67,9 @@ function fileOf(choose: Choose) {
 
 function setupOf(choose: Choose): Setup {
   const names = choose('services', ['a', 'b', 'c'], ['a', 'b'], ['c', 'b', 'a'])
-  const Names = [{ User: { Name: '' }, Kind: 'host', Name: 'c', Owner: { Name: 'other' } }]
   const settings = {
     Dynamic: fileOf(choose),
     TlsDefault: choose('tls', true, false),
-    ...choose('bindings', {}, { Bindings: { Names, Hosts: [], Owners: [], ListedAt: {} } }),
     ...choose<Partial<EdgeSettings>>(
       'static',
       {},
