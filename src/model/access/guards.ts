@@ -16,8 +16,9 @@ export const guardOfStep = (step: Middleware): AccessGuard[] =>
   isGuard(step) ? [describeCheck(step)] : []
 
 function describeCheck(check: GuardCheck): AccessGuard {
-  if (check.kind === 'certificate')
+  if (check.kind === 'certificate') {
     return { kind: 'certificate', text: 'client certificate', check }
+  }
   if (check.kind === 'ip-allow-list') {
     return { kind: 'addresses', text: `allow list ${listOf(check.ranges)}`, check }
   }

@@ -81,19 +81,20 @@ export function linkRouters(
   return closeBesideInvalidRules(routers)
 }
 
+const withoutDefaults = ({ declaration }: Declared<RouterDeclaration>) =>
+  declaration.declared ?? declaration
+
+const differ = (left: Declared<RouterDeclaration>, right: Declared<RouterDeclaration>): boolean =>
+  left.declaration.rule !== right.declaration.rule ||
+  !isSameDeclaration(withoutDefaults(left), withoutDefaults(right))
+
 /** Returns the problem of each router whose name has different definitions within one owner. Traefik drops them too. */
 function findClashes(
   routers: readonly Declared<RouterDeclaration>[],
 ): Map<Declared<RouterDeclaration>, string> {
-  const labelsOf = ({ declaration }: Declared<RouterDeclaration>) =>
-    declaration.declared ?? declaration
-  const differ = (left: Declared<RouterDeclaration>, right: Declared<RouterDeclaration>): boolean =>
-    left.declaration.rule !== right.declaration.rule ||
-    !isSameDeclaration(labelsOf(left), labelsOf(right))
-
   // A `mesh.route` is named after its site, which two services may both have.
   const named = routers.filter(({ declaration }) => declaration.tls !== 'redirect')
-  const groups = [...Map.groupBy(named, (it) => labelsOf(it).name).values()]
+  const groups = [...Map.groupBy(named, (it) => withoutDefaults(it).name).values()]
     .filter((group) => group.length > 1)
     .flatMap((group) => [
       ...Map.groupBy(
@@ -190,8 +191,9 @@ function linkRouter(router: RouterDeclaration, resolved: ResolvedRouter): Linked
 
   if (router.protocol === 'http' && router.backend.endsWith('@internal')) {
     if (router.backend === 'ping@internal') return { ...linked, target: { kind: 'ping' } }
-    if (router.backend === 'noop@internal')
+    if (router.backend === 'noop@internal') {
       return { ...linked, target: { kind: 'respond', status: 418 } }
+    }
     const problem = `${router.backend} is part of Traefik, so it answers 404`
     return { ...warn(linked, problem), target: { kind: 'respond', status: 404 } }
   }

@@ -95,8 +95,9 @@ const isCatchAll = ({ matcher, linked }: RouteCoverage): boolean =>
 
 function precedes(rival: RouteCoverage, route: RouteCoverage): boolean {
   // With TLS, HostSNI(`*`) is the last at any priority.
-  if (rival.linked.router.tls !== 'none' && isCatchAll(rival) !== isCatchAll(route))
+  if (rival.linked.router.tls !== 'none' && isCatchAll(rival) !== isCatchAll(route)) {
     return isCatchAll(route)
+  }
   return byPrecedence(rival.linked, route.linked) < 0
 }
 

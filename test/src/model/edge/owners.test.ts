@@ -129,9 +129,10 @@ test("a copy with its own login server does not reach the original's tasks", () 
   assert.equal(site.get('shop.test'), 'login(copy-web) copy-web')
 })
 
+const fateWith = (others: Record<string, ShortLabels>): string =>
+  withStacks({ shop: using('shop', 'lan'), ...others }).get('shop.test')
+
 test('a foreign middleware must be unique, and equal definitions count as one', () => {
-  const fateWith = (others: Record<string, ShortLabels>): string =>
-    withStacks({ shop: using('shop', 'lan'), ...others }).get('shop.test')
   assert.equal(fateWith({}), '503')
   assert.equal(fateWith({ a: allowList(), b: allowList() }), `${office} shop_web`)
   assert.equal(fateWith({ a: allowList(), b: allowList(home) }), '503')

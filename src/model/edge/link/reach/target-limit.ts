@@ -61,8 +61,9 @@ export class TargetLimit {
     this.#settings = settings
     this.#networkNames = names
     for (const service of services) {
-      if (judgeService(settings, service, names) === 'outside')
+      if (judgeService(settings, service, names) === 'outside') {
         this.#outside.set(service.id, service)
+      }
     }
   }
 
