@@ -3,6 +3,7 @@ import { createServer, type IncomingMessage, type ServerResponse } from 'node:ht
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { json } from 'node:stream/consumers'
+import type { AccessPreview } from '#model/responses/access.ts'
 
 /** A minimal API that records the service specs that a CLI posts. */
 export class RecordedApi implements AsyncDisposable {
@@ -35,7 +36,9 @@ export class RecordedApi implements AsyncDisposable {
     response.setHeader('Api-Version', '1.50')
     response.setHeader('Content-Type', 'application/json')
     const path = (request.url ?? '').replace(/^\/v\d+\.\d+/, '')
-    if (request.method === 'POST') {
+    if (path === '/mesh/access/validate') {
+      response.end(JSON.stringify({ Changes: [], Risks: [], Warnings: [] } satisfies AccessPreview))
+    } else if (request.method === 'POST') {
       this.posted.push({ path, body: await json(request) })
       response.end(JSON.stringify({ ID: 'x'.repeat(25) }))
     } else if (path.startsWith('/services/')) {
