@@ -263,16 +263,23 @@ test('a missing entry point is a risk only if Traefik has it', async (t) => {
   assert.match((await withTraefik(t, site, traefik).run('--dry-run')).err, /route shop would fail/)
 })
 
-test("the plan notes a route whose service is on none of Traefik's networks", async (t) => {
-  const sides = withTraefik(t, specOf('shop_web', {}, {}, siteOf('shop').Labels))
-  sides.edge = {
-    ...sides.edge,
-    TraefikReach: { Networks: ['back'], OtherBridges: [], Providers: ['swarm'] },
+test("a route outside Traefik's networks stays closed, and is a risk if its service has no network", async (t) => {
+  const planWith = (site: ServiceSpec, Networks: string[]) => {
+    const sides = withTraefik(t, site)
+    sides.edge = {
+      ...sides.edge,
+      TraefikReach: { Networks, OtherBridges: [], Providers: ['swarm'] },
+    }
+    return sides.run('--dry-run')
   }
   assert.match(
-    (await sides.run('--dry-run')).out,
+    (await planWith(siteOf('shop'), ['front'])).out,
     /route shop works neither.*--reach-add[^]*dry run/,
   )
+
+  const { code, err } = await planWith(specOf('shop_web', {}, {}, siteOf('shop').Labels), ['back'])
+  assert.match(err, /opens http:..shop.test.*Traefik is on none of its networks/)
+  assert.equal(code, 4)
 })
 
 test("routers in a task's container labels are a risk if Traefik reads them", async (t) => {
