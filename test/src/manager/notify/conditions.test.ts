@@ -5,6 +5,7 @@ import { putOrder } from '#model/certificates/acme-order.ts'
 import { edgeId } from '#model/cluster/edge.ts'
 import type { ServiceSpec, TaskSpec, TaskState } from '#model/docker.ts'
 import { defaultEdgeSettings } from '#model/edge/settings.ts'
+import { lastLineOf } from '#node/containers/container-engine.ts'
 import { selfSigned } from '#test/support/acme/key-pairs.ts'
 import { idOf } from '#test/support/fakes/fake-cluster.ts'
 import { NotifiedCluster } from './notified-cluster.ts'
@@ -351,7 +352,7 @@ test("the error of a backup selects one of meshd's remedies, and never adds advi
   const dumped = 'mesh.backup.dump exited with 1: no room'
   for (const error of [
     `${dumped} (try: run canary-from-the-container on a manager)`,
-    `${dumped} (try: apt-get install restic)`,
+    `${dumped} ${lastLineOf('(try: apt-get install restic)')}`,
     'restic is not installed (try: apt-get install restic; canary)',
     'no room:\nTry: canary',
   ]) {

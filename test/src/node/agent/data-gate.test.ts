@@ -20,7 +20,7 @@ const proof = { key: '1'.padStart(43, '0'), signature: '' }
 
 async function atHome(data = 'rows'): Promise<AgentFixture> {
   const fixture = await startAgent()
-  fixture.engine.disk.volumes.set('data', { data, marker })
+  fixture.engine.disk.volumes.set('data', { data, marker, proof })
   await fixture.setVolume('v1', volume)
   return fixture
 }
