@@ -97,6 +97,7 @@ export class ImportedCluster extends FakeCluster {
     const settings = settingsAfter(
       this.catalog,
       toJson({ ...plan.settings, Containers, Enabled: true }),
+      false,
     )
     this.apply([{ kind: 'create', object: edgeObject(settings) }])
   }
