@@ -81,7 +81,7 @@ export const previewAccess: ApiHandler<'POST /mesh/access/validate'> = async (co
   const [file, nextFile] = [current, proposed].map(({ edge }) => edge?.settings.Dynamic)
   if (!jsonEqual(file, nextFile)) changed.add(fileOwner.name)
   const risks = findChangeRisks(
-    { edge: current.edge, ways: formerWays },
+    { edge: current.edge, ways: before },
     { edge: proposed.edge, ways: nextWays },
     changed,
   )

@@ -71,6 +71,14 @@ export const bypassWarnings = (bypasses: readonly GuardBypass[]): string[] =>
 export const isOpenOnPurpose = ({ target, name }: AccessWay): boolean =>
   target.openWays.includes(name)
 
+/** Whether a route already passes every request of anyone to its target, with the path unchanged. */
+export function isWideOpen(way: AccessWay): boolean {
+  const { route } = way
+  if (route === undefined || !isOpenToAnyone(way)) return false
+  const keepsPath = !route.linked.middlewares.some(({ kind }) => pathChanges[kind])
+  return keepsPath && route.exceptions.length === 0 && route.term.conditions.every(isHostCondition)
+}
+
 /** Returns the label that declares `ways` open too. A container's names are data, so only plain ones count. */
 function openLabelFor({ openWays }: AccessTarget, ways: readonly AccessWay[]): string {
   const names = [...new Set([...openWays, ...ways.map(({ name }) => name)])]

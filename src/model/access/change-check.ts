@@ -4,7 +4,7 @@ import type { CompiledEdge } from '../edge/compile.ts'
 import { fileOwner } from '../edge/declarations.ts'
 import { ownerKeyOf } from '../edge/ownership.ts'
 import { termsOf } from '../edge/rule-overlap.ts'
-import { findBypassed, isOpenOnPurpose } from './bypasses.ts'
+import { findBypassed, isOpenOnPurpose, isWideOpen } from './bypasses.ts'
 import { brokenRouteRisk, findDroppedGuards, risksOfHandover } from './handover-risks.ts'
 import { findHandovers } from './handovers.ts'
 import { changeRisk, siteNameOf, uncheckedRisk, type ChangeRisk } from './risk.ts'
@@ -121,10 +121,15 @@ function findBrokenRoutes(before: CompiledEdge, after: CompiledEdge): ChangeRisk
 }
 
 const placeOf = ({ target, address }: AccessWay): string => `${target.name} ${address}`
+const portOf = ({ target, port }: AccessWay): string => `${target.name} ${port}`
 
 /** Finds the new ways, such as a second host or a published port, that lead anyone to guarded tasks. */
 function findNewBypasses(before: readonly AccessWay[], after: readonly AccessWay[]): ChangeRisk[] {
-  const guardedWays = before.filter(({ guards }) => guards.length > 0)
+  // A server outside the cluster has no label mesh.open. Its first open site speaks for the next sites.
+  const openServers = new Set(
+    before.filter((way) => way.target.kind === 'server' && isWideOpen(way)).map(portOf),
+  )
+  const guardedWays = before.filter((way) => way.guards.length > 0 && !openServers.has(portOf(way)))
   const guarded = Map.groupBy(
     withoutRepeats(guardedWays, (way) => way),
     ({ target }) => target.name,

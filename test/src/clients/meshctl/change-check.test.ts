@@ -171,3 +171,25 @@ test('edge apply --watch makes a risky change, and warns', async () => {
   assert.match(out, /^Applied/m)
   assert.match(err, /warning: the change lifts the password from a.test/)
 })
+
+test('asks about the sites of a guarded outside server only until a site is wholly open', async () => {
+  await using api = await startApi()
+  const routers: Record<string, object> = {
+    staff: { rule: 'Host(`staff.test`)', service: 'old', middlewares: ['pw'] },
+    icons: { rule: 'Host(`icons.test`) && PathPrefix(`/icons`)', service: 'old' },
+  }
+  const services = { old: { loadBalancer: { servers: [{ url: 'http://192.0.2.7' }] } } }
+  const middlewares = { pw: { basicAuth: { users: [user] } } }
+  const apply: Step = ['edge apply -', { http: { routers, services, middlewares } }]
+  await prepare(api, [apply])
+
+  routers['www'] = { rule: 'Host(`www.test`)', service: 'old' }
+  assert.equal((await run(api, apply)).code, 4)
+  await succeeded(run(api, apply, ['--accept', 'guard:www.test:@file']))
+
+  routers['blog'] = { rule: 'Host(`blog.test`)', service: 'old' }
+  await succeeded(run(api, apply))
+
+  routers['staff'] = { rule: 'Host(`staff.test`)', service: 'old' }
+  assert.match((await run(api, apply)).err, /--accept guard:staff.test:@file/)
+})
