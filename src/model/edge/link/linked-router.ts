@@ -65,7 +65,7 @@ export const isTlsInput = (input: string): boolean => input.endsWith(' tls')
 export const warn = (
   linked: LinkedRouter,
   problem: string,
-  { isConflict = false } = {},
+  { isConflict = false }: { readonly isConflict?: boolean } = {},
 ): LinkedRouter => ({
   ...(isConflict && { conflict: problem }),
   ...linked,
