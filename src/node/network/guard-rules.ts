@@ -1,4 +1,5 @@
-// The nftables rules that keep containers away from the nodes, and outsiders from a Swarm's Traefik. Pure.
+// The nftables rules that keep containers away from the nodes, and outsiders from the task bridges
+// and from a Swarm's Traefik. Pure.
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { FallbackPorts } from '#wire/tables/network-table.ts'
 import { bridgeNameOf, replyBridgeNameOf } from '../containers/docker/container-state.ts'
@@ -26,6 +27,18 @@ const onlyReplies = [
   `iifname ${anyReplyBridge} ip saddr @reply_subnets goto refuse`,
   `iifname ${anyReplyBridge} drop`,
 ]
+
+/**
+ * The chain that closes a task bridge to all but replies and host-mode ports. The engine has such
+ * rules too, but does not restore them after a flush of the ruleset. The chain also ends the
+ * connections that were opened during that gap. The ingress dials from the host, and does not pass it.
+ */
+const toTaskBridge: NftChain = {
+  rules: ['ct direction reply return', 'ct status dnat return', 'drop'],
+}
+
+const devicesOf = (networks: readonly EngineNetwork[]): string[] =>
+  networks.flatMap(({ device }) => (device === null ? [] : `"${device}"`))
 
 /**
  * Whether the engine has chosen the name of this bridge. A bridge that an operator named may also
@@ -80,7 +93,7 @@ function fallbackChains({
 
 /**
  * Builds the nftables table `inet mesh_guard`, which keeps containers away from the nodes'
- * cluster ports. It does not exist while the engine has no bridge.
+ * cluster ports and from the task bridges. It does not exist while the engine has no bridge.
  *
  * @param networks - All networks of the engine.
  */
@@ -99,7 +112,11 @@ export function guardRules(
   const replyBridges = networks.filter(({ name }) => name === replyBridgeNameOf({ node: self }))
   if (bridges.length + replyBridges.length === 0 && !fallback) return { 'inet mesh_guard': null }
 
-  const devices = bridges.flatMap(({ device }) => (device === null ? [] : `"${device}"`))
+  const taskDevices = [
+    anyReplyBridge,
+    ...devicesOf(bridges.filter(({ name }) => name === taskBridge)),
+  ]
+  const notToTasks = taskDevices.map((device) => `oifname ${device} jump to_task_bridge`)
   const subnets = replyBridges.flatMap((network) => network.subnets)
   // The ports are this node's, or a worker could close any port of any host by advertising it.
   const toPorts = [`tcp dport { ${gossipPort}, ${dataPathPort} }`, `udp dport ${gossipPort}`]
@@ -110,11 +127,12 @@ export function guardRules(
   return {
     'inet mesh_guard': {
       sets: {
-        bridges: { type: 'ifname', elements: devices },
+        bridges: { type: 'ifname', elements: devicesOf(bridges) },
         reply_subnets: { type: 'ipv4_addr', hasIntervals: true, elements: subnets },
       },
       chains: {
         refuse: { rules: ['meta l4proto tcp reject with tcp reset', 'reject'] },
+        to_task_bridge: toTaskBridge,
         input: {
           hook: 'type filter hook input priority -11',
           rules: [
@@ -127,7 +145,7 @@ export function guardRules(
         },
         forward: {
           hook: 'type filter hook forward priority -11',
-          rules: [isReply, ...onlyReplies, ...notToPeers],
+          rules: [...notToTasks, isReply, ...onlyReplies, ...notToPeers],
         },
         ...(fallback && fallbackChains(fallback)),
       },

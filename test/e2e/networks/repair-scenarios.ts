@@ -51,6 +51,25 @@ async function startCalls(client: EchoTask, service: string): Promise<() => Prom
   return () => sh(client, 'touch /tmp/stop; sort -u /tmp/log')
 }
 
+/** Starts a task on each of a machine's two task bridges, and returns their addresses there. */
+async function startOnTaskBridges(fixture: EngineFixture, machine: Machine): Promise<string[]> {
+  await createOverlay(fixture, 'inside', '--internal')
+  const tasks = await Promise.all([
+    startEcho(fixture, 'bridged', 1, on(machine)),
+    startEcho(fixture, 'bridged-inside', 1, [...on(machine), '--network=inside', '--publish=7']),
+  ])
+
+  const format = '{{range $name, $it := .NetworkSettings.Networks}}{{$name}}={{.IPAddress}} {{end}}'
+  const addresses = tasks.flat().map(async ({ containerId, hostname }) => {
+    const networks = (await machine.engine?.docker('inspect', '-f', format, containerId)) ?? ''
+    const address = /meshd-\S+=(\S+)/.exec(networks)?.[1] ?? assert.fail(networks)
+    const answer = await onHost(machine, `socat -t 20 - TCP:${address}:7 </dev/null`)
+    assert.ok(answer.startsWith(hostname), 'the node itself reaches the task')
+    return address
+  })
+  return Promise.all(addresses)
+}
+
 /** Waits until the restarted daemon of a machine has replaced its nftables table. */
 async function restartDaemon(machine: Machine): Promise<void> {
   const handle = () => onHost(machine, 'nft --handle list table ip mesh | grep ^table')
@@ -224,8 +243,12 @@ export const repairScenarios: readonly Scenario[] = [
     async run(fixture) {
       const [, second] = fixture.machines
       await using pair = await startPair(fixture, 'reboot')
+      const bridged = await startOnTaskBridges(fixture, second)
       await onHost(second, 'nft flush ruleset')
       await pair.waitForCall()
+      const calls = bridged.map((address) => `(tcp ${address} 7 1 2>/dev/null || echo closed) &`)
+      assert.equal(await sh(pair.client, `${calls.join(' ')} wait`), 'closed\nclosed')
+      await removeAll(fixture, ['bridged', 'bridged-inside'], ['inside'])
       await waitForOutput(pair.client, 'ping -c1 -W1 198.18.80.4 >/dev/null && echo out', 'out')
 
       await second.engine?.crash()
