@@ -17,6 +17,7 @@ declare module '#mesh/discovery/types.ts' {
     readonly 'edge/challenges': true
     readonly 'edge/container/': true
     readonly 'edge/listed': true
+    readonly 'network/admitted': true
     readonly 'network/drained': true
     readonly 'node/incarnation': true
     readonly 'node/status': true

@@ -450,9 +450,11 @@ export class TaskController {
 
   async #start(containerId: string, attempt = 1): Promise<void> {
     if (this.#overlays !== null) {
+      await this.#overlays.waitForAdmission(this.#task, this.#wanted.signal)
       // The networks may have been pruned since the container was created.
       const prepared = await this.#prepare(this.#overlays)
       if (prepared.kind === 'failed') return this.#step({ ...prepared, kind: 'start-failed' })
+      if (this.#wanted.signal.aborted) return this.#step({ kind: 'start-cancelled' })
     }
 
     if (this.#latest.body.KeptVolumes?.length) {

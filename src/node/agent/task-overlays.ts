@@ -13,6 +13,8 @@ export interface TaskOverlays {
   start(onStatus: (status: NetworkStatus) => void): void
   /** Waits until the task's networks, rules and DNS server are usable, or gives up. */
   prepare(task: TaskView, signal: AbortSignal): Promise<OverlaysResult>
+  /** Waits, for a bounded time, until the guarded tasks of other nodes accept a new task's calls. */
+  waitForAdmission(task: TaskView, signal: AbortSignal): Promise<void>
   /** Returns the ports that the task's main process `pid` listens on, or null if that is unknown. */
   listeningPorts(task: TaskView, pid: number): Promise<readonly number[] | null>
   /** Waits, for a bounded time, until a new task listens where the service's other tasks do. */

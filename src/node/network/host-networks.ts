@@ -47,7 +47,7 @@ import { dnsPortTaken, HostFaults } from './host-faults.ts'
 import { LostPeers } from './lost-peers.ts'
 import { arpRules, overlayRules, virtualIpsOf } from './overlay-rules.ts'
 import { ReturnPath } from './return-path.ts'
-import { foreignPortsOf, hasCheckedSources } from './source-rules.ts'
+import { foreignPortsOf, hasCheckedSources, NewTasks } from './source-rules.ts'
 import { StaleFlows } from './stale-flows.ts'
 import { VethBindings, type VethBindingsDeps } from './veth-bindings.ts'
 
@@ -94,6 +94,7 @@ export class HostNetworks implements Disposable {
   readonly #flows: StaleFlows
   readonly #lostPeers: LostPeers
   readonly #veths: VethBindings
+  readonly #newTasks = new NewTasks()
   readonly #returnPath: ReturnPath
   readonly #returnLoop: SerialLoop
   readonly #engineLoop: SerialLoop
@@ -256,7 +257,8 @@ export class HostNetworks implements Disposable {
    * listing shows the container, so it is listed again.
    */
   #onEngineEvent(): void {
-    // A new container reaches no guarded task until its veth is bound.
+    // Until its veth is bound, a stand-alone container reaches no guarded task, and a task's address
+    // is not protected.
     if (this.#bridged.some(hasCheckedSources)) void this.#engineLoop.run()
     this.#watch?.request()
     this.#cancelRelist()
@@ -585,10 +587,13 @@ export class HostNetworks implements Disposable {
       this.#foreignPorts = orNull(() => foreignPortsOf(listPorts())) ?? this.#foreignPorts
     }
 
+    const newTasks = this.#newTasks.update(networks, this.#members, self)
     const input = {
       self,
       networks,
       members: this.#members,
+      // On a node that binds no veth, every container could use these addresses for good.
+      newTasks: this.#guardError === undefined ? newTasks : [],
       foreignPorts: this.#foreignPorts,
       nameServers,
       canRewrite: (this.#canRewrite ??= await canRewriteHeaders()),

@@ -37,6 +37,8 @@ export interface OverlayRulesInput {
   /** The overlay networks that have a bridge on this node. Their subnets must not overlap. */
   readonly networks: readonly OverlayNetwork[]
   readonly members: readonly BridgeMember[]
+  /** The endpoints of this node's tasks that may call before their veth is bound. */
+  readonly newTasks?: readonly NetworkEndpoint[]
   /** The ports of the host's other bridges. */
   readonly foreignPorts?: readonly string[]
   /** The IPv4 servers to which the engine forwards the queries of a container without `--dns`. */
@@ -422,12 +424,12 @@ function routeChain(network: OverlayNetwork): NftChain {
 }
 
 function bridgeTable(
-  { self, networks, members, foreignPorts = [], canRewrite = true }: OverlayRulesInput,
+  { self, networks, members, newTasks, foreignPorts = [], canRewrite = true }: OverlayRulesInput,
   localBackends: readonly string[],
   waiting: readonly WaitingVip[],
 ): NftTable {
   const jumps = networks.map((each) => `"${tapDevice(each.id)}" : goto ${guardOf(each)}`)
-  const sources = sourceRules(networks, members, self)
+  const sources = sourceRules(networks, members, self, newTasks)
   const routed = canRewrite ? networks : []
   const senders = routed.flatMap((network) =>
     network.endpoints.flatMap(({ node, address }) =>

@@ -1,17 +1,46 @@
 // The bridge's nftables rules that keep a container from passing as another, and from getting around
 // `call-rules.ts`. Pure.
 //
-// A veth is "bound" once the daemon knows its container. Until then the container works, but reaches no
-// guarded address on any node, because a neighbour could still use its address.
+// A veth is "bound" once the daemon knows its container. Until then it reaches a guarded address only
+// from the address of a new task, so that the task's first call does not wait for the binding.
 import type { NodeId } from '#mesh/base/ids.ts'
 import { bridgeMac } from '#model/network.ts'
-import type { OverlayNetwork } from '#wire/tables/network-table.ts'
+import type { NetworkEndpoint, OverlayNetwork } from '#wire/tables/network-table.ts'
 import type { BridgeMember } from '../containers/engine-networks.ts'
 import { checkedMark, guardedTasksOf, guardedVipsOf } from './call-rules.ts'
 import { addressSet, type NftTable } from './nft-script.ts'
 
 /** Whether the containers of a network are bound to their addresses. */
 export const hasCheckedSources = ({ guards }: OverlayNetwork): boolean => guards !== undefined
+
+const keyOf = ({ id, address }: NetworkEndpoint): string => `${id} ${address}`
+
+/**
+ * Tracks which tasks of this node have never been bound. A task does not become new again when its
+ * container ends, although its endpoint stays a little longer.
+ */
+export class NewTasks {
+  /** The endpoints that have been bound, as `task-id address`. */
+  #bound: ReadonlySet<string> = new Set()
+
+  /** Records the current bindings, and returns the endpoints that still wait for their first. */
+  update(
+    networks: readonly OverlayNetwork[],
+    members: readonly BridgeMember[],
+    self: NodeId,
+  ): NetworkEndpoint[] {
+    const tasks = networks
+      .filter(hasCheckedSources)
+      .flatMap(({ endpoints }) => endpoints)
+      .filter(({ node, serviceId }) => node === self && serviceId !== undefined)
+    const boundNow = members.flatMap(({ taskId, address, veths = [] }) =>
+      veths.length > 0 ? `${taskId} ${address}` : [],
+    )
+
+    this.#bound = this.#bound.union(new Set(boundNow)).intersection(new Set(tasks.map(keyOf)))
+    return tasks.filter((task) => task.state !== 'down' && !this.#bound.has(keyOf(task)))
+  }
+}
 
 /** Matches the ports of containers. The table also sees the host's other bridges. */
 export const anyVeth = '"veth*"'
@@ -57,6 +86,7 @@ const checkedChains: NftTable['chains'] = {
       // What is left comes from a router, or from a veth that is not bound.
       ...dropSources('taken'),
       ...dropSources('assigned').map((rule) => `iifname @bound ${rule}`),
+      'ip saddr @new_tasks accept',
       'ip daddr @guarded drop',
       'ip daddr @guarded_vips drop',
     ],
@@ -81,11 +111,16 @@ const checkedChains: NftTable['chains'] = {
   },
 }
 
-/** Builds the part of the table `bridge mesh` that checks sources. */
+/**
+ * Builds the part of the table `bridge mesh` that checks sources.
+ *
+ * @param newTasks - The endpoints of this node's tasks that have never been bound.
+ */
 export function sourceRules(
   networks: readonly OverlayNetwork[],
   members: readonly BridgeMember[],
   self: NodeId,
+  newTasks: readonly NetworkEndpoint[] = [],
 ): NftTable {
   const gateways = { type: 'ipv4_addr', elements: networks.map(({ gateway }) => gateway) }
   const checked = networks.filter(hasCheckedSources)
@@ -126,6 +161,7 @@ export function sourceRules(
       },
       taken: addressSet([...taken, ...vips]),
       assigned: addressSet(endpoints.filter(({ node }) => node === self)),
+      new_tasks: addressSet(newTasks),
       guarded,
       guarded_vips: addressSet(checked.flatMap(guardedVipsOf)),
       guarded_ports: { type: 'ifname', elements: guardedPorts.map(({ port }) => port) },

@@ -113,6 +113,39 @@ test('stacks on one network are kept apart', { skip }, async (t) => {
     })
   }
 
+  await t.test(
+    "a task's first packet passes on busy nodes, and no neighbour can forge it",
+    async () => {
+      const far = await taskOn(n1, 'shop_api')
+      const near = await taskOn(n2, 'shop_api')
+      const foe = await taskOn(n2, 'blog_web')
+      const newAddress = async () =>
+        /10\.81\.0\.\d+/.exec(await sh(n2, 'nft list set bridge mesh new_tasks'))?.[0]
+      await sh(n1, 'ip link add hold-nft type bridge; ip link add slow-nft type bridge')
+      await sh(n2, 'ip link add slow-nft type bridge')
+
+      // Unlike a SYN, an echo request is not repeated.
+      const ping = `for to in ${far.address} ${near.address} ${vip}; do (ping -c 1 -W 10 $to >/dev/null && echo ok || echo lost $to) & done`
+      await create('shop_first', '--constraint node.hostname==n2', `${ping}; exec sleep 999`)
+      const address = await soon(async () => (await newAddress()) ?? assert.fail())
+      await soon(async () => assert.notEqual(await n2.docker('ps', '-aqf', 'name=shop_first'), ''))
+      assert.equal(await arrives(foe, address, near), false)
+      assert.equal(
+        await n2.docker('ps', '-qf', 'name=shop_first'),
+        '',
+        'it waits for the rules of n1',
+      )
+
+      await sh(n1, 'ip link delete hold-nft')
+      await soon(async () =>
+        assert.equal((await ctl('service logs --raw shop_first')).trim(), 'ok\nok\nok'),
+      )
+      for (const engine of [n1, n2]) await sh(engine, 'ip link delete slow-nft')
+      await soon(async () => assert.equal(await newAddress(), undefined))
+      await ctl('service rm shop_first')
+    },
+  )
+
   await t.test("the guests of another bridge may use the overlay's addresses", async () => {
     const { address } = await taskOn(n1, 'shop_api')
     // With bridge filtering, the engine's own rules would apply to the guests.

@@ -48,8 +48,10 @@ export async function startCluster(scope: AsyncDisposableStack, label: string) {
      ufw allow from ${net}.0/24; ufw --force enable`,
   )
 
+  const slowNft = join(import.meta.dirname, '../../support/docker/slow-nft')
+  const env = ['env', `PATH=${slowNft}:${process.env['PATH']}`]
   const startNode = (role: 'manager' | 'worker', { host, socket }: LanEngine) =>
-    cluster.startNode(role, { prefix: host.prefix, dockerSocket: socket })
+    cluster.startNode(role, { prefix: [...host.prefix, ...env], dockerSocket: socket })
   const manager = await startNode('manager', engines[0])
   for (const engine of engines.slice(1)) await startNode('worker', engine)
   return { manager, engines, dir: cluster.dir }

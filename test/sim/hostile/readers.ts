@@ -11,7 +11,7 @@ import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import { CaRotationDriver, type CaRotationDriverDeps } from '#mesh/node/pki/ca-rotation.ts'
 import { waitForReceipts } from '#manager/acme/challenge-receipts.ts'
 import { manageBackups, type BackupLoopDeps } from '#manager/backup/backup-loop.ts'
-import { DrainAcks } from '#node/network/tasks/drain-acks.ts'
+import { drained, RuleAcks } from '#node/network/tasks/rule-acks.ts'
 import type { ClusterStore } from '#node/state/cluster-store.ts'
 import { TaskConfirmation } from '#node/state/task-confirmation.ts'
 import { deriveNetworks } from '#test/support/derive-tables.ts'
@@ -90,16 +90,17 @@ export function startReaders(deps: ReaderDeps): RecordReaders {
   clock.after(2000, () => void awaitChallenge())
   const rotation = watchRotation(deps, () => faults.push(['rotation', 'a step was confirmed']))
   scope.defer(() => rotation.stop())
-  const acks = scope.use(new DrainAcks(gossip))
+  const acks = scope.use(new RuleAcks(gossip, drained))
   return {
     findFaults() {
       const { networks } = deriveNetworks({ view: view(), self, version: 1 })
-      const drained = cluster.tasks.filter(
-        (task) => task.node === cluster.hostile && acks.isConfirmed(task.id, networks),
+      const confirmed = cluster.tasks.filter(
+        (task) =>
+          task.node === cluster.hostile && acks.pendingNodes(task.id, networks).length === 0,
       )
       return [
         ...faults,
-        ...drained.map(({ id }): [string, string] => ['drain', `${id} was confirmed`]),
+        ...confirmed.map(({ id }): [string, string] => ['drain', `${id} was confirmed`]),
       ]
     },
     stop: () => scope.dispose(),

@@ -35,6 +35,10 @@ export class HostileRecords {
       this.#edgeContainer(),
     ],
     'edge/listed': () => ['edge/listed', this.#pick([0, 2 ** 52, null])],
+    'network/admitted': () => [
+      'network/admitted',
+      this.#cluster.tasks.map(({ id }) => id.slice(0, 12)),
+    ],
     'network/drained': () => [
       'network/drained',
       this.#cluster.tasks.map(({ id }) => id.slice(0, 12)),

@@ -4,12 +4,12 @@ import type { DriverDeps } from '#mesh/base/log.ts'
 import { withRemedy } from '#mesh/base/mesh-error.ts'
 import type { OverlaysResult, TaskOverlays } from '../../agent/task-overlays.ts'
 import { dnsPort, gatewaysOf, hostOf } from '#model/network.ts'
-import type { ClusterView, NetworkStatus } from '#model/observed.ts'
+import { isPresent, presenceOf, type ClusterView, type NetworkStatus } from '#model/observed.ts'
 import { parsePortList } from '#model/port-list.ts'
 import { tasksOfNode, type TaskView } from '#model/task.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
 import { readSocketTraffic } from './connection-activity.ts'
-import { DrainAcks, type Gossip } from './drain-acks.ts'
+import { admitted, drained, RuleAcks, type Gossip } from './rule-acks.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
 import type { CallRecorder } from '../calls/call-recorder.ts'
 import type { NetworkFailure } from '../engine-plan.ts'
@@ -45,24 +45,35 @@ export interface TaskNetworksDeps extends DriverDeps, VethBindingsDeps {
 const prepareTimeoutMs = 30_000
 const initialRetryMs = 50
 const maxRetryMs = 2000
+/**
+ * Longest wait for other nodes to admit a new task. The task then starts anyway, so that one faulty
+ * node cannot stop the deploys of the others.
+ */
+const maxAdmissionWaitMs = 30_000
+const maxAdmissionPollMs = 250
 
 /** The agent's side of overlay networks: it runs `HostNetworks`, and serves each task's life cycle. */
 export class TaskNetworks implements TaskOverlays {
   readonly #deps: TaskNetworksDeps
   readonly #host: HostNetworks
-  readonly #acks: DrainAcks
+  readonly #drained: RuleAcks
+  readonly #admitted: RuleAcks
   #onStatus: (status: NetworkStatus) => void = () => {}
   #unsubscribe = (): void => {}
 
   constructor(deps: TaskNetworksDeps) {
     this.#deps = deps
-    this.#acks = new DrainAcks(deps.node)
+    this.#drained = new RuleAcks(deps.node, drained)
+    this.#admitted = new RuleAcks(deps.node, admitted)
     this.#host = new HostNetworks({
       ...deps,
       self: deps.node.self,
       run: runCommand,
       onStatus: (status) => this.#onStatus(status),
-      onApplied: (table) => this.#acks.confirm(table),
+      onApplied: (table) => {
+        this.#drained.confirm(table)
+        this.#admitted.confirm(table)
+      },
     })
   }
 
@@ -90,6 +101,23 @@ export class TaskNetworks implements TaskOverlays {
     }
   }
 
+  async waitForAdmission({ id }: TaskView, signal: AbortSignal): Promise<void> {
+    const { clock, store, log } = this.#deps
+    const deadlineMs = clock.monotonicMs() + maxAdmissionWaitMs
+    for (let attempt = 0; !signal.aborted; attempt++) {
+      const networks = attachmentsOf(this.#host.table, id).map(({ network }) => network)
+      // A node whose daemon is down keeps its tasks, but never confirms.
+      const nodes = this.#admitted
+        .pendingNodes(id, networks)
+        .filter((node) => isPresent(presenceOf(store.view.observed, node)))
+      if (nodes.length === 0) return
+      if (clock.monotonicMs() >= deadlineMs) {
+        return log.warn({ task: id, nodes }, 'starting a task before these nodes accept its calls')
+      }
+      await sleep(clock, backoffMs(attempt, initialRetryMs, maxAdmissionPollMs), signal)
+    }
+  }
+
   async listeningPorts(task: TaskView, pid: number): Promise<readonly number[] | null> {
     return (await this.#observe(task, pid).sockets())?.ports ?? null
   }
@@ -111,7 +139,7 @@ export class TaskNetworks implements TaskOverlays {
     return drainTask(this.#observe(task, pid), options, {
       clock: this.#deps.clock,
       run: runCommand,
-      isConfirmed: (taskId, networks) => this.#acks.isConfirmed(taskId, networks),
+      isConfirmed: (taskId, networks) => this.#drained.pendingNodes(taskId, networks).length === 0,
     })
   }
 
@@ -129,7 +157,8 @@ export class TaskNetworks implements TaskOverlays {
 
   close(): void {
     this.#unsubscribe()
-    this.#acks[Symbol.dispose]()
+    this.#drained[Symbol.dispose]()
+    this.#admitted[Symbol.dispose]()
     this.#host[Symbol.dispose]()
   }
 

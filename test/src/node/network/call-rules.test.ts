@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { callRules, matchCallers } from '#node/network/call-rules.ts'
-import { foreignPortsOf, sourceRules } from '#node/network/source-rules.ts'
+import { foreignPortsOf, NewTasks, sourceRules } from '#node/network/source-rules.ts'
 import { endpoint, network, peer, self } from './test-network.ts'
 
 const guarded = network({
@@ -36,7 +36,7 @@ test("the ports of other bridges are exempt, unless a name could match a contain
   assert.deepEqual(foreignPortsOf(ports), ['veth1'])
 })
 
-test('only a bound veth may send to the guarded tasks of any node', () => {
+test('a veth is bound to its address, and the guarded tasks of all nodes are listed', () => {
   const member = { overlayId: guarded.id, mac: '', containerId: '', endpointId: '', ports: [] }
   const members = [
     { ...member, address: '10.0.1.3' },
@@ -47,4 +47,19 @@ test('only a bound veth may send to the guarded tasks of any node', () => {
   assert.equal(hostsOf(sets['guarded']), '3,4')
   assert.equal(hostsOf(sets['taken']), '5,6,2')
   assert.deepEqual(Object.keys(sourceRules([network()], members, self).sets), ['gateways'])
+})
+
+test('a local task is new until its first binding, and not again when its container ends', () => {
+  const { serviceId: _none, ...standalone } = endpoint(7, 'ready')
+  const networks = [
+    { ...guarded, endpoints: [...guarded.endpoints, standalone, endpoint(8, 'down')] },
+  ]
+  const member = { overlayId: guarded.id, mac: '', containerId: '', endpointId: '', ports: [] }
+  const listed = { ...member, taskId: 'task3', address: '10.0.1.3' }
+  const newTasks = new NewTasks()
+  const steps = [[], [listed], [{ ...listed, veths: ['veth3'] }], []].map((members) => {
+    const { sets } = sourceRules(networks, members, self, newTasks.update(networks, members, self))
+    return hostsOf(sets['new_tasks'])
+  })
+  assert.deepEqual(steps, ['3,6', '3,6', '6', '6'])
 })

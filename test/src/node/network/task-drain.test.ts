@@ -2,9 +2,7 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { connect, createServer } from 'node:net'
 import { test } from 'node:test'
-import type { Json } from '#mesh/base/json.ts'
 import type { SocketTraffic } from '#node/network/tasks/connection-activity.ts'
-import { DrainAcks, type Gossip } from '#node/network/tasks/drain-acks.ts'
 import { drainTask, attachmentsOf, waitForPorts } from '#node/network/tasks/task-drain.ts'
 import {
   parseSockets,
@@ -13,7 +11,7 @@ import {
 } from '#node/network/tasks/task-sockets.ts'
 import { reserveAddressBlock } from '#test/support/daemon.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
-import { endpoint, network, peer, self, table } from './test-network.ts'
+import { endpoint, network, peer, table } from './test-network.ts'
 
 const endpoints = [endpoint(3, 'draining'), endpoint(4, 'ready', peer)]
 const client = (isOpen: boolean, host = 4) => [{ client: `10.0.1.${host}`, isOpen }]
@@ -156,34 +154,6 @@ test("a new task waits for its predecessor's ports, and not long for one that ha
   assert.equal(await secondsUntil({ ports: [81], connections: [] }), 5)
   assert.equal(await secondsUntil(null), 3)
   assert.equal(await secondsUntil({ ports: [], connections: [] }), 30)
-})
-
-test('a drain is confirmed once every node with a live endpoint has listed the task', () => {
-  const published: Json[] = []
-  const listeners: Parameters<Gossip['watchRecords']>[0][] = []
-  const receive = (value: Json) => listeners[0]?.([{ node: peer, key: 'network/drained', value }])
-  using acks = new DrainAcks({
-    self,
-    publish: (_key, value) => published.push(value),
-    watchRecords: (listener) => {
-      listeners.push(listener)
-      return () => void listeners.pop()
-    },
-  })
-  const networks = [network({ endpoints: [...endpoints, endpoint(5, 'starting')] })]
-  receive(['task3'])
-  assert.equal(acks.isConfirmed('task3', networks), false)
-  acks.confirm(table(...networks))
-  acks.confirm(table(...networks))
-  assert.equal(acks.isConfirmed('task3', networks), true)
-  receive({ malformed: true })
-  assert.equal(acks.isConfirmed('task3', networks), false)
-  assert.equal(
-    acks.isConfirmed('task3', [network({ endpoints: [endpoint(4, 'down', peer)] })]),
-    true,
-  )
-  acks.confirm(table())
-  assert.deepEqual(published, [['task3'], null])
 })
 
 test("reads a process's ports and clients, without loopback listeners", async () => {
