@@ -502,8 +502,6 @@ export interface Network {
    * stand-alone containers. A node has no entry if the subnet has no space left for it.
    */
   readonly NodeRanges?: Readonly<Record<string, string>>
-  /** The virtual IP that was allocated last. */
-  readonly LastVirtualIP?: string
   /** Present while the stacks on the network are kept apart. */
   readonly Isolation?: NetworkIsolation
 }

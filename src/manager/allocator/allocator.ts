@@ -1,5 +1,6 @@
 // Allocates the addresses of tasks and services, like SwarmKit's network allocator.
 import { assert } from '#mesh/base/assert.ts'
+import { hash32 } from '#mesh/base/hash.ts'
 import {
   blockContains,
   formatIpv4,
@@ -100,7 +101,7 @@ export class Allocator {
     )
     const added = wanted
       .filter((id) => !kept.some(({ NetworkID }) => NetworkID === id))
-      .flatMap((id) => this.#allocateVirtualIp(id) ?? [])
+      .flatMap((id) => this.#allocateVirtualIp(id, service.Spec.Name) ?? [])
     if (added.length === 0 && kept.length === before.length) return service
     const VirtualIPs = [...kept, ...added]
     return { ...service, Endpoint: { ...endpoint, ...(VirtualIPs.length > 0 && { VirtualIPs }) } }
@@ -133,15 +134,19 @@ export class Allocator {
   }
 
   /**
-   * Takes a virtual IP on a network, or returns null if the network is full or gone. Virtual IPs
-   * rotate downwards from the top, away from the addresses that tasks just released.
+   * Takes a virtual IP on a network, or returns null if the network is full or gone. The search starts
+   * at a hash of the name, so that a service that is created again gets the address that clients
+   * such as nginx have kept. It starts in the upper half of the block, which tasks reach last.
    */
-  #allocateVirtualIp(networkId: string): NetworkAddress | null {
+  #allocateVirtualIp(networkId: string, serviceName: string): NetworkAddress | null {
     const network = this.network(networkId)
-    const last = parseIpv4Block(network?.LastVirtualIP ?? '')?.first
-    const address = this.#findFree(networkId, last, -1)
-    if (network === undefined || address === null) return null
-    this.#edited.set(networkId, { ...network, LastVirtualIP: formatIpv4(address) })
+    if (network === undefined) return null
+    const { first, size } = addressSpaceOf(network).primary
+    const start = first + size - 1 - (hash32(serviceName) % Math.ceil(size / 2))
+
+    const address = this.#findFree(networkId, start, -1)
+    if (address === null) return null
+    this.retain(networkId)
     return this.#take(networkId, network, address)
   }
 

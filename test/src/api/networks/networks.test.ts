@@ -133,7 +133,7 @@ test('concurrent services get different virtual IPs', async () => {
   const names = Array.from({ length: 20 }, (_, at) => `s${at}`)
   await Promise.all(names.map((name) => postService(server, name, ['back'])))
   const { text } = await server.call('GET', '/services')
-  assert.equal(new Set(text.match(/10\.232\.15\.\d+/g)).size, 20)
+  assert.equal(new Set(text.match(/10\.232\.\d+\.\d+/g)).size, 20)
 })
 
 for (const [first, statuses] of [

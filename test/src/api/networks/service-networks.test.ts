@@ -24,7 +24,7 @@ test('stores networks by id in the task template, also from the top level of an 
   const { Spec, Endpoint } = await serviceOf(server, 'web')
   assert.deepEqual(Spec.TaskTemplate.Networks, [{ Target: id, Aliases: ['www'] }])
   assert.equal('Networks' in Spec, false)
-  assert.deepEqual(Endpoint.VirtualIPs, [{ NetworkID: id, Addr: '10.7.0.254/24' }])
+  assert.deepEqual(Endpoint.VirtualIPs, [{ NetworkID: id, Addr: '10.7.0.168/24' }])
 })
 
 test('keeps a virtual IP through updates, and has none in mode dnsrr', async () => {
@@ -33,11 +33,11 @@ test('keeps a virtual IP through updates, and has none in mode dnsrr', async () 
   await addNetwork(server, 'front', '10.8.0.0/24')
   await postService(server, 'web', ['back'])
   await update(server, specOn('web', ['front', 'back']))
-  assert.deepEqual(await vipsOf(server, 'web'), ['10.7.0.254/24', '10.8.0.254/24'])
+  assert.deepEqual(await vipsOf(server, 'web'), ['10.7.0.168/24', '10.8.0.168/24'])
   await update(server, specOn('web', ['back'], { EndpointSpec: { Mode: 'dnsrr' } }))
   assert.deepEqual(await vipsOf(server, 'web'), [])
   await update(server, { Name: 'web' }, '&rollback=previous')
-  assert.deepEqual(await vipsOf(server, 'web'), ['10.8.0.253/24', '10.7.0.253/24'])
+  assert.deepEqual(await vipsOf(server, 'web'), ['10.8.0.168/24', '10.7.0.168/24'])
 })
 
 test('refuses a rollback to a network that was removed', async () => {

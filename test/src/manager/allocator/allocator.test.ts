@@ -45,7 +45,7 @@ test('gives a task one address on each overlay network, together with its node',
     cluster.tasks.map(({ body }) => body.Addresses?.map(({ Addr }) => Addr).join() ?? '').sort(),
     ['10.8.0.2/20,10.9.0.2/24', '10.8.0.3/20,10.9.0.3/24'],
   )
-  assert.deepEqual(vipsOf(cluster, 'web'), ['10.8.15.254/20', '10.9.0.254/24'])
+  assert.deepEqual(vipsOf(cluster, 'web'), ['10.8.12.40/20', '10.9.0.168/24'])
 })
 
 test('keeps to the IP range, and skips the gateway and auxiliary addresses', () => {
@@ -68,7 +68,8 @@ test('rotates through the subnet before it reuses an address, also under a new l
     cluster.advance(10_000)
     return hostsOf(cluster)
   })
-  assert.deepEqual(seen, [2, 3, 4, 5, 2, 3])
+  assert.deepEqual(vipsOf(cluster, 'web'), ['10.9.0.4/29'])
+  assert.deepEqual(seen, [2, 3, 5, 6, 2, 3])
 })
 
 test('does not give the addresses of a removed service to the next one', () => {
@@ -79,7 +80,26 @@ test('does not give the addresses of a removed service to the next one', () => {
   cluster.converge()
   cluster.addService('new', specOn(id, 2))
   cluster.converge()
-  assert.deepEqual([hostsOf(cluster), vipsOf(cluster, 'new')], [[4, 5], ['10.9.0.253/24']])
+  assert.deepEqual([hostsOf(cluster), vipsOf(cluster, 'new')], [[4, 5], ['10.9.0.244/24']])
+})
+
+test('a service that is created again gets its former virtual IP, whatever came between', () => {
+  const { cluster, id } = clusterWith('10.9.0.0/24')
+  const old = cluster.addService('api', specOn(id, 1))
+  cluster.converge()
+  const before = vipsOf(cluster, 'api')
+  cluster.remove('service', old)
+  for (const name of ['db', 'web', 'api']) cluster.addService(name, specOn(id, 1))
+  cluster.converge()
+  assert.deepEqual([before.length, vipsOf(cluster, 'api')], [1, before])
+})
+
+test('services whose names lead to the same virtual IP get the other free addresses', () => {
+  const { cluster, id } = clusterWith('10.9.0.0/29')
+  const names = ['a', 'b', 'c', 'd', 'e']
+  for (const name of names) cluster.addService(name, specOn(id, 0))
+  cluster.converge()
+  assert.equal(new Set(names.flatMap((name) => vipsOf(cluster, name))).size, 5)
 })
 
 test('a task on a full network is pending with the reason, until an address is released', () => {
@@ -119,9 +139,9 @@ test('a change of networks replaces the tasks, and the old virtual IP outlasts t
   cluster.converge()
   cluster.patchSpec('web', { TaskTemplate: templateOn(front) })
   cluster.pass()
-  assert.deepEqual(vipsOf(cluster, 'web'), ['10.9.0.254/24', '10.8.0.254/24'])
+  assert.deepEqual(vipsOf(cluster, 'web'), ['10.9.0.168/24', '10.8.0.168/24'])
   cluster.converge()
-  assert.deepEqual(vipsOf(cluster, 'web'), ['10.8.0.254/24'])
+  assert.deepEqual(vipsOf(cluster, 'web'), ['10.8.0.168/24'])
   assert.deepEqual(
     cluster.running.map(({ body }) => body.Addresses?.[0]?.NetworkID),
     [front],

@@ -36,7 +36,7 @@ test("sends the addresses and names of other nodes' tasks, and nothing else of t
   assert.equal(typedBody('network', only('network')).Subnet, '10.9.0.0/24')
   const service = typedBody('service', only('service'))
   assert.deepEqual(service.Spec.TaskTemplate.Networks, Networks)
-  assert.equal(service.Endpoint.VirtualIPs?.[0]?.Addr, '10.9.0.254/24')
+  assert.equal(service.Endpoint.VirtualIPs?.[0]?.Addr, '10.9.0.242/24')
   const { Addresses, ServiceName, Spec } = typedBody('task', only('task'))
   assert.deepEqual(
     [Addresses?.[0]?.Addr, ServiceName, Spec.ContainerSpec.Hostname],
