@@ -1,7 +1,6 @@
 // `POST /mesh/networks/{id}/isolation`, which keeps the stacks on a network apart.
 import * as z from 'zod'
 import { callersOfNetwork, callPolicyOf } from '#model/calls/call-policy.ts'
-import { withKind } from '#model/calls/caller-names.ts'
 import {
   describeCall,
   describeCallGap,
@@ -60,7 +59,7 @@ export const isolateNetwork: ApiHandler<'POST /mesh/networks/{}/isolation'> = as
 
     const { network, view } = found
     const { Isolation: current, ...open } = network.body
-    const Isolation = IsIsolated ? isolationOf(view, Allow ?? current?.Allow ?? [], current) : null
+    const Isolation = IsIsolated ? isolationOf(Allow ?? current?.Allow ?? []) : null
     const Warnings = Isolation ? checkIsolation(view, network, Isolation) : []
     const checked =
       seen &&
@@ -80,22 +79,17 @@ export const isolateNetwork: ApiHandler<'POST /mesh/networks/{}/isolation'> = as
 }
 
 /**
- * Builds the isolation to store. Its names say their kind, so that they keep their meaning.
+ * Builds the isolation to store.
  *
  * @throws ApiError 400 for a malformed name.
  */
-function isolationOf(
-  { catalog }: ClusterView,
-  items: readonly string[],
-  current: NetworkIsolation | undefined,
-): NetworkIsolation {
+function isolationOf(items: readonly string[]): NetworkIsolation {
   const list = items.join() || 'none'
   const names = parseCallerNames(list)
   if (names === null) {
     throw badRequest(`invalid --allow ${list}`, `it ${explainMalformed(allowRow, list)}`)
   }
-  const earlier = callersOfNetwork(current)
-  return { Allow: names.map((name) => formatCallerName(withKind(catalog, name, earlier))) }
+  return { Allow: names.map(formatCallerName) }
 }
 
 /**
@@ -150,7 +144,7 @@ function checkIsolation(
  */
 function checkCalls(
   { catalog }: ClusterView,
-  { id, body, createdAtMs }: Stored<Network>,
+  { id, createdAtMs }: Stored<Network>,
   isolation: NetworkIsolation,
   seen: ClusterCalls & { readonly nowMs: number; readonly isForced: boolean },
 ): { WatchedSeconds: number; Warnings: string[] } {
@@ -178,12 +172,7 @@ function checkCalls(
   }
 
   const ofServices = confirmed.filter(({ isFromContainer }) => !isFromContainer)
-  // Without its kind, a name would mean the stack of that name in the present list.
-  const hasStack = callersOfNetwork(body.Isolation).some(({ kind }) => kind === 'stack')
-  const added = namesAdmitting(catalog, ofServices).map((item) =>
-    hasStack && !item.includes('/') ? `service/${item}` : item,
-  )
-  const names = [...isolation.Allow, ...added]
+  const names = [...isolation.Allow, ...namesAdmitting(ofServices)]
   if (ofServices.length < confirmed.length) {
     const flag = ofServices.length > 0 ? `--allow ${names.join()} ` : ''
     throw conflict(

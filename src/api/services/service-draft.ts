@@ -2,9 +2,7 @@
 import type { Clock } from '#mesh/base/clock.ts'
 import type { Json } from '#mesh/base/json.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
-import { findGrantsTakenBy } from '#model/calls/caller-names.ts'
 import { findUnenforced } from '#model/calls/enforcement.ts'
-import { listOf } from '#model/diagnosis/report.ts'
 import { allowLabel } from '#model/labels/allow-label.ts'
 import { inSwarmForm } from '#model/formats/swarm-spec-form.ts'
 import { toJson } from '#model/catalog-object.ts'
@@ -76,7 +74,6 @@ interface DraftContext {
 export function draftService(spec: ServiceSpec, context: DraftContext): ServiceDraft {
   const problem = validateServiceName(spec.Name)
   if (problem !== null) throw badRequest(problem).asInSwarm(nameError(spec.Name))
-  checkNameTakesNoGrant(spec, context.view)
   return draft(asStored(spec), null, context)
 }
 
@@ -277,17 +274,6 @@ function checkAllowLabel(
 
   const why = old && value !== '*' && findUnenforced(view, { id: old.id, name: old.body.Spec.Name })
   if (why) throw conflict(`a node cannot enforce ${allowLabel}`, why, 'repair or drain that node')
-}
-
-/** Refuses a new service that would be allowed to call in place of the stack with its name. */
-function checkNameTakesNoGrant({ Name }: ServiceSpec, { catalog }: ClusterView): void {
-  const lists = findGrantsTakenBy(catalog, Name)
-  if (lists.length === 0) return
-  throw conflict(
-    `service ${Name} would replace stack ${Name} as an allowed caller`,
-    `${Name} is in ${listOf(lists)}`,
-    `choose another name, or write stack/${Name} there`,
-  )
 }
 
 function checkTrafficLabels(service: Service): void {

@@ -6,7 +6,7 @@ import { findSharedNetworks } from '#model/access/neighbours.ts'
 import { edgeSettingsOf } from '#model/cluster/edge.ts'
 import type { Examination } from '#model/diagnosis/observations.ts'
 import type { Finding } from '#model/diagnosis/report.ts'
-import { ambiguousCallers, recentRefusals, unenforcedGuards } from './call-rules.ts'
+import { recentRefusals, unenforcedGuards } from './call-rules.ts'
 import type { DoctorCheck } from './check.ts'
 
 const maxFindings = 20
@@ -16,9 +16,7 @@ export const accessCheck: DoctorCheck = {
   name: 'access',
   needsManager: true,
   findings: (examination) =>
-    [unenforcedGuards, waysPastGuards, ambiguousCallers, recentRefusals].flatMap((rule) =>
-      rule(examination),
-    ),
+    [unenforcedGuards, waysPastGuards, recentRefusals].flatMap((rule) => rule(examination)),
   summary({ view, calls }) {
     if (calls !== undefined) return 'the ways to guarded ports, and refused calls'
     return edgeSettingsOf(view.catalog) === null

@@ -1,8 +1,6 @@
 // The doctor's findings about the rules on calls between services.
-import { nameOwnersOf } from '#model/calls/caller-names.ts'
 import { describeCaller, isCallAllowed, recentCallMs } from '#model/calls/cluster-calls.ts'
 import { findUnenforced, listGuardedServices } from '#model/calls/enforcement.ts'
-import { findAmbiguousCallers } from '#model/calls/guard-warnings.ts'
 import { containerAdvice, widenLabel } from '#model/calls/suggestions.ts'
 import type { Examination } from '#model/diagnosis/observations.ts'
 import { listOf, type Finding } from '#model/diagnosis/report.ts'
@@ -20,15 +18,6 @@ export const unenforcedGuards = ({ view }: Examination): Finding[] =>
       why,
       hint: 'repair or drain that node',
     }))
-
-/** Reports the names in `mesh.allow` that two neighbours share. */
-export function ambiguousCallers({ view: { catalog } }: Examination): Finding[] {
-  const ownersOf = nameOwnersOf(catalog)
-  return listGuardedServices(catalog)
-    .flatMap((service) => findAmbiguousCallers(catalog, service, ownersOf))
-    .slice(0, maxFindings)
-    .map((found) => ({ severity: 'warning', ...found }))
-}
 
 /** Reports the services that have lately refused a call, and would refuse it again. */
 export function recentRefusals({ view: { catalog }, calls, nowMs }: Examination): Finding[] {

@@ -16,8 +16,8 @@ export const callerIdentityOf = (service: ServiceView): CallSource => ({
 type ServiceNames = CatalogReader | ((name: string) => ServiceView | undefined)
 
 /**
- * Resolves a name to a service of `ownStack`, else to that stack itself, else to the service with that
- * full name, else to a stack. Returns undefined for `service/NAME` while there is no such service.
+ * Resolves a caller's name. Without a prefix, it means that service of `ownStack`, or outside a stack
+ * the service with that full name. Returns undefined while there is no such service.
  */
 export function grantOf(
   services: ServiceNames,
@@ -25,15 +25,22 @@ export function grantOf(
   ownStack?: string,
 ): CallGrant | undefined {
   if (name === '*') return port
-  const find = (full: string) =>
-    typeof services === 'function' ? services(full) : serviceByName(services, full)
-  const grantTo = (service?: ServiceView) => service && { serviceId: service.id, ...port }
-  const toStack = { stack: name, ...port }
-  if (kind !== undefined) return kind === 'stack' ? toStack : grantTo(find(name))
+  if (kind === 'stack') return { stack: name, ...port }
 
-  const sibling = ownStack === undefined ? undefined : find(`${ownStack}_${name}`)
-  if (sibling && stackOfService(sibling) === ownStack) return grantTo(sibling)
-  return name === ownStack ? toStack : (grantTo(find(name)) ?? toStack)
+  const isSibling = kind === undefined && ownStack !== undefined
+  const fullName = isSibling ? `${ownStack}_${name}` : name
+  const service =
+    typeof services === 'function' ? services(fullName) : serviceByName(services, fullName)
+  if (service === undefined || (isSibling && stackOfService(service) !== ownStack)) return undefined
+  return { serviceId: service.id, ...port }
+}
+
+/** Returns the shortest name for a service in a label of `ownStack`, or else outside a stack. */
+export function callerNameOf(service: ServiceView, ownStack?: string): string {
+  const prefix = ownStack === undefined ? '' : `${ownStack}_`
+  const isInScope = ownStack === undefined || stackOfService(service) === ownStack
+  const bare = isInScope && service.name.startsWith(prefix) ? service.name.slice(prefix.length) : ''
+  return parseCallerNames(bare)?.length === 1 ? bare : `service/${service.name}`
 }
 
 /** Returns the items of a network's `--allow`. */

@@ -1,16 +1,15 @@
 // Warnings for guards that do less, or something else, than their author may expect.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
-import { closestMatch } from '../formats/did-you-mean.ts'
+import { nearMatch } from '../formats/did-you-mean.ts'
 import { allowLabel, type CallerName } from '../labels/allow-label.ts'
 import { readLabel } from '../labels/service-labels.ts'
-import { serviceById, servicesOf, stackOfService, type ServiceView } from '../service.ts'
-import { grantOf } from './call-policy.ts'
-import { nameOwnersOf, type NameOwners } from './caller-names.ts'
+import { servicesOf, stackOfService, type ServiceView } from '../service.ts'
+import { callerNameOf, grantOf } from './call-policy.ts'
 
 /** The most unknown names that get a warning, because each is compared with all services. */
 const maxUnknownNames = 8
 
-/** Returns a warning for each name that is neither a service nor a stack. */
+/** Returns a warning for each name that admits nobody yet. */
 export function unknownCallerWarnings(
   catalog: CatalogReader,
   names: readonly CallerName[],
@@ -23,38 +22,29 @@ export function unknownCallerWarnings(
 
   const services = servicesOf(catalog)
   const stacks = new Set([ownStack, ...services.map(stackOfService)].flatMap((it) => it ?? []))
-  const known = [...stacks, ...services.map(({ name }) => name)]
-  const unknown = others.filter(({ name, kind }) => kind === 'service' || !stacks.has(name))
-  const kinds = new Map(unknown.map(({ name, kind }) => [name, kind ?? 'service or stack']))
-  return [...kinds].slice(0, maxUnknownNames).map(([name, kind]) => {
-    const nearest = known.length === 0 ? '' : `; the nearest name is ${closestMatch(name, known)}`
-    return `the allowed caller ${name} is no ${kind} yet${nearest}`
+  const unknown = others.filter(({ name, kind }) => kind !== 'stack' || !stacks.has(name))
+
+  const spellings = spellingsOf(services, stacks, ownStack)
+  const bareMeaning = ownStack === undefined ? 'service' : `service of stack ${ownStack}`
+  const warnings = unknown.slice(0, maxUnknownNames).map(({ name, kind }) => {
+    const nearest = nearMatch(name, [...spellings.keys()])
+    const hint = nearest === null ? '' : `; did you mean ${spellings.get(nearest)}?`
+    return `the allowed caller ${name} is no ${kind ?? bareMeaning} yet${hint}`
   })
+  return [...new Set(warnings)]
 }
 
-/** Finds the names in a service's label that mean one service, and would admit another neighbour after its removal. */
-export function findAmbiguousCallers(
-  catalog: CatalogReader,
-  service: ServiceView,
-  ownersOf: NameOwners,
-): { what: string; hint: string }[] {
-  const isNeighbour = ({ name, template }: ServiceView): boolean =>
-    name !== service.name &&
-    template.overlayIds.some((id) => service.template.overlayIds.includes(id))
-
-  return (readLabel(service.labels, allowLabel) ?? []).flatMap((caller) => {
-    const { serviceId = '' } = grantOf(catalog, caller, stackOfService(service)) ?? {}
-    const meant = serviceById(catalog, serviceId)
-    if (caller.kind !== undefined || meant === undefined) return []
-    const other = ownersOf(caller.name).find((it) => it.id !== meant.id && isNeighbour(it))
-    if (other === undefined) return []
-
-    const kind = other.name === caller.name ? 'service' : 'stack'
-    return {
-      what: `${caller.name} in ${allowLabel} of ${service.name} admits only ${meant.name}, but would admit the ${kind} ${caller.name} if ${meant.name} were removed`,
-      hint: `write service/${meant.name} or ${kind}/${caller.name}`,
-    }
-  })
+/** Maps what a person may call each stack and service to its spelling in a list of `ownStack`. */
+function spellingsOf(
+  services: readonly ServiceView[],
+  stacks: ReadonlySet<string>,
+  ownStack?: string,
+): Map<string, string> {
+  const ofStacks = [...stacks].map((stack) => [stack, `stack/${stack}`] as const)
+  const ofServices = services.map((it) => [it.name, callerNameOf(it, ownStack)] as const)
+  // The short names come last, so that a sibling wins over a stranger of the same name.
+  const shortNames = ofServices.map(([, name]) => name).filter((name) => !name.includes('/'))
+  return new Map([...ofStacks, ...ofServices, ...shortNames.map((name) => [name, name] as const)])
 }
 
 /** Returns the warnings about the ways past the guard of a service. */
@@ -77,9 +67,6 @@ export function allowLabelWarnings(catalog: CatalogReader, service: ServiceView)
   if (names === null || service.labels[allowLabel] === '*') return []
   return [
     ...unknownCallerWarnings(catalog, names, stackOfService(service)),
-    ...findAmbiguousCallers(catalog, service, nameOwnersOf(catalog)).map(
-      ({ what, hint }) => `${what}; ${hint}`,
-    ),
     ...bypassWarnings(service),
   ]
 }

@@ -1,15 +1,10 @@
 // The values of `mesh.allow` and `--allow` that would admit given calls.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
-import {
-  allowLabel,
-  formatCallerName,
-  parseCallerNames,
-  type CallerName,
-} from '../labels/allow-label.ts'
+import { allowLabel, formatCallerName, type CallerName } from '../labels/allow-label.ts'
 import { readLabel } from '../labels/service-labels.ts'
-import { serviceByName, servingOf, stackOfService, type ServiceView } from '../service.ts'
+import { servingOf, stackOfService, type ServiceView } from '../service.ts'
 import { mayCall } from './call-grant.ts'
-import { grantOf } from './call-policy.ts'
+import { callerNameOf, grantOf } from './call-policy.ts'
 import { sourceOfCall, workingCalls, type ClusterCall } from './cluster-calls.ts'
 
 /** What a hint says in place of a label, if the caller is a stand-alone container. */
@@ -19,31 +14,10 @@ export const containerAdvice =
 /** A service that calls more ports than this is named without a port. */
 const maxPortsOfCaller = 4
 
-/** Returns the shortest name that means only the caller in a label of `ownStack`. Only `*` admits a stand-alone container. */
-function nameOfCaller(catalog: CatalogReader, { caller }: ClusterCall, ownStack?: string): string {
-  if (caller === undefined) return '*'
-  const short = ownStack === undefined ? caller.name : caller.name.replace(`${ownStack}_`, '')
-  const meansCaller = (name: string): boolean =>
-    name !== ownStack &&
-    parseCallerNames(name)?.length === 1 &&
-    (serviceByName(catalog, name) ?? caller).id === caller.id &&
-    grantOf(catalog, { name }, ownStack)?.serviceId === caller.id
-  return [short, caller.name].find(meansCaller) ?? `service/${caller.name}`
-}
-
-/** Returns the name of a whole stack in a label of that stack, where one of its services can have the same name. */
-const nameOfOwnStack = (catalog: CatalogReader, name: string): CallerName =>
-  name !== 'none' && grantOf(catalog, { name }, name)?.stack === name
-    ? { name }
-    : { name, kind: 'stack' }
-
 /** Names the callers of `calls`, each with its ports unless it belongs to `ownStack`. */
-export function namesAdmitting(
-  catalog: CatalogReader,
-  calls: readonly ClusterCall[],
-  ownStack?: string,
-): string[] {
-  const byName = Map.groupBy(calls, (call) => nameOfCaller(catalog, call, ownStack))
+export function namesAdmitting(calls: readonly ClusterCall[], ownStack?: string): string[] {
+  // Only `*` admits a stand-alone container.
+  const byName = Map.groupBy(calls, ({ caller }) => (caller ? callerNameOf(caller, ownStack) : '*'))
   return [...byName]
     .flatMap(([name, own]) => {
       const ports = [...new Set(own.map(({ port }) => port))]
@@ -70,7 +44,7 @@ export function suggestLabel(
   const others = calls.filter(
     (call) => call.callee.id === service.id && !mayCall(guard, sourceOfCall(call), call.port),
   )
-  const names = [...kept.map(formatCallerName), ...namesAdmitting(catalog, others, stack)]
+  const names = [...kept.map(formatCallerName), ...namesAdmitting(others, stack)]
   return `${allowLabel}=${names.join() || 'none'}`
 }
 
@@ -85,9 +59,9 @@ export function widenLabel(
   added: readonly ClusterCall[] = [],
 ): string {
   const stack = stackOfService(service)
-  const kept =
+  const kept: readonly CallerName[] =
     readLabel(servingOf(service).labels, allowLabel) ??
-    (stack === undefined ? [] : [nameOfOwnStack(catalog, stack)])
+    (stack === undefined ? [] : [{ name: stack, kind: 'stack' }])
   const own = seen.filter(({ callee }) => callee.id === service.id)
   return suggestLabel(catalog, service, [...workingCalls(catalog, own), ...added], kept)
 }

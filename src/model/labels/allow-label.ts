@@ -8,7 +8,7 @@ export const allowLabel = 'mesh.allow'
 export interface CallerName {
   /** A service, a stack, or `*` for every container. */
   readonly name: string
-  /** From the prefix `service/` or `stack/`. Without it, the name can mean either. */
+  /** From the prefix `service/` or `stack/`. Without it, the name means a service; see `grantOf`. */
   readonly kind?: 'service' | 'stack'
   /** The only TCP and UDP port that it may call. */
   readonly port?: number
@@ -17,7 +17,7 @@ export interface CallerName {
 const maxCallers = 256
 const itemPattern = /^(?:\*|(?:service\/|stack\/)?[a-zA-Z0-9][\w.-]{0,62})(?::[1-9]\d{0,4})?$/
 
-/** Parses a list such as `web,mon_prometheus:9100`, or `none`. Returns null if it is malformed. */
+/** Parses a list such as `web,service/mon_prometheus:9100`, or `none`. Returns null if it is malformed. */
 export function parseCallerNames(text: string): CallerName[] | null {
   if (text === 'none') return []
   const callers = parseList(text, itemPattern, maxCallers)?.map((item): CallerName => {
@@ -36,13 +36,14 @@ const isValid = ({ name, kind, port = 0 }: CallerName): boolean =>
 export const formatCallerName = ({ name, kind, port }: CallerName): string =>
   `${kind ? `${kind}/` : ''}${name}${port === undefined ? '' : `:${port}`}`
 
-const values = 'services or stacks separated by commas, each with an optional :PORT, or none, or *'
+const values =
+  'NAME, service/NAME or stack/NAME, separated by commas, each with an optional :PORT, or none, or *'
 
 /** The definition of `mesh.allow`. */
 export const allowRow: LabelRow<readonly CallerName[]> = {
   section: 'Services',
   description:
-    'On its overlay networks, the service accepts only these callers and its own tasks. The prefix service/ or stack/ says which a name means. Default: all, or its own stack on an isolated network.',
+    'On its overlay networks, the service accepts only these callers and its own tasks. In a stack, a name without a prefix is a service of that stack. Default: all, or its own stack on an isolated network.',
   values,
   parse: parseCallerNames,
   explain(text) {

@@ -52,7 +52,10 @@ test('calls between services', { skip }, async (t) => {
     await soon(() => session(ping))
     await soon(getShop)
     await soon(async () => assert.deepEqual(await calls(), answered))
-    await assert.rejects(ctl('network isolate proxy'), /mesh.allow=shop,blog_web:80 on shop_web/)
+    await assert.rejects(
+      ctl('network isolate proxy'),
+      /mesh.allow=stack\/shop,service\/blog_web:80 on shop_web/,
+    )
 
     await ctl('network isolate --force proxy')
     await soon(async () => {

@@ -168,7 +168,7 @@ test('stacks on one network are kept apart', { skip }, async (t) => {
   await t.test('mesh.allow names callers and ports, and restarts no task', async () => {
     await ctl('network isolate --off proxy')
     await expectCalls(foes, 'ok')
-    await ctl('service update -d --label-add mesh.allow=client,blog:9100 shop_api')
+    await ctl('service update -d --label-add mesh.allow=client,stack/blog:9100 shop_api')
     await expectCalls([...foes, ...friends], 'refused')
     await expectCalls(
       foes,

@@ -71,7 +71,7 @@ export function addNetworkCommands(program: Command, withSession: WithSession): 
     .description('Keep the stacks on an overlay network apart')
     .option(
       '--allow <names>',
-      'Services or stacks that may call all, as in mesh.allow; replaces the list',
+      'Callers of all services, as SERVICE[:PORT] or stack/NAME[:PORT]; replaces the list',
       collect,
     )
     .option('--off', 'Open the network again')

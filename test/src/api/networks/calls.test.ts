@@ -80,7 +80,7 @@ test('suggestions admit the answered calls, and none that was or is refused', as
   assert.deepEqual(await rowsOf(api, 'network calls --suggest'), [
     'mon_mon mesh.allow=none',
     'shop_db mesh.allow=web',
-    'shop_web mesh.allow=mon_mon:9100',
+    'shop_web mesh.allow=service/mon_mon:9100',
   ])
   const { out, err } = await run(api, 'network calls --refused')
   assert.match(out, /STATE\nmon_mon +shop_db +5432.tcp .*refused \(14 tries\), now allowed\n$/)
@@ -92,7 +92,7 @@ test('suggestions admit the answered calls, and none that was or is refused', as
   ])
   assert.match(
     findingsOf(api),
-    /^service shop_db has refused mon_mon.*mesh.allow=shop,mon_mon:5432$/,
+    /^service shop_db has refused mon_mon.*mesh.allow=stack\/shop,service\/mon_mon:5432$/,
   )
   assert.equal(findingsOf(api, record.atMs + 7_200_000), '')
 })
@@ -104,7 +104,7 @@ test('isolation refuses to break a seen call, and each of its hints works', asyn
   assert.equal(code, 4)
   assert.match(
     err,
-    /1 call, .*watching.*mesh.allow=shop,mon_mon:9100 on shop_web.*--allow mon_mon:9100/s,
+    /1 call, .*watching.*mesh.allow=stack\/shop,service\/mon_mon:9100 on shop_web.*--allow mon_mon:9100/s,
   )
 
   assert.match(
@@ -112,7 +112,10 @@ test('isolation refuses to break a seen call, and each of its hints works', asyn
     /watched for.*\nUDP without replies/,
   )
   assert.equal((await isolate()).code, 4)
-  await run(api, 'service update -d --label-add mesh.allow=shop,mon_mon:9100 shop_web')
+  await run(
+    api,
+    'service update -d --label-add mesh.allow=stack/shop,service/mon_mon:9100 shop_web',
+  )
   assert.equal((await isolate()).code, 0)
   assert.match((await run(api, 'access shop_web')).out, /only stack shop, mon_mon on port 9100/)
 })
@@ -121,7 +124,7 @@ test('a preview says whether a label admits more or fewer callers', async () => 
   await using api = await start()
   await run(api, 'network isolate --force proxy')
   const effects = []
-  for (const allow of ['shop', 'web', 'web,mon:1', '*']) {
+  for (const allow of ['stack/shop', 'web', 'web,stack/mon:1', '*']) {
     const { json } = await api.call('POST', '/mesh/access/validate', {
       Services: [specOf('shop_db', { 'mesh.allow': allow })],
     })
@@ -155,10 +158,13 @@ test('the doctor names a login that other stacks get past, until the network is 
 test('a preview names the callers that are lost, also if others are added', async () => {
   await using api = await start()
   await run(api, 'network isolate --force proxy')
-  await run(api, 'service update -d --label-add mesh.allow=web,mon_mon:80 shop_db')
+  await run(api, 'service update -d --label-add mesh.allow=web,service/mon_mon:80 shop_db')
   for (const [labels, expected] of [
     [{}, /opens .* only stack shop; now refuses mon_mon on port 80"/],
-    [{ 'mesh.allow': 'web:1,mon_mon:80' }, /restricts .*; now refuses other calls of shop_web"/],
+    [
+      { 'mesh.allow': 'web:1,service/mon_mon:80' },
+      /restricts .*; now refuses other calls of shop_web"/,
+    ],
   ] as const) {
     const Services = [specOf('shop_db', labels)]
     assert.match((await api.call('POST', '/mesh/access/validate', { Services })).text, expected)
@@ -187,27 +193,16 @@ test('a hint keeps the whole stack, although one of its services has its name', 
   const [label] = /mesh.allow=\S+/.exec(await errorOf(api, 'network isolate proxy')) ?? []
   await run(api, `service update -d --label-add ${label} shop_web`)
   assert.match((await run(api, 'access shop_web')).out, /only stack shop, mon_mon on port 9100/)
-
-  const { err } = await run(api, 'service update -d --label-add mesh.allow=shop shop_web')
-  for (const text of [err, findingsOf(api)]) {
-    assert.match(text, /write service.shop_shop or stack.shop/)
-  }
 })
 
-test('a new service does not take the grant of the stack with its name', async () => {
+test('a stranger does not take the grant of a removed sibling, or of a stack', async () => {
   await using api = await start()
-  await run(api, 'network isolate --allow mon proxy')
-  await run(api, 'service update -d --label-add mesh.allow=shop,mon:1 shop_db')
-  assert.match(
-    await errorOf(api, 'service create -d --name mon x'),
-    /replace stack mon.*mesh.allow of shop_db\n.*stack.mon/s,
-  )
+  await run(api, 'service update -d --label-add mesh.allow=web,stack/mon shop_db')
+  assert.match((await run(api, 'access shop_db')).out, /only shop_web, stack mon /)
 
-  await run(api, 'service update -d --label-add mesh.allow=shop,stack/mon:1 shop_db')
-  for (const name of ['mon', 'shop']) await run(api, `service create -d --name ${name} x`)
-  await run(api, 'network isolate --allow mon proxy')
-  assert.match(
-    (await run(api, 'access shop_db')).out,
-    /only stack shop, stack mon on port 1, stack mon /,
-  )
+  await api.call('DELETE', '/services/shop_web')
+  for (const name of ['web', 'shop_web', 'mon']) {
+    await run(api, `service create -d --network proxy --name ${name} x`)
+  }
+  assert.match((await run(api, 'access shop_db')).out, /only stack mon /)
 })

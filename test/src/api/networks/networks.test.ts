@@ -302,7 +302,7 @@ test('an isolation keeps its callers until they are replaced, and refuses a malf
   await addNetwork(server, 'proxy')
   const isolate = (body: object) =>
     server.call('POST', '/mesh/networks/proxy/isolation', { IsIsolated: true, ...body })
-  assert.match((await isolate({ Allow: ['mon:9100'] })).text, /mon is no service or stack yet/)
+  assert.match((await isolate({ Allow: ['mon:9100'] })).text, /mon is no service yet/)
   assertError(await isolate({ Allow: ['a b'] }), 400, /did you mean a,b/)
   await isolate({})
   assert.partialDeepStrictEqual((await server.call('GET', '/networks/proxy')).json, {

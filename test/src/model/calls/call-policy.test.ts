@@ -2,7 +2,6 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { mayCall } from '#model/calls/call-grant.ts'
 import { callerIdentityOf, callPolicyOf } from '#model/calls/call-policy.ts'
-import { findGrantsTakenBy, withKind } from '#model/calls/caller-names.ts'
 import { GuardedServices } from '#model/calls/enforcement.ts'
 import { allowLabelWarnings } from '#model/calls/guard-warnings.ts'
 import { parseMeshLabels } from '#model/labels/mesh-labels.ts'
@@ -39,14 +38,16 @@ for (const [allow, Allow, expected] of [
   [null, ['web'], 'shop_db shop_web web'],
   ['*', [], all],
   ['none', null, 'shop_db'],
-  ['none', ['mon'], 'mon_a shop_db'],
+  ['none', ['stack/mon'], 'mon_a shop_db'],
+  ['none', ['mon'], 'shop_db'],
+  ['mon,mon_a,shop,shop_web', null, 'shop_db'],
   ['none', ['*:80'], 'shop_db'],
   [null, ['*:80'], all],
   ['web', null, 'shop_db shop_web'],
   ['service/web,service/mon', null, 'shop_db web'],
   ['stack/web,stack/mon:80', null, 'mon_a shop_db'],
   ['fake', null, 'shop_db'],
-  ['mon_a:80,shop:81,*:82', null, 'mon_a shop_db'],
+  ['service/mon_a:80,stack/shop:81,*:82', null, 'mon_a shop_db'],
   [malformed, null, 'shop_db'],
 ] as const) {
   test(`the label ${allow} and the isolation ${JSON.stringify(Allow)} admit ${expected}`, () => {
@@ -80,20 +81,8 @@ test('a service that admits everyone has no guard for its node to enforce', () =
   assert.equal(callPolicyOf(catalog, db, { Allow: [] }), undefined)
 })
 
-test('an allowed name gets the kind of its owner, and none while it has no owner', () => {
-  const { catalog } = clusterWith(null)
-  const kinds = ['web', 'mon', 'later'].map((name) => withKind(catalog, { name }, []).kind)
-  assert.deepEqual(kinds, ['service', 'stack', undefined])
-})
-
-test('a new service may take an allowed name, unless a stack has the name', () => {
-  const { catalog } = clusterWith('mon,later')
-  assert.deepEqual(findGrantsTakenBy(catalog, 'mon'), ['mesh.allow of shop_db'])
-  assert.deepEqual(findGrantsTakenBy(catalog, 'later'), [])
-})
-
 test('a guarded service and its named callers need a node that enforces', () => {
-  const { catalog } = clusterWith('mon,*:80')
+  const { catalog } = clusterWith('stack/mon,*:80')
   const guarded = new GuardedServices(catalog)
   const needing = servicesOf(catalog).filter(({ id }) => guarded.needsEnforcement(id, [network]))
   assert.deepEqual(needing.map(({ name }) => name).toSorted(), ['mon_a', 'shop_db'])
@@ -105,9 +94,12 @@ test('a malformed label and an unknown name get the nearest valid form', () => {
   for (const value of ['', 'web:0', 'web:65536', 'none,web']) {
     assert.equal(parseMeshLabels({ 'mesh.allow': value }).problems.length, 1, value)
   }
-  const { catalog, db } = clusterWith('web,shop,mom')
+  const { catalog, db } = clusterWith('web,stack/shop,wep:1,wep:2,mon,mon_a,stack/mom,replica')
   assert.deepEqual(allowLabelWarnings(catalog, db), [
-    'the allowed caller mom is no service or stack yet; the nearest name is mon',
-    'web in mesh.allow of shop_db admits only shop_web, but would admit the service web if shop_web were removed; write service/shop_web or service/web',
+    'the allowed caller wep is no service of stack shop yet; did you mean web?',
+    'the allowed caller mon is no service of stack shop yet; did you mean stack/mon?',
+    'the allowed caller mon_a is no service of stack shop yet; did you mean service/mon_a?',
+    'the allowed caller mom is no stack yet; did you mean stack/mon?',
+    'the allowed caller replica is no service of stack shop yet',
   ])
 })

@@ -406,7 +406,7 @@ describe('after a restart of the daemon', () => {
 })
 
 test('a guard follows its names, and stays with a task whose service has left or is removed', () => {
-  const Labels = { 'mesh.allow': 'mon', 'com.docker.stack.namespace': 'shop' }
+  const Labels = { 'mesh.allow': 'service/mon', 'com.docker.stack.namespace': 'shop' }
   create('service', 'db', {
     Spec: { Name: 'db', Labels, TaskTemplate: { ContainerSpec: { Image: 'db' } } },
     Endpoint: {},
@@ -415,7 +415,7 @@ test('a guard follows its names, and stays with a task whose service has left or
   addTask('one', 3, { ServiceID: 'db' })
   const deriver = new NetworkDeriver()
   const next = () => deriver.derive({ view: cluster.view, self: n1, version: 1 }).networks[0]
-  assert.deepEqual(next()?.guards, { db: [{ serviceId: 'db' }, { stack: 'mon' }] })
+  assert.deepEqual(next()?.guards, { db: [{ serviceId: 'db' }] })
 
   const guards = { db: [{ serviceId: 'db' }, { serviceId: cluster.addService('mon') }] }
   assert.deepEqual(next()?.guards, guards)
