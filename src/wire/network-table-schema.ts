@@ -37,6 +37,7 @@ const service = z.object({
   name: z.string(),
   stack: z.string().exactOptional(),
   aliases: z.array(z.string()),
+  isRemoved: z.boolean().exactOptional(),
   vip: z.ipv4().exactOptional(),
   httpPorts: z.array(z.int().min(1).max(65_535)).min(1).exactOptional(),
   listsUnhealthyTasks: z.boolean().exactOptional(),

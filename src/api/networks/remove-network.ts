@@ -18,9 +18,9 @@ import { resolveNetwork } from './networks.ts'
 
 /**
  * Longest wait for stopping tasks to leave a network before it is removed. It covers the default
- * grace period of 10 s and a drain.
+ * grace period of 10 s and the default drain of 10 s.
  */
-const stoppingTasksTimeoutMs = 15_000
+const stoppingTasksTimeoutMs = 25_000
 /**
  * Longest wait for stand-alone containers to disappear from a network before its removal. The
  * record of a container that was just removed may still be on its way.

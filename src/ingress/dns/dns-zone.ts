@@ -3,6 +3,7 @@ import type { NodeId } from '#mesh/base/ids.ts'
 import { isLoopbackIp } from '#mesh/base/ip-address.ts'
 import { ipv4ToNumber, isInCidr } from '#mesh/base/ipv4.ts'
 import {
+  hasNames,
   preferNodes,
   preferReachable,
   type NetworkEndpoint,
@@ -344,7 +345,8 @@ function indexNames(network: OverlayNetwork, edgeNames: readonly string[]): Map<
   }
 
   const byService = Map.groupBy(listed, ({ serviceId }) => serviceId)
-  for (const { id, name, aliases, vip, siteNodes, sleepsAfterMs } of network.services) {
+  const services = network.services.filter(hasNames)
+  for (const { id, name, aliases, vip, siteNodes, sleepsAfterMs } of services) {
     const tasks = byService.get(id) ?? []
     const up = tasks.filter(isUp)
     // Clients balance over the records of `dnsrr`, so they get the tasks that a virtual IP would use.

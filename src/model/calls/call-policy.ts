@@ -15,23 +15,53 @@ export const callerIdentityOf = (service: ServiceView): CallSource => ({
 /** The catalog, or a lookup by name among services that are only planned. */
 type ServiceNames = CatalogReader | ((name: string) => ServiceView | undefined)
 
+/** A service that was removed, and whose tasks may still call. */
+export interface RemovedService {
+  readonly id: string
+  readonly name: string
+  readonly stack?: string
+}
+
+/** Returns the full name of the service that a caller's name means, and a test for its stack. */
+function meaningOf({ name, kind }: CallerName, ownStack?: string) {
+  const isSibling = kind === undefined && ownStack !== undefined
+  return {
+    fullName: isSibling ? `${ownStack}_${name}` : name,
+    isInScope: (stack?: string): boolean => !isSibling || stack === ownStack,
+  }
+}
+
+/** Returns the grants that a caller's name still gives to removed services. */
+function grantsToRemoved(
+  removed: readonly RemovedService[],
+  caller: CallerName,
+  ownStack?: string,
+): CallGrant[] {
+  const { name: _name, kind, ...port } = caller
+  if (kind === 'stack') return []
+  const { fullName, isInScope } = meaningOf(caller, ownStack)
+  return removed
+    .filter(({ name, stack }) => name === fullName && isInScope(stack))
+    .map(({ id }) => ({ serviceId: id, ...port }))
+}
+
 /**
  * Resolves a caller's name. Without a prefix, it means that service of `ownStack`, or outside a stack
  * the service with that full name. Returns undefined while there is no such service.
  */
 export function grantOf(
   services: ServiceNames,
-  { name, kind, ...port }: CallerName,
+  caller: CallerName,
   ownStack?: string,
 ): CallGrant | undefined {
+  const { name, kind, ...port } = caller
   if (name === '*') return port
   if (kind === 'stack') return { stack: name, ...port }
 
-  const isSibling = kind === undefined && ownStack !== undefined
-  const fullName = isSibling ? `${ownStack}_${name}` : name
+  const { fullName, isInScope } = meaningOf(caller, ownStack)
   const service =
     typeof services === 'function' ? services(fullName) : serviceByName(services, fullName)
-  if (service === undefined || (isSibling && stackOfService(service) !== ownStack)) return undefined
+  if (service === undefined || !isInScope(stackOfService(service))) return undefined
   return { serviceId: service.id, ...port }
 }
 
@@ -52,11 +82,13 @@ export const callersOfNetwork = (isolation: NetworkIsolation | undefined): Calle
  * label, which a snapshot may hold, names no caller.
  *
  * @param isolation - That of the network, if it is isolated.
+ * @param removed - A name admits these services too, so that their tasks can make their last calls.
  */
 export function callPolicyOf(
   services: ServiceNames,
   service: ServiceView,
   isolation: NetworkIsolation | undefined,
+  removed: readonly RemovedService[] = [],
 ): CallPolicy | undefined {
   const { labels } = servingOf(service)
   const hasLabel = allowLabel in labels
@@ -70,6 +102,8 @@ export function callPolicyOf(
     hasLabel || stack === undefined ? { serviceId: service.id } : { stack },
     ...byLabel.flatMap((name) => grantOf(services, name, stack) ?? []),
     ...byNetwork.flatMap((name) => grantOf(services, name) ?? []),
+    ...byLabel.flatMap((name) => grantsToRemoved(removed, name, stack)),
+    ...byNetwork.flatMap((name) => grantsToRemoved(removed, name)),
   ]
   const isOpen = grants.some((grant) => grant.port === undefined && isGrantedTo(grant, {}))
   return isOpen ? undefined : grants

@@ -71,13 +71,17 @@ const setMark = `meta mark set meta mark | ${overlayMark}`
 const dropForged = `iifname ${anyBridge} ip saddr != @subnets drop`
 const isReply = 'ct state established,related'
 
-/** Lists the virtual IPs of the networks. */
+/**
+ * Lists the virtual IPs of the networks. Tasks belong to a virtual IP by their service's name, so
+ * those of a removed service keep their connections when a successor takes over the address.
+ */
 export function virtualIpsOf(networks: readonly OverlayNetwork[]): VirtualIp[] {
   return networks.flatMap((network) => {
     const live = network.endpoints.filter(({ state }) => state !== 'down')
-    const byService = Map.groupBy(live, ({ serviceId }) => serviceId)
+    const names = new Map(network.services.map(({ id, name }) => [id, name]))
+    const byName = Map.groupBy(live, ({ serviceId = '' }) => names.get(serviceId))
     return network.services.flatMap(({ vip: address, ...service }) => {
-      const backends = byService.get(service.id) ?? []
+      const backends = byName.get(service.name) ?? []
       return address === undefined ? [] : { ...service, network, address, backends }
     })
   })

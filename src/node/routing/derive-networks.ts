@@ -5,7 +5,7 @@ import { byCreation } from '#mesh/catalog/object-groups.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { getBody, memoize } from '#model/catalog-object.ts'
 import type { CallPolicy } from '#model/calls/call-grant.ts'
-import { callPolicyOf } from '#model/calls/call-policy.ts'
+import { callPolicyOf, type RemovedService } from '#model/calls/call-policy.ts'
 import type { NetworkIsolation } from '#model/docker.ts'
 import { nodesOfSite } from '#model/cluster/sites.ts'
 import { containerName, taskHostname } from '#model/container-template.ts'
@@ -50,13 +50,15 @@ import {
   type RouteInput,
 } from './change-tracker.ts'
 import { redirectedPortsOf } from './derive-internal.ts'
-import type {
-  EndpointState,
-  NetworkEndpoint,
-  NetworkService,
-  NetworkTable,
-  OverlayNetwork,
+import {
+  hasNames,
+  type EndpointState,
+  type NetworkEndpoint,
+  type NetworkService,
+  type NetworkTable,
+  type OverlayNetwork,
 } from '#wire/tables/network-table.ts'
+import { removedServicesOf, withRemovedServices } from './removed-services.ts'
 import { maySleep } from './serving-tasks.ts'
 import { compareText } from '#wire/tables/sorted-list.ts'
 
@@ -75,7 +77,6 @@ interface Context {
   readonly reachOf: (node: NodeId) => Pick<NetworkEndpoint, 'isUnreachable'>
   /** The network's endpoints in the last table, by id. */
   readonly previous: ReadonlyMap<string, NetworkEndpoint>
-  readonly previousGuards: OverlayNetwork['guards']
 }
 
 /** Docker abbreviates container ids to this length. The result is the default hostname. */
@@ -226,7 +227,7 @@ export class NetworkDeriver {
         : taskEndpoint(attachment, context)
     }
     const members = { tasks, services: services.sort(byCreation), endpointOf }
-    return deriveNetwork(network, members, context)
+    return deriveNetwork(network, members, context, this.#derived.get(id))
   }
 }
 
@@ -321,7 +322,7 @@ function contextOf(input: RouteInput, previous?: OverlayNetwork): Context {
   const endpoints = new Map(previous?.endpoints.map((endpoint) => [endpoint.id, endpoint]))
   const reachOf: Context['reachOf'] = (node) =>
     isUnreachable(input, node) ? { isUnreachable: true } : {}
-  return { view, self, onNode, reachOf, previous: endpoints, previousGuards: previous?.guards }
+  return { view, self, onNode, reachOf, previous: endpoints }
 }
 
 const isTask = ({ serviceId }: NetworkEndpoint): boolean => serviceId !== undefined
@@ -337,6 +338,7 @@ function deriveNetwork(
   { id, name, subnet, gateway, isInternal, isAttachable, body }: NetworkView,
   members: Members,
   context: Context,
+  before: OverlayNetwork | undefined,
 ): OverlayNetwork {
   const { catalog } = context.view
   const ranges = Object.entries(body.NodeRanges ?? {})
@@ -346,7 +348,8 @@ function deriveNetwork(
     })
     .sort((left, right) => (left.node < right.node ? -1 : 1))
   const services = deriveServices(context, members, id)
-  const guards = deriveGuards(context, members, body.Isolation)
+  const removed = removedServicesOf(catalog, members.tasks, before)
+  const guards = deriveGuards(catalog, members, body.Isolation, removed)
   const settings = {
     id,
     name,
@@ -369,22 +372,26 @@ function deriveNetwork(
     return last === undefined ? [] : [{ ...last, state: 'down' }]
   })
   const ended = [...abandoned, ...endpointsOf(true)]
-  return withContainers({ ...settings, endpoints: endpointsOf(false) }, ended, context)
+  const current = { ...settings, endpoints: endpointsOf(false) }
+  return withContainers(
+    withRemovedServices(current, removed, before, body.Isolation),
+    ended,
+    context,
+  )
 }
 
-/** Derives what the services of a network accept. A task that outlives its service keeps its guard. */
+/** Derives what the services of a network accept. A task keeps its guard after its service has left the network. */
 function deriveGuards(
-  { view: { catalog }, previousGuards }: Context,
+  catalog: CatalogReader,
   { services, tasks }: Members,
   isolation: NetworkIsolation | undefined,
+  removed: readonly RemovedService[],
 ): Pick<OverlayNetwork, 'guards'> {
   const ids = new Set([...services.map(({ id }) => id), ...tasks.map(({ serviceId }) => serviceId)])
   const guards: Record<string, CallPolicy> = {}
   for (const id of ids) {
     const service = serviceById(catalog, id)
-    const guard = service
-      ? callPolicyOf(catalog, service, isolation)
-      : (previousGuards?.[id] ?? (isolation && []))
+    const guard = service && callPolicyOf(catalog, service, isolation, removed)
     if (guard !== undefined) guards[id] = guard
   }
   return Object.keys(guards).length === 0 ? {} : { guards }
@@ -449,10 +456,9 @@ function deriveServices(
   })
 }
 
-/** Returns the stack of a task. The task keeps it while it outlives its service. */
-function stackOfTask({ id, serviceId }: TaskView, { view, previous }: Context): string | undefined {
+function stackOfTask({ serviceId }: TaskView, { view }: Context): string | undefined {
   const service = serviceById(view.catalog, serviceId)
-  return service === undefined ? previous.get(id)?.stack : stackOfService(service)
+  return service && stackOfService(service)
 }
 
 function taskEndpoint({ task, node, address }: Attachment, context: Context): NetworkEndpoint {
@@ -622,7 +628,9 @@ function rankOf({ state, id, node, address }: NetworkEndpoint, { previous }: Con
 
 /** Returns a test for the names, in every form, under which DNS finds a task or a service. */
 function reservedNames({ name, services, endpoints }: OverlayNetwork): (name: string) => boolean {
-  const serviceNames = services.flatMap((service) => [service.name, ...service.aliases])
+  const serviceNames = services
+    .filter(hasNames)
+    .flatMap((service) => [service.name, ...service.aliases])
   const names = [
     ...serviceNames.flatMap((each) => [each, `tasks.${each}`]),
     ...endpoints.flatMap((endpoint) => (endpoint.state === 'down' ? [] : endpoint.names)),

@@ -119,6 +119,8 @@ export interface NetworkService {
   readonly name: string
   readonly stack?: string
   readonly aliases: readonly string[]
+  /** The service was removed, and some of its tasks still run. It has no names in DNS. */
+  readonly isRemoved?: boolean
   /** The virtual IP, without a prefix length. Absent in endpoint mode `dnsrr`. */
   readonly vip?: string
   /** `mesh.http`: the TCP ports of the virtual IP that lead to the ingress. Absent if there is none. */
@@ -139,6 +141,9 @@ export interface NetworkService {
    */
   readonly sleepsAfterMs?: number
 }
+
+/** Whether a service's name and aliases are in DNS. */
+export const hasNames = ({ isRemoved }: NetworkService): boolean => isRemoved !== true
 
 /** Returns the endpoints that match, or all if none does. */
 const preferring = (

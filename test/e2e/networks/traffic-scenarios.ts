@@ -19,6 +19,7 @@ import {
   echoTasks,
   on,
   onHost,
+  openFlow,
   removeAll,
   sh,
   startEcho,
@@ -188,6 +189,35 @@ export const trafficScenarios: readonly Scenario[] = [
       assert.ok(lines.size >= 3, [...lines].join('\n'))
       for (const line of lines) assert.match(line, /^\w{12} 10\.71\.9\.\d+$/)
       await removeAll(fixture, ['near', 'near-client'], ['near'])
+    },
+  },
+  {
+    name: "a removed service's client keeps its connection beside a successor, and sees the close",
+    longReason: 'rule-tested-in-ci',
+    async run(fixture) {
+      const [first, second] = fixture.machines
+      await createOverlay(fixture, 'again')
+      const flags = ['--network=again', '--label=mesh.allow=again-client', ...on(first)]
+      const [[old], [client]] = (await Promise.all([
+        startEcho(fixture, 'again', 1, [...flags, '--label=mesh.drain=5m']),
+        startEcho(fixture, 'again-client', 1, ['--network=again', ...on(second)]),
+      ])) as [[EchoTask], [EchoTask]]
+      const vip = await vipOf(fixture, 'again')
+      await waitForOutput(client, 'tcp again', `${old.hostname} ${client.address}`)
+      const expectEcho = await openFlow(client, 'again')
+
+      await ok(first, 'service', 'rm', 'again')
+      await waitForOutput(client, `tcp ${vip} 7 1 2>&1 | grep -o refused`, 'refused')
+      await expectEcho()
+      const [successor] = (await startEcho(fixture, 'again', 1, flags)) as [EchoTask]
+      await waitForOutput(client, `tcp ${vip}`, `${successor.hostname} ${client.address}`)
+      await expectEcho()
+
+      // The client stops sending, so that only the server's close can end its connection.
+      await sh(client, ': >/tmp/in')
+      await killTask(old)
+      await waitForOutput(client, `netstat -tn | grep '${vip}:7 .*ESTABLISHED' | wc -l`, '0')
+      await removeAll(fixture, ['again', 'again-client'], ['again'])
     },
   },
   {

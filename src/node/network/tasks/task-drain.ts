@@ -104,7 +104,7 @@ export async function waitForPorts(
  * or for `timeoutMs`. The timeout does not cut the wait for other nodes short. While no other task
  * is ready, the wait is an outage, so idle connections count only with `waitsForIdle`.
  *
- * It returns at once if the task listens on nothing or is down, or if its service was removed.
+ * It returns at once if the task listens on nothing or is down.
  */
 export async function drainTask(
   task: ObservedTask,
@@ -113,10 +113,7 @@ export async function drainTask(
 ): Promise<void> {
   const startMs = clock.monotonicMs()
   const served = (): TaskAttachment[] =>
-    task
-      .attachments()
-      .filter(({ network }) => network.services.some(({ id }) => id === task.serviceId))
-      .filter(({ network }) => !isDown(task, network))
+    task.attachments().filter(({ network }) => !isDown(task, network))
   const first = await task.sockets()
   if (first?.ports.length === 0) return
 

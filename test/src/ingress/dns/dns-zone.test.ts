@@ -16,7 +16,13 @@ function network(
   endpoints: Record<number, Partial<NetworkEndpoint>>,
   services: Record<
     string,
-    { vip?: number; aliases?: string[]; stack?: string; listsUnhealthyTasks?: true }
+    {
+      vip?: number
+      aliases?: string[]
+      stack?: string
+      listsUnhealthyTasks?: true
+      isRemoved?: true
+    }
   > = {},
 ): OverlayNetwork {
   const at = (host: number | string): string => `10.0.${third}.${host}`
@@ -120,7 +126,7 @@ const zone = new DnsZone({
       'nb',
       2,
       { 2: client, 11: api1, 12: api2, 13: task('moved'), 241: standAlone },
-      { api: { vip: 100 }, moved: { vip: 101 } },
+      { api: { vip: 100 }, moved: { vip: 101 }, gone: { vip: 102, isRemoved: true } },
     ),
     network('nc', 3, { 11: task('hidden', 'hidden.1.task7') }, { hidden: { vip: 100 } }),
   ],
@@ -412,4 +418,11 @@ describe('a short name that several stacks have, unlike in Swarm', () => {
     assert.equal(askFrom('shop', 'wiki_db'), '10.0.1.100')
     assert.equal(askFrom('blog', 'db', ['db']), '10.0.1.1')
   })
+})
+
+test("a removed service's name is like any unknown name, while its tasks still stop", () => {
+  assert.deepEqual(
+    [resolve('gone'), resolve('tasks.gone')],
+    [resolve('unknown'), resolve('tasks.unknown')],
+  )
 })

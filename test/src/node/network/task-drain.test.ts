@@ -125,8 +125,8 @@ const drains: readonly [name: string, seconds: number, fields: Partial<DrainFixt
     { network: network({ endpoints: endpoints.slice(0, 1), services: dnsrr }) },
   ],
   [
-    'the task of a removed service stops at once',
-    0,
+    'a connection also holds a task whose service has left the network',
+    10,
     {
       network: network({ endpoints, services: [] }),
       sockets: { ports: [80], connections: client(true) },
