@@ -18,6 +18,8 @@ export interface BenchOptions {
   readonly seconds?: number
   readonly warmSeconds?: number
   readonly services?: number
+  /** The size to which the sites benchmark grows from 20. Even, because a stack has two sites. */
+  readonly sites?: number
   readonly megabytes?: number
   /** The worker threads of each proxy in the edge benchmark. */
   readonly threads?: number
@@ -48,6 +50,7 @@ const options = z
     seconds: positiveInteger(600),
     'warm-seconds': positiveInteger(600),
     services: positiveInteger(20_000),
+    sites: z.coerce.number().gt(20).max(10_000).multipleOf(2).exactOptional(),
     megabytes: positiveInteger(100_000),
     threads: positiveInteger(64),
     work: positiveInteger(1000),
@@ -84,6 +87,7 @@ export function parseArguments(
       seconds: text,
       'warm-seconds': text,
       services: text,
+      sites: text,
       megabytes: text,
       threads: text,
       work: text,
@@ -102,7 +106,7 @@ export function parseArguments(
 }
 
 export const usage = (benchmarks: readonly string[]): string =>
-  `npm run bench [-- name … [--rounds N] [--seconds N] [--warm-seconds N] [--services N] [--megabytes N] [--threads N] [--work PERCENT] [--against CHECKOUT] [--engines io_uring,node] [--rows …] [--peers …] [--verbose]]
+  `npm run bench [-- name … [--rounds N] [--seconds N] [--warm-seconds N] [--services N] [--sites N] [--megabytes N] [--threads N] [--work PERCENT] [--against CHECKOUT] [--engines io_uring,node] [--rows …] [--peers …] [--verbose]]
 npm run bench -- --install
   names: ${benchmarks.join(', ')} (default: all)
   rows of ingress: ${rows.map(({ id }) => id).join(', ')}

@@ -66,6 +66,7 @@ const history = ['git', 'the git history'] as const
 const needs = {
   proposals: [],
   idle: [...engines, ...history],
+  sites: [...engines, ...history, 'micromamba'],
   footprint: history,
   nodes: [...namespaces, ...history, 'busybox', 'curl'],
   failover: [],

@@ -25,6 +25,7 @@ import { measureOverlay } from './overlay.ts'
 import { measureProposals } from './proposals.ts'
 import { measureChangeCost, measureLoad } from './scale/measure-scale.ts'
 import { measureScheduling } from './scale/scheduling.ts'
+import { measureSites } from './sites/measure-sites.ts'
 import { measureStack } from './stack.ts'
 import { measureTap } from './tap.ts'
 import { measureTraffic } from './traffic/measure-traffic.ts'
@@ -36,6 +37,7 @@ import { exitCodes, runBenchmarks, type BenchRun } from './run-benchmarks.ts'
 const benchmarks: Readonly<Record<BenchName, (options: BenchOptions) => ReturnType<BenchRun>>> = {
   proposals: measureProposals,
   idle: (options) => measureIdle({ rounds: 15, seconds: 300, warmSeconds: 60, ...options }),
+  sites: (options) => measureSites({ sites: 500, rounds: 3, seconds: 300, ...options }),
   footprint: (options) =>
     measureFootprint({ rounds: 15, seconds: 30, warmSeconds: 45, ...options }),
   nodes: (options) => measureManyNodes({ seconds: 60, warmSeconds: 60, ...options }),
