@@ -45,7 +45,8 @@ export async function resolveServiceNetworks<Spec extends SubmittedSpec>(
   return withStoredNetworks(view, spec, known, needsEngine ? await listEngineNetworks(context) : [])
 }
 
-const attachmentsOf = (spec: SubmittedSpec): readonly NetworkAttachmentConfig[] =>
+/** Returns the networks that a spec names, in its task template or in the deprecated field. */
+export const attachmentsOf = (spec: SubmittedSpec): readonly NetworkAttachmentConfig[] =>
   spec.TaskTemplate.Networks?.length ? spec.TaskTemplate.Networks : (spec.Networks ?? [])
 
 /**

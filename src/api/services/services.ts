@@ -13,7 +13,7 @@ import { neededRollbackSpecOf } from '#model/traffic/stable-version.ts'
 import { renderWarnings, type ResponseWarnings } from '#model/responses/warnings.ts'
 import { accessWarnings } from './access-warnings.ts'
 import { routeWarnings, trustWarningsOf } from '../edge/route-list.ts'
-import { attachService, resolveServiceNetworks } from './service-networks.ts'
+import { attachmentsOf, attachService, resolveServiceNetworks } from './service-networks.ts'
 import { checkReferences } from './references.ts'
 import {
   retryOnContention,
@@ -43,6 +43,7 @@ import {
 import { serviceSpecSchema } from './service-schema.ts'
 import { imageWarnings, specWarnings } from './spec-warnings.ts'
 import { volumeWarnings } from './volume-warnings.ts'
+import { writeInTurn } from './write-turns.ts'
 import { stableVersionWarnings } from '../traffic/canary-changes.ts'
 
 const filterKeys = ['id', 'name', 'label', 'mode', 'runtime']
@@ -62,11 +63,10 @@ export const listServices: ApiHandler<'GET /services'> = async (context, request
 }
 
 function matchesFilters({ id, body }: Stored<Service>, filters: Filters): boolean {
-  const mode = modeView(body.Spec.Mode).kind
   return (
     matchesFilter(filters, 'id', (prefix) => id.startsWith(prefix)) &&
     matchesFilter(filters, 'name', (prefix) => body.Spec.Name.startsWith(prefix)) &&
-    matchesFilter(filters, 'mode', (value) => value === mode) &&
+    matchesFilter(filters, 'mode', (value) => value === modeView(body.Spec.Mode).kind) &&
     matchesLabelFilter(filters, 'label', body.Spec.Labels ?? {})
   )
 }
@@ -104,7 +104,9 @@ export const createService: ApiHandler<'POST /services/create'> = async (context
     const draft = draftService(resolved, { view, deps: context.deps })
     return writeService(context, view, { id, draft, ifVersion: null, warnings, ...flags })
   }
-  const written = await retryOnPortConflict(spec, () => retryOnContention(context, create))
+
+  const write = () => retryOnPortConflict(spec, () => retryOnContention(context, create))
+  const written = await (attachmentsOf(spec).length > 0 ? writeInTurn(context, write) : write())
   sendJson(request, 201, { ID: id, ...written })
 }
 
@@ -219,7 +221,9 @@ export const updateService: ApiHandler<'POST /services/{}/update'> = async (cont
     })
   }
 
-  const written = await updateFromVersion(context, { version, find }, update)
+  const store = () => updateFromVersion(context, { version, find }, update)
+  const hasNetworks = submitted !== null && attachmentsOf(submitted).length > 0
+  const written = await (hasNetworks ? writeInTurn(context, store) : store())
   sendJson(request, 200, written)
 }
 
