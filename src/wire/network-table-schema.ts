@@ -2,6 +2,7 @@
 
 import * as z from 'zod'
 import { nodeId } from '#mesh/base/ids.ts'
+import type { KeptRange } from '#model/list-delta.ts'
 import { startConditions } from '#model/observed.ts'
 import type { NetworkDelta } from './tables/network-delta.ts'
 import type { NetworkTable, OverlayNetwork } from './tables/network-table.ts'
@@ -16,6 +17,13 @@ export const validItems = <Item>(item: z.ZodType<Item>) =>
       return decoded.success ? [decoded.data] : []
     }),
   )
+
+const position = z.int().min(0)
+
+/** Validates the ranges that a list takes over from its earlier version. */
+export const keptRanges: z.ZodType<readonly KeptRange[]> = z.array(
+  z.object({ at: position, from: position, count: position }),
+)
 
 const endpoint = z.object({
   id: z.string(),
@@ -86,5 +94,12 @@ export const networkTableSchema: z.ZodType<NetworkTable> = z.object({
 export const networkDeltaSchema: z.ZodType<NetworkDelta> = z.object({
   table: networkTableSchema,
   removed: z.array(z.string()),
-  released: z.record(z.string(), z.array(z.string())),
+  kept: z.record(
+    z.string(),
+    z.object({
+      releasedAddresses: z.array(z.string()),
+      services: keptRanges,
+      liftedGuards: z.array(z.string()),
+    }),
+  ),
 })

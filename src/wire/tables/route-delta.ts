@@ -1,7 +1,8 @@
 import type { EdgeRoutes } from '#model/edge/route-model.ts'
 import { jsonEqual } from '#model/json-equal.ts'
+import { diffInOrder, joinInOrder, type KeptRange } from '#model/list-delta.ts'
 import type { EdgeUpstreamConfig, ListenerConfig, RouteTable } from './route-table.ts'
-import { diffByKey, diffInOrder, joinInOrder, type KeptRange } from './sorted-list.ts'
+import { diffByKey } from './sorted-list.ts'
 
 type ListenerPort = Pick<ListenerConfig, 'protocol' | 'port'>
 

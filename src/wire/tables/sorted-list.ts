@@ -39,53 +39,6 @@ export function updateSorted<Item>(
   return items
 }
 
-/** Consecutive items that a list takes over from its earlier version. */
-export interface KeptRange {
-  /** The position of the first item in the new list. */
-  readonly at: number
-  /** The position of the first item in the earlier list. */
-  readonly from: number
-  readonly count: number
-}
-
-/** Splits an ordered list into the ranges that `before` has too, and the other items. */
-export function diffInOrder<Item>(
-  before: readonly Item[],
-  after: readonly Item[],
-  keyOf: (item: Item) => unknown,
-): { readonly kept: KeptRange[]; readonly changed: Item[] } {
-  const positions = new Map<unknown, number>()
-  before.forEach((item, at) => positions.set(keyOf(item), at))
-
-  const kept: KeptRange[] = []
-  const changed: Item[] = []
-  for (let at = 0; at < after.length;) {
-    const item = after[at] as Item
-    const from = positions.get(keyOf(item)) ?? before.length
-    let count = 0
-    while (at + count < after.length && jsonEqual(before[from + count], after[at + count])) count++
-    if (count === 0) changed.push(item)
-    else kept.push({ at, from, count })
-    at += Math.max(1, count)
-  }
-  return { kept, changed }
-}
-
-/** Joins the two results of `diffInOrder`. */
-export function joinInOrder<Item>(
-  before: readonly Item[],
-  kept: readonly KeptRange[],
-  changed: readonly Item[],
-): Item[] {
-  const items: Item[] = []
-  let taken = 0
-  for (const { at, from, count } of kept) {
-    while (items.length < at && taken < changed.length) items.push(changed[taken++] as Item)
-    for (const item of before.slice(from, from + count)) items.push(item)
-  }
-  return items.concat(changed.slice(taken))
-}
-
 /** Returns the items that were added or changed, and those whose key is gone. */
 export function diffByKey<Item>(
   before: readonly Item[],
