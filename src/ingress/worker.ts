@@ -18,6 +18,8 @@ import { DilatedClock } from '#mesh/base/dilated-clock.ts'
 import { releaseMemoryWhenIdle, threadCpuMs } from '#platform/runtime/idle-memory.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { systemRandom } from '#platform/runtime/system-random.ts'
+import { diffCounts, noCounts } from '#wire/counts-delta.ts'
+import type { IngressCounts } from '#wire/ingress-counts.ts'
 import { NetDatagrams } from './datagram/net-datagrams.ts'
 import { descriptorsOf } from './detour/broker-message.ts'
 import { capacityOf } from './limits/capacity.ts'
@@ -59,6 +61,7 @@ const machine = {
 }
 const spoolDirectory = process.env[spoolVariable]
 const peerClock = new DilatedClock(systemClock)
+let sentCounts = noCounts
 const worker = new IngressWorker(options, {
   loop,
   datagrams: new NetDatagrams(loop),
@@ -74,7 +77,7 @@ const worker = new IngressWorker(options, {
   buckets: new BucketTable(shared.rateMemory),
   spool: spoolDirectory === undefined ? undefined : { directory: spoolDirectory },
   readTcpMemory,
-  send,
+  send: (message) => (message.kind === 'counters' ? sendCounters(message.counts) : send(message)),
 })
 // Save the counters before a crash. A monitor does not handle the exception, so the thread still
 // dies.
@@ -96,6 +99,11 @@ port.once('message', () => {
 releaseMemoryWhenIdle(systemClock)
 flushCompileCache()
 send({ kind: 'loaded', fallbackReason })
+
+function sendCounters(counts: IngressCounts): void {
+  send({ kind: 'counters-changed', ...diffCounts(sentCounts, counts) })
+  sentCounts = counts
+}
 
 function reportLoad(): void {
   const now = { atMs: systemClock.monotonicMs(), cpuMs: threadCpuMs() }

@@ -17,8 +17,14 @@ import type { EdgeUpstreamConfig, ListenerConfig, RouteTable } from './tables/ro
 import { edgeCertificateSchema, edgeCredentialsSchema } from './edge-credentials-schema.ts'
 import { ingressCountsSchema } from './ingress-counts.ts'
 import { heldAddressSchema } from './ingress-handover.ts'
+import { seriesLists } from './ingress-series.ts'
 import { startupSettingsSchema } from './ingress-settings.ts'
-import { networkDeltaSchema, networkTableSchema, validItems } from './network-table-schema.ts'
+import {
+  keptRanges,
+  networkDeltaSchema,
+  networkTableSchema,
+  validItems,
+} from './network-table-schema.ts'
 import { maxAccessTextLength } from './access-text.ts'
 import { tapPollSchema, tapReportSchema } from './tap-schema.ts'
 import { addressHolder } from './address-holder-schema.ts'
@@ -28,7 +34,7 @@ import { addressHolder } from './address-holder-schema.ts'
  * daemon gains a message that older ingresses reject. The daemon replaces an ingress of another
  * revision, even of the same version.
  */
-export const controlRevision = 12
+export const controlRevision = 13
 
 /** The control socket of the active ingress, in the data directory. */
 export const controlSocketName = 'ingress.sock'
@@ -286,7 +292,7 @@ const change: z.ZodType<RouteDelta> = tableFields.extend({
   closed: z.array(z.object({ protocol, port })),
   removedUpstreams: z.array(z.string()).exactOptional(),
   keepsEdge: z.boolean().exactOptional(),
-  keptRoutes: z.array(z.object({ at: count, from: count, count })).exactOptional(),
+  keptRoutes: keptRanges.exactOptional(),
   keepsPeers: z.boolean().exactOptional(),
   keepsLocalTasks: z.boolean().exactOptional(),
 })
@@ -463,12 +469,13 @@ export const fromIngressSchema = z.discriminatedUnion('kind', [
   /** The open connections of a draining task. First sent once no node routes to it any more. */
   z.object({ kind: z.literal('open-connections'), task: z.string(), open: count }),
   /**
-   * The periodic report of the ingress's counters. `log` has the JSON lines that the ingress logged
-   * since the last message, if any.
+   * The periodic report of the ingress's counters, as a `CountsDelta` against the last report on this
+   * connection. `log` has the JSON lines that the ingress logged since the last message, if any.
    */
   z.object({
     kind: z.literal('counters'),
     counts: ingressCountsSchema,
+    kept: z.partialRecord(z.enum(seriesLists), keptRanges).exactOptional(),
     log: z.array(z.string()).readonly().exactOptional(),
   }),
   /** A client waits for a service that may be asleep. It is repeated while one does. */

@@ -8,6 +8,16 @@ export const othersId = 'others'
 /** The id of the series for requests that an entry point answers without a route. */
 export const unroutedId: string = unroutedName
 
+/** The lists of series that `IngressCounts` always has. */
+export const requiredLists = ['ports', 'tasks', 'http', 'httpTasks', 'peers'] as const
+/** The lists of series that `IngressCounts` lacks if they are empty. */
+const optionalLists = ['routes', 'httpPorts', 'httpCalls', 'networks', 'versions', 'loads'] as const
+
+export type SeriesList = (typeof requiredLists | typeof optionalLists)[number]
+
+/** The names of all lists of series in `IngressCounts`. */
+export const seriesLists: readonly SeriesList[] = [...requiredLists, ...optionalLists]
+
 /** The maximum number of series in each list. It bounds the cost of scraping one node. */
 export const maxSeries = {
   ports: 512,
@@ -16,7 +26,7 @@ export const maxSeries = {
   httpTasks: 256,
   httpPorts: 256,
   httpCalls: 256,
-  routes: 512,
+  routes: 1024,
   peers: 256,
   networks: 256,
   versions: 256,

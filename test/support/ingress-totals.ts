@@ -24,11 +24,7 @@ export class IngressTotals {
   }
 
   report(): IngressCounts {
-    const all = [...this.#http].map(([id, counters]) => ({
-      id,
-      ...counters.snapshot(),
-      errors: counters.errors,
-    }))
+    const all = [...this.#http].map(([id, counters]) => counters.snapshot(id))
     const { 3: http = [], 4: httpTasks = [] } = Object.groupBy(
       all,
       ({ id }) => id.split('/').length,

@@ -8,7 +8,15 @@ import { visibleSlot } from '#model/jobs/job.ts'
 import { nodeById, nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { servicesOf } from '#model/service.ts'
-import { addLoad, loadField, ratesOf, rounded, sumLoads, type Load } from '#model/stats/load.ts'
+import {
+  addLoad,
+  loadField,
+  ratesOf,
+  rounded,
+  sumLoads,
+  sumTrends,
+  type Load,
+} from '#model/stats/load.ts'
 import { findOutliers } from '#model/stats/outliers.ts'
 import { describeBackend, httpRoutersOf } from '#model/stats/route-owners.ts'
 import type {
@@ -30,7 +38,14 @@ import type { RouteTable } from '#wire/tables/route-table.ts'
 import { latencyBoundsMs } from '#wire/ingress-series.ts'
 import { isNodeUp, isTaskRunning } from '../server/render.ts'
 import type { NodeReports } from '../server/fan-out.ts'
-import { judgeServices, mergePorts, mergeRoutes, mergeTotals, sumSteps } from './merge-requests.ts'
+import {
+  groupById,
+  judgeServices,
+  mergePorts,
+  mergeRoutes,
+  mergeTotals,
+  sumSteps,
+} from './merge-requests.ts'
 import type { StatsReport } from './node-report.ts'
 
 /** What the ingress carries for a service. With any HTTP port or route it is `http`. */
@@ -47,9 +62,7 @@ export function mergeStats(
   const serviceLoads = sumById(all.flatMap(({ Services }) => Services))
   const taskLoads = sumById(all.flatMap(({ Tasks }) => Tasks))
   const recentLoads = sumById(all.flatMap(({ RecentTasks }) => RecentTasks))
-  const trends = all.flatMap(({ Trends }) => Trends)
-  const requestTrends = sumById(trends.map(([id, { Requests }]) => [id, Requests]))
-  const byteTrends = sumById(trends.map(([id, { Bytes }]) => [id, Bytes]))
+  const trends = groupById(all.flatMap(({ Trends }) => Trends))
   const usages = new Map([...reports].map(([node, { TaskUsage }]) => [node, new Map(TaskUsage)]))
   const overlay = new Map([...reports].map(([node, it]) => [node, new Map(it.OverlayConnections)]))
   const hasAllServices = all.every(({ Overflow }) => !Overflow.Services)
@@ -75,7 +88,7 @@ export function mergeStats(
         (task) => isTaskRunning(task, view) && task.node !== null && isNodeUp(task.node, view),
       )
       .map((task) => toTaskStats(task, name))
-    const trend = (kinds.get(id) === 'http' ? requestTrends : byteTrends).get(id) ?? []
+    const unit = kinds.get(id) === 'http' ? 'Requests' : 'Bytes'
     const replicas = tasks.map(({ Name, TaskID }) => ({ Name, task: TaskID }))
     const Outliers = outliersAmong(replicas, recentLoads)
     const service: ServiceStats = {
@@ -84,7 +97,7 @@ export function mergeStats(
       RunningTasks: tasks.length,
       Traffic: trafficOf(serviceLoads.get(id), kinds.get(id), hasAllServices),
       ...sumConnections(tasks.map((task) => task.OverlayConnections)),
-      Trend: trend.some((value) => value > 0) ? trend.map(rounded) : [],
+      Trend: sumTrends(trends.get(id)?.map((trend) => trend[unit]) ?? []),
       ...verdicts.get(id),
       ...(Outliers.length > 0 && { Outliers }),
       Usage: sumUsage(tasks.flatMap(({ Usage }) => Usage ?? [])),
@@ -112,10 +125,12 @@ const outliersAmong = (
   replicas: readonly { Name: string; task: string }[],
   recentLoads: ReadonlyMap<string, Load>,
 ): ReplicaOutlier[] =>
-  findOutliers(
-    replicas.map(({ Name, task }) => ({ Name, load: recentLoads.get(task) ?? [] })),
-    latencyBoundsMs,
-  )
+  replicas.length < 2
+    ? []
+    : findOutliers(
+        replicas.map(({ Name, task }) => ({ Name, load: recentLoads.get(task) ?? [] })),
+        latencyBoundsMs,
+      )
 
 /** Adds to each route the outliers among the tasks, containers and servers to which it leads. */
 function withOutliers(
@@ -148,7 +163,8 @@ interface MergedLoads {
 function mergeBackends(edge: CompiledEdge | null, loads: MergedLoads): BackendStats[] {
   const { serviceLoads, taskLoads, hasAllServices, hasAllTasks } = loads
   // A container has an upstream for each of its routed ports.
-  return [...Map.groupBy(edge?.upstreams ?? [], backendIdOf)].flatMap(([id, upstreams]) => {
+  const outside = edge?.upstreams.filter((upstream) => describeBackend(upstream) !== null) ?? []
+  return [...Map.groupBy(outside, backendIdOf)].flatMap(([id, upstreams]) => {
     const described = upstreams[0] && describeBackend(upstreams[0])
     if (!described) return []
     const isHttp = upstreams.some(({ backend }) => backend.protocol === 'http')
@@ -209,10 +225,14 @@ export function mergeHistory(
 }
 
 function sumById(loads: readonly (readonly [string, Load])[]): Map<string, Load> {
-  const sums = new Map<string, number[]>()
+  const sums = new Map<string, Load>()
   for (const [id, load] of loads) addLoad(sums, id, load)
   return sums
 }
+
+/** Most services are idle, and share these figures. */
+const idleTraffic = ratesOf([], null)
+const idleHttpTraffic = ratesOf([], latencyBoundsMs)
 
 /**
  * Converts a load to traffic rates. Returns null if the ingress carries nothing for the service.
@@ -226,7 +246,9 @@ function trafficOf(
 ): TrafficRates | null {
   if (kind === undefined) return null
   const isKnown = isComplete || (load[loadField.requests] ?? 0) > 0
-  return ratesOf(load, kind === 'http' && isKnown ? latencyBoundsMs : null)
+  const hasHttpRates = kind === 'http' && isKnown
+  if (load.length === 0) return hasHttpRates ? idleHttpTraffic : idleTraffic
+  return ratesOf(load, hasHttpRates ? latencyBoundsMs : null)
 }
 
 function sumConnections(

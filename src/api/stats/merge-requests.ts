@@ -11,6 +11,7 @@ import {
   requestCountsOf,
   rounded,
   sumLoads,
+  sumTrends,
   type Load,
 } from '#model/stats/load.ts'
 import { httpRoutersOf } from '#model/stats/route-owners.ts'
@@ -135,7 +136,7 @@ function requestStatsOf(summaries: readonly LoadSummary[]): RequestStats {
   return {
     ...httpRatesOf(currentOf(summaries), latencyBoundsMs),
     Recent: requestCountsOf(sumLoads(summaries.map(({ Recent }) => Recent))),
-    Trend: sumLoads(summaries.map(({ Requests }) => Requests)).map(rounded),
+    Trend: sumTrends(summaries.map(({ Requests }) => Requests)),
     Serving: servingStateOf(sumOutcomes(summaries.map(({ Outcomes }) => Outcomes))),
   }
 }
@@ -149,7 +150,10 @@ const sumOutcomes = (trends: readonly OutcomeTrend[]): OutcomeTrend => ({
   Unanswered: sumLoads(trends.map(({ Unanswered }) => Unanswered)),
 })
 
-function groupById<Value>(entries: readonly (readonly [string, Value])[]): Map<string, Value[]> {
+/** Collects the parts that the nodes have reported for each id. */
+export function groupById<Value>(
+  entries: readonly (readonly [string, Value])[],
+): Map<string, Value[]> {
   const groups = new Map<string, Value[]>()
   for (const [id, value] of entries) groups.getOrInsert(id, []).push(value)
   return groups

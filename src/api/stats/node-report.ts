@@ -1,8 +1,7 @@
 // One node's part of the statistics, as it sends it to a manager. All field names are wire names. A report
 // has rates and ages but no timestamp, so the clocks of the nodes need not agree.
 import * as z from 'zod'
-import { loadField, rounded, type Load } from '#model/stats/load.ts'
-import { trendSteps } from '#node/usage/load-windows.ts'
+import { rounded, type Load } from '#model/stats/load.ts'
 import type { TrafficRecorder } from '#node/usage/traffic-recorder.ts'
 import type { NodeUsage } from '#node/usage/usage-sampler.ts'
 import { figureSchema as amount } from '#wire/ingress-counts.ts'
@@ -60,7 +59,7 @@ export function toStatsReport(
     Services: entriesOf(services),
     Tasks: entriesOf(tasks),
     RecentTasks: entriesOf(traffic.recentTasks()),
-    Trends: traffic.activeServices().map((id) => [id, trendOf(traffic.history(id, trendSteps))]),
+    Trends: traffic.trends(),
     Overflow: { Services: overflow.services, Tasks: overflow.tasks },
     ...traffic.summaries(),
     TaskUsage: [...usage.tasks],
@@ -68,8 +67,3 @@ export function toStatsReport(
     Machine: usage.machine,
   }
 }
-
-const trendOf = (steps: readonly Load[]) => ({
-  Requests: steps.map((load) => load[loadField.requests] ?? 0),
-  Bytes: steps.map((load) => (load[loadField.bytesIn] ?? 0) + (load[loadField.bytesOut] ?? 0)),
-})

@@ -3,7 +3,6 @@ import type { DownstreamCount, IngressCounts, KeyedHttpCount } from '#wire/ingre
 import { routeKey } from '#wire/ingress-series.ts'
 import type { WaitingDownload } from '../limits/stalled-downloads.ts'
 import { EdgeRouter } from '../router/edge-router.ts'
-import type { HttpCounters } from '../stats/counters.ts'
 import { HttpContext, type HttpDeps } from './exchange/http-context.ts'
 import { createSubrequestSender } from './exchange/upstream-subrequest.ts'
 import { DownstreamConnection } from './h1/downstream-connection.ts'
@@ -81,19 +80,19 @@ export class HttpConnectionManager {
     for (const { key, counters, downstreamCounters, hosts } of this.context.upstreams.values()) {
       const upstream = this.context.deps.routes.upstream(key)
       if (upstream === undefined) continue
-      http.push({ id: upstream.seriesId, ...counters.snapshot() })
+      http.push(counters.snapshot(upstream.seriesId))
       if (downstreamCounters !== null) {
         const list = upstream.isEdge || upstream.isInternal ? httpCalls : httpPorts
-        list.push(downstreamCountOf(upstream.seriesId, downstreamCounters))
+        list.push(downstreamCounters.snapshot(upstream.seriesId))
       }
       for (const host of hosts) {
         const id = routeKey(`${upstream.seriesId}/${host.task}`)
-        httpTasks.push({ id, ...host.counters.snapshot() })
+        httpTasks.push(host.counters.snapshot(id))
       }
     }
 
     const routes = [...this.context.edge.counters].map(([name, counters]) =>
-      downstreamCountOf(routeKey(name), counters),
+      counters.snapshot(routeKey(name)),
     )
     return {
       http,
@@ -192,9 +191,3 @@ export class HttpConnectionManager {
     this.#cancelSweep = null
   }
 }
-
-const downstreamCountOf = (id: string, counters: HttpCounters): DownstreamCount => ({
-  id,
-  ...counters.snapshot(),
-  errors: counters.errors,
-})

@@ -21,7 +21,7 @@ export interface ControlHandler {
 const maxConnections = 16
 /**
  * Limit on the unsent messages to the daemon. A daemon that does not read is disconnected. It loses
- * nothing, because newer reports replace older ones.
+ * nothing, because the first reports on a connection are complete.
  */
 const maxQueuedBytes = 8 * 1024 * 1024
 

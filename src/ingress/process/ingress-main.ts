@@ -6,6 +6,7 @@ import { jsonEqual } from '#model/json-equal.ts'
 import type { Confinement } from '#platform/kernel/confinement.ts'
 import type { DaemonRelay } from '../dns/daemon-relay.ts'
 import type { DnsServer } from '../dns/dns-server.ts'
+import { diffCounts, noCounts } from '#wire/counts-delta.ts'
 import { applyNetworkDelta } from '#wire/tables/network-delta.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
 import { applyRouteDelta } from '#wire/tables/route-delta.ts'
@@ -119,6 +120,8 @@ export class IngressMain {
   #stagedCertificates: EdgeCertificate[] = []
   readonly #cancelTimers: (() => void)[] = []
   #lastBindStates = ''
+  /** The counters that the current daemon has. */
+  #sentCounts = noCounts
   #localAddresses: readonly string[] = []
   /** Listeners that a worker could not set up, by port name. Each is tried again when it changes. */
   readonly #setupErrors = new Map<string, SetupError>()
@@ -220,9 +223,7 @@ export class IngressMain {
 
     this.#cancelTimers.push(
       clock.every(countersPeriodMs, () => {
-        const counts = { ...this.#pool.counts(), dns: this.#deps.dns.counts }
-        const log = control.isConnected ? (this.#deps.takeLogLines?.() ?? []) : []
-        this.#send({ kind: 'counters', counts, ...(log.length > 0 && { log }) })
+        this.#sendCounters()
         this.#sendBindStates()
       }),
       () => addresses[Symbol.dispose](),
@@ -417,6 +418,19 @@ export class IngressMain {
     if (this.#takeover === 'done') this.#send({ kind: 'taken-over' })
     this.#pool.replayPeerStatus()
     this.#deps.accessFile?.resend()
+    // The daemon counts from its first report, so that report must precede this ingress's first client.
+    this.#sentCounts = noCounts
+    this.#sendCounters()
+  }
+
+  #sendCounters(): void {
+    if (this.#control?.isConnected !== true) return
+    const counts = { ...this.#pool.counts(), dns: this.#deps.dns.counts }
+    const delta = diffCounts(this.#sentCounts, counts)
+    this.#sentCounts = counts
+
+    const log = this.#deps.takeLogLines?.() ?? []
+    this.#send({ kind: 'counters', ...delta, ...(log.length > 0 && { log }) })
   }
 
   #sendReady(): void {
@@ -525,6 +539,7 @@ export class IngressMain {
   #terminate(): void {
     if (this.#isTerminated) return
     this.#isTerminated = true
+    this.#sendCounters()
     for (const cancel of this.#cancelTimers) cancel()
     this.#cancelOrphanTimeout()
     this.#cancelShutdownTimeout()

@@ -755,6 +755,7 @@ export class IngressWorker {
       if (!this.#accessFile.isEmpty) return
       this.#cancelFinishPoll()
       this.#accessLog.flush()
+      this.reportCounters()
       send({ kind: 'finished' })
     })
   }

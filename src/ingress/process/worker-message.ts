@@ -8,6 +8,7 @@ import type { FromBroker, ToBroker } from '../detour/broker-message.ts'
 import type { AccessBatch } from '../http/exchange/access-log.ts'
 import type { BindAddress, BindChange } from '../listener/bind-address.ts'
 import type { ListenerConfig } from '#wire/tables/route-table.ts'
+import type { CountsDelta } from '#wire/counts-delta.ts'
 import type { IngressCounts } from '#wire/ingress-counts.ts'
 import type { AccessText } from '#wire/access-text.ts'
 import type {
@@ -94,8 +95,11 @@ export type FromWorker =
   | { readonly kind: 'synced' }
   | { readonly kind: 'finished' }
 
-/** A message from a worker thread: `FromWorker`, or an accepted client for another thread. */
-export type FromThread = FromWorker | ({ readonly kind: 'handoff' } & Handoff)
+/** A message from a worker thread: `FromWorker` with only the changed counters, or a client for another thread. */
+export type FromThread =
+  | Exclude<FromWorker, { kind: 'counters' }>
+  | ({ readonly kind: 'counters-changed' } & CountsDelta)
+  | ({ readonly kind: 'handoff' } & Handoff)
 
 /** The settings of a worker, fixed at its start. */
 export interface IngressWorkerOptions {

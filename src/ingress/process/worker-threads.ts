@@ -9,6 +9,7 @@ import { getSyscalls } from '#platform/kernel/syscalls.ts'
 import { ThreadResources, type OrphanedClient } from '#platform/kernel/thread-resources.ts'
 import { entryScripts } from '#platform/runtime/paths.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
+import { applyCountsDelta, noCounts } from '#wire/counts-delta.ts'
 import { descriptorsOf } from '../detour/broker-message.ts'
 import { SharedCounts } from '../limits/shared-counts.ts'
 import { isDataPath, type BindAddress } from '../listener/bind-address.ts'
@@ -98,8 +99,13 @@ export class WorkerThreads {
 
     let reason = 'the thread exited'
     let hasExited = false
+    let counts = noCounts
     worker.on('message', (message: FromThread) => {
       if (message.kind === 'handoff') return this.#forward(message)
+      if (message.kind === 'counters-changed') {
+        counts = applyCountsDelta(counts, message)
+        return events.onMessage({ kind: 'counters', counts })
+      }
       if (message.kind === 'loaded') this.#onLoaded(slot, worker)
       events.onMessage(message)
     })

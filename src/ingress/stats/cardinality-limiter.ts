@@ -1,5 +1,11 @@
 import { othersId } from '#wire/ingress-series.ts'
-import { addCounts, zeroGauges, deltaOf, type Series } from '#model/stats/sum-counts.ts'
+import {
+  addCounts,
+  zeroGauges,
+  deltaOf,
+  hasOpenWork,
+  type Series,
+} from '#model/stats/sum-counts.ts'
 
 /**
  * Limits the number of metric series. The first `limit` ids keep their own series, and an id's slot
@@ -30,7 +36,9 @@ export class CardinalityLimiter<Count extends Series> {
       if (this.#named.size < this.#limit) this.#named.add(count.id)
       if (this.#named.has(count.id)) continue
       unnamed.set(count.id, count)
-      const growth = { ...deltaOf(count, this.#unnamed.get(count.id)), id: othersId }
+      const previous = this.#unnamed.get(count.id)
+      if (count === previous && !hasOpenWork(count)) continue
+      const growth = { ...deltaOf(count, previous), id: othersId }
       total = total === null ? growth : addCounts(total, growth)
     }
     this.#unnamed = unnamed

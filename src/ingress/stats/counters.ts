@@ -1,4 +1,4 @@
-import type { HttpCount } from '#wire/ingress-counts.ts'
+import type { DownstreamCount } from '#wire/ingress-counts.ts'
 import { failureKinds, latencyBoundsMs, type FailureKind } from '#wire/ingress-series.ts'
 
 /** The request statistics of a route, a port, an upstream or a host. Recording does not allocate. */
@@ -19,8 +19,11 @@ export class HttpCounters {
   readonly latencies = new Float64Array(latencyBoundsMs.length + 1)
   /** The number of failures of each kind, in the order of `failureKinds`. */
   readonly failures = new Float64Array(failureKinds.length)
+  /** The last snapshot. Null once one of the arrays has changed. */
+  #snapshot: DownstreamCount | null = null
 
   recordResponse(status: number, latencyMs: number): void {
+    this.#snapshot = null
     const at = Math.min(5, Math.floor(status / 100))
     this.statusClasses[at] = (this.statusClasses[at] ?? 0) + 1
     this.latencySumMs += latencyMs
@@ -31,26 +34,43 @@ export class HttpCounters {
 
   /** Counts a request whose client has left before any response. */
   recordNoResponse(): void {
+    this.#snapshot = null
     this.statusClasses[0] = (this.statusClasses[0] ?? 0) + 1
   }
 
   recordFailure(kind: FailureKind): void {
+    this.#snapshot = null
     const at = failureKinds.indexOf(kind)
     this.failures[at] = (this.failures[at] ?? 0) + 1
   }
 
-  /** Returns a copy that can be sent to another thread. */
-  snapshot(): HttpCount {
-    const { requests, inFlight, retries, ejections, latencySumMs } = this
-    return {
+  /** Returns a copy for another thread. It is the same object until a counter changes. */
+  snapshot(id: string): DownstreamCount {
+    if (this.#snapshot?.id === id && this.#hasScalarsOf(this.#snapshot)) return this.#snapshot
+
+    const { requests, inFlight, retries, ejections, errors, latencySumMs } = this
+    this.#snapshot = {
+      id,
       requests,
       inFlight,
       retries,
       ejections,
+      errors,
       latencySumMs,
       statusClasses: [...this.statusClasses],
       latencies: [...this.latencies],
       failures: [...this.failures],
     }
+    return this.#snapshot
+  }
+
+  #hasScalarsOf(count: DownstreamCount): boolean {
+    return (
+      count.requests === this.requests &&
+      count.inFlight === this.inFlight &&
+      count.retries === this.retries &&
+      count.ejections === this.ejections &&
+      count.errors === this.errors
+    )
   }
 }

@@ -1,3 +1,4 @@
+import { jsonEqual } from '#model/json-equal.ts'
 import { versionSeriesId } from '#model/traffic/figures.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
@@ -10,21 +11,20 @@ import {
   listenerKey,
   listenerTaskKey,
   networkKey,
+  requiredLists,
   routeKey,
+  seriesLists,
   unknownNetworkId,
   unroutedId,
 } from '#wire/ingress-series.ts'
 import { CardinalityLimiter } from './cardinality-limiter.ts'
-import { zeroGauges, sumById, type Series } from '#model/stats/sum-counts.ts'
-
-/** The lists of `IngressCounts` that are always present, and the lists that are absent if empty. */
-const requiredLists = ['ports', 'tasks', 'http', 'httpTasks', 'peers'] as const
-const optionalLists = ['routes', 'httpPorts', 'httpCalls', 'networks', 'versions', 'loads'] as const
-const listNames = [...requiredLists, ...optionalLists]
+import { addCounts, zeroGauges, sumById, type Series } from '#model/stats/sum-counts.ts'
 
 /** Sums the counters of all workers, including the last reports of workers that have died. */
 export class StatsAggregator {
-  readonly #lists = new Map(listNames.map((name) => [name, new SeriesAggregator(maxSeries[name])]))
+  readonly #lists = new Map(
+    seriesLists.map((name) => [name, new SeriesAggregator(maxSeries[name])]),
+  )
   readonly #failingServers = new Map<object, NonNullable<IngressCounts['failingServers']>>()
   readonly #refusals = new Map<object, readonly RefusalCount[]>()
   readonly #errors = new ErrorTable()
@@ -115,17 +115,28 @@ function seriesIdsOf(table: RouteTable): Set<string> {
   ])
 }
 
-/** Aggregates one of the lists of `IngressCounts`. */
+/** The sum of a series over the workers. */
+interface SeriesSum {
+  readonly parts: readonly Series[]
+  readonly sum: Series
+}
+
+/** Aggregates one of the lists of `IngressCounts`. An unchanged series or list keeps its identity. */
 class SeriesAggregator {
   readonly #reports = new Map<object, readonly Series[]>()
   readonly #limiter: CardinalityLimiter<Series>
   #retired: readonly Series[] = []
+  /** The last sum that each series was the first part of. */
+  readonly #sums = new WeakMap<Series, SeriesSum>()
+  /** The last result of `sum`. Null after a change. */
+  #list: readonly Series[] | null = null
 
   constructor(limit: number) {
     this.#limiter = new CardinalityLimiter(limit)
   }
 
   report(worker: object, counts: readonly Series[]): void {
+    if (counts !== this.#reports.get(worker)) this.#list = null
     this.#reports.set(worker, counts)
   }
 
@@ -133,6 +144,7 @@ class SeriesAggregator {
     const last = this.#reports.get(worker) ?? []
     this.#reports.delete(worker)
     this.#retired = sumById([...this.#retired, ...last.map(zeroGauges)])
+    this.#list = null
   }
 
   get hasRetired(): boolean {
@@ -141,9 +153,25 @@ class SeriesAggregator {
 
   retain(routedIds: ReadonlySet<string>): void {
     this.#retired = this.#retired.filter(({ id }) => routedIds.has(id))
+    this.#list = null
   }
 
-  sum(): Series[] {
-    return this.#limiter.apply(sumById([...[...this.#reports.values()].flat(), ...this.#retired]))
+  sum(): readonly Series[] {
+    if (this.#list !== null) return this.#list
+    const all = [...this.#reports.values(), this.#retired].flat()
+    const byId = Map.groupBy(all, ({ id }) => id)
+    this.#list = this.#limiter.apply([...byId.values()].map((parts) => this.#sumOf(parts)))
+    return this.#list
+  }
+
+  #sumOf(parts: readonly Series[]): Series {
+    const first = parts[0] as Series
+    if (parts.length === 1) return first
+    const known = this.#sums.get(first)
+    if (known !== undefined && jsonEqual(known.parts, parts)) return known.sum
+
+    const sum = parts.reduce(addCounts)
+    this.#sums.set(first, { parts, sum })
+    return sum
   }
 }

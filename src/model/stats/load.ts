@@ -27,20 +27,38 @@ export const loadField = {
 /** The number of elements in a whole `Load`. */
 export const loadWidth: number = loadField.latencySumMs + 1
 
+/** Builds a load from its named parts. A list starts at the position of its name, and the rest is 0. */
+export function loadOf(parts: Partial<Record<keyof typeof loadField, number | Load>>): Load {
+  const load = Array<number>(loadWidth).fill(0)
+  for (const [name, part] of Object.entries(parts)) {
+    const values = typeof part === 'number' ? [part] : part
+    load.splice(loadField[name as keyof typeof loadField], values.length, ...values)
+  }
+  return load
+}
+
 /** Adds loads, or any other lists of figures, element by element. */
-export function sumLoads(loads: readonly Load[]): number[] {
+export function sumLoads(loads: readonly Load[]): Load {
+  if (loads.length <= 1) return loads[0] ?? []
   const sum: number[] = []
-  for (const load of loads) load.forEach((value, at) => (sum[at] = (sum[at] ?? 0) + value))
+  for (const load of loads) {
+    for (let at = 0; at < load.length; at++) sum[at] = (sum[at] ?? 0) + (load[at] ?? 0)
+  }
   return sum
 }
 
 /** Adds `load` to the entry of `key`. */
-export function addLoad(sums: Map<string, number[]>, key: string, load: Load): void {
-  sums.set(key, sumLoads([sums.get(key) ?? [], load]))
+export function addLoad(sums: Map<string, Load>, key: string, load: Load): void {
+  const known = sums.get(key)
+  sums.set(key, known === undefined ? load : sumLoads([known, load]))
 }
 
 /** Rounds to four significant digits, which keeps responses short. */
 export const rounded = (value: number): number => (value === 0 ? 0 : Number(value.toPrecision(4)))
+
+/** Adds the trends that nodes have reported. A single trend is rounded already, and is not copied. */
+export const sumTrends = (trends: readonly Load[]): Load =>
+  trends.length > 1 ? sumLoads(trends).map(rounded) : (trends[0] ?? [])
 
 /**
  * Converts a load per second to the figures of the API.
@@ -99,6 +117,7 @@ export const latenciesOf = (load: Load): number[] =>
  * agrees with the mean latency. A quantile beyond the highest bound is that bound.
  */
 export function latencyOf(share: number, load: Load, bounds: readonly number[]): number | null {
+  if (load.length === 0) return null
   const buckets = latenciesOf(load)
   let rank = share * buckets.reduce((sum, count) => sum + count, 0)
   if (rank === 0) return null

@@ -49,6 +49,10 @@ export function sumById<Count extends Series>(counts: readonly Count[]): Count[]
  */
 const isGauge = (name: PropertyKey): boolean => name === 'open' || name === 'inFlight'
 
+/** Whether a gauge of the series is above zero. */
+export const hasOpenWork = (count: Series & { open?: number; inFlight?: number }): boolean =>
+  (count.open ?? 0) + (count.inFlight ?? 0) > 0
+
 function mapFields<Count extends Series>(
   count: Count,
   map: (name: keyof Count, value: unknown) => unknown,

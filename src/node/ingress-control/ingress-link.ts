@@ -5,6 +5,7 @@ import { Watchdog, type Clock } from '#mesh/base/clock.ts'
 import type { DriverDeps } from '#mesh/base/log.ts'
 import { orNull } from '#mesh/base/mesh-error.ts'
 import { decodeJson, encodeFrame, encodeJson, FrameSplitter, isRefused } from '#mesh/wire/frames.ts'
+import { applyCountsDelta, isWithinSeriesLimits, noCounts } from '#wire/counts-delta.ts'
 import { diffNetworks } from '#wire/tables/network-delta.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
 import { diffRoutes } from '#wire/tables/route-delta.ts'
@@ -38,7 +39,7 @@ export interface IngressLinkOptions extends DriverDeps {
   readonly writeAccess?: (lines: Buffer, dropped: number) => Promise<boolean>
 }
 
-/** The messages that the link does not respond to by itself. */
+/** The messages that the link does not respond to by itself. `counters` has all series. */
 export type LinkMessage = Exclude<
   FromIngress,
   { kind: 'resolver-query' | 'access-text' | 'tap-report' }
@@ -101,6 +102,7 @@ export class IngressLink {
   #pendingCredentials: EdgeCredentialsMessage | null = null
   /** The table that the ingress has once it has read everything sent so far. */
   #sentTable: RouteTable | null = null
+  #counts = noCounts
   #closeReason: string | null = null
   #isKilled = false
   /**
@@ -321,9 +323,20 @@ export class IngressLink {
       else if (message.kind === 'tap-report') this.#tapReports.receive(message.id, message.report)
       else if (message.kind === 'access-text') {
         void this.#writeAccess(message.encoded, message.dropped)
-      } else if (this.#handler === null) this.#pendingMessages.push(message)
-      else this.#handler.onMessage(message)
+      } else if (message.kind === 'counters') this.#receiveCounters(message)
+      else this.#deliver(message)
     }
+  }
+
+  #receiveCounters(message: Extract<FromIngress, { kind: 'counters' }>): void {
+    if (!isWithinSeriesLimits(message)) return this.#fail('the counters have too many series')
+    this.#counts = applyCountsDelta(this.#counts, message)
+    this.#deliver({ kind: 'counters', counts: this.#counts, log: message.log ?? [] })
+  }
+
+  #deliver(message: LinkMessage): void {
+    if (this.#handler === null) this.#pendingMessages.push(message)
+    else this.#handler.onMessage(message)
   }
 
   /** Keeps a flood of messages from taking more than a quarter of the daemon's time. */

@@ -18,6 +18,7 @@ import { LogTail } from '#platform/runtime/log/log-tail.ts'
 import { productVersion } from '#platform/runtime/paths.ts'
 import { watchStarvation } from '#platform/runtime/starvation.ts'
 import { defaultHandoverTimeoutMs } from '#wire/ingress-handover.ts'
+import { noCounts } from '#wire/counts-delta.ts'
 import type { DrainCounts, IngressCounts, FailoverCounts } from '#wire/ingress-counts.ts'
 import { ErrorTable } from '#wire/ingress-errors.ts'
 import {
@@ -126,7 +127,8 @@ export class IngressSupervisor {
   readonly #statusReports = new TokenBucket(20, 1)
   readonly #peerStatus = new Map<NodeId, boolean>()
   #conflicts: readonly string[] = []
-  #counts: IngressCounts = { ports: [], tasks: [], http: [], httpTasks: [], peers: [] }
+  #counts = noCounts
+  readonly #countsByLink = new Map<IngressLink, IngressCounts>()
   #bindStates: readonly BindState[] = []
   #appliedVersion = 0
   #restarts = 0
@@ -286,9 +288,10 @@ export class IngressSupervisor {
     return this.#standby.isReady ? this.#standby.pid : null
   }
 
-  /** Subscribes to the counters of every ingress process, including those that were replaced. */
+  /** Subscribes to the counters of every ingress process, including those that were replaced. It starts with their latest reports. */
   onCounts(listener: CountsListener): void {
     this.#countsListeners.push(listener)
+    for (const [link, counts] of this.#countsByLink) listener(link, counts)
   }
 
   /** Sets the listener that is called when `isWorking`, `isSilent` or `bindStates` may have changed. */
@@ -585,6 +588,8 @@ export class IngressSupervisor {
   }
 
   #notifyCounts(link: IngressLink, counts: IngressCounts | null): void {
+    if (counts === null) this.#countsByLink.delete(link)
+    else this.#countsByLink.set(link, counts)
     for (const error of counts?.errors ?? []) this.errors.add(error)
     for (const listener of this.#countsListeners) listener(link, counts)
   }

@@ -2,6 +2,7 @@ import type { Random } from '#mesh/base/random.ts'
 import { DockerCalls } from '../containers/docker/calls.ts'
 import type { DockerClient } from '../containers/docker/docker-client.ts'
 import type { IngressSupervisor } from '../ingress-control/ingress-supervisor.ts'
+import { IngressCounters } from './ingress-counters.ts'
 import { LinkRecorder } from './link-recorder.ts'
 import { TrafficMeter } from './traffic-meter.ts'
 import { TrafficRecorder } from './traffic-recorder.ts'
@@ -32,18 +33,17 @@ export function createUsage(
   client: DockerClient | null,
 ) {
   let followed: Pick<IngressSupervisor, 'networks' | 'onCounts'> | null = null
-  const traffic = new TrafficRecorder(deps)
-  const meter = new TrafficMeter(deps)
-  const links = new LinkRecorder(deps)
+  const counters = new IngressCounters(deps.clock)
+  const traffic = new TrafficRecorder({ ...deps, counters })
+  const meter = new TrafficMeter({ ...deps, counters })
+  const links = new LinkRecorder({ ...deps, counters })
   const calls = client && new DockerCalls(client.docker, deps.clock)
   const sampler = new UsageSampler(deps, calls && statsOf(calls))
   const networks = () => followed?.networks ?? null
   const reporter = new TrafficReporter({ ...deps, meter, sampler, networks })
   const follow = (ingress: IngressSupervisor): void => {
     followed = ingress
-    ingress.onCounts((source, counts) => traffic.record(source, counts))
-    ingress.onCounts((source, counts) => meter.record(source, counts))
-    ingress.onCounts((source, counts) => links.record(source, counts))
+    ingress.onCounts((source, counts) => counters.record(source, counts))
   }
   return { traffic, meter, links, sampler, reporter, follow }
 }

@@ -5,7 +5,7 @@ import { keepsFailing, type OutcomeTrend } from '#model/stats/serving.ts'
 /** The steps of a history: 15 minutes. */
 export const historySteps = 90
 /** The steps of a trend: 5 minutes. */
-export const trendSteps = 30
+const trendSteps = 30
 /** The length of one step of a history or a trend. */
 export const stepMs = 10_000
 
@@ -59,7 +59,7 @@ export class LoadWindows {
       const Recent = this.history.sum(key, endMs - trendSteps * stepMs, endMs)
       if (Recent.length === 0) return []
       const Current = this.current.perSecond(key, fromMs, endMs).map(rounded)
-      const Requests = this.#trend(key, loadField.requests, endMs, 1000 / stepMs)
+      const Requests = this.rates(key, loadField.requests, endMs)
       return [[key, { Current, Recent, Requests, Outcomes: this.outcomes(key, endMs) }]]
     })
   }
@@ -77,12 +77,17 @@ export class LoadWindows {
     return this.history.keys().filter((key) => keepsFailing(this.outcomes(key, endMs), stepMs))
   }
 
+  /** Returns one element of the load per second in each step of the last 5 minutes. Empty if all are 0. */
+  rates(key: string, field: number, endMs: number): number[] {
+    return this.#trend(key, field, endMs, 1000 / stepMs)
+  }
+
   #trend(key: string, field: number, endMs: number, factor = 1): number[] {
-    const sumOf = (fromMs: number, toMs: number) => this.history.sumField(key, field, fromMs, toMs)
-    const startMs = endMs - trendSteps * stepMs
-    if (sumOf(startMs, endMs) === 0) return []
-    return Array.from({ length: trendSteps }, (_, step) =>
-      rounded(factor * sumOf(startMs + step * stepMs, startMs + (step + 1) * stepMs)),
-    )
+    const sums = this.history.trend(key, field, { count: trendSteps, stepMs, endMs })
+    // Most steps are empty, and a copy of each trend would be most of a report's garbage.
+    for (let step = 0; step < sums.length; step++) {
+      if (sums[step] !== 0) sums[step] = rounded(factor * (sums[step] ?? 0))
+    }
+    return sums
   }
 }

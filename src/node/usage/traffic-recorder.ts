@@ -2,13 +2,22 @@ import type { Clock } from '#mesh/base/clock.ts'
 import { servedEdgeOf } from '#model/cluster/edge-containers.ts'
 import { maxFailingBackends, type ClusterView } from '#model/observed.ts'
 import { LoadHistory } from '#model/stats/load-history.ts'
-import { addLoad, loadField, loadWidth, rounded, sumLoads, type Load } from '#model/stats/load.ts'
+import {
+  addLoad,
+  loadField,
+  loadOf,
+  loadWidth,
+  rounded,
+  sumLoads,
+  sumTrends,
+  type Load,
+} from '#model/stats/load.ts'
 import { routeOwnersOf, type CountOwner } from '#model/stats/route-owners.ts'
 import { maxErrorAgeMs, type OutcomeTrend } from '#model/stats/serving.ts'
 import { taskById } from '#model/task.ts'
-import type { IngressCounts } from '#wire/ingress-counts.ts'
 import { maxSeries, othersId, parseListenerKey, unroutedId } from '#wire/ingress-series.ts'
-import { downstreamTotals, eachIncrease, hostTotals, trafficTotals } from './count-increases.ts'
+import { downstreamLoadOf, hostLoadOf, trafficLoadOf } from './count-loads.ts'
+import type { CountIncreases, CountInterval, IngressCounters } from './ingress-counters.ts'
 import { historySteps, LoadWindows, type LoadSummary } from './load-windows.ts'
 
 /**
@@ -21,7 +30,7 @@ const maxReportDelayMs = 2000
 /** The longest time over which the increase in one report is spread. */
 const maxReportSpanMs = 5000
 
-/** The time between two searches for failing backends. */
+/** The time between two searches for failing backends, and for histories that can be freed. */
 const verdictIntervalMs = 15_000
 
 /** The time over which replicas are compared. It is long, because a slow replica gets few requests. */
@@ -29,12 +38,10 @@ const comparisonSpanMs = 120_000
 
 const currentSpanMs = rateWindowMs + maxReportDelayMs
 
-/** The latest report of one ingress process. */
-interface LastReport {
-  readonly counts: IngressCounts
-  readonly atMs: number
-  /** Its open connections are in the history up to this time. */
-  openUntilMs: number
+export interface TrafficRecorderDeps {
+  readonly clock: Clock
+  readonly view: () => ClusterView
+  readonly counters: IngressCounters
 }
 
 /** Loads per second by id, without the idle ones. */
@@ -56,17 +63,17 @@ interface ClientSummaries {
 }
 
 /**
- * Turns the totals that this node's ingress processes report into its part of the last 15 minutes.
+ * Keeps this node's part of the traffic of the last 15 minutes.
  * Requests count on the node that accepted them, and a service's connections and bytes on the task's
- * node, so nothing counts twice. It takes 23 KiB for each service, router and port with traffic, and
- * has no timer.
+ * node, so nothing counts twice. It takes up to 23 KiB for each service, router and port with traffic,
+ * and has no timer.
  */
 export class TrafficRecorder {
   readonly #clock: Clock
   readonly #view: () => ClusterView
-  readonly #reports = new Map<object, LastReport>()
+  readonly #counters: IngressCounters
   /** By backend id. Containers and outside servers have current rates, but no history. */
-  readonly #services = new LoadWindows(maxSeries.ports, currentSpanMs)
+  readonly #services = new LoadWindows(maxSeries.routes, currentSpanMs)
   readonly #routes = new LoadWindows(maxSeries.routes, currentSpanMs)
   /** The service behind each router that has a history. Containers and outside servers have no entry. */
   readonly #serviceIdsByRouter = new Map<string, string>()
@@ -84,19 +91,22 @@ export class TrafficRecorder {
     width: loadField.statuses,
     maxKeys: maxSeries.httpTasks,
   })
-  #firstReportMs: number | null = null
-  #lastReportMs = -Infinity
+  /** The open connections are in the history up to this time. */
+  #openUntilMs: number | null = null
+  #expiredAtMs = -Infinity
   #lastVerdictMs = -Infinity
   #onVerdict: ((failingBackends: readonly string[]) => void) | null = null
 
-  constructor({ clock, view }: { readonly clock: Clock; readonly view: () => ClusterView }) {
+  constructor({ clock, view, counters }: TrafficRecorderDeps) {
     this.#clock = clock
     this.#view = view
+    this.#counters = counters
+    counters.onInterval((interval) => this.#record(interval))
   }
 
   /** Whether the ingress has more services or tasks than it counts one by one. */
   get overflow(): { readonly services: boolean; readonly tasks: boolean } {
-    const all = [...this.#reports.values()].map(({ counts }) => counts)
+    const all = this.#counters.totals
     return {
       services: all.some((counts) =>
         requestLists.some((name) => isFull(counts[name] ?? [], maxSeries[name])),
@@ -105,27 +115,15 @@ export class TrafficRecorder {
     }
   }
 
-  /**
-   * Takes a report of the process that `source` identifies, or null if it has gone. The first one
-   * only sets the baseline, because an adopted process has been counting for an unknown time.
-   */
-  record(source: object, counts: IngressCounts | null): void {
-    const atMs = this.#clock.monotonicMs()
-    const last = this.#reports.get(source)
-    if (last !== undefined) this.#recordOpen(last, atMs)
-    if (counts === null) return void this.#reports.delete(source)
-    this.#reports.set(source, { counts, atMs, openUntilMs: atMs })
-    this.#firstReportMs ??= atMs
-    this.#lastReportMs = atMs
-    this.#expire(atMs)
-    if (last === undefined) return
+  #record({ increases, toMs, ...interval }: CountInterval): void {
+    const fromMs = Math.min(toMs - 1, Math.max(interval.fromMs, toMs - maxReportSpanMs))
+    this.#recordOpen(toMs)
+    this.#recordRequests(increases, fromMs, toMs)
+    this.#recordConnections(increases, fromMs, toMs)
 
-    const fromMs = Math.min(atMs - 1, Math.max(last.atMs, atMs - maxReportSpanMs))
-    this.#recordRequests(last.counts, counts, fromMs, atMs)
-    this.#recordConnections(last.counts, counts, fromMs, atMs)
-
-    if (atMs - this.#lastVerdictMs < verdictIntervalMs) return
-    this.#lastVerdictMs = atMs
+    if (toMs - this.#lastVerdictMs < verdictIntervalMs) return
+    this.#lastVerdictMs = toMs
+    this.#expire(toMs)
     this.#onVerdict?.(this.#failingBackends().slice(0, maxFailingBackends))
   }
 
@@ -135,53 +133,54 @@ export class TrafficRecorder {
     return () => void (this.#onVerdict = null)
   }
 
-  #recordRequests(before: IngressCounts, after: IngressCounts, fromMs: number, toMs: number): void {
+  #recordRequests(increases: CountIncreases, fromMs: number, toMs: number): void {
     let owners: ReadonlyMap<string, CountOwner> | undefined
-    eachIncrease(downstreamTotals, before.routes, after.routes, (id, load) => {
+    for (const { id, ...count } of increases.routes) {
+      const load = downstreamLoadOf(count)
       owners ??= this.#routeOwners()
       const owner = owners.get(id)
       this.#totals.add('clients', load, fromMs, toMs)
       if (id === unroutedId) this.#routes.add(id, load, fromMs, toMs)
       if (owner !== undefined) this.#addToRouter(owner, load, fromMs, toMs)
       this.#addToBackend(owner?.backendId, load, fromMs, toMs)
-    })
+    }
 
-    eachIncrease(downstreamTotals, before.httpPorts, after.httpPorts, (id, load) => {
+    for (const { id, ...count } of increases.httpPorts) {
+      const load = downstreamLoadOf(count)
       this.#totals.add('clients', load, fromMs, toMs)
       if (id !== othersId) this.#ports.add(id, load, fromMs, toMs)
       this.#addToBackend(parseListenerKey(id)?.serviceId, load, fromMs, toMs)
-    })
+    }
 
-    eachIncrease(downstreamTotals, before.httpCalls, after.httpCalls, (id, load) => {
+    for (const { id, ...count } of increases.httpCalls) {
+      const load = downstreamLoadOf(count)
       this.#totals.add('internal', load, fromMs, toMs)
       this.#addToBackend(parseListenerKey(id)?.serviceId, load, fromMs, toMs)
-    })
+    }
 
-    eachIncrease(hostTotals, before.httpTasks, after.httpTasks, (id, load) => {
+    for (const { id, ...count } of increases.httpTasks) {
+      const load = hostLoadOf(count)
       const task = parseListenerKey(id)?.task
-      if (!task) return
+      if (!task) continue
       this.#tasks.add(task, load, fromMs, toMs)
       this.#recentTasks.add(task, load, fromMs, toMs)
-    })
+    }
   }
 
-  #recordConnections(
-    before: IngressCounts,
-    after: IngressCounts,
-    fromMs: number,
-    toMs: number,
-  ): void {
-    eachIncrease(trafficTotals, before.tasks, after.tasks, (id, load) => {
-      if (id === othersId) return
+  #recordConnections(increases: CountIncreases, fromMs: number, toMs: number): void {
+    for (const { id, ...count } of increases.tasks) {
+      const load = trafficLoadOf(count)
+      if (id === othersId) continue
       this.#tasks.add(id, load, fromMs, toMs)
       this.#addToBackend(this.#serviceOf(id), load, fromMs, toMs)
-    })
+    }
 
-    eachIncrease(trafficTotals, before.ports, after.ports, (id, load) => {
-      if (parseListenerKey(id)?.protocol === 'internal') return
+    for (const { id, ...count } of increases.ports) {
+      const load = trafficLoadOf(count)
+      if (parseListenerKey(id)?.protocol === 'internal') continue
       this.#totals.add('clients', load, fromMs, toMs)
       if (id !== othersId) this.#ports.add(id, load, fromMs, toMs)
-    })
+    }
   }
 
   #addToRouter({ router, backendId }: CountOwner, load: Load, fromMs: number, toMs: number): void {
@@ -200,14 +199,14 @@ export class TrafficRecorder {
   current(): CurrentLoads {
     const endMs = this.#settle()
     const fromMs = this.#rateWindowStartMs(endMs)
-    const read = (history: LoadHistory): Map<string, number[]> => {
+    const read = (history: LoadHistory): Map<string, Load> => {
       const loads = history.keys().map((id) => [id, history.perSecond(id, fromMs, endMs)] as const)
       return new Map(loads.filter(([, load]) => load.length > 0))
     }
 
     const services = read(this.#services.current)
     const tasks = read(this.#tasks)
-    for (const { counts } of this.#reports.values()) {
+    for (const counts of this.#counters.totals) {
       for (const { id, open } of counts.tasks) {
         if (open === 0) continue
         addLoad(tasks, id, openLoad(open))
@@ -233,7 +232,7 @@ export class TrafficRecorder {
     const fromMs = this.#rateWindowStartMs(endMs)
 
     const ports = new Map(this.#ports.summaries(fromMs, endMs))
-    for (const { id, open } of [...this.#reports.values()].flatMap(({ counts }) => counts.ports)) {
+    for (const { id, open } of this.#counters.totals.flatMap((counts) => counts.ports)) {
       const summary = ports.get(id)
       if (summary === undefined) continue
       ports.set(id, { ...summary, Current: sumLoads([summary.Current, openLoad(open)]) })
@@ -252,7 +251,7 @@ export class TrafficRecorder {
     const endMs = this.#settle()
     const { history } = this.#totals
     const hasErrors = (key: string): boolean =>
-      history.sumField(key, loadField.errors, endMs - maxErrorAgeMs, endMs) > 0
+      (history.sum(key, endMs - maxErrorAgeMs, endMs)[loadField.errors] ?? 0) > 0
     if (!history.keys().some(hasErrors)) return []
 
     const ofRoutes = this.#routes
@@ -261,10 +260,14 @@ export class TrafficRecorder {
     return [...new Set([...this.#services.failingKeys(endMs), ...ofRoutes])].sort()
   }
 
-  /** The services that had traffic within the last 15 minutes. */
-  activeServices(): string[] {
-    this.#settle()
-    return this.#services.history.keys()
+  /** Returns the requests and bytes per second in the last 5 minutes, for each service with a history. */
+  trends(): [serviceId: string, { Requests: Load; Bytes: Load }][] {
+    const endMs = this.#settle()
+    return this.#services.history.keys().map((id) => {
+      const ratesOf = (field: number): number[] => this.#services.rates(id, field, endMs)
+      const Bytes = sumTrends([ratesOf(loadField.bytesIn), ratesOf(loadField.bytesOut)])
+      return [id, { Requests: ratesOf(loadField.requests), Bytes }]
+    })
   }
 
   /** Returns the load per second of a service in each of the last `steps` steps, oldest first. */
@@ -278,28 +281,28 @@ export class TrafficRecorder {
   }
 
   #rateWindowStartMs(endMs: number): number {
-    const observedMs = endMs - (this.#firstReportMs ?? endMs)
+    const observedMs = endMs - this.#counters.firstReportMs
     return endMs - Math.max(1000, Math.min(rateWindowMs, observedMs))
   }
 
   /** Returns the time up to which the traffic is known, after bringing the history up to it. */
   #settle(): number {
-    const endMs = Math.max(this.#lastReportMs, this.#clock.monotonicMs() - maxReportDelayMs)
-    if (endMs === this.#lastReportMs) return endMs
-    for (const report of this.#reports.values()) this.#recordOpen(report, endMs)
+    const latestMs = this.#clock.monotonicMs() - maxReportDelayMs
+    const endMs = Math.max(this.#counters.lastReportMs, latestMs)
+    this.#recordOpen(endMs)
     this.#expire(endMs)
     return endMs
   }
 
   /**
-   * Adds the open connections of a report to the services' history, up to `toMs`. The history holds
-   * open connections multiplied by seconds, so their rate is their mean.
+   * Adds the open connections to the services' history, up to `toMs`. The history holds open
+   * connections multiplied by seconds, so their rate is their mean.
    */
-  #recordOpen(report: LastReport, toMs: number): void {
-    const fromMs = report.openUntilMs
+  #recordOpen(toMs: number): void {
+    const fromMs = (this.#openUntilMs ??= toMs)
     if (toMs - fromMs < 1) return
-    report.openUntilMs = toMs
-    for (const { id, open } of report.counts.tasks) {
+    this.#openUntilMs = toMs
+    for (const { id, open } of this.#counters.totals.flatMap(({ tasks }) => tasks)) {
       const serviceId = open === 0 ? undefined : this.#serviceOf(id)
       if (serviceId === undefined) continue
       this.#services.history.add(serviceId, openLoad((open * (toMs - fromMs)) / 1000), fromMs, toMs)
@@ -307,11 +310,13 @@ export class TrafficRecorder {
   }
 
   /**
-   * Frees old histories, and at once the histories of a removed service, its ports and its routers.
+   * Frees old histories, and the histories of a removed service, its ports and its routers.
    * A container's router keeps its history while it is absent, because Compose recreates a container
    * to update it.
    */
   #expire(nowMs: number): void {
+    if (nowMs === this.#expiredAtMs) return
+    this.#expiredAtMs = nowMs
     const isRemoved = (serviceId = ''): boolean => serviceId !== '' && !this.#isService(serviceId)
 
     this.#services.expire(nowMs, isRemoved)
@@ -345,4 +350,4 @@ const requestLists = ['routes', 'httpPorts', 'httpCalls'] as const
 const isFull = (list: readonly { readonly id: string }[], limit: number): boolean =>
   list.length > limit
 
-const openLoad = (open: number): Load => [0, 0, 0, open]
+const openLoad = (open: number): Load => loadOf({ open })

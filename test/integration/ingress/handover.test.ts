@@ -9,12 +9,15 @@ import { connect, createServer as createTcpServer, type AddressInfo, type Socket
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import {
   IngressSupervisor,
   type IngressSupervisorOptions,
 } from '#node/ingress-control/ingress-supervisor.ts'
 import { chooseIngressUser } from '#node/ingress-control/ingress-user.ts'
 import { stopIngresses } from '#node/ingress-control/predecessors.ts'
+import { IngressCounters } from '#node/usage/ingress-counters.ts'
+import { systemClock } from '#platform/runtime/system-clock.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
 import { TestCluster } from '#test/mesh/identity/test-cluster.ts'
 import { buildTable, endpointOf, taskAt } from '#test/src/ingress/test-routes.ts'
@@ -249,6 +252,37 @@ test('another upgrade and a restart under load fail no request and keep every co
     await load.end()
   }
   assert.deepEqual([load.failed, load.closedConnections], [[], []])
+})
+
+test('the counters have every request after a handover, and after a restart of the daemon', async () => {
+  const visit = async (): Promise<void> => {
+    const client = tasks.client(local.host, services.web.port)
+    client.write('GET / HTTP/1.1\r\nHost: web\r\nConnection: close\r\n\r\n')
+    assert.match(String(await readAll(client)), /^HTTP\/1.1 200 /)
+    client.end()
+    await sleep(10)
+  }
+  // The last requests of the previous test end with the process that has served them.
+  const loaded = await restart({ version: 'next', workers: 2 })
+  await takeOver()
+  await waitFor('the old ingress has exited', () => !supervisor.predecessorPids.includes(loaded))
+
+  const old = await restart({ version: 'next', workers: 2 })
+  const counters = new IngressCounters(systemClock)
+  let counted = 0
+  counters.onInterval(({ increases }) => (counted += increases.httpPorts[0]?.requests ?? 0))
+  supervisor.onCounts((source, counts) => counters.record(source, counts))
+  configure(supervisor, local)
+  let sent = 0
+  for (; supervisor.predecessorPids.includes(old); sent++) await visit()
+  await eventually(() => assert.equal(counted, sent))
+
+  // The series is idle now, and the next daemon must still get it.
+  const { httpPorts } = supervisor.counts
+  assert.ok(httpPorts?.[0]?.requests)
+  await restart({ workers: 2 })
+  configure(supervisor, local)
+  await eventually(() => assert.deepEqual(supervisor.counts.httpPorts, httpPorts))
 })
 
 test('the old ingress serves and follows the routes until the new one reaches its peer', async () => {

@@ -150,7 +150,7 @@ test('response-timeout: ends an idle stream to a half-closed client, as a client
   leaves.end()
   await eventually(() => assert.ok(task.sockets[1]?.closed))
   assert.equal(proxy.manager.openConnections, 1)
-  const { failures } = proxy.upstream.counters.snapshot()
+  const { failures } = proxy.upstream.counters.snapshot('')
   assert.deepEqual(
     failureKinds.filter((_, at) => failures[at] !== 0),
     ['client-timeout'],

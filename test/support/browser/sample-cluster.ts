@@ -9,6 +9,7 @@ import type { TaskRecord } from '#model/observed.ts'
 import { namespaceLabel, serviceByName, servicesOf } from '#model/service.ts'
 import { tasksOfService } from '#model/task.ts'
 import { RouteDeriver } from '#node/routing/derive-routes.ts'
+import { IngressCounters } from '#node/usage/ingress-counters.ts'
 import { TrafficRecorder } from '#node/usage/traffic-recorder.ts'
 import { startApi, type ApiServer } from '../api-server.ts'
 import { FakeClock } from '../fakes/fake-clock.ts'
@@ -136,7 +137,8 @@ export interface SampleCluster extends ApiServer {
 export async function startSampleCluster(): Promise<SampleCluster> {
   const clock = new FakeClock()
   const view = () => api.mesh.view()
-  const traffic = new TrafficRecorder({ clock, view })
+  const reports = new IngressCounters(clock)
+  const traffic = new TrafficRecorder({ clock, counters: reports, view })
   const ingress = new IngressTotals()
   const routes = new Map<string, HttpCounters>()
   const deriver = new RouteDeriver()
@@ -183,11 +185,10 @@ export async function startSampleCluster(): Promise<SampleCluster> {
       }
       clock.advance(1000)
       const counts = [...routes].map(([id, counters]) => ({
-        id,
-        ...counters.snapshot(),
+        ...counters.snapshot(id),
         errors: counters.statusClasses[5] ?? 0,
       }))
-      traffic.record(ingress, { ...ingress.report(), routes: counts })
+      reports.record(ingress, { ...ingress.report(), routes: counts })
     }
   }
   return { ...api, deploy, serve }

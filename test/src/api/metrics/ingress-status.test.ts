@@ -31,7 +31,7 @@ function routeCount(id: string, status: number, latencyMs: number) {
   const counters = new HttpCounters()
   counters.requests = 1
   counters.recordResponse(status, latencyMs)
-  return { id, ...counters.snapshot() }
+  return counters.snapshot(id)
 }
 
 /**

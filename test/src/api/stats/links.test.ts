@@ -2,14 +2,17 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { PeerStatsMap } from '#ingress/stats/traffic-stats.ts'
 import type { NodeLinks } from '#model/responses/links.ts'
+import { IngressCounters } from '#node/usage/ingress-counters.ts'
 import { LinkRecorder } from '#node/usage/link-recorder.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
+import { noCounts } from '#wire/counts-delta.ts'
 
 /** Starts n1, which reaches n3 through n2. It has had 30 s of traffic with n3, and PONGs only at first. */
 async function startMeasured() {
   const clock = new FakeClock()
-  const links = new LinkRecorder({ clock })
+  const counters = new IngressCounters(clock)
+  const links = new LinkRecorder({ clock, counters })
   const view = () => {
     const { catalog, observed } = api.mesh.view()
     const [n1, n2, n3] = api.mesh.nodeIds
@@ -22,6 +25,7 @@ async function startMeasured() {
   const n3 = api.mesh.nodeIds[2] ?? assert.fail()
   const peers = new PeerStatsMap()
   const totals = Object.assign(peers.of(n3), { bytesOut: 1e9 })
+  counters.record(peers, { ...noCounts, peers: peers.counts() })
   for (let second = 0; second < 30; second++) {
     totals.bytesOut += 1000
     totals.packetBytesOut += 500
@@ -30,7 +34,7 @@ async function startMeasured() {
     totals.pongs += roundTripMs === undefined ? 0 : 1
     totals.roundTripSumMs += roundTripMs ?? 0
     clock.advance(1000)
-    links.record(peers, { peers: peers.counts() })
+    counters.record(peers, { ...noCounts, peers: peers.counts() })
   }
   const linksOf = async (node: string) =>
     (await api.call('GET', `/mesh/stats/nodes/${node}`)).json as NodeLinks

@@ -3,6 +3,7 @@ import { Agent, createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { test } from 'node:test'
 import { toStatsReport } from '#api/stats/node-report.ts'
+import { IngressCounters } from '#node/usage/ingress-counters.ts'
 import { TrafficRecorder } from '#node/usage/traffic-recorder.ts'
 import type { CliIo } from '#clients/meshctl/session/session.ts'
 import { formatTop } from '#clients/meshctl/top/table.ts'
@@ -32,7 +33,9 @@ async function startTwo() {
   const nodes = [0, 7_203_456].map((offsetMs) => {
     const clock = new FakeClock()
     clock.advance(offsetMs)
-    return { clock, ingress: new IngressTotals(), traffic: new TrafficRecorder({ clock, view }) }
+    const counters = new IngressCounters(clock)
+    const traffic = new TrafficRecorder({ clock, view, counters })
+    return { clock, ingress: new IngressTotals(), counters, traffic }
   })
   const [first, second] = nodes as [(typeof nodes)[0], (typeof nodes)[0]]
   const peer = { mode: 'up' as 'up' | 'reset' | 'silent' | 'failing', requests: 0 }
@@ -78,9 +81,9 @@ async function startTwo() {
     first.ingress.serve(`${web}/tcp/80`, web2, 30)
     second.ingress.serve(`${web}/tcp/80`, web2, 10, { status: 500, latencyMs: 200 })
     Object.assign(dbTask, { open: 3, bytesIn: dbTask.bytesIn + 1024 })
-    for (const { clock, ingress, traffic } of nodes) {
+    for (const { clock, ingress, counters } of nodes) {
       clock.advance(1000)
-      traffic.record(ingress, ingress.report())
+      counters.record(ingress, ingress.report())
     }
   }
   const get = async <Body>(path: string) =>

@@ -13,6 +13,7 @@ import { defaultEdgeSettings } from '#model/edge/settings.ts'
 import { internalHttpPort } from '#model/network.ts'
 import { serviceByName } from '#model/service.ts'
 import type { ClusterStats, RouteHistory } from '#model/stats/stats-api.ts'
+import { IngressCounters } from '#node/usage/ingress-counters.ts'
 import { TrafficRecorder } from '#node/usage/traffic-recorder.ts'
 import { ingressCountsSchema } from '#wire/ingress-counts.ts'
 import type { ListenerConfig, RouteTable } from '#wire/tables/route-table.ts'
@@ -184,7 +185,12 @@ const exchanges: readonly (readonly [request: string, status: number, port?: num
 test("the dashboard's totals equal what a client sent, for every kind of answer", async () => {
   const { worker, messages, address, id: self } = edge.node
   const clock = new FakeClock()
-  const traffic: TrafficRecorder = new TrafficRecorder({ clock, view: () => api.mesh.view() })
+  const counters = new IngressCounters(clock)
+  const traffic: TrafficRecorder = new TrafficRecorder({
+    clock,
+    counters,
+    view: () => api.mesh.view(),
+  })
   let derived: RouteTable | null = null
   await using api = await startApi({ traffic, routeTable: () => derived }, { nodes: ['n1'] })
   await deploySites(api)
@@ -213,7 +219,7 @@ test("the dashboard's totals equal what a client sent, for every kind of answer"
     }
     return ingressCountsSchema.parse(aggregator.sum())
   }
-  traffic.record(worker, readCounts())
+  counters.record(worker, readCounts())
 
   const poll = { kind: 'tap-poll', id: 1, poll: { tap: 'a', filter: {}, maxLines: 99 } } as const
   worker.receive(poll)
@@ -234,7 +240,7 @@ test("the dashboard's totals equal what a client sent, for every kind of answer"
   await once(impatient.resetAndDestroy(), 'close')
   await eventually(() => assert.ok(readCounts().routes?.every(({ inFlight }) => inFlight === 0)))
   clock.advance(1000)
-  traffic.record(worker, readCounts())
+  counters.record(worker, readCounts())
 
   const stats = JSON.parse((await api.call('GET', '/mesh/stats')).text) as ClusterStats
   const { Clients, Internal } = stats.Totals ?? assert.fail()
@@ -278,7 +284,7 @@ test("the dashboard's totals equal what a client sent, for every kind of answer"
   const metrics = ingressMetrics({ counts: readCounts(), drains, failover }, api.mesh.view())
   const sumOf = (pattern: RegExp): number =>
     metrics
-      .flatMap(({ name, samples }) => (pattern.test(name) ? samples : []))
+      .flatMap(({ name, samples }) => (pattern.test(name) ? [...samples] : []))
       .reduce((sum, { value }) => sum + value, 0)
   // The metrics also have the request with which `TestEdge.open` has waited for the listener.
   assert.equal(sumOf(/^meshd_(route|port)_requests_total$/), Clients.Recent.Requests + 1)
@@ -317,7 +323,7 @@ test("the dashboard's totals equal what a client sent, for every kind of answer"
   for (const name of ['web', 'direct']) await api.call('DELETE', `/services/${name}`)
   api.mesh.listings.delete(api.mesh.self)
   clock.advance(1000)
-  traffic.record(worker, readCounts())
+  counters.record(worker, readCounts())
   const freed = heldBefore.filter((key) => !held().includes(key))
   assert.deepEqual(freed, ['web', `${directId}/tcp/${publishedPort}`])
 })

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '#mesh/base/random.ts'
+import { IngressCounters } from '#node/usage/ingress-counters.ts'
 import { TrafficRecorder } from '#node/usage/traffic-recorder.ts'
 import { loadField, ratesOf } from '#model/stats/load.ts'
 import { findOutliers } from '#model/stats/outliers.ts'
@@ -21,20 +22,32 @@ function setUp() {
     mesh.putService(id, { Name: id, TaskTemplate: { ContainerSpec: { Image: 'web' } } })
   create('s1')
   mesh.putTask('t1', 's1')
-  const recorder = new TrafficRecorder({ clock, view: mesh.view })
+  const counters = new IngressCounters(clock)
+  const recorder = new TrafficRecorder({ clock, counters, view: mesh.view })
   /** Runs `work` and reports, once a second. */
   const run = (seconds: number, sources: readonly IngressTotals[], work = () => {}): void => {
     for (let second = 0; second < seconds; second++) {
       clock.advance(1000)
       work()
-      for (const source of sources) recorder.record(source, source.report())
+      for (const source of sources) counters.record(source, source.report())
     }
   }
   const rates = (id = 's1') => ratesOf(recorder.current().services.get(id) ?? [], latencyBoundsMs)
   const history = (field: number) => recorder.history('s1', 90).map((load) => load[field] ?? 0)
   /** The number of requests in the history. */
   const total = () => Math.round(history(loadField.requests).reduce((a, b) => a + b) * 10)
-  return { clock, mesh, create, recorder, run, rates, history, total, ingress: new IngressTotals() }
+  return {
+    clock,
+    mesh,
+    create,
+    counters,
+    recorder,
+    run,
+    rates,
+    history,
+    total,
+    ingress: new IngressTotals(),
+  }
 }
 
 test('sums the published and internal ports of a service, and computes errors and p95', () => {
@@ -69,7 +82,7 @@ test('p95 is close to the real times at either end of a wide bucket', () => {
 })
 
 test('a rate stays within 10 % when reports are late and their totals up to a second old', () => {
-  const { clock, recorder, rates, ingress } = setUp()
+  const { clock, counters, rates, ingress } = setUp()
   const random = new SeededRandom(3)
   let served = 0
   for (let second = 1; second <= 300; second++) {
@@ -78,7 +91,7 @@ test('a rate stays within 10 % when reports are late and their totals up to a se
     served = Math.max(served, due)
     const delayMs = random.below(150)
     clock.advance(delayMs)
-    recorder.record(ingress, ingress.report())
+    counters.record(ingress, ingress.report())
     clock.advance(1000 - delayMs)
     const rate = rates().Http?.RequestsPerSecond ?? 0
     if (second > 14) assert.ok(rate > 45 && rate < 55, `${rate} after ${second} s`)
@@ -94,7 +107,7 @@ test('the totals that an adopted ingress already has are not traffic', () => {
 })
 
 test('during a handover both processes count, and the old one takes its connections along', () => {
-  const { run, rates, total, recorder, ingress: old } = setUp()
+  const { run, rates, total, counters, ingress: old } = setUp()
   const successor = new IngressTotals()
   old.tasks.of('t1').open = 3
   successor.tasks.of('t1').open = 1
@@ -103,7 +116,7 @@ test('during a handover both processes count, and the old one takes its connecti
   run(1, [old, successor])
   run(15, [old, successor], () => [old, successor].forEach((one) => one.serve(web, 't1', 5)))
   assert.deepEqual([rates().Http?.RequestsPerSecond, rates().Connections], [10, 4])
-  recorder.record(old, null)
+  counters.record(old, null)
   assert.deepEqual([total(), rates().Connections], [250, 1])
 })
 
@@ -117,10 +130,10 @@ test('totals that fall cause no spike, and counting continues', () => {
 })
 
 test('a series that leaves the sum of the others does not count its past again', () => {
-  const { run, total, recorder, ingress } = setUp()
+  const { run, total, counters, ingress } = setUp()
   ingress.serve(web, 't1', 1000)
   const report = ingress.report()
-  recorder.record(ingress, {
+  counters.record(ingress, {
     ...report,
     httpPorts: report.http.map((one) => ({ ...one, id: othersId, errors: 0 })),
   })
@@ -132,7 +145,7 @@ test('the history has 15 minutes, oldest first, and nothing is kept after that',
   const { clock, run, rates, history, recorder, ingress } = setUp()
   const task = ingress.tasks.of('t1')
   run(10, [ingress])
-  assert.deepEqual(recorder.activeServices(), [])
+  assert.deepEqual(recorder.trends(), [])
   for (const rate of [1000, 2000]) run(600, [ingress], () => (task.bytesIn += rate))
   assert.deepEqual(history(loadField.bytesIn), [...steps(30, 1000), ...steps(60, 2000)])
   run(300, [ingress])
@@ -140,7 +153,7 @@ test('the history has 15 minutes, oldest first, and nothing is kept after that',
   assert.equal(rates().ReceivedBytesPerSecond, 0)
   // The ingress need not report for the history to age.
   clock.advance(610_000)
-  assert.deepEqual(recorder.activeServices(), [])
+  assert.deepEqual(recorder.trends(), [])
 })
 
 test('open connections are in the history, also while no report comes', () => {
@@ -154,33 +167,36 @@ test('open connections are in the history, also while no report comes', () => {
 
 test('the number of services with a history is bounded', () => {
   const { run, create, recorder, ingress } = setUp()
-  const ids = Array.from({ length: maxSeries.ports + 10 }, (_, at) => `many${at}`)
+  const ids = Array.from({ length: maxSeries.routes + 10 }, (_, at) => `many${at}`)
   for (const id of ids) create(id)
   run(2, [ingress], () => {
     for (const id of ids) ingress.http(`${id}/tcp/80`).requests += 1
   })
-  assert.equal(recorder.activeServices().length, maxSeries.ports)
+  assert.equal(recorder.trends().length, maxSeries.routes)
   assert.equal(recorder.overflow.services, true)
 })
 
 test('the history of a removed service is freed', () => {
   const { run, mesh, recorder, ingress } = setUp()
   run(2, [ingress], () => ingress.serve(web, 't1', 1))
-  assert.deepEqual(recorder.activeServices(), ['s1'])
+  assert.deepEqual(
+    recorder.trends().map(([id]) => id),
+    ['s1'],
+  )
   mesh.apply([{ kind: 'delete', ref: { kind: 'service', id: 's1' }, ifVersion: null }])
   run(1, [ingress])
-  assert.deepEqual(recorder.activeServices(), [])
+  assert.deepEqual(recorder.trends(), [])
 })
 
 test('the totals have the series beyond the limit, and keep internal calls apart', () => {
-  const { clock, run, recorder, ingress } = setUp()
+  const { clock, run, counters, recorder, ingress } = setUp()
   run(1, [ingress])
   ingress.serve(web, 't1', 5)
   ingress.serve('s1/internal/80', 't1', 7)
   const report = ingress.report()
   const routes = report.httpPorts?.map((count) => ({ ...count, id: othersId })) ?? []
   clock.advance(1000)
-  recorder.record(ingress, { ...report, routes })
+  counters.record(ingress, { ...report, routes })
   const { Totals, Routes } = recorder.summaries()
   const requests = Totals.map(([key, { Recent }]) => `${key} ${Recent[loadField.requests]}`)
   assert.deepEqual([requests, Routes], [['clients 10', 'internal 7'], []])
