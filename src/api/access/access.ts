@@ -1,4 +1,5 @@
 // `GET /mesh/access`: who can reach what.
+import { setImmediate } from 'node:timers/promises'
 import { accessStateOf } from '#model/access/access-state.ts'
 import { findBypasses, isOpenOnPurpose, bypassWarnings } from '#model/access/bypasses.ts'
 import { listWays } from '#model/access/list-ways.ts'
@@ -6,6 +7,7 @@ import { describeClients, restrictedPartsOf, withoutRepeats } from '#model/acces
 import type { AccessTarget, AccessWay } from '#model/access/way.ts'
 import type { ApiWay } from '#model/responses/access.ts'
 import { namespaceLabel } from '#model/service.ts'
+import { mapInSlices } from '#platform/runtime/slices.ts'
 import type { ApiHandler } from '../server/api-context.ts'
 import { notFound } from '../server/api-error.ts'
 import { sendJson } from '../server/request-context.ts'
@@ -32,8 +34,12 @@ export const listAccess: ApiHandler<'GET /mesh/access'> = async (context, reques
     throw notFound('service, stack or routed container', wanted)
   }
 
+  // Each step visits all services, so other work runs between the steps.
+  await setImmediate()
   const bypasses = findBypasses(all, state.edge).filter(({ target }) => isWanted(target))
-  const Ways = withoutRepeats(ways, (way) => way).map(renderWay)
+  await setImmediate()
+  const distinct = withoutRepeats(ways, (way) => way)
+  const Ways = await mapInSlices(distinct, renderWay)
   sendJson(request, 200, { Ways, Warnings: bypassWarnings(bypasses) })
 }
 

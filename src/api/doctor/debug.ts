@@ -35,7 +35,7 @@ export const sendNodeFiles: ApiHandler<'GET /mesh/debug/nodes/{}'> = async (cont
   const node = nodeById(context.localView().catalog, request.reference)
   if (node === undefined) throw notFound('node', request.reference)
   if (node.id === context.deps.node.self) {
-    const files = collectNodeFiles(observedPartsOf(context), formatNodeMetrics(context))
+    const files = collectNodeFiles(observedPartsOf(context), await formatNodeMetrics(context))
     return sendSlowJson(
       request,
       files.then((Files): NodeFiles => ({ Files })),

@@ -1,6 +1,8 @@
 // Handlers for `/mesh/doctor`.
 import * as z from 'zod'
-import { diagnose } from '#manager/health/diagnose.ts'
+import { assembleReport, runCheck } from '#manager/health/diagnose.ts'
+import { judgeReachability } from '#manager/health/reachability-rules.ts'
+import type { DoctorReport } from '#model/diagnosis/report.ts'
 import { expiriesOf } from '#manager/notify/expiries.ts'
 import { sleep } from '#mesh/base/clock.ts'
 import { asData, isFault, printable } from '#mesh/base/mesh-error.ts'
@@ -33,11 +35,13 @@ import { replicasOf, trafficStateOf } from '#model/traffic/state.ts'
 import { probePrograms } from '#node/copy/versions.ts'
 import { observeNode, observeRaft } from '#node/doctor/observe-node.ts'
 import { failingControllers } from '#platform/runtime/controller.ts'
+import { mapInSlices } from '#platform/runtime/slices.ts'
 import { figureSchema, ingressErrorsSchema, loadCountsSchema } from '#wire/ingress-counts.ts'
 import { programProblemsSchema } from '../backup/programs.ts'
 import { examineRoutes } from '../edge/route-list.ts'
 import { collectCalls } from '../networks/calls.ts'
 import type { ApiContext, ApiHandler } from '../server/api-context.ts'
+import { conflict } from '../server/api-error.ts'
 import type { QueryOutcome } from '../server/fan-out.ts'
 import { sendJson, sendSlowJson } from '../server/request-context.ts'
 import { doctorChecks } from './checks.ts'
@@ -273,13 +277,24 @@ async function observe(context: ApiContext, appliedIndex: number): Promise<Timed
   return { startedAtMs, endedAtMs: parts.clock.nowMs(), observation }
 }
 
-const report = shared(async (context) => {
-  const wasManager = context.isManager
-  const examination = await examine(context)
-
+/** Examines the cluster and runs the checks. Returns null if this node's role has changed meanwhile. */
+async function diagnose(context: ApiContext): Promise<DoctorReport | null> {
   // A demotion replaces the catalog by a worker's projection, which a manager's checks cannot read.
-  const hasSameRole = context.isManager === wasManager
-  return diagnose(doctorChecks, hasSameRole ? examination : await examine(context))
+  const wasManager = context.isManager
+  const hasSameRole = (): boolean => context.isManager === wasManager
+
+  const examination = await examine(context)
+  const reachability = judgeReachability(examination)
+  const outcomes = await mapInSlices(doctorChecks, (check) =>
+    hasSameRole() ? runCheck(check, examination, reachability) : [],
+  )
+  return hasSameRole() ? assembleReport(outcomes.flat(), examination, reachability) : null
+}
+
+const report = shared(async (context) => {
+  const result = (await diagnose(context)) ?? (await diagnose(context))
+  if (result !== null) return result
+  throw conflict('cannot examine the cluster', 'the role of this node keeps changing', 'try again')
 })
 
 export const sendReport: ApiHandler<'GET /mesh/doctor'> = async (context, request) => {

@@ -135,7 +135,11 @@ function metricsOf<Count>(
     name: `${prefix}${name}`,
     type,
     help,
-    samples: labelled.flatMap(({ count, labels }) => samples(count, labels)),
+    samples: {
+      *[Symbol.iterator]() {
+        for (const { count, labels } of labelled) yield* samples(count, labels)
+      },
+    },
   }))
 }
 

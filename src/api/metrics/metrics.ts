@@ -3,6 +3,7 @@ import { capacityOf } from '#manager/allocator/address-space.ts'
 import { countUsedAddresses } from '#manager/allocator/usage.ts'
 import { networksOf } from '#model/network.ts'
 import type { ClusterView } from '#model/observed.ts'
+import { mapInSlices } from '#platform/runtime/slices.ts'
 import { backupMetrics } from '../backup/backup-metrics.ts'
 import { certificateMetrics } from '../certificates/certificate-metrics.ts'
 import type { ApiContext, ApiHandler } from '../server/api-context.ts'
@@ -19,8 +20,8 @@ import {
 } from '../server/exposition.ts'
 
 /** `GET /metrics`: this node's Prometheus metrics. Every node serves it, also without a leader. */
-export const getMetrics: ApiHandler<'GET /metrics'> = (context, { res }) => {
-  const text = formatNodeMetrics(context)
+export const getMetrics: ApiHandler<'GET /metrics'> = async (context, { res }) => {
+  const text = await formatNodeMetrics(context)
   res.writeHead(200, {
     'content-type': expositionContentType,
     'content-length': Buffer.byteLength(text),
@@ -29,16 +30,20 @@ export const getMetrics: ApiHandler<'GET /metrics'> = (context, { res }) => {
 }
 
 /** Returns this node's metrics in Prometheus's text format. */
-export const formatNodeMetrics = (context: ApiContext): string =>
-  formatMetrics([
-    ...daemonGauges(context),
-    ...identityGauges(context),
-    ...(context.isManager ? managerMetrics(context.localView(), context.deps.clock.nowMs()) : []),
-    ...versionMetrics(context.localView().catalog, context.deps.meter.report()),
-    ...addressGauges(context),
-    ...certificateMetrics(context.localView().catalog),
-    ...context.deps.ingressMetrics(),
-  ])
+export async function formatNodeMetrics(context: ApiContext): Promise<string> {
+  const lines = await mapInSlices(formatMetrics(nodeMetrics(context)), String)
+  return lines.join('')
+}
+
+function* nodeMetrics(context: ApiContext): Generator<Metric> {
+  yield* daemonGauges(context)
+  yield* identityGauges(context)
+  if (context.isManager) yield* managerMetrics(context.localView(), context.deps.clock.nowMs())
+  yield* versionMetrics(context.localView().catalog, context.deps.meter.report())
+  yield* addressGauges(context)
+  yield* certificateMetrics(context.localView().catalog)
+  yield* context.deps.ingressMetrics()
+}
 
 /** Returns the metrics of the whole cluster, for which only a manager has the data. */
 const managerMetrics = (view: ClusterView, nowMs: number): Metric[] => [

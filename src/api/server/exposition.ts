@@ -5,7 +5,8 @@ export interface Metric {
   readonly name: string
   readonly help: string
   readonly type: 'gauge' | 'counter' | 'histogram'
-  readonly samples: readonly Sample[]
+  /** A large family creates its samples on demand, so that a scrape can pause between them. */
+  readonly samples: Iterable<Sample>
 }
 
 /** One time series of a metric, with its current value. */
@@ -40,18 +41,15 @@ export function gaugeOver<Item extends { readonly labels: MetricLabels }>(items:
 /** The `Content-Type` of a scrape response. */
 export const expositionContentType = 'text/plain; version=0.0.4; charset=utf-8'
 
-/** Formats a scrape response. Metrics without samples are omitted. */
-export const formatMetrics = (metrics: readonly Metric[]): string =>
-  metrics
-    .filter(({ samples }) => samples.length > 0)
-    .map(formatMetric)
-    .join('')
-
-function formatMetric({ name, help, type, samples }: Metric): string {
-  const lines = samples.map(
-    ({ suffix = '', labels = {}, value }) => `${name}${suffix}${formatLabels(labels)} ${value}\n`,
-  )
-  return `# HELP ${name} ${help}\n# TYPE ${name} ${type}\n${lines.join('')}`
+/** Yields the lines of a scrape response, each with its line feed. Metrics without samples are omitted. */
+export function* formatMetrics(metrics: Iterable<Metric>): Generator<string> {
+  for (const { name, help, type, samples } of metrics) {
+    let header = `# HELP ${name} ${help}\n# TYPE ${name} ${type}\n`
+    for (const { suffix = '', labels = {}, value } of samples) {
+      yield `${header}${name}${suffix}${formatLabels(labels)} ${value}\n`
+      header = ''
+    }
+  }
 }
 
 function formatLabels(labels: MetricLabels): string {

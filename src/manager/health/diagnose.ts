@@ -4,15 +4,16 @@ import { namesOf, toApiFinding, withCause } from '#model/diagnosis/report.ts'
 import type { CheckResult, DoctorReport, Finding } from '#model/diagnosis/report.ts'
 import { gapOf, skippedOnWorker } from './check.ts'
 import type { CheckSummary, DoctorCheck, Gap, Reachability } from './check.ts'
-import { judgeReachability } from './reachability-rules.ts'
 
 type CheckFinding = Finding & { readonly check: string }
 type CheckOutcome = { readonly result: CheckResult; readonly findings: readonly CheckFinding[] }
 
-/** Applies the checks to an examination. The report keeps their order, with errors first. */
-export function diagnose(checks: readonly DoctorCheck[], examination: Examination): DoctorReport {
-  const reachability = judgeReachability(examination)
-  const results = checks.map((check) => runCheck(check, examination, reachability))
+/** Joins the outcomes of `runCheck`. The report keeps their order, with errors first. */
+export function assembleReport(
+  results: readonly CheckOutcome[],
+  examination: Examination,
+  reachability: Reachability,
+): DoctorReport {
   const all = joinConsequences(
     results.flatMap(({ findings }) => findings),
     outagesOf(examination, reachability),
@@ -39,7 +40,8 @@ export function reportOf(
   }
 }
 
-function runCheck(
+/** Applies one check to an examination. */
+export function runCheck(
   check: DoctorCheck,
   examination: Examination,
   reachability: Reachability,

@@ -1,6 +1,7 @@
 // Reads the expiry of the certificates in the catalog that meshd does not renew.
+import QuickLRU from 'quick-lru'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
-import { readChain } from '#mesh/identity/pem.ts'
+import { readChain, splitCertificates } from '#mesh/identity/pem.ts'
 import { backupTargetsOf } from '#model/backup/target.ts'
 import { memoize } from '#model/catalog-object.ts'
 import { certificatesOf, type StoredCertificate } from '#model/certificates/certificate.ts'
@@ -61,15 +62,26 @@ const ofEdge = memoize((settings: EdgeSettings): Expiry[] => {
   ]
 })
 
+/** By PEM. Hundreds of chains share a few CAs, and parsing a certificate takes 0.2 ms. */
+const intermediateExpiriesMs = new QuickLRU<string, number>({ maxSize: 64 })
+
+/** Returns when an intermediate CA expires, or infinity for a root. */
+function intermediateExpiryMs(pem: string): number {
+  const known = intermediateExpiriesMs.get(pem)
+  if (known !== undefined) return known
+
+  const ca = readChain(pem)?.[0]
+  const expiryMs = ca && ca.subject !== ca.issuer ? ca.validToDate.getTime() : Infinity
+  intermediateExpiriesMs.set(pem, expiryMs)
+  return expiryMs
+}
+
 /**
  * Returns the expiry of a chain's intermediate CAs, if it comes before the leaf's. The leaf has a
  * rule of its own, and clients use their own copy of a root.
  */
 const ofChain = memoize(({ ChainPem, Names, NotAfterMs }: StoredCertificate): Expiry[] => {
-  const intermediates = (readChain(ChainPem) ?? [])
-    .slice(1)
-    .filter((it) => it.subject !== it.issuer)
-  const notAfterMs = Math.min(...intermediates.map(({ validToDate }) => validToDate.getTime()))
+  const notAfterMs = Math.min(...splitCertificates(ChainPem).slice(1).map(intermediateExpiryMs))
   if (notAfterMs >= NotAfterMs) return []
   const [subject = ''] = Names
   const what = `an intermediate CA of the edge's certificate for ${subject}`

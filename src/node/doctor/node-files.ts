@@ -1,6 +1,6 @@
 import { arch, loadavg, freemem, release, totalmem, uptime } from 'node:os'
-import { setImmediate } from 'node:timers/promises'
 import { redactLogLine, redactValue } from '#model/diagnosis/redaction.ts'
+import { mapInSlices } from '#platform/runtime/slices.ts'
 import type { ObservedParts } from './node-parts.ts'
 
 /**
@@ -8,8 +8,6 @@ import type { ObservedParts } from './node-parts.ts'
  * limit of a response between nodes.
  */
 const maxFileLength = 1024 * 1024
-/** How many lines or list items are redacted between returns to the event loop. */
-const sliceSize = 200
 
 /** Returns this node's files of a debug bundle, by name, without secrets. */
 export async function collectNodeFiles(
@@ -74,12 +72,4 @@ async function formatTable(table: object | null): Promise<string> {
     lines.push(`${JSON.stringify(name)}: ${text}`)
   }
   return `{\n${lines.join(',\n')}\n}\n`
-}
-
-async function mapInSlices<T>(items: readonly T[], format: (item: T) => string): Promise<string[]> {
-  const texts: string[] = []
-  for (const item of items) {
-    if (texts.push(format(item)) % sliceSize === 0) await setImmediate()
-  }
-  return texts
 }

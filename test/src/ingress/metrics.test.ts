@@ -67,9 +67,11 @@ function scrape(node: TestNode): Map<string, number> {
   const view = new FakeMesh(systemClock).view()
   const drains = { inProgress: 0, byService: new Map() }
   const failover = { failovers: 0, isStandbyReady: false }
-  const lines = formatMetrics(
-    ingressMetrics({ counts: aggregator.sum(), drains, failover }, view),
-  ).split('\n')
+  const lines = [
+    ...formatMetrics(ingressMetrics({ counts: aggregator.sum(), drains, failover }, view)),
+  ]
+    .join('')
+    .split('\n')
   const series = lines.filter((line) => line !== '' && !line.startsWith('#'))
   return new Map(
     series.map((line) => {

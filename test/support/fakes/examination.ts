@@ -1,3 +1,7 @@
+import type { DoctorCheck } from '#manager/health/check.ts'
+import { assembleReport, runCheck } from '#manager/health/diagnose.ts'
+import { judgeReachability } from '#manager/health/reachability-rules.ts'
+import type { DoctorReport } from '#model/diagnosis/report.ts'
 import type { Examination } from '#model/diagnosis/observations.ts'
 import { FakeCluster } from './fake-cluster.ts'
 
@@ -16,3 +20,10 @@ export const examinationOf = (fields: Partial<Examination> = {}): Examination =>
   networks: [],
   ...fields,
 })
+
+/** Runs the checks as the API does, but without pauses. */
+export function diagnose(checks: readonly DoctorCheck[], examination: Examination): DoctorReport {
+  const reachability = judgeReachability(examination)
+  const outcomes = checks.map((check) => runCheck(check, examination, reachability))
+  return assembleReport(outcomes, examination, reachability)
+}

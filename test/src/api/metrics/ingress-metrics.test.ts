@@ -59,7 +59,7 @@ const counts: IngressCounts = {
 }
 const drains = { inProgress: 1, byService: new Map([['s1', { started: 4, overdue: 1 }]]) }
 const failover = { failovers: 3, isStandbyReady: true }
-const text = formatMetrics(ingressMetrics({ counts, drains, failover }, mesh.view()))
+const text = [...formatMetrics(ingressMetrics({ counts, drains, failover }, mesh.view()))].join('')
 const lines = text.split('\n')
 
 const assertLine = (line: string): void => assert.ok(lines.includes(line), `${line}\n---\n${text}`)
@@ -133,7 +133,10 @@ test('bounds the number of series when all counters are at their limits', () => 
     peers: overLimit(maxSeries.peers, peer),
   }
   assert.deepEqual(ingressCountsSchema.parse(maxCounts), maxCounts)
-  const series = formatMetrics(ingressMetrics({ counts: maxCounts, drains, failover }, mesh.view()))
+  const series = [
+    ...formatMetrics(ingressMetrics({ counts: maxCounts, drains, failover }, mesh.view())),
+  ]
+    .join('')
     .split('\n')
     .filter((line) => line !== '' && !line.startsWith('#'))
   assert.ok(series.length < 26_000, String(series.length))

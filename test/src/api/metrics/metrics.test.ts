@@ -47,20 +47,23 @@ test('the metrics port serves nothing but /metrics', async () => {
 
 test('escapes quotes, backslashes and newlines in label values', () => {
   const labels = { service: 'a"b\\c\nd' }
-  const text = formatMetrics([
-    { name: 'x', help: 'X.', type: 'gauge', samples: [{ labels, value: 1 }] },
-  ])
+  const text = [
+    ...formatMetrics([{ name: 'x', help: 'X.', type: 'gauge', samples: [{ labels, value: 1 }] }]),
+  ].join('')
   assert.equal(text, '# HELP x X.\n# TYPE x gauge\nx{service="a\\"b\\\\c\\nd"} 1\n')
 })
 
 test('omits a metric without samples', () => {
-  assert.equal(formatMetrics([{ name: 'x', help: 'X.', type: 'gauge', samples: [] }]), '')
+  assert.equal(
+    [...formatMetrics([{ name: 'x', help: 'X.', type: 'gauge', samples: [] }])].join(''),
+    '',
+  )
 })
 
 test('histogram buckets are cumulative and end with +Inf', () => {
   const samples = histogram({}, { bounds: [0.1, 1], counts: [3, 0, 2], sum: 7.5 })
   assert.equal(
-    formatMetrics([{ name: 'x_seconds', help: 'X.', type: 'histogram', samples }]),
+    [...formatMetrics([{ name: 'x_seconds', help: 'X.', type: 'histogram', samples }])].join(''),
     [
       '# HELP x_seconds X.',
       '# TYPE x_seconds histogram',

@@ -290,7 +290,7 @@ test('retries the rewritten request, and logs and counts it under its route', as
     drains: { inProgress: 0, byService: new Map() },
     failover: { failovers: 0, isStandbyReady: false },
   }
-  const text = formatMetrics(ingressMetrics(stats, new FakeMesh(systemClock).view()))
+  const text = [...formatMetrics(ingressMetrics(stats, new FakeMesh(systemClock).view()))].join('')
   for (const sample of [
     'meshd_route_requests_total{route="site"} 1',
     'meshd_route_requests_in_flight{route="site"} 0',

@@ -4,7 +4,6 @@ import { doctorChecks } from '#api/doctor/checks.ts'
 import { observationSchema } from '#api/doctor/doctor.ts'
 import type { DoctorCheck } from '#manager/health/check.ts'
 import { formatReport } from '#clients/meshctl/doctor/doctor.ts'
-import { diagnose } from '#manager/health/diagnose.ts'
 import { nodeId } from '#mesh/base/ids.ts'
 import type { Member } from '#mesh/membership/types.ts'
 import type { CertificateReport } from '#model/certificates/certificate-report.ts'
@@ -19,7 +18,7 @@ import {
 } from '#model/diagnosis/observations.ts'
 import { describeStatus, type Finding } from '#model/diagnosis/report.ts'
 import { transitionOf } from '#model/diagnosis/transition.ts'
-import { examinationOf } from '#test/support/fakes/examination.ts'
+import { diagnose, examinationOf } from '#test/support/fakes/examination.ts'
 
 const dayMs = 86_400_000
 const nowMs = 1000 * dayMs

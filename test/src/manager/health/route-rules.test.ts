@@ -1,10 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { diagnose } from '#manager/health/diagnose.ts'
 import { routesCheck } from '#manager/health/route-rules.ts'
 import { edgeObject } from '#model/cluster/edge.ts'
 import { defaultEdgeSettings } from '#model/edge/settings.ts'
-import { examinationOf } from '#test/support/fakes/examination.ts'
+import { diagnose, examinationOf } from '#test/support/fakes/examination.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
 
 test("doctor names the nodes that may leave the ports of a Swarm's Traefik open", () => {
