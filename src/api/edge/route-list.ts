@@ -26,6 +26,7 @@ import { observedHealth } from '#node/routing/node-health.ts'
 import { servingTasksOf, type ServingTasks } from '#node/routing/serving-tasks.ts'
 import { routeKey } from '#wire/ingress-series.ts'
 import type { ApiWarning, CodedWarning } from '#model/responses/warnings.ts'
+import { mapInSlices } from '#platform/runtime/slices.ts'
 import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import { sendList } from '../server/streaming.ts'
 import { aliasProblemsOf } from './alias-status.ts'
@@ -45,7 +46,9 @@ const maxWarnings = 20
  */
 export const listRoutes: ApiHandler<'GET /mesh/routes'> = async (context, request) => {
   const entries = routeEntries(await context.requestedView(request), context.deps.failingServers())
-  await sendList(request, entries, (render) => render())
+  const since = request.query.get('since')
+  if (since === null) return sendList(request, entries, (render) => render())
+  context.polled.send(request, since, { Routes: await mapInSlices(entries, (render) => render()) })
 }
 
 type ServerFailures = ReadonlyMap<string, string>
@@ -184,11 +187,12 @@ function serviceProblems(
  * puts the key `labels` on the containers, where the edge does not read it.
  */
 function findContainerLabels({ labels, template: { containerLabels } }: ServiceView): string[] {
-  if (!declaresRoutes({ ...containerLabels, ...labels })) return []
-  const own = new Set(Object.keys(labels).map((label) => label.toLowerCase()))
-  const unread = Object.keys(containerLabels).filter(
-    (label) => (label === routeLabel || isTraefikLabel(label)) && !own.has(label.toLowerCase()),
+  const routeLabels = Object.keys(containerLabels).filter(
+    (it) => it === routeLabel || isTraefikLabel(it),
   )
+  if (routeLabels.length === 0 || !declaresRoutes({ ...containerLabels, ...labels })) return []
+  const own = new Set(Object.keys(labels).map((label) => label.toLowerCase()))
+  const unread = routeLabels.filter((label) => !own.has(label.toLowerCase()))
   if (unread.length === 0) return []
   const more = unread.length > 1 ? ` and ${unread.length - 1} more` : ''
   const remedy = unread.includes(routeLabel) ? '' : ', or deploy with `meshctl stack deploy`'

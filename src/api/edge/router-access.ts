@@ -20,8 +20,14 @@ const upstreamsByKey = memoize(
   ({ upstreams }: CompiledEdge) => new Map(upstreams.map((it) => [it.key, it])),
 )
 
+/** An open dashboard asks for all routers every few seconds. */
+const knownAccessOf = memoize<CompiledEdge, Map<LinkedRouter, RouterAccess>>(() => new Map())
+
 /** Describes which requests reach the targets of one of the edge's routers. */
-export function accessOfRouter(edge: CompiledEdge, linked: LinkedRouter): RouterAccess {
+export const accessOfRouter = (edge: CompiledEdge, linked: LinkedRouter): RouterAccess =>
+  knownAccessOf(edge).getOrInsertComputed(linked, () => describeAccess(edge, linked))
+
+function describeAccess(edge: CompiledEdge, linked: LinkedRouter): RouterAccess {
   if (linked.isDuplicate) return { IsDuplicate: true }
   const route = coverageOf(linked)
   if (route === null) return {}

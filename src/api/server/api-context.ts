@@ -1,4 +1,5 @@
 import type { EndpointName } from '#model/responses/endpoints/endpoints.ts'
+import { SerialQueue } from '#mesh/base/fifo.ts'
 import { generateId } from '#mesh/base/ids.ts'
 import { backoffMs, jitterMs } from '#mesh/base/backoff.ts'
 import { sleep } from '#mesh/base/clock.ts'
@@ -19,6 +20,7 @@ import type { ApiDeps } from './deps.ts'
 import type { FanOut } from './fan-out.ts'
 import { forwardedHeader, Gateway } from './gateway.ts'
 import type { Stored } from './lookup.ts'
+import { PolledDocuments } from './polled-documents.ts'
 import { apiAddress } from './render.ts'
 import { queryFlag, type EndpointRequest, type RequestContext } from './request-context.ts'
 import { StreamLimiter } from './streaming.ts'
@@ -35,12 +37,16 @@ export class ApiContext {
   /** Logs the requests that users may not send, at a limited rate. */
   readonly denials: RejectionLog
   readonly fanOut: FanOut
+  readonly polled: PolledDocuments
+  /** See `writeInTurn`. */
+  readonly serviceWrites = new SerialQueue()
   readonly #gateway = new Gateway()
 
   constructor(deps: ApiDeps) {
     this.deps = deps
     this.denials = new RejectionLog('API request denied', deps)
     this.fanOut = deps.fanOut
+    this.polled = new PolledDocuments(deps.random)
     const { socketPath, relay } = deps.engine
     this.engine = socketPath === null ? null : new LocalEngine(socketPath, deps.clock, relay)
   }

@@ -26,11 +26,15 @@ export const getClusterStats: ApiHandler<'GET /mesh/stats'> = async (context, re
   )
   const isSelected = ({ ServiceID }: { readonly ServiceID: string }): boolean =>
     serviceId === null || ServiceID === serviceId
-  sendJson(request, 200, {
+  const selected = {
     ...(serviceId === null ? stats : { Nodes: stats.Nodes, Missing: stats.Missing }),
     Services: stats.Services.filter(isSelected),
     Tasks: hasTasks ? stats.Tasks.filter(isSelected) : [],
-  })
+  }
+
+  const since = request.query.get('since')
+  if (since === null) sendJson(request, 200, selected)
+  else context.polled.send(request, since, selected)
 }
 
 /** `GET /mesh/stats/services/{id}`: the traffic of one service in the last 15 minutes. */

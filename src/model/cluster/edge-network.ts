@@ -9,7 +9,13 @@ export const isNetworkLabel = (label: string): boolean =>
   label === namespaceLabel || /^traefik\.(?:swarm|docker)\.network$/i.test(label)
 
 /** The value of `traefik.swarm.network`, else of its older form, else an empty string. */
-function labelledNetworkOf({ labels }: ServiceView): string {
+const labelledNetworkOf = (service: ServiceView): string =>
+  labelledNetworks.getOrInsertComputed(service, readNetworkLabel)
+
+/** A list of routes asks for the network of each service twice, and a service has dozens of labels. */
+const labelledNetworks = new WeakMap<ServiceView, string>()
+
+function readNetworkLabel({ labels }: ServiceView): string {
   const valueOf = (provider: string): string | undefined =>
     Object.entries(labels)
       .find(([label]) => label.toLowerCase() === `traefik.${provider}.network`)?.[1]

@@ -13,6 +13,7 @@ import type { ServiceSpec } from '#model/docker.ts'
 import { withForcedUpdate, withReplicas } from '#model/service.ts'
 import type { EdgeSummary } from '#model/responses/extensions.ts'
 import { readFields, refusal, sendValue } from './messages.ts'
+import { pollDocument } from './poll-document.ts'
 import { hideRuleValues, listShownFields } from './shown-labels.ts'
 
 /** The pattern of an id or a name in a path. It cannot hold a slash, a dot or an escape. */
@@ -48,8 +49,6 @@ export type ProxiedRead = (typeof documents)[number] | `GET /mesh/${'whoami' | '
 
 const documentPaths = anyOf(...documents.map((it) => it.slice('GET /'.length).replace('{}', name)))
 const logPaths = anyOf(`(?:services|tasks)/${name}/logs`)
-/** The documents that may quote the rules of routers. */
-const rulePaths = anyOf('mesh/routes(?:/explain)?')
 const specPath = anyOf(`services/(${name})/spec`)
 const actionPaths = anyOf(`services/(${name})/(scale|restart|rollback|promote|wake)`)
 
@@ -108,7 +107,13 @@ export async function proxyApiCall(
       return sendValue(res, 200, summary)
     }
     if (path === '/mesh/doctor') return sendRedacted(res, await client.call('GET /mesh/doctor'))
-    if (rulePaths.test(path)) return sendRedacted(res, await client.http.call(read))
+    if (path === '/mesh/stats' && target.search === '') {
+      return sendValue(res, 200, await pollDocument(client, path))
+    }
+    if (path === '/mesh/routes') {
+      return sendRedacted(res, (await pollDocument(client, path))['Routes'])
+    }
+    if (path === '/mesh/routes/explain') return sendRedacted(res, await client.http.call(read))
     const [, specOf] = specPath.exec(path) ?? []
     if (specOf !== undefined) {
       const { Spec } = await client.call('GET /services/{}', specOf)

@@ -38,6 +38,9 @@ import type { ApiPreview, ApiTrafficStatus } from '../traffic.ts'
 import type * as requests from './requests.ts'
 import type { BackupSelection, Filtered, Flag, LogOptions, Stale, Versioned } from './requests.ts'
 
+/** With `since`, the response is a `DocumentDelta` of the declared response. Only the dashboard asks for that. */
+type Since = { since?: string }
+
 /**
  * The endpoints that meshd implements, without a version prefix. `/mesh` has its extensions.
  *
@@ -165,7 +168,7 @@ export interface Endpoints extends DataEndpoints {
   'GET /mesh/edge': { query: Stale & { brief?: Flag }; response: EdgeSettings }
   'GET /mesh/edge/aliases': { query: Stale; response: extensions.ApiAliasStatus[] }
   'POST /mesh/edge': { body: requests.EdgeChange; response: extensions.EdgeResult }
-  'GET /mesh/routes': { query: Stale; response: extensions.ApiRouter[] }
+  'GET /mesh/routes': { query: Stale & Since; response: extensions.ApiRouter[] }
   'GET /mesh/routes/outages': { query: Stale; response: extensions.ApiRouteOutage[] }
   'GET /mesh/routes/inspect': {
     query: Stale & { name: string; protocol?: string }
@@ -196,7 +199,7 @@ export interface Endpoints extends DataEndpoints {
 
   /** Returns the load of the cluster. With `service`, it has only the tasks of that service. */
   'GET /mesh/stats': {
-    query: { service?: string | undefined; tasks?: Flag }
+    query: Since & { service?: string | undefined; tasks?: Flag }
     response: ClusterStats
   }
   'GET /mesh/stats/nodes/{}': { response: NodeLinks }

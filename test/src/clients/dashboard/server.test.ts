@@ -9,6 +9,9 @@ import { after, test } from 'node:test'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import { MeshClient } from '#clients/api-client/mesh-client.ts'
 import { startDashboard } from '#clients/dashboard/server/dashboard-server.ts'
+import type { ApiRouter } from '#model/responses/extensions.ts'
+import type { ClusterStats } from '#model/stats/stats-api.ts'
+import type { DocumentDelta } from '#model/responses/document-delta.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import { DashboardSession, nextEvent, readWatch } from '#test/support/dashboard-session.ts'
@@ -62,6 +65,37 @@ test('an address signs in once, and the next one is printed', async () => {
     assert.deepEqual(JSON.parse(body), { User: '(socket)', Role: 'admin' })
     assert.equal(headers['set-cookie'], undefined)
     assert.match(String(headers['content-security-policy']), /^default-src 'none'(?!.*unsafe)/)
+  }
+})
+
+test('only the changed routes and figures travel to the dashboard, and the browser gets all', async () => {
+  await using api = await startApi({}, { nodes: ['n1'] })
+  await using browser = await signedIn([api])
+  await api.call('POST', '/mesh/edge', { Enabled: true })
+  let since = 'none'
+
+  for (const Name of ['b', 'c', 'a']) {
+    const Labels = { 'mesh.route': `${Name}.test:80` }
+    await api.call('POST', '/services/create', {
+      Name,
+      Labels,
+      TaskTemplate: { ContainerSpec: { Image: 'x' } },
+    })
+    const { Token, Changed } = (await api.call('GET', `/mesh/routes?since=${since}`))
+      .json as DocumentDelta
+    since = Token
+    assert.deepEqual(
+      (Changed['Routes'] as ApiRouter[]).map((it) => it.ServiceName),
+      [Name],
+    )
+
+    const shown: unknown = JSON.parse((await browser.call('/api/mesh/routes')).body)
+    assert.deepEqual(shown, (await api.call('GET', '/mesh/routes')).json)
+  }
+
+  for (let poll = 0; poll < 2; poll++) {
+    const { Services } = JSON.parse((await browser.call('/api/mesh/stats')).body) as ClusterStats
+    assert.deepEqual(Services.map(({ Name }) => Name).sort(), ['a', 'b', 'c'])
   }
 })
 
