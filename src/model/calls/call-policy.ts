@@ -1,5 +1,6 @@
 // The rule of who may call a service on an overlay network.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { memoize } from '../catalog-object.ts'
 import type { NetworkIsolation } from '../docker.ts'
 import { allowLabel, parseCallerNames, type CallerName } from '../labels/allow-label.ts'
 import { readLabel } from '../labels/service-labels.ts'
@@ -74,8 +75,13 @@ export function callerNameOf(service: ServiceView, ownStack?: string): string {
 }
 
 /** Returns the items of a network's `--allow`. */
-export const callersOfNetwork = (isolation: NetworkIsolation | undefined): CallerName[] =>
-  (isolation?.Allow ?? []).flatMap((item) => parseCallerNames(item) ?? [])
+export const callersOfNetwork = (isolation: NetworkIsolation | undefined): readonly CallerName[] =>
+  isolation === undefined ? [] : parseIsolation(isolation)
+
+/** Each of a shared network's hundreds of services needs the same items. */
+const parseIsolation = memoize(({ Allow }: NetworkIsolation): readonly CallerName[] =>
+  Allow.flatMap((item) => parseCallerNames(item) ?? []),
+)
 
 /**
  * Returns what a service accepts on a network, or undefined if it accepts every call. A malformed

@@ -125,6 +125,9 @@ export class HostNetworks implements Disposable {
   #hasPorts: boolean | null = null
   #returnError: string | null = null
   #isCheckDue = false
+  /** Whether the next pass over the engine must look for the host's programs and policy routes. */
+  #isHostStale = true
+  #policyRoutes: readonly string[] = []
   #watch: HostWatch | null = null
   #cancelRelist = (): void => {}
   readonly #fallbackPorts: ClosedFallbackPorts
@@ -246,6 +249,7 @@ export class HostNetworks implements Disposable {
 
   #check(): void {
     this.#isCheckDue = true
+    this.#isHostStale = true
     this.#legacyChecksum = legacyFilterChecksum()
     void this.#engineLoop.run()
     void this.#kernelLoop.run()
@@ -310,10 +314,15 @@ export class HostNetworks implements Disposable {
       const existing = await engine.list()
       const routes = await readHostRoutes()
       this.#nameServers = readNameServers()
-      this.#supportError = await this.#checkSupport(existing, routes)
+      // A deploy causes a dozen passes, and these readings are slow on a network with many VIPs.
+      if (this.#isHostStale || this.#supportError !== null || this.#engineFailure !== null) {
+        this.#isHostStale = false
+        this.#supportError = await this.#checkSupport(existing, routes)
+        this.#policyRoutes = await readPolicyRoutes(overlayRoutingTable)
+      }
       this.#faults.isDnsPortTaken = this.#lock !== null && (await isDnsPortTaken())
 
-      const others = [...this.#nameServers, ...(await readPolicyRoutes(overlayRoutingTable))]
+      const others = [...this.#nameServers, ...this.#policyRoutes]
       const localSubnets = localSubnetsOf(existing, routes, others)
       const addresses = [...hostAddresses(routes), ...this.#nameServers]
       const reservedSubnets = localSubnetsOf(existing, [], addresses)
