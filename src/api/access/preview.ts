@@ -8,6 +8,7 @@ import { findChangeRisks, servicesHandingOverGuards } from '#model/access/change
 import { describeWayChange, diffWays, withoutUnchangedRoutes } from '#model/access/changes.ts'
 import { listWays } from '#model/access/list-ways.ts'
 import type { ChangeRisk } from '#model/access/risk.ts'
+import { scopeOfChange } from '#model/access/scope.ts'
 import { traefikRefusalOf } from '#model/access/traefik-refusals.ts'
 import { recordOfContainer, withContainers } from '#model/cluster/edge-containers.ts'
 import { compileServices, networkNamesOf, storedEdgeSettings } from '#model/cluster/edge.ts'
@@ -57,12 +58,14 @@ export const previewAccess: ApiHandler<'POST /mesh/access/validate'> = async (co
     }),
   ]
   const proposed = proposedState(view, current, proposal, specs)
+  const names = new Set(specs.map(({ Name }) => Name))
+  const scope = scopeOfChange(current, proposed, names)
 
-  // Each step visits all services, so other work runs between the steps.
+  // Each step may visit all services, so other work runs between the steps.
   await setImmediate()
-  const before = listWays(current)
+  const before = listWays(current, scope)
   await setImmediate()
-  const after = listWays(proposed)
+  const after = listWays(proposed, scope)
   await setImmediate()
   const [formerWays, nextWays] = withoutUnchangedRoutes(before, after)
   // The edge's settings open only routes. A container had its ports before it got a route.
@@ -72,10 +75,10 @@ export const previewAccess: ApiHandler<'POST /mesh/access/validate'> = async (co
   await setImmediate()
 
   const known = new Set(findBypasses(before, current.edge).map(bypassKeyOf))
-  const names = new Set(specs.map(({ Name }) => Name))
   const bypasses = findBypasses(after, proposed.edge).filter(
     (it) => names.has(it.target.name) || !known.has(bypassKeyOf(it)),
   )
+  await setImmediate()
 
   const changed = new Set([...names, ...proposal.RemovedServices])
   const [file, nextFile] = [current, proposed].map(({ edge }) => edge?.settings.Dynamic)

@@ -2,6 +2,7 @@ import { accessStateOf, withServices } from '#model/access/access-state.ts'
 import { bypassWarnings, findBypasses } from '#model/access/bypasses.ts'
 import { findChangeRisks } from '#model/access/change-check.ts'
 import { listWays } from '#model/access/list-ways.ts'
+import { scopeOfBypasses } from '#model/access/scope.ts'
 import type { AccessTarget } from '#model/access/way.ts'
 import { plannedEdgeOf, servedEdgeOf } from '#model/cluster/edge-containers.ts'
 import { edgeServiceOf } from '#model/cluster/edge.ts'
@@ -55,12 +56,8 @@ function bypassWarningsOf(view: ClusterView, edge: CompiledEdge, service: Servic
   const names = new Set([service.name, ...members.map(({ serviceName }) => serviceName)])
   const isOwn = ({ name }: AccessTarget): boolean => names.has(name)
 
-  const { stack } = edgeServiceOf(service)
   const state = accessStateOf(view)
   const services = withServices(state.services, [service])
-  const ways = listWays(
-    { ...state, services, edge },
-    (it) => isOwn(it) || (stack !== '' && it.stack === stack),
-  )
+  const ways = listWays({ ...state, services, edge }, scopeOfBypasses(edge, names))
   return bypassWarnings(findBypasses(ways, edge).filter(({ target }) => isOwn(target)))
 }

@@ -26,7 +26,8 @@ interface Workload {
   readonly node?: string
 }
 
-type TargetFilter = (target: AccessTarget) => boolean
+/** Whether the ways to a target are wanted. */
+export type TargetFilter = (target: AccessTarget) => boolean
 
 /**
  * Lists the routes, then the published and host-mode ports, and then the networks. A way counts
@@ -190,6 +191,7 @@ function networkWays(
 
   const callersOf = callerLookupOf(services)
   return [...groups.values()].flatMap(({ network, members }) => {
+    if (!members.some(isWanted)) return []
     const { Name: name } = network
     const clients = clientsOfNetwork(network, members)
     const way = { kind: 'network', name, address: `network ${name}`, port: allPorts } as const

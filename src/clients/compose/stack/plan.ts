@@ -46,7 +46,7 @@ export interface DeployedData {
 
 /** The current state of the cluster, with which a plan compares the stack. */
 export interface DeployedState {
-  /** All services, also those of other stacks. */
+  /** The stack's services, and the other services whose names or ports the stack may want. */
   readonly services: readonly DeployedService[]
   readonly networks: readonly DeployedNetwork[]
   /**

@@ -56,7 +56,7 @@ export async function deployStack(
 
   // Read the cluster, and pin the images.
   const [services, networks, data] = await Promise.all([
-    client.services(),
+    readServices(session, loaded),
     client.call('GET /networks'),
     putData(session, loaded, { isDryRun: true }),
   ])
@@ -100,6 +100,19 @@ export async function deployStack(
   const final = planDeployment(stack, { ...state, data: stored }, { prunes }, new Diagnostics())
   const isDetached = flags.isOn('detach') === true
   await rollOut(session, stack.name, final.services, { ...wait, isDetached, registryAuths })
+}
+
+/** Reads the services that a plan needs. All services are a large response, which only the check of ports needs. */
+async function readServices({ client }: Session, stack: Stack): Promise<ApiService[]> {
+  const specs = stack.services.map(({ spec }) => spec)
+  if (specs.some(({ EndpointSpec }) => EndpointSpec?.Ports?.length)) return client.services()
+
+  // A service outside the stack may have the name of one of the stack's services.
+  const lists = await Promise.all([
+    client.services({ label: [`${namespaceLabel}=${stack.name}`] }),
+    client.services({ name: [`${stack.name}_`] }),
+  ])
+  return [...new Map(lists.flat().map((service) => [service.ID, service])).values()]
 }
 
 /** Reduces a plan to the parts that decide access. */

@@ -1,0 +1,93 @@
+// A check that lists only some targets must say what the whole derivation says.
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { SeededRandom } from '#mesh/base/random.ts'
+import { Catalog } from '#mesh/catalog/catalog.ts'
+import { plannedService, type AccessState } from '#model/access/access-state.ts'
+import { bypassWarnings, findBypasses } from '#model/access/bypasses.ts'
+import { findChangeRisks } from '#model/access/change-check.ts'
+import { describeWayChange, diffWays } from '#model/access/changes.ts'
+import { listWays, type TargetFilter } from '#model/access/list-ways.ts'
+import { scopeOfChange } from '#model/access/scope.ts'
+import { compileServices } from '#model/cluster/edge.ts'
+import type { ServiceSpec } from '#model/docker.ts'
+import { defaultEdgeSettings } from '#model/edge/settings.ts'
+import { namespaceLabel } from '#model/service.ts'
+import { firstSeed } from '#test/support/failed-seeds.ts'
+import { htpasswd, labelsOf } from '../edge/label-cases.ts'
+
+const names = ['a_web', 'a_admin', 'b_web', 'b_admin', 'c_web']
+const settings = { ...defaultEdgeSettings, Enabled: true }
+const networks = ['proxy', 'back'].map((Name) => ({
+  Id: Name,
+  Name,
+  Driver: 'overlay',
+  Attachable: false,
+}))
+
+function randomSpec(Name: string, random: SeededRandom): ServiceSpec {
+  const oneOf = <Option>(...options: Option[]) => options[random.below(options.length)] as Option
+  const stack = Name.slice(0, 1)
+  const host = oneOf(`${stack}.test`, `${stack}.test`, 'shared.test')
+
+  const traefik = labelsOf(Name, {
+    [`r.${Name}.rule`]: `Host(\`${host}\`)${oneOf('', ' && PathPrefix(`/admin`)')}`,
+    [`r.${Name}.tls`]: 'true',
+    [`r.${Name}.middlewares`]: oneOf('', 'pw', 'pw'),
+    [`r.${Name}.service`]: oneOf(Name, Name, oneOf(...names)),
+    [`s.${Name}.loadbalancer.server.port`]: '80',
+    'm.pw.basicauth.users': htpasswd,
+  })
+  const routes = oneOf(traefik, { 'mesh.route': `${host}${oneOf('', '/admin/public')}:80` })
+  return {
+    Name,
+    Labels: { [namespaceLabel]: stack, ...routes },
+    TaskTemplate: { ContainerSpec: { Image: 'x' }, Networks: [{ Target: oneOf('proxy', 'back') }] },
+    EndpointSpec: { Ports: oneOf([], [], [{ PublishedPort: 8080, TargetPort: 80 }]) },
+  }
+}
+
+/** Returns a spec with a new image, and with at most one other part taken from `other`. */
+function deployOf(spec: ServiceSpec, other: ServiceSpec, random: SeededRandom): ServiceSpec {
+  const TaskTemplate = { ...spec.TaskTemplate, ContainerSpec: { Image: 'y' } }
+  const part = (['Labels', 'TaskTemplate', 'EndpointSpec'] as const)[random.below(6)]
+  return { ...spec, TaskTemplate, ...(part && { [part]: other[part] }) }
+}
+
+function stateOf(specs: readonly ServiceSpec[]): AccessState {
+  const services = specs.map((spec) => plannedService(Catalog.empty, spec))
+  return { services, networks, edge: compileServices(settings, services) }
+}
+
+function check(before: AccessState, after: AccessState, name: string, scope?: TargetFilter) {
+  const former = { ...before, ways: listWays(before, scope) }
+  const next = { ...after, ways: listWays(after, scope) }
+  const bypasses = findBypasses(next.ways, next.edge).filter(({ target }) => target.name === name)
+  return {
+    changes: diffWays(former.ways, next.ways).map(describeWayChange),
+    risks: findChangeRisks(former, next, new Set([name])).map(({ id }) => id),
+    warnings: bypassWarnings(bypasses),
+  }
+}
+
+test('the check of a deploy gives the same result in its scope as over all targets', () => {
+  const seen = new Set<string>()
+  for (let seed = firstSeed; seed < firstSeed + 300; seed++) {
+    const random = new SeededRandom(seed)
+    const specs = names.map((each) => randomSpec(each, random))
+    const name = names[random.below(names.length)] ?? assert.fail()
+    const before = stateOf(specs)
+    const after = stateOf(
+      specs.map((it) => (it.Name === name ? deployOf(it, randomSpec(name, random), random) : it)),
+    )
+
+    const scope = scopeOfChange(before, after, new Set([name]))
+    const whole = check(before, after, name)
+    assert.deepEqual(check(before, after, name, scope), whole, `seed ${seed}`)
+
+    const isNarrow = listWays(after, scope).length < listWays(after).length
+    if (isNarrow && whole.warnings.length > 0) seen.add('a warning in a narrow scope')
+    if (whole.risks.length > 0) seen.add('a risk')
+  }
+  assert.equal(seen.size, 2)
+})
