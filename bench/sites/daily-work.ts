@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { DoctorReport } from '#model/diagnosis/report.ts'
+import type { DocumentDelta } from '#model/responses/document-delta.ts'
 import { sleep } from '#test/support/daemon.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { runClient, timeoutMs, type SiteNode } from './site-nodes.ts'
@@ -20,10 +21,10 @@ const hostCheckDelayMs = 4500
 
 /** What the first page of the dashboard polls, with the intervals in milliseconds. */
 const dashboardPolls = {
-  '/mesh/stats': 2000,
+  '/mesh/stats?stale=1': 2000,
   '/mesh/routes?stale=1': 5000,
   '/mesh/edge?stale=1': 15_000,
-  '/mesh/calls': 30_000,
+  '/mesh/calls?stale=1': 30_000,
 }
 
 const until = (attempt: () => Promise<void>): Promise<void> =>
@@ -145,9 +146,14 @@ export function trickle(node: SiteNode, windowMs: number): Promise<void> {
 
 /** Sends the visitors of `trickle` and the polls of an open dashboard. */
 export async function watchDashboard(node: SiteNode, windowMs: number): Promise<void> {
-  const polls = Object.entries(dashboardPolls).map(([path, intervalMs]) =>
-    repeat(intervalMs, windowMs, () => node.api.call('GET', path)),
-  )
+  const polls = Object.entries(dashboardPolls).map(([path, intervalMs]) => {
+    // An endpoint or a release that sends no deltas ignores `since`.
+    let since = 'none'
+    return repeat(intervalMs, windowMs, async () => {
+      const text = await node.api.call('GET', `${path}&since=${since}`)
+      since = (JSON.parse(text) as Partial<DocumentDelta>).Token ?? since
+    })
+  })
   await Promise.all([trickle(node, windowMs), ...polls])
 }
 
