@@ -4,11 +4,12 @@ import type { ContainerInspectInfo } from 'dockerode'
 import * as z from 'zod'
 import { isLoopbackIp } from '#mesh/base/ip-address.ts'
 import { isJsonObject, parseJsonObject } from '#mesh/base/json.ts'
+import { allowLabel } from '#model/labels/allow-label.ts'
 import { forwardingOptions, networksOf } from '#model/network.ts'
 import type { ApiNetwork } from '#model/responses/objects.ts'
 import { hasRole } from '../auth/authorize.ts'
 import { listAllEngineNetworks } from '../networks/lookup.ts'
-import { conflict, forbidden } from '../server/api-error.ts'
+import { badRequest, conflict, forbidden } from '../server/api-error.ts'
 import type { LocalEngine } from '../server/local-engine.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { readBody } from '../server/request-body.ts'
@@ -31,7 +32,7 @@ type EngineRequest = Omit<RequestContext, 'reference'>
  * that prunes containers.
  *
  * @returns False if it is another request, which the caller must forward.
- * @throws ApiError if a container cannot join a network; see `resolveForJoin`.
+ * @throws ApiError if a container has `mesh.allow`, or cannot join a network; see `resolveForJoin`.
  */
 export async function serveContainerRequest(
   context: ApiContext,
@@ -75,6 +76,7 @@ const endpointSchema = goStruct({
   IPAMConfig: goStruct({ IPv4Address: z.string().nullish() }).nullish(),
 }).nullish()
 const createSchema = goStruct({
+  Labels: z.record(z.string(), z.unknown()).nullish(),
   HostConfig: goStruct({
     NetworkMode: z.string().nullish(),
     Dns: z.array(z.string()).nullish(),
@@ -95,6 +97,14 @@ async function createContainer(
 ): Promise<void> {
   const original = await redirectSockets(engine, await readBody(req))
   const body = createSchema.safeParse(parseLossless(original)).data
+  if (body?.Labels?.[allowLabel] !== undefined) {
+    throw badRequest(
+      `${allowLabel} cannot guard a stand-alone container`,
+      'the container would accept every caller',
+      'run it as a service, or remove the label',
+    )
+  }
+
   const mode = body?.HostConfig?.NetworkMode ?? ''
   const endpoints = Object.entries(body?.NetworkingConfig?.EndpointsConfig ?? {})
 
