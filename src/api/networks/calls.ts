@@ -46,12 +46,17 @@ export const listCalls: ApiHandler<'GET /mesh/calls'> = async (context, request)
   const { calls, watchedMs, gaps } = await collectCalls(context)
   const { catalog } = context.localView()
   const selected = calls.filter(({ caller, callee }) => isWanted(caller) || isWanted(callee))
+  const services = servicesOf(catalog).filter(isWanted)
   const suggested = queryFlag(request.query, 'suggest')
-    ? suggest(catalog, servicesOf(catalog).filter(isWanted), selected)
+    ? suggest(catalog, services, selected)
     : null
+
+  // No service was watched before it existed.
+  const nowMs = context.deps.clock.nowMs()
+  const maxAgeMs = services.reduce((max, it) => Math.max(max, nowMs - it.createdAtMs), 0)
   sendJson(request, 200, {
-    At: new Date(context.deps.clock.nowMs()).toISOString(),
-    WatchedSeconds: Math.floor(watchedMs / 1000),
+    At: new Date(nowMs).toISOString(),
+    WatchedSeconds: Math.floor(Math.min(watchedMs, maxAgeMs) / 1000),
     Calls: selected.map((call) => renderCall(catalog, call)),
     ...suggested,
     Warnings: [...gaps.map(describeCallGap), ...(suggested?.Warnings ?? [])],

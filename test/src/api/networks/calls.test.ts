@@ -7,6 +7,7 @@ import type { CallRecord } from '#model/calls/call-record.ts'
 import { mergeCallRecords } from '#model/calls/cluster-calls.ts'
 import type { Examination } from '#model/diagnosis/observations.ts'
 import { namespaceLabel } from '#model/service.ts'
+import { systemClock } from '#platform/runtime/system-clock.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
 import { succeeded } from '#test/support/meshctl.ts'
@@ -84,7 +85,7 @@ test('suggestions admit the answered calls, and none that was or is refused', as
   ])
   const { out, err } = await run(api, 'network calls --refused')
   assert.match(out, /STATE\nmon_mon +shop_db +5432.tcp .*refused \(14 tries\), now allowed\n$/)
-  assert.match(err, /watched for 6 days/)
+  assert.match(err, /watched for/)
 
   assert.match((await run(api, 'network isolate --force proxy')).err, /refuses mon_mon -> shop_web/)
   assert.deepEqual(await rowsOf(api, 'network calls --suggest shop_web'), [
@@ -95,6 +96,14 @@ test('suggestions admit the answered calls, and none that was or is refused', as
     /^service shop_db has refused mon_mon.*mesh.allow=stack\/shop,service\/mon_mon:5432$/,
   )
   assert.equal(findingsOf(api, record.atMs + 7_200_000), '')
+})
+
+test('the watch is no longer than the record, or than the age of the service', async (t) => {
+  await using api = await start()
+  const now = t.mock.method(systemClock, 'nowMs', () => Date.now() + 10 * 60_000)
+  assert.match(await errorOf(api, 'network calls shop_db'), /watched for 10 minutes/)
+  now.mock.mockImplementation(() => Date.now() + 2 * record.watchedMs)
+  assert.match(await errorOf(api, 'network calls shop_db'), /watched for 6 days/)
 })
 
 test('isolation refuses to break a seen call, and each of its hints works', async () => {
