@@ -9,7 +9,7 @@ import { describeGuards, type AccessWay } from './way.ts'
 
 /** Lists the ports of `mesh.http`, as `80/tcp`, that `mesh.allow` does not limit to named callers. */
 export const portsWithUnnamedCallers = (service: ServiceView): string[] =>
-  internalPortsOf(service).flatMap(({ port }) => {
+  internalPortsOf(service).flatMap((port) => {
     const callers = readLabel(service.labels, allowLabel)
     const isOpen = callers?.some((it) => it.name === '*' && (it.port ?? port) === port) ?? true
     return isOpen ? `${port}/tcp` : []

@@ -1,12 +1,12 @@
 // The ports of `mesh.http`, as services declare them and as tasks store them.
 import { memoize } from '../catalog-object.ts'
 import type { RoutePort } from '../docker.ts'
-import { httpLabel, type InternalPort } from '../labels/http-label.ts'
+import { httpLabel } from '../labels/http-label.ts'
 import { readLabel } from '../labels/service-labels.ts'
 import type { ServiceView } from '../service.ts'
 
 /** Returns the ports that one version of a service declares with `mesh.http`. */
-export const internalPortsOf: (service: ServiceView) => readonly InternalPort[] = memoize(
+export const internalPortsOf: (service: ServiceView) => readonly number[] = memoize(
   ({ labels }) => readLabel(labels, httpLabel) ?? [],
 )
 
@@ -15,7 +15,7 @@ const namePrefix = 'internal/'
 
 /** Returns the entries of `Task.RoutePorts` for a service's internal ports. */
 export const internalRoutePortsOf = (service: ServiceView): RoutePort[] =>
-  internalPortsOf(service).map(({ port }) => ({
+  internalPortsOf(service).map((port) => ({
     Name: `${namePrefix}${port}`,
     Protocol: 'tcp',
     TargetPort: port,

@@ -2,7 +2,7 @@
 import { parseMeshRoutes, routeLabel, type MeshRoute } from '../edge/read/mesh-route.ts'
 import { sanitizePathLabel, separatorsLabel, shareLabel } from '../edge/ownership.ts'
 import { allowLabel, allowRow, type CallerName } from './allow-label.ts'
-import { httpLabel, httpRow, type InternalPort } from './http-label.ts'
+import { httpLabel, httpRow } from './http-label.ts'
 import { oneOf, parseDuration, parseList, readerOf, trueOrFalse } from './label-row.ts'
 import type { LabelReader, LabelRows, LabelValues } from './label-row.ts'
 
@@ -42,7 +42,7 @@ interface ServiceLabelValues {
   readonly 'mesh.reschedule': number
   readonly 'mesh.discovery': 'healthy' | 'started'
   readonly 'mesh.allow': readonly CallerName[]
-  readonly 'mesh.http': readonly InternalPort[]
+  readonly 'mesh.http': readonly number[]
   readonly 'mesh.open': readonly string[]
   readonly 'mesh.prefer': 'any' | 'local' | { readonly nodeLabel: string }
   readonly 'mesh.route': readonly MeshRoute[]

@@ -59,7 +59,7 @@ function upstreamsOf(
   serving: ServingTasks,
 ): Upstreams {
   const { id: serviceId, name: serviceName, mesh } = service
-  return internalPortsOf(service).map(({ port, scheme }) => {
+  return internalPortsOf(service).map((port) => {
     const byState = Map.groupBy(serving(serviceId), (task) => targetState(task, 'tcp', port))
     const tasks = byState.get('open') ?? byState.get('closed') ?? []
     return {
@@ -69,7 +69,7 @@ function upstreamsOf(
       serviceId,
       serviceName,
       port,
-      scheme,
+      scheme: 'http',
       options: mesh.prefersLocal ? { ...options, prefer: 'local' } : options,
       endpoints: tasks.map(({ endpoint }) => ({ ...endpoint, targetPort: port })),
       ...controlOf(catalog, serviceId),
@@ -89,7 +89,7 @@ export function redirectedPortsOf(service: ServiceView, tasks: readonly TaskView
       ({ serviceId, isRunnable, body }) =>
         serviceId === service.id && isRunnable && !portsOfTask(body).targetPorts.has(port),
     )
-  return internalPortsOf(service).flatMap(({ port }) => (isMissing(port) ? [] : port))
+  return internalPortsOf(service).flatMap((port) => (isMissing(port) ? [] : port))
 }
 
 /** Returns `LocalTask.internalPorts`. A published port is left out, because every node may dial it. */

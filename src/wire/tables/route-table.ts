@@ -48,7 +48,7 @@ export interface EdgeUpstreamConfig {
   readonly serviceName: string
   /** The target port of the current spec. Each endpoint has its own. */
   readonly port: number
-  /** How HTTP requests are sent to the tasks. */
+  /** How HTTP requests are sent to the tasks. On an internal port, the caller chooses the version. */
   readonly scheme: 'http' | 'https' | 'h2c'
   /**
    * For `https`: the name and the CA against which the task's certificate is verified. Absent if it

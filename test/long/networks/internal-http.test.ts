@@ -41,7 +41,7 @@ test('calls between services pass the ingress', { skip }, async (t) => {
   await ctl('network create --internal --subnet 10.81.0.0/24 proxy')
   await create('foe -d --mode global', 'busybox', 'sleep', '999')
   await create(
-    'api --replicas 2 -e GRPC=1 -e VERSION=v1 -l mesh.http=80,50051/h2c -l mesh.allow=app,front:80',
+    'api --replicas 2 -e GRPC=1 -e VERSION=v1 -l mesh.http=80,50051 -l mesh.allow=app,front:80',
     ...callProgram,
     'serve',
   )

@@ -640,10 +640,11 @@ export class Exchange
   /**
    * The scheme on which this request is sent. `http` stands for HTTP/1.1, also over TLS. An upgrade
    * needs HTTP/1.1, and servers such as IIS refuse to authenticate an HTTP/2 connection. A gRPC
-   * call works only with HTTP/2.
+   * call works only with HTTP/2. An internal port may serve both versions, so the caller's is kept.
    */
   get #upstreamScheme(): HttpDial['scheme'] {
-    const { scheme, options } = this.#route.upstream
+    const { scheme, options, isInternal } = this.#route.upstream
+    if (isInternal) return this.#downstream.peer.isHttp2 ? 'h2c' : 'http'
     if (scheme === 'https' && options.connections?.isHttp1Only === true) return 'http'
     const isLoginOverTls = this.#isBound && scheme === 'https' && !this.#mayBeCall
     return isLoginOverTls || this.#head?.upgrade ? 'http' : scheme

@@ -10,8 +10,9 @@ test('mesh.http is refused where it cannot work, or would lead past a guard', as
   const guarded = '--network back -l mesh.route.allow=192.0.2.7 --route'
 
   for (const [flags, expected] of [
-    ['80/tcp;50051/grpc', /did you mean 80,50051\/h2c\?/],
-    ['80,80/h2c', /different ports/],
+    ['80/tcp;50051/grpc', /did you mean 80,50051\?/],
+    ['2379/h2c', /did you mean 2379\?/],
+    ['80,80', /different ports/],
     ['65536', /different ports/],
     ['80', /on no overlay network/],
     ['80 --network back --endpoint-mode dnsrr', /endpoint mode vip/],

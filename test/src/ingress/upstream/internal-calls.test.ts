@@ -21,7 +21,7 @@ function setUp() {
   const Networks = [{ Target: cluster.addNetwork('back', '10.0.1.0/24') }]
   cluster.addService('api', {
     TaskTemplate: { ContainerSpec: { Image: 'api' }, Networks },
-    Labels: { 'mesh.http': '80/h2c,81' },
+    Labels: { 'mesh.http': '80,81' },
     EndpointSpec: { Ports: [{ Protocol: 'tcp', PublishedPort: 8081, TargetPort: 81 }] },
   })
   cluster.converge()
@@ -57,7 +57,6 @@ test('a call needs a local caller on the network, a declared port and a lasting 
   const call = calls.admit('10.0.1.3', vip) ?? assert.fail()
   assert.equal(Buffer.from(call.callerName).toString(), 'shop_app')
   assert.match(call.listener.route.upstream.seriesId, /\/internal\/80$/)
-  assert.equal(call.listener.route.upstream.scheme, 'h2c')
   assert.equal(calls.admit('10.0.1.9', vip)?.callerName.length, 0)
   assert.equal(calls.admit('10.0.1.3', { ...vip, port: 82 }), null)
   assert.equal(calls.admit('10.0.1.4', vip), null)
