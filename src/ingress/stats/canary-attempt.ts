@@ -51,7 +51,7 @@ export class SplitStats {
 export class CanaryAttempt {
   readonly #open: Set<CanaryAttempt>
   readonly #counter: VersionCounter
-  readonly #row: number
+  readonly #row: number | null
   readonly #owner: AttemptOwner
   readonly #clock: Clock
   readonly #beganAtMs: number
@@ -68,12 +68,12 @@ export class CanaryAttempt {
   /**
    * Starts an attempt, and adds it to the open attempts of `stats`.
    *
-   * @param client - Its `row` is a result of `clientRowOf`.
+   * @param client - Its `row` is as in `VersionCounter`.
    */
   constructor(
     stats: SplitStats,
     isCanary: boolean,
-    client: { readonly row: number; readonly owner: AttemptOwner },
+    client: { readonly row: number | null; readonly owner: AttemptOwner },
     clock: Clock,
   ) {
     this.#open = stats.open.add(this)

@@ -97,7 +97,7 @@ export class Connector<Stream> implements DialHandler<Stream> {
   #balancer: LoadBalancer | null = null
   /** The counters of the canary. Null unless the attempts are evidence for or against a canary. */
   #splitStats: SplitStats | null = null
-  #clientRow = 0
+  #clientRow: number | null = null
   /**
    * The service's load counters: `#load` while the client counts as load, and `#heldIn` while it is
    * held for a wake.
@@ -206,7 +206,11 @@ export class Connector<Stream> implements DialHandler<Stream> {
     if (control.split === undefined) return
     const isPinned =
       (this.bucket ?? this.stickyTask) !== null || route.options.balance === 'source-hash'
-    this.#clientRow = clientRowOf(clientGroupOf(sourceKeyOf(this.#source)), isPinned)
+    // Between services, an address is a whole application, so its fair requests are never left out.
+    const alwaysCounts = route.upstream.isInternal && !isPinned
+    this.#clientRow = alwaysCounts
+      ? null
+      : clientRowOf(clientGroupOf(sourceKeyOf(this.#source)), isPinned)
     this.bucket ??= balancer.pickBucket(route, this.#source)
     if (route.upstream.protocol === 'tcp' && this.bucket !== previewBucket) {
       this.#splitStats = routes.controlStats.ofSplit(control.split.id)

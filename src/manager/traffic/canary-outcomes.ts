@@ -98,7 +98,7 @@ export const countSent = (outcomes: OutcomeCounts): number =>
 /**
  * Returns for each group of clients what a test must be able to do without. That is always the requests
  * whose version the client has chosen. The others reach both versions by chance, so they are a fair
- * comparison, and stay if the service has no other clients.
+ * comparison, and stay if the service has no other clients. On internal ports they are in no group, and always stay.
  *
  * @param totals - Those of the cluster, since the canary began.
  * @param mayOnlyClientDecide - If false, its requests are always left out.
@@ -121,7 +121,7 @@ export function listSingleClients(
         0,
       ),
   )
-  const total = sent.reduce((sum, count) => sum + count, 0)
+  const total = stable.requests + stable.noResponse + canary.requests + canary.noResponse
   return groups.map((rows, group) =>
     !mayOnlyClientDecide || total - (sent[group] ?? 0) >= minRequests ? rows : rows.slice(0, 1),
   )

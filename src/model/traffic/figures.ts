@@ -259,6 +259,12 @@ function describeFigures(figures: VersionFigures): string {
     .join(', ')
 }
 
+/** Like `compareFigures`, for a step that may still get traffic. */
+export const compareFiguresSoFar = (canary: VersionFigures, stable: VersionFigures): string =>
+  describeFigures(canary) === ''
+    ? 'no requests yet for the new version'
+    : compareFigures(canary, stable)
+
 /** Formats the figures of both versions. Without traffic for the new one, it states no rate at all. */
 export function compareFigures(canary: VersionFigures, stable: VersionFigures): string {
   const next = describeFigures(canary)

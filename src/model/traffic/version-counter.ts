@@ -14,7 +14,7 @@ export type AttemptOutcome = 'ok' | 'redirected' | 'rejected' | 'error' | 'accep
 
 /**
  * Accumulates the `VersionCount` of one version of a service. `row` is a result of `clientRowOf`,
- * and `count` a number of attempts.
+ * or null for attempts that no test may leave out. `count` is a number of attempts.
  */
 export class VersionCounter {
   readonly #totals: Record<keyof typeof clientColumns | 'refused', number> = emptyVersionCount('')
@@ -26,7 +26,7 @@ export class VersionCounter {
    *
    * @param latencyMs - The time to the headers of a response.
    */
-  addOutcome(outcome: AttemptOutcome, row: number, latencyMs: number, count = 1): void {
+  addOutcome(outcome: AttemptOutcome, row: number | null, latencyMs: number, count = 1): void {
     this.add('requests', row, count)
     if (outcome === 'accepted') return
     if (outcome === 'refused') this.#totals.refused += count
@@ -37,7 +37,7 @@ export class VersionCounter {
     this.#addToRow(row, latencyColumnOf(bucket), count)
   }
 
-  add(field: keyof typeof clientColumns, row: number, count = 1): void {
+  add(field: keyof typeof clientColumns, row: number | null, count = 1): void {
     this.#totals[field] += count
     this.#addToRow(row, clientColumns[field], count)
   }
@@ -46,7 +46,8 @@ export class VersionCounter {
     return { ...this.#totals, id, latencies: [...this.#latencies], clients: [...this.#clients] }
   }
 
-  #addToRow(row: number, column: number, count: number): void {
+  #addToRow(row: number | null, column: number, count: number): void {
+    if (row === null) return
     const at = row * clientRowLength + column
     this.#clients[at] = (this.#clients[at] ?? 0) + count
   }

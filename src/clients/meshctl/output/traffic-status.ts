@@ -1,6 +1,6 @@
 // Formats what the cluster does about the traffic of a service.
 import type { ApiTrafficStatus } from '#model/responses/traffic.ts'
-import { compareFigures } from '#model/traffic/figures.ts'
+import { compareFiguresSoFar } from '#model/traffic/figures.ts'
 
 const maxDecisions = 5
 
@@ -9,7 +9,7 @@ export function canaryLines({ Canary, Versions, Missing }: ApiTrafficStatus): st
   if (Canary === undefined) return []
   return [
     Canary.Message,
-    ...(Versions === undefined ? [] : [compareFigures(Versions.Canary, Versions.Stable)]),
+    ...(Versions === undefined ? [] : [compareFiguresSoFar(Versions.Canary, Versions.Stable)]),
     ...(Canary.Coverage === undefined ? [] : [Canary.Coverage]),
     ...missingLines(Missing),
   ]

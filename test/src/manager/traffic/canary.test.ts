@@ -193,6 +193,17 @@ for (const [name, row, others, decision] of singleClients) {
   })
 }
 
+test('the errors of an internal caller roll back, although other clients are served', () => {
+  const cluster = inCanary('50%:1m')
+  cluster.run(70, () => {
+    cluster.countRequests('stable', 2)
+    cluster.countRequests('canary', 2)
+    cluster.counterOf('stable').addOutcome('ok', null, 1, 7)
+    cluster.counterOf('canary').addOutcome('error', null, 1, 7)
+  })
+  assert.match(cluster.decisions.at(-1) ?? '', /^rolled back because the canary had more errors/)
+})
+
 test('a step states no rate that it has not seen, and calls connections by that name', () => {
   const cluster = inCanary()
   cluster.run(22, () => cluster.countRequests('stable', 5))
