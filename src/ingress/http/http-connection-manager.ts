@@ -8,7 +8,7 @@ import { createSubrequestSender } from './exchange/upstream-subrequest.ts'
 import { DownstreamConnection } from './h1/downstream-connection.ts'
 import { h1UpstreamCodec } from './h1/upstream-connection.ts'
 import { Http2DownstreamConnection } from './h2/downstream-connection.ts'
-import { defaultHttp2Limits, type Http2Limits } from './h2/limits.ts'
+import { defaultHttp2Limits, internalHttp2Limits, type Http2Limits } from './h2/limits.ts'
 import { Http2UpstreamConnection } from './h2/upstream-connection.ts'
 import type { AcceptedHttpConnection, DownstreamCodec, UpstreamCodec } from './message/streams.ts'
 
@@ -50,9 +50,10 @@ export class HttpConnectionManager {
       connection.peer.affinity.close()
       onClosed()
     }
+    const limits = client.call === undefined ? this.#http2Limits : internalHttp2Limits
     const connection: DownstreamCodec =
       client.isHttp2 === true
-        ? new Http2DownstreamConnection(client, this.context, this.#http2Limits, remove)
+        ? new Http2DownstreamConnection(client, this.context, limits, remove)
         : new DownstreamConnection(client, this.context, remove)
     this.#connections.add(connection)
     this.#cancelSweep ??= this.context.deps.clock.every(sweepIntervalMs, () => this.#sweep())

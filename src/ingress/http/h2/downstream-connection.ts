@@ -96,7 +96,11 @@ export class Http2DownstreamConnection
   }
 
   restartTimeout(): void {
-    if (this.context.isDraining) this.announceShutdown()
+    // In a handover, GOAWAY waits for the first request. If grpcio 1.83 gets it during the handshake,
+    // it keeps choosing this connection, and its calls fail.
+    const { isDraining, keepsIdle } = this.context
+    const awaitsFirstRequest = keepsIdle && this.lastStreamId === 0
+    if (isDraining && !awaitsFirstRequest) this.announceShutdown()
   }
 
   leaveSilentNodes(nodes: ReadonlySet<string>): void {
@@ -235,6 +239,7 @@ export class Http2DownstreamConnection
       return this.countReset()
     }
     this.#lastAcceptedId = id
+    if (this.context.isDraining) this.announceShutdown()
     this.listener = this.context.deps.routes.currentOf(this.listener) ?? this.listener
     this.#freeStreams.acquire().start(id, fields, endsStream)
   }

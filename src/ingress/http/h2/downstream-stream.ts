@@ -15,6 +15,7 @@ import type { BodyData, BodyFormat, ResponseHead } from '../message/message.ts'
 import type { DownstreamStream } from '../message/streams.ts'
 import type { FrameReader } from './frame-reader.ts'
 import { errorCodes, frameFlags } from './frame.ts'
+import { isGrpcResponse, unavailableTrailer } from './grpc.ts'
 import { decodeRequestHead } from './head-decoder.ts'
 import { encodeResponseBlock } from './head-encoder.ts'
 import { isBodyMissing } from './incoming-body.ts'
@@ -83,6 +84,8 @@ export class Http2DownstreamStream extends Http2Stream implements DownstreamStre
   #ackedAtLastCheck = 0
   #isHeadRequest = false
   #isMalformed = false
+  /** The last response head was that of a gRPC call between services. */
+  #isInternalGrpc = false
   /**
    * Whether the reset after an early response may wait for `lingerMs`. A gRPC call often ends
    * before its request, and its client expects the reset at once.
@@ -198,6 +201,7 @@ export class Http2DownstreamStream extends Http2Stream implements DownstreamStre
   }
 
   sendHead(head: ResponseHead): BodyFormat {
+    this.#isInternalGrpc = this.peer.call !== null && isGrpcResponse(head)
     this.writeHeaders(encodeResponseBlock(head))
     return responseFormat
   }
@@ -268,6 +272,12 @@ export class Http2DownstreamStream extends Http2Stream implements DownstreamStre
   }
 
   resetAfterFlush(): void {
+    if (this.#isInternalGrpc) {
+      this.#exchange.onDownstreamClosed(false)
+      this.#responseTrailer = unavailableTrailer
+      return this.end()
+    }
+
     if (!this.hasQueuedData) return this.reset()
     this.#state = 'aborting'
     this.discardBody()

@@ -55,3 +55,14 @@ export const defaultHttp2Limits: Http2Limits = {
   resets: { burst: 500, perSecond: 50 },
   controlFrames: { burst: 1000, perSecond: 100 },
 }
+
+/**
+ * The limits of a caller of `mesh.http`. Its connection carries the calls of a whole application,
+ * which may start or cancel all of them at once.
+ */
+export const internalHttp2Limits: Http2Limits = {
+  ...defaultHttp2Limits,
+  maxConcurrentStreams: 5000,
+  resets: { burst: 10_000, perSecond: 1000 },
+  controlFrames: { burst: 20_000, perSecond: 2000 },
+}

@@ -5,7 +5,7 @@ import type { RequestListener, ServerResponse } from 'node:http'
 import { connect } from 'node:net'
 import { describe, test, type TestContext } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { outcomesOf } from '#manager/traffic/canary-outcomes.ts'
+import { listSingleClients, outcomesOf } from '#manager/traffic/canary-outcomes.ts'
 import { clientGroupOf, clientRowOf } from '#model/traffic/client-groups.ts'
 import { compareFigures, toVersionFigures } from '#model/traffic/figures.ts'
 import { eventually } from '#test/support/eventually.ts'
@@ -163,4 +163,18 @@ describe('the outcomes of a canary', { concurrency: true }, () => {
     const without = (isPinned: boolean) => outcomesOf(count(), [clientRowOf(group, isPinned)])
     assert.deepEqual([without(true).responses, without(false).responses], [1, 2])
   })
+})
+
+test('on an internal port, only a request that chose its version can be left out', async (t) => {
+  const fixture = await Http2Fixture.open(t, null)
+  const address = await fixture.task('http', (_, response) => response.end())
+  fixture.route({ a: address }, { canaryId: 'svc/1', isInternal: true })
+  for (const cookie of ['mesh-canary=3', 'a=b', 'a=c']) {
+    await fetch(fixture.url, { headers: { cookie } })
+  }
+
+  const [stable, canary] = fixture.listener.routes.controlStats.counts().versions ?? []
+  assert.ok(stable && canary)
+  const allClients = listSingleClients({ stable, canary }, false).flat()
+  assert.deepEqual([outcomesOf(canary).responses, outcomesOf(canary, allClients).responses], [3, 2])
 })

@@ -10,8 +10,9 @@ import { BucketTable } from '#ingress/middleware/bucket-table.ts'
 import { TrafficStats, TrafficStatsMap } from '#ingress/stats/traffic-stats.ts'
 import { TrustedProxies } from '#ingress/tcp/tcp-listener.ts'
 import { NetDatagrams } from '#ingress/datagram/net-datagrams.ts'
+import type { InternalCall } from '#ingress/upstream/internal-calls.ts'
 import { LocalDialer } from '#ingress/upstream/local-dialer.ts'
-import { RouteIndex } from '#ingress/upstream/route-index.ts'
+import { RouteIndex, type Listener } from '#ingress/upstream/route-index.ts'
 import type { Engine } from '#platform/io/engine.ts'
 import type { Loop } from '#platform/io/loop.ts'
 import { DownstreamSocket } from '#platform/io/socket-stream.ts'
@@ -28,6 +29,15 @@ import { freePort, TestTasks } from '../test-tasks.ts'
 export const host = '127.0.49.1'
 /** The id of the listener's node. */
 export const self = nodeId('here')
+/** While the routes have an internal upstream with this key, all clients are its callers. */
+export const internalKey = 'svc1/internal/80'
+
+const callTo = (listener: Listener): InternalCall => ({
+  listener,
+  destination: { host, port: listener.port },
+  callerName: new Uint8Array(),
+  isAllowed: () => true,
+})
 
 /**
  * An HTTP listener in the test's thread, without the rest of a worker. The test creates its tasks.
@@ -181,13 +191,15 @@ export class TestHttpListener {
           onListening: () => resolve(),
           onListenFailed: (code) => reject(new Error(code)),
           onAccept: (conn) => {
-            const listener = this.routes.listener(this.port)
+            const internal = this.routes.internalListener(internalKey)
+            const call = internal && callTo(internal)
+            const listener = internal ?? this.routes.listener(this.port)
             if (listener === undefined) return null
             const stream = new DownstreamSocket(this.loop, conn, new TrafficStats())
             const trustedProxies = new TrustedProxies(listener.options.trust)
             this.loop.defer(() =>
               this.manager.serve(
-                { stream, listener, trustedProxies, isHttp2: this.#isHttp2 },
+                { stream, listener, trustedProxies, isHttp2: this.#isHttp2, call },
                 () => {},
               ),
             )

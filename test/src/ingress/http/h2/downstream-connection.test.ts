@@ -1,5 +1,6 @@
 // The checks, limits and shutdown of client connections. Each limit is lowered, so inputs are small.
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { createServer } from 'node:net'
 import { describe, test, type TestContext } from 'node:test'
@@ -374,4 +375,15 @@ describe('timeouts and shutdown', () => {
     client.socket.end()
     await eventually(() => assert.equal(fixture.listener.manager.openConnections, 0))
   })
+})
+
+test('in a handover, a new connection gets GOAWAY only with its first request', async (t) => {
+  const { fixture } = await open(t)
+  fixture.listener.manager.drain({ keepsIdle: true })
+  const session = fixture.connect()
+  await once(session, 'localSettings')
+  assert.equal(session.closed, false)
+
+  assert.equal((await send(session)).headers[':status'], 200)
+  assert.equal(session.closed, true)
 })

@@ -46,7 +46,7 @@ async function open(t: TestContext, site: SiteSpec = {}) {
     options,
   )
   t.after(() => client.close())
-  return { fixture, client, cancelled }
+  return { fixture, client, server, cancelled }
 }
 
 async function call(client: grpc.Client, path: string, request: string) {
@@ -118,4 +118,35 @@ test('a canary counts a call by its status, in the headers or in the trailers', 
   await call(client, '/test/Missing', '')
   const [, canary] = fixture.listener.routes.controlStats.counts().versions ?? []
   assert.deepEqual([canary?.requests, canary?.errors, canary?.rejected], [4, 2, 1])
+})
+
+const internal: SiteSpec = { isInternal: true, scheme: 'http' }
+
+/** Starts a streaming call, and waits for its first response. */
+async function startChat(client: grpc.Client) {
+  const chat = client.makeBidiStreamRequest('/test/Chat', encode, decode).on('error', () => {})
+  chat.write('hello')
+  await once(chat, 'data')
+  return chat
+}
+
+test('an internal caller opens and cancels 1,000 streams, and its other calls go on', async (t) => {
+  const { client } = await open(t, internal)
+  const kept = await startChat(client)
+  const chats = await Promise.all(Array.from({ length: 1000 }, () => startChat(client)))
+  assert.equal((await call(client, '/test/Unary', 'a')).response, 'A')
+
+  for (const chat of chats) chat.cancel()
+  assert.equal((await call(client, '/test/Unary', 'b')).response, 'B')
+  kept.write('still')
+  assert.deepEqual(await once(kept, 'data'), ['still'])
+})
+
+test('a lost task is UNAVAILABLE to an internal caller, during a call and before it', async (t) => {
+  const { client, server } = await open(t, internal)
+  const chat = await startChat(client)
+  server.forceShutdown()
+  const [error] = (await once(chat, 'error')) as [grpc.ServiceError]
+  assert.equal(error.code, grpc.status.UNAVAILABLE)
+  assert.equal((await call(client, '/test/Unary', '')).code, grpc.status.UNAVAILABLE)
 })

@@ -9,7 +9,7 @@ import type { Middleware } from '#model/edge/middleware.ts'
 import type { Http2Limits } from '#ingress/http/h2/limits.ts'
 import type { IngressOptions } from '#model/labels/ingress-options.ts'
 import { buildEdgeTable, httpRoute } from '../../router/edge-table.ts'
-import { host, self, TestHttpListener } from '../test-listener.ts'
+import { host, internalKey, self, TestHttpListener } from '../test-listener.ts'
 
 /** A complete HTTP/2 response. */
 export interface Http2Reply {
@@ -25,6 +25,8 @@ export interface SiteSpec {
   readonly middlewares?: readonly Middleware[]
   /** All tasks belong to this canary, which has all traffic. */
   readonly canaryId?: string
+  /** The tasks are behind a port of `mesh.http`, and not behind the route. */
+  readonly isInternal?: true
 }
 
 /** An entry point whose clients all speak one HTTP version, with its tasks. All end with the test. */
@@ -65,10 +67,13 @@ export class Http2Fixture {
     const split = { id: site.canaryId ?? '', percent: 100, previews: [] }
     const edgeUpstreams = (table.edgeUpstreams ?? []).map((upstream) => ({
       ...upstream,
-      control: { serviceId: upstream.serviceId, split },
-      endpoints: upstream.endpoints.map((one) => ({ ...one, isCanary: true }) as const),
+      ...(site.isInternal && { key: internalKey, isInternal: true }),
+      ...(site.canaryId !== undefined && {
+        control: { serviceId: upstream.serviceId, split },
+        endpoints: upstream.endpoints.map((one) => ({ ...one, isCanary: true }) as const),
+      }),
     }))
-    routes.replace(site.canaryId === undefined ? table : { ...table, edgeUpstreams })
+    routes.replace({ ...table, edgeUpstreams })
     manager.onRoutesChanged()
   }
 
