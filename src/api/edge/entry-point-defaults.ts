@@ -38,6 +38,7 @@ export const defaultsSchema = z.strictObject({
     .max(100)
     .exactOptional(),
   RedirectTo: z.union([z.string().regex(/^(?::\d{1,5})?$/), entryPointName]).exactOptional(),
+  AliasHeaders: z.enum(['delete', 'reject', ''], 'must be delete or reject').exactOptional(),
 })
 
 /** Returns a warning for each middleware and TLS option that an entry point loses. */

@@ -171,6 +171,8 @@ export interface EntryPointDefaults {
   readonly Domains?: readonly string[]
   /** Redirects all cleartext requests to HTTPS, on the port of this entry point or on `:PORT`. */
   readonly RedirectTo?: string
+  /** Deletes the request headers whose names have punctuation other than `-`, or rejects their request. */
+  readonly AliasHeaders?: 'delete' | 'reject' | ''
 }
 
 /** Returns the defaults of the entry point with this name. */

@@ -31,6 +31,13 @@ export interface FittedImport extends Concerns {
 export const lostOptionsOf = ({ failures }: ImportPlan): Risk[] =>
   failures.map(({ option, text }) => ({ id: `option:${option}`, text }))
 
+/** Returns a risk for each option that this version does not know. It stops an import before any change. */
+export const unknownOptionsOf = ({ unknownOptions }: ImportPlan): Risk[] =>
+  unknownOptions.map((option) => ({
+    id: `option:${option}`,
+    text: `${option} is unknown to this version of meshd, and is left out; check that no site relies on it`,
+  }))
+
 const digestOf = (text: string): string => hash('sha256', text).slice(0, 16)
 
 /**
@@ -64,10 +71,11 @@ export function fitImport(facts: ImportFacts, ports?: readonly EntryPointSetting
     ),
     ...(container ? findCertificateReaders(container, imported.storages.values()) : []),
   ]
-  const risks = conflicts.map((name): Risk => ({
+  const overwrites = conflicts.map((name): Risk => ({
     id: `overwrite:${name}`,
     text: `the edge's setting ${name} is not from the last import, and Traefik's would replace it`,
   }))
+  const risks = [...unknownOptionsOf(imported), ...overwrites]
   const losses = [...lostOptionsOf(imported), ...(ofContainers.losses ?? []), ...ofHosts.risks]
   return { ...mergeConcerns([ofContainers, ofServices, { notes, risks }]), settings, losses }
 }

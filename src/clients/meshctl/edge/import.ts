@@ -18,6 +18,7 @@ import {
   fitImport,
   lostOptionsOf,
   storeSettings,
+  unknownOptionsOf,
   type ImportContext,
 } from './import-settings.ts'
 import { formatDefaults, parseEntryPoint } from './settings-flags.ts'
@@ -66,7 +67,7 @@ export async function importTraefik(
     if (!flags.dryRun || flags.switch || !(error instanceof ClientError)) throw error
     io.out(`What opens and closes is not known: ${toCommandError(error).text.what}\n`)
     io.out('This was a dry run, so nothing was changed.\n')
-    failForLosses(lostOptionsOf(imported), flags)
+    failForLosses([...unknownOptionsOf(imported), ...lostOptionsOf(imported)], flags)
   }
 }
 

@@ -114,6 +114,11 @@ const entryPointKeys = {
   'redirect-to': ['RedirectTo', 'NAME|:PORT', 'Redirect every cleartext request to HTTPS there'],
   'as-default': ['AsDefault', 'BOOLEAN', 'Routers that name no entry point get only such ones'],
   alias: ['Alias', 'NAME', 'Another name by which routers may refer to it'],
+  'alias-headers': [
+    'AliasHeaders',
+    'delete|reject|none',
+    'What to do with request headers such as X_User, which PHP reads as X-User',
+  ],
 } as const
 
 const entryPointKeysHelp = Object.entries(entryPointKeys).map(

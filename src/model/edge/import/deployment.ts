@@ -40,6 +40,8 @@ export interface ImportRemarks {
    * are not renewed.
    */
   readonly failures: { readonly option: string; readonly text: string }[]
+  /** The options that this version does not know. Traefik adds options often, and any may be a guard. */
+  readonly unknownOptions: string[]
   /** Problems that forbid the whole import. */
   readonly errors: string[]
 }

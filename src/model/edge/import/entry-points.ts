@@ -186,6 +186,7 @@ export function translateEntryPoints(
         .indexed('http.tls.domains')
         .flatMap((path) => [...options.list(`${path}.main`), ...options.list(`${path}.sans`)]),
       RedirectTo,
+      AliasHeaders: translateAliasHeaders(entryPoint, remarks),
     })
   }
 
@@ -299,6 +300,29 @@ function translateRedirect(
   return isSamePort ? target.Name : `:${port}`
 }
 
+/** Reads `aliasHeadersStrategy`, or else `underscoreHeadersStrategy`, which it has replaced in Traefik 3.7.12. */
+function translateAliasHeaders(
+  { name, options }: KeptEntryPoint,
+  remarks: ImportRemarks,
+): NonNullable<EntryPointDefaults['AliasHeaders']> {
+  const read = (path: string) => {
+    const strategy = options.text(path.toLowerCase()) || 'keep'
+    if (strategy === 'delete' || strategy === 'reject') return strategy
+    if (strategy !== 'keep') remarks.unknownOptions.push(`entryPoints.${name}.${path}=${strategy}`)
+    return ''
+  }
+
+  const ofAliases = read('http.aliasHeadersStrategy')
+  const ofUnderscores = read('http.underscoreHeadersStrategy')
+  if (ofAliases === '' && ofUnderscores !== '') {
+    options.warn(
+      'http.underscoreHeadersStrategy',
+      'also applies to other punctuation, as in X.User',
+    )
+  }
+  return ofAliases || ofUnderscores
+}
+
 /** Returns the ranges that any entry point trusts in one section. */
 function translateTrust(
   kept: readonly KeptEntryPoint[],
@@ -332,6 +356,24 @@ function translateLimits(kept: readonly KeptEntryPoint[]): Record<string, string
   return Object.fromEntries(limits)
 }
 
+/** The known options of an entry point without which its sites still work. */
+const ignoredOptions = [
+  'allowacmebypass',
+  'forwardedheaders.addxforwardedschemeheaders',
+  'forwardedheaders.connection',
+  'forwardedheaders.notappendxforwardedfor',
+  'http.encodequerysemicolons',
+  'http.maxheaderbytes',
+  'http2.maxconcurrentstreams',
+  'http2.maxdecoderheadertablesize',
+  'http2.maxencoderheadertablesize',
+  'observability',
+  'transport.keepalivemaxrequests',
+  'transport.keepalivemaxtime',
+  'transport.respondingtimeouts.writetimeout',
+  'udp.timeout',
+]
+
 /** Adds a remark for each option of an entry point that has no counterpart. */
 function reportRest(options: OptionReader, remarks: ImportRemarks): void {
   if (options.section('http3')) options.warn('http3', 'is not supported; clients use HTTP/2')
@@ -341,12 +383,10 @@ function reportRest(options: OptionReader, remarks: ImportRemarks): void {
       'needs the label mesh.route.sanitize-path=false on each service',
     )
   }
-  options.skip('http3', 'reuseport', 'transport.lifecycle', 'http.redirections')
-  options.ignore('transport.respondingtimeouts.writetimeout', 'transport', 'udp', 'http2')
-  options.ignore('observability', 'allowacmebypass', 'forwardedheaders', 'http.maxheaderbytes')
-  options.ignore('http.encodequerysemicolons')
+  options.skip('http3', 'reuseport', 'transport.lifecycle', 'http.redirections', 'http.tls.domains')
+  options.ignore(...ignoredOptions)
 
-  // As in Traefik, an unknown option is fatal. It could be a guard.
+  remarks.unknownOptions.push(...options.takeUnknown())
   remarks.errors.push(...options.finish())
   remarks.notes.push(...options.warnings)
 }

@@ -25,6 +25,21 @@ export interface ImportedResolvers {
 export const isProviderVariable = (name: string): boolean =>
   /^(?:CF|CLOUDFLARE|RFC2136|HTTPREQ)_/.test(name)
 
+/** The known options of a resolver without which certificates are still ordered. */
+const ignoredOptions = [
+  'caservername',
+  'casystemcertpool',
+  'certificatesduration',
+  'certificatetimeout',
+  'clientresponseheadertimeout',
+  'clienttimeout',
+  'disablecommonname',
+  'emailaddresses',
+  'keytype',
+  'preferredchain',
+  'profile',
+]
+
 type Variables = TraefikDeployment['env']
 
 /** Returns the provider with its credential, or why it cannot be imported. */
@@ -145,10 +160,9 @@ export function translateResolvers(
   }
 
   options.skip('acme.dnschallenge', 'acme.tlschallenge', 'acme.httpchallenge')
-  remarks.notes.push(
-    ...options.warnings,
-    ...options.unreadOptions(2).map((path) => `${path} is not supported, and ignored`),
-  )
+  options.ignore(...ignoredOptions.map((name) => `acme.${name}`))
+  remarks.notes.push(...options.warnings)
+  remarks.unknownOptions.push(...options.takeUnknown())
   return {
     acme,
     ...(provider?.[1] && { credential: provider[1] }),

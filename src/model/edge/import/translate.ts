@@ -33,6 +33,56 @@ const alternatives = {
   tracing: 'the edge sends no traces',
 }
 
+/** The options with which a provider reads Docker's engine. meshd has its own way to the engine. */
+const engineOptions = [
+  'allowemptyservices',
+  'httpclienttimeout',
+  'password',
+  'refreshseconds',
+  'swarmmoderefreshseconds',
+  'tls',
+  'username',
+  'watch',
+]
+
+/** The options that have no effect on traffic, or that another function translates. */
+const silentOptions = [
+  'accesslog.bufferingsize',
+  'certificatesresolvers',
+  'configfile',
+  'core.defaultrulesyntax',
+  'entrypoints',
+  'global.checknewversion',
+  'global.sendanonymoususage',
+  'log',
+  'pilot',
+  'ping',
+  'providers.providersthrottleduration',
+]
+
+/** The known options without which the sites still work. */
+const ignoredOptions = [
+  'experimental.abortonpluginfailure',
+  'experimental.fastproxy',
+  'experimental.http3',
+  'experimental.knative',
+  'experimental.kubernetesgateway',
+  'experimental.kubernetesingressnginx',
+  'experimental.localplugins',
+  'experimental.otlplogs',
+  'experimental.plugins',
+  'global.notappendxforwardedfor',
+  'hostresolver',
+  'ocsp',
+  'providers.precedence',
+  'serverstransport.forwardingtimeouts.idleconntimeout',
+  'serverstransport.maxidleconnsperhost',
+  'serverstransport.rootcas',
+  'serverstransport.spiffe',
+  'spiffe',
+  'tcpserverstransport',
+]
+
 /**
  * Translates Traefik's static configuration into the edge's settings.
  *
@@ -44,7 +94,7 @@ export function translateTraefik(
   deployment: TraefikDeployment,
   chosen: readonly EntryPointSettings[] = [],
 ): TraefikTranslation {
-  const remarks: ImportRemarks = { notes: [], failures: [], errors: [] }
+  const remarks: ImportRemarks = { notes: [], failures: [], unknownOptions: [], errors: [] }
   const options = new OptionReader('', entries)
   const entryPoints = translateEntryPoints(entries, deployment, chosen, remarks)
   const { resolver } = entryPoints
@@ -153,7 +203,7 @@ function readProviders(options: OptionReader) {
     if (options.flag(`${path}.usebindportip`)) {
       options.warn(`${path}.useBindPortIP`, "is ignored: the edge dials a container's own address")
     }
-    options.skip(path)
+    options.skip(...engineOptions.map((name) => `${path}.${name}`))
     return provider
   }
 
@@ -180,44 +230,38 @@ function readFileProvider(options: OptionReader): TraefikTranslation['dynamic'] 
     const path = options.text(key)
     return path === '' ? [] : { key, path, isFolder: name === 'directory' }
   })
-  options.skip('providers.file')
+  options.skip('providers.file.watch', 'providers.file.debugloggeneratedtemplate')
   return found
 }
 
 /** Adds a remark for every option that the translation has not read. */
-function reportRest(options: OptionReader, { notes, failures, errors }: ImportRemarks): void {
-  options.skip(
-    'entrypoints',
-    'certificatesresolvers',
-    'configfile',
-    'global',
-    'log',
-    'core',
-    'ping',
-  )
-  options.skip('accesslog.bufferingsize', 'providers.providersthrottleduration', 'pilot')
+function reportRest(options: OptionReader, remarks: ImportRemarks): void {
+  const { notes, failures, unknownOptions, errors } = remarks
+  const unreadLike = (pattern: RegExp, depth: number): string[] =>
+    options.unreadOptions(depth).filter((path) => pattern.test(path))
+  options.skip(...silentOptions)
 
   for (const [section, text] of Object.entries(alternatives)) {
     if (options.section(section)) notes.push(`${section}: ${text}`)
     options.skip(section)
   }
 
-  for (const path of options
-    .unreadOptions(3)
-    .filter((it) => /^experimental\.\w*plugins\./i.test(it))) {
+  for (const path of unreadLike(/^experimental\.\w*plugins\./i, 3)) {
     notes.push(
       `${path}: plugins are not supported, so every route with such a middleware is closed`,
     )
     options.skip(path.toLowerCase())
   }
 
-  for (const path of options.unreadOptions(2)) {
-    if (/^providers\./i.test(path)) {
-      failures.push({ option: path, text: `${path} is not supported, so its routes are missing` })
-    } else notes.push(`${path} is not supported, and ignored`)
+  const logOptions = unreadLike(/^accesslog\./i, 3).map((path) => path.toLowerCase())
+  options.ignore(...ignoredOptions, ...logOptions)
+
+  for (const path of unreadLike(/^providers\.(?!(?:docker|swarm|file)$)/i, 2)) {
+    failures.push({ option: path, text: `${path} is not supported, so its routes are missing` })
     options.skip(path.toLowerCase())
   }
 
+  unknownOptions.push(...options.takeUnknown())
   errors.push(...options.finish())
   notes.push(...options.warnings)
 }

@@ -12,7 +12,13 @@ import type {
   UdpRoute,
 } from '../route-model.ts'
 import { redirectOf } from '../read/router-defaults.ts'
-import { httpEntryPoint, httpsEntryPoint, httpsPortOf, type EdgeSettings } from '../settings.ts'
+import {
+  defaultsOf,
+  httpEntryPoint,
+  httpsEntryPoint,
+  httpsPortOf,
+  type EdgeSettings,
+} from '../settings.ts'
 import {
   isServed,
   isTlsCatchAll,
@@ -118,12 +124,14 @@ function entryPointsOf(settings: EdgeSettings): EntryPoint[] {
   return settings.EntryPoints.map(({ Name, Protocol, Port }) => {
     const to = redirectOf(settings, Name)
     const port = settings.EntryPoints.find((one) => one.Name === to)?.Port ?? Number(to?.slice(1))
+    const aliasHeaders = defaultsOf(settings, Name).AliasHeaders
     return {
       name: Name,
       protocol: Protocol,
       port: Port,
       ...(port > 0 && { redirectToHttpsPort: port }),
       ...(Name === settings.PingEntryPoint && { ownsPing: true }),
+      ...(aliasHeaders && { aliasHeaders }),
     }
   })
 }

@@ -7,6 +7,7 @@ import { dirname, join } from 'node:path'
 import { test } from 'node:test'
 import { nodeId } from '#mesh/base/ids.ts'
 import { toJson, typedBody } from '#model/catalog-object.ts'
+import { servedEdgeOf } from '#model/cluster/edge-containers.ts'
 import { storedEdgeSettings } from '#model/cluster/edge.ts'
 import { defaultEdgeSettings } from '#model/edge/settings.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
@@ -240,10 +241,22 @@ const cases: readonly (readonly [string, object, number, RegExp])[] = [
     /access-log: json/,
   ],
   [
-    'an unknown option of an entry point is an error',
+    'an unknown option of an entry point is a risk',
     { command: [...base, '--entrypoints.web.http.middleware=a'] },
     1,
-    /entryPoints.web.http.middleware is unknown/,
+    /http.middleware is unknown[^]*--accept option:entryPoints.web.http.middleware/,
+  ],
+  [
+    'an ignored option is named itself, and not its section',
+    {
+      command: [
+        ...base,
+        '--entrypoints.web.forwardedHeaders.addXForwardedSchemeHeaders',
+        '--accessLog.fields.queryParameters.defaultMode=drop',
+      ],
+    },
+    0,
+    /addxforwardedschemeheaders is not supported[^]*fields.queryparameters is not supported/,
   ],
   [
     'other ports on the host, with the redirect to the one in the container',
@@ -876,4 +889,46 @@ test("after the import, only the services on Traefik's networks are served", asy
   }
   const { out } = await meshctl(api.socketPath, ['route', 'ls', '--format', '{{.Name}} {{.State}}'])
   assert.equal(out, 'a active\nb closed\n')
+})
+
+test('an unknown static option changes nothing until it is accepted', async () => {
+  await using api = await startApi()
+  const unknown = [
+    'entryPoints.web.http.aliasHeadersStrategy=rename',
+    'entryPoints.web.forwardedHeaders.later',
+    'certificatesResolvers.le.acme.later',
+    'providers.swarm.later',
+    'global.later',
+    'later.option',
+  ]
+  const emptySections = ['entryPoints.web.http2', 'serversTransport', 'experimental']
+  const flags = [...unknown, ...emptySections, 'log.later'].map((option) => `--${option}`)
+  const files = composeWith({ command: [...base, ...flags] })
+
+  const refused = await runImport(api, files)
+  assert.equal(settingsOf(api).Enabled, false)
+  assert.deepEqual(new Set(refused.err.match(/(?<=option:)[\w.=]+/g)), new Set(unknown))
+
+  await succeeded(runImport(api, files, ...unknown.map((option) => `--accept=option:${option}`)))
+  assert.equal(settingsOf(api).Enabled, true)
+})
+
+test('an entry point gets the strategy for alias headers, and loses it again', async () => {
+  await using api = await startApi()
+  const served = () =>
+    servedEdgeOf(api.mesh.view())?.routes.entryPoints.map(({ aliasHeaders }) => aliasHeaders)
+  for (const [option, strategy] of [
+    ['aliasHeadersStrategy=delete', 'delete'],
+    ['aliasHeadersStrategy=keep', undefined],
+    ['underscoreHeadersStrategy=reject', 'reject'],
+  ]) {
+    const command = [...base, `--entrypoints.web.http.${option}`]
+    await succeeded(runImport(api, composeWith({ command })))
+    assert.deepEqual(served(), [strategy, undefined])
+  }
+
+  await succeeded(
+    meshctl(api.socketPath, ['edge', 'update', '--entrypoint-opt=web.alias-headers=none']),
+  )
+  assert.deepEqual(served(), [undefined, undefined])
 })

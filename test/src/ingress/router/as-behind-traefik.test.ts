@@ -49,6 +49,31 @@ test('a task gets those names from an HTTP/2 client too', async (t) => {
   assertSeen('Authorization', 'X-Api-Key', 'Cookie', 'Te')
 })
 
+test('an entry point deletes or rejects the headers with other punctuation than a dash', async (t) => {
+  const client = connectHttp2(`http://${edge.node.address}:${edge.port}`)
+  t.after(() => client.destroy())
+  const use = (aliasHeaders: 'delete' | 'reject'): void => {
+    const web = { name: 'web', protocol: 'tcp', port: edge.port, aliasHeaders } as const
+    const upstreams = { site: { tasks: { task } } }
+    edge.route({ http: [httpRoute('a.test', 'site')], entryPoints: [web], upstreams })
+  }
+
+  use('delete')
+  const headers = { x_note: 'alias', 'x-note2': 'plain', 'x.note': 'alias', 'x~note': 'alias' }
+  const overHttp2 = () => buffer(client.request({ ':authority': 'a.test', ...headers }))
+  for (const send of [() => edge.send('/', { headers }), overHttp2]) {
+    seen = []
+    await send()
+    assert.deepEqual([seen.includes('plain'), seen.includes('alias')], [true, false])
+  }
+
+  use('reject')
+  const statusWith = async (name: string) =>
+    (await edge.send('/', { headers: { [name]: 'a' } })).status
+  assert.equal(await statusWith('x-note2'), 200)
+  for (const name of ['x.note', 'x_forwarded_for']) assert.equal(await statusWith(name), 400)
+})
+
 test('the field with the user of basicauth keeps its configured spelling', async (t) => {
   const users = [['u', `{SHA}${hash('sha1', 'p', 'base64')}`]] as const
   const login = { kind: 'basic-auth', realm: 'r', removesHeader: true, users } as const

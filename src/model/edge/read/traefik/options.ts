@@ -74,6 +74,7 @@ export class OptionReader {
   readonly #prefix: string
   readonly #unread = new Map<string, OptionEntry>()
   readonly #knownPaths: string[] = []
+  readonly #skippedPaths: string[] = []
 
   /** @param prefix - The path of the object, for messages. */
   constructor(prefix: string, entries: readonly OptionEntry[]) {
@@ -96,6 +97,18 @@ export class OptionReader {
     return [...new Map(paths.map((path) => [path.toLowerCase(), this.#name(path)])).values()]
   }
 
+  /**
+   * Names the options that no getter has asked for, so that `finish` no longer reports them. It
+   * leaves out an empty section whose options are known.
+   */
+  takeUnknown(): string[] {
+    const known = [...this.#knownPaths, ...this.#skippedPaths]
+    const isSection = (key: string): boolean => known.some((it) => it.startsWith(`${key}.`))
+    const unknown = [...this.#unread].filter(([key]) => !isSection(key))
+    this.#unread.clear()
+    return unknown.map(([, [path]]) => this.#name(path))
+  }
+
   reject(path: string, reason: string): void {
     this.#errors.push(`${this.#name(path)} ${reason}`)
   }
@@ -111,6 +124,7 @@ export class OptionReader {
 
   /** Accepts these options and all below them. Returns whether there were any. */
   skip(...paths: readonly string[]): boolean {
+    this.#skippedPaths.push(...paths)
     const keys = paths.flatMap((path) => this.#below(path))
     for (const key of keys) this.#unread.delete(key)
     return keys.length > 0
