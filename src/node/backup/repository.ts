@@ -173,9 +173,20 @@ export async function scanHostKeys({ host, port }: SftpAddress): Promise<string[
   const args = ['-T', '15', '-p', String(port), host]
   const limits = { timeoutMs: 30_000, maxOutputBytes: 65_536 }
   const { output } = await runProgram(await requireOpenSsh('ssh-keyscan'), args, limits)
-  const keys = [...String(output).matchAll(/^[^#\s]+ (\S+ \S+)$/gm)].map(([, key = '']) => key)
-  if (keys.length > 0) return keys.toSorted()
-  throw backupFault(`no SSH server responds on ${host}, port ${port}`)
+  const keys = hostKeysIn(String(output))
+  if (keys.length > 0) return keys
+  throw backupFault(
+    `no SSH server responds on ${host}, port ${port} with an RSA, ECDSA or Ed25519 key`,
+  )
+}
+
+/**
+ * Returns the keys in the output of ssh-keyscan that both ssh and rclone know. rclone refuses a whole
+ * `known_hosts` for one key of a later type, such as `ssh-mldsa44-ed25519` of OpenSSH 10.6.
+ */
+export function hostKeysIn(output: string): string[] {
+  const lines = output.matchAll(/^[^#\s]+ ((?:ssh-rsa|ssh-ed25519|ecdsa-sha2-nistp\d+) \S+)/gm)
+  return [...lines].map(([, key = '']) => key).toSorted()
 }
 
 /** The options and variables of restic for one repository. They are valid until disposal. */

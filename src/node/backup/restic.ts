@@ -470,8 +470,10 @@ export class Restic {
 
   async #query<T>(args: readonly string[], schema: z.ZodType<T>, call?: ResticCall): Promise<T> {
     const output = await this.#run([...args, '--json', '--no-lock'], call)
-    const parsed = schema.safeParse(tryParseJson(output.toString()))
-    if (parsed.success) return parsed.data
+    for (const json of jsonDocumentsIn(output.toString()).toReversed()) {
+      const parsed = schema.safeParse(tryParseJson(json))
+      if (parsed.success) return parsed.data
+    }
     throw backupFault(explainFailure(args[0], 'failed', 'its output is not valid JSON'))
   }
 
@@ -565,6 +567,12 @@ export class Restic {
     throw new MeshError({ code: `backup/${kind}`, reason, ...(isDamaged && { isDamaged }) })
   }
 }
+
+/**
+ * Returns the parts of an output that may be JSON documents: single lines, and indented objects as
+ * `cat` prints them. restic 0.19.0 prints its progress beside the result (restic#21866).
+ */
+const jsonDocumentsIn = (output: string): string[] => output.split(/\n(?![\s}\]])/)
 
 /** Whether `Restic.restore` has failed at data that it could read, but not decrypt or verify. */
 export const isDamagedData = (error: unknown): boolean =>

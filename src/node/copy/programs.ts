@@ -85,7 +85,7 @@ export async function diskUsage(
   flags: readonly string[] = [],
 ): Promise<number> {
   const output = await queryTree('du', ['-s', '-B1', ...flags, path], path, signal)
-  const bytes = Number.parseInt(output, 10)
+  const bytes = Number(/^\d+(?=\t)/m.exec(output)?.[0])
   if (Number.isNaN(bytes)) throw copyFault(`cannot read ${path}`)
   return bytes
 }

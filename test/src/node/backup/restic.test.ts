@@ -8,7 +8,7 @@ import { PassThrough } from 'node:stream'
 import { test, type TestContext } from 'node:test'
 import { describeFault, type MeshError } from '#mesh/base/mesh-error.ts'
 import { summarizeError } from '#model/diagnosis/redaction.ts'
-import { repositoryPassword, type Repository } from '#node/backup/repository.ts'
+import { hostKeysIn, repositoryPassword, type Repository } from '#node/backup/repository.ts'
 import { isDamagedData, Restic, type ResticOptions } from '#node/backup/restic.ts'
 import { runProgram } from '#platform/runtime/run-program.ts'
 
@@ -252,4 +252,31 @@ test('a restore tells damaged data from other failures', async (t) => {
   await assert.rejects(resticOf(repository).restore('a', tmpdir()), isDamagedData)
   fakeRestic(t, `echo "Fatal: no space left on device" >&2; exit 1`)
   await assert.rejects(resticOf(repository).restore('a', tmpdir()), (it) => !isDamagedData(it))
+})
+
+test('other lines beside a result are ignored, and a missing result fails', async (t) => {
+  const others = `echo '[0:00] 100.00%  1 / 1 snapshots'; echo '{"message_type":"status"}'`
+  for (const result of ['{"total_size":7}', '{\n  "total_size": 7\n}']) {
+    fakeRestic(t, `${others}; echo '${result}'; ${others}`, '0.19.0')
+    assert.equal(await resticOf(repository).sizeOf('a'), 7)
+  }
+
+  fakeRestic(t, others, '0.19.0')
+  await assert.rejects(resticOf(repository).sizeOf('a'), /not valid JSON/)
+  await assert.rejects(resticOf(repository).snapshots(), /not valid JSON/)
+})
+
+test('only the host keys that rclone knows are pinned', () => {
+  const lines = [
+    '# nas:22 SSH-2.0-OpenSSH_10.6',
+    'nas ssh-rsa A',
+    'nas ssh-mldsa44-ed25519 B',
+    'nas ssh-ed25519 C comment',
+    '[nas]:23 ecdsa-sha2-nistp256 D',
+  ]
+  assert.deepEqual(hostKeysIn(lines.join('\n')), [
+    'ecdsa-sha2-nistp256 D',
+    'ssh-ed25519 C',
+    'ssh-rsa A',
+  ])
 })
