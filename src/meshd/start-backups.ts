@@ -10,7 +10,7 @@ import { accessTo } from '#model/backup/planning/grants.ts'
 import { backupTargetByName } from '#model/backup/target.ts'
 import { managersOf } from '#model/node.ts'
 import { isPresent, presenceOf } from '#model/observed.ts'
-import { probeTargets } from '#node/backup/probe-targets.ts'
+import { hasRepository, probeTargets } from '#node/backup/probe-targets.ts'
 import { serveBackupProxy } from '#node/backup/proxy.ts'
 import { repositoryPassword, throughManagers, toRepository } from '#node/backup/repository.ts'
 import type { Repository } from '#node/backup/repository.ts'
@@ -45,7 +45,7 @@ export interface StartBackupsOptions {
 export interface RunningBackups
   extends
     AsyncDisposable,
-    Pick<ApiDeps, 'openRepository' | 'listFolders' | 'probeTargets'>,
+    Pick<ApiDeps, 'openRepository' | 'probeRepository' | 'listFolders' | 'probeTargets'>,
     Pick<BackupRunnerDeps, 'openFolder'> {}
 
 /** Starts to perform the backups that are assigned to this node, and to serve workers whenever it is a manager. */
@@ -88,6 +88,7 @@ export function startBackups(options: StartBackupsOptions): RunningBackups {
   return {
     openFolder,
     openRepository: (access, signal) => open(toRepository(access, streams), signal),
+    probeRepository: (access, signal) => hasRepository(toRepository(access, streams), signal),
     listFolders: (access, signal) => listFolders(toRepository(access, streams), signal),
     probeTargets: () => probeTargets(catalog(), streams, clock),
     [Symbol.asyncDispose]: () => scope.disposeAsync(),

@@ -90,6 +90,7 @@ export async function startApi(
     refreshVolume: () => {},
     openRepository: (access, signal) =>
       new Restic(toRepository(access, { open: failDial }), { signal }),
+    probeRepository: () => Promise.reject(new Error('this test has no backup target')),
     listFolders: () => Promise.reject(new Error('this test has no backup target')),
     probeTargets: () => Promise.resolve([]),
     blobs,

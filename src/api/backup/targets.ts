@@ -252,6 +252,13 @@ async function openState(
   using limit = deadline(context.deps.clock, checkTimeoutMs)
   const restic = context.deps.openRepository(access, limit.signal)
   const exists = await checked(restic.exists(), target)
+
+  // Workers reach S3 and SFTP through another client. It is tried before the repository is created,
+  // because a refusal after that would leave a repository whose password nobody has seen.
+  if (target.StoreNode === undefined) {
+    await checked(context.deps.probeRepository(access, limit.signal), target)
+  }
+
   if (!exists && !target.IsReadOnly) await checked(restic.ensure(), target)
   return exists
 }

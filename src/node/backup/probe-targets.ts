@@ -58,8 +58,10 @@ export async function probeTargets(
 /**
  * Whether the repository exists on its target. It asks through rclone, as a worker's requests do,
  * or through restic if rclone is missing or too old.
+ *
+ * @throws MeshError if the target cannot be used.
  */
-async function hasRepository(repository: Repository, signal: AbortSignal): Promise<boolean> {
+export async function hasRepository(repository: Repository, signal: AbortSignal): Promise<boolean> {
   try {
     await using session = await openTargetSession(repository, 'read', signal)
     return (await checkTarget(session, repository, 'keys', signal)).size > 0

@@ -4,6 +4,7 @@ import { chmod, opendir, rename, rmdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isFault } from '#mesh/base/mesh-error.ts'
 import { humanBytes } from '#model/formats/units.ts'
+import { dataRemedies } from '#model/remedies.ts'
 import { diskUsage, emptyFolder, removeTree, usableBytes } from '../copy/programs.ts'
 import { hasEntries } from '../transfer/transfer-files.ts'
 import { withoutDamagedPacks } from './filtered-repository.ts'
@@ -24,8 +25,11 @@ export interface RestoreRequest {
    */
   readonly isOfMount?: boolean
   readonly signal: AbortSignal
-  readonly onProgress: (copiedBytes: number, totalBytes: number) => void
+  readonly onProgress?: (copiedBytes: number, totalBytes: number) => void
 }
+
+/** What a snapshot holds: the folder of a volume, or the file of a dump. */
+type RestoredEntry = '_data' | 'dump'
 
 const progressIntervalMs = 3000
 
@@ -39,49 +43,11 @@ export const restoreInto = (restic: Restic, request: RestoreRequest): Promise<vo
   restore(restic, request).catch((error: unknown) => Promise.reject(outageAsInterruption(error)))
 
 async function restore(restic: Restic, request: RestoreRequest): Promise<void> {
-  const { folder, idRange, signal, onProgress } = request
-  const snapshot = (await restic.snapshots({ id: request.snapshot }))[0]
-  if (snapshot === undefined) {
-    throw backupFault(`the target no longer has backup ${request.snapshot}`)
-  }
-  const range = snapshot.tags.find((tag) => tag.startsWith('userns=')) ?? 'userns='
-  if (!snapshot.tags.includes('dump') && range !== `userns=${idRange}`) {
-    throw backupFault('the backup is from an engine that maps other user ids (userns-remap)')
-  }
-
+  const { folder, signal } = request
+  const id = await findSnapshot(restic, request)
   await restic.prepareRestore()
-  const bytes = await restic.sizeOf(snapshot.id)
-  const isResumed = (await hasEntries(folder)) && (await restic.canResumeRestore())
-  if (!isResumed && (await hasEntries(folder))) await emptyFolder(folder, signal)
-  const usable = (await usableBytes(folder)) + (isResumed ? await diskUsage(folder, signal) : 0)
-  if (bytes > usable) {
-    const free = `${humanBytes(Math.max(0, usable))} are free beyond the reserve`
-    throw backupFault(`the node has too little space: ${humanBytes(bytes)} are needed, and ${free}`)
-  }
+  if ((await writeSnapshot(restic, id, request)) === 'dump') return chmod(folder, 0o755)
 
-  onProgress(0, bytes)
-  const stopWatching = watchSize(folder, signal, (done) => onProgress(Math.min(done, bytes), bytes))
-  const restoreOtherCopies = async (): Promise<void> => {
-    const view = await withoutDamagedPacks(restic)
-    await emptyFolder(folder, signal)
-    await view.restore(snapshot.id, folder)
-  }
-  try {
-    await restic.restore(snapshot.id, folder, isResumed)
-  } catch (error) {
-    if (!isDamagedData(error)) throw error
-    // If no intact copy exists, the first error is the better explanation.
-    await restoreOtherCopies().catch((later: unknown) => {
-      throw isFault(later, 'backup/failed') ? error : later
-    })
-  } finally {
-    stopWatching()
-  }
-  onProgress(bytes, bytes)
-
-  if ((await restoredEntryOf(folder, request.snapshot, request.isOfMount)) === 'dump') {
-    return chmod(folder, 0o755)
-  }
   // Only a rename keeps the owner, mode and attributes of the top folder.
   const outer = `${folder}.restic`
   await removeTree(outer, signal)
@@ -91,17 +57,85 @@ async function restore(restic: Restic, request: RestoreRequest): Promise<void> {
 }
 
 /**
+ * Takes the steps of `restoreInto`, and returns the entry that it leaves in the folder. It does not
+ * rebuild a readable index first, because a trial should not lock or change the repository.
+ *
+ * @throws MeshError if the snapshot does not fit this node, or as `Restic`.
+ */
+export async function restoreForTrial(
+  restic: Restic,
+  request: RestoreRequest,
+): Promise<RestoredEntry> {
+  return await writeSnapshot(restic, await findSnapshot(restic, request), request)
+}
+
+/** Returns the full id of the requested snapshot. It throws unless the snapshot exists and fits this engine. */
+async function findSnapshot(restic: Restic, request: RestoreRequest): Promise<string> {
+  const snapshot = (await restic.snapshots({ id: request.snapshot }))[0]
+  if (snapshot === undefined) {
+    throw backupFault(`the target no longer has backup ${request.snapshot}`)
+  }
+  const range = snapshot.tags.find((tag) => tag.startsWith('userns=')) ?? 'userns='
+  if (!snapshot.tags.includes('dump') && range !== `userns=${request.idRange}`) {
+    throw backupFault('the backup is from an engine that maps other user ids (userns-remap)')
+  }
+  return snapshot.id
+}
+
+/** Writes a snapshot into the request's folder, if the disk has room for it. */
+async function writeSnapshot(
+  restic: Restic,
+  id: string,
+  request: RestoreRequest,
+): Promise<RestoredEntry> {
+  const { folder, signal, onProgress } = request
+  const bytes = await restic.sizeOf(id)
+  const isResumed = (await hasEntries(folder)) && (await restic.canResumeRestore())
+  if (!isResumed && (await hasEntries(folder))) await emptyFolder(folder, signal)
+  const usable = (await usableBytes(folder)) + (isResumed ? await diskUsage(folder, signal) : 0)
+  if (bytes > usable) {
+    const free = `${humanBytes(Math.max(0, usable))} are free beyond the reserve`
+    throw backupFault(
+      `the node has too little space: ${humanBytes(bytes)} are needed, and ${free}`,
+      dataRemedies.freeSpace,
+    )
+  }
+
+  onProgress?.(0, bytes)
+  const stopWatching =
+    onProgress && watchSize(folder, signal, (done) => onProgress(Math.min(done, bytes), bytes))
+  const restoreOtherCopies = async (): Promise<void> => {
+    const view = await withoutDamagedPacks(restic)
+    await emptyFolder(folder, signal)
+    await view.restore(id, folder)
+  }
+  try {
+    await restic.restore(id, folder, isResumed)
+  } catch (error) {
+    if (!isDamagedData(error)) throw error
+    // If no intact copy exists, the first error is the better explanation.
+    await restoreOtherCopies().catch((later: unknown) => {
+      throw isFault(later, 'backup/failed') ? error : later
+    })
+  } finally {
+    stopWatching?.()
+  }
+  onProgress?.(bytes, bytes)
+  return await restoredEntryOf(folder, request.snapshot, request.isOfMount)
+}
+
+/**
  * Returns the only entry of a folder into which a snapshot was restored. Any home of the volume may
  * have written that snapshot, and a link in place of the entry would lead to the files of this node.
  *
  * @param isOfMount - The live backup of a bind mount has the folder's own name. It is renamed to `_data`.
  * @throws MeshError `backup/failed` unless it is the folder `_data` or the regular file `dump`.
  */
-export async function restoredEntryOf(
+async function restoredEntryOf(
   folder: string,
   snapshot: string,
   isOfMount = false,
-): Promise<'_data' | 'dump'> {
+): Promise<RestoredEntry> {
   await using entries = await opendir(folder)
   const entry = await entries.read()
   const isAlone = (await entries.read()) === null

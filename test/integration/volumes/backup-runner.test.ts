@@ -43,7 +43,8 @@ class FakeRestic {
   }
 
   async prepare(): Promise<void> {}
-  snapshots = async () => this.stored
+  snapshots = async ({ id = '' } = {}) => this.stored.filter((it) => it.id.startsWith(id))
+  sizeOf = async () => 0
   async backup({ cwd, paths: [name = ''], tags = [] }: ResticSource) {
     // restic does not follow a link.
     if (lstatSync(join(cwd, name)).isSymbolicLink()) {
@@ -291,10 +292,8 @@ test('a backup whose check cannot run after the removal of its service is not ma
 test('a trial restore that would fill the disk does not start', async () => {
   await using home = await startHome({ 'mesh.backup.method': 'live' })
   await home.run()
-  const body = home.cluster.repository('data')
-  const Backups = body.Backups.map((it) => ({ ...it, Bytes: 2 ** 50 }))
-  home.cluster.put('backup-repository', `offsite/${body.Name}`, { ...body, Backups })
-  assert.match((await home.run('verify')).Error ?? '', /^not enough disk space/)
+  home.restic.sizeOf = async () => 2 ** 50
+  assert.match((await home.run('verify')).Error ?? '', /^the node has too little space/)
 })
 
 test("a backup follows the operator's link, and no path that only the catalog names", async () => {

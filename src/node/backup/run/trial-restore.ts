@@ -5,10 +5,11 @@ import { describeFault, isFault } from '#mesh/base/mesh-error.ts'
 import type { Backup, TrialCheck } from '#model/backup/repository.ts'
 import type { RunResult } from '#model/backup/run-record.ts'
 import { backupSettingsOf } from '#model/labels/backup-labels.ts'
+import { idRangeOf } from '../../containers/engine-volumes.ts'
 import { backupFault, interruption, soundsUnreachable } from '../restic-errors.ts'
-import { restoredEntryOf } from '../restore.ts'
+import { restoreForTrial } from '../restore.ts'
 import { isInterruption, repeatInterrupted } from './repeat.ts'
-import { createScratch, stepDeadline, requireEngine, requireSpace } from './run-context.ts'
+import { createScratch, stepDeadline, requireEngine } from './run-context.ts'
 import type { BackupContext, RunItem } from './run-context.ts'
 
 /** One service's check of one restored volume. */
@@ -84,9 +85,13 @@ async function restore(
   }
 
   const scratch = await createScratch(context, item.Mount?.Source ?? item.Volume.Name, 'restored')
-  await requireSpace(scratch, backup.Bytes ?? (await restic.sizeOf(backup.ID)), 'the trial restore')
-  await restic.restore(backup.ID, scratch)
-  const entry = await restoredEntryOf(scratch, backup.ID, item.Mount !== undefined)
+  const entry = await restoreForTrial(restic, {
+    snapshot: backup.ID,
+    folder: scratch,
+    idRange: idRangeOf(await requireEngine(context).volumes.dataRoot()),
+    isOfMount: item.Mount !== undefined,
+    signal: context.signal,
+  })
   if (entry !== (backup.IsDump ? 'dump' : '_data')) {
     throw backupFault(`backup ${backup.ID} does not hold what was recorded for it`)
   }
