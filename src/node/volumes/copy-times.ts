@@ -6,10 +6,12 @@ import type { NodeId } from '#mesh/base/ids.ts'
 import type { VolumeRecord } from '#model/observed.ts'
 import { dataFolder, maxListedFolders, setAsideAtMs } from '#model/volumes/folders.ts'
 import { findDataFault, type VolumeView } from '#model/volumes/volume.ts'
-import { queryTree } from '../copy/programs.ts'
+import { listing, runCopyProgram } from '../copy/programs.ts'
 import type { VolumePaths } from './volume-files.ts'
 
 const maxCachedTimes = 10_000
+/** The latest time that a record may have, in the year 2286. A task can give a file any time. */
+const maxTimeMs = 9_999_999_999_999
 
 /** Returns the field of a record that lists the folders which were set aside, the latest first. */
 export async function listSetAside({
@@ -71,10 +73,28 @@ export class CopyTimes {
   }
 }
 
+/**
+ * Returns the latest modification time in a tree, or null if it cannot be read. It asks find, because
+ * `du --time` of Rust's coreutils before 0.10 dates only the top folder (uutils/coreutils#13267).
+ */
 async function lastWriteMs(path: string, signal: AbortSignal): Promise<number | null> {
-  const args = ['-sxD', '--time', '--time-style=+%s%3N', path]
-  const output = await queryTree('du', args, path, signal).catch(() => '')
-  // A task can give a file any time, and a record with one after the year 2286 would be refused.
-  const [, time] = /^\d+\t(\d{1,13})\t/.exec(output) ?? []
-  return time === undefined ? null : Number(time)
+  let latestMs = -1
+  let partialLine = ''
+  const onOutput = (text: string): void => {
+    const lines = (partialLine + text).split('\n')
+    partialLine = lines.pop() ?? ''
+    for (const seconds of lines) {
+      const atMs = Math.round(Number.parseFloat(seconds) * 1000)
+      if (atMs > latestMs) latestMs = atMs
+    }
+  }
+
+  const args = ['-H', path, '-xdev', '-printf', String.raw`%T@\n`]
+  try {
+    // It exits with 1 if a file disappears meanwhile.
+    await runCopyProgram('find', args, { signal, job: listing(path), onOutput, allowedCodes: [1] })
+  } catch {
+    return null
+  }
+  return latestMs >= 0 && latestMs <= maxTimeMs ? latestMs : null
 }
