@@ -46,7 +46,10 @@ const hintsFor = (ssh: string): (readonly [RegExp, string])[] => [
     /must have a tty/,
     'turn off `requiretty` with `Defaults:USER !requiretty` in sudoers, or log in as root',
   ],
-  [/incorrect password|no password was provided/, "enter the login's own password"],
+  [
+    /incorrect password|no password was provided|sudo.*Authentication failed/,
+    "enter the login's own password",
+  ],
   [/sudo: .*not found|not in the sudoers|not allowed to/, 'log in as root, or give the login sudo'],
 ]
 

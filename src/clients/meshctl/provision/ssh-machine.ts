@@ -31,12 +31,21 @@ echo "free=$(df -B1 --output=avail /usr/lib /var/lib /var/tmp | sed 1d | sort -n
 timeout 20 docker -H unix:///run/docker.sock info -f 'swarm={{.Swarm.LocalNodeState}}
 containers={{.Containers}}' || true`
 
+/** The recommended packages, and what needs each. */
+const featureByPackage = {
+  rsync: 'moves and copies of volumes',
+  restic: 'backups',
+  rclone: "node: targets and workers' backups",
+  logrotate: 'daily files of the access log',
+}
+
 /**
  * Returns the shell script that installs a package of `bytes` from gzipped input. apt writes to a
  * file, so that a lost connection does not end dpkg halfway. The recommended packages are named,
- * because apt would add an engine beside an engine that is no package.
+ * because apt would add an engine beside an engine that is no package. A recommended package that
+ * apt cannot install is printed as `unavailable`, and costs only its feature.
  */
-const installScript = (bytes: number): string => `
+export const installScript = (bytes: number): string => `
 dir=$(mktemp -dp /var/tmp); trap 'rm -rf "$dir"' EXIT; chmod 755 "$dir"; cd "$dir"
 gzip -d >meshd.deb; [ "$(wc -c <meshd.deb)" = ${bytes} ]
 export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
@@ -44,13 +53,18 @@ add() {
   apt-get -qqy --no-remove -o DPkg::Lock::Timeout=300 -o DPkg::Options::=--force-confold install "$@" >log 2>&1 ||
     { grep -E '^(error|try): ' log || grep -E '^E:|Depends:|No space' log || cat log; exit 1; } >&2
 }
-missing=
+missing= unavailable=
 if ! command -v meshd; then
   apt-get -qq update >log 2>&1 || true
   command -v dockerd || [ -S /run/docker.sock ] || add docker.io
-  for name in rsync restic rclone logrotate; do command -v $name || missing="$missing $name"; done
+  for name in ${Object.keys(featureByPackage).join(' ')}; do
+    if PATH=$PATH:/usr/local/bin command -v $name; then continue; fi
+    if apt-get -qq --simulate --no-remove --no-install-recommends install $name >log 2>&1
+    then missing="$missing $name"; else unavailable="$unavailable $name"; fi
+  done
 fi
-add --no-install-recommends ./meshd.deb $missing`
+add --no-install-recommends ./meshd.deb $missing
+echo "unavailable=$unavailable"`
 
 /** Connects to host `$1` and port `$2`. bash exits with 1 if that fails, and timeout(1) with 124. */
 const dialScript = `timeout 5 bash -c 'exec 3<>"/dev/tcp/$0/$1"' "$1" "$2" ||
@@ -131,7 +145,15 @@ class SshMachine implements MachineLogin {
   async install(path: string): Promise<void> {
     const content = await readFile(path)
     const compressed = await promisify(gzip)(content, { level: 1, chunkSize: 2 ** 20 })
-    await this.#runAsRoot('install meshd', installScript(content.length), compressed)
+    const output = await this.#runAsRoot('install meshd', installScript(content.length), compressed)
+
+    const unavailable = parseFields(output)['unavailable']?.split(' ') ?? []
+    for (const [name, feature] of Object.entries(featureByPackage)) {
+      if (!unavailable.includes(name)) continue
+      this.#io.err(
+        `warning: ${this.name}: apt cannot install ${name}, which ${feature} need; install it from its own site into /usr/local/bin\n`,
+      )
+    }
   }
 
   async uninstall(): Promise<void> {
