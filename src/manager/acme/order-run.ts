@@ -148,7 +148,9 @@ export class OrderRun {
           break
         }
         case 'fail': {
-          const isUnreached = type !== 'dns-01' && atCa.authorization?.status === 'invalid'
+          const { status, challenges = [] } = atCa.authorization ?? {}
+          const hasFailedValidation = status === 'invalid' || challenges.some(({ error }) => error)
+          const isUnreached = type !== 'dns-01' && hasFailedValidation
           const found = isUnreached ? await this.#deps.resolve(Name) : null
           const where = found && describeAddresses(Name, found, this.#deps.catalog())
           throw orderError(

@@ -72,8 +72,14 @@ export function nextOrderStep(
   if (order.Challenge?.Token !== challenge.token || order.Challenge.Type !== type) {
     return { kind: 'publish', token: challenge.token }
   }
-  if (challenge.status !== 'pending' || hasRequestedValidation) return { kind: 'poll' }
-  return { kind: 'validate', url: challenge.url }
+  if (challenge.status === 'pending' && !hasRequestedValidation) {
+    return { kind: 'validate', url: challenge.url }
+  }
+
+  // step-ca leaves a challenge pending if it cannot reach the name, and only attaches the error
+  // (RFC 8555 §8.2). Polling would hide that reason, and keep other names waiting.
+  if (challenge.error === undefined || challenge.status === 'valid') return { kind: 'poll' }
+  return { kind: 'fail', message: describeProblem(challenge.error) }
 }
 
 /** Formats a problem for the operator, such as `dns: no valid A records found`. */

@@ -15,6 +15,7 @@ export interface StubOrder {
   readonly token: string
   status: 'pending' | 'ready' | 'processing' | 'valid' | 'invalid'
   certificate?: string
+  hasFailed?: boolean
 }
 
 /** A response that replaces the regular one. */
@@ -34,6 +35,8 @@ export class StubCa implements AsyncDisposable {
   intercept: (resource: string) => Promise<StubProblem | void> | StubProblem | void = () => {}
   /** Decides a challenge. */
   validate: (order: StubOrder, type: string) => boolean = () => true
+  /** The status of an order whose challenge has failed. step-ca leaves it pending. */
+  failedStatus: 'invalid' | 'pending' = 'invalid'
   readonly #tls = selfSigned(['localhost'])
   readonly #nowMs: () => number
   readonly #server = createServer(this.#tls, (req, res) => {
@@ -99,7 +102,10 @@ export class StubCa implements AsyncDisposable {
     if (order === undefined) return send(404, { type: `${problemPrefix}malformed` })
     if (resource === 'authorization') return send(200, this.#renderAuthorization(order, index))
     if (resource === 'certificate') return void res.end(order.certificate)
-    if (resource === 'challenge') order.status = this.validate(order, type) ? 'ready' : 'invalid'
+    if (resource === 'challenge') {
+      order.hasFailed = !this.validate(order, type)
+      order.status = order.hasFailed ? this.failedStatus : 'ready'
+    }
     if (resource === 'finalize') {
       if (order.status !== 'ready') return send(403, { type: `${problemPrefix}orderNotReady` })
       order.status = 'processing'
@@ -121,14 +127,14 @@ export class StubCa implements AsyncDisposable {
     }
   }
 
-  #renderAuthorization({ status, token }: StubOrder, index: string): object {
+  #renderAuthorization({ status, token, hasFailed }: StubOrder, index: string): object {
     const error = { type: `${problemPrefix}unauthorized`, detail: 'wrong\nresponse' }
     const challenges = ['dns-persist-01', 'tls-alpn-01', 'dns-01', 'http-01'].map((type, at) => ({
       type,
       url: `${this.#origin}/challenge/${index}/${type}`,
       status,
       ...(at > 0 && { token }),
-      ...(status === 'invalid' && { error }),
+      ...(hasFailed && { error }),
     }))
     return { status, challenges: this.requests.length % 2 ? challenges : challenges.toReversed() }
   }

@@ -159,6 +159,15 @@ test('a name that fails backs off, shows its error, and affects no other name', 
   assert.equal(ca.orders.length, 4)
 })
 
+test('a pending challenge with an error fails with that reason, and frees its place', async (t) => {
+  const { ca, cluster } = await setUp(t)
+  ca.failedStatus = 'pending'
+  ca.validate = ({ name }) => name === 'good.test'
+  await cluster.route('web', 'a.test', 'b.test', 'c.test', 'd.test', 'good.test')
+  await cluster.waitFor('good.test', { Status: 'valid' })
+  await cluster.waitFor('a.test', { Status: 'failed', LastError: 'unauthorized: wrong response' })
+})
+
 test('waits for the Retry-After of a rate limit, even after `cert renew`', async (t) => {
   const { clock, ca, cluster } = await setUp(t)
   const limit = { status: 429, type: 'rateLimited', retryAfter: '7200' }
