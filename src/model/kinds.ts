@@ -116,6 +116,7 @@ const table: Readonly<Record<CatalogKind, Columns>> = {
   'edge-keys': [saved(reduceEdgeKey), 'omitted', 'no-events', 'unwatched', 'private', 'audited'],
   'acme-order': [saved(projectOrder), 'omitted', 'no-events', 'unwatched', 'private', 'audited'],
   'acme-account': ['hidden', 'omitted', 'no-events', 'unwatched', 'private', 'audited'],
+  'renewal-info': ['hidden', 'omitted', 'no-events', 'unwatched', 'private', 'internal'],
   'node-preset': ['hidden', 'omitted', 'no-events', 'unwatched', 'private', 'audited'],
   user: ['hidden', 'omitted', 'no-events', 'unwatched', 'private', 'audited'],
   'user-ca': ['hidden', 'omitted', 'no-events', 'unwatched', 'private', 'internal'],

@@ -4,7 +4,9 @@ import { createPrivateKey, createPublicKey, type KeyObject } from 'node:crypto'
 import * as z from 'zod'
 import type { Clock } from '#mesh/base/clock.ts'
 import { describeProblem, type CaOrder } from '#model/certificates/order-machine.ts'
+import type { RenewalWindow } from '#model/certificates/renewal-info.ts'
 import { directoryOf, type AcmeSettings } from '#model/edge/acme-settings.ts'
+import { parseRfc3339 } from '#model/formats/rfc3339.ts'
 import { callHttp, orderError, type HttpCallResult } from './http-call.ts'
 
 const problem = z.object({ type: z.string().optional(), detail: z.string().optional() })
@@ -12,6 +14,7 @@ const directorySchema = z.object({
   newNonce: z.string(),
   newAccount: z.string(),
   newOrder: z.string(),
+  renewalInfo: z.string().optional().catch(undefined),
 })
 const orderSchema = z.object({
   status: z.string(),
@@ -34,6 +37,10 @@ const authorizationSchema = z.object({
       error: problem.optional(),
     }),
   ),
+})
+const timeMs = z.string().transform(parseRfc3339).pipe(z.number())
+const renewalInfoSchema = z.object({
+  suggestedWindow: z.object({ start: timeMs, end: timeMs }).refine(({ start, end }) => start < end),
 })
 const accountSchema = z.object({ contact: z.array(z.string()).nullish() })
 
@@ -70,13 +77,36 @@ export class AcmeSession {
     this.#key = createPrivateKey(options.accountKeyPem)
   }
 
-  /** Returns the URL of a new order for one name. */
-  async createOrder(name: string): Promise<string> {
-    const { newOrder } = await this.#readDirectory()
+  /**
+   * Returns the URL of a new order for one name.
+   *
+   * @param replaces - The `renewalIdOf` the certificate that it renews. A CA may exempt such an order
+   *   from its rate limits (RFC 9773 §5).
+   */
+  async createOrder(name: string, replaces: string | null = null): Promise<string> {
+    const { newOrder, renewalInfo } = await this.#readDirectory()
     const identifiers = [{ type: 'dns', value: name }]
-    const { headers } = this.#accept(await this.#post(newOrder, { identifiers }))
+    const isReplacement = replaces !== null && renewalInfo !== undefined
+    const response = await this.#post(newOrder, { identifiers, ...(isReplacement && { replaces }) })
+
+    // A CA refuses to replace a certificate twice, or for another account, and the statuses differ.
+    const isBusy = response.status === 429 || response.status === 503
+    if (isReplacement && response.status >= 400 && !isBusy) return this.createOrder(name)
+
+    const { headers } = this.#accept(response)
     if (headers.location !== undefined) return headers.location
     throw orderError('rejected', 'the CA created an order without a URL')
+  }
+
+  /** Reads when the CA wants a certificate to be renewed (RFC 9773 §4). Null if it offers no such information. */
+  async readRenewalWindow(renewalId: string): Promise<RenewalWindow | null> {
+    const { renewalInfo } = await this.#readDirectory()
+    if (renewalInfo === undefined) return null
+
+    const url = `${renewalInfo.replace(/\/$/, '')}/${renewalId}`
+    const response = this.#accept(await this.#send('GET', url))
+    const { start, end } = parse(renewalInfoSchema, response).suggestedWindow
+    return { startMs: start, endMs: end, retryAfterMs: this.#retryAfterMs(response) }
   }
 
   /** Reads an order. `retryAfterMs` is the CA's advice on when to read it again. */

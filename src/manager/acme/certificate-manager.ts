@@ -19,6 +19,7 @@ import { AcmeSession } from './acme-session.ts'
 import { waitForReceipts, type ReceiptDeps } from './challenge-receipts.ts'
 import { keyGenerator } from './key-pairs.ts'
 import { OrderRun, type OrderRunDeps } from './order-run.ts'
+import { RenewalPoller } from './renewal-poller.ts'
 
 export interface CertificateManagerDeps extends ReceiptDeps, Pick<OrderRunDeps, 'resolve'> {
   readonly node: Pick<
@@ -54,6 +55,8 @@ interface OpenAccount {
   readonly settingsHash: number
   readonly abort: AbortController
   readonly session: AcmeSession
+  readonly acme: AcmeSettings
+  readonly renewals: RenewalPoller
 }
 
 /** Starts and cancels certificate orders, and refreshes the edge's keys, during one Raft term. */
@@ -85,7 +88,16 @@ class CertificateLoop {
     this.#cancelOrders(plan)
     if (!needsKeys) return
 
-    if (demand.acme !== null) this.#startOrders(plan, demand.acme, catalog)
+    const account = demand.acme && this.#openAccount(demand.acme, catalog)
+    if (account !== null) {
+      for (const name of plan.due) {
+        this.#start(name, account, (run) => run.run(account.session, account.acme))
+      }
+      account.renewals.poll(demand).catch((error: unknown) => {
+        if (!account.abort.signal.aborted) this.#term.controller.report(error)
+      })
+    }
+
     const changes = [
       ...refreshKeys(catalog, clock.nowMs(), keyGenerator),
       ...plan.removals.slice(0, isEnabled ? maxRemovalsPerPass : 0).map(deleteCertificate),
@@ -101,23 +113,29 @@ class CertificateLoop {
     }
   }
 
-  #startOrders({ due }: OrderPlan, acme: AcmeSettings, catalog: CatalogReader): void {
+  /** Returns the account for these settings, and closes that of other settings. Null until its key is stored. */
+  #openAccount(acme: AcmeSettings, catalog: CatalogReader): OpenAccount | null {
     const settingsHash = hashSettings(catalog, acme)
-    if (this.#account?.settingsHash !== settingsHash) {
-      this.#account?.abort.abort()
-      this.#account = null
-    }
+    if (this.#account?.settingsHash === settingsHash) return this.#account
+    this.#account?.abort.abort()
+    this.#account = null
+
     const accountKeyPem = accountKeyOf(catalog)
-    if (accountKeyPem === undefined || due.length === 0) return
-    if (this.#account === null) {
-      const abort = new AbortController()
-      const options = { acme, accountKeyPem, clock: this.#deps.clock, signal: abort.signal }
-      this.#account = { settingsHash, abort, session: new AcmeSession(options) }
-    }
-    const account = this.#account
-    for (const name of due) {
-      this.#start(name, account, (run) => run.run(account.session, acme))
-    }
+    if (accountKeyPem === undefined) return null
+
+    const { view, clock, log } = this.#deps
+    const abort = new AbortController()
+    const { signal } = abort
+    const session = new AcmeSession({ acme, accountKeyPem, clock, signal })
+    const renewals = new RenewalPoller(session, {
+      catalog: () => view().catalog,
+      write: (changes) => this.#write(changes),
+      clock,
+      log,
+      signal,
+    })
+    this.#account = { settingsHash, abort, session, acme, renewals }
+    return this.#account
   }
 
   /** Starts a run in the background, unless the name has one or the limit of runs is reached. */

@@ -5,7 +5,7 @@ import {
   createPublicKey,
   randomBytes,
   sign,
-  type X509Certificate,
+  X509Certificate,
 } from 'node:crypto'
 import { createSecureContext } from 'node:tls'
 import { assert } from '#mesh/base/assert.ts'
@@ -90,6 +90,31 @@ const attribute = (name: string | undefined, type: string): string[] =>
     .split('\n')
     .filter((line) => line.startsWith(`${type}=`))
     .map((line) => line.slice(type.length + 1).replaceAll('\\', ''))
+
+const childrenOf = (item: der.Der | undefined): der.Der[] =>
+  Array.isArray(item?.value) ? item.value : []
+
+const contentOf = (item: der.Der | undefined): Buffer =>
+  Buffer.from(typeof item?.value === 'string' ? item.value : '', 'latin1')
+
+/**
+ * Returns the name of a chain's leaf in a CA's renewal information: its issuer's key identifier and
+ * its serial number (RFC 9773 §4.1). Null if the leaf has no such identifier.
+ */
+export function renewalIdOf(chainPem: string): string | null {
+  return orNull(() => {
+    // The fields of a TBSCertificate begin with version and serial, and end with the extensions (RFC 5280 §4.1).
+    const fields = childrenOf(childrenOf(der.fromBytes(new X509Certificate(chainPem).raw))[0])
+    const extensions = childrenOf(childrenOf(fields.at(-1))[0]).map(childrenOf)
+    const wanted = der.oid(der.oids.authorityKeyIdentifier).value
+    const extension = extensions.find(([id]) => id?.value === wanted)
+    if (extension === undefined) return null
+
+    const keyId = contentOf(childrenOf(der.fromBytes(contentOf(extension.at(-1))))[0])
+    if (keyId.length === 0) return null
+    return `${keyId.toString('base64url')}.${contentOf(fields[1]).toString('base64url')}`
+  })
+}
 
 /** Generates ECDSA P-256 keys, ticket keys and the self-signed certificate. */
 export const keyGenerator: KeyGenerator = {

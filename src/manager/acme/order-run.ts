@@ -19,13 +19,23 @@ import {
   type PendingChallenge,
 } from '#model/certificates/acme-order.ts'
 import { challengeTypeFor, directoryOf, type AcmeSettings } from '#model/edge/acme-settings.ts'
-import { putCertificate, renewalTimeMs } from '#model/certificates/certificate.ts'
+import {
+  certificatesNamed,
+  putCertificate,
+  renewalTimeMs,
+} from '#model/certificates/certificate.ts'
 import type { AcmeSession } from './acme-session.ts'
 import { describeAddresses } from './dns/name-addresses.ts'
 import { openDnsProvider } from './dns/open-provider.ts'
 import { challengeRecordName, waitForRecord } from './dns/propagation.ts'
 import { orderError } from './http-call.ts'
-import { createAlpnCertificate, createCsr, keyGenerator, readKeyPair } from './key-pairs.ts'
+import {
+  createAlpnCertificate,
+  createCsr,
+  keyGenerator,
+  readKeyPair,
+  renewalIdOf,
+} from './key-pairs.ts'
 
 /** What a run needs from the leader. */
 export interface OrderRunDeps extends DriverDeps {
@@ -102,7 +112,11 @@ export class OrderRun {
     await this.#store(this.#order)
     this.#deps.log.info({ domain: Name, isResumed }, 'ordering a certificate')
     if (isResumed) return previous
-    const Url = await session.createOrder(Name)
+
+    const current = certificatesNamed(this.#deps.catalog(), Name).find(
+      ({ body }) => body.Directory === Directory,
+    )
+    const Url = await session.createOrder(Name, current && renewalIdOf(current.body.ChainPem))
     const Attempt = { Directory, Url, KeyPem: keyGenerator.privateKey() }
     await this.#store({ ...this.#order, Attempt })
     return Attempt

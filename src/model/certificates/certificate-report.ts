@@ -5,12 +5,12 @@ import { orderFor, type AcmeOrder } from './acme-order.ts'
 import {
   certificatesOf,
   isValidAt,
-  renewalTimeMs,
   type CertificateView,
   type StoredCertificate,
 } from './certificate.ts'
 import { servedCertificate } from './derive-credentials.ts'
 import { orderableNames, whyNotOrderable, type CertificateDemand } from './order-plan.ts'
+import { plannedRenewalMs } from './renewal-info.ts'
 
 /**
  * What the API reports about a certificate, or about a requested name that has none. Times are RFC
@@ -73,7 +73,7 @@ export function reportCertificates(
     const report = { ...describe(certificate), Status, OrderedNames, ...describeFailure(orders) }
     if (certificate.body.Source === 'own' || names[0] === undefined) return report
     if (OrderedNames.length > 0) {
-      return { ...report, RenewAt: formatRfc3339(renewalTimeMs(certificate.body)) }
+      return { ...report, RenewAt: formatRfc3339(plannedRenewalMs(catalog, certificate)) }
     }
     const why = whyNotOrderable(names[0], demand.acme)
     return why === null ? report : { ...report, LastError: `it will not be renewed: ${why}` }

@@ -9,11 +9,11 @@ import {
   certificatesNamed,
   certificatesOf,
   isValidAt,
-  renewalTimeMs,
   wildcardOf,
   type CertificateView,
-  type StoredCertificate,
 } from './certificate.ts'
+import { servedCertificate } from './derive-credentials.ts'
+import { plannedRenewalMs } from './renewal-info.ts'
 import { servedEdgeOf } from '../cluster/edge-containers.ts'
 import { edgeSettingsOf } from '../cluster/edge.ts'
 import type { ClusterView } from '../observed.ts'
@@ -106,7 +106,7 @@ export function planOrders(
   const directory = directoryOf(acme)
   const needsOrder = (name: string): boolean =>
     orders.get(name)?.body.IsForced === true ||
-    !certificatesFor(catalog, name).some(({ body }) => isSufficient(body, directory, nowMs))
+    !certificatesFor(catalog, name).some((one) => isSufficient(catalog, one, directory, nowMs))
   const needed = new Set(orderableNames(demand).filter(needsOrder))
 
   // A failed order waits for its back-off, unless the settings have changed.
@@ -137,11 +137,29 @@ export function planOrders(
  * Whether a certificate makes a new order unnecessary. A certificate from another directory is
  * replaced, as after a trial with a staging CA.
  */
-function isSufficient(certificate: StoredCertificate, directory: string, nowMs: number): boolean {
-  if (certificate.Source === 'own') {
-    return isValidAt(certificate, nowMs) && nowMs < certificate.NotAfterMs - ownMarginMs
-  }
-  return (certificate.Directory ?? directory) === directory && nowMs < renewalTimeMs(certificate)
+function isSufficient(
+  catalog: CatalogReader,
+  certificate: CertificateView,
+  directory: string,
+  nowMs: number,
+): boolean {
+  const { body } = certificate
+  if (body.Source === 'own') return isValidAt(body, nowMs) && nowMs < body.NotAfterMs - ownMarginMs
+  return (
+    (body.Directory ?? directory) === directory && nowMs < plannedRenewalMs(catalog, certificate)
+  )
+}
+
+/** Lists the valid certificates that the edge serves and the leader renews. The CA is asked about only these. */
+export function renewableCertificates(
+  catalog: CatalogReader,
+  demand: CertificateDemand,
+  nowMs: number,
+): CertificateView[] {
+  const served = orderableNames(demand).flatMap(
+    (name) => servedCertificate(catalog, name, nowMs) ?? [],
+  )
+  return [...new Set(served)].filter(({ body }) => body.Source !== 'own' && isValidAt(body, nowMs))
 }
 
 /**

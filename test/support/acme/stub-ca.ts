@@ -16,6 +16,7 @@ export interface StubOrder {
   status: 'pending' | 'ready' | 'processing' | 'valid' | 'invalid'
   certificate?: string
   hasFailed?: boolean
+  readonly replaces: string | undefined
 }
 
 /** A response that replaces the regular one. */
@@ -37,6 +38,10 @@ export class StubCa implements AsyncDisposable {
   validate: (order: StubOrder, type: string) => boolean = () => true
   /** The status of an order whose challenge has failed. step-ca leaves it pending. */
   failedStatus: 'invalid' | 'pending' = 'invalid'
+  /** The ids for which the renewal information was requested. */
+  readonly polledIds: string[] = []
+  /** The renewal window of every certificate. Without it, the response is malformed. */
+  suggestedWindow: { start: Date; end: Date } | undefined
   readonly #tls = selfSigned(['localhost'])
   readonly #nowMs: () => number
   readonly #server = createServer(this.#tls, (req, res) => {
@@ -73,6 +78,10 @@ export class StubCa implements AsyncDisposable {
     const send = (status: number, json: object, headers = {}): void =>
       void res.writeHead(status, headers).end(JSON.stringify(json))
     res.setHeader('replay-nonce', randomBytes(8).toString('hex'))
+    if (resource === 'renewalInfo') {
+      this.polledIds.push(index)
+      return send(200, { suggestedWindow: this.suggestedWindow }, { 'retry-after': '60' })
+    }
     if (body === '') {
       const resources = ['newNonce', 'newAccount', 'newOrder', 'renewalInfo']
       return send(200, Object.fromEntries(resources.map((name) => [name, `${origin}/${name}`])))
@@ -87,12 +96,14 @@ export class StubCa implements AsyncDisposable {
     const payload = JSON.parse(Buffer.from(encoded, 'base64url').toString() || '{}') as {
       identifiers?: { value: string }[]
       csr?: string
+      replaces?: string
     }
     if (resource === 'newAccount') return send(201, {}, { location: `${origin}/account` })
     if (resource === 'newOrder') {
       const name = payload.identifiers?.[0]?.value ?? ''
       const at = this.orders.push({
         name,
+        replaces: payload.replaces,
         token: randomBytes(16).toString('hex'),
         status: 'pending',
       })
@@ -149,15 +160,17 @@ export class StubCa implements AsyncDisposable {
       der.boolean(true),
       der.octets(names),
     )
+    const keyId = der.sequence(der.taggedBytes(0, Buffer.from('key')))
+    const issuer = der.nonCriticalExtension(der.oids.authorityKeyIdentifier, keyId)
     const body = der.sequence(
       der.tagged(0, der.integer(Uint8Array.of(2))),
-      der.integer(Uint8Array.of(1, this.orders.length)),
+      der.integer(Uint8Array.of(0, 0x80, this.orders.length)),
       algorithm,
       der.sequence(der.set(der.sequence(der.oid(der.oids.commonName), der.utf8('Stub CA')))),
       der.sequence(der.time(this.#nowMs()), der.time(this.#nowMs() + 90 * dayMs)),
       der.sequence(),
       publicKey,
-      der.tagged(3, der.sequence(altNames)),
+      der.tagged(3, der.sequence(altNames, issuer)),
     )
     const signature = sign('sha256', der.toBytes(body), createPrivateKey(this.#tls.key))
     return certificatePem(der.toBytes(der.sequence(body, algorithm, der.bits(signature))))

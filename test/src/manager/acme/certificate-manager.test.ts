@@ -61,6 +61,54 @@ test('gets a certificate with an empty subject, and renews it at two thirds', as
   assert.equal(ca.count('newAccount'), 1)
 })
 
+test("follows the CA's renewal window, within bounds", async (t) => {
+  const { clock, ca, cluster, catalog } = await setUp(t)
+  await cluster.route('web', 'a.test')
+  const { NotBefore = '', Fingerprint } = await cluster.waitFor('a.test', { Status: 'valid' })
+  const day = (count: number): Date => new Date(Date.parse(NotBefore) + count * dayMs)
+  const suggest = (count: number): void => {
+    ca.suggestedWindow = { start: day(count), end: new Date(day(count).getTime() + 1) }
+    clock.aheadMs += 61_000
+  }
+
+  suggest(70)
+  await cluster.waitFor('a.test', { RenewAt: day(70).toISOString() })
+  suggest(100)
+  await cluster.waitFor('a.test', { RenewAt: day(75).toISOString() })
+
+  // As after a revocation. The id keeps the zero byte before a serial number with a high first bit.
+  suggest(-1)
+  await waitFor(
+    'it is replaced',
+    async () => (await cluster.reports())[0]?.Fingerprint !== Fingerprint,
+  )
+  assert.deepEqual(ca.polledIds, ['a2V5.AIAB', 'a2V5.AIAB', 'a2V5.AIAB'])
+
+  // The CA would call the successor due too.
+  suggest(-1)
+  await idle()
+  assert.deepEqual(
+    ca.orders.map(({ replaces }) => replaces),
+    [undefined, 'a2V5.AIAB'],
+  )
+
+  await cluster.ok('service', 'rm', 'web')
+  await cluster.ok('cert', 'rm', 'a.test')
+  clock.aheadMs += 61_000
+  await waitFor('its information is gone', () => catalog().list('renewal-info').length === 0)
+})
+
+test('renews with a plain order if the CA refuses the replacement', async (t) => {
+  const { ca, cluster } = await setUp(t)
+  await cluster.route('web', 'a.test')
+  await cluster.waitFor('a.test', { Status: 'valid' })
+  const refusal = { status: 409, type: 'alreadyReplaced' }
+  ca.intercept = () => (ca.count('newOrder') === 2 ? refusal : undefined)
+  await cluster.ok('cert', 'renew', 'a.test')
+  await waitFor('it is issued', () => ca.orders[1]?.status === 'valid')
+  assert.equal(ca.orders[1]?.replaces, undefined)
+})
+
 for (const resource of ['order', 'authorization', 'challenge', 'finalize', 'certificate']) {
   test(`a new leader continues an order that was interrupted at its ${resource}`, async (t) => {
     const { ca, cluster } = await setUp(t)
