@@ -49,6 +49,9 @@ export interface Pebble extends Program {
   readonly flags: readonly string[]
   /** The root of the certificates that it issues. */
   readonly rootPem: string
+  readonly directory: string
+  /** The file with the certificate of its own HTTPS server. */
+  readonly caFile: string
 }
 
 /** Starts Pebble. It rejects a share of all nonces, and resolves names through `dnsServer`. */
@@ -89,8 +92,9 @@ export async function startPebble(
   const { data } = await eventually(() =>
     callHttp({ method: 'GET', url, caPem, clock: systemClock, signal }),
   )
-  const flags = ['--acme-directory', `https://${host}:14000/dir`, '--acme-ca', certificate]
-  return { ...program, flags, rootPem: String(data) }
+  const directory = `https://${host}:14000/dir`
+  const flags = ['--acme-directory', directory, '--acme-ca', certificate]
+  return { ...program, flags, directory, caFile: certificate, rootPem: String(data) }
 }
 
 export interface ChallengeServer extends Program {

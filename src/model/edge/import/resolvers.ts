@@ -61,7 +61,7 @@ function readProvider(name: string, env: Variables): readonly [AcmeDnsSettings, 
   }
 
   if (name !== 'httpreq') {
-    return `${name} is not supported; the edge has cloudflare, rfc2136 and a webhook`
+    return `${name} is not supported; the edge has cloudflare, rfc2136 and a webhook, and the stack in docs/examples/lego renews with any other provider`
   }
   const { HTTPREQ_ENDPOINT: Endpoint, HTTPREQ_USERNAME: user, HTTPREQ_PASSWORD: password } = env
   if (!Endpoint || env['HTTPREQ_MODE'] === 'RAW') {
@@ -122,7 +122,7 @@ export function translateResolvers(
   const refuse = (path: string, reason: string): ImportedResolvers => {
     remarks.failures.push({
       option: `certificatesResolvers.${first.name}`,
-      text: `certificatesResolvers.${first.name}.acme.${path} ${reason}. No certificate is ordered or renewed until you set up ACME with \`meshctl edge update\``,
+      text: `certificatesResolvers.${first.name}.acme.${path} ${reason}. The edge orders and renews no certificate until you set up ACME with \`meshctl edge update\``,
     })
     return { caFiles: [], storages }
   }
