@@ -78,6 +78,15 @@ export const narrowTrust = (trust: readonly string[], sources: ContainerSources)
     return range === null || gaps.length === 0 ? text : subtract(range, gaps).map(formatIpv4Block)
   })
 
+/** Adds the `subnets` that lie in a trusted range. `narrowTrust` then keeps them, because they are named exactly. */
+export function withTrustedSubnets(trust: readonly string[], subnets: readonly string[]): string[] {
+  const ranges = parseIpv4Blocks(trust)
+  const trusted = parseIpv4Blocks(subnets).filter((subnet) =>
+    ranges.some((range) => isWithin(subnet, range)),
+  )
+  return [...new Set([...trust, ...trusted.map(formatIpv4Block).sort()])]
+}
+
 const maxListed = 5
 
 /** Tells the operator what `narrowTrust` leaves out, and where containers stay trusted. */

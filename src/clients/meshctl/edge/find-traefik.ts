@@ -47,8 +47,10 @@ export interface FoundTraefik extends TraefikDeployment {
   readonly files: ConfigFiles
   /** Returns the container of this Traefik on the engine, running or not. */
   readonly findContainer: () => Promise<ListedContainer | null>
-  /** Returns its networks, and the other bridges of the engine. */
-  readonly findNetworks: () => Promise<Omit<TraefikReach, 'Providers'>>
+  /** Returns its networks, the subnets of the bridges among them, and the other bridges of the engine. */
+  readonly findNetworks: () => Promise<
+    Omit<TraefikReach, 'Providers'> & { readonly ownSubnets: readonly string[] }
+  >
 }
 
 interface ListedContainer {
@@ -253,21 +255,25 @@ function networksInFile(service: ComposeService, project: ComposeProject): strin
   return Object.keys(networks).map((it) => project.networks[it]?.name ?? it)
 }
 
-/** Returns Traefik's networks with the subnets of the engine's other bridges. */
-async function withOtherBridges(
+/** Returns Traefik's networks with the subnets of the engine's bridges. */
+async function withBridges(
   engine: HttpClient,
   names: readonly string[],
 ): ReturnType<FoundTraefik['findNetworks']> {
   const all = await getFromEngine<NetworkInspectInfo[]>(engine, '/networks').catch(() => [])
-  const OtherBridges = all
-    .filter(({ Name, Driver }) => Driver === 'bridge' && !names.includes(Name))
+  const bridges = all
+    .filter(({ Driver }) => Driver === 'bridge')
     .flatMap(({ Name, IPAM }) =>
       (IPAM?.Config ?? []).flatMap(({ Subnet, Gateway }) => {
         const first = Subnet?.includes('.') ? engineRange(Subnet).gateway : ''
         return Subnet ? { Name, Subnet, Gateway: Gateway || first } : []
       }),
     )
-  return { Networks: names.filter((name) => name !== 'ingress' && name !== 'none'), OtherBridges }
+  return {
+    Networks: names.filter((name) => name !== 'ingress' && name !== 'none'),
+    OtherBridges: bridges.filter(({ Name }) => !names.includes(Name)),
+    ownSubnets: bridges.flatMap(({ Name, Subnet }) => (names.includes(Name) ? Subnet : [])),
+  }
 }
 
 async function fromContainer(
@@ -308,8 +314,7 @@ async function fromContainer(
     workingDirectory: Config.WorkingDir || '/',
     files: containerFiles(engine, Id),
     findContainer: async () => container,
-    findNetworks: async () =>
-      withOtherBridges(engine, await networksOfContainer(engine, container)),
+    findNetworks: async () => withBridges(engine, await networksOfContainer(engine, container)),
   }
 }
 
@@ -370,7 +375,7 @@ async function fromService(
     files: filesOf(engine, spec.Image, mounts, findContainer),
     findContainer,
     findNetworks: () =>
-      withOtherBridges(
+      withBridges(
         engine,
         networks.map((it) => (it as { Name: string }).Name),
       ),
@@ -492,7 +497,7 @@ async function fromFiles(
     files: filesOf(engine, service.build ? '' : image, mountsOf(service, project), findContainer),
     findContainer,
     findNetworks: () =>
-      withOtherBridges(engine, connected.length > 0 ? connected : networksInFile(service, project)),
+      withBridges(engine, connected.length > 0 ? connected : networksInFile(service, project)),
   }
 }
 

@@ -1,5 +1,6 @@
 // Reads all files of a Traefik, and makes the plan of its import. It needs no cluster.
 import { posix } from 'node:path'
+import { withTrustedSubnets } from '#model/cluster/proxy-trust.ts'
 import { findDefaultsError } from '#model/edge/read/check-defaults.ts'
 import { importedDeclarationsOf } from '#model/edge/read/active-declarations.ts'
 import {
@@ -221,9 +222,14 @@ export async function planImport(
     ...(readsServices ? ['swarm' as const] : []),
   ]
   const Container = translation.containers && (await traefik.findContainer())?.Id
+  const { ownSubnets, ...networks } = await traefik.findNetworks()
+  const { Trust, ProxyProtocolTrust = [] } = translation.settings
   const settings = {
     ...translation.settings,
-    TraefikReach: { ...(await traefik.findNetworks()), ...(Container && { Container }), Providers },
+    // A tunnel on one of Traefik's networks must stay trusted.
+    Trust: withTrustedSubnets(Trust, ownSubnets),
+    ProxyProtocolTrust: withTrustedSubnets(ProxyProtocolTrust, ownSubnets),
+    TraefikReach: { ...networks, ...(Container && { Container }), Providers },
     TraefikLabels: Object.fromEntries(labels),
     ...(translation.dynamic && { Dynamic: dynamic.document }),
     ...(Acme && roots.length > 0 && { Acme: { ...Acme, CaPem: roots.join('') } }),

@@ -18,6 +18,7 @@ import type { ImportContext } from './import-settings.ts'
 import { sitesOfRouters } from './route-sites.ts'
 import { planReturn, planSwitch, type SwitchFacts } from './switch-plan.ts'
 import type { SwitchContext } from './switch-steps.ts'
+import { describeNewAddresses } from './traefik-callers.ts'
 import { readContainer, readPeers, type TraefikContainer } from './traefik-container.ts'
 
 /** The flags of a switch in either direction. */
@@ -90,6 +91,10 @@ export async function switchToEdge(
 
   io.out("The edge has taken Traefik's place. `meshctl edge import --back` undoes that.\n")
   io.out('That needs the stopped container, which `docker system prune` would delete.\n')
+  const statuses = await context.client.call('GET /mesh/edge/aliases')
+  const onNode = statuses.filter(({ Node }) => Node === facts.node.ID)
+  for (const line of describeNewAddresses(facts.container, onNode)) io.out(`${line}\n`)
+
   const edits = await readComposeEdits(io, facts.container)
   const heading = 'Make these edits, or the next `docker compose up` tries to start Traefik:'
   if (edits.length > 0) io.out(`${[heading, ...edits].join('\n  ')}\n`)

@@ -1,6 +1,7 @@
 // Finds the containers that reach Traefik in a way that the edge's aliases do not replace. It is pure.
 import type { ContainerInspectInfo } from 'dockerode'
 import type { EdgeAlias } from '#model/edge/aliases/alias.ts'
+import type { ApiAliasStatus } from '#model/responses/extensions.ts'
 import { hostsInText, portsInTexts, textsOfProcess } from '../migration/named-hosts.ts'
 import { note, risk, type Concern } from '../migration/plan.ts'
 import type { TraefikContainer } from './traefik-container.ts'
@@ -35,6 +36,25 @@ export function checkContainerCallers(
     ...(dynamic.length > 0 ? [changing] : []),
     ...peers.flatMap((peer) => checkPeer(peer, name, aliases, dynamic)),
   ]
+}
+
+/**
+ * Names the edge's address on each bridge where it is not Traefik's former address. The engine chooses it
+ * only after Traefik has stopped. Without an alias of its own, the edge dials from the bridge's gateway.
+ *
+ * @param statuses - The aliases on Traefik's node.
+ */
+export function describeNewAddresses(
+  { info, networks }: TraefikContainer,
+  statuses: readonly ApiAliasStatus[],
+): string[] {
+  const endpoints = Object.entries(info.NetworkSettings.Networks ?? {})
+  return endpoints.flatMap(([network, { IPAddress: former, Gateway }]) => {
+    const isBridge = networks.some(({ Name, Driver }) => Name === network && Driver === 'bridge')
+    const address = statuses.find(({ Network }) => Network === network)?.Addresses[0] ?? Gateway
+    if (!isBridge || !address || address === former) return []
+    return `On the network ${network}, applications now see the proxy at ${address}${former ? `, and not at ${former}` : ''}.`
+  })
 }
 
 /** Returns the risks of one container. They quote no value, because a URL may have a password. */

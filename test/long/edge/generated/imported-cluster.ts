@@ -88,7 +88,7 @@ export class ImportedCluster extends FakeCluster {
         list: async () => null,
       },
       findContainer: async () => null,
-      findNetworks: async () => ({ Networks: traefikNetworks, OtherBridges: [] }),
+      findNetworks: async () => ({ Networks: traefikNetworks, OtherBridges: [], ownSubnets: [] }),
     }
     const plan = await planImport(traefik, [])
     assert.deepEqual(plan.errors, [])

@@ -116,7 +116,7 @@ class TraefikMachine {
       '/mesh/ingress': nodes.map(({ id }) => ({ NodeID: id, Ports: portsOn(id) })),
       '/mesh/edge/aliases': Aliases.map((it) => ({
         ...it,
-        Addresses: [],
+        Addresses: Running ? [] : ['172.18.0.3'],
         State: Running ? 'waiting' : 'active',
       })),
     }
@@ -369,4 +369,24 @@ test('with Traefik stopped, a route that it would drop is a note, and an inactiv
   const label = '--label mesh.route=app.test:80'
   await succeeded(machine.run(`service create --detach --name shop ${label} nginx`))
   assert.match((await machine.run(dryRun)).err, /error: route app\S* is not served/)
+})
+
+test("Traefik's own subnets in a trusted range stay trusted, and the new address is named", async (t) => {
+  await using api = await startApi()
+  const machine = new TraefikMachine(t, api)
+  const Config = [{ Subnet: '172.18.0.0/16' }, { Subnet: '192.168.0.0/20' }]
+  Object.assign(machine.network, { IPAM: { Config } })
+  machine.traefik.Args.push(
+    '--entrypoints.web.forwardedHeaders.trustedIPs=172.16.0.0/12',
+    '--entrypoints.web.proxyProtocol.trustedIPs=172.18.0.7,192.168.0.0/16',
+  )
+
+  const { out } = await succeeded(machine.run(toEdge))
+  assert.deepEqual(machine.edge.Trust, ['172.16.0.0/12', '172.18.0.0/16'])
+  assert.deepEqual(machine.edge.ProxyProtocolTrust, [
+    '172.18.0.7',
+    '192.168.0.0/16',
+    '192.168.0.0/20',
+  ])
+  assert.match(out, /network proxy, .* at 172.18.0.3, and not at 172.18.0.9/)
 })
