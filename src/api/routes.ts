@@ -41,6 +41,7 @@ import {
 import { doctorHandlers } from './doctor/handlers.ts'
 import { listAliases } from './edge/alias-status.ts'
 import { inspectEdge, updateEdge } from './edge/edge-settings.ts'
+import { takeWatcherHeartbeat } from './edge/file-watcher.ts'
 import { inspectRoute } from './edge/route-details.ts'
 import { listRoutes } from './edge/route-list.ts'
 import { listRouteOutages } from './edge/route-outages.ts'
@@ -179,6 +180,7 @@ const table: { readonly [Name in Exclude<EndpointName, EngineEndpoint>]: Row<Nam
   'GET /mesh/edge': ['reader', 'no-audit', inspectEdge],
   'GET /mesh/edge/aliases': ['reader', 'no-audit', listAliases],
   'POST /mesh/edge': ['deployer', 'audit', updateEdge],
+  'GET /mesh/edge/watcher': ['deployer', 'no-audit', takeWatcherHeartbeat],
   'GET /mesh/routes': ['reader', 'no-audit', listRoutes],
   'GET /mesh/routes/outages': ['reader', 'no-audit', listRouteOutages],
   'GET /mesh/routes/inspect': ['reader', 'no-audit', inspectRoute],

@@ -22,6 +22,9 @@ import { productRoot } from '#platform/runtime/paths.ts'
 import { manPage, manSections, programNames } from './command-pages.ts'
 import { nodePath, readSourceFile, writeTreeFile } from './release.ts'
 
+/** The systemd units. Only the first is enabled by an installation. */
+const units = ['meshd.service', 'meshd-routes.service']
+
 /** By Debian's name: the npm package with the pinned Node, and the GNU triplet. */
 export const architectures = {
   amd64: { cpu: 'x64', triplet: 'x86_64-linux-gnu' },
@@ -160,8 +163,9 @@ export async function buildTarball(
   for (const [name, path] of Object.entries(firewallProfiles)) {
     writeTreeFile(join(root, 'share', path.replace(/^etc|^usr\/lib/, '')), template(name))
   }
-  const unit = template('meshd.service').replace('/usr/bin/', '/usr/local/bin/')
-  writeTreeFile(join(root, 'share/meshd.service'), unit)
+  for (const unit of units) {
+    writeTreeFile(join(root, 'share', unit), template(unit).replace('/usr/bin/', '/usr/local/bin/'))
+  }
   const archive = join(outDir, `${name}.tar${isCompressed ? '.gz' : ''}`)
   const flags = ['--owner=0', '--group=0', '--mode=u=rwX,go=rX', '--sort=name', '--auto-compress']
   await run('tar', [...flags, '-cf', archive, name], workDir)
@@ -199,7 +203,7 @@ export async function buildDeb(
   for (const name of programNames) {
     write(`usr/bin/${name}`, expand('launcher').replace('@PROGRAM@', name))
   }
-  write('lib/systemd/system/meshd.service', template('meshd.service'))
+  for (const unit of units) write(`lib/systemd/system/${unit}`, template(unit))
   // postinst copies it to /etc. If it were a conffile, each new text would make dpkg stop the upgrade of a
   // node that has settings, and ask which file to keep.
   write('usr/share/meshd/config.yaml', template('config.yaml'))

@@ -38,6 +38,7 @@ import { failingControllers } from '#platform/runtime/controller.ts'
 import { mapInSlices } from '#platform/runtime/slices.ts'
 import { figureSchema, ingressErrorsSchema, loadCountsSchema } from '#wire/ingress-counts.ts'
 import { programProblemsSchema } from '../backup/programs.ts'
+import { hasFileWatcher } from '../edge/file-watcher.ts'
 import { examineRoutes } from '../edge/route-list.ts'
 import { collectCalls } from '../networks/calls.ts'
 import type { ApiContext, ApiHandler } from '../server/api-context.ts'
@@ -137,6 +138,7 @@ export const observationSchema: z.ZodType<NodeObservation> = z.object({
     .optional(),
   cleanupError: text.optional(),
   snapshotError: text.optional(),
+  hasFileWatcher: z.boolean().optional(),
   pausedMs: figureSchema,
   unmeasured: z.array(text).max(32),
   traits: z.array(text).max(32),
@@ -271,6 +273,7 @@ async function observe(context: ApiContext, appliedIndex: number): Promise<Timed
     standalone: context.engine?.relay?.observation,
     cleanupError,
     snapshotError,
+    hasFileWatcher: hasFileWatcher(context),
     failing: failingControllers(),
     pausedMs: Math.round(context.deps.eventLoopDelayMs(parts.clock.monotonicMs() - sinceMs)),
   }

@@ -42,6 +42,8 @@ import { changeReach, checkReach, reachFields } from './reach-settings.ts'
 import { allRouteWarnings, trustWarningsOf } from './route-list.ts'
 import { createOrUpdate } from '../server/lookup.ts'
 
+const filePath = z.string().max(4096)
+
 const maxEntryPoints = 64
 const maxDigests = 1024
 
@@ -92,7 +94,17 @@ const changeSchema = z.strictObject({
   /** A change that is merged into the current ACME settings. */
   Acme: acmeChangeSchema.exactOptional(),
   Dynamic: z.custom<JsonObject>(isJsonObject, 'must be an object').exactOptional(),
-  UnappliedPath: z.string().max(4096).exactOptional(),
+  UnappliedPath: filePath.exactOptional(),
+  FileSource: z
+    .strictObject({
+      Node: z.string().max(64),
+      Path: filePath,
+      WorkingDirectory: filePath,
+      Mounts: z.record(filePath, filePath),
+      Env: z.record(z.string(), z.string()),
+    })
+    .exactOptional(),
+  RemovesFileSource: z.boolean().exactOptional(),
   /**
    * Changes to the defaults of entry points, by name. They are merged field by field, and an empty
    * or false value removes a field.
@@ -147,13 +159,19 @@ type SettingsChange = z.infer<typeof changeSchema>
 export const inspectEdge: ApiHandler<'GET /mesh/edge'> = async (context, request) => {
   const { catalog } = await context.requestedView(request)
   const settings = storedEdgeSettings(catalog)
-  const { Dynamic = {}, TraefikLabels, ImportDigests: _digests, ...withoutFile } = settings
+  const {
+    Dynamic = {},
+    TraefikLabels,
+    FileSource,
+    ImportDigests: _digests,
+    ...withoutFile
+  } = settings
   const { caller, query, actor, res } = request
   if (queryFlag(query, 'brief') || !hasRole(catalog, caller, 'deployer')) {
     return sendJson(request, 200, withoutFile)
   }
   const send = async (): Promise<void> => sendJson(request, 200, settings)
-  await (Object.keys({ ...Dynamic, ...TraefikLabels }).length > 0
+  await (Object.keys({ ...Dynamic, ...TraefikLabels, ...FileSource }).length > 0
     ? context.deps.audit.record(actor, request, res, send)
     : send())
 }
@@ -183,6 +201,12 @@ export const updateEdge: ApiHandler<'POST /mesh/edge'> = async (context, request
       throw forbidden(
         "only an admin may change the edge's aliases on a node's own networks",
         "an alias takes names and addresses from that node's containers",
+      )
+    }
+    if (change.FileSource && !hasRole(catalog, request.caller, 'admin')) {
+      throw forbidden(
+        'only an admin may choose the files that a watcher follows',
+        'the watcher reads them as root',
       )
     }
 
@@ -294,6 +318,7 @@ function applyChange(
     RemovedContainers,
     RemovesFallback,
     RemovesSwitch,
+    RemovesFileSource,
     Reach,
     RemovedReach,
     Aliases,
@@ -326,6 +351,7 @@ function applyChange(
     ...(others.AccessLogFormat && { AccessLogEvery: 0 }),
     ...others,
     ...changeReach(current, Reach, RemovedReach),
+    ...(RemovesFileSource && current.FileSource && { FileSource: null }),
     ...(RemovesSwitch && { Switch: null }),
     ...(RemovesFallback && { Fallback: null }),
     ...(others.Dynamic && { Dynamic: withoutKeys(others.Dynamic) }),

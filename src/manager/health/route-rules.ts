@@ -10,6 +10,7 @@ import {
   type RouteExamination,
 } from '#model/diagnosis/observations.ts'
 import { countOf, listOf, namesOf, withCause, type Finding } from '#model/diagnosis/report.ts'
+import { startWatcherCommand } from '#model/edge/settings.ts'
 import { readHostError } from '#model/node-errors.ts'
 import { nodeById } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
@@ -32,6 +33,7 @@ export const routesCheck: DoctorCheck = {
     ...unservedFindings(examination, down.size > 0, 'route'),
     ...checkRoutes(examination),
     ...checkWatchedFiles(examination),
+    ...checkWatcher(examination),
     ...checkFallbackPorts(examination),
     ...failingRequests(examination.view, 'route'),
     ...checkResponses(examination),
@@ -89,6 +91,23 @@ function checkWatchedFiles({ view }: Examination): Finding[] {
   const what = `the latest change of ${quote(UnappliedPath)} is not in effect`
   const why = 'a dynamic file is broken or missing, so the edge keeps the last good routes'
   const hint = 'correct the mistake that the log of `meshctl edge apply --watch` names'
+  return [{ ...finding(what, hint), why }]
+}
+
+/** Reports that nothing follows the dynamic files which the imported Traefik followed. */
+function checkWatcher(examination: Examination): Finding[] {
+  const { catalog } = examination.view
+  const { Enabled, FileSource } = storedEdgeSettings(catalog)
+  const isWatched = observedNodes(examination).some(
+    ({ role, observation }) => role === 'manager' && observation.hasFileWatcher,
+  )
+  if (!Enabled || !FileSource || isWatched) return []
+
+  const node = nodeById(catalog, FileSource.Node)?.name ?? "Traefik's machine"
+  const what = "no watcher follows Traefik's dynamic files"
+  const why =
+    'edits of these files, and renewals of the certificates that they name, do not reach the edge'
+  const hint = `run \`${startWatcherCommand}\` on ${node}; or apply the files by hand from now on, with \`meshctl edge apply FOLDER\``
   return [{ ...finding(what, hint), why }]
 }
 

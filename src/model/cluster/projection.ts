@@ -156,6 +156,7 @@ export function reduceEdge(object: StoredObject, { catalog, worker }: Viewer): S
   const {
     Acme: _,
     ImportDigests: _digests,
+    FileSource: _source,
     Dynamic,
     TraefikLabels,
     ...settings

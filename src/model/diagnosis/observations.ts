@@ -255,6 +255,8 @@ export interface NodeObservation {
   readonly cleanupError?: string | undefined
   /** Why a manager could not keep its latest snapshot of the cluster. */
   readonly snapshotError?: string | undefined
+  /** An `edge apply --watch` sends its heartbeats to this manager. */
+  readonly hasFileWatcher?: boolean | undefined
   /** The names of its controllers whose passes keep ending with a bug. */
   readonly failing?: readonly string[] | undefined
   /** What keeps a manager from serving backups. */

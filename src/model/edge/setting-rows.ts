@@ -45,6 +45,7 @@ export const edgeSettingRows: {
   Aliases: { kind: 'custom', flag: 'alias-add' },
   Acme: { kind: 'custom', flag: 'acme' },
   Dynamic: { kind: 'custom', flag: null },
+  FileSource: { kind: 'custom', flag: null },
   UnappliedPath: { kind: 'custom', flag: null },
   EntryPointDefaults: { kind: 'custom', flag: 'entrypoint-opt' },
   DefaultRule: { kind: 'text', flag: 'default-rule' },

@@ -52,6 +52,8 @@ export interface EdgeSettings {
   readonly Dynamic?: JsonObject
   /** The file or folder that `edge apply --watch` has found broken since `Dynamic` was set. Empty or absent: none. */
   readonly UnappliedPath?: string
+  /** Where the imported Traefik read `Dynamic`. Null or absent: it followed no files, or a person has applied others. */
+  readonly FileSource?: FileSource | null
   /**
    * The defaults that routers inherit, by the name of their entry point. Absent if no entry point
    * has any.
@@ -112,6 +114,25 @@ export interface DockerHost {
   /** The id of Traefik's node, if the address is that of a bridge there. Other nodes dial the node's own address. */
   readonly Node?: string
 }
+
+/** What `edge apply --watch` needs to read the dynamic files as Traefik did, also after its container is gone. */
+export interface FileSource {
+  /** The id of the node that has the files. */
+  readonly Node: string
+  /** The file or folder, as a path in the container. */
+  readonly Path: string
+  readonly WorkingDirectory: string
+  /** The paths on the node, by their paths in the container. */
+  readonly Mounts: Readonly<Record<string, string>>
+  /** The variables that the files' templates name. They are as secret as `Dynamic`, which has their values too. */
+  readonly Env: Readonly<Record<string, string>>
+}
+
+/** The command that starts the package's watcher of a `FileSource`. */
+export const startWatcherCommand = 'systemctl enable --now meshd-routes'
+
+/** The time between two heartbeats of `edge apply --watch`. */
+export const watcherHeartbeatMs = 5000
 
 /** What `edge import --back` needs to undo a switch. It is stored before Traefik is changed. */
 export interface TraefikSwitch {

@@ -149,7 +149,10 @@ describe('the Debian package', { skip }, () => {
   })
 
   test('the unit is valid and enabled, and only the group meshd may use the socket', async () => {
-    assert.equal(await run('systemd-analyze verify --man=no meshd.service 2>&1'), '')
+    assert.equal(
+      await run('systemd-analyze verify --man=no meshd.service meshd-routes.service 2>&1'),
+      '',
+    )
     assert.equal(await run('systemctl is-enabled meshd'), 'enabled')
     assert.match(await run(listNodesAsUser('--groups meshd')), /machine1/)
     assert.match(

@@ -1,16 +1,18 @@
 // `meshctl edge apply`, once or with `--watch`.
 import { dirname, resolve } from 'node:path'
+import { watcherHeartbeatMs } from '#model/edge/settings.ts'
 import { ClientError, refusalOf } from '../../api-client/client-error.ts'
 import { checkChange } from '../access/check.ts'
 import { formatError, toCommandError, usageError } from '../session/command-error.ts'
 import { printWarnings, readText, type Session } from '../session/session.ts'
-import { localFiles, type ConfigFiles } from './config-files.ts'
+import { localFiles, mountedFiles, type ConfigFiles } from './config-files.ts'
 import {
   isDynamicFile,
   mergeDynamicFiles,
   readFolder,
   readRequired,
   type DynamicContent,
+  type DynamicContext,
 } from './dynamic-files.ts'
 import { addCertificates } from './edge.ts'
 
@@ -22,35 +24,79 @@ interface ApplyFlags {
   readonly 'dry-run'?: boolean
 }
 
-/** `edge apply`: replaces all `NAME@file` objects with those of a file or a folder, and adds their certificates. */
-export async function applyDynamicFiles(
-  session: Session,
-  path: string,
-  flags: ApplyFlags,
-): Promise<void> {
-  if (!flags.watch) return apply(session, path, await readContent(session, path), flags)
-  if (flags['dry-run']) throw usageError('--dry-run may not be combined with --watch')
-  if (path === '-') throw usageError('standard input cannot be watched', 'name a file or a folder')
-  await watch(session, path)
+/** The dynamic files to apply, and how they are read. */
+interface AppliedFiles extends Pick<DynamicContext, 'files' | 'env' | 'isImport'> {
+  readonly path: string
+  /** The working directory of the Traefik whose files these are. Absent for files that the operator has named. */
+  readonly traefikDirectory?: string
+  /** The edge has no dynamic file yet, so an empty folder removes nothing. */
+  readonly mayBeEmpty?: boolean
 }
 
-/** Reads and merges the files. With `watched`, it passes over the same harmless mistakes as an import. */
-async function readContent(
-  { io }: Session,
-  path: string,
-  watched?: WatchedFiles,
-): Promise<DynamicContent> {
-  const files = watched ?? localFiles
+/**
+ * `edge apply`: replaces all `NAME@file` objects with those of a file or a folder, and adds their certificates.
+ *
+ * @param path - Without it, `--watch` follows the files of the imported Traefik.
+ */
+export async function applyDynamicFiles(
+  session: Session,
+  path: string | undefined,
+  flags: ApplyFlags,
+): Promise<void> {
+  const named = path === undefined ? null : { path, files: localFiles, env: session.io.env }
+  if (!flags.watch) {
+    if (named === null) throw usageError('name a file or a folder')
+    return apply(session, named.path, await readContent(session, named), flags)
+  }
+
+  if (flags['dry-run']) throw usageError('--dry-run may not be combined with --watch')
+  if (path === '-') throw usageError('standard input cannot be watched', 'name a file or a folder')
+  await watch(session, named)
+}
+
+/**
+ * Returns the files as the imported Traefik saw them.
+ *
+ * @throws CommandError (usage) if no import has recorded any.
+ */
+async function importedFiles({ client, io }: Session): Promise<AppliedFiles> {
+  const { FileSource, Dynamic = {} } = await client.call('GET /mesh/edge')
+  if (!FileSource) {
+    throw usageError(
+      'no import has recorded files to follow, or other files were applied by hand since',
+      'name a file or a folder',
+    )
+  }
+
+  const mounts = Object.entries(FileSource.Mounts).map(([target, source]) => ({
+    target,
+    source,
+    name: source,
+  }))
+  return {
+    path: FileSource.Path,
+    files: mountedFiles(mounts),
+    env: { ...io.env, ...FileSource.Env },
+    traefikDirectory: FileSource.WorkingDirectory,
+    mayBeEmpty: Object.keys(Dynamic).length === 0,
+  }
+}
+
+/** Reads and merges the files. */
+async function readContent({ io }: Session, source: AppliedFiles): Promise<DynamicContent> {
+  const { path, files, traefikDirectory } = source
   const folder = path === '-' ? null : await readFolder(files, path)
   // An empty folder is usually the wrong one, and would remove every route of the file.
-  if (folder?.size === 0) throw usageError(`${path} has no .yml, .yaml or .toml file`)
+  if (folder?.size === 0 && !source.mayBeEmpty) {
+    throw usageError(`${path} has no .yml, .yaml or .toml file`)
+  }
 
   const readSingle = (): Promise<string> =>
-    watched ? readRequired(files, path, `cannot read ${path}`) : readText(path, io)
+    source.isImport ? readRequired(files, path, `cannot read ${path}`) : readText(path, io)
   const contents = folder ?? new Map([[path, await readSingle()]])
-  const directory = resolve(folder ? path : dirname(path))
-  const context = { files, env: io.env, directory, isImport: watched !== undefined }
-  return mergeDynamicFiles(contents, context, folder !== null)
+  const directory = traefikDirectory ?? resolve(folder ? path : dirname(path))
+  const mayHoldStaticFile = folder !== null || traefikDirectory !== undefined
+  return mergeDynamicFiles(contents, { ...source, directory }, mayHoldStaticFile)
 }
 
 async function apply(
@@ -59,7 +105,7 @@ async function apply(
   content: DynamicContent,
   flags: ApplyFlags,
 ): Promise<void> {
-  const body = { Dynamic: content.document }
+  const body = { Dynamic: content.document, RemovesFileSource: !flags.watch }
   printWarnings(session, { Warnings: content.warnings })
   const style = { listsOn: 'out', isUnattended: flags.watch === true } as const
   if (!(await checkChange(session, { Edge: body }, flags, style))) return
@@ -70,32 +116,51 @@ async function apply(
 }
 
 /** Applies the files after each change until it is interrupted, and waits for a daemon that is away. */
-async function watch(session: Session, path: string): Promise<void> {
+async function watch(session: Session, named: AppliedFiles | null): Promise<void> {
   const { io } = session
   const interrupt = io.watchInterrupt()
   let lastOutage = ''
 
   while (!interrupt.aborted) {
-    const files = new WatchedFiles()
-    const content = readContent(session, path, files)
-    await Promise.allSettled([content])
-
-    // While an editor saves, a file may be missing, or valid without its last lines.
-    await io.sleep(pollMs)
-    if (interrupt.aborted || (await files.hasChanged())) continue
-
     try {
-      await applyOrReport(session, path, content)
+      await applyAndAwaitChange(session, named, interrupt)
       lastOutage = ''
     } catch (error) {
       if (!isOutage(error)) throw error
       const { what } = toCommandError(error).text
       if (what !== lastOutage) io.err(`warning: ${what}; trying again\n`)
       lastOutage = what
-      continue
+      await io.sleep(pollMs)
     }
+  }
+}
 
-    while (!interrupt.aborted && !(await files.hasChanged())) await io.sleep(pollMs)
+/** Applies the files, and returns when they change, or when the cluster's record of the imported files does. */
+async function applyAndAwaitChange(
+  session: Session,
+  named: AppliedFiles | null,
+  interrupt: AbortSignal,
+): Promise<void> {
+  const { io, client } = session
+  const sendHeartbeat = async () => (await client.call('GET /mesh/edge/watcher')).SourceHash
+  const sourceHash = await sendHeartbeat()
+
+  const source = named ?? (await importedFiles(session))
+  const files = new WatchedFiles(source.files)
+  const content = readContent(session, { ...source, files, isImport: true })
+  await Promise.allSettled([content])
+
+  // While an editor saves, a file may be missing, or valid without its last lines.
+  await io.sleep(pollMs)
+  if (interrupt.aborted || (await files.hasChanged())) return
+  await applyOrReport(session, source.path, content)
+
+  for (let waitedMs = 0; !interrupt.aborted && !(await files.hasChanged()); waitedMs += pollMs) {
+    await io.sleep(pollMs)
+    if (waitedMs % watcherHeartbeatMs !== 0) continue
+    // A restart of the daemon is no reason to apply the files again.
+    const currentHash = await sendHeartbeat().catch(() => sourceHash)
+    if (named === null && currentHash !== sourceHash) return
   }
 }
 
@@ -123,19 +188,24 @@ const isOutage = (error: unknown): boolean =>
 const isDenied = (error: unknown): boolean => [401, 403].includes(refusalOf(error)?.status ?? 0)
 
 /**
- * The files of this machine, with a record of what was read. It compares contents, because inotify
+ * Files with a record of what was read. It compares contents, because inotify
  * misses a swapped link above a file, and changes on a network file system.
  */
 class WatchedFiles implements ConfigFiles {
   readonly #reads: { readonly repeat: () => Promise<unknown>; outcome: Promise<string> }[] = []
+  readonly #files: ConfigFiles
+
+  constructor(files: ConfigFiles) {
+    this.#files = files
+  }
 
   read(path: string): Promise<string | null> {
-    return this.#record(() => localFiles.read(path))
+    return this.#record(() => this.#files.read(path))
   }
 
   list(folder: string): Promise<string[] | null> {
     return this.#record(
-      async () => (await localFiles.list(folder))?.filter(isDynamicFile).sort() ?? null,
+      async () => (await this.#files.list(folder))?.filter(isDynamicFile).sort() ?? null,
     )
   }
 

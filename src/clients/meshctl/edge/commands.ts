@@ -47,13 +47,16 @@ export function addEdgeCommands(program: Command, withSession: WithSession): voi
     .option('-f, --format <format>', objectFormatHelp)
     .action(withSession(inspectEdge))
 
-  withOptions(edge.command('apply <file|folder>'), checkOptions)
+  withOptions(edge.command('apply [file|folder]'), checkOptions)
     .description(
       "Replace the NAME@file routers, services and middlewares with those of Traefik's dynamic files",
     )
-    .option('--watch', 'Keep running, and apply each change; a broken file keeps the last routes')
+    .option(
+      '--watch',
+      'Keep running, and apply each change; a broken file keeps the last routes. Without a path, follow the files of the imported Traefik',
+    )
     .action(
-      withSession(async (session, path: string, flags: object) =>
+      withSession(async (session, path: string | undefined, flags: object) =>
         (await import('./apply.ts')).applyDynamicFiles(session, path, flags),
       ),
     )

@@ -72,7 +72,8 @@ export interface ConfigMount {
   readonly content?: string | undefined
 }
 
-const isIn = (folder: string, path: string): boolean =>
+/** Whether `path` is `folder`, or lies below it. */
+export const isIn = (folder: string, path: string): boolean =>
   !/^\.\.(?:\/|$)/.test(posix.relative(folder, path))
 
 /** The files that a container with these mounts would see. Traefik's own image holds no configuration. */

@@ -139,6 +139,16 @@ function renderTemplate(file: string, content: string, env: CliIo['env']): strin
   }
 }
 
+/** Returns the variables of `env` that the templates in these files name. */
+export function variablesIn(
+  contents: Iterable<string>,
+  env: Readonly<Record<string, string>>,
+): Record<string, string> {
+  const actions = [...contents].flatMap((content) => content.match(/\{\{.*?\}\}/gs) ?? [])
+  const quoted = new Set(actions.join().match(/(?<=["`])\w+(?=["`])/g))
+  return Object.fromEntries(Object.entries(env).filter(([name]) => quoted.has(name)))
+}
+
 const fieldOf = (value: Json | undefined, name: string): Json | undefined =>
   entriesOf(value).find(([key]) => key.toLowerCase() === name)?.[1]
 const listOf = (value: Json | undefined): Json[] => [value ?? []].flat()

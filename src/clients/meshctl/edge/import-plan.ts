@@ -17,6 +17,7 @@ import {
   mergeDefaults,
   type EdgeSettings,
   type EntryPointSettings,
+  type FileSource,
 } from '#model/edge/settings.ts'
 import { flatten, readDynamicFile } from '#model/edge/read/traefik/dynamic-file.ts'
 import type { OptionEntry } from '#model/edge/read/traefik/options.ts'
@@ -29,6 +30,7 @@ import {
   readFolder,
   readRequired,
   usersIn,
+  variablesIn,
   type NamedCertificate,
 } from './dynamic-files.ts'
 import type { FoundTraefik } from './find-traefik.ts'
@@ -50,6 +52,8 @@ export interface ImportPlan extends TraefikTranslation {
   /** A sentence for each file that may hold settings or certificates, but could not be read. */
   readonly unreadFiles: readonly string[]
   readonly dynamicFiles: readonly string[]
+  /** How Traefik reads the dynamic files. Absent unless it follows their changes. */
+  readonly followed?: Omit<FileSource, 'Node' | 'Mounts'>
   readonly certificates: readonly NamedCertificate[]
 }
 
@@ -158,6 +162,23 @@ async function readDynamic(traefik: FoundTraefik, { dynamic, notes }: TraefikTra
   return new Map(typeof content === 'string' ? [[path, content]] : content)
 }
 
+/** Returns Traefik's own labels, with the users of each `basicauth.usersfile` in place of its path. */
+async function inlineUsersFiles(
+  own: Readonly<Record<string, string>>,
+  read: (path: string, label: string) => Promise<string>,
+): Promise<Record<string, string>> {
+  const labels = new Map(Object.entries(own))
+  for (const [label, path] of labels) {
+    if (!/\.basicauth\.usersfile$/i.test(label) || path === '') continue
+    const key =
+      [...labels.keys()].find((it) => `${it}file`.toLowerCase() === label.toLowerCase()) ??
+      label.slice(0, -4)
+    labels.set(key, [...usersIn(await read(path, label)), labels.get(key) ?? []].flat().join(','))
+    labels.delete(label)
+  }
+  return Object.fromEntries(labels)
+}
+
 const isMisplaced = ([path]: OptionEntry): boolean => /^(?:http|tcp|udp|tls)\./i.test(path)
 
 /**
@@ -201,15 +222,7 @@ export async function planImport(
 
   // Inline the files that the labels and the ACME settings name.
   const { Acme, TraefikLabels: own = {} } = translation.settings
-  const labels = new Map(Object.entries(own))
-  for (const [label, path] of labels) {
-    if (!/\.basicauth\.usersfile$/i.test(label) || path === '') continue
-    const key =
-      [...labels.keys()].find((it) => `${it}file`.toLowerCase() === label.toLowerCase()) ??
-      label.slice(0, -4)
-    labels.set(key, [...usersIn(await read(path, label)), labels.get(key) ?? []].flat().join(','))
-    labels.delete(label)
-  }
+  const TraefikLabels = await inlineUsersFiles(own, read)
   const roots = await Promise.all(
     translation.caFiles.map(async (path) =>
       certificatesIn(await read(path, "the ACME server's CA"), path),
@@ -230,7 +243,7 @@ export async function planImport(
     Trust: withTrustedSubnets(Trust, ownSubnets),
     ProxyProtocolTrust: withTrustedSubnets(ProxyProtocolTrust, ownSubnets),
     TraefikReach: { ...networks, ...(Container && { Container }), Providers },
-    TraefikLabels: Object.fromEntries(labels),
+    TraefikLabels,
     ...(translation.dynamic && { Dynamic: dynamic.document }),
     ...(Acme && roots.length > 0 && { Acme: { ...Acme, CaPem: roots.join('') } }),
   }
@@ -276,6 +289,13 @@ export async function planImport(
     source,
     unreadFiles,
     dynamicFiles: [...contents.keys()],
+    ...(translation.dynamic?.isWatched && {
+      followed: {
+        Path: posix.resolve(directory, translation.dynamic.path),
+        WorkingDirectory: directory,
+        Env: variablesIn(contents.values(), traefik.env),
+      },
+    }),
     certificates: certificates.map((certificate) => ({ ...certificate, yieldsToNewer: true })),
     ...(containers && { containers }),
   }

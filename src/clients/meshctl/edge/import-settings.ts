@@ -2,13 +2,18 @@
 import { hash } from 'node:crypto'
 import { listOf } from '#model/diagnosis/report.ts'
 import { mergeImport, type ImportedSettings } from '#model/edge/import/repeat.ts'
-import type { EntryPointSettings } from '#model/edge/settings.ts'
+import {
+  startWatcherCommand,
+  type EntryPointSettings,
+  type FileSource,
+} from '#model/edge/settings.ts'
 import { parseGoBool } from '#model/edge/read/traefik/options.ts'
 import type { EdgeChange } from '#model/responses/endpoints/requests.ts'
 import { nullIfNotFound, refusalOf } from '../../api-client/client-error.ts'
 import { mergeConcerns, type Concerns, type Risk, type Step } from '../migration/plan.ts'
 import { exitCodes, toCommandError } from '../session/command-error.ts'
 import type { Session } from '../session/session.ts'
+import { isIn } from './config-files.ts'
 import { addCertificates, changeEdge } from './edge.ts'
 import type { ImportClients, ImportFacts } from './import-facts.ts'
 import { optIn, type ImportPlan } from './import-plan.ts'
@@ -49,7 +54,9 @@ export function fitImport(facts: ImportFacts, ports?: readonly EntryPointSetting
   const { imported, edge, container } = facts
   const ofContainers = chooseContainers(facts)
   const ofServices = limitServices(facts)
+  const FileSource = fileSourceOf(facts)
   const whole = {
+    ...(FileSource && { FileSource }),
     ...withSecretName(imported),
     ...ofContainers.settings,
     ...ofServices.settings,
@@ -78,6 +85,32 @@ export function fitImport(facts: ImportFacts, ports?: readonly EntryPointSetting
   const risks = [...unknownOptionsOf(imported), ...overwrites]
   const losses = [...lostOptionsOf(imported), ...(ofContainers.losses ?? []), ...ofHosts.risks]
   return { ...mergeConcerns([ofContainers, ofServices, { notes, risks }]), settings, losses }
+}
+
+/** Returns where a watcher finds the files that Traefik follows. Null unless a stand-alone container has mounted them all. */
+function fileSourceOf({ imported, container, node }: ImportFacts): FileSource | null {
+  const { followed, dynamicFiles } = imported
+  if (!followed || container === null || node === null) return null
+
+  const mounts = container.info.Mounts.filter(({ Source }) => Source)
+  const isMounted = (path: string): boolean =>
+    mounts.some(({ Destination }) => isIn(Destination, path))
+  const paths = dynamicFiles.length > 0 ? dynamicFiles : [followed.Path]
+  if (!paths.every(isMounted)) return null
+
+  const Mounts = Object.fromEntries(mounts.map(({ Destination, Source }) => [Destination, Source]))
+  return { ...followed, Node: node.ID, Mounts }
+}
+
+/** Prints how later changes of the dynamic files reach the edge, if Traefik has followed them. */
+export function printWatcherAdvice(
+  { io }: Session,
+  { followed }: ImportPlan,
+  { FileSource }: ImportedSettings,
+): void {
+  if (!followed) return
+  const command = FileSource ? startWatcherCommand : 'meshctl edge apply --watch FOLDER'
+  io.out(`To follow the dynamic files and their certificates, as Traefik did, run: ${command}\n`)
 }
 
 /** Names the DNS provider's secret by its content, because a secret cannot change. */

@@ -17,6 +17,7 @@ import {
   enableBesideTraefik,
   fitImport,
   lostOptionsOf,
+  printWatcherAdvice,
   storeSettings,
   unknownOptionsOf,
   type ImportContext,
@@ -99,7 +100,10 @@ async function importBesideTraefik(
   const lost = await findLostRoutes(context, facts, opens ? routes : [])
   for (const text of lost.notes) io.out(`note: ${oneLine(text)}\n`)
   failForLosses([...fitted.losses, ...lost.risks], flags)
-  if (isApproved) io.out(`${nextStepOf(facts)}\n`)
+  if (!isApproved) return
+
+  printWatcherAdvice(context, imported, fitted.settings)
+  io.out(`${nextStepOf(facts)}\n`)
 }
 
 function nextStepOf({ isInSwarm, container }: ImportFacts): string {

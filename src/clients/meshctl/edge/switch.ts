@@ -14,7 +14,7 @@ import { readComposeEdits } from './compose-edits.ts'
 import { getFromEngine } from './find-traefik.ts'
 import { findLostRoutes, previewImport, type ImportFacts } from './import-facts.ts'
 import { storedFormOf } from './import-plan.ts'
-import type { ImportContext } from './import-settings.ts'
+import { printWatcherAdvice, type ImportContext } from './import-settings.ts'
 import { sitesOfRouters } from './route-sites.ts'
 import { planReturn, planSwitch, type SwitchFacts } from './switch-plan.ts'
 import type { SwitchContext } from './switch-steps.ts'
@@ -95,6 +95,7 @@ export async function switchToEdge(
   const onNode = statuses.filter(({ Node }) => Node === facts.node.ID)
   for (const line of describeNewAddresses(facts.container, onNode)) io.out(`${line}\n`)
 
+  printWatcherAdvice(context, facts.imported, settings)
   const edits = await readComposeEdits(io, facts.container)
   const heading = 'Make these edits, or the next `docker compose up` tries to start Traefik:'
   if (edits.length > 0) io.out(`${[heading, ...edits].join('\n  ')}\n`)

@@ -19,6 +19,12 @@ export interface MergedImport {
 /** The settings that no other command changes. */
 const importOnly: ReadonlySet<string> = new Set(['RuleSyntax', 'TraefikReach', 'TraefikLabels'])
 
+/** What messages call the settings that `edge apply` changes. */
+const namesWithoutFlag: Readonly<Record<string, string>> = {
+  Dynamic: 'dynamic-file',
+  FileSource: 'followed-files',
+}
+
 /** Returns a text that is equal for equal settings, and empty for a setting that is off or absent. */
 function canonicalText(value: unknown): string {
   const sorted = JSON.stringify(value || '', (_, child: unknown) =>
@@ -100,7 +106,7 @@ export function mergeImport(
 
   const settings = {
     ...filterFields(plain, (key) => {
-      const name = key === 'Dynamic' ? 'dynamic-file' : (edgeSettingRows[key].flag ?? key)
+      const name = namesWithoutFlag[key] ?? edgeSettingRows[key].flag ?? key
       return importOnly.has(key) || merge(name, plain[key], edge[key])
     }),
     EntryPoints: ports,

@@ -24,7 +24,12 @@ export interface TraefikTranslation extends ImportRemarks, Omit<ImportedResolver
    */
   readonly containers?: ProviderOptions
   /** The file provider's folder or file, as a path in Traefik's container. */
-  readonly dynamic?: { readonly key: string; readonly path: string; readonly isFolder: boolean }
+  readonly dynamic?: {
+    readonly key: string
+    readonly path: string
+    readonly isFolder: boolean
+    readonly isWatched: boolean
+  }
 }
 
 const alternatives = {
@@ -225,12 +230,13 @@ function readProviders(options: OptionReader) {
  * folder comes before a file.
  */
 function readFileProvider(options: OptionReader): TraefikTranslation['dynamic'] {
+  const isWatched = options.flag('providers.file.watch', true)
   const [found] = ['directory', 'filename'].flatMap((name) => {
     const key = `providers.file.${name}`
     const path = options.text(key)
-    return path === '' ? [] : { key, path, isFolder: name === 'directory' }
+    return path === '' ? [] : { key, path, isFolder: name === 'directory', isWatched }
   })
-  options.skip('providers.file.watch', 'providers.file.debugloggeneratedtemplate')
+  options.skip('providers.file.debugloggeneratedtemplate')
   return found
 }
 

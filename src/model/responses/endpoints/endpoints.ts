@@ -168,6 +168,7 @@ export interface Endpoints extends DataEndpoints {
   'GET /mesh/edge': { query: Stale & { brief?: Flag }; response: EdgeSettings }
   'GET /mesh/edge/aliases': { query: Stale; response: extensions.ApiAliasStatus[] }
   'POST /mesh/edge': { body: requests.EdgeChange; response: extensions.EdgeResult }
+  'GET /mesh/edge/watcher': { response: { readonly SourceHash: number } }
   'GET /mesh/routes': { query: Stale & Since; response: extensions.ApiRouter[] }
   'GET /mesh/routes/outages': { query: Stale; response: extensions.ApiRouteOutage[] }
   'GET /mesh/routes/inspect': {

@@ -125,6 +125,8 @@ export type EdgeChange = Partial<Omit<EdgeSettings, 'Acme'>> & {
    * as an absent field.
    */
   readonly RemovesFallback?: boolean
+  /** Forgets where the imported Traefik read its dynamic files. */
+  readonly RemovesFileSource?: boolean
   /** Removes the record of a switch. */
   readonly RemovesSwitch?: boolean
   /** The targets to remove from `Reach`, whose other targets stay. */

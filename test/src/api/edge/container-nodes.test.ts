@@ -135,3 +135,11 @@ test("only an admin changes a node's aliases, and the doctor names an alias with
   await succeeded(run(api, `edge update --alias-rm ${key}`))
   assert.deepEqual(aliases(), [])
 })
+
+test("a deployer cannot choose which of a node's files a watcher reads", async () => {
+  const caller = { kind: 'local' } as const
+  await using api = await startApi({}, { caller })
+  Object.assign(caller, await userCallerOf(api, 'deployer'))
+  const FileSource = { Node: 'a', Path: '/a', WorkingDirectory: '/', Mounts: { '/': '/' }, Env: {} }
+  assert.match((await api.call('POST', '/mesh/edge', { FileSource })).text, /only an admin/)
+})

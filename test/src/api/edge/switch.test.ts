@@ -4,17 +4,21 @@ import { mkdtempDisposableSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
+import { pack } from 'tar-stream'
 import { nodeId } from '#mesh/base/ids.ts'
 import { HttpClient, type ApiCall } from '#clients/api-client/http-client.ts'
 import { prober } from '#wire/site-probe/prober.ts'
 import type { Site } from '#clients/meshctl/migration/sites.ts'
 import type { SiteAnswer } from '#model/diagnosis/site-answer.ts'
 import { toJson, typedBody } from '#model/catalog-object.ts'
+import { certificatesOf } from '#model/certificates/certificate.ts'
 import { storedEdgeSettings } from '#model/cluster/edge.ts'
 import type { EdgeContainerRecord } from '#model/edge/container-record.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
 import { succeeded } from '#test/support/meshctl.ts'
+import { testCertificate } from '../../ingress/entry-point/test-certificate.ts'
 import { labelsOf } from '../../model/edge/label-cases.ts'
 
 const status = (code: number): SiteAnswer => ({ kind: 'response', status: code })
@@ -50,6 +54,8 @@ class TraefikMachine {
     NetworkSettings: { Networks: { proxy: { IPAddress: '172.18.0.2' } } },
   }
   readonly others: object[] = []
+  /** The content of the container's files, by path. */
+  readonly files = new Map<unknown, string>()
   readonly answers = { traefik: status(401), trial: status(401), edge: status(401) }
   readonly listed = new Map<string, EdgeContainerRecord>()
   /** How many more writes succeed. After that, meshctl counts as killed. */
@@ -77,8 +83,14 @@ class TraefikMachine {
       if (call.isUnversioned) return structuredClone(this.#callEngine(call))
       return this.#reports[call.path] ?? callApi(call)
     })
-    // The container has no files.
-    t.mock.method(HttpClient.prototype, 'stream', async () => null)
+    t.mock.method(HttpClient.prototype, 'stream', async ({ query }: ApiCall) => {
+      const content = this.files.get(query?.['path'])
+      if (content === undefined) return null
+      const chunks = pack()
+      chunks.entry({ name: 'file' }, content)
+      chunks.finalize()
+      return { chunks }
+    })
     t.mock.method(prober, 'ask', async (site: Site) => this.#ask(site))
   }
 
@@ -389,4 +401,40 @@ test("Traefik's own subnets in a trusted range stay trusted, and the new address
     '192.168.0.0/20',
   ])
   assert.match(out, /network proxy, .* at 172.18.0.3, and not at 172.18.0.9/)
+})
+
+test("a watcher reads Traefik's files through its mounts, until a file is applied by hand", async (t) => {
+  await using api = await startApi({}, { nodes: ['n1'] })
+  const machine = new TraefikMachine(t, api)
+  using dir = mkdtempDisposableSync(join(tmpdir(), 'meshd-follow-'))
+  const write = (name: string, content: string): void => {
+    writeFileSync(join(dir.path, name), content)
+    machine.files.set(`/conf/${name}`, content)
+  }
+  const renew = (name: string): void => {
+    const { chainPem, keyPem } = testCertificate(name, name)
+    write('a.pem', chainPem + keyPem)
+  }
+  const isWarned = async () => (await api.call('GET', '/mesh/doctor')).text.includes('no watcher')
+
+  renew('first.test')
+  write('a.yml', `tls: {certificates: [{certFile: /conf/a.pem, keyFile: '{{ env "KEY" }}'}]}`)
+  machine.traefik.Args.push('--providers.file.filename=/conf/a.yml')
+  machine.traefik.Mounts.push({ Source: dir.path, Destination: '/conf' })
+  Object.assign(machine.traefik.Config, { Env: ['KEY=conf/a.pem', 'TOKEN=hunter2'] })
+  assert.match((await succeeded(machine.run(toEdge))).out, /systemctl enable --now meshd-routes/)
+  assert.deepEqual(machine.edge.FileSource?.Env, { KEY: 'conf/a.pem' })
+  assert.doesNotMatch((await api.call('GET', '/mesh/edge?brief=1')).text, /a\.pem/)
+  assert.equal(await isWarned(), true)
+
+  const watching = meshctl(api.socketPath, ['edge', 'apply', '--watch'], { interrupt: t.signal })
+  for (const name of ['second.test', 'third.test']) {
+    renew(name)
+    await waitFor(name, () => certificatesOf(api.mesh.view().catalog)[0]?.body.Names[0] === name)
+  }
+  assert.equal(await isWarned(), false)
+
+  write('own.yml', 'http: {}')
+  await succeeded(machine.run(`edge apply ${dir.path}/own.yml`))
+  assert.deepEqual([(await watching).code, machine.edge.FileSource], [2, null])
 })
