@@ -384,3 +384,11 @@ test('retry becomes a wait of the route, and no step', () => {
   const limited = routeWith({ 'm.m.retry.timeout': '2s' })
   assert.partialDeepStrictEqual(limited, { action: { waitMs: 2000 } })
 })
+
+test('a resolver for an IP address gets a warning, and no order', () => {
+  const edge = compileLabels({
+    app: { 'r.app.rule': 'Host(`192.0.2.7`) || Host(`a.test`)', 'r.app.tls.certresolver': 'le' },
+  })
+  assert.match(problemsOf(edge), /orders nothing for the IP address 192.0.2.7/)
+  assert.deepEqual(edge.certificateNames, ['a.test'])
+})

@@ -2,6 +2,7 @@
 import { jsonEqual } from '../../../json-equal.ts'
 import type { BackendDeclaration, RouteProtocol, RouterDeclaration } from '../../declarations.ts'
 import type { Matcher, StickyCookie } from '../../route-model.ts'
+import { hostsOf } from '../../rule-overlap.ts'
 import type { OptionReader } from './options.ts'
 import { parseAsTraefik3, parseRule } from './rule.ts'
 
@@ -63,7 +64,17 @@ function readMatching(
   const priority =
     options.integer('priority', -(2 ** 63), 2 ** 63) || (isCatchAll ? -1 : rule.length)
 
+  const hasResolver = options.has('tls.certresolver')
   const tls = readTls(protocol, options)
+  const address =
+    hasResolver && matcher && hostsOf(matcher).find((host) => /^[\d.]+$|:.*:/.test(host))
+  if (address && tls.tls === 'terminate') {
+    options.warn(
+      'tls.certresolver',
+      `orders nothing for the IP address ${address}, which gets the default certificate`,
+    )
+  }
+
   const middlewares = options.list('middlewares')
   const origin = ownRule === '' && rule !== '' && ({ hasDefaultRule: true } as const)
   const router = {
