@@ -138,7 +138,9 @@ export function checkBackup(report: BackupReport): Condition[] {
   if (text === undefined) return []
   const name = Volume?.Name ?? Name
   const command = `meshctl backup ${Status === 'unrestorable' ? 'verify' : 'run'} ${name}`
-  const { why, hint } = readBackupProblem(report, 'correct the cause')
+  const usualHint = 'correct the cause'
+  const { why, hint: remedy } = readBackupProblem(report, usualHint)
+  const hint = remedy === dataRemedies.seeDoctor ? usualHint : remedy
   // Only the error of a run may quote a program. All other causes are meshd's own words.
   const isOfRun = text === Outcomes.backup?.Error || text === Outcomes.verify?.Error
   return [
