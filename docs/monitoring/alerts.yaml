@@ -255,7 +255,10 @@ groups:
           description: The reason is {{ $labels.reason }}. `meshctl doctor` names the source and a remedy.
 
       - alert: MeshdCertificateExpiring
-        expr: max by (job, name) (meshd_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
+        # A short-lived certificate is always near its end, so a renewal in the last week silences this.
+        expr: |
+          max by (job, name) (meshd_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
+          unless on (job, name) changes(meshd_certificate_expiry_timestamp_seconds[7d]) > 0
         for: 1h
         labels: { severity: warning }
         annotations:

@@ -202,3 +202,19 @@ tests:
             exp_annotations:
               summary: 10% of the requests to web fail.
               description: '`meshctl top web` shows which tasks fail.'
+
+  - name: a short-lived certificate alerts only if it is not renewed
+    interval: 1m
+    input_series:
+      - series: 'meshd_certificate_expiry_timestamp_seconds{job="c",name="renewed",source="acme"}'
+        values: 30000x10 90000x60
+      - series: 'meshd_certificate_expiry_timestamp_seconds{job="c",name="stuck",source="acme"}'
+        values: 30000x70
+    alert_rule_test:
+      - eval_time: 65m
+        alertname: MeshdCertificateExpiring
+        exp_alerts:
+          - exp_labels: { severity: warning, job: c, name: stuck }
+            exp_annotations:
+              summary: The certificate for stuck expires within two weeks.
+              description: '`meshctl cert ls` shows whether it is renewed, and why not.'
