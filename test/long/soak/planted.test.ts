@@ -10,7 +10,7 @@ import type { SoakCheck } from '#test/support/soak/checks.ts'
 import { soakUnavailable } from '#test/support/soak/cluster.ts'
 import type { SoakMachine } from '#test/support/soak/machine.ts'
 import { SoakRounds } from '#test/support/soak/rounds.ts'
-import { clientAddress, image } from '#test/support/soak/stacks.ts'
+import { clientAddress, image, witnessLabel } from '#test/support/soak/stacks.ts'
 
 interface PlantedDamage {
   /** Does the damage. What it defers runs after the check has failed. */
@@ -69,6 +69,14 @@ const damages: Record<SoakCheck, PlantedDamage> = {
   'no command stays refused': {
     plant: ({ operator }) => operator.insist('network rm proxy', undefined, 0),
     expected: /network rm proxy/,
+  },
+  'no first or last call of a task fails': {
+    async plant({ operator }, repairs) {
+      await operator.run('service update --label-add mesh.allow=none witness')
+      repairs.defer(() => operator.insist(`service update -d --label-add ${witnessLabel} witness`))
+      await operator.run('service restart shop_admin')
+    },
+    expected: /first call of shop_admin.*last call of shop_admin/s,
   },
   'no forbidden client gets through': {
     plant: ({ operator }) => operator.run('service update -d --label-rm mesh.allow shop_db'),

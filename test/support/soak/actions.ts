@@ -4,7 +4,7 @@ import { exitCodes } from '#clients/meshctl/session/command-error.ts'
 import type { VolumeReport } from '#model/volumes/report.ts'
 import { projectMachine, roles, type MachineName } from './cluster.ts'
 import type { SoakOperator } from './operator.ts'
-import { floatingAddress, image, pushedImage, servicesOf } from './stacks.ts'
+import { floatingAddress, image, pushedImage, servicesOf, witnessLabel } from './stacks.ts'
 
 /** The random arguments of an action and its inverse. */
 export interface ActionDraw {
@@ -369,6 +369,7 @@ export async function setUp(operator: SoakOperator): Promise<void> {
     `address add ${floatingAddress}`,
     `image push ${pushedImage}`,
     `service create --detach --no-resolve-image --name job --mode replicated-job ${image} true`,
+    `service create --no-resolve-image --name witness --mode global --network proxy -e SERVICE=witness -l ${witnessLabel} ${image}`,
     `${operator.deployCommand('shop', '0')} --detach`,
     operator.deployCommand('blog', '0'),
     'backup target add local node:n1',

@@ -41,6 +41,13 @@ export const invariants = {
     return exchanges.filter((it) => it.answer === null && isPromised(it)).map(describeExchange)
   },
 
+  'no first or last call of a task fails': ({ faults, taskCalls }) => {
+    if (faults.length > 0) return []
+    return taskCalls
+      .filter(({ outcome }) => !outcome.startsWith('app witness '))
+      .map(({ kind, task, outcome }) => `the ${kind} call of ${task}: ${outcome || 'timed out'}`)
+  },
+
   'no command stays refused': ({ stuckCommands }) => stuckCommands,
 
   'every manager votes': ({ indispensable }) =>

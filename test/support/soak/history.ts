@@ -50,6 +50,16 @@ export interface ProbeExchange extends TimeSpan {
   readonly outcome: string
 }
 
+/** A task's call to the service `witness`. */
+export interface TaskCall {
+  /** `first` or `last`. */
+  readonly kind: string
+  /** The name of its service, and its id. */
+  readonly task: string
+  /** The body of the response, or the error. */
+  readonly outcome: string
+}
+
 /** A write that a database has confirmed after its fsync. */
 export interface ConfirmedWrite extends TimeSpan {
   readonly service: string
@@ -71,6 +81,7 @@ export interface RoundHistory {
   /** The names of the round's faults. */
   readonly faults: readonly string[]
   readonly exchanges: ProbeExchange[]
+  readonly taskCalls: TaskCall[]
   readonly writes: ConfirmedWrite[]
   /** Confirmed writes, also of earlier rounds, that a later request did not find. */
   readonly missingWrites: ConfirmedWrite[]
@@ -92,6 +103,7 @@ export interface RoundHistory {
 export const emptyHistory = (faults: readonly string[] = []): RoundHistory => ({
   faults,
   exchanges: [],
+  taskCalls: [],
   writes: [],
   missingWrites: [],
   restores: [],

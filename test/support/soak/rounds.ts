@@ -12,6 +12,7 @@ import { observe, withExchanges, withFindings } from './observe.ts'
 import { SoakOperator } from './operator.ts'
 import type { PlannedAction, PlannedFault, RoundPlan } from './plan.ts'
 import { databases } from './stacks.ts'
+import { receiveTaskCalls } from './task-reports.ts'
 
 /** How long a goal may be missed for one reason. It covers the longest back-offs on a busy machine. */
 const maxStallMs = 240_000
@@ -28,6 +29,7 @@ export class SoakRounds implements AsyncDisposable {
   readonly #note: (line: string) => void
   /** Missed goals that were reported, for which later rounds do not wait again. */
   readonly #reported = new Set<string>()
+  #taskReports: Disposable | null = null
   #state: HealedState | null = null
 
   /** @param note - Adds a line to the timeline. */
@@ -39,9 +41,16 @@ export class SoakRounds implements AsyncDisposable {
   async start(heapProbe?: readonly string[]): Promise<void> {
     this.#note(`starting a cluster in ${this.cluster.dir}`)
     await this.cluster.boot(heapProbe)
+    this.#taskReports = await receiveTaskCalls((call) => this.operator.history.taskCalls.push(call))
     await setUp(this.operator)
     assert.deepEqual(this.operator.history.stuckCommands, [])
     assert.deepEqual(await this.awaitGoals(), [])
+    assert.notEqual(
+      this.operator.history.taskCalls.length,
+      0,
+      'no task has reported its first call',
+    )
+    assert.deepEqual(checkInvariants(this.operator.history), [])
   }
 
   async run(plan: RoundPlan): Promise<SoakViolation[]> {
@@ -147,6 +156,7 @@ export class SoakRounds implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     await this.clients.stop()
+    this.#taskReports?.[Symbol.dispose]()
     await this.cluster[Symbol.asyncDispose]()
   }
 

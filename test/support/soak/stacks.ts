@@ -7,15 +7,26 @@ export const subnet = '198.18.83'
 export const clientAddress = `${subnet}.100`
 export const strangerAddress = `${subnet}.101`
 export const floatingAddress = `${subnet}.50`
+/** The port of `clientAddress` to which tasks report their first and last calls. */
+export const reportPort = 7000
 
 /** Every engine has this image. */
 export const image = 'soak/app:1'
 /** Only the first engine has this image, and the others get it from the managers. */
 export const pushedImage = 'soak/pushed:1'
 
-/** A task that finds its volume locked by another task notes that in the ledger. */
+/**
+ * A task of a stack calls the guarded service `witness` as its first and its last act, and reports both
+ * outcomes. A task that finds its volume locked by another task notes that in the ledger.
+ */
 const start = `#!/bin/sh
-trap 'sleep "\${STOP_DELAY:-0}"; exit 0' TERM
+call_witness() {
+  [ -n "$WITNESS" ] || return
+  outcome=$(timeout 5 wget -qO- "http://$WITNESS/cgi-bin/app" 2>&1)
+  timeout 2 wget -qO- --post-data "$1 $SERVICE.$TASK $outcome" http://${clientAddress}:${reportPort}
+}
+trap 'sleep "\${STOP_DELAY:-0}"; call_witness last; exit 0' TERM
+call_witness first &
 if [ -d /data ]; then
   exec 9</data
   flock -n 9 || echo "locked volume at the start of $SERVICE $TASK" >>/data/ledger
@@ -119,6 +130,10 @@ const stacks = {
 
 export type StackName = keyof typeof stacks
 
+const witnessCallers = Object.keys(stacks).map((stack) => `stack/${stack}`)
+/** The label of the service `witness`. No action changes that service, so every call to it must succeed. */
+export const witnessLabel: string = `mesh.allow=${witnessCallers.join()}`
+
 export const servicesOf = (stack: StackName): string[] =>
   Object.keys(stacks[stack]).map((name) => `${stack}_${name}`)
 
@@ -135,6 +150,7 @@ export function stackFile(stack: StackName, version: string): object {
         SERVICE: '{{.Service.Name}}',
         TASK: '{{.Task.ID}}',
         VERSION: version,
+        WITNESS: 'witness',
         ...environment,
       },
       networks: ['default', 'proxy'],
