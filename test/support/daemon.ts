@@ -102,7 +102,8 @@ export class Daemon {
     const command = [this.program, 'up', '--name', name, '--data-dir', join(dir, 'data')]
     command.push('--socket', this.socketPath, '--runtime', runtime)
     if (!flags.includes('--listen-addr')) command.push('--listen-addr', address)
-    if (!flags.includes('--ingress-workers')) command.push('--ingress-workers', '1')
+    const hasWorkers = [...flags, ...extraFlags].includes('--ingress-workers')
+    if (!hasWorkers) command.push('--ingress-workers', '1')
     // Confinement takes one more start of Node for each ingress, so only clusters on engines have it.
     const hasUser = [...flags, ...extraFlags].includes('--ingress-user')
     if (runtime === 'process' && !hasUser && this.options.program === undefined) {

@@ -1,5 +1,5 @@
-// Connects without a pause to port 80 of the given addresses, also those that no task has yet. It
-// prints each outcome once for each address.
+// Connects without a pause to the given targets, also to addresses that no task has yet. A target is
+// `ADDRESS[:PORT]`, by default with port 80. It prints each outcome once for each target.
 import { connect } from 'node:net'
 import { constants, setPriority } from 'node:os'
 
@@ -10,15 +10,16 @@ function printOnce(line: string): void {
   printed.add(line)
 }
 
-function keepConnecting(host: string): void {
-  const socket = connect({ host, port: 80, timeout: 50 })
-  socket.on('connect', () => printOnce(`connected ${host}`))
-  socket.on('error', ({ code }: NodeJS.ErrnoException) => printOnce(`${code} ${host}`))
+function keepConnecting(target: string): void {
+  const [host = '', port = 80] = target.split(':')
+  const socket = connect({ host, port: Number(port), timeout: 50 })
+  socket.on('connect', () => printOnce(`connected ${target}`))
+  socket.on('error', ({ code }: NodeJS.ErrnoException) => printOnce(`${code} ${target}`))
   // Timers run before I/O, so a connection that has succeeded meanwhile must get its turn.
   socket.on('timeout', () => setImmediate(() => socket.destroy()))
-  socket.on('close', () => keepConnecting(host))
+  socket.on('close', () => keepConnecting(target))
 }
 
 // The cluster needs the same cores.
 setPriority(constants.priority.PRIORITY_BELOW_NORMAL)
-for (const host of process.argv.slice(2)) keepConnecting(host)
+for (const target of process.argv.slice(2)) keepConnecting(target)
