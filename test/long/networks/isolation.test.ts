@@ -115,12 +115,14 @@ test('stacks on one network are kept apart', { skip }, async (t) => {
 
   await t.test(
     "a task's first packet passes on busy nodes, and no neighbour can forge it",
-    async () => {
+    async (step) => {
       const far = await taskOn(n1, 'shop_api')
       const near = await taskOn(n2, 'shop_api')
       const foe = await taskOn(n2, 'blog_web')
       const newAddress = async () =>
         /10\.81\.0\.\d+/.exec(await sh(n2, 'nft list set bridge mesh new_tasks'))?.[0]
+      const release = 'ip link delete hold-nft || true; ip link delete slow-nft || true'
+      step.after(() => Promise.all([sh(n1, release), sh(n2, release)]))
       await sh(n1, 'ip link add hold-nft type bridge; ip link add slow-nft type bridge')
       await sh(n2, 'ip link add slow-nft type bridge')
 
@@ -140,7 +142,6 @@ test('stacks on one network are kept apart', { skip }, async (t) => {
       await soon(async () =>
         assert.equal((await ctl('service logs --raw shop_first')).trim(), 'ok\nok\nok'),
       )
-      for (const engine of [n1, n2]) await sh(engine, 'ip link delete slow-nft')
       await soon(async () => assert.equal(await newAddress(), undefined))
       await ctl('service rm shop_first')
     },
