@@ -5,10 +5,12 @@ import type { LinkedRouter } from '../edge/link/linked-router.ts'
 import type { AccessState } from './access-state.ts'
 import type { TargetFilter } from './list-ways.ts'
 
-const targetNamesOf = ({ backend }: LinkedRouter): string[] => [
-  ...(backend?.members ?? []).map(({ serviceName }) => serviceName),
-  ...(backend?.servers ?? []).map(({ host }) => host),
-]
+/** Names the targets of a router, which include those of its replicas in other stacks. */
+function targetNamesOf({ target }: LinkedRouter): string[] {
+  if (target.kind !== 'forward') return []
+  const { members, servers = [] } = target.upstream
+  return [...members.map(({ serviceName }) => serviceName), ...servers.map(({ host }) => host)]
+}
 
 /**
  * Selects the targets whose ways decide the bypasses to the `named` targets. A route may take a path from

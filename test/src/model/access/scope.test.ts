@@ -27,21 +27,26 @@ const networks = ['proxy', 'back'].map((Name) => ({
 
 function randomSpec(Name: string, random: SeededRandom): ServiceSpec {
   const oneOf = <Option>(...options: Option[]) => options[random.below(options.length)] as Option
-  const stack = Name.slice(0, 1)
-  const host = oneOf(`${stack}.test`, `${stack}.test`, 'shared.test')
+  const stack = Name === 'c_web' ? '' : Name.slice(0, 1)
+  const router = oneOf(Name, 'same')
+  const host = oneOf('a.test', 'a.test', 'b.test')
 
   const traefik = labelsOf(Name, {
-    [`r.${Name}.rule`]: `Host(\`${host}\`)${oneOf('', ' && PathPrefix(`/admin`)')}`,
-    [`r.${Name}.tls`]: 'true',
-    [`r.${Name}.middlewares`]: oneOf('', 'pw', 'pw'),
-    [`r.${Name}.service`]: oneOf(Name, Name, oneOf(...names)),
-    [`s.${Name}.loadbalancer.server.port`]: '80',
+    [`r.${router}.rule`]: `Host(\`${host}\`)${oneOf('', ' && PathPrefix(`/admin`)')}`,
+    [`r.${router}.tls`]: 'true',
+    [`r.${router}.middlewares`]: oneOf('', 'pw', 'pw'),
+    [`r.${router}.service`]: oneOf(router, router, router, oneOf(...names)),
+    [`s.${router}.loadbalancer.server.port`]: '80',
     'm.pw.basicauth.users': htpasswd,
   })
   const routes = oneOf(traefik, { 'mesh.route': `${host}${oneOf('', '/admin/public')}:80` })
   return {
     Name,
-    Labels: { [namespaceLabel]: stack, ...routes },
+    Labels: {
+      [namespaceLabel]: stack,
+      ...routes,
+      ...oneOf({}, { 'mesh.route.share-with': 'a,b' }),
+    },
     TaskTemplate: { ContainerSpec: { Image: 'x' }, Networks: [{ Target: oneOf('proxy', 'back') }] },
     EndpointSpec: { Ports: oneOf([], [], [{ PublishedPort: 8080, TargetPort: 80 }]) },
   }
@@ -72,7 +77,7 @@ function check(before: AccessState, after: AccessState, name: string, scope?: Ta
 
 test('the check of a deploy gives the same result in its scope as over all targets', () => {
   const seen = new Set<string>()
-  for (let seed = firstSeed; seed < firstSeed + 300; seed++) {
+  for (let seed = firstSeed; seed < firstSeed + 600; seed++) {
     const random = new SeededRandom(seed)
     const specs = names.map((each) => randomSpec(each, random))
     const name = names[random.below(names.length)] ?? assert.fail()
