@@ -182,7 +182,7 @@ export interface ClusterStats {
   readonly Nodes: readonly NodeStats[]
   /** This field and the next three are absent with `?service=`. */
   readonly Totals?: TotalStats
-  /** The routers with requests in the last 5 minutes. Each node counts up to 512 one by one. */
+  /** The routers with requests in the last 5 minutes. Each node counts up to 1,024 one by one. */
   readonly Routes?: readonly RouteStats[]
   /** The ports with traffic. */
   readonly Ports?: readonly PortStats[]

@@ -1,7 +1,7 @@
 import type { Clock } from '#mesh/base/clock.ts'
 import { deltaOf, isInRange, zeroGauges, type Series } from '#model/stats/sum-counts.ts'
 import type { IngressCounts } from '#wire/ingress-counts.ts'
-import { othersId, seriesLists, type SeriesList } from '#wire/ingress-series.ts'
+import { maxSeries, seriesLists, type SeriesList } from '#wire/ingress-series.ts'
 
 /** The series of each list that have changed, with what their counters have gained. Gauges are 0. */
 export type CountIncreases = Required<Pick<IngressCounts, SeriesList>>
@@ -59,7 +59,10 @@ export class IngressCounters {
     this.#firstReportMs = Math.min(this.#firstReportMs, atMs)
     this.#lastReportMs = atMs
 
-    const lists = seriesLists.map((name) => [name, increasesOf(last.counts[name], counts[name])])
+    const lists = seriesLists.map((name) => [
+      name,
+      increasesOf(maxSeries[name], last.counts[name], counts[name]),
+    ])
     const increases = Object.fromEntries(lists) as CountIncreases
     for (const listener of this.#listeners) listener({ increases, fromMs: last.atMs, toMs: atMs })
   }
@@ -69,11 +72,15 @@ export class IngressCounters {
  * Returns what the changed series of a list have gained. A series whose totals fell is skipped once: it
  * is a sum over worker threads, of which only some may have started again from zero.
  */
-function increasesOf(before: readonly Series[] = [], after: readonly Series[] = []): Series[] {
+function increasesOf(
+  limit: number,
+  before: readonly Series[] = [],
+  after: readonly Series[] = [],
+): Series[] {
   if (before === after) return []
   const earlier = new Map(before.map((count) => [count.id, count]))
-  // A series that was summed under `othersId` until now brings its old totals with it.
-  const hasBaseline = ({ id }: Series): boolean => earlier.has(id) || !earlier.has(othersId)
+  // A series that enters a full list may have been summed under `othersId`, and brings its old totals.
+  const hasBaseline = ({ id }: Series): boolean => earlier.has(id) || before.length <= limit
 
   return after
     .filter((count) => count !== earlier.get(count.id) && hasBaseline(count))

@@ -63,10 +63,14 @@ export class TrafficMeter {
     const gauges = this.#counters.totals
       .flatMap(({ loads = [] }) => loads)
       .map(({ id, inFlight, open }) => ({ ...noLoad(id), inFlight, open }))
+    const series = this.#counters.totals.flatMap(({ versions = [], loads = [] }) => [
+      ...versions,
+      ...loads,
+    ])
     const isRecent = this.#clock.monotonicMs() - this.#counters.lastReportMs <= maxReportAgeMs
     return {
       epoch: this.#epoch,
-      isComplete: isRecent && !this.#versions.has(othersId) && !this.#loads.has(othersId),
+      isComplete: isRecent && series.every(({ id }) => id !== othersId),
       versions: [...this.#versions.values()],
       loads: sumById([...this.#loads.values(), ...gauges]),
     }

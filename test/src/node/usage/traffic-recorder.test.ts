@@ -131,14 +131,25 @@ test('totals that fall cause no spike, and counting continues', () => {
 
 test('a series that leaves the sum of the others does not count its past again', () => {
   const { run, total, counters, ingress } = setUp()
+  const fullList = [...Array.from({ length: maxSeries.httpPorts }, (_, at) => `old${at}`), othersId]
   ingress.serve(web, 't1', 1000)
   const report = ingress.report()
   counters.record(ingress, {
     ...report,
-    httpPorts: report.http.map((one) => ({ ...one, id: othersId, errors: 0 })),
+    httpPorts: report.http.flatMap((one) => fullList.map((id) => ({ ...one, id, errors: 0 }))),
   })
   run(3, [ingress], () => ingress.serve(web, 't1', 10))
   assert.equal(total(), 20)
+})
+
+test('a new series counts from its first report once its list has room again', () => {
+  const { run, total, counters, ingress } = setUp()
+  counters.record(ingress, {
+    ...ingress.report(),
+    httpPorts: [ingress.http('').snapshot(othersId)],
+  })
+  run(1, [ingress], () => ingress.serve(web, 't1', 10))
+  assert.equal(total(), 10)
 })
 
 test('the history has 15 minutes, oldest first, and nothing is kept after that', () => {
