@@ -240,7 +240,8 @@ function holderName(view: ClusterView, id: string): string {
   return name === undefined ? id : `${name} (${id.slice(0, 12)})`
 }
 
-const maxContentionAttempts = 40
+/** A follower wins about one race in ten against a leader that writes the same object without a pause. */
+const maxContentionAttempts = 160
 
 /**
  * Repeats a read-validate-write sequence while it fails with a version conflict, which happens when

@@ -8,16 +8,15 @@ const maxTurnMs = 2000
  * Runs `write` after this manager's earlier writes of services on networks. A service that joins a network
  * also writes the network, so of many concurrent writes only one would succeed in each round.
  *
- * @throws As `write`, and at once as `linearizableView`.
+ * @throws As `write`.
  */
-export async function writeInTurn<T>(context: ApiContext, write: () => Promise<T>): Promise<T> {
-  // Without a quorum, the clients must not wait for each other's failures.
-  await context.linearizableView()
-
+export function writeInTurn<T>(context: ApiContext, write: () => Promise<T>): Promise<T> {
+  const { clock, node } = context.deps
   const result = Promise.withResolvers<T>()
-  void context.serviceWrites.run(() => {
+  void context.serviceWrites.run(async () => {
     const settled = write().then(result.resolve, result.reject)
-    return withTimeout(context.deps.clock, maxTurnMs, settled, () => {})
+    // Without a leader, the clients must not wait for each other's failures.
+    if (node.leader().leader !== null) await withTimeout(clock, maxTurnMs, settled, () => {})
   })
   return result.promise
 }
