@@ -107,8 +107,8 @@ export async function proxyApiCall(
       return sendValue(res, 200, summary)
     }
     if (path === '/mesh/doctor') return sendRedacted(res, await client.call('GET /mesh/doctor'))
-    if (path === '/mesh/stats' && target.search === '') {
-      return sendValue(res, 200, await pollDocument(client, path))
+    if (path === '/mesh/stats' && query['service'] === undefined) {
+      return sendValue(res, 200, await pollDocument(client, path, query))
     }
     if (path === '/mesh/routes') {
       return sendRedacted(res, (await pollDocument(client, path))['Routes'])

@@ -21,13 +21,15 @@ const lastResponses = new WeakMap<MeshClient, Map<string, LastResponse>>()
 export async function pollDocument(
   client: MeshClient,
   path: '/mesh/stats' | '/mesh/routes',
+  { tasks }: { readonly tasks?: string } = {},
 ): Promise<PolledDocument> {
   const byPath = lastResponses.getOrInsert(client, new Map())
-  const last = byPath.get(path) ?? { token: 'none', document: {} }
-  const query = { stale: '1', since: last.token }
+  const key = tasks === undefined ? path : `${path} with tasks`
+  const last = byPath.get(key) ?? { token: 'none', document: {} }
+  const query = { stale: '1', since: last.token, ...(tasks !== undefined && { tasks }) }
   const delta = await client.http.call<DocumentDelta>({ method: 'GET', path, query })
 
   const document = applyDocumentDelta(last.document, delta)
-  byPath.set(path, { token: delta.Token, document })
+  byPath.set(key, { token: delta.Token, document })
   return document
 }
