@@ -22,9 +22,9 @@ interface CachedAcceptor {
 
 /**
  * How many recently used TLS contexts are kept. The cache holds up to twice as many. Each takes
- * about 26 kB, and 0.4 ms to create. A site with rare visitors should not hold that memory in every worker.
+ * about 26 kB, and 0.4 ms to create.
  */
-const recentAcceptors = 128
+const recentAcceptors = 1024
 /**
  * The cache key of the default certificate. It cannot collide, because no server name contains a
  * space.
