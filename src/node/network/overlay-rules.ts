@@ -200,7 +200,10 @@ export function eligibleBackends({
   backends,
   canary,
   withdrawnTask,
+  isRemoved,
 }: VirtualIp): readonly NetworkEndpoint[] {
+  // A successor with another address has the same name, and so its tasks are among the backends.
+  if (isRemoved) return []
   const unused = [withdrawnTask, ...(canary?.percent === 0 ? canary.tasks : [])]
   return preferReachable(
     backends.filter(({ id, state }) => state === 'ready' && !unused.includes(id)),

@@ -65,3 +65,13 @@ test('a removed service may call beside its successor, until the callee drops it
   cluster.patchSpec('shop_db', { Labels: { ...stackLabel, 'mesh.allow': 'none' } })
   assert.equal(may(web, 5432), false)
 })
+
+test('the virtual IP of a removed service leads no new connection to a successor without that address', () => {
+  const [held = assert.fail()] = removeCaller().holders()
+  const ready = held.backends.map((task) => ({
+    ...task,
+    serviceId: 'next',
+    state: 'ready' as const,
+  }))
+  assert.deepEqual(eligibleBackends({ ...held, backends: ready }), [])
+})
