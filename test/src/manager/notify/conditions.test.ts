@@ -371,7 +371,12 @@ test('a certificate is reported when its renewal keeps failing, and again when i
   cluster.put('edge', edgeId, { ...defaultEdgeSettings, Enabled: true, Acme, Dynamic })
   const store = (NotAfterMs: number): void => {
     const validity = { NotBeforeMs: NotAfterMs - 90 * dayMs, NotAfterMs }
-    cluster.put('certificate', 'a', { Names: ['a.example.com'], Source: 'acme', ...validity })
+    cluster.put('certificate', 'a', {
+      Names: ['a.example.com'],
+      Source: 'acme',
+      Fingerprint: String(NotAfterMs),
+      ...validity,
+    })
   }
   const statuses = (): string[] =>
     cluster.messages.flatMap(({ events }) => events.map((it) => `${it.status} ${it.severity}`))
