@@ -36,16 +36,21 @@ test("the README's service and the example stack publish different ports", () =>
 
 test("the README's figures are results of docs/benchmarks.md", () => {
   const benchmarks = readSourceFile('docs/benchmarks.md')
-  const quotedRows = [
-    /^\| `visit-login` +\|[^|]+\| \**([\d.]+)/m,
-    /^\| `overlay` +\| CPU for an HTTP request +\| VXLAN +\| \**([\d.]+)/m,
-  ]
-  const results = quotedRows.map((row) => row.exec(benchmarks)?.[1])
+  const readme = readSourceFile('README.md')
+  const costsIn = (row: string): string[] => {
+    const line = benchmarks.split('\n').find((it) => it.startsWith(`| \`${row}\``)) ?? ''
+    const [, ours, theirs, unit] = /([\d.]+) against ([\d.]+) (\S+)/.exec(line) ?? assert.fail(row)
+    return [ours, theirs].map((cost) =>
+      unit === 'µs' ? `${(Number(cost) / 1000).toFixed(1)} ms` : `${cost} ${unit}`,
+    )
+  }
 
-  const percentages = readSourceFile('README.md').match(/\d+(?= %)/g) ?? []
-  const figures = percentages.map((percent) => (Number(percent) / 100).toFixed(2))
+  const costs = ['visit-login', 'warm-50', 'download-h1', 'quiet', 'memory'].flatMap(costsIn)
+  assert.deepEqual(readme.match(/(?<=\| )[\d.]+ (?:ms|s|MiB)\b/g), costs)
 
-  assert.deepEqual(figures, results)
+  const overlayRows = benchmarks.matchAll(/^\| `overlay` +\| CPU [^|]+\| VXLAN +\| \**([\d.]+)/gm)
+  const ratios = [...overlayRows].map(([, ratio]) => ratio)
+  assert.deepEqual(readme.match(/[\d.]+(?= times)/g), ratios)
 })
 
 test('the index links every page of docs', () => {
