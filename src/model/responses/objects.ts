@@ -32,7 +32,7 @@ export interface ApiNode extends ApiObject, Omit<Node, 'ManagerStatus'> {
     readonly NetworkError: string | undefined
     /** Why the node takes no tasks with secrets or configs. */
     readonly SecretsError: string | undefined
-    /** Its new ingress has not taken over yet. An upgrade by `meshctl node add` waits for that. */
+    /** Its new ingress has not taken over yet. `meshctl node upgrade` waits for that. */
     readonly IsHandingOver?: boolean | undefined
     /** The IPv4 CIDRs of its engine's own bridge networks. */
     readonly BridgeSubnets?: readonly string[] | undefined

@@ -106,7 +106,7 @@ describe('the first hour', { skip }, () => {
   })
 
   test("docker leads to three managers, and Debian 12's docker deploys both files", async () => {
-    assert.equal(await laptop.run('docker info --format {{.Swarm.Managers}}'), '3')
+    assert.equal(await laptop.run('docker -c meshd info --format {{.Swarm.Managers}}'), '3')
     for (const name of ['shop', 'site']) {
       const deploy = `docker -H unix:///run/meshd.sock stack deploy --resolve-image never -c - ${name}`
       await laptop.run(`ssh root@h1 ${deploy} <${name}.yaml`)

@@ -1,4 +1,5 @@
-// `meshctl node add` on booted machines with sshd. Each test starts from the state that the one before it left.
+// `meshctl node add`, `upgrade` and `uninstall` on booted machines with sshd.
+// Each test starts from the state that the one before it left.
 //
 // h1: Debian 12 with a Swarm and two addresses, as root. h2: Debian 13, with sudo and a password.
 // h3: Debian 12 without an engine, with sudo and no password.
@@ -17,14 +18,16 @@ import { debianVersionOf } from '#tools/packaging/archives.ts'
 
 const password = 'a-sudo-password'
 const all = 'root@h1 ops@h2 ops@h3'
-const undo = (args: string): string => `meshctl node rm --uninstall --yes ${args} <<<${password}`
+const undo = (args: string): string => `meshctl node uninstall --yes ${args} <<<${password}`
 
 describe('meshctl node add', { skip: hostsUnavailable('ssh', 'docker') ?? false }, () => {
   let lan: DebianLan
   let laptop: Workstation
   const h = (number: number): DebianHost => lan.hosts[number - 1] as DebianHost
-  const add = (args: string, version = productVersion): string =>
-    `meshctl node add ${args} --package ${lan.share}/meshd_${version}_${architecture}.deb <<<${password}`
+  const withPackage = (version: string): string =>
+    `--package ${lan.share}/meshd_${version}_${architecture}.deb <<<${password}`
+  const add = (args: string): string => `meshctl node add ${args} ${withPackage(productVersion)}`
+  const upgrade = (version: string): string => `meshctl node upgrade ${all} ${withPackage(version)}`
   const versions = (): Promise<string[]> =>
     runOnAll(lan, "dpkg-query -Wf '${Version}' meshd || true")
   const daemonPids = (): Promise<string[]> => runOnAll(lan, 'systemctl show -p MainPID meshd')
@@ -81,9 +84,12 @@ describe('meshctl node add', { skip: hostsUnavailable('ssh', 'docker') ?? false 
     await h(2).run('! id -Gn ops | grep -w meshd')
     await h(1).run('apt-get install ufw; ufw limit 22/tcp; ufw allow 8080/tcp; ufw --force enable')
     const { stdout } = await laptop.attempt(add('root@h1 ops@h2'))
-    const command = /try: on h1, ufw blocks .*`(ufw allow .*)`/.exec(stdout)?.[1]
-    assert.ok(command, stdout)
-    await assertFails(add('ops@h3'), 4, /ops@h3 cannot reach the manager.*\n.*on h1, ufw blocks/)
+    assert.match(stdout, /on h1, ufw blocks[^]*for ip in 198.18.61.1 198.18.61.2;/)
+
+    const refusal = await laptop.attempt(add('ops@h2 ops@h3'))
+    const command = /`(for ip in .*; done)`/.exec(refusal.stdout)?.[1]
+    assert.ok(command, refusal.stdout)
+    assert.equal(refusal.code, 4)
     assert.equal((await versions())[2], '')
     await h(1).run(command)
   })
@@ -106,7 +112,7 @@ describe('meshctl node add', { skip: hostsUnavailable('ssh', 'docker') ?? false 
     assert.doesNotMatch(output, /installing|created/)
   })
 
-  test('meshctl and a docker context reach the cluster, and docker stays with the Swarm', async () => {
+  test('meshctl and a docker context reach the cluster, and docker is not switched', async () => {
     const contexts = await laptop.run('meshctl context ls')
     assert.match(contexts, /meshd \* +ssh:..root@h1,ssh:..ops@h2,ssh:..ops@h3/)
     assert.equal(await laptop.run('docker -c meshd node ls --format {{.Hostname}}'), 'h1\nh2\nh3')
@@ -120,32 +126,22 @@ describe('meshctl node add', { skip: hostsUnavailable('ssh', 'docker') ?? false 
     assert.doesNotMatch(journal, new RegExp(`SWMTKN|${password}`))
   })
 
-  test("an installed meshctl gets contexts without a restart, also for Debian 12's docker", async () => {
+  test("an installed meshctl gets a context without a restart, and leaves Debian 12's docker alone", async () => {
     const pids = await daemonPids()
     const output = await h(1)
       .run(`install -D -m 600 key ~/.ssh/id_ed25519; cp ssh_config ~/.ssh/config
       export MESH_CONFIG=/tmp/config DOCKER_CONFIG=/tmp/config
-      meshctl node add --context other ops@h3 2>&1; docker node ls`)
+      meshctl node add --context other ops@h3 2>&1; meshctl node ls`)
     assert.match(output, /h2 +Ready/)
-    assert.match(output, /ops@h3: this login's docker now uses the context meshd/)
+    assert.match(output, /docker got no context.*remote-access.md/)
+    await h(3).run('[ ! -e ~ops/.docker ]')
     assert.deepEqual(await daemonPids(), pids)
   })
 
-  test('docker stays with a selected context, and on a machine with containers', async () => {
-    const output = await laptop.run(`docker context use meshd
-      meshctl node add --force --context second ops@h3; meshctl context use meshd`)
-    assert.match(output, /docker stays with meshd; use `docker -c second`/)
-    const more = 'meshctl node add --force --context second root@h1; meshctl context ls'
-    assert.match(await laptop.run(more), /second +ssh:..ops@h3,ssh:..root@h1/)
-    await h(3).run(`rm -r ~ops/.docker
-      tar -cT /dev/null | docker import - empty; docker create empty true`)
-    const refused = await h(1).run(`export MESH_CONFIG=/tmp/third DOCKER_CONFIG=/tmp/third
-      meshctl node add --force --context third ops@h3 2>&1`)
-    assert.match(refused, /docker was not pointed at the cluster/)
-    await h(3).run('[ ! -e ~ops/.docker ]')
-    const kept = await laptop.run(`docker context use default
-      meshctl node add --force --context third ops@h3; meshctl context use meshd`)
-    assert.match(kept, /docker stays with default/)
+  test('a second context gains each manager that is named', async () => {
+    const output = await laptop.run(`meshctl node add --context second ops@h3
+      meshctl node add root@h1; meshctl context use meshd; meshctl context ls`)
+    assert.match(output, /second +ssh:..ops@h3,ssh:..root@h1/)
   })
 
   test('an upgrade stops at the first problem, unlocks managers, and fails no request', async () => {
@@ -158,15 +154,15 @@ describe('meshctl node add', { skip: hostsUnavailable('ssh', 'docker') ?? false 
     const urls = lan.hosts.map(({ address }) => `http://${address}:8080/`)
     const failed = await failuresDuring({ urls, periodMs: 50, keepAliveClients: 0 }, async () => {
       await second?.run('apt-mark hold meshd')
-      await assertFails(add(all, nextPatchVersion), 1, /cannot install meshd\n.*Held packages/)
+      await assertFails(upgrade(nextPatchVersion), 1, /cannot install meshd\n.*Held packages/)
       const expected = lan.hosts.map((host) => (host === first ? nextPatchVersion : productVersion))
       assert.deepEqual(await versions(), expected.map(debianVersionOf))
       await second?.run('apt-mark unhold meshd')
-      await laptop.run(add(all, nextPatchVersion))
+      await laptop.run(upgrade(nextPatchVersion))
     })
     assert.deepEqual(failed, [])
     assert.deepEqual(await versions(), [nextPatchVersion, nextPatchVersion, nextPatchVersion])
-    await assertFails(add(all), 4, /which is newer than/)
+    await assertFails(upgrade(productVersion), 4, /which is newer than/)
   })
 
   test('the undo refuses to lose the quorum', async () => {
@@ -179,7 +175,7 @@ describe('meshctl node add', { skip: hostsUnavailable('ssh', 'docker') ?? false 
       )
     await h(3).run('systemctl stop meshd')
     await waitFor(/h3 .*Unreachable/)
-    await assertFails(undo('--force root@h1'), 4, /no quorum without h1/)
+    await assertFails(undo('root@h1'), 4, /no quorum without h1/)
     await h(3).run('systemctl start meshd')
     await waitFor(/h3 +Ready +Active +(Reachable|Leader)/)
   })
@@ -202,9 +198,9 @@ describe('meshctl node add', { skip: hostsUnavailable('ssh', 'docker') ?? false 
     assert.match((await laptop.attempt('meshctl doctor')).stdout, /warning: .*two managers/)
   })
 
-  test('the last node needs --force, and takes the contexts with it', async () => {
+  test('the last node needs --accept, and takes the contexts with it', async () => {
     await assertFails(undo('ops@h2 ops@h3'), 4, /removed the node h2[^]*it is the last node/)
-    await laptop.run(undo('--force ops@h3'))
+    await laptop.run(undo('--accept state:cluster ops@h3'))
     assert.deepEqual(await versions(), ['', '', ''])
     assert.doesNotMatch(await laptop.run('meshctl context ls; docker context ls'), /^meshd /m)
   })

@@ -1,4 +1,4 @@
-// Machines and their cluster in memory, for `node add` and its undo.
+// Machines and their cluster in memory, for `node add`, `upgrade` and `uninstall`.
 import assert from 'node:assert/strict'
 import { ClientError } from '#clients/api-client/client-error.ts'
 import type { MeshClient } from '#clients/api-client/mesh-client.ts'
@@ -16,8 +16,9 @@ interface FakeMachine {
   /** Replaces fields of `Swarm` in its `/info`. */
   lies?: object
   warnings?: ApiWarning[]
-  /** Whether its test of a port fails. */
-  isBlocked?: boolean
+  /** How its tests of ports fail. */
+  portFailures?: Record<number, 'refused' | 'unanswered'>
+  sourceAddress?: string
 }
 
 interface FakeCallOptions {
@@ -38,6 +39,7 @@ export class FakeMachines implements MachineConnector {
   /** The responses that do not depend on the machines. */
   readonly responses: Record<string, unknown> = {
     'GET /mesh/doctor': { Findings: [] },
+    'GET /mesh/doctor/firewall/self': [],
     'GET /mesh/volumes': [],
     'GET /mesh/backup-targets': [],
     'GET /services': [],
@@ -73,16 +75,14 @@ export class FakeMachines implements MachineConnector {
         freeBytes: 2 ** 34,
         hasDaemon: machine.version !== null,
         hasPackage: machine.version !== null,
-        isInSwarm: false,
-        hasContainers: false,
       }),
-      failsToReach: async () => machine.isBlocked === true,
+      testPort: async ({ port }) => machine.portFailures?.[port] ?? null,
+      sourceAddressFor: async () => machine.sourceAddress ?? null,
       install: (path) => change('install', { version: packageVersionOf([path]) }),
       uninstall: () => change('purge', { version: null, hasAccess: false }),
       async grantAccess() {
         if (!machine.hasAccess) await change('grant', { hasAccess: true })
       },
-      run: async () => '',
       [Symbol.dispose]() {},
     }
   }
@@ -150,7 +150,7 @@ export class FakeMachines implements MachineConnector {
         return this.#record('leave', name)
       case 'DELETE /nodes/{}':
         this.nodes.delete(name)
-        return this.#record('delete', name)
+        return this.#record(query?.force ? 'force-delete' : 'delete', name)
       default:
         throw new Error(`the fake lacks ${endpoint}`)
     }

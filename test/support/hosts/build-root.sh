@@ -14,6 +14,11 @@ root=$cache/root
 installed=(systemd-sysv udev dbus docker.io iptables iproute2 procps curl tzdata)
 [ "$suite" = bookworm ] || installed+=(docker-cli)
 downloaded=(libatomic1 nftables conntrack ufw firewalld restic rclone rsync logrotate openssh-server sudo docker.io)
+if [ "$suite" = testing ]; then
+  # Its minimal system lacks the first three, which every installed server has.
+  installed+=(mount passwd openssh-client rust-coreutils sudo-rs)
+  downloaded=(libatomic1 nftables conntrack ufw restic rsync logrotate openssh-server sudo)
+fi
 
 mkdir -p "$cache"
 exec 9>"$cache/lock"
@@ -21,8 +26,11 @@ flock 9
 
 if [ ! -e "$cache/installed" ]; then
   rm -rf "$root" "$cache/downloaded"
+  # The system's mirror may be a snapshot, whose index of testing has expired, so its setting applies.
+  check_expiry=true
+  eval "$(apt-config shell check_expiry Acquire::Check-Valid-Until/b)"
   unshare --mount nice mmdebstrap --quiet --mode=root --variant=apt --skip=cleanup/apt \
-    --include="${installed[*]}" \
+    --aptopt="Acquire::Check-Valid-Until $check_expiry" --include="${installed[*]}" \
     --customize-hook="chroot \"\$1\" apt-get clean" \
     "$suite" "$root" "$(mirror)" >&2
   cd "$root"

@@ -88,7 +88,7 @@ export function mergeConcerns(parts: readonly Partial<Concerns>[]): Concerns {
 }
 
 /** Returns the flags that accept risks, quoted for a shell. */
-export const acceptFlagsOf = (ids: readonly RiskId[]): string =>
+export const acceptFlagsOf = (ids: readonly string[]): string =>
   [...new Set(ids)].map((id) => `--accept ${quoted(id)}`).join(' ')
 
 const quoted = (word: string): string =>

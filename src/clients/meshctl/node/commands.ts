@@ -9,9 +9,16 @@ import {
 } from './node.ts'
 import { collect, withInspectFlags, withListFlags, withPsFlags } from '../flags/common-flags.ts'
 import type { AddNodeFlags } from '../provision/add-nodes.ts'
+import type { InstallFlags } from '../provision/node-checks.ts'
 import type { UninstallFlags } from '../provision/uninstall-nodes.ts'
 import type { LocalSession } from '../session/connection.ts'
 import type { WithSession } from '../session/session.ts'
+
+const acceptDoctorHelp =
+  'Go on despite the errors of one check of `meshctl doctor`, by the id that the command prints'
+const packageHelp = 'A .deb for each architecture (default: build it)'
+const sshHelp =
+  "(run with --help for usage; ssh's options belong in ~/.ssh/config, such as IdentityFile for -i)"
 
 /** Declares `meshctl node` and its subcommands. */
 export function addNodeCommands(
@@ -22,22 +29,48 @@ export function addNodeCommands(
   const node = program.command('node').description('Manage nodes')
   node
     .command('add <machine...>')
-    .summary('Install or upgrade meshd over SSH, and create or join the cluster')
+    .summary('Install meshd over SSH, and create or join the cluster')
     .description(
       'Install meshd on machines, given as [USER@]HOST[:PORT], and join them to the selected ' +
         'cluster. Without a cluster, or if --context has a new name, create the cluster and its ' +
-        'context. Nodes with an older version are upgraded one at a time. It is safe to repeat.',
+        'context. A machine that is in the cluster keeps its version. It is safe to repeat.',
     )
+    .option('--accept <id>', acceptDoctorHelp, collect)
     .option('--advertise-addr <ip|interface>', 'Address at which other nodes reach a new node')
-    .option('-f, --force', 'Skip the checks of `meshctl doctor`')
-    .option('--package <file>', 'A .deb for each architecture (default: build it)', collect)
+    .option('--package <file>', packageHelp, collect)
     .option('--role <role>', 'Join as manager or worker (default: one or three managers)')
     .option('-y, --yes', 'Do not ask before a machine becomes a manager')
-    .showHelpAfterError(
-      "(run with --help for usage; ssh's options belong in ~/.ssh/config, such as IdentityFile for -i)",
-    )
+    .showHelpAfterError(sshHelp)
     .action(async (names: string[], flags: AddNodeFlags) =>
       (await import('../provision/add-nodes.ts')).addNodes(local, names, flags),
+    )
+  node
+    .command('upgrade <machine...>')
+    .summary('Upgrade meshd on nodes over SSH, one at a time')
+    .description(
+      'Install a newer meshd on machines of the selected cluster, given as [USER@]HOST[:PORT]. ' +
+        'It takes one node at a time, managers first, and stops if a node does not return or ' +
+        '`meshctl doctor` finds an error. It is safe to repeat.',
+    )
+    .option('--accept <id>', acceptDoctorHelp, collect)
+    .option('--package <file>', packageHelp, collect)
+    .showHelpAfterError(sshHelp)
+    .action(async (names: string[], flags: InstallFlags) =>
+      (await import('../provision/upgrade-nodes.ts')).upgradeNodes(local, names, flags),
+    )
+  node
+    .command('uninstall <machine...>')
+    .summary('Take machines out of the cluster, and remove meshd over SSH')
+    .description(
+      'Undo `node add` on machines, given as [USER@]HOST[:PORT]: each is drained, demoted and ' +
+        'removed, and meshd is purged there. It stops if the cluster would lose data, a service ' +
+        'or its quorum. It is safe to repeat.',
+    )
+    .option('--accept <id>', 'Accept one loss, by the id that the command prints', collect)
+    .option('-y, --yes', 'Do not ask for confirmation')
+    .showHelpAfterError(sshHelp)
+    .action(async (names: string[], flags: UninstallFlags) =>
+      (await import('../provision/uninstall-nodes.ts')).uninstallNodes(local, names, flags),
     )
 
   withListFlags(node.command('ls').description('List nodes')).action(withSession(listNodes))
@@ -70,20 +103,10 @@ export function addNodeCommands(
     .command('rm <node...>')
     .summary('Remove nodes from the cluster')
     .description(
-      'Remove nodes from the cluster. With --uninstall, name machines as [USER@]HOST[:PORT]: each ' +
-        'is drained, demoted and removed, and meshd is purged there. That stops if the cluster ' +
-        'would lose data, a service or its quorum, and is safe to repeat.',
+      'Remove nodes from the cluster. To drain a machine and remove meshd from it too, use `node uninstall`.',
     )
-    .option(
-      '-f, --force',
-      'Remove a node even if it is not down; with --uninstall, even if data or a service is lost',
-    )
-    .option('--uninstall', 'Undo `node add` over SSH')
-    .option('-y, --yes', 'Do not ask before --uninstall')
-    .action(async (names: string[], flags: UninstallFlags & { uninstall?: boolean }) => {
-      if (!flags.uninstall) return withSession(removeNodes)(names, flags)
-      return (await import('../provision/uninstall-nodes.ts')).uninstallNodes(local, names, flags)
-    })
+    .option('-f, --force', 'Remove a node even if it is not down')
+    .action(withSession(removeNodes))
   node
     .command('prune')
     .summary('Remove unused images and the containers of ended tasks on all nodes')

@@ -1,10 +1,7 @@
-// `node add`: installs meshd on machines over SSH, and creates, extends or upgrades their cluster.
-import { mkdtempDisposableSync } from 'node:fs'
+// `node add`: installs meshd on machines over SSH, and creates or extends their cluster.
 import { isIP } from 'node:net'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
 import { isLoopbackIp } from '#mesh/base/ip-address.ts'
-import { oneLine, printable } from '#mesh/base/mesh-error.ts'
+import { oneLine } from '#mesh/base/mesh-error.ts'
 import { countOf, listOf } from '#model/diagnosis/report.ts'
 import type { ApiNode } from '#model/responses/objects.ts'
 import { refusalOf } from '../../api-client/client-error.ts'
@@ -22,37 +19,39 @@ import { printEntryWarnings } from '../swarm/swarm-settings.ts'
 import { addEndpoint, chooseClusterContext, createContexts } from './cluster-context.ts'
 import { withHeartbeat } from './heartbeat.ts'
 import {
+  findManagers,
   inspectMachines,
-  verifyManager,
   type InspectedMachine,
   type MachineConnector,
 } from './machine.ts'
 import {
-  findBlockingFirewall,
+  printHealth,
   requireHealthy,
-  requireOpenFirewall,
-  retryFor,
-  settleMs,
   waitForNode,
   warnOfTwoManagers,
+  type InstallFlags,
+  type InstallRun,
 } from './node-checks.ts'
-import { countNewManagers, findNameClashes, findUnnamedWorkers, planNodes } from './node-plan.ts'
-import { buildPackagesFor, packageFor, packageVersionOf } from './package-files.ts'
+import { adviseOnFirewalls, requireOpenFirewall } from './node-firewall.ts'
+import {
+  countNewManagers,
+  findNameClashes,
+  findUnnamedWorkers,
+  isNewer,
+  planJoins,
+} from './node-plan.ts'
+import { packageFor, packageVersionOf, providePackages } from './package-files.ts'
 import { sshConnector } from './ssh-machine.ts'
 
-export interface AddNodeFlags {
-  readonly package?: readonly string[]
+export interface AddNodeFlags extends InstallFlags {
   readonly role?: string
   readonly advertiseAddr?: string
-  readonly force?: boolean
   readonly yes?: boolean
 }
 
 /** What the steps share. `client` leads to a manager, or to the machine that will be the first. */
-interface Run extends Session {
+interface Run extends InstallRun {
   readonly flags: AddNodeFlags
-  readonly version: string
-  readonly files: readonly string[]
 }
 
 /** The cluster before the first change. It has no nodes if it is yet to be created. */
@@ -63,7 +62,7 @@ interface ClusterSurvey {
 }
 
 /**
- * `node add`: installs or upgrades meshd on machines over SSH, and creates or joins their cluster.
+ * `node add`: installs meshd on machines over SSH, and creates or joins their cluster.
  *
  * @throws CommandError at the first problem. A repetition does only what is still missing.
  */
@@ -95,11 +94,11 @@ export async function addNodes(
     : await surveySelectedCluster(local, client, machines)
 
   // Decide, warn and ask before the first change.
-  const { installs, upgrades, joins } = planNodes(machines, nodes, version)
+  const { installs, joins } = planJoins(machines, nodes, version)
   for (const clash of findNameClashes(joins, nodes)) io.err(`warning: ${oneLine(clash)}\n`)
   const isNewCluster = nodes.length === 0
   const joining = isNewCluster ? joins.slice(1) : joins
-  if (!isNewCluster && joining.length > 0) {
+  if (!isNewCluster) {
     const manager = context.isNew ? scope.use(first.ssh.openPrivilegedClient()) : client
     await requireOpenFirewall(manager, joining)
   }
@@ -108,25 +107,23 @@ export async function addNodes(
     await confirmManagers({ io, client }, newManagers, findUnnamedWorkers(machines, nodes))
   }
 
-  const folder = scope.use(mkdtempDisposableSync(join(tmpdir(), 'meshctl-package-')))
-  const files = flags.package ?? (await buildPackagesFor(installs, folder.path, io))
-  // Refuses a wrong architecture before the first install.
-  for (const machine of installs) packageFor(machine, files)
-
+  const files = await providePackages(installs, flags.package, io, scope)
   const run: Run = { io, client, flags, version, files }
-  const members = machines.filter((machine) => !joins.includes(machine))
-  await upgradeMembers(run, members, upgrades)
+  for (const machine of machines.filter((it) => !joins.includes(it))) await keepMember(run, machine)
   for (const machine of joins) await prepareMachine(run, machine, installs.includes(machine))
   for (const { ssh } of joins) await ssh.grantAccess()
 
   if (isNewCluster) await createCluster(run, first)
-  const isBesideSwarm = machines.some(({ isInSwarm }) => isInSwarm)
-  if (context.isNew) await createContexts(io, context.name, first, isBesideSwarm)
+  if (context.isNew) await createContexts(io, context.name, first.ssh)
   for (const { ssh } of managers) addEndpoint(io, context.name, ssh)
 
+  if (isNewCluster) await requireOpenFirewall(client, joining)
   for (const machine of joining) {
     const isManager = newManagers.includes(machine)
-    await joinCluster(run, machine, isManager).catch((error: unknown) => explainJoin(run, error))
+    await joinCluster(run, machine, isManager).catch(async (error: unknown) => {
+      await warnOfTwoManagers(run)
+      throw error
+    })
     if (isManager) addEndpoint(io, context.name, machine.ssh)
   }
   await printResult(run)
@@ -186,20 +183,6 @@ function adviseOnSelection(
   return `no machine of the context ${name} is in a cluster any more; to start anew, run \`meshctl context rm --force ${name}\` and \`docker context rm --force ${name}\``
 }
 
-async function findManagers(
-  client: MeshClient,
-  nodes: readonly ApiNode[],
-  machines: readonly InspectedMachine[],
-): Promise<InspectedMachine[]> {
-  const managers: InspectedMachine[] = []
-  for (const machine of machines) {
-    // `planNodes` refuses the nodes of other clusters.
-    const isMember = nodes.some(({ ID }) => ID === machine.info?.Swarm.NodeID)
-    if (isMember && (await verifyManager(client, nodes, machine))) managers.push(machine)
-  }
-  return managers
-}
-
 /** Returns the joining machines that become managers. A new cluster has its first manager by then. */
 function chooseManagers(
   joining: readonly InspectedMachine[],
@@ -225,34 +208,16 @@ async function confirmManagers(
   await confirm(session, `Add ${listOf(machines.map(({ name }) => name))} to the managers?`)
 }
 
-async function upgradeMembers(
-  run: Run,
-  members: readonly InspectedMachine[],
-  upgrades: readonly InspectedMachine[],
-): Promise<void> {
-  for (const { ssh } of members) await ssh.grantAccess()
-  for (const { ssh, info } of members.filter((machine) => !upgrades.includes(machine))) {
-    ssh.report(`is a member with version ${run.version} already, so it gets no package`)
-    // An interrupted run may have left its handover unfinished.
-    await waitForNode(run, info?.Swarm.NodeID ?? '', run.version)
-  }
-  for (const machine of upgrades) await upgradeNode(run, machine)
-}
-
-async function upgradeNode(run: Run, machine: InspectedMachine): Promise<void> {
-  const { io, version } = run
-  const { ssh, info } = machine
-  if (!run.flags.force) await retryFor(io, settleMs, () => requireHealthy(run, 'the cluster'))
-  // The key comes from the machine itself, so a worker cannot get it by claiming to be locked.
-  const key = info?.Swarm.ControlAvailable && (await ssh.client.call('GET /swarm/unlockkey'))
-  ssh.report(`upgrading to ${version}`)
-  await ssh.install(packageFor(machine, run.files))
-  const { Swarm } = await retryFor(io, settleMs, () => ssh.client.call('GET /info'))
-  if (key && Swarm.LocalNodeState === 'locked') {
-    await ssh.client.call('POST /swarm/unlock', { body: key })
-  }
-  // An upgraded manager is asked itself, which also shows that its API works again.
-  await waitForNode(key ? { io, client: ssh.client } : run, info?.Swarm.NodeID ?? '', version)
+/** Handles a machine that is in the cluster already. It keeps its version. */
+async function keepMember(run: Run, { ssh, info }: InspectedMachine): Promise<void> {
+  const version = info?.Mesh.Version ?? ''
+  const upgrade = isNewer(run.version, version)
+    ? `; \`meshctl node upgrade\` installs ${run.version}`
+    : ''
+  ssh.report(`is in the cluster already${upgrade}`)
+  await ssh.grantAccess()
+  // An interrupted run may have ended just after the join.
+  await waitForNode(run, info?.Swarm.NodeID ?? '', version)
 }
 
 async function prepareMachine(
@@ -265,7 +230,6 @@ async function prepareMachine(
     ssh.report(`installing meshd ${run.version}`)
     await ssh.install(packageFor(machine, run.files))
   }
-  if (run.flags.force) return
   using client = ssh.openPrivilegedClient()
   await requireHealthy({ ...run, client }, ssh.name)
 }
@@ -283,7 +247,8 @@ async function createCluster(run: Run, { ssh, address }: InspectedMachine): Prom
   ssh.report(`created the cluster at ${(await ssh.client.call('GET /info')).Swarm.NodeAddr}`)
 }
 
-async function joinCluster(run: Run, { ssh }: InspectedMachine, isManager: boolean): Promise<void> {
+async function joinCluster(run: Run, machine: InspectedMachine, isManager: boolean): Promise<void> {
+  const { ssh } = machine
   const { JoinTokens } = await run.client.call('GET /swarm')
   const { NodeID, RemoteManagers } = (await run.client.call('GET /info')).Swarm
   const RemoteAddrs = RemoteManagers.filter((it) => it.NodeID === NodeID).map(({ Addr }) => Addr)
@@ -294,37 +259,18 @@ async function joinCluster(run: Run, { ssh }: InspectedMachine, isManager: boole
   const { Swarm, WarningCodes } = await ssh.client.call('GET /info')
   printEntryWarnings(run, WarningCodes)
   if (WarningCodes?.some(({ Code }) => Code === 'outbound-only')) {
-    run.io.err(
-      `  try: open the cluster's ports on ${ssh.name}; with ufw, run \`ufw allow from NODES_SUBNET to any app meshd\` there\n`,
-    )
+    run.io.err(`  try: ${await adviseOnFirewalls(run.client, [machine])}\n`)
   }
   await waitForNode(run, Swarm.NodeID, run.version)
 }
 
-/** Throws the error of a failed join, with the command for the manager's firewall if that blocks a port. */
-async function explainJoin(run: Run, error: unknown): Promise<never> {
-  await warnOfTwoManagers(run)
-  const firewall = await findBlockingFirewall(run.client).catch(() => null)
-  if (firewall === null) throw error
-  const { exitCode, text } = toCommandError(error)
-  throw new CommandError(exitCode, { ...text, hint: firewall.hint })
-}
-
 async function printResult(run: Run): Promise<void> {
-  const { io, client, flags } = run
+  const { io, client } = run
   const { Nodes, Managers } = (await client.call('GET /info')).Swarm
   const workers = countOf(Nodes - Managers, 'worker')
   io.out(`The cluster has ${countOf(Managers, 'manager')} and ${workers}.\n`)
   if (Nodes >= 3 && Managers < 3) {
     io.out('Three managers would survive the loss of one; see `meshctl node promote`.\n')
   }
-  if (flags.force) return warnOfTwoManagers(run)
-  const warnings = await retryFor(io, settleMs, () => requireHealthy(run, 'the cluster'))
-  const found = warnings.length === 0 ? 'no problems' : countOf(warnings.length, 'warning')
-  io.out(`\`meshctl doctor\` finds ${found}.\n`)
-  for (const { Problem, Remedy } of warnings) {
-    // Two writes, because the lines of one warning are joined.
-    io.err(`warning: ${printable(Problem)}\n`)
-    io.err(`  try: ${printable(Remedy)}\n`)
-  }
+  await printHealth(run)
 }

@@ -50,48 +50,25 @@ export function addEndpoint({ env }: CliIo, name: string, manager: MachineLogin)
 }
 
 /**
- * Creates and selects a context for meshctl and for docker. docker stays with a Swarm, or with an engine that the user
- * has selected, because the user's next command may be meant for it. It also stays away from a machine that has
- * containers, because a prune that is meant for the user's own computer would delete their data.
+ * Creates a context for meshctl and for docker, and selects only meshctl's. The user's next `docker`
+ * command, such as a prune, may be meant for this computer.
  */
 export async function createContexts(
   io: CliIo,
   name: string,
-  { ssh: manager, hasContainers }: { ssh: MachineLogin; hasContainers: boolean },
-  isBesideSwarm: boolean,
+  manager: MachineLogin,
 ): Promise<void> {
   const url = `ssh://${manager.name}`
   const contexts = [...readContexts(io.env).contexts, { name, endpoints: [url] }]
   writeContexts(io.env, { current: name, contexts })
   io.out(`meshctl now uses the context ${name}\n`)
 
-  const docker = dockerOf(io)
-  const create = (host: string) => docker('context', 'create', name, '--docker', `host=${host}`)
   try {
-    await create(url + socketPath).catch(async (error: unknown) => {
-      // Docker 20.10 cannot name a remote socket, and follows the login's context on that machine.
-      if (!toCommandError(error).text.why?.includes('extra path')) throw error
-      // The login's scripts for existing containers must keep reaching the engine.
-      if (isBesideSwarm || hasContainers) throw error
-      const select = `docker context create meshd --docker host=unix://${socketPath}; docker context use meshd`
-      await manager.run('select a docker context', select)
-      manager.report(
-        "this login's docker now uses the context meshd, as your docker 20.10 requires",
-      )
-      await create(url)
-    })
-    await docker('--context', name, 'node', 'ls')
-
-    const current = io.env['DOCKER_HOST'] || (await docker('context', 'inspect', '-f', '{{.Name}}'))
-    const kept = isBesideSwarm ? 'the Swarm' : current.trim()
-    if (kept !== 'default' || hasContainers) {
-      return io.out(`docker stays with ${kept}; use \`docker -c ${name}\`\n`)
-    }
-    await docker('context', 'use', name)
-    io.out(`docker now uses the context ${name}; \`docker context use default\` switches back\n`)
-    io.out(`Until then, \`docker run\` and \`docker system prune\` also act on ${manager.name}.\n`)
+    await dockerOf(io)('context', 'create', name, '--docker', `host=${url}${socketPath}`)
+    io.out(`For docker, use \`docker -c ${name}\`, or switch with \`docker context use ${name}\`\n`)
   } catch (error) {
-    io.err(`warning: docker was not pointed at the cluster: ${toCommandError(error).text.why}\n`)
+    const { what, why = what } = toCommandError(error).text
+    io.err(`warning: docker got no context for the cluster: ${why}; see docs/remote-access.md\n`)
   }
 }
 

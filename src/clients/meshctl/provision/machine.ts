@@ -1,4 +1,4 @@
-// What `node add` and `node rm --uninstall` need of a machine, and how far they believe it.
+// What `node add`, `upgrade` and `uninstall` need of a machine, and how far they believe it.
 import type { HostPort } from '#mesh/base/host-port.ts'
 import type { ApiNode } from '#model/responses/objects.ts'
 import type { MeshClient } from '../../api-client/mesh-client.ts'
@@ -19,16 +19,16 @@ export interface MachineLogin extends Disposable {
   report(text: string): void
   /** Logs in and collects the facts. It asks for sudo's password if needed, and changes nothing. */
   inspect(): Promise<MachineFacts>
-  /** Whether a TCP connection from the machine fails or times out. False if it cannot try one. */
-  failsToReach(address: HostPort): Promise<boolean>
+  /** Returns how a TCP connection from the machine fails. Null if it succeeds, or cannot be tried. */
+  testPort(address: HostPort): Promise<'refused' | 'unanswered' | null>
+  /** Returns the IP address from which the machine connects to `host`, or null if it cannot tell. */
+  sourceAddressFor(host: string): Promise<string | null>
   /** Copies and installs a package, which starts or restarts the daemon. */
   install(path: string): Promise<void>
   /** Purges the package. */
   uninstall(): Promise<void>
   /** Lets the login open the daemon's socket. */
   grantAccess(): Promise<void>
-  /** Runs a command as the login, and returns the end of its output. `purpose` follows "cannot" in an error. */
-  run(purpose: string, command: string): Promise<string>
 }
 
 /** Opens the connections to machines and clusters. Tests replace it. */
@@ -89,4 +89,23 @@ export async function verifyManager(
     `${name} and the cluster disagree on whether it is a manager`,
     'if its role has just changed, repeat this command; otherwise do not trust that machine',
   )
+}
+
+/**
+ * Returns the machines that are managers of the cluster.
+ *
+ * @throws CommandError (conflict) if a machine and the cluster disagree.
+ */
+export async function findManagers(
+  client: MeshClient,
+  nodes: readonly ApiNode[],
+  machines: readonly InspectedMachine[],
+): Promise<InspectedMachine[]> {
+  const managers: InspectedMachine[] = []
+  for (const machine of machines) {
+    // The plan refuses the nodes of other clusters.
+    const isMember = nodes.some(({ ID }) => ID === machine.info?.Swarm.NodeID)
+    if (isMember && (await verifyManager(client, nodes, machine))) managers.push(machine)
+  }
+  return managers
 }

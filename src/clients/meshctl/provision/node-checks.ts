@@ -1,14 +1,24 @@
-// The conditions on which `node add` and its undo go on to their next step.
-import { formatHostPort, parseHostPort, type HostPort } from '#mesh/base/host-port.ts'
+// The conditions on which `node add`, `upgrade` and `uninstall` go on to their next step.
 import { oneLine, printable } from '#mesh/base/mesh-error.ts'
-import { describeClosed } from '#model/diagnosis/filtered-port.ts'
-import type { ReportedFinding } from '#model/diagnosis/report.ts'
+import { countOf, type ReportedFinding } from '#model/diagnosis/report.ts'
 import type { ApiNode } from '#model/responses/objects.ts'
 import { isTransient } from '../../api-client/client-error.ts'
-import type { MeshClient } from '../../api-client/mesh-client.ts'
-import { CommandError, conflictError, exitCodes, toCommandError } from '../session/command-error.ts'
+import { acceptFlagsOf } from '../migration/plan.ts'
+import { CommandError, exitCodes, toCommandError } from '../session/command-error.ts'
 import { nodeName, type CliIo, type Session } from '../session/session.ts'
-import type { InspectedMachine } from './machine.ts'
+
+/** The flags that `node add` and `node upgrade` share. */
+export interface InstallFlags {
+  readonly package?: readonly string[]
+  readonly accept?: readonly string[]
+}
+
+/** One run of `node add` or `node upgrade`, with the version and the paths of its packages. */
+export interface InstallRun extends Session {
+  readonly flags: InstallFlags
+  readonly version: string
+  readonly files: readonly string[]
+}
 
 const pollMs = 1000
 /**
@@ -63,22 +73,50 @@ export const waitForNode = ({ io, client }: Session, id: string, version: string
   })
 
 /**
- * Runs the doctor on a cluster, or on a machine that is in none. Returns the warnings.
+ * Runs the doctor on a cluster, or on a machine that is in none. Returns the warnings and the accepted errors.
  *
- * @throws CommandError (unhealthy) with the first error.
+ * @throws CommandError (unhealthy) with the first error of each check that is not accepted.
  */
 export async function requireHealthy(
-  { client }: Session,
+  { client, flags }: InstallRun,
   subject: string,
 ): Promise<readonly ReportedFinding[]> {
   const { Findings } = await client.call('GET /mesh/doctor')
-  const error = Findings.find(({ Severity }) => Severity === 'error')
-  if (error === undefined) return Findings
+  const errors = Findings.filter(
+    (it) => it.Severity === 'error' && !flags.accept?.includes(riskIdOf(it)),
+  )
+  if (errors.length === 0) return Findings
+
+  const shown = errors.filter(
+    (error) => error === errors.find(({ Check }) => Check === error.Check),
+  )
+  const remedies = shown.map(({ Remedy }) => Remedy).join('; ')
   throw new CommandError(exitCodes.unhealthy, {
     what: `stopped, because ${subject} has a problem`,
-    why: printable(error.Problem),
-    hint: `${printable(error.Remedy)}; then repeat this command, or add --force to skip the doctor`,
+    why: printable(shown.map(({ Problem }) => Problem).join('; ')),
+    hint: printable(
+      `${remedies}; then repeat this command, or add ${acceptFlagsOf(shown.map(riskIdOf))}`,
+    ),
   })
+}
+
+const riskIdOf = ({ Check }: ReportedFinding): string => `doctor:${Check}`
+
+/**
+ * Prints what the doctor finds at the end of a run.
+ *
+ * @throws CommandError (unhealthy) if an error that is not accepted does not clear.
+ */
+export async function printHealth(run: InstallRun): Promise<void> {
+  const { io } = run
+  const findings = await retryFor(io, settleMs, () => requireHealthy(run, 'the cluster'))
+  const found = findings.length === 0 ? 'no problems' : countOf(findings.length, 'problem')
+  io.out(`\`meshctl doctor\` finds ${found}.\n`)
+  for (const { Problem, Remedy } of findings) {
+    // Two writes, because the lines of one warning are joined.
+    io.err(`warning: ${printable(Problem)}\n`)
+    io.err(`  try: ${printable(Remedy)}\n`)
+  }
 }
 
 /** Warns if the cluster has exactly two managers. It is for the runs that end without the doctor. */
@@ -88,47 +126,4 @@ export async function warnOfTwoManagers({ io, client }: Session): Promise<void> 
   io.err(
     'warning: the cluster has two managers, and needs both; add a third, or run `meshctl node demote NODE`\n',
   )
-}
-
-/**
- * Checks that the connected manager's firewall lets machines join. Its rules are judged for an arbitrary
- * client and may still admit a machine's subnet, so the machine must also fail to connect.
- *
- * @throws CommandError (conflict) with the command that opens the ports.
- */
-export async function requireOpenFirewall(
-  client: MeshClient,
-  joining: readonly InspectedMachine[],
-): Promise<void> {
-  const firewall = await findBlockingFirewall(client).catch(() => null)
-  if (firewall === null) return
-  for (const { name, ssh } of joining) {
-    if (!(await ssh.failsToReach(firewall.control))) continue
-    const what = `${name} cannot reach the manager at ${formatHostPort(firewall.control)}`
-    throw conflictError(what, firewall.hint)
-  }
-}
-
-/**
- * Returns the connected manager's control address, and how to open the cluster's ports in its firewall.
- * Null if that blocks none.
- */
-export async function findBlockingFirewall(
-  client: MeshClient,
-): Promise<{ control: HostPort; hint: string } | null> {
-  const { Name, Swarm } = await client.call('GET /info')
-  const address = Swarm.RemoteManagers.find(({ NodeID }) => NodeID === Swarm.NodeID)?.Addr
-  const control = parseHostPort(address ?? '')
-  if (control === null) return null
-
-  // The API does not tell the gossip port. Beside a Swarm, both default ports are one higher.
-  const gossip = control.port === 2378 ? 7947 : 7946
-  const dataPath = Swarm.Cluster?.DataPathPort ?? 4789
-  const ports = `${control.port}/tcp,${gossip}/tcp,${gossip}/udp,${dataPath}/tcp`
-
-  const filtered = await client.call('GET /mesh/doctor/firewall/self', { query: { ports } })
-  const blocked = filtered.filter(({ state }) => state === 'blocked')
-  if (blocked.length === 0) return null
-  const { what, remedy } = describeClosed(blocked)
-  return { control, hint: `on ${Name}, ${what}: ${remedy}; then repeat this command` }
 }

@@ -1,4 +1,4 @@
-// Decides what `node add` does to which machine. It performs no I/O.
+// Decides what `node add` and `node upgrade` do to which machine. It performs no I/O.
 import {
   isOlderRelease,
   isTooFarApart,
@@ -25,8 +25,6 @@ export interface MachineFacts {
   readonly hasDaemon: boolean
   /** Whether dpkg knows the package meshd. False without meshd, or with meshd from the tarball. */
   readonly hasPackage: boolean
-  readonly isInSwarm: boolean
-  readonly hasContainers: boolean
 }
 
 /** A machine that the user has named. `info` is null if it has no meshd. */
@@ -35,14 +33,9 @@ export interface NamedMachine extends MachineFacts {
   readonly info: ApiInfo | null
 }
 
-interface NodePlan<Machine> {
-  /** The machines that need the package. */
+interface JoinPlan<Machine> {
+  /** The machines among `joins` that need the package. */
   readonly installs: readonly Machine[]
-  /**
-   * The cluster members among `installs`, in the order of their upgrade: managers first, and the
-   * leader as the last manager, so that there is only one election.
-   */
-  readonly upgrades: readonly Machine[]
   /** The machines that are in no cluster, in the user's order. */
   readonly joins: readonly Machine[]
 }
@@ -54,58 +47,116 @@ interface NodePlan<Machine> {
 const minFreeBytes = 2 ** 30
 
 /**
- * Decides which machines get the package, which are upgraded, and which join the cluster.
+ * Decides which machines join the cluster, and which of them get the package.
  *
  * @param nodes - The cluster's nodes; empty if there is no cluster yet.
  * @param version - The version of the package.
  * @throws CommandError (conflict) if a machine cannot get that version, or belongs elsewhere.
  */
-export function planNodes<Machine extends NamedMachine>(
+export function planJoins<Machine extends NamedMachine>(
   machines: readonly Machine[],
   nodes: readonly ApiNode[],
   version: string,
-): NodePlan<Machine> {
+): JoinPlan<Machine> {
+  requireOneCluster(machines, nodes)
+  const joins = machines.filter((machine) => nodeOf(machine, nodes) === undefined)
+  const installs = findInstalls(joins, version)
+  if (joins.length > 0) {
+    requireNearVersions(nodes, version)
+    requireNoOlderManager(
+      nodes,
+      version,
+      "run `meshctl node upgrade` first, or name the cluster's version with --package",
+    )
+  }
+  return { installs, joins }
+}
+
+/**
+ * Returns the machines that lack `version`, in the order of their upgrade: managers first, and the
+ * leader as the last manager, so that there is only one election.
+ *
+ * @throws CommandError (conflict) if a machine cannot get that version, or is not in the cluster.
+ */
+export function planUpgrades<Machine extends NamedMachine>(
+  machines: readonly Machine[],
+  nodes: readonly ApiNode[],
+  version: string,
+): Machine[] {
+  requireOneCluster(machines, nodes)
+  const outsider = machines.find((machine) => nodeOf(machine, nodes) === undefined)
+  if (outsider !== undefined) {
+    const hint = `leave it out, or run \`meshctl node add ${outsider.name}\``
+    throw conflictError(`${outsider.name} is not in the cluster`, hint)
+  }
+
+  const upgrades = findInstalls(machines, version)
+  const managerStatusOf = (machine: Machine) => nodeOf(machine, nodes)?.ManagerStatus
+  requireNearVersions(nodes, version)
+  if (!upgrades.every(managerStatusOf)) {
+    const named = new Set(machines.map((machine) => nodeOf(machine, nodes)))
+    const leftOut = nodes.filter((node) => !named.has(node))
+    requireNoOlderManager(
+      leftOut,
+      version,
+      'name every manager too, because managers are upgraded first',
+    )
+  }
+
+  const rankOf = (machine: Machine): number => {
+    const status = managerStatusOf(machine)
+    return status === undefined ? 2 : Number(status.Leader === true)
+  }
+  return upgrades.toSorted((a, b) => rankOf(a) - rankOf(b))
+}
+
+const nodeOf = ({ info }: NamedMachine, nodes: readonly ApiNode[]): ApiNode | undefined =>
+  nodes.find(({ ID }) => ID === info?.Swarm.NodeID)
+
+/** Checks that all versions are supported, and that each machine is a distinct node or in no cluster. */
+function requireOneCluster(machines: readonly NamedMachine[], nodes: readonly ApiNode[]): void {
   for (const { name, info } of machines) requireSupported(name, info?.Mesh.Version)
   for (const node of nodes) requireSupported(nodeName(node), node.Description.MeshVersion)
 
-  const nodeOf = ({ info }: Machine) => nodes.find(({ ID }) => ID === info?.Swarm.NodeID)
-  const joins = machines.filter((machine) => nodeOf(machine) === undefined)
-  for (const { name, info } of joins) {
+  const byNode = Map.groupBy(machines, (machine) => nodeOf(machine, nodes))
+  for (const { name, info } of byNode.get(undefined) ?? []) {
     if (info === null || info.Swarm.LocalNodeState === 'inactive') continue
     const hint = 'select its cluster with --context; a new context needs one of its managers too'
     throw conflictError(`${name} belongs to another cluster, or was removed from a cluster`, hint)
   }
 
-  for (const [node, same] of Map.groupBy(machines, nodeOf)) {
+  for (const [node, same] of byNode) {
     if (node === undefined || same.length === 1) continue
     const what = `${same.map(({ name }) => name).join(' and ')} claim to be the node ${nodeName(node)}`
     throw conflictError(what, `name only the machine at ${node.Status.Addr}`)
   }
+}
 
+/** Returns the machines that lack `version`, and refuses a machine that cannot get it. */
+function findInstalls<Machine extends NamedMachine>(
+  machines: readonly Machine[],
+  version: string,
+): Machine[] {
   const installs = machines.filter(({ info }) => info?.Mesh.Version !== version)
   for (const machine of installs) requireInstallable(machine, version)
-  const rankOf = (machine: Machine): number => {
-    const status = nodeOf(machine)?.ManagerStatus
-    return status === undefined ? 2 : Number(status.Leader === true)
-  }
-  const upgrades = installs.filter(nodeOf).toSorted((a, b) => rankOf(a) - rankOf(b))
-
-  // The package must also fit the versions of all other nodes.
-  const isManagersOnly = [...installs, ...joins].every((machine) => nodeOf(machine)?.ManagerStatus)
-  for (const node of nodes) {
-    const running = node.Description.MeshVersion ?? ''
-    const what = `${nodeName(node)} runs meshd ${running}, and the package is ${version}`
-    if (isTooFarApart(running, version)) {
-      throw conflictError(what, `use another --package: ${skewRule}`)
-    }
-    const isLeftOut = node.ManagerStatus && !machines.map(nodeOf).includes(node)
-    if (isLeftOut && !isManagersOnly && isOlderRelease(running, version)) {
-      throw conflictError(what, 'name every manager too, because managers are upgraded first')
-    }
-  }
-
-  return { installs, upgrades, joins }
+  return installs
 }
+
+function requireNearVersions(nodes: readonly ApiNode[], version: string): void {
+  const distant = nodes.find((node) => isTooFarApart(versionOf(node), version))
+  if (distant === undefined) return
+  throw conflictError(describeSkew(distant, version), `use another --package: ${skewRule}`)
+}
+
+function requireNoOlderManager(nodes: readonly ApiNode[], version: string, hint: string): void {
+  const older = nodes.find((node) => node.ManagerStatus && isOlderRelease(versionOf(node), version))
+  if (older !== undefined) throw conflictError(describeSkew(older, version), hint)
+}
+
+const versionOf = ({ Description }: ApiNode): string => Description.MeshVersion ?? ''
+
+const describeSkew = (node: ApiNode, version: string): string =>
+  `${nodeName(node)} runs meshd ${versionOf(node)}, and the package is ${version}`
 
 /**
  * Checks that the machine's daemon does not wait for its unlock key.
@@ -141,7 +192,7 @@ function requireInstallable(machine: NamedMachine, version: string): void {
 }
 
 /** Compares semantic versions. A pre-release comes before its release. */
-function isNewer(left: string, right: string): boolean {
+export function isNewer(left: string, right: string): boolean {
   if (left.startsWith(`${right}-`)) return false
   return right.startsWith(`${left}-`) || left.localeCompare(right, 'en', { numeric: true }) > 0
 }

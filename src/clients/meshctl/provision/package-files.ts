@@ -1,7 +1,8 @@
-// The Debian packages that `node add` installs: the user's files, or a build of this checkout.
+// The Debian packages that `node add` and `node upgrade` install: the user's files, or a build of this checkout.
 import { execFile } from 'node:child_process'
-import { existsSync } from 'node:fs'
-import { basename } from 'node:path'
+import { existsSync, mkdtempDisposableSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { basename, join } from 'node:path'
 import { promisify } from 'node:util'
 import { packageBuilder, productVersion } from '#platform/runtime/paths.ts'
 import { fileError, invalidValue, usageError } from '../session/command-error.ts'
@@ -36,8 +37,25 @@ export function packageFor({ name, architecture }: NamedMachine, files: readonly
   throw usageError(`${name} needs a package for ${architecture}`, hint)
 }
 
+/**
+ * Returns the packages for the machines: the user's files, or else a build that lasts as long as `scope`.
+ *
+ * @throws CommandError (usage) if a machine's architecture has no package.
+ */
+export async function providePackages(
+  machines: readonly NamedMachine[],
+  given: readonly string[] | undefined,
+  io: CliIo,
+  scope: DisposableStack,
+): Promise<readonly string[]> {
+  const folder = scope.use(mkdtempDisposableSync(join(tmpdir(), 'meshctl-package-')))
+  const files = given ?? (await buildPackagesFor(machines, folder.path, io))
+  for (const machine of machines) packageFor(machine, files)
+  return files
+}
+
 /** Builds the machines' packages in `folder`, and returns their paths. Only a checkout can build any. */
-export async function buildPackagesFor(
+async function buildPackagesFor(
   machines: readonly NamedMachine[],
   folder: string,
   io: CliIo,

@@ -17,8 +17,15 @@ interface ClusterData {
   readonly tasks: readonly ApiTask[]
 }
 
+/** Something that the cluster loses with a node. */
+export interface Loss extends Problem {
+  /** What `--accept` takes. The kinds are part of the command line, so they stay as they are. */
+  readonly id: `${'backups' | 'bind' | 'service' | 'state' | 'volume'}:${string}`
+}
+
 /** What the removal of a cluster's last node loses. */
-export const lossOfCluster: Problem = {
+export const lossOfCluster: Loss = {
+  id: 'state:cluster',
   what: 'it is the last node, so all services, secrets and passwords of backups are deleted',
   hint: 'save them with `meshctl cluster snapshot save FILE`',
 }
@@ -54,7 +61,7 @@ export function findPinnedServices(
   node: ApiNode,
   nodes: readonly ApiNode[],
   services: readonly ApiService[],
-): Problem[] {
+): Loss[] {
   const others = nodes.filter(
     ({ ID, Spec, Status }) =>
       ID !== node.ID && Spec.Availability === 'active' && Status.State === 'ready',
@@ -63,16 +70,18 @@ export function findPinnedServices(
     .filter((service) => meetsConstraints(node, service))
     .filter((service) => !others.some((other) => meetsConstraints(other, service)))
     .map(({ Spec }) => ({
+      id: `service:${Spec.Name}`,
       what: `no other available node may run service ${Spec.Name}, or take its volumes`,
       hint: 'change its constraints with `meshctl service update`, or make a node available that satisfies them',
     }))
 }
 
 /** Lists the volumes among `volumes` whose current data is only on the node. */
-export const findHomes = (node: ApiNode, volumes: readonly VolumeReport[]): Problem[] =>
+export const findHomes = (node: ApiNode, volumes: readonly VolumeReport[]): Loss[] =>
   volumes
     .filter(({ HomeID, Kind }) => HomeID === node.ID && Kind === 'kept')
     .map(({ Name, Reference }) => ({
+      id: `volume:${Name}`,
       what: `it has the data of volume ${Name}`,
       hint: `run \`meshctl volume move ${Reference} NODE\``,
     }))
@@ -81,20 +90,26 @@ export const findHomes = (node: ApiNode, volumes: readonly VolumeReport[]): Prob
 export function findUnmovedData(
   node: ApiNode,
   { volumes, targets, services, tasks }: ClusterData,
-): Problem[] {
+): Loss[] {
   const unused = volumes.filter(({ Services }) => Services.length === 0)
 
   const backups = targets
     .filter(({ StoreNode }) => StoreNode === node.ID)
-    .map(({ Name }) => ({
+    .map(({ Name }): Loss => ({
+      id: `backups:${Name}`,
       what: `it holds the backups of target ${Name}`,
       hint: `copy them, and run \`meshctl backup target update ${Name} --address ADDRESS\``,
     }))
 
+  const hint = 'copy what you need'
   const ownCopies = volumes
     .filter(({ Kind }) => Kind === 'per-node')
     .filter(({ Copies }) => Copies.some(({ NodeID, HasData }) => NodeID === node.ID && HasData))
-    .map(({ Name }) => `it has its own data in the per-node volume ${Name}`)
+    .map(({ Name }): Loss => ({
+      id: `volume:${Name}`,
+      what: `it has its own data in the per-node volume ${Name}`,
+      hint,
+    }))
 
   // A global service's task has no slot, and does not start again elsewhere.
   const placed = tasks
@@ -105,14 +120,17 @@ export function findUnmovedData(
     .filter(({ Spec, ServiceStatus }) => !isGlobal(Spec.Mode) && !ServiceStatus?.RunningTasks)
     .filter((service) => meetsConstraints(node, service))
     .map(({ Spec }) => Spec.TaskTemplate)
-  const binds = [...placed, ...idle]
+  const paths = [...placed, ...idle]
     .flatMap(({ ContainerSpec }) => ContainerSpec.Mounts ?? [])
     .filter(
       ({ Type, ReadOnly, Source }) => Type === 'bind' && !ReadOnly && !Source?.endsWith('.sock'),
     )
-    .map(({ Source }) => `a task may have written to its path ${Source}`)
+    .map(({ Source }) => Source)
+  const binds = [...new Set(paths)].map((path): Loss => ({
+    id: `bind:${path}`,
+    what: `a task may have written to its path ${path}`,
+    hint,
+  }))
 
-  const hint = 'copy what you need'
-  const others = [...new Set([...ownCopies, ...binds])].map((what) => ({ what, hint }))
-  return [...findHomes(node, unused), ...backups, ...others]
+  return [...findHomes(node, unused), ...backups, ...ownCopies, ...binds]
 }

@@ -27,9 +27,7 @@ const factsScript = `echo "boot=$(cat /proc/sys/kernel/random/boot_id)"; echo "h
 [ ! -d /run/systemd/system ] || echo "architecture=$(dpkg --print-architecture)"
 echo "package=$(dpkg-query -Wf '\${db:Status-Status}' meshd)"
 [ ! -S /run/meshd.sock ] || echo socket=yes
-echo "free=$(df -B1 --output=avail /usr/lib /var/lib /var/tmp | sed 1d | sort -n | sed 1q)"
-timeout 20 docker -H unix:///run/docker.sock info -f 'swarm={{.Swarm.LocalNodeState}}
-containers={{.Containers}}' || true`
+echo "free=$(df -B1 --output=avail /usr/lib /var/lib /var/tmp | sed 1d | sort -n | sed 1q)"`
 
 /** The recommended packages, and what needs each. */
 const featureByPackage = {
@@ -67,16 +65,14 @@ add --no-install-recommends ./meshd.deb $missing
 echo "unavailable=$unavailable"`
 
 /** Connects to host `$1` and port `$2`. bash exits with 1 if that fails, and timeout(1) with 124. */
-const dialScript = `timeout 5 bash -c 'exec 3<>"/dev/tcp/$0/$1"' "$1" "$2" ||
-  case $? in 1 | 124) echo; echo dial=failed ;; esac`
+const dialScript = `said=$(LC_ALL=C timeout 5 bash -c 'exec 3<>"/dev/tcp/$0/$1"' "$1" "$2" 2>&1) ||
+  case $?:$said in 1:*refused*) echo; echo dial=refused ;; 1:* | 124:*) echo; echo dial=unanswered ;; esac`
+
+const routeScript = 'PATH=$PATH:/usr/sbin:/sbin ip route get "$1" || true'
 
 const purgeScript = `log=$(mktemp); trap 'rm -f "$log"' EXIT
 DEBIAN_FRONTEND=noninteractive apt-get -qqy -o DPkg::Lock::Timeout=300 purge meshd >"$log" 2>&1 ||
   { cat "$log" >&2; exit 1; }`
-
-/** Removes the context that `node add` selects on the machine for a docker 20.10. */
-const dockerContextScript = `host=$(docker context inspect -f '{{.Endpoints.docker.Host}}' meshd) || exit 0
-[ "$host" != unix:///run/meshd.sock ] || docker context rm --force meshd`
 
 /** Reads the `key=value` lines, and ignores whatever else the login prints. */
 const parseFields = (output: string): Partial<Record<string, string>> =>
@@ -114,15 +110,13 @@ class SshMachine implements MachineLogin {
 
   async inspect(): Promise<MachineFacts> {
     this.report('logging in')
-    const logIn = () => this.run('log in', shellCommand(loginScript))
+    const logIn = () => this.#run('log in', shellCommand(loginScript))
     // On a terminal, ssh may ask about the host's key or for a password.
     this.#login = parseFields(await (this.#io.isTerminal ? this.#io.whileAsking(logIn) : logIn()))
     this.#hasAccess =
       this.#login['sudo'] === 'root' || (this.#login['groups'] ?? '').split(' ').includes('meshd')
 
-    if (this.#login['sudo'] === 'password') {
-      this.#passwordLine = `${await this.#io.readSecret(`sudo password of ${this.name}: `)}\n`
-    }
+    if (this.#login['sudo'] === 'password') this.#passwordLine = `${await this.#readPassword()}\n`
     const fields = parseFields(await this.#runAsRoot('become root', factsScript))
     return {
       bootId: fields['boot'] ?? this.name,
@@ -132,14 +126,18 @@ class SshMachine implements MachineLogin {
       freeBytes: Number(fields['free']),
       hasDaemon: fields['package'] === 'installed' || 'socket' in fields,
       hasPackage: Boolean(fields['package']),
-      isInSwarm: /^(active|pending|locked|error)$/.test(fields['swarm'] ?? ''),
-      hasContainers: Number(fields['containers']) > 0,
     }
   }
 
-  async failsToReach({ host, port }: HostPort): Promise<boolean> {
-    const output = await this.run('test a port', shellCommand(dialScript, host, String(port)))
-    return parseFields(output)['dial'] === 'failed'
+  async testPort({ host, port }: HostPort): ReturnType<MachineLogin['testPort']> {
+    const output = await this.#run('test a port', shellCommand(dialScript, host, String(port)))
+    const { dial } = parseFields(output)
+    return dial === 'refused' || dial === 'unanswered' ? dial : null
+  }
+
+  async sourceAddressFor(host: string): Promise<string | null> {
+    const output = await this.#run('look up a route', shellCommand(routeScript, host))
+    return / src (\S+)/.exec(output)?.[1] ?? null
   }
 
   async install(path: string): Promise<void> {
@@ -157,7 +155,6 @@ class SshMachine implements MachineLogin {
   }
 
   async uninstall(): Promise<void> {
-    await this.run("remove the login's docker context", shellCommand(dockerContextScript))
     await this.#runAsRoot('purge meshd', purgeScript)
     // The login still has the id of the deleted group.
     if (this.#login['sudo'] !== 'root') await renewLogin(this.#address)
@@ -175,7 +172,18 @@ class SshMachine implements MachineLogin {
     this.#hasAccess = true
   }
 
-  async run(purpose: string, command: string, input?: Buffer): Promise<string> {
+  async #readPassword(): Promise<string> {
+    const password = await this.#io.readSecret(`sudo password of ${this.name}: `)
+    if (password !== '') return password
+    throw new CommandError(exitCodes.error, {
+      what: `${this.name}: cannot become root`,
+      why: 'sudo needs a password, and none was entered',
+      hint: 'run this command in a terminal, or pass the password on standard input; or log in as root',
+    })
+  }
+
+  /** Runs a command as the login, and returns the end of its output. `purpose` follows "cannot" in an error. */
+  async #run(purpose: string, command: string, input?: Buffer): Promise<string> {
     const child = (await prepareSsh(this.#address))(command)
     const output = { stdout: '', stderr: '' }
     for (const name of ['stdout', 'stderr'] as const) {
@@ -212,7 +220,7 @@ class SshMachine implements MachineLogin {
   /** Runs a shell script as root, and returns the end of its output. */
   #runAsRoot(purpose: string, script: string, data: Buffer = Buffer.alloc(0)): Promise<string> {
     const { prefix, input } = this.#sudo
-    return this.run(
+    return this.#run(
       purpose,
       prefix + shellCommand(script),
       Buffer.concat([Buffer.from(input), data]),

@@ -1,9 +1,9 @@
-// `node rm --uninstall`, which undoes `node add`.
-import type { Problem } from '#mesh/base/mesh-error.ts'
+// `node uninstall`, which undoes `node add`.
 import type { NodeSpec } from '#model/docker.ts'
 import type { ApiNode, ApiTask } from '#model/responses/objects.ts'
 import { retryOutOfSequence } from '../../api-client/client-error.ts'
 import type { MeshClient } from '../../api-client/mesh-client.ts'
+import { acceptFlagsOf } from '../migration/plan.ts'
 import { waitForEmptyNode } from '../rollout/wait-drain.ts'
 import { nullIfTransient } from '../rollout/wait.ts'
 import { CommandError, conflictError, exitCodes, toCommandError } from '../session/command-error.ts'
@@ -26,11 +26,12 @@ import {
   findUnmovedData,
   lossOfCluster,
   requireQuorumWithout,
+  type Loss,
 } from './removal-plan.ts'
 import { sshConnector } from './ssh-machine.ts'
 
 export interface UninstallFlags {
-  readonly force?: boolean
+  readonly accept?: readonly string[]
   readonly yes?: boolean
 }
 
@@ -79,8 +80,7 @@ export async function uninstallNodes(
 function explainUnreachable(error: unknown): never {
   const { exitCode, text } = toCommandError(error)
   if (exitCode !== exitCodes.unreachable) throw error
-  const otherwise =
-    'if the machine is gone for good, run `meshctl node rm NODE` without --uninstall'
+  const otherwise = 'if the machine is gone for good, run `meshctl node rm NODE`'
   const hint = text.hint ? `${text.hint}; ${otherwise}` : otherwise
   throw new CommandError(exitCode, { ...text, hint })
 }
@@ -125,7 +125,7 @@ async function removeFormerNode(removal: MachineRemoval): Promise<void> {
   const { io, machine, manager } = removal
   if (machine.hasPackage && !machine.hasDaemon) {
     const what = 'meshd is not fully installed there, and may have the state of a node'
-    acceptLosses(removal, [{ what, hint: 'install it again' }])
+    acceptLosses(removal, [{ id: 'state:node', what, hint: 'install it again' }])
   }
 
   const hostname = machine.info?.Name ?? machine.hostname
@@ -173,7 +173,7 @@ async function removeMember(removal: MachineRemoval, session: Session): Promise<
     client.call('GET /tasks', { query: { filters: { node: [node.ID] } } }),
   ])
   const data = findUnmovedData(node, { volumes, targets, services, tasks })
-  acceptLosses(removal, data, findPinnedServices(node, nodes, services))
+  acceptLosses(removal, [...data, ...findPinnedServices(node, nodes, services)])
   await ask(removal, node)
 
   await drain(removal, session, node)
@@ -207,24 +207,24 @@ function requireNode({ name, info }: InspectedMachine, nodes: readonly ApiNode[]
 /**
  * Prints what the cluster loses with the machine.
  *
- * @throws CommandError (conflict) if it loses anything, unless `--force` is set.
+ * @throws CommandError (conflict) for the losses that `--accept` does not name.
  */
-function acceptLosses(
-  { io, flags, machine }: MachineRemoval,
-  data: readonly Problem[],
-  services: readonly Problem[] = [],
-): void {
-  const losses = [...data, ...services]
-  if (losses.length > 0 && !flags.force) {
-    const hints = new Set(losses.map(({ hint }) => hint))
+function acceptLosses({ io, flags, machine }: MachineRemoval, losses: readonly Loss[]): void {
+  const open = findUnaccepted(flags, losses)
+  if (open.length > 0) {
+    const losesData = open.some(({ id }) => !id.startsWith('service:'))
+    const hints = new Set(open.map(({ hint }) => hint))
     throw new CommandError(exitCodes.conflict, {
-      what: `removing ${machine.name} would ${data.length > 0 ? 'lose data' : 'leave a service without a node'}`,
-      why: losses.map(({ what }) => what).join('; '),
-      hint: `${[...hints].join('; ')}; --force accepts the loss`,
+      what: `removing ${machine.name} would ${losesData ? 'lose data' : 'leave a service without a node'}`,
+      why: open.map(({ what }) => what).join('; '),
+      hint: `${[...hints].join('; ')}; to go on with the loss, add ${acceptFlagsOf(open.map(({ id }) => id))}`,
     })
   }
   for (const { what } of losses) io.err(`warning: ${machine.name}: ${what}\n`)
 }
+
+const findUnaccepted = ({ accept = [] }: UninstallFlags, losses: readonly Loss[]): Loss[] =>
+  losses.filter(({ id }) => !accept.includes(id))
 
 /** Asks for confirmation. It names the node as the cluster knows it, because a machine can report any id. */
 async function ask({ io, flags, machine }: MachineRemoval, node?: ApiNode): Promise<void> {
@@ -250,7 +250,7 @@ async function drain(removal: MachineRemoval, session: Session, node: ApiNode): 
   await waitForDrainedVolumes(session, node.ID)
 
   const homes = findHomes(node, await session.client.call('GET /mesh/volumes'))
-  if (homes.length > 0 && !flags.force) {
+  if (findUnaccepted(flags, homes).length > 0) {
     const { Availability } = node.Spec
     await changeSpec(session, node, { Availability })
     machine.ssh.report(`its availability is ${Availability} again`)
@@ -284,7 +284,18 @@ async function deleteNode(removal: MachineRemoval, session: Session, node: ApiNo
     const hint = `check that ${removal.machine.name} is that node, and repeat this command`
     throw conflictError(`${nodeName(node)} is not down`, hint)
   })
-  const query = { force: removal.flags.force }
-  printWarnings(session, await client.call('DELETE /nodes/{}', node.ID, { query }))
+
+  // The API refuses a node with a volume's data, unless it is forced.
+  const homes = findHomes(node, await client.call('GET /mesh/volumes'))
+  const force = homes.length > 0 && findUnaccepted(removal.flags, homes).length === 0
+  const result = await client
+    .call('DELETE /nodes/{}', node.ID, { query: { force } })
+    .catch((error: unknown) => {
+      const { exitCode, text } = toCommandError(error)
+      if (exitCode !== exitCodes.conflict) throw error
+      const hint = `to remove the node anyway, run \`meshctl node rm --force ${node.ID}\`, and repeat this command`
+      throw new CommandError(exitCode, { ...text, hint })
+    })
+  printWarnings(session, result)
   removal.machine.ssh.report(`removed the node ${nodeName(node)}`)
 }

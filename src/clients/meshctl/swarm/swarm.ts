@@ -64,7 +64,7 @@ async function explainLeave({ client }: Session, error: unknown): Promise<never>
   throw new CommandError(exitCode, {
     what: `\`swarm leave\` acts on the connected node, which is the manager ${Name}`,
     why: text.why,
-    hint: 'name the machine that should leave: `meshctl node rm --uninstall USER@HOST`',
+    hint: 'name the machine that should leave: `meshctl node uninstall USER@HOST`',
   })
 }
 

@@ -1,4 +1,4 @@
-// The rules of `node add`. test/long/hosts/node-add.test.ts runs it on machines.
+// The rules of `node add` and `node upgrade`. test/long/hosts/node-add.test.ts runs them on machines.
 import assert from 'node:assert/strict'
 import { mkdtempDisposableSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -8,7 +8,8 @@ import { chooseClusterContext } from '#clients/meshctl/provision/cluster-context
 import { explainUnready } from '#clients/meshctl/provision/node-checks.ts'
 import {
   countNewManagers,
-  planNodes,
+  planJoins,
+  planUpgrades,
   requireUnlocked,
   type NamedMachine,
 } from '#clients/meshctl/provision/node-plan.ts'
@@ -28,8 +29,6 @@ const empty: NamedMachine = {
   freeBytes: 2 ** 34,
   hasDaemon: false,
   hasPackage: false,
-  isInSwarm: false,
-  hasContainers: false,
   info: null,
 }
 
@@ -68,38 +67,39 @@ test('a cluster gets three managers as soon as it can, and never two or more tha
 })
 
 test('followers are upgraded before the leader, and workers last', () => {
-  const { upgrades, joins } = planNodes([empty, ...members], nodes, '1.8.0')
-  assert.deepEqual([upgrades, joins].map(namesOf), [['follower', 'leader', 'worker'], ['new']])
+  assert.deepEqual(namesOf(planUpgrades(members, nodes, '1.8.0')), ['follower', 'leader', 'worker'])
 })
 
 test('a repetition only joins a machine that has the version, also one without dpkg', () => {
   const idle = { ...running('idle', '1.7.0', 'inactive'), architecture: null }
-  const plan = planNodes([...members, idle], nodes, '1.7.0')
-  assert.deepEqual(plan, { installs: [], upgrades: [], joins: [idle] })
+  const plan = planJoins([...members, idle], nodes, '1.7.0')
+  assert.deepEqual(plan, { installs: [], joins: [idle] })
 })
 
 test('only a manager may get ahead of a manager, and only by one minor release', () => {
-  for (const machine of [empty, running('worker')]) {
-    assert.throws(() => planNodes([machine], nodes, '1.8.0'), /leader runs meshd 1.7.0/)
-    assert.equal(planNodes([machine], nodes, '1.7.1').installs.length, 1)
-  }
-  assert.equal(planNodes([running('follower')], nodes, '1.8.0').upgrades.length, 1)
-  assert.throws(() => planNodes(members, nodes, '1.9.0'), /the package is 1.9.0/)
+  assert.throws(() => planJoins([empty, ...members], nodes, '1.8.0'), /leader runs meshd 1.7.0/)
+  assert.equal(planJoins([empty], nodes, '1.7.1').installs.length, 1)
+  assert.throws(() => planJoins([empty], nodes, '1.5.0'), /the package is 1.5.0/)
+
+  assert.throws(() => planUpgrades([running('worker')], nodes, '1.8.0'), /leader runs meshd 1.7.0/)
+  assert.equal(planUpgrades([running('worker')], nodes, '1.7.1').length, 1)
+  assert.equal(planUpgrades([running('follower')], nodes, '1.8.0').length, 1)
+  assert.throws(() => planUpgrades(members, nodes, '1.9.0'), /the package is 1.9.0/)
 })
 
 test('neither a machine nor a cluster of 0.9 gets a package', () => {
   const oldNode = nodeOf('old', { Description: { Hostname: 'old', MeshVersion: '0.9.0' } })
   const refusal = /old runs meshd 0.9.0, which cannot be upgraded/
-  assert.throws(() => planNodes([running('old', '0.9.0', 'inactive')], [], '1.0.0-rc.1'), refusal)
-  assert.throws(() => planNodes([empty], [oldNode], '1.0.0-rc.1'), refusal)
+  assert.throws(() => planJoins([running('old', '0.9.0', 'inactive')], [], '1.0.0-rc.1'), refusal)
+  assert.throws(() => planJoins([empty], [oldNode], '1.0.0-rc.1'), refusal)
 })
 
 test('no machine is downgraded', () => {
   const ascending = ['1.8.0-rc.2', '1.8.0-rc.10', '1.8.0', '1.8.9', '1.8.10', '1.10.0']
   for (const [index, newer] of ascending.entries()) {
     for (const older of ascending.slice(0, index)) {
-      assert.equal(planNodes([running('a', older, 'inactive')], [], newer).installs.length, 1)
-      assert.throws(() => planNodes([running('a', newer, 'inactive')], [], older), /is newer/)
+      assert.equal(planJoins([running('a', older, 'inactive')], [], newer).installs.length, 1)
+      assert.throws(() => planJoins([running('a', newer, 'inactive')], [], older), /is newer/)
     }
   }
 })
@@ -108,11 +108,11 @@ test('a machine of another cluster, or one that cannot take the package, is refu
   for (const [machine, message] of [
     [running('other'), /belongs to another cluster/],
     [running('removed', '1.7.0', 'error'), /was removed/],
-    [{ ...running('worker'), hasPackage: false }, /from the tarball/],
+    [{ ...running('idle', '1.7.0', 'inactive'), hasPackage: false }, /from the tarball/],
     [{ ...empty, architecture: null }, /lacks dpkg/],
     [{ ...empty, freeBytes: 5e8 }, /free disk space/],
   ] as const) {
-    assert.throws(() => planNodes([machine], nodes, '1.7.1'), message)
+    assert.throws(() => planJoins([machine], nodes, '1.7.1'), message)
   }
   assert.throws(() => requireUnlocked(running('leader', '1.7.0', 'locked')), /is locked/)
 })

@@ -1,4 +1,4 @@
-// The flows of `node add` and `node rm --uninstall`, with fake machines.
+// The flows of `node add`, `node upgrade` and `node uninstall`, with fake machines.
 import assert from 'node:assert/strict'
 import { mkdtempDisposableSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -8,6 +8,7 @@ import { withEscapedControls } from '#clients/meshctl/output/control-characters.
 import { addNodes } from '#clients/meshctl/provision/add-nodes.ts'
 import { withHeartbeat } from '#clients/meshctl/provision/heartbeat.ts'
 import { uninstallNodes } from '#clients/meshctl/provision/uninstall-nodes.ts'
+import { upgradeNodes } from '#clients/meshctl/provision/upgrade-nodes.ts'
 import {
   CommandError,
   exitCodes,
@@ -39,16 +40,21 @@ async function createLaptop(members = '') {
     connection: env['MESH_HOST'] ? {} : { context: 'prod' },
   })
 
+  const packageFlag = (version: string) => {
+    const file = join(dir.path, `meshd_${version}_amd64.deb`)
+    writeFileSync(file, '')
+    return { package: [file] }
+  }
+
   const laptop = {
     fake,
     io,
     env,
     printed,
-    add(names: string, flags = {}, version = '1.8.0') {
-      const file = join(dir.path, `meshd_${version}_amd64.deb`)
-      writeFileSync(file, '')
-      return addNodes(local(), names.split(''), { package: [file], ...flags }, fake)
-    },
+    add: (names: string, flags = {}, version = '1.8.0') =>
+      addNodes(local(), names.split(''), { ...packageFlag(version), ...flags }, fake),
+    upgrade: (names: string, flags = {}) =>
+      upgradeNodes(local(), names.split(''), { ...packageFlag('1.9.0'), ...flags }, fake),
     undo: (names: string, flags = {}) =>
       uninstallNodes(local(), names.split(''), { yes: true, ...flags }, fake),
     endpoints: () => readContexts(env).contexts.flatMap(({ endpoints }) => endpoints),
@@ -70,16 +76,11 @@ type Laptop = Awaited<ReturnType<typeof createLaptop>>
 const flows: [string, (laptop: Laptop) => Promise<void>, string, string][] = [
   ['', (it) => it.add('ab'), 'install a, install b, grant a, grant b, init a, join b', 'a'],
   ['a', (it) => it.add('bc'), 'install b, install c, grant b, grant c, join b, join c', 'abc'],
-  [
-    'abcd',
-    (it) => it.add('dabc', {}, '1.9.0'),
-    'install b, install c, install a, install d',
-    'abc',
-  ],
+  ['abcd', (it) => it.upgrade('dabc'), 'install b, install c, install a, install d', 'abc'],
   ['abc', (it) => it.undo('a'), 'drain a, demote a, leave a, delete a, purge a', 'bc'],
   [
     'ab',
-    (it) => it.undo('ba', { force: true }),
+    (it) => it.undo('ba', { accept: ['state:cluster'] }),
     'drain b, leave b, delete b, purge b, leave a, purge a',
     '',
   ],
@@ -112,15 +113,67 @@ test('a refused machine keeps its groups', async () => {
   await it.assertRefuses(it.add('cb'), /is newer[^]*Going back/)
 })
 
-test("the manager's firewall stops node add before any change, unless it admits the machine", async () => {
+test('node add upgrades no node, and node upgrade adds none', async () => {
+  using it = await createLaptop('ab')
+  await it.add('ab', {}, '1.9.0')
+  await it.assertRefuses(it.add('abc', {}, '1.9.0'), /run `meshctl node upgrade` first/)
+  await it.assertRefuses(it.upgrade('abc'), /c is not in the cluster\n.*node add c/)
+
+  await it.upgrade('a')
+  assert.ok(it.printed.includes('All nodes but b run meshd 1.9.0.\n'))
+  await it.upgrade('b')
+  assert.ok(it.printed.includes('All nodes run meshd 1.9.0.\n'))
+})
+
+test('each check with an error of the doctor needs its own --accept', async () => {
   using it = await createLaptop('a')
-  it.fake.responses['GET /mesh/doctor/firewall/self'] = [
-    { port: '2377/tcp', state: 'blocked', closedBy: [{ name: 'ufw' }] },
-  ]
-  it.fake.machine('c').isBlocked = true
-  await it.assertRefuses(it.add('bc'), /c cannot reach the manager at a:2377\n.*ufw allow 2377/)
-  await it.add('b')
-  assert.equal(it.fake.changes.at(-1), 'join b')
+  const Findings = ['disk', 'disk', 'engine'].map((Check) => ({
+    Check,
+    Severity: 'error',
+    Problem: `bad ${Check}`,
+    Remedy: 'mend it',
+  }))
+  it.fake.responses['GET /mesh/doctor'] = { Findings }
+  await it.assertRefuses(it.add('b'), /add --accept doctor:disk --accept doctor:engine\n/, [
+    'install b',
+  ])
+  await it.assertRefuses(
+    it.upgrade('a', { accept: ['doctor:disk'] }),
+    /add --accept doctor:engine\n/,
+  )
+
+  await it.upgrade('a', { accept: ['doctor:disk', 'doctor:engine'] })
+  assert.deepEqual(it.fake.changes, ['install a'])
+  assert.match(it.printed.join(''), /warning: bad engine/)
+})
+
+test("the manager's firewall stops node add before any change, unless it admits the machine", async () => {
+  for (const [port, state, failure] of [
+    [2377, 'blocked', 'refused'],
+    [7946, 'blocked', 'unanswered'],
+    [4789, 'restricted', 'unanswered'],
+  ] as const) {
+    using it = await createLaptop('a')
+    it.fake.responses['GET /mesh/doctor/firewall/self'] = [
+      { port: `${port}/tcp`, state, closedBy: [{ name: 'ufw' }] },
+    ]
+    Object.assign(it.fake.machine('b'), {
+      sourceAddress: '$(reboot)',
+      portFailures: { 7946: 'refused' },
+    })
+    Object.assign(it.fake.machine('c'), {
+      sourceAddress: '10.0.0.3',
+      portFailures: { [port]: failure },
+    })
+    const rules = 'for ip in 10.0.0.1 10.0.0.3; do ufw allow from'
+    await it.assertRefuses(
+      it.add('bc'),
+      new RegExp(`c cannot reach the manager at a:${port}[^]*${rules}`),
+    )
+
+    await it.add('b')
+    assert.equal(it.fake.changes.at(-1), 'join b')
+  }
 })
 
 test('a worker does not become an endpoint or a manager by lying', async () => {
@@ -160,7 +213,7 @@ test('a worker that joins as outbound only is told how to open its ports', async
     { Code: 'outbound-only', Text: 'WARNING: this node is outbound only' },
   ]
   await it.add('b')
-  assert.match(it.printed.join(''), /outbound only\n.*ports on b; .*ufw allow/)
+  assert.match(it.printed.join(''), /outbound only\n.*ufw allow from/)
 })
 
 test('the undo says how to remove the node of a lost machine', async (t) => {
@@ -168,7 +221,7 @@ test('the undo says how to remove the node of a lost machine', async (t) => {
   const lost = new CommandError(exitCodes.unreachable, { what: 'cannot log in', hint: 'check it' })
   const login = { ...it.fake.openLogin('b'), inspect: () => Promise.reject(lost) }
   t.mock.method(it.fake, 'openLogin', () => login)
-  await it.assertRefuses(it.undo('b'), /check it; .*node rm NODE` without --uninstall/)
+  await it.assertRefuses(it.undo('b'), /check it; .*node rm NODE`/)
 })
 
 test('a forgotten context or MESH_HOST is named', async () => {
@@ -183,47 +236,66 @@ test('a forgotten context or MESH_HOST is named', async () => {
   await it.assertRefuses(it.add('a'), /meshctl context rm --force prod/)
 })
 
-test('the undo asks, and keeps the quorum even with --force', async () => {
+test('the undo asks, and keeps the quorum even with --accept', async () => {
   using three = await createLaptop('abc')
   await three.assertRefuses(three.undo('a', { yes: false }), /nothing was changed/)
   three.fake.machine('c').isMember = false
-  await three.assertRefuses(three.undo('a', { force: true }), /no quorum without a/)
+  await three.assertRefuses(three.undo('a', { accept: ['state:cluster'] }), /no quorum without a/)
   using two = await createLaptop('ab')
-  await two.assertRefuses(two.undo('a', { force: true }), /a is the only manager/)
+  await two.assertRefuses(two.undo('a', { accept: ['state:cluster'] }), /a is the only manager/)
 })
 
-test('the undo leaves data behind only with --force', async () => {
+test('the undo leaves data behind only with --accept', async () => {
   const home = { Name: 'db', HomeID: 'b', Kind: 'kept', Services: [] }
   const Copies = [{ NodeID: 'b', HasData: true }]
   const Spec = { ContainerSpec: { Mounts: [{ Type: 'bind', Source: '/srv' }] } }
-  for (const [endpoint, item, message, changes = []] of [
-    ['/mesh/volumes', home, /data of volume db/],
-    ['/mesh/volumes', { ...home, Services: ['db'] }, /data of volume db/, ['drain b', 'active b']],
-    ['/mesh/volumes', { ...home, Kind: 'per-node', Copies }, /per-node volume db/],
-    ['/mesh/backup-targets', { Name: 'local', StoreNode: 'b' }, /backups of target local/],
-    ['/tasks', { Slot: 1, DesiredState: 'running', Status: {}, Spec }, /path \/srv/],
-    ['/tasks', { Slot: 1, DesiredState: 'shutdown', Status: {}, Spec }, /path \/srv/],
-    ['/services', { Spec: { TaskTemplate: Spec }, ServiceStatus: { RunningTasks: 0 } }, /\/srv/],
+  for (const [endpoint, item, id, message, changes = []] of [
+    ['/mesh/volumes', home, 'volume:db', /data of volume db/],
+    [
+      '/mesh/volumes',
+      { ...home, Services: ['db'] },
+      'volume:db',
+      /data of volume db/,
+      ['drain b', 'active b'],
+    ],
+    ['/mesh/volumes', { ...home, Kind: 'per-node', Copies }, 'volume:db', /per-node volume db/],
+    [
+      '/mesh/backup-targets',
+      { Name: 'local', StoreNode: 'b' },
+      'backups:local',
+      /backups of target local/,
+    ],
+    ['/tasks', { Slot: 1, DesiredState: 'running', Status: {}, Spec }, 'bind:/srv', /path \/srv/],
+    ['/tasks', { Slot: 1, DesiredState: 'shutdown', Status: {}, Spec }, 'bind:/srv', /path \/srv/],
+    [
+      '/services',
+      { Spec: { TaskTemplate: Spec }, ServiceStatus: { RunningTasks: 0 } },
+      'bind:/srv',
+      /\/srv/,
+    ],
   ] as const) {
     using it = await createLaptop('ab')
     it.fake.responses[`GET ${endpoint}`] = [item]
     await it.assertRefuses(it.undo('b'), message, [...changes])
-    await it.undo('b', { force: true })
+    const other = it.undo('b', { accept: ['volume:other'] })
+    await it.assertRefuses(other, new RegExp(`add --accept ${id}\n`), [...changes])
+    await it.undo('b', { accept: [id] })
     assert.match(it.printed.join(''), message)
-    assert.equal(it.fake.changes.at(-1), 'purge b')
+    const isHome = 'Kind' in item && item.Kind === 'kept'
+    assert.deepEqual(it.fake.changes.slice(-2), [isHome ? 'force-delete b' : 'delete b', 'purge b'])
   }
   using last = await createLaptop('a')
   await last.assertRefuses(last.undo('a'), /it is the last node/)
 })
 
-test("the undo removes a service's last node only with --force", async () => {
+test("the undo removes a service's last node only with --accept", async () => {
   using it = await createLaptop('abcde')
   const TaskTemplate = { ContainerSpec: {}, Placement: { Constraints: ['node.role==worker'] } }
   it.fake.responses['GET /services'] = [{ Spec: { Name: 'db', TaskTemplate } }]
   it.fake.nodes.set('e', { Role: 'worker', Availability: 'drain' })
   await it.assertRefuses(it.undo('d'), /without a node\n.*may run service db/)
   await it.undo('e')
-  await it.undo('d', { force: true })
+  await it.undo('d', { accept: ['service:db'] })
   assert.match(it.printed.join(''), /warning: d: .*service db/)
   // The service has no node either way.
   await it.undo('c')
