@@ -94,7 +94,7 @@ function servicesOf(stack: SiteStack): SiteService[] {
   return [
     {
       name: 'db',
-      labels: stack.isOnSwarm ? {} : { 'mesh.allow': 'web,api' },
+      labels: stack.isOnSwarm ? {} : { 'mesh.callers': 'web,api' },
       networks: ['default'],
     },
     { name: 'api', labels: apiLabels, networks: ['default', 'proxy'] },

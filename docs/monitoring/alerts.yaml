@@ -217,7 +217,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: '{{ $value | humanizePercentage }} of the requests of {{ $labels.route }} fail.'
-          description: '`meshctl ingress errors` says why.'
+          description: '`meshctl tap --errors` says why.'
 
       - alert: MeshdHighLatency
         expr: |

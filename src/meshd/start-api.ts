@@ -104,7 +104,6 @@ export async function startApi(
     ingressPorts: () => (ingress.pid === null ? null : listIngressPorts(ingress)),
     pollTap: (poll) => ingress.pollTap(poll),
     routeTable: () => ingress.table,
-    routeCounts: () => ingress.counts.routes ?? [],
     failingServers: () => new Map(ingress.counts.failingServers),
   })
 

@@ -353,7 +353,7 @@ export interface Service {
   readonly Stable?: StableVersion
   /** The latest run of a job. Other services have none. */
   readonly JobStatus?: JobStatus
-  /** Extension, which the API omits: `meshctl import` has written it. `doctor` finds unfinished moves by that. */
+  /** Extension, which the API omits: `meshctl swarm import` has written it. `doctor` finds unfinished moves by that. */
   readonly IsImported?: true
   /**
    * Hashes of the service's images, from `imageKeysOf`. Present only in a worker's projection,
@@ -508,7 +508,7 @@ export interface Network {
 
 /** The settings of `meshctl network isolate`. */
 export interface NetworkIsolation {
-  /** The callers that every service on the network accepts, each as an item of `mesh.allow`. */
+  /** The callers that every service on the network accepts, each as an item of `mesh.callers`. */
   readonly Allow: readonly string[]
 }
 

@@ -1,4 +1,4 @@
-// Why requests and TLS handshakes have failed, for `meshctl ingress errors` and the metrics.
+// Why requests and TLS handshakes have failed, for `meshctl tap --errors` and the metrics.
 import type { IngressError } from '#model/responses/extensions.ts'
 
 /** One failed request or handshake. */

@@ -226,11 +226,11 @@ describe('ingress status, metrics and access log, on a manager and two workers',
     assert.match((await at(0).meshctl('doctor', '--verbose')).stdout, /^backups +ok/m)
   })
 
-  test('ingress errors says why a worker has refused a request', async () => {
+  test('tap --errors says why a worker has refused a request', async () => {
     const socket = connect(port, at(1).address).on('error', () => {})
     socket.resume().end('GET / HTTP/1.1\r\nHost: web\r\nExpect: more\r\n\r\n')
     await waitFor('the manager lists it', async () => {
-      const { stdout } = await at(0).meshctl('ingress', 'errors')
+      const { stdout } = await at(0).meshctl('tap', '--errors')
       return /ago +n2 +1 +417 +web:\d+ +127\S+ +only the expectation/.test(stdout)
     })
   })

@@ -42,7 +42,7 @@ export const areas: Readonly<Record<string, MutationArea>> = {
     share: 0.08,
   },
   callers: {
-    sources: ['src/model/calls/{call-grant,call-policy}.ts', 'src/model/labels/allow-label.ts'],
+    sources: ['src/model/calls/{call-grant,call-policy}.ts', 'src/model/labels/callers-label.ts'],
     tests: ['test/src/model/calls/*.test.ts', 'test/src/api/networks/calls.test.ts'],
     share: 0.25,
   },

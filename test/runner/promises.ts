@@ -64,7 +64,7 @@ export const promises: Readonly<Record<string, string>> = {
   'no packet waits behind a download': 'no flow of the overlay waits for the connection',
   'a bad canary is rolled back, and a site wakes': 'npm start serves on three addresses',
   'a guard of mesh.route fails closed': 'a wrong guard closes the site of a container',
-  'a service names its callers': 'mesh.allow admits only the callers that it names',
+  'a service names its callers': 'mesh.callers admits only the callers that it names',
   'every request is counted once': "the dashboard's totals equal what a client sent",
   'an LXC container': 'a node in an unprivileged container runs overlay networks',
   'a worker behind NAT': 'a worker behind a masquerading router joins and serves',

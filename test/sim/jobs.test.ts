@@ -18,7 +18,7 @@ const TaskTemplate = { ContainerSpec: { Image: 'once-1' }, RestartPolicy: { Dela
 const specs: readonly ServiceSpec[] = [
   {
     Name: 'cron',
-    Labels: { 'mesh.schedule': '*/20 * * * * *', 'mesh.schedule.concurrency': 'replace' },
+    Labels: { 'mesh.job.schedule': '*/20 * * * * *', 'mesh.job.concurrency': 'replace' },
     TaskTemplate,
     Mode: { ReplicatedJob: {} },
   },

@@ -102,7 +102,6 @@ export async function startApi(
     ...createUsage({ ...eventDeps, random: systemRandom, log: silentLog, ...overrides }, null),
     trafficController: () => null,
     routeTable: () => null,
-    routeCounts: () => [],
     failingServers: () => new Map(),
     ingressPorts: () => [],
     diagnostics: {

@@ -22,7 +22,7 @@ services:
       placement: { constraints: [node.role == manager] }
       restart_policy: { condition: on-failure, max_attempts: 1 }
       labels:
-        mesh.schedule: '17 3 * * *'
+        mesh.job.schedule: '17 3 * * *'
         mesh.job.timeout: 45m
 
   upload:
@@ -41,7 +41,7 @@ services:
       placement: { constraints: [node.role == manager] }
       restart_policy: { condition: on-failure, max_attempts: 3 }
       labels:
-        mesh.schedule: '17 4 * * *'
+        mesh.job.schedule: '17 4 * * *'
         mesh.job.timeout: 5m
 
 volumes:

@@ -87,8 +87,8 @@ services:
     deploy:
       mode: replicated-job
       labels:
-        mesh.schedule: '30 3 * * *'
-        mesh.schedule.timezone: Europe/Berlin
+        mesh.job.schedule: '30 3 * * *'
+        mesh.job.timezone: Europe/Berlin
       restart_policy: { condition: on-failure, max_attempts: 3 }
 
 networks:

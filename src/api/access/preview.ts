@@ -114,7 +114,7 @@ export const previewAccess: ApiHandler<'POST /mesh/access/validate'> = async (co
 
   const edge = proposal.ListsRoutes ? proposed.edge : null
   const targets = targetsOf(view)
-  const Routes = edge?.routers.map((it) => renderRouter(it, edge.settings, targets, new Map()))
+  const Routes = edge?.routers.map((it) => renderRouter(it, targets, new Map()))
   sendJson(request, 200, {
     Changes,
     Risks,

@@ -1,4 +1,4 @@
-// Handlers for `/mesh/import`: what `meshctl import` cannot learn from a manager of the Swarm.
+// Handlers for `/mesh/import`: what `meshctl swarm import` cannot learn from a manager of the Swarm.
 import { isIPv4 } from 'node:net'
 import * as z from 'zod'
 import { guardsInLabels } from '#model/access/container-guards.ts'

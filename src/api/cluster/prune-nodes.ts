@@ -1,4 +1,4 @@
-// Handlers for `meshctl node prune`.
+// Handlers for `meshctl cluster prune`.
 import * as z from 'zod'
 import { asData, printable } from '#mesh/base/mesh-error.ts'
 import type { NodeCleanup } from '#model/responses/extensions.ts'

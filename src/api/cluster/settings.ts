@@ -92,7 +92,7 @@ function clusterRows(cluster: ClusterSettings): ApiSetting[] {
   const defaultPools = addressPoolsOf(undefined)
 
   return [
-    ...flagRows('swarm', 'swarm update', [
+    ...flagRows('cluster', 'cluster update', [
       ['autolock', cluster.isAutolocked, false],
       [
         'cert-expiry',
@@ -103,7 +103,7 @@ function clusterRows(cluster: ClusterSettings): ApiSetting[] {
       ['external-ca', cas.map(withoutCredentials).join(','), ''],
       ['task-history-limit', cluster.taskHistoryLimit, 5],
     ]),
-    ...flagRows('swarm', 'swarm init', [
+    ...flagRows('cluster', 'swarm init', [
       ['data-path-port', DataPathPort, 4789],
       ['default-addr-pool', pools.Pools.join(','), defaultPools.Pools.join(',')],
       ['default-addr-pool-mask-length', pools.SubnetSize, defaultPools.SubnetSize],
@@ -129,8 +129,12 @@ const edgeRow = (Name: string, Value: string, isSet: boolean, command: string): 
 })
 
 function edgeRows(edge: EdgeSettings): ApiSetting[] {
-  const { AccessLogEvery: every, AccessLogFormat, Limits = {} } = edge
-  const share = every ? (every === 1 ? 'all' : `1/${every}`) : ''
+  const { AccessLogFormat, Limits = {} } = edge
+  const serviceOptions = {
+    'exposed-by-default': edge.ExposedByDefault,
+    network: edge.Network,
+    constraints: edge.ServiceConstraints,
+  }
   const builtIn = formatEntryPoints(defaultEdgeSettings)
 
   return [
@@ -148,12 +152,15 @@ function edgeRows(edge: EdgeSettings): ApiSetting[] {
       ]),
       ['trust', edge.Trust.join(','), ''],
       ['trust-proxy-protocol', (edge.ProxyProtocolTrust ?? []).join(','), ''],
-      ['access-log', AccessLogFormat ?? share, ''],
+      ['access-log', AccessLogFormat ?? '', ''],
       ...plainSettingsOf('text').map(({ key, flag }): FlagValue => [flag, edge[key] ?? '', '']),
       ['acme', edge.Acme !== undefined, false],
       ...(edge.Acme === undefined ? [] : acmeValues(edge.Acme)),
     ]),
 
+    ...Object.entries(serviceOptions).map(([key, value = '']) =>
+      edgeRow(`services.${key}`, String(value) || 'none', Boolean(value), 'update --services-opt'),
+    ),
     ...[...limitRows].map(([name, { defaultValue }]) =>
       edgeRow(name, Limits[name] ?? defaultValue, name in Limits, 'update --limit'),
     ),

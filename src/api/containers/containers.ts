@@ -4,7 +4,8 @@ import type { ContainerInspectInfo } from 'dockerode'
 import * as z from 'zod'
 import { isLoopbackIp } from '#mesh/base/ip-address.ts'
 import { isJsonObject, parseJsonObject } from '#mesh/base/json.ts'
-import { allowLabel } from '#model/labels/allow-label.ts'
+import { callersLabel } from '#model/labels/callers-label.ts'
+import { findRenamedLabel } from '#model/labels/renamed-labels.ts'
 import { forwardingOptions, networksOf } from '#model/network.ts'
 import type { ApiNetwork } from '#model/responses/objects.ts'
 import { hasRole } from '../auth/authorize.ts'
@@ -32,7 +33,7 @@ type EngineRequest = Omit<RequestContext, 'reference'>
  * that prunes containers.
  *
  * @returns False if it is another request, which the caller must forward.
- * @throws ApiError if a container has `mesh.allow`, or cannot join a network; see `resolveForJoin`.
+ * @throws ApiError if a container has `mesh.callers`, or cannot join a network; see `resolveForJoin`.
  */
 export async function serveContainerRequest(
   context: ApiContext,
@@ -97,9 +98,11 @@ async function createContainer(
 ): Promise<void> {
   const original = await redirectSockets(engine, await readBody(req))
   const body = createSchema.safeParse(parseLossless(original)).data
-  if (body?.Labels?.[allowLabel] !== undefined) {
+  const renamed = findRenamedLabel(body?.Labels ?? {})
+  if (renamed !== null) throw badRequest(`label ${renamed}`)
+  if (body?.Labels?.[callersLabel] !== undefined) {
     throw badRequest(
-      `${allowLabel} cannot guard a stand-alone container`,
+      `${callersLabel} cannot guard a stand-alone container`,
       'the container would accept every caller',
       'run it as a service, or remove the label',
     )

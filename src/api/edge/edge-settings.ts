@@ -70,17 +70,12 @@ const changeSchema = z.strictObject({
     .default([]),
   RemovedEntryPoints: z.array(entryPointName).max(maxEntryPoints).default([]),
   Constraints: z.array(z.string().max(1024)).max(64).exactOptional(),
-  RedirectHttps: z.boolean().exactOptional(),
-  TlsDefault: z.boolean().exactOptional(),
   ExposedByDefault: z.boolean().exactOptional(),
   InsecureSkipVerify: z.boolean().exactOptional(),
   Trust: ranges.exactOptional(),
   ProxyProtocolTrust: ranges.exactOptional(),
-  AccessLogEvery: z.int().min(0).max(10_000_000).exactOptional(),
-  /**
-   * The format of the access log. Setting it turns `AccessLogEvery` off, and the other way round.
-   */
-  AccessLogFormat: z.enum(['common', 'json']).exactOptional(),
+  /** The format of the access log. The empty text turns the log off. */
+  AccessLogFormat: z.enum(['common', 'json', '']).exactOptional(),
   /**
    * The limits to change, by name. They are merged into the current limits, and the value `default`
    * removes a limit.
@@ -325,13 +320,7 @@ function applyChange(
     RemovedAliases,
     ...others
   } = change
-  const {
-    Acme: currentAcme,
-    AccessLogFormat,
-    EntryPointDefaults: _,
-    Containers: old,
-    ...kept
-  } = current
+  const { Acme: currentAcme, EntryPointDefaults: _, Containers: old, ...kept } = current
   const Containers = changeProviders(catalog, old ?? [], chosen, RemovedContainers)
   const Acme = applyAcmeChange(currentAcme, acmeChange, catalog)
 
@@ -347,8 +336,6 @@ function applyChange(
 
   return {
     ...kept,
-    ...(AccessLogFormat && others.AccessLogEvery === undefined && { AccessLogFormat }),
-    ...(others.AccessLogFormat && { AccessLogEvery: 0 }),
     ...others,
     ...changeReach(current, Reach, RemovedReach),
     ...(RemovesFileSource && current.FileSource && { FileSource: null }),

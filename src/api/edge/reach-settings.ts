@@ -69,7 +69,7 @@ export function checkReach(
   const changesExposure = change.ExposedByDefault === true || change.Network !== undefined
   const hasNetwork = Boolean(settings.Network) || reachOf(settings).size > 0
   if (changesExposure && settings.ExposedByDefault && !hasNetwork) {
-    throw missingNetworkError('services', '--network NAME')
+    throw missingNetworkError('services', '--services-opt network=NAME')
   }
 }
 

@@ -78,7 +78,7 @@ export const explainRoute: ApiHandler<'GET /mesh/routes/explain'> = (context, re
 
   const withRouter = <Route extends RouteName>(route: Route) => {
     const linked = routerOf(edge, route)
-    const Router = linked && renderRouter(linked, edge.settings, targetsOf(view), failures)
+    const Router = linked && renderRouter(linked, targetsOf(view), failures)
     return { ...route, ...(Router && { Router }) }
   }
   const { Route, OtherRoutes, Upstream, TLS } = explanation

@@ -9,7 +9,7 @@ import { fileOwner, type EdgeService, type RouteProtocol } from '#model/edge/dec
 import { routeLabel } from '#model/edge/read/mesh-route.ts'
 import { describeOwner, isSameOwner } from '#model/edge/ownership.ts'
 import { findNameWarnings, isNamedByUrl } from '#model/edge/name-warnings.ts'
-import { httpsEntryPoint, trustedRangesOf, type EdgeSettings } from '#model/edge/settings.ts'
+import { trustedRangesOf } from '#model/edge/settings.ts'
 import { isTraefikLabel } from '#model/edge/read/traefik/labels.ts'
 import { plannedEdgeOf, servedEdgeOf } from '#model/cluster/edge-containers.ts'
 import { selectedNodes } from '#model/cluster/edge-nodes.ts'
@@ -71,7 +71,7 @@ function routeEntries(view: ClusterView, failures: ServerFailures): (() => ApiRo
   const targets = targetsOf(view)
   return [
     ...compiled.routers.map((linked) => () => ({
-      ...renderRouter(linked, compiled.settings, targets, failures),
+      ...renderRouter(linked, targets, failures),
       ...accessOfRouter(compiled, linked),
     })),
     ...withOwners(compiled, serviceProblems(view.catalog, compiled)).map(
@@ -204,7 +204,6 @@ function findContainerLabels({ labels, template: { containerLabels } }: ServiceV
 /** Describes a router as `route ls` shows it. */
 export function renderRouter(
   linked: LinkedRouter,
-  settings: EdgeSettings,
   { serving, containers }: { serving: ServingTasks; containers: ServingContainers },
   failures: ServerFailures,
 ): ApiRouter & Required<Omit<ApiRouter, 'Cause' | keyof RouterAccess>> {
@@ -227,9 +226,6 @@ export function renderRouter(
 
   const members =
     upstream?.members.map((one) => `${one.container?.name ?? one.serviceName}:${one.port}`) ?? []
-  const isTlsDefault =
-    settings.TlsDefault && router.protocol === 'http' && entryPoints.includes(httpsEntryPoint)
-  const tls = router.tls === 'none' && isTlsDefault ? 'default' : router.tls
   return {
     Name: name,
     ...serviceFields(service),
@@ -237,7 +233,7 @@ export function renderRouter(
     Rule: router.rule,
     Priority: router.priority,
     EntryPoints: entryPoints,
-    TLS: linked.requiredCertificate ? 'mutual' : tls,
+    TLS: linked.requiredCertificate ? 'mutual' : router.tls,
     Middlewares: router.middlewares,
     Targets: [...members, ...servers.map(formatHostPort)],
     Tasks: open.length + servers.length - failing.length,

@@ -1,7 +1,7 @@
 import * as z from 'zod'
 import type { IngressPort } from '#model/observed.ts'
 import type { ApiIngressPort, IngressReport } from '#model/responses/extensions.ts'
-import { figureSchema, ingressErrorsSchema, type KeyedHttpCount } from '#wire/ingress-counts.ts'
+import { ingressErrorsSchema } from '#wire/ingress-counts.ts'
 
 /** The JSON in which a node reports its published ports to a manager. */
 export const ingressReportSchema: z.ZodType<IngressReport> = z.object({
@@ -21,36 +21,12 @@ export const ingressReportSchema: z.ZodType<IngressReport> = z.object({
       Warnings: z.array(z.string()),
     }),
   ),
-  Routes: z
-    .array(
-      z.object({
-        Name: z.string(),
-        Requests: figureSchema,
-        InFlight: figureSchema,
-        Retries: figureSchema,
-        Responses: z.array(figureSchema),
-        LatencySumMs: figureSchema,
-      }),
-    )
-    .exactOptional(),
 })
 
 /** Converts the ingress's ports to the API's form. Null means that the ingress is not running. */
-export function toIngressReport(
-  ports: readonly IngressPort[] | null,
-  routes: readonly KeyedHttpCount[] = [],
-): IngressReport {
+export function toIngressReport(ports: readonly IngressPort[] | null): IngressReport {
   if (ports === null) return { Error: 'its ingress is not running', Ports: [] }
-  const described = routes.map(({ id, requests, inFlight, retries, ...count }) => ({
-    Name: id,
-    Requests: requests,
-    InFlight: inFlight,
-    Retries: retries,
-    Responses: count.statusClasses.slice(1),
-    LatencySumMs: count.latencySumMs,
-  }))
-  const Ports = ports.map(describePort)
-  return routes.length > 0 ? { Ports, Routes: described } : { Ports }
+  return { Ports: ports.map(describePort) }
 }
 
 function describePort(ingressPort: IngressPort): ApiIngressPort {

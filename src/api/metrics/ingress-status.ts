@@ -1,4 +1,4 @@
-// Handlers for `/mesh/ingress`, the data behind `meshctl ingress ls` and `ingress errors`.
+// Handlers for `/mesh/ingress`, the data behind `meshctl ingress ls` and `tap --errors`.
 import type { IngressReport } from '#model/responses/extensions.ts'
 import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import { queryFlag, sendJson } from '../server/request-context.ts'
@@ -6,7 +6,7 @@ import { ingressReportSchema, toIngressReport } from './ingress-report.ts'
 import { closingSignal } from '../server/streaming.ts'
 
 const reportOf = ({ deps }: ApiContext, hasErrors: boolean): IngressReport => ({
-  ...toIngressReport(deps.ingressPorts(), deps.routeCounts()),
+  ...toIngressReport(deps.ingressPorts()),
   ...(hasErrors && { Errors: deps.diagnostics.errors?.() ?? [] }),
 })
 

@@ -15,7 +15,7 @@ import { toJson } from '#model/catalog-object.ts'
 import { countOf, listOf } from '#model/diagnosis/report.ts'
 import type { Network, NetworkIsolation } from '#model/docker.ts'
 import { humanDuration } from '#model/formats/units.ts'
-import { allowRow, formatCallerName, parseCallerNames } from '#model/labels/allow-label.ts'
+import { callersRow, formatCallerName, parseCallerNames } from '#model/labels/callers-label.ts'
 import { explainMalformed } from '#model/labels/label-row.ts'
 import { isNodeLocal } from '#model/network.ts'
 import type { ClusterView } from '#model/observed.ts'
@@ -87,7 +87,7 @@ function isolationOf(items: readonly string[]): NetworkIsolation {
   const list = items.join() || 'none'
   const names = parseCallerNames(list)
   if (names === null) {
-    throw badRequest(`invalid --allow ${list}`, `it ${explainMalformed(allowRow, list)}`)
+    throw badRequest(`invalid --allow ${list}`, `it ${explainMalformed(callersRow, list)}`)
   }
   return { Allow: names.map(formatCallerName) }
 }
@@ -109,7 +109,7 @@ function checkIsolation(
     throw badRequest(
       '--allow * would isolate nothing',
       'it admits every container on every port',
-      'name the callers, or set mesh.allow=* on the services that all may call',
+      'name the callers, or set mesh.callers=* on the services that all may call',
     )
   }
 
@@ -129,7 +129,7 @@ function checkIsolation(
   return [
     ...unknownCallerWarnings(catalog, names),
     ...openPorts.map(
-      (port) => `every container can call port ${port} of each service without mesh.allow`,
+      (port) => `every container can call port ${port} of each service without mesh.callers`,
     ),
     ...guarded.flatMap(bypassWarnings),
     ...(body.Spec.Attachable ? [standalone] : []),
@@ -167,7 +167,7 @@ function checkCalls(
     throw conflict(
       what,
       `${list}, according to a worker that no longer has a task at either end`,
-      'name the callers that you expect in mesh.allow or --allow, or use --force',
+      'name the callers that you expect in mesh.callers or --allow, or use --force',
     )
   }
 

@@ -16,7 +16,6 @@ import type { LogLine, LogQuery } from '#model/container-status.ts'
 import type { ClusterView, IngressPort } from '#model/observed.ts'
 import type { TapPoll, TapReport } from '#wire/tap.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
-import type { KeyedHttpCount } from '#wire/ingress-counts.ts'
 import type { AuditLog } from '../recorders/audit-log.ts'
 import type { EventLog } from '../recorders/event-log.ts'
 import type { Metric } from './exposition.ts'
@@ -110,8 +109,6 @@ export interface ApiDeps extends UsageSources {
   readonly ingressMetrics: () => readonly Metric[]
   /** The published ports of this node. Null while its ingress is not running. */
   readonly ingressPorts: () => readonly IngressPort[] | null
-  /** The request counters of the edge's routes on this node. */
-  readonly routeCounts: () => readonly KeyedHttpCount[]
   /** Why servers of the dynamic file fail this node's health checks, by their ids. */
   readonly failingServers: () => ReadonlyMap<string, string>
   /** Returns the traffic controller of the current Raft term. Null unless this node leads. */

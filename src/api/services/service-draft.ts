@@ -3,7 +3,8 @@ import type { Clock } from '#mesh/base/clock.ts'
 import type { Json } from '#mesh/base/json.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { findUnenforced } from '#model/calls/enforcement.ts'
-import { allowLabel } from '#model/labels/allow-label.ts'
+import { callersLabel } from '#model/labels/callers-label.ts'
+import { findRenamedLabel } from '#model/labels/renamed-labels.ts'
 import { inSwarmForm } from '#model/formats/swarm-spec-form.ts'
 import { toJson } from '#model/catalog-object.ts'
 import type { EndpointSpec, PortConfig, Service, ServiceSpec, UpdateConfig } from '#model/docker.ts'
@@ -136,7 +137,7 @@ export function draftRollback(old: Stored<Service>, context: DraftContext): Serv
   if (rolledBack.kind === 'refused') {
     throw conflict(`service ${name} cannot be rolled back`, rolledBack.problem)
   }
-  checkAllowLabel(rolledBack.body.Spec, old, context.view)
+  checkCallersLabel(rolledBack.body.Spec, old, context.view)
   return { claims: rolledBack.claims, body: toJson(rolledBack.body) }
 }
 
@@ -156,7 +157,7 @@ function draft(
   checkPortRanges(ports)
   checkLabels(spec, ports)
   checkRouteOptions(spec)
-  checkAllowLabel(spec, old, context.view)
+  checkCallersLabel(spec, old, context.view)
 
   const endpoint: EndpointSpec = { Mode: 'vip', ...spec.EndpointSpec }
   const { VirtualIPs } = current?.Endpoint ?? {}
@@ -238,8 +239,14 @@ function checkPortRanges(ports: readonly PortConfig[]): void {
   )
 }
 
-function checkLabels({ Labels: labels = {} }: ServiceSpec, ports: readonly PortConfig[]): void {
-  const text = parseMeshLabels(labels).problems[0]?.text ?? findIneffectiveLabel(labels, ports)
+function checkLabels(
+  { Labels: labels = {}, TaskTemplate }: ServiceSpec,
+  ports: readonly PortConfig[],
+): void {
+  const text =
+    parseMeshLabels(labels).problems[0]?.text ??
+    findRenamedLabel(TaskTemplate.ContainerSpec.Labels) ??
+    findIneffectiveLabel(labels, ports)
   if (text !== null) throw notImplemented(`label ${text}`)
 }
 
@@ -256,24 +263,24 @@ function checkRouteOptions({ Labels: labels = {}, TaskTemplate }: ServiceSpec): 
   )
 }
 
-/** Refuses a new `mesh.allow` that would not be enforced. */
-function checkAllowLabel(
+/** Refuses a new `mesh.callers` that would not be enforced. */
+function checkCallersLabel(
   { Labels, TaskTemplate }: ServiceSpec,
   old: Stored<Service> | null,
   view: ClusterView,
 ): void {
-  const value = Labels?.[allowLabel]
-  if (value === undefined && TaskTemplate.ContainerSpec.Labels?.[allowLabel] !== undefined) {
+  const value = Labels?.[callersLabel]
+  if (value === undefined && TaskTemplate.ContainerSpec.Labels?.[callersLabel] !== undefined) {
     throw badRequest(
-      `${allowLabel} is a label of the containers, not of the service`,
+      `${callersLabel} is a label of the containers, not of the service`,
       'the service would accept every caller',
       'move it under deploy.labels, or set it with --label',
     )
   }
-  if (value === undefined || value === old?.body.Spec.Labels?.[allowLabel]) return
+  if (value === undefined || value === old?.body.Spec.Labels?.[callersLabel]) return
 
   const why = old && value !== '*' && findUnenforced(view, { id: old.id, name: old.body.Spec.Name })
-  if (why) throw conflict(`a node cannot enforce ${allowLabel}`, why, 'repair or drain that node')
+  if (why) throw conflict(`a node cannot enforce ${callersLabel}`, why, 'repair or drain that node')
 }
 
 function checkTrafficLabels(service: Service): void {

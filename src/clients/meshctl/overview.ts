@@ -7,7 +7,7 @@ export const commandsByTask: Readonly<Record<string, readonly string[]>> = {
   'Keep their data': ['volume', 'backup'],
   'Look at them': ['dashboard', 'top', 'tap', 'exec', 'port-forward'],
   'Find problems': ['doctor', 'notify', 'events', 'audit', 'info', 'version'],
-  'Manage machines': ['node', 'swarm', 'cluster', 'import'],
+  'Manage machines': ['node', 'swarm', 'cluster'],
   'Work remotely': ['user', 'context', 'completion'],
 }
 

@@ -23,6 +23,7 @@ const commandModules: readonly CommandModule[] = [
   [['notify'], async () => (await import('./notify/commands.ts')).addNotifyCommands],
   [['secret', 'config'], async () => (await import('./data/commands.ts')).addDataCommands],
   [['swarm'], async () => (await import('./swarm/commands.ts')).addSwarmCommands],
+  [['swarm'], async () => (await import('./import/commands.ts')).addImportCommand],
   [['cluster'], async () => (await import('./cluster/commands.ts')).addClusterCommands],
   [['edge', 'route'], async () => (await import('./edge/commands.ts')).addEdgeCommands],
   [['access'], async () => (await import('./access/commands.ts')).addAccessCommand],
@@ -36,7 +37,6 @@ const commandModules: readonly CommandModule[] = [
   ],
   // Completion needs all commands, which an unlisted name gets.
   [[], loadCompletion],
-  [['import'], async () => (await import('./import/commands.ts')).addImportCommand],
   [['dashboard'], async () => (await import('./dashboard/commands.ts')).addDashboardCommand],
   [['doctor'], async () => (await import('./doctor/commands.ts')).addDoctorCommands],
   [['top'], async () => (await import('./top/commands.ts')).addTopCommand],

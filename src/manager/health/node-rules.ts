@@ -226,7 +226,7 @@ function* storageProblems({ observation, diskFault }: ObservedNode): Generator<F
       severity: 'warning',
       what: 'the cleanup of unused images fails, so the disk may fill',
       why: readHostError(cleanupError).why,
-      hint: 'read `journalctl -u meshd -u docker` there; `meshctl node prune` tries again',
+      hint: 'read `journalctl -u meshd -u docker` there; `meshctl cluster prune` tries again',
     }
   }
   if (snapshotError !== undefined) {

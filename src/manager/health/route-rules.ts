@@ -74,7 +74,7 @@ function checkRoutes({ routes }: Examination): Finding[] {
   if (failingServers.length > 0) {
     const problem = `the health check fails for ${listOf(failingServers)}`
     const remedy = failingServers.some((server) => server.includes(fallbackSuffix))
-      ? "the hosts that have not moved need the Swarm's Traefik; repeat the last `meshctl import`, or if the Swarm is gone, run `meshctl edge update --fallback-rm`"
+      ? "the hosts that have not moved need the Swarm's Traefik; repeat the last `meshctl swarm import`, or if the Swarm is gone, run `meshctl edge update --fallback-rm`"
       : 'start the server, or correct its labels, or its file with `meshctl edge apply`'
     findings.push(finding(problem, remedy))
   }

@@ -123,7 +123,7 @@ export function failingRequests(view: ClusterView, kind?: 'port' | 'route'): Con
       severity: 'error',
       what: `requests to ${backend.Kind} ${backend.Name} keep failing`,
       why: `on ${listOf(namesOf(witnesses))}, at least a third of the latest requests got a 5xx or a broken response${otherCause}`,
-      hint: `see why in \`meshctl ingress errors\`, ${logins && 'check the login server, '}and read the log of ${backend.Name}`,
+      hint: `see why in \`meshctl tap --errors\`, ${logins && 'check the login server, '}and read the log of ${backend.Name}`,
       holdMs: failingHoldMs,
     }
   })

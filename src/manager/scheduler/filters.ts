@@ -299,7 +299,7 @@ function checkGuards(
   const reason = whyCannotEnforce(node, record)
   if (reason === null || !guarded?.needsEnforcement(serviceId, spec.overlayIds)) return null
   return {
-    reason: `cannot enforce mesh.allow or network isolate (${reason})`,
+    reason: `cannot enforce mesh.callers or network isolate (${reason})`,
     hint: 'repair that node, or let the service run on another node',
   }
 }

@@ -25,7 +25,7 @@ const collect = (value: string, values: readonly string[] = []): string[] => [..
 export function createDaemonProgram<DevFlags>(actions: DaemonActions<DevFlags>): Command {
   const program = new Command('meshd')
     .description('Run a node of a cluster that schedules containers and routes traffic to them')
-    .version(productVersion, '-V, --version', 'Print the version')
+    .version(productVersion, '-v, --version', 'Print the version')
     .helpOption('-h, --help', 'Show help')
     .helpCommand('help [command]', 'Show help for a command')
     .addHelpText(

@@ -7,7 +7,7 @@ import { isGuard, type Middleware } from '../edge/middleware.ts'
 import { splitReference } from '../edge/read/reference.ts'
 import type { Matcher } from '../edge/route-model.ts'
 import { overlapOf, type RuleTerm } from '../edge/rule-overlap.ts'
-import { openLabel } from '../labels/service-labels.ts'
+import { ignoreBypassLabel } from '../labels/service-labels.ts'
 import { isHostCondition } from './route-address.ts'
 import { allPorts, describeGuards, isOpenToAnyone, withoutRepeats } from './way.ts'
 import type { AccessTarget, AccessWay, WayRoute } from './way.ts'
@@ -24,7 +24,7 @@ const maxGuardedWays = 64
 
 /**
  * Reports the ways that anyone can use although their target is meant to be guarded, unless the
- * target's label `mesh.open` names them.
+ * target's label `mesh.ignore-bypass` names them.
  */
 export function findBypasses(ways: readonly AccessWay[], edge: CompiledEdge | null): GuardBypass[] {
   if (edge === null) return []
@@ -67,7 +67,7 @@ const maxWarnings = 20
 export const bypassWarnings = (bypasses: readonly GuardBypass[]): string[] =>
   bypasses.slice(0, maxWarnings).map(({ target, what, hint }) => `${target.name}: ${what}; ${hint}`)
 
-/** Whether the label `mesh.open` of its target names a way. */
+/** Whether the label `mesh.ignore-bypass` of its target names a way. */
 export const isOpenOnPurpose = ({ target, name }: AccessWay): boolean =>
   target.openWays.includes(name)
 
@@ -82,7 +82,7 @@ export function isWideOpen(way: AccessWay): boolean {
 /** Returns the label that declares `ways` open too. A container's names are data, so only plain ones count. */
 function openLabelFor({ openWays }: AccessTarget, ways: readonly AccessWay[]): string {
   const names = [...new Set([...openWays, ...ways.map(({ name }) => name)])]
-  return `${openLabel}=${names.map((it) => (/^[\w*./@-]{1,128}$/.test(it) ? it : 'NAME')).join(',')}`
+  return `${ignoreBypassLabel}=${names.map((it) => (/^[\w*./@-]{1,128}$/.test(it) ? it : 'NAME')).join(',')}`
 }
 
 /** Finds the way among the `guarded` ways of a target whose requests can also go through `open`. */

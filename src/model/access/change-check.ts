@@ -125,7 +125,7 @@ const portOf = ({ target, port }: AccessWay): string => `${target.name} ${port}`
 
 /** Finds the new ways, such as a second host or a published port, that lead anyone to guarded tasks. */
 function findNewBypasses(before: readonly AccessWay[], after: readonly AccessWay[]): ChangeRisk[] {
-  // A server outside the cluster has no label mesh.open. Its first open site speaks for the next sites.
+  // A server outside the cluster has no label mesh.ignore-bypass. Its first open site speaks for the next sites.
   const openServers = new Set(
     before.filter((way) => way.target.kind === 'server' && isWideOpen(way)).map(portOf),
   )

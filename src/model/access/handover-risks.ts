@@ -28,7 +28,7 @@ interface JudgedChange {
   /** The keys of the owners whose declarations the change writes. */
   readonly authors: ReadonlySet<string>
   readonly after: CompiledEdge
-  /** The routers of `after` that `mesh.open` names. */
+  /** The routers of `after` that `mesh.ignore-bypass` names. */
   readonly openRouters: ReadonlySet<LinkedRouter>
 }
 
@@ -43,7 +43,7 @@ export function risksOfHandover(handover: RouteHandover, change: JudgedChange): 
   if (to === undefined) return broken
 
   const served = { ...handover, to }
-  // `mesh.open` allows an exemption beside a guarded route, but not the loss of that route's guard.
+  // `mesh.ignore-bypass` allows an exemption beside a guarded route, but not the loss of that route's guard.
   const staysGuarded = to.matches.some(
     ({ route, term }) =>
       route.isGuarded && route.linked !== to.linked && jsonEqual(term, from.term),
@@ -292,7 +292,7 @@ function findLiftedGuard(handover: ServedHandover): ChangeRisk[] {
 
   const site = siteNameOf(to.linked, requests)
   if (wasBehind) return liftRisks(handover, site, lost)
-  // Without any guard, the new route is a bypass, which `mesh.open` can allow.
+  // Without any guard, the new route is a bypass, which `mesh.ignore-bypass` can allow.
   if (hasSameTasks) return guards.length > 0 ? liftRisks(handover, site, lost) : []
 
   const hasOwnGuard = missingIn(former, guards).length > 0

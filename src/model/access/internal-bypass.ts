@@ -1,16 +1,16 @@
 // Finds the ports of `mesh.http` on which any neighbour could pass as the edge.
 import type { Cause } from '#mesh/base/mesh-error.ts'
 import { internalPortsOf } from '../cluster/internal-ports.ts'
-import { allowLabel } from '../labels/allow-label.ts'
+import { callersLabel } from '../labels/callers-label.ts'
 import { httpLabel } from '../labels/http-label.ts'
 import { readLabel } from '../labels/service-labels.ts'
 import type { ServiceView } from '../service.ts'
 import { describeGuards, type AccessWay } from './way.ts'
 
-/** Lists the ports of `mesh.http`, as `80/tcp`, that `mesh.allow` does not limit to named callers. */
+/** Lists the ports of `mesh.http`, as `80/tcp`, that `mesh.callers` does not limit to named callers. */
 export const portsWithUnnamedCallers = (service: ServiceView): string[] =>
   internalPortsOf(service).flatMap((port) => {
-    const callers = readLabel(service.labels, allowLabel)
+    const callers = readLabel(service.labels, callersLabel)
     const isOpen = callers?.some((it) => it.name === '*' && (it.port ?? port) === port) ?? true
     return isOpen ? `${port}/tcp` : []
   })
@@ -32,6 +32,6 @@ export function findInternalBypass(
   if (way === undefined) return null
   return {
     why: `with ${httpLabel}, its neighbours reach port ${way.port} from the edge's address, without the ${describeGuards(way.guards)} of ${way.address}`,
-    hint: `name the callers that you trust with ${allowLabel}, without * for that port`,
+    hint: `name the callers that you trust with ${callersLabel}, without * for that port`,
   }
 }

@@ -6,7 +6,7 @@ import type { CompiledEdge } from '../edge/compile.ts'
 import type { RouteCoverage } from '../edge/order/route-coverage.ts'
 import { jsonEqual } from '../json-equal.ts'
 import { containerOptionsOf, isSameHostPort } from '../labels/container-options.ts'
-import { openLabel, readLabel } from '../labels/service-labels.ts'
+import { ignoreBypassLabel, readLabel } from '../labels/service-labels.ts'
 import { besideSwarmSuffix } from '../network.ts'
 import { namespaceLabel, type PortView, type ServiceView } from '../service.ts'
 import type { AccessNetwork, AccessState } from './access-state.ts'
@@ -47,7 +47,7 @@ export function listWays(state: AccessState, isWanted: TargetFilter = () => true
 
 const serviceWorkloadOf = memoize((service: ServiceView): Workload => {
   const { id, name, labels, mesh, template } = service
-  const openWays = readLabel(labels, openLabel) ?? []
+  const openWays = readLabel(labels, ignoreBypassLabel) ?? []
   const target = { kind: 'service', name, stack: labels[namespaceLabel] ?? '', openWays } as const
 
   const { bindings = [] } = containerOptionsOf(labels)

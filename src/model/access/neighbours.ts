@@ -2,7 +2,7 @@
 import { callPolicyOf } from '../calls/call-policy.ts'
 import { listOf } from '../diagnosis/report.ts'
 import type { NetworkIsolation } from '../docker.ts'
-import { openLabel } from '../labels/service-labels.ts'
+import { ignoreBypassLabel } from '../labels/service-labels.ts'
 import { stackOfService, type ServiceView } from '../service.ts'
 import { isOpenOnPurpose } from './bypasses.ts'
 import type { AccessWay, AllowedCaller } from './way.ts'
@@ -43,14 +43,14 @@ export function findSharedNetworks(ways: readonly AccessWay[]): { what: string; 
     const network = /^\w[\w.-]{0,127}$/.test(name) ? name : 'NETWORK'
     return {
       what: `other applications on network ${network} can call ${listOf(own.map(({ target }) => target.name))} past the guards of the edge`,
-      hint: `the edge needs no shared network, so ${remedyFor(network, own)}; if it is open on purpose, add ${network} to the label ${openLabel}`,
+      hint: `the edge needs no shared network, so ${remedyFor(network, own)}; if it is open on purpose, add ${network} to the label ${ignoreBypassLabel}`,
     }
   })
 }
 
 function remedyFor(network: string, ways: readonly AccessWay[]): string {
   if (ways.some(({ clients }) => clients.kind === 'network' && clients.allowed)) {
-    return 'replace *:PORT in mesh.allow or --allow with the names of the callers'
+    return 'replace *:PORT in mesh.callers or --allow with the names of the callers'
   }
   const canIsolate = ways.every(
     ({ target, clients }) =>

@@ -12,7 +12,7 @@ export interface AccessTarget {
   readonly name: string
   /** Its stack or Compose project, or an empty string. */
   readonly stack: string
-  /** The names of the ways that are open on purpose, from the label `mesh.open`. */
+  /** The names of the ways that are open on purpose, from the label `mesh.ignore-bypass`. */
   readonly openWays: readonly string[]
 }
 
@@ -84,7 +84,7 @@ export interface AccessWay {
   /** The target's port, such as `80/tcp`, or `allPorts`. */
   readonly port: string
   readonly kind: 'route' | 'published-port' | 'host-port' | 'network'
-  /** What `mesh.open` calls it: the name of a router or a network, a site, or a published port. */
+  /** What `mesh.ignore-bypass` calls it: the name of a router or a network, a site, or a published port. */
   readonly name: string
   /** Where clients connect, such as `https://a.test/admin`, `port 8080` or `network back`. */
   readonly address: string

@@ -37,7 +37,7 @@ export interface BackupTarget {
    * of may still use the target.
    */
   readonly IsReadOnly?: true
-  /** When backups are taken by default: a cron expression, as for `mesh.schedule`. */
+  /** When backups are taken by default: a cron expression, as for `mesh.job.schedule`. */
   readonly Schedule: string
   /** The time zone of `Schedule`: an IANA name such as `Europe/Berlin`. */
   readonly TimeZone: string

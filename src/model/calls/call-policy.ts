@@ -2,7 +2,7 @@
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { memoize } from '../catalog-object.ts'
 import type { NetworkIsolation } from '../docker.ts'
-import { allowLabel, parseCallerNames, type CallerName } from '../labels/allow-label.ts'
+import { callersLabel, parseCallerNames, type CallerName } from '../labels/callers-label.ts'
 import { readLabel } from '../labels/service-labels.ts'
 import { serviceByName, servingOf, stackOfService, type ServiceView } from '../service.ts'
 import { isGrantedTo, type CallSource, type CallGrant, type CallPolicy } from './call-grant.ts'
@@ -97,11 +97,11 @@ export function callPolicyOf(
   removed: readonly RemovedService[] = [],
 ): CallPolicy | undefined {
   const { labels } = servingOf(service)
-  const hasLabel = allowLabel in labels
+  const hasLabel = callersLabel in labels
   if (!hasLabel && isolation === undefined) return undefined
 
   const stack = stackOfService(service)
-  const byLabel = readLabel(labels, allowLabel) ?? []
+  const byLabel = readLabel(labels, callersLabel) ?? []
   // Only its own label can open a service with a label to every container.
   const byNetwork = callersOfNetwork(isolation).filter(({ name }) => !hasLabel || name !== '*')
   const grants: CallGrant[] = [

@@ -1,7 +1,7 @@
 // Which nodes can enforce the rules on calls, and which services need such a node.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { getBody } from '../catalog-object.ts'
-import { allowLabel } from '../labels/allow-label.ts'
+import { callersLabel } from '../labels/callers-label.ts'
 import { showHostError } from '../node-errors.ts'
 import { nodeById, type NodeView } from '../node.ts'
 import type { ClusterView, NodeRecord } from '../observed.ts'
@@ -61,7 +61,7 @@ export class GuardedServices {
     const namesCaller = (policy: CallPolicy = []): boolean =>
       policy.some((grant) => isGrantedTo(grant, caller) && !isGrantedTo(grant, {}))
     this.#labelled ??= servicesOf(catalog).filter(
-      ({ labels, stable }) => allowLabel in labels || allowLabel in (stable?.labels ?? {}),
+      ({ labels, stable }) => callersLabel in labels || callersLabel in (stable?.labels ?? {}),
     )
     return this.#labelled
       .filter(({ template }) => template.overlayIds.some((id) => networkIds.includes(id)))

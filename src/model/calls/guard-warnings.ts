@@ -1,7 +1,7 @@
 // Warnings for guards that do less, or something else, than their author may expect.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { nearMatch } from '../formats/did-you-mean.ts'
-import { allowLabel, type CallerName } from '../labels/allow-label.ts'
+import { callersLabel, type CallerName } from '../labels/callers-label.ts'
 import { readLabel } from '../labels/service-labels.ts'
 import { servicesOf, stackOfService, type ServiceView } from '../service.ts'
 import { callerNameOf, grantOf } from './call-policy.ts'
@@ -61,10 +61,10 @@ export function bypassWarnings({ name, ports, template }: ServiceView): string[]
   ]
 }
 
-/** Returns the warnings about the label `mesh.allow` of a service. */
+/** Returns the warnings about the label `mesh.callers` of a service. */
 export function allowLabelWarnings(catalog: CatalogReader, service: ServiceView): string[] {
-  const names = readLabel(service.labels, allowLabel)
-  if (names === null || service.labels[allowLabel] === '*') return []
+  const names = readLabel(service.labels, callersLabel)
+  if (names === null || service.labels[callersLabel] === '*') return []
   return [
     ...unknownCallerWarnings(catalog, names, stackOfService(service)),
     ...bypassWarnings(service),

@@ -1,6 +1,6 @@
-// The values of `mesh.allow` and `--allow` that would admit given calls.
+// The values of `mesh.callers` and `--allow` that would admit given calls.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
-import { allowLabel, formatCallerName, type CallerName } from '../labels/allow-label.ts'
+import { callersLabel, formatCallerName, type CallerName } from '../labels/callers-label.ts'
 import { readLabel } from '../labels/service-labels.ts'
 import { servingOf, stackOfService, type ServiceView } from '../service.ts'
 import { mayCall } from './call-grant.ts'
@@ -9,7 +9,7 @@ import { sourceOfCall, workingCalls, type ClusterCall } from './cluster-calls.ts
 
 /** What a hint says in place of a label, if the caller is a stand-alone container. */
 export const containerAdvice =
-  'run the container as a service, because only *:PORT in mesh.allow admits it, and that admits every container'
+  'run the container as a service, because only *:PORT in mesh.callers admits it, and that admits every container'
 
 /** A service that calls more ports than this is named without a port. */
 const maxPortsOfCaller = 4
@@ -45,7 +45,7 @@ export function suggestLabel(
     (call) => call.callee.id === service.id && !mayCall(guard, sourceOfCall(call), call.port),
   )
   const names = [...kept.map(formatCallerName), ...namesAdmitting(others, stack)]
-  return `${allowLabel}=${names.join() || 'none'}`
+  return `${callersLabel}=${names.join() || 'none'}`
 }
 
 /**
@@ -60,7 +60,7 @@ export function widenLabel(
 ): string {
   const stack = stackOfService(service)
   const kept: readonly CallerName[] =
-    readLabel(servingOf(service).labels, allowLabel) ??
+    readLabel(servingOf(service).labels, callersLabel) ??
     (stack === undefined ? [] : [{ name: stack, kind: 'stack' }])
   const own = seen.filter(({ callee }) => callee.id === service.id)
   return suggestLabel(catalog, service, [...workingCalls(catalog, own), ...added], kept)

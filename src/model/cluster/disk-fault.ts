@@ -23,5 +23,5 @@ export const describeDiskFault = ({ kind, path }: DiskFault): string =>
 /** What the operator can do on that node. */
 export const diskFaultRemedy = ({ kind }: DiskFault): string =>
   kind === 'full'
-    ? 'free space there, for example with `meshctl node prune`, or enlarge the disk'
+    ? 'free space there, for example with `meshctl cluster prune`, or enlarge the disk'
     : 'read `dmesg` there, and check the device, its mount and any frozen file system'

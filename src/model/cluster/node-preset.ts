@@ -1,4 +1,4 @@
-// Labels that are prepared for a node before it joins. `meshctl import` writes them.
+// Labels that are prepared for a node before it joins. `meshctl swarm import` writes them.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { getBody } from '../catalog-object.ts'
 

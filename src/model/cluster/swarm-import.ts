@@ -1,4 +1,4 @@
-// What `meshctl import` and the daemon both know about a move from a Swarm on the same machines.
+// What `meshctl swarm import` and the daemon both know about a move from a Swarm on the same machines.
 import type { ServiceSpec } from '../docker.ts'
 
 /** The label with which the import marks a service of the Swarm. */
@@ -67,7 +67,7 @@ export type ApiSwarmHostFacts = readonly (SwarmHostFacts & { readonly NodeID: st
 /** A service of the Swarm that has running tasks, or that an import has stopped and not finished. */
 export interface SwarmServiceObservation {
   readonly name: string
-  /** The name by which `meshctl import` selects it. */
+  /** The name by which `meshctl swarm import` selects it. */
   readonly stack: string
   readonly state: 'running' | 'moving' | 'returning'
 }

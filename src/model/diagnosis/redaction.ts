@@ -49,7 +49,7 @@ const allowedFields = setOf(`
  * switches.
  */
 const allowedLabel =
-  /^(?:com\.docker\.stack\.(?:namespace|image)|traefik\.enable|traefik\.(?:docker|swarm)\.network|traefik\.(?:http|tcp|udp)\.(?:routers\.[^.]+\.(?:entrypoints|middlewares|service|priority|tls|tls\.certresolver)|services\.[^.]+\.loadbalancer\.server\.(?:port|scheme))|mesh\.(?:discovery|drain|schedule|stopped|ingress\.[\w.-]+))$/i
+  /^(?:com\.docker\.stack\.(?:namespace|image)|traefik\.enable|traefik\.(?:docker|swarm)\.network|traefik\.(?:http|tcp|udp)\.(?:routers\.[^.]+\.(?:entrypoints|middlewares|service|priority|tls|tls\.certresolver)|services\.[^.]+\.loadbalancer\.server\.(?:port|scheme))|mesh\.(?:discovery|drain|job\.schedule|stopped|ingress\.[\w.-]+))$/i
 /**
  * Matches the label of a router's rule. Its value is kept only if it names nothing but hosts,
  * because a rule may also compare a header, a query or a path with a secret.

@@ -1,4 +1,4 @@
-// Finds the stacks that an interrupted `meshctl import` has left between the Swarm and meshd.
+// Finds the stacks that an interrupted `meshctl swarm import` has left between the Swarm and meshd.
 import type { SwarmServiceObservation } from '../cluster/swarm-import.ts'
 import { servicesOf } from '../service.ts'
 import { observedNodes, type Examination } from './observations.ts'
@@ -23,7 +23,7 @@ export function findUnfinishedMoves(examination: Examination): Finding[] {
 }
 
 function describeMove(stack: string, services: readonly SwarmServiceObservation[]): Finding {
-  const command = `meshctl import ${stack}`
+  const command = `meshctl swarm import ${stack}`
   const hint = `unless an import is still running, \`${command}\` moves it to meshd, and \`${command} --back\` to the Swarm`
   const stopped = services.filter(({ state }) => state !== 'running')
   if (stopped.length === 0) {

@@ -63,4 +63,4 @@ export const describeDiskPressure = ({ level, resource, path }: DiskPressure): s
 
 /** Returns the advice for an operator whose node is short of disk space or inodes. */
 export const diskPressureRemedy = ({ resource }: Pick<DiskPressure, 'resource'>): string =>
-  `run \`meshctl node prune\`, find what else takes the ${resource} there with ${resource === 'space' ? '`docker system df` and `du -x`' : '`du -x --inodes`'}, or enlarge the disk`
+  `run \`meshctl cluster prune\`, find what else takes the ${resource} there with ${resource === 'space' ? '`docker system df` and `du -x`' : '`du -x --inodes`'}, or enlarge the disk`

@@ -89,7 +89,7 @@ export interface ContainerAccess {
   }[]
   /** The names of its networks on its engine. */
   readonly networks: readonly string[]
-  /** The value of its label `mesh.open`. */
+  /** The value of its label `mesh.ignore-bypass`. */
   readonly openWays: readonly string[]
 }
 

@@ -13,10 +13,6 @@ export interface EdgeSettings {
   readonly EntryPoints: readonly EntryPointSettings[]
   /** Placement constraints that select the nodes that serve it. Empty or absent: all nodes. */
   readonly Constraints?: readonly string[]
-  /** Redirects all cleartext requests on `web` to `websecure`. */
-  readonly RedirectHttps: boolean
-  /** Routers without a `tls` label use TLS on `websecure`. */
-  readonly TlsDefault: boolean
   /** Services without `traefik.enable` are exposed, if they are within the edge's reach. */
   readonly ExposedByDefault: boolean
   /** The certificates of tasks are not verified, unless a servers transport asks for it. */
@@ -25,10 +21,8 @@ export interface EdgeSettings {
   readonly Trust: readonly string[]
   /** The proxies that may send a PROXY header. Empty or absent: none. */
   readonly ProxyProtocolTrust?: readonly string[]
-  /** One request in this many goes to the node's log. 0 or absent: none. */
-  readonly AccessLogEvery?: number
-  /** Every request goes to the node's access log file in this format. Absent: there is no file. */
-  readonly AccessLogFormat?: AccessLogFormat
+  /** Every request goes to the node's access log file in this format. Empty or absent: there is no file. */
+  readonly AccessLogFormat?: AccessLogFormat | ''
   /** The timeouts and size limits that differ from the defaults, such as `body-timeout: 2h`. */
   readonly Limits?: Readonly<Record<string, string>>
   /** The network to dial from, for services without `traefik.swarm.network`. Empty or absent: none. */
@@ -81,7 +75,7 @@ export interface EdgeSettings {
   /** The Traefik container whose place the edge takes. `edge import --switch` sets it. */
   readonly Switch?: TraefikSwitch | null
   /**
-   * The Swarm's Traefik, which gets the hosts that the edge does not serve. `meshctl import` sets
+   * The Swarm's Traefik, which gets the hosts that the edge does not serve. `meshctl swarm import` sets
    * it while the edge stands in front of that Traefik.
    */
   readonly Fallback?: EdgeFallback | null
@@ -288,8 +282,6 @@ export const defaultEdgeSettings: EdgeSettings = {
     { Name: httpEntryPoint, Protocol: 'tcp', Port: 80 },
     { Name: httpsEntryPoint, Protocol: 'tcp', Port: 443 },
   ],
-  RedirectHttps: false,
-  TlsDefault: false,
   ExposedByDefault: false,
   InsecureSkipVerify: false,
   Trust: [],

@@ -55,10 +55,14 @@ const shellCommand: ValueParser<string> = {
 const rows = {
   [backupLabel]: {
     section,
-    description: "When to back up, as for mesh.schedule, or none. Default: the target's schedule.",
+    description:
+      "When to back up, as for mesh.job.schedule, or none. Default: the target's schedule.",
     ...cronPattern,
     parse: (text) => (text === 'none' ? 'none' : cronPattern.parse(text)),
-    explain: (text) => `${explainMalformed(cronPattern, text)}, or none`,
+    explain: (text) =>
+      /^(?:true|yes|on)$/i.test(text)
+        ? 'must be a schedule such as @daily or "30 2 * * *"; without the label, volumes are backed up as soon as the cluster has a backup target'
+        : `${explainMalformed(cronPattern, text)}, or none`,
   },
   'mesh.backup.timezone': {
     section,

@@ -17,6 +17,7 @@ import {
   type IngressOptions,
 } from './ingress-options.ts'
 import { explainMalformed, type LabelRow, type LabelValues } from './label-row.ts'
+import { describeRenamed, isRenamedLabel } from './renamed-labels.ts'
 import { routeOptionLabels } from './route-options.ts'
 import { scheduleLabels, scheduleOf, type Schedule } from './schedule-labels.ts'
 import { isStopped, jobTimeoutLabel, readLabel, serviceLabels } from './service-labels.ts'
@@ -85,6 +86,8 @@ export const labelTable: ReadonlyMap<string, LabelRow> = new Map<string, LabelRo
 ])
 
 const publishLabel = `${containerLabelPrefix}publish`
+/** Matches `mesh.`, and the likely mistake `meshd.` except in the labels that meshd writes itself. */
+const checkedPrefix = /^(?:mesh\.|meshd\.(?!import\b|stack\.))/
 const ingressPattern = /^mesh\.ingress\.([1-9]\d{0,4})\.([a-z-]+)$/
 /**
  * Matches a number in a label that could be a port. A longer number is no port, and would be copied
@@ -140,7 +143,7 @@ function findProblems(labels: LabelValues, ingress: MeshLabels['ingress']): Labe
   const invalid: LabelProblem[] = []
   const ineffective: LabelProblem[] = []
   for (const [label, value] of Object.entries(labels)) {
-    if (!label.startsWith('mesh.')) continue
+    if (!checkedPrefix.test(label)) continue
     const port = splitPortLabel(label)?.port ?? 0
     const row = labelRowOf(label)
     const protocolLabel = `mesh.ingress.PORT.protocol=${ingress.get(port)?.protocol}`
@@ -161,8 +164,10 @@ function findProblems(labels: LabelValues, ingress: MeshLabels['ingress']): Labe
 const quote = ({ isSecret }: LabelRow, label: string, value: string): string =>
   isSecret ? label : `${label}=${value}`
 
-/** Returns the error message for an unknown label, with the closest valid label. */
+/** Returns the error message for an unknown label, with its new name or the closest valid label. */
 export function describeUnknown(label: string): string {
+  if (isRenamedLabel(label)) return describeRenamed(label)
+
   const port = portDigits.exec(label)?.[0] ?? '<published port>'
   const prefix = label.startsWith('mesh.ingress.') ? 'mesh.ingress.' : ''
   const valid = [...labelTable.keys()]

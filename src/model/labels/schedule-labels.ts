@@ -1,4 +1,4 @@
-// The `mesh.schedule` labels of a job, and the times that they select.
+// The labels of a job's schedule, and the times that they select.
 import { Cron } from 'croner'
 import QuickLRU from 'quick-lru'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
@@ -27,7 +27,7 @@ export type ScheduleTimes = Pick<Schedule, 'pattern' | 'timeZone'>
 export const missedAfterMs = 60_000
 
 /** The label that holds the cron expression. */
-export const scheduleLabel = 'mesh.schedule'
+export const scheduleLabel = 'mesh.job.schedule'
 
 const cronValues = 'a cron expression such as "30 2 * * *"'
 
@@ -67,29 +67,29 @@ const rows = {
       'When the job runs: five cron fields, six with seconds first, @daily etc., or @every 90m.',
     ...cronPattern,
   },
-  'mesh.schedule.timezone': {
+  'mesh.job.timezone': {
     ...option,
     description: 'The time zone of the schedule. Default: UTC.',
     ...timeZoneName,
   },
-  'mesh.schedule.concurrency': {
+  'mesh.job.concurrency': {
     ...option,
     description: 'What happens if the last run is still active. Default: forbid.',
     ...oneOf('forbid', 'replace', 'allow'),
   },
-  'mesh.schedule.missed': {
+  'mesh.job.missed': {
     ...option,
     description: 'What happens if a run was missed. Default: run.',
     ...oneOf('run', 'skip'),
   },
 } satisfies LabelRows
 
-/** The definitions of the `mesh.schedule` labels. */
+/** The definitions of the labels of a job's schedule. */
 export const scheduleLabels: LabelRows = rows
 const read = readerOf(rows)
 
 /**
- * Reads the `mesh.schedule` labels of a job, or returns null without a schedule. A malformed label
+ * Reads the labels of a job's schedule, or returns null without a schedule. A malformed label
  * counts as absent.
  */
 export function scheduleOf(labels: LabelValues | undefined): Schedule | null {
@@ -97,9 +97,9 @@ export function scheduleOf(labels: LabelValues | undefined): Schedule | null {
   if (pattern === null) return null
   return {
     pattern,
-    timeZone: read(labels, 'mesh.schedule.timezone') ?? 'UTC',
-    concurrency: read(labels, 'mesh.schedule.concurrency') ?? 'forbid',
-    missed: read(labels, 'mesh.schedule.missed') ?? 'run',
+    timeZone: read(labels, 'mesh.job.timezone') ?? 'UTC',
+    concurrency: read(labels, 'mesh.job.concurrency') ?? 'forbid',
+    missed: read(labels, 'mesh.job.missed') ?? 'run',
   }
 }
 

@@ -1,7 +1,7 @@
 // The labels that belong to no port, container, schedule, backup or traffic feature.
 import { parseMeshRoutes, routeLabel, type MeshRoute } from '../edge/read/mesh-route.ts'
 import { sanitizePathLabel, separatorsLabel, shareLabel } from '../edge/ownership.ts'
-import { allowLabel, allowRow, type CallerName } from './allow-label.ts'
+import { callersLabel, callersRow, type CallerName } from './callers-label.ts'
 import { httpLabel, httpRow } from './http-label.ts'
 import { oneOf, parseDuration, parseList, readerOf, trueOrFalse } from './label-row.ts'
 import type { LabelReader, LabelRows, LabelValues } from './label-row.ts'
@@ -13,13 +13,13 @@ import type { LabelReader, LabelRows, LabelValues } from './label-row.ts'
 export const defaultUpdateDeadlineMs = 600_000
 
 /**
- * The label that leaves a service without tasks. `meshctl import` and `service stop` set it, and
+ * The label that leaves a service without tasks. `meshctl swarm import` and `service stop` set it, and
  * `service start` removes it.
  */
 export const stoppedLabel = 'mesh.stopped'
 
 /** The label that names the unguarded ways to a service that are open on purpose. */
-export const openLabel = 'mesh.open'
+export const ignoreBypassLabel = 'mesh.ignore-bypass'
 
 /** The label that limits the time of a job's run. */
 export const jobTimeoutLabel = 'mesh.job.timeout'
@@ -41,9 +41,9 @@ interface ServiceLabelValues {
   readonly 'mesh.job.timeout': number
   readonly 'mesh.reschedule': number
   readonly 'mesh.discovery': 'healthy' | 'started'
-  readonly 'mesh.allow': readonly CallerName[]
+  readonly 'mesh.callers': readonly CallerName[]
   readonly 'mesh.http': readonly number[]
-  readonly 'mesh.open': readonly string[]
+  readonly 'mesh.ignore-bypass': readonly string[]
   readonly 'mesh.prefer': 'any' | 'local' | { readonly nodeLabel: string }
   readonly 'mesh.route': readonly MeshRoute[]
   readonly 'mesh.route.share-with': readonly string[]
@@ -85,9 +85,9 @@ export const serviceLabels: LabelRows<ServiceLabelValues> = {
       'With started, tasks.NAME and task names also list tasks that are not yet healthy. Default: healthy.',
     ...oneOf('healthy', 'started'),
   },
-  [allowLabel]: allowRow,
+  [callersLabel]: callersRow,
   [httpLabel]: httpRow,
-  [openLabel]: {
+  [ignoreBypassLabel]: {
     section: 'Services',
     description:
       'These unguarded ways to a guarded port are open on purpose, and get no warning. The label itself opens nothing.',
@@ -152,7 +152,8 @@ export const serviceLabels: LabelRows<ServiceLabelValues> = {
   },
   [stoppedLabel]: {
     section: 'Services',
-    description: 'With true, the service has no tasks. meshctl import and service stop set it.',
+    description:
+      'With true, the service has no tasks. meshctl swarm import and service stop set it.',
     ...trueOrFalse,
   },
 }

@@ -16,8 +16,6 @@ export interface IngressReport {
   /** Why the ports are unknown. Absent if the node reported them. */
   readonly Error?: string
   readonly Ports: readonly ApiIngressPort[]
-  /** The request counts of each route. Absent unless the node's edge has had a request. */
-  readonly Routes?: readonly ApiRouteTraffic[]
   /** Only with `errors=true`: the errors since the daemon started. */
   readonly Errors?: readonly IngressError[]
 }
@@ -40,18 +38,6 @@ export interface IngressError {
   readonly Client: string
   readonly Count: number
   readonly LastAtMs: number
-}
-
-/** The requests of one route of the edge on one node, since its ingress started. */
-export interface ApiRouteTraffic {
-  readonly Name: string
-  readonly Requests: number
-  readonly InFlight: number
-  readonly Retries: number
-  /** The number of responses in each status class, from 1xx to 5xx. */
-  readonly Responses: readonly number[]
-  /** The total time from request heads to response heads. */
-  readonly LatencySumMs: number
 }
 
 /** One published port on one node. */
@@ -101,10 +87,10 @@ export interface ApiRouter extends RouterAccess {
   readonly Priority?: number
   readonly EntryPoints?: readonly string[]
   /**
-   * How the router uses TLS. `default`: on `websecure` only. `redirect`: on `websecure`, with a
+   * How the router uses TLS. `redirect`: on `websecure`, with a
    * redirect from `web`. `mutual`: its clients need a certificate.
    */
-  readonly TLS?: RouterDeclaration['tls'] | 'default' | 'mutual'
+  readonly TLS?: RouterDeclaration['tls'] | 'mutual'
   readonly Middlewares?: readonly string[]
   /** Where the router forwards to, each as `SERVICE:PORT`. */
   readonly Targets?: readonly string[]

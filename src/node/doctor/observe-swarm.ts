@@ -1,4 +1,4 @@
-// Reads how far `meshctl import` has got with the services of a Swarm that this engine manages.
+// Reads how far `meshctl swarm import` has got with the services of a Swarm that this engine manages.
 import {
   markLabel,
   maxObservedSwarmServices,

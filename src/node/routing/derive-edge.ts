@@ -114,12 +114,7 @@ const optionsFor = memoize(({ Limits }: EdgeSettings) => {
 })
 
 const listenersOf = memoize((settings: EdgeSettings) => {
-  const {
-    EntryPoints,
-    Trust: trust,
-    ProxyProtocolTrust: proxyProtocolTrust = [],
-    AccessLogEvery,
-  } = settings
+  const { EntryPoints, Trust: trust, ProxyProtocolTrust: proxyProtocolTrust = [] } = settings
   const { limited, http } = optionsFor(settings)
   // The Swarm's Traefik keeps its other ports, and could not restart if the edge took one meanwhile.
   const opened = EntryPoints.filter(({ Name }) => !settings.Fallback || isBuiltInEntryPoint(Name))
@@ -129,9 +124,7 @@ const listenersOf = memoize((settings: EdgeSettings) => {
     serviceId: '',
     serviceName: 'edge',
     options: {
-      ...(Protocol === 'tcp'
-        ? { ...http, trust, proxyProtocolTrust, accessLogEvery: AccessLogEvery || null }
-        : limited),
+      ...(Protocol === 'tcp' ? { ...http, trust, proxyProtocolTrust } : limited),
       ...(IsInternal && { listen: [internalEdgeAddress] }),
     },
     endpoints: [],

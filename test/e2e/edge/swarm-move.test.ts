@@ -115,7 +115,10 @@ test(
     await run('edge import proxy_traefik')
 
     const { promise: isBehind, resolve } = Promise.withResolvers<void>()
-    const moveIn = run('import shop --yes', (text) => text.includes('runs behind') && resolve())
+    const moveIn = run(
+      'swarm import shop --yes',
+      (text) => text.includes('runs behind') && resolve(),
+    )
     await Promise.race([isBehind, moveIn])
     await waitFor('the ports have changed hands', isServed)
     const moveInAndBack = async (): Promise<void> => {
@@ -140,7 +143,7 @@ test(
         const outsider = connect(port, site.address).unref()
         await assert.rejects(once(outsider, 'connect'), /ECONNREFUSED/)
       }
-      await run('import shop --back --yes')
+      await run('swarm import shop --back --yes')
     }
     const move = moveInAndBack()
     const visits = await Promise.all([site, fileSite].map((it) => visitDuring(it, move)))
@@ -152,7 +155,7 @@ test(
     assert.equal(await replicas(), '1/1\n1/1\n1/1')
     assert.equal((await daemon.meshctl('service', 'ls', '-q')).stdout, '')
 
-    await run('import --yes proxy --back')
+    await run('swarm import --yes proxy --back')
     await waitFor('Traefik has its ports again', isServed)
     const { stdout } = await daemon.meshctl('edge', 'inspect')
     assert.doesNotMatch(stdout, /18080/)

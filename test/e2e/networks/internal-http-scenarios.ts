@@ -52,7 +52,7 @@ export const internalHttpScenarios: readonly Scenario[] = [
       await ctl('network create kept')
       await create(
         'kept-api',
-        '--label=mesh.http=80 --label=mesh.allow=kept-app --env=VERSION=v1 --update-order=start-first',
+        '--label=mesh.http=80 --label=mesh.callers=kept-app --env=VERSION=v1 --update-order=start-first',
         [...callProgram, 'serve'],
       )
       await waitForSingleTask(fixture, 'kept-api')

@@ -197,7 +197,7 @@ export const trafficScenarios: readonly Scenario[] = [
     async run(fixture) {
       const [first, second] = fixture.machines
       await createOverlay(fixture, 'again')
-      const flags = ['--network=again', '--label=mesh.allow=again-client', ...on(first)]
+      const flags = ['--network=again', '--label=mesh.callers=again-client', ...on(first)]
       const [[old], [client]] = (await Promise.all([
         startEcho(fixture, 'again', 1, [...flags, '--label=mesh.drain=5m']),
         startEcho(fixture, 'again-client', 1, ['--network=again', ...on(second)]),

@@ -65,10 +65,10 @@ test('a node in an unprivileged container runs overlay networks', { skip }, asyn
     await expectFindings(manager, [/^confinement warning: n2: .*cannot open \/dev\/net\/tun/])
   })
 
-  await t.test('mesh.allow admits only the callers that it names', async () => {
-    await ok(manager, 'service', 'update', '--detach', '--label-add', 'mesh.allow=none', 'near')
+  await t.test('mesh.callers admits only the callers that it names', async () => {
+    await ok(manager, 'service', 'update', '--detach', '--label-add', 'mesh.callers=none', 'near')
     await expectOutput('client', 'wget -qO- tasks.near 2>&1 | grep -o refused', 'refused')
-    await ok(manager, 'service', 'update', '--detach', '--label-add', 'mesh.allow=client', 'near')
+    await ok(manager, 'service', 'update', '--detach', '--label-add', 'mesh.callers=client', 'near')
     await expectOutput('client', 'wget -qO- near', 'near')
   })
 

@@ -69,7 +69,7 @@ const built: Scenario = {
     for (const service of ['built_app', 'built-cli']) await waitForNoContainers(fixture, service)
     // With the classic store, the image that a node has built has the same id, and is the operator's.
     await waitFor('each node would remove the images that it has pulled', async () => {
-      const reports = (await ok(n1, 'node', 'prune', '--dry-run')).split(/^(?=n\d:)/m)
+      const reports = (await ok(n1, 'cluster', 'prune', '--dry-run')).split(/^(?=n\d:)/m)
       return fixture.machines.every(({ name, engine }) => {
         const count = reports.find((it) => it.startsWith(name))?.match(/\/built\/app@/g)?.length
         return count === (engine?.kind === 'current-containerd' ? 3 : 2)

@@ -89,7 +89,7 @@ const followsSchedule: Scenario = {
   async run(fixture) {
     const [machine] = fixture.machines
     const flags =
-      '--mode replicated-job --label mesh.schedule=@yearly --label mesh.schedule.timezone=Asia/Tokyo'
+      '--mode replicated-job --label mesh.job.schedule=@yearly --label mesh.job.timezone=Asia/Tokyo'
     await dockerOn(machine)(...createJob('backup', flags, 'true'))
     assert.deepEqual(await tasksOf(fixture, 'backup'), [])
     assert.match(

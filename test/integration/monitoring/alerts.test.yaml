@@ -183,7 +183,7 @@ tests:
           - exp_labels: { severity: critical, job: c, route: shop }
             exp_annotations:
               summary: 100% of the requests of shop fail.
-              description: '`meshctl ingress errors` says why.'
+              description: '`meshctl tap --errors` says why.'
 
   - name: the error rate has 5xx responses and failures, but not clients that left
     interval: 1m

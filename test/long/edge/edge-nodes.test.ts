@@ -36,7 +36,7 @@ test('only the chosen nodes serve the edge', { skip: enginesUnavailable() }, asy
   await using fixture = await EngineFixture.ofEngines(['system', 'system', 'system'])
   const [n1, n2, n3] = fixture.machines
   await ok(n1, 'node', 'demote', 'n2', 'n3')
-  await ok(n1, 'edge', 'update', '--tls-default')
+  await ok(n1, 'edge', 'update', '--entrypoint-opt=websecure.tls=true')
   await ok(n1, 'edge', 'enable')
   await dockerOn(n1)(
     'network',

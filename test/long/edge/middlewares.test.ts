@@ -37,7 +37,14 @@ before(async () => {
   })
   nodes.push(manager, worker)
   const ports = `web=${httpPort},websecure=${httpsPort}`
-  await ok(manager, 'edge', 'update', '--tls-default', '--entrypoint-add', ports)
+  await ok(
+    manager,
+    'edge',
+    'update',
+    '--entrypoint-opt=websecure.tls=true',
+    '--entrypoint-add',
+    ports,
+  )
   await ok(manager, 'edge', 'enable')
   const labels = Object.entries(middlewares).flatMap(([name, options]) => [
     `traefik.http.routers.${name}.rule=Host(\`${name}.test\`)`,
@@ -81,11 +88,11 @@ test('the threads of a node share its rate limit, and meshctl sums the nodes', a
     }
     assert.equal(passed, 5)
   }
-  const format = '{{.Route}} {{.Requests}} {{.Status2xx}} {{.Status4xx}}'
+  const format = '{{.Name}} {{.Status2xx}} {{.Status4xx}}'
   await eventually(
     async () => {
-      const rows = await lines(manager, 'route', 'ls', '--traffic', '--format', format)
-      assert.ok(rows.includes('limit@websecure 32 10 22'), rows.join('\n'))
+      const rows = await lines(manager, 'top', '--routes', '--format', format)
+      assert.ok(rows.includes('limit@websecure 10 22'), rows.join('\n'))
     },
     30_000,
     500,

@@ -166,11 +166,11 @@ test(
     await documented('meshctl edge import proxy_traefik')
     const versions = 'docker service inspect -f {{.Version.Index}} $(docker service ls -q)'
     const before = await h1.run(versions)
-    await documented('meshctl import shop --read-secrets busybox --dry-run')
+    await documented('meshctl swarm import shop --read-secrets busybox --dry-run')
     assert.equal(await h1.run(`meshctl service ls -q; meshctl secret ls -q; ${versions}`), before)
 
     // Only here do ports 80 and 443 change hands.
-    const refused = await underLoad(documented('meshctl import shop --read-secrets busybox'))
+    const refused = await underLoad(documented('meshctl swarm import shop --read-secrets busybox'))
     assert.deepEqual(
       refused.filter((it) => it.includes('status 403')),
       [],
@@ -184,18 +184,18 @@ test(
     for (const name of ['wiki', 'shop']) await awaitSite(name, h3)
 
     await h1.run('meshctl volume move shop_data h3')
-    const { stderr } = await h1.attempt('meshctl import shop --back --yes')
+    const { stderr } = await h1.attempt('meshctl swarm import shop --back --yes')
     await h1.run(/`(meshctl volume move shop_data h2)`/.exec(stderr)?.[1] ?? assert.fail(stderr))
     await ledger.waitForWrites()
-    await withoutFailure(documented('meshctl import shop --back'))
+    await withoutFailure(documented('meshctl swarm import shop --back'))
     assert.equal(await h1.run('meshctl service ls -q'), '')
 
     // The site now starts only in the Swarm. The command is killed once, while the database changes sides.
     await h1.run('touch observer/broken observer/$(docker service inspect -f {{.ID}} shop_web)')
-    const failing = h1.attempt(`meshctl import shop --yes >/dev/null &
+    const failing = h1.attempt(`meshctl swarm import shop --yes >/dev/null &
       until docker service inspect -f '{{json .Spec}}' shop_db | grep moved-to-meshd >/dev/null; do kill -0 $!; sleep 0.1; done
       kill -9 $!
-      meshctl import shop --yes --timeout 30s 2>&1`)
+      meshctl swarm import shop --yes --timeout 30s 2>&1`)
     await withoutFailure(failing)
     const failed = await failing
     console.log(failed.stdout)
@@ -203,14 +203,14 @@ test(
     assert.match(failed.stdout, /shop_web\.1@.*\| broken/)
     assert.equal(await h1.run('rm observer/broken; meshctl service ls -q'), '')
 
-    await withoutFailure(documented('meshctl import --read-secrets busybox'))
-    await underLoad(documented('meshctl import --back'))
+    await withoutFailure(documented('meshctl swarm import --read-secrets busybox'))
+    await underLoad(documented('meshctl swarm import --back'))
     assert.doesNotMatch(
       await h1.run('docker service inspect -f "{{json .Spec}}" proxy_traefik'),
       /18080|meshd|trustedIPs/,
     )
     for (const name of ['shop', 'blog', 'wiki']) await awaitSite(name)
-    await underLoad(h1.run('meshctl import --yes'))
+    await underLoad(h1.run('meshctl swarm import --yes'))
 
     await withoutFailure(runOnAll(lan, 'docker swarm leave --force'))
     for (const name of ['shop', 'blog', 'wiki']) await awaitSite(name, h3)

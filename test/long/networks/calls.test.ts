@@ -54,7 +54,7 @@ test('calls between services', { skip }, async (t) => {
     await soon(async () => assert.deepEqual(await calls(), answered))
     await assert.rejects(
       ctl('network isolate proxy'),
-      /mesh.allow=stack\/shop,service\/blog_web:80 on shop_web/,
+      /mesh.callers=stack\/shop,service\/blog_web:80 on shop_web/,
     )
 
     await ctl('network isolate --force proxy')

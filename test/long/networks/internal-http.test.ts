@@ -41,7 +41,7 @@ test('calls between services pass the ingress', { skip }, async (t) => {
   await ctl('network create --internal --subnet 10.81.0.0/24 proxy')
   await create('foe -d --mode global', 'busybox', 'sleep', '999')
   await create(
-    'api --replicas 2 -e GRPC=1 -e VERSION=v1 -l mesh.http=80,50051 -l mesh.allow=app,front:80',
+    'api --replicas 2 -e GRPC=1 -e VERSION=v1 -l mesh.http=80,50051 -l mesh.callers=app,front:80',
     ...callProgram,
     'serve',
   )
@@ -136,7 +136,7 @@ test('calls between services pass the ingress', { skip }, async (t) => {
   })
 
   await t.test('open connections end with their permission', async () => {
-    await ctl('service update -d --label-add mesh.allow=front api')
+    await ctl('service update -d --label-add mesh.callers=front api')
     await soon(async () => {
       const failed = (await results()).filter((it) => !it.includes(' ok '))
       assert.deepEqual(new Set(failed.map((it) => it.split(' ')[0])), new Set(urls.slice(0, 2)))

@@ -1,4 +1,4 @@
-// `network isolate` and `mesh.allow` on Engine 28, on Engine 20.10 behind ufw, and in a user namespace.
+// `network isolate` and `mesh.callers` on Engine 28, on Engine 20.10 behind ufw, and in a user namespace.
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { join } from 'node:path'
@@ -166,10 +166,10 @@ test('stacks on one network are kept apart', { skip }, async (t) => {
     await setFiltering(n1, 1)
   })
 
-  await t.test('mesh.allow names callers and ports, and restarts no task', async () => {
+  await t.test('mesh.callers names callers and ports, and restarts no task', async () => {
     await ctl('network isolate --off proxy')
     await expectCalls(foes, 'ok')
-    await ctl('service update -d --label-add mesh.allow=client,stack/blog:9100 shop_api')
+    await ctl('service update -d --label-add mesh.callers=client,stack/blog:9100 shop_api')
     await expectCalls([...foes, ...friends], 'refused')
     await expectCalls(
       foes,
@@ -184,7 +184,7 @@ test('stacks on one network are kept apart', { skip }, async (t) => {
     await soon(() => assert.rejects(ctl('network isolate proxy'), /on n3: .*user namespace/))
     await create(
       'shop_lazy',
-      '--constraint node.hostname==n3 --label mesh.allow=web --label mesh.sleep=5s',
+      '--constraint node.hostname==n3 --label mesh.callers=web --label mesh.sleep=5s',
       serve,
     )
     await soon(async () =>

@@ -72,14 +72,14 @@ const damages: Record<SoakCheck, PlantedDamage> = {
   },
   'no first or last call of a task fails': {
     async plant({ operator }, repairs) {
-      await operator.run('service update --label-add mesh.allow=none witness')
+      await operator.run('service update --label-add mesh.callers=none witness')
       repairs.defer(() => operator.insist(`service update -d --label-add ${witnessLabel} witness`))
       await operator.run('service restart shop_admin')
     },
     expected: /first call of shop_admin.*last call of shop_admin/s,
   },
   'no forbidden client gets through': {
-    plant: ({ operator }) => operator.run('service update -d --label-rm mesh.allow shop_db'),
+    plant: ({ operator }) => operator.run('service update -d --label-rm mesh.callers shop_db'),
     expected: /blog_web calls shop_db/,
   },
   'no answer comes from the wrong service': {

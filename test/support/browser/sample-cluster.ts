@@ -26,7 +26,7 @@ interface SampleService {
   readonly rate?: number
   /** The services that it calls. A name without a stack is in its own stack. */
   readonly calls?: string
-  /** The label `mesh.allow`. */
+  /** The label `mesh.callers`. */
   readonly allow?: string
 }
 
@@ -201,7 +201,7 @@ function specOf(sample: Sample): object {
     Labels: {
       [namespaceLabel]: stack,
       ...routeLabelsOf(sample),
-      ...(allow && { 'mesh.allow': allow }),
+      ...(allow && { 'mesh.callers': allow }),
     },
     TaskTemplate: {
       ContainerSpec: { Image: `${name.replace('_', '/')}:1` },

@@ -99,7 +99,7 @@ const traefikRoute = (
 
 const database: AppOptions = {
   hasVolume: true,
-  labels: { 'mesh.allow': 'web', 'mesh.route.allow': clientAddress },
+  labels: { 'mesh.callers': 'web', 'mesh.route.allow': clientAddress },
 }
 
 /** The stacks share a network and the names of their services. `preview` comes and goes. */
@@ -132,7 +132,7 @@ export type StackName = keyof typeof stacks
 
 const witnessCallers = Object.keys(stacks).map((stack) => `stack/${stack}`)
 /** The label of the service `witness`. No action changes that service, so every call to it must succeed. */
-export const witnessLabel: string = `mesh.allow=${witnessCallers.join()}`
+export const witnessLabel: string = `mesh.callers=${witnessCallers.join()}`
 
 export const servicesOf = (stack: StackName): string[] =>
   Object.keys(stacks[stack]).map((name) => `${stack}_${name}`)

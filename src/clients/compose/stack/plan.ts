@@ -263,7 +263,7 @@ function planService(
     withNetworkNames(spec, state.networks),
   )
   const { State, IsOutdated = false } = current.JobStatus ?? {}
-  const needsRun = (State === 'failed' || IsOutdated) && !spec.Labels?.['mesh.schedule']
+  const needsRun = (State === 'failed' || IsOutdated) && !spec.Labels?.['mesh.job.schedule']
   const ifUnchanged = needsRun ? 'rerun' : 'keep'
   const action = changes.length > 0 ? 'update' : ifUnchanged
   return { ...service, spec, action, id: current.ID, changes }

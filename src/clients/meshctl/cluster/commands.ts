@@ -4,11 +4,11 @@ import { backupTimeHelp } from '../flags/backup-time.ts'
 import { listFormatHelp, withFormatFlags, withOptions } from '../flags/common-flags.ts'
 import { listSnapshots, restoreSnapshot, saveSnapshot } from './cluster.ts'
 import type { WithSession } from '../session/session.ts'
-import { clusterOptions } from '../flags/cluster-flags.ts'
+import { clusterOptions, withSpecOptions } from '../flags/cluster-flags.ts'
 import { listSettings, updateCluster } from './settings.ts'
 
 const settingsHelp = `
-It lists the settings of the swarm, the cluster and the edge, the default limits
+It lists the settings of the cluster and the edge, the default limits
 of HTTP ports, the settings that each node was given, and the mesh.* labels of
 services. It shows no secrets. The table shortens long values.
 
@@ -38,9 +38,9 @@ Example:
 export function addClusterCommands(program: Command, withSession: WithSession): void {
   const cluster = program
     .command('cluster')
-    .description("Manage meshd's own settings, and restore the cluster")
-  withOptions(cluster.command('update'), clusterOptions())
-    .description("Change the settings that only meshd has; `swarm update` has Swarm's")
+    .description("Manage the cluster's settings, free its disks, and restore it")
+  withSpecOptions(withOptions(cluster.command('update'), clusterOptions()))
+    .description("Change the cluster's settings")
     .action(withSession(updateCluster))
   cluster
     .command('settings')
@@ -48,6 +48,20 @@ export function addClusterCommands(program: Command, withSession: WithSession): 
     .option('--format <format>', listFormatHelp)
     .addHelpText('after', settingsHelp)
     .action(withSession(listSettings))
+  cluster
+    .command('prune')
+    .summary('Remove unused images and the containers of ended tasks on all nodes')
+    .description(
+      'Remove, on all nodes, the images that meshd pulled and no longer needs, and the containers ' +
+        'of ended tasks with their logs. The current and the previous image of each service, your ' +
+        'own images, the last containers of sleeping services and all named volumes stay.',
+    )
+    .option('--dry-run', 'Only list what would be removed')
+    .action(
+      withSession(async (session, flags: { dryRun?: boolean }) =>
+        (await import('./prune.ts')).pruneNodes(session, flags),
+      ),
+    )
 
   const snapshot = cluster
     .command('snapshot')

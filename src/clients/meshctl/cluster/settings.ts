@@ -1,31 +1,36 @@
 // `cluster update` and `cluster settings`.
+import type { ApiSwarm } from '#model/responses/objects.ts'
 import { clusterLabelsOf, type ClusterFlags } from '../flags/cluster-flags.ts'
 import { truncate } from '../output/format.ts'
 import { printListing, type ListingOptions } from '../output/listing.ts'
 import { usageError } from '../session/command-error.ts'
 import { printWarnings, type Session } from '../session/session.ts'
+import { applySpecFlags, changeSpec, type SpecFlags } from '../swarm/swarm-settings.ts'
 
 /**
- * `cluster update`: changes the cluster settings that only meshd has. Settings without a flag stay
+ * `cluster update`: changes the cluster's settings. Settings without a flag stay
  * as they are, and an empty value resets a setting.
  *
  * @throws CommandError (usage) if no flag is given.
  */
-export async function updateCluster(session: Session, flags: ClusterFlags): Promise<void> {
-  const { client, io } = session
-  const given = Object.entries(clusterLabelsOf(flags)).flatMap(([label, value]) =>
-    value === undefined ? [] : [[label, value] as const],
-  )
-  if (given.length === 0) {
+export async function updateCluster(
+  session: Session,
+  flags: ClusterFlags & SpecFlags,
+): Promise<void> {
+  if (Object.keys(flags).length === 0) {
     throw usageError('nothing to change', 'add a flag; `meshctl cluster update --help` lists them')
   }
-  const Warnings = await client.updateSwarm(async (spec) => {
-    const Labels = { ...spec.Labels, ...Object.fromEntries(given) }
-    for (const [label, value] of given) if (value === '') delete Labels[label]
-    return { ...spec, Labels }
-  })
-  printWarnings(session, { Warnings })
-  io.out('Cluster updated.\n')
+  const changedLabels = Object.entries(clusterLabelsOf(flags))
+
+  const change = (spec: ApiSwarm['Spec']) => {
+    const Labels = { ...spec.Labels }
+    for (const [label, value] of changedLabels) {
+      if (value === '') delete Labels[label]
+      else if (value !== undefined) Labels[label] = value
+    }
+    return applySpecFlags({ ...spec, Labels }, flags)
+  }
+  await changeSpec(session, change, 'Cluster updated.')
 }
 
 const columns = {

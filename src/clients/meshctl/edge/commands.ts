@@ -90,7 +90,6 @@ export function addEdgeCommands(program: Command, withSession: WithSession): voi
   const route = program.command('route').description('Inspect the routes of the edge')
   withListFlags(route.command('ls'))
     .description('List routes, with any problems of their labels')
-    .option('--traffic', 'Show the requests of each route instead, summed over all nodes')
     .action(withSession(listRoutes))
   route
     .command('explain <url>')

@@ -20,7 +20,6 @@ import {
   type ListingRow,
 } from '../output/listing.ts'
 import { parseFilterFlags, printWarnings, type Session } from '../session/session.ts'
-import { listRouteTraffic } from '../output/route-traffic.ts'
 
 /** `edge enable`: opens the entry points of the edge. */
 export async function enableEdge(session: Session, options: object): Promise<void> {
@@ -63,7 +62,7 @@ export async function changeEdge(
     ? 'The edge is enabled'
     : 'The settings are saved. The edge is disabled; `meshctl edge enable` opens it'
   session.io.out(`${state} on ${nodes}: ${ports.join(', ')}\n`)
-  if (change.AccessLogFormat !== undefined) {
+  if (change.AccessLogFormat) {
     session.io.out(
       'Each node writes /var/log/meshd/access.log, or without systemd access.log in its data directory.\n',
     )
@@ -146,10 +145,7 @@ const columns = {
 }
 
 /** `route ls`: one row for each router, and one for the other problems of a service. */
-export async function listRoutes(
-  session: Session,
-  flags: ListingOptions & { readonly traffic?: boolean },
-): Promise<void> {
+export async function listRoutes(session: Session, flags: ListingOptions): Promise<void> {
   const { service, name, ...unknown } = parseFilterFlags(flags.filter)
   const [key] = Object.keys(unknown)
   if (key !== undefined) throw invalidValue('--filter', key, 'filter by service or name')
@@ -163,12 +159,6 @@ export async function listRoutes(
   const selected = routers.filter(
     (router) => hasPrefix(service, router.ServiceName) && hasPrefix(name, router.Name),
   )
-  if (flags.traffic === true) {
-    const names = new Set(selected.map(({ Name }) => Name))
-    const isFiltered = (service ?? name) !== undefined
-    return listRouteTraffic(session, flags, (route) => !isFiltered || names.has(route))
-  }
-
   const rows = selected
     .filter((router) => flags.quiet !== true || router.Name !== undefined)
     .sort((left, right) => left.ServiceName.localeCompare(right.ServiceName))

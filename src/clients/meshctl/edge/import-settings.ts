@@ -141,7 +141,7 @@ function limitServices({
   if (isInSwarm) names.push("the Swarm's services")
   if (names.length === 0) return {}
 
-  const note = `the edge ignores the traefik.* labels of ${listOf(names)}, because this Traefik has no Swarm provider; label a service edge=true to serve it, or serve all with \`meshctl edge update --service-constraints none\``
+  const note = `the edge ignores the traefik.* labels of ${listOf(names)}, because this Traefik has no Swarm provider; label a service edge=true to serve it, or serve all with \`meshctl edge update --services-opt constraints=none\``
   return { settings: { ServiceConstraints: optIn }, notes: [note] }
 }
 

@@ -108,7 +108,7 @@ async function importBesideTraefik(
 
 function nextStepOf({ isInSwarm, container }: ImportFacts): string {
   if (isInSwarm) {
-    return 'The settings are saved. Leave Traefik running, and continue with `meshctl import STACK`.'
+    return 'The settings are saved. Leave Traefik running, and continue with `meshctl swarm import STACK`.'
   }
   if (!container?.info.State.Running) return 'Check `meshctl route ls`.'
   return `Traefik still serves. \`meshctl edge import ${container.name} --switch\` stops it, clears its restart policy, and gives the edge its ports, names and addresses.`
@@ -152,14 +152,12 @@ function describe({ settings, containers, dynamicFiles, certificates }: ImportPl
 
   const rows = {
     constraint: settings.Constraints?.join(' && '),
-    'redirect-https': settings.RedirectHttps,
-    'tls-default': settings.TlsDefault,
-    'exposed-by-default': settings.ExposedByDefault,
+    'services.exposed-by-default': settings.ExposedByDefault,
     'insecure-skip-verify': settings.InsecureSkipVerify,
     'default-rule': settings.DefaultRule,
     'rule-syntax': settings.RuleSyntax,
-    'service-constraints': settings.ServiceConstraints,
-    network: settings.Network,
+    'services.constraints': settings.ServiceConstraints,
+    'services.network': settings.Network,
     reach: settings.TraefikReach?.Networks.join(',') || 'no network',
     trust: settings.Trust.join(','),
     'trust-proxy-protocol': settings.ProxyProtocolTrust?.join(','),

@@ -8,7 +8,7 @@ import { sitesOf, type SiteList } from '../migration/sites.ts'
 
 /** Whether a router takes TLS on one of its entry points. */
 const isTlsOn = ({ TLS }: ApiRouter, entryPoint: string): boolean =>
-  TLS === 'default' || TLS === 'redirect' ? entryPoint === httpsEntryPoint : TLS !== 'none'
+  TLS === 'redirect' ? entryPoint === httpsEntryPoint : TLS !== 'none'
 
 /** Parses a listed rule, which is in Traefik's syntax, or the `HOST[/PATH]` of a `mesh.route`. */
 function matcherOf(rule: string, protocol: 'http' | 'tcp'): Matcher | undefined {

@@ -22,12 +22,6 @@ import { aliasChangeOf, aliasKeysHelp } from './alias-flags.ts'
 /** Creates the flags of `edge update`. */
 export const updateOptions = (): Option[] => [
   ...acmeOptions(),
-  ...booleanOptions('--redirect-https', 'Redirect every request on web to HTTPS'),
-  ...booleanOptions('--tls-default', 'Use TLS on websecure for routers without a tls label'),
-  ...booleanOptions(
-    '--exposed-by-default',
-    'Expose the services on --network without traefik.enable=true',
-  ),
   ...booleanOptions('--insecure-skip-verify', 'Do not verify the certificates of HTTPS tasks'),
 
   repeatedOption(
@@ -45,9 +39,9 @@ export const updateOptions = (): Option[] => [
     '--default-rule <template>',
     "Rule for routers without one, as Traefik's defaultRule",
   ),
-  valueOption(
-    '--service-constraints <expression>',
-    'Read traefik.* labels only of services that meet it, such as Label(`zone`,`public`) (none: of all)',
+  repeatedOption(
+    '--services-opt <key=value>',
+    'Set an option for the traefik.* labels of services; see below',
   ),
 
   repeatedOption(
@@ -60,12 +54,8 @@ export const updateOptions = (): Option[] => [
   ),
 
   valueOption(
-    '--access-log <mode>',
-    "Log requests to a file in Traefik's format (common, json), to the node's log (all, or a share such as 1/100), or not (none)",
-  ),
-  valueOption(
-    '--network <name>',
-    'Dial tasks from this network if they are on it (none: from any)',
+    '--access-log <format>',
+    "Log requests to a file on each node, in Traefik's format: common, json or none",
   ),
   valueOption('--ping <entrypoint>', 'Answer /ping there even if a route matches (none: nowhere)'),
 
@@ -82,7 +72,7 @@ export const updateOptions = (): Option[] => [
   repeatedOption('--alias-rm <key=value,...>', 'Remove the alias with this network and node'),
 
   repeatedOption('--containers-add <node>', "Route to a node's stand-alone containers"),
-  repeatedOption('--containers-opt <name=value>', 'Set an option of --containers-add; see below'),
+  repeatedOption('--containers-opt <key=value>', 'Set an option of --containers-add; see below'),
   repeatedOption('--containers-rm <node>', "Stop routing to a node's stand-alone containers"),
 
   ...booleanOptions(
@@ -139,13 +129,13 @@ ${entryPointKeysHelp.join('\n')}
 Keys of --alias-add:
 ${aliasKeysHelp}
 
-Keys of --containers-opt, as in Traefik's Docker provider:
+Keys of --services-opt and --containers-opt, as in Traefik's providers:
   exposed-by-default=true|false
-      Expose the network's containers without traefik.enable=true (default: false)
+      Expose all that is on the network without traefik.enable=true (default: false)
   network=NAME
-      Dial containers on this network, unless traefik.docker.network names another
+      Dial on this network, unless a label of Traefik names another network
   constraints=EXPRESSION
-      Expose only containers that meet it, such as Label(\`zone\`,\`public\`)
+      Expose only what meets the expression, such as Label(\`zone\`,\`public\`)
 
 Keys of --acme-dns-opt:
 ${dnsKeysHelp.join('\n')}
@@ -153,6 +143,7 @@ ${dnsKeysHelp.join('\n')}
 Examples:
   meshctl edge update --constraint node.labels.edge==true
   meshctl edge update --entrypoint-add web=8080,websecure=8443
+  meshctl edge update --entrypoint-opt web.redirect-to=websecure
   meshctl edge update --entrypoint-opt websecure.middlewares=login@file
   meshctl edge update --alias-add network=proxy,node=web1,name=traefik
   meshctl edge update --limit body-timeout=2h --limit max-body-size=
@@ -190,6 +181,7 @@ export async function edgeChangeOf(options: object, io: CliIo): Promise<EdgeChan
     EntryPoints: listOf('entrypoint-add')?.map(parseEntryPoint) ?? [],
     RemovedEntryPoints: listOf('entrypoint-rm') ?? [],
     ...(flags.isOn('fallback-rm') && { RemovesFallback: true }),
+    ...serviceChangeOf(flags),
     ...containerChangeOf(flags),
     ...aliasChangeOf(flags),
     ...(Constraints && { Constraints }),
@@ -202,6 +194,12 @@ export async function edgeChangeOf(options: object, io: CliIo): Promise<EdgeChan
   }
 }
 
+/** Reads `--services-opt`. */
+function serviceChangeOf(flags: FlagValues): EdgeChange {
+  const { Constraints, ...others } = providerOptionsOf(flags, 'services-opt')
+  return { ...others, ...(Constraints !== undefined && { ServiceConstraints: Constraints }) }
+}
+
 /** Reads `--containers-add`, `--containers-opt` and `--containers-rm`. */
 function containerChangeOf(flags: FlagValues): EdgeChange {
   const [nodes, texts = [], RemovedContainers] = ['add', 'opt', 'rm'].map((verb) =>
@@ -210,23 +208,32 @@ function containerChangeOf(flags: FlagValues): EdgeChange {
   if (nodes === undefined && texts.length > 0) {
     throw usageError('--containers-opt needs --containers-add', 'name the node that gets it')
   }
-  const options = texts.reduce((all, text) => ({ ...all, ...parseContainerOption(text) }), {})
+  const given = Object.entries(providerOptionsOf(flags, 'containers-opt'))
+  const options = Object.fromEntries(given.filter(([, value]) => value !== ''))
   return {
     ...(nodes && { Containers: nodes.map((Node) => ({ Node, ...options })) }),
     ...(RemovedContainers && { RemovedContainers }),
   }
 }
 
-function parseContainerOption(text: string): Omit<ContainerProvider, 'Node'> {
-  const [name, value] = splitKeyValue(text)
-  if (name === 'network' && value !== undefined) return isUnset(value) ? {} : { Network: value }
-  if (name === 'constraints' && value !== undefined) {
-    return isUnset(value) ? {} : { Constraints: value }
+type ProviderOptions = Pick<ContainerProvider, 'Network' | 'Constraints' | 'ExposedByDefault'>
+
+/** Reads the values of one of the two flags for providers. A value that is reset becomes empty. */
+function providerOptionsOf(
+  flags: FlagValues,
+  flag: 'services-opt' | 'containers-opt',
+): ProviderOptions {
+  const parse = (text: string): ProviderOptions => {
+    const [key, given] = splitKeyValue(text)
+    const value = isUnset(given) ? '' : given
+    if (key === 'network' && value !== undefined) return { Network: value }
+    if (key === 'constraints' && value !== undefined) return { Constraints: value }
+    if (key === 'exposed-by-default' && (value === 'true' || value === 'false')) {
+      return { ExposedByDefault: value === 'true' }
+    }
+    throw invalidValue(`--${flag}`, text, '`meshctl edge update --help` lists the keys')
   }
-  if (name === 'exposed-by-default' && (value === 'true' || value === 'false')) {
-    return { ExposedByDefault: value === 'true' }
-  }
-  throw invalidValue('--containers-opt', text, '`meshctl edge update --help` lists the keys')
+  return (flags.texts(flag) ?? []).reduce((all, text) => ({ ...all, ...parse(text) }), {})
 }
 
 /**
@@ -285,10 +292,6 @@ export function parseEntryPoint(value: string): EntryPointSettings {
 
 function parseAccessLog(value: string): EdgeChange {
   if (value === 'common' || value === 'json') return { AccessLogFormat: value }
-  if (isUnset(value)) return { AccessLogEvery: 0 }
-  const every = value === 'all' ? '1' : /^1\/([1-9]\d{0,6})$/.exec(value)?.[1]
-  if (every === undefined) {
-    throw invalidValue('--access-log', value, 'use common, json, all, 1/100 or none')
-  }
-  return { AccessLogEvery: Number(every) }
+  if (isUnset(value)) return { AccessLogFormat: '' }
+  throw invalidValue('--access-log', value, 'use common, json or none')
 }

@@ -1,9 +1,10 @@
-// The flags of `cluster update`: the settings that only meshd has. They are labels of the swarm's spec.
-import { Option } from 'commander'
+// The flags of `cluster update`. The settings that only meshd has are labels of the swarm's spec.
+import { Option, type Command } from 'commander'
 import { volumeMoveLimitLabel, volumePlacementLabel } from '#model/cluster/cluster.ts'
 import { allowPrivilegedLabel } from '#model/labels/container-options.ts'
 import { rebalanceLabel } from '#model/labels/traffic-labels.ts'
 import { invalidValue } from '../session/command-error.ts'
+import { collect } from './common-flags.ts'
 import { ifGiven, oneOf } from './value-parsers.ts'
 
 export interface ClusterFlags {
@@ -14,7 +15,7 @@ export interface ClusterFlags {
 }
 
 /** Creates a flag that takes `true` or `false`, and means `true` without a value. */
-export const switchOption = (flag: string, help: string): Option =>
+const switchOption = (flag: string, help: string): Option =>
   new Option(`${flag} [bool]`, `${help}: true or false`).preset('true')
 
 /**
@@ -28,7 +29,7 @@ export const parseSwitch = (flag: string, value: string | undefined): boolean | 
     return text === 'true'
   })
 
-/** Creates the options of `cluster update`, anew for each command. */
+/** Creates the flags of the settings that only meshd has, anew for each command. */
 export const clusterOptions = (): Option[] => [
   switchOption('--allow-privileged', 'Let services use devices, GPUs and privileged mode'),
   switchOption('--rebalance', 'Move tasks of stateless services to emptier nodes'),
@@ -52,3 +53,25 @@ export const clusterLabelsOf = (flags: ClusterFlags): Record<string, string | un
   ),
   [volumeMoveLimitLabel]: flags.volumeMoveLimit,
 })
+
+/** Adds the flags for the nodes' certificates. */
+export const withCaOptions = (command: Command): Command =>
+  command
+    .option('--cert-expiry <duration>', 'Validity period of node certificates (at first: 2160h)')
+    .option(
+      '--external-ca <spec>',
+      'Server that signs node certificates: protocol=cfssl,url=URL[,cacert=FILE] (repeatable)',
+      collect,
+    )
+
+/** Adds the flags of `docker swarm update`. */
+export const withSpecOptions = (command: Command): Command =>
+  withCaOptions(command)
+    .addOption(switchOption('--autolock', 'Require an unlock key when a manager restarts'))
+    .option('--task-history-limit <n>', 'Tasks kept per replica; negative keeps all (at first: 5)')
+    .option(
+      '--dispatcher-heartbeat <duration>',
+      'A node counts as lost after three periods of silence (default 5s)',
+    )
+    .option('--max-snapshots <n>', 'Stored for compatibility; it has no effect')
+    .option('--snapshot-interval <n>', 'Stored for compatibility; it has no effect')

@@ -8,13 +8,14 @@ meshd must run beside the Swarm, on the same machines. Without a name, all stack
 move. The command first prints its plan, and can be repeated if it is interrupted.
 
 Examples:
-  meshctl import shop --read-secrets busybox --dry-run
-  meshctl import shop --back`
+  meshctl swarm import shop --read-secrets busybox --dry-run
+  meshctl swarm import shop --back`
 
-/** Declares the command `meshctl import`. Its code is loaded only when it runs. */
+/** Declares the command `meshctl swarm import`. Its code is loaded only when it runs. */
 export function addImportCommand(program: Command, withSession: WithSession): void {
-  program
-    .command('import [stack...]')
+  const swarm = program.commands.find((command) => command.name() === 'swarm')
+  swarm
+    ?.command('import [stack...]')
     .description('Move stacks from a running Docker Swarm to meshd, or back')
     .option('--back', 'Give the stacks back to the Swarm, with all that was written since')
     .option('--dry-run', 'Report what would be done and what would differ, and change nothing')

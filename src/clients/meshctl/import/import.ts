@@ -1,4 +1,4 @@
-// `meshctl import`: reads the facts, plans a move in either direction, asks, and runs the plan.
+// `meshctl swarm import`: reads the facts, plans a move in either direction, asks, and runs the plan.
 import { printAccessChanges } from '../access/preview.ts'
 import { parseDurationNs } from '../flags/value-parsers.ts'
 import { mergeConcerns } from '../migration/plan.ts'
@@ -20,7 +20,7 @@ import { readTraefik, type MoveClients } from './swarm-traefik.ts'
 import { SwarmClient } from './swarm.ts'
 import type { TraefikFacts } from './traefik-plan.ts'
 
-/** The flags of `import`. */
+/** The flags of `swarm import`. */
 export interface ImportFlags extends CredentialFlags, PlanFlags {
   readonly from?: string
   readonly fromTlsDir?: string
@@ -29,7 +29,7 @@ export interface ImportFlags extends CredentialFlags, PlanFlags {
 }
 
 /**
- * `import`: moves stacks from the Swarm to meshd, or back.
+ * `swarm import`: moves stacks from the Swarm to meshd, or back.
  *
  * @param names - Stacks, or services without a stack. Empty: all.
  * @throws CommandError before any change if the plan has obstacles, and with the code `rolledBack`
@@ -91,7 +91,7 @@ export async function importStacks(
     routes,
     excused,
   })
-  const command = ['meshctl import', ...names].join(' ')
+  const command = ['meshctl swarm import', ...names].join(' ')
   const options = {
     isBack,
     undone: 'the Swarm runs the services',

@@ -59,7 +59,7 @@ export interface MoveFacts extends MoveSelection {
   readonly unrouted?: ReadonlySet<string>
 }
 
-/** The plan of `meshctl import`. */
+/** The plan of `meshctl swarm import`. */
 export interface MovePlan extends Plan<MoveContext> {
   /**
    * The steps in groups. A failure undoes only its own group: Traefik stays behind the edge if a

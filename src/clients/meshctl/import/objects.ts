@@ -17,7 +17,7 @@ import { hostOf, isReady, networksOf, type SwarmClient } from './swarm.ts'
 import { isImported, translateNetwork, translateService } from './translate.ts'
 import { homesOf } from './volumes.ts'
 
-/** The flags of `import` that supply what the Swarm does not reveal. */
+/** The flags of `swarm import` that supply what the Swarm does not reveal. */
 export interface CredentialFlags {
   readonly secrets?: string
   readonly readSecrets?: string

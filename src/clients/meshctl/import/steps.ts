@@ -27,7 +27,7 @@ export interface MoveContext extends MoveClients {
   readonly sites: SiteCheck
 }
 
-/** A step of `meshctl import`. */
+/** A step of `meshctl swarm import`. */
 export type MoveStep = Step<MoveContext>
 
 /** Fails unless the selected sites answer as they did before the move. */

@@ -1,4 +1,4 @@
-// The plan of a move, which `import` and `edge import` share. It is pure.
+// The plan of a move, which `swarm import` and `edge import` share. It is pure.
 import type { ChangeRiskKind } from '#model/responses/access.ts'
 
 /** One change. It describes, applies and undoes itself. `Context` has the clients that it needs. */

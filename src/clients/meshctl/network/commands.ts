@@ -62,7 +62,7 @@ export function addNetworkCommands(program: Command, withSession: WithSession): 
     .command('calls [service]')
     .description('Show who has called whom on overlay networks, and who was refused')
     .option('--refused', 'Show only refused calls')
-    .option('--suggest', 'Print the mesh.allow labels that admit the answered calls')
+    .option('--suggest', 'Print the mesh.callers labels that admit the answered calls')
     .option('--format <format>', listFormatHelp)
     .addHelpText('after', '\nExample:\n  meshctl network calls --suggest shop_db')
     .action(withSession(listCalls))

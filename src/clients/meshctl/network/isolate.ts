@@ -30,7 +30,7 @@ export async function isolateNetwork(
   printWarnings(session, { Warnings })
   const callers = Isolation ? ['its own stack', ...Isolation.Allow].join(', ') : 'every caller'
   session.io.out(
-    `${name} is ${Isolation ? 'isolated' : 'open'}: a service without mesh.allow accepts ${callers}\n`,
+    `${name} is ${Isolation ? 'isolated' : 'open'}: a service without mesh.callers accepts ${callers}\n`,
   )
   if (WatchedSeconds !== undefined) session.io.out(describeWatch(WatchedSeconds))
 }

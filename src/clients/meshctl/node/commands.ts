@@ -107,18 +107,4 @@ export function addNodeCommands(
     )
     .option('-f, --force', 'Remove a node even if it is not down')
     .action(withSession(removeNodes))
-  node
-    .command('prune')
-    .summary('Remove unused images and the containers of ended tasks on all nodes')
-    .description(
-      'Remove, on all nodes, the images that meshd pulled and no longer needs, and the containers ' +
-        'of ended tasks with their logs. The current and the previous image of each service, your ' +
-        'own images, the last containers of sleeping services and all named volumes stay.',
-    )
-    .option('--dry-run', 'Only list what would be removed')
-    .action(
-      withSession(async (session, flags: { dryRun?: boolean }) =>
-        (await import('./prune.ts')).pruneNodes(session, flags),
-      ),
-    )
 }

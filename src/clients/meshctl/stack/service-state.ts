@@ -58,7 +58,7 @@ export function stateOf(
     const run = runConvergenceOf(service, tasks, job.JobIteration.Index)
     const noRun = { ...run, isDone: true, failure: null }
     const next = job.NextExecution === undefined ? '' : `, next run at ${job.NextExecution}`
-    if (service.Spec.Labels?.['mesh.schedule'] !== undefined) {
+    if (service.Spec.Labels?.['mesh.job.schedule'] !== undefined) {
       return stateWith(noRun, `scheduled${next}`)
     }
     // Removing a schedule starts no run, so there is none to wait for.

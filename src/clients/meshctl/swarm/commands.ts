@@ -1,5 +1,5 @@
 import type { Command } from 'commander'
-import { switchOption } from '../flags/cluster-flags.ts'
+import { withCaOptions, withSpecOptions } from '../flags/cluster-flags.ts'
 import { collect } from '../flags/common-flags.ts'
 import { initSwarm, joinSwarm, updateSwarm } from './swarm-settings.ts'
 import { leaveSwarm, showJoinToken, showOrRotateCa, showUnlockKey, unlock } from './swarm.ts'
@@ -7,7 +7,9 @@ import type { WithSession } from '../session/session.ts'
 
 /** Declares `meshctl swarm` and its subcommands. */
 export function addSwarmCommands(program: Command, withSession: WithSession): void {
-  const swarm = program.command('swarm').description('Manage membership, keys and certificates')
+  const swarm = program
+    .command('swarm')
+    .description('Manage membership, keys and certificates, and move in from a Docker Swarm')
   const init = swarm.command('init').description('Create a swarm, with this node as its manager')
   withSpecOptions(withJoinOptions(init))
     .option('--data-path-port <port>', 'TCP port for service traffic between nodes (default: 4789)')
@@ -24,7 +26,7 @@ export function addSwarmCommands(program: Command, withSession: WithSession): vo
   withSpecOptions(
     swarm
       .command('update')
-      .description("Change Swarm's settings; `cluster update` has those that only meshd has"),
+      .description("Change Swarm's settings, as Docker does; `cluster update` has all settings"),
   ).action(withSession(updateSwarm))
 
   swarm
@@ -69,23 +71,3 @@ const withJoinOptions = (command: Command): Command =>
     .option('--listen-addr <ip|interface[:port]>', 'Address to listen on (default: 0.0.0.0:2377)')
     .option('--data-path-addr <ip|interface>', 'Address for service traffic between nodes')
     .option('--availability <active|pause|drain>', 'Whether the node accepts tasks')
-
-const withCaOptions = (command: Command): Command =>
-  command
-    .option('--cert-expiry <duration>', 'Validity period of node certificates (at first: 2160h)')
-    .option(
-      '--external-ca <spec>',
-      'Server that signs node certificates: protocol=cfssl,url=URL[,cacert=FILE] (repeatable)',
-      collect,
-    )
-
-const withSpecOptions = (command: Command): Command =>
-  withCaOptions(command)
-    .addOption(switchOption('--autolock', 'Require an unlock key when a manager restarts'))
-    .option('--task-history-limit <n>', 'Tasks kept per replica; negative keeps all (at first: 5)')
-    .option(
-      '--dispatcher-heartbeat <duration>',
-      'A node counts as lost after three periods of silence (default 5s)',
-    )
-    .option('--max-snapshots <n>', 'Stored for compatibility; it has no effect')
-    .option('--snapshot-interval <n>', 'Stored for compatibility; it has no effect')

@@ -11,7 +11,7 @@ import {
   parsePairs,
   splitCsv,
 } from '../flags/value-parsers.ts'
-import { readText, type Session } from '../session/session.ts'
+import { printWarnings, readText, type Session } from '../session/session.ts'
 import { parseSwitch } from '../flags/cluster-flags.ts'
 
 type Spec = ApiSwarm['Spec']
@@ -22,7 +22,8 @@ export interface CaSettingFlags {
   readonly externalCa?: readonly string[]
 }
 
-interface SpecFlags extends CaSettingFlags {
+/** The flags of `swarm update`. */
+export interface SpecFlags extends CaSettingFlags {
   readonly autolock?: string
   readonly taskHistoryLimit?: string
   readonly dispatcherHeartbeat?: string
@@ -110,14 +111,24 @@ const entryFields = (flags: JoinFlags): object => ({
  *
  * @throws CommandError (usage) if no flag is given.
  */
-export async function updateSwarm({ client, io }: Session, flags: SpecFlags): Promise<void> {
+export async function updateSwarm(session: Session, flags: SpecFlags): Promise<void> {
   if (Object.keys(flags).length === 0) {
     throw usageError('nothing to change', 'add a flag; `meshctl swarm update --help` lists them')
   }
+  await changeSpec(session, (spec) => applySpecFlags(spec, flags), 'Swarm updated.')
+}
+
+/** Changes the swarm's spec. It prints `doneText`, and the unlock key if the change turns autolock on. */
+export async function changeSpec(
+  session: Session,
+  change: (spec: Spec) => Promise<Spec>,
+  doneText: string,
+): Promise<void> {
+  const { client, io } = session
   const { UnlockKey: keyBefore } = await client.call('GET /swarm/unlockkey')
-  const warnings = await client.updateSwarm((spec) => applySpecFlags(spec, flags))
-  for (const warning of warnings) io.err(`Warning: ${warning}\n`)
-  io.out('Swarm updated.\n')
+  printWarnings(session, { Warnings: await client.updateSwarm(change) })
+  io.out(`${doneText}\n`)
+
   const key = keyBefore === '' ? (await client.call('GET /swarm/unlockkey')).UnlockKey : ''
   if (key !== '') io.out(describeUnlockKey(key))
 }

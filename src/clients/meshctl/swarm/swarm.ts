@@ -80,7 +80,7 @@ export async function showUnlockKey(
   const { client, io } = session
   const { UnlockKey: before } = await client.call('GET /swarm/unlockkey')
   if (before === '') {
-    const hint = 'turn on autolock with `meshctl swarm update --autolock=true`'
+    const hint = 'turn on autolock with `meshctl cluster update --autolock=true`'
     throw new CommandError(exitCodes.error, { what: 'no unlock key is set', hint })
   }
   if (flags.rotate === true) await rotate(session, 'rotateManagerUnlockKey')

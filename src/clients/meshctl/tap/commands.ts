@@ -1,4 +1,4 @@
-import type { Command } from 'commander'
+import { Option, type Command } from 'commander'
 import type { WithSession } from '../session/session.ts'
 import type { TapFlags } from './tap.ts'
 
@@ -10,6 +10,7 @@ A request's time is split into guards (middlewares), wait (for a ready task), co
 the task's response begins) and send. A line leaves out the parts below 1 ms.
 
 Examples:
+  meshctl tap --errors
   meshctl tap shop.example.com --min-duration 500ms
   meshctl tap shop_web --status 5xx --no-stream
   meshctl tap shop_api --client shop_web --summary
@@ -26,6 +27,12 @@ export function addTapCommand(program: Command, withSession: WithSession): void 
     .option('--min-duration <duration>', 'Show only requests that took at least this long')
     .option('--route <name>', 'Show only this route')
     .option('--summary', 'Show a live table by path; piped, it is printed every 5 s')
+    .addOption(
+      new Option(
+        '--errors',
+        'Count the failed requests and TLS handshakes of the last day, by reason',
+      ).conflicts(['status', 'path', 'client', 'minDuration', 'route', 'summary']),
+    )
     .option('--no-stream', 'Print only the earlier requests, or one summary')
     .option('--format <format>', 'Output format: json, or a Go template')
     .addHelpText('after', help)

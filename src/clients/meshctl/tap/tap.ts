@@ -4,14 +4,17 @@ import type { MissingNode } from '#model/stats/stats-api.ts'
 import { formatTable } from '../output/format.ts'
 import { printListing } from '../output/listing.ts'
 import { parseTemplate } from '../output/template.ts'
+import { usageError } from '../session/command-error.ts'
 import type { CliIo, Session } from '../session/session.ts'
 import { Screen } from '../top/screen.ts'
+import { listErrors } from './errors.ts'
 import { PathSummary, summaryColumns } from './path-summary.ts'
 import { formatRequest } from './request-line.ts'
 
 /** The flags of `meshctl tap`. */
 export interface TapFlags extends Pick<TapQuery, 'status' | 'path' | 'client' | 'route'> {
   readonly minDuration?: string
+  readonly errors?: boolean
   readonly summary?: boolean
   readonly stream: boolean
   readonly format?: string
@@ -29,6 +32,11 @@ export async function showTap(
   target: string | undefined,
   flags: TapFlags,
 ): Promise<void> {
+  if (flags.errors === true) {
+    if (target === undefined) return listErrors(session, flags)
+    throw usageError('--errors covers all sites', `run \`meshctl tap ${target} --no-stream\``)
+  }
+
   const { io } = session
   const { status, path, client, route, minDuration } = flags
   const query = { target, status, path, client, route, 'min-duration': minDuration }

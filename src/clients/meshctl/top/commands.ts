@@ -4,10 +4,12 @@ import { sortKeys, type TopFlags } from './flags.ts'
 
 const help = `
 On a terminal the table is live. Keys: c, m, o, r, p, e and n sort; v switches between services,
-tasks and nodes; the arrow keys scroll; q quits. Piped, it is printed once, or at each --interval.
+tasks, nodes and routes; the arrow keys scroll; q quits. Piped, it is printed once, or at each
+--interval.
 
 CPU is in percent of one CPU. Rates are means over the last 12 seconds. Containers and outside
 servers behind the edge have rows too, and "(no route)" has what the edge answers without a route.
+The columns 2XX to 5XX of --routes count the responses of the last 5 minutes.
 
 Examples:
   meshctl top --sort requests
@@ -20,6 +22,12 @@ export function addTopCommand(program: Command, withSession: WithSession): void 
     .description('Show the live CPU, memory and traffic of services, or of the tasks of one')
     .option('--tasks', 'Show tasks instead of services')
     .addOption(new Option('--nodes', 'Show nodes instead of services').conflicts('tasks'))
+    .addOption(
+      new Option('--routes', "Show the edge's routes instead of services").conflicts([
+        'tasks',
+        'nodes',
+      ]),
+    )
     .addOption(
       new Option('--sort <column>', 'Sort by this column (open is connections)')
         .choices(sortKeys)

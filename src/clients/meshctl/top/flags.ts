@@ -6,6 +6,7 @@ export type TopSortKey = (typeof sortKeys)[number]
 export interface TopFlags {
   readonly tasks?: boolean
   readonly nodes?: boolean
+  readonly routes?: boolean
   readonly sort: TopSortKey
   readonly stream: boolean
   readonly interval?: string

@@ -3,6 +3,7 @@ import {
   unroutedName,
   type ClusterStats,
   type NodeStats,
+  type RouteStats,
   type TrafficRates,
   type UsageStats,
 } from '#model/stats/stats-api.ts'
@@ -13,7 +14,7 @@ import type { CliIo } from '../session/session.ts'
 import type { TopSortKey } from './flags.ts'
 
 /** What the rows of the table are. */
-export type TopView = 'services' | 'tasks' | 'nodes'
+export type TopView = 'services' | 'tasks' | 'nodes' | 'routes'
 
 /** The rows, the order and the format of the table of `meshctl top`. */
 export interface TopLayout {
@@ -39,6 +40,16 @@ const columnsOf = {
   services: { Name: 'SERVICE', Tasks: 'TASKS', ...loadColumns },
   tasks: { Name: 'TASK', Node: 'NODE', ...loadColumns },
   nodes: { Name: 'NODE', CPU: 'CPU %', CPUs: 'CPUS', Memory: 'MEMORY', TotalMemory: 'TOTAL' },
+  routes: {
+    Name: 'ROUTE',
+    Requests: 'REQ/S',
+    P95: 'P95',
+    Errors: 'ERRORS',
+    Status2xx: '2XX',
+    Status3xx: '3XX',
+    Status4xx: '4XX',
+    Status5xx: '5XX',
+  },
 } as const
 
 interface TopEntry {
@@ -85,7 +96,8 @@ export function formatTop(io: CliIo, stats: ClusterStats, layout: TopLayout): st
 }
 
 function entriesOf(stats: ClusterStats, view: TopView): TopEntry[] {
-  const { Services, Tasks, Nodes } = stats
+  const { Services, Tasks, Nodes, Routes = [] } = stats
+  if (view === 'routes') return Routes.map(routeEntry)
   if (view === 'nodes') return Nodes.map((node) => ({ ...node, fields: nodeFields(node) }))
   if (view === 'services') {
     const services = Services.map((service) => ({
@@ -115,6 +127,18 @@ function edgeEntries({ Backends = [], Routes = [] }: ClusterStats): TopEntry[] {
     ...backends,
     { Name: '(no route)', Usage: null, Traffic: { Http }, fields: { ID: '', Tasks: '-' } },
   ]
+}
+
+function routeEntry(route: RouteStats): TopEntry {
+  const counts = (['2xx', '3xx', '4xx', '5xx'] as const).map(
+    (status) => [`Status${status}`, String(route.Recent.Statuses[status])] as const,
+  )
+  return {
+    Name: route.Name === unroutedName ? '(no route)' : route.Name,
+    Usage: null,
+    Traffic: { Http: route },
+    fields: { ID: route.Name, ...Object.fromEntries(counts) },
+  }
 }
 
 const nodeFields = ({ NodeID, Capacity }: NodeStats): TopEntry['fields'] => ({

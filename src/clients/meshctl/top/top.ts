@@ -8,7 +8,7 @@ import { sortKeys, type TopFlags } from './flags.ts'
 import { Screen } from './screen.ts'
 import { formatTop, type TopLayout, type TopView } from './table.ts'
 
-const views: readonly TopView[] = ['services', 'tasks', 'nodes']
+const views: readonly TopView[] = ['services', 'tasks', 'nodes', 'routes']
 /**
  * Most lines of warnings above the live table. Further nodes that do not respond are only counted,
  * so that the table keeps its room.
@@ -30,7 +30,8 @@ export async function showTop(
   service: string | undefined,
   flags: TopFlags,
 ): Promise<void> {
-  if (service !== undefined && flags.nodes === true) throw usageError('--nodes takes no service')
+  const clusterView = (['nodes', 'routes'] as const).find((view) => flags[view] === true)
+  if (service !== undefined && clusterView) throw usageError(`--${clusterView} takes no name`)
   const { io } = session
   const { sort, format = 'table' } = flags
   const hasTasks = flags.tasks === true || service !== undefined
@@ -39,7 +40,7 @@ export async function showTop(
     read: (view) =>
       session.client.call('GET /mesh/stats', { query: { service, tasks: view === 'tasks' } }),
     layout: {
-      view: flags.nodes === true ? 'nodes' : hasTasks ? 'tasks' : 'services',
+      view: clusterView ?? (hasTasks ? 'tasks' : 'services'),
       sort,
       format,
     },

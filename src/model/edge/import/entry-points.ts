@@ -208,19 +208,9 @@ export function translateEntryPoints(
     remarks.notes.push('trustedIPs count on every entry point')
   }
 
-  // These two defaults have settings of their own.
-  const RedirectHttps = defaults.get(httpEntryPoint)?.RedirectTo === httpsEntryPoint
-  const TlsDefault = defaults.get(httpsEntryPoint)?.Tls === true
-  if (RedirectHttps) {
-    defaults.set(httpEntryPoint, { ...defaults.get(httpEntryPoint), RedirectTo: '' })
-  }
-  if (TlsDefault) defaults.set(httpsEntryPoint, { ...defaults.get(httpsEntryPoint), Tls: false })
-
   const settings = {
     EntryPoints: [...entryPointsOf(kept, absent), ...unused],
     EntryPointDefaults: Object.fromEntries(defaults),
-    RedirectHttps,
-    TlsDefault,
     Trust,
     ProxyProtocolTrust,
     Limits,

@@ -19,10 +19,13 @@ export interface MergedImport {
 /** The settings that no other command changes. */
 const importOnly: ReadonlySet<string> = new Set(['RuleSyntax', 'TraefikReach', 'TraefikLabels'])
 
-/** What messages call the settings that `edge apply` changes. */
+/** What messages call the settings that have no flag of their own. */
 const namesWithoutFlag: Readonly<Record<string, string>> = {
   Dynamic: 'dynamic-file',
   FileSource: 'followed-files',
+  ExposedByDefault: 'services.exposed-by-default',
+  Network: 'services.network',
+  ServiceConstraints: 'services.constraints',
 }
 
 /** Returns a text that is equal for equal settings, and empty for a setting that is off or absent. */

@@ -12,7 +12,7 @@ import { parseHttpUrl } from '../http-url.ts'
 import { isGuard, type Middleware } from '../middleware.ts'
 import { ownerKeyOf } from '../ownership.ts'
 import type { Declared } from '../read/active-declarations.ts'
-import { entryPointsFor } from '../read/router-defaults.ts'
+import { entryPointsFor, inheritsDefaultTls } from '../read/router-defaults.ts'
 import type { MiddlewareRegistry, RouterSteps } from '../resolve/middlewares.ts'
 import type { NameUser } from '../resolve/names.ts'
 import { leadsToService, type EdgeUpstream, type UpstreamRegistry } from '../resolve/upstreams.ts'
@@ -20,7 +20,6 @@ import { closedHandshake, type NamedTlsOptions } from '../route-model.ts'
 import {
   entryPointNamed,
   httpEntryPoint,
-  httpsEntryPoint,
   isBuiltInEntryPoint,
   type EdgeSettings,
 } from '../settings.ts'
@@ -29,7 +28,6 @@ import { hasGuard, redirectsEveryRequest } from './guards.ts'
 import {
   closeRouter,
   isClosedRouter,
-  isTlsInput,
   secureInput,
   warn,
   type LinkedRouter,
@@ -219,8 +217,8 @@ function withoutTarget(router: RouterDeclaration, resolved: ResolvedRouter): Lin
   }
   const unknownLogins = middlewares.flatMap(findUnknownAuthService)
 
-  const inputs = inputsOf(router, entryPoints, settings)
-  const requiredCertificate = requiredCertificateOf(router, inputs, tlsOptions)
+  const inputs = inputsOf(router, entryPoints)
+  const requiredCertificate = requiredCertificateOf(router, settings, tlsOptions)
   const checks = {
     router,
     inputs,
@@ -243,16 +241,9 @@ function withoutTarget(router: RouterDeclaration, resolved: ResolvedRouter): Lin
   }
 }
 
-function inputsOf(
-  router: RouterDeclaration,
-  entryPoints: readonly string[],
-  settings: EdgeSettings,
-): string[] {
+function inputsOf(router: RouterDeclaration, entryPoints: readonly string[]): string[] {
   if (router.tls === 'redirect') return [secureInput, httpEntryPoint]
-  const hasDefault = settings.TlsDefault && router.protocol === 'http'
-  return entryPoints.map((name) =>
-    router.tls !== 'none' || (hasDefault && name === httpsEntryPoint) ? `${name} tls` : name,
-  )
+  return entryPoints.map((name) => (router.tls === 'none' ? name : `${name} tls`))
 }
 
 /**
@@ -261,13 +252,16 @@ function inputsOf(
  */
 function requiredCertificateOf(
   router: RouterDeclaration,
-  inputs: readonly string[],
+  settings: EdgeSettings,
   options: NamedTlsOptions | undefined,
 ): ClientAuth | undefined {
   if (options === undefined) {
     return router.tlsOptions === undefined ? undefined : closedHandshake.clientAuth
   }
-  const terminatesTls = router.tls !== 'passthrough' && inputs.some(isTlsInput)
+
+  // The cleartext part of a router must not lead past the certificate that its other part requires.
+  const terminatesTls =
+    router.tls === 'none' ? inheritsDefaultTls(router, settings) : router.tls !== 'passthrough'
   return terminatesTls && options.clientAuth?.isRequired ? options.clientAuth : undefined
 }
 

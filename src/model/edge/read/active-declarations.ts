@@ -78,7 +78,7 @@ export function collectDeclarations(
 function explainIgnoredLabels(service: EdgeService, settings: EdgeSettings): string | null {
   const ignored = 'its traefik.* labels have no effect'
   if (service.hasTraefikLabels && !meetsConstraints(service, settings)) {
-    return `${ignored}, because it does not meet the edge's --service-constraints ${settings.ServiceConstraints}`
+    return `${ignored}, because it does not meet the edge's --services-opt constraints=${settings.ServiceConstraints}`
   }
   return lacksEnableLabel(service, settings) ? `${ignored} without traefik.enable=true` : null
 }
@@ -98,7 +98,7 @@ const constraintsOf = memoize(({ ServiceConstraints = '' }: EdgeSettings) => ({
 }))
 
 /**
- * Whether a service meets the edge's `--service-constraints`. A container always does, because its
+ * Whether a service meets the edge's `--services-opt constraints`. A container always does, because its
  * node has applied its own constraints.
  */
 function meetsConstraints({ container, traefik }: EdgeService, settings: EdgeSettings): boolean {

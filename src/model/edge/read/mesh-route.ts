@@ -6,7 +6,7 @@ import type { Matcher } from '../route-model.ts'
 export const routeLabel = 'mesh.route'
 
 /** Whether a label has the form `mesh.route.OPTION`, or nearly so. The option need not exist. */
-export const isBelowRouteLabel = (label: string): boolean => /^mesh\.routes?[._-]/i.test(label)
+export const isBelowRouteLabel = (label: string): boolean => /^meshd?\.routes?[._-]/i.test(label)
 
 /** One entry of `mesh.route`: a host and path prefix, and the task's port that serves them. */
 export interface MeshRoute {

@@ -73,6 +73,16 @@ export function withDefaults(
   })
 }
 
+/** Whether an entry point gives a part of this router TLS with the default options. */
+export const inheritsDefaultTls = (
+  { declared }: RouterDeclaration,
+  settings: EdgeSettings,
+): boolean =>
+  declared !== undefined &&
+  entryPointsFor(declared, settings)
+    .map((name) => inherit(declared, settings, name))
+    .some(({ tls, tlsOptions }) => tls === 'terminate' && tlsOptions === undefined)
+
 function inherit(
   router: RouterDeclaration,
   settings: EdgeSettings,
@@ -108,5 +118,4 @@ function inherit(
  * a trusted proxy has received it over HTTPS, so it must meet the middlewares of that target too.
  */
 export const redirectOf = (settings: EdgeSettings, name: string): string | undefined =>
-  defaultsOf(settings, name).RedirectTo ??
-  (settings.RedirectHttps && name === httpEntryPoint ? httpsEntryPoint : undefined)
+  defaultsOf(settings, name).RedirectTo

@@ -167,18 +167,7 @@ function httpRoutes(linked: LinkedRouter, matcher: Matcher, settings: EdgeSettin
     }
     return [secure, redirect]
   }
-  if (router.tls !== 'none') return [route]
-
-  // The router has no TLS of its own. With `TlsDefault`, it gets TLS on the HTTPS entry point.
-  if (!settings.TlsDefault || !entryPoints.includes(httpsEntryPoint)) {
-    return [cleartext]
-  }
-  const others = entryPoints.filter((entryPoint) => entryPoint !== httpsEntryPoint)
-  if (others.length === 0) return [secure]
-  return [
-    { ...secure, name: `${name}@${httpsEntryPoint}` },
-    { ...cleartext, entryPoints: others },
-  ]
+  return [router.tls === 'none' ? cleartext : route]
 }
 
 /** Returns the names of the routes that an HTTP router yields, such as its redirect to HTTPS. */

@@ -1,10 +1,10 @@
 // The ways to a stand-alone container that bypass the edge, for `meshctl access`. Pure.
 import type { ContainerInfo } from 'dockerode'
 import { maxAccessItems, type ContainerAccess } from '#model/edge/container-record.ts'
-import { openLabel, readLabel } from '#model/labels/service-labels.ts'
+import { ignoreBypassLabel, readLabel } from '#model/labels/service-labels.ts'
 
 /**
- * Returns the published ports, the networks and the label `mesh.open` of a container.
+ * Returns the published ports, the networks and the label `mesh.ignore-bypass` of a container.
  *
  * @param owner - The container whose network stack it uses, which is usually itself.
  */
@@ -22,6 +22,6 @@ export function containerAccessOf(container: ContainerInfo, owner: ContainerInfo
   return {
     published: published.slice(0, maxAccessItems),
     networks: Object.keys(owner.NetworkSettings?.Networks ?? {}).slice(0, maxAccessItems),
-    openWays: (readLabel(container.Labels, openLabel) ?? []).slice(0, maxAccessItems),
+    openWays: (readLabel(container.Labels, ignoreBypassLabel) ?? []).slice(0, maxAccessItems),
   }
 }

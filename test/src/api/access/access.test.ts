@@ -37,7 +37,8 @@ const stackWith = (labels: object, ports = ['8081:80', '90']) => ({
 test('a deploy says what opens and closes, and warns of a way past a login until it is declared', async () => {
   await using api = await startApi()
   await run(api, 'edge enable')
-  const warning = /^warning: site_one: .*port 8081, without the password.*mesh.open=8081$/gm
+  const warning =
+    /^warning: site_one: .*port 8081, without the password.*mesh.ignore-bypass=8081$/gm
   for (const line of [`${deploy} --dry-run`, deploy]) {
     const { out, err } = await run(api, line, stackWith(login))
     assert.match(
@@ -48,7 +49,7 @@ test('a deploy says what opens and closes, and warns of a way past a login until
   }
   assert.match((await run(api, 'access site')).err, warning)
 
-  const declared = await run(api, deploy, stackWith({ ...login, 'mesh.open': '8081' }))
+  const declared = await run(api, deploy, stackWith({ ...login, 'mesh.ignore-bypass': '8081' }))
   assert.doesNotMatch(declared.out + declared.err, /Access|anyone/)
   assert.match(
     (await run(api, 'access site_one')).out,

@@ -88,7 +88,7 @@ test('rejects a snapshot with a flipped bit or a truncation at any offset', asyn
 const job = (schedule: string, Index: number): NewObject => ({
   ...service('a', 'backup'),
   body: {
-    Spec: { Name: 'backup', Labels: { 'mesh.schedule': schedule } },
+    Spec: { Name: 'backup', Labels: { 'mesh.job.schedule': schedule } },
     Endpoint: {},
     SpecVersion: { Index: 1 },
     JobStatus: {

@@ -35,7 +35,7 @@ test('lists each kind of setting with its source and its place, and no secret', 
     'service create -d --name db -l a=b -l mesh.drain=5s -l mesh.backup.dump=hunter2 x',
   )
   assert.deepEqual(await changed(), [
-    'swarm | task-history-limit | 2 | set | meshctl swarm update --task-history-limit',
+    'cluster | task-history-limit | 2 | set | meshctl cluster update --task-history-limit',
     'cluster | volume-move-limit | 50g | set | meshctl cluster update --volume-move-limit',
     'edge | acme | true | set | meshctl edge update --acme',
     'edge | acme-directory | https://ca.test/d | set | meshctl edge update --acme-directory',

@@ -1,4 +1,4 @@
-// The daemon's part in `meshctl import`.
+// The daemon's part in `meshctl swarm import`.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Examination } from '#model/diagnosis/observations.ts'
@@ -39,7 +39,7 @@ test('the doctor names an unfinished move in either direction', async () => {
 
   assert.match(
     await findingsOf('shop_web', 'moving'),
-    /^error: .*to meshd is unfinished.*`meshctl import shop`/,
+    /^error: .*to meshd is unfinished.*`meshctl swarm import shop`/,
   )
   assert.match(
     await findingsOf('shop_db', 'returning'),

@@ -81,9 +81,9 @@ test('a create that names no overlay reaches the engine unchanged', async () => 
   )
 })
 
-test('refuses mesh.allow, which would not guard the container', async () => {
+test('refuses mesh.callers, which would not guard the container', async () => {
   await using fixture = await setUp()
-  const Labels = { 'mesh.allow': 'none' }
+  const Labels = { 'mesh.callers': 'none' }
   const { status, text } = await fixture.server.call('POST', '/containers/create', { Labels })
   assert.match(text, /cannot guard a stand-alone container/)
   assert.deepEqual([status, fixture.posted()], [400, []])

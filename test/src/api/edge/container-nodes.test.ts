@@ -51,7 +51,7 @@ test('only an admin chooses a node, with valid options', async () => {
   for (const line of [add, `edge update --containers-rm ${name}`]) {
     assert.match((await run(api, line)).err, /only an admin/)
   }
-  await succeeded(run(api, 'edge update --redirect-https'))
+  await succeeded(run(api, 'edge update --ping web'))
   assert.deepEqual(chosenOf(api), chosen)
   Object.assign(caller, admin)
   await succeeded(run(api, `edge update --containers-rm ${name}`))

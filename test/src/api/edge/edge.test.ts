@@ -51,13 +51,13 @@ test('edge update changes only the named settings, and edge enable and disable k
   await succeeded(
     run(
       api,
-      'edge update --redirect-https --tls-default --entrypoint-add websecure=8443 --trust 10.0.0.0/8,::1',
+      'edge update --entrypoint-opt web.redirect-to=websecure --entrypoint-opt websecure.tls=true --entrypoint-add websecure=8443 --trust 10.0.0.0/8,::1',
     ),
   )
   await succeeded(
     run(
       api,
-      'edge update --tls-default=false --entrypoint-add log=514/udp --entrypoint-add db=5432',
+      'edge update --entrypoint-opt websecure.tls=false --entrypoint-add log=514/udp --entrypoint-add db=5432',
     ),
   )
   await succeeded(run(api, 'edge update --entrypoint-rm db --entrypoint-add http=8000'))
@@ -66,7 +66,7 @@ test('edge update changes only the named settings, and edge enable and disable k
   await succeeded(run(api, 'edge disable'))
   assert.deepEqual(JSON.parse((await succeeded(run(api, 'edge inspect -f json'))).out), {
     ...defaultEdgeSettings,
-    RedirectHttps: true,
+    EntryPointDefaults: { web: { RedirectTo: 'websecure' } },
     Trust: ['10.0.0.0/8', '::1'],
     EntryPoints: [
       { Name: 'web', Protocol: 'tcp', Port: 8000 },
@@ -81,7 +81,7 @@ test('edge update sets and resets limits, the network and the entry point of /pi
   await succeeded(
     run(
       api,
-      'edge update --limit body-timeout=2h --limit max-body-size=1g --network proxy --ping http',
+      'edge update --limit body-timeout=2h --limit max-body-size=1g --services-opt network=proxy --ping http',
     ),
   )
   await succeeded(run(api, 'edge update --limit max-body-size= --limit idle-timeout=none'))
@@ -400,17 +400,16 @@ test('the deploy and doctor name the ways past a client certificate', async () =
   }
 })
 
-test("the access log goes either to its file or to the node's log", async () => {
+test('the access log has a format, or is off', async () => {
   await using api = await startApi()
-  const after = async (flags: string): Promise<unknown[]> => {
+  const after = async (flags: string): Promise<unknown> => {
     await succeeded(run(api, `edge update ${flags}`))
-    const { AccessLogEvery, AccessLogFormat } = storedEdgeSettings(api.mesh.view().catalog)
-    return [AccessLogEvery, AccessLogFormat]
+    return storedEdgeSettings(api.mesh.view().catalog).AccessLogFormat
   }
-  assert.deepEqual(await after('--access-log 1/5'), [5, undefined])
-  assert.deepEqual(await after('--access-log json'), [0, 'json'])
-  assert.deepEqual(await after('--tls-default'), [0, 'json'])
-  assert.deepEqual(await after('--access-log none'), [0, undefined])
+  assert.equal(await after('--access-log json'), 'json')
+  assert.equal(await after('--ping web'), 'json')
+  assert.equal(await after('--access-log none'), '')
+  assert.match((await run(api, 'edge update --access-log all')).err, /use common, json or none/)
 })
 
 test("edge update --fallback-rm stops passing hosts to a Swarm's Traefik", async () => {

@@ -118,13 +118,15 @@ test('one command takes the settings, the files and the certificates, and can be
   const settings = settingsOf(api)
   assert.doesNotMatch(first.out + first.err + JSON.stringify(settings), /canary|PRIVATE KEY/)
   assert.deepEqual(settings.EntryPointDefaults, {
-    web: { Alias: 'plain' },
-    websecure: { Alias: 'Lan', Middlewares: ['login@file'], Domains: ['a.test', '*.a.test'] },
+    web: { Alias: 'plain', RedirectTo: 'websecure' },
+    websecure: {
+      Alias: 'Lan',
+      Tls: true,
+      Middlewares: ['login@file'],
+      Domains: ['a.test', '*.a.test'],
+    },
   })
-  assert.deepEqual(
-    [settings.Enabled, settings.RedirectHttps, settings.TlsDefault, settings.Limits],
-    [true, true, true, { 'upload-timeout': '600s' }],
-  )
+  assert.deepEqual([settings.Enabled, settings.Limits], [true, { 'upload-timeout': '600s' }])
   assert.match(JSON.stringify(settings.Dynamic), /"users":\["user:.*"url":"http:\/\/192.0.2.7"/)
   const show = async (line: string) =>
     (await succeeded(meshctl(api.socketPath, line.split(' ')))).out
@@ -307,7 +309,7 @@ const cases: readonly (readonly [string, object, number, RegExp])[] = [
     'swarmMode of Traefik 2 is the provider of services',
     { command: [...base, '--providers.docker.swarmMode', '--providers.docker.network=n'] },
     0,
-    /exposed-by-default: true\n {2}network: n\n/,
+    /exposed-by-default: true\n {2}services.network: n\n/,
   ],
   [
     'a default rule with sprig is refused',
@@ -337,7 +339,7 @@ const cases: readonly (readonly [string, object, number, RegExp])[] = [
     'constraints on services are kept',
     { command: [...base, '--providers.swarm.constraints=Label(`a`,`b`)'] },
     0,
-    /service-constraints: Label/,
+    /services.constraints: Label/,
   ],
   [
     'constraints that cannot be evaluated are refused',
@@ -562,15 +564,14 @@ test('a repeated import takes what has changed in Traefik, and undoes no later w
   await succeeded(meshctl(api.socketPath, update.split(' ')))
 
   await succeeded(runImport(api, filesWith('--entrypoints.websecure.http.tls')))
-  const { Trust, EntryPoints, EntryPointDefaults, Limits, TlsDefault } = settingsOf(api)
+  const { Trust, EntryPoints, EntryPointDefaults, Limits } = settingsOf(api)
   assert.deepEqual(
-    [Trust, EntryPoints.map(({ Port }) => Port), EntryPointDefaults, Limits, TlsDefault],
+    [Trust, EntryPoints.map(({ Port }) => Port), EntryPointDefaults, Limits],
     [
       ['192.0.2.1'],
       [81, 443],
-      { web: { Middlewares: ['login@swarm'] } },
+      { web: { Middlewares: ['login@swarm'] }, websecure: { Tls: true } },
       { 'upload-timeout': '9s' },
-      true,
     ],
   )
 })
@@ -684,16 +685,16 @@ test('the import does not open the services whose labels Traefik has not read', 
   await run('service update -d --label-add edge=true app')
   assert.equal(await isServed(), true)
   await run('service update -d --label-rm edge app')
-  await run('edge update --service-constraints none')
+  await run('edge update --services-opt constraints=none')
   // The edge serves them by now, so a repeated import closes nothing.
   await succeeded(importWith())
   assert.equal(await isServed(), true)
-  await run('edge update --service-constraints Label(`a`,`b`)')
+  await run('edge update --services-opt constraints=Label(`a`,`b`)')
   await succeeded(
     runImport(
       api,
       composeWith({ command: [...base, '--providers.swarm'] }),
-      '--accept=overwrite:service-constraints',
+      '--accept=overwrite:services.constraints',
     ),
   )
   assert.equal(await isServed(), true)

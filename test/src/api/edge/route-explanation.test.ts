@@ -31,7 +31,11 @@ const http = {
   },
   services: { nas: { loadBalancer: { servers: [{ url: 'http://192.0.2.9:5000' }] } } },
 }
-const settings = { Enabled: true, RedirectHttps: true, Dynamic: { http } }
+const settings = {
+  Enabled: true,
+  EntryPointDefaults: { web: { RedirectTo: 'websecure' } },
+  Dynamic: { http },
+}
 const hook = ['a.test', '-X', 'post', '--header', 'X-Hook: 1']
 const fromOffice = ['https://a.test/x/../admin', '--client', '10.0.0.7']
 

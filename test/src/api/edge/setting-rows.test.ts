@@ -19,7 +19,7 @@ test('edge update declares the flag of every row', () => {
 
 test('a template of edge inspect can name a setting that is absent', async () => {
   await using api = await startApi()
-  const format = '{{json .Fallback}} {{json .AccessLogEvery}}'
+  const format = '{{json .Fallback}} {{json .AccessLogFormat}}'
   assert.equal(await outputOf(api, 'edge', 'inspect', '-f', format), 'null null')
 })
 
@@ -27,7 +27,6 @@ test('the flag of each plain setting changes its key and its row in cluster sett
   await using api = await startApi({}, { nodes: ['n1'] })
   const texts: Readonly<Record<string, string>> = {
     DefaultRule: 'Host(`a.test`)',
-    ServiceConstraints: 'Label(`a`,`b`)',
   }
   const cases = [
     ...plainSettingsOf('switch').map((setting) => ({ ...setting, value: 'true' })),
@@ -48,9 +47,9 @@ test('the flag of each plain setting changes its key and its row in cluster sett
 test('services are exposed by default only with a limit, or if the operator lifts it', async () => {
   await using api = await startApi()
   const update = (flags: string) => meshctl(api.socketPath, `edge update ${flags}`.split(' '))
-  const refusal = /exposed-by-default needs a network.*--network NAME/s
-  assert.match((await update('--exposed-by-default')).err, refusal)
-  await succeeded(update('--exposed-by-default --network proxy'))
-  assert.match((await update('--network none')).err, refusal)
-  await succeeded(update('--network none --reach-add unlimited'))
+  const refusal = /exposed-by-default needs a network.*--services-opt network=NAME/s
+  assert.match((await update('--services-opt exposed-by-default=true')).err, refusal)
+  await succeeded(update('--services-opt exposed-by-default=true --services-opt network=proxy'))
+  assert.match((await update('--services-opt network=none')).err, refusal)
+  await succeeded(update('--services-opt network=none --reach-add unlimited'))
 })

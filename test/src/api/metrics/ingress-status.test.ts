@@ -4,7 +4,6 @@ import type { AddressInfo } from 'node:net'
 import { test } from 'node:test'
 import { toIngressReport } from '#api/metrics/ingress-report.ts'
 import { edgeReplies } from '#ingress/router/edge-router.ts'
-import { HttpCounters } from '#ingress/stats/counters.ts'
 import type { IngressPort } from '#model/observed.ts'
 import { startApi } from '#test/support/api-server.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
@@ -26,14 +25,6 @@ const conflicting: IngressPort = {
   errors: ['another program listens at 10.0.0.2'],
 }
 
-/** The counters of a route that has had one request. */
-function routeCount(id: string, status: number, latencyMs: number) {
-  const counters = new HttpCounters()
-  counters.requests = 1
-  counters.recordResponse(status, latencyMs)
-  return counters.snapshot(id)
-}
-
 /**
  * Starts three nodes: the one that is queried, one with a port conflict, and an unreachable one.
  */
@@ -41,7 +32,7 @@ async function startThree(extra: object = {}) {
   const other = createServer((_req, res) =>
     res.end(
       JSON.stringify({
-        ...toIngressReport([conflicting], [routeCount('site', 502, 30)]),
+        ...toIngressReport([conflicting]),
         ...extra,
       }),
     ),
@@ -51,7 +42,6 @@ async function startThree(extra: object = {}) {
   const { port } = other.address() as AddressInfo
   const server = await startApi({
     ingressPorts: () => [web],
-    routeCounts: () => [routeCount('site', 200, 10), routeCount('admin', 401, 1)],
     dialApi: (node) => {
       const isThird = server.mesh.nodeIds[2] === node
       return { target: `http://127.0.0.1:${isThird ? 1 : port}`, agent }
@@ -67,17 +57,6 @@ async function startThree(extra: object = {}) {
     },
   }
 }
-
-test("sums the requests of the edge's routes over the nodes that answer", async () => {
-  await using cluster = await startThree()
-  const { out, err } = await meshctl(cluster.server.socketPath, ['route', 'ls', '--traffic'])
-  assert.deepEqual(out.trimEnd().replaceAll(/ {2,}/g, '|').split('\n'), [
-    'ROUTE|REQUESTS|IN FLIGHT|2XX|3XX|4XX|5XX|RETRIES|MEAN LATENCY',
-    'admin|1|0|0|0|1|0|0|1.0ms',
-    'site|2|0|1|0|0|1|0|20.0ms',
-  ])
-  assert.match(err, /^warning: node \S+ cannot be reached/m)
-})
 
 test('lists the ports of every node, and the reason for an unreachable one', async () => {
   await using cluster = await startThree()
@@ -145,14 +124,14 @@ test('supports --quiet and --format json', async () => {
   )
 })
 
-test('ingress errors names the nodes whose errors it does not know', async () => {
+test('tap --errors names the nodes whose errors it does not know', async () => {
   await using cluster = await startThree()
-  const { out, err } = await meshctl(cluster.server.socketPath, ['ingress', 'errors'])
+  const { out, err } = await meshctl(cluster.server.socketPath, ['tap', '--errors'])
   assert.match(out, /^LAST +NODE .*REASON\n$/)
   assert.match(err, /^warning: node n2 sent no list.*\nwarning: node n3 cannot be reached/)
 })
 
-test('ingress errors names a route that is off, for its own host only', async () => {
+test('tap --errors names a route that is off, for its own host only', async () => {
   const miss = {
     Status: '404',
     Reason: edgeReplies.noRoute.reason,
@@ -176,7 +155,7 @@ test('ingress errors names a route that is off, for its own host only', async ()
     'http.services.a.loadbalancer.server.port=80',
   ]
   await run(`service create -d ${labels.map((it) => `-l traefik.${it}`).join(' ')} img`)
-  const { out } = await run('ingress errors')
+  const { out } = await run('tap --errors')
   assert.match(out, /\/off\.test .*route a\S* is off/)
   assert.match(out, /\/ff\.test .*this request\n/)
 })

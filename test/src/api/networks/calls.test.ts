@@ -79,9 +79,9 @@ test('a tap names the calls of its service that are still refused', async () => 
 test('suggestions admit the answered calls, and none that was or is refused', async () => {
   await using api = await start()
   assert.deepEqual(await rowsOf(api, 'network calls --suggest'), [
-    'mon_mon mesh.allow=none',
-    'shop_db mesh.allow=web',
-    'shop_web mesh.allow=service/mon_mon:9100',
+    'mon_mon mesh.callers=none',
+    'shop_db mesh.callers=web',
+    'shop_web mesh.callers=service/mon_mon:9100',
   ])
   const { out, err } = await run(api, 'network calls --refused')
   assert.match(out, /STATE\nmon_mon +shop_db +5432.tcp .*refused \(14 tries\), now allowed\n$/)
@@ -89,11 +89,11 @@ test('suggestions admit the answered calls, and none that was or is refused', as
 
   assert.match((await run(api, 'network isolate --force proxy')).err, /refuses mon_mon -> shop_web/)
   assert.deepEqual(await rowsOf(api, 'network calls --suggest shop_web'), [
-    'shop_web mesh.allow=none',
+    'shop_web mesh.callers=none',
   ])
   assert.match(
     findingsOf(api),
-    /^service shop_db has refused mon_mon.*mesh.allow=stack\/shop,service\/mon_mon:5432$/,
+    /^service shop_db has refused mon_mon.*mesh.callers=stack\/shop,service\/mon_mon:5432$/,
   )
   assert.equal(findingsOf(api, record.atMs + 7_200_000), '')
 })
@@ -113,7 +113,7 @@ test('isolation refuses to break a seen call, and each of its hints works', asyn
   assert.equal(code, 4)
   assert.match(
     err,
-    /1 call, .*watching.*mesh.allow=stack\/shop,service\/mon_mon:9100 on shop_web.*--allow mon_mon:9100/s,
+    /1 call, .*watching.*mesh.callers=stack\/shop,service\/mon_mon:9100 on shop_web.*--allow mon_mon:9100/s,
   )
 
   assert.match(
@@ -123,7 +123,7 @@ test('isolation refuses to break a seen call, and each of its hints works', asyn
   assert.equal((await isolate()).code, 4)
   await run(
     api,
-    'service update -d --label-add mesh.allow=stack/shop,service/mon_mon:9100 shop_web',
+    'service update -d --label-add mesh.callers=stack/shop,service/mon_mon:9100 shop_web',
   )
   assert.equal((await isolate()).code, 0)
   assert.match((await run(api, 'access shop_web')).out, /only stack shop, mon_mon on port 9100/)
@@ -135,7 +135,7 @@ test('a preview says whether a label admits more or fewer callers', async () => 
   const effects = []
   for (const allow of ['stack/shop', 'web', 'web,stack/mon:1', '*']) {
     const { json } = await api.call('POST', '/mesh/access/validate', {
-      Services: [specOf('shop_db', { 'mesh.allow': allow })],
+      Services: [specOf('shop_db', { 'mesh.callers': allow })],
     })
     effects.push(
       (json as { Changes: { Effect: string }[] }).Changes.map(({ Effect }) => Effect).join(),
@@ -167,11 +167,11 @@ test('the doctor names a login that other stacks get past, until the network is 
 test('a preview names the callers that are lost, also if others are added', async () => {
   await using api = await start()
   await run(api, 'network isolate --force proxy')
-  await run(api, 'service update -d --label-add mesh.allow=web,service/mon_mon:80 shop_db')
+  await run(api, 'service update -d --label-add mesh.callers=web,service/mon_mon:80 shop_db')
   for (const [labels, expected] of [
     [{}, /opens .* only stack shop; now refuses mon_mon on port 80"/],
     [
-      { 'mesh.allow': 'web:1,service/mon_mon:80' },
+      { 'mesh.callers': 'web:1,service/mon_mon:80' },
       /restricts .*; now refuses other calls of shop_web"/,
     ],
   ] as const) {
@@ -199,14 +199,14 @@ test('isolation does not advise to admit every container, and does not do so sil
 test('a hint keeps the whole stack, although one of its services has its name', async () => {
   await using api = await start()
   await api.call('POST', '/services/create', specOf('shop_shop'))
-  const [label] = /mesh.allow=\S+/.exec(await errorOf(api, 'network isolate proxy')) ?? []
+  const [label] = /mesh.callers=\S+/.exec(await errorOf(api, 'network isolate proxy')) ?? []
   await run(api, `service update -d --label-add ${label} shop_web`)
   assert.match((await run(api, 'access shop_web')).out, /only stack shop, mon_mon on port 9100/)
 })
 
 test('a stranger does not take the grant of a removed sibling, or of a stack', async () => {
   await using api = await start()
-  await run(api, 'service update -d --label-add mesh.allow=web,stack/mon shop_db')
+  await run(api, 'service update -d --label-add mesh.callers=web,stack/mon shop_db')
   assert.match((await run(api, 'access shop_db')).out, /only shop_web, stack mon /)
 
   await api.call('DELETE', '/services/shop_web')

@@ -316,6 +316,6 @@ test('settings that would isolate nothing are refused', async () => {
   await using server = await startApi()
   const Options = { 'com.docker.network.bridge.enable_icc': 'false' }
   assertError(await postNetwork(server, 'a', undefined, { Options }), 501, /network isolate a/)
-  const TaskTemplate = { ContainerSpec: { Image: 'a', Labels: { 'mesh.allow': 'web' } } }
+  const TaskTemplate = { ContainerSpec: { Image: 'a', Labels: { 'mesh.callers': 'web' } } }
   assertError(await postService(server, 'db', [], { TaskTemplate }), 400, /deploy\.labels/)
 })

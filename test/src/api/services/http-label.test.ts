@@ -16,9 +16,9 @@ test('mesh.http is refused where it cannot work, or would lead past a guard', as
     ['65536', /different ports/],
     ['80', /on no overlay network/],
     ['80 --network back --endpoint-mode dnsrr', /endpoint mode vip/],
-    [`80 ${guarded} a.test:80`, /would open a guarded port.*mesh\.allow/s],
-    [`80 ${guarded} a.test:80 -l mesh.allow=*`, /would open a guarded port/],
-    [`80 ${guarded} a.test:80 -l mesh.allow=a,*:80`, /would open a guarded port/],
+    [`80 ${guarded} a.test:80`, /would open a guarded port.*mesh\.callers/s],
+    [`80 ${guarded} a.test:80 -l mesh.callers=*`, /would open a guarded port/],
+    [`80 ${guarded} a.test:80 -l mesh.callers=a,*:80`, /would open a guarded port/],
   ] as const) {
     const { code, err } = await run(`service create -d -l mesh.http=${flags} x`)
     assert.notEqual(code, 0)
@@ -27,11 +27,11 @@ test('mesh.http is refused where it cannot work, or would lead past a guard', as
 
   for (const flags of [
     `81 --name a ${guarded} a.test:80`,
-    `80 --name b ${guarded} b.test:80 -l mesh.allow=a,*:81`,
+    `80 --name b ${guarded} b.test:80 -l mesh.callers=a,*:81`,
     '80 --name c --network back -l mesh.scale=1-3 -l mesh.scale.requests=5',
   ]) {
     const { code, err } = await run(`service create -d -l mesh.http=${flags} x`)
     assert.equal(code, 0, err)
   }
-  assert.match((await run('service update -d --label-rm mesh.allow b')).err, /guarded port/)
+  assert.match((await run('service update -d --label-rm mesh.callers b')).err, /guarded port/)
 })

@@ -57,7 +57,7 @@ test('every update and rollback starts the next iteration, and the mode cannot c
 
 test('a scheduled job ends the wait of its client, and runs by hand once at a time', async () => {
   await using server = await startApi()
-  const Labels = { 'mesh.schedule': '@yearly' }
+  const Labels = { 'mesh.job.schedule': '@yearly' }
   assert.equal(
     (await server.call('POST', '/services/create', { Name: 'web', TaskTemplate, Labels })).status,
     400,
@@ -147,7 +147,7 @@ test('the labels of swarm-cronjob get a hint with the label of meshd', async () 
     return text
   }
   const labels = { 'swarm.cronjob.enable': 'true', 'swarm.cronjob.schedule': '@every 5m' }
-  assert.match(await create('on', labels), /replicated-job.*mesh\.schedule=.{2}@every 5m/)
+  assert.match(await create('on', labels), /replicated-job.*mesh\.job\.schedule=.{2}@every 5m/)
   assert.doesNotMatch(
     await create('off', { ...labels, 'swarm.cronjob.enable': 'false' }),
     /cronjob/,

@@ -213,7 +213,7 @@ describe('the plan', () => {
   test('runs an unchanged job again only if it failed and has no schedule', () => {
     assert.deepEqual(linesFor('', 'completed'), [])
     assert.deepEqual(linesFor('', 'failed'), ['rerun job s_a'])
-    assert.deepEqual(linesFor('mesh.schedule: "0 * * * *"', 'failed'), [])
+    assert.deepEqual(linesFor('mesh.job.schedule: "0 * * * *"', 'failed'), [])
   })
 
   test('resets a scaled service, and carries the count of forced updates over', () => {

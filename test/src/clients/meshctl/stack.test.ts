@@ -241,7 +241,7 @@ test('a port moves between two services in any order, and a swap changes nothing
 test('a deployment that removes the schedule of a job does not wait for a run', async () => {
   await using server = await startApi()
   for (const [labels, text] of [
-    ['mesh.schedule=@yearly', /s_a: scheduled/],
+    ['mesh.job.schedule=@yearly', /s_a: scheduled/],
     ['', /s_a: not started/],
   ] as const) {
     const file = `services: {a: {image: i, deploy: {mode: replicated-job, labels: [${labels}]}}}`
@@ -275,7 +275,11 @@ test('an image is named as by the docker CLI, and the order of mounts replaces n
 test('what the API refuses is reported with its key before anything is changed', async () => {
   await using server = await startApi()
   const mistakes = [
-    ['deploy: {labels: {mesh.schedule: "@daily"}}', 'deploy.labels.mesh.schedule', 'needs a job'],
+    [
+      'deploy: {labels: {mesh.job.schedule: "@daily"}}',
+      'deploy.labels.mesh.job.schedule',
+      'needs a job',
+    ],
     ['deploy: {labels: {mesh.drian: 1s}}', 'deploy.labels.mesh.drian', 'did you mean mesh.drain'],
     ['deploy: {placement: {constraints: [x]}}', 'deploy.placement.constraints', 'key==value'],
     ['deploy: {update_config: {max_failure_ratio: 2}}', 'deploy.update_config', 'MaxFailureRatio'],

@@ -137,7 +137,7 @@ test('a scheduled job whose only node was removed is reported before its next ru
   const TaskTemplate = { ContainerSpec: { Image: 'nginx' }, Placement }
   cluster.addService('agent', {
     Mode: { ReplicatedJob: {} },
-    Labels: { 'mesh.schedule': '0 0 1 1 *' },
+    Labels: { 'mesh.job.schedule': '0 0 1 1 *' },
     TaskTemplate,
   })
   await expectEvents(cluster)
@@ -344,7 +344,7 @@ test('a job whose node is removed during a run has one finding, which names the 
   cluster.addNode('w1')
   cluster.addService('dump', {
     Mode: { ReplicatedJob: {} },
-    Labels: { 'mesh.schedule': '* * * * *' },
+    Labels: { 'mesh.job.schedule': '* * * * *' },
     TaskTemplate: {
       ContainerSpec: { Image: 'nginx' },
       Placement: { Constraints: ['node.hostname==w1'] },

@@ -151,7 +151,7 @@ test('an earlier run of a global job gets freed resources while the latest waits
   const Mode = { Global: {} }
   const holders = ['a', 'b'].map((name) => cluster.addService(name, { Mode, TaskTemplate }))
   settle()
-  const Labels = { 'mesh.schedule': '* * * * *', 'mesh.schedule.concurrency': 'allow' }
+  const Labels = { 'mesh.job.schedule': '* * * * *', 'mesh.job.concurrency': 'allow' }
   cluster.addService('job', { Mode: { GlobalJob: {} }, Labels, TaskTemplate })
   for (let minute = 0; minute < 2; minute++) {
     settle()

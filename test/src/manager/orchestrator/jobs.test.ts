@@ -237,7 +237,7 @@ describe('a global job', () => {
 
 const everyMinute = (options: Record<string, string> = {}): Partial<ServiceSpec> => ({
   ...replicated(),
-  Labels: { 'mesh.schedule': '* * * * *', ...options },
+  Labels: { 'mesh.job.schedule': '* * * * *', ...options },
 })
 
 describe('a scheduled job', () => {
@@ -299,7 +299,7 @@ describe('a scheduled job', () => {
     ['allow', ['running', 'running'], 2],
   ] as const) {
     test(`with the policy ${policy}, a second run leaves the states ${states.join(', ')}`, () => {
-      const cluster = start(everyMinute({ 'mesh.schedule.concurrency': policy }))
+      const cluster = start(everyMinute({ 'mesh.job.concurrency': policy }))
       wait(cluster, minuteMs)
       wait(cluster, minuteMs)
       assert.deepEqual([statesOf(cluster), cluster.running.length], [states, running])
@@ -308,7 +308,7 @@ describe('a scheduled job', () => {
   }
 
   test('lets at most ten runs overlap, and records the outcome of each', () => {
-    const cluster = start(everyMinute({ 'mesh.schedule.concurrency': 'allow' }))
+    const cluster = start(everyMinute({ 'mesh.job.concurrency': 'allow' }))
     for (let run = 0; run < 12; run++) wait(cluster, minuteMs)
     assert.deepEqual([cluster.running.length, statusOf(cluster).Skipped?.Count], [10, 2])
     end(cluster, 'complete')
@@ -322,7 +322,7 @@ describe('a scheduled job', () => {
   ] as const) {
     test(`with the rule ${rule}, three missed times start ${runs} runs`, () => {
       const cluster = start(
-        everyMinute({ 'mesh.schedule': '@hourly', 'mesh.schedule.missed': rule }),
+        everyMinute({ 'mesh.job.schedule': '@hourly', 'mesh.job.missed': rule }),
       )
       wait(cluster, 190 * minuteMs)
       end(cluster, 'complete')
@@ -347,7 +347,7 @@ describe('a scheduled job', () => {
 
 const minutely = (labels: Readonly<Record<string, string>> = {}): Partial<ServiceSpec> => ({
   ...replicated(),
-  Labels: { 'mesh.schedule': '* * * * *', ...labels },
+  Labels: { 'mesh.job.schedule': '* * * * *', ...labels },
 })
 
 function problemsOf(cluster: FakeCluster): string[] {

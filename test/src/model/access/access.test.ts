@@ -171,13 +171,13 @@ const bypassCases: Record<string, [ServiceView[], string?]> = {
     'https://b.test',
   ],
   'a port beside a declared webhook': [
-    [service({ ...login, ...hook, 'mesh.open': 'hook' }, { Ports })],
+    [service({ ...login, ...hook, 'mesh.ignore-bypass': 'hook' }, { Ports })],
     'port 8081',
   ],
   'declared ways': [
     [
       service(
-        { ...login, 'mesh.route': 'a.test/api:80', 'mesh.open': 'a.test/api,8081' },
+        { ...login, 'mesh.route': 'a.test/api:80', 'mesh.ignore-bypass': 'a.test/api,8081' },
         { Ports },
       ),
     ],

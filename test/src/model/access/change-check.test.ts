@@ -154,7 +154,7 @@ const cases: Record<string, [Stacks, Stacks, ...string[]]> = {
   'a service that the file has awaited': [{}, { nas: {} }],
   'a webhook that is open on purpose': [
     { a: guarded(host) },
-    { a: { ...guarded(host), ...router(api, {}, 'hook'), 'mesh.open': 'hook' } },
+    { a: { ...guarded(host), ...router(api, {}, 'hook'), 'mesh.ignore-bypass': 'hook' } },
   ],
   'preflight requests that are open on purpose': [
     { a: guarded(host) },
@@ -162,7 +162,7 @@ const cases: Record<string, [Stacks, Stacks, ...string[]]> = {
       a: {
         ...guarded(host),
         ...router(`${host} && Method(\`OPTIONS\`)`, {}, 'cors'),
-        'mesh.open': 'cors',
+        'mesh.ignore-bypass': 'cors',
       },
     },
   ],
@@ -198,9 +198,9 @@ const cases: Record<string, [Stacks, Stacks, ...string[]]> = {
     { a: mesh('a.test') },
     'guard:a.test:a',
   ],
-  'a removed password of a router that mesh.open names': [
+  'a removed password of a router that mesh.ignore-bypass names': [
     { a: guarded(host) },
-    { a: { ...site, 'mesh.open': 'web' } },
+    { a: { ...site, 'mesh.ignore-bypass': 'web' } },
     'guard:a.test:a',
   ],
   'a removed ClientIP': [{ a: router(office) }, { a: site }, 'guard:a.test:a'],

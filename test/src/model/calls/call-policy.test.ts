@@ -11,7 +11,7 @@ import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
 const network = idOf('networkback')
 const malformed = 'web;mon'
 
-/** Builds a cluster in which `shop_db` has this value of `mesh.allow`. */
+/** Builds a cluster in which `shop_db` has this value of `mesh.callers`. */
 function clusterWith(allow: string | null) {
   const cluster = new FakeCluster()
   cluster.addNetwork('back', '10.9.0.0/24')
@@ -23,7 +23,7 @@ function clusterWith(allow: string | null) {
     })
   }
   if (allow !== null) {
-    const Labels = { [namespaceLabel]: 'shop', 'mesh.allow': allow }
+    const Labels = { [namespaceLabel]: 'shop', 'mesh.callers': allow }
     if (allow === malformed) cluster.storeUncheckedSpec('shop_db', { Labels })
     else cluster.patchSpec('shop_db', { Labels })
   }
@@ -89,10 +89,10 @@ test('a guarded service and its named callers need a node that enforces', () => 
 })
 
 test('a malformed label and an unknown name get the nearest valid form', () => {
-  const [problem] = parseMeshLabels({ 'mesh.allow': 'web mon:80/tcp' }).problems
+  const [problem] = parseMeshLabels({ 'mesh.callers': 'web mon:80/tcp' }).problems
   assert.match(problem?.text ?? '', /did you mean web,mon:80\?/)
   for (const value of ['', 'web:0', 'web:65536', 'none,web']) {
-    assert.equal(parseMeshLabels({ 'mesh.allow': value }).problems.length, 1, value)
+    assert.equal(parseMeshLabels({ 'mesh.callers': value }).problems.length, 1, value)
   }
   const { catalog, db } = clusterWith('web,stack/shop,wep:1,wep:2,mon,mon_a,stack/mom,replica')
   assert.deepEqual(allowLabelWarnings(catalog, db), [

@@ -73,12 +73,11 @@ test('balances services with the same backend together, unless they define it di
 test('applies the settings of entry points, and their aliases', () => {
   const services = { a: hostA, b: { 'r.b.rule': 'Host(`b.test`)', 'r.b.entrypoints': 'https' } }
   const { routes, certificateNames } = compileLabels(services, {
-    TlsDefault: true,
-    RedirectHttps: true,
+    EntryPointDefaults: { web: { RedirectTo: 'websecure' }, websecure: { Tls: true } },
   })
   assert.deepEqual(
     routes.http.map(({ name, entryPoints, isTls }) => `${name} ${entryPoints.join()} ${isTls}`),
-    ['a@websecure websecure true', 'a web false', 'b websecure true'],
+    ['a web false', 'a@websecure websecure true', 'b websecure true'],
   )
   assert.deepEqual(
     routes.entryPoints.map((one) => one.redirectToHttpsPort),

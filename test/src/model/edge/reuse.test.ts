@@ -69,11 +69,11 @@ function setupOf(choose: Choose): Setup {
   const names = choose('services', ['a', 'b', 'c'], ['a', 'b'], ['c', 'b', 'a'])
   const settings = {
     Dynamic: fileOf(choose),
-    TlsDefault: choose('tls', true, false),
     ...choose<Partial<EdgeSettings>>(
       'static',
       {},
       { EntryPointDefaults: { websecure: { Middlewares: ['guard@file'] } } },
+      { EntryPointDefaults: { websecure: { Tls: true } } },
       { TraefikReach: { Networks: ['proxy'], Providers: ['swarm'], OtherBridges: [] } },
     ),
   }

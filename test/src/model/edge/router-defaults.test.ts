@@ -47,8 +47,10 @@ test("an entry point's middlewares precede the router's, and only there", () => 
 })
 
 test('a request that passes a redirect still meets the guards of its target', () => {
-  const settings = { ...withDefaults({ websecure: { Middlewares: ['login@file'] } }) }
-  assert.deepEqual(routesOf(compileLabels({ a: site }, { ...settings, RedirectHttps: true })), [
+  const websecure = { Middlewares: ['login@file'] }
+  const settings = withDefaults({ websecure })
+  const redirecting = withDefaults({ web: { RedirectTo: 'websecure' }, websecure })
+  assert.deepEqual(routesOf(compileLabels({ a: site }, redirecting)), [
     'a web,websecure plain basic-auth forward',
   ])
   assert.deepEqual(
@@ -105,7 +107,7 @@ test("a service that does not meet an imported Traefik's constraints gets no rou
   const services = { a: { ...site, zone: 'public' }, b: { 'r.b.rule': 'Host(`b.test`)' } }
   const compiled = compileLabels(services, { ServiceConstraints })
   assert.deepEqual(routesOf(compiled), ['a web,websecure plain forward'])
-  assert.match(problemsOf(compiled), /does not meet the edge's --service-constraints Label/)
+  assert.match(problemsOf(compiled), /does not meet the edge's --services-opt constraints=Label/)
   assert.deepEqual(labelsNamedBy(ServiceConstraints), ['zone', 'tier'])
 })
 

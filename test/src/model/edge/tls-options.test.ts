@@ -107,7 +107,10 @@ test('reports a name that a router takes out of a protected wildcard or pattern'
 test('under default options, the part of a router without TLS forwards nothing', () => {
   const { routes } = compileLabels(
     { a: { 'r.a.rule': 'PathPrefix(`/a`)', 'mesh.route': 'b.test:80' } },
-    { TlsDefault: true, Dynamic: { tls: { options: { default: caOf('one') } } } },
+    {
+      EntryPointDefaults: { websecure: { Tls: true } },
+      Dynamic: { tls: { options: { default: caOf('one') } } },
+    },
   )
   assert.deepEqual(routes.http.map(({ isTls, action }) => `${isTls} ${action.kind}`).toSorted(), [
     'false respond',

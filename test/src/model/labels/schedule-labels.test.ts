@@ -6,8 +6,8 @@ import { parseMeshLabels } from '#model/labels/mesh-labels.ts'
 /** The next `count` times in UTC, without seconds and year. */
 function timesOf(pattern: string, timeZone: string, from: string, count: number): string[] {
   const schedule = scheduleOf({
-    'mesh.schedule': pattern,
-    'mesh.schedule.timezone': timeZone,
+    'mesh.job.schedule': pattern,
+    'mesh.job.timezone': timeZone,
   })
   assert.ok(schedule, pattern)
   let atMs = Date.parse(from)
@@ -32,7 +32,7 @@ test('runs a daily job once on the days on which the clocks change', () => {
 
 test('gives a later time for every moment of the hour that is repeated', () => {
   for (const pattern of ['30 2 * * *', '*/20 * * * *', '@hourly']) {
-    const labels = { 'mesh.schedule': pattern, 'mesh.schedule.timezone': 'Europe/Berlin' }
+    const labels = { 'mesh.job.schedule': pattern, 'mesh.job.timezone': 'Europe/Berlin' }
     const schedule = scheduleOf(labels)
     assert.ok(schedule)
     for (let minute = 0; minute < 180; minute += 5) {
@@ -84,25 +84,25 @@ test('an interval keeps its length over midnight and a change of the clocks, whe
 })
 
 test('names the label that is invalid', () => {
-  const daily = { 'mesh.schedule': '@daily' }
+  const daily = { 'mesh.job.schedule': '@daily' }
   const cases: [Record<string, string>, RegExp][] = [
-    [{ 'mesh.schedule': '61 * * * *' }, /^mesh.schedule=61 .*cron expression.*minute/],
-    [{ 'mesh.schedule': 'CRON_TZ=Mars/Olympus @every 1h' }, /Mars.Olympus is no time zone/],
-    [{ 'mesh.schedule': 'CRON_TZ= @daily' }, /time zone is malformed/],
-    [{ 'mesh.schedule': '*/90 * * * *' }, /write @every 90m/],
-    [{ 'mesh.schedule': '@every 0s' }, /needs a duration/],
-    [{ 'mesh.schedule': '@every day' }, /needs a duration/],
-    [{ 'mesh.schedule': '1.5 * * * *' }, /other characters/],
-    [{ 'mesh.schedule': '' }, /cron expression/],
-    [{ 'mesh.schedule': '@reboot' }, /cron expression/],
-    [{ 'mesh.schedule': '2030-01-01T00:00:00' }, /cron expression/],
-    [{ 'mesh.schedule': '0 0 30 2 *' }, /no date matches/],
-    [{ ...daily, 'mesh.schedule.timezone': 'Mars/Olympus' }, /timezone=Mars.*time zone/],
-    [{ ...daily, 'mesh.schedule.timezone': '' }, /time zone/],
-    [{ ...daily, 'mesh.schedule.concurrency': 'queue' }, /forbid, replace or allow/],
-    [{ ...daily, 'mesh.schedule.missed': 'all' }, /run or skip/],
-    [{ 'mesh.schedule.missed': 'run' }, /no effect without mesh.schedule/],
-    [{ 'mesh.shedule': '@daily' }, /did you mean mesh.schedule\?/],
+    [{ 'mesh.job.schedule': '61 * * * *' }, /^mesh.job.schedule=61 .*cron expression.*minute/],
+    [{ 'mesh.job.schedule': 'CRON_TZ=Mars/Olympus @every 1h' }, /Mars.Olympus is no time zone/],
+    [{ 'mesh.job.schedule': 'CRON_TZ= @daily' }, /time zone is malformed/],
+    [{ 'mesh.job.schedule': '*/90 * * * *' }, /write @every 90m/],
+    [{ 'mesh.job.schedule': '@every 0s' }, /needs a duration/],
+    [{ 'mesh.job.schedule': '@every day' }, /needs a duration/],
+    [{ 'mesh.job.schedule': '1.5 * * * *' }, /other characters/],
+    [{ 'mesh.job.schedule': '' }, /cron expression/],
+    [{ 'mesh.job.schedule': '@reboot' }, /cron expression/],
+    [{ 'mesh.job.schedule': '2030-01-01T00:00:00' }, /cron expression/],
+    [{ 'mesh.job.schedule': '0 0 30 2 *' }, /no date matches/],
+    [{ ...daily, 'mesh.job.timezone': 'Mars/Olympus' }, /timezone=Mars.*time zone/],
+    [{ ...daily, 'mesh.job.timezone': '' }, /time zone/],
+    [{ ...daily, 'mesh.job.concurrency': 'queue' }, /forbid, replace or allow/],
+    [{ ...daily, 'mesh.job.missed': 'all' }, /run or skip/],
+    [{ 'mesh.job.missed': 'run' }, /no effect without mesh.job.schedule/],
+    [{ 'mesh.job.shedule': '@daily' }, /did you mean mesh.job.schedule\?/],
   ]
   for (const [labels, message] of cases) {
     assert.match(parseMeshLabels(labels).problems[0]?.text ?? '', message)

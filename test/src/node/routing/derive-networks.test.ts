@@ -406,7 +406,7 @@ describe('after a restart of the daemon', () => {
 })
 
 test('a guard follows its names, and stays with a task whose service has left or is removed', () => {
-  const Labels = { 'mesh.allow': 'service/mon', 'com.docker.stack.namespace': 'shop' }
+  const Labels = { 'mesh.callers': 'service/mon', 'com.docker.stack.namespace': 'shop' }
   create('service', 'db', {
     Spec: { Name: 'db', Labels, TaskTemplate: { ContainerSpec: { Image: 'db' } } },
     Endpoint: {},
@@ -428,7 +428,7 @@ test('a task that was replaced while this node was lost keeps its guard until it
   const Target = cluster.addNetwork('back', '10.0.2.0/24')
   cluster.apply([deleteChange('service', 'api-id', null)])
   cluster.addService('db', {
-    Labels: { 'mesh.allow': 'mon' },
+    Labels: { 'mesh.callers': 'mon' },
     TaskTemplate: { ContainerSpec: { Image: 'db' }, Networks: [{ Target }] },
   })
   cluster.converge()

@@ -15,7 +15,7 @@ function removeCaller() {
   const Target = cluster.addNetwork('back', '10.0.2.0/24')
   const add = (name: string, callers: string): string =>
     cluster.addService(name, {
-      Labels: { ...stackLabel, 'mesh.allow': callers },
+      Labels: { ...stackLabel, 'mesh.callers': callers },
       TaskTemplate: { ContainerSpec: { Image: name }, Networks: [{ Target, Aliases: ['short'] }] },
     })
   const db = add('shop_db', 'web:5432')
@@ -62,7 +62,7 @@ test('a removed service may call beside its successor, until the callee drops it
   const may = (serviceId: string, port: number) => mayCall(next().guards?.[db], { serviceId }, port)
   assert.deepEqual([may(web, 5432), may(successor, 5432), may(web, 22)], [true, true, false])
 
-  cluster.patchSpec('shop_db', { Labels: { ...stackLabel, 'mesh.allow': 'none' } })
+  cluster.patchSpec('shop_db', { Labels: { ...stackLabel, 'mesh.callers': 'none' } })
   assert.equal(may(web, 5432), false)
 })
 

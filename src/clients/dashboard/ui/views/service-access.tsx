@@ -128,7 +128,8 @@ export function RefusedCalls({
         ))}
       </ul>
       <p class="remedy">
-        To allow a call, name the caller in the label <code>mesh.allow</code> of the called service.
+        To allow a call, name the caller in the label <code>mesh.callers</code> of the called
+        service.
       </p>
     </Notice>
   )

@@ -66,7 +66,7 @@ test('sets the fields of jobs, generic resources and swap', async () => {
   const { ContainerSpec: container, Resources } = created.TaskTemplate
   assert.deepEqual(
     [container.Hosts, container.Privileges, Resources?.SwapBytes, created.Labels],
-    [['host-gateway h'], { CredentialSpec: { File: 'a' } }, -1, { 'mesh.schedule': '@daily' }],
+    [['host-gateway h'], { CredentialSpec: { File: 'a' } }, -1, { 'mesh.job.schedule': '@daily' }],
   )
   api.spec = { ...created, Name: 'web' }
   const updated = await specOf(

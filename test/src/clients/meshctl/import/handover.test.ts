@@ -1,4 +1,4 @@
-// How `meshctl import` hands over ports 80 and 443 and the hosts, in both directions.
+// How `meshctl swarm import` hands over ports 80 and 443 and the hosts, in both directions.
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
 import { guardsInLabels } from '#model/access/container-guards.ts'

@@ -1,4 +1,4 @@
-// The rules of `meshctl import`. test/e2e/edge/swarm-move.test.ts has a real Swarm and a real Traefik.
+// The rules of `meshctl swarm import`. test/e2e/edge/swarm-move.test.ts has a real Swarm and a real Traefik.
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
 import { defaultEdgeSettings } from '#model/edge/settings.ts'
@@ -393,7 +393,12 @@ test('the reader of secrets that a killed import has left does not move in', asy
 })
 
 test('an unreachable Swarm and an unknown stack are reported', async (t) => {
-  const { err } = await meshctl('/missing.sock', ['import', '--from', 'unix:///missing.sock'])
+  const { err } = await meshctl('/missing.sock', [
+    'swarm',
+    'import',
+    '--from',
+    'unix:///missing.sock',
+  ])
   assert.match(err, /cannot read the Swarm/)
   assert.match((await new TwoSides(t).run('shob')).err, /no stack shob\n.*one of: shop/)
 })

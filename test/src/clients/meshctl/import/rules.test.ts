@@ -1,4 +1,4 @@
-// What `meshctl import` concludes from the facts about a service.
+// What `meshctl swarm import` concludes from the facts about a service.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ServiceSpec } from '#model/docker.ts'

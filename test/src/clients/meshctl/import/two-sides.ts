@@ -221,7 +221,7 @@ export class TwoSides {
     this.swarm.reconcile(() => 'n2')
   }
 
-  /** Runs `meshctl import`. After `maxWrites`, none of its requests arrives, as if it was killed. */
+  /** Runs `meshctl swarm import`. After `maxWrites`, none of its requests arrives, as if it was killed. */
   async run(line: string, maxWrites: number = Infinity): Promise<MeshctlResult> {
     const limit = this.writes.length + maxWrites
     const respond = async (call: ApiCall): Promise<unknown> => {
@@ -242,7 +242,7 @@ export class TwoSides {
     const { mock } = this.#context.mock.method(prober, 'ask', async (site: Site) =>
       isOnNode ? this.#answer(site) : { kind: 'response', status: 404 },
     )
-    const args = ['import', '--yes', '--timeout=20s', ...line.split(' ').filter(Boolean)]
+    const args = ['swarm', 'import', '--yes', '--timeout=20s', ...line.split(' ').filter(Boolean)]
     try {
       return await meshctl('/missing.sock', args, { hasVirtualTime: true })
     } finally {

@@ -84,7 +84,14 @@ test('only the same entry point and TLS count', () => {
   const onHttps = { ...rival(), 'r.new.tls': 'true', 'r.new.entrypoints': 'websecure' }
   assert.equal(takenIn({ old: secure, new: rival() }), 'none')
   assert.equal(takenIn({ old: secure, new: onHttps }), 'all')
-  assert.equal(takenIn({ old: guarded(), new: onHttps }, { TlsDefault: true }), 'all')
+  const inheriting = { ...guarded(), 'r.old.entrypoints': 'websecure' }
+  assert.equal(
+    takenIn(
+      { old: inheriting, new: onHttps },
+      { EntryPointDefaults: { websecure: { Tls: true } } },
+    ),
+    'all',
+  )
 })
 
 const tcp = (name: string, options: Record<string, string>): Record<string, string> => ({

@@ -238,7 +238,7 @@ function RefusedCalls({ graph, name }: { graph: MapGraph; name: string | undefin
       title="Refused calls"
       aside={
         <span>
-          A service's label <code>mesh.allow</code> lists all callers that it admits.
+          A service's label <code>mesh.callers</code> lists all callers that it admits.
         </span>
       }
     >

@@ -94,7 +94,7 @@ function timingMarks(ms: number | undefined, isSlow: boolean): ItemMarks {
 function describeTls({ TLS }: ApiRouter, entryPoint: string): string {
   if (TLS === 'passthrough') return 'TLS, passed through to the task'
   if (TLS === 'redirect' && entryPoint === 'web') return 'redirects to HTTPS'
-  if (TLS === 'none' || (TLS === 'default' && entryPoint !== 'websecure')) return 'no TLS'
+  if (TLS === 'none') return 'no TLS'
   return TLS === 'mutual' ? 'needs a client certificate' : 'TLS'
 }
 

@@ -5,7 +5,7 @@ import { CommandError, exitCodes } from '../session/command-error.ts'
 import type { Session } from '../session/session.ts'
 
 /**
- * `node prune`: removes unused images and the containers of ended tasks on all nodes, and lists
+ * `cluster prune`: removes unused images and the containers of ended tasks on all nodes, and lists
  * them.
  *
  * @throws CommandError if a node failed or was not reached. The others are pruned all the same.

@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { startApi } from '#test/support/api-server.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
 
-test('node prune lists what each node removes, and fails for a node that it cannot reach', async () => {
+test('cluster prune lists what each node removes, and fails for a node that it cannot reach', async () => {
   const dryRuns: boolean[] = []
   const prune = async (isDryRun: boolean) => {
     dryRuns.push(isDryRun)
@@ -16,13 +16,13 @@ test('node prune lists what each node removes, and fails for a node that it cann
   let dials = 0
   const dialApi = () => ({ target: 'http://node', agent: dials++ % 2 === 0 ? agent : dead })
   await using server = await startApi({ dialApi })
-  const dry = await meshctl(server.socketPath, ['node', 'prune', '--dry-run'])
+  const dry = await meshctl(server.socketPath, ['cluster', 'prune', '--dry-run'])
   assert.match(dry.out, /^\w+: nothing to remove$/m)
   assert.match(
     dry.out,
     /: would remove 1 image and 1 container\n {2}image a:1 \(2KiB\)\n {2}container a\.1\n/,
   )
-  const { code, out, err } = await meshctl(server.socketPath, ['node', 'prune'])
+  const { code, out, err } = await meshctl(server.socketPath, ['cluster', 'prune'])
   assert.match(out, /: removed 1 image and 1 container, which freed 1KiB$/m)
   assert.match(err, /cannot prune \w+\n.*it cannot be reached/)
   assert.deepEqual([code, dryRuns], [1, [true, false]])
@@ -34,7 +34,7 @@ test('the names and the error that another node reports add no line and no advic
   await using other = await startApi({ cleanup: { error: null, prune: async () => report } })
   const agent = new Agent({ socketPath: other.socketPath } as AgentOptions)
   await using server = await startApi({ dialApi: () => ({ target: 'http://node', agent }) })
-  const { out, err } = await meshctl(server.socketPath, ['node', 'prune'])
+  const { out, err } = await meshctl(server.socketPath, ['cluster', 'prune'])
   assert.match(out, /container a try: b \(quoted: c\)$/m)
   assert.doesNotMatch(err, /\(try: c/)
 })
