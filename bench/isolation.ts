@@ -196,7 +196,7 @@ async function startCluster(
   ])
   for (const host of [...lan.hosts, lan.wire]) disableBridgeFilter(host)
   for (const host of [server, local, remote]) useCubic(host)
-  if (variant === 'isolated') await meshctl(manager, 'network isolate --force shared')
+  if (variant === 'isolated') await meshctl(manager, 'network isolate --accept calls:shared shared')
 
   const format = '{{range .Endpoint.VirtualIPs}}{{.Addr}}{{end}}'
   const [vip = ''] = (await meshctl(manager, 'service inspect shop_server --format', format)).split(

@@ -30,12 +30,12 @@ test('a restore undoes removals and changes, and rejects a damaged or foreign sn
   const bytes = readFileSync(file)
   bytes[bytes.length - 10] = (bytes[bytes.length - 10] ?? 0) ^ 1
   writeFileSync(damaged, bytes)
-  const refused = await n1.meshctl('cluster', 'snapshot', 'restore', damaged)
+  const refused = await n1.meshctl('cluster', 'snapshot', 'restore', '--yes', damaged)
   assert.equal(refused.code, 1)
   assert.match(refused.stderr, /damaged/)
 
   assert.match(
-    await ok(n1, 'cluster', 'snapshot', 'restore', file),
+    await ok(n1, 'cluster', 'snapshot', 'restore', '--yes', file),
     /1 created, 2 changed, 1 removed/,
   )
   assert.deepEqual(await identityOf(n1), before)
@@ -45,11 +45,14 @@ test('a restore undoes removals and changes, and rejects a damaged or foreign sn
     const { status } = await get(`http://${n1.address}:8080/`)
     return status === 200 && states.match(/^Running/gm)?.length === 2
   })
-  assert.match(await ok(n1, 'cluster', 'snapshot', 'restore', file), /0 created, 0 changed, 0 rem/)
+  assert.match(
+    await ok(n1, 'cluster', 'snapshot', 'restore', '--yes', file),
+    /0 created, 0 changed, 0 rem/,
+  )
 
-  await ok(n1, 'cluster', 'snapshot', 'restore', beforeRestore)
+  await ok(n1, 'cluster', 'snapshot', 'restore', '--yes', beforeRestore)
   assert.notEqual(await ok(n1, 'service', 'inspect', 'web', '--format', '{{.ID}}'), before[1])
-  await ok(n1, 'cluster', 'snapshot', 'restore', file)
+  await ok(n1, 'cluster', 'snapshot', 'restore', '--yes', file)
   await ok(n1, 'cluster', 'snapshot', 'ls')
   await n1.stop()
   const exported = join(cluster.dir, 'exported')
@@ -60,13 +63,20 @@ test('a restore undoes removals and changes, and rejects a damaged or foreign sn
   const other = cluster.add({ name: 'other' })
   other.start()
   await waitUntilUp(other)
-  const foreign = await other.meshctl('cluster', 'snapshot', 'restore', file)
+  const foreign = await other.meshctl('cluster', 'snapshot', 'restore', '--yes', file)
   assert.equal(foreign.code, 4)
-  assert.match(foreign.stderr, /another cluster[^]*--force/)
-  await ok(other, 'cluster', 'snapshot', 'restore', '--force', exported)
+  assert.match(foreign.stderr, /another cluster[^]*--accept snapshot:foreign/)
+  await ok(other, 'cluster', 'snapshot', 'restore', '--yes', '--accept=snapshot:foreign', exported)
   assert.equal(await ok(other, 'service', 'inspect', 'web', '--format', '{{.ID}}'), before[1])
   const nodes = await ok(other, 'node', 'ls', '--format', '{{.Hostname}}')
   assert.equal(nodes, 'other', 'the nodes of the snapshot are not restored')
-  const again = await other.meshctl('cluster', 'snapshot', 'restore', '--force', file)
+  const again = await other.meshctl(
+    'cluster',
+    'snapshot',
+    'restore',
+    '--yes',
+    '--accept=snapshot:foreign',
+    file,
+  )
   assert.equal(again.code, 4, 'the cluster is no longer empty')
 })

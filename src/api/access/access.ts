@@ -6,7 +6,7 @@ import { listWays } from '#model/access/list-ways.ts'
 import { describeClients, restrictedPartsOf, withoutRepeats } from '#model/access/way.ts'
 import type { AccessTarget, AccessWay } from '#model/access/way.ts'
 import type { ApiWay } from '#model/responses/access.ts'
-import { namespaceLabel } from '#model/service.ts'
+import { servicesNamed } from '#model/service.ts'
 import { mapInSlices } from '#platform/runtime/slices.ts'
 import type { ApiHandler } from '../server/api-context.ts'
 import { notFound } from '../server/api-error.ts'
@@ -20,16 +20,15 @@ import { sendJson } from '../server/request-context.ts'
  */
 export const listAccess: ApiHandler<'GET /mesh/access'> = async (context, request) => {
   context.requireManager()
-  const state = accessStateOf(await context.requestedView(request))
+  const view = await context.requestedView(request)
+  const state = accessStateOf(view)
   const wanted = request.query.get('name') ?? ''
   const isWanted = ({ name, stack }: AccessTarget): boolean =>
     ['', name, stack].includes(wanted) || name.startsWith(`${wanted} on `)
 
   const all = listWays(state)
   const ways = all.filter(({ target }) => isWanted(target))
-  const isService = state.services.some((it) =>
-    [it.name, it.labels[namespaceLabel]].includes(wanted),
-  )
+  const isService = servicesNamed(view.catalog, wanted).length > 0
   if (wanted !== '' && ways.length === 0 && !isService) {
     throw notFound('service, stack or routed container', wanted)
   }

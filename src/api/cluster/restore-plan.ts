@@ -20,13 +20,13 @@ const addedKinds = kindsWhere(({ snapshot }) => snapshot === 'added')
 const maxBatchChanges = 256
 const maxBatchBytes = 512 * 1024
 
-/** The writes of a restore, and the counts that are reported to the operator. */
+/** The writes of a restore, and the names of the objects that are reported to the operator. */
 export interface RestorePlan {
   /** The changes, grouped into transactions that must be written in this order. */
   readonly batches: readonly (readonly Change[])[]
-  readonly created: number
-  readonly updated: number
-  readonly removed: number
+  readonly created: readonly string[]
+  readonly updated: readonly string[]
+  readonly removed: readonly string[]
   /** The names of nodes in the snapshot that are no longer members and must join again. */
   readonly missingNodes: readonly string[]
 }
@@ -75,16 +75,35 @@ export function planRestore(
   const nodes = snapshot.objects.filter(({ kind }) => kind === 'node')
   return {
     batches: [additions, removals, releases, updates, creations].flatMap(splitIntoBatches),
-    created: countVisible([...additions, ...creations]),
-    updated: updates.length,
-    removed: countVisible(removals),
+    created: describeChanges(catalog, [...additions, ...creations]),
+    updated: describeChanges(catalog, updates),
+    removed: describeChanges(catalog, removals),
     missingNodes: nodes.filter(({ id }) => catalog.get('node', id) === undefined).map(nameOfNode),
   }
 }
 
-const countVisible = (changes: readonly Change[]): number =>
-  changes.filter((one) => !isInternalKind((one.kind === 'delete' ? one.ref : one.object).kind))
-    .length
+/** Names the changed objects that an operator knows. The versions of a secret share one name. */
+function describeChanges(catalog: CatalogReader, changes: readonly Change[]): string[] {
+  const names = changes
+    .flatMap((it) =>
+      it.kind === 'delete' ? (catalog.get(it.ref.kind, it.ref.id) ?? []) : it.object,
+    )
+    .filter(({ kind }) => !isInternalKind(kind))
+    .map(describeObject)
+  return [...new Set(names)].sort()
+}
+
+function describeObject(object: NewObject): string {
+  const { kind, id, body } = object
+  if (kind === 'cluster' || kind === 'edge') return `the settings of the ${kind}`
+  if (kind === 'node') return `node ${nameOfNode(object)}`
+  const { Spec, Name, Names } = body as {
+    Spec?: { Name?: string }
+    Name?: string
+    Names?: string[]
+  }
+  return `${kind} ${Spec?.Name ?? Name ?? Names?.join(',') ?? id}`
+}
 
 /**
  * Returns the creation of a saved object that a restore only adds, such as a volume, unless the

@@ -60,25 +60,36 @@ async function sendSnapshot(request: RequestContext, chunks: readonly Uint8Array
 }
 
 /**
- * `POST /mesh/snapshot`: restores a backup into the running cluster.
+ * `POST /mesh/snapshot`: restores a backup into the running cluster, or with `dry-run` only plans that.
  *
- * @throws ApiError 409 for another cluster's snapshot, unless this one is empty and `force` is
+ * @throws ApiError 409 for another cluster's snapshot, unless this one is empty and `foreign` is
  *   set.
  */
 export const restoreSnapshot: ApiHandler<'POST /mesh/snapshot'> = async (context, request) => {
   context.requireManager()
   const file = await readBody(request.req, maxSnapshotBytes)
+  const isDryRun = queryFlag(request.query, 'dry-run')
   // The restore itself may be the mistake.
-  await context.deps.snapshots.capture()
+  if (!isDryRun) await context.deps.snapshots.capture()
 
   const { catalog } = await context.linearizableView()
   const snapshot = decodeSnapshot(file, (version) => requireManagersOf(version, catalog))
   const { node, clock, log } = context.deps
   if (snapshot.clusterId !== node.clusterId) {
-    checkForeignSnapshot(snapshot.clusterId, catalog, queryFlag(request.query, 'force'))
+    checkForeignSnapshot(snapshot.clusterId, catalog, queryFlag(request.query, 'foreign'))
   }
 
   const plan = planRestore(catalog, snapshot, { clusterId: node.clusterId, nowMs: clock.nowMs() })
+  const result = {
+    Created: plan.created,
+    Updated: plan.updated,
+    Removed: plan.removed,
+    MissingNodes: plan.missingNodes,
+    TakenAt: formatRfc3339(snapshot.takenAtMs),
+    Now: formatRfc3339(clock.nowMs()),
+  }
+  if (isDryRun) return sendJson(request, 200, result)
+
   await writeBatches(context, plan.batches)
   if (snapshot.clusterId !== node.clusterId) {
     await retryOnContention(context, (view) =>
@@ -86,17 +97,9 @@ export const restoreSnapshot: ApiHandler<'POST /mesh/snapshot'> = async (context
     )
   }
 
-  const { batches, created, updated, removed, missingNodes } = plan
-  const fields = { created, updated, removed, takenFromIndex: snapshot.index }
-  log.warn({ ...fields, transactions: batches.length }, 'restored the cluster from a snapshot')
-  sendJson(request, 200, {
-    Created: created,
-    Updated: updated,
-    Removed: removed,
-    MissingNodes: missingNodes,
-    TakenAt: formatRfc3339(snapshot.takenAtMs),
-    Now: formatRfc3339(clock.nowMs()),
-  })
+  const fields = { takenFromIndex: snapshot.index, transactions: plan.batches.length }
+  log.warn(fields, 'restored the cluster from a snapshot')
+  sendJson(request, 200, result)
 }
 
 /**
@@ -113,17 +116,17 @@ export function requireManagersOf(version: string, catalog: CatalogReader): void
   )
 }
 
-function checkForeignSnapshot(origin: string, catalog: CatalogReader, isForced: boolean): void {
+function checkForeignSnapshot(origin: string, catalog: CatalogReader, isAccepted: boolean): void {
   const count = restoredKinds.flatMap((kind) => catalog.list(kind)).length
-  if (count === 0 && isForced) return
+  if (count === 0 && isAccepted) return
   const content =
     count === 0 ? '' : `, and this cluster already has ${count} services or other objects`
   throw conflict(
     'the snapshot belongs to another cluster',
     `it was taken from cluster ${origin}${content}`,
     count === 0
-      ? 'use --force to import its services; this cluster keeps its own tokens and nodes'
-      : 'restore it on an empty cluster, with --force',
+      ? 'use --accept snapshot:foreign to import its services; this cluster keeps its own tokens and nodes'
+      : 'restore it on an empty cluster, with --accept snapshot:foreign',
   )
 }
 

@@ -15,7 +15,7 @@ import type { ApiServiceCall } from '#model/responses/calls.ts'
 import { servicesOf, type ServiceView } from '#model/service.ts'
 import { callRecordSchema } from '#wire/call-record-schema.ts'
 import type { ApiContext, ApiHandler } from '../server/api-context.ts'
-import { findServiceOrSuggest } from '../server/lookup.ts'
+import { findServiceIds } from '../server/lookup.ts'
 import { queryFlag, sendJson } from '../server/request-context.ts'
 
 /** Collects the calls that the nodes have recorded up to now. */
@@ -35,13 +35,12 @@ export async function collectCalls(context: ApiContext): Promise<ClusterCalls> {
   return { ...merged, gaps: [...silent, ...merged.gaps] }
 }
 
-/** `GET /mesh/calls`: all calls, or with `service` those from and to it. `suggest` adds labels. */
+/** `GET /mesh/calls`: all calls, or with `service` the calls from and to a service or stack. `suggest` adds labels. */
 export const listCalls: ApiHandler<'GET /mesh/calls'> = async (context, request) => {
   context.requireManager()
   const reference = request.query.get('service')
-  const wantedId =
-    reference === null ? null : findServiceOrSuggest(context.localView(), reference).id
-  const isWanted = (service?: ServiceView): boolean => wantedId === null || service?.id === wantedId
+  const wantedIds = reference === null ? null : findServiceIds(context.localView(), reference)
+  const isWanted = (service?: ServiceView): boolean => wantedIds?.has(service?.id ?? '') ?? true
 
   const { calls, watchedMs, gaps } = await collectCalls(context)
   const { catalog } = context.localView()

@@ -31,7 +31,7 @@ import { resolveNetwork } from './networks.ts'
 const requestSchema = z.strictObject({
   IsIsolated: z.boolean(),
   Allow: z.array(z.string().max(256)).max(256).exactOptional(),
-  Force: z.boolean().exactOptional(),
+  Accept: z.array(z.string().max(256)).max(256).exactOptional(),
 })
 
 /** Isolates an overlay network, or opens it again. No task restarts. */
@@ -40,7 +40,7 @@ export const isolateNetwork: ApiHandler<'POST /mesh/networks/{}/isolation'> = as
   request,
 ) => {
   context.requireManager()
-  const { IsIsolated, Allow, Force = false } = await decodeBody(request, requestSchema, 'isolation')
+  const { IsIsolated, Allow, Accept = [] } = await decodeBody(request, requestSchema, 'isolation')
   const seen = IsIsolated ? await collectCalls(context) : null
 
   const result = await retryOnContention(context, async () => {
@@ -67,7 +67,7 @@ export const isolateNetwork: ApiHandler<'POST /mesh/networks/{}/isolation'> = as
       checkCalls(view, network, Isolation, {
         ...seen,
         nowMs: context.deps.clock.nowMs(),
-        isForced: Force,
+        accepted: Accept,
       })
 
     const body = toJson(Isolation ? { ...open, Isolation } : open)
@@ -140,13 +140,13 @@ function checkIsolation(
  * Checks that an isolation refuses no call that works today.
  *
  * @returns How long the network was watched, and warnings about the calls that are unknown or will be refused.
- * @throws ApiError 409 unless it is forced.
+ * @throws ApiError 409 unless the risk is accepted.
  */
 function checkCalls(
   { catalog }: ClusterView,
-  { id, createdAtMs }: Stored<Network>,
+  { id, body, createdAtMs }: Stored<Network>,
   isolation: NetworkIsolation,
-  seen: ClusterCalls & { readonly nowMs: number; readonly isForced: boolean },
+  seen: ClusterCalls & { readonly nowMs: number; readonly accepted: readonly string[] },
 ): { WatchedSeconds: number; Warnings: string[] } {
   const watchedMs = Math.min(seen.watchedMs, Math.max(0, seen.nowMs - createdAtMs))
   const WatchedSeconds = Math.floor(watchedMs / 1000)
@@ -160,14 +160,16 @@ function checkCalls(
   if (broken.length === 0) return { WatchedSeconds, Warnings: gaps }
 
   const list = listOf(broken)
-  if (seen.isForced) return { WatchedSeconds, Warnings: [`this refuses ${list}`, ...gaps] }
+  const risk = `calls:${body.Spec.Name}`
+  if (seen.accepted.includes(risk))
+    return { WatchedSeconds, Warnings: [`this refuses ${list}`, ...gaps] }
 
   const what = `this would refuse ${countOf(broken.length, 'call')}, seen in ${humanDuration(watchedMs)} of watching`
   if (confirmed.length === 0) {
     throw conflict(
       what,
       `${list}, according to a worker that no longer has a task at either end`,
-      'name the callers that you expect in mesh.callers or --allow, or use --force',
+      `name the callers that you expect in mesh.callers or --allow, or use --accept ${risk}`,
     )
   }
 
@@ -178,7 +180,7 @@ function checkCalls(
     throw conflict(
       what,
       list,
-      `use ${flag}--force if no stand-alone container must call again; else ${containerAdvice}`,
+      `use ${flag}--accept ${risk} if no stand-alone container must call again; else ${containerAdvice}`,
     )
   }
 
@@ -187,5 +189,5 @@ function checkCalls(
   const byLabel = only
     ? `set the label ${widenLabel(catalog, only, seen.calls)} on ${only.name}`
     : 'set the labels of `meshctl network calls --suggest`'
-  throw conflict(what, list, `${byLabel}, or use --allow ${names.join()}, or --force`)
+  throw conflict(what, list, `${byLabel}, or use --allow ${names.join()}, or --accept ${risk}`)
 }

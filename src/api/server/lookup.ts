@@ -4,7 +4,7 @@ import { putChange, type BodyByKind, type CatalogKind } from '#model/catalog-obj
 import type { Service } from '#model/docker.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { similarServicesHint } from '#model/formats/did-you-mean.ts'
-import { serviceByName, servicesOf } from '#model/service.ts'
+import { serviceByName, servicesNamed, servicesOf, stackOfService } from '#model/service.ts'
 import { ambiguous, ApiError, missing, notFound } from './api-error.ts'
 
 /** A catalog object with a typed body. */
@@ -75,19 +75,28 @@ export function findService(view: ClusterView, reference: string): Stored<Servic
   )
 }
 
-/** Returns a hint that names the services which an unknown name may mean, or null if none is similar. */
+/** Returns a hint that names the services or stacks which an unknown name may mean, or null if none is similar. */
 export function suggestServices({ catalog }: ClusterView, reference: string): string | null {
-  const names = servicesOf(catalog).map(({ name }) => name)
-  return similarServicesHint(reference, names)
+  const names = servicesOf(catalog).flatMap((it) => [it.name, stackOfService(it) ?? it.name])
+  return similarServicesHint(
+    reference,
+    [...new Set(names)].filter((name) => name !== reference),
+  )
 }
 
-/** Like `findService`, for endpoints that need not use Docker's wording: the 404 suggests services. */
-export function findServiceOrSuggest(view: ClusterView, reference: string): Stored<Service> {
+/**
+ * Resolves a service as `findService` does, or a stack, to the ids of its services.
+ *
+ * @throws ApiError 404 with similar names if nothing matches, or 400 for an ambiguous prefix of an id.
+ */
+export function findServiceIds(view: ClusterView, reference: string): ReadonlySet<string> {
+  const named = servicesNamed(view.catalog, reference)
+  if (named.length > 0) return new Set(named.map(({ id }) => id))
   try {
-    return findService(view, reference)
+    return new Set([findService(view, reference).id])
   } catch (error) {
     if (!(error instanceof ApiError) || error.body.status !== 404) throw error
     const hint = suggestServices(view, reference) ?? 'see `meshctl service ls`'
-    throw missing(`service ${reference} not found`, undefined, hint)
+    throw missing(`stack or service ${reference} not found`, undefined, hint)
   }
 }

@@ -1,7 +1,7 @@
 // Handlers for `/mesh/stats`, the data behind `meshctl top` and the dashboard. None needs a leader.
 import { historySteps } from '#node/usage/load-windows.ts'
 import { routeKey } from '#wire/ingress-series.ts'
-import { findService, findServiceOrSuggest } from '../server/lookup.ts'
+import { findService, findServiceIds } from '../server/lookup.ts'
 import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import { queryFlag, sendJson } from '../server/request-context.ts'
 import { mergeHistory, mergeStats } from './merge-reports.ts'
@@ -13,21 +13,20 @@ import {
   type StatsReport,
 } from './node-report.ts'
 
-/** `GET /mesh/stats`: the current figures. `tasks` adds all tasks; `service` selects a service. */
+/** `GET /mesh/stats`: the current figures. `tasks` adds all tasks; `service` selects a service or stack. */
 export const getClusterStats: ApiHandler<'GET /mesh/stats'> = async (context, request) => {
   context.requireManager()
   const reference = request.query.get('service')
-  const serviceId =
-    reference === null ? null : findServiceOrSuggest(context.localView(), reference).id
-  const hasTasks = serviceId !== null || queryFlag(request.query, 'tasks')
+  const serviceIds = reference === null ? null : findServiceIds(context.localView(), reference)
+  const hasTasks = serviceIds !== null || queryFlag(request.query, 'tasks')
   const stats = await context.fanOut.queryShared(
     { path: '/mesh/stats/self', schema: statsReportSchema, local: () => localReport(context) },
     (reports) => mergeStats(reports, context.localView(), context.deps.routeTable()),
   )
   const isSelected = ({ ServiceID }: { readonly ServiceID: string }): boolean =>
-    serviceId === null || ServiceID === serviceId
+    serviceIds?.has(ServiceID) ?? true
   const selected = {
-    ...(serviceId === null ? stats : { Nodes: stats.Nodes, Missing: stats.Missing }),
+    ...(serviceIds === null ? stats : { Nodes: stats.Nodes, Missing: stats.Missing }),
     Services: stats.Services.filter(isSelected),
     Tasks: hasTasks ? stats.Tasks.filter(isSelected) : [],
   }

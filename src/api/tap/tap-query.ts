@@ -3,6 +3,7 @@ import { formatHostPort } from '#mesh/base/host-port.ts'
 import { parseIpRange } from '#mesh/base/ip-address.ts'
 import { quote } from '#mesh/base/mesh-error.ts'
 import { servedEdgeOf } from '#model/cluster/edge-containers.ts'
+import { listOf } from '#model/diagnosis/report.ts'
 import { buildRoutes } from '#model/edge/table/build-routes.ts'
 import type { LinkedRouter } from '#model/edge/link/linked-router.ts'
 import type { CompiledEdge } from '#model/edge/compile.ts'
@@ -14,7 +15,7 @@ import { parseGoDuration } from '#model/formats/units.ts'
 import { httpLabel } from '#model/labels/http-label.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { TapQuery } from '#model/responses/tap.ts'
-import { serviceById, serviceByName } from '#model/service.ts'
+import { serviceByName, servicesNamed, type ServiceView } from '#model/service.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
 import type { TapFilter } from '#wire/tap.ts'
 import { badRequest, missing } from '../server/api-error.ts'
@@ -69,21 +70,24 @@ export function tapWarnings(
     ]
   }
 
-  const service = serviceByName(view.catalog, target?.services[0] ?? '')
-  if (service === undefined || table === null) return []
+  const services = target?.services.flatMap((name) => serviceByName(view.catalog, name) ?? []) ?? []
+  if (services.length === 0 || table === null) return []
+  if (services.some((service) => hasHttp(service, edge, table))) return []
+  return [
+    `the ingress reads no HTTP for ${listOf(services.map(({ name }) => name))}; that needs a route, mesh.http, or mesh.ingress.PORT.protocol=http`,
+  ]
+}
 
+function hasHttp(service: ServiceView, edge: CompiledEdge | null, table: RouteTable): boolean {
   const isOwn = ({ serviceId }: { serviceId: string }): boolean => serviceId === service.id
-  const hasHttp =
+  return (
     service.body.Spec.Labels?.[httpLabel] !== undefined ||
     table.listeners.some((port) => isOwn(port) && port.options.protocol === 'http') ||
     httpRoutersOf(edge).some((linked) => linked.service.id === service.id) ||
-    edge?.upstreams.some(
+    (edge?.upstreams ?? []).some(
       ({ backend, members }) => backend.protocol === 'http' && members.some(isOwn),
     )
-  if (hasHttp) return []
-  return [
-    `the ingress reads no HTTP for ${service.name}; that needs a route, mesh.http, or mesh.ingress.PORT.protocol=http`,
-  ]
+  )
 }
 
 const httpRoutersOf = (edge: CompiledEdge | null): LinkedRouter[] =>
@@ -119,24 +123,24 @@ function routesGuardedBy(edge: CompiledEdge | null, upstreams: readonly EdgeUpst
     .map(({ name }) => name)
 }
 
-/** Resolves a service, a container, a Compose service or project, an outside server, or else a host. */
+/** Resolves a service, a stack, a container, a Compose service or project, an outside server, or else a host. */
 function resolveTarget(view: ClusterView, reference: string): Pick<TapFilter, 'target' | 'host'> {
   const edge = servedEdgeOf(view)
-  const service = serviceByName(view.catalog, reference) ?? serviceById(view.catalog, reference)
+  const named = servicesNamed(view.catalog, reference)
   const isMeant = (id: string, container: EdgeService['container']): boolean =>
-    service
-      ? id === service.id
+    named.length > 0
+      ? named.some((service) => service.id === id)
       : container !== undefined && namesOfContainer(container).includes(reference)
 
   const isSite = isNamedByRoute(edge, reference)
   const upstreams = (edge?.upstreams ?? []).filter(({ backend, members, servers = [] }) => {
     if (members.length > 0) return members.some((it) => isMeant(it.serviceId, it.container))
     const addresses =
-      service || isSite ? [] : servers.flatMap((it) => [it.host, formatHostPort(it)])
+      named.length > 0 || isSite ? [] : servers.flatMap((it) => [it.host, formatHostPort(it)])
     return [backend.name, ...addresses].includes(reference)
   })
   const upstreamNames = upstreams.map(nameInIngress)
-  const services = [...new Set(service ? [service.name, ...upstreamNames] : upstreamNames)]
+  const services = [...new Set([...named.map(({ name }) => name), ...upstreamNames])]
 
   // A route that answers by itself, such as an invalid route, has no upstream.
   const routers = httpRoutersOf(edge).filter((it) => isMeant(it.service.id, it.service.container))
@@ -146,6 +150,10 @@ function resolveTarget(view: ClusterView, reference: string): Pick<TapFilter, 't
     .concat(routesGuardedBy(edge, upstreams))
 
   if (services.length + routes.length === 0) return { host: resolveHost(view, reference) }
+  if (named.length > maxNames) {
+    const why = `a tap covers at most ${maxNames} services`
+    throw badRequest(`stack ${reference} is too large`, why, 'name a service or a host')
+  }
   return { target: { services: services.slice(0, maxNames), routes: routes.slice(0, maxNames) } }
 }
 
@@ -165,7 +173,7 @@ function resolveHost(view: ClusterView, reference: string): string {
   if (isNamedByRoute(edge, host) || /^localhost$|^[^*]*[.:][^*]*$/.test(host)) return host
   throw missing(
     `${quote(reference)} not found`,
-    'no service, routed container or host has this name',
+    'no stack, service, routed container or host has this name',
     suggestServices(view, reference) ?? 'see `meshctl service ls` and `meshctl route ls`',
   )
 }

@@ -226,7 +226,8 @@ export class AcmeSession {
     const { acme, clock, signal } = this.#options
     if (!url.startsWith('https:')) throw orderError('rejected', `the CA's URL ${url} is not HTTPS`)
     const headers = json === undefined ? {} : { 'content-type': 'application/jose+json' }
-    return callHttp({ method, url, headers, json, caPem: acme.CaPem, clock, signal })
+    const trustHint = 'name the root certificate with `meshctl edge update --acme-ca FILE`'
+    return callHttp({ method, url, headers, json, caPem: acme.CaPem, trustHint, clock, signal })
   }
 
   #accept(response: HttpCallResult): HttpCallResult {

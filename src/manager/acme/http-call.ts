@@ -18,6 +18,8 @@ export interface HttpCall {
   readonly caPem?: string | undefined
   readonly clock: Clock
   readonly signal: AbortSignal
+  /** What to try if the issuer of the server's certificate is not trusted. */
+  readonly trustHint?: string
 }
 
 /** A complete response. `data` is parsed if it is JSON, and otherwise text. */
@@ -66,7 +68,24 @@ export async function callHttp(call: HttpCall): Promise<HttpCallResult> {
   } catch (error) {
     // A failure to connect to several addresses is an AggregateError without a message.
     const cause: unknown = error instanceof AggregateError ? error.errors[0] : error
-    const why = limit.isExpired ? `no response in ${timeoutMs / 1000} s` : errorMessage(cause)
+    const why = limit.isExpired
+      ? `no response in ${timeoutMs / 1000} s`
+      : describeFailure(cause, call)
     throw orderError('unavailable', `the request to ${URL.parse(url)?.host} failed: ${why}`)
   }
+}
+
+/** OpenSSL's codes for an unknown issuer. Node's messages for them advise a flag of Node. */
+const untrustedCodes: ReadonlySet<unknown> = new Set([
+  'DEPTH_ZERO_SELF_SIGNED_CERT',
+  'SELF_SIGNED_CERT_IN_CHAIN',
+  'UNABLE_TO_GET_ISSUER_CERT',
+  'UNABLE_TO_GET_ISSUER_CERT_LOCALLY',
+  'UNABLE_TO_VERIFY_LEAF_SIGNATURE',
+])
+
+function describeFailure(cause: unknown, { trustHint }: HttpCall): string {
+  if (!untrustedCodes.has((cause as NodeJS.ErrnoException | undefined)?.code))
+    return errorMessage(cause)
+  return `its certificate is from an unknown CA${trustHint ? `; ${trustHint}` : ''}`
 }

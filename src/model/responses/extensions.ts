@@ -161,11 +161,11 @@ export interface RunningTaskName {
   readonly NodeName: string
 }
 
-/** The numbers of objects that a restore changed. */
+/** The objects that a restore changed or would change, each as its kind and name: `service web`. */
 export interface RestoreResult {
-  readonly Created: number
-  readonly Updated: number
-  readonly Removed: number
+  readonly Created: readonly string[]
+  readonly Updated: readonly string[]
+  readonly Removed: readonly string[]
   /** Names of nodes that are in the snapshot and not in the cluster. */
   readonly MissingNodes: readonly string[]
   /** When the snapshot was taken, and the manager's time, in RFC 3339. */

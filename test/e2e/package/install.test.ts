@@ -191,7 +191,7 @@ describe('the Debian package', { skip }, () => {
     assert.equal(await containerIds(), containers)
     // The socket relay still runs the former version.
     assert.equal(
-      await run(`/usr/lib/meshd/releases/${productVersion}/bin/meshd -V`),
+      await run(`/usr/lib/meshd/releases/${productVersion}/bin/meshd -v`),
       productVersion,
     )
   })

@@ -360,7 +360,7 @@ describe(
     test('restores its backup and its snapshot, and the doctor finds no error', async () => {
       await h(1).run(`meshctl volume restore --yes --at ${oldBackup} s_data`)
       await assertServes('http://HOST:8080/', 'first hunter2')
-      await h(1).run('meshctl service rm guest; meshctl cluster snapshot restore backup.snap')
+      await h(1).run('meshctl service rm guest; meshctl cluster snapshot restore --yes backup.snap')
       await assertLabelsApply()
       await assertServes('http://HOST:8080/', 'first hunter2')
       await h(1).run('meshctl backup run s_data; meshctl backup verify s_data')

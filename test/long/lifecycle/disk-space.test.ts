@@ -153,7 +153,7 @@ describe('disk space on real engines', { skip: enginesUnavailable() }, () => {
     await waitUntilUp(n3.daemon)
     await removeAndWait(fixture, 'age')
     await eventually(() => assertImages([unused], [false]), timeoutMs, 500)
-    await ok(n1, 'cluster', 'prune')
+    await ok(n1, 'cluster', 'prune', '--yes')
     const kept = ['busybox', 'mine:1', tagOf(pulledBefore), tagOf(pulledLater)]
     await assertImages(kept, [true, true, true, true])
     for (const engine of engines) assert.equal(await engine.docker('volume', 'ls', '-q'), 'data')
@@ -168,7 +168,7 @@ describe('disk space on real engines', { skip: enginesUnavailable() }, () => {
     const listing = await ok(n1, 'cluster', 'prune', '--dry-run')
     assert.equal(listing.match(/^n\d: would remove 1 image and 1 container$/gm)?.length, 3, listing)
     assert.equal(await countLeft(first), 3)
-    const report = await ok(n1, 'cluster', 'prune')
+    const report = await ok(n1, 'cluster', 'prune', '--yes')
     assert.equal(report.match(/^n\d: removed 1 image and 1 container, /gm)?.length, 3, report)
     assert.equal(await countLeft(first), 0)
     const second = await idsOf(image)
@@ -192,7 +192,7 @@ describe('disk space on real engines', { skip: enginesUnavailable() }, () => {
     t.diagnostic(`peak use: ${peaks.map((share) => `${Math.round(share * 100)} %`).join(', ')}`)
     const errors = (await tasksOf(fixture, 'app')).flatMap(({ Status }) => Status.Err || [])
     assert.deepEqual(errors, [])
-    await ok(n1, 'cluster', 'prune')
+    await ok(n1, 'cluster', 'prune', '--yes')
     await assertImages([stopped, ...images.slice(-3)], [true, false, true, true])
     await fixture.registries.fragile.stop()
     await ok(n1, 'service', 'rollback', '-d', 'app')
@@ -204,7 +204,7 @@ describe('disk space on real engines', { skip: enginesUnavailable() }, () => {
   })
 
   test('a node under pressure says so, and gets only tasks that fit nowhere else', async () => {
-    await ok(n1, 'cluster', 'prune')
+    await ok(n1, 'cluster', 'prune', '--yes')
     {
       using fillers = new DisposableStack()
       fillers.use(disks[2]?.fillTo(0.88))

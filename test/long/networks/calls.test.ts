@@ -57,7 +57,7 @@ test('calls between services', { skip }, async (t) => {
       /mesh.callers=stack\/shop,service\/blog_web:80 on shop_web/,
     )
 
-    await ctl('network isolate --force proxy')
+    await ctl('network isolate --accept calls:proxy proxy')
     await soon(async () => {
       await assert.rejects(getShop())
       assert.match(await ctl('network calls --refused'), /blog_web +shop_web .*refused/)

@@ -105,7 +105,7 @@ test('stacks on one network are kept apart', { skip }, async (t) => {
   for (const filtering of [0, 1]) {
     await t.test(`isolation, with bridge filtering at ${filtering}`, async () => {
       for (const engine of [n1, n2]) await setFiltering(engine, filtering)
-      await ctl('network isolate --force proxy')
+      await ctl('network isolate --accept calls:proxy proxy')
       await expectCalls(foes, 'refused')
       await expectCalls([...friends, ...apis], 'ok')
       await expectForgeries('')

@@ -80,14 +80,14 @@ describe('the packages', { skip }, () => {
     const install = `npm install --global --prefix /tmp/npm --offline ./meshd-${productVersion}.tgz`
     await run(install)
     assert.match(
-      (await machine.attempt('/tmp/npm/bin/meshd -V')).stderr,
+      (await machine.attempt('/tmp/npm/bin/meshd -v')).stderr,
       /cannot find its own Node/,
     )
     const folder = `/tmp/npm/lib/node_modules/meshd/node_modules/node-linux-${process.arch}/bin`
     await run(
       `mkdir -p ${folder}; tar -xf meshd-*.tar -C ${folder} --strip-components=2 --wildcards '*/libexec/*'`,
     )
-    assert.equal(await run('/tmp/npm/bin/meshd -V'), productVersion)
+    assert.equal(await run('/tmp/npm/bin/meshd -v'), productVersion)
     assert.match(await run('/tmp/npm/bin/meshctl stack config -c compose.yaml'), /image: busybox/)
   })
 

@@ -101,7 +101,7 @@ describe('scaling on real engines', { skip: enginesUnavailable() }, () => {
 
     assert.match(await ok(n1, 'volume', 'ls'), /thumbnails .*in use/)
     await worker.daemon.docker('system', 'prune', '--force', '--volumes')
-    await ok(n1, 'cluster', 'prune')
+    await ok(n1, 'cluster', 'prune', '--yes')
     await worker.engine?.docker('system', 'prune', '-f', '--volumes', '--filter=label!=mesh.task')
     assert.match(await ok(n1, 'service', 'logs', '--raw', 'quiet'), /started/)
     const removal = await worker.daemon.docker('volume', 'rm', 'thumbnails')

@@ -183,7 +183,7 @@ export const actions: Readonly<Record<string, SoakAction>> = {
   },
   'isolate a network': {
     run: (operator) =>
-      operator.run('network isolate --force proxy', { sets: { 'network proxy': '' } }),
+      operator.run('network isolate --accept calls:proxy proxy', { sets: { 'network proxy': '' } }),
     inverse: (operator) =>
       operator.run('network isolate --off proxy', { sets: { 'network proxy': 'open' } }),
   },

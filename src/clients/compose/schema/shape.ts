@@ -21,6 +21,8 @@ export interface MergeScope extends Pick<VariableScope, 'diagnostics' | 'isSwarm
 
 /** How one kind of value in a Compose file is read, merged and printed. */
 export interface Shape<T> {
+  /** The known keys of a mapping, for the hint about a key that is one level too high. */
+  readonly keys?: readonly string[]
   /**
    * Converts a YAML value to the value of this shape.
    *
@@ -115,11 +117,13 @@ type StructOf<F extends Fields> = { readonly [Key in keyof F]?: ShapeValue<F[Key
 export function struct<F extends Fields>(fields: F): FullShape<StructOf<F>> {
   const shapeOf = (key: string): Shape<unknown> => entryOf(fields, key) as Shape<unknown>
   return {
+    keys: Object.keys(fields),
     read: (value, scope) =>
       readMapping(value, scope, (key, entry) => {
         if (key.startsWith('x-')) return null
         if (Object.hasOwn(fields, key)) return entry.kind === 'null' ? null : shapeOf(key)
-        const match = nearMatch(key, Object.keys(fields))
+        const parent = Object.keys(fields).find((name) => shapeOf(name).keys?.includes(key))
+        const match = parent ? `${parent}.${key}` : nearMatch(key, Object.keys(fields))
         reject(entry.at, match === null ? 'unknown key' : `unknown key; did you mean ${match}?`)
       }) as StructOf<F>,
     merge: (earlier, later, scope) => mergeMappings(earlier, later, scope, shapeOf) as StructOf<F>,

@@ -4,8 +4,8 @@ import type { WithSession } from '../session/session.ts'
 import { listAccess } from './access.ts'
 
 const help = `
-NAME is a service, a stack, a routed container or a Compose project. The list
-follows from the cluster's settings, and does not know your firewall.
+A Compose project counts as a stack. The list follows from the cluster's
+settings, and does not know your firewall.
 
 Examples:
   meshctl access shop
@@ -14,7 +14,7 @@ Examples:
 /** Declares `meshctl access`. */
 export function addAccessCommand(program: Command, withSession: WithSession): void {
   program
-    .command('access [name]')
+    .command('access [service|stack|container]')
     .description('List every way to each service, with who can use it and its guards')
     .option('--format <format>', listFormatHelp)
     .addHelpText('after', help)

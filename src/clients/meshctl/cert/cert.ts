@@ -6,6 +6,7 @@ import { CommandError, exitCodes, toCommandError, usageError } from '../session/
 import { shortId } from '../output/format.ts'
 import { printListing, printObjects, type ListingOptions } from '../output/listing.ts'
 import {
+  confirm,
   forEachItem,
   inspectEach,
   printWarnings,
@@ -150,11 +151,22 @@ export async function renewCertificates(
   })
 }
 
+/** `cert rm`: removes certificates. It asks first for a certificate of `cert add`, whose key may exist nowhere else. */
 export async function removeCertificates(
   session: Session,
   references: readonly string[],
+  flags: { readonly yes?: boolean },
 ): Promise<void> {
-  await removeEach(references, session, (reference) =>
-    session.client.call('DELETE /mesh/certificates/{}', reference),
-  )
+  const { client, io } = session
+  const own = (await client.call('GET /mesh/certificates')).filter(({ Source }) => Source === 'own')
+  await removeEach(references, session, async (reference) => {
+    const lost = own.find(
+      ({ ID, Names }) => ID.startsWith(reference) || Names.includes(reference.toLowerCase()),
+    )
+    if (lost !== undefined && flags.yes !== true) {
+      io.err(`This removes your certificate for ${lost.Names.join(', ')}, and its private key.\n`)
+      await confirm(session, 'Remove it?')
+    }
+    await client.call('DELETE /mesh/certificates/{}', reference)
+  })
 }

@@ -56,5 +56,6 @@ export function addCertCommands(program: Command, withSession: WithSession): voi
   cert
     .command('rm <certificate...>')
     .description('Remove certificates (a name that a route requests is ordered again)')
+    .option('-y, --yes', 'Do not ask before a certificate of `cert add` is removed')
     .action(withSession(removeCertificates))
 }

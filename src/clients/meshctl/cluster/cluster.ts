@@ -6,7 +6,7 @@ import { saveFile } from '#platform/runtime/save-file.ts'
 import { describeAge } from '../flags/backup-time.ts'
 import { printListing, type ListingOptions } from '../output/listing.ts'
 import { CommandError, exitCodes, fileError } from '../session/command-error.ts'
-import type { Session } from '../session/session.ts'
+import { confirm, type Session } from '../session/session.ts'
 
 /**
  * `cluster snapshot save`: downloads a snapshot of the cluster's state to a file. The file is
@@ -51,25 +51,42 @@ export async function listSnapshots({ client, io }: Session, flags: ListingOptio
 
 /**
  * `cluster snapshot restore`: restores the cluster's state from a file, or from a snapshot that the
- * manager keeps.
+ * manager keeps. It lists the changes first, and asks.
  *
- * @throws CommandError if the file cannot be read.
+ * @throws CommandError if the file cannot be read, or the operator declines.
  */
 export async function restoreSnapshot(
   { client, io }: Session,
   path: string,
-  flags: { readonly force?: boolean },
+  flags: { readonly accept?: readonly string[]; readonly dryRun?: boolean; readonly yes?: boolean },
 ): Promise<void> {
   const file = await readFile(path).catch((error: NodeJS.ErrnoException) => {
     if (error.code === 'ENOENT' && /^\d+$/.test(path)) return client.saveSnapshot(path)
     throw fileError(`cannot read ${path}`, error)
   })
-  const { Created, Updated, Removed, MissingNodes, TakenAt, Now } = await client.call(
-    'POST /mesh/snapshot',
-    { query: { force: flags.force }, body: file },
+  const foreign = flags.accept?.includes('snapshot:foreign')
+
+  const plan = await client.call('POST /mesh/snapshot', {
+    query: { foreign, 'dry-run': true },
+    body: file,
+  })
+  const lines = [
+    ...plan.Created.map((name) => `  create ${name}\n`),
+    ...plan.Updated.map((name) => `  change ${name}\n`),
+    ...plan.Removed.map((name) => `  remove ${name}\n`),
+  ]
+  io.out(`The snapshot is ${describeAge(plan.TakenAt, plan.Now)}.\n`)
+  io.out(lines.length > 0 ? `A restore will:\n${lines.join('')}` : 'The cluster matches it.\n')
+  if (flags.dryRun === true) return
+  if (lines.length > 0 && flags.yes !== true) await confirm({ io }, 'Restore it?')
+
+  const { Created, Updated, Removed, MissingNodes } = await client.call('POST /mesh/snapshot', {
+    query: { foreign },
+    body: file,
+  })
+  io.out(
+    `Restored ${path}: ${Created.length} created, ${Updated.length} changed, ${Removed.length} removed\n`,
   )
-  io.out(`Restored ${path}: ${Created} created, ${Updated} changed, ${Removed} removed\n`)
-  io.out(`The snapshot is ${describeAge(TakenAt, Now)}.\n`)
   if (MissingNodes.length === 0) return
   io.err(`these nodes are no longer members and must join again: ${MissingNodes.join(', ')}\n`)
 }

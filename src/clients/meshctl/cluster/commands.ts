@@ -1,7 +1,7 @@
 import type { Command } from 'commander'
 import { recoverCluster } from './recover.ts'
 import { backupTimeHelp } from '../flags/backup-time.ts'
-import { listFormatHelp, withFormatFlags, withOptions } from '../flags/common-flags.ts'
+import { collect, listFormatHelp, withFormatFlags, withOptions } from '../flags/common-flags.ts'
 import { listSnapshots, restoreSnapshot, saveSnapshot } from './cluster.ts'
 import type { WithSession } from '../session/session.ts'
 import { clusterOptions, withSpecOptions } from '../flags/cluster-flags.ts'
@@ -23,8 +23,8 @@ Services and other objects that were created after the snapshot are removed.
 Not restored: membership and roles (nodes that left must join again), the
 cluster's CA, and the contents of volumes.
 
-The file is verified before anything is changed. A snapshot of another cluster
-needs --force and an empty cluster, which keeps its own ID, tokens and nodes.`
+It first lists what changes, and asks. A snapshot of another cluster needs
+an empty cluster, which keeps its own ID, tokens and nodes.`
 
 const recoverHelp = `
 Run it on a new, empty cluster, after its nodes have joined. A node gets the
@@ -57,8 +57,9 @@ export function addClusterCommands(program: Command, withSession: WithSession): 
         'own images, the last containers of sleeping services and all named volumes stay.',
     )
     .option('--dry-run', 'Only list what would be removed')
+    .option('-y, --yes', 'Do not ask for confirmation')
     .action(
-      withSession(async (session, flags: { dryRun?: boolean }) =>
+      withSession(async (session, flags: object) =>
         (await import('./prune.ts')).pruneNodes(session, flags),
       ),
     )
@@ -77,7 +78,9 @@ export function addClusterCommands(program: Command, withSession: WithSession): 
   snapshot
     .command('restore <file|id>')
     .description('Restore the cluster state from a file, or from a snapshot that `ls` lists')
-    .option('-f, --force', 'Accept a snapshot of another cluster (this one must be empty)')
+    .option('--accept <id>', 'Accept the snapshot of another cluster, as snapshot:foreign', collect)
+    .option('--dry-run', 'Show what would change, and change nothing')
+    .option('-y, --yes', 'Do not ask for confirmation')
     .addHelpText('after', restoreHelp)
     .action(withSession(restoreSnapshot))
 

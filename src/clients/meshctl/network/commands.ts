@@ -59,7 +59,7 @@ export function addNetworkCommands(program: Command, withSession: WithSession): 
     .action(withSession(inspectNetworks))
 
   network
-    .command('calls [service]')
+    .command('calls [service|stack]')
     .description('Show who has called whom on overlay networks, and who was refused')
     .option('--refused', 'Show only refused calls')
     .option('--suggest', 'Print the mesh.callers labels that admit the answered calls')
@@ -75,7 +75,11 @@ export function addNetworkCommands(program: Command, withSession: WithSession): 
       collect,
     )
     .option('--off', 'Open the network again')
-    .option('-f, --force', 'Isolate it although that refuses calls that were seen')
+    .option(
+      '--accept <id>',
+      'Accept that calls which were seen are refused, as calls:NETWORK',
+      collect,
+    )
     .addHelpText('after', '\nExample:\n  meshctl network isolate --allow mon_prometheus:9100 proxy')
     .action(withSession(isolateNetwork))
 

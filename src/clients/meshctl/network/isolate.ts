@@ -6,14 +6,14 @@ import { describeWatch } from './calls.ts'
 interface IsolateFlags {
   readonly allow?: readonly string[]
   readonly off?: boolean
-  readonly force?: boolean
+  readonly accept?: readonly string[]
 }
 
 /** Isolates a network or opens it again, and prints who may call on it now. */
 export async function isolateNetwork(
   session: Session,
   name: string,
-  { allow, off, force = false }: IsolateFlags,
+  { allow, off, accept = [] }: IsolateFlags,
 ): Promise<void> {
   if (off && allow) throw usageError('--allow and --off cannot be combined')
   const Allow = allow
@@ -23,7 +23,7 @@ export async function isolateNetwork(
     'POST /mesh/networks/{}/isolation',
     name,
     {
-      body: { IsIsolated: off !== true, Force: force, ...(Allow && { Allow }) },
+      body: { IsIsolated: off !== true, Accept: accept, ...(Allow && { Allow }) },
     },
   )
 

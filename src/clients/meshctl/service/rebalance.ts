@@ -10,6 +10,7 @@ import {
 import { CommandError, exitCodes, toCommandError } from '../session/command-error.ts'
 import { forEachItem, type Session } from '../session/session.ts'
 import { findService } from './service.ts'
+import { expandStacks } from './stack-names.ts'
 
 /**
  * Spreads the tasks of the named services, or of all whose tasks can move. It prints each move, unless
@@ -22,15 +23,17 @@ export async function rebalanceServices(
 ): Promise<void> {
   const { client, io } = session
   const options = waitOptions(flags)
-  const isAll = names.length === 0
-  const selected = isAll ? (await client.services()).map(({ Spec }) => Spec.Name).sort() : names
+  const selected =
+    names.length === 0
+      ? (await client.services()).map(({ Spec }) => Spec.Name).sort()
+      : await expandStacks(session, names, { appliesTo: () => true, noun: 'service' })
   await forEachItem(selected, session, async (name) => {
     const { ID, Traffic } = await findService(session, name)
     try {
       await client.call('POST /services/{}/rebalance', ID)
     } catch (error) {
       const { exitCode, text } = toCommandError(error)
-      if (!isAll || exitCode !== exitCodes.conflict) throw error
+      if (names.includes(name) || exitCode !== exitCodes.conflict) throw error
       if (!options.isQuiet) io.out(`${name}: skipped: ${text.why || text.what}\n`)
       return
     }

@@ -6,7 +6,7 @@ import type { ApiService, ApiTask, WriteResult } from '#model/responses/objects.
 import type { ApiTrafficStatus } from '#model/responses/traffic.ts'
 import { similarServicesHint } from '#model/formats/did-you-mean.ts'
 import { isStopped } from '#model/labels/service-labels.ts'
-import { withForcedUpdate, withReplicas } from '#model/service.ts'
+import { namespaceLabel, withForcedUpdate, withReplicas } from '#model/service.ts'
 import { checkChange } from '../access/check.ts'
 import { CommandError, exitCodes, invalidValue, usageError } from '../session/command-error.ts'
 import { resolveData } from '../flags/data-flags.ts'
@@ -27,6 +27,7 @@ import {
   removeEach,
   type Session,
 } from '../session/session.ts'
+import { expandStacks } from './stack-names.ts'
 import { converge } from '../rollout/converge.ts'
 import type { ServiceChange } from '../rollout/convergence.ts'
 import { waitOptions, type WaitFlags } from '../rollout/wait.ts'
@@ -165,9 +166,14 @@ export async function noSuchService(
   name: string,
   noun = 'service',
 ): Promise<CommandError> {
-  const names = (await client.services().catch(() => [])).map(({ Spec }) => Spec.Name)
+  const services = await client.services().catch(() => [])
+  const names = services.map(({ Spec }) => Spec.Name)
+  const isStack = services.some(({ Spec }) => Spec.Labels?.[namespaceLabel] === name)
   return new CommandError(exitCodes.notFound, {
     what: `no such ${noun}: ${name}`,
+    ...(isStack && {
+      why: `${name} is a stack; \`meshctl stack\` has ps, logs, start, stop and rm`,
+    }),
     hint: similarServicesHint(name, names) ?? 'list the services with `meshctl service ls`',
   })
 }
@@ -230,8 +236,14 @@ export async function restartServices(
   names: readonly string[],
   flags: WaitFlags,
 ): Promise<void> {
+  // A restart would run a job, such as a migration, so a stack's jobs are left out.
+  const selected = await expandStacks(session, names, {
+    appliesTo: ({ Spec, JobStatus }) => JobStatus === undefined && !isStopped(Spec.Labels),
+    noun: 'running service',
+  })
+
   // A failure or Ctrl-C ends the command, so that no further service loses its tasks.
-  for (const name of names) {
+  for (const name of selected) {
     await submitAndWait(session, name, flags, ({ ID, Version, Spec }) => {
       if (isStopped(Spec.Labels)) {
         const hint = `start it with \`meshctl service start ${name}\``

@@ -1,11 +1,13 @@
 // `service start|stop`, which remove and set the label `mesh.stopped`, and `service wake`.
 import { retryOutOfSequence } from '../../api-client/client-error.ts'
 import { isStopped, stoppedLabel } from '#model/labels/service-labels.ts'
+import { trafficSettingsOf } from '#model/labels/traffic-labels.ts'
 import { forEachItem, printWarnings, type Session } from '../session/session.ts'
 import { converge } from '../rollout/converge.ts'
 import type { ServiceChange } from '../rollout/convergence.ts'
 import { waitOptions, type WaitFlags } from '../rollout/wait.ts'
 import { findService } from './service.ts'
+import { expandStacks } from './stack-names.ts'
 
 /** Starts or stops the named services, and then waits for them unless `--detach` is set. */
 export async function setServicesState(
@@ -44,8 +46,13 @@ export async function wakeServices(
   flags: WaitFlags,
 ): Promise<void> {
   const options = waitOptions(flags)
+  const selected = await expandStacks(session, names, {
+    appliesTo: ({ Spec }) => trafficSettingsOf(Spec.Labels ?? {}).sleep !== null,
+    noun: 'service with mesh.sleep',
+  })
+
   const ids = new Set<string>()
-  await forEachItem(names, session, async (name) => {
+  await forEachItem(selected, session, async (name) => {
     const { ID, Spec } = await findService(session, name)
     await session.client.call('POST /services/{}/wake', ID)
     ids.add(ID)

@@ -19,7 +19,7 @@ Examples:
 /** Declares the command `meshctl tap`. Its code is loaded only when it runs. */
 export function addTapCommand(program: Command, withSession: WithSession): void {
   program
-    .command('tap [service|host]')
+    .command('tap [service|stack|host]')
     .description('Show the HTTP requests of all nodes as they end, and where their time went')
     .option('--status <list>', 'Show only these statuses, such as 404,5xx')
     .option('--path <prefix>', 'Show only paths that begin with this')

@@ -1,6 +1,7 @@
 import { once } from 'node:events'
 import type { TapBatch, TapQuery, TappedRequest } from '#model/responses/tap.ts'
 import type { MissingNode } from '#model/stats/stats-api.ts'
+import { nullIfNotFound } from '../../api-client/client-error.ts'
 import { formatTable } from '../output/format.ts'
 import { printListing } from '../output/listing.ts'
 import { parseTemplate } from '../output/template.ts'
@@ -70,11 +71,16 @@ async function* readBatches(
 /** Describes the recent calls that the kernel has refused. They never become requests. */
 async function describeRefusedCalls({ client }: Session, query: TapQuery): Promise<string[]> {
   if (query.route !== undefined) return []
-  const services = [query.target, query.client].filter((name) => name !== undefined)
-  const { At, Calls } = await client.call('GET /mesh/calls', { query: {} })
+  // The name may be that of a host or a container, which has no calls.
+  const report = await client
+    .call('GET /mesh/calls', { query: { service: query.target } })
+    .catch(nullIfNotFound)
+  if (report === null) return []
+
+  const { At, Calls } = report
   return Calls.filter(({ WasRefused, IsAllowed }) => WasRefused && !IsAllowed)
     .filter(({ LastAt }) => Date.parse(At) - Date.parse(LastAt) < maxRefusalAgeMs)
-    .filter(({ From, To }) => services.every((name) => name === From || name === To))
+    .filter(({ From, To }) => [undefined, From, To].includes(query.client))
     .slice(0, maxRefusedCalls)
     .map(
       ({ From, To, Port }) =>

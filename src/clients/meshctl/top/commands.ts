@@ -18,8 +18,10 @@ Examples:
 /** Declares the command `meshctl top`. Its code is loaded only when it runs. */
 export function addTopCommand(program: Command, withSession: WithSession): void {
   program
-    .command('top [service]')
-    .description('Show the live CPU, memory and traffic of services, or of the tasks of one')
+    .command('top [service|stack]')
+    .description(
+      'Show the live CPU, memory and traffic of services, or of the tasks of a service or stack',
+    )
     .option('--tasks', 'Show tasks instead of services')
     .addOption(new Option('--nodes', 'Show nodes instead of services').conflicts('tasks'))
     .addOption(

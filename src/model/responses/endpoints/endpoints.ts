@@ -83,7 +83,8 @@ export interface Endpoints extends DataEndpoints {
   /** A backup of the catalog. It contains all secrets of the cluster. */
   'GET /mesh/snapshot': object
   'POST /mesh/snapshot': {
-    query: { force?: Flag }
+    /** `foreign` admits the snapshot of another cluster. */
+    query: { foreign?: Flag; 'dry-run'?: Flag }
     body: Uint8Array
     response: extensions.RestoreResult
   }

@@ -62,8 +62,8 @@ export interface IsolationChange {
   readonly IsIsolated: boolean
   /** Replaces the callers that all services accept. Without it, they stay. */
   readonly Allow?: readonly string[]
-  /** Isolates the network although that refuses calls that were seen. */
-  readonly Force?: boolean
+  /** With `calls:NETWORK`, the network is isolated although that refuses calls that were seen. */
+  readonly Accept?: readonly string[]
 }
 
 /** Connects a stand-alone container of the connected node to a network. */

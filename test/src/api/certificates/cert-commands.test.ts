@@ -48,9 +48,10 @@ test('adds, replaces, shows and removes an own certificate, and never returns it
   assert.equal((await cluster.meshctl('cert', 'rm', 'x.a.test')).code, 3)
   const snapshot = join(dir, 'snapshot')
   await cluster.ok('cluster', 'snapshot', 'save', snapshot)
-  await cluster.ok('cert', 'rm', '*.a.test')
+  assert.match((await cluster.meshctl('cert', 'rm', '*.a.test')).err, /private key[^]*add --yes/)
+  await cluster.ok('cert', 'rm', '*.a.test', '--yes')
   await waitFor('it is gone', () => cluster.credentials?.certificates.length === 0)
-  await cluster.ok('cluster', 'snapshot', 'restore', snapshot)
+  await cluster.ok('cluster', 'snapshot', 'restore', '--yes', snapshot)
   await waitFor('it is restored', () => cluster.credentials?.certificates[0]?.keyPem === second.key)
 })
 

@@ -51,7 +51,7 @@ test('restores the names of two services that have swapped them', async () => {
   }))
   const now = write(before, swapped)
   const { batches, updated } = planRestore(now, await snapshotOf(before), target)
-  assert.equal(updated, 2)
+  assert.equal(updated.length, 2)
   assert.deepEqual(namesIn(batches.reduce(write, now)), namesIn(before))
 })
 
@@ -67,7 +67,7 @@ test('splits a large restore into bounded transactions', async () => {
     await snapshotOf(catalogWith(...many)),
     target,
   )
-  assert.equal(created, 600)
+  assert.equal(created.length, 600)
   for (const batch of batches) {
     assert.ok(batch.length <= 256)
     assert.ok(JSON.stringify(batch).length <= 600 * 1024)

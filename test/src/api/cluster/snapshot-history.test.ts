@@ -23,12 +23,15 @@ test('a removed service comes back from a kept snapshot, and that restore can be
   assert.deepEqual(await run('cluster', 'snapshot', 'ls', '-q'), [id])
   await run('service', 'rm', 'web')
   await create('later')
-  await run('cluster', 'snapshot', 'restore', id)
+  await run('cluster', 'snapshot', 'restore', '--yes', id)
   assert.deepEqual(await names(), ['web'])
   const [, beforeRestore = ''] = await run('cluster', 'snapshot', 'ls', '-q')
-  await run('cluster', 'snapshot', 'restore', beforeRestore)
+  await run('cluster', 'snapshot', 'restore', '--yes', beforeRestore)
   assert.deepEqual(await names(), ['later'])
-  assert.equal((await meshctl(api.socketPath, ['cluster', 'snapshot', 'restore', '999'])).code, 3)
+  assert.equal(
+    (await meshctl(api.socketPath, ['cluster', 'snapshot', 'restore', '--yes', '999'])).code,
+    3,
+  )
 })
 
 test('snapshots are encrypted, need free space, and end with the role of a manager', async () => {

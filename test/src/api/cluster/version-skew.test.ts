@@ -47,7 +47,7 @@ test('a node and a snapshot of 0.9 are refused, with a pointer to the changelog'
   assert.match(refusal ?? '', /runs meshd 0.9.0.*changelog/)
 
   const file = Buffer.from('meshd-cluster-snapshot 1 checksum\n{}')
-  const { status, text } = await server.call('POST', '/mesh/snapshot?force=1', file)
+  const { status, text } = await server.call('POST', '/mesh/snapshot?foreign=1', file)
   assert.equal(status, 400)
   assert.match(text, /0.9 or older.*changelog/s)
 })

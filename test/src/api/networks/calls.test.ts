@@ -71,7 +71,7 @@ function findingsOf({ mesh }: ApiServer, nowMs = record.atMs): string {
 test('a tap names the calls of its service that are still refused', async () => {
   await using api = await start()
   assert.doesNotMatch(await errorOf(api, 'tap --no-stream'), /calls from/)
-  await run(api, 'network isolate --force proxy')
+  await run(api, 'network isolate --accept calls:proxy proxy')
   assert.match(await errorOf(api, 'tap --no-stream shop_db'), /mon_mon to shop_db:5432 are refused/)
   assert.doesNotMatch(await errorOf(api, 'tap --no-stream shop_web'), /calls from/)
 })
@@ -87,7 +87,10 @@ test('suggestions admit the answered calls, and none that was or is refused', as
   assert.match(out, /STATE\nmon_mon +shop_db +5432.tcp .*refused \(14 tries\), now allowed\n$/)
   assert.match(err, /watched for/)
 
-  assert.match((await run(api, 'network isolate --force proxy')).err, /refuses mon_mon -> shop_web/)
+  assert.match(
+    (await run(api, 'network isolate --accept calls:proxy proxy')).err,
+    /refuses mon_mon -> shop_web/,
+  )
   assert.deepEqual(await rowsOf(api, 'network calls --suggest shop_web'), [
     'shop_web mesh.callers=none',
   ])
@@ -131,7 +134,7 @@ test('isolation refuses to break a seen call, and each of its hints works', asyn
 
 test('a preview says whether a label admits more or fewer callers', async () => {
   await using api = await start()
-  await run(api, 'network isolate --force proxy')
+  await run(api, 'network isolate --accept calls:proxy proxy')
   const effects = []
   for (const allow of ['stack/shop', 'web', 'web,stack/mon:1', '*']) {
     const { json } = await api.call('POST', '/mesh/access/validate', {
@@ -156,7 +159,7 @@ test('the doctor names a login that other stacks get past, until the network is 
   }
   await api.call('POST', '/services/create', specOf('wiki_web', login))
   assert.match(findingsOf(api), /can call wiki_web past.*network isolate proxy/)
-  await run(api, 'network isolate --force proxy')
+  await run(api, 'network isolate --accept calls:proxy proxy')
   assert.doesNotMatch(findingsOf(api), /wiki_web/)
   await run(api, 'network isolate --allow *:81 proxy')
   assert.doesNotMatch(findingsOf(api), /wiki_web/)
@@ -166,7 +169,7 @@ test('the doctor names a login that other stacks get past, until the network is 
 
 test('a preview names the callers that are lost, also if others are added', async () => {
   await using api = await start()
-  await run(api, 'network isolate --force proxy')
+  await run(api, 'network isolate --accept calls:proxy proxy')
   await run(api, 'service update -d --label-add mesh.callers=web,service/mon_mon:80 shop_db')
   for (const [labels, expected] of [
     [{}, /opens .* only stack shop; now refuses mon_mon on port 80"/],
@@ -187,11 +190,11 @@ test('isolation does not advise to admit every container, and does not do so sil
   ])
   assert.match(
     await errorOf(api, 'network isolate proxy'),
-    /try: use --allow mon_mon:9100 --force if/,
+    /try: use --allow mon_mon:9100 --accept calls:proxy if/,
   )
   assert.match(await errorOf(api, 'network isolate --allow * proxy'), /error: .*isolate nothing/)
   assert.match(
-    (await run(api, 'network isolate -f --allow *:80 proxy')).err,
+    (await run(api, 'network isolate --accept calls:proxy --allow *:80 proxy')).err,
     /every container can call port 80/,
   )
 })

@@ -164,7 +164,7 @@ test("neither a drill nor another cluster's snapshot starts backups, until a rec
     assert.ok(state)
     return obstacleOf(state, cluster.catalog())?.what ?? null
   }
-  await cluster.api.call('POST', '/mesh/snapshot?force=1', cluster.content)
+  await cluster.api.call('POST', '/mesh/snapshot?foreign=1', cluster.content)
   assert.match(obstacle() ?? '', /read-only/)
   await cluster.recover(request)
   assert.equal(obstacle(), null)

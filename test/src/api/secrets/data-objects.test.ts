@@ -346,7 +346,7 @@ test('a restore brings back removed and earlier versions', async () => {
   await client.call('DELETE /configs/{}', 'removed')
   await create(server, 'config', 'removed', btoa('another'))
   const { Created, Removed } = await client.call('POST /mesh/snapshot', { body: file })
-  assert.deepEqual([Created, Removed], [1, 2])
+  assert.deepEqual([Created, Removed], [['config removed'], ['config removed', 'config rotated']])
   for (const name of ['rotated', 'removed']) {
     assert.equal((await client.call('GET /configs/{}', name)).Spec.Data, btoa('one'))
   }

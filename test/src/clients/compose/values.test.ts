@@ -44,10 +44,11 @@ describe('YAML', () => {
     const { read_only, cpus } = serviceOf(read('read_only: yes\ncpus: 0.5'))
     assert.deepEqual([read_only, cpus], [true, 0.5])
     assertMessages(
-      read('user: 1000\ncommand: [sleep, 10]\nimgae: x').errors(),
+      read('user: 1000\ncommand: [sleep, 10]\nimgae: x\nreplicas: 2').errors(),
       /^1\.yml:4: services\.a\.user: .*"1000" in quotes/,
       /^1\.yml:5: services\.a\.command\[1\]: /,
       /^1\.yml:6: services\.a\.imgae: unknown key; did you mean image\?/,
+      /^1\.yml:7: services\.a\.replicas: unknown key; did you mean deploy\.replicas\?/,
     )
   })
 

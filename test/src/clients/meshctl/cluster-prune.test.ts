@@ -22,10 +22,14 @@ test('cluster prune lists what each node removes, and fails for a node that it c
     dry.out,
     /: would remove 1 image and 1 container\n {2}image a:1 \(2KiB\)\n {2}container a\.1\n/,
   )
-  const { code, out, err } = await meshctl(server.socketPath, ['cluster', 'prune'])
+  const { code, out, err } = await meshctl(server.socketPath, ['cluster', 'prune', '--yes'])
   assert.match(out, /: removed 1 image and 1 container, which freed 1KiB$/m)
   assert.match(err, /cannot prune \w+\n.*it cannot be reached/)
   assert.deepEqual([code, dryRuns], [1, [true, false]])
+
+  const declined = await meshctl(server.socketPath, ['cluster', 'prune'], { line: 'n' })
+  assert.match(declined.out, /would remove 1 image/)
+  assert.deepEqual([declined.code, dryRuns], [1, [true, false, true]])
 })
 
 test('the names and the error that another node reports add no line and no advice', async () => {
@@ -34,7 +38,7 @@ test('the names and the error that another node reports add no line and no advic
   await using other = await startApi({ cleanup: { error: null, prune: async () => report } })
   const agent = new Agent({ socketPath: other.socketPath } as AgentOptions)
   await using server = await startApi({ dialApi: () => ({ target: 'http://node', agent }) })
-  const { out, err } = await meshctl(server.socketPath, ['cluster', 'prune'])
+  const { out, err } = await meshctl(server.socketPath, ['cluster', 'prune', '--yes'])
   assert.match(out, /container a try: b \(quoted: c\)$/m)
   assert.doesNotMatch(err, /\(try: c/)
 })

@@ -249,7 +249,10 @@ test('reports a directory whose certificate is not trusted', async (t) => {
   const { ca, cluster } = await setUp(t, { CaPem: selfSigned(['other.test']).cert })
   await cluster.route('web', 'a.test')
   const { LastError } = await cluster.waitFor('a.test', { Status: 'failed' })
-  assert.match(LastError ?? '', /the request to localhost:\d+ failed: self.signed certificate/)
+  assert.match(
+    LastError ?? '',
+    /the request to localhost:\d+ failed: .* unknown CA; .*--acme-ca FILE/,
+  )
   assert.deepEqual(ca.requests, [])
 })
 
