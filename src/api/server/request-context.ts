@@ -38,7 +38,7 @@ export interface EndpointRequest<Name extends EndpointName> extends RequestConte
 }
 
 /** The minor number of the newest Docker API version that meshd implements. */
-export const maxApiMinor = 50
+export const maxApiMinor = 52
 const minApiMinor = 24
 
 /** The newest supported API version, as sent in `Api-Version`. */

@@ -31,7 +31,7 @@ test('the docker CLI lists the cluster and its nodes', { skip }, async () => {
   assert.equal(info, 'active 3\n')
   assert.equal(
     await outputOf(docker(server, 'version', '--format', '{{.Server.APIVersion}}')),
-    '1.50\n',
+    '1.52\n',
   )
   const nodes = await outputOf(
     docker(server, 'node', 'ls', '--format', '{{.Hostname}} {{.Self}} {{.ManagerStatus}}'),

@@ -36,7 +36,7 @@ test('ping reports the API version and the role, for GET and HEAD', async () => 
   for (const method of ['GET', 'HEAD']) {
     const { status, headers, text } = await server.call(method, '/_ping')
     assert.equal(status, 200)
-    assert.equal(headers['api-version'], '1.50')
+    assert.equal(headers['api-version'], '1.52')
     assert.equal(headers['docker-experimental'], 'false')
     assert.equal(headers['swarm'], 'active/manager')
     assert.equal(text, method === 'GET' ? 'OK' : '')

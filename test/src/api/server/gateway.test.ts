@@ -60,7 +60,7 @@ test('does not split a chunked DELETE into a smuggled second request', async () 
   await rawRequest(server.socketPath, `${head}Connection: close\r\n\r\n${body}`)
   assert.deepEqual(
     engine.requests.map(({ req, body }) => [req.method, req.url, body]),
-    [['DELETE', '/v1.50/containers/a', inner]],
+    [['DELETE', '/v1.51/containers/a', inner]],
   )
 })
 
@@ -153,7 +153,7 @@ test('everything but Swarm objects reaches the engine, on managers and workers',
       const method = path.startsWith('/distribution') ? 'GET' : 'POST'
       const body = method === 'GET' ? undefined : '{"Driver":"bridge"}'
       const { text } = await server.call(method, path, body)
-      assert.equal(text, `response to ${method} /v1.50${path}`)
+      assert.equal(text, `response to ${method} /v1.51${path}`)
       assert.equal(engine.requests.at(-1)?.body, body ?? '')
     }
   }
@@ -188,7 +188,7 @@ test("the client's version is clamped to the engine's range, also after an upgra
   await using server = await startApi({ engine: dockerAt(engine.socketPath) })
   const releases = [
     { min: '1.12', max: '1.41', ping: '1.41', sent: ['1.24', '1.41', '1.41', '1.41', '1.41'] },
-    { min: '1.44', max: '1.52', ping: '1.50', sent: ['1.44', '1.44', '1.47', '1.52', '1.50'] },
+    { min: '1.44', max: '1.54', ping: '1.52', sent: ['1.44', '1.44', '1.47', '1.54', '1.52'] },
   ]
   for (const { min, max, ping, sent } of releases) {
     engine.range = { min, max }
@@ -260,7 +260,7 @@ test("merges the engine's info and version with meshd's", async () => {
   const version = (await server.call('GET', '/version')).text
   assert.match(
     version,
-    /"Version":"28\.5\.2","ApiVersion":"1\.50".*"Name":"Engine".*"Name":"meshd"/,
+    /"Version":"28\.5\.2","ApiVersion":"1\.51".*"Name":"Engine".*"Name":"meshd"/,
   )
 })
 

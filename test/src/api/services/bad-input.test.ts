@@ -266,7 +266,7 @@ test('responds with a JSON error to an unknown path, method, version or filter',
   const table: readonly (readonly [string, string, number, RegExp])[] = [
     ['GET', '/nosuch', 404, /page not found/],
     ['PATCH', '/services', 405, /Use GET/],
-    ['GET', '/v1.51/services', 400, /too new/],
+    ['GET', '/v1.53/services', 400, /too new/],
     ['GET', '/v1.23/services', 400, /too old/],
     ['GET', '/services?filters={"colour":["red"]}', 400, /invalid filter 'colour'/],
     ['GET', '/services?filters=x', 400, /invalid filters/],
