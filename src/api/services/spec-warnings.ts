@@ -5,6 +5,7 @@ import type { ContainerSpec } from '#model/container-spec.ts'
 import { privilegedLabelsIn } from '#model/labels/container-options.ts'
 import { cronPattern, scheduleLabel } from '#model/labels/schedule-labels.ts'
 import type { ClusterView } from '#model/observed.ts'
+import type { CodedWarning } from '#model/responses/warnings.ts'
 import { serviceById, type ServiceView } from '#model/service.ts'
 import { findPushedImage, pushedImageNotice } from '#model/images/image.ts'
 import { trafficWarnings } from '#model/traffic/conflicts.ts'
@@ -43,9 +44,10 @@ export function imageWarnings(
   { catalog }: ClusterView,
   { template: { image } }: ServiceView,
   nowMs: number,
-): string[] {
+): CodedWarning[] {
   const pushed = findPushedImage(catalog, image)
-  return pushed === undefined ? [] : [pushedImageNotice(image, pushed.PushedAt, nowMs)]
+  if (pushed === undefined) return []
+  return [{ Code: 'pushed-image', Text: pushedImageNotice(image, pushed.PushedAt, nowMs) }]
 }
 
 function taskWarnings({ body, template }: ServiceView): string[] {

@@ -6,7 +6,7 @@ export type CodedWarning = { readonly Text: string } & (
       /** The entry of the route's `Problems` in `GET /mesh/routes`. */
       readonly Problem: string
     }
-  | { readonly Code: 'unused-setting' | 'rootless-engine' | 'outbound-only' }
+  | { readonly Code: 'unused-setting' | 'rootless-engine' | 'outbound-only' | 'pushed-image' }
 )
 
 /** A warning of the API. A warning that clients only print needs no code. */

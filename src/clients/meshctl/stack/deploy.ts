@@ -79,9 +79,7 @@ export async function deployStack(
       io.err(`warning: the files no longer define ${Spec.Name}; --prune removes it\n`)
     }
   }
-  // For a service that is submitted, the API gives these warnings.
-  const unsubmitted = plan.services.filter(({ action }) => isDryRun || action === 'keep')
-  await warnOfPushedImages(session, unsubmitted)
+  await warnOfPushedImages(session, plan.services, builds)
 
   const lines = describePlan(plan, { prunes })
   if (isDryRun || !wait.isQuiet) io.out(`${lines.join('\n') || 'no changes'}\n`)
@@ -148,15 +146,19 @@ async function warnOfLocalMounts(
   }
 }
 
+/** Warns of pushed images, which may be older than the user thinks, unless this deploy builds them. */
 async function warnOfPushedImages(
   { client, io }: Session,
   steps: readonly ServiceStep[],
+  builds: readonly { readonly image: string }[],
 ): Promise<void> {
-  const images = steps.length === 0 ? [] : await client.call('GET /mesh/images')
+  const built = new Set(builds.map(({ image }) => normalizeImage(image)))
+  const images = await client.call('GET /mesh/images')
   for (const { spec } of steps) {
     const { Image } = spec.TaskTemplate.ContainerSpec
     const pushed = findListedImage(images, Image)
-    if (pushed !== undefined) {
+    const isBuilt = built.has(normalizeImage(Image.split('@')[0] ?? ''))
+    if (pushed !== undefined && !isBuilt) {
       io.err(`warning: ${spec.Name}: ${pushedImageNotice(Image, pushed.PushedAt, io.nowMs())}\n`)
     }
   }

@@ -192,6 +192,8 @@ class Rollout {
       const { Warnings, WarningCodes } = await this.#submit(entry)
       for (const warning of Warnings ?? []) {
         const coded = WarningCodes?.find(({ Text }) => Text === warning)
+        // The deploy has reported pushed images with its plan.
+        if (coded?.Code === 'pushed-image') continue
         if (coded?.Code === 'route-problem') {
           this.#routeWarnings.push([entry, warning, coded.Problem])
         } else this.#warn(`${entry.step.spec.Name}: ${warning}`)

@@ -83,15 +83,13 @@ test('--build pins what it has built, and an unchanged or failed build updates n
   assert.deepEqual(callsOf(cluster), [''])
   const notice = /^warning: s_web: image shop\/web:latest was pushed to the cluster .* ago/gm
   const created = await succeeded(deploy('--build', '--resolve-image', 'never'))
-  assert.equal(created.err.match(notice)?.length, 1, created.err)
+  assert.doesNotMatch(created.err, notice)
   assert.equal(callsOf(cluster)[0], 'default build --platform=linux/amd64')
   const { TaskTemplate } = (await cluster.client.call('GET /services/{}', 's_web')).Spec
   assert.match(TaskTemplate.ContainerSpec.Image, /^shop\/web:latest@sha256:/)
   const version = await versionOf()
-  for (const flags of [['--build'], []]) {
-    const { err } = await succeeded(deploy(...flags))
-    assert.equal(err.match(notice)?.length, 1, err)
-  }
+  assert.doesNotMatch((await succeeded(deploy('--build'))).err, notice)
+  assert.equal((await succeeded(deploy())).err.match(notice)?.length, 1)
   await holdImage(cluster, testImage(['other']), 'classic')
   writeFileSync(file, 'services: {web: {image: shop/web, build: .}, x: {build: {target: broken}}}')
   assert.match((await deploy('--build')).err, /the build of s-x has failed/)
