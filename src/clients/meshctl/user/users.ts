@@ -10,6 +10,7 @@ import { saveFile } from '#platform/runtime/save-file.ts'
 import { fileError, invalidValue, usageError } from '../session/command-error.ts'
 import { capitalize } from '../output/format.ts'
 import { printListing, type ListingOptions } from '../output/listing.ts'
+import { firewallFindings, readFirewalls } from '../session/reachability.ts'
 import { removeEach, type Session } from '../session/session.ts'
 
 interface AddFlags {
@@ -20,11 +21,8 @@ interface AddFlags {
 }
 
 /** `user add`: writes the user's three PEM files, and prints how to use them. */
-export async function addUser(
-  { io, client }: Session,
-  name: string,
-  flags: AddFlags,
-): Promise<void> {
+export async function addUser(session: Session, name: string, flags: AddFlags): Promise<void> {
+  const { io, client } = session
   const seconds = Math.floor((parseGoDuration(flags.expiry, { allowDays: true }) ?? 0) / 1000)
   if (seconds < 1) throw invalidValue('--expiry', flags.expiry, 'write it as 90d or 12h')
 
@@ -64,6 +62,25 @@ export async function addUser(
   saveFile(caPath, user.CaCertificatePem, 'replace', 0o666)
   saveFile(certPath, user.CertificatePem, 'replace', 0o666)
   io.out(instructions(user, directory, Hosts))
+  await warnOfFirewalls(session, portOf(user.Managers))
+}
+
+const portOf = (managers: readonly string[]): number =>
+  parseHostPort(managers[0] ?? '')?.port ?? 2377
+
+/** Warns of the managers whose firewall closes the API's port. A rule that admits only the nodes closes it to users too. */
+async function warnOfFirewalls(session: Session, port: number): Promise<void> {
+  const managers = (await session.client.call('GET /nodes')).filter(
+    ({ Spec }) => Spec.Role === 'manager',
+  )
+  const ports = await readFirewalls(session, managers, [`${port}/tcp`])
+  for (const { what, hint } of firewallFindings(
+    ports.filter(({ closedBy }) => closedBy.length > 0),
+  )) {
+    session.io.err(
+      `warning: ${what}, to which users connect; unless a rule admits this user, ${hint}\n`,
+    )
+  }
 }
 
 /** Quotes a word for a POSIX shell, if it needs that. */
@@ -75,7 +92,7 @@ function instructions(
   directory: string,
   hosts: readonly string[],
 ): string {
-  const port = parseHostPort(Managers[0] ?? '')?.port ?? 2377
+  const port = portOf(Managers)
   const addresses =
     hosts.length > 0 ? hosts.map((host) => formatHostPort({ host, port })) : Managers
   const endpoints = addresses.map((address) => `tcp://${address}`)
