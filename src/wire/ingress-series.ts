@@ -104,7 +104,7 @@ export type DropReason = (typeof dropReasons)[number]
 
 /**
  * Why a limit refused a connection, a flow or a request. The strings are values of the metric label
- * `reason`. `docs/limits.md` explains them.
+ * `reason`. `docs/reference/ingress.md` explains them.
  */
 export const refusalReasons = [
   'source-share',

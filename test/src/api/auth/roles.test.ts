@@ -1,4 +1,4 @@
-// Sends every route of the API as each role, and compares the result with docs/security.md.
+// Sends every route of the API as each role, and compares the result with docs/reference/security.md.
 import assert from 'node:assert/strict'
 import { generateKeyPairSync } from 'node:crypto'
 import { once } from 'node:events'
@@ -123,7 +123,10 @@ const resourceOf = ({ path }: Route): string => /^(?:\/mesh)?\/[^/]+/.exec(path)
 
 /** Returns the rows of the table whose first heading is `heading`, without padding. */
 function tableOfPage(heading: string): string[][] {
-  const page = readFileSync(join(import.meta.dirname, '../../../../docs/security.md'), 'utf8')
+  const page = readFileSync(
+    join(import.meta.dirname, '../../../../docs/reference/security.md'),
+    'utf8',
+  )
   const table = page.split('\n\n').find((block) => block.startsWith(`| ${heading} `)) ?? ''
   const rows = table.trim().split('\n').slice(2)
   return rows.map((row) => row.split(/ *\| */).slice(1, -1))

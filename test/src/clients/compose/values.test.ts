@@ -273,8 +273,11 @@ test('the printed project has no secret value, and loads as the same project', (
   assert.deepEqual(load(text).printed(), load(file).printed())
 })
 
-test('docs/stacks.md lists every service key under what happens to it', () => {
-  const page = readFileSync(join(import.meta.dirname, '../../../../docs/stacks.md'), 'utf8')
+test('docs/reference/stacks.md lists every service key under what happens to it', () => {
+  const page = readFileSync(
+    join(import.meta.dirname, '../../../../docs/reference/stacks.md'),
+    'utf8',
+  )
   const keysUnder = (heading: string): string[] => {
     const section = page.split(`\n### ${heading}\n`)[1]?.split('\n#')[0] ?? ''
     const cells = [...section.matchAll(/^\|([^|]*)\|/gm)].map(([, cell]) => cell).join()
