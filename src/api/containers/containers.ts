@@ -102,7 +102,7 @@ async function createContainer(
   if (renamed !== null) throw badRequest(`label ${renamed}`)
   if (body?.Labels?.[callersLabel] !== undefined) {
     throw badRequest(
-      `${callersLabel} cannot guard a stand-alone container`,
+      `${callersLabel} cannot restrict a stand-alone container`,
       'the container would accept every caller',
       'run it as a service, or remove the label',
     )

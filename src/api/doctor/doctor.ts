@@ -7,7 +7,7 @@ import { expiriesOf } from '#manager/notify/expiries.ts'
 import { sleep } from '#mesh/base/clock.ts'
 import { asData, isFault, printable } from '#mesh/base/mesh-error.ts'
 import { earliestExpiryMs } from '#mesh/identity/certificate-authority.ts'
-import { listGuardedServices } from '#model/calls/enforcement.ts'
+import { listRestrictedServices } from '#model/calls/enforcement.ts'
 import { reportCertificates } from '#model/certificates/certificate-report.ts'
 import { demandOf } from '#model/certificates/order-plan.ts'
 import { clusterOf } from '#model/cluster/cluster.ts'
@@ -338,7 +338,7 @@ async function examine(context: ApiContext): Promise<Examination> {
   })
   const images = isManager ? examineImages(context) : undefined
   const calls =
-    isManager && listGuardedServices(catalog).length > 0 ? collectCalls(context) : undefined
+    isManager && listRestrictedServices(catalog).length > 0 ? collectCalls(context) : undefined
   const quorum = isManager ? hasQuorum(context) : null
 
   const isUndecided = ([{ id }, outcome]: Awaited<typeof outcomes>[number]): boolean =>

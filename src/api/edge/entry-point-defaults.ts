@@ -12,7 +12,7 @@ export const entryPointName = z
 
 /** A change of one entry point's defaults. */
 export const defaultsSchema = z.strictObject({
-  Alias: z
+  OtherName: z
     .string()
     .regex(/^[\w-]{0,63}$/, nameRule)
     .exactOptional(),
@@ -38,7 +38,7 @@ export const defaultsSchema = z.strictObject({
     .max(100)
     .exactOptional(),
   RedirectTo: z.union([z.string().regex(/^(?::\d{1,5})?$/), entryPointName]).exactOptional(),
-  AliasHeaders: z.enum(['delete', 'reject', ''], 'must be delete or reject').exactOptional(),
+  AmbiguousHeaders: z.enum(['delete', 'reject', ''], 'must be delete or reject').exactOptional(),
 })
 
 /** Returns a warning for each middleware and TLS option that an entry point loses. */

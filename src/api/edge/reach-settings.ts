@@ -43,7 +43,7 @@ export function changeReach(
     if (!all.delete(target)) throw badRequest(`${target} was not added with --reach-add`)
   }
   for (const target of added) all.add(target)
-  if (all.size > maxTargets) throw badRequest(`the edge can have at most ${maxTargets} targets`)
+  if (all.size > maxTargets) throw badRequest(`the reach has at most ${maxTargets} destinations`)
   return { Reach: [...all] }
 }
 

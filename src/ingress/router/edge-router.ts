@@ -22,7 +22,7 @@ import { redirectToScheme } from '../middleware/redirect.ts'
 import { HttpCounters } from '../stats/counters.ts'
 import { requiredCertificateOfHost, requiresCertificates } from '../tls/tls-requirements.ts'
 import type { RouteIndex } from '../upstream/route-index.ts'
-import { removeAliasHeaders } from './alias-headers.ts'
+import { removeAmbiguousHeaders } from './ambiguous-headers.ts'
 import { ConnectionCheck, misdirected } from './connection-check.ts'
 import { HostIndex, type IndexedRoute } from './host-index.ts'
 import { compileMatcher, type RequestPredicate } from './matcher.ts'
@@ -41,7 +41,7 @@ export interface EdgeRouterDeps extends MiddlewareDeps {
 /** The responses of the edge itself. */
 export const edgeReplies = {
   malformedPath: { status: 400, reason: 'the path has a malformed escape' },
-  aliasHeader: { status: 400, reason: 'a header name has punctuation other than a dash' },
+  ambiguousHeader: { status: 400, reason: 'a header name has punctuation other than a dash' },
   escapedSeparator: {
     status: 400,
     reason: `the path has an escaped separator, which needs the label ${separatorsLabel}=allow on this host`,
@@ -261,9 +261,9 @@ export class EdgeRouter {
     entryPoint: EntryPoint,
     head: RequestHead,
   ): CompiledRoute | DirectResponse {
-    const { aliasHeaders } = entryPoint
-    const hadAlias = aliasHeaders !== undefined && removeAliasHeaders(request.fields)
-    if (hadAlias && aliasHeaders === 'reject') return edgeReplies.aliasHeader
+    const { ambiguousHeaders } = entryPoint
+    const wasAmbiguous = ambiguousHeaders !== undefined && removeAmbiguousHeaders(request.fields)
+    if (wasAmbiguous && ambiguousHeaders === 'reject') return edgeReplies.ambiguousHeader
 
     if (request.isAsteriskForm) return { status: 200, reason: '', body: '' }
     const isChallenge = request.fields.startsWith(

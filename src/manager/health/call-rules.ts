@@ -1,6 +1,6 @@
 // The doctor's findings about the rules on calls between services.
 import { describeCaller, isCallAllowed, recentCallMs } from '#model/calls/cluster-calls.ts'
-import { findUnenforced, listGuardedServices } from '#model/calls/enforcement.ts'
+import { findUnenforced, listRestrictedServices } from '#model/calls/enforcement.ts'
 import { containerAdvice, widenLabel } from '#model/calls/suggestions.ts'
 import type { Examination } from '#model/diagnosis/observations.ts'
 import { listOf, type Finding } from '#model/diagnosis/report.ts'
@@ -9,7 +9,7 @@ const maxFindings = 20
 
 /** Reports the guarded services with a task on a node that cannot enforce their rules. */
 export const unenforcedGuards = ({ view }: Examination): Finding[] =>
-  listGuardedServices(view.catalog)
+  listRestrictedServices(view.catalog)
     .flatMap((service) => findUnenforced(view, service) ?? [])
     .slice(0, maxFindings)
     .map((why) => ({

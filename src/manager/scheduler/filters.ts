@@ -4,7 +4,7 @@ import { addressSpaceOf } from '../allocator/address-space.ts'
 import type { Allocator } from '../allocator/allocator.ts'
 import { findLocalOverlap } from '../allocator/subnets.ts'
 import { diskFaultLabel } from '#model/cluster/disk-fault.ts'
-import { whyCannotEnforce, type GuardedServices } from '#model/calls/enforcement.ts'
+import { whyCannotEnforce, type RestrictedServices } from '#model/calls/enforcement.ts'
 import type { NodeView } from '#model/node.ts'
 import type { NodeRecord, Presence } from '#model/observed.ts'
 import { awaitStartHint } from '#model/remedies.ts'
@@ -49,7 +49,7 @@ export interface Candidate {
   /** The allocator of network addresses. Absent when only the static filters run. */
   readonly allocator?: Allocator
   /** Absent when only the static filters run. */
-  readonly guarded?: GuardedServices
+  readonly restricted?: RestrictedServices
 }
 
 /** What the filters need to know about the task to schedule. */
@@ -292,12 +292,12 @@ function checkNetworks(
 }
 
 function checkGuards(
-  { node, record, guarded }: Candidate,
+  { node, record, restricted }: Candidate,
   { serviceId, spec }: TaskRequirements,
 ): CheckResult {
   if (spec.overlayIds.length === 0) return null
   const reason = whyCannotEnforce(node, record)
-  if (reason === null || !guarded?.needsEnforcement(serviceId, spec.overlayIds)) return null
+  if (reason === null || !restricted?.needsEnforcement(serviceId, spec.overlayIds)) return null
   return {
     reason: `cannot enforce mesh.callers or network isolate (${reason})`,
     hint: 'repair that node, or let the service run on another node',

@@ -3,7 +3,7 @@ import { SeededRandom, type Random } from '#mesh/base/random.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import type { Allocator } from '../allocator/allocator.ts'
 import type { Task } from '#model/docker.ts'
-import { GuardedServices } from '#model/calls/enforcement.ts'
+import { RestrictedServices } from '#model/calls/enforcement.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { NodeView } from '#model/node.ts'
 import { presenceOf, type Observed } from '#model/observed.ts'
@@ -70,14 +70,14 @@ export type NodeSelection =
 export class Scheduler {
   readonly #store: SchedulerStore
   readonly #seed: number
-  readonly #guarded: GuardedServices
+  readonly #restricted: RestrictedServices
   readonly #outgoing = new Map<NodeId, Map<string, number>>()
   #assignments = 0
   #comparedNodes = 0
 
   constructor(store: SchedulerStore) {
     this.#store = store
-    this.#guarded = new GuardedServices(store.catalog)
+    this.#restricted = new RestrictedServices(store.catalog)
     this.#seed = store.random.below(2 ** 32)
   }
 
@@ -281,7 +281,7 @@ export class Scheduler {
     const record = observed.nodes.get(id)
     const isFollowing = observed.contacts.get(id)?.isFollowing !== false
     const outgoing = this.#outgoing.get(id)
-    const guarded = this.#guarded
+    const restricted = this.#restricted
     return {
       node,
       presence,
@@ -290,7 +290,7 @@ export class Scheduler {
       outgoing,
       info: load.infoOf(id),
       allocator,
-      guarded,
+      restricted,
     }
   }
 }

@@ -25,7 +25,7 @@ export interface ScaleRound {
   readonly mayGrow: boolean
 }
 
-/** A new number of replicas. `reason` has the figures, as in `412 requests/s, target 90 each`. */
+/** A new number of replicas. `reason` has the figures, as in `412 requests/s, goal 90 each`. */
 export interface ScaleResult {
   readonly replicas: number
   readonly reason: string
@@ -143,7 +143,7 @@ export class Autoscaler {
       const stable = this.#mean(stableWindowMs, ({ loads }) => loads[metric])
       const burst = this.#mean(burstWindowMs, ({ loads }) => loads[metric])
       const load = burst > burstFactor * replicas * target ? Math.max(stable, burst) : stable
-      const reason = `${toThreeDigits(load)} ${units[metric]}, target ${toThreeDigits(target)} each`
+      const reason = `${toThreeDigits(load)} ${units[metric]}, goal ${toThreeDigits(target)} each`
       if (this.#samples.at(-1)?.loads[metric] === null) return { replicas, reason }
       const need = load / target
       const isTolerated = need <= (1 + tolerance) * replicas

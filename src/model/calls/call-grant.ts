@@ -14,7 +14,7 @@ export interface CallGrant {
   readonly port?: number
 }
 
-/** All that a guarded service accepts on one network. */
+/** All that a restricted service accepts on one network. */
 export type CallPolicy = readonly CallGrant[]
 
 /** Whether a grant concerns a caller, on whichever port. */

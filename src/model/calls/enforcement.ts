@@ -30,15 +30,15 @@ export function findUnenforced(
 }
 
 /** Lists the services that refuse some callers on one of their networks. */
-export const listGuardedServices = (catalog: CatalogReader): ServiceView[] =>
+export const listRestrictedServices = (catalog: CatalogReader): ServiceView[] =>
   servicesOf(catalog).filter((service) =>
     service.template.overlayIds.some((id) =>
       callPolicyOf(catalog, service, getBody(catalog, 'network', id)?.Isolation),
     ),
   )
 
-/** Finds the services that are guarded or that a policy admits, in one version of the catalog. */
-export class GuardedServices {
+/** Finds the services that are restricted or that a policy admits, in one version of the catalog. */
+export class RestrictedServices {
   readonly #catalog: CatalogReader
   #labelled: readonly ServiceView[] | undefined
 

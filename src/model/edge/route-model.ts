@@ -67,7 +67,7 @@ export interface EntryPoint {
   /** Answers `/ping` ahead of all routes. Otherwise it does so only if no route matches. */
   readonly ownsPing?: boolean
   /** What happens to a request header whose name has punctuation other than `-`. Absent: it passes. */
-  readonly aliasHeaders?: 'delete' | 'reject'
+  readonly ambiguousHeaders?: 'delete' | 'reject'
   /**
    * The routes to the Swarm's Traefik. They take all hosts but `EdgeRoutes.ownHosts`, and the ACME
    * challenges that are not the edge's own.

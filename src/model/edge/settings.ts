@@ -164,7 +164,7 @@ export interface EdgeFallback {
 /** What the HTTP routers of an entry point get from it. A stored field is never empty or false. */
 export interface EntryPointDefaults {
   /** Another name by which routers may refer to the entry point. */
-  readonly Alias?: string
+  readonly OtherName?: string
   /**
    * Marks a default entry point. Routers that name no entry point are served only on the marked
    * entry points.
@@ -187,7 +187,7 @@ export interface EntryPointDefaults {
   /** Redirects all cleartext requests to HTTPS, on the port of this entry point or on `:PORT`. */
   readonly RedirectTo?: string
   /** Deletes the request headers whose names have punctuation other than `-`, or rejects their request. */
-  readonly AliasHeaders?: 'delete' | 'reject' | ''
+  readonly AmbiguousHeaders?: 'delete' | 'reject' | ''
 }
 
 /** Returns the defaults of the entry point with this name. */
@@ -198,7 +198,7 @@ export const defaultsOf = (
 
 /** Resolves the name by which a router refers to an entry point. */
 export const entryPointNamed = (settings: EdgeSettings, name: string): string =>
-  settings.EntryPoints.find(({ Name }) => defaultsOf(settings, Name).Alias === name)?.Name ??
+  settings.EntryPoints.find(({ Name }) => defaultsOf(settings, Name).OtherName === name)?.Name ??
   canonicalEntryPoint(name)
 
 /**

@@ -171,7 +171,7 @@ const rows = {
   'mesh.scale.cpu': {
     section,
     description:
-      'The cores that one task should use, or a percentage of its limit or else of one core. Default without any target: 70%.',
+      'The cores that one task should use, or a percentage of its limit or else of one core. Default without any goal: 70%.',
     values: 'a number of cores such as 0.5, or a percentage such as 70%',
     parse: parseCpu,
     parent: scaleLabel,

@@ -5,7 +5,7 @@ import { printListing, type ListingOptions, type ListingRow } from '../output/li
 import { printWarnings, type Session } from '../session/session.ts'
 
 const columns = {
-  Target: 'TARGET',
+  Destination: 'DESTINATION',
   Port: 'PORT',
   Address: 'WAY',
   Clients: 'FROM',
@@ -24,8 +24,11 @@ export async function listAccess(
   printWarnings(session, report)
 }
 
-function rowOf({ Except, Guards, IsOpenOnPurpose, Router: _router, ...way }: ApiWay): ListingRow {
+function rowOf(listed: ApiWay): ListingRow {
+  const { Target, TargetKind, Except, Guards, IsOpenOnPurpose, Router: _router, ...way } = listed
   const fields = {
+    Destination: Target,
+    DestinationKind: TargetKind,
     ...way,
     Except: Except.join(','),
     Guards: Guards.join(' + '),

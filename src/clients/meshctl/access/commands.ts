@@ -9,7 +9,7 @@ settings, and does not know your firewall.
 
 Examples:
   meshctl access shop
-  meshctl access --format '{{.Target}} {{.Address}} {{.Guards}}'`
+  meshctl access --format '{{.Destination}} {{.Address}} {{.Guards}}'`
 
 /** Declares `meshctl access`. */
 export function addAccessCommand(program: Command, withSession: WithSession): void {

@@ -60,10 +60,10 @@ export const updateOptions = (): Option[] => [
   valueOption('--ping <entrypoint>', 'Answer /ping there even if a route matches (none: nowhere)'),
 
   repeatedOption(
-    '--reach-add <target>',
+    '--reach-add <destination>',
     "Let routes lead beyond Traefik's networks: to a network, to localhost[:PORT], or anywhere (unlimited)",
   ),
-  repeatedOption('--reach-rm <target>', 'Remove a target of --reach-add'),
+  repeatedOption('--reach-rm <destination>', 'Remove a destination of --reach-add'),
 
   repeatedOption(
     '--alias-add <key=value,...>',
@@ -103,9 +103,9 @@ const entryPointKeys = {
   domains: ['Domains', 'LIST', 'Names to certify for those routers, such as *.example.com'],
   'redirect-to': ['RedirectTo', 'NAME|:PORT', 'Redirect every cleartext request to HTTPS there'],
   'as-default': ['AsDefault', 'BOOLEAN', 'Routers that name no entry point get only such ones'],
-  alias: ['Alias', 'NAME', 'Another name by which routers may refer to it'],
-  'alias-headers': [
-    'AliasHeaders',
+  'other-name': ['OtherName', 'NAME', 'Another name by which routers may refer to it'],
+  'ambiguous-headers': [
+    'AmbiguousHeaders',
     'delete|reject|none',
     'What to do with request headers such as X_User, which PHP reads as X-User',
   ],

@@ -35,7 +35,7 @@ const columns = {
 }
 
 /**
- * `node ls`: lists the nodes. The columns REACHED and MESSAGE appear only if a node has something
+ * `node ls`: lists the nodes. The columns PATHS and MESSAGE appear only if a node has something
  * in them.
  */
 export async function listNodes(session: Session, flags: ListingOptions): Promise<void> {
@@ -48,7 +48,7 @@ export async function listNodes(session: Session, flags: ListingOptions): Promis
   const rows = sorted.map((node) => rowOf(node, node.ID === info.Swarm.NodeID))
   const shown = {
     ...columns,
-    ...(nodes.some(({ Mesh }) => Mesh?.Paths) && { Paths: 'REACHED' }),
+    ...(nodes.some(({ Mesh }) => Mesh?.Paths) && { Paths: 'PATHS' }),
     ...(nodes.some(({ Status }) => Status.Message) && { Message: 'MESSAGE' }),
   }
   printListing(io, shown, rows, flags)
@@ -99,7 +99,7 @@ function prettyNode(node: ApiNode): string {
     ...(node.Status.Message ? [` Message:\t\t${node.Status.Message}`] : []),
     ` Availability:\t\t${capitalize(spec.Availability)}`,
     ` Address:\t\t${node.Status.Addr}`,
-    ...(node.Mesh?.Paths ? [` Reached:\t\t${node.Mesh.Paths}`] : []),
+    ...(node.Mesh?.Paths ? [` Paths:\t\t${node.Mesh.Paths}`] : []),
     ...(manager === undefined
       ? []
       : [

@@ -10,7 +10,7 @@ const errorColumns = {
   Node: 'NODE',
   Count: 'COUNT',
   Status: 'STATUS',
-  Target: 'TARGET',
+  Destination: 'DESTINATION',
   Client: 'LAST CLIENT',
   Reason: 'REASON',
 }
@@ -31,11 +31,11 @@ export async function listErrors({ client, io }: Session, flags: ListingOptions)
     .flatMap(({ NodeName, Errors = [] }) => Errors.map((error) => ({ ...error, Node: NodeName })))
     .filter(({ LastAtMs }) => io.nowMs() - LastAtMs < maxErrorAgeMs)
     .sort((left, right) => right.LastAtMs - left.LastAtMs)
-    .map(({ LastAtMs, Count, Reason, Code, Detail, ...others }) => {
+    .map(({ LastAtMs, Count, Reason, Code, Detail, Target, ...others }) => {
       const Last = `${humanDuration(io.nowMs() - LastAtMs)} ago`
-      const cause = (Code === 'no-route' && explainMiss(others.Target, unserved)) || Detail
+      const cause = (Code === 'no-route' && explainMiss(Target, unserved)) || Detail
       const fields = { ...others, Last, Count: String(Count), Reason: withCause(Reason, cause) }
-      return withDashes(fields, ['Target'])
+      return withDashes({ ...fields, Destination: Target }, ['Destination'])
     })
   printListing(io, errorColumns, rows, flags)
 }

@@ -171,7 +171,7 @@ export function translateEntryPoints(
     const Tls = options.section('http.tls')
     resolver = options.text('http.tls.certresolver') || resolver
     defaults.set(Name, {
-      Alias: canonicalEntryPoint(name) === Name ? '' : name,
+      OtherName: canonicalEntryPoint(name) === Name ? '' : name,
       AsDefault: hasDefault ? AsDefault : hasOthers && protocol === 'tcp' && name !== 'traefik',
       Middlewares: [
         ...addEscapeMiddleware(Name, options, labels),
@@ -186,7 +186,7 @@ export function translateEntryPoints(
         .indexed('http.tls.domains')
         .flatMap((path) => [...options.list(`${path}.main`), ...options.list(`${path}.sans`)]),
       RedirectTo,
-      AliasHeaders: translateAliasHeaders(entryPoint, remarks),
+      AmbiguousHeaders: translateAmbiguousHeaders(entryPoint, remarks),
     })
   }
 
@@ -291,10 +291,10 @@ function translateRedirect(
 }
 
 /** Reads `aliasHeadersStrategy`, or else `underscoreHeadersStrategy`, which it has replaced in Traefik 3.7.12. */
-function translateAliasHeaders(
+function translateAmbiguousHeaders(
   { name, options }: KeptEntryPoint,
   remarks: ImportRemarks,
-): NonNullable<EntryPointDefaults['AliasHeaders']> {
+): NonNullable<EntryPointDefaults['AmbiguousHeaders']> {
   const read = (path: string) => {
     const strategy = options.text(path.toLowerCase()) || 'keep'
     if (strategy === 'delete' || strategy === 'reject') return strategy

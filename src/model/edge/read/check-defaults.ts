@@ -33,17 +33,18 @@ export function findDefaultsError(settings: EdgeSettings): string | null {
   }
 
   const names = settings.EntryPoints.map(({ Name }) => Name)
-  const aliases = names.map((name) => defaultsOf(settings, name).Alias)
+  const otherNames = names.map((name) => defaultsOf(settings, name).OtherName)
   const problems = names.flatMap((name, at) => {
     const {
-      Alias,
+      OtherName,
       Middlewares = [],
       TlsOptions = 'default',
       RedirectTo,
     } = defaultsOf(settings, name)
     const port = Number(/^:(\d+)$/.exec(RedirectTo ?? '')?.[1])
     const isTarget = names.includes(RedirectTo ?? name) || (port > 0 && port <= 65_535)
-    const isTaken = Alias !== undefined && (names.includes(Alias) || aliases.indexOf(Alias) < at)
+    const isTaken =
+      OtherName !== undefined && (names.includes(OtherName) || otherNames.indexOf(OtherName) < at)
     const hasOptions = TlsOptions === 'default' || file.tlsOptions.has(TlsOptions)
     return [
       ...Middlewares.flatMap((text) => check(text, 'swarm')).map(
@@ -51,7 +52,7 @@ export function findDefaultsError(settings: EdgeSettings): string | null {
       ),
       ...(hasOptions ? [] : [`needs the TLS options ${TlsOptions}, which the dynamic file lacks`]),
       ...(isTarget ? [] : [`redirects to ${RedirectTo}, which is no entry point or port`]),
-      ...(isTaken ? [`has the alias ${Alias}, which names another entry point`] : []),
+      ...(isTaken ? [`has the other name ${OtherName}, which names another entry point`] : []),
     ].map((problem) => `the entry point ${name} ${problem}`)
   })
   return problems[0] ?? null

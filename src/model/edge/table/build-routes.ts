@@ -124,14 +124,14 @@ function entryPointsOf(settings: EdgeSettings): EntryPoint[] {
   return settings.EntryPoints.map(({ Name, Protocol, Port }) => {
     const to = redirectOf(settings, Name)
     const port = settings.EntryPoints.find((one) => one.Name === to)?.Port ?? Number(to?.slice(1))
-    const aliasHeaders = defaultsOf(settings, Name).AliasHeaders
+    const ambiguousHeaders = defaultsOf(settings, Name).AmbiguousHeaders
     return {
       name: Name,
       protocol: Protocol,
       port: Port,
       ...(port > 0 && { redirectToHttpsPort: port }),
       ...(Name === settings.PingEntryPoint && { ownsPing: true }),
-      ...(aliasHeaders && { aliasHeaders }),
+      ...(ambiguousHeaders && { ambiguousHeaders }),
     }
   })
 }

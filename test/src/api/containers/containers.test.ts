@@ -85,7 +85,7 @@ test('refuses mesh.callers, which would not guard the container', async () => {
   await using fixture = await setUp()
   const Labels = { 'mesh.callers': 'none' }
   const { status, text } = await fixture.server.call('POST', '/containers/create', { Labels })
-  assert.match(text, /cannot guard a stand-alone container/)
+  assert.match(text, /cannot restrict a stand-alone container/)
   assert.deepEqual([status, fixture.posted()], [400, []])
 })
 

@@ -182,7 +182,7 @@ test('shows the problems of a service at deploy and in route ls, without passwor
     /route sso answers 503.*edge apply/,
   )
   const { out } = await succeeded(
-    run(api, 'route ls --format {{.Service}}:{{.Name}}:{{.State}}:{{.Target}}'),
+    run(api, 'route ls --format {{.Service}}:{{.Name}}:{{.State}}:{{.Destination}}'),
   )
   assert.deepEqual(out.trim().split('\n'), [
     'good:good:active:good:8080',
@@ -312,7 +312,7 @@ test('route ls shows the routers of the file, with the servers that fail', async
   }
   await succeeded(run(api, 'edge apply -', JSON.stringify({ http })))
   const { out } = await succeeded(
-    run(api, 'route ls --format {{.Name}}|{{.Target}}|{{.Tasks}}|{{.Problems}}'),
+    run(api, 'route ls --format {{.Name}}|{{.Destination}}|{{.Tasks}}|{{.Problems}}'),
   )
   assert.equal(
     out,

@@ -118,9 +118,9 @@ test('one command takes the settings, the files and the certificates, and can be
   const settings = settingsOf(api)
   assert.doesNotMatch(first.out + first.err + JSON.stringify(settings), /canary|PRIVATE KEY/)
   assert.deepEqual(settings.EntryPointDefaults, {
-    web: { Alias: 'plain', RedirectTo: 'websecure' },
+    web: { OtherName: 'plain', RedirectTo: 'websecure' },
     websecure: {
-      Alias: 'Lan',
+      OtherName: 'Lan',
       Tls: true,
       Middlewares: ['login@file'],
       Domains: ['a.test', '*.a.test'],
@@ -216,7 +216,7 @@ const cases: readonly (readonly [string, object, number, RegExp])[] = [
       },
     },
     0,
-    /web: 80\/tcp tls=true domains=a.test as-default=true alias=lan/,
+    /web: 80\/tcp tls=true domains=a.test as-default=true other-name=lan/,
   ],
   [
     'flags replace variables',
@@ -917,7 +917,9 @@ test('an unknown static option changes nothing until it is accepted', async () =
 test('an entry point gets the strategy for alias headers, and loses it again', async () => {
   await using api = await startApi()
   const served = () =>
-    servedEdgeOf(api.mesh.view())?.routes.entryPoints.map(({ aliasHeaders }) => aliasHeaders)
+    servedEdgeOf(api.mesh.view())?.routes.entryPoints.map(
+      ({ ambiguousHeaders }) => ambiguousHeaders,
+    )
   for (const [option, strategy] of [
     ['aliasHeadersStrategy=delete', 'delete'],
     ['aliasHeadersStrategy=keep', undefined],
@@ -929,7 +931,7 @@ test('an entry point gets the strategy for alias headers, and loses it again', a
   }
 
   await succeeded(
-    meshctl(api.socketPath, ['edge', 'update', '--entrypoint-opt=web.alias-headers=none']),
+    meshctl(api.socketPath, ['edge', 'update', '--entrypoint-opt=web.ambiguous-headers=none']),
   )
   assert.deepEqual(served(), [undefined, undefined])
 })

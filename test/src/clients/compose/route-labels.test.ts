@@ -13,7 +13,7 @@ const deploy = (api: ApiServer, input: string, ...flags: string[]) =>
   meshctl(api.socketPath, ['stack', 'deploy', '-d', '-c', '-', ...flags, 's'], { input })
 
 const routesOf = async (api: ApiServer): Promise<string> =>
-  (await run(api, 'route ls --format {{.Name}}={{.Target}}')).out.trim()
+  (await run(api, 'route ls --format {{.Name}}={{.Destination}}')).out.trim()
 
 const labels = (...more: string[]): string =>
   `labels: ${JSON.stringify(['traefik.enable=true', 'traefik.http.routers.r.rule=Host(`a.test`)', ...more])}`

@@ -52,8 +52,8 @@ test('a task gets those names from an HTTP/2 client too', async (t) => {
 test('an entry point deletes or rejects the headers with other punctuation than a dash', async (t) => {
   const client = connectHttp2(`http://${edge.node.address}:${edge.port}`)
   t.after(() => client.destroy())
-  const use = (aliasHeaders: 'delete' | 'reject'): void => {
-    const web = { name: 'web', protocol: 'tcp', port: edge.port, aliasHeaders } as const
+  const use = (ambiguousHeaders: 'delete' | 'reject'): void => {
+    const web = { name: 'web', protocol: 'tcp', port: edge.port, ambiguousHeaders } as const
     const upstreams = { site: { tasks: { task } } }
     edge.route({ http: [httpRoute('a.test', 'site')], entryPoints: [web], upstreams })
   }

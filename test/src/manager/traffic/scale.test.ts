@@ -24,7 +24,7 @@ function loaded(labels: Record<string, string> = {}): TrafficCluster {
 
 test('scales up at once, down after five minutes, and states its figures', () => {
   const cluster = loaded()
-  assert.match(cluster.decisions.at(-1) ?? '', /^\d → 5: 412 requests\/s, target 90 each$/)
+  assert.match(cluster.decisions.at(-1) ?? '', /^\d → 5: 412 requests\/s, goal 90 each$/)
   cluster.run(290)
   assert.equal(cluster.running.length, 5)
   cluster.run(50)
@@ -94,5 +94,5 @@ test('without a target it follows the CPU, but not that of tasks that are starti
   cluster.run(30)
   assert.equal(cluster.running.length, 1)
   cluster.run(30)
-  assert.match(cluster.decisions.join(), /^1 → 2: 0\.\d+ cores, target 0\.7 each$/)
+  assert.match(cluster.decisions.join(), /^1 → 2: 0\.\d+ cores, goal 0\.7 each$/)
 })

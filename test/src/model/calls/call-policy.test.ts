@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { mayCall } from '#model/calls/call-grant.ts'
 import { callerIdentityOf, callPolicyOf } from '#model/calls/call-policy.ts'
-import { GuardedServices } from '#model/calls/enforcement.ts'
+import { RestrictedServices } from '#model/calls/enforcement.ts'
 import { allowLabelWarnings } from '#model/calls/guard-warnings.ts'
 import { parseMeshLabels } from '#model/labels/mesh-labels.ts'
 import { namespaceLabel, serviceByName, servicesOf } from '#model/service.ts'
@@ -83,7 +83,7 @@ test('a service that admits everyone has no guard for its node to enforce', () =
 
 test('a guarded service and its named callers need a node that enforces', () => {
   const { catalog } = clusterWith('stack/mon,*:80')
-  const guarded = new GuardedServices(catalog)
+  const guarded = new RestrictedServices(catalog)
   const needing = servicesOf(catalog).filter(({ id }) => guarded.needsEnforcement(id, [network]))
   assert.deepEqual(needing.map(({ name }) => name).toSorted(), ['mon_a', 'shop_db'])
 })

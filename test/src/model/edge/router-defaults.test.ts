@@ -85,7 +85,7 @@ test('as in Traefik, a router with any tls of its own inherits nothing, and gets
 })
 
 test('an alias names an entry point with its exact case, and any entry point can redirect', () => {
-  const settings = withDefaults({ web: { Alias: 'Lan', RedirectTo: ':444' } })
+  const settings = withDefaults({ web: { OtherName: 'Lan', RedirectTo: ':444' } })
   const compiled = compileLabels({ a: { ...site, 'r.a.entrypoints': 'Lan,lan' } }, settings)
   assert.deepEqual(routesOf(compiled), ['a web plain forward'])
   assert.match(problemsOf(compiled), /--entrypoint-add lan=PORT/)
@@ -172,5 +172,5 @@ test('defaults that cannot work are found', () => {
   assert.match(errorOf({ Middlewares: ['both@file'] }), /bouncer: plugin is not supported/)
   assert.match(errorOf({ TlsOptions: 'gone' }), /TLS options gone/)
   assert.match(errorOf({ RedirectTo: 'gone' }), /redirects to gone/)
-  assert.match(errorOf({ Alias: 'websecure' }), /names another entry point/)
+  assert.match(errorOf({ OtherName: 'websecure' }), /names another entry point/)
 })

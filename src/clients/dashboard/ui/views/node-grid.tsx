@@ -116,7 +116,7 @@ function NodeCard(props: { node: NodeSummary; tasks: readonly TaskSummary[]; isD
         <span>{node.Addr}</span>
         <span>{countOf(tasks.length, 'task')}</span>
       </p>
-      {node.Paths !== undefined && <p class="note">Reached: {node.Paths}</p>}
+      {node.Paths !== undefined && <p class="note">Paths: {node.Paths}</p>}
       <Resources node={node} tasks={tasks} />
       <Tiles tasks={tasks} isDense={props.isDense} />
       {problems.map((problem) => (

@@ -228,7 +228,7 @@ test("Traefik must trust the nodes and their bridges, and a static file is the o
   )
   const transport = 'transport: { keepAliveMaxTime: 4s, respondingTimeouts: { idleTimeout: 4s } }'
   sides.staticFile = sides.staticFile.replace('1] }', `0/24, 172.18.0.1] }, ${transport}`)
-  sides.edge = { ...sides.edge, EntryPointDefaults: { web: { Alias: 'in', AsDefault: true } } }
+  sides.edge = { ...sides.edge, EntryPointDefaults: { web: { OtherName: 'in', AsDefault: true } } }
   const { out, err } = await sides.run('shop --dry-run')
   assert.equal(err, '')
   assert.match(out, /restart proxy_traefik behind it on 18080\n/)

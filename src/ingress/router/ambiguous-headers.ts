@@ -8,7 +8,7 @@ const dash = 0x2d
  * Removes the fields whose names have punctuation other than `-`, and returns whether there were any.
  * CGI, PHP and WSGI read both `X_User` and `X.User` as `X-User` (RFC 3875 §4.1.18).
  */
-export function removeAliasHeaders(fields: EditableFields): boolean {
+export function removeAmbiguousHeaders(fields: EditableFields): boolean {
   let hasAlias = false
   for (let index = 0; index < fields.fieldCount; index++) {
     if (!isAlias(fields.bytes, fields.nameFrom(index), fields.nameTo(index))) continue
