@@ -1,6 +1,8 @@
 // Decides which addresses a node binds for its published ports.
 import { networkInterfaces } from 'node:os'
+import { orNull } from '#mesh/base/mesh-error.ts'
 import type { ListenSpec } from '#platform/io/loop.ts'
+import { listAddresses } from '#platform/kernel/interfaces.ts'
 import { internalHttpPort } from '#model/network.ts'
 import type { StartupSettings } from '#wire/ingress-settings.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
@@ -95,10 +97,11 @@ let lastLocalAddresses: string[] = []
 /** Returns the IP addresses of this machine, except IPv6 link-local ones, which need a zone id. */
 export function localAddresses(): string[] {
   try {
-    lastLocalAddresses = Object.values(networkInterfaces())
-      .flatMap((addresses) => addresses ?? [])
-      .map(({ address }) => address)
-      .filter((address) => !/^fe[89ab]/i.test(address))
+    // Node omits an interface without a carrier, such as a bridge that has only an alias of the edge.
+    const withCarrier = Object.values(networkInterfaces()).flatMap((addresses) => addresses ?? [])
+    const ofAliases = orNull(listAddresses)?.filter(({ isPinned }) => isPinned) ?? []
+    const all = new Set([...withCarrier, ...ofAliases].map(({ address }) => address))
+    lastLocalAddresses = [...all].filter((address) => !/^fe[89ab]/i.test(address))
   } catch {
     // getifaddrs(3) needs a descriptor, and none may be left. The previous result stays valid.
   }

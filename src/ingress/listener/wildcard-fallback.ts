@@ -10,6 +10,12 @@ import type { BindProbe, BindProbeResult } from './bind-manager.ts'
 const unusedLoopback = '127.0.79.80'
 
 /**
+ * How many probes, of four a second, a program that had a port's wildcard gets to release the rest of
+ * the port. Docker ends its proxy for IPv4 before its proxy for IPv6.
+ */
+const releaseProbes = 20
+
+/**
  * Decides which TCP wildcard addresses are replaced by the local addresses. The decision lasts while
  * the port is published: a return to the wildcard would reset queued clients, and would take the
  * address of a program that only restarts.
@@ -21,6 +27,8 @@ export class WildcardFallback {
   #wildcards: ReadonlySet<string> = new Set()
   #replaced = new Set<string>()
   #replacedPorts: ReadonlySet<number> = new Set()
+  /** The probes that remain of `releaseProbes`, by the key of a wildcard. */
+  #probesLeft = new Map<string, number>()
 
   /**
    * Creates a fallback that has replaced no address yet.
@@ -39,6 +47,8 @@ export class WildcardFallback {
   expand(published: readonly BindAddress[], local: readonly string[]): BindAddress[] {
     this.#wildcards = new Set(published.filter(isTcpWildcard).map(bindKey))
     this.#replaced = this.#replaced.intersection(this.#wildcards)
+    this.#probesLeft = new Map([...this.#probesLeft].filter(([key]) => this.#wildcards.has(key)))
+
     const isReplaced = (address: BindAddress): boolean => this.#replaced.has(bindKey(address))
     this.#replacedPorts = new Set(published.filter(isReplaced).map(({ port }) => port))
     return published.flatMap((address) =>
@@ -55,7 +65,8 @@ export class WildcardFallback {
 
   /** A `BindProbe` that also finds out whether a wildcard is in use on only some addresses. */
   probe(address: BindAddress, result: BindProbeResult): () => void {
-    if (!this.#wildcards.has(bindKey(address))) return this.#probe(address, result)
+    const key = bindKey(address)
+    if (!this.#wildcards.has(key)) return this.#probe(address, result)
 
     let cancel: () => void
     const probeWildcard = (onInUse: () => void): void => {
@@ -64,18 +75,25 @@ export class WildcardFallback {
         onFailed: (code) => (code === 'EADDRINUSE' ? onInUse() : result.onFailed(code)),
       })
     }
-    const fail = (): void => result.onFailed('EADDRINUSE')
-    const replace = (): void => {
-      this.#replaced.add(bindKey(address))
-      this.#onReplaced(address)
-      fail()
+    const onAllTaken = (): void => {
+      this.#probesLeft.set(key, releaseProbes)
+      result.onFailed('EADDRINUSE')
+    }
+    const onSomeTaken = (): void => {
+      const probesLeft = this.#probesLeft.get(key) ?? 0
+      if (probesLeft > 0) this.#probesLeft.set(key, probesLeft - 1)
+      else {
+        this.#replaced.add(key)
+        this.#onReplaced(address)
+      }
+      result.onFailed('EADDRINUSE')
     }
 
     probeWildcard(() => {
       // The other program may have ended between the first two probes.
       cancel = this.#probe(
         { ...address, host: unusedLoopback },
-        { onFree: () => probeWildcard(replace), onFailed: fail },
+        { onFree: () => probeWildcard(onSomeTaken), onFailed: onAllTaken },
       )
     })
     return () => cancel()

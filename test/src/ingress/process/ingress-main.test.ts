@@ -590,3 +590,26 @@ test('a port that is taken on all addresses gets the wildcard when it is free', 
   clock.advance(1000)
   assert.deepEqual(boundAddresses().listening, [':: 80'])
 })
+
+for (const [outcome, heldMs, listening] of [
+  ['gets the wildcard if IPv6 follows soon', 2000, [':: 53']],
+  [
+    'is bound on each address otherwise',
+    10_000,
+    ['10.0.0.7 53', '127.0.0.1 53', '::1 53', 'fd00::7 53'],
+  ],
+] as const) {
+  test(`a port that another program releases for IPv4 ${outcome}`, () => {
+    restartOnAllAddresses()
+    blockedPorts.add(53)
+    publish({ port: 53 })
+    clock.advance(1000)
+
+    blockedPorts.clear()
+    stubHosts = ['::1', 'fd00::7']
+    clock.advance(heldMs)
+    stubHosts = []
+    clock.advance(1000)
+    assert.deepEqual(boundAddresses().listening.toSorted(), listening)
+  })
+}
