@@ -1,6 +1,8 @@
 // What aliases need of the kernel.
 import { existsSync } from 'node:fs'
+import { isIPv4 } from 'node:net'
 import { formatHostPort } from '#mesh/base/host-port.ts'
+import { isInSubnet } from '#mesh/base/ip-address.ts'
 import { internalEdgeAddress } from '#model/edge/aliases/alias.ts'
 import {
   listAddresses,
@@ -71,8 +73,8 @@ export function systemAliasHost(): AliasHost {
     keepAddresses(placeholders) {
       const running = placeholders.filter(({ pid }) => existsSync(`/proc/${pid}`))
       const kept = new Set([internalEdgeAddress, ...running.flatMap((it) => it.addresses)])
-      for (const { isPinned, link, address } of listAddresses()) {
-        if (isPinned && !kept.has(address)) removeAddress(link, address)
+      for (const { isPinned, link, address, prefixLength } of listAddresses()) {
+        if (isPinned && !kept.has(address)) removeAddress(link, address, prefixLength)
       }
     },
 
@@ -116,11 +118,21 @@ function takeAddresses({ pid, device, addresses }: Placeholder): void {
 
   for (const address of addresses) {
     if (!wasInside && isPinnedOn(bridge.index, address)) continue
-    pinAddress(bridge.index, address)
+    pinAddress(bridge.index, address, gatewayPrefixLength(bridge.index, address))
 
     // The neighbours remember the MAC address of Traefik, or of the placeholder.
     const { announcement, responses } = neighbourFrames(address, bridge.mac, address)
     using socket = openPacketSocket(bridge.index, responses, () => {})
     socket.send(announcement)
   }
+}
+
+/**
+ * Returns the prefix length of the bridge's own IPv4 address in the subnet of `address`. With that length,
+ * `address` is a secondary address, which the host dials from the gateway. Otherwise the host would dial from
+ * `address` itself, and the engine would drop the replies: see `destinationFromHost`.
+ */
+function gatewayPrefixLength(bridge: number, address: string): number | undefined {
+  const own = listAddresses().filter((it) => it.link === bridge && isIPv4(it.address))
+  return own.find((it) => isInSubnet(address, `${it.address}/${it.prefixLength}`))?.prefixLength
 }

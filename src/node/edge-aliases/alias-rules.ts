@@ -56,6 +56,14 @@ export function translationsOf(
     })
 }
 
+/**
+ * Returns where the host's own connections to an alias go. From Engine 28 on, a packet for a container's
+ * address is dropped unless it comes from that container's bridge, and the nftables backend allows no
+ * exception. So an IPv4 connection goes to the loopback address instead.
+ */
+const destinationFromHost = (family: NftFamily, edge: EdgeLocation): EdgeLocation =>
+  family === 'ip' ? { ...edge, host: edge.host ?? '127.0.0.1' } : edge
+
 /** Builds the tables `ip mesh_alias` and `ip6 mesh_alias`. A table that has no purpose does not exist. */
 export const aliasRules = (addresses: readonly AliasAddress[], edge: EdgeLocation): Ruleset => ({
   'ip mesh_alias': tableOf('ip', addresses, edge),
@@ -72,8 +80,8 @@ function tableOf(
   if (addresses.length + internal.length === 0) return null
 
   const onBridges = addresses.filter(({ alias }) => alias.Node !== undefined)
-  const dnatRules = (from: AliasAddress): string[] =>
-    translationsOf(from, edge).map(
+  const dnatRules = (from: AliasAddress, destination: EdgeLocation): string[] =>
+    translationsOf(from, destination).map(
       ({ protocol, port, to }) =>
         `${family} daddr ${from.address} ${protocol} dport ${port} ct mark set ct mark | ${aliasMark} dnat to ${formatHostPort(to)}`,
     )
@@ -93,10 +101,13 @@ function tableOf(
     prerouting: {
       hook: 'type nat hook prerouting priority -104',
       rules: addresses.flatMap((it) =>
-        dnatRules(it).map((rule) => `iifname "${it.device}" ${rule}`),
+        dnatRules(it, edge).map((rule) => `iifname "${it.device}" ${rule}`),
       ),
     },
-    output: { hook: 'type nat hook output priority -104', rules: onBridges.flatMap(dnatRules) },
+    output: {
+      hook: 'type nat hook output priority -104',
+      rules: onBridges.flatMap((it) => dnatRules(it, destinationFromHost(family, edge))),
+    },
     postrouting: {
       hook: 'type nat hook postrouting priority 96',
       rules: snatRules(family, onBridges, edge.ingressUid),
@@ -151,14 +162,14 @@ export function exceptionsOf(
         `-d ${to.host}/${bits} -i ${from.device} -p ${protocol} -m ${protocol} --dport ${to.port}`,
     ),
   )
-  // Engine 28 drops a packet for a container's address unless it comes from that container's bridge.
+  const input = { table: 'filter', chain: 'INPUT', matches: toEdge }
+  if (family === 'ip') return [input]
+
+  // IPv6 has no secondary addresses, so `destinationFromHost` cannot avoid the engine's rule there.
   const fromHost = addresses.flatMap(({ alias, address }) =>
     alias.Node ? `-d ${address}/${bits} -i lo` : [],
   )
-  return [
-    { table: 'filter', chain: 'INPUT', matches: toEdge },
-    { table: 'raw', chain: 'PREROUTING', matches: fromHost },
-  ]
+  return [input, { table: 'raw', chain: 'PREROUTING', matches: fromHost }]
 }
 
 /**

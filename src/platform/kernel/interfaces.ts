@@ -159,9 +159,9 @@ export function listAddresses(): LinkAddress[] {
     if (bytes === null || ![AF_INET, AF_INET6].includes(payload.readUInt8())) return []
     const prefixLength = payload.readUInt8(1)
     const lifetimes = findAttribute(attributes, IFA_CACHEINFO)
-    const isOwnForm = prefixLength === bytes.length * 8 && lifetimes?.readUInt32LE() === 0
-    const validSeconds = isOwnForm ? lifetimes.readUInt32LE(4) : Infinity
-    const isLeased = validSeconds <= leaseMs / 1000
+    const isDeprecated = lifetimes?.readUInt32LE() === 0
+    const validSeconds = isDeprecated ? lifetimes.readUInt32LE(4) : Infinity
+    const isLeased = prefixLength === bytes.length * 8 && validSeconds <= leaseMs / 1000
     const isPinned = validSeconds > pinnedSeconds / 2 && validSeconds <= pinnedSeconds
     return {
       link: payload.readUInt32LE(4),
@@ -198,18 +198,23 @@ export function leaseAddress(link: number, address: string): void {
 }
 
 /** Adds an address like `leaseAddress`, but it stays without renewal, also while the daemon is down. */
-export function pinAddress(link: number, address: string): void {
-  addAddress(link, address, pinnedSeconds)
+export function pinAddress(link: number, address: string, prefixLength?: number): void {
+  addAddress(link, address, pinnedSeconds, prefixLength)
 }
 
-function addAddress(link: number, address: string, validSeconds: number): void {
+function addAddress(
+  link: number,
+  address: string,
+  validSeconds: number,
+  prefixLength?: number,
+): void {
   const lifetimes = Buffer.alloc(16)
   lifetimes.writeUInt32LE(validSeconds, 4)
   const cacheInfo = encodeAttribute(IFA_CACHEINFO, lifetimes)
-  requestRouting(RTM_NEWADDR, 'replace', ...addressMessage(link, address), cacheInfo)
+  requestRouting(RTM_NEWADDR, 'replace', ...addressMessage(link, address, prefixLength), cacheInfo)
 }
 
-/** Removes an address. A leased or pinned address needs no prefix length. */
+/** Removes an address. The default prefix length is that of a single host. */
 export function removeAddress(link: number, address: string, prefixLength?: number): void {
   requestRouting(RTM_DELADDR, 'single', ...addressMessage(link, address, prefixLength))
 }

@@ -43,9 +43,7 @@ test('only an ingress with its own user dials from an address, and the host sees
 })
 
 test("the host's firewall admits only the alias's bridge, and keeps the operator's rules", () => {
-  const [input = assert.fail(), raw] = exceptionsOf('ip', [fixed], edge)
-  assert.deepEqual(raw?.matches, [`-d ${address}/32 -i lo`])
-
+  const [input = assert.fail()] = exceptionsOf('ip', [fixed], edge)
   const added = planExceptions(input, '')
   assert.deepEqual(
     added.map((rule) => / -i br0 .* --dport (\d+)/.exec(rule)?.[1]),
@@ -55,4 +53,15 @@ test("the host's firewall admits only the alias's bridge, and keeps the operator
   const listing = ['-A INPUT -i br0 -j ACCEPT', ...withVerb('-A')].join('\n')
   assert.deepEqual(planExceptions(input, listing), [])
   assert.deepEqual(planExceptions({ ...input, matches: [] }, listing), withVerb('-D'))
+})
+
+test("the host's own connections pass the engine's rule against direct access to a container", () => {
+  const rules = aliasRules([fixed], edge)['ip mesh_alias']?.chains['output']?.rules
+  assert.deepEqual(
+    rules?.map((rule) => rule.split(' dnat to ')[1]),
+    ['127.0.0.1:8080', '169.254.109.1:9000'],
+  )
+
+  const [, raw] = exceptionsOf('ip6', [{ ...fixed, address: 'fd00::2' }], edge)
+  assert.deepEqual(raw?.matches, ['-d fd00::2/128 -i lo'])
 })
