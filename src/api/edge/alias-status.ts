@@ -18,6 +18,7 @@ import { sendJson } from '../server/request-context.ts'
 
 const explanations: Record<AliasObstacle, readonly [problem: string, hint: string]> = {
   'in-use': ['a container has its name or address', 'stop that container'],
+  starting: ['the engine is still starting its placeholder container', "check the node's load"],
   'no-network': ['the engine has no such network', 'start the project that creates the network'],
   'no-bridge': ["the network is not one of the node's own bridges", 'use a bridge network'],
   'no-edge': ['it needs the edge on this node', 'widen `meshctl edge update --constraint`'],
@@ -28,6 +29,13 @@ const explanations: Record<AliasObstacle, readonly [problem: string, hint: strin
     'an ingress that runs as root does not dial from the fixed address',
     'give meshd another --ingress-user',
   ],
+}
+
+/** The states of the obstacles that every switch passes through. Any other obstacle is a failure. */
+const passingStates: Partial<Record<AliasObstacle, ApiAliasStatus['State']>> = {
+  'in-use': 'waiting',
+  starting: 'starting',
+  closed: 'waiting',
 }
 
 const removalOf = ({ Network, Node }: AliasKey): string =>
@@ -43,7 +51,7 @@ function statusOf(Node: string, record: AliasRecord, aliases: readonly AliasKey[
   const [problem, hint] = explanations[obstacle]
   return {
     ...row,
-    State: obstacle === 'in-use' || obstacle === 'closed' ? 'waiting' : 'failed',
+    State: passingStates[obstacle] ?? 'failed',
     Problem: detail ? `${problem}: ${quote(detail)}` : problem,
     Hint: `${hint}, or ${removalOf(key)}`,
   }

@@ -127,9 +127,10 @@ export interface ApiAliasStatus {
   readonly Node: string
   /**
    * `waiting`: another container still has its name or address, or the edge's port is not open yet.
+   * `starting`: that container has stopped, and the engine starts the alias's placeholder.
    * `releasing`: it has been removed, but the node has not finished that.
    */
-  readonly State: 'active' | 'waiting' | 'failed' | 'unknown' | 'releasing'
+  readonly State: 'active' | 'waiting' | 'starting' | 'failed' | 'unknown' | 'releasing'
   readonly Addresses: readonly string[]
   readonly Problem?: string
   readonly Hint?: string

@@ -137,7 +137,7 @@ export class AliasKeeper implements Disposable {
   }
 
   async #sync(): Promise<void> {
-    const { clock, log, report } = this.#deps
+    const { clock } = this.#deps
     const wanted = this.#wanted
     if (this.#isClosed || wanted === null || (isEmpty(wanted) && !this.#isConfirmed)) return
     this.#cancelRetry()
@@ -145,12 +145,7 @@ export class AliasKeeper implements Disposable {
 
     const { records, isSettled } = await this.#reconcile(wanted)
     if (this.#isClosed) return
-    if (!jsonEqual(records, this.#records)) {
-      log.info({ aliases: records }, "the state of the edge's aliases has changed")
-      this.#records = records
-      this.#retries = 0
-      report(records)
-    }
+    this.#report(records)
 
     if (isSettled) return
     const delayMs = backoffMs(
@@ -159,6 +154,22 @@ export class AliasKeeper implements Disposable {
       maxRetryMs,
     )
     this.#cancelRetry = clock.after(delayMs, () => void this.#loop.run())
+  }
+
+  #report(records: readonly AliasRecord[]): void {
+    if (this.#isClosed || jsonEqual(records, this.#records)) return
+    this.#deps.log.info({ aliases: records }, "the state of the edge's aliases has changed")
+    this.#records = records
+    this.#retries = 0
+    this.#deps.report(records)
+  }
+
+  /** Reports at once that an alias's place is free, because the rest of a pass is slow on a busy machine. */
+  #reportStart(alias: EdgeAlias): void {
+    const starting = recordOf(alias, [], { obstacle: 'starting' })
+    const isOutdated = ({ network, obstacle }: AliasRecord): boolean =>
+      network === alias.Network && obstacle === 'in-use'
+    this.#report(this.#records.map((record) => (isOutdated(record) ? starting : record)))
   }
 
   async #reconcile(
@@ -197,10 +208,12 @@ export class AliasKeeper implements Disposable {
   async #syncPlaceholders({ onBridges, edge }: WantedAliases): ReturnType<Placeholders['sync']> {
     const { placeholders, log } = this.#deps
     const served = edge.isLocal ? onBridges : []
-    const listed = await placeholders.sync(served, this.#isConfirmed).catch((error: unknown) => {
-      log.debug({ reason: describeFault(error) }, 'cannot list the placeholders of aliases')
-      return null
-    })
+    const listed = await placeholders
+      .sync(served, this.#isConfirmed, (alias) => this.#reportStart(alias))
+      .catch((error: unknown) => {
+        log.debug({ reason: describeFault(error) }, 'cannot list the placeholders of aliases')
+        return null
+      })
     this.#isRefused = listed?.some((it) => 'obstacle' in it && it.obstacle === 'engine') ?? false
 
     // While the engine does not respond, its containers may still run.

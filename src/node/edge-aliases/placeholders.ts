@@ -55,12 +55,14 @@ export class Placeholders {
    * Makes the placeholders match the aliases. Each alias fails alone.
    *
    * @param mayRemove - Whether the aliases are known to be current.
+   * @param onStart - Called before the engine starts an alias's placeholder.
    * @returns Null if it has changed nothing, because it would have to remove a placeholder.
    * @throws MeshError if the engine does not list or remove containers.
    */
   async sync(
     aliases: readonly EdgeAlias[],
     mayRemove: boolean,
+    onStart: (alias: EdgeAlias) => void,
   ): Promise<(Placeholder | BlockedAlias)[] | null> {
     const calls = this.#calls
     const networks = (await calls.listNetworks()).map(networkOf)
@@ -89,7 +91,7 @@ export class Placeholders {
         if (overlay || !device || !/^[\w.-]+$/.test(device)) return { alias, obstacle: 'no-bridge' }
         try {
           id ??= await this.#create(alias, network, await (image ??= ensurePauseImage(calls)))
-          return await this.#run(id, { alias, device, subnets })
+          return await this.#run(id, { alias, device, subnets }, onStart)
         } catch (error) {
           return { alias, obstacle: 'engine', detail: describeFault(error) }
         }
@@ -134,6 +136,7 @@ export class Placeholders {
   async #run(
     id: string,
     place: Omit<Placeholder, 'pid' | 'addresses'>,
+    onStart: (alias: EdgeAlias) => void,
   ): Promise<Placeholder | BlockedAlias> {
     const calls = this.#calls
     const { alias } = place
@@ -142,6 +145,7 @@ export class Placeholders {
       const neighbours = await calls.listContainers({ filters: { network: [alias.Network] } })
       const rival = neighbours.find((it) => it.Id !== id && isRival(it, alias))
       if (rival) return { alias, obstacle: 'in-use', detail: rival.Names[0]?.slice(1) ?? '' }
+      onStart(alias)
       await calls.run(() => calls.docker.getContainer(id).start())
       info = await calls.inspectContainer(id)
     }

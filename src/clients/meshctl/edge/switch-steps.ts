@@ -1,6 +1,6 @@
 // The steps of a switch between a Traefik container and the edge. Each can be repeated.
 import type { SiteAnswer } from '#model/diagnosis/site-answer.ts'
-import type { EdgeAlias } from '#model/edge/aliases/alias.ts'
+import { isSameAlias, type EdgeAlias } from '#model/edge/aliases/alias.ts'
 import {
   formatEntryPort,
   type EdgeSettings,
@@ -8,6 +8,7 @@ import {
   type TraefikSwitch,
 } from '#model/edge/settings.ts'
 import type { EdgeChange } from '#model/responses/endpoints/requests.ts'
+import type { ApiAliasStatus } from '#model/responses/extensions.ts'
 import type { ApiNode } from '#model/responses/objects.ts'
 import { refusalOf } from '../../api-client/client-error.ts'
 import type { ApiCall } from '../../api-client/http-client.ts'
@@ -43,6 +44,10 @@ export interface ProxyHandover {
 const pollIntervalMs = 100
 /** How long Traefik may finish its requests. Short, because it accepts no connection meanwhile. */
 const stopGraceMs = 500
+/** The states of an alias while the engine creates, starts or removes its placeholder. */
+const engineStates: readonly ApiAliasStatus['State'][] = ['unknown', 'starting', 'releasing']
+/** Longest time for which those states suspend the timeout. */
+const maxEngineWaitMs = 120_000
 
 const describePorts = (entryPoints: readonly EntryPointSettings[]): string =>
   entryPoints.map(formatEntryPort).join(', ')
@@ -334,20 +339,30 @@ function awaitPorts(
   })
 }
 
-/** Waits until each alias on a bridge is in one of `states`. An alias that is released has no state. */
-function awaitAliases(
-  context: SwitchContext,
+/**
+ * Waits until each alias on a bridge is in one of `states`. An alias that is released has no state. The
+ * timeout does not run while the engine works on placeholders, because going back needs that engine too.
+ */
+async function awaitAliases(
+  { client, io, timeoutMs }: SwitchContext,
   { aliases }: ProxyHandover,
-  states: readonly (string | undefined)[],
+  states: readonly (ApiAliasStatus['State'] | undefined)[],
 ): Promise<void> {
-  return awaitNoProblem(context, async () => {
-    const rows = await context.client.call('GET /mesh/edge/aliases')
-    for (const { Network, Node } of aliases) {
-      const row = rows.find((it) => it.Network === Network && it.Node === Node)
-      if (Node === undefined || states.includes(row?.State)) continue
-      const what = `the edge's alias on the network ${Network} has the state ${row?.State ?? 'unknown'}`
-      return [what, row?.Problem, row?.Hint].filter(Boolean).join('; ')
-    }
-    return undefined
-  })
+  const engineDeadlineMs = io.nowMs() + maxEngineWaitMs
+  for (let deadlineMs = io.nowMs() + timeoutMs; ; await io.sleep(pollIntervalMs)) {
+    const rows = await client.call('GET /mesh/edge/aliases')
+    const pending = aliases
+      .map((alias) => ({ alias, row: rows.find((it) => isSameAlias(it, alias)) }))
+      .filter(({ alias, row }) => alias.Node !== undefined && !states.includes(row?.State))
+    if (pending[0] === undefined) return
+
+    const isEngineWorking = pending.some(({ row }) => row && engineStates.includes(row.State))
+    if (isEngineWorking && io.nowMs() < engineDeadlineMs) deadlineMs = io.nowMs() + timeoutMs
+    if (io.nowMs() < deadlineMs) continue
+
+    const { alias, row } = pending[0]
+    const state = `the edge's alias on the network ${alias.Network} has the state ${row?.State ?? 'unknown'}`
+    const what = [state, row?.Problem, row?.Hint].filter(Boolean).join('; ')
+    throw new CommandError(exitCodes.notConverged, { what })
+  }
 }

@@ -41,6 +41,7 @@ export const internalEdgeAddress = '169.254.109.1'
 /** The reasons for which an alias is not in effect on a node. */
 export const aliasObstacles = [
   'in-use',
+  'starting',
   'no-network',
   'no-bridge',
   'no-edge',

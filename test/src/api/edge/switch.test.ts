@@ -63,6 +63,8 @@ class TraefikMachine {
   stopCount = 0
   canStart = true
   crashes = false
+  /** The alias's state after Traefik has stopped, and for how many polls it lasts. */
+  slowAlias = { state: 'starting', polls: 0 }
   readonly #api: ApiServer
   readonly #node: { readonly id: string; readonly hostname: string }
 
@@ -81,6 +83,7 @@ class TraefikMachine {
     t.mock.method(HttpClient.prototype, 'call', async (call: ApiCall) => {
       if (call.method === 'POST' && this.writesLeft-- <= 0) throw new Error('killed')
       if (call.isUnversioned) return structuredClone(this.#callEngine(call))
+      if (call.path === '/mesh/edge/aliases') this.slowAlias.polls--
       return this.#reports[call.path] ?? callApi(call)
     })
     t.mock.method(HttpClient.prototype, 'stream', async ({ query }: ApiCall) => {
@@ -118,6 +121,7 @@ class TraefikMachine {
   get #reports(): Record<string, object> {
     const { EntryPoints = [], Aliases = [] } = this.edge.Enabled ? this.edge : {}
     const { Running } = this.traefik.State
+    const afterStop = this.slowAlias.polls > 0 ? this.slowAlias.state : 'active'
     const portsOn = (id: string) =>
       EntryPoints.map((it) => ({
         ...it,
@@ -129,7 +133,7 @@ class TraefikMachine {
       '/mesh/edge/aliases': Aliases.map((it) => ({
         ...it,
         Addresses: Running ? [] : ['172.18.0.3'],
-        State: Running ? 'waiting' : 'active',
+        State: Running ? 'waiting' : afterStop,
       })),
     }
   }
@@ -437,4 +441,18 @@ test("a watcher reads Traefik's files through its mounts, until a file is applie
   write('own.yml', 'http: {}')
   await succeeded(machine.run(`edge apply ${dir.path}/own.yml`))
   assert.deepEqual([(await watching).code, machine.edge.FileSource], [2, null])
+})
+
+test('a switch outwaits a slow engine, but neither a hung engine nor a blocked alias', async (t) => {
+  await using api = await startApi()
+  const machine = new TraefikMachine(t, api)
+  for (const [state, polls, proxy] of [
+    ['waiting', 300, 'traefik'],
+    ['starting', Infinity, 'traefik'],
+    ['starting', 300, 'edge'],
+  ] as const) {
+    machine.slowAlias = { state, polls }
+    await machine.run(toEdge)
+    machine.assertServedBy(proxy)
+  }
 })

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { sleep } from '#mesh/base/clock.ts'
 import { silentLog } from '#mesh/base/log.ts'
 import { createOrUpdate } from '#api/server/lookup.ts'
 import { edgeObject } from '#model/cluster/edge.ts'
@@ -15,7 +16,7 @@ function startKeeper() {
   const cluster = new FakeCluster()
   const self = cluster.addNode('n1')
   const clock = new FakeClock()
-  const world = { isEngineUp: true, hasTraefik: false, hasNft: true, isListening: true }
+  const world = { isEngineUp: true, hasTraefik: false, hasNft: true, isListening: true, startMs: 0 }
   const seen = { listings: 0, held: [] as readonly string[], records: [] as readonly AliasRecord[] }
   const keeper = new AliasKeeper({
     self,
@@ -26,9 +27,13 @@ function startKeeper() {
     watchEngine: () => () => {},
     report: (records) => (seen.records = records),
     placeholders: {
-      async sync(aliases) {
+      async sync(aliases, _mayRemove, onStart) {
         seen.listings++
         assert.ok(world.isEngineUp)
+        if (world.startMs > 0) {
+          aliases.forEach(onStart)
+          await sleep(clock, world.startMs)
+        }
         const running = { pid: 1, device: 'br0', subnets: ['172.30.0.0/24'], addresses: [address] }
         return aliases.map((alias) =>
           world.hasTraefik ? { alias, obstacle: 'in-use' } : { alias, ...running },
@@ -93,4 +98,16 @@ test('an address stays while the engine is down, or the catalog may be old', asy
   world.isEngineUp = true
   await clock.run(40_000)
   assert.deepEqual(seen.records, [])
+})
+
+test('a stopped Traefik is not reported as the obstacle while a slow engine starts the placeholder', async () => {
+  const { clock, world, seen, Aliases, set } = startKeeper()
+  world.hasTraefik = true
+  await set({ Aliases })
+
+  Object.assign(world, { hasTraefik: false, startMs: 20_000 })
+  await clock.run(10_000)
+  assert.equal(seen.records[0]?.obstacle, 'starting')
+  await clock.run(20_000)
+  assert.deepEqual(seen.records, [{ network: 'proxy', addresses: [address] }])
 })
