@@ -15,7 +15,7 @@ const labelledNetworkOf = (service: ServiceView): string =>
 /** A list of routes asks for the network of each service twice, and a service has dozens of labels. */
 const labelledNetworks = new WeakMap<ServiceView, string>()
 
-function readNetworkLabel({ labels }: ServiceView): string {
+function readNetworkLabel({ labels }: Pick<ServiceView, 'labels'>): string {
   const valueOf = (provider: string): string | undefined =>
     Object.entries(labels)
       .find(([label]) => label.toLowerCase() === `traefik.${provider}.network`)?.[1]
@@ -23,10 +23,17 @@ function readNetworkLabel({ labels }: ServiceView): string {
   return valueOf('swarm') || valueOf('docker') || ''
 }
 
-/**
- * Returns the id of the service's network that has this name or id. A stack file may name a network
- * without the prefix that its stack gives it.
- */
+/** Lists what a network's name may mean. A stack file may omit the prefix that its stack gives a network. */
+const meaningsOf = (name: string, labels: ServiceView['labels']): string[] => [
+  name,
+  `${labels[namespaceLabel]}_${name}`,
+]
+
+/** Lists the names that `edgeNetworkOf` will look for, for a service that is not in the catalog. */
+export const preferredNetworkNames = (labels: ServiceView['labels'], setting = ''): string[] =>
+  meaningsOf(readNetworkLabel({ labels }) || setting, labels)
+
+/** Returns the id of the service's network that has this name or id. */
 function findNetwork(
   catalog: CatalogReader,
   service: ServiceView,
@@ -35,7 +42,7 @@ function findNetwork(
   const ids = service.template.networks.map(({ Target }) => Target)
   const named = (wanted: string): string | undefined =>
     ids.find((id) => id === wanted || getBody(catalog, 'network', id)?.Spec.Name === wanted)
-  return named(name) ?? named(`${service.labels[namespaceLabel]}_${name}`)
+  return meaningsOf(name, service.labels).map(named).find(Boolean)
 }
 
 /** Returns the id of the network that the labels or the settings choose, if the service is on it. */

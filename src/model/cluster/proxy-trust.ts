@@ -78,12 +78,15 @@ export const narrowTrust = (trust: readonly string[], sources: ContainerSources)
     return range === null || gaps.length === 0 ? text : subtract(range, gaps).map(formatIpv4Block)
   })
 
+/** Whether an IPv4 subnet lies in a trusted range. */
+export function isTrustedSubnet(trust: readonly string[], subnet: string): boolean {
+  const block = parseIpv4Block(subnet)
+  return block !== null && parseIpv4Blocks(trust).some((range) => isWithin(block, range))
+}
+
 /** Adds the `subnets` that lie in a trusted range. `narrowTrust` then keeps them, because they are named exactly. */
 export function withTrustedSubnets(trust: readonly string[], subnets: readonly string[]): string[] {
-  const ranges = parseIpv4Blocks(trust)
-  const trusted = parseIpv4Blocks(subnets).filter((subnet) =>
-    ranges.some((range) => isWithin(subnet, range)),
-  )
+  const trusted = parseIpv4Blocks(subnets.filter((subnet) => isTrustedSubnet(trust, subnet)))
   return [...new Set([...trust, ...trusted.map(formatIpv4Block).sort()])]
 }
 

@@ -15,6 +15,7 @@ import { checkContainerLabels, checkRoutes, routesOf, type MoveRoute } from './r
 import { checkImport, checkNodes, checkReturn } from './rules.ts'
 import { isTraefik, traefiksOf, type MoveSelection } from './selection.ts'
 import {
+  adoptSubnets,
   copyCertificates,
   createServices,
   finishTakeOver,
@@ -196,6 +197,9 @@ function planTakeOver(
   if (isLast) concerns.push(...checkRetirement(traefik, sides))
 
   const names = takeNames(traefik)
+  const dialled = new Set(routes.flatMap((route) => [...route.services, ...route.logins]))
+  const routed = services.filter(({ Spec }) => dialled.has(Spec.Name))
+  const subnets = adoptSubnets(traefik, sides, routed)
   const { hosts, ports } = planVerification(facts, traefik, routes)
 
   if (isLast && needsEdit(traefik) && !edge.Fallback) {
@@ -206,7 +210,7 @@ function planTakeOver(
       ? 'the edge keeps the ports for the services that moved earlier'
       : whyFinal
     const replace = { ...replaceTraefik(traefik), whyFinal: async () => why }
-    const steps = [create, names, replace, start, hosts, finishTakeOver, ports]
+    const steps = [create, names, subnets, replace, start, hosts, finishTakeOver, ports]
     return {
       concerns: [...concerns, outageNote(traefik)],
       stages: [[copyCertificates(traefik)], steps],
@@ -216,7 +220,7 @@ function planTakeOver(
   const first = [copyCertificates(traefik), putBehindEdge(traefik)]
   if (!traefik.isBehindEdge) first.push(verifySites())
   const stop = isLast ? [stopTraefik(traefik)] : []
-  const second = [create, names, start, hosts, finishTakeOver, ...stop, ports]
+  const second = [create, names, subnets, start, hosts, finishTakeOver, ...stop, ports]
   return { concerns: [...concerns, ...checkBehindEdge(traefik)], stages: [first, second] }
 }
 

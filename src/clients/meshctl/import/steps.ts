@@ -7,8 +7,9 @@ import { showLogs } from '../service/logs.ts'
 import { exitCodes, toCommandError } from '../session/command-error.ts'
 import type { Handover } from './handover.ts'
 import { routedHostsOf } from './links.ts'
+import { describeEdgeAddresses, describeTrust, trustAfterMove } from './new-subnets.ts'
 import type { ObjectImporter } from './objects.ts'
-import type { MovingService } from './plan.ts'
+import type { BothSides, MovingService } from './plan.ts'
 import {
   addAliases,
   awaitRestart,
@@ -49,6 +50,27 @@ export const takeNames = (traefik: TraefikPlan): MoveStep => ({
     : [`let the edge answer to the names of ${traefik.spec.Name} on its networks`],
   apply: (context) => addAliases(context, traefik),
 })
+
+/** Keeps the proxies on Traefik's networks trusted, and prints where the `routed` services will see the edge. */
+export function adoptSubnets(
+  { spec }: TraefikPlan,
+  sides: BothSides,
+  routed: readonly MovingService[],
+): MoveStep {
+  const describe = describeTrust(spec, sides)
+  return {
+    describe,
+    async apply({ session: { client, io } }) {
+      const created = await client.call('GET /networks')
+      if (describe.length > 0) {
+        await client.call('POST /mesh/edge', { body: trustAfterMove(spec, sides, created) })
+      }
+
+      const specs = routed.map(({ Spec }) => Spec)
+      for (const line of describeEdgeAddresses(specs, sides, created)) io.out(`${line}\n`)
+    },
+  }
+}
 
 /** Puts Traefik behind the edge, unless it is there. */
 export function putBehindEdge(traefik: TraefikPlan): MoveStep {

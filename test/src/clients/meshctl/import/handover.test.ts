@@ -356,6 +356,18 @@ test("the edge has Traefik's names until the way back", async (t) => {
   assert.deepEqual(sides.edge.Aliases, [])
 })
 
+test("a trusted network of Traefik stays trusted with its new subnet, and the edge's address is named", async (t) => {
+  const sides = withTraefik(t)
+  sides.edge = { ...sides.edge, Trust: ['10.0.0.0/16'], ProxyProtocolTrust: ['10.0.1.7'] }
+  const { out } = await sides.run('shop')
+  assert.match(out, /trust proxies on the network back/)
+  assert.match(out, /^shop_web will see the proxy at 10.9.0.1, on the network back$/m)
+
+  assert.doesNotMatch((await sides.run('blog')).out, /trust proxies/)
+  assert.deepEqual(sides.edge.Trust, ['10.0.0.0/16', '10.9.0.0/24'])
+  assert.deepEqual(sides.edge.ProxyProtocolTrust, ['10.0.1.7'])
+})
+
 const callerOf = (url: string) => specOf('tool_main', { Env: [`URL=${url}`] }, attached)
 
 test('Traefik does not stop while a service needs what the edge cannot replace', async (t) => {

@@ -18,6 +18,8 @@ import { meshctl, type MeshctlResult } from '#test/support/fakes/fake-io.ts'
 const hosts = ['n1', 'n2']
 const stopRequests = 9
 
+const ipamOf = (Subnet: string) => ({ Config: [{ Subnet }] })
+
 interface SideTask {
   readonly ID: string
   readonly ServiceID: string
@@ -390,7 +392,15 @@ export class TwoSides {
   #respond(call: ApiCall): unknown {
     const { path, body, isUnversioned } = call
     if (isUnversioned && path === '/networks') {
-      return [{ Id: 'net', Name: 'back', Driver: this.networkDriver, Scope: 'swarm', IPAM: {} }]
+      return [
+        {
+          Id: 'net',
+          Name: 'back',
+          Driver: this.networkDriver,
+          Scope: 'swarm',
+          IPAM: ipamOf('10.0.1.0/24'),
+        },
+      ]
     }
     if (isUnversioned && path === '/secrets') return [{ ID: 's', Spec: { Name: 'token' } }]
     if (path.startsWith('/mesh/import')) return this.#respondForImport(call)
@@ -412,7 +422,9 @@ export class TwoSides {
       return { Name: 'back', Driver: this.networkDriver }
     }
     if (isUnversioned) return this.swarm.respond(call)
-    if (path === '/networks/create') this.#networks.push({ ...(body as object), Id: 'back' })
+    if (path === '/networks/create') {
+      this.#networks.push({ ...(body as object), Id: 'back', IPAM: ipamOf('10.9.0.0/24') })
+    }
     if (path === '/networks') return this.#networks
     if (path === '/mesh/routes') return this.#routes()
     if (path === '/mesh/edge') return body ? this.#changeEdge(body) : this.edge
