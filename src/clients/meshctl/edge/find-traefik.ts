@@ -45,6 +45,8 @@ export interface FoundTraefik extends TraefikDeployment {
   readonly isInSwarm?: boolean
   readonly workingDirectory: string
   readonly files: ConfigFiles
+  /** The paths of a service's configs and secrets. They never change, and no mount of the host has them. */
+  readonly immutablePaths?: readonly string[]
   /** Returns the container of this Traefik on the engine, running or not. */
   readonly findContainer: () => Promise<ListedContainer | null>
   /** Returns its networks, the subnets of the bridges among them, and the other bridges of the engine. */
@@ -332,8 +334,9 @@ async function fromService(
   const mounts = (spec.Mounts ?? []).map(({ Type, Source, Target }) =>
     mountOf(Target, Source, Type === 'bind' ? Source : undefined),
   )
+  const grants: ConfigMount[] = []
   for (const { SecretName, File } of spec.Secrets ?? []) {
-    mounts.push({
+    grants.push({
       target: posix.resolve('/run/secrets', File?.Name ?? SecretName),
       name: `the secret ${SecretName}`,
     })
@@ -341,7 +344,7 @@ async function fromService(
   for (const { ConfigID, ConfigName, File } of spec.Configs ?? []) {
     const { Data = '' } = ((await fetch(`/configs/${ConfigID}`)) as ApiData).Spec
     const content = Buffer.from(Data, 'base64').toString()
-    mounts.push({ target: posix.resolve('/', File?.Name ?? ConfigName), name: ConfigName, content })
+    grants.push({ target: posix.resolve('/', File?.Name ?? ConfigName), name: ConfigName, content })
   }
 
   const networks = await Promise.all(
@@ -372,7 +375,8 @@ async function fromService(
     serviceLabels: Spec.Labels ?? {},
     containerLabels: spec.Labels ?? {},
     workingDirectory: spec.Dir || '/',
-    files: filesOf(engine, spec.Image, mounts, findContainer),
+    files: filesOf(engine, spec.Image, [...mounts, ...grants], findContainer),
+    immutablePaths: grants.map(({ target }) => target),
     findContainer,
     findNetworks: () =>
       withBridges(
@@ -478,6 +482,11 @@ async function fromFiles(
   // A container may have been connected to more networks than its file names.
   const connected = container ? await networksOfContainer(engine, container) : []
 
+  // Compose binds the files of configs and secrets, but a Swarm copies them.
+  const { volumes, grants } = mountsOf(service, project)
+  const mounts = [...volumes, ...grants]
+  const isTask = container?.Labels?.['com.docker.swarm.service.id'] !== undefined
+
   return {
     name: `service ${key} of ${files.join(', ')}`,
     image,
@@ -494,7 +503,8 @@ async function fromFiles(
     serviceLabels: deploy?.labels ?? {},
     containerLabels: service.labels ?? {},
     workingDirectory: service.working_dir || '/',
-    files: filesOf(engine, service.build ? '' : image, mountsOf(service, project), findContainer),
+    files: filesOf(engine, service.build ? '' : image, mounts, findContainer),
+    immutablePaths: isTask ? grants.map(({ target }) => target) : [],
     findContainer,
     findNetworks: () =>
       withBridges(engine, connected.length > 0 ? connected : networksInFile(service, project)),
@@ -522,7 +532,10 @@ function composePortOf(port: NonNullable<ComposeService['ports']>[number]): Trae
   return published ? [{ target, published: Number.parseInt(published), protocol, address }] : []
 }
 
-function mountsOf(service: ComposeService, project: ComposeProject): ConfigMount[] {
+function mountsOf(
+  service: ComposeService,
+  project: ComposeProject,
+): Record<'volumes' | 'grants', ConfigMount[]> {
   const volumes = (service.volumes ?? []).map(({ type, source = '', target = '/' }) => {
     const { o, device } = project.volumes[source]?.driver_opts ?? {}
     return mountOf(
@@ -543,5 +556,5 @@ function mountsOf(service: ComposeService, project: ComposeProject): ConfigMount
       }
     }),
   )
-  return [...volumes, ...grants]
+  return { volumes, grants }
 }

@@ -9,10 +9,16 @@ import { previewAccess } from '../access/preview.ts'
 import { mergeConcerns, note, risk, type Concerns, type Risk } from '../migration/plan.ts'
 import { chooseVantage, type Vantage } from '../migration/vantage.ts'
 import type { Session } from '../session/session.ts'
+import { isIn } from './config-files.ts'
 import { findNodeOf, getFromEngine, type FoundTraefik } from './find-traefik.ts'
 import { storedFormOf, type ImportPlan } from './import-plan.ts'
 import { reachedEntryPointsOf, sitesOfRouters } from './route-sites.ts'
-import { addressOfContainer, readContainer, type TraefikContainer } from './traefik-container.ts'
+import {
+  addressOfContainer,
+  readContainer,
+  readMounts,
+  type TraefikContainer,
+} from './traefik-container.ts'
 
 /** The clients of an import: for the terminal, the cluster and Traefik's engine. */
 export interface ImportClients extends Session {
@@ -32,6 +38,8 @@ export interface ImportFacts {
   /** The engine has a container of Traefik, which may be a task. */
   readonly isOnEngine: boolean
   readonly container: TraefikContainer | null
+  /** The host's paths by their paths in Traefik's container or task. Null if they do not show all dynamic files. */
+  readonly mounts: Readonly<Record<string, string>> | null
 }
 
 /** Reads the facts of the cluster and the engine. */
@@ -42,6 +50,7 @@ export async function readImportFacts(
 ): Promise<ImportFacts> {
   const { client, engine } = clients
   const listed = await traefik.findContainer()
+  const mounts = listed && (await readMounts(engine, listed.Id).catch(() => null))
   return {
     imported,
     isInSwarm: traefik.isInSwarm === true,
@@ -49,9 +58,22 @@ export async function readImportFacts(
     services: await client.services(),
     node: await findNodeOf(clients, engine, traefik),
     isOnEngine: listed !== null,
+    mounts: mounts && areFilesMounted(traefik, imported, Object.keys(mounts)) ? mounts : null,
     // A proxy of the engine's socket may refuse these calls, which only a switch needs.
     container: listed && (await readContainer(engine, listed.Id).catch(() => null)),
   }
+}
+
+/** Whether the dynamic files lie below the `targets` of mounts. A config in a mounted folder is empty on the host. */
+function areFilesMounted(
+  { immutablePaths = [] }: FoundTraefik,
+  { followed, dynamicFiles }: ImportPlan,
+  targets: readonly string[],
+): boolean {
+  const paths = followed && dynamicFiles.length === 0 ? [followed.Path] : dynamicFiles
+  return paths.every(
+    (path) => !immutablePaths.includes(path) && targets.some((target) => isIn(target, path)),
+  )
 }
 
 /**

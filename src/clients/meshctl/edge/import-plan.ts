@@ -283,19 +283,24 @@ export async function planImport(
     }
   }
 
+  const dynamicFiles = [...contents.keys()]
+  const mayChange =
+    dynamicFiles.length === 0 ||
+    dynamicFiles.some((path) => !traefik.immutablePaths?.includes(path))
   return {
     ...translation,
     settings,
     source,
     unreadFiles,
-    dynamicFiles: [...contents.keys()],
-    ...(translation.dynamic?.isWatched && {
-      followed: {
-        Path: posix.resolve(directory, translation.dynamic.path),
-        WorkingDirectory: directory,
-        Env: variablesIn(contents.values(), traefik.env),
-      },
-    }),
+    dynamicFiles,
+    ...(translation.dynamic?.isWatched &&
+      mayChange && {
+        followed: {
+          Path: posix.resolve(directory, translation.dynamic.path),
+          WorkingDirectory: directory,
+          Env: variablesIn(contents.values(), traefik.env),
+        },
+      }),
     certificates: certificates.map((certificate) => ({ ...certificate, yieldsToNewer: true })),
     ...(containers && { containers }),
   }

@@ -13,7 +13,6 @@ import { nullIfNotFound, refusalOf } from '../../api-client/client-error.ts'
 import { mergeConcerns, type Concerns, type Risk, type Step } from '../migration/plan.ts'
 import { exitCodes, toCommandError } from '../session/command-error.ts'
 import type { Session } from '../session/session.ts'
-import { isIn } from './config-files.ts'
 import { addCertificates, changeEdge } from './edge.ts'
 import type { ImportClients, ImportFacts } from './import-facts.ts'
 import { optIn, type ImportPlan } from './import-plan.ts'
@@ -87,19 +86,9 @@ export function fitImport(facts: ImportFacts, ports?: readonly EntryPointSetting
   return { ...mergeConcerns([ofContainers, ofServices, { notes, risks }]), settings, losses }
 }
 
-/** Returns where a watcher finds the files that Traefik follows. Null unless a stand-alone container has mounted them all. */
-function fileSourceOf({ imported, container, node }: ImportFacts): FileSource | null {
-  const { followed, dynamicFiles } = imported
-  if (!followed || container === null || node === null) return null
-
-  const mounts = container.info.Mounts.filter(({ Source }) => Source)
-  const isMounted = (path: string): boolean =>
-    mounts.some(({ Destination }) => isIn(Destination, path))
-  const paths = dynamicFiles.length > 0 ? dynamicFiles : [followed.Path]
-  if (!paths.every(isMounted)) return null
-
-  const Mounts = Object.fromEntries(mounts.map(({ Destination, Source }) => [Destination, Source]))
-  return { ...followed, Node: node.ID, Mounts }
+/** Returns where a watcher finds the files that Traefik follows. Null unless a node has them all. */
+function fileSourceOf({ imported: { followed }, mounts, node }: ImportFacts): FileSource | null {
+  return followed && mounts && node ? { ...followed, Node: node.ID, Mounts: mounts } : null
 }
 
 /** Prints how later changes of the dynamic files reach the edge, if Traefik has followed them. */

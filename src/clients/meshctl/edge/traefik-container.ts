@@ -31,6 +31,14 @@ export async function readContainer(
   return { name: info.Name.slice(1), info, neighbours, networks }
 }
 
+/** Reads the host's paths of a container's binds and volumes, by their paths in the container. It may be a task. */
+export async function readMounts(engine: HttpClient, id: string): Promise<Record<string, string>> {
+  const { Mounts } = await getFromEngine<ContainerInspectInfo>(engine, `/containers/${id}/json`)
+  return Object.fromEntries(
+    Mounts.filter(({ Source }) => Source).map(({ Destination, Source }) => [Destination, Source]),
+  )
+}
+
 /** Inspects the running containers that share a network with Traefik. */
 export async function readPeers(
   engine: HttpClient,

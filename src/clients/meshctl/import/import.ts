@@ -1,5 +1,6 @@
 // `meshctl swarm import`: reads the facts, plans a move in either direction, asks, and runs the plan.
 import { printAccessChanges } from '../access/preview.ts'
+import { printWatcherAdvice } from '../edge/import-settings.ts'
 import { parseDurationNs } from '../flags/value-parsers.ts'
 import { mergeConcerns } from '../migration/plan.ts'
 import { firewallConcerns } from '../migration/reachability.ts'
@@ -105,6 +106,9 @@ export async function importStacks(
       ? `Now in ${side}: ${stacks}. From now on, deploy only there.\n`
       : `No service was left to move to ${side}.\n`,
   )
+  if (traefik && includesTraefik && !isBack) {
+    printWatcherAdvice(session, traefik.imported, sides.here.edge)
+  }
   await sites.confirm()
 }
 

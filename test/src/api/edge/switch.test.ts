@@ -54,6 +54,8 @@ class TraefikMachine {
     NetworkSettings: { Networks: { proxy: { IPAddress: '172.18.0.2' } } },
   }
   readonly others: object[] = []
+  /** Responses of the engine that replace the usual responses, by path. */
+  readonly responses = new Map<string, unknown>()
   /** The content of the container's files, by path. */
   readonly files = new Map<unknown, string>()
   readonly answers = { traefik: status(401), trial: status(401), edge: status(401) }
@@ -140,6 +142,7 @@ class TraefikMachine {
 
   #callEngine({ path, body }: ApiCall): unknown {
     const { State, HostConfig } = this.traefik
+    if (this.responses.has(path)) return this.responses.get(path)
     if (path === '/info') return { Name: this.#node.hostname }
     if (path === '/containers/json') return [this.app, ...this.others]
     if (path === '/containers/app/json') return this.app
@@ -456,3 +459,41 @@ test('a switch outwaits a slow engine, but neither a hung engine nor a blocked a
     machine.assertServedBy(proxy)
   }
 })
+
+for (const [files, configs, advice] of [
+  ['a mounted folder', [], 'systemctl'],
+  ['a mounted folder with a config in it', ['/conf/b.yml'], 'meshctl'],
+  ['only configs', ['/conf/a.yml'], undefined],
+] as const) {
+  test(`the import of a Swarm's Traefik that reads ${files} records only files that the host has`, async (t) => {
+    await using api = await startApi({}, { nodes: ['n1'] })
+    const machine = new TraefikMachine(t, api)
+    using dir = mkdtempDisposableSync(join(tmpdir(), 'meshd-follow-'))
+    writeFileSync(join(dir.path, 'a.yml'), '')
+
+    const ContainerSpec = {
+      Image: 'traefik:v3.7',
+      Args: ['--entrypoints.web.address=:80', '--providers.file.directory=/conf'],
+      Mounts: [{ Type: 'bind', Source: dir.path, Target: '/conf' }],
+      Configs: configs.map((Name) => ({ ConfigID: 'c', ConfigName: 'c', File: { Name } })),
+    }
+    const EndpointSpec = { Ports: [{ TargetPort: 80, PublishedPort: 80 }] }
+    machine.traefik.Config.Labels = { 'com.docker.swarm.service.id': 's' }
+    machine.traefik.Mounts = [{ Source: dir.path, Destination: '/conf' }]
+    machine.responses
+      .set('/containers/proxy/json', null)
+      .set('/containers/json', [machine.traefik])
+      .set('/configs/c', { Spec: {} })
+      .set('/services/proxy', {
+        ID: 's',
+        Spec: { Name: 'proxy', TaskTemplate: { ContainerSpec }, EndpointSpec },
+      })
+
+    const { out } = await succeeded(machine.run('edge import proxy'))
+    assert.equal(/as Traefik did, run: (\w+)/.exec(out)?.[1], advice)
+    assert.deepEqual(
+      machine.edge.FileSource?.Mounts,
+      configs.length === 0 ? { '/conf': dir.path } : undefined,
+    )
+  })
+}
