@@ -88,6 +88,21 @@ const ignoredOptions = [
   'tcpserverstransport',
 ]
 
+/** Top-level options of Traefik 1. Many static files still have some, because later versions ignore them. */
+const obsoleteOptions = [
+  'acme',
+  'checknewversion',
+  'debug',
+  'defaultentrypoints',
+  'docker',
+  'file',
+  'insecureskipverify',
+  'loglevel',
+  'retry',
+  'sendanonymoususage',
+  'web',
+]
+
 /**
  * Translates Traefik's static configuration into the edge's settings.
  *
@@ -260,7 +275,9 @@ function reportRest(options: OptionReader, remarks: ImportRemarks): void {
   }
 
   const logOptions = unreadLike(/^accesslog\./i, 3).map((path) => path.toLowerCase())
-  options.ignore(...ignoredOptions, ...logOptions)
+  options.ignore(...ignoredOptions, ...obsoleteOptions, ...logOptions)
+  // As in a stack file, the `x-` sections only hold anchors.
+  options.skip(...unreadLike(/^x-/i, 1).map((path) => path.toLowerCase()))
 
   for (const path of unreadLike(/^providers\.(?!(?:docker|swarm|file)$)/i, 2)) {
     failures.push({ option: path, text: `${path} is not supported, so its routes are missing` })

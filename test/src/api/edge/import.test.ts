@@ -58,6 +58,14 @@ async function apply(api: ApiServer, files: Record<string, string | object>, env
 
 const base64 = (text: string): string => Buffer.from(text).toString('base64')
 
+test('anchors and options of Traefik 1 in a static file are no risk', async () => {
+  const web = { address: ':80' }
+  const file = { logLevel: 'INFO', docker: { watch: true }, 'x-Web': web, entryPoints: { web } }
+  const volumes = ['./traefik.yml:/traefik.yml']
+  const { out } = await succeeded(dryRun({ volumes }, { 'traefik.yml': file }))
+  assert.match(out, /logLevel is not supported, and ignored/i)
+})
+
 test('one command takes the settings, the files and the certificates, and can be repeated', async () => {
   await using api = await startApi()
   const Labels = labelsOf('app', { 'r.app.entrypoints': 'Lan', 'r.app.middlewares': 'office' })
