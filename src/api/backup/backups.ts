@@ -13,27 +13,37 @@ import { withAcceptedSize } from '#model/backup/size-check.ts'
 import { backupTargetByName, backupTargetsOf } from '#model/backup/target.ts'
 import { nameClaim } from '#model/catalog-object.ts'
 import type { BackupReport } from '#model/responses/backups.ts'
+import { servicesInStack, stackNamedBy } from '#model/volumes/stack-restore.ts'
 import { volumesNamed, volumesOf } from '#model/volumes/volume.ts'
 import { retryOnContention, type ApiContext, type ApiHandler } from '../server/api-context.ts'
 import { badRequest, conflict, notFound } from '../server/api-error.ts'
 import { queryFlag, sendJson, type EndpointRequest } from '../server/request-context.ts'
 
-/** `GET /mesh/backups?name=…&target=…`: all repositories, or those of a service or volume. */
+/** `GET /mesh/backups?name=…&target=…`: all repositories, or those of a stack, service or volume. */
 export const listBackups: ApiHandler<'GET /mesh/backups'> = async (context, request) => {
   const { catalog } = await context.requestedView(request)
   const reports = backupReportsOf(catalog, context.deps.clock.nowMs())
   sendJson(request, 200, selectReports(reports, request.query, catalog))
 }
 
-/** `GET /mesh/backups/gaps`: the writable mounts that no backup holds. */
+/** `GET /mesh/backups/gaps?name=…`: the writable mounts that no backup holds. */
 export const listGaps: ApiHandler<'GET /mesh/backups/gaps'> = async (context, request) => {
   const { catalog } = await context.requestedView(request)
-  sendJson(request, 200, skippedMountsOf(catalog))
+  const gaps = skippedMountsOf(catalog)
+  const name = request.query.get('name')
+  if (name === null) return sendJson(request, 200, gaps)
+
+  const stack = stackNamedBy(catalog, name)
+  const ofStack = stack === undefined ? [] : servicesInStack(catalog, stack).map((it) => it.name)
+  const named = gaps.filter(
+    ({ Service, Mount }) => [Service, Mount].includes(name) || ofStack.includes(Service),
+  )
+  sendJson(request, 200, named)
 }
 
 /**
  * Filters the reports by the query parameters `target` and `name`. The name is that of a service, a
- * volume, an included mount or the cluster's state.
+ * volume, an included mount or the cluster's state, and otherwise that of a stack.
  *
  * @throws ApiError 404 for a name that nothing has.
  */
@@ -58,7 +68,11 @@ export function selectReports(
   )
   const exists = catalog.holder(nameClaim('service', name)) ?? volumesNamed(catalog, name)[0]
   if (matching.length > 0 || exists || name === stateRepositoryName) return matching
-  throw notFound('service or volume', name)
+
+  const stack = stackNamedBy(catalog, name)
+  if (stack === undefined) throw notFound('stack, service or volume', name)
+  const services = servicesInStack(catalog, stack)
+  return onTarget.filter(({ Services }) => services.some((it) => Services.includes(it.name)))
 }
 
 /**
@@ -75,7 +89,11 @@ export async function requestRun(
   const { query } = request
   const acceptsSize = action === 'verify' && queryFlag(query, 'accept-size')
   if (acceptsSize && !query.has('name')) {
-    throw badRequest('--accept-size needs a name', undefined, 'name a service, a volume or cluster')
+    throw badRequest(
+      '--accept backup:size needs a name',
+      undefined,
+      'name a service, a volume or cluster',
+    )
   }
 
   const reports = await retryOnContention(context, async ({ catalog }) => {

@@ -114,7 +114,7 @@ function additionOf(saved: NewObject, catalog: CatalogReader): Change[] {
   if (!addedKinds.includes(saved.kind) || catalog.get(saved.kind, saved.id) !== undefined) return []
   if (saved.claims.some((claim) => catalog.holder(claim) !== undefined)) return []
   if (saved.kind !== 'volume') return [{ kind: 'create', object: saved }]
-  const { Transfer: _outdated, ...volume } = typedBody('volume', saved)
+  const { Transfer: _outdated, StackRestore: _ended, ...volume } = typedBody('volume', saved)
   // A volume that was removed and created again has a newer home.
   const hasSuccessor = volumesNamed(catalog, volume.Name).some(
     ({ home, body }) =>

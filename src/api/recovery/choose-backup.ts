@@ -250,7 +250,12 @@ export async function chooseBackup(
   view: ClusterView,
   owner: BackupOwner,
   { At, Target, isDump }: BackupFilter & { readonly isDump?: true },
-): Promise<{ readonly backup: ChosenBackup; readonly warnings: readonly string[] }> {
+): Promise<{
+  readonly backup: ChosenBackup
+  readonly warnings: readonly string[]
+  /** Why the target could not confirm that it has the backup. */
+  readonly readError: string | undefined
+}> {
   if (Target !== undefined && !backupTargetByName(view.catalog, Target)) {
     throw notFound('backup target', Target)
   }
@@ -357,5 +362,6 @@ export async function chooseBackup(
       ...(backup.Bytes !== undefined && { Bytes: backup.Bytes }),
     },
     warnings,
+    readError: best.errors.get(folderOf(repository, backup)),
   }
 }

@@ -13,12 +13,16 @@ import { groupOf, type VolumeGroup } from '#model/volumes/transfer-groups.ts'
 import { usesByName } from '#model/volumes/users.ts'
 import { unstoredVolume, volumesNamed, type VolumeView } from '#model/volumes/volume.ts'
 import type { ApiContext } from '../server/api-context.ts'
-import { badRequest, conflict, notFound } from '../server/api-error.ts'
+import { badRequest, conflict, missing } from '../server/api-error.ts'
 import { findPlace, nameOfNode, onlyHome, selectVolumes } from '../volumes/lookup.ts'
 
 /** What one volume receives. `owner` is the volume whose copy that is. */
 export type RestoreSource = { readonly owner: VolumeView } & (
-  | { readonly kind: 'backup'; readonly backup: ChosenBackup }
+  | {
+      readonly kind: 'backup'
+      readonly backup: ChosenBackup
+      readonly readError?: string | undefined
+    }
   | { readonly kind: 'copy'; readonly copy: VolumeCopy }
   | { readonly kind: 'empty' }
 )
@@ -60,7 +64,10 @@ export function scopeOf(
   const isKnown = listCopies(view, owner).length + repositoriesFor(view, owner).length > 0
   if (!stored) {
     const isRestorable = selection.node === null && (isKnown || usesByName(catalog).has(name))
-    if (!isRestorable) throw notFound('volume', reference)
+    if (!isRestorable) {
+      const hint = 'name a volume of `meshctl backup ls`, or a stack that is deployed'
+      throw missing(`stack or volume ${reference} not found`, undefined, hint)
+    }
   }
 
   if (As !== undefined) {
@@ -99,7 +106,7 @@ function newVolume(context: ApiContext, view: ClusterView, name: string): Volume
  * Returns the volume, or throws 409 if a transfer of it is under way. A transfer that waits for a
  * node that is down gives way to the new transfer.
  */
-function requireIdle(view: ClusterView, volume: VolumeView): VolumeView {
+export function requireIdle(view: ClusterView, volume: VolumeView): VolumeView {
   const { name, body, home } = volume
   if (body.Transfer === undefined || isNodeLost(view, body.Transfer.To)) return volume
   if (body.Transfer.Cause !== 'failover' && home !== null && isNodeLost(view, home)) return volume

@@ -27,7 +27,8 @@ import { ApiError, conflict, hasStatus, missing } from '../server/api-error.ts'
 import { chooseBackup, snapshotId } from './choose-backup.ts'
 import type { RestoreScope, RestoreSource } from './restore-scope.ts'
 
-interface ChosenSources {
+/** The copies that a restore takes, and what the operator should know about them. */
+export interface ChosenSources {
   /** The copy that each volume receives, in the order of the scope's volumes. */
   readonly sources: readonly RestoreSource[]
   readonly warnings: string[]
@@ -71,10 +72,7 @@ export async function chooseSources(
     ? { sources: given, warnings: [] }
     : await chooseBackups(context, view, owners, { At, Target })
 
-  if (!isRenamed) {
-    for (const source of sources) rejectDump(view, source)
-    warnings.push(...sources.flatMap((source) => warnOfNewerCopy(view, source)))
-  }
+  if (!isRenamed) warnings.push(...sources.flatMap((source) => warnOfNewerCopy(view, source)))
   if (copy !== undefined && copy.Kind !== 'live' && (copy.Proof ?? 'unproven') === 'unproven') {
     warnings.push(`the time and the content of this copy are as ${copy.Node} states them`)
   }
@@ -246,8 +244,13 @@ async function chooseOne(
 ): Promise<ChosenSources> {
   try {
     const id = owner.version === 0 ? null : owner.id
-    const { backup, warnings } = await chooseBackup(context, view, { id, name: owner.name }, filter)
-    return { sources: [{ kind: 'backup', owner, backup }], warnings: [...warnings] }
+    const { warnings, ...found } = await chooseBackup(
+      context,
+      view,
+      { id, name: owner.name },
+      filter,
+    )
+    return { sources: [{ kind: 'backup', owner, ...found }], warnings: [...warnings] }
   } catch (error) {
     if (!hasStatus(error, 404)) throw error
     const isAccessory =
@@ -311,7 +314,8 @@ function warnOfNewerCopy(view: ClusterView, source: RestoreSource): string[] {
   ]
 }
 
-function rejectDump(view: ClusterView, source: RestoreSource): void {
+/** Throws 409 for a dump, which cannot replace the files of a volume. */
+export function rejectDump(view: ClusterView, source: RestoreSource): void {
   if (source.kind !== 'backup' || !source.backup.IsDump) return
   const { name } = source.owner
   throw conflict(

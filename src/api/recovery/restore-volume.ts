@@ -1,40 +1,22 @@
 // `POST /mesh/volumes/{reference}/restore`: returns a volume to one of its copies, or to no data.
 import * as z from 'zod'
-import { generateId } from '#mesh/base/ids.ts'
-import { formatRfc3339 } from '#model/formats/rfc3339.ts'
-import type { NodeView } from '#model/node.ts'
+import { listOf } from '#model/diagnosis/report.ts'
 import type { ClusterView } from '#model/observed.ts'
-import type { VolumeRestorePlan } from '#model/responses/recovery.ts'
-import { tasksOfService } from '#model/task.ts'
-import { isNodeLost, listCopies } from '#model/volumes/copies.ts'
-import { dataFolder } from '#model/volumes/folders.ts'
-import { maxVolumeNameLength, volumeNamePattern, writesData } from '#model/volumes/mounts.ts'
-import { startTransfer } from '#model/volumes/transfer-groups.ts'
-import type { TransferSource } from '#model/volumes/transfer.ts'
-import { deviceOf, usesByName } from '#model/volumes/users.ts'
-import {
-  adoptedVolume,
-  createVolume,
-  deviceAtHome,
-  isOnSharedStorage,
-  updateVolume,
-  type Volume,
-  type VolumeView,
-} from '#model/volumes/volume.ts'
+import { stackOfService } from '#model/service.ts'
+import { isNodeLost } from '#model/volumes/copies.ts'
+import { maxVolumeNameLength, volumeNamePattern } from '#model/volumes/mounts.ts'
+import { restoreStackCommand, stackNamedBy, volumesOfStack } from '#model/volumes/stack-restore.ts'
+import { createVolume, updateVolume } from '#model/volumes/volume.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { conflict } from '../server/api-error.ts'
 import { decodeBody } from '../server/decode.ts'
 import { sendJson, type EndpointRequest } from '../server/request-context.ts'
 import { nameOfNode } from '../volumes/lookup.ts'
 import { snapshotId, timeOrId } from './choose-backup.ts'
-import {
-  destinationOf,
-  findMisfit,
-  scopeOf,
-  type RestoreScope,
-  type RestoreSource,
-} from './restore-scope.ts'
-import { chooseSources } from './restore-sources.ts'
+import { prepareRestore } from './prepare-restore.ts'
+import { scopeOf, type RestoreScope } from './restore-scope.ts'
+import { chooseSources, rejectDump } from './restore-sources.ts'
+import { restoreStack } from './restore-stack.ts'
 
 const text = z.string().min(1).max(300)
 
@@ -51,6 +33,7 @@ const requestSchema = z
       .regex(volumeNamePattern, 'is not a valid volume name')
       .optional(),
     Node: text.optional(),
+    ConfirmedNodes: z.record(text, text).optional(),
     Confirmed: z
       .array(
         z.strictObject({
@@ -72,13 +55,7 @@ const requestSchema = z
   )
 
 /**
- * Largest step by which adopting a copy may raise a volume's epoch to catch up with the copy's
- * epoch. A worker can report any epoch, and a volume's own must stay far from the largest integer.
- */
-const maxEpochGap = 1000
-
-/**
- * Plans the restore of a volume from a backup or a copy, and responds with the plan. It starts the
+ * Plans the restore of a volume or of a stack, and responds with the plan. It starts the
  * restore if the request confirms it.
  *
  * @param route - `failover` is the earlier form. It needs a home that is down, and takes a backup
@@ -91,69 +68,35 @@ export async function restoreVolume(
 ): Promise<void> {
   context.requireManager()
   const wanted = await decodeBody(request, requestSchema, 'request')
-  const { clock, random } = context.deps
 
-  const plan = await retryOnContention(context, async (view): Promise<VolumeRestorePlan> => {
+  const response = await retryOnContention(context, async (view) => {
+    const stack = route === 'restore' ? stackNamedBy(view.catalog, request.reference) : undefined
+    if (stack !== undefined) return await restoreStack(context, view, stack, wanted)
+
     const scope = scopeOf(context, view, request.reference, wanted)
-    const { group } = scope
-    const home = group.volumes[0]?.home ?? null
-    const IsHomeDown = home !== null && isNodeLost(view, home)
-    if (route === 'failover' && !IsHomeDown) rejectFailover(view, scope)
-
+    if (route === 'failover') requireLostHome(view, scope)
     const chosen = await chooseSources(context, view, scope, wanted, route === 'failover')
-    const { sources, warnings } = chosen
-    const node = destinationOf(context, view, group, sources, wanted.Node)
-    if (wanted.Empty) requireEmptiable(view, scope.owners[0], node)
-    const IsCopied = wanted.Empty
-      ? isEmptiedByTransfer(view, scope.owners[0], node)
-      : !isInPlace(scope, sources, node)
-    if (IsCopied && node !== null) requireCopyable(view, scope, sources, node)
+    if (!scope.isRenamed) for (const source of chosen.sources) rejectDump(view, source)
+    if (route === 'restore') chosen.warnings.push(...warnOfOtherVolumes(view, scope))
+    const { plan, bodies } = prepareRestore(context, view, scope, wanted, chosen)
+    if (wanted.Confirmed === undefined) return plan
 
-    const misfit = node && findMisfit(view, group, node)
-    if (misfit) warnings.push(`${node.name} cannot run ${misfit}, so that service will wait`)
-    if (node !== null) warnings.push(...folderWarnings(view, scope, node, IsCopied, wanted.Empty))
-
-    const Now = formatRfc3339(clock.nowMs())
-    const planned = {
-      Backups: sources.flatMap((it) => (it.kind === 'backup' ? it.backup : [])),
-      Copies: sources.flatMap((it) =>
-        it.kind === 'copy' ? { ...it.copy, Volume: it.owner.name } : [],
-      ),
-      Emptied: sources.flatMap((it) => (it.kind === 'empty' ? it.owner.name : [])),
-      VolumeIDs: group.volumes.map(({ id }) => id),
-      IsCopied,
-      IsHomeDown,
-      Node: node?.name ?? '',
-      NodeID: node?.id ?? '',
-      Home: home === null ? '' : nameOfNode(view, home),
-      Services: [...new Set(group.users.map(({ service }) => service.name))].sort(),
-      Warnings: warnings,
-      Now,
-    }
-    if (wanted.Confirmed === undefined) return planned
-
-    // Start a transfer, or adopt what the node already has.
-    const sourceOf = (volume: VolumeView): RestoreSource =>
-      sources[group.volumes.indexOf(volume)] as RestoreSource
-    const Id = generateId(random)
-    const Cause = IsHomeDown ? 'failover' : 'restore'
-    const bodies =
-      IsCopied && node !== null
-        ? startTransfer(group, { Id, To: node.id, Cause, StartedAt: Now }, (volume) =>
-            transferSourceOf(sourceOf(volume)),
-          )
-        : group.volumes.map((volume) => [volume, adopt(volume, sourceOf(volume), node)] as const)
     await context.write(
       bodies.map(([volume, body]) =>
         volume.version === 0 ? createVolume(volume.id, body) : updateVolume(volume, body),
       ),
     )
-    return { ...planned, ...(IsCopied && { TransferID: Id }) }
+    const transfer = bodies[0]?.[1].Transfer
+    return { ...plan, ...(transfer && { TransferID: transfer.Id }) }
   })
-  sendJson(request, 200, plan)
+  sendJson(request, 200, response)
 }
 
-function rejectFailover(view: ClusterView, { owners: [{ name, home }] }: RestoreScope): never {
+function requireLostHome(
+  view: ClusterView,
+  { owners: [{ name, home }], isRenamed }: RestoreScope,
+): void {
+  if (!isRenamed && home !== null && isNodeLost(view, home)) return
   const place = home === null ? '' : nameOfNode(view, home)
   throw conflict(
     `volume ${name} needs no failover`,
@@ -162,130 +105,14 @@ function rejectFailover(view: ClusterView, { owners: [{ name, home }] }: Restore
   )
 }
 
-/** Whether the node continues with what it has in the volumes' folders, or with nothing. */
-function isInPlace(
-  { isRenamed }: RestoreScope,
-  sources: readonly RestoreSource[],
-  node: NodeView | null,
-): boolean {
-  const isThere = (source: RestoreSource): boolean =>
-    source.kind === 'copy' && source.copy.Folder === dataFolder && source.copy.NodeID === node?.id
-  return !isRenamed && sources.every((source) => source.kind === 'empty' || isThere(source))
-}
-
-/**
- * Refuses `--empty` for a volume that meshd cannot empty. meshd empties only a folder of its own,
- * of a volume that has a home or gets one.
- */
-function requireEmptiable(view: ClusterView, volume: VolumeView, node: NodeView | null): void {
-  const { name, home, body } = volume
-  const refuse = (why: string): never => {
-    const hint = 'stop its services, move the files away, and start them again'
-    throw conflict(`cannot empty volume ${name}`, why, hint)
-  }
-  const record = node && view.observed.volumes.get(node.id)?.get(name)
-  const classes = (usesByName(view.catalog).get(name) ?? []).map(({ mount }) => mount.class)
-  if (body.IsShared || record?.isShared || classes.includes('shared')) {
-    refuse('it is on shared storage')
-  }
-  const isPerNode = classes.length > 0 && !classes.includes('kept')
-  if (isPerNode && home === null && volume.version === 0) {
-    refuse('it has no home, because each node has a copy of its own')
-  }
-  if (record?.device !== undefined && record.hasData) {
-    refuse(`meshd removes no files from ${record.device}`)
-  }
-}
-
-/**
- * Whether `--empty` is carried out by a transfer. A transfer has a time limit, and undoes itself.
- * It needs a live copy in a folder that meshd can replace.
- */
-function isEmptiedByTransfer(
-  view: ClusterView,
-  volume: VolumeView,
-  node: NodeView | null,
-): boolean {
-  if (node === null || node.id !== volume.home || volume.body.Setup !== undefined) return false
-  const record = view.observed.volumes.get(node.id)?.get(volume.name)
-  if (record === undefined || record.isOpaque || record.device !== undefined) return false
-  return listCopies(view, volume).some(({ Kind, Unavailable }) => Kind === 'live' && !Unavailable)
-}
-
-function adopt(volume: VolumeView, source: RestoreSource, node: NodeView | null): Volume {
-  const body = adoptedVolume(volume, node?.id ?? null, source.kind === 'copy' ? 'as-is' : 'empty')
-  // The copy may be of an epoch that the catalog has lost, whose backups have a folder already.
-  const known = source.kind === 'copy' ? (source.copy.Epoch ?? 0) : 0
-  return { ...body, Epoch: Math.max(body.Epoch, Math.min(known, body.Epoch + maxEpochGap) + 1) }
-}
-
-function transferSourceOf(source: RestoreSource): TransferSource {
-  if (source.kind === 'empty') return { Kind: 'empty' }
-  if (source.kind === 'copy') {
-    const { NodeID, Folder } = source.copy
-    return { Kind: 'copy', Node: NodeID as NodeView['id'], Name: source.owner.name, Folder }
-  }
-  const { Target, Repository, Snapshot, TakenAt } = source.backup
-  return { Kind: 'backup', Target, Repository, Snapshot, TakenAt }
-}
-
-function requireCopyable(
-  view: ClusterView,
-  { group, isRenamed }: RestoreScope,
-  sources: readonly RestoreSource[],
-  node: NodeView,
-): void {
-  const refuse = (why: string, hint: string): never => {
-    throw conflict(`cannot restore on ${node.name}`, why, hint)
-  }
-  const shared = group.volumes.find(({ body }) => isOnSharedStorage(body))
-  if (shared !== undefined) refuse(`volume ${shared.name} is on shared storage`, 'add --as')
-  for (const source of sources) {
-    if (source.kind !== 'copy') continue
-    const { Kind, Node, NodeID } = source.copy
-    if (Kind === 'live' && !isRenamed) {
-      refuse(`${Node} has the live copy`, `meshctl volume move ${source.owner.name} ${node.name}`)
-    }
-    const writer = source.copy.Folder === dataFolder && findWriter(view, source.owner.name, NodeID)
-    if (writer) {
-      refuse(
-        `${writer} writes to the copy on ${Node}`,
-        `\`meshctl service stop ${writer}\`; or \`meshctl backup run ${writer}\`, and leave out --from`,
-      )
-    }
-  }
-}
-
-/** The name of a service whose task writes to a node's volume. */
-const findWriter = ({ catalog }: ClusterView, name: string, node: string): string | undefined =>
-  usesByName(catalog)
-    .get(name)
-    ?.find(
-      ({ service, mount }) =>
-        writesData(mount) &&
-        tasksOfService(catalog, service.id).some(
-          (it) => it.node === node && it.isRunnable && !it.hasEnded,
-        ),
-    )?.service.name
-
-/**
- * Returns warnings about volumes that are bound to a host folder on the destination, by a spec or
- * by its engine, or that lose such a binding.
- */
-function folderWarnings(
-  { observed }: ClusterView,
-  { group }: RestoreScope,
-  node: NodeView,
-  isCopied: boolean,
-  isEmptied = false,
-): string[] {
-  const services = group.users.map(({ service }) => service)
-  return group.volumes.flatMap((volume) => {
-    const { name } = volume
-    const device = observed.volumes.get(node.id)?.get(name)?.device ?? deviceOf(services, name)
-    if (!isCopied) return isEmptied && device ? `meshd removes no files from ${device}` : []
-    if (device !== undefined) return `${device} must be an empty folder on ${node.name}`
-    if (deviceAtHome(observed, volume) === undefined) return []
-    return `volume ${name} had mount options that no service names, so it becomes a plain volume; for a folder, first create it with o=bind on ${node.name}`
+/** Names the other volumes of the stack, whose data may no longer match after this restore. */
+function warnOfOtherVolumes({ catalog }: ClusterView, { group }: RestoreScope): string[] {
+  const stacks = new Set(group.users.flatMap(({ service }) => stackOfService(service) ?? []))
+  return [...stacks].flatMap((stack) => {
+    const others = volumesOfStack(catalog, stack)
+      .filter(({ id }) => !group.volumes.some((volume) => volume.id === id))
+      .map(({ name }) => name)
+    if (others.length === 0) return []
+    return `stack ${stack} also has ${listOf(others)}, whose data stays and may then not match; \`${restoreStackCommand(catalog, stack)}\` restores the whole stack`
   })
 }

@@ -1,5 +1,6 @@
 // Handlers that read `/mesh/volumes`, and the choice between meshd and the engine for `/volumes`.
 import { reportWithoutHome, type VolumeReport } from '#model/volumes/report.ts'
+import { stackNamedBy, volumesOfStack } from '#model/volumes/stack-restore.ts'
 import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import { notFound } from '../server/api-error.ts'
 import { matchesFilter, parseFilters } from '../server/filters.ts'
@@ -27,11 +28,12 @@ const isFailedRestore = ({
   Services.length + Copies.length === 0
 
 export const listVolumes: ApiHandler<'GET /mesh/volumes'> = async (context, request) => {
-  const filters = parseFilters(request.query, ['name', 'node', 'service', 'kind', 'transfer'])
+  const filters = parseFilters(request.query, ['id', 'name', 'node', 'service', 'kind', 'transfer'])
   const all = describeVolumes(await context.requestedView(request))
   const listed = filters.has('transfer') ? all : all.filter((volume) => !isFailedRestore(volume))
   const volumes = listed.filter(
-    ({ Name, Home, Copies, Services, Kind, Transfer, LastTransfer }) =>
+    ({ ID, Name, Home, Copies, Services, Kind, Transfer, LastTransfer }) =>
+      matchesFilter(filters, 'id', (id) => id === ID) &&
       matchesFilter(filters, 'name', (part) => Name.includes(part)) &&
       matchesFilter(filters, 'node', (name) =>
         Home === '' ? Copies.some(({ Node }) => Node === name) : Home === name,
@@ -52,9 +54,16 @@ function withNewestBackup(volume: VolumeReport): VolumeReport {
   return { ...volume, Copies: volume.Copies.filter((it) => it.Kind !== 'backup' || it === newest) }
 }
 
-/** `GET /mesh/volumes/{reference}`: a list, because one name can have several homes. */
+/** `GET /mesh/volumes/{reference}`: a list, because a name can have several homes, or be a stack's. */
 export const inspectVolume: ApiHandler<'GET /mesh/volumes/{}'> = async (context, request) => {
   const view = await context.requestedView(request)
+  const stack = stackNamedBy(view.catalog, request.reference)
+  const ofStack = stack === undefined ? [] : volumesOfStack(view.catalog, stack).map(({ id }) => id)
+  if (ofStack.length > 0) {
+    const reports = describeVolumes(view).filter(({ ID }) => ofStack.includes(ID))
+    return sendJson(request, 200, reports)
+  }
+
   const { name, node, homes } = selectVolumes(view, request.reference)
   const volumes = describeVolumes(view).filter(({ ID, Name, Copies }) =>
     homes.length > 0

@@ -26,6 +26,7 @@ import {
 } from '#model/task.ts'
 import { trafficStateOf } from '#model/traffic/state.ts'
 import { reportVolumes } from '#model/volumes/report.ts'
+import { isUnrestored } from '#model/volumes/stack-restore.ts'
 import { isHeld, volumesOf } from '#model/volumes/volume.ts'
 import { findVolumeProblem } from '../homes/locate.ts'
 import { explainPending } from '../orchestrator/dry-run/dry-run.ts'
@@ -191,7 +192,7 @@ const contextOf = (
   ),
   heldServices: new Set(
     volumesOf(view.catalog).flatMap((it) =>
-      isHeld(it) || it.body.Transfer ? it.body.Services : [],
+      (isHeld(it) && !isUnrestored(view.catalog, it)) || it.body.Transfer ? it.body.Services : [],
     ),
   ),
 })

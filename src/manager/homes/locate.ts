@@ -6,6 +6,7 @@ import { adviseRestore, describeCopy, fallbacksOf, restoreCommand } from '#model
 import { suitsAll } from '#model/volumes/claims.ts'
 import { isNodeLost, isNodeStarting, listCopies } from '#model/volumes/copies.ts'
 import { findLaterHome } from '#model/volumes/forced-recovery.ts'
+import { isUnrestored, restoreStackCommand } from '#model/volumes/stack-restore.ts'
 import { findDataFault, isHeld, type DataFault, type VolumeView } from '#model/volumes/volume.ts'
 import { awaitStartHint } from '#model/remedies.ts'
 import type { FilterRejection } from '../scheduler/filters.ts'
@@ -20,6 +21,7 @@ export interface VolumeProblem extends FilterRejection {
     | 'searching'
     | 'starting'
     | 'held'
+    | 'unrestored'
     | 'imported'
     | 'several'
     | 'excluded'
@@ -49,10 +51,26 @@ const held = (name: string): VolumeLocation =>
     `meshctl volume inspect ${name} shows the progress`,
   )
 
+/** Makes the tasks wait for the restore of a stack. Only a volume whose restore has failed is a problem. */
+function awaitStack(reader: HomeReader, volume: VolumeView, stack: string): VolumeLocation {
+  const { name, home } = volume
+  if (!isUnrestored(reader.catalog, volume)) {
+    const reason = `volume ${name} waits until all volumes of stack ${stack} are restored`
+    return wait('held', reason, 'meshctl volume ls shows the progress')
+  }
+  const node = home && reader.node(home)
+  const keep = node
+    ? `; ${restoreCommand(reader, volume)} --from ${node.name} keeps its present data instead`
+    : ''
+  const hint = `${restoreStackCommand(reader.catalog, stack)} continues${keep}`
+  return wait('unrestored', `the restore of stack ${stack} has failed for volume ${name}`, hint)
+}
+
 /** Locates a volume by its home or, if it has none, by the survey. */
 export function locateVolume(reader: HomeReader, volume: VolumeView): VolumeLocation {
   const { name, home, body } = volume
   if (body.IsShared === true) return { kind: 'shared' }
+  if (body.StackRestore !== undefined) return awaitStack(reader, volume, body.StackRestore.Stack)
   if (isHeld(volume)) return held(name)
   const outdated = locateLaterHome(reader, volume)
   if (outdated !== null) return outdated

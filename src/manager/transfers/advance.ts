@@ -5,6 +5,11 @@ import { generateId, type NodeId } from '#mesh/base/ids.ts'
 import { withRemedy } from '#mesh/base/mesh-error.ts'
 import { formatRfc3339, parseRfc3339 } from '#model/formats/rfc3339.ts'
 import {
+  stackRestoreState,
+  stacksInRestore,
+  volumesInRestore,
+} from '#model/volumes/stack-restore.ts'
+import {
   completeTransfer,
   failTransfer,
   groupOf,
@@ -65,6 +70,17 @@ export function advanceTransfers(pass: TransferPass): void {
       const own = volume?.body.Transfer
       if (volume && own) store.volumes.replace(volume, apply(store, volume.body, own, step))
     }
+  }
+  releaseRestoredStacks(store)
+}
+
+/** Lets the tasks of each stack start whose restore has ended. */
+function releaseRestoredStacks({ catalog, volumes }: HomeStore): void {
+  const ended = stacksInRestore(catalog).filter((it) => stackRestoreState(catalog, it) === 'ended')
+  for (const stored of ended.flatMap((stack) => volumesInRestore(catalog, stack))) {
+    const volume = volumes.get(stored.id) ?? stored
+    const { StackRestore: _ended, ...body } = volume.body
+    volumes.replace(volume, body)
   }
 }
 

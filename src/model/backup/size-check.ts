@@ -77,6 +77,6 @@ export function explainShrinkage({
   if (newest === undefined || !isShrunken(newest)) return undefined
   return withRemedy(
     `backup ${newest.ID} has only ${describeShrinkage(newest)}; it is stored, and the last large one is kept`,
-    `check ${newest.IsDump ? 'mesh.backup.dump and ' : ''}the data; if the size is right, run \`meshctl backup verify ${Volume?.Name ?? Name} --accept-size\`${newest.Bytes === 0 ? '; for a queue, set mesh.backup.size-check=false' : ''}`,
+    `check ${newest.IsDump ? 'mesh.backup.dump and ' : ''}the data; if the size is right, run \`meshctl backup verify ${Volume?.Name ?? Name} --accept backup:size\`${newest.Bytes === 0 ? '; for a queue, set mesh.backup.size-check=false' : ''}`,
   )
 }

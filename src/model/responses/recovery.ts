@@ -42,6 +42,8 @@ export interface VolumeRestoreRequest extends BackupFilter {
    * is changed.
    */
   readonly Confirmed?: readonly ChosenBackup[] | undefined
+  /** With `Confirmed`, for a stack: the `NodeID` of each part, by the first of its `VolumeIDs`. */
+  readonly ConfirmedNodes?: Readonly<Record<string, string>> | undefined
 }
 
 /** What a restore will do, or has begun to do. */
@@ -73,6 +75,21 @@ export interface VolumeRestorePlan {
    * data is copied.
    */
   readonly TransferID?: string
+}
+
+/** What the restore of a stack will do, or has begun to do. */
+export interface StackRestorePlan {
+  readonly Stack: string
+  /** The restores that begin, one for the volumes of each task. */
+  readonly Parts: readonly VolumeRestorePlan[]
+  /** The volumes for which the tasks wait. An earlier request has begun those that are not `planned`. */
+  readonly Volumes: readonly {
+    readonly ID: string
+    readonly Name: string
+    readonly State: 'planned' | 'running' | 'restored'
+  }[]
+  /** The names or paths of the stack's mounts that keep their data. */
+  readonly LeftAlone: readonly string[]
 }
 
 /** The body of `POST /mesh/backups/restore`, which restores a bind mount or a per-node volume. */

@@ -7,7 +7,12 @@ import { taskRecordOf, type ClusterView, type Observed } from '../observed.ts'
 import { serviceByName, type ServiceView } from '../service.ts'
 import { hasEnded, tasksOfNode } from '../task.ts'
 import { classifyMounts } from './mounts.ts'
-import type { Transfer, TransferOutcome, TransferSource } from './transfer.ts'
+import {
+  markRestored,
+  type Transfer,
+  type TransferOutcome,
+  type TransferSource,
+} from './transfer.ts'
 import { deviceOf } from './users.ts'
 import {
   isOnSharedStorage,
@@ -185,6 +190,7 @@ export function completeTransfer(
     ...body,
     // An operator may have chosen an empty copy. The new home reports whether it has data.
     ...(HasHadData && ended?.Source.Kind === 'node' && { HasHadData }),
+    ...(transfer.Source.Kind !== 'node' && markRestored(body)),
     Home: To,
     Epoch: body.Epoch + 1,
     LastTransfer: outcomeOf(transfer, EndedAt),

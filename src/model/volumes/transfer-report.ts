@@ -5,6 +5,7 @@ import { humanBytes } from '../formats/units.ts'
 import { readDataError } from '../node-errors.ts'
 import { nodeById } from '../node.ts'
 import type { ClusterView, Observed, TransferRecord } from '../observed.ts'
+import { stackRestoreState } from './stack-restore.ts'
 import { transfersOf } from './transfer-groups.ts'
 import { firstIdOf, type Transfer, type TransferCause } from './transfer.ts'
 import type { VolumeView } from './volume.ts'
@@ -38,6 +39,14 @@ export interface TransferReport {
     readonly EndedAt: string
     readonly Error: string | undefined
   }
+  /** The restore of a stack that keeps the volume's tasks stopped. */
+  readonly StackRestore?: {
+    readonly Stack: string
+    /** This volume is restored. */
+    readonly IsDone: boolean
+    /** The restore has failed for some volumes of the stack, and waits for an operator. */
+    readonly IsIncomplete: boolean
+  }
   /** Why the volume is still on its drained home. */
   readonly NotMoved?: string
 }
@@ -54,7 +63,7 @@ export const transferRecordOf = (
 const nameOf = ({ catalog }: ClusterView, id: NodeId): string => nodeById(catalog, id)?.name ?? id
 
 export function reportTransfers(view: ClusterView, { body, home }: VolumeView): TransferReport {
-  const { Transfer: transfer, LastTransfer: last, Drain: drain } = body
+  const { Transfer: transfer, LastTransfer: last, Drain: drain, StackRestore: hold } = body
   return {
     ...(transfer && { Transfer: progressOf(view, transfer, home) }),
     ...(last && {
@@ -64,6 +73,13 @@ export function reportTransfers(view: ClusterView, { body, home }: VolumeView): 
         To: nameOf(view, last.To),
         EndedAt: last.EndedAt,
         Error: last.Error,
+      },
+    }),
+    ...(hold && {
+      StackRestore: {
+        Stack: hold.Stack,
+        IsDone: hold.IsDone,
+        IsIncomplete: stackRestoreState(view.catalog, hold.Stack) === 'incomplete',
       },
     }),
     ...(drain && !transfer && { NotMoved: drain.Reason }),

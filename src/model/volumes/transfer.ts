@@ -113,10 +113,26 @@ export interface DrainState {
   readonly MaxBytes?: number
 }
 
+/** A volume's part in the restore of a stack. It keeps the tasks stopped until the leader removes it. */
+interface StackRestore {
+  readonly Stack: string
+  /** The data that was chosen, with which a repeated command continues. */
+  readonly Source: TransferSource
+  /** The volume has that data, or other data that an operator has chosen for it since. */
+  readonly IsDone: boolean
+  /** It was done once since the tasks stopped. Unlike `IsDone`, this outlasts the choice of another time. */
+  readonly HasChanged: boolean
+}
+
+/** Returns the fields which record that a volume has its chosen data, if a stack's restore waits for it. */
+export const markRestored = ({ StackRestore }: TransferFields): TransferFields =>
+  StackRestore ? { StackRestore: { ...StackRestore, IsDone: true, HasChanged: true } } : {}
+
 /** The fields of a volume that transfers write. */
 export interface TransferFields {
   readonly Transfer?: Transfer
   readonly LastTransfer?: TransferOutcome
+  readonly StackRestore?: StackRestore
   readonly Drain?: DrainState
   /** By node id: the epoch of a copy that a move or a restore has left there. The node keeps it for a week. */
   readonly OldCopies?: Readonly<Record<string, number>>

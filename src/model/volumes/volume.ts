@@ -131,6 +131,7 @@ export const volumesOfTask = (catalog: CatalogReader, task: TaskView): VolumeVie
 /** Whether the tasks of a volume must be stopped, and none may be assigned, created or started. */
 export const isHeld = ({ body }: VolumeView): boolean =>
   body.IsHeldForBackup === true ||
+  body.StackRestore !== undefined ||
   (body.Transfer !== undefined && body.Transfer.Phase !== 'copying')
 
 /** The directory or block device that a volume has on its home. It says nothing about other nodes. */

@@ -110,7 +110,7 @@ export async function assertOldHomeStaysIdle(fixture: EngineFixture): Promise<vo
   assert.deepEqual(await fixture.containers(third, database.name), [])
   await removeAndWait(fixture, 'saved')
   await removeAndWait(fixture, database.name)
-  await ok(first, 'backup', 'target', 'rm', 'spare')
+  await ok(first, 'backup', 'target', 'rm', '--yes', 'spare')
   // The copies of a former home go only by their own names.
   await ok(first, 'volume', 'rm', 'saved@n3', `${database.volume}@n3`, 'saved', database.volume)
 }

@@ -222,12 +222,12 @@ test('a failure in a pipe fails a dump, and a shrunken one is no good one until 
   assert.match(await failureOf('backup', 'run', 'db'), /exited with 1: cat/)
   await label('mesh.backup.dump=echo other')
   for (const action of ['run', 'run', 'verify']) {
-    assert.match(await failureOf('backup', action, 'db'), /has only 6B[^]*--accept-size/)
+    assert.match(await failureOf('backup', action, 'db'), /has only 6B[^]*--accept backup:size/)
   }
   const { stdout, stderr } = await manager.meshctl('backup', 'dump', 'data')
   assert.equal(stdout.length, 2_000_000)
   assert.match(stderr, /The dump of data is .* old[^]*is newer, but has only 6B/)
-  assert.match(await ctl('backup', 'verify', 'db', '--accept-size'), /^verified/)
+  assert.match(await ctl('backup', 'verify', 'db', '--accept', 'backup:size'), /^verified/)
   assert.equal(await ctl('backup', 'dump', 'data'), 'other')
 })
 

@@ -15,7 +15,7 @@ import { describeGaps } from './targets.ts'
 interface RunFlags {
   readonly target?: string
   readonly detach?: boolean
-  readonly acceptSize?: boolean
+  readonly accept?: 'backup:size'
 }
 
 const pollIntervalMs = 300
@@ -73,10 +73,9 @@ export async function listBackups(
     }
   }
 
-  const gaps = await client.call('GET /mesh/backups/gaps')
-  const named = gaps.filter(({ Service, Mount }) => [undefined, Service, Mount].includes(name))
+  const gaps = await client.call('GET /mesh/backups/gaps', { query: { name } })
   const isForScript = flags.quiet === true || flags.format !== undefined
-  for (const text of describeGaps(named)) io[isForScript ? 'err' : 'out'](`\n${text}\n`)
+  for (const text of describeGaps(gaps)) io[isForScript ? 'err' : 'out'](`\n${text}\n`)
   if (reports.length === 0 && (await client.call('GET /mesh/backup-targets')).length === 0) {
     io.err('Nothing is backed up. Add a target with: meshctl backup target add\n')
   }
@@ -133,10 +132,10 @@ export async function requestAndWait(
   action: BackupAction,
   session: Session,
   name: string | undefined,
-  { target, detach, acceptSize }: RunFlags,
+  { target, detach, accept }: RunFlags,
 ): Promise<void> {
   const endpoint = action === 'backup' ? 'POST /mesh/backups/run' : 'POST /mesh/backups/verify'
-  const query = { name, target, 'accept-size': acceptSize }
+  const query = { name, target, 'accept-size': accept === 'backup:size' }
   const requested = await session.client.call(endpoint, { query })
   if (detach) return session.io.out('requested; see meshctl backup ls\n')
 

@@ -1,4 +1,4 @@
-import type { Command } from 'commander'
+import { Option, type Command } from 'commander'
 import { backupTimeHelp } from '../flags/backup-time.ts'
 import { listFormatHelp, withFormatFlags } from '../flags/common-flags.ts'
 import type { WithSession } from '../session/session.ts'
@@ -16,6 +16,7 @@ Examples:
 
 const waysBack = `
 To get data back:
+  meshctl volume restore STACK       All volumes of an application
   meshctl volume restore VOLUME      One volume; also written backup restore
   meshctl cluster snapshot restore   Services and settings of a running cluster
   meshctl cluster recover ADDRESS    Everything, after the cluster was lost`
@@ -50,28 +51,37 @@ export function addBackupCommands(program: Command, withSession: WithSession): v
     .action(withSession(listTargets))
   target
     .command('rm <target...>')
-    .description('Stop backing up to targets; their backups are not deleted')
+    .description('Stop backing up to targets, and forget their passwords; the backups stay there')
+    .option('-y, --yes', 'Do not ask for confirmation')
     .action(withSession(removeTargets))
 
   backup
-    .command('ls [name]')
-    .description('Show the state of all backups, or list those of a service, a volume or "cluster"')
+    .command('ls [stack|service|volume]')
+    .description(
+      'Show the state of all backups, or list those of a stack, a service, a volume or "cluster"',
+    )
     .option('--target <name>', 'Only on this target')
     .option('-q, --quiet', 'Print only IDs')
     .option('--format <format>', listFormatHelp)
     .action(withSession(listBackups))
 
   backup
-    .command('run [name]')
-    .description("Back up a service, a volume or everything now, and the cluster's state")
+    .command('run [stack|service|volume]')
+    .description("Back up a stack, a service, a volume or everything now, and the cluster's state")
     .option('--target <name>', 'Only to this target')
     .option('-d, --detach', 'Do not wait for the result')
     .action(withSession(requestAndWait.bind(null, 'backup')))
   backup
-    .command('verify [name]')
-    .description('Restore the newest backup of a service, a volume or everything as a trial')
+    .command('verify [stack|service|volume]')
+    .description(
+      'Restore the newest backup of a stack, a service, a volume or everything as a trial',
+    )
     .option('--target <name>', 'Only from this target')
-    .option('--accept-size', 'Accept that the backup has lost most of its size')
+    .addOption(
+      new Option('--accept <id>', 'Accept that the backup has lost most of its size').choices([
+        'backup:size',
+      ]),
+    )
     .option('-d, --detach', 'Do not wait for the result')
     .action(withSession(requestAndWait.bind(null, 'verify')))
 
@@ -82,9 +92,9 @@ export function addBackupCommands(program: Command, withSession: WithSession): v
     .option('--target <name>', 'Only from this target')
     .action(withSession(printDump))
   backup
-    .command('password <name>')
+    .command('password <stack|service|volume>')
     .description(
-      'Print the repositories of a service, a volume or "cluster" with their passwords, for restic',
+      'Print the repositories of a stack, a service, a volume or "cluster" with their passwords, for restic',
     )
     .option('--target <name>', 'Only on this target')
     .option('-q, --quiet', 'Print only passwords')

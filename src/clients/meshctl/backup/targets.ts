@@ -1,10 +1,11 @@
 // `meshctl backup target`.
+import { countOf } from '#model/diagnosis/report.ts'
 import { hasZonePrefix } from '#model/labels/schedule-labels.ts'
 import type { AddedBackupTarget, SkippedMount } from '#model/responses/backups.ts'
 import { formatTable } from '../output/format.ts'
 import { printListing, type ListingOptions } from '../output/listing.ts'
 import { usageError } from '../session/command-error.ts'
-import { forEachItem, printWarnings, readText, type Session } from '../session/session.ts'
+import { confirm, forEachItem, printWarnings, readText, type Session } from '../session/session.ts'
 
 interface TargetFlags {
   readonly secret?: string
@@ -103,12 +104,35 @@ export async function listTargets({ client, io }: Session, flags: ListingOptions
   printListing(io, columns, rows, flags)
 }
 
-/** Removes targets from the cluster. */
-export async function removeTargets(session: Session, names: readonly string[]): Promise<void> {
+/**
+ * Removes targets from the cluster. It asks first, because the cluster may have the only copy of a
+ * target's password.
+ */
+export async function removeTargets(
+  session: Session,
+  names: readonly string[],
+  { yes }: { readonly yes?: boolean },
+): Promise<void> {
   await forEachItem(names, session, async (name) => {
+    const reports = await session.client.call('GET /mesh/backups', { query: { target: name } })
+    const rows = reports
+      .filter(({ Backups }) => Backups.length > 0)
+      .map(({ Volume, Backups }) => [
+        Volume?.Name ?? "the cluster's state",
+        countOf(Backups.length, 'backup'),
+      ])
+    const lines = [
+      `The cluster stops backing up to ${name}, and forgets its password and its list of backups.`,
+      ...section(
+        'These stay there, and only your own copy of the password can restore them:',
+        rows,
+      ),
+    ]
+    session.io.err(`${lines.join('\n')}\n`)
+    if (yes !== true) await confirm(session, `Remove ${name}?`)
+
     await session.client.call('DELETE /mesh/backup-targets/{}', name)
     session.io.out(`${name}\n`)
-    session.io.err(`The backups on ${name} remain. Restoring them needs the target's password.\n`)
   })
 }
 

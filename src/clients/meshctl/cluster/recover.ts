@@ -14,7 +14,8 @@ import { CommandError, exitCodes, formatError, toCommandError } from '../session
 import { createRepeat, type Repeat } from '../session/repeat.ts'
 import { confirm, printWarnings, readText, type Session } from '../session/session.ts'
 import { restoreMount } from '../volume/restore-mount.ts'
-import { describeBackup, describeSources, startConfirmed } from '../volume/restore.ts'
+import { describeBackup, describeSources } from '../volume/describe-restore.ts'
+import { startConfirmed } from '../volume/restore.ts'
 import { waitForTransfer } from '../volume/wait-transfer.ts'
 
 interface RecoverFlags {

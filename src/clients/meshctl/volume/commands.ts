@@ -2,7 +2,7 @@ import type { Command } from 'commander'
 import { backupTimeHelp } from '../flags/backup-time.ts'
 import { collect, listFormatHelp, objectFormatHelp } from '../flags/common-flags.ts'
 import type { WithSession } from '../session/session.ts'
-import { moveVolume } from './move.ts'
+import { moveVolumes } from './move.ts'
 import { restoreVolume } from './restore.ts'
 import { inspectVolumes, listVolumes, removeVolumes } from './volume.ts'
 
@@ -13,7 +13,10 @@ export function addVolumeCommands(program: Command, withSession: WithSession): v
   const volume = program
     .command('volume')
     .description('Manage the volumes of all nodes')
-    .addHelpText('after', '\nIf a name has several homes, NAME@NODE selects one.')
+    .addHelpText(
+      'after',
+      '\nIf a name has several homes, NAME@NODE selects one. If a volume has the name of a stack,\nstack/NAME selects the stack.',
+    )
   volume
     .command('ls')
     .description('List the named volumes of all nodes, with their homes and services')
@@ -26,7 +29,7 @@ export function addVolumeCommands(program: Command, withSession: WithSession): v
     .option('--format <format>', listFormatHelp)
     .action(withSession(listVolumes))
   volume
-    .command('inspect <volume...>')
+    .command('inspect <volume|stack...>')
     .description('Show details of volumes, and every copy with its place and age')
     .option('-f, --format <format>', objectFormatHelp)
     .action(withSession(inspectVolumes))
@@ -44,18 +47,18 @@ export function addVolumeCommands(program: Command, withSession: WithSession): v
     )
     .action(withSession(removeVolumes))
   volume
-    .command('move <volume> <node>')
+    .command('move <volume|stack> <node>')
     .description('Copy a volume to another node while its task runs, and restart the task there')
     .option('-d, --detach', 'Return without waiting for the move')
     .option('-q, --quiet', 'Do not print progress while waiting')
     .addHelpText('after', '\nTo cancel a move, name the node that the volume is still on.')
-    .action(withSession(moveVolume))
+    .action(withSession(moveVolumes))
 
-  withRestoreFlags(volume.command('restore <volume>')).action(withSession(restoreVolume))
+  withRestoreFlags(volume.command('restore <volume|stack>')).action(withSession(restoreVolume))
   // People look for it there too. It is the same command, so only the help of `backup` mentions it.
   const backup = program.commands.find((command) => command.name() === 'backup')
   if (backup !== undefined) {
-    withRestoreFlags(backup.command('restore <volume>', { hidden: true })).action(
+    withRestoreFlags(backup.command('restore <volume|stack>', { hidden: true })).action(
       withSession(restoreVolume),
     )
   }
@@ -63,7 +66,7 @@ export function addVolumeCommands(program: Command, withSession: WithSession): v
 
 const withRestoreFlags = (command: Command): Command =>
   command
-    .description('Return a volume to a backup, to another of its copies, or to no data')
+    .description('Return a stack to its backups, or a volume to a backup, another copy or no data')
     .option(
       '--from <copy>',
       'The ID of a copy that `volume inspect` lists (default: the newest backup)',
@@ -80,6 +83,7 @@ const withRestoreFlags = (command: Command): Command =>
     .option('-y, --yes', 'Do not ask for confirmation')
     .addHelpText(
       'after',
-      '\nIt shows its plan, with the age of the data, and asks first. The volumes of one task are restored together.\n\n' +
-        'Examples:\n  meshctl volume restore shop_data --at 3h\n  meshctl volume restore shop_data --from n2',
+      '\nIt shows its plan, with the age of the data, and asks first. The volumes of one task are restored together.\n' +
+        'A stack takes only --at TIME and --target. Its tasks stay stopped until all its volumes are restored;\nafter a failure, repeat the command.\n\n' +
+        'Examples:\n  meshctl volume restore shop\n  meshctl volume restore shop_data --at 3h\n  meshctl volume restore shop_data --from n2',
     )

@@ -4,12 +4,29 @@ import type { Session } from '../session/session.ts'
 import { waitForTransfer } from './wait-transfer.ts'
 
 /**
- * `volume move`: moves a volume to another node, together with the volumes that share a task with
- * it.
+ * `volume move`: moves a volume to another node, or each volume of a stack in turn.
  *
- * @throws CommandError if the move fails.
+ * @throws CommandError if a move fails.
  */
-export async function moveVolume(
+export async function moveVolumes(
+  session: Session,
+  reference: string,
+  node: string,
+  flags: Omit<WaitFlags, 'timeout'>,
+): Promise<void> {
+  const volumes = await session.client.call('GET /mesh/volumes/{}', reference)
+  const [name] = reference.split('@')
+  const isStack = volumes.every(({ ID, Name }) => ID !== name && Name !== name)
+  if (!isStack) return await moveVolume(session, reference, node, flags)
+
+  for (const { ID, Name, Home } of volumes) {
+    if (Home === '') session.io.err(`warning: volume ${Name} has no home, so it does not move\n`)
+    else await moveVolume(session, ID, node, flags)
+  }
+}
+
+/** Moves a volume together with the volumes that share a task with it. */
+async function moveVolume(
   session: Session,
   reference: string,
   node: string,

@@ -58,7 +58,8 @@ class TransferProgressView {
   }
 }
 
-const namesOf = (volumes: readonly VolumeReport[]): string =>
+/** The names of volumes, separated by commas. */
+export const namesOf = (volumes: readonly VolumeReport[]): string =>
   volumes.map(({ Name }) => Name).join(', ')
 
 /**
@@ -72,8 +73,11 @@ export async function waitForTransfer(
   id: string,
   { isQuiet = false } = {},
 ): Promise<VolumeReport[]> {
-  const volumes = await follow(session, { transfer: [id] }, isQuiet, (listed) =>
-    listed.every(({ Transfer }) => Transfer?.ID !== id),
+  const volumes = await followVolumes(
+    session,
+    { transfer: [id] },
+    (listed) => listed.every(({ Transfer }) => Transfer?.ID !== id),
+    { isQuiet },
   )
   const [first] = volumes
   if (first?.LastTransfer === undefined) {
@@ -149,7 +153,7 @@ export async function waitForDrainedVolumes(session: Session, nodeId: string): P
     !isHere(volume) ||
     (volume.Transfer === undefined && (volume.NotMoved !== undefined || io.nowMs() > deadlineMs))
   const filters = { name: used.map(({ Name }) => Name) }
-  const all = await follow(session, filters, false, (listed) => ofNode(listed).every(isSettled))
+  const all = await followVolumes(session, filters, (listed) => ofNode(listed).every(isSettled))
 
   for (const volume of ofNode(all)) {
     const { Name, Home, NotMoved = 'the drain has ended', Services } = volume
@@ -167,11 +171,16 @@ export async function waitForDrainedVolumes(session: Session, nodeId: string): P
   await waitForTasks(session, moved)
 }
 
-async function follow(
+/**
+ * Shows the progress of the volumes that `filters` select until `isDone`, and returns them.
+ *
+ * @throws CommandError if the user interrupts the wait.
+ */
+export async function followVolumes(
   { client, io }: Session,
   filters: Record<string, string[]>,
-  isQuiet: boolean,
   isDone: (volumes: readonly VolumeReport[]) => boolean,
+  { isQuiet = false } = {},
 ): Promise<VolumeReport[]> {
   const view = new TransferProgressView(io, isQuiet)
   let volumes: VolumeReport[] = []
@@ -200,7 +209,7 @@ async function follow(
  * Waits until the tasks of the volumes' services run. A task that no node can take only causes a
  * warning, because it may have waited before too.
  */
-async function waitForTasks(
+export async function waitForTasks(
   { client, io }: Session,
   volumes: readonly VolumeReport[],
 ): Promise<void> {

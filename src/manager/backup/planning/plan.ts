@@ -140,6 +140,7 @@ export function obstacleOf(
   if (home === undefined) return { what: 'its home was removed from the cluster' }
   if (home.state === 'down') return { what: `its home ${home.name} is down` }
   if (volume.body.Transfer !== undefined) return { what: 'it is being moved or restored' }
+  if (volume.body.StackRestore !== undefined) return { what: 'its stack is being restored' }
   return volume.body.Setup === undefined
     ? null
     : { what: `its home ${home.name} has not set it up yet` }

@@ -239,8 +239,14 @@ export interface Endpoints extends DataEndpoints {
   }
   /** Starts a move, or cancels a move if `Node` is the home. */
   'POST /mesh/volumes/{}/move': { body: { Node: string }; response: MoveStarted }
-  'POST /mesh/volumes/{}/restore': VolumeRestore
-  'POST /mesh/volumes/{}/failover': VolumeRestore
+  'POST /mesh/volumes/{}/restore': {
+    body: recovery.VolumeRestoreRequest
+    response: recovery.VolumeRestorePlan | recovery.StackRestorePlan
+  }
+  'POST /mesh/volumes/{}/failover': {
+    body: recovery.VolumeRestoreRequest
+    response: recovery.VolumeRestorePlan
+  }
   'GET /mesh/volumes/{}/dump': { query: { at?: string | undefined; target?: string | undefined } }
 
   'GET /mesh/backup-targets': { response: backups.ApiBackupTarget[] }
@@ -251,7 +257,10 @@ export interface Endpoints extends DataEndpoints {
   'POST /mesh/backup-targets/{}/update': { body: backups.BackupTargetUpdate; response: WriteResult }
   'DELETE /mesh/backup-targets/{}': { response: null }
   'GET /mesh/backups': { query: Stale & BackupSelection; response: backups.BackupReport[] }
-  'GET /mesh/backups/gaps': { query: Stale; response: backups.SkippedMount[] }
+  'GET /mesh/backups/gaps': {
+    query: Pick<BackupSelection, 'name'> & Stale
+    response: backups.SkippedMount[]
+  }
   'GET /mesh/backups/passwords': { query: BackupSelection; response: recovery.RepositoryPassword[] }
   'POST /mesh/backups/run': RunRequest
   'POST /mesh/backups/verify': RunRequest
@@ -321,7 +330,6 @@ type DataEndpoints = Record<`GET /${DataKind}s`, { query: Filtered; response: ob
   >
 
 type DataUpdate = { query: Versioned; body: DataSpec; response: WriteResult | null }
-type VolumeRestore = { body: recovery.VolumeRestoreRequest; response: recovery.VolumeRestorePlan }
 /**
  * An endpoint that requests backups or trial restores. The response has the affected repositories
  * as they were before.

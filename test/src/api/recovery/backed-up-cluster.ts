@@ -90,11 +90,11 @@ export async function startCluster(targets: FakeTargets = new Map(), nodes?: rea
         ...more,
       })
     },
-    /** Adds a volume of the service `db` on n2, and returns its id. */
-    addVolume(Name: string): string {
+    /** Adds a volume of a service on n2, and returns its id. */
+    addVolume(Name: string, service = 'db'): string {
       const id = Name.padEnd(25, '0')
       mesh.apply([
-        createVolume(id, { Name, Home: mesh.nodeIds[1] as NodeId, Epoch: 1, Services: ['db'] }),
+        createVolume(id, { Name, Home: mesh.nodeIds[1] as NodeId, Epoch: 1, Services: [service] }),
       ])
       return id
     },

@@ -95,6 +95,70 @@ const countAttempts = (bytesOf: (attempt: number) => number, isHeld = false): nu
   return attempts
 }
 
+/** Starts to restore `data` of db on b, and `files` of web on a. Reports go to `data` first. */
+function restoringCluster(): MovingCluster {
+  const cluster = new MovingCluster()
+  cluster.deploy('web', { on: 'a', mounts: [volumeMount('files')] })
+  assert.equal(cluster.running.length, 2)
+  const StackRestore = { Stack: 'app', Source: backup, IsDone: false, HasChanged: false }
+  const StartedAt = formatRfc3339(cluster.nowMs)
+  const bodies = volumesOf(cluster.catalog).flatMap((volume) => {
+    const fields = {
+      Id: volume.name,
+      To: volume.home as NodeId,
+      Cause: 'restore',
+      StartedAt,
+    } as const
+    return startTransfer(groupOf(cluster.catalog, volume), fields, () => backup)
+  })
+  cluster.apply(bodies.map(([volume, body]) => updateVolume(volume, { ...body, StackRestore })))
+  cluster.converge()
+  return cluster
+}
+
+function install(cluster: MovingCluster): void {
+  cluster.reach('copied')
+  assert.deepEqual(cluster.running, [])
+  cluster.reach('installed')
+}
+
+describe('the restore of a stack', () => {
+  test('starts no task before the last volume is restored, also under a new leader', () => {
+    const cluster = restoringCluster()
+    assert.deepEqual(cluster.running, [])
+    install(cluster)
+    cluster.leaderState = initialLeaderState
+    cluster.wait(60_000)
+    assert.deepEqual(cluster.running, [])
+    install(cluster)
+    assert.equal(cluster.running.length, 2)
+  })
+
+  test('keeps the tasks stopped while one volume is not restored, which a move does not change', () => {
+    const cluster = restoringCluster()
+    cluster.reach('failed', { error: 'full' })
+    install(cluster)
+    cluster.start('c')
+    install(cluster)
+    cluster.wait(86_400_000)
+    assert.deepEqual([cluster.running, cluster.homes], [[], ['data@c', 'files@a']])
+    assert.match(cluster.placeOf('db'), /restore of stack app has failed for volume data/)
+    assert.match(cluster.placeOf('web'), /waits until all volumes of stack app are restored/)
+
+    cluster.start('c', 'restore')
+    install(cluster)
+    assert.equal(cluster.running.length, 2)
+  })
+
+  test('starts the tasks again if it has failed for every volume', () => {
+    const cluster = restoringCluster()
+    cluster.reach('failed', { error: 'no route' })
+    assert.deepEqual(cluster.running, [])
+    cluster.reach('failed', { error: 'no route' })
+    assert.equal(cluster.running.length, 2)
+  })
+})
+
 describe('a move', () => {
   test('stops the task only after the pre-copy, and starts it in the write that changes the home', () => {
     const cluster = new MovingCluster()

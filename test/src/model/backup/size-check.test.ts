@@ -81,7 +81,10 @@ test('a shrunken backup is an error and is not verified, until a person accepts 
   assert.deepEqual([verify(), cluster.report('data').Status], [false, 'shrunken'])
   assert.equal(lastBackupOf([cluster.repository('data')])?.ID, 'large')
   const [finding] = checkBackup(cluster.report('data'))
-  assert.match(`${finding?.severity} ${finding?.hint}`, /^error .*verify data --accept-size`$/)
+  assert.match(
+    `${finding?.severity} ${finding?.hint}`,
+    /^error .*verify data --accept backup:size`$/,
+  )
   const body = cluster.repository('data')
   cluster.put('backup-repository', `offsite/${body.Name}`, withAcceptedSize(body))
   assert.equal(verify(), true)

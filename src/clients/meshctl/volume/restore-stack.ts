@@ -1,0 +1,103 @@
+// `volume restore` for a stack.
+import { humanDuration } from '#model/formats/units.ts'
+import { readVolumeError } from '#model/node-errors.ts'
+import type { StackRestorePlan } from '#model/responses/recovery.ts'
+import type { VolumeReport } from '#model/volumes/report.ts'
+import { CommandError, exitCodes } from '../session/command-error.ts'
+import { confirm, printWarnings, type Session } from '../session/session.ts'
+import { describeEffect, describeSources, warningsOf } from './describe-restore.ts'
+import type { RestoreFlags } from './restore-mount.ts'
+import { followVolumes, namesOf, waitForTasks } from './wait-transfer.ts'
+
+/**
+ * Shows the plan for a stack, starts it, and waits until the tasks run again. The leader carries
+ * the restore out, so it goes on without this command.
+ *
+ * @throws CommandError if the operator does not confirm, or a volume is not restored.
+ */
+export async function restoreStack(
+  session: Session,
+  reference: string,
+  plan: StackRestorePlan,
+  { yes }: RestoreFlags,
+): Promise<void> {
+  const { client, io } = session
+  const { Stack, Parts } = plan
+  for (const line of describePlan(plan)) io.out(`${line}\n`)
+  printWarnings(session, { Warnings: [...new Set(Parts.flatMap(warningsOf))] })
+
+  if (Parts.length > 0) {
+    if (yes !== true) await confirm(session, 'Continue?')
+    const body = {
+      Confirmed: Parts.flatMap(({ Backups }) => Backups),
+      ConfirmedNodes: Object.fromEntries(Parts.map((it) => [it.VolumeIDs[0] ?? '', it.NodeID])),
+    }
+    await client.call('POST /mesh/volumes/{}/restore', reference, { body })
+  }
+
+  const filters = { id: plan.Volumes.map(({ ID }) => ID) }
+  const volumes = await followVolumes(session, filters, (listed) =>
+    listed.every(({ StackRestore }) => StackRestore === undefined || StackRestore.IsIncomplete),
+  )
+  const failed = volumes.filter((volume) => !isRestored(plan, volume))
+  if (failed.length > 0) throw failureOf(Stack, reference, volumes, failed)
+  await waitForTasks(session, volumes)
+  io.out(`Restored stack ${Stack}: ${namesOf(volumes)}.\n`)
+}
+
+/** One line with names, or no line if there are none. */
+const lineOf = (title: string, names: readonly string[]): string[] =>
+  names.length === 0 ? [] : [`${title}: ${names.join(', ')}.`]
+
+function describePlan({ Parts, Volumes, LeftAlone }: StackRestorePlan): string[] {
+  const inState = (state: string): string[] =>
+    Volumes.flatMap(({ Name, State }) => (State === state ? Name : []))
+  const lines = [
+    ...lineOf('Already restored', inState('restored')),
+    ...lineOf('Still being restored', inState('running')),
+    ...Parts.flatMap((part) => [...describeSources(part), `  ${describeEffect(part)}`]),
+    ...lineOf('Left alone, because the stack has no backup of them', LeftAlone),
+  ]
+
+  if (Parts.length > 1) {
+    const times = Parts.flatMap(({ Backups }) => Backups.map(({ TakenAt }) => Date.parse(TakenAt)))
+    const spread = humanDuration(Math.max(...times) - Math.min(...times)).toLowerCase()
+    lines.push(`The backups are ${spread} apart, so a write of that time may be in only some.`)
+  }
+  return [...lines, 'The tasks stay stopped until all these volumes are restored.']
+}
+
+function isRestored(plan: StackRestorePlan, volume: VolumeReport): boolean {
+  const { ID, StackRestore, LastTransfer } = volume
+  if (StackRestore !== undefined) return StackRestore.IsDone
+  const wasRestored = plan.Volumes.some((it) => it.ID === ID && it.State === 'restored')
+  return wasRestored || (LastTransfer !== undefined && LastTransfer.Error === undefined)
+}
+
+function failureOf(
+  stack: string,
+  reference: string,
+  volumes: readonly VolumeReport[],
+  failed: readonly VolumeReport[],
+): CommandError {
+  const names = volumes.map(({ Name }) => Name)
+  const causes = failed.map(({ Name, LastTransfer }) => ({
+    Name,
+    ...readVolumeError(LastTransfer?.Error ?? '', names, 'remove the cause'),
+  }))
+  const why = causes.map((it) => `${it.Name}: ${it.why}`).join('; ')
+  const remedies = [...new Set(causes.map(({ hint }) => hint))].join('; ')
+
+  if (volumes.every(({ StackRestore }) => StackRestore === undefined)) {
+    const what = `the restore of stack ${stack} failed, and its tasks start on unchanged data`
+    const hint = `${remedies}, and repeat the command`
+    return new CommandError(exitCodes.error, { what, why, hint })
+  }
+  const restored = namesOf(volumes.filter((volume) => !failed.includes(volume))) || 'none'
+  const keep = failed.map((it) => `\`meshctl volume restore ${it.Reference} --from ${it.Home}\``)
+  return new CommandError(exitCodes.error, {
+    what: `the tasks of stack ${stack} stay stopped. Restored: ${restored}. Not restored: ${namesOf(failed)}`,
+    why,
+    hint: `${remedies}, and continue with \`meshctl volume restore ${reference}\`; to start on data of different times instead, run ${keep.join(' and ')}`,
+  })
+}

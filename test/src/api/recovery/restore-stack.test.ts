@@ -1,0 +1,173 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { namespaceLabel } from '#model/service.ts'
+import { stackRestoreState } from '#model/volumes/stack-restore.ts'
+import { completeTransfer, failTransfer } from '#model/volumes/transfer-groups.ts'
+import { updateVolume, volumesOf } from '#model/volumes/volume.ts'
+import { meshctl } from '#test/support/fakes/fake-io.ts'
+import { snapshotOf, startCluster } from './backed-up-cluster.ts'
+
+/** Starts a cluster with the stack `app`, whose volumes `files` and `rows` have two backups each. */
+async function startStack() {
+  const cluster = await startCluster()
+  const { mesh, socketPath } = cluster.api
+  const volumes = () => volumesOf(mesh.view().catalog)
+  const state = () => stackRestoreState(mesh.view().catalog, 'app')
+
+  async function addService(Name: string, Source: string, mount: object = {}): Promise<void> {
+    const Mounts = [{ Type: 'volume', Source, Target: '/data', ...mount }]
+    const Labels = { [namespaceLabel]: Name.split('_')[0] }
+    const TaskTemplate = { ContainerSpec: { Image: Name, Mounts } }
+    await cluster.api.call('POST', '/services/create', { Name, Labels, TaskTemplate })
+    if (!volumes().some(({ name }) => name === Source)) cluster.addVolume(Source, Name)
+  }
+
+  /** Does the work of the nodes and the leader, and returns the backups that it was to restore. */
+  function endTransfers(failing: readonly string[]): string[] {
+    const now = new Date().toISOString()
+    const snapshots = volumes().flatMap((volume) => {
+      const { name, body } = volume
+      if (body.Transfer?.Source.Kind !== 'backup') return []
+      const ended = failing.includes(name)
+        ? failTransfer(body, 'disk full', now)
+        : completeTransfer(mesh.view().catalog, body, body.Transfer, now)
+      mesh.apply([updateVolume(volume, ended)])
+      return body.Transfer.Source.Snapshot
+    })
+    for (const volume of state() === 'ended' ? volumes() : []) {
+      const { StackRestore: _ended, ...body } = volume.body
+      mesh.apply([updateVolume(volume, body)])
+    }
+    return snapshots
+  }
+
+  async function restore(flags: readonly string[] = [], failing: readonly string[] = []) {
+    const snapshots: string[] = []
+    const onSleep = () => void snapshots.push(...endTransfers(failing))
+    const args = ['volume', 'restore', 'app', '--yes', ...flags]
+    return { ...(await meshctl(socketPath, args, { onSleep })), snapshots }
+  }
+
+  cluster.addTarget('offsite')
+  await addService('app_web', 'files')
+  await addService('app_db', 'rows')
+  cluster.addBackups('offsite', 'files', [snapshotOf('a', 30), snapshotOf('b', 5)])
+  cluster.addBackups('offsite', 'rows', [snapshotOf('c', 30), snapshotOf('d', 2)])
+  const held = () => cluster.volumes().flatMap((it) => (it.StackRestore ? it.Name : []))
+  return { ...cluster, addService, restore, state, held }
+}
+
+test("a stack's name selects its volumes in the commands for backups and volumes", async () => {
+  await using cluster = await startStack()
+  await cluster.addService('other_db', 'foreign')
+  cluster.addBackups('offsite', 'foreign', [snapshotOf('e', 1)])
+  for (const command of ['backup ls', 'backup password', 'volume inspect']) {
+    const { out } = await cluster.meshctl(...command.split(' '), 'app')
+    assert.match(out, /files[^]*rows/, command)
+    assert.doesNotMatch(out, /foreign/, command)
+  }
+  for (const action of ['run', 'verify']) {
+    const { text } = await cluster.api.call('POST', `/mesh/backups/${action}?name=app`)
+    assert.match(text, /files.*rows/)
+    assert.doesNotMatch(text, /foreign/)
+  }
+  const { out } = await cluster.meshctl('volume', 'move', '--detach', 'app', 'n3')
+  assert.equal(out, 'volume files is moving to n3\nvolume rows is moving to n3\n')
+})
+
+test('the plan says how far apart the backups are, and what it leaves alone', async () => {
+  await using cluster = await startStack()
+  await cluster.addService('app_queue', 'spool')
+  await cluster.addService('other_db', 'foreign')
+  await cluster.addService('app_report', 'foreign', { ReadOnly: true })
+  cluster.addBackups('offsite', 'foreign', [snapshotOf('e', 1)])
+  const { code, out } = await cluster.meshctl('volume', 'restore', 'app')
+  assert.match(out, /Left alone.*: foreign, spool\.\nThe backups are 3 hours apart/)
+  assert.deepEqual([code, cluster.held()], [1, []])
+  assert.partialDeepStrictEqual(await cluster.restore(), { code: 0 })
+  assert.deepEqual(
+    cluster.volumes().map(({ Epoch }) => Epoch),
+    [2, 2, 1, 1],
+  )
+})
+
+test('the restore of one volume names the others, and a volume hides a stack of its name', async () => {
+  await using cluster = await startStack()
+  const plan = (name: string) => cluster.meshctl('volume', 'restore', name)
+  assert.match((await plan('files')).err, /also has rows.*`meshctl volume restore app`/)
+  await cluster.addService('app_queue', 'app')
+  cluster.addBackups('offsite', 'app', [snapshotOf('e', 1)])
+  assert.match((await plan('app')).err, /also has files.*rows.*restore stack\/app`/)
+  assert.match((await plan('stack/app')).out, /bbbbbbbb[^]*dddddddd[^]*eeeeeeee/)
+})
+
+test('nothing stops if a backup is missing or a dump, or a flag is for one volume', async () => {
+  await using cluster = await startStack()
+  assert.match((await cluster.restore(['--empty'])).err, /--empty applies to one volume/)
+  await cluster.addService('app_sql', 'sql')
+  cluster.addBackups('offsite', 'sql', [snapshotOf('e', 1, 'dump')])
+  assert.match((await cluster.restore(['--at', '9h'])).err, /sql has no backup that matches/)
+  assert.match((await cluster.restore()).err, /as a whole[^]*sql is a dump/)
+  cluster.targets.set('s3:host/offsite/volume-rows-rows0000', [])
+  assert.match((await cluster.restore()).err, /cannot find the backups of rows/)
+  cluster.targets.delete('s3:host/offsite/volume-rows-rows0000')
+  assert.match((await cluster.restore()).err, /cannot read the backup of rows/)
+  assert.deepEqual(cluster.held(), [])
+})
+
+for (const flags of [[], ['--at', '9h']]) {
+  test(`after a failure, "restore app ${flags.join(' ')}" continues with the same backups`, async () => {
+    await using cluster = await startStack()
+    const { err } = await cluster.restore(['--at', '9h'], ['rows'])
+    assert.match(err, /stay stopped. Restored: files. Not restored: rows[^]*disk full/)
+    assert.deepEqual(cluster.held(), ['files', 'rows'])
+    assert.match((await cluster.meshctl('volume', 'ls')).err, /volume restore app continues/)
+    assert.match((await cluster.meshctl('backup', 'run', 'app')).err, /is being restored/)
+
+    const { code, out, snapshots } = await cluster.restore(flags)
+    assert.match(out, /Already restored: files\./)
+    assert.deepEqual([code, snapshots], [0, ['cccccccc']])
+  })
+}
+
+test('another time restores all volumes again, and its failure does not release the earlier mix', async () => {
+  await using cluster = await startStack()
+  await cluster.restore([], ['rows'])
+  const { snapshots } = await cluster.restore(['--at', '9h'], ['files', 'rows'])
+  assert.deepEqual([snapshots, cluster.state()], [['aaaaaaaa', 'cccccccc'], 'incomplete'])
+})
+
+test('the choice of its present data ends the wait for a volume', async () => {
+  await using cluster = await startStack()
+  await cluster.restore([], ['rows'])
+  const record = { exists: true, hasData: true, marker: { id: 'rows'.padEnd(25, '0'), epoch: 1 } }
+  cluster.api.mesh.volumes.set(cluster.node(1), new Map([['rows', record]]))
+  await cluster.api.call('POST', '/mesh/volumes/rows/restore', { From: 'n2', Confirmed: [] })
+  assert.equal(cluster.state(), 'ended')
+})
+
+test('a restore that fails for every volume says that nothing has changed', async () => {
+  await using cluster = await startStack()
+  assert.match((await cluster.restore([], ['files', 'rows'])).err, /start on unchanged data/)
+})
+
+test('an interrupted restore goes on, and the repeated command only waits for it', async () => {
+  await using cluster = await startStack()
+  const args = ['volume', 'restore', 'app', '--yes']
+  await meshctl(cluster.api.socketPath, args, { interrupt: AbortSignal.abort() })
+  const started = cluster.volumes().map(({ Transfer }) => Transfer?.Id)
+  assert.match((await cluster.restore()).out, /Still being restored: files, rows[^]*Restored stack/)
+  assert.deepEqual(
+    cluster.volumes().map(({ LastTransfer }) => LastTransfer?.Id),
+    started,
+  )
+})
+
+test('the removal of a target lists its backups, and asks', async () => {
+  await using cluster = await startStack()
+  const target = (...args: string[]) => cluster.meshctl('backup', 'target', ...args)
+  assert.match((await target('rm', 'offsite')).err, /password[^]*rows +2 backups[^]*--yes/)
+  assert.equal((await target('ls', '-q')).out, 'offsite\n')
+  await target('rm', '--yes', 'offsite')
+  assert.equal((await target('ls', '-q')).out, '')
+})
