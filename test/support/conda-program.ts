@@ -4,7 +4,7 @@ import { runProgram } from './daemon.ts'
 import { inRunnerNetwork } from './namespaces.ts'
 
 /**
- * Returns the path of Traefik 3, Compose 5, rclone, restic, ntfy or Terraform. `conda-program.sh` pins the versions, and
+ * Returns the path of a program from conda-forge. `conda-program.sh` pins the versions, and
  * downloads each once per machine. A Terraform provider has no program there; it is in `../../plugins`.
  */
 export async function condaProgram(
@@ -15,6 +15,8 @@ export async function condaProgram(
     | 'restic'
     | 'ntfy'
     | 'mailpit'
+    | 'gitea'
+    | 'oauth2-proxy'
     | 'terraform'
     | 'terraform-provider-docker',
 ): Promise<string> {

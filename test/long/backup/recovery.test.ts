@@ -126,7 +126,7 @@ describe('recovery from backups', { concurrency: false }, () => {
     const dump = await ok(n1, 'backup', 'dump', 'uploads', '--target', 'spare')
     assert.equal(dump.split('\n').length, 200_000)
     await ok(n1, 'volume', 'rm', 'copy')
-    await ok(n1, 'backup', 'target', 'rm', 'spare')
+    await ok(n1, 'backup', 'target', 'rm', '--yes', 'spare')
     await ok(n1, 'service', 'update', '--label-rm', 'mesh.backup.dump', 'web')
   })
 
@@ -159,7 +159,10 @@ describe('recovery from backups', { concurrency: false }, () => {
   })
 
   test('restic alone restores a volume, with the password that the documentation derives', async () => {
-    const docs = readFileSync(join(import.meta.dirname, '../../../docs/backup.md'), 'utf8')
+    const docs = readFileSync(
+      join(import.meta.dirname, '../../../docs/reference/backup.md'),
+      'utf8',
+    )
     const folders = readdirSync(s3.dir).filter((it) => it.startsWith('volume-db_data-'))
     const name = folders.toSorted().at(-1) ?? ''
     const steps = (/^ {4}export RESTIC_REPOSITORY=.*?\n\n/ms.exec(docs)?.[0] ?? 'false').replace(

@@ -15,6 +15,7 @@ import { DebianLan, hostsUnavailable, type DebianHost } from '#test/support/host
 import { findingsOn, runOnAll } from '#test/support/hosts/host-cluster.ts'
 import { startPublicServices } from '#test/support/hosts/public-services.ts'
 import { createWorkstation, type Workstation } from '#test/support/hosts/workstation.ts'
+import { consoleSteps, patternOf } from '#test/support/package/documents.ts'
 import { postgresImage } from '#test/support/volumes/postgres-image.ts'
 import { readSourceFile } from '#tools/packaging/release.ts'
 
@@ -31,16 +32,6 @@ fi
   initdb --no-sync --no-locale -U postgres --auth-local trust --auth-host md5 --pwfile "$POSTGRES_PASSWORD_FILE"
 exec postgres -h '*'
 `
-
-const patternOf = (line: string): RegExp =>
-  new RegExp(
-    line
-      .trim()
-      .replaceAll(/[$()*+.?[\\\]^{|}]/g, '\\$&')
-      .replaceAll(/\b\d+/g, '\\d+')
-      .replaceAll(/ *… */g, '.*')
-      .replaceAll(/ +/g, ' +'),
-  )
 
 const skip = hostsUnavailable('pebble', 'openssl', 'ssh', 'docker', 'curl') ?? false
 
@@ -64,12 +55,7 @@ describe('the first hour', { skip }, () => {
   async function runSection(section: string): Promise<void> {
     const [, name, content = ''] = /`(\w+\.yaml)`[^]*?```yaml\n([^]*?)```/.exec(section) ?? []
     if (name !== undefined) writeFileSync(join(laptop.home, name), content)
-    for (const [, block = ''] of section.matchAll(/```console\n([^]*?)```/g)) {
-      for (const step of block.split(/^\$ /m).slice(1)) {
-        const [command = '', ...shown] = step.trim().split('\n')
-        await runCommand(command, ...shown)
-      }
-    }
+    for (const { command, shown } of consoleSteps(section)) await runCommand(command, ...shown)
   }
 
   before(async () => {

@@ -22,6 +22,26 @@ export function documentedCommands(path: string, heading: string): string[] {
   )
 }
 
+/** Returns the commands of a text's `console` blocks, each with the lines that are shown as its output. */
+export const consoleSteps = (text: string): { command: string; shown: string[] }[] =>
+  [...text.matchAll(/```console\n([^]*?)```/g)]
+    .flatMap(([, block = '']) => block.split(/^\$ /m).slice(1))
+    .map((step) => {
+      const [command = '', ...shown] = step.trim().split('\n')
+      return { command, shown }
+    })
+
+/** Matches a line of shown output, in which numbers may differ and `…` stands for any text. */
+export const patternOf = (line: string): RegExp =>
+  new RegExp(
+    line
+      .trim()
+      .replaceAll(/[$()*+.?[\\\]^{|}]/g, '\\$&')
+      .replaceAll(/\b\d+/g, '\\d+')
+      .replaceAll(/ *… */g, '.*')
+      .replaceAll(/ +/g, ' +'),
+  )
+
 /** Runs the script of `npm run package`, with its results in `outDir`. */
 export async function buildPackages(outDir: string, ...flags: string[]): Promise<void> {
   const args = [join(productRoot, 'tools/packaging/build-packages.ts'), '--out', outDir, ...flags]
