@@ -83,12 +83,13 @@ async function assertDashboardShowsTraffic(output: string): Promise<void> {
   const { Nodes, Services } = (await nextEvent(stream)).data
   await stream.return()
   assert.deepEqual([Nodes?.length, Services?.length], [3, 6])
+  assert.deepEqual(Services?.flatMap(({ Stack }) => Stack ?? []).sort(), ['blog', 'shop', 'shop'])
   // The start sends each site too few requests for this rate.
   await waitFor(
     'both sites have traffic',
     async () => {
       const stats = JSON.parse((await browser.call('/api/mesh/stats')).body) as ClusterStats
-      const sites = stats.Services.filter(({ Name }) => ['blog', 'shop'].includes(Name))
+      const sites = stats.Services.filter(({ Name }) => ['blog_web', 'shop_web'].includes(Name))
       const rates = sites.map(({ Traffic }) => Traffic?.Http?.RequestsPerSecond ?? 0)
       return rates.filter((rate) => rate > 0.4).length === 2
     },

@@ -13,8 +13,8 @@ const maxDurationMs = 180_000
 
 /** Creates the demo sites `release`, which has a canary, and `sleepy`, which sleeps when idle. */
 export async function createControlledSites(client: MeshClient): Promise<void> {
-  await createSite(client, 'release', { [canaryLabel]: '50%:1m' })
-  await createSite(client, 'sleepy', { [sleepLabel]: '15s' })
+  await createSite(client, 'release', 'release.localhost', { [canaryLabel]: '50%:1m' })
+  await createSite(client, 'sleepy', 'sleepy.localhost', { [sleepLabel]: '15s' })
 }
 
 /**

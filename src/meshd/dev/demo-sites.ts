@@ -2,6 +2,7 @@
 
 import { request } from 'node:https'
 import type { MeshClient } from '#clients/api-client/mesh-client.ts'
+import { namespaceLabel } from '#model/service.ts'
 import { responseTo } from '#platform/runtime/http-request.ts'
 import { createWhoami, demoClientAddress } from './demo-service.ts'
 
@@ -31,25 +32,32 @@ export interface DemoRequest {
   readonly auth?: string
 }
 
-/** Enables the edge, and creates a service with one route for each site that has none. */
+/** Enables the edge, and creates the services of the stacks `blog` and `shop` that do not exist. */
 export async function createDemoSites(client: MeshClient): Promise<void> {
   const EntryPoints = Object.entries(demoEdgePorts).map(
     ([Name, Port]) => ({ Name, Protocol: 'tcp', Port }) as const,
   )
   await client.call('POST /mesh/edge', { body: { Enabled: true, EntryPoints } })
 
-  await createSite(client, 'blog', { 'mesh.route.redirect-from': 'www.blog.localhost' })
-  await createSite(client, 'shop')
-  await createSite(client, 'admin', { 'mesh.route.password': demoLoginHash })
+  await createSite(client, 'blog_web', demoHosts.blog, {
+    [namespaceLabel]: 'blog',
+    'mesh.route.redirect-from': `www.${demoHosts.blog}`,
+  })
+  await createSite(client, 'shop_web', demoHosts.shop, { [namespaceLabel]: 'shop' })
+  await createSite(client, 'shop_admin', demoHosts.admin, {
+    [namespaceLabel]: 'shop',
+    'mesh.route.password': demoLoginHash,
+  })
 }
 
-/** Creates a service at `NAME.localhost`, unless it exists. */
+/** Creates a service with a route for `host`, unless it exists. */
 export async function createSite(
   client: MeshClient,
   Name: string,
-  labels: Readonly<Record<string, string>> = {},
+  host: string,
+  labels: Readonly<Record<string, string>>,
 ): Promise<void> {
-  await createWhoami(client, { Name, Labels: { 'mesh.route': `${Name}.localhost:80`, ...labels } })
+  await createWhoami(client, { Name, Labels: { 'mesh.route': `${host}:80`, ...labels } })
 }
 
 /**
