@@ -22,7 +22,7 @@ import { startDashboard } from '#clients/dashboard/server/dashboard-server.ts'
 import { readCredentials } from '#clients/meshctl/session/connection.ts'
 import { DaemonCluster, runProgram, type Daemon } from '../support/daemon.ts'
 import { waitFor } from '../support/eventually.ts'
-import { DashboardSession, nextEvent, readWatch } from '../support/dashboard-session.ts'
+import { DashboardSession, nextEvent } from '../support/dashboard-session.ts'
 import { meshctl } from '../support/fakes/fake-io.ts'
 import { lines, ok } from '../support/meshctl.ts'
 import { getPage, startPortForward } from '../support/port-forward.ts'
@@ -107,7 +107,7 @@ test('the dashboard shows the cluster to a reader, and lets only a deployer chan
     await browser.signIn()
     const identity: unknown = JSON.parse((await browser.call('/api/mesh/whoami')).body)
     assert.deepEqual(identity, { User: Role, Role })
-    const stream = readWatch(await browser.open('/api/mesh/watch'))
+    const stream = browser.watch()
     assert.match(JSON.stringify(await nextEvent(stream)), /^(?!.*hunter2).*"Name":"web"/)
     const scaled = await browser.call('/api/services/web/scale', { body: { Replicas: 3 } })
     assert.equal(scaled.status, status)

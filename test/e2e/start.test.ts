@@ -12,7 +12,7 @@ import type { ClusterStats } from '#model/stats/stats-api.ts'
 import { setSessionPriority } from '../runner/session-priority.ts'
 import { runProgram } from '../support/daemon.ts'
 import { waitFor } from '../support/eventually.ts'
-import { DashboardSession, nextEvent, readWatch } from '../support/dashboard-session.ts'
+import { DashboardSession, nextEvent } from '../support/dashboard-session.ts'
 import { get, isConnectionRefused } from '../support/http.ts'
 
 const root = join(import.meta.dirname, '../..')
@@ -79,7 +79,7 @@ test('npm start serves on three addresses, prints example commands, and leaves n
 async function assertDashboardShowsTraffic(output: string): Promise<void> {
   const browser = new DashboardSession(/http:\S+#token=[^&\s]+/.exec(output)?.[0] ?? '')
   assert.equal(await browser.signIn(), 200)
-  const stream = readWatch(await browser.open('/api/mesh/watch'))
+  const stream = browser.watch()
   const { Nodes, Services } = (await nextEvent(stream)).data
   await stream.return()
   assert.deepEqual([Nodes?.length, Services?.length], [3, 6])

@@ -1,6 +1,6 @@
 // A client of the dashboard's server and of the watch stream, without a browser.
 import assert from 'node:assert/strict'
-import { once } from 'node:events'
+import { on, once } from 'node:events'
 import { request, type IncomingMessage } from 'node:http'
 import { text } from 'node:stream/consumers'
 import type { WatchEvent } from '#model/cluster/watch.ts'
@@ -44,6 +44,44 @@ export class DashboardSession {
     const res = await this.open(path, call)
     return { status: res.statusCode ?? 0, headers: res.headers, body: await text(res) }
   }
+
+  /** Yields the bytes of a stream, and throws its error. */
+  async *stream(path: string): AsyncGenerator<Buffer, void> {
+    const socket = new WebSocket(`ws://${this.#address.host}${path}`, this.#session)
+    socket.binaryType = 'arraybuffer'
+    try {
+      for await (const [event] of on(socket, 'message', { close: ['close'] })) {
+        const { data } = event as MessageEvent<ArrayBuffer | string>
+        if (typeof data === 'string') throw new Error(data)
+        yield Buffer.from(data)
+      }
+    } finally {
+      socket.close()
+    }
+  }
+
+  /** Opens the watch stream. */
+  watch(): AsyncGenerator<WatchMessage, void> {
+    return parseWatch(this.stream('/api/mesh/watch'))
+  }
+
+  /** Returns the status of a WebSocket handshake with these further header fields. */
+  async handshake(path: string, fields: Readonly<Record<string, string>>): Promise<number> {
+    const { hostname, port } = this.#address
+    const headers = {
+      connection: 'Upgrade',
+      upgrade: 'websocket',
+      'sec-websocket-key': Buffer.alloc(16).toString('base64'),
+      'sec-websocket-protocol': this.#session,
+      ...fields,
+    }
+    const req = request({ hostname, port, path, headers, agent: false }).end()
+    const [res] = (await Promise.race([once(req, 'response'), once(req, 'upgrade')])) as [
+      IncomingMessage,
+    ]
+    res.socket.destroy()
+    return res.statusCode ?? 0
+  }
 }
 
 /** One message of the watch stream. The name of a comment is its text. */
@@ -53,11 +91,16 @@ export interface WatchMessage {
 }
 
 /** Parses the watch stream, at the pace of the caller. */
-export async function* readWatch(res: IncomingMessage): AsyncGenerator<WatchMessage, void> {
+export function readWatch(res: IncomingMessage): AsyncGenerator<WatchMessage, void> {
   assert.equal(res.headers['content-type'], 'text/event-stream')
+  return parseWatch(res)
+}
+
+async function* parseWatch(chunks: AsyncIterable<Buffer>): AsyncGenerator<WatchMessage, void> {
+  const decoder = new TextDecoder()
   let rest = ''
-  for await (const chunk of res.setEncoding('utf8')) {
-    const messages = `${rest}${String(chunk)}`.split('\n\n')
+  for await (const chunk of chunks) {
+    const messages = `${rest}${decoder.decode(chunk, { stream: true })}`.split('\n\n')
     rest = messages.pop() ?? ''
     for (const message of messages) {
       const [, name = message, json = '{}'] = /^event: (\w+)\ndata: (.*)$/.exec(message) ?? []

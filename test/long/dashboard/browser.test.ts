@@ -6,7 +6,7 @@ import { writeFile } from 'node:fs/promises'
 import { connect, type AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { after, afterEach, before, test } from 'node:test'
-import type { Browser, Page, Request } from 'playwright-core'
+import type { Browser, Page, WebSocket } from 'playwright-core'
 import {
   findViolations,
   launchChromium,
@@ -257,10 +257,11 @@ test('a pending task is explained, and a rollout shows its progress', async () =
 })
 
 test('a hidden tab closes its streams, and opens them again when it is shown', async () => {
-  const open = new Set<Request>()
-  page.on('request', (request) => void (/watch|logs/.test(request.url()) && open.add(request)))
-  page.on('requestfailed', (request) => void open.delete(request))
-  page.on('requestfinished', (request) => void open.delete(request))
+  const open = new Set<WebSocket>()
+  page.on('websocket', (socket) => {
+    open.add(socket)
+    socket.on('close', () => void open.delete(socket))
+  })
   await page.reload()
   // Headless Chromium never hides a tab.
   const setHidden = (value: boolean): Promise<void> =>
@@ -273,6 +274,26 @@ test('a hidden tab closes its streams, and opens them again when it is shown', a
   await eventually(() => assert.equal(open.size, 0))
   await setHidden(false)
   await eventually(() => assert.equal(open.size, 2))
+})
+
+test('six more windows of one browser each follow a log and the cluster', async () => {
+  const script = 'while echo tick; do sleep 1; done'
+  await ok(manager, 'service', 'create', '-d', '--name=clock', 'none', 'sh', '-c', script)
+  const windows: Page[] = []
+  for (let count = 0; count < 6; count++) {
+    const window = await page.context().newPage()
+    windows.push(window)
+    await window.goto(new URL('#/services/clock', page.url()).href)
+    await window.getByRole('log').getByText('tick').first().waitFor()
+  }
+
+  await run('service scale -d clock=2')
+  for (const window of windows) {
+    await window.getByText('2/2 running').waitFor()
+    await window.getByRole('log').getByText('clock.2').first().waitFor()
+  }
+  for (const window of windows) await window.close()
+  await run('service rm clock')
 })
 
 test('a reader has no buttons and cannot write, and a used address signs in no browser', async () => {

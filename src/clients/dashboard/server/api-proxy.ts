@@ -120,16 +120,36 @@ export async function proxyApiCall(
       return sendValue(res, 200, listShownFields(Spec))
     }
 
-    // Documents and streams that are passed on.
+    // Responses that are passed on.
     if (documentPaths.test(path)) return sendValue(res, 200, await client.http.call(read))
-    if (logPaths.test(path)) return relay(client, read, res)
     if (path === '/events') return relay(client, { ...call, query: ofCluster(query) }, res)
-    if (path === '/mesh/watch' || path === '/mesh/tap') {
-      return relay(client, { ...call, timeoutMs: watchTimeoutMs }, res)
-    }
   }
 
   throw refusal(404, 'not-found', `the dashboard does not offer ${req.method} ${target.pathname}`)
+}
+
+/**
+ * Opens a stream for a signed-in browser: the watch, a tap or a log. None of them needs a quorum.
+ *
+ * @param target - The request's URL, whose path starts with `/api/`.
+ * @throws ClientError 404 for any other path, or the error of the call.
+ */
+export async function openApiStream(
+  { client }: ProxyOptions,
+  target: URL,
+  signal: AbortSignal,
+): Promise<AsyncIterable<Buffer>> {
+  const path = target.pathname.slice('/api'.length)
+  const query = Object.fromEntries(target.searchParams)
+  const call = { method: 'GET', path, query, signal } as const
+
+  if (logPaths.test(path)) {
+    return (await client.http.stream({ ...call, query: { ...query, stale: '1' } })).chunks
+  }
+  if (path === '/mesh/watch' || path === '/mesh/tap') {
+    return (await client.http.stream({ ...call, timeoutMs: watchTimeoutMs })).chunks
+  }
+  throw refusal(404, 'not-found', `the dashboard does not offer the stream ${target.pathname}`)
 }
 
 /**
@@ -161,11 +181,9 @@ const sendRedacted = (res: ServerResponse, document: unknown): void =>
 async function relay(client: MeshClient, call: ApiCall, res: ServerResponse): Promise<void> {
   const closed = new AbortController()
   res.once('close', () => closed.abort())
-  const { contentType, chunks } = await client.http.stream({ ...call, signal: closed.signal })
+  const { chunks } = await client.http.stream({ ...call, signal: closed.signal })
   // The cluster must not be able to make the browser render a response as a page of this origin.
-  const isKnown = /^(?:text\/event-stream|application\/(?:json|vnd\.docker\.[a-z-]+))$/
-  const type = isKnown.test(contentType) ? contentType : 'application/octet-stream'
-  res.writeHead(200, { 'content-type': type }).flushHeaders()
+  res.writeHead(200, { 'content-type': 'application/octet-stream' }).flushHeaders()
   await pipeline(chunks, res)
 }
 

@@ -1,11 +1,13 @@
 import { once } from 'node:events'
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
+import type { Duplex } from 'node:stream'
 import type { SignInResult } from '#model/responses/extensions.ts'
-import { proxyApiCall, readIdentity, type ProxyOptions } from './api-proxy.ts'
-import { readFields, refusal, sendFailure, sendValue } from './messages.ts'
+import { openApiStream, proxyApiCall, readIdentity, type ProxyOptions } from './api-proxy.ts'
+import { describeFailure, readFields, refusal, sendFailure, sendValue } from './messages.ts'
 import { DashboardSessions } from './sessions.ts'
 import { UiFiles } from './ui-files.ts'
+import { sendOverWebSocket } from './websocket-stream.ts'
 
 const host = '127.0.0.1'
 const maxConnections = 256
@@ -82,6 +84,13 @@ export async function startDashboard(options: DashboardOptions): Promise<Dashboa
     res.setHeaders(securityHeaders)
     handle(req, res).catch((error: unknown) => sendFailure(res, error))
   })
+  // `closeAllConnections` leaves out the connections that were upgraded.
+  const upgraded = new Set<Duplex>()
+  server.on('upgrade', (req, socket) => {
+    upgraded.add(socket)
+    socket.on('error', () => {}).once('close', () => upgraded.delete(socket))
+    serveStream(options, sessions, req, socket)
+  })
   server.maxConnections = maxConnections
   await once(server.listen({ host, port: options.port }), 'listening')
 
@@ -92,8 +101,27 @@ export async function startDashboard(options: DashboardOptions): Promise<Dashboa
     async [Symbol.asyncDispose]() {
       const closed = once(server.close(), 'close')
       server.closeAllConnections()
+      for (const socket of upgraded) socket.destroy()
       await closed
     },
+  }
+}
+
+/** Serves a WebSocket. Its subprotocol is the session, because a page can set no other header field. */
+function serveStream(
+  options: ProxyOptions,
+  sessions: DashboardSessions,
+  req: IncomingMessage,
+  socket: Duplex,
+): void {
+  try {
+    const target = checkedTarget(req)
+    const session = req.headers['sec-websocket-protocol'] ?? ''
+    if (!sessions.has(session)) throw unauthorized('this browser is not signed in')
+    sendOverWebSocket(req, socket, (signal) => openApiStream(options, target, signal))
+  } catch (error) {
+    const { status } = describeFailure(error)
+    socket.end(`HTTP/1.1 ${status} Refused\r\nConnection: close\r\n\r\n`, () => socket.destroy())
   }
 }
 

@@ -39,12 +39,18 @@ export function sendValue(
   res.writeHead(status, { 'content-type': 'application/json' }).end(JSON.stringify(value, replacer))
 }
 
-/** Sends an error, or cuts off a response that has begun. An unreachable cluster is a 502. */
+/** Sends an error, or cuts off a response that has begun. */
 export function sendFailure(res: ServerResponse, error: unknown): void {
   if (res.headersSent) return void res.destroy()
+  const { status, body } = describeFailure(error)
+  sendValue(res, status, body)
+}
+
+/** Returns the response to an error. An unreachable cluster is a 502. */
+export function describeFailure(error: unknown): { status: number; body: ErrorResponse } {
   const { status, code, what, why, hint } = describe(error)
   const message = why === '' ? what : `${what}: ${why}`
-  sendValue(res, status, { message, code, what, why, hint } satisfies ErrorResponse)
+  return { status, body: { message, code, what, why, hint } }
 }
 
 function describe(error: unknown): Omit<ErrorResponse, 'message'> & { readonly status: number } {

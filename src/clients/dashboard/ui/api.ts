@@ -1,4 +1,4 @@
-// Requests to the public API, through the proxy of `meshctl dashboard`.
+// Requests to the API, through the proxy of `meshctl dashboard`.
 import { signal } from '@preact/signals'
 import type { ResponseOf } from '#model/responses/endpoints/endpoints.ts'
 import type { EdgeSummary, SignInResult } from '#model/responses/extensions.ts'
@@ -96,34 +96,56 @@ interface StreamReader {
   readonly onChunk: (chunk: Uint8Array) => void
 }
 
-/** Reads a response until it ends. `EventSource` cannot be used, as it sends no `Authorization`. */
+/**
+ * Reads a stream until it ends. `server/websocket-stream.ts` describes its messages.
+ *
+ * @throws Error with a message for the user, if the stream fails or `signal` aborts.
+ */
 export async function readStream(
   path: string,
   signal: AbortSignal,
   { hasHeartbeat, onOpen, onChunk }: StreamReader,
 ): Promise<void> {
-  const closing = new AbortController()
+  signal.throwIfAborted()
+  const { promise: ended, resolve, reject } = Promise.withResolvers<void>()
+  const fail = (message: string): void => reject(new Error(message))
+  const abort = (): void => reject(signal.reason)
+
   let timer: ReturnType<typeof setTimeout> | undefined
   const expectData = (): void => {
     clearTimeout(timer)
-    if (hasHeartbeat) timer = setTimeout(() => closing.abort(), maxSilenceMs)
+    if (!hasHeartbeat) return
+    timer = setTimeout(() => fail('The cluster has stopped sending'), maxSilenceMs)
   }
 
-  try {
+  const onMessage = ({ data }: MessageEvent<ArrayBuffer | string>): void => {
     expectData()
-    const { body } = await send(`/api${path}`, AbortSignal.any([signal, closing.signal]))
-    onOpen?.()
-    const reader = (body as ReadableStream<Uint8Array>).getReader()
-    for (;;) {
-      const { value } = await reader.read().catch((cause: unknown) => {
-        throw new Error('The connection was lost', { cause })
-      })
-      if (value === undefined) return
-      expectData()
-      onChunk(value)
+    try {
+      if (typeof data === 'string') fail(data)
+      else if (data.byteLength === 0) onOpen?.()
+      else onChunk(new Uint8Array(data))
+    } catch (error) {
+      reject(error)
     }
+  }
+
+  const socket = new WebSocket(
+    `ws://${location.host}/api${path}`,
+    localStorage.getItem(sessionKey) ?? [],
+  )
+  socket.binaryType = 'arraybuffer'
+  socket.addEventListener('message', onMessage)
+  socket.addEventListener('close', ({ wasClean }) =>
+    wasClean ? resolve() : fail('The connection was lost'),
+  )
+  signal.addEventListener('abort', abort)
+  expectData()
+
+  try {
+    await ended
   } finally {
     clearTimeout(timer)
-    closing.abort()
+    signal.removeEventListener('abort', abort)
+    socket.close()
   }
 }

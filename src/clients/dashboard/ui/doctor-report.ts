@@ -20,9 +20,9 @@ export async function runDoctor(): Promise<void> {
   isDoctorRunning.value = true
   startedAtMs = Date.now()
   try {
-    const data = await call(
-      { signal: AbortSignal.timeout(timeoutMs), timeoutMs },
-      'GET /mesh/doctor',
+    // The windows take turns, because six slow requests would hold all of the browser's connections.
+    const data = await navigator.locks.request('doctor', () =>
+      call({ signal: AbortSignal.timeout(timeoutMs), timeoutMs }, 'GET /mesh/doctor'),
     )
     doctorReport.value = { data, atMs: Date.now() }
   } catch (error) {

@@ -1,5 +1,4 @@
-// Repeats requests while the tab is visible. A browser allows six HTTP/1.1 connections to an origin
-// for all tabs together, so a hidden tab must hold none.
+// Repeats requests while the tab is visible. A hidden tab costs the cluster nothing.
 import { useEffect, useRef, useState } from 'preact/hooks'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
 import type { CallArguments } from '../../api-client/endpoint-call.ts'

@@ -1,10 +1,12 @@
 import assert from 'node:assert/strict'
+import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { mkdtempSync, readFileSync, existsSync, rmSync, writeFileSync } from 'node:fs'
 import { createServer, type RequestListener } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { buffer } from 'node:stream/consumers'
 import { after, test } from 'node:test'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import { MeshClient } from '#clients/api-client/mesh-client.ts'
@@ -14,7 +16,7 @@ import type { ClusterStats } from '#model/stats/stats-api.ts'
 import type { DocumentDelta } from '#model/responses/document-delta.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
 import { waitFor } from '#test/support/eventually.ts'
-import { DashboardSession, nextEvent, readWatch } from '#test/support/dashboard-session.ts'
+import { DashboardSession, nextEvent } from '#test/support/dashboard-session.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
 import { fullSpec, type RenderedService } from '../../api/service-spec.ts'
 
@@ -107,10 +109,12 @@ test('routes, certificates and logs are read without a quorum', async () => {
   await api.call('POST', '/services/create', { Name: 'web', TaskTemplate, Mode })
   api.mesh.fault = new MeshError({ code: 'raft/no-leader', unreachable: [] })
   const logs = '/services/web/logs?stdout=1'
-  for (const path of ['/mesh/routes', '/mesh/edge', '/mesh/certificates', logs]) {
+  for (const path of ['/mesh/routes', '/mesh/edge', '/mesh/certificates']) {
     assert.equal((await browser.call(`/api${path}`)).status, 200, path)
     assert.equal((await api.call('GET', path)).status, 503, path)
   }
+  assert.deepEqual(await Array.fromAsync(browser.stream(`/api${logs}`)), [Buffer.alloc(0)])
+  assert.equal((await api.call('GET', logs)).status, 503)
 })
 
 test('refuses a foreign Host or Origin, also with a session', async () => {
@@ -263,6 +267,41 @@ test('a stream is never a page, has only cluster events, and ends with its reque
   assert.equal(await closed.promise, '/v1.50/events?filters={"scope":["swarm"],"service":["a"]}')
 })
 
+test('a WebSocket needs a session, the own origin and a listed stream', async () => {
+  await using api = await startApi()
+  await using browser = await signedIn([api])
+  const statusWith = (fields: Record<string, string>) =>
+    browser.handshake('/api/mesh/watch', fields)
+  assert.equal(await statusWith({}), 101)
+  assert.equal(await statusWith({ 'sec-websocket-protocol': 'guess' }), 401)
+  assert.equal(await statusWith({ origin: 'http://example.com' }), 403)
+  assert.equal(await statusWith({ host: 'example.com' }), 403)
+  for (const path of ['/api/services', '/api/events', '/api/mesh/snapshot']) {
+    await assert.rejects(buffer(browser.stream(path)), /does not offer/)
+  }
+})
+
+test('a WebSocket carries chunks of any size, and ends with either side', async () => {
+  const bytes = randomBytes(1_000_000)
+  const closed = Promise.withResolvers<void>()
+  using daemon = await startFixedDaemon('sockets', (req, res) => {
+    if (req.url?.endsWith('/whoami')) return void res.end('{}')
+    const [, size] = /tail=(\d+)/.exec(req.url ?? '') ?? []
+    if (size !== undefined) return void res.end(bytes.subarray(0, Number(size)))
+    res.once('close', closed.resolve).flushHeaders()
+  })
+  await using browser = await signedIn([daemon])
+  for (const size of [125, 126, bytes.length]) {
+    const received = await buffer(browser.stream(`/api/tasks/a/logs?tail=${size}`))
+    assert.ok(received.equals(bytes.subarray(0, size)), `${size} bytes`)
+  }
+
+  const silent = browser.stream('/api/tasks/a/logs')
+  await silent.next()
+  await silent.return()
+  await closed.promise
+})
+
 test('moves to the next manager when one is lost or demoted', async () => {
   const lost = await startManager('lost')
   await using demoted = await startManager('demoted')
@@ -272,10 +311,9 @@ test('moves to the next manager when one is lost or demoted', async () => {
     waitFor(
       `${name} responds`,
       async () => {
-        const res = await browser.open('/api/mesh/watch')
-        res.on('error', () => {})
-        const event = res.statusCode === 200 ? await nextEvent(readWatch(res)) : null
-        res.destroy()
+        const stream = browser.watch()
+        const event = await nextEvent(stream).catch(() => null)
+        await stream.return()
         return event?.data.Nodes?.[0]?.Name === name
       },
       20_000,
