@@ -296,6 +296,15 @@ test('six more windows of one browser each follow a log and the cluster', async 
   await run('service rm clock')
 })
 
+test('a late answer is blamed on the cluster, and a refused connection on meshctl', async () => {
+  await page.route('**/api/mesh/volumes*', () => {})
+  await showPage(page, '#/volumes', 'Volumes')
+  await page.getByText('The cluster or the connection to it is slow').waitFor()
+  await page.route('**/api/mesh/volumes*', (route) => route.abort('connectionrefused'))
+  await page.getByText('meshctl dashboard does not respond').waitFor()
+  await page.unrouteAll()
+})
+
 test('a reader has no buttons and cannot write, and a used address signs in no browser', async () => {
   const credentials = join(cluster.dir, 'reader')
   await run(`user add reader --role reader -o ${credentials}`)

@@ -46,6 +46,13 @@ async function send(path: string, signal: AbortSignal, body?: object): Promise<R
           body: JSON.stringify(body),
         }
   const response = await fetch(path, { ...options, signal }).catch((cause: unknown) => {
+    if (cause instanceof DOMException && cause.name === 'TimeoutError') {
+      const outcome = body === undefined ? '' : '. The change may still take effect'
+      throw new Error(
+        `No answer came in time. The cluster or the connection to it is slow${outcome}`,
+        { cause },
+      )
+    }
     throw new Error('meshctl dashboard does not respond. Check that it is still running', { cause })
   })
   if (response.ok) return response
