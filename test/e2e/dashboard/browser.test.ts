@@ -147,10 +147,11 @@ test('the pages of routes name a shadowed route, a slow replica and a slow login
   })
   assert.doesNotMatch(await page.content(), /hunter2/)
 
-  // These requests end before the page opens.
-  await visit('staff.test')
   await showPage(page, '#/routes/staff', 'staff')
-  await page.locator('.stage-item', { hasText: /^sso.*slow/ }).waitFor()
+  await poll(async () => {
+    await visit('staff.test')
+    assert.ok(await page.locator('.stage-item', { hasText: /^sso.*slow/ }).isVisible())
+  })
   assert.deepEqual(await findViolations(page), [])
 })
 

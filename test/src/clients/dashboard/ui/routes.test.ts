@@ -94,6 +94,14 @@ test('a slow login is blamed on its middleware, until it has recovered', () => {
   assert.deepEqual(timesAfter(slow, batch(9)).slowGuards, [])
 })
 
+test('the earlier requests of a tap are listed, and blame no middleware and no task', () => {
+  const slow = { Task: 'web.2', AnswerMs: 400, SlowestGuard: 'sso', GuardsMs: 2900 }
+  const earlier = batch(5, { ...slow, IsEarlier: true })
+  const { slowGuards, slowTasks } = timesAfter(earlier, batch(2))
+  assert.deepEqual([slowGuards, slowTasks], [[], []])
+  assert.equal(addBatch(noRequests, earlier).all.length, 5)
+})
+
 test('a dead login server is a failure and not slow, until the route has recovered', () => {
   const dead = batch(2, {
     Status: 500,

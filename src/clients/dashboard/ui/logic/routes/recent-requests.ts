@@ -14,7 +14,7 @@ export interface RecentRequests {
   /** Failed and slow requests have lists of their own, so that other requests do not displace them. */
   readonly failed: readonly TappedRequest[]
   readonly slow: readonly TappedRequest[]
-  /** The last few answers of each task. The load balancer sends a slow task few requests. */
+  /** The last few live answers of each task. The load balancer sends a slow task few requests. */
   readonly samples: readonly TappedRequest[]
   readonly dropped: number
   readonly missing: TapBatch['Missing']
@@ -48,7 +48,7 @@ export function addBatch(
     )
   }
   const byTask = Map.groupBy(
-    merge(recent.samples, ({ Task }) => Task !== ''),
+    merge(recent.samples, ({ Task, IsEarlier }) => Task !== '' && !IsEarlier),
     ({ Task }) => Task,
   )
   return {
@@ -88,11 +88,14 @@ export const hasFailedInMiddleware = ({ Middleware, Task, Status }: TappedReques
 
 const timeInTask = ({ ConnectMs, AnswerMs }: TappedRequest): number => ConnectMs + AnswerMs
 
-/** Sums up how long each middleware and each task has taken. */
+/**
+ * Sums up how long each middleware and each task has taken for live requests. The earlier requests
+ * with which a tap starts do not count, because they are the worst of an hour.
+ */
 export function timesOf({ all, samples }: RecentRequests): RouteTimes {
   // A request that has passed a middleware without waiting, as with a cached password, counts as 0.
   const passed = all
-    .filter((it) => !hasFailedInMiddleware(it))
+    .filter((it) => !it.IsEarlier && !hasFailedInMiddleware(it))
     .filter(({ Task, SlowestGuard }) => Task !== '' || SlowestGuard !== '')
   const guardsMs = new Map<string, number>()
   for (const name of new Set(passed.flatMap(({ SlowestGuard }) => SlowestGuard || []))) {
