@@ -64,6 +64,7 @@ async function serveDashboard(
     client: scope.use(clientOf(...nodes)),
     port: 0,
     isReadOnly: false,
+    contextName: 'demo',
     onSignIn: (next) => print(`A browser signed in to the dashboard. For another one: ${next}`),
   })
   scope.use(dashboard)

@@ -61,6 +61,7 @@ test('an empty cluster shows its nodes, and the token leaves the address', async
     'worker',
   ])
   assert.doesNotMatch(page.url(), /token/)
+  assert.equal(await page.locator('.cluster-name').textContent(), 'n1')
 })
 
 test('scaling a service in the browser makes its tiles appear', async () => {

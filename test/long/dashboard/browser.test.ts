@@ -19,6 +19,7 @@ import { plantRouteFaults } from '#test/support/browser/faulty-routes.ts'
 import { DaemonCluster, waitUntilUp, type Daemon } from '#test/support/daemon.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { getOver } from '#test/support/http.ts'
+import { meshctl } from '#test/support/fakes/fake-io.ts'
 import { lines, ok } from '#test/support/meshctl.ts'
 
 const cluster = new DaemonCluster()
@@ -303,6 +304,22 @@ test('a late answer is blamed on the cluster, and a refused connection on meshct
   await page.route('**/api/mesh/volumes*', (route) => route.abort('connectionrefused'))
   await page.getByText('meshctl dashboard does not respond').waitFor()
   await page.unrouteAll()
+})
+
+test('the header, the title and a dialog name the context', async () => {
+  const env = { MESH_HOST: '', MESH_CONFIG: join(cluster.dir, 'config') }
+  const host = `unix://${manager.socketPath}`
+  const created = await meshctl('', ['context', 'create', 'staging', host], { env })
+  assert.equal(created.code, 0, created.err)
+  await using named = await runDashboard('', ['--context', 'staging', 'dashboard'], env)
+
+  const { page: window } = await openTab(browser, named.address())
+  await window.getByRole('banner').getByText('staging').waitFor()
+  await showPage(window, '#/services/db', 'db')
+  assert.equal(await window.title(), 'db · staging · meshd')
+  await window.getByRole('button', { name: 'Restart' }).click()
+  await window.getByRole('dialog').getByText('staging').waitFor()
+  await window.context().close()
 })
 
 test('a reader has no buttons and cannot write, and a used address signs in no browser', async () => {

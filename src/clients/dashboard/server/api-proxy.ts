@@ -63,6 +63,13 @@ export interface ProxyOptions {
   readonly client: MeshClient
   /** Refuses writes, whatever the user's role allows. */
   readonly isReadOnly: boolean
+  /** The name of the context that selects the cluster, if the user has given it a name. */
+  readonly contextName?: string | undefined
+}
+
+/** The user and the context, as the browser gets them. */
+export interface DashboardIdentity extends CallerIdentity {
+  readonly Context: string | undefined
 }
 
 /**
@@ -157,9 +164,10 @@ export async function openApiStream(
  *
  * @throws ClientError if the daemon is unreachable.
  */
-export async function readIdentity({ client, isReadOnly }: ProxyOptions): Promise<CallerIdentity> {
+export async function readIdentity(options: ProxyOptions): Promise<DashboardIdentity> {
+  const { client, isReadOnly, contextName } = options
   const { User, Role } = await client.call('GET /mesh/whoami')
-  return { User, Role: isReadOnly ? 'reader' : Role }
+  return { User, Role: isReadOnly ? 'reader' : Role, Context: contextName }
 }
 
 /**

@@ -5,7 +5,7 @@ import type { EdgeSummary, SignInResult } from '#model/responses/extensions.ts'
 import type { WriteResult } from '#model/responses/objects.ts'
 import type { ErrorResponse } from '#model/responses/system.ts'
 import { formatQuery, toRequest, type CallArguments } from '../../api-client/endpoint-call.ts'
-import type { ProxiedRead } from '../server/api-proxy.ts'
+import type { DashboardIdentity, ProxiedRead } from '../server/api-proxy.ts'
 
 const sessionKey = 'meshd.session'
 const requestTimeoutMs = 20_000
@@ -73,11 +73,13 @@ export async function getText(
 
 /**
  * The response of an endpoint as the browser gets it. The proxy passes on only a part of the edge's
- * settings.
+ * settings, and adds the context to the user.
  */
 export type ProxiedResponse<Name extends ProxiedRead> = Name extends 'GET /mesh/edge'
   ? EdgeSummary
-  : ResponseOf<Name>
+  : Name extends 'GET /mesh/whoami'
+    ? DashboardIdentity
+    : ResponseOf<Name>
 
 /** Reads an endpoint that the proxy offers. The arguments after `limits` are those of `MeshClient.call`. */
 export async function call<Name extends ProxiedRead>(

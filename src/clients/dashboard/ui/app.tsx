@@ -4,7 +4,7 @@ import type { JSX } from 'preact'
 import { useEffect, useRef } from 'preact/hooks'
 import { isSignedOut } from './api.ts'
 import { sections, type PageLocation } from './logic/location.ts'
-import { caller, cluster, connectionError, nameOfNode, page } from './store.ts'
+import { caller, cluster, clusterName, connectionError, nameOfNode, page } from './store.ts'
 import { theme, toggleTheme } from './theme.ts'
 import { ClusterPage } from './views/cluster-page.tsx'
 import { DoctorPage, FindingCount } from './views/doctor-page.tsx'
@@ -25,7 +25,9 @@ export function App(): JSX.Element {
   const shown = useRef<PageLocation | null>(null)
   const current = page.value
 
-  useSignalEffect(() => void (document.title = `${titleOf(page.value)} · meshd`))
+  useSignalEffect(() => {
+    document.title = [titleOf(page.value), clusterName.value, 'meshd'].filter(Boolean).join(' · ')
+  })
   useEffect(() => {
     // As after a page load, the keyboard and screen readers continue at the new content.
     if (shown.current !== null) {
@@ -42,8 +44,8 @@ export function App(): JSX.Element {
           Skip to content
         </button>
         <span class="brand">
-          <img src="/icon.svg" alt="" width="26" height="26" />
-          meshd
+          <img src="/icon.svg" alt="meshd" width="26" height="26" />
+          <ClusterName />
         </span>
         <nav aria-label="Sections">
           {sections.map(({ name, title, href }) => (
@@ -66,6 +68,17 @@ function titleOf(current: PageLocation | null): string {
   if (current?.section === 'cluster' && current.name !== undefined) return nameOfNode(current.name)
   return (
     current?.name ?? sections.find(({ name }) => name === current?.section)?.title ?? 'Dashboard'
+  )
+}
+
+function ClusterName(): JSX.Element | null {
+  const name = clusterName.value
+  if (name === null) return null
+  const source = caller.value?.Context === undefined ? 'manager' : 'context'
+  return (
+    <span class="cluster-name" title={`The cluster of ${source} ${name}`}>
+      {name}
+    </span>
   )
 }
 

@@ -1,7 +1,8 @@
 // The state that all views share: the cluster's objects, its current load, and the open page.
 import { batch, computed, signal } from '@preact/signals'
-import type { CallerIdentity, ServiceSummary } from '#model/cluster/watch.ts'
+import type { ServiceSummary } from '#model/cluster/watch.ts'
 import type { ClusterStats } from '#model/stats/stats-api.ts'
+import type { DashboardIdentity } from '../server/api-proxy.ts'
 import { call, readStream } from './api.ts'
 import { applyWatchEvent, emptyCluster, sortByName, WatchDecoder } from './logic/cluster-state.ts'
 import { healthOfService, withServing, type HealthLabel } from './logic/health.ts'
@@ -30,7 +31,7 @@ export const colors = computed(() => (earlierColors = assignColors(services.valu
 
 /** Why the watch stream is not open. Null while it is, and before the first attempt. */
 export const connectionError = signal<string | null>(null)
-export const caller = signal<CallerIdentity | null>(null)
+export const caller = signal<DashboardIdentity | null>(null)
 export const page = signal<PageLocation | null>(null)
 
 /**
@@ -45,6 +46,11 @@ export const statsByServiceId = computed(
 
 /** Returns a node's name, or the start of its id if it was removed. */
 export const nameOfNode = (id: string): string => nodesById.value.get(id)?.Name ?? id.slice(0, 12)
+
+/** What the user knows the cluster by: its context, or else the responding manager. Null until known. */
+export const clusterName = computed(
+  () => caller.value?.Context ?? (cluster.value && nameOfNode(cluster.value.NodeID)),
+)
 
 /**
  * Starts the watch stream and the polling of stats, which keep this module's signals current.

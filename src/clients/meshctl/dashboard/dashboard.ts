@@ -2,9 +2,12 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { CommandError, exitCodes, invalidValue } from '../session/command-error.ts'
+import { selectContext, type ConnectionFlags } from '../session/connection.ts'
+import { defaultContext } from '../session/context-store.ts'
 import type { CliIo, Session } from '../session/session.ts'
 
-interface DashboardFlags {
+/** The flags of `meshctl dashboard`. */
+export interface DashboardFlags {
   readonly port?: string
   readonly open: boolean
   readonly readOnly?: boolean
@@ -13,6 +16,7 @@ interface DashboardFlags {
 /** `dashboard`: serves the dashboard on 127.0.0.1 until Ctrl-C. */
 export async function serveDashboard(
   { io, client }: Session,
+  connection: ConnectionFlags,
   flags: DashboardFlags,
 ): Promise<void> {
   const { port = '0' } = flags
@@ -20,11 +24,15 @@ export async function serveDashboard(
     throw invalidValue('--port', port, 'use a number up to 65535')
   }
 
+  const { name } = selectContext(connection, io.env)
+  const isNamed = name !== '' && name !== defaultContext.name
+
   const { startDashboard } = await import('../../dashboard/server/dashboard-server.ts')
   await using dashboard = await startDashboard({
     client,
     port: Number(port),
     isReadOnly: flags.readOnly === true,
+    contextName: isNamed ? name : undefined,
     onSignIn: (next) => io.out(`A browser signed in. For another one: ${next}\n`),
   }).catch((error: NodeJS.ErrnoException) => {
     if (error.syscall !== 'listen') throw error

@@ -4,7 +4,7 @@ import { useLayoutEffect, useRef, useState } from 'preact/hooks'
 import type { ServiceSummary } from '#model/cluster/watch.ts'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
 import { post } from '../api.ts'
-import { caller, connectionError } from '../store.ts'
+import { caller, clusterName, connectionError } from '../store.ts'
 import { Notice } from './elements.tsx'
 
 const actions = {
@@ -103,6 +103,9 @@ function ActionDialog(props: { name: ActionName; service: ServiceSummary; onClos
         <h2 id="action-title">
           {title} {service.Name}
         </h2>
+        <p>
+          Cluster: <b>{clusterName.value}</b>
+        </p>
         <p class="note">{text}</p>
         {name === 'scale' && (
           <label>
