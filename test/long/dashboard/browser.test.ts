@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { createServer } from 'node:http'
-import { writeFile } from 'node:fs/promises'
+import { readFile, writeFile } from 'node:fs/promises'
 import { connect, type AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { after, afterEach, before, test } from 'node:test'
@@ -67,9 +67,11 @@ const pages = [
   ['#/', 'Cluster', 'Waiting for a node'],
   ['#/services', 'Stacks and services', 'web.localhost'],
   ['#/services/web', 'web', 'p95 latency'],
-  ['#/services/db', 'db', 'Open connections'],
+  ['#/services/web/access', 'web', 'Who can reach it'],
+  ['#/services/web/spec', 'web', 'Labels.mesh.route'],
+  ['#/services/db/traffic', 'db', 'Open connections'],
   ['#/services/waiting', 'waiting', '1 task pending'],
-  ['#/services/failing', 'failing', 'Task failing.1 failed'],
+  ['#/services/failing/tasks', 'failing', 'Task failing.1 failed'],
   ['#/routes', 'Routes', 'Shadowed'],
   ['#/routes/staff', 'staff', 'Where the time went'],
   ['#/routes?search=web.localhost', 'Routes', 'gets the request'],
@@ -187,10 +189,7 @@ test('no page is wider than a phone', async () => {
 
 test('the page of a broken service opens with the cause', async () => {
   await showPage(page, '#/services/failing', 'failing')
-  assert.match(
-    (await page.locator('.page-header + *').textContent()) ?? '',
-    /^1 task failed\..*exit/,
-  )
+  assert.match((await page.locator('.tabs + *').textContent()) ?? '', /^1 task failed\..*exit/)
 })
 
 test('a TCP port has byte rates, and no latency or errors', async () => {
@@ -245,6 +244,8 @@ test('the keyboard alone opens a service, scales it, rolls it back and restarts 
   const former = await runningIds()
   await pressUntilFocused('Shift+Tab', 'Restart')
   await confirm('Restart')
+  await pressUntilFocused('Tab', 'Tasks')
+  await page.keyboard.press('Enter')
   await page.getByText('Update completed').waitFor()
   assert.equal(new Set([...former, ...(await runningIds())]).size, 6)
 })
@@ -320,6 +321,31 @@ test('the header, the title and a dialog name the context', async () => {
   await window.getByRole('button', { name: 'Restart' }).click()
   await window.getByRole('dialog').getByText('staging').waitFor()
   await window.context().close()
+})
+
+test('the log fills the first screen, and its download has every line of the chosen time', async () => {
+  const script = 'seq 1000; printf "%05000d\\n" 0; echo done; exec sleep 3600'
+  await ok(manager, 'service', 'create', '-d', '--name=talker', 'none', 'sh', '-c', script)
+  const window = await page.context().newPage()
+  await window.goto(new URL('#/services/talker', page.url()).href)
+  await window.getByRole('log').getByText('done').waitFor()
+  const { y, height } = (await window.getByRole('log').boundingBox()) ?? assert.fail()
+  assert.ok(y < 400 && y + height > 760 && y + height <= 800, `${height} px from ${y}`)
+
+  await window.getByLabel('Time range').selectOption('Last hour')
+  const [download] = await Promise.all([
+    window.waitForEvent('download'),
+    window.getByRole('button', { name: 'Download' }).click(),
+  ])
+  assert.equal(download.suggestedFilename(), 'talker.log')
+  const saved = await readFile(await download.path(), 'utf8')
+  const numbers = Array.from({ length: 1000 }, (_, at) => String(at + 1))
+  assert.deepEqual(saved.match(/(?<=^\S+Z talker\.1 ).*/gm), [...numbers, '0'.repeat(5000), 'done'])
+
+  await window.evaluate((laterMs) => void (Date.now = () => laterMs), Date.now() + 600_000)
+  await window.getByLabel('Time range').selectOption('Last 5 minutes')
+  await window.getByText('No output in this time').waitFor()
+  await window.close()
 })
 
 test('a reader has no buttons and cannot write, and a used address signs in no browser', async () => {
@@ -404,6 +430,6 @@ test('with 2,000 tasks, a change costs the page less than 50 ms of CPU time', as
   const costMs = ((await cpuMs()) - startMs) / changes
   t.diagnostic(`${costMs.toFixed(1)} ms for each change`)
   assert.ok(costMs > 0 && costMs < 50, `${costMs} ms`)
-  await showPage(page, '#/services/waiting', 'waiting')
+  await showPage(page, '#/services/waiting/tasks', 'waiting')
   await page.getByRole('button', { name: 'Show more (1,990 not shown)' }).waitFor()
 })

@@ -170,9 +170,11 @@ const pages = {
   doctor: DoctorPage,
 }
 
-function renderPage({ section, name }: PageLocation): JSX.Element {
+function renderPage({ section, name, tab = 'overview' }: PageLocation): JSX.Element {
   if (section === 'cluster' && name !== undefined) return <NodePage id={name} />
-  if (section === 'services' && name !== undefined) return <ServicePage name={name} />
+  if (section === 'services' && name !== undefined) {
+    return <ServicePage name={name} tab={tab} />
+  }
   if (section === 'routes' && name !== undefined) return <RoutePage name={name} />
   const Page = pages[section]
   return <Page />

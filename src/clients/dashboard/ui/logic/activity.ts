@@ -89,15 +89,18 @@ const utf8 = new TextDecoder()
 /** ECMA-48 control sequences, such as colours. */
 const controlSequences = new RegExp(String.raw`\x1b\[[0-?]*[ -/]*[@-~]`, 'g')
 
-/** Parses a frame of a log that was requested with `timestamps` and `details`. */
-export function parseLogFrame({ stream, message }: LogFrame): ShownLogLine {
-  const line = utf8.decode(message.subarray(0, maxLineBytes))
+/** Parses a frame of a log that was requested with `timestamps` and `details`, and cuts it at `maxBytes`. */
+export function parseLogFrame(
+  { stream, message }: LogFrame,
+  maxBytes: number = maxLineBytes,
+): ShownLogLine {
+  const line = utf8.decode(message.subarray(0, maxBytes))
   const [prefix = '', time = '', details = ''] = /^(\S*) (\S*) /.exec(line) ?? []
   const text = line.slice(prefix.length).replace(controlSequences, '').trimEnd()
   return {
     atMs: Date.parse(time),
     taskId: /com\.docker\.swarm\.task\.id=(\w+)$/.exec(details)?.[1] ?? '',
     isStderr: stream === 'stderr',
-    text: message.length > maxLineBytes ? `${text}…` : text,
+    text: message.length > maxBytes ? `${text}…` : text,
   }
 }

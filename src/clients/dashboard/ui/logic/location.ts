@@ -12,10 +12,23 @@ export const sections = [
   { name: 'doctor', title: 'Doctor', href: '#/doctor' },
 ] as const
 
+/** The tabs of a service's page. */
+export const serviceTabs = [
+  { name: 'overview', title: 'Overview' },
+  { name: 'logs', title: 'Logs' },
+  { name: 'traffic', title: 'Traffic' },
+  { name: 'tasks', title: 'Tasks' },
+  { name: 'access', title: 'Access' },
+  { name: 'spec', title: 'Spec' },
+] as const
+
+export type ServiceTab = (typeof serviceTabs)[number]['name']
+
 export interface PageLocation {
   readonly section: (typeof sections)[number]['name']
   /** The object of the section whose page it is, such as a service. */
   readonly name?: string
+  readonly tab?: ServiceTab
   /** The text with which the page's search starts. */
   readonly search?: string
 }
@@ -23,12 +36,14 @@ export interface PageLocation {
 /** Parses `location.hash`. An unknown address leads to the cluster's page. */
 export function parseLocation(hash: string): PageLocation {
   const [path = '', query] = hash.split('?')
-  const [, first, second = ''] = path.split('/')
+  const [, first, second = '', third] = path.split('/')
   const section = sections.find(({ name }) => name === first)?.name ?? 'cluster'
   const search = new URLSearchParams(query).get('search')
   if (second === '') return { section, ...(search && { search }) }
+
+  const tab = serviceTabs.find(({ name }) => name === third)?.name
   try {
-    return { section, name: decodeURIComponent(second) }
+    return { section, name: decodeURIComponent(second), ...(tab && { tab }) }
   } catch {
     return { section }
   }
@@ -41,7 +56,8 @@ export const nodeHref = (id: string): string => `#/cluster/${encodeURIComponent(
 export const mapHref = (name: string): string => `#/map/${encodeURIComponent(name)}`
 
 /** Returns the address of a service's page. */
-export const serviceHref = (name: string): string => `#/services/${encodeURIComponent(name)}`
+export const serviceHref = (name: string, tab: ServiceTab = 'overview'): string =>
+  `#/services/${encodeURIComponent(name)}${tab === 'overview' ? '' : `/${tab}`}`
 
 /** Returns the address of a route's page. Routers of different protocols may have the same name. */
 export const routeHref = (name: string, protocol = 'http'): string =>

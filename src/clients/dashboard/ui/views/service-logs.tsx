@@ -1,16 +1,18 @@
 // The live log of a service, or of one of its tasks.
 import type { JSX } from 'preact'
 import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks'
+import { errorMessage } from '#mesh/base/mesh-error.ts'
 import { LogFrameDecoder } from '#model/formats/log-frames.ts'
 import type { ServiceSummary, TaskSummary } from '#model/cluster/watch.ts'
 import { readStream } from '../api.ts'
+import { downloadLog, logTarget, type ChosenLog } from '../log-source.ts'
 import { parseLogFrame, type ShownLogLine } from '../logic/activity.ts'
 import { formatClock } from '../logic/format.ts'
 import { healthOfTask } from '../logic/health.ts'
 import { bySlotThenNewest } from '../logic/tiles.ts'
 import { repeatWhileVisible, type Polled } from '../polling.ts'
 import { nodesById, tasksById } from '../store.ts'
-import { Loaded, Panel } from './elements.tsx'
+import { Loaded, Notice, Panel, WithCode } from './elements.tsx'
 import { nameOfTask, type ServiceTasksProps } from './service-tasks.tsx'
 
 const maxLines = 500
@@ -22,12 +24,21 @@ const renderIntervalMs = 250
 const maxFollowedTasks = 100
 const maxListedTasks = 500
 
+const maxAgesMs = new Map([
+  ['Any time', null],
+  ['Last 5 minutes', 5 * 60_000],
+  ['Last hour', 3_600_000],
+  ['Last 24 hours', 24 * 3_600_000],
+])
+
 type NumberedLine = ShownLogLine & { readonly number: number }
 
-/** The panel with a service's live log, a choice of task and a text filter. */
+/** The panel with a service's live log, a choice of task and time, a text filter and a download. */
 export function ServiceLogs({ service, tasks }: ServiceTasksProps): JSX.Element {
   const [chosenId, setChosenId] = useState('')
+  const [period, setPeriod] = useState('Any time')
   const [filter, setFilter] = useState('')
+  const download = useDownload()
 
   const listed = tasks
     .filter(({ NodeID }) => NodeID !== undefined)
@@ -35,7 +46,12 @@ export function ServiceLogs({ service, tasks }: ServiceTasksProps): JSX.Element 
     .slice(0, maxListedTasks)
   const canFollowAll = service.DesiredTasks <= maxFollowedTasks
   const task = listed.find(({ ID }) => ID === chosenId) ?? (canFollowAll ? undefined : listed[0])
-  const path = task === undefined ? `/services/${service.ID}` : `/tasks/${task.ID}`
+  const chosen: ChosenLog = {
+    path: task === undefined ? `/services/${service.ID}` : `/tasks/${task.ID}`,
+    maxAgeMs: maxAgesMs.get(period) ?? null,
+    sourceOf: ({ taskId }) => nameOfSource(service, taskId),
+  }
+  const fileName = `${task === undefined ? service.Name : nameOfTask(service, task)}.log`
   const tail = task === undefined ? Math.ceil(maxLines / Math.max(tasks.length, 1)) : maxLines
 
   const controls = (
@@ -52,6 +68,15 @@ export function ServiceLogs({ service, tasks }: ServiceTasksProps): JSX.Element 
           </option>
         ))}
       </select>
+      <select
+        aria-label="Time range"
+        value={period}
+        onChange={({ currentTarget }) => setPeriod(currentTarget.value)}
+      >
+        {[...maxAgesMs.keys()].map((name) => (
+          <option value={name}>{name}</option>
+        ))}
+      </select>
       <input
         type="search"
         aria-label="Filter log lines"
@@ -59,13 +84,27 @@ export function ServiceLogs({ service, tasks }: ServiceTasksProps): JSX.Element 
         value={filter}
         onInput={({ currentTarget }) => setFilter(currentTarget.value)}
       />
+      <button
+        class="button"
+        type="button"
+        title="The page shows the latest lines. The file has all lines of these tasks and this time."
+        disabled={download.isRunning}
+        onClick={() => download.start(chosen, fileName)}
+      >
+        {download.isRunning ? 'Downloading…' : 'Download'}
+      </button>
     </>
   )
 
   return (
     <Panel title="Logs" aside={controls}>
+      {download.error !== null && (
+        <Notice tone="warn" title="Cannot download the log." isAlert>
+          <WithCode text={download.error} />
+        </Notice>
+      )}
       {(canFollowAll || task !== undefined) && (
-        <LogView key={path} path={path} tail={tail} filter={filter} service={service} />
+        <LogView key={chosen.path + period} chosen={chosen} tail={tail} filter={filter} />
       )}
     </Panel>
   )
@@ -80,8 +119,31 @@ function describeTask(service: ServiceSummary, task: TaskSummary): string {
   return `${nameOfTask(service, task)} (${text}, ${formatClock(task.CreatedAtMs)})`
 }
 
+/** Returns a task's name, or the start of its id if it was removed. */
+function nameOfSource(service: ServiceSummary, taskId: string): string {
+  const task = tasksById.peek().get(taskId)
+  return task === undefined ? taskId.slice(0, 12) : nameOfTask(service, task)
+}
+
+/** Holds the state of a download, which ends when the user leaves the panel. */
+function useDownload() {
+  const [isRunning, setRunning] = useState(false)
+  const [error, setError] = useState<string | null>(null)
+  const [leaving] = useState(() => new AbortController())
+  useEffect(() => () => leaving.abort(), [])
+
+  const start = (log: ChosenLog, fileName: string): void => {
+    setRunning(true)
+    setError(null)
+    void downloadLog(log, fileName, leaving.signal)
+      .catch((cause: unknown) => setError(errorMessage(cause)))
+      .finally(() => setRunning(false))
+  }
+  return { isRunning, error, start }
+}
+
 /** Follows a log. After a reconnect, the new stream's tail replaces the lines. */
-function useLog(path: string, tail: number): Polled<readonly NumberedLine[]> {
+function useLog(chosen: ChosenLog, tail: number): Polled<readonly NumberedLine[]> {
   const [log, setLog] = useState<Polled<readonly NumberedLine[]>>({})
   useEffect(() => {
     let lines: NumberedLine[] = []
@@ -105,9 +167,8 @@ function useLog(path: string, tail: number): Polled<readonly NumberedLine[]> {
         lines = received
         showSoon()
       }
-      const query = `stdout=1&stderr=1&follow=1&timestamps=1&details=1&tail=${tail}`
       const reader = { hasHeartbeat: false, onOpen: showSoon, onChunk }
-      return readStream(`${path}/logs?${query}`, signal, reader)
+      return readStream(logTarget(chosen, { follow: '1', tail: String(tail) }), signal, reader)
     }
 
     const onError = (error: string): void => setLog(({ data }) => ({ data, error }))
@@ -120,10 +181,8 @@ function useLog(path: string, tail: number): Polled<readonly NumberedLine[]> {
   return log
 }
 
-function LogView(
-  props: Pick<ServiceTasksProps, 'service'> & { path: string; tail: number; filter: string },
-): JSX.Element {
-  const log = useLog(props.path, props.tail)
+function LogView(props: { chosen: ChosenLog; tail: number; filter: string }): JSX.Element {
+  const log = useLog(props.chosen, props.tail)
   const view = useRef<HTMLDivElement>(null)
   const isAtEnd = useRef(true)
 
@@ -136,10 +195,7 @@ function LogView(
     isAtEnd.current = scrollHeight - scrollTop - clientHeight < 24
   }
 
-  const sourceOf = ({ taskId }: ShownLogLine): string => {
-    const task = tasksById.peek().get(taskId)
-    return task === undefined ? taskId.slice(0, 12) : nameOfTask(props.service, task)
-  }
+  const emptyText = props.chosen.maxAgeMs === null ? 'No output yet.' : 'No output in this time.'
   const wanted = props.filter.toLowerCase()
 
   return (
@@ -157,12 +213,12 @@ function LogView(
             onScroll={onScroll}
           >
             {shown.length === 0 && (
-              <span class="note">{lines.length === 0 ? 'No output yet.' : 'No line matches.'}</span>
+              <span class="note">{lines.length === 0 ? emptyText : 'No line matches.'}</span>
             )}
             {shown.map((line) => (
               <div key={line.number} class={line.isStderr ? 'stderr' : undefined}>
                 <span class="note wide">{formatClock(line.atMs)}</span>
-                <span class="log-source">{sourceOf(line)}</span>
+                <span class="log-source">{props.chosen.sourceOf(line)}</span>
                 <span>{line.text}</span>
               </div>
             ))}

@@ -1,38 +1,29 @@
-// The page of one service.
+// The page of one service: its header and its tabs.
 import type { JSX } from 'preact'
 import type { ServiceSummary, TaskSummary } from '#model/cluster/watch.ts'
 import { parseEventEntries } from '../logic/activity.ts'
-import { countOf, withoutDigest } from '../logic/format.ts'
-import { hasRollout, isJobService, isOverdue, isWanted } from '../logic/health.ts'
+import { withoutDigest } from '../logic/format.ts'
+import { isJobService } from '../logic/health.ts'
+import { serviceHref, serviceTabs, type ServiceTab } from '../logic/location.ts'
 import { getText } from '../api.ts'
 import { usePolled, useRepeated } from '../polling.ts'
 import { colors, currentHealthOf, services, statsByServiceId, tasksByServiceId } from '../store.ts'
-import {
-  Bar,
-  Empty,
-  EventList,
-  Health,
-  Loaded,
-  Notice,
-  PageHeader,
-  Panel,
-  RelativeTime,
-} from './elements.tsx'
+import { Empty, EventList, Health, Loaded, PageHeader, Panel, RelativeTime } from './elements.tsx'
 import { currentRowsOf, RouteTable } from './routes/route-table.tsx'
-import { AccessPanel, CallPanels, RefusedCalls } from './service-access.tsx'
+import { AccessPanel, CallPanels } from './service-access.tsx'
 import { ServiceActions } from './service-actions.tsx'
 import { ServiceCharts } from './service-charts.tsx'
 import { ServiceLogs } from './service-logs.tsx'
-import { OutlierNotices, PortProblems, WhyFailing, WhyStuck } from './service-problems.tsx'
+import { ServiceOverview, type ServiceTabProps } from './service-overview.tsx'
 import { SpecPanel } from './service-spec.tsx'
 import { Endpoints, StatsNotice, useRouting } from './service-table.tsx'
 import { CurrentTasks, TaskHistory } from './service-tasks.tsx'
 import { ControlledTraffic } from './service-traffic.tsx'
 
 /** The page of the service with this name. */
-export function ServicePage({ name }: { name: string }): JSX.Element {
+export function ServicePage({ name, tab }: { name: string; tab: ServiceTab }): JSX.Element {
   const service = services.value.find(({ Name }) => Name === name)
-  if (service !== undefined) return <ServiceDetails key={service.ID} service={service} />
+  if (service !== undefined) return <ServiceDetails key={service.ID} service={service} tab={tab} />
   return (
     <Empty level="h1" title={`There is no service ${name}`}>
       It may have been removed. <a href="#/services">See all services</a>.
@@ -40,22 +31,25 @@ export function ServicePage({ name }: { name: string }): JSX.Element {
   )
 }
 
-function ServiceDetails({ service }: { service: ServiceSummary }): JSX.Element {
+const tabViews: Readonly<Record<ServiceTab, (props: ServiceTabProps) => JSX.Element>> = {
+  overview: ServiceOverview,
+  logs: ServiceLogs,
+  traffic: TrafficTab,
+  tasks: TasksTab,
+  access: AccessTab,
+  spec: ({ service }) => <SpecPanel id={service.ID} />,
+}
+
+function ServiceDetails({
+  service,
+  tab,
+}: {
+  service: ServiceSummary
+  tab: ServiceTab
+}): JSX.Element {
   const routing = useRouting()
-  const polled = usePolled(2000, 'GET /mesh/stats', { query: { service: service.ID } })
-  const load = polled.error === undefined ? polled.data : undefined
   const tasks = tasksByServiceId.value.get(service.ID) ?? []
-  const pending = tasks.filter((task) => task.State === 'pending' && isWanted(task))
-  const problems = (routing.routers.data ?? [])
-    .filter(({ ServiceID }) => ServiceID === service.ID)
-    .flatMap(({ Problems }) => Problems)
-  const calls = usePolled(10_000, 'GET /mesh/calls', { query: { service: service.ID } })
-  const routes = currentRowsOf(
-    (routing.routers.data ?? []).filter(
-      ({ ServiceID, Targets = [] }) =>
-        ServiceID === service.ID || Targets.some((it) => it.startsWith(`${service.Name}:`)),
-    ),
-  )
+  const TabView = tabViews[tab]
 
   const facts = (
     <div class="facts">
@@ -76,7 +70,6 @@ function ServiceDetails({ service }: { service: ServiceSummary }): JSX.Element {
       <Endpoints service={service} routing={routing} max={12} />
     </div>
   )
-  const Charts = service.Traffic === undefined ? ServiceCharts : ControlledTraffic
   const title = <span class={`service-link ${colors.value.get(service.ID)}`}>{service.Name}</span>
 
   return (
@@ -84,86 +77,65 @@ function ServiceDetails({ service }: { service: ServiceSummary }): JSX.Element {
       <PageHeader title={title} note={facts}>
         <ServiceActions service={service} />
       </PageHeader>
-      <WhyFailing service={service} tasks={tasks} />
-      <OutlierNotices outliers={statsByServiceId.value.get(service.ID)?.Outliers} />
-      <WhyStuck service={service} tasks={tasks} />
-      {hasRollout(service) && service.Traffic?.CanaryPercent === undefined && (
-        <Rollout service={service} />
-      )}
-      {service.Job?.Failed !== undefined && (
-        <Notice tone="bad" title="The job fails.">
-          It {service.Job.Failed}
-        </Notice>
-      )}
-      {isOverdue(service, Date.now()) && (
-        <Notice tone="bad" title="The job is overdue.">
-          Check the leader and the clocks with <code>meshctl doctor</code>.
-        </Notice>
-      )}
-      {service.Job?.Skipped !== undefined && (
-        <Notice tone="warn" title="The job skips runs.">
-          It {service.Job.Skipped}.
-        </Notice>
-      )}
-      {pending.length > 0 && <WhyPending service={service} pending={pending} />}
-      {service.Ports.some(({ Mode }) => Mode !== 'host') && <PortProblems service={service} />}
-      {problems.length > 0 && (
-        <Notice tone="warn" title="Route problems:">
-          <ul>
-            {[...new Set(problems)].slice(0, 5).map((problem) => (
-              <li>{problem}</li>
-            ))}
-          </ul>
-        </Notice>
-      )}
-      <RefusedCalls calls={calls.data?.Calls} />
+      <nav class="tabs" aria-label="Service">
+        {serviceTabs.map((each) => (
+          <a
+            href={serviceHref(service.Name, each.name)}
+            aria-current={each.name === tab ? 'page' : undefined}
+          >
+            {each.title}
+          </a>
+        ))}
+      </nav>
+      <TabView service={service} tasks={tasks} routers={routing.routers.data ?? []} />
+    </>
+  )
+}
+
+function TrafficTab({ service, routers }: ServiceTabProps): JSX.Element {
+  const Charts = service.Traffic === undefined ? ServiceCharts : ControlledTraffic
+  const routes = currentRowsOf(
+    routers.filter(
+      ({ ServiceID, Targets = [] }) =>
+        ServiceID === service.ID || Targets.some((it) => it.startsWith(`${service.Name}:`)),
+    ),
+  )
+
+  return (
+    <>
       <StatsNotice />
-      <Charts id={service.ID} current={load?.Services[0]} />
-      <CurrentTasks service={service} tasks={tasks} load={load} />
+      <Charts id={service.ID} current={statsByServiceId.value.get(service.ID)} />
       {routes.length > 0 && (
         <Panel title="Routes">
           <RouteTable rows={routes} />
         </Panel>
       )}
-      <AccessPanel service={service} />
-      <CallPanels id={service.ID} calls={calls} />
-      <ServiceLogs service={service} tasks={tasks} />
-      <div class="columns">
-        <TaskHistory service={service} tasks={tasks} />
-        <Events service={service} tasks={tasks} />
-      </div>
-      <SpecPanel id={service.ID} />
     </>
   )
 }
 
-function Rollout({ service }: { service: ServiceSummary }): JSX.Element {
-  const { UpToDateTasks: done, DesiredTasks: desired, UpdateStatus } = service
-  const isPaused = UpdateStatus?.State.endsWith('paused') === true
-  const kind = UpdateStatus?.State.startsWith('rollback') ? 'Rollback' : 'Update'
-  const tone = isPaused ? 'warn' : 'busy'
+function TasksTab({ service, tasks }: ServiceTabProps): JSX.Element {
+  const polled = usePolled(2000, 'GET /mesh/stats', { query: { service: service.ID } })
+  const load = polled.error === undefined ? polled.data : undefined
   return (
-    <Notice tone={tone} title={`${kind} ${isPaused ? 'paused' : 'in progress'}.`}>
-      {done} of {countOf(desired, 'task')} up to date. {isPaused && UpdateStatus?.Message}
-      <Bar share={done / desired} tone={tone} />
-    </Notice>
+    <>
+      <StatsNotice />
+      <CurrentTasks service={service} tasks={tasks} load={load} />
+      <div class="columns">
+        <TaskHistory service={service} tasks={tasks} />
+        <Events service={service} tasks={tasks} />
+      </div>
+    </>
   )
 }
 
-function WhyPending(props: { service: ServiceSummary; pending: readonly TaskSummary[] }) {
-  const { service, pending } = props
-  const { data } = usePolled(3000, 'GET /services/{}/explanation', service.ID)
-  const reported = new Set(pending.flatMap(({ Err, Message }) => Err ?? Message ?? []))
-  const lines = data?.Lines.length ? data.Lines : [...reported].slice(0, 5)
+function AccessTab({ service }: ServiceTabProps): JSX.Element {
+  const calls = usePolled(10_000, 'GET /mesh/calls', { query: { service: service.ID } })
   return (
-    <Notice tone="warn" title={`${countOf(pending.length, 'task')} pending.`}>
-      <ul>
-        {lines.map((line) => (
-          <li>{line}</li>
-        ))}
-      </ul>
-      {data?.Hint && <p>Try: {data.Hint}</p>}
-    </Notice>
+    <>
+      <AccessPanel service={service} />
+      <CallPanels id={service.ID} calls={calls} />
+    </>
   )
 }
 
