@@ -1,7 +1,7 @@
 // Lists and compares the fields of service specs, without the values that may be passwords.
 import type { ServiceSpec, UpdateConfig } from './docker.ts'
 import { inSwarmForm } from './formats/swarm-spec-form.ts'
-import { withTaskDefaults } from './task-spec.ts'
+import { defaultUpdateConfig, withTaskDefaults } from './task-spec.ts'
 import { formatDuration } from './formats/units.ts'
 import { imageLabel } from './service.ts'
 
@@ -45,16 +45,67 @@ export interface SpecField {
   readonly value: string | null
 }
 
-/** Lists the fields that are set or have a default, by name. */
+/**
+ * Lists the fields that the user has set, by name. A value that equals the default is left out, because
+ * clients fill in defaults, and a stored spec does not say who wrote a value.
+ */
 export function listSpecFields(spec: ServiceSpec): SpecField[] {
   const fields = fieldsOf(spec)
-  foldItems(fields, new Map())
-  return [...fields]
-    .sort(([left], [right]) => (left < right ? -1 : 1))
-    .map(([field, value]) => {
-      if (value === field) return { field, value: '' }
-      return { field, value: isPublicValue(field, value) ? formatValue(field, value) : null }
-    })
+  const defaults = fieldsOf(defaultSpec)
+  // Flattening drops zeros, but a zero that replaces a default is a setting.
+  for (const field of [
+    'StopGracePeriod',
+    'RestartPolicy.Delay',
+    'UpdateConfig.Parallelism',
+    'RollbackConfig.Parallelism',
+  ]) {
+    if (!fields.has(field)) fields.set(field, 0)
+  }
+
+  const settings = [...fields]
+    .filter(([field, value]) => value !== defaults.get(field))
+    .filter(([field, value]) => !itemField.test(field) && !isFilledIn(field, value))
+    .map(([field, value]) => ({
+      field,
+      value: isPublicValue(field, value) ? formatValue(field, value) : null,
+    }))
+  return [...settings, ...listItems(spec)].sort((left, right) =>
+    left.field < right.field ? -1 : 1,
+  )
+}
+
+const defaultSpec: ServiceSpec = {
+  Name: '',
+  TaskTemplate: { ContainerSpec: { Image: '', Init: false } },
+  Mode: { Replicated: { Replicas: 1 } },
+  UpdateConfig: defaultUpdateConfig,
+  RollbackConfig: defaultUpdateConfig,
+}
+
+/** Whether a client adds this field by itself: a stack's labels, an image's platforms, a file's usual owner and mode. */
+function isFilledIn(field: string, value: FieldValue): boolean {
+  if (/^(?:Secrets|Configs)\./.test(field)) return value === '0' || value === 0o444
+  return /Labels\.com\.docker\.stack\.|^Placement\.Platforms\./.test(field)
+}
+
+/** Lists each secret and config with its name, and each network with the names that the service has there. */
+function listItems({ Name, TaskTemplate }: ServiceSpec): SpecField[] {
+  const { Networks = [], ContainerSpec } = TaskTemplate
+  const { Secrets = [], Configs = [] } = ContainerSpec
+  return [
+    ...Secrets.map(({ File, SecretName }) => ({
+      field: `Secrets.${File.Name}`,
+      value: `secret ${SecretName}`,
+    })),
+    ...Configs.map(({ File, ConfigName }) => ({
+      field: `Configs.${File?.Name ?? ConfigName}`,
+      value: `config ${ConfigName}`,
+    })),
+    ...Networks.map(({ Target, Aliases = [] }) => ({
+      field: `Networks.${Target}`,
+      value: `as ${[Name, ...Aliases].join(', ')}`,
+    })),
+  ]
 }
 
 const isPublicValue = (field: string, value: FieldValue | undefined): boolean =>

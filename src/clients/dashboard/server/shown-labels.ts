@@ -27,7 +27,7 @@ const middlewareOptions = anyOf(`
 /** Matches the labels whose values are shown. An option includes the options below it. */
 const shownLabel = new RegExp(
   `^(?:${[
-    anyOf('com.docker.(?:stack|compose) traefik.(?:enable|docker|swarm|tags|constraint-label)'),
+    anyOf('com.docker.compose traefik.(?:enable|docker|swarm|tags|constraint-label)'),
     String.raw`traefik\.\w+\.routers\.[^.]+\.${routerOptions}`,
     String.raw`traefik\.\w+\.services\.[^.]+\.loadbalancer\.${backendOptions}`,
     String.raw`traefik\.\w+\.middlewares\.[^.]+\.${middlewareOptions}`,
@@ -35,7 +35,7 @@ const shownLabel = new RegExp(
   'i',
 )
 
-/** Lists the fields of a spec, with the values of routing labels and of Docker's own labels. */
+/** Lists the fields of a spec, with the values of routing labels and of Compose's own labels. */
 export function listShownFields(spec: ServiceSpec): SpecField[] {
   return listSpecFields(spec).map(({ field, value }) => {
     const [, group, label = ''] = /^(Labels|ContainerLabels)\.(.*)/s.exec(field) ?? []

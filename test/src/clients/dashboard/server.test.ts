@@ -177,11 +177,48 @@ test('lists a spec without the values that may be passwords', async () => {
   assert.doesNotMatch(body, /MARKER/)
 })
 
+test('lists only what a stack file sets, and no blank value', async () => {
+  await using api = await startApi()
+  await api.call('POST', '/secrets/create', { Name: 'dbpw', Data: btoa('MARKER') })
+  const deploy = { update_config: { parallelism: 0 }, restart_policy: { max_attempts: 3 } }
+  const db = { image: 'img:1', secrets: ['dbpw'], volumes: ['data:/data'], deploy }
+  const stack = {
+    version: '3.8',
+    services: { db },
+    secrets: { dbpw: { external: true } },
+    volumes: { data: {} },
+  }
+  const file = join(dir, 'stack.yaml')
+  writeFileSync(file, JSON.stringify(stack))
+  const { code, err } = await meshctl(api.socketPath, [
+    'stack',
+    'deploy',
+    '-d',
+    '--resolve-image=never',
+    '-c',
+    file,
+    'shop',
+  ])
+  assert.equal(code, 0, err)
+
+  await using browser = await signedIn([api])
+  const { Id } = (await api.call('GET', '/networks/shop_default')).json as { Id: string }
+  assert.deepEqual(JSON.parse((await browser.call('/api/services/shop_db/spec')).body), [
+    { field: 'Image', value: 'img:1' },
+    { field: 'Mounts./data.Source', value: 'shop_data' },
+    { field: 'Mounts./data.Type', value: 'volume' },
+    { field: `Networks.${Id}`, value: 'as shop_db, db' },
+    { field: 'RestartPolicy.MaxAttempts', value: '3' },
+    { field: 'Secrets.dbpw', value: 'secret dbpw' },
+    { field: 'UpdateConfig.Parallelism', value: '0' },
+  ])
+})
+
 test('shows routing labels and rules, without credentials and values of header fields', async () => {
   await using api = await startApi()
   const middleware = 'traefik.http.middlewares'
   const shown = {
-    'com.docker.stack.namespace': 'shop',
+    'com.docker.compose.project': 'shop',
     'traefik.enable': 'true',
     'traefik.http.routers.a.tls.domains[0].main': 'a.test',
     'traefik.http.services.a.loadBalancer.server.port': '80',

@@ -16,7 +16,7 @@ export function SpecPanel({ id }: { id: string }): JSX.Element {
     async (signal) => JSON.parse(await getText(`/services/${id}/spec`, signal)) as SpecField[],
   )
   return (
-    <Panel title="Spec" aside="Values that may be passwords are hidden">
+    <Panel title="Spec" aside="Defaults are left out, and values that may be passwords are hidden">
       <Loaded from={fields} what="the spec">
         {(rows) => (
           <Table
