@@ -25,8 +25,8 @@ export function healthOfNode(node: NodeSummary): HealthLabel {
   if (node.State === 'down') return { tone: 'bad', text: 'Down' }
   if (node.State !== 'ready') return { tone: 'warn', text: 'Unknown' }
   if (node.ManagerStatus === 'unreachable') return { tone: 'warn', text: 'Unreachable' }
-  if (node.Availability === 'drain') return { tone: 'idle', text: 'Drained' }
-  if (node.Availability === 'pause') return { tone: 'idle', text: 'Paused' }
+  if (node.Availability === 'drain') return { tone: 'idle', text: 'Drain' }
+  if (node.Availability === 'pause') return { tone: 'idle', text: 'Pause' }
   return { tone: node.Problems.length > 0 || node.Message ? 'warn' : 'good', text: 'Ready' }
 }
 

@@ -105,8 +105,8 @@ function healthOfCall({ WasRefused, IsAllowed }: ApiServiceCall): HealthLabel {
       : { tone: 'bad', text: 'refused' }
   }
   return IsAllowed
-    ? { tone: 'good', text: 'answered' }
-    : { tone: 'warn', text: 'no longer allowed' }
+    ? { tone: 'good', text: 'allowed' }
+    : { tone: 'warn', text: 'allowed, now refused' }
 }
 
 /** Says which calls from or to a service are refused, and how to allow them. */
@@ -119,6 +119,7 @@ export function RefusedCalls({
   if (refused.length === 0) return null
   return (
     <Notice tone="bad" title="Calls are refused.">
+      The called service is restricted, or the network is isolated.
       <ul>
         {refused.slice(0, maxNotices).map(({ From, To, Port, Protocol, Network, LastAt }) => (
           <li>
@@ -152,7 +153,7 @@ const callColumns = (side: 'From' | 'To'): TableColumn<ApiServiceCall>[] => [
       </span>
     ),
   },
-  { title: 'Result', cell: (call) => <Health of={healthOfCall(call)} /> },
+  { title: 'State', cell: (call) => <Health of={healthOfCall(call)} /> },
   {
     title: 'Last call',
     class: 'number wide',

@@ -34,6 +34,12 @@ test('a route is green only while it has a task and serves its clients', () => {
   assert.equal(healthOfRoute({ ...router, Tasks: 0 }, served, true).text, 'Asleep')
 })
 
+test('a route has the state that `route ls` prints', () => {
+  for (const State of ['active', 'inactive', 'closed', 'off'] as const) {
+    assert.equal(healthOfRoute({ ...router, State }).text.toLowerCase(), State)
+  }
+})
+
 test('a search that looks like a URL asks about the usual entry point', () => {
   const edge: EdgeSummary = {
     Enabled: true,

@@ -14,7 +14,8 @@ export interface RouteRow {
 }
 
 /**
- * Returns the state of a route. It is green only if its recent clients were served.
+ * Returns the state of a route as `route ls` names it, or the problem of an active route.
+ * It is green only if its recent clients were served.
  *
  * @param isAsleep - Its service has no tasks until a request wakes it.
  */
@@ -25,7 +26,7 @@ export function healthOfRoute(
 ): HealthLabel {
   const { State, ShadowedBy, Targets = [], Tasks, IsRedirect } = router
   if (State === 'inactive') return { tone: 'warn', text: 'Inactive' }
-  if (State === 'off') return { tone: 'warn', text: 'Not served' }
+  if (State === 'off') return { tone: 'warn', text: 'Off' }
   if (State === 'closed') return { tone: 'bad', text: 'Closed' }
   if (ShadowedBy?.IsPartial === false) return { tone: 'warn', text: 'Shadowed' }
   if (Tasks === 0 && Targets.length > 0 && !IsRedirect) {
@@ -36,7 +37,7 @@ export function healthOfRoute(
   if (complaint !== null) return complaint
   if (ShadowedBy) return { tone: 'warn', text: 'Partly shadowed' }
   if ((traffic?.P95Ms ?? 0) >= slowMs) return { tone: 'warn', text: 'Slow' }
-  return traffic?.Serving ? { tone: 'good', text: 'Serving' } : { tone: 'idle', text: 'Ready' }
+  return { tone: traffic?.Serving ? 'good' : 'idle', text: 'Active' }
 }
 
 /** Whether anyone who reaches the edge gets through a route to its targets. */

@@ -58,12 +58,13 @@ export function useTap(route: string | null): RouteTap {
   return tap
 }
 
+/** The phases of a request, under their names in `meshctl tap`. */
 const phases = [
   { key: 'GuardsMs', label: 'guards', color: '--violet' },
-  { key: 'WaitMs', label: 'waiting for a task', color: '--text' },
-  { key: 'ConnectMs', label: 'connecting', color: '--teal' },
-  { key: 'AnswerMs', label: "the task's answer", color: '--accent' },
-  { key: 'SendMs', label: 'sending', color: '--control-line' },
+  { key: 'WaitMs', label: 'wait', color: '--text' },
+  { key: 'ConnectMs', label: 'connect', color: '--teal' },
+  { key: 'AnswerMs', label: 'answer', color: '--accent' },
+  { key: 'SendMs', label: 'send', color: '--control-line' },
 ] as const
 
 export function LiveRequests({ recent, error }: RouteTap): JSX.Element {

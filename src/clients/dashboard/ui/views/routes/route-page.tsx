@@ -104,9 +104,9 @@ function ExistingRoute(props: {
 
 const problemTitles = {
   active: 'This route has problems.',
-  closed: 'This route refuses every client, because it could not be built.',
+  closed: 'This route is closed: it could not be built, so it refuses every client.',
   inactive: 'This route is inactive, so that another route stays in effect.',
-  off: 'This route is not served.',
+  off: 'This route is off.',
 }
 
 function RouteProblems({
