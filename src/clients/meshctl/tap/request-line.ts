@@ -9,13 +9,19 @@ export const phaseFields: readonly (readonly [name: string, field: keyof TapPhas
   ['send', 'SendMs'],
 ]
 
+/** The shortest phase that a line names. */
+const minShownPhaseMs = 100
+
 /** Formats a duration as `0.4ms`, `120ms` or `1.25s`. */
 export function formatElapsed(ms: number): string {
   if (ms >= 1000) return `${(ms / 1000).toFixed(2)}s`
   return `${ms.toFixed(ms < 10 ? 1 : 0)}ms`
 }
 
-/** Formats a request as one line, with its local time. Fields that do not apply are left out. */
+/**
+ * Formats a request as one line, with its local time. The line says who answered and what was unusual,
+ * so that an ordinary request fits a terminal. `--format` has the other fields.
+ */
 export function formatRequest(request: TappedRequest): string {
   const { Status, Method, Host, Path, Task, Reason, Retries, SlowestGuard } = request
   const time = new Date(request.Time).toTimeString().slice(0, 8)
@@ -23,7 +29,7 @@ export function formatRequest(request: TappedRequest): string {
   const client = request.Caller || request.Client
 
   const phases = phaseFields
-    .filter(([, field]) => request[field] >= 1)
+    .filter(([, field]) => request[field] >= minShownPhaseMs)
     .map(([name, field]) => {
       const guard = field === 'GuardsMs' && SlowestGuard !== '' ? `(${SlowestGuard})` : ''
       return `${name}=${formatElapsed(request[field])}${guard}`
@@ -33,10 +39,8 @@ export function formatRequest(request: TappedRequest): string {
     reason: Reason && JSON.stringify(Reason),
     retries: Retries === 0 ? '' : String(Retries),
     task: Task,
-    service: Task === '' ? request.Service : '',
-    route: request.Route,
-    node: request.Node,
-    id: request.RequestID,
+    service: Task === '' && request.Middleware === '' ? request.Service : '',
+    node: Reason === '' ? '' : request.Node,
   }).flatMap(([name, value]) => (value === '' ? [] : `${name}=${value}`))
 
   const start = `${time} ${Status} ${duration} ${client} ${Method || '-'} ${Host + Path || '-'}`

@@ -77,6 +77,17 @@ test('the flags reach the nodes as a filter, and the tap closes with its client'
   await waitFor('the tap is closed', () => polls.at(-1)?.maxLines === 0)
 })
 
+test('a line names only the phases that took long, and a format has the other fields', async () => {
+  await using api = await start(() => ({
+    lines: [line, { ...line, connectMs: 99, answerMs: 100 }],
+  }))
+  assert.deepEqual((await tap(api)).out.match(/ 200 .*/g), [
+    ' 200  2.0ms 192.0.2.7 GET a.test/ task=fast',
+    ' 200  199ms 192.0.2.7 GET a.test/ answer=100ms task=fast',
+  ])
+  assert.match((await tap(api, '--format={{.Node}} {{.RequestID}}')).out, /^n1 r1$/m)
+})
+
 test('a mistyped name or filter is an error, and not an empty tap', async () => {
   await using api = await start(() => ({}))
   for (const name of ['wbe', '--route=wbe']) assert.equal((await tap(api, name)).code, 3)
@@ -124,7 +135,7 @@ test("another node's text is escaped and stays its own, and nodes without a repo
   const { out, err } = await succeeded(tap(api))
   assert.equal(
     out.slice('00:00:00 '.length),
-    '200  2.0ms 192.0.2.7 GET a.test/%1B[2J%0A%9B answer=2.0ms reason="\\" (quoted: this)" task=fast node=n2 id=r1\n',
+    '200  2.0ms 192.0.2.7 GET a.test/%1B[2J%0A%9B reason="\\" (quoted: this)" task=fast node=n2\n',
   )
   assert.match(err, /node n3 are missing.*node n1 are missing: it has no running ingress.* 7 more/s)
 })
@@ -217,5 +228,5 @@ test('a tap finds a login server, a Compose project, a server and a router by th
   assert.match((await tap(api, 'typo.test')).err, /no route names the host/)
   const { out, err } = await tap(api, 'nas.test')
   assert.doesNotMatch(err, /warning/)
-  assert.match(out, / task=08e5dced26d5 /)
+  assert.match(out, / task=08e5dced26d5$/m)
 })
