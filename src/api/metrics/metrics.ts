@@ -46,7 +46,7 @@ function* nodeMetrics(context: ApiContext): Generator<Metric> {
 }
 
 /** Returns the metrics of the whole cluster, for which only a manager has the data. */
-const managerMetrics = (view: ClusterView, nowMs: number): Metric[] => [
+export const managerMetrics = (view: ClusterView, nowMs: number): Metric[] => [
   ...clusterMetrics(view),
   ...jobMetrics(view.catalog, nowMs),
   ...volumeMetrics(view),

@@ -3,30 +3,34 @@ import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { getBody, newObject, putChange } from '../catalog-object.ts'
 
 /** What an alert is about. Receivers rely on these names. */
-export type AlertKind =
-  | 'node-down'
-  | 'disk'
-  | 'no-quorum'
-  | 'controller'
-  | 'update-failed'
-  | 'canary-held'
-  | 'service-failing'
-  | 'service-unplaced'
-  | 'port-closed'
-  | 'requests-failing'
-  | 'job-failed'
-  | 'job-overdue'
-  | 'backup-failed'
-  | 'volume-stuck'
-  | 'volume-lost'
-  | 'container-lost'
-  | 'address-moved'
-  | 'address-failing'
-  | 'certificate'
-  | 'host'
-  | 'reference'
-  | 'edge'
-  | 'receiver-failing'
+export const alertKinds = [
+  'node-down',
+  'disk',
+  'no-quorum',
+  'controller',
+  'update-failed',
+  'canary-held',
+  'service-failing',
+  'service-unplaced',
+  'port-closed',
+  'requests-failing',
+  'job-failed',
+  'job-overdue',
+  'backup-failed',
+  'volume-stuck',
+  'volume-lost',
+  'container-lost',
+  'address-moved',
+  'address-failing',
+  'certificate',
+  'host',
+  'reference',
+  'edge',
+  'receiver-failing',
+] as const
+
+/** One of `alertKinds`. */
+export type AlertKind = (typeof alertKinds)[number]
 
 /** What a person reads of an alert. It leaves the cluster, so it quotes no output of a program. */
 export interface AlertText {

@@ -1,5 +1,6 @@
 // The API of three managers, with backup targets that exist only in memory.
 import type { Writable } from 'node:stream'
+import type { ApiDeps } from '#api/server/deps.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import type { RepositoryAccess } from '#model/backup/access.ts'
@@ -59,9 +60,14 @@ export const toBackup = ({ id, timeMs, tags }: ResticSnapshot): Backup => ({
 })
 
 /** @param nodes - The names of the managers, which all have an engine. */
-export async function startCluster(targets: FakeTargets = new Map(), nodes?: readonly string[]) {
+export async function startCluster(
+  targets: FakeTargets = new Map(),
+  nodes?: readonly string[],
+  overrides: Partial<ApiDeps> = {},
+) {
   const api = await startApi(
     {
+      ...overrides,
       openRepository: (access) => fakeRestic(targets, access),
       listFolders: async ({ Address }) =>
         [...targets.keys()].flatMap((it) =>
@@ -90,11 +96,16 @@ export async function startCluster(targets: FakeTargets = new Map(), nodes?: rea
         ...more,
       })
     },
-    /** Adds a volume of a service on n2, and returns its id. */
+    /** Adds a volume of a service on n2 or the only node, and returns its id. */
     addVolume(Name: string, service = 'db'): string {
       const id = Name.padEnd(25, '0')
       mesh.apply([
-        createVolume(id, { Name, Home: mesh.nodeIds[1] as NodeId, Epoch: 1, Services: [service] }),
+        createVolume(id, {
+          Name,
+          Home: mesh.nodeIds[1] ?? mesh.self,
+          Epoch: 1,
+          Services: [service],
+        }),
       ])
       return id
     },

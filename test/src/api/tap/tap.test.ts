@@ -10,36 +10,12 @@ import { edgeObject } from '#model/cluster/edge.ts'
 import { defaultEdgeSettings } from '#model/edge/settings.ts'
 import type { TapBatch } from '#model/responses/tap.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
-import { emptyTapReport, type TapLine, type TapPoll, type TapReport } from '#wire/tap.ts'
+import { emptyTapReport, type TapPoll, type TapReport } from '#wire/tap.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
+import { sampleTapLine as line } from '#test/support/interface/tap-line.ts'
 import { succeeded } from '#test/support/meshctl.ts'
-
-const line: TapLine = {
-  ageMs: 0,
-  requestId: 'r1',
-  client: '192.0.2.7',
-  caller: '',
-  method: 'GET',
-  host: 'a.test',
-  path: '/',
-  status: 200,
-  route: '',
-  service: 'web',
-  task: 'fast',
-  taskNode: '',
-  stoppedAt: null,
-  slowestStep: null,
-  reason: '',
-  retries: 0,
-  guardsMs: 0,
-  waitMs: 0,
-  connectMs: 0,
-  answerMs: 2,
-  sendMs: 0,
-  notable: null,
-}
 
 /** Skips the pause between two polls. */
 const clock: Clock = {

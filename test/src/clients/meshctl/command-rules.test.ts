@@ -1,0 +1,165 @@
+// The three rules of docs/stability.md for names and for consent, over the table of all commands.
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { namespaceLabel } from '#model/service.ts'
+import { startApi, type ApiServer } from '#test/support/api-server.ts'
+import { meshctl } from '#test/support/fakes/fake-io.ts'
+import { commandTable, type CommandRow } from '#test/support/interface/command-table.ts'
+import { succeeded } from '#test/support/meshctl.ts'
+
+const commandsWhere = (isSelected: (row: CommandRow) => boolean): string[] =>
+  commandTable
+    .filter(isSelected)
+    .map(({ path }) => path.replace('meshctl ', ''))
+    .sort()
+
+/** The commands that Docker has too, and that take a service or remove something. */
+const dockerCommands = new Set([
+  ...['inspect', 'logs', 'ps', 'rm', 'rollback', 'scale', 'update'].map(
+    (verb) => `service ${verb}`,
+  ),
+  ...['config', 'context', 'image', 'network', 'node', 'secret', 'stack', 'volume'].map(
+    (noun) => `${noun} rm`,
+  ),
+  'network prune',
+  'swarm leave',
+])
+const isOurs = (command: string): boolean => !dockerCommands.has(command)
+
+const run = (api: ApiServer, line: string, answer = '') =>
+  meshctl(api.socketPath, line.split(' '), { line: answer })
+
+async function startWithStacks(): Promise<ApiServer> {
+  const api = await startApi({}, { nodes: ['n1'] })
+  for (const [name, flags] of [
+    ['shop_web', '-p 8080:80 -l mesh.sleep=1h'],
+    ['shop_db', '--replicas 1'],
+    ['shop_migrate', '--mode replicated-job'],
+    ['blog_web', '--replicas 1'],
+  ] as const) {
+    const stack = `${namespaceLabel}=${name.split('_')[0]}`
+    await succeeded(
+      run(api, `service create -d --no-resolve-image --name ${name} -l ${stack} ${flags} app`),
+    )
+  }
+  return api
+}
+
+test('--force exists only where Docker has it', () => {
+  assert.deepEqual(
+    commandsWhere(({ flags }) => flags.includes('--force')),
+    [
+      'context rm',
+      'network disconnect',
+      'network prune',
+      'network rm',
+      'node rm',
+      'service update',
+      'swarm leave',
+      'volume rm',
+    ],
+  )
+})
+
+test('consent has no other spelling than -y, --yes and --accept', () => {
+  const isOtherSpelling = (flag: string) =>
+    /^--(?:accept-|assume|confirm|no-confirm|force-(?!new-cluster))/.test(flag)
+  assert.deepEqual(
+    commandsWhere(({ flags }) => flags.some(isOtherSpelling)),
+    [],
+  )
+  assert.deepEqual(
+    commandsWhere(({ flags }) => flags.includes('-y') !== flags.includes('--yes')),
+    [],
+  )
+})
+
+test('a command of ours that removes or replaces something asks, unless another command undoes it', () => {
+  const removes = /\b(?:rm|prune|restore|recover|uninstall|leave|import)$/
+  const unasked = commandsWhere(({ path, flags }) => removes.test(path) && !flags.includes('--yes'))
+  assert.deepEqual(unasked.filter(isOurs), ['address rm', 'notify rm', 'user rm'])
+})
+
+test('a command of ours that takes a service takes a stack too, unless it has a reason', () => {
+  const reasons = {
+    exec: 'it needs one task',
+    'port-forward': 'it needs one task',
+    'service preview': 'a token belongs to one canary',
+    'service promote': 'each canary is judged alone',
+    'service start': 'there is stack start',
+    'service stop': 'there is stack stop',
+  }
+  const withoutStack = commandsWhere(
+    ({ operands }) => operands.includes('service') && !operands.includes('stack'),
+  )
+  assert.deepEqual(withoutStack.filter(isOurs), Object.keys(reasons))
+})
+
+test('each command that takes a service or a stack tells a stack from an unknown name', async () => {
+  await using api = await startWithStacks()
+  const rows = commandTable.filter(
+    ({ operands }) => operands.includes('service') && operands.includes('stack'),
+  )
+  // The tests of backups have the volumes that their commands need.
+  for (const { path, flags } of rows.filter(({ operands }) => !operands.includes('volume'))) {
+    const endingFlags = flags.filter((flag) => flag === '--detach' || flag === '--no-stream')
+    const line = [path.replace('meshctl ', ''), ...endingFlags].join(' ')
+    assert.doesNotMatch((await succeeded(run(api, `${line} shop`))).out, /blog/, line)
+    assert.equal((await run(api, `${line} shoq`)).code, 3, line)
+  }
+})
+
+test('the restart of a stack runs no job, and touches no other stack', async () => {
+  await using api = await startWithStacks()
+  await succeeded(run(api, 'service restart -d shop'))
+  const line =
+    'service inspect -f {{.Spec.TaskTemplate.ForceUpdate}} shop_web shop_db shop_migrate blog_web'
+  assert.equal((await run(api, line)).out, '1\n1\n0\n0\n')
+  assert.match(
+    (await run(api, 'service wake blog')).err,
+    /stack blog has no service with mesh.sleep/,
+  )
+  assert.match((await run(api, 'service logs shop')).err, /shop is a stack/)
+})
+
+test('the restore of a snapshot names what goes, and removes nothing without a yes', async () => {
+  await using api = await startWithStacks()
+  const [id] = (await run(api, 'cluster snapshot ls -q')).out.split('\n')
+  await succeeded(run(api, 'service create -d --no-resolve-image --name later app'))
+  await api.call('POST', '/secrets/create', { Name: 'password', Data: 'eA==' })
+  const hasService = async () => (await run(api, 'service inspect later')).code === 0
+
+  const declined = await run(api, `cluster snapshot restore ${id}`, 'n')
+  assert.match(declined.out, /will:\n {2}remove secret password\n {2}remove service later\n$/)
+  await succeeded(run(api, `cluster snapshot restore --dry-run --yes ${id}`))
+  assert.deepEqual([declined.code, await hasService()], [1, true])
+
+  await succeeded(run(api, `cluster snapshot restore ${id}`, 'y'))
+  assert.equal(await hasService(), false)
+})
+
+test('an old or a mistaken label is refused with the right label', async () => {
+  await using api = await startApi({}, { nodes: ['n1'] })
+  for (const [flag, cure] of [
+    ['-l mesh.allow=192.0.2.7', /renamed to mesh.callers.*mesh.route.allow/],
+    ['--container-label mesh.allow=web', /renamed to mesh.callers/],
+    ['-l mesh.open=admin', /renamed to mesh.ignore-bypass/],
+    ['-l mesh.schedule=@daily', /renamed to mesh.job.schedule/],
+    ['-l mesh.callers=web,192.0.2.7', /use mesh.route.allow/],
+    ['-l mesh.callers=2001:db8::/32', /use mesh.route.allow/],
+    ['-l meshd.route.allow=192.0.2.7', /did you mean mesh.route.allow/],
+    ['-l mesh.backup=true', /such as @daily/],
+  ] as const) {
+    const { code, err } = await run(api, `service create -d --no-resolve-image ${flag} app`)
+    assert.notEqual(code, 0, flag)
+    assert.match(err, cure)
+  }
+})
+
+test("cluster update takes Swarm's settings and our own in one command", async () => {
+  await using api = await startApi({}, { nodes: ['n1'] })
+  const { out } = await succeeded(run(api, 'cluster update --autolock=true --rebalance=true'))
+  assert.match(out, /SWMKEY-1-/)
+  const settings = await run(api, 'cluster settings --format {{.Name}}={{.Value}}')
+  assert.match(settings.out, /^autolock=true$[^]*^rebalance=true$/m)
+})
