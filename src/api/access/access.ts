@@ -3,6 +3,7 @@ import { setImmediate } from 'node:timers/promises'
 import { accessStateOf } from '#model/access/access-state.ts'
 import { findBypasses, isOpenOnPurpose, bypassWarnings } from '#model/access/bypasses.ts'
 import { listWays } from '#model/access/list-ways.ts'
+import { findSharedNetworks } from '#model/access/neighbours.ts'
 import { describeClients, restrictedPartsOf, withoutRepeats } from '#model/access/way.ts'
 import type { AccessTarget, AccessWay } from '#model/access/way.ts'
 import type { ApiWay } from '#model/responses/access.ts'
@@ -39,7 +40,8 @@ export const listAccess: ApiHandler<'GET /mesh/access'> = async (context, reques
   await setImmediate()
   const distinct = withoutRepeats(ways, (way) => way)
   const Ways = await mapInSlices(distinct, renderWay)
-  sendJson(request, 200, { Ways, Warnings: bypassWarnings(bypasses) })
+  const shared = findSharedNetworks(ways).map(({ what, hint }) => `${what}; ${hint}`)
+  sendJson(request, 200, { Ways, Warnings: [...bypassWarnings(bypasses), ...shared] })
 }
 
 const renderWay = (way: AccessWay): ApiWay => ({

@@ -2,7 +2,6 @@ import { accessStateOf } from '#model/access/access-state.ts'
 import { findBypasses } from '#model/access/bypasses.ts'
 import { findInternalBypass } from '#model/access/internal-bypass.ts'
 import { listWays } from '#model/access/list-ways.ts'
-import { findSharedNetworks } from '#model/access/neighbours.ts'
 import { edgeSettingsOf } from '#model/cluster/edge.ts'
 import type { Examination } from '#model/diagnosis/observations.ts'
 import type { Finding } from '#model/diagnosis/report.ts'
@@ -41,13 +40,9 @@ function waysPastGuards({ view }: Examination): Finding[] {
     return cause === null ? [] : { severity: 'error' as const, what, ...cause }
   })
 
-  const fromOutside = findBypasses(ways, state.edge).map(({ target, what, hint }) => ({
-    what: `${target.kind} ${target.name}: ${what}`,
-    hint,
-  }))
-  const warnings = [...fromOutside, ...findSharedNetworks(ways)].map(({ what, hint }) => ({
+  const warnings = findBypasses(ways, state.edge).map(({ target, what, hint }) => ({
     severity: 'warning' as const,
-    what,
+    what: `${target.kind} ${target.name}: ${what}`,
     hint: `${hint}; \`meshctl access\` lists all ways`,
   }))
   return [...internal, ...warnings].slice(0, maxFindings)

@@ -147,7 +147,7 @@ test('a preview says whether a label admits more or fewer callers', async () => 
   assert.deepEqual(effects, ['', 'restricts', 'opens', 'opens'])
 })
 
-test('the doctor names a login that other stacks get past, until the network is isolated', async () => {
+test('`access`, and not the doctor, names a login that other stacks get past, until the network is isolated', async () => {
   await using api = await start()
   await run(api, 'edge enable')
   const login = {
@@ -158,13 +158,14 @@ test('the doctor names a login that other stacks get past, until the network is 
     'traefik.http.services.one.loadbalancer.server.port': '80',
   }
   await api.call('POST', '/services/create', specOf('wiki_web', login))
-  assert.match(findingsOf(api), /can call wiki_web past.*network isolate proxy/)
+  assert.doesNotMatch(findingsOf(api), /can call/)
+  assert.match(await errorOf(api, 'access wiki'), /can call wiki_web past.*network isolate proxy/)
   await run(api, 'network isolate --accept calls:proxy proxy')
-  assert.doesNotMatch(findingsOf(api), /wiki_web/)
+  assert.doesNotMatch(await errorOf(api, 'access'), /wiki_web/)
   await run(api, 'network isolate --allow *:81 proxy')
-  assert.doesNotMatch(findingsOf(api), /wiki_web/)
+  assert.doesNotMatch(await errorOf(api, 'access'), /wiki_web/)
   await run(api, 'network isolate --allow *:80 proxy')
-  assert.match(findingsOf(api), /can call wiki_web past.*replace \*:PORT/)
+  assert.match(await errorOf(api, 'access'), /can call wiki_web past.*replace \*:PORT/)
 })
 
 test('a preview names the callers that are lost, also if others are added', async () => {
