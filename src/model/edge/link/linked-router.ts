@@ -61,7 +61,7 @@ export const secureInput: string = `${httpsEntryPoint} tls`
 /** Whether an entry of `LinkedRouter.inputs` stands for TLS. */
 export const isTlsInput = (input: string): boolean => input.endsWith(' tls')
 
-/** Adds a problem to a router. `doctor` reports its first conflict. */
+/** Adds a problem to a router. `doctor` reports its first conflict. The cause of a closed router stays last. */
 export const warn = (
   linked: LinkedRouter,
   problem: string,
@@ -69,12 +69,13 @@ export const warn = (
 ): LinkedRouter => ({
   ...(isConflict && { conflict: problem }),
   ...linked,
-  problems: [...linked.problems, problem],
+  problems: isClosedRouter(linked) ? [problem, ...linked.problems] : [...linked.problems, problem],
 })
 
 /** Makes a router answer 503. It keeps its place, so no lower route gets its requests. */
 export const closeRouter = (linked: LinkedRouter, problem?: string): LinkedRouter => ({
-  ...(problem === undefined ? linked : warn(linked, problem)),
+  ...linked,
+  ...(problem !== undefined && { problems: [...linked.problems, problem] }),
   middlewares: [],
   onlyRedirects: false,
   target: { kind: 'respond', status: 503 },

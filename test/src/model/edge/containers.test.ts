@@ -597,6 +597,15 @@ test('a guarded router that loses one host to a service keeps its other hosts', 
   )
 })
 
+test('the last problem of a closed router is its cause, and not a later warning', () => {
+  const labels = {
+    'routers.a.rule': 'Host(`a.test`) || Host(`web.test`)',
+    'routers.a.middlewares': 'absent',
+  }
+  const site = new Site().run({ a: { labels } }).deploy('web', host('web'))
+  assert.match(site.problems, /web.test is a host of route web.*absent/s)
+})
+
 const guardedRoute = (name: string, service: string) => ({
   rule: `Host(\`${name}.test\`)`,
   service,
