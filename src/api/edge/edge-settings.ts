@@ -249,7 +249,9 @@ export const updateEdge: ApiHandler<'POST /mesh/edge'> = async (context, request
 function decodeChange(body: unknown): { change: SettingsChange; fileWarnings: readonly string[] } {
   const change = decode(changeSchema, body, 'edge settings')
   const fileWarnings = change.Dynamic === undefined ? [] : checkDynamicFile(change.Dynamic)
-  const ruleError = change.DefaultRule && findDefaultRuleError(change.DefaultRule)
+  // An import stores any rule. The routers that need an invalid rule are then off, and get no other host.
+  const isImport = change.ImportDigests !== undefined
+  const ruleError = !isImport && change.DefaultRule && findDefaultRuleError(change.DefaultRule)
   if (ruleError) throw badRequest('the default rule is invalid', ruleError)
   if (JSON.stringify(change.TraefikLabels ?? {}).length > maxDynamicFileBytes) {
     throw badRequest(`Traefik's labels are larger than ${maxDynamicFileBytes / 1024} KB`)

@@ -206,7 +206,12 @@ function readProviders(options: OptionReader) {
     if (!options.section(path)) return undefined
     const rule = options.text(`${path}.defaultrule`)
     const ruleError = rule === '' ? null : findDefaultRuleError(rule)
-    if (ruleError !== null) options.reject(`${path}.defaultRule`, `is not supported: ${ruleError}`)
+    if (ruleError !== null) {
+      options.warn(
+        `${path}.defaultRule`,
+        `is not supported, so each router needs its own rule: ${ruleError}`,
+      )
+    }
     DefaultRule ||= rule
 
     const provider = {

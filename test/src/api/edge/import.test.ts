@@ -320,9 +320,9 @@ const cases: readonly (readonly [string, object, number, RegExp])[] = [
     /exposed-by-default: true\n {2}services.network: n\n/,
   ],
   [
-    'a default rule with sprig is refused',
+    'a default rule with sprig is a note',
     { command: [...base, '--providers.docker.defaultRule=Host(`{{ lower .Name }}`)'] },
-    1,
+    0,
     /providers.docker.defaultRule is not supported/,
   ],
   [

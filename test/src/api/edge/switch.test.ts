@@ -497,3 +497,18 @@ for (const [files, configs, advice] of [
     )
   })
 }
+
+test('a default rule that the edge lacks is a risk only for a router that needs it', async (t) => {
+  await using api = await startApi()
+  const machine = new TraefikMachine(t, api)
+  const planWith = (action: string) => {
+    machine.traefik.Args.push(`--providers.docker.defaultRule=Host(\`{{ ${action} }}.test\`)`)
+    return machine.run(`${toEdge} --dry-run`)
+  }
+  await succeeded(planWith('lower .Name'))
+
+  machine.app.Labels = { 'traefik.http.services.app.loadbalancer.server.port': '80' }
+  assert.match((await planWith('lower .Name')).err, /invalid default rule.*risk route:app/)
+  assert.match((await succeeded(planWith('trimPrefix `/` .Name'))).out, /http:..app.test/)
+  assert.match((await succeeded(planWith('trimPrefix `a` .Name'))).out, /http:..pp.test/)
+})

@@ -159,7 +159,7 @@ test('the default rule reads names and labels as in Traefik', () => {
   ])
   assert.deepEqual(ruleOf('Host(`b.test`)', site), ['Host(`a.test`) 14'])
   assert.equal(findDefaultRuleError('Host(`{{ index .Labels "sub" }}`)'), null)
-  assert.match(findDefaultRuleError('Host(`{{ trimPrefix "/" .Name }}`)') ?? '', /trimPrefix/)
+  assert.match(findDefaultRuleError('Host(`{{ trimSuffix "/" .Name }}`)') ?? '', /trimSuffix/)
   assert.match(findDefaultRuleError('Host(`{{ .Nmae }}`)') ?? '', /Nmae/)
 })
 

@@ -17,6 +17,16 @@ const maxCost = 32_000
 const normalize = (name: unknown): string | null =>
   typeof name === 'string' ? (name.match(/[\p{L}\p{N}]+/gu) ?? []).join('-') : null
 
+const trimPrefix = (prefix: unknown, text: unknown): string | null => {
+  if (typeof prefix !== 'string' || typeof text !== 'string') return null
+  return text.startsWith(prefix) ? text.slice(prefix.length) : text
+}
+
+const functions = {
+  normalize: { arity: 1, call: normalize },
+  trimPrefix: { arity: 2, call: trimPrefix },
+}
+
 function render(template: string, fields: RuleFields): { rule: string; parsed: RuleResult } {
   const resolve = (path: readonly string[], action: string): unknown => {
     if (path[0] !== undefined && !Object.hasOwn(fields, path[0])) throw new TemplateError(action)
@@ -26,7 +36,7 @@ function render(template: string, fields: RuleFields): { rule: string; parsed: R
     )
   }
   try {
-    const parsed = parseGoTemplate(template, { normalize: { arity: 1, call: normalize } })
+    const parsed = parseGoTemplate(template, functions)
     const rule = parsed.render(resolve, undefined, templateBudget(maxCost)).trim()
     return { rule, parsed: parseRule(rule, { protocol: 'http', syntax: '' }) }
   } catch (error) {
