@@ -96,16 +96,21 @@ export function translateResolvers(
     // Only a DNS challenge can renew a wildcard.
     const rank =
       (isStaging ? 0 : 4) + (options.has('acme.dnschallenge') ? 2 : 0) + Number(name === preferred)
-    return { name, options, directory, isStaging, rank }
+    const isDns = options.section('acme.dnschallenge')
+    const dnsProvider = options.text('acme.dnschallenge.provider')
+    return { name, options, directory, isStaging, isDns, dnsProvider, rank }
   })
 
   // The resolver with the highest rank becomes the account.
   const [first, ...others] = all.toSorted((left, right) => right.rank - left.rank)
   if (first === undefined) return { caFiles: [], storages: new Map() }
-  for (const { name } of others) {
-    remarks.notes.push(
-      `certificatesResolvers.${name}: the cluster has one ACME account, so ${first.name} orders all certificates`,
-    )
+  for (const { name, isStaging, dnsProvider } of others) {
+    const option = `certificatesResolvers.${name}`
+    const text = `${option}: the cluster has one ACME account, so ${first.name} orders all certificates`
+    const mayLoseNames = isStaging === first.isStaging && dnsProvider !== first.dnsProvider
+    const loss = `${text}, and cannot renew a name outside its DNS zones`
+    if (mayLoseNames) remarks.failures.push({ option, text: loss })
+    else remarks.notes.push(text)
   }
 
   const storages = new Map(
@@ -113,7 +118,7 @@ export function translateResolvers(
       .filter(({ isStaging }) => isStaging === first.isStaging)
       .map(({ name, options }) => [name, options.text('acme.storage') || 'acme.json']),
   )
-  const { options, directory } = first
+  const { options, directory, isDns } = first
   const caFiles = [
     ...options.list('acme.cacertificates'),
     ...(env['LEGO_CA_CERTIFICATES']?.split(':') ?? []),
@@ -129,8 +134,7 @@ export function translateResolvers(
   if (options.has('acme.eab')) return refuse('eab', 'is not supported')
   if (!/^(?:https:\/\/|$)/.test(directory)) return refuse('caServer', 'is no HTTPS URL')
 
-  const isDns = options.section('acme.dnschallenge')
-  const provider = isDns ? readProvider(options.text('acme.dnschallenge.provider'), env) : null
+  const provider = isDns ? readProvider(first.dnsProvider, env) : null
   if (typeof provider === 'string') return refuse('dnsChallenge.provider', provider)
   const Resolvers = options
     .list('acme.dnschallenge.resolvers')

@@ -332,6 +332,19 @@ const cases: readonly (readonly [string, object, number, RegExp])[] = [
     /provider ovh is not supported/,
   ],
   [
+    'a resolver that a DNS resolver replaces is a risk',
+    {
+      command: [
+        ...base,
+        '--certificatesresolvers.a.acme.tlschallenge',
+        '--certificatesresolvers.b.acme.dnschallenge.provider=cloudflare',
+      ],
+      environment: { CF_DNS_API_TOKEN: 't' },
+    },
+    1,
+    /outside its DNS zones[^]*--accept option:certificatesResolvers.a\n/,
+  ],
+  [
     'a staging resolver comes last',
     {
       command: [
