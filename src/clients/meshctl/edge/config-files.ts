@@ -7,7 +7,7 @@ import { keyValueMap } from '#model/formats/key-value.ts'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
 import { nullIfNotFound } from '../../api-client/client-error.ts'
 import type { HttpClient } from '../../api-client/http-client.ts'
-import { fileError, usageError } from '../session/command-error.ts'
+import { fileError, toCommandError, usageError } from '../session/command-error.ts'
 
 /**
  * Read access to the files of a Traefik configuration. Both methods return null for what does not
@@ -131,6 +131,13 @@ export function containerFiles(engine: HttpClient, id: string): ConfigFiles {
     const stream = await engine
       .stream({ ...call, query: { path }, timeoutMs: 30_000 })
       .catch(nullIfNotFound)
+      .catch((error: unknown) => {
+        const { what, why } = toCommandError(error).text
+        throw usageError(
+          `cannot read ${path} from Traefik's container: ${[what, why].filter(Boolean).join(': ')}`,
+          "check that `docker cp` works for that path, or name Traefik's Compose file, whose bind mounts are read from this machine",
+        )
+      })
     if (stream === null) return null
     const bytes = await readAtMost(stream.chunks, maxBytes)
     if (bytes === null) throw usageError(`${path} is larger than 32 MiB`)

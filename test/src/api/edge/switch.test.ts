@@ -512,3 +512,14 @@ test('a default rule that the edge lacks is a risk only for a router that needs 
   assert.match((await succeeded(planWith('trimPrefix `/` .Name'))).out, /http:..app.test/)
   assert.match((await succeeded(planWith('trimPrefix `a` .Name'))).out, /http:..pp.test/)
 })
+
+test('a file that the engine cannot copy is named, with the reason', async (t) => {
+  await using api = await startApi()
+  const machine = new TraefikMachine(t, api)
+  t.mock.method(machine.files, 'get', () => assert.fail('engine fault'))
+  machine.traefik.Args.push('--certificatesresolvers.le.acme.storage=/acme/le.json')
+  assert.match((await machine.run(toEdge)).err, /cannot read .acme.le.json .*engine fault/)
+
+  machine.traefik.Args.push('--providers.file.filename=/a.yml')
+  assert.match((await machine.run(toEdge)).err, /cannot read .a.yml .*engine fault\ntry: /)
+})
