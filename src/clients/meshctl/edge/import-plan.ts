@@ -110,7 +110,7 @@ export async function readStatic(
   if (isShellScript(traefik.args) && hasHiddenFlags) {
     throw usageError(
       `a shell starts ${traefik.name}, and hides its flags`,
-      "run `meshctl edge import` as root on Traefik's machine while Traefik runs, or move the flags out of the script",
+      "run this as root on Traefik's machine while Traefik runs, or move the flags out of the script",
     )
   }
   if (first === undefined || /[:/]v?1\.\d[^/]*$/.test(traefik.image)) {

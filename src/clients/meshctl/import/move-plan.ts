@@ -252,7 +252,7 @@ function planVerification(
 
 const outageNote = ({ imported }: TraefikPlan): Concern =>
   note(
-    `all hosts switch at once, and each site is down until its service has started, because ${describeSource(imported.source)} lacks the options to run behind the edge`,
+    `all hosts switch at once, and each site is down until its service has started, because the options to run behind the edge are not in ${describeSource(imported.source)}`,
   )
 
 function checkTraefikCount({ sides, services, role }: MoveFacts): Concern[] {

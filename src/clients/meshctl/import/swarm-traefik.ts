@@ -3,10 +3,11 @@
 import type { ServiceSpec } from '#model/docker.ts'
 import { isSameAlias } from '#model/edge/aliases/alias.ts'
 import { aliasesOfService } from '#model/edge/aliases/from-traefik.ts'
+import { isShellScript } from '#model/edge/import/deployment.ts'
 import type { EdgeFallback } from '#model/edge/settings.ts'
 import type { ApiService, ApiTask } from '#model/responses/objects.ts'
 import { addCertificates } from '../edge/edge.ts'
-import { findTraefik } from '../edge/find-traefik.ts'
+import { findTraefik, withProcessFlags, type FoundTraefik } from '../edge/find-traefik.ts'
 import { planImport, readStatic } from '../edge/import-plan.ts'
 import { errorsOf } from '../rollout/convergence.ts'
 import { nodeName, type Session } from '../session/session.ts'
@@ -41,11 +42,29 @@ export async function readTraefik(
   { session, swarm, sides }: MoveClients,
   id: string,
 ): Promise<TraefikFacts> {
-  const found = await findTraefik(session, swarm.engine, [id])
+  const declared = await findTraefik(session, swarm.engine, [id])
+  const isScripted =
+    isShellScript(declared.args) && (await readStatic(declared, []).catch(() => null)) === null
+  const hasMoveBegun = sides.there.services.some((it) => it.ID === id && markOf(it))
+  const running = isScripted ? await withProcessFlags(swarm.engine, declared) : declared
+  const isProcessGone = isScripted && hasMoveBegun && isShellScript(running.args)
+  const found = isProcessGone ? withOnlyPorts(declared) : running
+
   const { entries } = await readStatic(found, [])
   const hasAliases = sides.here.edge.EntryPoints.some(({ IsInternal }) => IsInternal)
-  return { entries, imported: await planImport({ ...found, hasAliases }, []) }
+  return { entries, isScripted, imported: await planImport({ ...found, hasAliases }, []) }
 }
+
+/**
+ * Returns a Traefik with a bare entry point on each of its ports. The flags of a script are not known
+ * once a move has stopped its process, and that must not block the way back.
+ */
+const withOnlyPorts = (traefik: FoundTraefik): FoundTraefik => ({
+  ...traefik,
+  args: (traefik.ports ?? []).map(
+    ({ target, protocol }) => `--entrypoints.${protocol}${target}.address=:${target}/${protocol}`,
+  ),
+})
 
 const networkNameOf = ({ there }: BothSides, id: string): string | undefined =>
   there.networks.find(({ Id, Driver }) => Id === id && Driver === 'overlay')?.Name

@@ -45,6 +45,8 @@ const defaultThrottleMs = 2000
 export interface TraefikFacts {
   /** Its static options. */
   readonly entries: readonly OptionEntry[]
+  /** Its options are in a shell's script, where an import cannot add any. */
+  readonly isScripted: boolean
   readonly imported: ImportPlan
 }
 
@@ -55,10 +57,9 @@ interface HandedPort {
   readonly to: PortConfig & { readonly PublishedPort: number }
 }
 
-/** Where Traefik's options are added. Only the operator can change a `file`. */
+/** Where Traefik's options are added. `manual`: in a file or a script, which only the operator can change. */
 type OptionStore =
-  | { readonly kind: 'flags' | 'env' }
-  | { readonly kind: 'file'; readonly path: string }
+  | { readonly kind: 'flags' | 'env' | 'manual' }
   | { readonly kind: 'config'; readonly path: string; readonly config: ApiData }
 
 /** The Swarm's Traefik as the move has found it. */
@@ -120,11 +121,8 @@ export function planTraefik(
   sides: BothSides,
 ): TraefikPlan {
   const { nodes, edge } = sides.here
-  const { source } = facts.imported
   const ports = choosePorts(state.spec, sides)
-  const config =
-    source.kind === 'file' && staticConfigOf(state.spec, source.path, sides.there.configs)
-  const store: OptionStore = config ? { ...source, kind: 'config', config } : source
+  const store = optionStoreOf(state, facts, sides)
 
   const { options, drainMs } = entryPointOptions(
     state.spec,
@@ -139,9 +137,11 @@ export function planTraefik(
     : 'providers.docker.swarmModeRefreshSeconds'
   // The option would turn on a provider that is off, and the Docker provider of Traefik 3 lacks it.
   const hasProvider = hasSwarmProvider || parseGoBool(current.text('providers.docker.swarmmode'))
-  if (hasProvider && store.kind !== 'file') options.set(poll, `${shortPollMs}ms`)
+  if (hasProvider && store.kind !== 'manual') options.set(poll, `${shortPollMs}ms`)
   const pollMs =
-    store.kind === 'file' ? (current.durationMs(poll.toLowerCase()) ?? defaultPollMs) : shortPollMs
+    store.kind === 'manual'
+      ? (current.durationMs(poll.toLowerCase()) ?? defaultPollMs)
+      : shortPollMs
   const refreshMs =
     pollMs + (current.durationMs('providers.providersthrottleduration') ?? defaultThrottleMs)
 
@@ -168,6 +168,16 @@ export function planTraefik(
     refreshMs,
   }
   return { ...plan, behind: specBehindEdge(plan, sides) }
+}
+
+function optionStoreOf(
+  { spec }: TraefikState,
+  { imported: { source }, isScripted }: TraefikFacts,
+  { there }: BothSides,
+): OptionStore {
+  if (source.kind !== 'file') return isScripted ? { kind: 'manual' } : source
+  const config = staticConfigOf(spec, source.path, there.configs)
+  return config ? { ...source, kind: 'config', config } : { kind: 'manual' }
 }
 
 /** Chooses a free host port in place of each port that the edge takes. */
@@ -277,7 +287,7 @@ function specBehindEdge(
 
 /** Whether Traefik lacks options that only the operator can add. */
 export const needsEdit = ({ isBehindEdge, store, options }: TraefikPlan): boolean =>
-  !isBehindEdge && store.kind === 'file' && options.size > 0
+  !isBehindEdge && store.kind === 'manual' && options.size > 0
 
 /** Returns the ports that a spec or a task publishes in host mode. */
 export const hostPortsOf = (holder?: { readonly Ports?: readonly PortConfig[] }): Set<number> =>

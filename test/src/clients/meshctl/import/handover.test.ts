@@ -471,3 +471,15 @@ test('a resumed import fails for a site that is down, and is not undone', async 
     assert.deepEqual([(await sides.run(line)).code, stateOf(sides)], [code, stateAfter.shop])
   }
 })
+
+test('a stopped Traefik whose script hides its flags still gets its sites back', async (t) => {
+  const Command = ['sh', '-c', `exec traefik ${Args.join(' ')}`]
+  const unread = await withTraefik(t, traefikOf({ Command })).run('--dry-run')
+  assert.match(unread.err, /a shell starts .* hides its flags/)
+
+  const sides = withTraefik(t)
+  await sides.run('')
+  const { Spec } = sides.swarm.services.get('proxy_traefik') ?? assert.fail()
+  Object.assign(Spec.TaskTemplate.ContainerSpec, { Command, Args: [] })
+  assert.deepEqual([(await sides.run('--back')).err, stateOf(sides)], ['', stateAfter['--back']])
+})
