@@ -14,6 +14,7 @@ import { recordOfContainer, withContainers } from '#model/cluster/edge-container
 import { compileServices, networkNamesOf, storedEdgeSettings } from '#model/cluster/edge.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import { fileOwner } from '#model/edge/declarations.ts'
+import { exactHostOf } from '#model/edge/rule-overlap.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { unnamedService } from '#model/responses/access.ts'
@@ -98,17 +99,20 @@ export const previewAccess: ApiHandler<'POST /mesh/access/validate'> = async (co
   ).filter(({ id }) => risks.every((it) => it.id !== id))
   const Risks = [...risks, ...interim].map(({ id, text }) => ({ ID: id, Text: text }))
 
-  const refusalOf = proposal.Engine && proposed.edge && traefikRefusalOf(proposed.edge)
+  const refusalOf = proposal.ListsRoutes && proposed.edge ? traefikRefusalOf(proposed.edge) : null
   const Changes = changes.map((change) => {
     const { effect, way, lifted } = change
-    const opensContainer =
-      effect === 'opens' && way.clients.kind === 'anyone' && way.target.kind === 'container'
+    const refusal = effect === 'opens' && way.route ? refusalOf?.(way) : undefined
+    // A service of this cluster has its routes for the edge, whatever Traefik made of them.
+    const isMeantForEdge = way.target.kind === 'service'
     return {
       Effect: effect,
       Name: way.name,
       Text: describeWayChange(change),
       LiftsGuard: lifted !== undefined,
-      TraefikRefusal: (opensContainer && refusalOf?.(way)) || '',
+      TraefikRefusal: (!isMeantForEdge && refusal) || '',
+      IsAsInTraefik: refusal === null && lifted === undefined,
+      Host: (way.route && exactHostOf(way.route.term)) ?? '',
     }
   })
 

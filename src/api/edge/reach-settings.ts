@@ -15,6 +15,7 @@ export const reachFields = {
     .strictObject({
       Networks: z.array(text).max(maxTargets),
       Container: text.exactOptional(),
+      EntryPoints: z.array(text).max(maxTargets).exactOptional(),
       Providers: z.array(z.enum(['docker', 'swarm'])).max(2),
       OtherBridges: z
         .array(z.strictObject({ Name: text, Subnet: text, Gateway: text }))

@@ -3,7 +3,7 @@
 import { formatHostPort } from '#mesh/base/host-port.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
-import { stateOf, type LinkedRouter } from '#model/edge/link/linked-router.ts'
+import { leadsToTraefik, stateOf, type LinkedRouter } from '#model/edge/link/linked-router.ts'
 import type { CompiledEdge } from '#model/edge/compile.ts'
 import { fileOwner, type EdgeService, type RouteProtocol } from '#model/edge/declarations.ts'
 import { routeLabel } from '#model/edge/read/mesh-route.ts'
@@ -239,6 +239,7 @@ export function renderRouter(
     Tasks: open.length + servers.length - failing.length,
     State: stateOf(linked),
     ...(router.isInvalidInTraefik && { Cause: 'invalid-in-traefik' }),
+    ...(leadsToTraefik(linked) && { Cause: 'page-of-traefik' }),
     Problems: [...problems, ...failing],
   }
 }
@@ -306,7 +307,7 @@ export function allRouteWarnings(view: ClusterView): string[] {
     ...withOwners(compiled, compiled.problems).flatMap(([owner, texts]) =>
       texts.map((text) => `${describeOwner(owner)}: ${shorten(text)}`),
     ),
-    ...compiled.routers.flatMap(problemsWithOwner),
+    ...compiled.routers.filter((it) => !leadsToTraefik(it)).flatMap(problemsWithOwner),
     ...listingProblemsOf(view).map(
       ({ subject, problem, hint }) => `${subject}: ${problem}; ${hint}`,
     ),

@@ -28,6 +28,13 @@ export function traefikRefusalOf(edge: CompiledEdge): TraefikRefusal {
     const { protocol, declared = router } = router
     if (service.mesh.routers.includes(declared)) return `Traefik does not read ${routeLabel}`
 
+    // The edge always has `web` and `websecure`, and takes `http` and `https` as their names too.
+    const { entryPoints: wanted } = declared
+    const known = edge.settings.TraefikReach?.EntryPoints
+    if (known && wanted.length > 0 && !wanted.some((name) => known.includes(name))) {
+      return `Traefik has no entry point ${wanted.join(' or ')}`
+    }
+
     const hasNamesake = ownRouters
       .filter(({ name }) => [name, `${name}@docker`].includes(declared.name))
       .some((own) => own.protocol === protocol && own.rule !== declared.rule)

@@ -67,8 +67,12 @@ export interface AccessPreview {
     readonly Text: string
     /** It lets in clients whom a guard has kept out. */
     readonly LiftsGuard: boolean
-    /** With `Engine`: why Traefik has kept this way closed, or an empty string. */
+    /** With `ListsRoutes`: why Traefik has kept this way closed, or an empty string. */
     readonly TraefikRefusal: string
+    /** With `ListsRoutes`: it opens a route that a Traefik with the same labels and files serves too. */
+    readonly IsAsInTraefik: boolean
+    /** The exact host of its route, or an empty string. */
+    readonly Host: string
   }[]
   /** What the change would take, break or open; see `findChangeRisks`. */
   readonly Risks: readonly { readonly ID: ChangeRiskId; readonly Text: string }[]

@@ -101,8 +101,8 @@ export interface ApiRouter extends RouterAccess {
    * belongs to a container, and a service has its host.
    */
   readonly State?: 'active' | 'closed' | 'off' | 'inactive'
-  /** Why the router is not active. Set only for the causes that an import tells apart. */
-  readonly Cause?: 'invalid-in-traefik'
+  /** Why the router serves no site. Set only for the causes that an import tells apart. */
+  readonly Cause?: 'invalid-in-traefik' | 'page-of-traefik'
   readonly Problems: readonly string[]
 }
 

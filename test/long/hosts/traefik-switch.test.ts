@@ -173,7 +173,8 @@ describe(
         'meshctl edge import traefik --switch --yes',
       )
       assert.notEqual(code, 0, stdout + stderr)
-      assert.match(stdout, /sso.test:9000 .* for anyone through network proxy/)
+      const dryRun = await host.attempt('meshctl edge import traefik --switch --dry-run')
+      assert.match(dryRun.stdout, /sso.test:9000 .* for anyone through network proxy/)
       assert.match(stdout + stderr, /ufw allow .*8080/)
       assert.equal(await traefikState(), 'running always')
     })

@@ -6,8 +6,17 @@ import type { ApiNode, ApiService } from '#model/responses/objects.ts'
 import type { ImportedSettings } from '#model/edge/import/repeat.ts'
 import type { HttpClient } from '../../api-client/http-client.ts'
 import { previewAccess } from '../access/preview.ts'
-import { mergeConcerns, note, risk, type Concerns, type Risk } from '../migration/plan.ts'
-import { chooseVantage, type Vantage } from '../migration/vantage.ts'
+import {
+  deadRouteNote,
+  endingRouteNote,
+  mergeConcerns,
+  risk,
+  type Concerns,
+  type Risk,
+} from '../migration/plan.ts'
+import { findDeadSites } from '../migration/site-check.ts'
+import { describeSite } from '../migration/sites.ts'
+import { chooseVantage } from '../migration/vantage.ts'
 import type { Session } from '../session/session.ts'
 import { isIn } from './config-files.ts'
 import { findNodeOf, getFromEngine, type FoundTraefik } from './find-traefik.ts'
@@ -133,7 +142,8 @@ const maxAskedRoutes = 100
 
 /**
  * Returns a risk for each route that the edge does not serve, or a note if Traefik does not serve it
- * either. Traefik's answer decides that; if it cannot be asked, the route's cause does.
+ * either. Traefik's answer decides that; if it cannot be asked, the route's cause does. The end of
+ * Traefik's own pages is a note too.
  */
 export async function findLostRoutes(
   session: Session,
@@ -149,26 +159,33 @@ export async function findLostRoutes(
   const address =
     container?.info.State.Running && (addressOfContainer(container) ?? node?.Status.Addr)
 
-  let chosen: Promise<Vantage> | undefined
-  const isUnused = async (router: ApiRouter): Promise<boolean> => {
-    const reached = { ...router, EntryPoints: reachedEntryPointsOf(router, stored) }
-    // Without the redirects, which answer for every host.
-    const { sites, unchecked } = sitesOfRouters([reached], { ...defaultEdgeSettings, EntryPoints })
+  const reached = routers
+    .map((router) => ({ ...router, EntryPoints: reachedEntryPointsOf(router, stored) }))
+    .filter((router) => router.EntryPoints.length > 0)
+  const ending = reached.filter(({ Cause }) => Cause === 'page-of-traefik')
+  const broken = reached.filter(
+    ({ State = 'active', Cause }) => State !== 'active' && Cause !== 'page-of-traefik',
+  )
+
+  // Without the redirects, which answer for every host.
+  const inTraefik = { ...defaultEdgeSettings, EntryPoints }
+  const asked = sitesOfRouters(broken.slice(0, maxAskedRoutes), inTraefik).sites
+  const dead =
+    address && asked.length > 0
+      ? await findDeadSites(session.io, asked, await chooseVantage(session, [], address))
+      : new Set()
+  const isDead = (router: ApiRouter): boolean => {
+    const { sites, unchecked } = sitesOfRouters([router], inTraefik)
     if (!address || unchecked.length > 0) return router.Cause === 'invalid-in-traefik'
-    const vantage = await (chosen ??= chooseVantage(session, [], address))
-    const answers = await Promise.all(sites.map((site) => vantage.ask(site)))
-    return answers.every(({ kind }) => kind === 'no-route')
+    return sites.every((site) => dead.has(describeSite(site)))
   }
 
-  const broken = routers
-    .filter(({ State }) => State !== undefined && State !== 'active')
-    .filter((router) => reachedEntryPointsOf(router, stored).length > 0)
-  const areUnused = await Promise.all(broken.slice(0, maxAskedRoutes).map(isUnused))
-  const concerns = broken.map(({ Name = '', State, Problems }, at) => {
-    const problem = Problems.at(-1)
-    if (areUnused[at]) return note(`route ${Name} works neither in Traefik nor here: ${problem}`)
+  const concerns = broken.map((router) => {
+    const { Name = '', State, Problems } = router
+    const problem = Problems.at(-1) ?? 'see `meshctl route ls`'
+    if (isDead(router)) return deadRouteNote(Name, problem)
     const state = State === 'closed' ? 'closed' : 'not served'
     return risk('route', Name, `route ${Name} is ${state}: ${problem}`)
   })
-  return mergeConcerns(concerns)
+  return mergeConcerns([...ending.map(({ Name = '' }) => endingRouteNote(Name)), ...concerns])
 }

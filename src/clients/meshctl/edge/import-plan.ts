@@ -14,6 +14,7 @@ import { translateTraefik, type TraefikTranslation } from '#model/edge/import/tr
 import { findAddressProblems } from '#model/edge/link/reach/target-limit.ts'
 import {
   defaultEdgeSettings,
+  dockerHostName,
   mergeDefaults,
   type EdgeSettings,
   type EntryPointSettings,
@@ -242,7 +243,12 @@ export async function planImport(
     // A tunnel on one of Traefik's networks must stay trusted.
     Trust: withTrustedSubnets(Trust, ownSubnets),
     ProxyProtocolTrust: withTrustedSubnets(ProxyProtocolTrust, ownSubnets),
-    TraefikReach: { ...networks, ...(Container && { Container }), Providers },
+    TraefikReach: {
+      ...networks,
+      ...(Container && { Container }),
+      Providers,
+      EntryPoints: translation.entryPointNames,
+    },
     TraefikLabels,
     ...(translation.dynamic && { Dynamic: dynamic.document }),
     ...(Acme && roots.length > 0 && { Acme: { ...Acme, CaPem: roots.join('') } }),
@@ -260,11 +266,11 @@ export async function planImport(
   }
   notes.push(...warnings, ...findAddressProblems(stored, [file, imported]))
   if (
-    JSON.stringify([settings.Dynamic, settings.TraefikLabels]).includes('host.docker.internal') &&
+    JSON.stringify([settings.Dynamic, settings.TraefikLabels]).includes(dockerHostName) &&
     !settings.TraefikReach.DockerHost
   ) {
     failures.push({
-      option: 'host.docker.internal',
+      option: dockerHostName,
       text: "host.docker.internal exists only in containers, and no Traefik container with that name in its extra_hosts was found on a node; write the machine's address",
     })
   }

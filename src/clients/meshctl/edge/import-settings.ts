@@ -1,16 +1,20 @@
 // Fits Traefik's settings to a cluster, and makes the steps that store them. The planning is pure.
 import { hash } from 'node:crypto'
-import { listOf } from '#model/diagnosis/report.ts'
+import { countOf, listOf } from '#model/diagnosis/report.ts'
 import { mergeImport, type ImportedSettings } from '#model/edge/import/repeat.ts'
 import {
+  dockerHostName,
   startWatcherCommand,
   type EntryPointSettings,
   type FileSource,
 } from '#model/edge/settings.ts'
 import { parseGoBool } from '#model/edge/read/traefik/options.ts'
+import type { AccessPreview } from '#model/responses/access.ts'
 import type { EdgeChange } from '#model/responses/endpoints/requests.ts'
 import { nullIfNotFound, refusalOf } from '../../api-client/client-error.ts'
+import { printPreview } from '../access/preview.ts'
 import { mergeConcerns, type Concerns, type Risk, type Step } from '../migration/plan.ts'
+import type { PlanFlags } from '../migration/run-plan.ts'
 import { exitCodes, toCommandError } from '../session/command-error.ts'
 import type { Session } from '../session/session.ts'
 import { addCertificates, changeEdge } from './edge.ts'
@@ -70,7 +74,9 @@ export function fitImport(facts: ImportFacts, ports?: readonly EntryPointSetting
   const ofHosts = mergeConcerns(
     container ? checkExtraHosts(container, imported.settings.Dynamic) : [],
   )
+  const ofOptions = checkLostOptions(facts)
   const notes = [
+    ...ofOptions.notes,
     ...ofHosts.notes,
     ...kept.map(
       (name) => `the edge keeps its setting ${name}, which was changed after the last import`,
@@ -82,8 +88,42 @@ export function fitImport(facts: ImportFacts, ports?: readonly EntryPointSetting
     text: `the edge's setting ${name} is not from the last import, and Traefik's would replace it`,
   }))
   const risks = [...unknownOptionsOf(imported), ...overwrites]
-  const losses = [...lostOptionsOf(imported), ...(ofContainers.losses ?? []), ...ofHosts.risks]
-  return { ...mergeConcerns([ofContainers, ofServices, { notes, risks }]), settings, losses }
+  const losses = [...ofOptions.risks, ...(ofContainers.losses ?? []), ...ofHosts.risks]
+  const own = { notes, risks, obstacles: imported.obstacles }
+  return { ...mergeConcerns([ofContainers, ofServices, own]), settings, losses }
+}
+
+/** Reports the lost options. `host.docker.internal` is no loss if Traefik's container lacks that name too. */
+function checkLostOptions({
+  imported,
+  isOnEngine,
+  node,
+  container,
+}: ImportFacts): Pick<Concerns, 'risks' | 'notes'> {
+  const all = lostOptionsOf(imported)
+  const extraHosts: string[] = container?.info.HostConfig.ExtraHosts ?? []
+  const lacksName =
+    isOnEngine && node !== null && !extraHosts.some((it) => it.startsWith(dockerHostName))
+
+  const risks = all.filter(({ id }) => !lacksName || id !== `option:${dockerHostName}`)
+  const note = `${dockerHostName} resolves neither in Traefik nor here; write the machine's address`
+  return { risks, notes: risks.length < all.length ? [note] : [] }
+}
+
+/** Prints what opens and closes, and counts the ways that Traefik has too. A dry run lists those ways. */
+export function printImportPreview(
+  session: Session,
+  preview: AccessPreview,
+  { dryRun }: PlanFlags,
+): void {
+  const Changes = preview.Changes.filter(({ IsAsInTraefik }) => dryRun || !IsAsInTraefik)
+  const count = preview.Changes.length - Changes.length
+  if (count > 0) {
+    session.io.out(
+      `The edge takes over ${countOf(count, 'route')} from Traefik; --dry-run has the details.\n`,
+    )
+  }
+  printPreview(session, { ...preview, Changes })
 }
 
 /** Returns where a watcher finds the files that Traefik follows. Null unless a node has them all. */

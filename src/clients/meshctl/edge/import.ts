@@ -3,11 +3,16 @@ import { oneLine } from '#mesh/base/mesh-error.ts'
 import { directoryOf } from '#model/edge/acme-settings.ts'
 import { defaultsOf, formatEntryPort } from '#model/edge/settings.ts'
 import { ClientError } from '../../api-client/client-error.ts'
-import { printPreview } from '../access/preview.ts'
 import { FlagValues } from '../flags/flag-values.ts'
 import { parseDurationNs } from '../flags/value-parsers.ts'
 import { acceptFlagsOf, mergeConcerns, type Risk } from '../migration/plan.ts'
-import { approvePlan, printPlan, type PlanFlags } from '../migration/run-plan.ts'
+import {
+  approvePlan,
+  openRisksOf,
+  printPlan,
+  refusalFor,
+  type PlanFlags,
+} from '../migration/run-plan.ts'
 import { CommandError, exitCodes, toCommandError, usageError } from '../session/command-error.ts'
 import type { CliIo, Session } from '../session/session.ts'
 import { findTraefik, openEngine, withProcessFlags } from './find-traefik.ts'
@@ -17,6 +22,7 @@ import {
   enableBesideTraefik,
   fitImport,
   lostOptionsOf,
+  printImportPreview,
   printWatcherAdvice,
   storeSettings,
   unknownOptionsOf,
@@ -56,7 +62,10 @@ export async function importTraefik(
   const edge = await client.call('GET /mesh/edge', { query: { brief: true } }).catch(() => null)
   const hasAliases = Boolean(flags.switch || edge?.Switch || traefik.isInSwarm)
   const imported = await planImport({ ...traefik, hasAliases }, chosen)
-  printTranslation(io, traefik.name, imported)
+  if (!flags.switch || flags.dryRun) printSettings(io, traefik.name, imported)
+  const remarks = [...imported.notes, ...imported.unreadFiles]
+  if (!flags.switch) printSection(io, 'Without a counterpart:', remarks)
+  if (imported.errors.length > 0) throw translationError(traefik.name, imported, flags)
 
   const context = { io, client, engine, printed: new Set(imported.notes) }
   try {
@@ -68,6 +77,7 @@ export async function importTraefik(
     if (!flags.dryRun || flags.switch || !(error instanceof ClientError)) throw error
     io.out(`What opens and closes is not known: ${toCommandError(error).text.what}\n`)
     io.out('This was a dry run, so nothing was changed.\n')
+    if (imported.obstacles.length > 0) throw translationError(traefik.name, imported, flags)
     failForLosses([...unknownOptionsOf(imported), ...lostOptionsOf(imported)], flags)
   }
 }
@@ -89,8 +99,17 @@ async function importBesideTraefik(
   const notes = container ? findStopObstacles(container) : []
   const steps = [storeSettings(imported, fitted.settings), ...(opens ? [enableBesideTraefik] : [])]
   const plan = { ...mergeConcerns([fitted, { risks, notes }]), steps }
-  printPreview(context, preview)
+  printImportPreview(context, preview, flags)
   printPlan(io, 'The import will:', plan, flags)
+
+  // A loss stops nothing, but a refusal names the losses too, so that the next run has all its flags.
+  if (plan.obstacles.length + openRisksOf(plan.risks, flags).length > 0) {
+    const lost = await findLostRoutes(context, facts, opens ? (preview.Routes ?? []) : [])
+    throw refusalFor(
+      openRisksOf([...plan.risks, ...fitted.losses, ...lost.risks], flags),
+      plan.obstacles,
+    )
+  }
 
   // Traefik keeps serving, so there is nothing to ask or to undo.
   const isApproved = await approvePlan(context, plan, { ...flags, yes: true })
@@ -111,13 +130,16 @@ function nextStepOf({ isInSwarm, container }: ImportFacts): string {
     return 'The settings are saved. Leave Traefik running, and continue with `meshctl swarm import STACK`.'
   }
   if (!container?.info.State.Running) return 'Check `meshctl route ls`.'
+  if (findStopObstacles(container).length > 0) {
+    return 'Traefik still serves. The edge cannot replace its container as it is; "What will differ" says what to do.'
+  }
   return `Traefik still serves. \`meshctl edge import ${container.name} --switch\` stops it, clears its restart policy, and gives the edge its ports, names and addresses.`
 }
 
 const maxListedLosses = 20
 
-function failForLosses(losses: readonly Risk[], { accept = [] }: PlanFlags): void {
-  const open = losses.filter(({ id }) => !accept.includes(id)).slice(0, maxListedLosses)
+function failForLosses(losses: readonly Risk[], flags: PlanFlags): void {
+  const open = openRisksOf(losses, flags).slice(0, maxListedLosses)
   if (open.length === 0) return
   throw new CommandError(exitCodes.error, {
     what: open.map(({ text }) => text).join('\nerror: '),
@@ -125,24 +147,32 @@ function failForLosses(losses: readonly Risk[], { accept = [] }: PlanFlags): voi
   })
 }
 
-/**
- * Prints what the edge makes of Traefik's configuration.
- *
- * @throws CommandError if the configuration cannot be imported.
- */
-function printTranslation(io: CliIo, name: string, plan: ImportPlan): void {
-  const { source, notes, unreadFiles, errors, failures } = plan
-  const section = (title: string, lines: readonly string[]): void =>
-    io.out(lines.length === 0 ? '' : `${title}\n${lines.map((line) => `  ${line}\n`).join('')}`)
-  section(`The edge takes from ${name}, configured by ${describeSource(source)}:`, describe(plan))
-  section('Without a counterpart:', [...notes, ...unreadFiles])
-  if (errors.length === 0) return
-
+/** Returns the error for a configuration that cannot be imported, with all else that is known without a plan. */
+function translationError(name: string, plan: ImportPlan, flags: PlanFlags): CommandError {
+  const { source, errors, obstacles } = plan
   const place = source.kind === 'file' ? source.path : name
-  const lines = [...errors.map((text) => `${place}: ${text}`), ...failures.map(({ text }) => text)]
-  throw new CommandError(exitCodes.error, {
-    what: [...lines, 'nothing was changed'].join('\nerror: '),
+  const risks = openRisksOf([...unknownOptionsOf(plan), ...lostOptionsOf(plan)], flags)
+  const { text } = refusalFor(
+    risks,
+    [...errors, ...obstacles].map((it) => `${place}: ${it}`),
+  )
+
+  const remedy =
+    errors.length > 0 &&
+    "change Traefik's configuration: docs/reference/imports.md has the remedies, and docs/access-log.md replaces the CrowdSec plugin"
+  return new CommandError(exitCodes.error, {
+    ...text,
+    hint: [remedy, text.hint].filter(Boolean).join('; '),
   })
+}
+
+function printSection(io: CliIo, title: string, lines: readonly string[]): void {
+  if (lines.length > 0) io.out(`${[title, ...lines].join('\n  ')}\n`)
+}
+
+function printSettings(io: CliIo, name: string, plan: ImportPlan): void {
+  const title = `The edge takes from ${name}, configured by ${describeSource(plan.source)}:`
+  printSection(io, title, describe(plan))
 }
 
 function describe({ settings, containers, dynamicFiles, certificates }: ImportPlan): string[] {

@@ -18,12 +18,12 @@ function matcherOf(rule: string, protocol: 'http' | 'tcp'): Matcher | undefined 
   return parsed.kind === 'matcher' ? parsed.matcher : undefined
 }
 
-/** Lists the sites of routers, at the ports of `settings`. */
+/** Lists the sites of routers, at the ports of `settings`. Traefik's own pages end with it, and are left out. */
 export function sitesOfRouters(routers: readonly ApiRouter[], settings: EdgeSettings): SiteList {
   const unchecked: string[] = []
   const routes = routers.flatMap((router) => {
     const { Name: name, Protocol: protocol = 'http', Rule = '', EntryPoints = [] } = router
-    if (name === undefined || protocol === 'udp') return []
+    if (name === undefined || protocol === 'udp' || router.Cause === 'page-of-traefik') return []
     const matcher = matcherOf(Rule, protocol)
     if (matcher === undefined || EntryPoints.length === 0) {
       unchecked.push(

@@ -11,6 +11,7 @@ import { storedFormOf } from './import-plan.ts'
 import { fitImport, storeSettings, type FittedImport } from './import-settings.ts'
 import {
   askSitesAfterReturn,
+  awaitSitesAtTraefik,
   compareProxies,
   finishSwitch,
   prepareEdge,
@@ -36,6 +37,8 @@ export interface SwitchFacts extends ImportFacts {
 /** A switch in two parts, between which the operator is asked. */
 export interface SwitchPlan
   extends Concerns, Pick<FittedImport, 'settings'>, Pick<ProxyHandover, 'aliases'> {
+  /** Waits until Traefik serves its sites again, after the handover was undone. */
+  readonly awaitTraefik: (context: SwitchContext) => Promise<void>
   /** The steps that leave Traefik as it is. */
   readonly trial: readonly SwitchStep[]
   readonly handover: readonly SwitchStep[]
@@ -85,12 +88,13 @@ export function planSwitch(facts: SwitchFacts): SwitchPlan {
   const own = {
     obstacles: findObstacles(facts),
     risks: [...losses, ...unread, ...(isUnlisted ? [unlisted] : [])],
-    notes: findClosingPorts(facts),
+    notes: [...imported.notes, ...findClosingPorts(facts)],
   }
   return {
     ...mergeConcerns([concerns, own, ...checkContainerCallers(container, facts.peers, aliases)]),
     settings,
     aliases,
+    awaitTraefik: (context) => awaitSitesAtTraefik(context, handover),
     trial,
     handover: [
       prepareEdge(handover, present),

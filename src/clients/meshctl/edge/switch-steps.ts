@@ -19,7 +19,12 @@ import type { Vantage } from '../migration/vantage.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
 import { nodeName } from '../session/session.ts'
 import { writeEdge, type ImportContext } from './import-settings.ts'
-import { addressOfContainer, readContainer, type TraefikContainer } from './traefik-container.ts'
+import {
+  addressOfContainer,
+  isPublishedOn,
+  readContainer,
+  type TraefikContainer,
+} from './traefik-container.ts'
 
 /** What the steps of a switch work with. */
 export interface SwitchContext extends ImportContext {
@@ -145,7 +150,7 @@ export const finishSwitch = (
   handover: ProxyHandover,
   ImportDigests: EdgeSettings['ImportDigests'] = {},
 ): SwitchStep => ({
-  describe: ['ask the sites, and go back if a site is lost or no longer refuses'],
+  describe: ['ask the sites, and go back if a site is lost or becomes public'],
   async apply(context) {
     const { io, sites } = context
     const atEdge = await locateEdge(context, handover)
@@ -181,6 +186,14 @@ export const askSitesAfterReturn = (handover: ProxyHandover): SwitchStep => ({
     await context.sites.verify(undefined, await locateTraefik(context, handover))
   },
 })
+
+/** Waits until Traefik answers as it did before a switch that was undone. */
+export async function awaitSitesAtTraefik(
+  context: SwitchContext,
+  handover: ProxyHandover,
+): Promise<void> {
+  await context.sites.awaitRecovery(await locateTraefik(context, handover))
+}
 
 /** Stops Traefik for good, and waits until the edge has its ports and names. */
 async function yieldToEdge(context: SwitchContext, handover: ProxyHandover): Promise<void> {
@@ -279,11 +292,15 @@ async function callContainer(
 const entryPointOf = ({ port }: Site, { entryPoints }: ProxyHandover) =>
   entryPoints.find(({ Port, Protocol }) => Port === port && Protocol === 'tcp')
 
-/** Sends the probes of internal entry points to an address on Traefik's network. */
-function internalAt(address: string | undefined, handover: ProxyHandover): SiteLocator {
+/** Sends the probes of the selected entry points to an address on Traefik's network. */
+function locatorAt(
+  address: string | undefined,
+  handover: ProxyHandover,
+  isSelected: (entryPoint: EntryPointSettings) => boolean,
+): SiteLocator {
   return (site) => {
     const entryPoint = entryPointOf(site, handover)
-    if (!entryPoint?.IsInternal || address === undefined) return site
+    if (!entryPoint || !isSelected(entryPoint) || address === undefined) return site
     return { ...site, address, connectPort: handover.innerPorts[entryPoint.Name] ?? site.port }
   }
 }
@@ -293,7 +310,14 @@ async function locateTraefik(
   handover: ProxyHandover,
 ): Promise<SiteLocator> {
   const container = await readContainer(engine, handover.container.info.Id)
-  return internalAt(container ? addressOfContainer(container) : undefined, handover)
+  // With `--entrypoint-add`, Traefik may have published the port elsewhere, or not at all.
+  const isElsewhere = ({ Name, Port, IsInternal }: EntryPointSettings): boolean => {
+    const innerPort = handover.innerPorts[Name]
+    return (
+      IsInternal ?? (innerPort !== undefined && !isPublishedOn(handover.container, innerPort, Port))
+    )
+  }
+  return locatorAt(container ? addressOfContainer(container) : undefined, handover, isElsewhere)
 }
 
 async function locateEdge(
@@ -302,7 +326,7 @@ async function locateEdge(
 ): Promise<SiteLocator> {
   const rows = await client.call('GET /mesh/edge/aliases')
   const active = rows.find(({ Node, State }) => Node === handover.record.Node && State === 'active')
-  return internalAt(active?.Addresses[0], handover)
+  return locatorAt(active?.Addresses[0], handover, ({ IsInternal }) => IsInternal === true)
 }
 
 /** Polls until `findProblem` finds none, and throws its last problem at the deadline. */

@@ -1,10 +1,9 @@
 // `meshctl edge import --switch` and `--back`.
-import { printPreview } from '../access/preview.ts'
 import { mergeConcerns } from '../migration/plan.ts'
 import { firewallConcerns } from '../migration/reachability.ts'
 import { approvePlan, printPlan, runSteps, type PlanFlags } from '../migration/run-plan.ts'
-import { SiteCheck } from '../migration/site-check.ts'
-import type { SiteList } from '../migration/sites.ts'
+import { SiteCheck, type SiteCheckOptions } from '../migration/site-check.ts'
+import { anyHost, type SiteList } from '../migration/sites.ts'
 import { chooseVantage } from '../migration/vantage.ts'
 import type { EdgeSettings, TraefikSwitch } from '#model/edge/settings.ts'
 import type { ApiNode } from '#model/responses/objects.ts'
@@ -14,7 +13,7 @@ import { readComposeEdits } from './compose-edits.ts'
 import { getFromEngine } from './find-traefik.ts'
 import { findLostRoutes, previewImport, type ImportFacts } from './import-facts.ts'
 import { storedFormOf } from './import-plan.ts'
-import { printWatcherAdvice, type ImportContext } from './import-settings.ts'
+import { printImportPreview, printWatcherAdvice, type ImportContext } from './import-settings.ts'
 import { sitesOfRouters } from './route-sites.ts'
 import { planReturn, planSwitch, type SwitchFacts } from './switch-plan.ts'
 import type { SwitchContext } from './switch-steps.ts'
@@ -38,7 +37,7 @@ export async function switchToEdge(
 ): Promise<void> {
   const { io } = context
   const facts = await readSwitchFacts(context, importFacts)
-  const { trial, handover, settings, aliases, ...concerns } = planSwitch(facts)
+  const { trial, handover, settings, aliases, awaitTraefik, ...concerns } = planSwitch(facts)
 
   const stored = storedFormOf(facts.imported.settings)
   // A disabled edge knows no containers, so the preview names their node even if its options stay.
@@ -61,18 +60,22 @@ export async function switchToEdge(
     ...mergeConcerns([concerns, { risks }, lost, firewall]),
     steps: [...trial, ...handover],
   }
-  printPreview(context, preview)
+  printImportPreview(context, preview, flags)
   printPlan(io, 'The switch will:', plan, flags)
   // The question comes after the comparison.
   if (!(await approvePlan(context, plan, { ...flags, yes: true }))) return
 
-  const run = await withSites(
-    context,
-    facts.node,
-    sitesOfRouters(Routes, stored),
-    flags,
-    !facts.container.info.State.Running,
+  // The probes must not ask again about a loss or an opening that the operator has accepted.
+  const { accept = [], timeoutMs } = flags
+  const kept = Routes.filter(
+    ({ Name, State }) => State === 'active' || !accept.includes(`route:${Name}`),
   )
+  const opened = preview.Changes.filter(({ Name }) => accept.includes(`access:${Name}`))
+  const run = await withSites(context, facts.node, sitesOfRouters(kept, stored), {
+    timeoutMs,
+    accept: [...accept, ...opened.map(({ Host }) => `site:${Host || anyHost}`)],
+    isResumed: !facts.container.info.State.Running,
+  })
   const resumeHint = 'repeat the command, or go back with `meshctl edge import --back`'
   const untouched = 'Traefik was not changed'
   await runSteps(io, trial, run, { isBack: false, undone: untouched, resumeHint })
@@ -87,7 +90,12 @@ export async function switchToEdge(
       },
     )
   }
-  await runSteps(io, handover, run, { isBack: false, undone: 'Traefik runs again', resumeHint })
+  await runSteps(io, handover, run, {
+    isBack: false,
+    undone: 'Traefik runs again',
+    awaitUndone: () => awaitTraefik(run),
+    resumeHint,
+  })
 
   io.out("The edge has taken Traefik's place. `meshctl edge import --back` undoes that.\n")
   io.out('That needs the stopped container, which `docker system prune` would delete.\n')
@@ -131,17 +139,16 @@ async function withSites(
   context: ImportContext,
   node: ApiNode,
   list: SiteList,
-  { timeoutMs, accept }: SwitchFlags,
-  isResumed: boolean,
+  options: Omit<SiteCheckOptions, 'vantage'>,
 ): Promise<SwitchContext> {
   const { NodeID } = (await context.client.call('GET /info')).Swarm
   const server = NodeID === node.ID ? undefined : node.Status.Addr
   const vantage = await chooseVantage(context, list.sites, server)
   return {
     ...context,
-    timeoutMs,
+    timeoutMs: options.timeoutMs,
     vantage,
-    sites: new SiteCheck(context.io, list, { vantage, isResumed, timeoutMs, accept }),
+    sites: new SiteCheck(context.io, list, { ...options, vantage }),
   }
 }
 
@@ -170,13 +177,11 @@ export async function switchBack(context: ImportContext, flags: SwitchFlags): Pr
   printPlan(io, 'Going back will:', plan, flags)
   if (!(await approvePlan(context, plan, flags))) return
 
-  const run = await withSites(
-    context,
-    node,
-    sitesOfRouters(Routes, edge),
-    flags,
-    edge.Switch.Phase !== 'done',
-  )
+  const run = await withSites(context, node, sitesOfRouters(Routes, edge), {
+    ...flags,
+    isBack: true,
+    isResumed: edge.Switch.Phase !== 'done',
+  })
   const resumeHint = `see \`docker logs ${container.name}\`; while Traefik is stopped, repeat this command; once it runs, \`meshctl edge import ${container.name} --switch\` returns to the edge`
   await runSteps(io, plan.steps, run, { isBack: true, undone: '', resumeHint })
   await run.sites.confirm()

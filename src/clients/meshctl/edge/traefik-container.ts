@@ -1,5 +1,5 @@
 // Reads what Traefik has as a stand-alone container, and judges what depends on that.
-import type { ContainerInfo, ContainerInspectInfo, NetworkInspectInfo } from 'dockerode'
+import type { ContainerInfo, ContainerInspectInfo, NetworkInspectInfo, PortMap } from 'dockerode'
 import { posix } from 'node:path'
 import { dockerHostName } from '#model/edge/settings.ts'
 import { nullIfNotFound } from '../../api-client/client-error.ts'
@@ -59,6 +59,19 @@ export async function readPeers(
 export const addressOfContainer = ({ info }: TraefikContainer): string | undefined =>
   Object.values(info.NetworkSettings.Networks ?? {}).find(({ IPAddress }) => IPAddress)?.IPAddress
 
+/** Whether the container publishes a TCP port on all addresses of its host. */
+export function isPublishedOn(
+  { info }: TraefikContainer,
+  innerPort: number,
+  hostPort: number,
+): boolean {
+  const ports: PortMap = info.HostConfig.PortBindings ?? {}
+  return (ports[`${innerPort}/tcp`] ?? []).some(
+    ({ HostIp = '', HostPort }) =>
+      Number(HostPort) === hostPort && ['', '0.0.0.0', '::'].includes(HostIp),
+  )
+}
+
 const nameOf = ({ Names, Id }: ContainerInfo): string => Names.at(-1)?.slice(1) ?? Id
 
 /** Lists what needs Traefik's container, and what the edge cannot replace. */
@@ -73,7 +86,7 @@ export function findStopObstacles({
     const endpoint = info.NetworkSettings.Networks?.[Name]
     if (endpoint === undefined || !['macvlan', 'ipvlan'].includes(Driver)) continue
     obstacles.push(
-      `${name} has ${endpoint.IPAddress || 'an address'} on the ${Driver} network ${Name}, which the edge cannot take; import without --switch, stop Traefik, and make that a floating address with \`meshctl address add\``,
+      `${name} has ${endpoint.IPAddress || 'an address'} on the ${Driver} network ${Name}, which the edge cannot take; after an import without --switch, stop Traefik, and make that a floating address with \`meshctl address add\``,
     )
   }
 

@@ -5,10 +5,9 @@ import { parseDurationNs } from '../flags/value-parsers.ts'
 import { mergeConcerns } from '../migration/plan.ts'
 import { firewallConcerns } from '../migration/reachability.ts'
 import { approvePlan, printPlan, runSteps, type PlanFlags } from '../migration/run-plan.ts'
-import { SiteCheck } from '../migration/site-check.ts'
-import { describeSite, type Site } from '../migration/sites.ts'
-import { chooseVantage, type Vantage } from '../migration/vantage.ts'
-import type { CliIo, Session } from '../session/session.ts'
+import { findDeadSites, SiteCheck } from '../migration/site-check.ts'
+import { chooseVantage } from '../migration/vantage.ts'
+import type { Session } from '../session/session.ts'
 import { withAcceptedSites } from './access.ts'
 import { Handover } from './handover.ts'
 import { planMove } from './move-plan.ts'
@@ -64,8 +63,8 @@ export async function importStacks(
   // Only a plan shows which routes the edge cannot serve, and so which sites to ask for the plan.
   const draft = planMove(facts)
   const vantage = await chooseVantage(session, draft.sites.sites, draft.address)
-  const unrouted = await findUnrouted(io, isBack ? [] : brokenSitesOf(draft.routes), vantage)
-  const plan = unrouted.size > 0 ? planMove({ ...facts, unrouted }) : draft
+  const deadSites = await findDeadSites(io, isBack ? [] : brokenSitesOf(draft.routes), vantage)
+  const plan = deadSites.size > 0 ? planMove({ ...facts, deadSites }) : draft
 
   const stacks = plan.stacks.join(', ')
   const side = isBack ? 'the Swarm' : 'meshd'
@@ -76,6 +75,7 @@ export async function importStacks(
   const { accept = [] } = flags
   const sites = new SiteCheck(io, plan.sites, {
     vantage,
+    isBack,
     isResumed: plan.isResumed,
     timeoutMs,
     accept: withAcceptedSites(accept),
@@ -96,6 +96,7 @@ export async function importStacks(
   const options = {
     isBack,
     undone: 'the Swarm runs the services',
+    awaitUndone: () => sites.awaitRecovery(),
     resumeHint: `a service may be stopped on both sides; \`${command}\` moves it to meshd, and \`${command} --back\` to the Swarm`,
   }
   const context = { ...clients, objects, handover, sites }
@@ -123,16 +124,4 @@ async function readConfiguration(
   // A Traefik that moves as a service is read only to find its sites.
   const kept = services.find(isTraefik)
   return kept ? readTraefik(clients, kept.ID).catch(() => null) : null
-}
-
-/** Returns the names of the sites for which the proxy says that it has no route. */
-async function findUnrouted(
-  io: CliIo,
-  sites: readonly Site[],
-  vantage: Vantage,
-): Promise<Set<string>> {
-  const check = new SiteCheck(io, { sites, unchecked: [] }, { vantage, timeoutMs: 0 })
-  await check.before()
-  const unrouted = sites.filter((site) => check.answersBefore.get(site)?.kind === 'no-route')
-  return new Set(unrouted.map(describeSite))
 }

@@ -11,7 +11,13 @@ import { checkLinks, describeLink } from './link-rules.ts'
 import { routedHostsOf, stackOf } from './links.ts'
 import { sitesOfMove, traefikAddressOf, type AskedTraefik } from './move-sites.ts'
 import type { BothSides, MovingService } from './plan.ts'
-import { checkContainerLabels, checkRoutes, routesOf, type MoveRoute } from './routes.ts'
+import {
+  checkContainerLabels,
+  checkRoutes,
+  isPageOfTraefik,
+  routesOf,
+  type MoveRoute,
+} from './routes.ts'
 import { checkImport, checkNodes, checkReturn } from './rules.ts'
 import { isTraefik, traefiksOf, type MoveSelection } from './selection.ts'
 import {
@@ -56,8 +62,8 @@ export interface MoveFacts extends MoveSelection {
   readonly objects: Concern & { readonly steps: readonly string[] }
   /** What the nodes' firewalls will close. */
   readonly firewall: Concern
-  /** The names of the sites for which Traefik has answered that it has no route. */
-  readonly unrouted?: ReadonlySet<string>
+  /** The names of the sites that Traefik has shown to be dead. */
+  readonly deadSites?: ReadonlySet<string>
 }
 
 /** The plan of `meshctl swarm import`. */
@@ -101,7 +107,7 @@ export function planMove(facts: MoveFacts): MovePlan {
   const lostGuards =
     planned && traefik && !isBack ? checkContainerGuards(traefik, sides, services, planned) : []
   const { stages, concerns } = isBack
-    ? planReturn(facts, traefik)
+    ? planReturn(facts, traefik, routes)
     : planTakeOver(facts, traefik, routes)
 
   const specs = services.map(({ Spec }) => Spec)
@@ -191,7 +197,7 @@ function planTakeOver(
   concerns.push(
     ...checkSettings(traefik, edge),
     ...checkContainerLabels(routes, facts, traefik?.imported.containers),
-    ...checkRoutes(routes, facts, facts.unrouted ?? new Set()),
+    ...checkRoutes(routes, facts, facts.deadSites ?? new Set()),
   )
   if (isLast || services.some((it) => !it.phase)) concerns.push(...checkGuards(traefik, edge))
   if (isLast) concerns.push(...checkRetirement(traefik, sides))
@@ -235,12 +241,8 @@ function planVerification(
 ) {
   const { edge } = sides.here
   const closing = closingPortsOf(traefik.spec, edge).map(({ PublishedPort }) => PublishedPort)
-  const internal = routes.flatMap(({ use, locations }) =>
-    use.kind === 'internal' ? locations : [],
-  )
   const isKept = (site: Site): boolean =>
-    role.kind !== 'moves' ||
-    !(closing.includes(site.port) || ('path' in site && internal.includes(site.host + site.path)))
+    !isPageOfTraefik(site, routes) && !(role.kind === 'moves' && closing.includes(site.port))
   const isShared = ({ port }: Site): boolean =>
     edge.EntryPoints.some(({ Name, Port }) => Port === port && isBuiltInEntryPoint(Name))
 
@@ -297,10 +299,15 @@ function checkWayBack({ sides, stacks, services, role, configuration }: MoveFact
   return concerns
 }
 
-function planReturn(facts: MoveFacts, traefik: TraefikPlan | null): DirectedPlan {
+function planReturn(
+  facts: MoveFacts,
+  traefik: TraefikPlan | null,
+  routes: readonly MoveRoute[],
+): DirectedPlan {
   const { sides, services, role } = facts
   const { edge } = sides.here
   const concerns = checkWayBack(facts)
+  const verify = verifySites((site) => !isPageOfTraefik(site, routes))
   const steps: MoveStep[] = []
   if (services.length > 0) {
     concerns.push(
@@ -311,7 +318,7 @@ function planReturn(facts: MoveFacts, traefik: TraefikPlan | null): DirectedPlan
 
   if (traefik && role.kind === 'moves' && needsEdit(traefik)) {
     concerns.push(outageNote(traefik))
-    return { concerns, stages: [[restoreTraefik(traefik), ...steps, verifySites()]] }
+    return { concerns, stages: [[restoreTraefik(traefik), ...steps, verify]] }
   }
 
   if (traefik) {
@@ -322,5 +329,5 @@ function planReturn(facts: MoveFacts, traefik: TraefikPlan | null): DirectedPlan
     concerns.push(restartNote)
     steps.push(restoreTraefik(traefikStateOf(role.service, sides)))
   }
-  return { concerns, stages: [[...steps, verifySites()]] }
+  return { concerns, stages: [[...steps, verify]] }
 }

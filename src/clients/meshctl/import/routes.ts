@@ -2,7 +2,7 @@
 import type { SiteAnswer } from '#model/diagnosis/site-answer.ts'
 import type { ContainerProvider } from '#model/edge/container-record.ts'
 import { hostsOf } from '#model/edge/rule-overlap.ts'
-import { stateOf, type LinkedRouter } from '#model/edge/link/linked-router.ts'
+import { leadsToTraefik, stateOf, type LinkedRouter } from '#model/edge/link/linked-router.ts'
 import { findUnknownAuthService } from '#model/edge/link/link-routers.ts'
 import type { CompiledEdge } from '#model/edge/compile.ts'
 import { fileOwner } from '#model/edge/declarations.ts'
@@ -11,7 +11,7 @@ import { exactHostOf, termsOf } from '#model/edge/rule-overlap.ts'
 import type { EdgeSettings } from '#model/edge/settings.ts'
 import { parseGoBool, type OptionEntry } from '#model/edge/read/traefik/options.ts'
 import type { EdgeUpstream } from '#model/edge/resolve/upstreams.ts'
-import { note, risk, type Concern } from '../migration/plan.ts'
+import { deadRouteNote, endingRouteNote, risk, type Concern } from '../migration/plan.ts'
 import { anyHost, describeSite, isMetByGet, type Site } from '../migration/sites.ts'
 import type { MoveSelection } from './selection.ts'
 
@@ -80,7 +80,7 @@ function useOf(
   const isHidden =
     isCleartext && entryPoints.length > 0 && entryPoints.every((it) => redirectOf(settings, it))
   if (isHidden) return { kind: 'idle' }
-  if (/^(?!noop@|ping@).*@internal$/.test(router.backend)) return { kind: 'internal' }
+  if (leadsToTraefik(linked)) return { kind: 'internal' }
 
   // Traefik could not dial a target that is out of the edge's reach.
   const lastProblem = problems.at(-1) ?? 'it is not served'
@@ -128,6 +128,13 @@ function sitesOfRouter(
   )
 }
 
+/** Whether a site belongs to a route that leads to Traefik's own pages. */
+export const isPageOfTraefik = (site: Site, routes: readonly MoveRoute[]): boolean =>
+  'path' in site &&
+  routes.some(
+    ({ use, locations }) => use.kind === 'internal' && locations.includes(site.host + site.path),
+  )
+
 /** Lists the sites of the routes that the edge cannot serve. */
 export const brokenSitesOf = (routes: readonly MoveRoute[]): Site[] =>
   routes.flatMap(({ use }) => (use.kind === 'broken' ? use.sites : []))
@@ -135,29 +142,25 @@ export const brokenSitesOf = (routes: readonly MoveRoute[]): Site[] =>
 /**
  * Finds the routes that the edge takes over in a move, but cannot serve.
  *
- * @param unrouted - The names of the sites for which Traefik has no route either.
+ * @param deadSites - The names of the sites that Traefik does not serve either.
  */
 export function checkRoutes(
   routes: readonly MoveRoute[],
   { services, role }: MoveSelection,
-  unrouted: ReadonlySet<string>,
+  deadSites: ReadonlySet<string>,
 ): Concern[] {
   const running = new Set(
     services.flatMap(({ Spec, places }) => (places.length > 0 ? Spec.Name : [])),
   )
   const isTakenOver = (route: MoveRoute): boolean =>
     route.services.some((name) => running.has(name)) || (route.isOfTraefik && role.kind === 'moves')
-  const areUnrouted = (sites: readonly Site[]): boolean =>
-    sites.length > 0 && sites.every((site) => unrouted.has(describeSite(site)))
+  const areDead = (sites: readonly Site[]): boolean =>
+    sites.length > 0 && sites.every((site) => deadSites.has(describeSite(site)))
 
   return routes.filter(isTakenOver).flatMap(({ name, hosts, use }) => {
-    if (use.kind === 'internal') {
-      return note(`route ${name} ends, because it leads to Traefik's own pages`)
-    }
+    if (use.kind === 'internal') return endingRouteNote(name)
     if (use.kind !== 'broken' && use.kind !== 'unused') return []
-    if (use.kind === 'unused' || areUnrouted(use.sites)) {
-      return note(`route ${name} works neither in Traefik nor here: ${use.problem}`)
-    }
+    if (use.kind === 'unused' || areDead(use.sites)) return deadRouteNote(name, use.problem)
     const text = `route ${name} would fail: ${use.problem}`
     return hosts.length > 0
       ? hosts.map((host) => risk('site', host, text))

@@ -72,6 +72,14 @@ export const risk = (kind: RiskKind, subject: string, text: string): Concern => 
 /** Returns a concern that only informs. */
 export const note = (text: string): Concern => ({ notes: [text] })
 
+/** Returns the note for a route to Traefik's dashboard, API or metrics. */
+export const endingRouteNote = (name: string): Concern =>
+  note(`route ${name} ends, because it leads to Traefik's own pages`)
+
+/** Returns the note for a route that neither proxy serves. */
+export const deadRouteNote = (name: string, problem: string): Concern =>
+  note(`route ${name} works neither in Traefik nor here: ${problem}`)
+
 /** A move: its steps in order, and its concerns. */
 export interface Plan<Context> extends Concerns {
   readonly steps: readonly Step<Context>[]

@@ -37,7 +37,7 @@ export async function approvePlan(
   flags: PlanFlags,
 ): Promise<boolean> {
   const { obstacles, risks } = mergeConcerns([plan])
-  const open = risks.filter(({ id }) => !flags.accept?.includes(id))
+  const open = openRisksOf(risks, flags)
   if (obstacles.length + open.length > 0) throw refusalFor(open, obstacles)
 
   if (flags.dryRun) {
@@ -48,6 +48,10 @@ export async function approvePlan(
   if (hasChanges && !flags.yes) await confirm(session, 'Continue?')
   return true
 }
+
+/** Returns the risks that the operator has not accepted. */
+export const openRisksOf = (risks: readonly Risk[], { accept = [] }: PlanFlags): Risk[] =>
+  risks.filter(({ id }) => !accept.includes(id))
 
 /** Words a risk with its id. */
 export const describeRisk = ({ id, text }: Risk): string => `${text} (risk ${id})`
@@ -71,6 +75,8 @@ export interface RunOptions {
   readonly isBack: boolean
   /** The state after all steps are undone, such as "Traefik serves the sites". */
   readonly undone: string
+  /** Waits for that state. A Traefik that has just started listens before it has read its routes. */
+  readonly awaitUndone?: () => Promise<void>
   /** How to finish or revert a move that has stopped halfway. */
   readonly resumeHint: string
 }
@@ -104,6 +110,7 @@ export async function runSteps<Context>(
     io.err(formatError(failure))
     const why = await undoSteps(begun, context)
     if (why === null) {
+      await options.awaitUndone?.()
       const what = `the move failed, and ${options.undone}`
       throw new CommandError(exitCodes.rolledBack, { what })
     }

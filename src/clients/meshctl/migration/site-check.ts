@@ -1,4 +1,5 @@
 // Asks the sites before and after a switch, and judges the switch by their answers.
+import { countOf } from '#model/diagnosis/report.ts'
 import type { SiteAnswer } from '#model/diagnosis/site-answer.ts'
 import { formatTable } from '../output/format.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
@@ -20,6 +21,8 @@ export interface SiteCheckOptions {
   readonly vantage: Vantage
   /** An earlier run has begun the move, so a site that is down now may have worked before it. */
   readonly isResumed?: boolean
+  /** This is the way back, on which the sites that the move has ended answer again. */
+  readonly isBack?: boolean
   /** How long a site may take to work again. */
   readonly timeoutMs: number
   /** The values of `--accept`. */
@@ -61,6 +64,7 @@ const verdictTexts: Readonly<Record<SiteVerdict, string>> = {
   unknown: 'not checked',
   lost: 'no longer works',
   opened: 'no longer refuses',
+  appeared: 'did not answer before',
   certificate: 'lost its valid certificate',
 }
 
@@ -76,6 +80,8 @@ export class SiteCheck {
   /** The sites that failed some of their requests before the move. */
   readonly #unsteady = new Set<Site>()
   readonly #latest = new Map<Site, SiteComparison>()
+  /** The last row that was printed for each site. A move checks several times, and prints only news. */
+  readonly #printed = new Map<Site, string>()
   #hasListedUnchecked = false
 
   constructor(io: CliIo, list: SiteList, options: SiteCheckOptions) {
@@ -116,18 +122,52 @@ export class SiteCheck {
   }
 
   /**
-   * Asks the selected sites until they answer as before, and prints both answers side by side.
+   * Asks the selected sites until they answer as before, prints the differences, and counts the rest.
    *
    * @param isExpected - Whether a site may be lost with this answer for now. It counts as not checked.
    * @throws CommandError (`notConverged`) for a repeated difference that is not accepted: at once if
-   *   a site no longer refuses, and otherwise at the deadline.
+   *   a site has become public, and otherwise at the deadline.
    */
   async verify(
     isSelected: (site: Site) => boolean = () => true,
     locate: SiteLocator = (site) => site,
     isExpected: SiteComparison['isExpected'] = () => false,
   ): Promise<void> {
-    const comparisons = this.#list.sites.filter(isSelected).flatMap((site): SiteComparison[] => {
+    const comparisons = this.#newComparisons(
+      this.#list.sites.filter(isSelected),
+      locate,
+      isExpected,
+    )
+    for (const comparison of comparisons) this.#latest.set(comparison.site, comparison)
+
+    const failures = await this.#settle(comparisons, proxyStartMs, mayAwaitProxy)
+    this.#print(comparisons)
+    if (failures.length === 0) return
+
+    const flags = acceptFlagsOf(failures.map(({ site }) => riskIdOf(site)))
+    throw new CommandError(exitCodes.notConverged, {
+      what: failures.map(describeFailure).join('\nerror: '),
+      hint: `if that is expected, add ${flags}`,
+    })
+  }
+
+  /** Waits until the sites that worked before an undone move work again, and warns of the others. */
+  async awaitRecovery(locate: SiteLocator = (site) => site): Promise<void> {
+    const working = [...this.#before].flatMap(([site, answer]) =>
+      isConclusive(site, answer) ? site : [],
+    )
+    const comparisons = this.#newComparisons(working, locate, () => false)
+    for (const failure of await this.#settle(comparisons, 0, () => false)) {
+      this.#io.err(`warning: after the undo, ${describeFailure(failure)}\n`)
+    }
+  }
+
+  #newComparisons(
+    sites: readonly Site[],
+    locate: SiteLocator,
+    isExpected: SiteComparison['isExpected'],
+  ): SiteComparison[] {
+    return sites.flatMap((site): SiteComparison[] => {
       const before = this.#before.get(site)
       if (before === undefined) return []
       const located = locate(site)
@@ -145,17 +185,6 @@ export class SiteCheck {
           neededStreak,
         },
       ]
-    })
-    for (const comparison of comparisons) this.#latest.set(comparison.site, comparison)
-
-    const failures = await this.#settle(comparisons, proxyStartMs, mayAwaitProxy)
-    this.#print(comparisons)
-    if (failures.length === 0) return
-
-    const flags = acceptFlagsOf(failures.map(({ site }) => riskIdOf(site)))
-    throw new CommandError(exitCodes.notConverged, {
-      what: failures.map(describeFailure).join('\nerror: '),
-      hint: `if that is expected, add ${flags}`,
     })
   }
 
@@ -218,8 +247,11 @@ export class SiteCheck {
       if (pending.length === 0) return []
 
       const repeated = pending.filter((it) => (it.counts.get(it.verdict) ?? 0) >= minRepeats)
-      const failures = repeated.filter(({ verdict }) => isLate || verdict === 'opened')
-      if (failures.length > 0) return failures
+      const failures = repeated.filter(({ verdict }) => isHarmful(verdict))
+      const isExposed = failures.some(
+        ({ verdict }) => verdict === 'opened' || verdict === 'appeared',
+      )
+      if (isExposed || (isLate && failures.length > 0)) return failures
       await io.sleep(retryIntervalMs)
     }
     throw new CommandError(exitCodes.interrupted, { what: 'interrupted while asking the sites' })
@@ -230,8 +262,7 @@ export class SiteCheck {
     const { site, before, counts } = comparison
     while (comparison.streak < comparison.neededStreak) {
       const after = await this.#ask(comparison.located)
-      const found = verdictOf(site, before, after)
-      const verdict = found === 'lost' && comparison.isExpected(after) ? 'unknown' : found
+      const verdict = this.#judge(comparison, after)
 
       if (verdict === 'ok') {
         comparison.streak++
@@ -256,15 +287,34 @@ export class SiteCheck {
     counts.set(comparison.verdict, (counts.get(comparison.verdict) ?? 0) + 1)
   }
 
+  #judge({ site, before, isExpected }: SiteComparison, after: SiteAnswer): SiteVerdict {
+    const { isBack, isResumed } = this.#options
+    const verdict = verdictOf(site, before, after)
+    if (verdict === 'appeared' && (isBack || isResumed)) return 'ok'
+    return verdict === 'lost' && isExpected(after) ? 'unknown' : verdict
+  }
+
+  #rowOf({ site, before, after, verdict }: SiteComparison): string[] {
+    const isDead = isOutage(site, before) && isOutage(site, after)
+    const result = isDead ? 'down before too' : verdictTexts[verdict]
+    const suffix = isHarmful(verdict) && this.#isAccepted(site) ? ' (accepted)' : ''
+    return [describeSite(site), describeAnswer(before), describeAnswer(after), result + suffix]
+  }
+
   #print(comparisons: readonly SiteComparison[]): void {
-    const rows = comparisons.map(({ site, before, after, verdict }) => [
-      describeSite(site),
-      describeAnswer(before),
-      describeAnswer(after),
-      verdictTexts[verdict] + (isHarmful(verdict) && this.#isAccepted(site) ? ' (accepted)' : ''),
-    ])
+    const differing = comparisons.filter((it) => !isUnchanged(it))
+    const rows: string[][] = []
+    for (const comparison of differing) {
+      const row = this.#rowOf(comparison)
+      if (this.#printed.get(comparison.site) !== row.join()) rows.push(row)
+      this.#printed.set(comparison.site, row.join())
+    }
     if (rows.length > 0) this.#io.out(formatTable([['SITE', 'BEFORE', 'AFTER', 'RESULT'], ...rows]))
-    if (rows.length > 0 && comparisons.every(({ after }) => after.kind === 'failed')) {
+
+    const { length } = comparisons
+    const summary = `${length - differing.length} of ${countOf(length, 'site')} answered as before.`
+    if (length > 0) this.#io.out(`${summary}\n`)
+    if (length > 0 && comparisons.every(({ after }) => after.kind === 'failed')) {
       this.#io.err('warning: no site answers\n')
     }
 
@@ -281,6 +331,36 @@ export class SiteCheck {
     return this.#options.accept?.includes(riskIdOf(site)) ?? false
   }
 }
+
+/**
+ * Returns the names of the sites that a proxy itself shows to be dead: it has no route, reports a
+ * server error, or accepts the connection and stays silent. A proxy that is out of reach shows nothing.
+ */
+export async function findDeadSites(
+  io: CliIo,
+  sites: readonly Site[],
+  vantage: Vantage,
+): Promise<Set<string>> {
+  const check = new SiteCheck(io, { sites, unchecked: [] }, { vantage, timeoutMs: 0 })
+  await check.before()
+
+  const isDead = async (site: Site, answer: SiteAnswer): Promise<boolean> => {
+    if (answer.kind !== 'failed') return answer.kind !== 'closed' && isOutage(site, answer)
+    if (answer.code !== 'ETIMEDOUT') return false
+    return (await vantage.ask({ kind: 'tcp', port: site.port })).kind === 'open'
+  }
+  const dead = new Set<string>()
+  await inParallel([...check.answersBefore], async ([site, answer]) => {
+    if (await isDead(site, answer)) dead.add(describeSite(site))
+  })
+  return dead
+}
+
+const statusOf = (answer: SiteAnswer): number | string =>
+  answer.kind === 'response' ? answer.status : answer.kind
+
+const isUnchanged = ({ verdict, before, after }: SiteComparison): boolean =>
+  verdict === 'ok' && statusOf(before) === statusOf(after)
 
 const isDown = ({ site, after }: SiteComparison): boolean => isOutage(site, after)
 

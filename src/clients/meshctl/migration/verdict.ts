@@ -2,8 +2,11 @@
 import type { SiteAnswer } from '#model/diagnosis/site-answer.ts'
 import type { Site } from './sites.ts'
 
-/** `unknown`: the answers say nothing about the switch, for example because the site never worked. */
-export type SiteVerdict = 'ok' | 'unknown' | 'lost' | 'opened' | 'certificate'
+/**
+ * `unknown`: the answers say nothing about the switch, for example because the site never worked.
+ * `opened`: the site refused, and admits now. `appeared`: the site was down, and answers now.
+ */
+export type SiteVerdict = 'ok' | 'unknown' | 'lost' | 'opened' | 'appeared' | 'certificate'
 
 /** What an answer means for an anonymous client. */
 type SiteOutcome =
@@ -58,8 +61,11 @@ export function verdictOf(site: Site, before: SiteAnswer, after: SiteAnswer): Si
   if (before.kind === 'unasked' || after.kind === 'unasked') return 'unknown'
   if (was === 'throttled' || is === 'throttled') return 'unknown'
   if (isExclusion(site, before) && is !== 'down' && is !== 'forbidden') return 'opened'
-  if (was === 'down') return is === 'down' ? 'unknown' : 'ok'
-  if (is === 'down') return 'lost'
+  if (is === 'down') return was === 'down' ? 'unknown' : 'lost'
+  // The operator has published this port, although the engine may have failed to forward it.
+  if (site.kind === 'tcp' && before.kind === 'failed') return 'ok'
+  // A login counts as an answer, because it may be the application's own login.
+  if (was === 'down') return depthOf(is) > depthOf('forbidden') ? 'appeared' : 'ok'
 
   if (depthOf(is) > depthOf(was)) return 'opened'
   if (depthOf(is) < depthOf(was)) return 'lost'

@@ -42,7 +42,9 @@ export interface ImportRemarks {
   readonly failures: { readonly option: string; readonly text: string }[]
   /** The options that this version does not know. Traefik adds options often, and any may be a guard. */
   readonly unknownOptions: string[]
-  /** Problems that forbid the whole import. */
+  /** Problems that forbid the import until a flag is added. The settings assume that flag, so that the plan can name all else. */
+  readonly obstacles: string[]
+  /** Problems that forbid the whole import, and leave no settings to plan with. */
   readonly errors: string[]
 }
 

@@ -18,6 +18,8 @@ export interface ImportedEntryPoints {
   readonly settings: Omit<EdgeSettings, 'Enabled' | 'ExposedByDefault' | 'InsecureSkipVerify'>
   /** Maps Traefik's name of each imported entry point to the edge's name. */
   readonly names: ReadonlyMap<string, string>
+  /** Traefik's names of all its entry points, imported or not. */
+  readonly entryPointNames: readonly string[]
   /** The port of each entry point in Traefik's container, by the edge's name. */
   readonly innerPorts: Readonly<Record<string, number>>
   /** The routers and middlewares that stand for options, as labels. */
@@ -99,7 +101,7 @@ function assignNames(all: readonly Declared[]): Map<string, string> {
   return names
 }
 
-/** Returns the port that the edge opens, or null if that would admit clients that Traefik does not get. */
+/** Returns the port that the edge opens, or null. A port that would admit new clients is left out, or is an obstacle. */
 function choosePort(
   one: Declared,
   flagName: string,
@@ -123,12 +125,15 @@ function choosePort(
   const alternative =
     published === undefined ? "; or use --switch, which opens it only on Traefik's networks" : ''
   if (isNeeded) {
-    remarks.errors.push(`${text}; restrict the port with a firewall, and add ${flag}${alternative}`)
-  } else {
-    const leftOut = `${text}, so it is left out; ${flag} opens it`
-    if (address === '') remarks.notes.push(leftOut)
-    else remarks.failures.push({ option: `entryPoints.${name}`, text: leftOut })
+    remarks.obstacles.push(
+      `${text}; restrict the port with a firewall, and add ${flag}${alternative}`,
+    )
+    return published ?? port
   }
+
+  const leftOut = `${text}, so it is left out; ${flag} opens it`
+  if (address === '') remarks.notes.push(leftOut)
+  else remarks.failures.push({ option: `entryPoints.${name}`, text: leftOut })
   return null
 }
 
@@ -196,12 +201,9 @@ export function translateEntryPoints(
   const Limits = translateLimits(kept)
 
   for (const { options } of kept) reportRest(options, remarks)
-  if (remarks.errors.length === 0) {
+  for (const name of absent) {
     remarks.notes.push(
-      ...absent.map(
-        (name) =>
-          `entryPoints has no ${name}, which the edge always opens; only routers that name it are served there`,
-      ),
+      `entryPoints has no ${name}, which the edge always opens; only routers that name it are served there`,
     )
   }
   if (Trust.length + ProxyProtocolTrust.length > 0) {
@@ -216,7 +218,8 @@ export function translateEntryPoints(
     Limits,
   }
   const innerPorts = Object.fromEntries(kept.map(({ Name, port }) => [Name, port]))
-  return { settings, names, innerPorts, labels, resolver }
+  const entryPointNames = all.map(({ name }) => name)
+  return { settings, names, entryPointNames, innerPorts, labels, resolver }
 }
 
 /**

@@ -16,6 +16,8 @@ type ProviderOptions = Required<Omit<ContainerProvider, 'Node'>>
 export interface TraefikTranslation extends ImportRemarks, Omit<ImportedResolvers, 'acme'> {
   /** The edge's settings. `ServiceConstraints` is present only if Traefik has a Swarm provider. */
   readonly settings: Omit<EdgeSettings, 'Enabled'>
+  /** Traefik's names of all its entry points. */
+  readonly entryPointNames: readonly string[]
   /** The port of each entry point in Traefik's container, by the edge's name. */
   readonly innerPorts: Readonly<Record<string, number>>
   /**
@@ -33,7 +35,7 @@ export interface TraefikTranslation extends ImportRemarks, Omit<ImportedResolver
 }
 
 const alternatives = {
-  api: "Traefik's dashboard and API answer 404; `meshctl dashboard` and `meshctl route ls` replace them",
+  api: "`meshctl dashboard` and `meshctl route ls` replace Traefik's dashboard and API",
   metrics: 'every node serves metrics of its own, under other names',
   tracing: 'the edge sends no traces',
 }
@@ -114,7 +116,13 @@ export function translateTraefik(
   deployment: TraefikDeployment,
   chosen: readonly EntryPointSettings[] = [],
 ): TraefikTranslation {
-  const remarks: ImportRemarks = { notes: [], failures: [], unknownOptions: [], errors: [] }
+  const remarks: ImportRemarks = {
+    notes: [],
+    failures: [],
+    unknownOptions: [],
+    obstacles: [],
+    errors: [],
+  }
   const options = new OptionReader('', entries)
   const entryPoints = translateEntryPoints(entries, deployment, chosen, remarks)
   const { resolver } = entryPoints
@@ -174,6 +182,7 @@ export function translateTraefik(
     ...remarks,
     ...resolvers,
     settings,
+    entryPointNames: entryPoints.entryPointNames,
     innerPorts: entryPoints.innerPorts,
     ...(containers && { containers }),
     ...(dynamic && { dynamic }),

@@ -104,6 +104,10 @@ export function stateOf(linked: LinkedRouter): 'active' | 'closed' | 'off' | 'in
 export const isClosedRouter = ({ target }: LinkedRouter): boolean =>
   target.kind === 'respond' && target.status === 503
 
+/** Whether a router leads to a page of Traefik itself, such as the dashboard, which the edge lacks. */
+export const leadsToTraefik = ({ router, onlyRedirects }: LinkedRouter): boolean =>
+  /^(?!noop@|ping@).*@internal$/.test(router.backend) && !onlyRedirects
+
 /** Whether it is a TLS router with HostSNI(`*`), which is the last at any priority. */
 export const isTlsCatchAll = ({ protocol, tls, matcher }: RouterDeclaration): boolean =>
   protocol === 'tcp' && tls !== 'none' && matcher?.kind === 'host' && matcher.name === '*'

@@ -91,7 +91,7 @@ export class ImportedCluster extends FakeCluster {
       findNetworks: async () => ({ Networks: traefikNetworks, OtherBridges: [], ownSubnets: [] }),
     }
     const plan = await planImport(traefik, [])
-    assert.deepEqual(plan.errors, [])
+    assert.deepEqual([...plan.errors, ...plan.obstacles], [])
 
     const Containers = [{ ...plan.containers, Node: this.#node, Network: traefikNetworks.join() }]
     const settings = settingsAfter(

@@ -189,7 +189,7 @@ test('a plugin closes its routes and fails the import, and on an entry point it 
   const refused = await runImport(api, filesWith('--entrypoints.web.http.middlewares=ban@file'))
   assert.match(
     refused.err,
-    /entry point web needs the middleware ban@file: plugin is not supported/,
+    /entry point web needs the middleware ban@file: plugin is not supported[^]*try: .*CrowdSec/,
   )
   assert.deepEqual([refused.code, settingsOf(api)], [1, defaultEdgeSettings])
   const closed = await runImport(api, filesWith())

@@ -17,7 +17,7 @@ import type { EdgeContainerRecord } from '#model/edge/container-record.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
-import { succeeded } from '#test/support/meshctl.ts'
+import { acceptFlagsIn, succeeded } from '#test/support/meshctl.ts'
 import { testCertificate } from '../../ingress/entry-point/test-certificate.ts'
 import { labelsOf } from '../../model/edge/label-cases.ts'
 
@@ -67,6 +67,11 @@ class TraefikMachine {
   crashes = false
   /** The alias's state after Traefik has stopped, and for how many polls it lasts. */
   slowAlias = { state: 'starting', polls: 0 }
+
+  /** How many probes a restarted Traefik answers before it has read its routes. */
+  probesUntilLoaded = 0
+  /** The hosts that only Traefik serves. */
+  readonly lostHosts = new Set<string>()
   readonly #api: ApiServer
   readonly #node: { readonly id: string; readonly hostname: string }
 
@@ -105,6 +110,12 @@ class TraefikMachine {
 
   run(line: string) {
     return meshctl(this.#api.socketPath, line.split(' '), { hasVirtualTime: true })
+  }
+
+  /** Adds a container with a router for the host `NAME.test`. */
+  addSite(name: string, labels: Record<string, string> = {}): void {
+    const Labels = labelsOf(name, { [`r.${name}.rule`]: `Host(\`${name}.test\`)`, ...labels })
+    this.others.push({ ...this.app, Id: name, Names: [`/${name}`], Labels })
   }
 
   /** Asserts who has port 80 and Traefik's name, now and after a reboot. */
@@ -162,8 +173,16 @@ class TraefikMachine {
     return this.traefik
   }
 
-  #ask({ port, connectPort = port }: Site): SiteAnswer {
-    if (connectPort === 80 && this.traefik.State.Running) return this.answers.traefik
+  #ask(site: Site): SiteAnswer {
+    const { port, connectPort = port, address } = site
+    const { State, HostConfig } = this.traefik
+    const isReached = address !== undefined || '80/tcp' in HostConfig.PortBindings
+    if (connectPort === 80 && State.Running && isReached) {
+      const isLoading = site.kind !== 'tcp' && this.stopCount > 0 && this.probesUntilLoaded-- > 0
+      return isLoading ? { kind: 'no-route' } : this.answers.traefik
+    }
+
+    if ('host' in site && this.lostHosts.has(site.host)) return status(404)
     const isOpen =
       this.edge.Enabled && this.edge.EntryPoints.some(({ Port }) => Port === connectPort)
     if (!isOpen) return { kind: 'failed', code: 'ECONNREFUSED' }
@@ -201,7 +220,7 @@ test('Traefik is not stopped without a yes, or if the edge admits what it refuse
   await using api = await startApi()
   const machine = new TraefikMachine(t, api)
   const declined = await machine.run('edge import traefik --switch')
-  assert.match(declined.out, /app.test\/ +401 +401 +ok/)
+  assert.match(declined.out, /(\d) of \1 sites? answered as before/)
   machine.assertServedBy('traefik')
 
   machine.answers.trial = status(200)
@@ -250,7 +269,7 @@ test("the switch knows the sites of containers after a change of their node's op
   await succeeded(machine.run('edge update --containers-rm n1'))
   assert.match((await machine.run(toEdge)).err, /containers on n1 get no routes/)
   await succeeded(machine.run('edge update --containers-add n1'))
-  assert.match((await succeeded(machine.run(toEdge))).out, /app.test\/ +401 +401 +ok/)
+  assert.match((await succeeded(machine.run(toEdge))).out, /(\d) of \1 sites? answered as before/)
 })
 
 test("the switch names what needs Traefik's container", async (t) => {
@@ -265,6 +284,7 @@ test("the switch names what needs Traefik's container", async (t) => {
   assert.match(err, /172.18.0.9 on the macvlan.*app uses the network stack.*started with --rm/s)
   assert.match(out, /app mounts \/acme\/le.json/)
   assert.deepEqual([code, machine.stopCount], [4, 0])
+  assert.match((await machine.run('edge import traefik')).out, /cannot replace its container.*\n$/)
 })
 
 test("the switch prints the edits of the Compose file, and the way back needs Traefik's network", async (t) => {
@@ -325,10 +345,11 @@ test('a broken route fails the import only if Traefik serves it', async (t) => {
   }
   const dryRun = 'edge import traefik --dry-run'
   assert.match((await machine.run(dryRun)).err, /error: route app\S* is not served/)
-  machine.answers.traefik = status(502)
   assert.match((await machine.run(toEdge)).err, /risk route:app/)
-  machine.answers.traefik = { kind: 'no-route' }
-  await succeeded(machine.run(dryRun))
+  for (const answer of [status(502), { kind: 'no-route' }] as const) {
+    machine.answers.traefik = answer
+    assert.match((await succeeded(machine.run(dryRun))).out, /route app\S* works neither/)
+  }
 })
 
 test('the way back can be repeated after Traefik has started and exited', async (t) => {
@@ -522,4 +543,68 @@ test('a file that the engine cannot copy is named, with the reason', async (t) =
 
   machine.traefik.Args.push('--providers.file.filename=/a.yml')
   assert.match((await machine.run(toEdge)).err, /cannot read .a.yml .*engine fault\ntry: /)
+})
+
+test('a switch of many sites with a dashboard needs no flag, and fits on a screen', async (t) => {
+  await using api = await startApi()
+  const machine = new TraefikMachine(t, api)
+  for (let count = 1; count < 30; count++) machine.addSite(`site${count}`)
+  machine.traefik.Args.push('--api')
+  machine.traefik.Config.Labels = labelsOf('dash', {
+    'r.dash.rule': 'Host(`dash.test`)',
+    'r.dash.service': 'api@internal',
+    'm.old.forwardauth.address': 'http://host.docker.internal:1',
+  })
+  machine.lostHosts.add('dash.test')
+
+  const { out, err } = await succeeded(machine.run(toEdge))
+  assert.match(out, /30 routes.*resolves neither.*route dash\S* ends.*30 of 30 sites/s)
+  assert.doesNotMatch(err, /dash/)
+  assert.ok((out + err).split('\n').length <= 24, out + err)
+  await succeeded(machine.run(toTraefik))
+})
+
+test('a site that Traefik did not serve stops the switch, but not the way back', async (t) => {
+  await using api = await startApi()
+  const machine = new TraefikMachine(t, api)
+  machine.answers.traefik = { kind: 'no-route' }
+  const { code, err } = await machine.run(toEdge)
+  assert.match(err, /app.test\/ did not answer before/)
+  assert.deepEqual([code, machine.stopCount], [7, 0])
+
+  const { out } = await succeeded(machine.run(`${toEdge} --accept site:app.test`))
+  assert.equal(out.match(/did not answer before/g)?.length, 1)
+  Object.assign(machine.answers, { edge: status(503), traefik: status(200) })
+  await succeeded(machine.run(toTraefik))
+})
+
+test('the first run names every flag that the second run needs', async (t) => {
+  await using api = await startApi()
+  const machine = new TraefikMachine(t, api)
+  Object.assign(machine.traefik.HostConfig, { PortBindings: {} })
+  machine.traefik.Args.push('--later.option', '--providers.redis.endpoints=r:1')
+  machine.addSite('files', { 'r.files.entrypoints': 'https', 'r.files.tls': 'true' })
+  machine.addSite('geo', { 'r.geo.middlewares': 'geo', 'm.geo.plugin.geo.allow': 'NZ' })
+  machine.lostHosts.add('geo.test')
+
+  // Behind a tunnel, no site can be compared while Traefik runs.
+  assert.match((await machine.run(toEdge)).err, /Traefik has no entry point https/)
+  const { err } = await machine.run('edge import traefik')
+  assert.match(err, /--entrypoint-add web=80.*later.option.*access:files.*redis.*route:geo/s)
+  assert.deepEqual([machine.edge.Enabled, machine.stopCount], [false, 0])
+
+  await succeeded(machine.run([toEdge, '--entrypoint-add=web=80', ...acceptFlagsIn(err)].join(' ')))
+  machine.assertServedBy('edge')
+})
+
+test('an undone switch waits until Traefik serves its sites, or warns', async (t) => {
+  await using api = await startApi()
+  const machine = new TraefikMachine(t, api)
+  machine.answers.edge = status(502)
+  machine.probesUntilLoaded = 5
+  assert.doesNotMatch((await machine.run(toEdge)).err, /after the undo/)
+  assert.ok(machine.probesUntilLoaded < 0)
+
+  Object.assign(machine, { stopCount: 0, probesUntilLoaded: Infinity })
+  assert.match((await machine.run(toEdge)).err, /after the undo, http:..app.test/)
 })

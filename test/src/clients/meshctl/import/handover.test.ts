@@ -168,6 +168,7 @@ test('a closed port fails the move, unless it was closed before, is a placeholde
 for (const [before, after, verdict] of [
   [200, 500, 'no longer works'],
   [401, 200, 'no longer refuses'],
+  [504, 200, 'did not answer before'],
 ] as const) {
   test(`the stacks go back if a site ${verdict}, unless that is accepted`, async (t) => {
     for (const [sides, state] of [
@@ -208,7 +209,7 @@ test('a Traefik with a third port never has two tasks in the routing mesh', asyn
       [80, 443, 8080].map((it) => portOf(it, 'ingress')),
     ),
   )
-  assert.match((await sides.run('shop')).out, /port 8080 +open +open +ok/)
+  assert.match((await sides.run('shop')).out, /^1 of 1 site answered as before/m)
   const { out, code } = await sides.run('')
   assert.match(out, /^To move blog, proxy to meshd[^]*port 8080 closes with Traefik/)
   assert.equal(code, 0)
@@ -424,7 +425,7 @@ test("a stand-alone container on Traefik's network is a risk", async (t) => {
 test('a Traefik that is kept as a service starts last, and its sites are asked', async (t) => {
   const sides = new TwoSides(t, traefikOf(), siteOf('shop'))
   const { out } = await sides.run('')
-  assert.match(out, /http:..shop.test. +200 +200 +ok/)
+  assert.match(out, /4 of 4 sites answered as before/)
   assert.equal(sides.meshd.tasks.at(-1)?.ServiceID, 'proxy_traefik')
 })
 
@@ -482,4 +483,30 @@ test('a stopped Traefik whose script hides its flags still gets its sites back',
   const { Spec } = sides.swarm.services.get('proxy_traefik') ?? assert.fail()
   Object.assign(Spec.TaskTemplate.ContainerSpec, { Command, Args: [] })
   assert.deepEqual([(await sides.run('--back')).err, stateOf(sides)], ['', stateAfter['--back']])
+})
+
+test("a route to Traefik's own pages is asked in neither direction", async (t) => {
+  const sides = withTraefik(
+    t,
+    siteOf('shop', {}, { 'traefik.http.routers.shop.service': 'api@internal' }),
+  )
+  sides.statusOf = (name, side) => (name === 'shop_web' && side === 'swarm' ? 404 : undefined)
+  const { out, err } = await sides.run('')
+  assert.match(out, /route shop ends/)
+  assert.deepEqual([err, (await sides.run('--back')).err], ['', ''])
+})
+
+test('the plan names a site that Traefik has dropped for the name of its entry point', async (t) => {
+  const sides = withTraefik(
+    t,
+    siteOf('shop', {}, { 'traefik.http.routers.shop.entrypoints': 'http' }),
+  )
+  const TraefikReach = {
+    Networks: ['back'],
+    OtherBridges: [],
+    Providers: ['swarm'],
+    EntryPoints: ['web'],
+  } as const
+  sides.edge = { ...sides.edge, TraefikReach }
+  assert.match((await sides.run('--dry-run')).err, /no entry point http .risk access:shop.test/)
 })

@@ -4,8 +4,8 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { test, type TestContext } from 'node:test'
 import { prober } from '#wire/site-probe/prober.ts'
-import { SiteCheck } from '#clients/meshctl/migration/site-check.ts'
-import { describeSite, sitesOf } from '#clients/meshctl/migration/sites.ts'
+import { findDeadSites, SiteCheck } from '#clients/meshctl/migration/site-check.ts'
+import { describeSite, sitesOf, type Site } from '#clients/meshctl/migration/sites.ts'
 import { describeAnswer, verdictOf } from '#clients/meshctl/migration/verdict.ts'
 import type { CliIo } from '#clients/meshctl/session/session.ts'
 import type { SiteAnswer } from '#model/diagnosis/site-answer.ts'
@@ -44,6 +44,10 @@ for (const [before, after, verdict] of [
   [http(200), http(204), 'ok'],
   [to('https://sso.test/?state=1'), to('https://sso.test/?state=2'), 'ok'],
   [http(502), http(503), 'unknown'],
+  [http(502), http(200), 'appeared'],
+  [{ kind: 'failed', code: 'ECONNREFUSED' }, http(200), 'appeared'],
+  [{ kind: 'no-route' }, http(401), 'appeared'],
+  [{ kind: 'no-route' }, http(403), 'ok'],
   [http(200), http(404), 'lost'],
   [http(200), http(403), 'lost'],
   [http(200), to('/install'), 'lost'],
@@ -68,7 +72,7 @@ for (const [before, after, verdict] of [
 }
 
 test('a missing route is a refusal only if the route selects its clients', () => {
-  assert.equal(verdictOf(site, { kind: 'no-route' }, http(200)), 'ok')
+  assert.equal(verdictOf(site, { kind: 'no-route' }, http(200)), 'appeared')
   assert.equal(
     verdictOf({ ...site, selectsClients: true }, { kind: 'no-route' }, http(200)),
     'opened',
@@ -135,7 +139,10 @@ test('a site that fails half of the time is lost, unless it did so before', asyn
 
 test('a site that did not work is asked again while its proxy starts', async (t) => {
   const refused = { kind: 'failed', code: 'ECONNREFUSED' } as const
-  assert.match((await check(t, [502, refused, { kind: 'no-route' }, 200])).out, /502 +200 +ok/)
+  assert.match(
+    (await check(t, [502, refused, { kind: 'no-route' }, 200])).out,
+    /502 +200 +did not answer before/,
+  )
 })
 
 test('a move is no success if no site could be asked', async (t) => {
@@ -166,4 +173,22 @@ test('a probe names the host to the given address, and ends at its timeout', asy
   assert.deepEqual(await ask('/edge'), { kind: 'no-route' })
   assert.deepEqual(await ask('/silent', 50), { kind: 'failed', code: 'ETIMEDOUT' })
   assert.deepEqual(await prober.ask({ kind: 'tcp', port }, '127.0.0.1'), { kind: 'open' })
+})
+
+test('a site that answers as before is only counted', async (t) => {
+  assert.equal((await check(t, [200, 200])).out, '1 of 1 site answered as before.\n')
+  assert.match((await check(t, [404, 200])).out, /404 +200 +ok\n0 of 1 site/)
+  assert.match((await check(t, [502, 503])).out, /502 +503 +down before too\n0 of 1 site/)
+})
+
+test('a silent site is dead only if its proxy accepts connections', async () => {
+  const silent = { kind: 'failed', code: 'ETIMEDOUT' } as const
+  const io = { sleep: async (_ms) => undefined } as CliIo
+  for (const [atPort, count] of [
+    [{ kind: 'open' }, 1],
+    [silent, 0],
+  ] as const) {
+    const ask = async ({ kind }: Site) => (kind === 'tcp' ? atPort : silent)
+    assert.equal((await findDeadSites(io, [site], { ask })).size, count)
+  }
 })
