@@ -7,7 +7,7 @@ import { listOf, type Finding } from '#model/diagnosis/report.ts'
 
 const maxFindings = 20
 
-/** Reports the guarded services with a task on a node that cannot enforce their rules. */
+/** Reports the restricted services with a task on a node that cannot enforce their rules. */
 export const unenforcedGuards = ({ view }: Examination): Finding[] =>
   listRestrictedServices(view.catalog)
     .flatMap((service) => findUnenforced(view, service) ?? [])

@@ -54,7 +54,7 @@ export type AccessClients =
       readonly isPrivate: boolean
       /** Whether it is an overlay network that is not isolated yet. */
       readonly canIsolate: boolean
-      /** The only callers beside its own tasks, if the target is a guarded service. */
+      /** The only callers beside its own tasks, if the target is a restricted service. */
       readonly allowed?: readonly AllowedCaller[]
     }
 

@@ -62,7 +62,7 @@ export interface OverlayNetwork extends OverlayIdentity {
   readonly endpoints: readonly NetworkEndpoint[]
   readonly services: readonly NetworkService[]
   /**
-   * What each guarded service accepts, by service id. It includes a service of which only tasks are
+   * What each restricted service accepts, by service id. It includes a service of which only tasks are
    * left on the network. Absent if no service is guarded.
    */
   readonly guards?: Readonly<Record<string, CallPolicy>>

@@ -16,7 +16,7 @@ export const image = 'soak/app:1'
 export const pushedImage = 'soak/pushed:1'
 
 /**
- * A task of a stack calls the guarded service `witness` as its first and its last act, and reports both
+ * A task of a stack calls the restricted service `witness` as its first and its last act, and reports both
  * outcomes. A task that finds its volume locked by another task notes that in the ledger.
  */
 const start = `#!/bin/sh

@@ -81,7 +81,7 @@ test('a service that admits everyone has no guard for its node to enforce', () =
   assert.equal(callPolicyOf(catalog, db, { Allow: [] }), undefined)
 })
 
-test('a guarded service and its named callers need a node that enforces', () => {
+test('a restricted service and its named callers need a node that enforces', () => {
   const { catalog } = clusterWith('stack/mon,*:80')
   const guarded = new RestrictedServices(catalog)
   const needing = servicesOf(catalog).filter(({ id }) => guarded.needsEnforcement(id, [network]))
