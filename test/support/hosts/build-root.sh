@@ -50,6 +50,8 @@ if [ ! -e "$cache/installed" ]; then
 fi
 if [ "$(cat "$cache/downloaded" 2>/dev/null)" != "${downloaded[*]}" ]; then
   chroot "$root" apt-get -qqy --download-only --reinstall install "${downloaded[@]}" >&2
+  # Testing lacks rclone at times.
+  [ "$suite" != testing ] || chroot "$root" apt-get -qqy --download-only install rclone >&2 || true
   echo "${downloaded[*]}" >"$cache/downloaded"
 fi
 echo "$root"

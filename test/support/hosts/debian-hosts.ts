@@ -14,7 +14,7 @@ import { outputOf } from '../meshctl.ts'
 import { inRunnerNetwork, namespacesUnavailable } from '../namespaces.ts'
 
 /** Debian 12 has Engine 20.10 and firewalld 1.3; Debian 13 has Engine 26.1 and firewalld 2.3. */
-export type DebianSuite = 'bookworm' | 'trixie'
+export type DebianSuite = 'bookworm' | 'trixie' | 'testing'
 
 /** The range of the hosts. The test's own address, 198.18.61.254, is outside it. */
 export const hostRange = '198.18.61.0/25'
