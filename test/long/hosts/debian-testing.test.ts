@@ -15,6 +15,7 @@ import { architecture, buildPackages } from '#test/support/package/documents.ts'
 import { nextPatchVersion } from '#test/support/package/next-release.ts'
 
 const password = 'a-sudo-password'
+/** Each question consumes a whole block of the pipe. Lines of 16 bytes never span two blocks. */
 const withPasswords = `< <(yes ${password})`
 const page = '/var/lib/docker/volumes/shop_pages/_data/index.html'
 const noWatcher = /no watcher follows/
