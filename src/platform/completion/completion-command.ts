@@ -16,12 +16,13 @@ _${name}() {
   # COMP_WORDS is also split at = and :, so the line is split again.
   read -ra words <<<"$line"
   [[ $line == *' ' ]] && words+=('')
-  local word=\${words[-1]}
+  # The bash 3.2 of macOS has no negative index, and no compopt.
+  local word=\${words[\${#words[@]}-1]}
   # The part of the word that bash keeps.
   local kept=\${word%"$2"}
   COMPREPLY=()
   while IFS=$'\\t' read -r value rest; do
-    if [[ $value == :files ]]; then compopt -o default; else COMPREPLY+=("\${value#"$kept"}"); fi
+    if [[ $value == :files ]]; then compopt -o default 2>/dev/null; else COMPREPLY+=("\${value#"$kept"}"); fi
   done < <("\${1/#\\~/$HOME}" __complete -- "\${words[@]:1}" 2>/dev/null)
 }
 complete -F _${name} ${name}
