@@ -1,6 +1,5 @@
-// Packs a release as a tarball, a Debian package and an npm package.
+// Packs a release as a tarball and as a Debian package.
 
-import { execFile } from 'node:child_process'
 import {
   cpSync,
   existsSync,
@@ -12,13 +11,13 @@ import {
   statSync,
 } from 'node:fs'
 import { basename, join } from 'node:path'
-import { promisify } from 'node:util'
 import { gzipSync } from 'node:zlib'
-import which from 'which'
+import { aptSourceOf, debianVersionOf } from '#clients/meshctl/provision/apt-source.ts'
 import { completionScripts } from '#platform/completion/completion-command.ts'
 import { hostPrograms } from '#node/network/host-command.ts'
 import { transparentMark } from '#wire/tables/route-table.ts'
-import { productRoot } from '#platform/runtime/paths.ts'
+import { productRoot, type ReleaseSource } from '#platform/runtime/paths.ts'
+import { lacks, run } from './build-tools.ts'
 import { manPage, manSections, programNames } from './command-pages.ts'
 import { nodePath, readSourceFile, writeTreeFile } from './release.ts'
 
@@ -26,7 +25,7 @@ import { nodePath, readSourceFile, writeTreeFile } from './release.ts'
 const units = ['meshd.service', 'meshd-routes.service']
 
 /** By Debian's name: the npm package with the pinned Node, and the GNU triplet. */
-export const architectures = {
+const architectures = {
   amd64: { cpu: 'x64', triplet: 'x86_64-linux-gnu' },
   arm64: { cpu: 'arm64', triplet: 'aarch64-linux-gnu' },
 } as const
@@ -34,11 +33,23 @@ export const architectures = {
 /** Debian's name of an architecture. */
 export type Architecture = keyof typeof architectures
 
+/** The architectures of a published release. */
+export const allArchitectures = Object.keys(architectures) as readonly Architecture[]
+
+/** Who publishes a release, and where. */
+export interface ReleasePublisher {
+  /** `Name <address>`. */
+  readonly maintainer: string
+  readonly source: ReleaseSource
+}
+
 /** What every archive is made from. */
 export interface ArchiveInputs {
   /** A result of `buildRelease` without Node. It is not changed. */
   readonly release: string
   readonly version: string
+  /** Absent in a build for the user's own machines. */
+  readonly publisher?: ReleasePublisher
   /** A temporary folder, which the caller removes. */
   readonly workDir: string
   readonly outDir: string
@@ -46,18 +57,7 @@ export interface ArchiveInputs {
   readonly isCompressed: boolean
 }
 
-interface ProductManifest {
-  readonly description: string
-  readonly license: string
-  readonly bin: object
-  readonly optionalDependencies: Readonly<Record<string, string>>
-}
-
-const manifest = JSON.parse(readSourceFile('package.json')) as ProductManifest
 const template = (name: string): string => readSourceFile(`tools/packaging/files/${name}`)
-
-const run = async (program: string, args: readonly string[], cwd?: string): Promise<string> =>
-  (await promisify(execFile)(program, args, { cwd })).stdout
 
 /** The architecture of this machine. */
 export const hostArchitecture: Architecture = process.arch === 'arm64' ? 'arm64' : 'amd64'
@@ -68,8 +68,6 @@ function libatomicPath(architecture: Architecture): string {
   const native = `/usr/lib/${triplet}/libatomic.so.1`
   return existsSync(native) ? native : `/usr/${triplet}/lib/libatomic.so.1`
 }
-
-const lacks = (program: string): boolean => which.sync(program, { nothrow: true }) === null
 
 /** Returns the Debian packages that a build needs and this machine lacks. */
 export function missingPackages(
@@ -98,7 +96,11 @@ async function nodePackage(architecture: Architecture, workDir: string): Promise
     packages: Record<string, { version: string; integrity: string }>
   }
   const locked = packages[`node_modules/${name}`]
-  const output = await run('npm', ['pack', '--json', `${name}@${locked?.version}`], workDir)
+  const output = await run(
+    'npm',
+    ['pack', '--json', '--prefer-offline', `${name}@${locked?.version}`],
+    workDir,
+  )
   const [packed] = JSON.parse(output) as [{ filename: string; integrity: string }]
   if (packed.integrity !== locked?.integrity) {
     throw new Error(`the checksum of ${name} is not the one in package-lock.json`)
@@ -131,7 +133,8 @@ const firewallProfiles = {
 /** False for the password file that the example stack's instructions create. */
 const isDocument = (path: string): boolean => basename(path) !== 'db_password.txt'
 
-function copyDocuments(folder: string): void {
+/** Copies the documents for users into a folder, with the paths that they have in the checkout. */
+export function copyDocuments(folder: string): void {
   for (const path of ['README.md', 'SECURITY.md', 'docs']) {
     cpSync(join(productRoot, path), join(folder, path), { recursive: true, filter: isDocument })
   }
@@ -174,17 +177,27 @@ export async function buildTarball(
 }
 
 /**
- * Returns a version as dpkg needs it, where a tilde sorts before the release (deb-version(7)). File names
- * keep the hyphen, so that `VERSION` in the guides is the same for every package.
+ * Returns the files with which apt finds a version's patch releases, by path. Both are in `/etc`, because
+ * `apt remove` keeps the source, and `apt update` would fail without its key.
  */
-export const debianVersionOf = (version: string): string => version.replace('-', '~')
+function aptFilesOf({ url, key }: ReleaseSource, version: string): Record<string, string> {
+  const keyPath = '/etc/apt/keyrings/meshd.asc'
+  return {
+    [keyPath]: key,
+    '/etc/apt/sources.list.d/meshd.sources': aptSourceOf(url, version, keyPath),
+  }
+}
+
+/** Returns the name of a Debian package. It keeps a hyphen, so that `VERSION` in the guides is the same for every package. */
+export const debNameOf = (version: string, architecture: Architecture): string =>
+  `meshd_${version}_${architecture}.deb`
 
 /** Builds `meshd_VERSION_ARCH.deb`, and returns its path. */
 export async function buildDeb(
-  { release, version, workDir, outDir, isCompressed }: ArchiveInputs,
+  { release, version, publisher, workDir, outDir, isCompressed }: ArchiveInputs,
   architecture: Architecture,
 ): Promise<string> {
-  const archive = join(outDir, `meshd_${version}_${architecture}.deb`)
+  const archive = join(outDir, debNameOf(version, architecture))
   const root = join(workDir, basename(archive, '.deb'))
   const write = (path: string, text: string): void => writeTreeFile(join(root, path), text)
   const expand = (name: string): string =>
@@ -210,6 +223,9 @@ export async function buildDeb(
   mkdirSync(join(root, 'etc/meshd'), { recursive: true })
   write('etc/logrotate.d/meshd', template('logrotate'))
   for (const [name, path] of Object.entries(firewallProfiles)) write(path, template(name))
+  const aptFiles = publisher ? aptFilesOf(publisher.source, version) : {}
+  for (const [path, text] of Object.entries(aptFiles)) write(path, text)
+
   const bytes = globSync('**', { cwd: root }).map((path) => statSync(join(root, path)).size)
   const depends = [
     'libc6 (>= 2.28)',
@@ -220,25 +236,31 @@ export async function buildDeb(
     'passwd',
     'init-system-helpers (>= 1.52)',
   ]
+  const homepage = publisher ? `Homepage: ${publisher.source.url}/\n` : ''
   write(
     'DEBIAN/control',
     `Package: meshd
 Version: ${debianVersionOf(version)}
 Architecture: ${architecture}
-Maintainer: The meshd authors <meshd@localhost>
+Maintainer: ${publisher?.maintainer ?? 'The meshd authors <meshd@localhost>'}
 Installed-Size: ${Math.ceil(bytes.reduce((sum, size) => sum + size, 0) / 1024)}
 Depends: ${depends.join(', ')}
 Recommends: docker-ce | docker.io | moby-engine, rsync, restic, rclone, logrotate
 Suggests: bash-completion, openssh-client
 Section: admin
 Priority: optional
-Description: container orchestrator for Docker Swarm users
+${homepage}Description: container orchestrator for Docker Swarm users
  meshd runs services on a cluster of Docker hosts, and serves their published
  ports on every node through its own TCP, UDP and HTTP ingress. It is operated
  with meshctl or with the docker CLI.
 `,
   )
-  write('DEBIAN/conffiles', `/etc/logrotate.d/meshd\n/${firewallProfiles['ufw-profile']}\n`)
+  const conffiles = [
+    '/etc/logrotate.d/meshd',
+    `/${firewallProfiles['ufw-profile']}`,
+    ...Object.keys(aptFiles),
+  ]
+  write('DEBIAN/conffiles', `${conffiles.join('\n')}\n`)
   for (const name of ['preinst', 'postinst', 'prerm', 'postrm']) {
     write(`DEBIAN/${name}`, expand(name))
   }
@@ -248,24 +270,4 @@ Description: container orchestrator for Docker Swarm users
   await run('dpkg-deb', ['--root-owner-group', compression, '--build', root, archive])
   rmSync(root, { recursive: true })
   return archive
-}
-
-/** Builds `meshd-VERSION.tgz`, and returns its path. Its only dependency is the pinned Node. */
-export async function buildNpmPackage(inputs: ArchiveInputs): Promise<string> {
-  const { release, version, workDir, outDir } = inputs
-  const root = join(workDir, 'package')
-  const { description, license, bin, optionalDependencies } = manifest
-  const fields = { description, license, bin, type: 'module', os: ['linux'], optionalDependencies }
-  cpSync(release, root, { recursive: true })
-  cpSync(join(productRoot, 'README.md'), join(root, 'README.md'))
-  writeTreeFile(join(root, nodePath), template('npm-node'))
-  const man = programNames.map((name) => `man/${name}.${manSections[name]}`)
-  for (const name of programNames) {
-    writeTreeFile(join(root, `man/${name}.${manSections[name]}`), manPage(name, version))
-  }
-  const text = JSON.stringify({ name: 'meshd', version, ...fields, man }, null, 2)
-  writeTreeFile(join(root, 'package.json'), `${text}\n`)
-  const name = await run('npm', ['pack', '--silent', '--pack-destination', outDir], root)
-  rmSync(root, { recursive: true })
-  return join(outDir, name.trim())
 }

@@ -14,7 +14,7 @@ import {
   productVersion,
   whoamiSource,
 } from '#platform/runtime/paths.ts'
-import { billOfMaterials, librariesOf, licensesOf } from './third-party.ts'
+import { billOfMaterials, librariesOf, licensesOf, type BundledProduct } from './third-party.ts'
 
 /** CommonJS libraries expect these, and an ES module does not have them. */
 const commonJsGlobals = `const { url: __moduleUrl, dirname: __dirname } = import.meta;
@@ -107,6 +107,16 @@ const withoutUiBuilder: Plugin = {
   },
 }
 
+/** What all scripts of the product have in common. */
+const scriptOptions: BuildOptions = {
+  minifyWhitespace: true,
+  lineLimit: 200,
+  legalComments: 'linked',
+  plugins: [namedDynamicImports, lazyBuiltins, withoutUnusedDockerode, withoutUiBuilder],
+  chunkNames: 'lib/[name]-[hash]',
+  banner: { js: commonJsGlobals },
+}
+
 /**
  * Writes `lib`, `THIRD-PARTY-LICENSES` and `sbom.cdx.json` into `directory`.
  *
@@ -121,44 +131,73 @@ export async function writeBundle(
   directory: string,
   version = productVersion,
 ): Promise<Map<string, Metafile>> {
-  const bundle = async (source: string, options: BuildOptions): Promise<Metafile> => {
-    const { metafile, warnings } = await build({
-      ...options,
-      entryPoints: [{ in: source, out: bundledPath(source).slice(0, -'.js'.length) }],
-      absWorkingDir: productRoot,
-      outdir: directory,
-      bundle: true,
-      platform: 'node',
-      format: 'esm',
-      target: 'esnext',
-      metafile: true,
-      logLevel: 'warning',
-    })
-    if (warnings.length > 0) throw new Error(`esbuild: ${warnings[0]?.text}`)
-    return metafile
-  }
   const builds = Object.values(entrySources).map(async (source) => {
-    const metafile = await bundle(source, {
+    const metafile = await bundleScript(directory, source, {
+      ...scriptOptions,
       // Each file costs meshctl a millisecond. In one file, `import()` still defers evaluation.
       splitting: source !== entrySources.meshctl,
-      minifyWhitespace: true,
-      lineLimit: 200,
-      legalComments: 'linked',
-      plugins: [namedDynamicImports, lazyBuiltins, withoutUnusedDockerode, withoutUiBuilder],
-      chunkNames: 'lib/[name]-[hash]',
-      banner: { js: commonJsGlobals },
       ...(source === entrySources.ingressWorker && inFunctionScope),
     })
     return [source, metafile] as const
   })
   const metafiles = new Map(await Promise.all(builds))
-  await bundle(whoamiSource, {})
+  await bundleScript(directory, whoamiSource, {})
+  await addDashboardAndNotices(directory, { name: 'meshd', version }, [...metafiles.values()])
+  return metafiles
+}
+
+/** Like `writeBundle`, with only meshctl and the script `polyfills`, in the syntax of Node 22. */
+export async function writeClientBundle(
+  directory: string,
+  version: string,
+  polyfills: string,
+): Promise<void> {
+  const options = { ...scriptOptions, target: 'node22' }
+  const builds = [
+    bundleScript(directory, entrySources.meshctl, options),
+    bundleScript(directory, polyfills, {
+      ...options,
+      entryPoints: { 'lib/client-polyfills': polyfills },
+      // Without this option, the code would have the paths of the temporary folder.
+      minifyIdentifiers: true,
+    }),
+  ]
+  await addDashboardAndNotices(directory, { name: 'meshctl', version }, await Promise.all(builds))
+}
+
+async function bundleScript(
+  directory: string,
+  source: string,
+  options: BuildOptions,
+): Promise<Metafile> {
+  const { metafile, warnings } = await build({
+    target: 'esnext',
+    entryPoints: [{ in: source, out: bundledPath(source).slice(0, -'.js'.length) }],
+    ...options,
+    absWorkingDir: productRoot,
+    outdir: directory,
+    bundle: true,
+    platform: 'node',
+    format: 'esm',
+    metafile: true,
+    logLevel: 'warning',
+  })
+  if (warnings.length > 0) throw new Error(`esbuild: ${warnings[0]?.text}`)
+  return metafile
+}
+
+/** Writes the dashboard's browser code, and describes the libraries of that code and of `scripts`. */
+async function addDashboardAndNotices(
+  directory: string,
+  product: BundledProduct,
+  scripts: readonly Metafile[],
+): Promise<void> {
   const ui = await buildUi()
   mkdirSync(join(directory, dashboardPath), { recursive: true })
   for (const [name, data] of ui.files) writeFileSync(join(directory, dashboardPath, name), data)
-  const inputs = [...metafiles.values()].flatMap((metafile) => Object.keys(metafile.inputs))
+
+  const inputs = scripts.flatMap((metafile) => Object.keys(metafile.inputs))
   const libraries = librariesOf([...inputs, ...ui.inputs])
   writeFileSync(join(directory, 'THIRD-PARTY-LICENSES'), licensesOf(libraries))
-  writeFileSync(join(directory, 'sbom.cdx.json'), billOfMaterials(version, libraries))
-  return metafiles
+  writeFileSync(join(directory, 'sbom.cdx.json'), billOfMaterials(product, libraries))
 }

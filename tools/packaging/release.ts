@@ -1,8 +1,14 @@
-// Builds the folder of a release, from which the tarball, the .deb and the npm package are made.
+// Builds the folder of a release, from which the tarball and the .deb are made.
 
 import { cpSync, linkSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { bundledPath, entrySources, productRoot, productVersion } from '#platform/runtime/paths.ts'
+import {
+  bundledPath,
+  entrySources,
+  productRoot,
+  productVersion,
+  type ReleaseSource,
+} from '#platform/runtime/paths.ts'
 import { writeBundle } from './bundle.ts'
 
 /** Where a release has its Node. It is not in `bin`, which users put on their `PATH`. */
@@ -36,6 +42,8 @@ export interface ReleaseOptions {
   readonly version?: string
   /** The Node binary to include; by default the running one. Null leaves it out. */
   readonly node?: string | null
+  /** Where the release will be published. Its meshctl installs machines from there. */
+  readonly source?: ReleaseSource | undefined
 }
 
 /** Builds a folder with `bin/meshd` and `bin/meshctl`, which runs from any place. */
@@ -43,7 +51,8 @@ export async function buildRelease(options: ReleaseOptions): Promise<void> {
   const { directory, version = productVersion, node = process.execPath } = options
   const write = (path: string, text: string): void => writeTreeFile(join(directory, path), text)
   await writeBundle(directory, version)
-  write('package.json', `${JSON.stringify({ name: 'meshd', version, type: 'module' })}\n`)
+  const manifest = { name: 'meshd', version, type: 'module', releaseSource: options.source }
+  write('package.json', `${JSON.stringify(manifest)}\n`)
   write('LICENSE', readSourceFile('LICENSE'))
   for (const program of ['meshd', 'meshctl'] as const) {
     // The checkout's launcher, so that both pass the same flags to Node.

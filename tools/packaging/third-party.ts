@@ -36,12 +36,27 @@ export const licensesOf = (libraries: readonly Library[]): string =>
     })
     .join('\n\n')
 
+/** What a bundle belongs to. The packages of meshd include Node, and the package of meshctl does not. */
+export interface BundledProduct {
+  readonly name: 'meshd' | 'meshctl'
+  readonly version: string
+}
+
+const { node } = process.versions
+const nodeComponent = {
+  type: 'platform',
+  name: 'node',
+  version: node,
+  purl: `pkg:generic/node@${node}`,
+  cpe: `cpe:2.3:a:nodejs:node.js:${node}:*:*:*:*:*:*:*`,
+}
+
 /**
  * Returns a bill of materials in CycloneDX 1.6 (ECMA-424). `npm sbom` would describe the checkout,
  * which has packages that the bundle leaves out, and lists the dashboard's as development tools.
  * It has no time or serial number, so that two builds are equal.
  */
-export function billOfMaterials(version: string, libraries: readonly Library[]): string {
+export function billOfMaterials(product: BundledProduct, libraries: readonly Library[]): string {
   const components = new Map(
     libraries.map(({ name, version: own, license }) => {
       const purl = `pkg:npm/${name.replace('@', '%40')}@${own}`
@@ -49,20 +64,13 @@ export function billOfMaterials(version: string, libraries: readonly Library[]):
       return [purl, { type: 'library', name, version: own, purl, licenses }]
     }),
   )
-  const { node } = process.versions
-  const runtime = {
-    type: 'platform',
-    name: 'node',
-    version: node,
-    purl: `pkg:generic/node@${node}`,
-    cpe: `cpe:2.3:a:nodejs:node.js:${node}:*:*:*:*:*:*:*`,
-  }
+  const runtimes = product.name === 'meshd' ? [nodeComponent] : []
   const document = {
     bomFormat: 'CycloneDX',
     specVersion: '1.6',
     version: 1,
-    metadata: { component: { type: 'application', name: 'meshd', version } },
-    components: [runtime, ...components.values()],
+    metadata: { component: { type: 'application', ...product } },
+    components: [...runtimes, ...components.values()],
   }
   return `${JSON.stringify(document, null, 2)}\n`
 }

@@ -72,12 +72,24 @@ export const whoamiFiles: readonly [main: string, ...imported: string[]] = [
   ...(isBundled ? [] : [locate('src/node/containers/whoami/proxy-protocol.ts')]),
 ]
 
+/** Where a release is published. */
+export interface ReleaseSource {
+  /** The address of the published folder, without a final slash. */
+  readonly url: string
+  /** The public OpenPGP key that signs the release, in ASCII armor. */
+  readonly key: string
+}
+
+const manifest = JSON.parse(readFileSync(join(productRoot, 'package.json'), 'utf8')) as {
+  readonly version: string
+  readonly releaseSource?: ReleaseSource
+}
+
+/** Where this version is published. Null in a checkout, and in a build of `npm run package`. */
+export const releaseSource: ReleaseSource | null = manifest.releaseSource ?? null
+
 /**
  * The version in `package.json`. It is read once at start, so a process keeps reporting the version
  * of its own code after an upgrade has replaced the files.
  */
-export const productVersion: string = (
-  JSON.parse(readFileSync(join(productRoot, 'package.json'), 'utf8')) as {
-    readonly version: string
-  }
-).version
+export const productVersion: string = manifest.version

@@ -94,7 +94,11 @@ describe('the Debian package', { skip }, () => {
     const dist = join(machine.share, 'dist')
     const { code, stderr } = await runPackageWithOnly(['dpkg-deb'], '--no-compress', '--out', dist)
     assert.equal(code, 0, stderr)
-    assert.deepEqual(readdirSync(dist).toSorted(), ['SHA256SUMS', debOf(productVersion)])
+    assert.deepEqual(readdirSync(dist).toSorted(), [
+      'SHA256SUMS',
+      debOf(productVersion),
+      'sbom.cdx.json',
+    ])
   })
 
   test('the package refuses the data directory of 0.9, and installs nothing', async () => {

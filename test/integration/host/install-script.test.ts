@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { gzipSync } from 'node:zlib'
 import which from 'which'
-import { installScript } from '#clients/meshctl/provision/ssh-machine.ts'
+import { installScript, receiveScript } from '#clients/meshctl/provision/ssh-machine.ts'
 
 test('a recommended package that apt lacks is named, and the others are installed', () => {
   using bin = mkdtempDisposableSync(join(tmpdir(), 'meshd-apt-'))
@@ -18,7 +18,7 @@ test('a recommended package that apt lacks is named, and the others are installe
   writeFileSync(join(bin.path, 'apt-get'), apt, { mode: 0o755 })
 
   const options = { env: { PATH: bin.path }, input: gzipSync('deb') }
-  const output = execFileSync('sh', ['-ec', installScript(3)], options)
+  const output = execFileSync('sh', ['-ec', installScript(receiveScript(3))], options)
   assert.match(String(output), /^unavailable= logrotate$/m)
   assert.match(readFileSync(join(bin.path, 'apt-get.last'), 'utf8'), /meshd.deb rsync/)
 })

@@ -14,7 +14,7 @@ import { createWorkstation, type Workstation } from '#test/support/hosts/worksta
 import { architecture, buildPackages } from '#test/support/package/documents.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { nextPatchVersion } from '#test/support/package/next-release.ts'
-import { debianVersionOf } from '#tools/packaging/archives.ts'
+import { debianVersionOf } from '#clients/meshctl/provision/apt-source.ts'
 
 const password = 'a-sudo-password'
 const all = 'root@h1 ops@h2 ops@h3'

@@ -1,11 +1,10 @@
-// The man pages and completion of the Debian package, and then the other formats, on a machine with a
+// The man pages and completion of the Debian package, and then the tarball, on a machine with a
 // real systemd and Docker. Each test starts from the state that the one before it left.
 
 import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
-import { productVersion } from '#platform/runtime/paths.ts'
 import { buildPackages, documentedCommands } from '#test/support/package/documents.ts'
 import {
   bootMachine,
@@ -21,7 +20,7 @@ describe('the packages', { skip }, () => {
 
   before(async () => {
     machine = await bootMachine()
-    await buildPackages(machine.share, '--format', 'deb', 'tar', 'npm', '--no-compress')
+    await buildPackages(machine.share, '--format', 'deb', 'tar', '--no-compress')
     writeFileSync(join(machine.share, 'compose.yaml'), 'services: { db: { image: busybox } }\n')
     await run(`
       ${documentedCommands('docs/install.md', 'The Debian package').join('\n')}
@@ -73,22 +72,6 @@ describe('the packages', { skip }, () => {
     const script = [...lines, 'meshd up --log-level=deb'].map((line) => `complete -C "${line}"`)
     const output = await run(`fish -c '${script.join('; ')}' | cut -f1`)
     assert.deepEqual(output.split('\n'), ['service', 'web', 'compose.yaml', '--log-level=debug'])
-  })
-
-  test('the npm package runs on its own Node, whichever is on the PATH', async () => {
-    // Without a registry, npm leaves out the Node package; the long test installs it from there.
-    const install = `npm install --global --prefix /tmp/npm --offline ./meshd-${productVersion}.tgz`
-    await run(install)
-    assert.match(
-      (await machine.attempt('/tmp/npm/bin/meshd -v')).stderr,
-      /cannot find its own Node/,
-    )
-    const folder = `/tmp/npm/lib/node_modules/meshd/node_modules/node-linux-${process.arch}/bin`
-    await run(
-      `mkdir -p ${folder}; tar -xf meshd-*.tar -C ${folder} --strip-components=2 --wildcards '*/libexec/*'`,
-    )
-    assert.equal(await run('/tmp/npm/bin/meshd -v'), productVersion)
-    assert.match(await run('/tmp/npm/bin/meshctl stack config -c compose.yaml'), /image: busybox/)
   })
 
   test('the tarball runs as a service on a machine without Node and libatomic', async () => {

@@ -31,8 +31,8 @@ describe('npm run package -- --all', () => {
   before(() => run(`${online} npm run --prefix ${productRoot} package -- --all --out ${dir}`))
   after(() => rmSync(dir, { recursive: true }))
 
-  test('builds five packages with their checksums', async () => {
-    assert.equal(await run('sha256sum --check SHA256SUMS | grep -c OK'), '5')
+  test('builds five packages and the bill of materials, with their checksums', async () => {
+    assert.equal(await run('sha256sum --check SHA256SUMS | grep -c OK'), '6')
   })
 
   test('the arm64 packages run in an emulator, the tarball with its own libatomic', async () => {
@@ -52,18 +52,6 @@ describe('npm run package -- --all', () => {
       assert.equal(await run(`${node} ${release}/lib/meshd-main.js -v`), productVersion)
       assert.match(await run(`${node} ${release}/lib/meshctl-main.js --help`), /^Usage: meshctl/)
     }
-  })
-
-  test('npm installs the package with its Node, and meshd dev serves from there', async () => {
-    const [install] = documentedCommands('docs/install.md', 'The npm package')
-    await run(`${online} ${install} --prefix ${dir}/npm`)
-    const output = await run(`
-      PATH=${dir}/npm/bin:$PATH
-      meshd dev --nodes 1 >dev.log 2>&1 &
-      trap 'kill $!; wait' EXIT
-      timeout 120 sh -c 'until grep -q Ctrl-C dev.log; do sleep 0.2; done' || cat dev.log
-      eval "$(grep -E '^  (export|curl|meshctl node) ' dev.log)"`)
-    assert.match(output, /^task: .*node1 +Ready/s)
   })
 
   test("the tarball's service runs the built-in image without the system's libatomic", async () => {

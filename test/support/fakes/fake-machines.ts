@@ -78,7 +78,10 @@ export class FakeMachines implements MachineConnector {
       }),
       testPort: async ({ port }) => machine.portFailures?.[port] ?? null,
       sourceAddressFor: async () => machine.sourceAddress ?? null,
-      install: (path) => change('install', { version: packageVersionOf([path]) }),
+      install: (source) =>
+        change('install', {
+          version: packageVersionOf(typeof source === 'string' ? [source] : []),
+        }),
       uninstall: () => change('purge', { version: null, hasAccess: false }),
       async grantAccess() {
         if (!machine.hasAccess) await change('grant', { hasAccess: true })

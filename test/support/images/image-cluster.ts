@@ -106,6 +106,7 @@ export async function startImageCluster() {
   const client = scope.use(new MeshClient({ kind: 'unix', path: api.socketPath }))
   return Object.assign(scope.move(), {
     root,
+    socketPath: api.socketPath,
     mesh,
     api,
     client,

@@ -11,14 +11,18 @@ import { runProgram, type ProgramOutput } from '../daemon.ts'
 /** Debian's name of this machine's architecture. */
 export const architecture = process.arch === 'arm64' ? 'arm64' : 'amd64'
 
-/** Returns the indented lines of a document's section, for this version and architecture. */
-export function documentedCommands(path: string, heading: string): string[] {
+/** Returns the indented lines of a document's section, for a version and this architecture. */
+export function documentedCommands(
+  path: string,
+  heading: string,
+  version: string = productVersion,
+): string[] {
   const sections = readFileSync(join(productRoot, path), 'utf8').split(/^## /m)
   const lines = sections.find((section) => section.startsWith(`${heading}\n`))?.split('\n') ?? []
   const commands = lines.filter((line) => line.startsWith('    '))
   assert.notDeepEqual(commands, [], `${path} has no commands under "${heading}"`)
   return commands.map((line) =>
-    line.trim().replaceAll('VERSION', productVersion).replaceAll('ARCH', architecture),
+    line.trim().replaceAll('VERSION', version).replaceAll('ARCH', architecture),
   )
 }
 

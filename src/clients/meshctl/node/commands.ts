@@ -16,7 +16,7 @@ import type { WithSession } from '../session/session.ts'
 
 const acceptDoctorHelp =
   'Go on despite the errors of one check of `meshctl doctor`, by the id that the command prints'
-const packageHelp = 'A .deb for each architecture (default: build it)'
+const packageHelp = 'A .deb for each architecture (default: this release, which a checkout builds)'
 const sshHelp =
   "(run with --help for usage; ssh's options belong in ~/.ssh/config, such as IdentityFile for -i)"
 

@@ -107,8 +107,8 @@ export async function addNodes(
     await confirmManagers({ io, client }, newManagers, findUnnamedWorkers(machines, nodes))
   }
 
-  const files = await providePackages(installs, flags.package, io, scope)
-  const run: Run = { io, client, flags, version, files }
+  const packages = await providePackages(installs, flags.package, io, scope)
+  const run: Run = { io, client, flags, version, packages }
   for (const machine of machines.filter((it) => !joins.includes(it))) await keepMember(run, machine)
   for (const machine of joins) await prepareMachine(run, machine, installs.includes(machine))
   for (const { ssh } of joins) await ssh.grantAccess()
@@ -228,7 +228,7 @@ async function prepareMachine(
   const { ssh } = machine
   if (needsPackage) {
     ssh.report(`installing meshd ${run.version}`)
-    await ssh.install(packageFor(machine, run.files))
+    await ssh.install(packageFor(machine, run.packages))
   }
   using client = ssh.openPrivilegedClient()
   await requireHealthy({ ...run, client }, ssh.name)

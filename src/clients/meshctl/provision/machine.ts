@@ -1,6 +1,7 @@
 // What `node add`, `upgrade` and `uninstall` need of a machine, and how far they believe it.
 import type { HostPort } from '#mesh/base/host-port.ts'
 import type { ApiNode } from '#model/responses/objects.ts'
+import type { ReleaseSource } from '#platform/runtime/paths.ts'
 import type { MeshClient } from '../../api-client/mesh-client.ts'
 import { conflictError, usageError } from '../session/command-error.ts'
 import type { CliContext } from '../session/context-store.ts'
@@ -23,8 +24,8 @@ export interface MachineLogin extends Disposable {
   testPort(address: HostPort): Promise<'refused' | 'unanswered' | null>
   /** Returns the IP address from which the machine connects to `host`, or null if it cannot tell. */
   sourceAddressFor(host: string): Promise<string | null>
-  /** Copies and installs a package, which starts or restarts the daemon. */
-  install(path: string): Promise<void>
+  /** Installs the package at a local path, or meshctl's own version from its release. That starts or restarts the daemon. */
+  install(source: string | ReleaseSource): Promise<void>
   /** Purges the package. */
   uninstall(): Promise<void>
   /** Lets the login open the daemon's socket. */

@@ -6,6 +6,7 @@ import { isTransient } from '../../api-client/client-error.ts'
 import { acceptFlagsOf } from '../migration/plan.ts'
 import { CommandError, exitCodes, toCommandError } from '../session/command-error.ts'
 import { nodeName, type CliIo, type Session } from '../session/session.ts'
+import type { PackageSupply } from './package-files.ts'
 
 /** The flags that `node add` and `node upgrade` share. */
 export interface InstallFlags {
@@ -17,7 +18,7 @@ export interface InstallFlags {
 export interface InstallRun extends Session {
   readonly flags: InstallFlags
   readonly version: string
-  readonly files: readonly string[]
+  readonly packages: PackageSupply
 }
 
 const pollMs = 1000

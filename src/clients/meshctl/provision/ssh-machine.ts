@@ -4,12 +4,14 @@ import { readFile } from 'node:fs/promises'
 import { promisify } from 'node:util'
 import { gzip } from 'node:zlib'
 import type { HostPort } from '#mesh/base/host-port.ts'
+import { productVersion, type ReleaseSource } from '#platform/runtime/paths.ts'
 import { parseDaemonAddress, type SshAddress } from '../../api-client/daemon-address.ts'
 import { MeshClient } from '../../api-client/mesh-client.ts'
 import { prepareSsh, renewLogin, shellCommand } from '../../api-client/ssh-connection.ts'
 import { explainSshFailure, missingSsh } from '../../api-client/ssh-failure.ts'
 import { CommandError, exitCodes, invalidValue } from '../session/command-error.ts'
 import { addressesOf } from '../session/connection.ts'
+import { downloadFailure, downloadScript } from './apt-source.ts'
 import type { HeartbeatIo } from './heartbeat.ts'
 import type { MachineConnector, MachineLogin } from './machine.ts'
 import type { MachineFacts } from './node-plan.ts'
@@ -37,15 +39,22 @@ const featureByPackage = {
   logrotate: 'daily files of the access log',
 }
 
+/** Returns the shell script that saves a package of `bytes` from gzipped input as `meshd.deb`. */
+export const receiveScript = (bytes: number): string =>
+  `gzip -d >meshd.deb; [ "$(wc -c <meshd.deb)" = ${bytes} ]`
+
+const downloadHint =
+  'if the machine cannot reach that address, add --package FILE; if the signature or a checksum is wrong, install nothing from there until its maintainer has corrected it'
+
 /**
- * Returns the shell script that installs a package of `bytes` from gzipped input. apt writes to a
+ * Returns the shell script that installs the `meshd.deb` that `fetchScript` saves. apt writes to a
  * file, so that a lost connection does not end dpkg halfway. The recommended packages are named,
  * because apt would add an engine beside an engine that is no package. A recommended package that
  * apt cannot install is printed as `unavailable`, and costs only its feature.
  */
-export const installScript = (bytes: number): string => `
+export const installScript = (fetchScript: string): string => `
 dir=$(mktemp -dp /var/tmp); trap 'rm -rf "$dir"' EXIT; chmod 755 "$dir"; cd "$dir"
-gzip -d >meshd.deb; [ "$(wc -c <meshd.deb)" = ${bytes} ]
+${fetchScript}
 export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
 add() {
   apt-get -qqy --no-remove -o DPkg::Lock::Timeout=300 -o DPkg::Options::=--force-confold install "$@" >log 2>&1 ||
@@ -140,10 +149,10 @@ class SshMachine implements MachineLogin {
     return / src (\S+)/.exec(output)?.[1] ?? null
   }
 
-  async install(path: string): Promise<void> {
-    const content = await readFile(path)
-    const compressed = await promisify(gzip)(content, { level: 1, chunkSize: 2 ** 20 })
-    const output = await this.#runAsRoot('install meshd', installScript(content.length), compressed)
+  async install(source: string | ReleaseSource): Promise<void> {
+    const output = await (typeof source === 'string'
+      ? this.#installFile(source)
+      : this.#installRelease(source))
 
     const unavailable = parseFields(output)['unavailable']?.split(' ') ?? []
     for (const [name, feature] of Object.entries(featureByPackage)) {
@@ -170,6 +179,21 @@ class SshMachine implements MachineLogin {
     await this.#runAsRoot('change the groups', 'usermod -aG meshd "$SUDO_USER"')
     await renewLogin(this.#address)
     this.#hasAccess = true
+  }
+
+  async #installFile(path: string): Promise<string> {
+    const content = await readFile(path)
+    const compressed = await promisify(gzip)(content, { level: 1, chunkSize: 2 ** 20 })
+    return this.#runAsRoot(
+      'install meshd',
+      installScript(receiveScript(content.length)),
+      compressed,
+    )
+  }
+
+  #installRelease(source: ReleaseSource): Promise<string> {
+    const script = installScript(downloadScript(source, productVersion))
+    return this.#runAsRoot(`install meshd from ${source.url}`, script)
   }
 
   async #readPassword(): Promise<string> {
@@ -203,7 +227,7 @@ class SshMachine implements MachineLogin {
     throw new CommandError(code === sshFailure ? exitCodes.unreachable : exitCodes.error, {
       what: `${this.name}: cannot ${purpose}`,
       why: reason,
-      hint: `${hint}; then repeat this command`,
+      hint: code === downloadFailure ? downloadHint : `${hint}; then repeat this command`,
     })
   }
 

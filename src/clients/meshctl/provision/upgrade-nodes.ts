@@ -46,9 +46,9 @@ export async function upgradeNodes(
   const nodes = await client.call('GET /nodes')
   const managers = await findManagers(client, nodes, machines)
   const upgrades = planUpgrades(machines, nodes, version)
-  const files = await providePackages(upgrades, flags.package, io, scope)
+  const packages = await providePackages(upgrades, flags.package, io, scope)
 
-  const run: InstallRun = { io, client, flags, version, files }
+  const run: InstallRun = { io, client, flags, version, packages }
   for (const { ssh } of machines) await ssh.grantAccess()
   for (const { ssh, info } of machines.filter((machine) => !upgrades.includes(machine))) {
     ssh.report(`has version ${version} already`)
@@ -74,7 +74,7 @@ async function upgradeNode(
   // The key comes from the machine itself, so a worker cannot get it by claiming to be locked.
   const key = isManager ? await ssh.client.call('GET /swarm/unlockkey') : null
   ssh.report(`upgrading to ${version}`)
-  await ssh.install(packageFor(machine, run.files))
+  await ssh.install(packageFor(machine, run.packages))
   const { Swarm } = await retryFor(io, settleMs, () => ssh.client.call('GET /info'))
   if (key !== null && Swarm.LocalNodeState === 'locked') {
     await ssh.client.call('POST /swarm/unlock', { body: key })

@@ -1,0 +1,242 @@
+// The folder of `npm run release`, with a throw-away key, served to booted machines that have no checkout.
+// Each test starts from the state that the previous test left.
+//
+// h1 (Debian 12) and h2 (Debian 13, whose apt verifies with Sequoia) become nodes. h3 is the laptop, with a stock Node.
+
+import assert from 'node:assert/strict'
+import { spawn } from 'node:child_process'
+import { cpSync, globSync, readFileSync, realpathSync, writeFileSync } from 'node:fs'
+import { basename, join, relative } from 'node:path'
+import { after, before, describe, test } from 'node:test'
+import which from 'which'
+import { suiteOf } from '#clients/meshctl/provision/apt-source.ts'
+import { productRoot } from '#platform/runtime/paths.ts'
+import { launchChromium, openTab } from '#test/support/browser/dashboard-browser.ts'
+import { crawlSite } from '#test/support/browser/site-crawler.ts'
+import { runProgram, type ProgramOutput } from '#test/support/daemon.ts'
+import { DebianLan, hostsUnavailable, type DebianHost } from '#test/support/hosts/debian-hosts.ts'
+import { failuresDuring, importImages } from '#test/support/hosts/host-cluster.ts'
+import { createWorkstation } from '#test/support/hosts/workstation.ts'
+import { outputOf, succeeded } from '#test/support/meshctl.ts'
+import { inRunnerNetwork } from '#test/support/namespaces.ts'
+import { architecture, documentedCommands } from '#test/support/package/documents.ts'
+import { versionAfter } from '#test/support/package/next-release.ts'
+import { oldestNode, unpackNode } from '#test/support/package/stock-node.ts'
+
+const server = '198.18.61.254:8000'
+const url = `http://${server}/meshd`
+const maintainer = 'A Test <test@example.com>'
+
+const first = versionAfter(0)
+const suite = suiteOf(first)
+const patch = `${suite}.1`
+const nextMinor = `${versionAfter(1)}-rc.1`
+
+const stackFile = `
+services:
+  web:
+    image: busybox
+    stop_signal: SIGKILL
+    command: [sh, -c, 'mkdir /www; echo hello >/www/index.html; exec httpd -f -h /www']
+    ports: ['8080:80']
+    deploy:
+      replicas: 2
+      labels:
+        traefik.enable: 'true'
+        traefik.http.services.web.loadbalancer.server.port: '80'
+        traefik.http.routers.web.rule: PathPrefix(\`/\`)
+        traefik.http.routers.web.entrypoints: web
+`
+
+const documented = (path: string, heading: string, version: string): string =>
+  documentedCommands(path, heading, version).join('\n').replaceAll('RELEASE_URL', url)
+
+async function assertRefused(running: Promise<ProgramOutput>, message: RegExp): Promise<void> {
+  const { code, stderr } = await running
+  console.log(stderr)
+  assert.match(stderr, message)
+  assert.notEqual(code, 0)
+}
+
+const skip = hostsUnavailable('ssh', 'gpg', 'apt-ftparchive', 'patchelf', 'chromium') ?? false
+
+describe('a published release', { skip }, () => {
+  const scope = new AsyncDisposableStack()
+  let lan: DebianLan
+  let folder = ''
+  let key = ''
+  let otherKey = ''
+  const h = (number: number): DebianHost => lan.hosts[number - 1] as DebianHost
+  const onNodes = (script: string) => Promise.all([h(1).run(script), h(2).run(script)])
+  const onLaptop = async (script: string) => console.log(await h(3).run(`exec 2>&1; ${script}`))
+
+  function asPublisher(script: string): Promise<ProgramOutput> {
+    const options = { env: { GNUPGHOME: lan.dir }, timeoutMs: 1_200_000 }
+    return runProgram('env', inRunnerNetwork('sh', '-ec', script), options)
+  }
+
+  async function createKey(name: string): Promise<string> {
+    const script = `gpg --batch --status-fd 1 --passphrase '' --quick-generate-key ${name} ed25519 sign never`
+    return /KEY_CREATED \w (\w+)/.exec(await outputOf(asPublisher(script)))?.[1] ?? ''
+  }
+
+  const publish = (version: string, fingerprint = key): Promise<ProgramOutput> =>
+    asPublisher(`npm run --silent --prefix ${productRoot} release -- --no-compress --version ${version} \
+      --url ${url} --maintainer '${maintainer}' --key ${fingerprint} --out ${folder}`)
+
+  /** Replaces a published file until the result is disposed. */
+  function replaceFile(path: string, content: string | Buffer): Disposable {
+    const original = readFileSync(join(folder, path))
+    writeFileSync(join(folder, path), content)
+    return { [Symbol.dispose]: () => writeFileSync(join(folder, path), original) }
+  }
+
+  /** Changes a word of a package, which dpkg would still install. */
+  function changePackage(version: string): Disposable {
+    const path = `releases/${version}/meshd_${version}_${architecture}.deb`
+    const content = readFileSync(join(folder, path))
+    content.write('MESHD', content.indexOf('meshd is installed'))
+    return replaceFile(path, content)
+  }
+
+  async function assertNothingInstalls(message: RegExp): Promise<void> {
+    const listState = 'dpkg --list; find /etc/apt /var/lib/apt/lists /var/tmp -type f | sort'
+    const state = await onNodes(listState)
+    for (const host of [h(1), h(2)]) {
+      await assertRefused(h(3).attempt(`meshctl node add root@${host.name}`), message)
+      await assertRefused(host.attempt(`curl -fsS ${url}/install.sh | sh`), message)
+    }
+    assert.deepEqual(await onNodes(listState), state)
+  }
+
+  async function assertNoRequestFails(action: () => Promise<void>): Promise<void> {
+    const urls = [h(1), h(2)].flatMap(({ address }) => [
+      `http://${address}/`,
+      `http://${address}:8080/`,
+    ])
+    assert.deepEqual(await failuresDuring({ urls, periodMs: 25, keepAliveClients: 4 }, action), [])
+  }
+
+  before(async () => {
+    lan = scope.use(new DebianLan())
+    folder = join(lan.dir, 'www/meshd')
+    scope.defer(async () => void (await asPublisher('gpgconf --kill all')))
+    key = await createKey('publisher')
+    otherKey = await createKey('intruder')
+    await Promise.all([
+      succeeded(publish(first)),
+      lan.boot(['bookworm', 'trixie', 'bookworm']).then(() => createWorkstation(lan)),
+    ])
+    scope.use(spawn('busybox', ['httpd', '-f', '-p', server, '-h', join(lan.dir, 'www')]))
+
+    await importImages(lan, { busybox: {} })
+    const node = relative(lan.share, await unpackNode(oldestNode, lan.share))
+    cpSync(join(realpathSync(which.sync('npm')), '../..'), join(lan.share, 'npm'), {
+      recursive: true,
+    })
+    await h(3).run(`cp ${node}/node /usr/bin/; ln -s $PWD/npm/bin/npm-cli.js /usr/bin/npm
+      npm config set offline=true
+      install -D -m 600 key ~/.ssh/id_ed25519; cp ssh_config ~/.ssh/config`)
+  })
+  after(() => scope.disposeAsync())
+
+  test('the site has every page and no broken link, and its search finds a guide', async () => {
+    await using browser = await launchChromium()
+    const { page, faults } = await openTab(browser, `${url}/`)
+    const { found, broken } = await crawlSite(page)
+    assert.deepEqual(broken, [])
+    for (const path of globSync('docs/**/*.md', { cwd: productRoot })) {
+      const ending = basename(path) === 'README.md' ? '' : basename(path, 'md') + 'html'
+      assert.ok(found.includes(`${url}/${path.replace(/[^/]+$/, ending)}`), path)
+    }
+
+    await page.getByRole('button', { name: 'Search' }).click()
+    await page.getByRole('searchbox').fill('tarball')
+    await page.locator('a.result[href$="install.html#the-tarball"]').click()
+    await page.locator('main').getByText(`${url}/install.sh`).waitFor()
+
+    await page.goto(`${url}/docs/architecture.html`)
+    await page.locator('.diagram svg').first().waitFor()
+    assert.deepEqual(faults, [])
+  })
+
+  test('the laptop installs the client, whose signature can be checked', async () => {
+    await onLaptop(documented('docs/install.md', 'The client', first))
+    assert.equal(await h(3).run('meshctl --version'), `meshctl version ${first}`)
+
+    // The laptop has no gpg.
+    const script = `export GNUPGHOME=$(mktemp -dp .); echo no-autostart >$GNUPGHOME/gpg.conf
+      ${documented('SECURITY.md', 'Verifying a release', first)}`
+    const { stdout, stderr } = await succeeded(
+      runProgram('env', ['-C', lan.share, 'sh', '-ec', script]),
+    )
+    assert.ok(stderr.includes(key), stderr)
+    assert.equal(stdout, `meshctl-${first}.tgz: OK\n`)
+  })
+
+  test('a changed package is refused before anything is installed, and is not signed again', async () => {
+    using changes = new DisposableStack()
+    changes.use(changePackage(first))
+    await assertNothingInstalls(/Hash Sum mismatch/)
+    await assertRefused(publish(patch), /is not what this key has signed/)
+  })
+
+  test('another key is refused, although the server offers that key', async () => {
+    const sign = `gpg --local-user ${otherKey} --clearsign <${folder}/dists/${suite}/Release`
+    const exportKey = `gpg --armor --export ${otherKey}`
+    using changes = new DisposableStack()
+    changes.use(replaceFile(`dists/${suite}/InRelease`, await outputOf(asPublisher(sign))))
+    changes.use(replaceFile('meshd.asc', await outputOf(asPublisher(exportKey))))
+    await assertNothingInstalls(new RegExp(otherKey.slice(-16)))
+    await assertRefused(publish(patch, otherKey), /is not what this key has signed/)
+  })
+
+  test('the client adds two machines, and deploys a site', async () => {
+    writeFileSync(join(lan.share, 'stack.yaml'), stackFile)
+    await onLaptop(`meshctl node add root@h1 root@h2
+      meshctl edge enable
+      meshctl stack deploy --resolve-image never -c stack.yaml site`)
+    for (const host of [h(1), h(2)]) {
+      assert.equal(await h(3).poll(`curl -fsS ${host.address}`), 'hello')
+      assert.equal(
+        await host.run("dpkg-query -Wf '${Version} ${Maintainer}' meshd"),
+        `${first} ${maintainer}`,
+      )
+    }
+  })
+
+  test('apt upgrade brings the patch release and not the next minor release, without a failed request', async () => {
+    await assertRefused(publish(first), /has \S+ already/)
+    await Promise.all([patch, nextMinor].map((version) => succeeded(publish(version))))
+
+    await assertNoRequestFails(async () => {
+      for (const host of [h(1), h(2)]) {
+        await host.run('apt update; apt upgrade </dev/null')
+        await host.poll("journalctl --unit meshd | grep 'new ingress has taken over'")
+        const state = `meshctl node inspect -f '{{.Description.MeshVersion}} {{.Status.State}}' ${host.name}`
+        await h(1).poll(`[ "$(${state})" = '${patch} ready' ]`)
+      }
+    })
+    const offered = "apt-cache madison meshd | cut -d'|' -f2 | xargs"
+    assert.deepEqual(await onNodes(offered), Array(2).fill(`${patch} ${first}`))
+  })
+
+  test('the client of the next minor release upgrades the nodes, and apt follows that release', async () => {
+    await onLaptop(documented('docs/install.md', 'The client', nextMinor))
+    await assertNoRequestFails(() => onLaptop('meshctl node upgrade root@h1 root@h2'))
+    const state = await onNodes(
+      'meshd --version; grep Suites /etc/apt/sources.list.d/meshd.sources',
+    )
+    assert.deepEqual(state, Array(2).fill(`${nextMinor}\nSuites: ${suiteOf(nextMinor)}`))
+  })
+
+  test('the install script installs the newest release but no candidate, and a purge leaves no source', async () => {
+    const install = documented('docs/install.md', 'The install script', patch)
+    await h(3).run(`npm uninstall --global meshctl; ${install}; systemctl is-active meshd`)
+    assert.equal(await h(3).run('meshd --version'), patch)
+    await assertRefused(h(3).attempt(install), /meshd is installed already/)
+
+    await h(3).run('apt-get purge meshd')
+    assert.equal(await h(3).run("find /etc/apt -name 'meshd*'"), '')
+  })
+})

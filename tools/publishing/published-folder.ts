@@ -1,0 +1,117 @@
+// Adds a version to the published folder. `docs/releasing.md` has the layout.
+
+import { cpSync, existsSync, globSync, mkdtempDisposableSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { downloadScript, suiteOf } from '#clients/meshctl/provision/apt-source.ts'
+import { errorMessage, oneLine } from '#mesh/base/mesh-error.ts'
+import type { ReleaseSource } from '#platform/runtime/paths.ts'
+import { allArchitectures, debNameOf } from '../packaging/archives.ts'
+import { buildPackageSet, packageFormats } from '../packaging/package-set.ts'
+import { readSourceFile, writeTreeFile } from '../packaging/release.ts'
+import { writeSuite } from './apt-suite.ts'
+import { exportSigningKey, signChecksums, verifyChecksums } from './signing.ts'
+import { buildSite, siteFolders } from './site.ts'
+import { isPublishable, recommendedVersion } from './versions.ts'
+
+interface ReleaseRequest {
+  /** The published folder. It may be missing before the first release. */
+  readonly folder: string
+  /** Its address, without a final slash. */
+  readonly url: string
+  readonly maintainer: string
+  readonly fingerprint: string
+  readonly version: string
+  readonly isCompressed: boolean
+  readonly report: (step: string) => void
+}
+
+/**
+ * Builds a version in a temporary folder, and then copies it into the published folder.
+ *
+ * @throws Error if the version exists, if an earlier version of its suite was changed, or if a tool fails.
+ */
+export async function addRelease(request: ReleaseRequest): Promise<void> {
+  const { folder, url, maintainer, fingerprint, version, isCompressed, report } = request
+  const source = { url, key: await exportSigningKey(fingerprint) }
+  const suite = suiteOf(version)
+
+  const published = globSync('*', { cwd: join(folder, 'releases') }).filter(isPublishable)
+  requireNewVersion(request, published)
+  const earlier = published.filter((other) => suiteOf(other) === suite).toSorted()
+  for (const other of earlier) await requireUnchanged(request, other)
+
+  using stage = mkdtempDisposableSync(join(tmpdir(), 'meshd-release-'))
+  const root = join(stage.path, 'folder')
+  const isRecommended = recommendedVersion([...published, version]) === version
+  if (isRecommended) {
+    report('Building the site')
+    await buildSite(root, url, version)
+    writeTreeFile(join(root, 'install.sh'), installScriptOf(source, version))
+  }
+
+  report(`Building the packages of ${version}`)
+  const outDir = join(root, 'releases', version)
+  const publisher = { maintainer, source }
+  await buildPackageSet({
+    formats: packageFormats,
+    targets: allArchitectures,
+    version,
+    publisher,
+    outDir,
+    isCompressed,
+  })
+
+  report(`Signing the suite ${suite}, with ${[...earlier, version].join(', ')}`)
+  await signChecksums(fingerprint, outDir)
+  const members = [...earlier.map((other) => ({ version: other, root: folder })), { version, root }]
+  await writeSuite(root, suite, members, fingerprint)
+  writeTreeFile(join(root, 'meshd.asc'), source.key)
+
+  if (isRecommended) {
+    for (const name of siteFolders) rmSync(join(folder, name), { recursive: true, force: true })
+  }
+  cpSync(root, folder, { recursive: true })
+  report(`Publish ${folder} at ${url}/`)
+}
+
+/** Refuses to replace a published version, or files that belong to no release. */
+function requireNewVersion(
+  { folder, version }: ReleaseRequest,
+  published: readonly string[],
+): void {
+  if (published.includes(version)) {
+    throw new Error(
+      `${folder} has ${version} already\ntry: raise the version, because apt installs no version twice`,
+    )
+  }
+  const isEmpty = globSync('*', { cwd: folder }).length === 0
+  if (!isEmpty && !existsSync(join(folder, 'meshd.asc'))) {
+    throw new Error(`${folder} has other files than releases\ntry: name an empty folder`)
+  }
+}
+
+/** Checks an earlier version, which the new index signs again. It may come from a web server that was broken into. */
+async function requireUnchanged(
+  { folder, fingerprint }: ReleaseRequest,
+  version: string,
+): Promise<void> {
+  const path = join(folder, 'releases', version)
+  const refuse = (why: string): never => {
+    const hint = 'restore that folder from your own copy, or name the key of the earlier releases'
+    throw new Error(`${path} is not what this key has signed\nwhy: ${oneLine(why)}\ntry: ${hint}`)
+  }
+
+  const covered = await verifyChecksums(fingerprint, path).catch((error: unknown) =>
+    refuse(errorMessage(error)),
+  )
+  for (const name of allArchitectures.map((architecture) => debNameOf(version, architecture))) {
+    if (!covered.includes(name)) refuse(`its checksums lack ${name}`)
+  }
+}
+
+const installScriptOf = (source: ReleaseSource, version: string): string =>
+  readSourceFile('tools/publishing/install.sh')
+    .replace('@VERSION@', version)
+    .replace('@URL@', source.url)
+    .replace('@DOWNLOAD@', () => downloadScript(source, version).trim())

@@ -1,0 +1,44 @@
+// Signs with a key of the user's gpg. The private key never leaves gpg.
+
+import { mkdtempDisposableSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { run } from '../packaging/build-tools.ts'
+
+const gpg = (...args: string[]): Promise<string> => run('gpg', ['--batch', ...args])
+
+const signWith = (fingerprint: string, ...args: string[]): Promise<string> =>
+  gpg('--local-user', fingerprint, '--digest-algo', 'SHA512', '--armor', ...args)
+
+/**
+ * Returns the public part of a key, in ASCII armor.
+ *
+ * @throws Error if gpg cannot sign with the key, so that a build fails at its start.
+ */
+export async function exportSigningKey(fingerprint: string): Promise<string> {
+  await signWith(fingerprint, '--output', '-', '--detach-sign', '/dev/null')
+  return gpg('--armor', '--export-options', 'export-minimal', '--export', fingerprint)
+}
+
+/** Returns the text of a file inside a signature. */
+export const clearSign = (fingerprint: string, path: string): Promise<string> =>
+  signWith(fingerprint, '--output', '-', '--clearsign', path)
+
+/** Writes `SHA256SUMS.asc` into a version's folder. */
+export async function signChecksums(fingerprint: string, folder: string): Promise<void> {
+  await signWith(fingerprint, '--detach-sign', join(folder, 'SHA256SUMS'))
+}
+
+/**
+ * Checks a version's folder against its checksums, and returns the names of the files that they cover.
+ *
+ * @throws Error if another key has signed the checksums, or if a file is changed or missing.
+ */
+export async function verifyChecksums(fingerprint: string, folder: string): Promise<string[]> {
+  using work = mkdtempDisposableSync(join(tmpdir(), 'meshd-key-'))
+  const keyring = join(work.path, 'key.gpg')
+  await gpg('--output', keyring, '--export', fingerprint)
+  await run('gpgv', ['--keyring', keyring, 'SHA256SUMS.asc', 'SHA256SUMS'], folder)
+  const results = await run('sha256sum', ['--check', '--strict', 'SHA256SUMS'], folder)
+  return results.match(/^[^:\n]+/gm) ?? []
+}
