@@ -1,13 +1,13 @@
 /**
  * Runs the tests: `bin/node test/run.ts [--ci | --long [--seed N] | --soak NAME]
- * [--shard I/N] [--verbose] [--record-times] [PATH …]`. `runner/plan.ts` describes the tiers. Paths
+ * [--shard I/N] [--verbose] [--record-times] [--record-passed FILE] [PATH …]`. `runner/plan.ts` describes the tiers. Paths
  * restrict the run to those files or folders. `docs/soak.md` has the further flags of `--soak cluster`.
  *
  * It prints a line for each folder, then each failure in full, and last `N passed, N failed, N skipped`.
  * With `--verbose`, and in the long tier, whose tests print their figures, it prints all output.
  */
 import { randomInt } from 'node:crypto'
-import { mkdtempSync, rmSync } from 'node:fs'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, relative, resolve } from 'node:path'
 import { parseArgs } from 'node:util'
@@ -32,6 +32,7 @@ const { values, positionals } = parseArgs({
     ci: { type: 'boolean', default: false },
     long: { type: 'boolean', default: false },
     'record-times': { type: 'boolean', default: false },
+    'record-passed': { type: 'string' },
     shard: { type: 'string', default: '1/1' },
     verbose: { type: 'boolean', default: false },
     soak: { type: 'string', multiple: true, default: [] },
@@ -96,7 +97,8 @@ async function runLane(lane: TestLane): Promise<void> {
   const queue = lane.jobs.filter((job) => jobs.has(job)).values()
   const work = async (): Promise<void> => {
     for (const job of queue) {
-      const result = await runJob(job)
+      // A person waits for chosen files, so they must not yield to other programs.
+      const result = await runJob(paths.length > 0 ? { ...job, isLowPriority: false } : job)
       if (isVerbose) console.log(`\n# ${formatTiming(result)}\n${result.output}`)
       for (const line of progress.add(result)) console.log(line)
       results.push(result)
@@ -139,8 +141,9 @@ const tests = results.flatMap(({ job, tests }) =>
     file: job.name.includes(' (node)') ? `${test.file} (node)` : test.file,
   })),
 )
+const passed = tests.filter(({ outcome }) => outcome === 'passed').map(({ name }) => name)
+if (values['record-passed']) writeFileSync(values['record-passed'], JSON.stringify(passed))
 if (isWholeTier) {
-  const passed = tests.filter(({ outcome }) => outcome === 'passed').map(({ name }) => name)
   const file = 'test/runner/promises.ts'
   for (const name of findUntestedPromises(passed, isLong ? longPromises : promises)) {
     tests.push({ file, root: file, name, outcome: 'failed', reason: '' })

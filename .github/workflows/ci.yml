@@ -16,6 +16,10 @@ jobs:
     if: github.event_name != 'schedule'
     runs-on: ubuntu-24.04
     timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix:
+        shard: [1, 2, 3, 4]
     # The script installs Debian's packages, and the tests need root. They create namespaces and
     # cgroups, and start Docker engines, whose data in /tmp cannot be on the container's overlay.
     container: &container
@@ -24,20 +28,23 @@ jobs:
       volumes:
         - /tmp
     env:
-      RUNNER_ARGUMENTS: ''
+      RUNNER_ARGUMENTS: --shard ${{ matrix.shard }}/${{ strategy.job-total }}
     steps: &steps
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - name: Provide etcd's Raft cases
-        run: test/conformance/etcd-cases.sh fetch
       # Traefik and Compose come from conda-forge.
       - uses: mamba-org/setup-micromamba@v2
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
-      - run: xargs .ci/run <<<"$RUNNER_ARGUMENTS"
+      - run: .ci/nest-cgroups && xargs .ci/run --record-passed /tmp/passed.json <<<"$RUNNER_ARGUMENTS"
         shell: bash
+      - uses: actions/upload-artifact@v4
+        with:
+          name: passed-${{ github.job }}-${{ strategy.job-index }}
+          path: /tmp/passed.json
+          overwrite: true
       - name: Keep the timeline and the logs of the soak test
         if: failure()
         uses: actions/upload-artifact@v4
@@ -59,6 +66,28 @@ jobs:
     env:
       RUNNER_ARGUMENTS: --long --shard ${{ matrix.shard }}/${{ strategy.job-total }}
     steps: *steps
+
+  # No shard has the tests of all promises, so this job joins their results. Require it for a merge.
+  promises:
+    needs: [ci, long]
+    # GitHub counts a skipped job as passed.
+    if: always()
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    env:
+      TIER: ${{ github.event_name == 'schedule' && 'long' || 'ci' }}
+    steps:
+      - name: Fail unless all shards have passed
+        if: needs.ci.result != 'success' && needs.long.result != 'success'
+        run: exit 1
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v4
+        with:
+          pattern: passed-${{ env.TIER }}-*
+          path: /tmp/shards
+      - run: bin/install && bin/node test/runner/check-promises.ts "$TIER" /tmp/shards/*/passed.json
 
   # Random actions and faults on a new seed, and the growth of memory; see docs/soak.md.
   soak:

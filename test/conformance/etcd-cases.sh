@@ -1,45 +1,35 @@
 #!/usr/bin/env bash
-# Checks for, or fetches, the Raft cases of etcd that this folder's tests read from beside the checkout.
+# Fetches the Raft cases of etcd into the tests' cache, unless they are present: etcd-cases.sh [REPOSITORY]
 #
-#   etcd-cases.sh check
-#   etcd-cases.sh fetch [REPOSITORY]
+# A machine without access to that repository can have them in ../shared/etcd-raft-testdata beside the
+# checkout. etcd-raft.test.ts looks in both places. Delete the cached folder after a change of the commit.
 set -euo pipefail
 
 commit=cdfbeed3149e6dd1c7881853d8ed5993ffcd6be2
-repository=${2:-https://github.com/etcd-io/raft}
-cases=$(cd -P "$(dirname "$0")/../../.." && pwd)/shared/etcd-raft-testdata
-
-check() {
-  for folder in quorum confchange interaction; do
-    if compgen -G "$cases/$folder/*.txt" >/dev/null; then continue; fi
-    echo "error: etcd's Raft cases are missing in $cases/$folder" >&2
-    echo "why: CI compares our Raft with these cases, which are not part of this repository" >&2
-    echo "try: test/conformance/etcd-cases.sh fetch" >&2
-    exit 1
-  done
-}
+repository=${1:-https://github.com/etcd-io/raft}
+provided=$(cd -P "$(dirname "$0")/../../.." && pwd)/shared/etcd-raft-testdata
+cached=${XDG_CACHE_HOME:-$HOME/.cache}/meshd/etcd-raft-testdata
+if [ -d "$provided" ] || [ -d "$cached" ]; then exit 0; fi
 
 # Copies the folder $1 of etcd's repository to the folder $2 of the cases, without the cases for
 # features that meshd leaves out.
 extract() {
-  mkdir -p "$cases/$2"
+  mkdir -p "$clone/cases/$2"
   git -C "$clone" archive "$commit:$1" |
-    tar -x -C "$cases/$2" --exclude 'async_storage_*' --exclude 'forget_leader*'
+    tar -x -C "$clone/cases/$2" --exclude 'async_storage_*' --exclude 'forget_leader*'
 }
 
-fetch() {
-  clone=$(mktemp -d)
-  trap 'rm -rf "$clone"' EXIT
-  git -C "$clone" init --quiet
-  git -C "$clone" fetch --quiet --depth 1 "$repository" "$commit"
-
-  extract quorum/testdata quorum
-  extract confchange/testdata confchange
-  extract testdata interaction
-  echo "etcd's Raft cases are in $cases"
+mkdir -p "$(dirname "$cached")"
+clone=$(mktemp -d "$cached.XXXXXX")
+trap 'rm -rf "$clone"' EXIT
+git -C "$clone" init --quiet
+git -C "$clone" fetch --quiet --depth 1 "$repository" "$commit" || {
+  echo "error: cannot fetch etcd's Raft cases, with which CI compares our Raft" >&2
+  echo "try: test/conformance/etcd-cases.sh MIRROR" >&2
+  exit 1
 }
 
-case ${1:-} in
-  check | fetch) "$1" ;;
-  *) echo "usage: $0 check | fetch [REPOSITORY]" >&2 && exit 2 ;;
-esac
+extract quorum/testdata quorum
+extract confchange/testdata confchange
+extract testdata interaction
+mv -T "$clone/cases" "$cached"

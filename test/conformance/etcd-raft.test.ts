@@ -1,16 +1,19 @@
 import assert from 'node:assert/strict'
 import { existsSync } from 'node:fs'
+import { homedir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { runTranscript, runTranscripts } from './transcripts.ts'
 
-/** etcd's test data is not part of this repository. It is read from beside the checkout. */
-const shared = join(import.meta.dirname, '../../../shared/etcd-raft-testdata')
-const skip = !existsSync(shared) && `no etcd-raft-testdata in ../shared beside the checkout`
+/** etcd's test data is not part of this repository; see `etcd-cases.sh`. */
+const provided = join(import.meta.dirname, '../../../shared/etcd-raft-testdata')
+const cache = process.env['XDG_CACHE_HOME'] || join(homedir(), '.cache')
+const testData = existsSync(provided) ? provided : join(cache, 'meshd/etcd-raft-testdata')
+const skip = !existsSync(testData) && "test/conformance/etcd-cases.sh fetches etcd's cases"
 
 for (const folder of ['quorum', 'confchange', 'interaction']) {
   test(`passes all of etcd’s ${folder} cases`, { skip }, () => {
-    const results = runTranscripts(join(shared, folder))
+    const results = runTranscripts(join(testData, folder))
     assert.ok(results.length > 0, `no cases in ${folder}`)
     for (const { file, difference } of results) {
       assert.equal(difference, null, `${file}: ${difference}`)
