@@ -66,7 +66,7 @@ export function planJoins<Machine extends NamedMachine>(
     requireNoOlderManager(
       nodes,
       version,
-      "run `meshctl node upgrade` first, or name the cluster's version with --package",
+      "run `meshctl node upgrade` first, or use the meshctl or a --package of the cluster's version",
     )
   }
   return { installs, joins }
@@ -145,7 +145,10 @@ function findInstalls<Machine extends NamedMachine>(
 function requireNearVersions(nodes: readonly ApiNode[], version: string): void {
   const distant = nodes.find((node) => isTooFarApart(versionOf(node), version))
   if (distant === undefined) return
-  throw conflictError(describeSkew(distant, version), `use another --package: ${skewRule}`)
+  throw conflictError(
+    describeSkew(distant, version),
+    `use the meshctl or a --package of another version: ${skewRule}`,
+  )
 }
 
 function requireNoOlderManager(nodes: readonly ApiNode[], version: string, hint: string): void {
@@ -178,7 +181,7 @@ function requireInstallable(machine: NamedMachine, version: string): void {
   const { name, info, freeBytes } = machine
   if (info !== null && isNewer(info.Mesh.Version, version)) {
     const what = `${name} runs meshd ${info.Mesh.Version}, which is newer than ${version}`
-    const hint = 'name a newer package with --package, or see "Going back" in docs/operations.md'
+    const hint = 'use a newer meshctl or --package, or see "Going back" in docs/operations.md'
     throw conflictError(what, hint)
   }
   if (machine.architecture === null || (machine.hasDaemon && !machine.hasPackage)) {
