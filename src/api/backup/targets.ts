@@ -25,6 +25,7 @@ import { newTargetPassword, repositoryPassword, scanHostKeys } from '#node/backu
 import { deadline, DeadlineError } from '#platform/runtime/deadline.ts'
 import { retryOnContention, type ApiContext, type ApiHandler } from '../server/api-context.ts'
 import { badRequest, conflict, notFound } from '../server/api-error.ts'
+import { nodeNotFound } from '../server/lookup.ts'
 import { decodeBody } from '../server/decode.ts'
 import { sendJson } from '../server/request-context.ts'
 import { checkPrograms } from './programs.ts'
@@ -279,7 +280,7 @@ function requireNew(catalog: CatalogReader, name: string): void {
 
 function findNode(catalog: CatalogReader, name: string): NodeId {
   const [node, ...others] = nodesOf(catalog).filter((it) => it.id === name || it.name === name)
-  if (node === undefined) throw notFound('node', name)
+  if (node === undefined) throw nodeNotFound(catalog, name)
   if (others.length > 0) {
     throw badRequest(`several nodes are named ${name}`, undefined, 'use the ID')
   }

@@ -127,7 +127,7 @@ function checkIsolation(
 
   const standalone = `stand-alone containers on ${body.Spec.Name} stay open, and can call only the services that allow *`
   return [
-    ...unknownCallerWarnings(catalog, names),
+    ...unknownCallerWarnings(catalog, names).map(({ Text }) => Text),
     ...openPorts.map(
       (port) => `every container can call port ${port} of each service without mesh.callers`,
     ),

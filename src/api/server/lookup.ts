@@ -1,7 +1,9 @@
 import { assert } from '#mesh/base/assert.ts'
 import type { CatalogReader, Change, NewObject, StoredObject } from '#mesh/catalog/types.ts'
 import { putChange, type BodyByKind, type CatalogKind } from '#model/catalog-object.ts'
+import { listOf } from '#model/diagnosis/report.ts'
 import type { Service } from '#model/docker.ts'
+import { nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { similarServicesHint } from '#model/formats/did-you-mean.ts'
 import { serviceByName, servicesNamed, servicesOf, stackOfService } from '#model/service.ts'
@@ -99,4 +101,14 @@ export function findServiceIds(view: ClusterView, reference: string): ReadonlySe
     const hint = suggestServices(view, reference) ?? 'see `meshctl service ls`'
     throw missing(`stack or service ${reference} not found`, undefined, hint)
   }
+}
+
+/** Returns the 404 for an unknown node with the names of the nodes, where Docker's wording is not needed. */
+export function nodeNotFound(catalog: CatalogReader, reference: string): ApiError {
+  const names = listOf(nodesOf(catalog).map(({ name }) => name))
+  return missing(
+    `node ${reference} not found`,
+    undefined,
+    `name a node of \`meshctl node ls\`: ${names}`,
+  )
 }

@@ -1,11 +1,11 @@
 // Warnings for settings that Swarm accepts, but that have no effect or not the intended one.
 import { clusterOf } from '#model/cluster/cluster.ts'
-import { allowLabelWarnings } from '#model/calls/guard-warnings.ts'
+import { callersLabelWarnings } from '#model/calls/guard-warnings.ts'
 import type { ContainerSpec } from '#model/container-spec.ts'
 import { privilegedLabelsIn } from '#model/labels/container-options.ts'
 import { cronPattern, scheduleLabel } from '#model/labels/schedule-labels.ts'
 import type { ClusterView } from '#model/observed.ts'
-import type { CodedWarning } from '#model/responses/warnings.ts'
+import type { ApiWarning, CodedWarning } from '#model/responses/warnings.ts'
 import { serviceById, type ServiceView } from '#model/service.ts'
 import { findPushedImage, pushedImageNotice } from '#model/images/image.ts'
 import { trafficWarnings } from '#model/traffic/conflicts.ts'
@@ -14,7 +14,7 @@ import { isLabelDescriptor } from '#manager/scheduler/spread.ts'
 import { isZeroValue } from '../server/go-input.ts'
 
 /** Returns the warnings that clients print after they have created or updated a service. */
-export function specWarnings({ catalog }: ClusterView, service: ServiceView): string[] {
+export function specWarnings({ catalog }: ClusterView, service: ServiceView): ApiWarning[] {
   const denied = clusterOf(catalog)?.allowsPrivileged ? [] : privilegedLabelsIn(service.labels)
   const spreads = service.template.spreadDescriptors.filter((key) => !isLabelDescriptor(key))
   return [
@@ -27,7 +27,7 @@ export function specWarnings({ catalog }: ClusterView, service: ServiceView): st
         `the preference spread=${key} is ignored, because it names neither node.labels.KEY nor engine.labels.KEY; tasks are spread over the nodes anyway`,
     ),
     ...taskWarnings(service),
-    ...allowLabelWarnings(catalog, service),
+    ...callersLabelWarnings(catalog, service),
     ...cronjobWarnings(service),
     ...trafficWarnings(service, serviceById(catalog, service.id)),
     ...coverageWarnings(catalog, service, serviceById(catalog, service.id)),

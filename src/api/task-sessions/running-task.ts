@@ -5,10 +5,10 @@ import { taskById, tasksOfService, type TaskView } from '#model/task.ts'
 import { notRunningCode } from '#wire/task-session/protocol.ts'
 import { containerName } from '#model/container-template.ts'
 import { sessionRemedies } from '#model/remedies.ts'
-import { findService } from '../server/lookup.ts'
+import { findService, suggestServices } from '../server/lookup.ts'
 import { findNode } from '../cluster/nodes.ts'
 import type { ApiHandler } from '../server/api-context.ts'
-import { ApiError, hasStatus, notFound } from '../server/api-error.ts'
+import { ApiError, hasStatus, missing, notFound } from '../server/api-error.ts'
 import { sendJson } from '../server/request-context.ts'
 import { findTask } from '../services/tasks.ts'
 
@@ -74,9 +74,12 @@ function tasksFor(view: ClusterView, reference: string, self: string): TaskView[
   }
   const task = taskById(view.catalog, unlessMissing(() => findTask(view, reference))?.id ?? '')
   if (task !== undefined) return [task]
-  throw parent === undefined
-    ? notFound('service or task', reference)
-    : notFound('node or task', place)
+  if (parent !== undefined) throw notFound('node or task', place)
+  throw missing(
+    `service or task ${reference} not found`,
+    undefined,
+    suggestServices(view, reference) ?? undefined,
+  )
 }
 
 function unlessMissing<T>(find: () => T): T | undefined {

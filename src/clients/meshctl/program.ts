@@ -6,6 +6,7 @@ import { addConnectionFlags, addDockerAliases, firstWord } from './global-flags.
 import { exitCodes, ExitStatus, formatError, toCommandError } from './session/command-error.ts'
 import { overview } from './overview.ts'
 import { nameLister } from './name-lister.ts'
+import { addUsageHint } from './usage-hints.ts'
 import type { CliIo, SessionAction, WithSession } from './session/session.ts'
 
 type AddCommands = (program: Command, withSession: WithSession, local: LocalSession) => void
@@ -101,18 +102,10 @@ export async function createProgram(io: CliIo, args: readonly string[] = []): Pr
     }
   }
 
-  // Docker and Compose have `logs`, `ps` and `restart` at the top level.
-  const meant = program.commands
-    .filter((noun) => ['service', 'stack'].includes(noun.name()))
-    .filter(({ commands }) => commands.some((verb) => verb.name() === name))
-    .map((noun) => `\`meshctl ${noun.name()} ${name}\``)
-  if (meant.length > 0) {
-    program.showSuggestionAfterError(false).showHelpAfterError(`try: ${meant.join(' or ')}`)
-  }
-
   program.helpInformation = () => overview
   addDockerAliases(program)
   addConnectionFlags(program, connection)
+  addUsageHint(program, args.slice(args.indexOf(name)))
   return program
 }
 

@@ -3,6 +3,7 @@ import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { nearMatch } from '../formats/did-you-mean.ts'
 import { callersLabel, type CallerName } from '../labels/callers-label.ts'
 import { readLabel } from '../labels/service-labels.ts'
+import type { ApiWarning, CodedWarning } from '../responses/warnings.ts'
 import { servicesOf, stackOfService, type ServiceView } from '../service.ts'
 import { callerNameOf, grantOf } from './call-policy.ts'
 
@@ -14,7 +15,7 @@ export function unknownCallerWarnings(
   catalog: CatalogReader,
   names: readonly CallerName[],
   ownStack?: string,
-): string[] {
+): CodedWarning[] {
   const others = names.filter(
     (it) => it.name !== '*' && grantOf(catalog, it, ownStack)?.serviceId === undefined,
   )
@@ -29,9 +30,13 @@ export function unknownCallerWarnings(
   const warnings = unknown.slice(0, maxUnknownNames).map(({ name, kind }) => {
     const nearest = nearMatch(name, [...spellings.keys()])
     const hint = nearest === null ? '' : `; did you mean ${spellings.get(nearest)}?`
-    return `the allowed caller ${name} is no ${kind ?? bareMeaning} yet${hint}`
+    const Text = `the allowed caller ${name} is no ${kind ?? bareMeaning} yet${hint}`
+    return [
+      Text,
+      { Code: 'unknown-caller', Caller: kind ? `${kind}/${name}` : name, Text },
+    ] as const
   })
-  return [...new Set(warnings)]
+  return [...new Map(warnings).values()]
 }
 
 /** Maps what a person may call each stack and service to its spelling in a list of `ownStack`. */
@@ -62,7 +67,7 @@ export function bypassWarnings({ name, ports, template }: ServiceView): string[]
 }
 
 /** Returns the warnings about the label `mesh.callers` of a service. */
-export function allowLabelWarnings(catalog: CatalogReader, service: ServiceView): string[] {
+export function callersLabelWarnings(catalog: CatalogReader, service: ServiceView): ApiWarning[] {
   const names = readLabel(service.labels, callersLabel)
   if (names === null || service.labels[callersLabel] === '*') return []
   return [

@@ -44,6 +44,10 @@ export const routeOptionLabels: LabelRows<RouteOptionValues> = {
       const ranges = parseList(text, /./)
       return ranges?.every((range) => parseIpRange(range) !== null) ? ranges : null
     },
+    explain: (text) =>
+      /^[a-z][\w/-]*(?:,|:\d+$|$)/i.test(text)
+        ? 'must be addresses or CIDRs separated by commas; mesh.callers names the services that may call'
+        : null,
   },
   [middlewaresLabel]: {
     ...besideRoute,

@@ -6,6 +6,12 @@ export type CodedWarning = { readonly Text: string } & (
       /** The entry of the route's `Problems` in `GET /mesh/routes`. */
       readonly Problem: string
     }
+  | {
+      /** `mesh.callers` names a service or stack that does not exist, which a later write may create. */
+      readonly Code: 'unknown-caller'
+      /** The name as the label has it, with its prefix and without its port. */
+      readonly Caller: string
+    }
   | { readonly Code: 'unused-setting' | 'rootless-engine' | 'outbound-only' | 'pushed-image' }
 )
 

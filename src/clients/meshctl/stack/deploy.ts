@@ -43,6 +43,11 @@ export async function deployStack(
   const isDryRun = flags.isOn('dry-run') === true
 
   const { builds, ...loaded } = await loadStack(io, name, flags)
+  if (name === undefined && !wait.isQuiet) {
+    io.err(
+      `The stack is named ${loaded.name}, as in Compose. To choose a name, add it to the command.\n`,
+    )
+  }
   await warnOfLocalMounts(session, loaded, flags)
   if (isDryRun) {
     for (const { image } of builds) {

@@ -194,6 +194,7 @@ class Rollout {
         const coded = WarningCodes?.find(({ Text }) => Text === warning)
         // The deploy has reported pushed images with its plan.
         if (coded?.Code === 'pushed-image') continue
+        if (coded?.Code === 'unknown-caller' && this.#defines(coded.Caller)) continue
         if (coded?.Code === 'route-problem') {
           this.#routeWarnings.push([entry, warning, coded.Problem])
         } else this.#warn(`${entry.step.spec.Name}: ${warning}`)
@@ -206,6 +207,11 @@ class Rollout {
 
     entry.submittedMs = this.#session.io.nowMs()
     entry.timer = new WaitTimer(this.#options, entry.submittedMs)
+  }
+
+  /** Whether the stack's files have a service with this short name. */
+  #defines(name: string): boolean {
+    return this.#entries.values().some(({ step }) => step.spec.Name === `${this.#stack}_${name}`)
   }
 
   #check({ service, condition, isRequired }: ServiceDependency): 'met' | 'waiting' | 'failed' {

@@ -148,6 +148,7 @@ test('an old or a mistaken label is refused with the right label', async () => {
     ['-l mesh.callers=web,192.0.2.7', /use mesh.route.allow/],
     ['-l mesh.callers=2001:db8::/32', /use mesh.route.allow/],
     ['-l meshd.route.allow=192.0.2.7', /did you mean mesh.route.allow/],
+    ['-l mesh.route.allow=web', /mesh.callers names the services/],
     ['-l mesh.backup=true', /such as @daily/],
   ] as const) {
     const { code, err } = await run(api, `service create -d --no-resolve-image ${flag} app`)
@@ -162,4 +163,35 @@ test("cluster update takes Swarm's settings and our own in one command", async (
   assert.match(out, /SWMKEY-1-/)
   const settings = await run(api, 'cluster settings --format {{.Name}}={{.Value}}')
   assert.match(settings.out, /^autolock=true$[^]*^rebalance=true$/m)
+})
+
+test('a guessed command, flag or name leads to the right one', async () => {
+  await using api = await startWithStacks()
+  for (const [line, cure] of [
+    ['stack restore shop', /'restore'\ntry: `meshctl volume restore STACK`\n$/],
+    ['node prune', /try: `meshctl cluster prune`/],
+    ['logs shop', /try: `meshctl service logs` or `meshctl stack logs`/],
+    ['volume restore shop --force', /try: --yes to answer the question\n/],
+    ['network isolate --force proxy', /try: --accept ID/],
+    ['stack deploy compose.yaml shop', /try: --compose-file FILE/],
+    ['edge enable --email=a@example.com', /try: --acme-email/],
+    ['exec shop ls', /did you mean shop_db or/],
+    ['exec db ls', /did you mean shop_db\?/],
+    ['backup target add local node:node1', /`meshctl node ls`: n1/],
+  ] as const) {
+    assert.match((await run(api, line)).err, cure)
+  }
+})
+
+test('a deploy names its stack, and warns only of the callers that its file lacks', async () => {
+  await using api = await startApi({}, { nodes: ['n1'] })
+  const db = { image: 'db', deploy: { labels: { 'mesh.callers': 'web:5432,wbe' } } }
+  const input = JSON.stringify({
+    name: 'shop',
+    services: { db, web: { image: 'web', depends_on: ['db'] } },
+  })
+  const line = 'stack deploy -d --resolve-image never -c -'
+  const { err } = await succeeded(meshctl(api.socketPath, line.split(' '), { input }))
+  assert.match(err, /The stack is named shop/)
+  assert.deepEqual(err.match(/(?<=allowed caller )\w+/g), ['wbe'])
 })

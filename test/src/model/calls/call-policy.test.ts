@@ -3,7 +3,8 @@ import { test } from 'node:test'
 import { mayCall } from '#model/calls/call-grant.ts'
 import { callerIdentityOf, callPolicyOf } from '#model/calls/call-policy.ts'
 import { RestrictedServices } from '#model/calls/enforcement.ts'
-import { allowLabelWarnings } from '#model/calls/guard-warnings.ts'
+import { callersLabelWarnings } from '#model/calls/guard-warnings.ts'
+import { renderWarnings } from '#model/responses/warnings.ts'
 import { parseMeshLabels } from '#model/labels/mesh-labels.ts'
 import { namespaceLabel, serviceByName, servicesOf } from '#model/service.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
@@ -95,7 +96,7 @@ test('a malformed label and an unknown name get the nearest valid form', () => {
     assert.equal(parseMeshLabels({ 'mesh.callers': value }).problems.length, 1, value)
   }
   const { catalog, db } = clusterWith('web,stack/shop,wep:1,wep:2,mon,mon_a,stack/mom,replica')
-  assert.deepEqual(allowLabelWarnings(catalog, db), [
+  assert.deepEqual(renderWarnings(callersLabelWarnings(catalog, db)).Warnings, [
     'the allowed caller wep is no service of stack shop yet; did you mean web?',
     'the allowed caller mon is no service of stack shop yet; did you mean stack/mon?',
     'the allowed caller mon_a is no service of stack shop yet; did you mean service/mon_a?',

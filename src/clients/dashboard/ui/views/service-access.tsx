@@ -129,8 +129,8 @@ export function RefusedCalls({
         ))}
       </ul>
       <p class="remedy">
-        To allow a call, name the caller in the label <code>mesh.callers</code> of the called
-        service.
+        If you expect such a call, name the caller in the label <code>mesh.callers</code> of the
+        called service.
       </p>
     </Notice>
   )
