@@ -158,7 +158,7 @@ function adopt(volume: VolumeView, source: RestoreSource, node: NodeView | null)
   // The copy may be of an epoch that the catalog has lost, whose backups have a folder already.
   const known = source.kind === 'copy' ? (source.copy.Epoch ?? 0) : 0
   const Epoch = Math.max(body.Epoch, Math.min(known, body.Epoch + maxEpochGap) + 1)
-  return { ...body, ...markRestored(body), Epoch }
+  return { ...body, ...markRestored(body, transferSourceOf(source)), Epoch }
 }
 
 function transferSourceOf(source: RestoreSource): TransferSource {

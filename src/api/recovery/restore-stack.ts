@@ -74,11 +74,14 @@ const hasBackups = (view: ClusterView, owner: { id: string | null; name: string 
 const isRestorable = (view: ClusterView, volume: VolumeView): boolean =>
   volume.home !== null && !isOnSharedStorage(volume.body) && hasBackups(view, volume)
 
-/** How far an earlier restore of the stack has come with a volume. */
+/** How far an earlier restore of the stack has come with a volume. Data of another source is no progress. */
 function progressOf(volume: VolumeView): 'planned' | 'running' | 'restored' {
-  const { StackRestore } = volume.body
-  if (StackRestore !== undefined && isBeingRestored(volume)) return 'running'
-  return StackRestore?.IsDone ? 'restored' : 'planned'
+  const { StackRestore, Transfer } = volume.body
+  if (StackRestore === undefined) return 'planned'
+  if (isBeingRestored(volume)) {
+    return jsonEqual(Transfer?.Source, StackRestore.Source) ? 'running' : 'planned'
+  }
+  return StackRestore.IsDone && !StackRestore.HasOtherData ? 'restored' : 'planned'
 }
 
 /** Lists the named volumes of a stack, and its other mounts whose data no backup holds. */

@@ -190,7 +190,7 @@ export function completeTransfer(
     ...body,
     // An operator may have chosen an empty copy. The new home reports whether it has data.
     ...(HasHadData && ended?.Source.Kind === 'node' && { HasHadData }),
-    ...(transfer.Source.Kind !== 'node' && markRestored(body)),
+    ...(transfer.Source.Kind !== 'node' && markRestored(body, (ended ?? transfer).Source)),
     Home: To,
     Epoch: body.Epoch + 1,
     LastTransfer: outcomeOf(transfer, EndedAt),

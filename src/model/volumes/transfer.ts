@@ -1,6 +1,7 @@
 // The state of a move, a restore or a failover. The leader advances it in the catalog, and the
 // destination reports its work by gossip. Field names are stored, or sent to other nodes.
 import type { NodeId } from '#mesh/base/ids.ts'
+import { jsonEqual } from '../json-equal.ts'
 
 /**
  * A transfer's source that is a folder in the directory of the volume `Name` on a node. Nothing
@@ -120,13 +121,21 @@ interface StackRestore {
   readonly Source: TransferSource
   /** The volume has that data, or other data that an operator has chosen for it since. */
   readonly IsDone: boolean
+  /** The volume has such other data. The tasks may start on it, but a repeated command replaces it. */
+  readonly HasOtherData?: boolean
   /** It was done once since the tasks stopped. Unlike `IsDone`, this outlasts the choice of another time. */
   readonly HasChanged: boolean
 }
 
-/** Returns the fields which record that a volume has its chosen data, if a stack's restore waits for it. */
-export const markRestored = ({ StackRestore }: TransferFields): TransferFields =>
-  StackRestore ? { StackRestore: { ...StackRestore, IsDone: true, HasChanged: true } } : {}
+/** Returns the fields which record that a volume has the data of `source`, if a stack's restore holds it. */
+export function markRestored(
+  { StackRestore }: TransferFields,
+  source: TransferSource,
+): TransferFields {
+  if (StackRestore === undefined) return {}
+  const HasOtherData = !jsonEqual(source, StackRestore.Source)
+  return { StackRestore: { ...StackRestore, IsDone: true, HasOtherData, HasChanged: true } }
+}
 
 /** The fields of a volume that transfers write. */
 export interface TransferFields {

@@ -27,12 +27,12 @@ async function startStack() {
     const now = new Date().toISOString()
     const snapshots = volumes().flatMap((volume) => {
       const { name, body } = volume
-      if (body.Transfer?.Source.Kind !== 'backup') return []
+      if (body.Transfer === undefined) return []
       const ended = failing.includes(name)
         ? failTransfer(body, 'disk full', now)
         : completeTransfer(mesh.view().catalog, body, body.Transfer, now)
       mesh.apply([updateVolume(volume, ended)])
-      return body.Transfer.Source.Snapshot
+      return body.Transfer.Source.Kind === 'backup' ? body.Transfer.Source.Snapshot : []
     })
     for (const volume of state() === 'ended' ? volumes() : []) {
       const { StackRestore: _ended, ...body } = volume.body
@@ -54,7 +54,21 @@ async function startStack() {
   cluster.addBackups('offsite', 'files', [snapshotOf('a', 30), snapshotOf('b', 5)])
   cluster.addBackups('offsite', 'rows', [snapshotOf('c', 30), snapshotOf('d', 2)])
   const held = () => cluster.volumes().flatMap((it) => (it.StackRestore ? it.Name : []))
-  return { ...cluster, addService, restore, state, held }
+
+  /** Lets the home report the data of each volume, and a copy that it has just set aside. Returns the copy's ID. */
+  function reportCopies(): string {
+    const folder = `old-${new Date().toISOString().replaceAll(':', '')}`
+    const records = volumes().map(
+      ({ id, name, epoch }) =>
+        [name, { exists: true, hasData: true, marker: { id, epoch }, folders: [folder] }] as const,
+    )
+    mesh.volumes.set(cluster.node(1), new Map(records))
+    return `n2/${folder}`
+  }
+
+  const startRestore = (name: string, From: string) =>
+    cluster.api.call('POST', `/mesh/volumes/${name}/restore`, { From, Confirmed: [] })
+  return { ...cluster, addService, restore, state, held, endTransfers, reportCopies, startRestore }
 }
 
 test("a stack's name selects its volumes in the commands for backups and volumes", async () => {
@@ -161,6 +175,31 @@ test('an interrupted restore goes on, and the repeated command only waits for it
     cluster.volumes().map(({ LastTransfer }) => LastTransfer?.Id),
     started,
   )
+})
+
+test('a repeated command restores a volume again whose restore was undone', async () => {
+  await using cluster = await startStack()
+  await cluster.restore([], ['rows'])
+  await cluster.startRestore('files', cluster.reportCopies())
+  const duringUndo = await cluster.restore()
+  assert.notEqual(duringUndo.code, 0)
+  assert.deepEqual(duringUndo.snapshots, [])
+
+  cluster.endTransfers([])
+  cluster.reportCopies()
+  const { code, out, snapshots } = await cluster.restore()
+  assert.doesNotMatch(out, /Already restored/)
+  assert.deepEqual([code, snapshots], [0, ['bbbbbbbb', 'dddddddd']])
+})
+
+test('a complete undo releases the tasks', async () => {
+  await using cluster = await startStack()
+  await cluster.restore([], ['rows'])
+  await cluster.startRestore('files', cluster.reportCopies())
+  cluster.endTransfers([])
+  assert.deepEqual([cluster.volumes()[0]?.Epoch, cluster.state()], [3, 'incomplete'])
+  await cluster.startRestore('rows', 'n2')
+  assert.equal(cluster.state(), 'ended')
 })
 
 test('the removal of a target lists its backups, and asks', async () => {
