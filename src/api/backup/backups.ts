@@ -14,6 +14,7 @@ import { backupTargetByName, backupTargetsOf } from '#model/backup/target.ts'
 import { nameClaim } from '#model/catalog-object.ts'
 import type { BackupReport } from '#model/responses/backups.ts'
 import { servicesInStack, stackNamedBy } from '#model/volumes/stack-restore.ts'
+import { namedMountsOf } from '#model/volumes/users.ts'
 import { volumesNamed, volumesOf } from '#model/volumes/volume.ts'
 import { retryOnContention, type ApiContext, type ApiHandler } from '../server/api-context.ts'
 import { badRequest, conflict, notFound } from '../server/api-error.ts'
@@ -70,9 +71,30 @@ export function selectReports(
   if (matching.length > 0 || exists || name === stateRepositoryName) return matching
 
   const stack = stackNamedBy(catalog, name)
-  if (stack === undefined) throw notFound('stack, service or volume', name)
+  if (stack !== undefined) return reportsOfStack(onTarget, catalog, stack)
+
+  // Of a removed stack, only the prefix in the names of its volumes is left.
+  const prefix = `${name.replace(/^stack\//, '')}_`
+  const left = onTarget.filter(
+    ({ Volume, Services }) => Services.length === 0 && Volume?.Name.startsWith(prefix),
+  )
+  if (left.length === 0) throw notFound('stack, service or volume', name)
+  return left
+}
+
+/** Selects the reports on what a stack mounts, and on removed volumes of the same names. */
+function reportsOfStack(
+  reports: readonly BackupReport[],
+  catalog: CatalogReader,
+  stack: string,
+): BackupReport[] {
   const services = servicesInStack(catalog, stack)
-  return onTarget.filter(({ Services }) => services.some((it) => Services.includes(it.name)))
+  const mounted = services.flatMap(namedMountsOf).map(({ source }) => source)
+  return reports.filter(({ Status, Volume, Services }) =>
+    Status === 'removed'
+      ? mounted.includes(Volume?.Name ?? '')
+      : services.some(({ name }) => Services.includes(name)),
+  )
 }
 
 /**

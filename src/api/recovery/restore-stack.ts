@@ -9,6 +9,11 @@ import type { ClusterView } from '#model/observed.ts'
 import { dataRemedies } from '#model/remedies.ts'
 import type { StackRestorePlan, VolumeRestoreRequest } from '#model/responses/recovery.ts'
 import { repositoriesFor } from '#model/volumes/copies.ts'
+import {
+  selectableBackups,
+  warnOfEarlierVolumes,
+  warnOfSplitRun,
+} from '#model/volumes/stack-backups.ts'
 import { isBeingRestored, servicesInStack, volumesOfStack } from '#model/volumes/stack-restore.ts'
 import { groupOf } from '#model/volumes/transfer-groups.ts'
 import { namedMountsOf } from '#model/volumes/users.ts'
@@ -65,7 +70,25 @@ export async function restoreStack(
       State: planned.includes(volume.id) ? 'planned' : progressOf(volume),
     })),
     LeftAlone: mountsOf(view, stack).filter((name) => !volumes.some((it) => it.name === name)),
+    Warnings: warnOfOtherBackups(view, volumes, parts, wanted),
   }
+}
+
+/** Returns the warnings that offer another `--at`. They also consider the volumes that are already restored. */
+function warnOfOtherBackups(
+  view: ClusterView,
+  volumes: readonly VolumeView[],
+  parts: readonly PreparedRestore[],
+  { At, Target }: VolumeRestoreRequest,
+): string[] {
+  const planned = new Map(parts.flatMap(({ bodies }) => bodies.map(([{ id }, body]) => [id, body])))
+  const choices = volumes.flatMap((volume) => {
+    const source = planned.get(volume.id)?.Transfer?.Source ?? volume.body.StackRestore?.Source
+    if (source?.Kind !== 'backup') return []
+    const backups = selectableBackups(view, volume, Target)
+    return { name: volume.name, chosenAtMs: Date.parse(source.TakenAt), backups }
+  })
+  return [...warnOfEarlierVolumes(choices), ...(At === undefined ? [] : warnOfSplitRun(choices))]
 }
 
 const hasBackups = (view: ClusterView, owner: { id: string | null; name: string }): boolean =>

@@ -90,6 +90,8 @@ export interface StackRestorePlan {
   }[]
   /** The names or paths of the stack's mounts that keep their data. */
   readonly LeftAlone: readonly string[]
+  /** The warnings about the stack as a whole. Each part has its own too. */
+  readonly Warnings: readonly string[]
 }
 
 /** The body of `POST /mesh/backups/restore`, which restores a bind mount or a per-node volume. */

@@ -24,7 +24,7 @@ export async function restoreStack(
   const { client, io } = session
   const { Stack, Parts } = plan
   for (const line of describePlan(plan)) io.out(`${line}\n`)
-  printWarnings(session, { Warnings: [...new Set(Parts.flatMap(warningsOf))] })
+  printWarnings(session, { Warnings: [...new Set(Parts.flatMap(warningsOf)), ...plan.Warnings] })
 
   if (Parts.length > 0) {
     if (yes !== true) await confirm(session, 'Continue?')

@@ -5,7 +5,7 @@ import { stackRestoreState } from '#model/volumes/stack-restore.ts'
 import { completeTransfer, failTransfer } from '#model/volumes/transfer-groups.ts'
 import { updateVolume, volumesOf } from '#model/volumes/volume.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
-import { snapshotOf, startCluster } from './backed-up-cluster.ts'
+import { snapshotOf, startCluster, toBackup } from './backed-up-cluster.ts'
 
 /** Starts a cluster with the stack `app`, whose volumes `files` and `rows` have two backups each. */
 async function startStack() {
@@ -66,10 +66,32 @@ async function startStack() {
     return `n2/${folder}`
   }
 
+  /** Adds the backup of a removed volume that had this name. */
+  function addEarlierBackup(Name: string, digit: string, hours: number): void {
+    const snapshot = snapshotOf(digit, hours)
+    const Backups = [{ ...toBackup(snapshot), Bytes: 50_000_000 }]
+    const Volume = { ID: digit.repeat(25), Name }
+    cluster.addBackups('offsite', `earlier${digit}`, [snapshot], { Volume, Backups })
+  }
+
   const startRestore = (name: string, From: string) =>
     cluster.api.call('POST', `/mesh/volumes/${name}/restore`, { From, Confirmed: [] })
-  return { ...cluster, addService, restore, state, held, endTransfers, reportCopies, startRestore }
+  return {
+    ...cluster,
+    addService,
+    restore,
+    state,
+    held,
+    endTransfers,
+    reportCopies,
+    startRestore,
+    addEarlierBackup,
+  }
 }
+
+/** Returns the `--at TIME` that a message offers, as arguments. */
+const offeredTime = (message: string): string[] =>
+  /--at \S+Z/.exec(message)?.[0].split(' ') ?? assert.fail(message)
 
 test("a stack's name selects its volumes in the commands for backups and volumes", async () => {
   await using cluster = await startStack()
@@ -200,6 +222,32 @@ test('a complete undo releases the tasks', async () => {
   assert.deepEqual([cluster.volumes()[0]?.Epoch, cluster.state()], [3, 'incomplete'])
   await cluster.startRestore('rows', 'n2')
   assert.equal(cluster.state(), 'ended')
+})
+
+test('the backups of earlier volumes are listed, and the plan offers their time', async () => {
+  await using cluster = await startStack()
+  cluster.addEarlierBackup('files', 'e', 50)
+  cluster.addEarlierBackup('rows', 'f', 49.9)
+  cluster.addEarlierBackup('gone_rows', '1', 40)
+  const list = (name: string) => cluster.meshctl('backup', 'ls', '-q', name)
+  assert.match((await list('app')).out, /eeeeeeee\nffffffff\n$/)
+  assert.equal((await list('gone')).out, '11111111\n')
+  assert.match((await list('gon')).err, /not found/)
+
+  const plan = await cluster.meshctl('volume', 'restore', 'app')
+  assert.match(plan.err, /after the removal of files.*rows/)
+  const { err, snapshots } = await cluster.restore(offeredTime(plan.err))
+  assert.deepEqual(snapshots, ['eeeeeeee', 'ffffffff'])
+  assert.doesNotMatch(err, /--at/)
+})
+
+test('a time in the middle of a run gets the offer of its end', async () => {
+  await using cluster = await startStack()
+  const plan = await cluster.meshctl('volume', 'restore', 'app', '--at', '4h')
+  assert.match(plan.err, /next backup of rows is closer/)
+  const { err, snapshots } = await cluster.restore(offeredTime(plan.err))
+  assert.deepEqual([err, snapshots], ['', ['bbbbbbbb', 'dddddddd']])
+  assert.equal((await cluster.restore(['--at', '9h'])).err, '')
 })
 
 test('the removal of a target lists its backups, and asks', async () => {
