@@ -20,6 +20,7 @@ import { humanBytes } from '#model/formats/units.ts'
 import { isPresent, presenceOf, type ClusterView } from '#model/observed.ts'
 import type { BackupFilter, ChosenBackup } from '#model/responses/recovery.ts'
 import { repositoriesFor } from '#model/volumes/copies.ts'
+import { atFlag } from '#model/volumes/stack-backups.ts'
 import { volumeById } from '#model/volumes/volume.ts'
 import { dataRemedies } from '#model/remedies.ts'
 import { readDataError } from '#model/node-errors.ts'
@@ -35,6 +36,13 @@ import { conflict, missing, notFound, unavailable } from '../server/api-error.ts
 export interface BackupOwner {
   readonly id: string | null
   readonly name: string
+}
+
+/** What a backup is searched for. */
+export interface BackupQuery extends BackupFilter {
+  readonly isDump?: true
+  /** The stack that is restored as a whole, for which no id can select a backup. */
+  readonly stack?: string | undefined
 }
 
 /** The schema of a snapshot's id. */
@@ -219,7 +227,7 @@ const unreadableRecoveredOf = ({ repository, unreadable }: Listing): string[] =>
 function compareWithEarlierVolume(
   { repository, backup }: { readonly repository: BackupRepository; readonly backup: Backup },
   picks: readonly { readonly repository: BackupRepository; readonly backup: Backup | undefined }[],
-  at: string | undefined,
+  { At, stack }: BackupQuery,
 ): string[] {
   if (backup.Bytes === undefined || isShrunken(backup)) return []
   const [larger] = picks
@@ -229,14 +237,30 @@ function compareWithEarlierVolume(
   if (larger === undefined) return []
   const name = repository.Volume?.Name
   const fact = `an earlier volume ${name} has a backup of ${humanBytes(larger.Bytes ?? 0)}, taken at ${formatRfc3339(larger.AtMs)}`
-  if (at !== undefined || repository.Backups.some(({ Bytes }) => Bytes !== 0)) {
-    return [`${fact}; --at ${larger.ID} selects it`]
+  if (At !== undefined || repository.Backups.some(({ Bytes }) => Bytes !== 0)) {
+    return [stack === undefined ? `${fact}; --at ${larger.ID} selects it` : fact]
   }
   throw conflict(
     `the backup of volume ${name} is empty`,
     fact,
-    `\`meshctl volume restore ${name} --at ${larger.ID}\` takes that one, and --at ${backup.ID} the empty one`,
+    stack === undefined
+      ? `\`meshctl volume restore ${name} --at ${larger.ID}\` takes that one, and --at ${backup.ID} the empty one`
+      : `${atFlag(larger.AtMs)} returns stack ${stack} to that time, and --at 0s to its newest backups`,
   )
+}
+
+/** Returns the hint for a query that no backup matches. It offers an empty start only if there is no backup. */
+function adviseWithoutMatch(
+  name: string,
+  backups: readonly Backup[],
+  { isDump, stack, Target }: BackupQuery,
+): string {
+  const listing = `\`meshctl backup ls ${stack ?? name}\` lists the backups`
+  const times = backups.filter((it) => !isDump || it.IsDump).map(({ AtMs }) => AtMs)
+  if (times.length > 0) return `${atFlag(Math.min(...times))} selects the oldest; ${listing}`
+  if (isDump) return `only a service with mesh.backup.dump has dumps; ${listing}`
+  if (stack !== undefined || Target !== undefined) return listing
+  return `\`meshctl volume inspect ${name}\` lists its copies, for --from; if it has none, \`meshctl volume restore ${name} --empty\` starts without data`
 }
 
 /**
@@ -249,13 +273,14 @@ export async function chooseBackup(
   context: ApiContext,
   view: ClusterView,
   owner: BackupOwner,
-  { At, Target, isDump }: BackupFilter & { readonly isDump?: true },
+  query: BackupQuery,
 ): Promise<{
   readonly backup: ChosenBackup
   readonly warnings: readonly string[]
   /** Why the target could not confirm that it has the backup. */
   readonly readError: string | undefined
 }> {
+  const { At, Target, isDump } = query
   if (Target !== undefined && !backupTargetByName(view.catalog, Target)) {
     throw notFound('backup target', Target)
   }
@@ -314,11 +339,12 @@ export async function chooseBackup(
       const why = `they are listed, but target ${lacking.Target} does not have them now`
       throw unavailable(`cannot find the backups of ${owner.name}`, why, dataRemedies.mountTarget)
     }
-    const hasAny = At !== undefined && listings.some(({ backups }) => backups.length > 0)
+    const existing = listings.flatMap(({ backups }) => backups)
+    const hasAny = At !== undefined && existing.length > 0
     throw missing(
       `volume ${owner.name} has no ${isDump ? 'dump' : 'backup'}${hasAny ? ` that matches ${At}` : ''}`,
       warnings[0],
-      `\`meshctl volume inspect ${owner.name}\` lists its copies, for --from; if it has none, \`meshctl volume restore ${owner.name} --empty\` starts without data`,
+      adviseWithoutMatch(owner.name, existing, query),
     )
   }
 
@@ -337,7 +363,7 @@ export async function chooseBackup(
     )
   }
 
-  if (!isById) warnings.push(...compareWithEarlierVolume(best, picks, At))
+  if (!isById) warnings.push(...compareWithEarlierVolume(best, picks, query))
   if (doubt !== undefined) warnings.push(doubt)
   if (isShrunken(backup)) warnings.push(`backup ${backup.ID} has only ${describeShrinkage(backup)}`)
   warnings.push(...explainNewer(backup, listings, { At, isDump: isDump === true }))

@@ -6,9 +6,10 @@ import { backupTargetByName } from '#model/backup/target.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { dumpOriginHeader, type DumpOrigin } from '#model/responses/recovery.ts'
+import { stackNamedBy } from '#model/volumes/stack-restore.ts'
 import { repositoryPassword } from '#node/backup/repository.ts'
 import type { ApiHandler } from '../server/api-context.ts'
-import { notFound } from '../server/api-error.ts'
+import { badRequest, notFound } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
 import { closingSignal } from '../server/streaming.ts'
 import { onlyHome, selectVolumes } from '../volumes/lookup.ts'
@@ -26,6 +27,10 @@ const maxWarningLength = 500
 function ownerOf(view: ClusterView, name: string): BackupOwner {
   const isMount = repositoriesOf(view.catalog).some((it) => it.Mount && it.Volume?.Name === name)
   if (isMount) return { id: null, name }
+  if (stackNamedBy(view.catalog, name) !== undefined) {
+    const hint = `name a volume for which \`meshctl backup ls ${name}\` lists a dump`
+    throw badRequest(`a dump belongs to one volume, and ${name} is a stack`, undefined, hint)
+  }
   const selection = selectVolumes(view, name)
   return { id: onlyHome(view, selection)?.id ?? null, name: selection.name }
 }

@@ -40,6 +40,8 @@ export interface RestoreScope {
   readonly isRenamed: boolean
   /** The names of the volumes that share a task with these, and keep their data. */
   readonly leftOut: readonly string[]
+  /** The stack that the request names. Hints must then not offer the flags for one volume. */
+  readonly stack?: string
 }
 
 /**

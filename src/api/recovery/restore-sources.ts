@@ -4,7 +4,7 @@ import { hasFolder, isShrunken } from '#model/backup/repository.ts'
 import { listOf } from '#model/diagnosis/report.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import type { ClusterView } from '#model/observed.ts'
-import type { BackupFilter, ChosenBackup, VolumeRestoreRequest } from '#model/responses/recovery.ts'
+import type { ChosenBackup, VolumeRestoreRequest } from '#model/responses/recovery.ts'
 import {
   adviseEmptyStart,
   adviseRestore,
@@ -24,7 +24,7 @@ import { dataFolder, setAsideAtMs } from '#model/volumes/folders.ts'
 import type { VolumeView } from '#model/volumes/volume.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { ApiError, conflict, hasStatus, missing } from '../server/api-error.ts'
-import { chooseBackup, snapshotId } from './choose-backup.ts'
+import { chooseBackup, snapshotId, type BackupQuery } from './choose-backup.ts'
 import type { RestoreScope, RestoreSource } from './restore-scope.ts'
 
 /** The copies that a restore takes, and what the operator should know about them. */
@@ -49,7 +49,7 @@ const sameSetAsideMs = 3_600_000
 export async function chooseSources(
   context: ApiContext,
   view: ClusterView,
-  { owners, leftOut, isRenamed }: RestoreScope,
+  { owners, leftOut, isRenamed, stack }: RestoreScope,
   wanted: VolumeRestoreRequest,
   isBackupWanted: boolean,
 ): Promise<ChosenSources> {
@@ -70,9 +70,10 @@ export async function chooseSources(
   const given = namedSources()
   const { sources, warnings }: ChosenSources = given
     ? { sources: given, warnings: [] }
-    : await chooseBackups(context, view, owners, { At, Target })
+    : await chooseBackups(context, view, owners, { At, Target, stack })
 
-  if (!isRenamed) warnings.push(...sources.flatMap((source) => warnOfNewerCopy(view, source)))
+  if (!isRenamed)
+    warnings.push(...sources.flatMap((source) => warnOfNewerCopy(view, source, stack)))
   if (copy !== undefined && copy.Kind !== 'live' && (copy.Proof ?? 'unproven') === 'unproven') {
     warnings.push(`the time and the content of this copy are as ${copy.Node} states them`)
   }
@@ -169,7 +170,7 @@ async function chooseBackups(
   context: ApiContext,
   view: ClusterView,
   owners: RestoreScope['owners'],
-  filter: BackupFilter,
+  filter: BackupQuery,
 ): Promise<ChosenSources> {
   const [named, ...others] = owners
   const isById = snapshotId.safeParse(filter.At).success
@@ -240,7 +241,7 @@ async function chooseOne(
   view: ClusterView,
   owners: RestoreScope['owners'],
   owner: VolumeView,
-  filter: BackupFilter,
+  filter: BackupQuery,
 ): Promise<ChosenSources> {
   try {
     const id = owner.version === 0 ? null : owner.id
@@ -298,7 +299,7 @@ function rejectNewerCopy(view: ClusterView, volume: VolumeView): void {
   )
 }
 
-function warnOfNewerCopy(view: ClusterView, source: RestoreSource): string[] {
+function warnOfNewerCopy(view: ClusterView, source: RestoreSource, stack?: string): string[] {
   const { owner } = source
   const chosen = source.kind === 'copy' ? source.copy : undefined
   if (chosen?.Kind === 'live' || chosen?.Kind === 'current') return []
@@ -309,8 +310,10 @@ function warnOfNewerCopy(view: ClusterView, source: RestoreSource): string[] {
       it.HasData && (it.Kind !== 'backup' || source.kind !== 'backup') && isNewerThan(it, atMs),
   )
   if (newer === undefined) return []
+  const fact = `volume ${owner.name} has newer data in ${describeCopy(newer)}`
+  if (stack === undefined) return [`${fact}, which --from ${newer.ID} takes`]
   return [
-    `volume ${owner.name} has newer data in ${describeCopy(newer)}, which --from ${newer.ID} takes`,
+    `${fact}; a stack returns only to backups, so for such copies restore each volume by its name`,
   ]
 }
 

@@ -153,7 +153,7 @@ async function preparePart(
   }
 
   const request = { At: At ?? earlierChoice(owners, Target), Target, Confirmed, Node }
-  const chosen = await chooseSources(context, view, scope, request, false)
+  const chosen = await chooseSources(context, view, { ...scope, stack }, request, false)
   for (const source of chosen.sources) requireFiles(stack, source)
 
   // No task has run since, so a volume that has received the same backup still has that data.

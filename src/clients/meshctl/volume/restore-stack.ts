@@ -81,23 +81,28 @@ function failureOf(
   failed: readonly VolumeReport[],
 ): CommandError {
   const names = volumes.map(({ Name }) => Name)
-  const causes = failed.map(({ Name, LastTransfer }) => ({
-    Name,
-    ...readVolumeError(LastTransfer?.Error ?? '', names, 'remove the cause'),
+  // The volumes of one task share a transfer, so they have one cause, and one command keeps them all.
+  const groups = [...Map.groupBy(failed, (it) => it.LastTransfer?.ID ?? it.ID).values()]
+  const causes = groups.map((group) => ({
+    subject: namesOf(group),
+    ...readVolumeError(group[0]?.LastTransfer?.Error ?? '', names, 'remove the cause'),
   }))
-  const why = causes.map((it) => `${it.Name}: ${it.why}`).join('; ')
+  const why = causes.map((it) => `${it.subject}: ${it.why}`).join('; ')
   const remedies = [...new Set(causes.map(({ hint }) => hint))].join('; ')
+  const ifDamaged = `if a backup is damaged, add --at with an earlier time of \`meshctl backup ls ${reference}\``
 
   if (volumes.every(({ StackRestore }) => StackRestore === undefined)) {
     const what = `the restore of stack ${stack} failed, and its tasks start on unchanged data`
-    const hint = `${remedies}, and repeat the command`
+    const hint = `${remedies}, and repeat the command; ${ifDamaged}`
     return new CommandError(exitCodes.error, { what, why, hint })
   }
   const restored = namesOf(volumes.filter((volume) => !failed.includes(volume))) || 'none'
-  const keep = failed.map((it) => `\`meshctl volume restore ${it.Reference} --from ${it.Home}\``)
+  const keep = groups.map(
+    ([it]) => `\`meshctl volume restore ${it?.Reference} --from ${it?.Home}\``,
+  )
   return new CommandError(exitCodes.error, {
     what: `the tasks of stack ${stack} stay stopped. Restored: ${restored}. Not restored: ${namesOf(failed)}`,
     why,
-    hint: `${remedies}, and continue with \`meshctl volume restore ${reference}\`; to start on data of different times instead, run ${keep.join(' and ')}`,
+    hint: `${remedies}, and continue with \`meshctl volume restore ${reference}\`; ${ifDamaged}; to start on data of different times instead, run ${keep.join(' and ')}`,
   })
 }

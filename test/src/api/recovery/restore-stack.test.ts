@@ -245,9 +245,51 @@ test('a time in the middle of a run gets the offer of its end', async () => {
   await using cluster = await startStack()
   const plan = await cluster.meshctl('volume', 'restore', 'app', '--at', '4h')
   assert.match(plan.err, /next backup of rows is closer/)
+  const betweenRuns = await cluster.meshctl('volume', 'restore', 'app', '--at', '9h')
+  assert.doesNotMatch(betweenRuns.err, /warning/)
   const { err, snapshots } = await cluster.restore(offeredTime(plan.err))
   assert.deepEqual([err, snapshots], ['', ['bbbbbbbb', 'dddddddd']])
-  assert.equal((await cluster.restore(['--at', '9h'])).err, '')
+})
+
+test('the hints for a stack offer no flag that is for one volume', async () => {
+  await using cluster = await startStack()
+  const tooEarly = await cluster.restore(['--at', '99h'])
+  assert.match(tooEarly.err, /--at \S+Z selects the oldest; `meshctl backup ls app`/)
+  const ofStack = await cluster.meshctl('backup', 'dump', 'app')
+  assert.match(ofStack.err, /app is a stack/)
+  const ofFiles = await cluster.meshctl('backup', 'dump', 'files')
+  assert.match(ofFiles.err, /has no dump[^]*mesh.backup.dump/)
+  cluster.reportCopies()
+  const second = await cluster.meshctl('volume', 'restore', 'app')
+  assert.match(second.err, /files has newer data/)
+
+  await cluster.addService('app_queue', 'spool')
+  const empty = snapshotOf('e', 1)
+  cluster.addBackups('offsite', 'spool', [empty], { Backups: [{ ...toBackup(empty), Bytes: 0 }] })
+  cluster.addEarlierBackup('spool', 'f', 20)
+  const emptied = await cluster.restore()
+  assert.match(emptied.err, /spool is empty[^]*--at \S+Z returns stack app/)
+  for (const { err } of [tooEarly, ofStack, ofFiles, second, emptied]) {
+    assert.doesNotMatch(err, /--empty|--from|--at \w{8}/)
+  }
+})
+
+test('a failure names one cause and one command for the volumes of a task', async () => {
+  await using cluster = await startStack()
+  const names = ['index', 'spool']
+  const Mounts = names.map((Source) => ({ Type: 'volume', Source, Target: `/${Source}` }))
+  await cluster.api.call('POST', '/services/create', {
+    Name: 'app_queue',
+    Labels: { [namespaceLabel]: 'app' },
+    TaskTemplate: { ContainerSpec: { Image: 'queue', Mounts } },
+  })
+  const snapshot = snapshotOf('e', 1)
+  for (const name of names) {
+    cluster.addVolume(name, 'app_queue')
+    cluster.addBackups('offsite', name, [snapshot])
+  }
+  const { err } = await cluster.restore([], names)
+  assert.deepEqual(err.match(/disk full|--at|--from/g), ['disk full', '--at', '--from'])
 })
 
 test('the removal of a target lists its backups, and asks', async () => {
