@@ -15,7 +15,9 @@ export function volumeMetrics(view: ClusterView): Metric[] {
     gaugeOver(kept.map((it) => ({ ...it, labels: { volume: it.Reference } })))(
       'meshd_volume_waiting',
       'Whether the tasks of a kept volume cannot start on it.',
-      ({ State }) => Number(State === 'waiting'),
+      // The restore of a stack needs no alert while it is running.
+      ({ State, StackRestore }) =>
+        Number(State === 'waiting' && (StackRestore?.IsIncomplete ?? true)),
     ),
     gaugeOver(kept.map((it) => ({ ...it, labels: { volume: it.Reference, node: it.Home } })))(
       'meshd_volume_size_bytes',

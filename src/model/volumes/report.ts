@@ -8,6 +8,7 @@ import type { ClusterView, VolumeRecord } from '../observed.ts'
 import { tasksOfService } from '../task.ts'
 import { listCopies, listPerNodeCopies, type VolumeCopy } from './copies.ts'
 import { findProblems, type FindObstacle, type VolumeFinding } from './problems.ts'
+import { stackRestoreState } from './stack-restore.ts'
 import { reportTransfers, type TransferReport } from './transfer-report.ts'
 import { wantsTasks, usesByName, usesOfHome, type VolumeUse } from './users.ts'
 import { deviceAtHome, unstoredVolume, volumesOf, type VolumeView } from './volume.ts'
@@ -166,10 +167,13 @@ function reportHome(
   const backup = lastBackupOf(repositories)
   const verified = lastVerifiedOf(repositories)
   const Problems = findProblems(view, { volume, home: Home, uses, copies }, findObstacle)
+  const hasError = Problems.some(({ Severity }) => Severity === 'error')
+  const stack = body.StackRestore?.Stack
+  const awaitsStack = stack !== undefined && stackRestoreState(view.catalog, stack) !== 'ended'
 
   return {
     ...report,
-    ...(Problems.some(({ Severity }) => Severity === 'error') && { State: 'waiting' }),
+    ...((hasError || awaitsStack) && { State: 'waiting' }),
     ...(body.Setup !== undefined && { IsSettingUp: true }),
     Problems,
     ...reportTransfers(view, volume),

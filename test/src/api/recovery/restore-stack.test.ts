@@ -292,6 +292,16 @@ test('a failure names one cause and one command for the volumes of a task', asyn
   assert.deepEqual(err.match(/disk full|--at|--from/g), ['disk full', '--at', '--from'])
 })
 
+test('a restored volume is listed as waiting while its stack holds it', async () => {
+  await using cluster = await startStack()
+  const states = async () => (await cluster.meshctl('volume', 'ls', '--format', '{{.State}}')).out
+  await cluster.restore([], ['rows'])
+  assert.equal(await states(), 'waiting\nwaiting\n')
+  await cluster.restore()
+  cluster.reportCopies()
+  assert.doesNotMatch(await states(), /waiting/)
+})
+
 test('the removal of a target lists its backups, and asks', async () => {
   await using cluster = await startStack()
   const target = (...args: string[]) => cluster.meshctl('backup', 'target', ...args)
