@@ -20,7 +20,7 @@ import { servedCertificate } from '#model/certificates/derive-credentials.ts'
 import { forceOrder, isBackingOff } from '#model/certificates/order-machine.ts'
 import { demandOf } from '#model/certificates/order-plan.ts'
 import { retryOnContention, type ApiContext, type ApiHandler } from '../server/api-context.ts'
-import { badRequest, conflict, notFound, ApiError } from '../server/api-error.ts'
+import { badRequest, conflict, missing, notFound, ApiError } from '../server/api-error.ts'
 import { decodeBody } from '../server/decode.ts'
 import { sendJson } from '../server/request-context.ts'
 
@@ -60,7 +60,11 @@ function findReport(reports: readonly CertificateReport[], reference: string): C
   ]
   const matches = rules.map((rule) => reports.filter(rule)).find(({ length }) => length > 0) ?? []
   const [first, second] = matches
-  if (first === undefined) throw notFound('certificate', reference)
+  if (first === undefined) {
+    const hint =
+      'a name gets a certificate once it has a route, and `meshctl edge enable --acme-email ADDRESS` has run; see `meshctl cert ls`'
+    throw missing(`certificate ${reference} not found`, undefined, hint)
+  }
   if (second === undefined) return first
   const why = `it matches ${matches.map(({ ID, Source }) => `${ID} (${Source})`).join(', ')}`
   throw badRequest(`certificate ${reference} is ambiguous`, why, 'use the ID')

@@ -14,7 +14,10 @@ export function parseReceiverUrl(text: string): URL {
   const url = URL.parse(text)
   if (url === null || !/^(?:http|smtp)s?:$/.test(url.protocol)) {
     const why = 'it must start with https://, http://, smtp:// or smtps://, and name a host'
-    throw badRequest('invalid URL', why, 'in a password, write / ? and # as %2F %3F and %23')
+    const hint = text.includes('://')
+      ? 'in a password, write / ? and # as %2F %3F and %23'
+      : "e-mail needs your mail server, as in 'smtp://USER:PASSWORD@mail.example.com?to=ops@example.com'"
+    throw badRequest('invalid URL', why, hint)
   }
   if (orNull(() => decodeURIComponent(`${url.username}:${url.password}`)) === null) {
     throw badRequest('invalid URL', 'its user or password has a bare %', 'write that as %25')

@@ -260,7 +260,7 @@ function adviseWithoutMatch(
   if (times.length > 0) return `${atFlag(Math.min(...times))} selects the oldest; ${listing}`
   if (isDump) return `only a service with mesh.backup.dump has dumps; ${listing}`
   if (stack !== undefined || Target !== undefined) return listing
-  return `\`meshctl volume inspect ${name}\` lists its copies, for --from; if it has none, \`meshctl volume restore ${name} --empty\` starts without data`
+  return `\`meshctl backup run ${name}\` takes a first backup. If the data is lost, \`meshctl volume inspect ${name}\` lists its copies, for --from; if it has none, \`meshctl volume restore ${name} --empty\` starts without data`
 }
 
 /**

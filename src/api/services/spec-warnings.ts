@@ -12,6 +12,7 @@ import { trafficWarnings } from '#model/traffic/conflicts.ts'
 import { coverageWarnings } from '#model/traffic/coverage.ts'
 import { isLabelDescriptor } from '#manager/scheduler/spread.ts'
 import { isZeroValue } from '../server/go-input.ts'
+import { findLikelyMistakes } from './likely-mistakes.ts'
 
 /** Returns the warnings that clients print after they have created or updated a service. */
 export function specWarnings({ catalog }: ClusterView, service: ServiceView): ApiWarning[] {
@@ -27,6 +28,7 @@ export function specWarnings({ catalog }: ClusterView, service: ServiceView): Ap
         `the preference spread=${key} is ignored, because it names neither node.labels.KEY nor engine.labels.KEY; tasks are spread over the nodes anyway`,
     ),
     ...taskWarnings(service),
+    ...findLikelyMistakes(service.body.Spec),
     ...callersLabelWarnings(catalog, service),
     ...cronjobWarnings(service),
     ...trafficWarnings(service, serviceById(catalog, service.id)),

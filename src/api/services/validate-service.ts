@@ -68,6 +68,14 @@ function checkPortClaims(
     const holder = catalog.holder(claim)
     if (holder === undefined || changed.has(holder.id)) continue
     const name = serviceById(catalog, holder.id)?.name ?? describePortHolder(catalog, claim)
-    throw conflict(`port ${PublishedPort}/${Protocol} is already published by ${name}`)
+    const hint =
+      holder.kind === 'edge'
+        ? 'a site needs no published port, but the label mesh.route=HOST:PORT'
+        : undefined
+    throw conflict(
+      `port ${PublishedPort}/${Protocol} is already published by ${name}`,
+      undefined,
+      hint,
+    )
   }
 }

@@ -63,8 +63,12 @@ export function explainSshFailure(
   const ssh = `\`ssh ${port === undefined ? '' : `-p ${port} `}${destination}\``
   const lines = stderr.split(/[\r\n]+/).filter((line) => line !== '' && !sharingNotice.test(line))
   const known = hintsFor(ssh).find(([pattern]) => lines.some((line) => pattern.test(line)))
+  const portHint =
+    Number(port) === 2377
+      ? "2377 is the cluster's port; give the machine's SSH login, such as root@HOST"
+      : undefined
   return {
     reason: lines.length > 0 ? quote(lines.slice(-4).join(' ')) : `ssh ended with status ${code}`,
-    hint: known?.[1] ?? otherHint ?? `check that ${ssh} gives a shell`,
+    hint: portHint ?? known?.[1] ?? otherHint ?? `check that ${ssh} gives a shell`,
   }
 }

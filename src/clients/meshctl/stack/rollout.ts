@@ -211,7 +211,9 @@ class Rollout {
 
   /** Whether the stack's files have a service with this short name. */
   #defines(name: string): boolean {
-    return this.#entries.values().some(({ step }) => step.spec.Name === `${this.#stack}_${name}`)
+    return [...this.#entries.values()].some(
+      ({ step }) => step.spec.Name === `${this.#stack}_${name}`,
+    )
   }
 
   #check({ service, condition, isRequired }: ServiceDependency): 'met' | 'waiting' | 'failed' {

@@ -65,6 +65,10 @@ export async function execInTask(
     ({ stream, message }) =>
       new Promise((resolve) => outputs[stream].write(message, () => resolve())),
   )
+  // 126 and 127 mean that the program did not start.
+  if ([126, 127].includes(code) && argv[0]?.includes(' ')) {
+    io.err("try: leave out the quotes around the command, or use sh -c '…'\n")
+  }
   if (code !== 0) throw new ExitStatus(code)
 }
 

@@ -175,6 +175,9 @@ test('a guessed command, flag or name leads to the right one', async () => {
     ['network isolate --force proxy', /try: --accept ID/],
     ['stack deploy compose.yaml shop', /try: --compose-file FILE/],
     ['edge enable --email=a@example.com', /try: --acme-email/],
+    ['secret create password hunter2', /^(?![^]*hunter2)[^]*pipe the value/],
+    ['notify add ops@example.com', /needs your mail server/],
+    ['cert renew a.test', /edge enable --acme-email/],
     ['exec shop ls', /did you mean shop_db or/],
     ['exec db ls', /did you mean shop_db\?/],
     ['backup target add local node:node1', /`meshctl node ls`: n1/],
@@ -194,4 +197,32 @@ test('a deploy names its stack, and warns only of the callers that its file lack
   const { err } = await succeeded(meshctl(api.socketPath, line.split(' '), { input }))
   assert.match(err, /The stack is named shop/)
   assert.deepEqual(err.match(/(?<=allowed caller )\w+/g), ['wbe'])
+})
+
+test('a spec whose tasks will hardly run gets a warning, and a sound spec gets none', async () => {
+  await using api = await startApi({}, { nodes: ['n1'] })
+  api.mesh.useDocker()
+  await api.call('POST', '/secrets/create', { Name: 'pw', Data: 'eA==' })
+  const deploy = async (keys: object, constraints: string[]): Promise<string> => {
+    const web = {
+      image: 'web',
+      environment: { PW_FILE: '/run/secrets/pw' },
+      deploy: { placement: { constraints } },
+      ...keys,
+    }
+    const input = JSON.stringify({ services: { web }, secrets: { pw: { external: true } } })
+    const line = 'stack deploy -d --resolve-image never -c - shop'
+    return (await succeeded(meshctl(api.socketPath, line.split(' '), { input }))).err
+  }
+
+  const warnings = await deploy({ healthcheck: { test: ['CMD', 'test -d /'] } }, [
+    'node.role==master',
+    'node.name==n1',
+  ])
+  assert.match(
+    warnings,
+    /manager or worker[^]*use node.hostname[^]*CMD-SHELL[^]*PW_FILE names a secret/,
+  )
+  const sound = { secrets: ['pw'], healthcheck: { test: 'test -d /' } }
+  assert.equal(await deploy(sound, ['node.role==manager', 'node.labels.a!=b']), '')
 })
