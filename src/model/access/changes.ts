@@ -146,7 +146,7 @@ function addLostExceptions(from: Map<string, AccessWay>, to: Map<string, AccessW
   for (const [key, way] of from) {
     const counterpart = to.get(key)
     if (!way.route?.exceptions.length || counterpart?.route === undefined) continue
-    const { exceptions: remaining } = counterpart.route
+    const { entryPoint, exceptions: remaining } = counterpart.route
     const addresses = new Set(remaining.map(({ address }) => address))
     const wider = remaining.slice(0, maxWiderRoutes).flatMap((it) => it.linked.router.matcher ?? [])
 
@@ -155,7 +155,13 @@ function addLostExceptions(from: Map<string, AccessWay>, to: Map<string, AccessW
       if (wider.some((matcher) => overlapOf(matcher, term) === 'all')) continue
 
       const usualAddress = way.route.usualAddress && withOriginOf(way.route.usualAddress, address)
-      const route = { linked, term, exceptions: [], ...(usualAddress && { usualAddress }) }
+      const route = {
+        linked,
+        term,
+        entryPoint,
+        exceptions: [],
+        ...(usualAddress && { usualAddress }),
+      }
       const clients =
         guards.length > 0 && leadsTo(linked, way.target)
           ? way.clients

@@ -124,6 +124,7 @@ export class RouteWays {
       route: {
         linked,
         term,
+        entryPoint,
         exceptions: exceptionsOf(term, input),
         ...(isUnusual && { usualAddress: routeAddressOf(scheme, this.#portOf(usual), term) }),
       },

@@ -9,6 +9,7 @@ import { labelProviderOf } from '../edge/ownership.ts'
 import { importedDeclarationsOf, isExposed } from '../edge/read/active-declarations.ts'
 import { routeLabel } from '../edge/read/mesh-route.ts'
 import { meaningsOf, qualifyReference } from '../edge/read/reference.ts'
+import { entryPointNamed } from '../edge/settings.ts'
 import type { AccessWay } from './way.ts'
 
 /** Says why Traefik has kept a way closed, or returns null. */
@@ -29,7 +30,10 @@ export function traefikRefusalOf(edge: CompiledEdge): TraefikRefusal {
     if (service.mesh.routers.includes(declared)) return `Traefik does not read ${routeLabel}`
 
     // The edge always has `web` and `websecure`, and takes `http` and `https` as their names too.
-    const { entryPoints: wanted } = declared
+    // Traefik skips each name that it lacks, so only the names of this way's entry point count.
+    const wanted = declared.entryPoints.filter(
+      (name) => entryPointNamed(edge.settings, name) === route.entryPoint,
+    )
     const known = edge.settings.TraefikReach?.EntryPoints
     if (known && wanted.length > 0 && !wanted.some((name) => known.includes(name))) {
       return `Traefik has no entry point ${wanted.join(' or ')}`

@@ -73,6 +73,8 @@ export interface WayRoute {
   readonly linked: LinkedRouter
   /** The alternative of the router's rule that the way stands for. */
   readonly term: RuleTerm
+  /** The edge's name of the entry point. */
+  readonly entryPoint: string
   readonly exceptions: readonly WayException[]
   /** For cleartext on the HTTPS port, and TLS on the HTTP port: the address with the usual port. */
   readonly usualAddress?: string

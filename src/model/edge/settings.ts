@@ -83,7 +83,7 @@ export interface EdgeSettings {
 
 /** Where an imported Traefik ran, which limits the targets of its labels and files. */
 export interface TraefikReach {
-  /** Traefik's own names of its entry points. It dropped a router that names none of them. */
+  /** Traefik's own names of its entry points. It skipped any other name in a router. */
   readonly EntryPoints?: readonly string[]
   /** The names of its networks. `host` is the host's network. */
   readonly Networks: readonly string[]

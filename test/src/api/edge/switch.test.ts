@@ -118,6 +118,14 @@ class TraefikMachine {
     this.others.push({ ...this.app, Id: name, Names: [`/${name}`], Labels })
   }
 
+  /** Gives Traefik a published entry point. */
+  addEntryPoint(name: string, port: number): void {
+    this.traefik.Args.push(`--entrypoints.${name}.address=:${port}`)
+    Object.assign(this.traefik.HostConfig.PortBindings, {
+      [`${port}/tcp`]: [{ HostPort: `${port}` }],
+    })
+  }
+
   /** Asserts who has port 80 and Traefik's name, now and after a reboot. */
   assertServedBy(proxy: 'traefik' | 'edge'): void {
     const { Enabled, EntryPoints, Aliases = [], Switch } = this.edge
@@ -607,4 +615,25 @@ test('an undone switch waits until Traefik serves its sites, or warns', async (t
 
   Object.assign(machine, { stopCount: 0, probesUntilLoaded: Infinity })
   assert.match((await machine.run(toEdge)).err, /after the undo, http:..app.test/)
+})
+
+test('each entry point that Traefik has skipped in a router is a risk', async (t) => {
+  await using api = await startApi()
+  const machine = new TraefikMachine(t, api)
+  machine.addEntryPoint('websecure', 443)
+  machine.addEntryPoint('tunnel', 8000)
+  machine.addSite('a', {
+    'r.a.entrypoints': 'web,https',
+    'r.a.tls': 'true',
+    'r.a.rule': 'HostRegexp(`^a[.]`)',
+  })
+  machine.addSite('b', { 'r.b.entrypoints': 'tunnel,https', 'r.b.tls': 'true' })
+  machine.addSite('c', { 'r.c.entrypoints': 'websecure,https', 'r.c.tls': 'true' })
+  machine.addSite('d', { 'r.d.entrypoints': 'web,gone' })
+
+  const { err } = await machine.run(toEdge)
+  assert.deepEqual(err.match(/no entry point .*/g), [
+    'no entry point https (risk access:a)',
+    'no entry point https (risk access:b)',
+  ])
 })
