@@ -10,11 +10,11 @@ import { listWays } from '#model/access/list-ways.ts'
 import type { ChangeRisk } from '#model/access/risk.ts'
 import { scopeOfChange } from '#model/access/scope.ts'
 import { traefikRefusalOf } from '#model/access/traefik-refusals.ts'
+import type { AccessWay } from '#model/access/way.ts'
 import { recordOfContainer, withContainers } from '#model/cluster/edge-containers.ts'
 import { compileServices, networkNamesOf, storedEdgeSettings } from '#model/cluster/edge.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import { fileOwner } from '#model/edge/declarations.ts'
-import { exactHostOf } from '#model/edge/rule-overlap.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { unnamedService } from '#model/responses/access.ts'
@@ -100,19 +100,23 @@ export const previewAccess: ApiHandler<'POST /mesh/access/validate'> = async (co
   const Risks = [...risks, ...interim].map(({ id, text }) => ({ ID: id, Text: text }))
 
   const refusalOf = proposal.ListsRoutes && proposed.edge ? traefikRefusalOf(proposed.edge) : null
+  // A change also stands for the same way on the other built-in entry point; see `withoutRepeats`.
+  const repeats = Map.groupBy(refusalOf ? nextWays : [], ({ route }) => route?.usualAddress)
   const Changes = changes.map((change) => {
     const { effect, way, lifted } = change
     const refusal = effect === 'opens' && way.route ? refusalOf?.(way) : undefined
     // A service of this cluster has its routes for the edge, whatever Traefik made of them.
     const isMeantForEdge = way.target.kind === 'service'
+    const TraefikRefusal = (!isMeantForEdge && refusal) || ''
+    const opened = TraefikRefusal ? [way, ...(repeats.get(way.address) ?? [])] : []
     return {
       Effect: effect,
       Name: way.name,
       Text: describeWayChange(change),
       LiftsGuard: lifted !== undefined,
-      TraefikRefusal: (!isMeantForEdge && refusal) || '',
+      TraefikRefusal,
       IsAsInTraefik: refusal === null && lifted === undefined,
-      Host: (way.route && exactHostOf(way.route.term)) ?? '',
+      Routers: opened.filter(({ name }) => name === way.name).flatMap(routerOfWay),
     }
   })
 
@@ -151,6 +155,15 @@ function findInterimRisks(
       text: `until all services are written, ${risk.text}; add the new guarded route in one deploy, and remove the old route in the next`,
     }))
 }
+
+const routerOfWay = ({ route }: AccessWay) =>
+  route
+    ? {
+        Name: route.linked.name,
+        Protocol: route.linked.router.protocol,
+        EntryPoint: route.entryPoint,
+      }
+    : []
 
 const bypassKeyOf = ({ target, what }: GuardBypass): string => `${target.name} ${what}`
 

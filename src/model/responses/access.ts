@@ -71,8 +71,10 @@ export interface AccessPreview {
     readonly TraefikRefusal: string
     /** With `ListsRoutes`: it opens a route that a Traefik with the same labels and files serves too. */
     readonly IsAsInTraefik: boolean
-    /** The exact host of its route, or an empty string. */
-    readonly Host: string
+    /** With a `TraefikRefusal`: the entries of `Routes` that open, each with the entry point. */
+    readonly Routers: readonly (Pick<ApiRouter, 'Name' | 'Protocol'> & {
+      readonly EntryPoint: string
+    })[]
   }[]
   /** What the change would take, break or open; see `findChangeRisks`. */
   readonly Risks: readonly { readonly ID: ChangeRiskId; readonly Text: string }[]

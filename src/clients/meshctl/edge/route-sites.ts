@@ -1,10 +1,15 @@
 // Derives sites from the route list. Unlike the route table, the list has the routes that are not served. It is pure.
 import type { Matcher } from '#model/edge/route-model.ts'
 import { redirectOf } from '#model/edge/read/router-defaults.ts'
-import { httpsEntryPoint, httpsPortOf, type EdgeSettings } from '#model/edge/settings.ts'
+import {
+  defaultEdgeSettings,
+  httpsEntryPoint,
+  httpsPortOf,
+  type EdgeSettings,
+} from '#model/edge/settings.ts'
 import { parseRule } from '#model/edge/read/traefik/rule.ts'
 import type { ApiRouter } from '#model/responses/extensions.ts'
-import { sitesOf, type SiteList } from '../migration/sites.ts'
+import { describeSite, sitesOf, type SiteList } from '../migration/sites.ts'
 
 /** Whether a router takes TLS on one of its entry points. */
 const isTlsOn = ({ TLS }: ApiRouter, entryPoint: string): boolean =>
@@ -55,6 +60,15 @@ export function sitesOfRouters(routers: readonly ApiRouter[], settings: EdgeSett
     ),
   })
   return { sites: list.sites, unchecked: [...list.unchecked, ...unchecked] }
+}
+
+/** Names the routers' own sites, without the redirects of entry points. */
+export function siteNamesOf(
+  routers: readonly ApiRouter[],
+  { EntryPoints }: EdgeSettings,
+): Set<string> {
+  const { sites } = sitesOfRouters(routers, { ...defaultEdgeSettings, EntryPoints })
+  return new Set(sites.map(describeSite))
 }
 
 /** Lists the entry points on which a router gets requests, because no redirect hides it. */

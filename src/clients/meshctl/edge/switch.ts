@@ -3,9 +3,11 @@ import { mergeConcerns } from '../migration/plan.ts'
 import { firewallConcerns } from '../migration/reachability.ts'
 import { approvePlan, printPlan, runSteps, type PlanFlags } from '../migration/run-plan.ts'
 import { SiteCheck, type SiteCheckOptions } from '../migration/site-check.ts'
-import { anyHost, type SiteList } from '../migration/sites.ts'
+import type { SiteList } from '../migration/sites.ts'
 import { chooseVantage } from '../migration/vantage.ts'
 import type { EdgeSettings, TraefikSwitch } from '#model/edge/settings.ts'
+import type { AccessPreview } from '#model/responses/access.ts'
+import type { ApiRouter } from '#model/responses/extensions.ts'
 import type { ApiNode } from '#model/responses/objects.ts'
 import { CommandError, exitCodes, toCommandError } from '../session/command-error.ts'
 import { confirm, nodeName } from '../session/session.ts'
@@ -14,7 +16,7 @@ import { getFromEngine } from './find-traefik.ts'
 import { findLostRoutes, previewImport, type ImportFacts } from './import-facts.ts'
 import { storedFormOf } from './import-plan.ts'
 import { printImportPreview, printWatcherAdvice, type ImportContext } from './import-settings.ts'
-import { sitesOfRouters } from './route-sites.ts'
+import { siteNamesOf, sitesOfRouters } from './route-sites.ts'
 import { planReturn, planSwitch, type SwitchFacts } from './switch-plan.ts'
 import type { SwitchContext } from './switch-steps.ts'
 import { describeNewAddresses } from './traefik-callers.ts'
@@ -70,10 +72,10 @@ export async function switchToEdge(
   const kept = Routes.filter(
     ({ Name, State }) => State === 'active' || !accept.includes(`route:${Name}`),
   )
-  const opened = preview.Changes.filter(({ Name }) => accept.includes(`access:${Name}`))
   const run = await withSites(context, facts.node, sitesOfRouters(kept, stored), {
     timeoutMs,
-    accept: [...accept, ...opened.map(({ Host }) => `site:${Host || anyHost}`)],
+    accept,
+    opening: siteNamesOf(openingRoutersOf(preview), stored),
     isResumed: !facts.container.info.State.Running,
   })
   const resumeHint = 'repeat the command, or go back with `meshctl edge import --back`'
@@ -109,6 +111,13 @@ export async function switchToEdge(
   if (edits.length > 0) io.out(`${[heading, ...edits].join('\n  ')}\n`)
   await run.sites.confirm()
 }
+
+/** Lists the routers that Traefik has kept closed, each with only the entry point on which it opens. */
+const openingRoutersOf = ({ Changes, Routes = [] }: AccessPreview): ApiRouter[] =>
+  Changes.flatMap(({ Routers }) => Routers).flatMap(({ Name, Protocol, EntryPoint }) => {
+    const router = Routes.find((it) => it.Name === Name && it.Protocol === Protocol)
+    return router ? { ...router, EntryPoints: [EntryPoint] } : []
+  })
 
 async function readSwitchFacts(
   { client, engine }: ImportContext,

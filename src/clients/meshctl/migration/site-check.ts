@@ -27,6 +27,8 @@ export interface SiteCheckOptions {
   readonly timeoutMs: number
   /** The values of `--accept`. */
   readonly accept?: readonly string[] | undefined
+  /** The names of the sites that may begin to answer, because the operator has accepted that in the plan. */
+  readonly opening?: ReadonlySet<string>
 }
 
 /** Returns a site with the address and port at which one of the two proxies serves it. */
@@ -328,7 +330,13 @@ export class SiteCheck {
   }
 
   #isAccepted(site: Site): boolean {
-    return this.#options.accept?.includes(riskIdOf(site)) ?? false
+    const { accept = [], opening } = this.#options
+    if (accept.includes(riskIdOf(site))) return true
+
+    // A site that was down has no page, login or certificate to lose.
+    const before = this.#before.get(site)
+    const wasDown = before !== undefined && !isConclusive(site, before)
+    return wasDown && opening?.has(describeSite(site)) === true
   }
 }
 

@@ -8,7 +8,7 @@ import { pack } from 'tar-stream'
 import { nodeId } from '#mesh/base/ids.ts'
 import { HttpClient, type ApiCall } from '#clients/api-client/http-client.ts'
 import { prober } from '#wire/site-probe/prober.ts'
-import type { Site } from '#clients/meshctl/migration/sites.ts'
+import { describeSite, type Site } from '#clients/meshctl/migration/sites.ts'
 import type { SiteAnswer } from '#model/diagnosis/site-answer.ts'
 import { toJson, typedBody } from '#model/catalog-object.ts'
 import { certificatesOf } from '#model/certificates/certificate.ts'
@@ -72,6 +72,8 @@ class TraefikMachine {
   probesUntilLoaded = 0
   /** The hosts that only Traefik serves. */
   readonly lostHosts = new Set<string>()
+  /** Traefik's answers that replace the usual answer, by the name of the site. */
+  readonly inTraefik = new Map<string, SiteAnswer>()
   readonly #api: ApiServer
   readonly #node: { readonly id: string; readonly hostname: string }
 
@@ -185,6 +187,10 @@ class TraefikMachine {
     const { port, connectPort = port, address } = site
     const { State, HostConfig } = this.traefik
     const isReached = address !== undefined || '80/tcp' in HostConfig.PortBindings
+    const { address: _, ...named } = site
+    const special = this.inTraefik.get(describeSite(named))
+    if (special && State.Running && connectPort === port) return special
+
     if (connectPort === 80 && State.Running && isReached) {
       const isLoading = site.kind !== 'tcp' && this.stopCount > 0 && this.probesUntilLoaded-- > 0
       return isLoading ? { kind: 'no-route' } : this.answers.traefik
@@ -636,4 +642,25 @@ test('each entry point that Traefik has skipped in a router is a risk', async (t
     'no entry point https (risk access:a)',
     'no entry point https (risk access:b)',
   ])
+})
+
+test('an accepted opening excuses neither another path of its host nor a lost login', async (t) => {
+  await using api = await startApi()
+  const machine = new TraefikMachine(t, api)
+  const accepting = `${toEdge} --accept access:a`
+  Object.assign(machine.answers, { traefik: status(200), trial: status(200), edge: status(200) })
+  machine.addSite('a', {
+    'r.a.entrypoints': 'http,https',
+    'r.a.rule': 'Host(`app.test`) && Path(`/a`)',
+  })
+
+  machine.inTraefik.set('http://app.test/a', status(401))
+  assert.match((await machine.run(accepting)).err, /app.test\/a no longer refuses/)
+
+  machine.inTraefik.set('http://app.test/a', { kind: 'no-route' })
+  machine.inTraefik.set('http://app.test/', { kind: 'no-route' })
+  assert.match((await machine.run(accepting)).err, /app.test\/ did not answer before/)
+
+  machine.inTraefik.delete('http://app.test/')
+  await succeeded(machine.run(accepting))
 })
