@@ -11,6 +11,7 @@ import { defaultLimit, findLimitError, type EdgeLimits } from '#model/labels/lim
 import {
   canonicalEntryPoint,
   isBuiltInEntryPoint,
+  openedSiteLimits,
   mergeDefaults,
   trustedRangesOf,
   type EdgeSettings,
@@ -127,6 +128,10 @@ const changeSchema = z.strictObject({
       Container: engineName,
       ComposeService: engineName.exactOptional(),
       RestartPolicy: z.strictObject({ Name: engineName, MaximumRetryCount: z.int().min(0) }),
+      OpenedSites: z
+        .array(z.string().max(openedSiteLimits.maxLength))
+        .max(openedSiteLimits.maxCount)
+        .exactOptional(),
     })
     .exactOptional(),
   RemovesSwitch: z.boolean().exactOptional(),

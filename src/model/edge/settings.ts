@@ -141,7 +141,12 @@ export interface TraefikSwitch {
   readonly ComposeService?: string
   /** Its restart policy before the switch. */
   readonly RestartPolicy: { readonly Name: string; readonly MaximumRetryCount: number }
+  /** The names of the sites that the switch has opened. The way back closes them again. */
+  readonly OpenedSites?: readonly string[]
 }
+
+/** The bounds of `TraefikSwitch.OpenedSites`. */
+export const openedSiteLimits = { maxCount: 200, maxLength: 300 } as const
 
 /** The Traefik that gets every host which no service of the cluster has. */
 export interface EdgeFallback {

@@ -1,5 +1,6 @@
 // Plans the switch from a Traefik container to the edge, and the way back. It is pure.
 import type { ContainerInspectInfo } from 'dockerode'
+import { listOf } from '#model/diagnosis/report.ts'
 import { aliasesOfContainer } from '#model/edge/aliases/from-traefik.ts'
 import type { EdgeSettings, EntryPointSettings, TraefikSwitch } from '#model/edge/settings.ts'
 import type { ApiNode } from '#model/responses/objects.ts'
@@ -115,6 +116,7 @@ function recordOf({ container, node, edge }: SwitchFacts): TraefikSwitch {
     Container: container.name,
     ...(ComposeService && { ComposeService }),
     RestartPolicy: own.Name === 'no' && edge.Switch ? edge.Switch.RestartPolicy : own,
+    ...(edge.Switch?.OpenedSites && { OpenedSites: edge.Switch.OpenedSites }),
   }
 }
 
@@ -187,12 +189,16 @@ export function planReturn(
   const aliases = (edge.Aliases ?? []).filter(({ Names }) => Names.includes(record.Container))
   const innerPorts = aliases[0]?.Ports ?? {}
   const handover = { container, record, entryPoints: edge.EntryPoints, innerPorts, aliases }
+  const { OpenedSites = [] } = record
   return {
     steps: [returnToTraefik(handover), askSitesAfterReturn(handover)],
     obstacles: [],
     risks: [],
     notes: [
       'Traefik lacks the routes, guards and certificates that only the edge has got since the switch',
+      ...(OpenedSites.length > 0
+        ? [`what the switch has opened closes again: ${listOf(OpenedSites)}`]
+        : []),
     ],
   }
 }

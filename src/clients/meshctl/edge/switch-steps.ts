@@ -3,6 +3,7 @@ import type { SiteAnswer } from '#model/diagnosis/site-answer.ts'
 import { isSameAlias, type EdgeAlias } from '#model/edge/aliases/alias.ts'
 import {
   formatEntryPort,
+  openedSiteLimits,
   type EdgeSettings,
   type EntryPointSettings,
   type TraefikSwitch,
@@ -160,7 +161,14 @@ export const finishSwitch = (
       await sites.before(atEdge)
     }
     await sites.verify(undefined, atEdge)
-    await writeEdge(context, { Switch: { ...handover.record, Phase: 'done' }, ImportDigests })
+
+    const OpenedSites = [...new Set([...(handover.record.OpenedSites ?? []), ...sites.openedSites])]
+      .filter(({ length }) => length <= openedSiteLimits.maxLength)
+      .slice(0, openedSiteLimits.maxCount)
+    await writeEdge(context, {
+      Switch: { ...handover.record, Phase: 'done', OpenedSites },
+      ImportDigests,
+    })
   },
 })
 

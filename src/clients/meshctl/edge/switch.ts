@@ -3,7 +3,7 @@ import { mergeConcerns } from '../migration/plan.ts'
 import { firewallConcerns } from '../migration/reachability.ts'
 import { approvePlan, printPlan, runSteps, type PlanFlags } from '../migration/run-plan.ts'
 import { SiteCheck, type SiteCheckOptions } from '../migration/site-check.ts'
-import type { SiteList } from '../migration/sites.ts'
+import { describeSite, type SiteList } from '../migration/sites.ts'
 import { chooseVantage } from '../migration/vantage.ts'
 import type { EdgeSettings, TraefikSwitch } from '#model/edge/settings.ts'
 import type { AccessPreview } from '#model/responses/access.ts'
@@ -186,7 +186,12 @@ export async function switchBack(context: ImportContext, flags: SwitchFlags): Pr
   printPlan(io, 'Going back will:', plan, flags)
   if (!(await approvePlan(context, plan, flags))) return
 
-  const run = await withSites(context, node, sitesOfRouters(Routes, edge), {
+  // Only a site that both proxies have served can be lost.
+  const opened = new Set(edge.Switch.OpenedSites)
+  const served = Routes.filter(({ State }) => State === 'active')
+  const { sites, unchecked } = sitesOfRouters(served, edge)
+  const list = { sites: sites.filter((site) => !opened.has(describeSite(site))), unchecked }
+  const run = await withSites(context, node, list, {
     ...flags,
     isBack: true,
     isResumed: edge.Switch.Phase !== 'done',

@@ -97,6 +97,13 @@ export class SiteCheck {
     return this.#before
   }
 
+  /** The names of the sites that would count as lost if they answered as before the move again. */
+  get openedSites(): string[] {
+    return [...this.#latest.values()]
+      .filter(({ site, before, after }) => verdictOf(site, after, before) === 'lost')
+      .map(({ site }) => describeSite(site))
+  }
+
   /** Records what the sites answer now. A site that fails is asked a second time. */
   async before(locate: SiteLocator = (site) => site): Promise<void> {
     const failing: Site[] = []

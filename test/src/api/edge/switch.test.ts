@@ -664,3 +664,16 @@ test('an accepted opening excuses neither another path of its host nor a lost lo
   machine.inTraefik.delete('http://app.test/')
   await succeeded(machine.run(accepting))
 })
+
+test('the way back closes the sites that the switch has opened, also after a repeated switch', async (t) => {
+  await using api = await startApi()
+  const machine = new TraefikMachine(t, api)
+  machine.addSite('a', { 'r.a.entrypoints': 'http' })
+  machine.addSite('b')
+  for (const name of ['a', 'b']) machine.inTraefik.set(`http://${name}.test/`, { kind: 'no-route' })
+  await succeeded(machine.run(`${toEdge} --accept access:a --accept site:b.test`))
+  await succeeded(machine.run(`${toEdge} --accept access:a`))
+
+  const { out } = await succeeded(machine.run(toTraefik))
+  assert.match(out, /closes again: http:..a.test\/ and http:..b.test.*1 of 1 site/s)
+})
