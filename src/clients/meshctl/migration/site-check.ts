@@ -349,7 +349,7 @@ export class SiteCheck {
 
 /**
  * Returns the names of the sites that a proxy itself shows to be dead: it has no route, reports a
- * server error, or accepts the connection and stays silent. A proxy that is out of reach shows nothing.
+ * server error, or accepts the connection and gives no answer. A proxy that is out of reach shows nothing.
  */
 export async function findDeadSites(
   io: CliIo,
@@ -361,7 +361,9 @@ export async function findDeadSites(
 
   const isDead = async (site: Site, answer: SiteAnswer): Promise<boolean> => {
     if (answer.kind !== 'failed') return answer.kind !== 'closed' && isOutage(site, answer)
-    if (answer.code !== 'ETIMEDOUT') return false
+    // Traefik ends the handshake for a host whose TLS options are missing.
+    const endsHandshake = site.kind === 'https' && answer.code === 'ECONNRESET'
+    if (answer.code !== 'ETIMEDOUT' && !endsHandshake) return false
     return (await vantage.ask({ kind: 'tcp', port: site.port })).kind === 'open'
   }
   const dead = new Set<string>()

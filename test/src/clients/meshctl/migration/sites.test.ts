@@ -181,14 +181,17 @@ test('a site that answers as before is only counted', async (t) => {
   assert.match((await check(t, [502, 503])).out, /502 +503 +down before too\n0 of 1 site/)
 })
 
-test('a silent site is dead only if its proxy accepts connections', async () => {
+test('a silent or reset site is dead only if its proxy accepts connections', async () => {
   const silent = { kind: 'failed', code: 'ETIMEDOUT' } as const
   const io = { sleep: async (_ms) => undefined } as CliIo
-  for (const [atPort, count] of [
-    [{ kind: 'open' }, 1],
-    [silent, 0],
+  const reset = { kind: 'failed', code: 'ECONNRESET' } as const
+  for (const [atSite, atPort, count] of [
+    [silent, { kind: 'open' }, 1],
+    [silent, silent, 0],
+    [reset, { kind: 'open' }, 1],
+    [reset, { kind: 'closed' }, 0],
   ] as const) {
-    const ask = async ({ kind }: Site) => (kind === 'tcp' ? atPort : silent)
+    const ask = async ({ kind }: Site) => (kind === 'tcp' ? atPort : atSite)
     assert.equal((await findDeadSites(io, [site], { ask })).size, count)
   }
 })
