@@ -17,6 +17,7 @@ import {
   type EdgeSettings,
   type EntryPointSettings,
 } from '#model/edge/settings.ts'
+import { renderWarnings } from '#model/responses/warnings.ts'
 import { readDynamicFile, withoutKeys } from '#model/edge/read/traefik/dynamic-file.ts'
 import { findDefaultsError } from '#model/edge/read/check-defaults.ts'
 import { parseConstraints } from '#model/edge/read/traefik/constraints.ts'
@@ -232,7 +233,7 @@ export const updateEdge: ApiHandler<'POST /mesh/edge'> = async (context, request
       (text) =>
         `any node can meet ${text} by what it reports about itself, and then gets the edge's keys; prefer node.labels`,
     )
-  const Warnings = [
+  const warnings = renderWarnings([
     ...fileWarnings,
     ...liftWarnings,
     ...constraintWarnings,
@@ -246,8 +247,8 @@ export const updateEdge: ApiHandler<'POST /mesh/edge'> = async (context, request
     ...vacancies(context.localView()),
     ...routeWarnings,
     ...trustWarningsOf(context, trustedRangesOf(change)),
-  ]
-  sendJson(request, 200, { Settings, Nodes, Warnings })
+  ])
+  sendJson(request, 200, { Settings, Nodes, ...warnings, Warnings: warnings.Warnings ?? [] })
 }
 
 /** Decodes the body of `POST /mesh/edge`, with the checks that need no catalog. */

@@ -3,7 +3,12 @@
 import { formatHostPort } from '#mesh/base/host-port.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
-import { leadsToTraefik, stateOf, type LinkedRouter } from '#model/edge/link/linked-router.ts'
+import {
+  declaredNameOf,
+  leadsToTraefik,
+  stateOf,
+  type LinkedRouter,
+} from '#model/edge/link/linked-router.ts'
 import type { CompiledEdge } from '#model/edge/compile.ts'
 import { fileOwner, type EdgeService, type RouteProtocol } from '#model/edge/declarations.ts'
 import { routeLabel } from '#model/edge/read/mesh-route.ts'
@@ -122,7 +127,7 @@ export function examineRoutes(
     count: compiled.routers.length,
     ...(constraints.length > 0 && { selection: { constraints, nodes } }),
     broken: [
-      ...broken.flatMap((linked) => problemsWithOwner(linked).slice(-1)),
+      ...new Set(broken.flatMap((linked) => problemsWithOwner(linked).at(-1)?.Text ?? [])),
       ...compiled.services.flatMap((one) =>
         one.container ? one.mesh.problems.map((text) => `${describeOwner(one)}: ${text}`) : [],
       ),
@@ -132,10 +137,12 @@ export function examineRoutes(
       ...servicesOf(view.catalog).flatMap((service) =>
         findContainerLabels(service).map((text) => `service ${service.name}: ${shorten(text)}`),
       ),
-      ...compiled.routers.flatMap((linked) =>
-        linked.conflict === undefined || stateOf(linked) !== 'active'
-          ? []
-          : `${ownerOf(linked)}: route ${linked.router.name}: ${shorten(linked.conflict)}`,
+      ...new Set(
+        compiled.routers.flatMap((linked) =>
+          linked.conflict === undefined || stateOf(linked) !== 'active'
+            ? []
+            : `${ownerOf(linked)}: route ${declaredNameOf(linked)}: ${shorten(linked.conflict)}`,
+        ),
       ),
     ],
     trust: trustWarnings(trustedRangesOf(compiled.settings), containerSourcesOf(view, self)),
@@ -148,19 +155,21 @@ export function examineRoutes(
 function unservedRoutes(view: ClusterView, { routers }: CompiledEdge): UnservedRoute[] {
   const { serving, containers } = targetsOf(view)
   return routers.flatMap((linked) => {
-    const { target, router } = linked
+    const { target } = linked
     if (target.kind !== 'forward' || stateOf(linked) !== 'active') return []
     const { open, closed } = endpointsOf(target.upstream, serving, containers)
     if (open.length > 0 || target.upstream.servers?.length) return []
-    const unserved = { route: router.name, closedTarget: closed[0]?.targetPort ?? null }
+    const unserved = { route: declaredNameOf(linked), closedTarget: closed[0]?.targetPort ?? null }
     return target.upstream.members.flatMap(({ serviceName, isIdle, container }) =>
       isIdle ? [] : { ...unserved, service: serviceName, isContainer: container !== undefined },
     )
   })
 }
 
-const ownerOf = ({ service }: LinkedRouter): string =>
-  service === fileOwner ? service.name : describeOwner(service)
+function ownerOf(linked: LinkedRouter): string {
+  if (linked.service !== fileOwner) return describeOwner(linked.service)
+  return declaredNameOf(linked).endsWith('@file') ? fileOwner.name : 'the imported Traefik'
+}
 
 /**
  * Returns the routing problems that concern a whole service and no single router, by service id.
@@ -206,7 +215,7 @@ export function renderRouter(
   linked: LinkedRouter,
   { serving, containers }: { serving: ServingTasks; containers: ServingContainers },
   failures: ServerFailures,
-): ApiRouter & Required<Omit<ApiRouter, 'Cause' | keyof RouterAccess>> {
+): ApiRouter & Required<Omit<ApiRouter, 'Cause' | 'PartOf' | keyof RouterAccess>> {
   const { service, router, name, entryPoints, target } = linked
   const upstream = target.kind === 'forward' ? target.upstream : null
   const { open = [], closed = [] } =
@@ -226,8 +235,11 @@ export function renderRouter(
 
   const members =
     upstream?.members.map((one) => `${one.container?.name ?? one.serviceName}:${one.port}`) ?? []
+  // Where several owners have a router of one name, `name` ends with the owner.
+  const PartOf = declaredNameOf(linked) + name.slice(router.name.length)
   return {
     Name: name,
+    ...(PartOf !== name && { PartOf }),
     ...serviceFields(service),
     Protocol: router.protocol,
     Rule: router.rule,
@@ -286,6 +298,7 @@ function effectsOnOtherStacks(
       .filter(({ service, problems }) => problems.length > 0 && service.id !== changed.id)
       .filter(({ service, conflict }) => conflict !== undefined || !isSameOwner(service, changed))
       .flatMap(problemsWithOwner)
+      .map(({ Text }) => Text)
   const known = new Set(problemsIn(before))
   return problemsIn(after).filter((text) => !known.has(text))
 }
@@ -300,7 +313,7 @@ export const trustWarningsOf = (context: ApiContext, trust: readonly string[] = 
     : trustWarnings(trust, containerSourcesOf(context.localView(), context.deps.node.self))
 
 /** Returns the problems of all services, each with the name of its service. */
-export function allRouteWarnings(view: ClusterView): string[] {
+export function allRouteWarnings(view: ClusterView): ApiWarning[] {
   const compiled = servedEdgeOf(view)
   if (compiled === null) return []
   return boundWarnings([
@@ -332,15 +345,19 @@ function describeProblems(linked: LinkedRouter): CodedWarning[] {
   const effect = { active: '', off: ' is not served', inactive: ' is inactive', closed }[state]
   return problems.map((Problem) => ({
     Code: 'route-problem',
-    Text: `route ${router.name}${effect}: ${shorten(Problem)}`,
+    Text: `route ${declaredNameOf(linked)}${effect}: ${shorten(Problem)}`,
     Problem,
   }))
 }
 
-const problemsWithOwner = (linked: LinkedRouter): string[] =>
-  describeProblems(linked).map(({ Text }) => `${ownerOf(linked)}: ${Text}`)
+const problemsWithOwner = (linked: LinkedRouter): CodedWarning[] =>
+  describeProblems(linked).map((it) => ({ ...it, Text: `${ownerOf(linked)}: ${it.Text}` }))
 
-function boundWarnings<Warning>(warnings: readonly Warning[]): (Warning | string)[] {
+/** Cuts a list of warnings, and drops the repeats that the parts of one router cause. */
+function boundWarnings(all: readonly ApiWarning[]): ApiWarning[] {
+  const warnings = [
+    ...new Map(all.map((it) => [typeof it === 'string' ? it : it.Text, it])).values(),
+  ]
   const more = warnings.length - maxWarnings
   const shown = warnings.slice(0, maxWarnings)
   return more > 0 ? [...shown, `${more} more problems; \`meshctl route ls\` lists them`] : shown

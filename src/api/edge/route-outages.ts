@@ -1,7 +1,7 @@
 // Which routes of services are not served. A deploy that waits takes its exit code from this.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { servedEdgeOf } from '#model/cluster/edge-containers.ts'
-import { stateOf, type LinkedRouter } from '#model/edge/link/linked-router.ts'
+import { declaredNameOf, stateOf, type LinkedRouter } from '#model/edge/link/linked-router.ts'
 import type { EdgeSettings } from '#model/edge/settings.ts'
 import type { UpstreamMember } from '#model/edge/resolve/upstreams.ts'
 import type { ClusterView } from '#model/observed.ts'
@@ -33,10 +33,10 @@ function routeOutagesOf(view: ClusterView, nowMs: number): ApiRouteOutage[] {
   const accepts = ({ serviceId, port }: UpstreamMember): boolean =>
     serving(serviceId).some((task) => targetState(task, 'tcp', port) === 'open')
 
-  return edge.routers.flatMap((linked): ApiRouteOutage | [] => {
-    const { service, router, problems } = linked
+  const outages = edge.routers.flatMap((linked): ApiRouteOutage | [] => {
+    const { service, problems } = linked
     if (catalog.get('service', service.id) === undefined) return []
-    const route = { Name: router.name, ServiceID: service.id, ServiceName: service.name }
+    const route = { Name: declaredNameOf(linked), ServiceID: service.id, ServiceName: service.name }
     if (stateOf(linked) !== 'active') {
       return { ...route, Cause: 'broken', Problem: shorten(problems.join('; ')) }
     }
@@ -51,6 +51,9 @@ function routeOutagesOf(view: ClusterView, nowMs: number): ApiRouteOutage[] {
       UptimeMs: shortestUptimeMs(catalog, members, nowMs),
     }
   })
+
+  // The parts of one router have the same outage.
+  return [...new Map(outages.map((it) => [JSON.stringify(it), it])).values()]
 }
 
 /** Returns the members of a router's upstream of which one must accept connections. */

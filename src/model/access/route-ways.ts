@@ -1,6 +1,7 @@
 // The ways through the edge: one for each alternative of a router's rule, on each of its entry points.
 import { byPrecedence } from '../edge/order/precedence.ts'
 import {
+  declaredNameOf,
   isClosedRouter,
   isTlsCatchAll,
   servedMatcherOf,
@@ -117,7 +118,7 @@ export class RouteWays {
     const isUnusual = isBuiltInEntryPoint(entryPoint) && entryPoint !== usual
     return {
       kind: 'route',
-      name: (linked.router.declared ?? linked.router).name.replace(/@(?:mesh|docker)$/, ''),
+      name: declaredNameOf(linked).replace(/@(?:mesh|docker)$/, ''),
       address: routeAddressOf(scheme, port, term),
       clients: this.#within(entryPoint, lacksTls ? 'nobody' : this.#clientsOf(linked, term, input)),
       guards,

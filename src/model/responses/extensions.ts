@@ -4,6 +4,7 @@ import type { AuditEntry, User } from '../cluster/user.ts'
 import type { RouterDeclaration } from '../edge/declarations.ts'
 import type { EdgeSettings } from '../edge/settings.ts'
 import type { CreateResult, WriteResult } from './objects.ts'
+import type { CodedWarning } from './warnings.ts'
 
 /** An entry of `GET /mesh/ingress`: the published ports of one node. */
 export interface ApiIngress extends IngressReport {
@@ -80,6 +81,8 @@ export interface RouterAccess {
 /** An entry of `GET /mesh/routes`. Without a `Name`, it holds only problems of a service. */
 export interface ApiRouter extends RouterAccess {
   readonly Name?: string
+  /** For `ROUTER@ENTRYPOINT`, which the defaults of an entry point have split off: the name without that suffix. */
+  readonly PartOf?: string
   readonly ServiceID: string
   readonly ServiceName: string
   readonly Protocol?: RouterDeclaration['protocol']
@@ -147,6 +150,7 @@ export interface EdgeResult {
   /** The names of the nodes that meet its constraints. */
   readonly Nodes: readonly string[]
   readonly Warnings: readonly string[]
+  readonly WarningCodes?: readonly CodedWarning[]
 }
 
 /** Why tasks of a service are pending: one line per scheduling filter, and a suggestion. */

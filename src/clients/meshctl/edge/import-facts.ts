@@ -21,7 +21,7 @@ import type { Session } from '../session/session.ts'
 import { isIn } from './config-files.ts'
 import { findNodeOf, getFromEngine, type FoundTraefik } from './find-traefik.ts'
 import { storedFormOf, type ImportPlan } from './import-plan.ts'
-import { reachedEntryPointsOf, sitesOfRouters } from './route-sites.ts'
+import { reachedEntryPointsOf, routerNameOf, sitesOfRouters } from './route-sites.ts'
 import {
   addressOfContainer,
   readContainer,
@@ -143,13 +143,13 @@ const maxAskedRoutes = 100
 /**
  * Returns a risk for each route that the edge does not serve, or a note if Traefik does not serve it
  * either. Traefik's answer decides that; if it cannot be asked, the route's cause does. The end of
- * Traefik's own pages is a note too.
+ * Traefik's own pages is a note too. `broken` has the other routers that these concerns name.
  */
 export async function findLostRoutes(
   session: Session,
   facts: ImportFacts,
   routers: readonly ApiRouter[],
-): Promise<Concerns> {
+): Promise<Concerns & { readonly broken: readonly ApiRouter[] }> {
   const { imported, container, node } = facts
   const stored = storedFormOf(imported.settings)
   const EntryPoints = stored.EntryPoints.flatMap((entryPoint) => {
@@ -180,12 +180,20 @@ export async function findLostRoutes(
     return sites.every((site) => dead.has(describeSite(site)))
   }
 
-  const concerns = broken.map((router) => {
-    const { Name = '', State, Problems } = router
-    const problem = Problems.at(-1) ?? 'see `meshctl route ls`'
-    if (isDead(router)) return deadRouteNote(Name, problem)
-    const state = State === 'closed' ? 'closed' : 'not served'
-    return risk('route', Name, `route ${Name} is ${state}: ${problem}`)
+  const concerns = [...Map.groupBy(broken, routerNameOf)].flatMap(([name, parts]) => {
+    const lost = parts.filter((part) => !isDead(part))
+    if (lost.length === 0) return parts.map((part) => deadRouteNote(name, causeOf(part)))
+    return lost.map((part) => {
+      const state = part.State === 'closed' ? 'closed' : 'not served'
+      return risk('route', name, `route ${name} is ${state}: ${causeOf(part)}`)
+    })
   })
-  return mergeConcerns([...ending.map(({ Name = '' }) => endingRouteNote(Name)), ...concerns])
+  return {
+    ...mergeConcerns([...ending.map(routerNameOf).map(endingRouteNote), ...concerns]),
+    broken,
+  }
 }
+
+/** Returns the problem for which a router is not served. */
+export const causeOf = ({ Problems }: ApiRouter): string =>
+  Problems.at(-1) ?? 'see `meshctl route ls`'

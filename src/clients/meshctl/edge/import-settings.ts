@@ -24,7 +24,7 @@ import { checkExtraHosts, findCertificateReaders } from './traefik-container.ts'
 
 /** What the steps of an import work with. */
 export interface ImportContext extends ImportClients {
-  /** The warnings that have been printed. The API repeats its warnings at every change. */
+  /** The warnings and the problems of routes that need no further line. The API repeats its warnings at every change. */
   readonly printed: Set<string>
 }
 
@@ -220,7 +220,11 @@ export async function writeEdge(
   { client, io, printed }: ImportContext,
   body: EdgeChange,
 ): Promise<void> {
-  const { Warnings } = await client.call('POST /mesh/edge', { body })
+  const { Warnings, WarningCodes = [] } = await client.call('POST /mesh/edge', { body })
+  for (const warning of WarningCodes) {
+    if (warning.Code === 'route-problem' && printed.has(warning.Problem)) printed.add(warning.Text)
+  }
+
   for (const text of Warnings) {
     if (!printed.has(text)) io.err(`warning: ${text}\n`)
     printed.add(text)

@@ -11,6 +11,9 @@ import { parseRule } from '#model/edge/read/traefik/rule.ts'
 import type { ApiRouter } from '#model/responses/extensions.ts'
 import { describeSite, sitesOf, type SiteList } from '../migration/sites.ts'
 
+/** Names a router for the operator, who has declared all its parts as one. */
+export const routerNameOf = ({ Name = '', PartOf = Name }: ApiRouter): string => PartOf
+
 /** Whether a router takes TLS on one of its entry points. */
 const isTlsOn = ({ TLS }: ApiRouter, entryPoint: string): boolean =>
   TLS === 'redirect' ? entryPoint === httpsEntryPoint : TLS !== 'none'
@@ -27,8 +30,9 @@ function matcherOf(rule: string, protocol: 'http' | 'tcp'): Matcher | undefined 
 export function sitesOfRouters(routers: readonly ApiRouter[], settings: EdgeSettings): SiteList {
   const unchecked: string[] = []
   const routes = routers.flatMap((router) => {
-    const { Name: name, Protocol: protocol = 'http', Rule = '', EntryPoints = [] } = router
-    if (name === undefined || protocol === 'udp' || router.Cause === 'page-of-traefik') return []
+    const name = routerNameOf(router)
+    const { Protocol: protocol = 'http', Rule = '', EntryPoints = [] } = router
+    if (name === '' || protocol === 'udp' || router.Cause === 'page-of-traefik') return []
     const matcher = matcherOf(Rule, protocol)
     if (matcher === undefined || EntryPoints.length === 0) {
       unchecked.push(
@@ -59,7 +63,7 @@ export function sitesOfRouters(routers: readonly ApiRouter[], settings: EdgeSett
       Protocol === 'udp' ? { entryPoints: EntryPoints } : [],
     ),
   })
-  return { sites: list.sites, unchecked: [...list.unchecked, ...unchecked] }
+  return { sites: list.sites, unchecked: [...list.unchecked, ...new Set(unchecked)] }
 }
 
 /** Names the routers' own sites, without the redirects of entry points. */

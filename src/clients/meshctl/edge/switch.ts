@@ -13,10 +13,10 @@ import { CommandError, exitCodes, toCommandError } from '../session/command-erro
 import { confirm, nodeName } from '../session/session.ts'
 import { readComposeEdits } from './compose-edits.ts'
 import { getFromEngine } from './find-traefik.ts'
-import { findLostRoutes, previewImport, type ImportFacts } from './import-facts.ts'
+import { causeOf, findLostRoutes, previewImport, type ImportFacts } from './import-facts.ts'
 import { storedFormOf } from './import-plan.ts'
 import { printImportPreview, printWatcherAdvice, type ImportContext } from './import-settings.ts'
-import { siteNamesOf, sitesOfRouters } from './route-sites.ts'
+import { routerNameOf, siteNamesOf, sitesOfRouters } from './route-sites.ts'
 import { planReturn, planSwitch, type SwitchFacts } from './switch-plan.ts'
 import type { SwitchContext } from './switch-steps.ts'
 import { describeNewAddresses } from './traefik-callers.ts'
@@ -64,17 +64,19 @@ export async function switchToEdge(
   }
   printImportPreview(context, preview, flags)
   printPlan(io, 'The switch will:', plan, flags)
+  for (const router of lost.broken) context.printed.add(causeOf(router))
   // The question comes after the comparison.
   if (!(await approvePlan(context, plan, { ...flags, yes: true }))) return
 
   // The probes must not ask again about a loss or an opening that the operator has accepted.
   const { accept = [], timeoutMs } = flags
   const kept = Routes.filter(
-    ({ Name, State }) => State === 'active' || !accept.includes(`route:${Name}`),
+    (it) => it.State === 'active' || !accept.includes(`route:${routerNameOf(it)}`),
   )
   const run = await withSites(context, facts.node, sitesOfRouters(kept, stored), {
     timeoutMs,
     accept,
+    dead: siteNamesOf(lost.broken, stored),
     opening: siteNamesOf(openingRoutersOf(preview), stored),
     isResumed: !facts.container.info.State.Running,
   })
@@ -181,6 +183,8 @@ export async function switchBack(context: ImportContext, flags: SwitchFlags): Pr
   const { Routes = [] } = (
     await previewImport(context, { Containers: providersOn(edge, node) }, true)
   ).preview
+  // The problems of the edge's routes end with the edge.
+  for (const problem of Routes.flatMap(({ Problems }) => Problems)) context.printed.add(problem)
 
   const plan = planReturn(edge, edge.Switch, container)
   printPlan(io, 'Going back will:', plan, flags)

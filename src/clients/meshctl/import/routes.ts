@@ -2,7 +2,12 @@
 import type { SiteAnswer } from '#model/diagnosis/site-answer.ts'
 import type { ContainerProvider } from '#model/edge/container-record.ts'
 import { hostsOf } from '#model/edge/rule-overlap.ts'
-import { leadsToTraefik, stateOf, type LinkedRouter } from '#model/edge/link/linked-router.ts'
+import {
+  declaredNameOf,
+  leadsToTraefik,
+  stateOf,
+  type LinkedRouter,
+} from '#model/edge/link/linked-router.ts'
 import { findUnknownAuthService } from '#model/edge/link/link-routers.ts'
 import type { CompiledEdge } from '#model/edge/compile.ts'
 import { fileOwner } from '#model/edge/declarations.ts'
@@ -21,6 +26,8 @@ const badGateway = 502
 /** A router, reduced to what a move decides by. */
 export interface MoveRoute {
   readonly name: string
+  /** The name in messages, which all parts of a router share. */
+  readonly declaredName: string
   readonly hosts: readonly string[]
   /** Its hosts with their paths, such as `a.test/admin`. */
   readonly locations: readonly string[]
@@ -58,6 +65,7 @@ export function routesOf(edge: CompiledEdge, options?: readonly OptionEntry[]): 
     const members = target.kind === 'forward' ? membersOf(target.upstream) : []
     return {
       name,
+      declaredName: declaredNameOf(linked),
       isOfTraefik,
       hosts: router.matcher ? hostsOf(router.matcher) : [],
       locations: terms.map((term) => (exactHostOf(term) ?? anyHost) + (term.path?.path ?? '/')),
@@ -157,11 +165,11 @@ export function checkRoutes(
   const areDead = (sites: readonly Site[]): boolean =>
     sites.length > 0 && sites.every((site) => deadSites.has(describeSite(site)))
 
-  return routes.filter(isTakenOver).flatMap(({ name, hosts, use }) => {
-    if (use.kind === 'internal') return endingRouteNote(name)
+  return routes.filter(isTakenOver).flatMap(({ name, declaredName, hosts, use }) => {
+    if (use.kind === 'internal') return endingRouteNote(declaredName)
     if (use.kind !== 'broken' && use.kind !== 'unused') return []
-    if (use.kind === 'unused' || areDead(use.sites)) return deadRouteNote(name, use.problem)
-    const text = `route ${name} would fail: ${use.problem}`
+    if (use.kind === 'unused' || areDead(use.sites)) return deadRouteNote(declaredName, use.problem)
+    const text = `route ${declaredName} would fail: ${use.problem}`
     return hosts.length > 0
       ? hosts.map((host) => risk('site', host, text))
       : risk('route', name, text)

@@ -29,6 +29,8 @@ export interface SiteCheckOptions {
   readonly accept?: readonly string[] | undefined
   /** The names of the sites that may begin to answer, because the operator has accepted that in the plan. */
   readonly opening?: ReadonlySet<string>
+  /** The names of the sites that the plan has called dead. While they stay down, they are neither listed nor counted. */
+  readonly dead?: ReadonlySet<string>
 }
 
 /** Returns a site with the address and port at which one of the two proxies serves it. */
@@ -303,14 +305,16 @@ export class SiteCheck {
     return verdict === 'lost' && isExpected(after) ? 'unknown' : verdict
   }
 
-  #rowOf({ site, before, after, verdict }: SiteComparison): string[] {
-    const isDead = isOutage(site, before) && isOutage(site, after)
-    const result = isDead ? 'down before too' : verdictTexts[verdict]
+  #rowOf(comparison: SiteComparison): string[] {
+    const { site, before, after, verdict } = comparison
+    const result = staysDown(comparison) ? 'down before too' : verdictTexts[verdict]
     const suffix = isHarmful(verdict) && this.#isAccepted(site) ? ' (accepted)' : ''
     return [describeSite(site), describeAnswer(before), describeAnswer(after), result + suffix]
   }
 
-  #print(comparisons: readonly SiteComparison[]): void {
+  #print(all: readonly SiteComparison[]): void {
+    const { dead } = this.#options
+    const comparisons = all.filter((it) => !(staysDown(it) && dead?.has(describeSite(it.site))))
     const differing = comparisons.filter((it) => !isUnchanged(it))
     const rows: string[][] = []
     for (const comparison of differing) {
@@ -380,6 +384,9 @@ const isUnchanged = ({ verdict, before, after }: SiteComparison): boolean =>
   verdict === 'ok' && statusOf(before) === statusOf(after)
 
 const isDown = ({ site, after }: SiteComparison): boolean => isOutage(site, after)
+
+const staysDown = ({ site, before, after }: SiteComparison): boolean =>
+  isOutage(site, before) && isOutage(site, after)
 
 /** Whether a site that did not work before now fails as it would while its proxy starts. */
 const mayAwaitProxy = ({ before, after }: SiteComparison): boolean =>

@@ -193,7 +193,8 @@ function linkRouter(router: RouterDeclaration, resolved: ResolvedRouter): Linked
       return { ...linked, target: { kind: 'respond', status: 418 } }
     }
     const problem = `${router.backend} is part of Traefik, so it answers 404`
-    return { ...warn(linked, problem), target: { kind: 'respond', status: 404 } }
+    const warned = linked.onlyRedirects ? linked : warn(linked, problem)
+    return { ...warned, target: { kind: 'respond', status: 404 } }
   }
 
   if (backend === undefined) return fail(`its service ${router.backend} does not exist`)

@@ -108,6 +108,9 @@ export const isClosedRouter = ({ target }: LinkedRouter): boolean =>
 export const leadsToTraefik = ({ router, onlyRedirects }: LinkedRouter): boolean =>
   /^(?!noop@|ping@).*@internal$/.test(router.backend) && !onlyRedirects
 
+/** Returns a router's name as its labels or its file have it. All parts that `withDefaults` makes share that name. */
+export const declaredNameOf = ({ router }: LinkedRouter): string => (router.declared ?? router).name
+
 /** Whether it is a TLS router with HostSNI(`*`), which is the last at any priority. */
 export const isTlsCatchAll = ({ protocol, tls, matcher }: RouterDeclaration): boolean =>
   protocol === 'tcp' && tls !== 'none' && matcher?.kind === 'host' && matcher.name === '*'

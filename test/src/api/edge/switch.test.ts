@@ -103,7 +103,7 @@ class TraefikMachine {
       chunks.finalize()
       return { chunks }
     })
-    t.mock.method(prober, 'ask', async (site: Site) => this.#ask(site))
+    t.mock.method(prober, 'ask', async (site: Site) => this.ask(site))
   }
 
   get edge() {
@@ -183,7 +183,7 @@ class TraefikMachine {
     return this.traefik
   }
 
-  #ask(site: Site): SiteAnswer {
+  ask(site: Site): SiteAnswer {
     const { port, connectPort = port, address } = site
     const { State, HostConfig } = this.traefik
     const isReached = address !== undefined || '80/tcp' in HostConfig.PortBindings
@@ -676,4 +676,43 @@ test('the way back closes the sites that the switch has opened, also after a rep
 
   const { out } = await succeeded(machine.run(toTraefik))
   assert.match(out, /closes again: http:..a.test\/ and http:..b.test.*1 of 1 site/s)
+})
+
+test('a router that its entry points split is named once by a switch, doctor and a deploy', async (t) => {
+  await using api = await startApi({}, { nodes: ['n1'] })
+  const machine = new TraefikMachine(t, api)
+  machine.addEntryPoint('websecure', 443)
+  machine.addEntryPoint('tunnel', 8000)
+  machine.traefik.Args.push(
+    '--api',
+    '--entrypoints.websecure.http.tls',
+    '--entrypoints.web.http.redirections.entrypoint.to=websecure',
+    '--entrypoints.tunnel.http.middlewares=zip',
+  )
+  machine.traefik.Config.Labels = labelsOf('dash', {
+    'm.zip.compress': 'true',
+    'r.dash.rule': 'Host(`dash.test`)',
+    'r.dash.service': 'api@internal',
+    'r.dead.rule': 'Host(`dead.test`)',
+    'r.dead.service': 'gone@file',
+  })
+  machine.ask = (site) => {
+    if (site.kind === 'tcp') return { kind: 'open' }
+    return site.host === 'dead.test' && site.port !== 80 ? { kind: 'no-route' } : status(200)
+  }
+  const namedBy = async (line: string) => {
+    const { out, err } = await succeeded(machine.run(line))
+    return (out + err).match(/route (dash|dead|shop)\S*|dead\.test/g)
+  }
+
+  assert.deepEqual(await namedBy(toEdge), ['route dash', 'route dead'])
+  const { text } = await api.call('GET', '/mesh/doctor')
+  assert.deepEqual(text.match(/[\w ]+: route dead\S*/g), ['the imported Traefik: route dead'])
+
+  const labels = '--label traefik.enable=true --label traefik.http.routers.shop.service=gone'
+  assert.deepEqual(await namedBy(`service create --detach --name shop ${labels} nginx`), [
+    'route shop',
+  ])
+  assert.equal((await api.call('GET', '/mesh/routes/outages')).text.match(/"Cause"/g)?.length, 1)
+  assert.equal(await namedBy(toTraefik), null)
 })
