@@ -16,7 +16,7 @@ export function parseReceiverUrl(text: string): URL {
     const why = 'it must start with https://, http://, smtp:// or smtps://, and name a host'
     const hint = text.includes('://')
       ? 'in a password, write / ? and # as %2F %3F and %23'
-      : "e-mail needs your mail server, as in 'smtp://USER:PASSWORD@mail.example.com?to=ops@example.com'"
+      : "begin a webhook with https://; e-mail needs your mail server, as in 'smtp://USER:PASSWORD@mail.example.com?to=ops@example.com'"
     throw badRequest('invalid URL', why, hint)
   }
   if (orNull(() => decodeURIComponent(`${url.username}:${url.password}`)) === null) {

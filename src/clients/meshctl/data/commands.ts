@@ -12,6 +12,8 @@ import { withWaitFlags } from '../rollout/wait.ts'
 import { collect, withInspectFlags, withListFlags } from '../flags/common-flags.ts'
 import type { WithSession } from '../session/session.ts'
 
+const fileHint = '(run with --help for usage; to read a piped value, name - as the file)'
+
 /** Declares `meshctl secret` and `meshctl config` with their subcommands. */
 export function addDataCommands(program: Command, withSession: WithSession): void {
   for (const kind of dataKinds) addGroup(kind, program, withSession)
@@ -27,6 +29,7 @@ function addGroup(kind: DataKind, program: Command, withSession: WithSession): v
     .description(`Create a ${kind} from a file, or from standard input if the file is -`)
     .option('-l, --label <key=value>', `Add a ${kind} label`, collect)
     .option('--template-driver <driver>', 'golang expands the data as a template for each task')
+    .showHelpAfterError(fileHint)
     .action(withKind(createData))
   withListFlags(group.command('ls').description(`List ${kind}s`)).action(withKind(listData))
   withInspectFlags(
@@ -37,6 +40,7 @@ function addGroup(kind: DataKind, program: Command, withSession: WithSession): v
       `Store new data as the next version of a ${kind}, and update the services that use it`,
     )
     .option('--dry-run', 'Print what would change, and change nothing')
+    .showHelpAfterError(fileHint)
     .action(withKind(rotateData))
   group
     .command(`rm <${kind}...>`)

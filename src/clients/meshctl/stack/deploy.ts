@@ -1,4 +1,5 @@
 // `stack deploy`: reads the cluster, plans, and applies the plan.
+import { existsSync } from 'node:fs'
 import { dirname, resolve } from 'node:path'
 import { nullIfNotFound } from '../../api-client/client-error.ts'
 import type { ApiService } from '#model/responses/objects.ts'
@@ -131,21 +132,23 @@ const proposalOf = (
   })),
 })
 
-/** Warns of bind mounts from the project's or the user's folder, if the daemon is on another machine. */
+/** Warns of bind mounts from the project's or the user's folder, if they are missing or the daemon is on another machine. */
 async function warnOfLocalMounts(
   { client, io }: Session,
   { services }: Stack,
   flags: FlagValues,
 ): Promise<void> {
-  if ((await client.http.address()).kind === 'unix') return
+  const isLocal = (await client.http.address()).kind === 'unix'
   const files = flags.texts('compose-file')?.flatMap((list) => list.split(',')) ?? []
   const folders = ['.', io.env['HOME'] ?? '.', ...files.map(dirname)].map((it) => `${resolve(it)}/`)
 
   for (const { spec } of services) {
-    for (const { Type, Source } of spec.TaskTemplate.ContainerSpec.Mounts ?? []) {
+    for (const { Type, Source = '', BindOptions } of spec.TaskTemplate.ContainerSpec.Mounts ?? []) {
       if (Type !== 'bind' || !folders.some((folder) => `${Source}/`.startsWith(folder))) continue
+      if (isLocal && (existsSync(Source) || BindOptions?.CreateMountpoint)) continue
+      const fact = isLocal ? 'is not created' : 'is not copied from this computer'
       io.err(
-        `warning: ${spec.Name}: ${Source} is not copied from this computer, and must exist on the nodes; put such files into \`configs:\` or the image\n`,
+        `warning: ${spec.Name}: ${Source} ${fact}, and must exist on the nodes; put such files into \`configs:\` or the image\n`,
       )
     }
   }

@@ -67,6 +67,12 @@ async function load(
   if (files.length === 0) {
     throw usageError('there is no compose.yaml in this folder', 'name a file with -c')
   }
+  for (const file of files.filter((it) => !existsSync(it))) {
+    const meant = ['.yaml', '.yml']
+      .map((ending) => file.replace(/(?:\.ya?ml)?$/, ending))
+      .find(existsSync)
+    if (meant !== undefined) throw usageError(`there is no file ${file}`, `did you mean ${meant}?`)
+  }
 
   const envFiles = flags.texts('env-file')
   const readFile = await openProjectFiles(io, { files, envFiles }, diagnostics)

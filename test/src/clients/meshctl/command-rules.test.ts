@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { namespaceLabel } from '#model/service.ts'
+import { productRoot } from '#platform/runtime/paths.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
 import { commandTable, type CommandRow } from '#test/support/interface/command-table.ts'
@@ -178,6 +179,11 @@ test('a guessed command, flag or name leads to the right one', async () => {
     ['secret create password hunter2', /^(?![^]*hunter2)[^]*pipe the value/],
     ['notify add ops@example.com', /needs your mail server/],
     ['cert renew a.test', /edge enable --acme-email/],
+    ['secret create password', /name - as the file/],
+    [
+      `stack deploy -c ${productRoot}/docs/examples/gitea/compose.yml git`,
+      /did you mean .*compose.yaml/,
+    ],
     ['exec shop ls', /did you mean shop_db or/],
     ['exec db ls', /did you mean shop_db\?/],
     ['backup target add local node:node1', /`meshctl node ls`: n1/],
@@ -215,13 +221,13 @@ test('a spec whose tasks will hardly run gets a warning, and a sound spec gets n
     return (await succeeded(meshctl(api.socketPath, line.split(' '), { input }))).err
   }
 
-  const warnings = await deploy({ healthcheck: { test: ['CMD', 'test -d /'] } }, [
-    'node.role==master',
-    'node.name==n1',
-  ])
+  const warnings = await deploy(
+    { healthcheck: { test: ['CMD', 'test -d /'] }, volumes: ['./absent:/www'] },
+    ['node.role==master', 'node.name==n1'],
+  )
   assert.match(
     warnings,
-    /manager or worker[^]*use node.hostname[^]*CMD-SHELL[^]*PW_FILE names a secret/,
+    /absent is not created[^]*manager or worker[^]*use node.hostname[^]*CMD-SHELL[^]*PW_FILE names a secret/,
   )
   const sound = { secrets: ['pw'], healthcheck: { test: 'test -d /' } }
   assert.equal(await deploy(sound, ['node.role==manager', 'node.labels.a!=b']), '')
