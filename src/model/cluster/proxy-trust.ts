@@ -84,10 +84,23 @@ export function isTrustedSubnet(trust: readonly string[], subnet: string): boole
   return block !== null && parseIpv4Blocks(trust).some((range) => isWithin(block, range))
 }
 
-/** Adds the `subnets` that lie in a trusted range. `narrowTrust` then keeps them, because they are named exactly. */
-export function withTrustedSubnets(trust: readonly string[], subnets: readonly string[]): string[] {
-  const trusted = parseIpv4Blocks(subnets.filter((subnet) => isTrustedSubnet(trust, subnet)))
-  return [...new Set([...trust, ...trusted.map(formatIpv4Block).sort()])]
+/**
+ * Adds the sources that a proxy in a container on these `bridges` has trusted through `trust`:
+ *
+ * - Each subnet in a trusted range. `narrowTrust` then keeps it, because it is named exactly.
+ * - The loopback addresses, if a gateway is trusted. The host's programs reach a container from its
+ *   gateway, but reach the edge from loopback.
+ */
+export function withTrustedBridges(
+  trust: readonly string[],
+  bridges: readonly { readonly Subnet: string; readonly Gateway: string }[],
+): string[] {
+  const subnets = bridges.map(({ Subnet }) => Subnet).filter((it) => isTrustedSubnet(trust, it))
+  const trustsHost = bridges.some(({ Gateway }) => isTrustedSubnet(trust, Gateway))
+  const loopback = trustsHost ? ['127.0.0.1', '::1'] : []
+  return [
+    ...new Set([...trust, ...parseIpv4Blocks(subnets).map(formatIpv4Block).sort(), ...loopback]),
+  ]
 }
 
 const maxListed = 5

@@ -49,9 +49,9 @@ export interface FoundTraefik extends TraefikDeployment {
   readonly immutablePaths?: readonly string[]
   /** Returns the container of this Traefik on the engine, running or not. */
   readonly findContainer: () => Promise<ListedContainer | null>
-  /** Returns its networks, the subnets of the bridges among them, and the other bridges of the engine. */
+  /** Returns its networks, the bridges among them, and the other bridges of the engine. */
   readonly findNetworks: () => Promise<
-    Omit<TraefikReach, 'Providers'> & { readonly ownSubnets: readonly string[] }
+    Omit<TraefikReach, 'Providers'> & { readonly ownBridges: TraefikReach['OtherBridges'] }
   >
 }
 
@@ -274,7 +274,7 @@ async function withBridges(
   return {
     Networks: names.filter((name) => name !== 'ingress' && name !== 'none'),
     OtherBridges: bridges.filter(({ Name }) => !names.includes(Name)),
-    ownSubnets: bridges.flatMap(({ Name, Subnet }) => (names.includes(Name) ? Subnet : [])),
+    ownBridges: bridges.filter(({ Name }) => names.includes(Name)),
   }
 }
 

@@ -1,6 +1,6 @@
 // Reads all files of a Traefik, and makes the plan of its import. It needs no cluster.
 import { posix } from 'node:path'
-import { withTrustedSubnets } from '#model/cluster/proxy-trust.ts'
+import { withTrustedBridges } from '#model/cluster/proxy-trust.ts'
 import { findDefaultsError } from '#model/edge/read/check-defaults.ts'
 import { importedDeclarationsOf } from '#model/edge/read/active-declarations.ts'
 import {
@@ -236,13 +236,13 @@ export async function planImport(
     ...(readsServices ? ['swarm' as const] : []),
   ]
   const Container = translation.containers && (await traefik.findContainer())?.Id
-  const { ownSubnets, ...networks } = await traefik.findNetworks()
+  const { ownBridges, ...networks } = await traefik.findNetworks()
   const { Trust, ProxyProtocolTrust = [] } = translation.settings
   const settings = {
     ...translation.settings,
-    // A tunnel on one of Traefik's networks must stay trusted.
-    Trust: withTrustedSubnets(Trust, ownSubnets),
-    ProxyProtocolTrust: withTrustedSubnets(ProxyProtocolTrust, ownSubnets),
+    // A tunnel on one of Traefik's networks, or on its host, must stay trusted.
+    Trust: withTrustedBridges(Trust, ownBridges),
+    ProxyProtocolTrust: withTrustedBridges(ProxyProtocolTrust, ownBridges),
     TraefikReach: {
       ...networks,
       ...(Container && { Container }),

@@ -88,7 +88,7 @@ export class ImportedCluster extends FakeCluster {
         list: async () => null,
       },
       findContainer: async () => null,
-      findNetworks: async () => ({ Networks: traefikNetworks, OtherBridges: [], ownSubnets: [] }),
+      findNetworks: async () => ({ Networks: traefikNetworks, OtherBridges: [], ownBridges: [] }),
     }
     const plan = await planImport(traefik, [])
     assert.deepEqual([...plan.errors, ...plan.obstacles], [])

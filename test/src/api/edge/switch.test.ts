@@ -436,11 +436,13 @@ test("Traefik's own subnets in a trusted range stay trusted, and the new address
   )
 
   const { out } = await succeeded(machine.run(toEdge))
-  assert.deepEqual(machine.edge.Trust, ['172.16.0.0/12', '172.18.0.0/16'])
+  assert.deepEqual(machine.edge.Trust, ['172.16.0.0/12', '172.18.0.0/16', '127.0.0.1', '::1'])
   assert.deepEqual(machine.edge.ProxyProtocolTrust, [
     '172.18.0.7',
     '192.168.0.0/16',
     '192.168.0.0/20',
+    '127.0.0.1',
+    '::1',
   ])
   assert.match(out, /network proxy, .* at 172.18.0.3, and not at 172.18.0.9/)
 })

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { isInRanges, parseIpRange } from '#mesh/base/ip-address.ts'
 import { parseIpv4Blocks } from '#mesh/base/ipv4.ts'
-import { narrowTrust, trustWarnings } from '#model/cluster/proxy-trust.ts'
+import { narrowTrust, trustWarnings, withTrustedBridges } from '#model/cluster/proxy-trust.ts'
 
 const sources = {
   subnets: parseIpv4Blocks(['10.232.0.0/24', '10.232.1.0/24', '172.18.0.0/20']),
@@ -46,4 +46,10 @@ test('warns of what is left out, and of a range that has the nodes', () => {
   )
   assert.match(trustWarnings(['10.1.0.0/24'], sources).join(), /includes the nodes/)
   assert.deepEqual(trustWarnings(['10.1.0.9', '10.232.0.0/24', '::1'], sources), [])
+})
+
+test("loopback is trusted only if a bridge's gateway was", () => {
+  const bridges = [{ Subnet: '172.18.0.0/16', Gateway: '172.18.0.1' }]
+  assert.deepEqual(withTrustedBridges(['172.18.0.1'], bridges), ['172.18.0.1', '127.0.0.1', '::1'])
+  assert.deepEqual(withTrustedBridges(['172.18.0.7'], bridges), ['172.18.0.7'])
 })
