@@ -39,12 +39,14 @@ export interface FittedImport extends Concerns {
 export const lostOptionsOf = ({ failures }: ImportPlan): Risk[] =>
   failures.map(({ option, text }) => ({ id: `option:${option}`, text }))
 
-/** Returns a risk for each option that this version does not know. It stops an import before any change. */
-export const unknownOptionsOf = ({ unknownOptions }: ImportPlan): Risk[] =>
-  unknownOptions.map((option) => ({
+/** Returns a risk for each option that is unknown, or may lift a guard. It stops an import before any change. */
+export const riskyOptionsOf = ({ risks, unknownOptions }: ImportPlan): Risk[] => [
+  ...risks.map(({ option, text }): Risk => ({ id: `option:${option}`, text })),
+  ...unknownOptions.map((option): Risk => ({
     id: `option:${option}`,
     text: `${option} is unknown to this version of meshd, and is left out; check that no site relies on it`,
-  }))
+  })),
+]
 
 const digestOf = (text: string): string => hash('sha256', text).slice(0, 16)
 
@@ -87,7 +89,7 @@ export function fitImport(facts: ImportFacts, ports?: readonly EntryPointSetting
     id: `overwrite:${name}`,
     text: `the edge's setting ${name} is not from the last import, and Traefik's would replace it`,
   }))
-  const risks = [...unknownOptionsOf(imported), ...overwrites]
+  const risks = [...riskyOptionsOf(imported), ...overwrites]
   const losses = [...ofOptions.risks, ...(ofContainers.losses ?? []), ...ofHosts.risks]
   const own = { notes, risks, obstacles: imported.obstacles }
   return { ...mergeConcerns([ofContainers, ofServices, own]), settings, losses }

@@ -24,8 +24,8 @@ import {
   lostOptionsOf,
   printImportPreview,
   printWatcherAdvice,
+  riskyOptionsOf,
   storeSettings,
-  unknownOptionsOf,
   type ImportContext,
 } from './import-settings.ts'
 import { formatDefaults, parseEntryPoint } from './settings-flags.ts'
@@ -78,7 +78,7 @@ export async function importTraefik(
     io.out(`What opens and closes is not known: ${toCommandError(error).text.what}\n`)
     io.out('This was a dry run, so nothing was changed.\n')
     if (imported.obstacles.length > 0) throw translationError(traefik.name, imported, flags)
-    failForLosses([...unknownOptionsOf(imported), ...lostOptionsOf(imported)], flags)
+    failForLosses([...riskyOptionsOf(imported), ...lostOptionsOf(imported)], flags)
   }
 }
 
@@ -151,7 +151,7 @@ function failForLosses(losses: readonly Risk[], flags: PlanFlags): void {
 function translationError(name: string, plan: ImportPlan, flags: PlanFlags): CommandError {
   const { source, errors, obstacles } = plan
   const place = source.kind === 'file' ? source.path : name
-  const risks = openRisksOf([...unknownOptionsOf(plan), ...lostOptionsOf(plan)], flags)
+  const risks = openRisksOf([...riskyOptionsOf(plan), ...lostOptionsOf(plan)], flags)
   const { text } = refusalFor(
     risks,
     [...errors, ...obstacles].map((it) => `${place}: ${it}`),

@@ -40,6 +40,8 @@ export interface ImportRemarks {
    * are not renewed.
    */
   readonly failures: { readonly option: string; readonly text: string }[]
+  /** Options whose translation may lift a guard. They stop the import before any change. */
+  readonly risks: { readonly option: string; readonly text: string }[]
   /** The options that this version does not know. Traefik adds options often, and any may be a guard. */
   readonly unknownOptions: string[]
   /** Problems that forbid the import until a flag is added. The settings assume that flag, so that the plan can name all else. */

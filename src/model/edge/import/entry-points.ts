@@ -1,4 +1,6 @@
 // Translates Traefik's `entryPoints`.
+import { isTrustedSubnet } from '../../cluster/proxy-trust.ts'
+import { listOf } from '../../diagnosis/report.ts'
 import {
   canonicalEntryPoint,
   defaultEdgeSettings,
@@ -40,6 +42,8 @@ interface Declared {
   readonly address: string
   /** It is to be open only at the edge's aliases. */
   readonly isInternal: boolean
+  /** It answers every request with a redirect, which no router outranks. */
+  readonly isMereRedirect: boolean
 }
 
 /** An entry point that the edge opens, with the edge's name and port. */
@@ -73,7 +77,10 @@ function declare(
   const address = mapping === undefined || isAnyAddress(mapping.address) ? '' : mapping.address
   // An entry point on one address of the container, such as its loopback, was not open to every network.
   const isInternal = hasAliases && mapping === undefined && isAnyAddress(host)
-  return { name, options, protocol, port, published: mapping?.published, address, isInternal }
+  const redirect = 'http.redirections.entrypoint'
+  const isMereRedirect = options.has(`${redirect}.to`) && !options.has(`${redirect}.priority`)
+  const published = mapping?.published
+  return { name, options, protocol, port, published, address, isInternal, isMereRedirect }
 }
 
 /**
@@ -206,9 +213,6 @@ export function translateEntryPoints(
       `entryPoints has no ${name}, which the edge always opens; only routers that name it are served there`,
     )
   }
-  if (Trust.length + ProxyProtocolTrust.length > 0) {
-    remarks.notes.push('trustedIPs count on every entry point')
-  }
 
   const settings = {
     EntryPoints: [...entryPointsOf(kept, absent), ...unused],
@@ -316,17 +320,22 @@ function translateAmbiguousHeaders(
   return ofAliases || ofUnderscores
 }
 
-/** Returns the ranges that any entry point trusts in one section. */
+/** Returns the ranges that any entry point trusts in one section. It is a risk if a public entry point gains ranges. */
 function translateTrust(
   kept: readonly KeptEntryPoint[],
   section: 'forwardedheaders' | 'proxyprotocol',
   remarks: ImportRemarks,
 ): string[] {
   const ranges = new Set<string>()
-  for (const { name, options } of kept) {
+  const rangesOfPublic = new Map<string, string[]>()
+  for (const { name, options, protocol, isInternal, isMereRedirect } of kept) {
     options.section(section)
-    for (const range of options.ranges(`${section}.trustedips`)) ranges.add(range)
-    if (!options.flag(`${section}.insecure`)) continue
+    const own = options.ranges(`${section}.trustedips`)
+    for (const range of own) ranges.add(range)
+    if (!options.flag(`${section}.insecure`)) {
+      if (protocol === 'tcp' && !isInternal && !isMereRedirect) rangesOfPublic.set(name, own)
+      continue
+    }
 
     const flag = section === 'proxyprotocol' ? '--trust-proxy-protocol' : '--trust'
     const text = `entryPoints.${name}.${section}.insecure lets any client state its address, and is left out; name the proxies with \`meshctl edge update ${flag}\``
@@ -334,6 +343,14 @@ function translateTrust(
     if (section === 'proxyprotocol') {
       remarks.failures.push({ option: `entryPoints.${name}.${section}`, text })
     } else remarks.notes.push(text)
+  }
+
+  for (const [name, own] of rangesOfPublic) {
+    const gained = [...ranges].filter((it) => !own.includes(it) && !isTrustedSubnet(own, it))
+    if (gained.length === 0) continue
+    const option = `entryPoints.${name}.${section}.trustedips`
+    const text = `${option} gains ${listOf(gained)}, because the edge has one list for all entry points; a client there can state any address, and so pass an allow list`
+    remarks.risks.push({ option, text })
   }
   return [...ranges]
 }

@@ -119,6 +119,7 @@ export function translateTraefik(
   const remarks: ImportRemarks = {
     notes: [],
     failures: [],
+    risks: [],
     unknownOptions: [],
     obstacles: [],
     errors: [],

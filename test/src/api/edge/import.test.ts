@@ -811,10 +811,30 @@ test('as in Traefik, users replace those of usersFile, and a missing certificate
   })
 })
 
+test("it is a risk if an entry point that serves requests gains another's trust", async () => {
+  await using api = await startApi()
+  const trust = '--entrypoints.websecure.forwardedHeaders.trustedIPs=192.168.5.0/24'
+  const importWith = (...options: string[]) => {
+    const command = [...base, trust, ...options.map((it) => `--entrypoints.${it}`)]
+    return runImport(api, composeWith({ command }))
+  }
+  const redirect = 'web.http.redirections.entryPoint.to=websecure'
+
+  for (const options of [[], [redirect, 'web.http.redirections.entryPoint.priority=1']]) {
+    assert.match((await importWith(...options)).err, /option:entryPoints\.web\.forwardedheaders/)
+    assert.deepEqual(settingsOf(api).Trust, [])
+  }
+  await succeeded(importWith('web.forwardedHeaders.insecure'))
+  await succeeded(importWith(redirect, 'web.forwardedHeaders.trustedIPs=192.168.5.5'))
+})
+
 test('the trustedIPs of forwarded headers and of the PROXY protocol stay apart', async () => {
   await using api = await startApi()
   const trusted = () => [settingsOf(api).Trust, settingsOf(api).ProxyProtocolTrust]
-  const command = [...base, '--entrypoints.web.forwardedHeaders.trustedIPs=192.0.2.1']
+  const command = [
+    '--entrypoints.web.address=:80',
+    '--entrypoints.web.forwardedHeaders.trustedIPs=192.0.2.1',
+  ]
   await succeeded(runImport(api, composeWith({ command })))
   assert.deepEqual(trusted(), [['192.0.2.1'], []])
   command.push('--entrypoints.web.proxyProtocol.trustedIPs=192.0.2.2')
