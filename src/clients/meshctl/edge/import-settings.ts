@@ -133,13 +133,13 @@ function fileSourceOf({ imported: { followed }, mounts, node }: ImportFacts): Fi
   return followed && mounts && node ? { ...followed, Node: node.ID, Mounts: mounts } : null
 }
 
-/** Prints how later changes of the dynamic files reach the edge, if Traefik has followed them. */
+/** Prints how later changes of the dynamic files reach the edge, if Traefik has followed them and the edge has taken them. */
 export function printWatcherAdvice(
   { io }: Session,
   { followed }: ImportPlan,
-  { FileSource }: ImportedSettings,
+  { Dynamic, FileSource }: ImportedSettings,
 ): void {
-  if (!followed) return
+  if (!followed || !Dynamic) return
   const command = FileSource ? startWatcherCommand : 'meshctl edge apply --watch FOLDER'
   io.out(`To follow the dynamic files and their certificates, as Traefik did, run: ${command}\n`)
 }

@@ -22,7 +22,6 @@ const importOnly: ReadonlySet<string> = new Set(['RuleSyntax', 'TraefikReach', '
 /** What messages call the settings that have no flag of their own. */
 const namesWithoutFlag: Readonly<Record<string, string>> = {
   Dynamic: 'dynamic-file',
-  FileSource: 'followed-files',
   ExposedByDefault: 'services.exposed-by-default',
   Network: 'services.network',
   ServiceConstraints: 'services.constraints',
@@ -79,6 +78,7 @@ export function mergeImport(
     EntryPointDefaults = {},
     Limits = {},
     Containers = [],
+    FileSource,
     ...plain
   } = imported
   const ports = EntryPoints.filter((entryPoint) => {
@@ -107,11 +107,14 @@ export function mergeImport(
         ] as const,
     )
 
+  const written = filterFields(plain, (key) => {
+    const name = namesWithoutFlag[key] ?? edgeSettingRows[key].flag ?? key
+    return importOnly.has(key) || merge(name, plain[key], edge[key])
+  })
   const settings = {
-    ...filterFields(plain, (key) => {
-      const name = namesWithoutFlag[key] ?? edgeSettingRows[key].flag ?? key
-      return importOnly.has(key) || merge(name, plain[key], edge[key])
-    }),
+    ...written,
+    // A watcher would overwrite a dynamic file that the edge keeps.
+    ...(FileSource && written.Dynamic && { FileSource }),
     EntryPoints: ports,
     EntryPointDefaults: Object.fromEntries(defaults),
     Limits: filterFields(Limits, (key) =>

@@ -481,6 +481,14 @@ test("a watcher reads Traefik's files through its mounts, until a file is applie
   write('own.yml', 'http: {}')
   await succeeded(machine.run(`edge apply ${dir.path}/own.yml`))
   assert.deepEqual([(await watching).code, machine.edge.FileSource], [2, null])
+
+  // A later import follows the files again, unless the edge keeps a dynamic file that differs.
+  assert.match((await succeeded(machine.run('edge import traefik'))).out, /now meshd-routes/)
+  assert.equal(machine.edge.FileSource?.Path, '/conf/a.yml')
+  write('own.yml', 'http: {middlewares: {own: {compress: {}}}}')
+  await succeeded(machine.run(`edge apply ${dir.path}/own.yml`))
+  assert.doesNotMatch((await succeeded(machine.run('edge import traefik'))).out, /To follow/)
+  assert.equal(machine.edge.FileSource, null)
 })
 
 test('a switch outwaits a slow engine, but neither a hung engine nor a blocked alias', async (t) => {
