@@ -84,12 +84,13 @@ function checkRoutes({ routes }: Examination): Finding[] {
   return [...selectionFindings(routes), ...findings]
 }
 
-/** Reports files that `edge apply --watch` could not apply. They may hold a new guard. */
+/** Reports files that `edge apply --watch` could not apply. They may hold a new guard, or a renewed certificate. */
 function checkWatchedFiles({ view }: Examination): Finding[] {
   const { UnappliedPath } = storedEdgeSettings(view.catalog)
   if (!UnappliedPath) return []
   const what = `the latest change of ${quote(UnappliedPath)} is not in effect`
-  const why = 'a dynamic file is broken or missing, so the edge keeps the last good routes'
+  const why =
+    'a dynamic file or a certificate is broken or missing, so the edge keeps its last good version'
   const hint = 'correct the mistake that the log of `meshctl edge apply --watch` names'
   return [{ ...finding(what, hint), why }]
 }

@@ -1,5 +1,6 @@
 // `meshctl edge apply`, once or with `--watch`.
 import { dirname, resolve } from 'node:path'
+import { listOf } from '#model/diagnosis/report.ts'
 import { watcherHeartbeatMs } from '#model/edge/settings.ts'
 import { ClientError, refusalOf } from '../../api-client/client-error.ts'
 import { checkChange } from '../access/check.ts'
@@ -111,8 +112,17 @@ async function apply(
   if (!(await checkChange(session, { Edge: body }, flags, style))) return
 
   printWarnings(session, await session.client.call('POST /mesh/edge', { body }))
-  await addCertificates(session, content.certificates)
-  session.io.out(`Applied ${path === '-' ? 'standard input' : path}\n`)
+  const refused = await addCertificates(session, content.certificates)
+
+  const leftOut = [...new Set([...content.unreadCertificates, ...refused])]
+  if (flags.watch && leftOut.length > 0) await reportUnapplied(session, path)
+  const exception = leftOut.length > 0 ? `, except ${listOf(leftOut)}` : ''
+  session.io.out(`Applied ${path === '-' ? 'standard input' : path}${exception}\n`)
+}
+
+/** Tells the cluster, for `doctor`, that a change is not in effect. It sends no reason, which may quote a password hash. */
+async function reportUnapplied({ client }: Session, path: string): Promise<void> {
+  await client.call('POST /mesh/edge', { body: { UnappliedPath: resolve(path) } })
 }
 
 /** Applies the files after each change until it is interrupted, and waits for a daemon that is away. */
@@ -175,9 +185,7 @@ async function applyOrReport(
   } catch (error) {
     if (isOutage(error) || isDenied(error)) throw error
 
-    // The error may quote a password hash, so the cluster gets only the path.
-    const body = { UnappliedPath: resolve(path) }
-    await session.client.call('POST /mesh/edge', { body })
+    await reportUnapplied(session, path)
     session.io.err(`${formatError(toCommandError(error))}The last good routes stay in effect.\n`)
   }
 }

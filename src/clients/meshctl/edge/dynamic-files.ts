@@ -39,6 +39,8 @@ export type NamedCertificate = NewCertificate & {
 export interface DynamicContent {
   readonly document: JsonObject
   readonly certificates: readonly NamedCertificate[]
+  /** The names of the certificates whose files cannot be read. Each has a warning. */
+  readonly unreadCertificates: readonly string[]
   readonly warnings: readonly string[]
 }
 
@@ -170,6 +172,7 @@ export async function mergeDynamicFiles(
   const sections = new Map<string, Map<string, { file: string; value: Json }>>()
   const spellings = new Map<string, string>()
   const certificates: NamedCertificate[] = []
+  const unreadCertificates: string[] = []
   const warnings: string[] = []
 
   for (const [file, content] of contents) {
@@ -192,9 +195,9 @@ export async function mergeDynamicFiles(
       const why = `${file}: ${errors.slice(0, 10).join('; ')}`
       throw new CommandError(exitCodes.error, { what: 'the file was not applied', why })
     }
-    certificates.push(
-      ...(await readCertificates(fieldOf(document, 'tls'), file, context, warnings)),
-    )
+    const tls = await readCertificates(fieldOf(document, 'tls'), file, context, warnings)
+    certificates.push(...tls.certificates)
+    unreadCertificates.push(...tls.unread)
 
     // Collect the objects by section. Section names ignore case, and the first definition counts.
     for (const [root, children] of entriesOf(document)) {
@@ -230,7 +233,7 @@ export async function mergeDynamicFiles(
     const values = Object.fromEntries([...objects].map(([name, { value }]) => [name, value]))
     document[root] = { ...document[root], [section]: values }
   }
-  return { document, certificates, warnings }
+  return { document, certificates, unreadCertificates, warnings }
 }
 
 /**
@@ -322,7 +325,7 @@ async function readCertificates(
   file: string,
   { files, directory }: DynamicContext,
   warnings: string[],
-): Promise<NamedCertificate[]> {
+): Promise<{ certificates: NamedCertificate[]; unread: string[] }> {
   const store = fieldOf(fieldOf(tls, 'stores'), 'default')
   if (fieldOf(store, 'defaultgeneratedcert') !== undefined) {
     warnings.push(
@@ -332,6 +335,7 @@ async function readCertificates(
 
   const fallback = fieldOf(store, 'defaultcertificate')
   const certificates: NamedCertificate[] = []
+  const unread: string[] = []
   for (const pair of [...listOf(fieldOf(tls, 'certificates')), ...listOf(fallback)]) {
     const [chain, key] = ['certfile', 'keyfile'].map((name) => fieldOf(pair, name))
     const name = isPath(chain) ? chain : `a certificate in ${file}`
@@ -352,7 +356,8 @@ async function readCertificates(
     } catch (error) {
       const { what, why = what } = toCommandError(error).text
       warnings.push(`${file}: tls: ${name} is left out: ${why}`)
+      unread.push(name)
     }
   }
-  return certificates
+  return { certificates, unread }
 }

@@ -92,11 +92,14 @@ export async function inspectEdge(
 /**
  * Uploads the certificates of Traefik's files. As in Traefik, a damaged or expired certificate is
  * left out with a warning.
+ *
+ * @returns The names of the certificates that the cluster has refused.
  */
 export async function addCertificates(
   { client, io }: Session,
   certificates: readonly NamedCertificate[],
-): Promise<void> {
+): Promise<string[]> {
+  const refused: string[] = []
   const stored = certificates.some((it) => it.yieldsToNewer)
     ? await client.call('GET /mesh/certificates')
     : []
@@ -106,8 +109,10 @@ export async function addCertificates(
       if (refusalOf(error)?.status !== 400) throw error
       const { what, why = what } = toCommandError(error).text
       io.err(`warning: the certificate ${name} is left out: ${why}\n`)
+      refused.push(name)
     })
   }
+  return refused
 }
 
 /**
