@@ -366,6 +366,17 @@ function translateLimits(kept: readonly KeptEntryPoint[]): Record<string, string
   return Object.fromEntries(limits)
 }
 
+/** The known options of an entry point that need no remark if they are not translated. */
+const silentOptions = [
+  'http.redirections.entrypoint.permanent',
+  'http.redirections.entrypoint.priority',
+  'http.redirections.entrypoint.scheme',
+  'http.tls.domains',
+  'http3',
+  'reuseport',
+  'transport.lifecycle',
+]
+
 /** The known options of an entry point without which its sites still work. */
 const ignoredOptions = [
   'allowacmebypass',
@@ -393,7 +404,7 @@ function reportRest(options: OptionReader, remarks: ImportRemarks): void {
       'needs the label mesh.route.sanitize-path=false on each service',
     )
   }
-  options.skip('http3', 'reuseport', 'transport.lifecycle', 'http.redirections', 'http.tls.domains')
+  options.skip(...silentOptions)
   options.ignore(...ignoredOptions)
 
   remarks.unknownOptions.push(...options.takeUnknown())

@@ -40,6 +40,17 @@ const ignoredOptions = [
   'profile',
 ]
 
+/** The known options of the challenges, which need no remark if they are not translated. */
+const challengeOptions = [
+  'dnschallenge.delaybeforecheck',
+  'dnschallenge.propagation.disableanschecks',
+  'dnschallenge.propagation.disablechecks',
+  'dnschallenge.propagation.requireallrns',
+  'httpchallenge.delay',
+  'httpchallenge.entrypoint',
+  'tlschallenge.delay',
+]
+
 type Variables = TraefikDeployment['env']
 
 /** Returns the provider with its credential, or why it cannot be imported. */
@@ -163,7 +174,7 @@ export function translateResolvers(
     }),
   }
 
-  options.skip('acme.dnschallenge', 'acme.tlschallenge', 'acme.httpchallenge')
+  options.skip(...challengeOptions.map((name) => `acme.${name}`))
   options.ignore(...ignoredOptions.map((name) => `acme.${name}`))
   remarks.notes.push(...options.warnings)
   remarks.unknownOptions.push(...options.takeUnknown())

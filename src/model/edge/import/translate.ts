@@ -168,7 +168,7 @@ export function translateTraefik(
     ExposedByDefault: services?.ExposedByDefault ?? false,
     InsecureSkipVerify: options.flag('serverstransport.insecureskipverify'),
     DefaultRule,
-    RuleSyntax: isSwarmMode || readsV2Rules(options, deployment) ? '' : 'v3',
+    RuleSyntax: isSwarmMode || readsV2Rules(options, deployment, remarks) ? '' : 'v3',
     PingEntryPoint: (hasPing && ping) || '',
     ...(hasAccessLog && { AccessLogFormat: format }),
     TraefikLabels: {
@@ -197,13 +197,15 @@ export function translateTraefik(
 function readsV2Rules(
   options: OptionReader,
   { image, containerLabels }: TraefikDeployment,
+  remarks: ImportRemarks,
 ): boolean {
+  const syntax = options.text('core.defaultrulesyntax') || 'v3'
+  if (syntax !== 'v2' && syntax !== 'v3') {
+    remarks.unknownOptions.push(`core.defaultRuleSyntax=${syntax}`)
+  }
+
   const label = containerLabels['org.opencontainers.image.version']
-  return (
-    /:v?2\b[^/]*$/.test(image) ||
-    label?.startsWith('v2.') === true ||
-    options.text('core.defaultrulesyntax') === 'v2'
-  )
+  return /:v?2\b[^/]*$/.test(image) || label?.startsWith('v2.') === true || syntax === 'v2'
 }
 
 /**

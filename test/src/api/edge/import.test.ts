@@ -66,6 +66,17 @@ test('anchors and options of Traefik 1 in a static file are no risk', async () =
   assert.match(out, /logLevel is not supported, and ignored/i)
 })
 
+test('an unknown option of a challenge or a redirect is a risk, and so is an unknown syntax', async () => {
+  const challenge = 'certificatesResolvers.le.acme.httpChallenge'
+  const redirect = 'entryPoints.web.http.redirections.entryPoint'
+  const known = [challenge, `${challenge}.entryPoint=web`, `${redirect}.to=websecure`]
+  const unknown = [`${redirect}.foo`, `${challenge}.foo`, 'core.defaultRuleSyntax=v4']
+
+  const flags = [...known, ...unknown].map((it) => `--${it}`)
+  const { err } = await dryRun({ command: [...base, ...flags] })
+  assert.deepEqual(err.match(/\S+(?= is unknown)/g), unknown)
+})
+
 test('one command takes the settings, the files and the certificates, and can be repeated', async () => {
   await using api = await startApi()
   const Labels = labelsOf('app', { 'r.app.entrypoints': 'Lan', 'r.app.middlewares': 'office' })
