@@ -161,8 +161,9 @@ function checkCalls(
 
   const list = listOf(broken)
   const risk = `calls:${body.Spec.Name}`
-  if (seen.accepted.includes(risk))
+  if (seen.accepted.includes(risk)) {
     return { WatchedSeconds, Warnings: [`this refuses ${list}`, ...gaps] }
+  }
 
   const what = `this would refuse ${countOf(broken.length, 'call')}, seen in ${humanDuration(watchedMs)} of watching`
   if (confirmed.length === 0) {

@@ -72,8 +72,9 @@ export async function chooseSources(
     ? { sources: given, warnings: [] }
     : await chooseBackups(context, view, owners, { At, Target, stack })
 
-  if (!isRenamed)
+  if (!isRenamed) {
     warnings.push(...sources.flatMap((source) => warnOfNewerCopy(view, source, stack)))
+  }
   if (copy !== undefined && copy.Kind !== 'live' && (copy.Proof ?? 'unproven') === 'unproven') {
     warnings.push(`the time and the content of this copy are as ${copy.Node} states them`)
   }

@@ -85,7 +85,8 @@ const untrustedCodes: ReadonlySet<unknown> = new Set([
 ])
 
 function describeFailure(cause: unknown, { trustHint }: HttpCall): string {
-  if (!untrustedCodes.has((cause as NodeJS.ErrnoException | undefined)?.code))
+  if (!untrustedCodes.has((cause as NodeJS.ErrnoException | undefined)?.code)) {
     return errorMessage(cause)
+  }
   return `its certificate is from an unknown CA${trustHint ? `; ${trustHint}` : ''}`
 }

@@ -86,16 +86,16 @@ export async function currentNames(): Promise<StableNames> {
 }
 
 /** A scrape omits a metric without samples, so the metrics of absent objects come from their sources. */
-async function metricNames({ call, mesh }: ApiServer): Promise<string[]> {
-  const scraped = (await call('GET', '/metrics')).text.match(/(?<=^# TYPE )\w+/gm) ?? []
+async function metricNames(api: ApiServer): Promise<string[]> {
+  const scraped = (await api.call('GET', '/metrics')).text.match(/(?<=^# TYPE )\w+/gm) ?? []
   const idleIngress = {
     counts: { ports: [], tasks: [], http: [], httpTasks: [], peers: [] },
     drains: { inProgress: 0, byService: new Map() },
     failover: { failovers: 0, isStandbyReady: true },
   }
   const defined = [
-    ...managerMetrics(mesh.view(), Date.now()),
-    ...ingressMetrics(idleIngress, mesh.view()),
+    ...managerMetrics(api.mesh.view(), Date.now()),
+    ...ingressMetrics(idleIngress, api.mesh.view()),
   ]
   return [...new Set([...scraped, ...defined.map(({ name }) => name)])]
 }

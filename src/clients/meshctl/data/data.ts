@@ -51,8 +51,9 @@ async function readData({ io, kind }: DataSession, file: string): Promise<string
     file === '-' ? io.input() : createReadStream(file),
     maxDataBytes[kind],
   ).catch((error: unknown) => {
-    if ((error as NodeJS.ErrnoException).code !== 'ENOENT')
+    if ((error as NodeJS.ErrnoException).code !== 'ENOENT') {
       throw fileError(`cannot read ${source}`, error)
+    }
     // The argument may be the secret itself, so the error does not repeat it.
     const hint = 'name a file, or pipe the value into the command and name - as the file'
     throw usageError(`cannot read the ${kind}: its last argument is no existing file`, hint)

@@ -63,10 +63,9 @@ test('--force exists only where Docker has it', () => {
 })
 
 test('consent has no other spelling than -y, --yes and --accept', () => {
-  const isOtherSpelling = (flag: string) =>
-    /^--(?:accept-|assume|confirm|no-confirm|force-(?!new-cluster))/.test(flag)
+  const otherSpelling = /^--(?:accept-|assume|confirm|no-confirm|force-(?!new-cluster))/
   assert.deepEqual(
-    commandsWhere(({ flags }) => flags.some(isOtherSpelling)),
+    commandsWhere(({ flags }) => flags.some((flag) => otherSpelling.test(flag))),
     [],
   )
   assert.deepEqual(

@@ -6,7 +6,11 @@ import inputs from './inputs.json'
 const pageOf = (path) => path.replace('README.md', 'index.md')
 
 /** Returns GitHub's anchor of a heading. */
-const slugify = (heading) => heading.toLowerCase().replace(/[^\w -]/g, '').replaceAll(' ', '-')
+const slugify = (heading) =>
+  heading
+    .toLowerCase()
+    .replace(/[^\w -]/g, '')
+    .replaceAll(' ', '-')
 
 /** Points a link at its place on the site. A link to source code, which the site lacks, becomes plain text. */
 function adaptLink(open, close, folder) {
