@@ -66,6 +66,20 @@ const damages: Record<SoakCheck, PlantedDamage> = {
     },
     expected: /n3 has tmp\/meshd-planted/,
   },
+  'the routes equal a fresh compilation': {
+    async plant({ operator, cluster }, repairs) {
+      // Without its connections to the mesh, the worker misses the change.
+      const machine = cluster.machine('n4')
+      const rules = 'tcp dport 7946 drop; tcp sport 7946 drop'
+      const chain = `chain arriving { type filter hook prerouting priority 0; ${rules}; }`
+      await machine.run('nft', `table ip planted { ${chain}; }`)
+      repairs.defer(async () => void (await machine.run('nft', 'delete table ip planted')))
+      await operator.run(
+        'service update -d --label-add mesh.route.redirect-from=www.shop-web.test shop_web',
+      )
+    },
+    expected: /n4 has \{.* in place of .*www\.shop-web/,
+  },
   'no command stays refused': {
     plant: ({ operator }) => operator.insist('network rm proxy', undefined, 0),
     expected: /network rm proxy/,

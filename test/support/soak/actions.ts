@@ -4,6 +4,7 @@ import { exitCodes } from '#clients/meshctl/session/command-error.ts'
 import type { VolumeReport } from '#model/volumes/report.ts'
 import { projectMachine, roles, type MachineName } from './cluster.ts'
 import type { SoakOperator } from './operator.ts'
+import { failOver, rebootLocked, returnToSnapshot } from './recoveries.ts'
 import { floatingAddress, image, pushedImage, servicesOf, witnessLabel } from './stacks.ts'
 
 /** The random arguments of an action and its inverse. */
@@ -32,6 +33,10 @@ export interface SoakAction {
   readonly interrupts?: (draw: ActionDraw) => readonly string[]
   readonly restartsProcesses?: true
   readonly changesRoles?: true
+  /** Its round has no other action, because it would undo or block that action. */
+  readonly isAlone?: true
+  /** The fault that the action causes itself. Its round has no other fault. */
+  readonly ownFault?: string
 }
 
 const anyHome = { 'home shop_data': null, 'home blog_data': null }
@@ -116,6 +121,8 @@ const commands =
 
 /** n1 holds the backups and n2 the Compose project, so only the others leave. */
 const leaverOf = ({ node }: ActionDraw): MachineName => (node <= 'n2' ? 'n3' : node)
+
+const withPowerCut = { isAlone: true, restartsProcesses: true, ownFault: 'cut the power' } as const
 
 export const actions: Readonly<Record<string, SoakAction>> = {
   'deploy a stack': {
@@ -227,6 +234,10 @@ export const actions: Readonly<Record<string, SoakAction>> = {
     run: commands(({ stack, detach }) => `backup verify ${detach} ${stack}_data`),
   },
   'restore a backup': { group: 'restore', run: restoreBlog },
+  'fail over a volume': {
+    ...withPowerCut,
+    run: (operator, draw) => failOver(operator, leaverOf(draw)),
+  },
 
   'drain a node': {
     weight: 3,
@@ -271,6 +282,15 @@ export const actions: Readonly<Record<string, SoakAction>> = {
   'save a snapshot': {
     run: (operator, { unique }) =>
       operator.run(`cluster snapshot save ${join(operator.cluster.dir, unique)}`),
+  },
+  'restore a snapshot': {
+    isAlone: true,
+    run: (operator, { unique }) => returnToSnapshot(operator, unique),
+  },
+  'reboot a manager under autolock': {
+    ...withPowerCut,
+    run: (operator, { node, otherNode }) =>
+      rebootLocked(operator, roles[node] === 'manager' ? node : otherNode),
   },
 
   'change the edge': {

@@ -113,6 +113,17 @@ export const goals = {
       ]
     }),
 
+  'the routes equal a fresh compilation': ({
+    routes: { fresh, byNode } = { fresh: [], byNode: {} },
+  }) =>
+    Object.entries(byNode).flatMap(([node, served]) => {
+      const longer = served.length > fresh.length ? served : fresh
+      const at = longer.findIndex((_, index) => served[index] !== fresh[index])
+      return at < 0
+        ? []
+        : `${node} has ${served[at] ?? 'no route'} in place of ${fresh[at] ?? 'no route'}`
+    }),
+
   'doctor agrees with the clients': (state) => {
     if (state.findings === null) return []
     const errors = state.findings.filter(({ isError }) => isError).map(({ text }) => text)

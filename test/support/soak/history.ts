@@ -163,6 +163,11 @@ export interface HealedState {
   readonly operations: readonly string[]
   /** Each probe, sent through each node. */
   readonly exchanges: readonly ProbeExchange[]
+  /** The HTTP routes of services in their order, each as JSON. Absent if they were not read. */
+  readonly routes?: {
+    readonly fresh: readonly string[]
+    readonly byNode: Readonly<Record<string, readonly string[]>>
+  }
   /** Null if `doctor` was not asked. */
   readonly findings: readonly { readonly isError: boolean; readonly text: string }[] | null
 }

@@ -1,10 +1,14 @@
 // Collects the state of the soak test's cluster, from its API and from its machines.
+import assert from 'node:assert/strict'
 import { globSync } from 'node:fs'
+import { join } from 'node:path'
 import type { DoctorReport } from '#model/diagnosis/report.ts'
 import type { BackupReport } from '#model/responses/backups.ts'
 import type { ApiNetwork, ApiNode, ApiService, ApiTask } from '#model/responses/objects.ts'
 import type { VolumeReport } from '#model/volumes/report.ts'
+import { runProgram } from '../daemon.ts'
 import { SwarmApi } from '../docker/swarm-api.ts'
+import { outputOf } from '../meshctl.ts'
 import type { SoakClients } from './clients.ts'
 import { machineNames } from './cluster.ts'
 import type { HealedState, ListedNode, ListedService, MachineContents } from './history.ts'
@@ -104,6 +108,33 @@ export async function withFindings(
     text: `${it.Check}: ${it.Problem}`,
   }))
   return { ...state, findings }
+}
+
+/** Adds the routes that each node has given its ingress, and the routes of a new compilation. */
+export async function withRoutes(state: HealedState, operator: SoakOperator): Promise<HealedState> {
+  const manager = await operator.findManager()
+  const snapshot = join(operator.cluster.dir, 'routes.snap')
+  assert.ok(await operator.run(`cluster snapshot save ${snapshot}`), 'no snapshot was saved')
+  const compiler = join(import.meta.dirname, 'fresh-routes.ts')
+  const fresh = serviceRoutesOf(await outputOf(runProgram(process.execPath, [compiler, snapshot])))
+  assert.notEqual(fresh.length, 0, 'the snapshot has no routes')
+
+  const byNode: Record<string, string[]> = {}
+  for (const { ID, Description } of await operator.get<ApiNode[]>(manager, '/nodes')) {
+    const part = await operator.get<{ Files?: Record<string, string> }>(
+      manager,
+      `/mesh/debug/nodes/${ID}`,
+    )
+    byNode[Description.Hostname] = serviceRoutesOf(part.Files?.['routes.json'] ?? '{}')
+  }
+  return { ...state, routes: { fresh, byNode } }
+}
+
+/** A snapshot knows no stand-alone containers, so the routes of the Compose project are left out. */
+function serviceRoutesOf(table: string): string[] {
+  const { edge } = JSON.parse(table) as { edge?: { http: { name: string }[] } }
+  const routes = edge?.http.filter(({ name }) => !name.startsWith('wiki-')) ?? []
+  return routes.map((route) => JSON.stringify(route))
 }
 
 const listNode = ({ Description, Status, Spec, ManagerStatus }: ApiNode): ListedNode => ({

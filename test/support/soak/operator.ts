@@ -18,6 +18,8 @@ interface CommandSettings {
   /** The node to run it on. Default: a manager that responds. */
   readonly on?: MachineName
   readonly input?: string
+  /** The answer to a hidden prompt. */
+  readonly secret?: string
 }
 
 interface MembershipInfo {
@@ -54,7 +56,7 @@ export class SoakOperator {
 
   /** Runs a meshctl command once. Its words have no spaces. */
   async output(command: string, settings: CommandSettings = {}): Promise<MeshctlResult> {
-    const { sets = {}, on = await this.findManager(), input = '' } = settings
+    const { sets = {}, on = await this.findManager(), input = '', secret = '' } = settings
     const env = {
       DOCKER_HOST: `unix://${this.cluster.machine('n1').engine.socket}`,
       DOCKER_CONFIG: this.cluster.dir,
@@ -65,7 +67,13 @@ export class SoakOperator {
 
     const { socketPath } = this.cluster.machine(on).daemon
     const result = await Promise.race([
-      meshctl(socketPath, command.trim().split(/ +/), { speedup: 1, env, input, interrupt }),
+      meshctl(socketPath, command.trim().split(/ +/), {
+        speedup: 1,
+        env,
+        input,
+        secret,
+        interrupt,
+      }),
       sleep(commandTimeoutMs + 5000, { code: 130, out: '', err: '' }, { ref: false }),
     ])
     const code = interrupt.aborted ? 130 : result.code

@@ -47,13 +47,17 @@ export function planRound(seed: string, round: number, allowsRestarts: boolean):
       Array.from({ length: action.weight ?? 1 }, () => ({ name, action })),
     )
 
-  const planned = Array.from({ length: 4 + random.below(4) }, (_, at): PlannedAction => {
+  const mixed = Array.from({ length: 4 + random.below(4) }, (_, at): PlannedAction => {
     const { name, action } = pick(candidates, random)
     candidates = candidates.filter((it) => !action.group || it.action.group !== action.group)
     const inverseAfterMs = action.inverse ? pick([null, null, 0, 0, 1000, 5000], random) : null
     const draw = drawArguments(`r${round}a${at}`, random)
     return { name, atMs: random.below(windowMs), draw, inverseAfterMs }
   })
+
+  const lone = mixed.find(({ name }) => actions[name]?.isAlone)
+  const planned = lone ? [lone] : mixed
+  if (lone && actions[lone.name]?.ownFault) return { actions: planned, faults: [] }
 
   const faultCount = allowsRestarts ? pick([0, 3, 4, 5], random) : 0
   const drawn = Array.from({ length: faultCount }, () => drawFault(pick(planned, random), random))

@@ -8,7 +8,7 @@ import { SoakClients } from './clients.ts'
 import { machineNames, roles, SoakCluster, type MachineName } from './cluster.ts'
 import { faults } from './faults.ts'
 import { emptyHistory, type HealedState } from './history.ts'
-import { observe, withExchanges, withFindings } from './observe.ts'
+import { observe, withExchanges, withFindings, withRoutes } from './observe.ts'
 import { SoakOperator } from './operator.ts'
 import type { PlannedAction, PlannedFault, RoundPlan } from './plan.ts'
 import { databases } from './stacks.ts'
@@ -54,9 +54,13 @@ export class SoakRounds implements AsyncDisposable {
   }
 
   async run(plan: RoundPlan): Promise<SoakViolation[]> {
+    const faultNames = [
+      ...plan.faults.map(({ name }) => name),
+      ...plan.actions.flatMap(({ name }) => actions[name]?.ownFault ?? []),
+    ]
     const mayLoseVotes =
-      plan.faults.length > 0 || plan.actions.some(({ name }) => actions[name]?.changesRoles)
-    this.begin(plan.faults.map(({ name }) => name))
+      faultNames.length > 0 || plan.actions.some(({ name }) => actions[name]?.changesRoles)
+    this.begin(faultNames)
     const faultsByNode = Map.groupBy(plan.faults, ({ node }) => node)
     await Promise.all([
       ...plan.actions.map((action) => this.#act(action)),
@@ -167,6 +171,7 @@ export class SoakRounds implements AsyncDisposable {
     let state = await observe(this.operator)
     if (isLast || missedIn(state).length === 0) state = await withExchanges(state, this.clients)
     if (isLast || missedIn(state).length === 0) state = await withFindings(state, this.operator)
+    if (isLast || missedIn(state).length === 0) state = await withRoutes(state, this.operator)
     this.#state = state
     return missedIn(state)
   }
