@@ -61,6 +61,6 @@ function flagHints({ options }: Command, words: readonly string[]): string[] {
   const hasBareFile = /^[^-].*\.ya?ml$/.test(words[0] ?? '')
   return [...new Set(hasBareFile ? ['-f', ...names] : names)]
     .filter((name) => !spellings.includes(name))
-    .flatMap((name) => meantFlags.get(name) ?? [])
+    .flatMap((name) => meantFlags.get(name) ?? `${name}-add`)
     .filter((hint) => spellings.includes(hint.split(' ')[0]))
 }

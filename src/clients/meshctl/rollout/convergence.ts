@@ -79,9 +79,14 @@ export function convergenceOf(
   const stableMs = isSettling ? 1_000 : 0
   const isWorking = service.Traffic?.Canary?.StartedAt !== undefined
   const failed = tasks.filter((task) => hasTaskFailed(task) && upToDate.has(task.ID))
-  const [lastError] = errorsOf(failed.toSorted((a, b) => b.Version.Index - a.Version.Index))
+  const [taskError] = errorsOf(failed.toSorted((a, b) => b.Version.Index - a.Version.Index))
+  const exits = tasks.filter(({ ID, Status }) => upToDate.has(ID) && Status.State === 'complete')
+  const lastError = taskError ?? (exits.length > 1 ? repeatedExitText : undefined)
   return { progress, isDone, stableMs, isUpdating, hasCompleted, failure, isWorking, lastError }
 }
+
+const repeatedExitText =
+  'its command keeps ending with code 0; keep the program in the foreground, or make the service a job'
 
 /**
  * Returns the error that ends the wait for a service, or null: its update is paused, it was rolled

@@ -183,6 +183,7 @@ test('a guessed command, flag or name leads to the right one', async () => {
       `stack deploy -c ${productRoot}/docs/examples/gitea/compose.yml git`,
       /did you mean .*compose.yaml/,
     ],
+    ['service update --env A=1 shop_web', /try: --env-add/],
     ['exec shop ls', /did you mean shop_db or/],
     ['exec db ls', /did you mean shop_db\?/],
     ['backup target add local node:node1', /`meshctl node ls`: n1/],
