@@ -49,6 +49,8 @@ describe('meshd and a Swarm on one Engine 28', { skip: swarmUnavailable() ?? fal
   let engine: SwarmEngine
   let daemon: Daemon
   let mesh: SwarmApi
+  /** The engine's newest API version, which is older than meshd's. */
+  let engineVersion: string
   const docker = (line: string): Promise<string> => outputOf(daemon.docker(...line.split(' ')))
   const onBack = { task: { Networks: [{ Target: 'back' }] } }
 
@@ -72,7 +74,8 @@ describe('meshd and a Swarm on one Engine 28', { skip: swarmUnavailable() ?? fal
       prefix: engine.prefix,
     })
     scope.defer(() => daemon.stop())
-    mesh = new SwarmApi(daemon.socketPath, apiVersion)
+    engineVersion = await engine.docker('version', '-f', '{{.Server.APIVersion}}')
+    mesh = new SwarmApi(daemon.socketPath, engineVersion)
     for (const api of [engine.api, mesh]) {
       await api.call('POST', '/networks/create', {
         Name: 'back',
@@ -104,7 +107,7 @@ describe('meshd and a Swarm on one Engine 28', { skip: swarmUnavailable() ?? fal
       return all
     }
     const [theirs, ours] = await Promise.all([
-      observe(new SwarmApi(engine.socket, apiVersion)),
+      observe(new SwarmApi(engine.socket, engineVersion)),
       observe(mesh),
     ])
     assert.equal(ours.get('global|hostname'), 'h-<node>')
@@ -157,14 +160,13 @@ describe('meshd and a Swarm on one Engine 28', { skip: swarmUnavailable() ?? fal
     await engine.docker('network', 'inspect', 'unused', 'docker_gwbridge')
   })
 
-  test("a client may use the engine's API version, but no later version", async () => {
-    const newest = await engine.docker('version', '-f', '{{.Server.APIVersion}}')
-    const list = (DOCKER_API_VERSION = newest) =>
+  test("a client may use the engine's API version, but no version that neither side has", async () => {
+    const list = (DOCKER_API_VERSION = engineVersion) =>
       runProgram('docker', ['-H', `unix://${daemon.socketPath}`, 'service', 'ls'], {
         env: { DOCKER_API_VERSION },
       })
     assert.match(await outputOf(list()), / new /)
-    assert.match((await list('1.99')).stderr, new RegExp(`too new.* ${newest}`))
+    assert.match((await list('1.99')).stderr, new RegExp(`too new.* ${apiVersion}`))
   })
 
   test('the ports, tasks and networks stay when the Swarm is left', async () => {
