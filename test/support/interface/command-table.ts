@@ -31,8 +31,8 @@ function rowsOf(command: Command, path: string): CommandRow[] {
 
 const noAction = (): Promise<void> => Promise.resolve()
 
-/** Every visible command of both programs. */
-export const commandTable: readonly CommandRow[] = [
+/** Lists every visible command of both programs. */
+export const listCommands = async (): Promise<CommandRow[]> => [
   ...rowsOf(await createProgram({ env: {} } as CliIo), 'meshctl'),
   ...rowsOf(createDaemonProgram({ up: noAction, dev: noAction, snapshot: noAction }), 'meshd'),
 ]

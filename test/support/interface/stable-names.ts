@@ -9,7 +9,7 @@ import { labelTable } from '#model/labels/mesh-labels.ts'
 import { alertKinds } from '#model/notify/alert.ts'
 import { productRoot } from '#platform/runtime/paths.ts'
 import type { ApiServer } from '../api-server.ts'
-import { commandTable } from './command-table.ts'
+import { listCommands } from './command-table.ts'
 import { startSampleCluster } from './sample-cluster.ts'
 
 /** Lists of names by their subject, such as the flags of `meshctl top`. */
@@ -60,7 +60,7 @@ const jsonCommands = [
 /** Returns the stable names that the code has now. */
 export async function currentNames(): Promise<StableNames> {
   const names = new Map<string, readonly string[]>()
-  for (const { path, flags } of commandTable) {
+  for (const { path, flags } of await listCommands()) {
     if (experimentalCommand.test(path)) continue
     names.set(path, path.endsWith(' import') ? [] : flags.filter(isStable))
   }
@@ -132,4 +132,5 @@ async function extendListing(): Promise<void> {
   writeFileSync(pagePath, page.replace(listingPattern, `${lines.join('\n')}\n`))
 }
 
-if (import.meta.main) await extendListing()
+// The runner loads tests with require(), which refuses a module with a top-level await.
+if (import.meta.main) void extendListing()

@@ -143,7 +143,11 @@ test('a restore brings networks back, and takes no virtual IP from its current h
     { kind: 'create', object: { kind: 'task', id: 't', claims: claims.slice(1), body } },
   ])
   const { json } = await server.call('POST', '/mesh/snapshot', snapshot)
-  assert.partialDeepStrictEqual(json, { Created: 2, Updated: 0, Removed: 0 })
+  assert.partialDeepStrictEqual(json, {
+    Created: ['network front', 'service old'],
+    Updated: [],
+    Removed: [],
+  })
   assert.equal((await server.call('GET', '/networks/front')).status, 200)
   assert.deepEqual(await vipsOf(server, 'old'), [])
 })

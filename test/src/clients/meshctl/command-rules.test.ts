@@ -1,12 +1,17 @@
 // The three rules of docs/stability.md for names and for consent, over the table of all commands.
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
+import { before, test } from 'node:test'
 import { namespaceLabel } from '#model/service.ts'
 import { productRoot } from '#platform/runtime/paths.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
-import { commandTable, type CommandRow } from '#test/support/interface/command-table.ts'
+import { listCommands, type CommandRow } from '#test/support/interface/command-table.ts'
 import { succeeded } from '#test/support/meshctl.ts'
+
+let commandTable: readonly CommandRow[]
+before(async () => {
+  commandTable = await listCommands()
+})
 
 const commandsWhere = (isSelected: (row: CommandRow) => boolean): string[] =>
   commandTable
