@@ -52,6 +52,10 @@ describe('meshd and a Swarm on one Engine 28', { skip: swarmUnavailable() ?? fal
   /** The engine's newest API version, which is older than meshd's. */
   let engineVersion: string
   const docker = (line: string): Promise<string> => outputOf(daemon.docker(...line.split(' ')))
+  const listServices = (DOCKER_API_VERSION = engineVersion) =>
+    runProgram('docker', ['-H', `unix://${daemon.socketPath}`, 'service', 'ls'], {
+      env: { DOCKER_API_VERSION },
+    })
   const onBack = { task: { Networks: [{ Target: 'back' }] } }
 
   before(async () => {
@@ -161,12 +165,8 @@ describe('meshd and a Swarm on one Engine 28', { skip: swarmUnavailable() ?? fal
   })
 
   test("a client may use the engine's API version, but no version that neither side has", async () => {
-    const list = (DOCKER_API_VERSION = engineVersion) =>
-      runProgram('docker', ['-H', `unix://${daemon.socketPath}`, 'service', 'ls'], {
-        env: { DOCKER_API_VERSION },
-      })
-    assert.match(await outputOf(list()), / new /)
-    assert.match((await list('1.99')).stderr, new RegExp(`too new.* ${apiVersion}`))
+    assert.match(await outputOf(listServices()), / new /)
+    assert.match((await listServices('1.99')).stderr, new RegExp(`too new.* ${apiVersion}`))
   })
 
   test('the ports, tasks and networks stay when the Swarm is left', async () => {
