@@ -116,10 +116,14 @@ export const servingOf = (service: ServiceView): ServiceView =>
 export const stackOfService = (service: ServiceView): string | undefined =>
   servingOf(service).labels[namespaceLabel] || undefined
 
+/** Lists the services of a stack. */
+export const servicesInStack = (catalog: CatalogReader, stack: string): ServiceView[] =>
+  servicesOf(catalog).filter((service) => stackOfService(service) === stack)
+
 /** Returns the service with this name or id, or else the services of the stack with this name. */
 export function servicesNamed(catalog: CatalogReader, name: string): ServiceView[] {
   const service = serviceByName(catalog, name) ?? serviceById(catalog, name)
-  return service ? [service] : servicesOf(catalog).filter((it) => stackOfService(it) === name)
+  return service ? [service] : servicesInStack(catalog, name)
 }
 
 /** The networks on which a service has a name. During a canary, it has the aliases of both versions. */

@@ -14,7 +14,8 @@ import {
   warnOfEarlierVolumes,
   warnOfSplitRun,
 } from '#model/volumes/stack-backups.ts'
-import { isBeingRestored, servicesInStack, volumesOfStack } from '#model/volumes/stack-restore.ts'
+import { servicesInStack } from '#model/service.ts'
+import { isBeingRestored, volumesOfStack } from '#model/volumes/stack-restore.ts'
 import { groupOf } from '#model/volumes/transfer-groups.ts'
 import { namedMountsOf } from '#model/volumes/users.ts'
 import {

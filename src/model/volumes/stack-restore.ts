@@ -1,7 +1,7 @@
 // The volumes of a stack, and the hold that keeps their tasks stopped until all of them are restored.
 import type { CatalogIndex, CatalogReader } from '#mesh/catalog/types.ts'
 import { typedBody } from '../catalog-object.ts'
-import { servicesOf, stackOfService, type ServiceView } from '../service.ts'
+import { servicesInStack, stackOfService } from '../service.ts'
 import { repositoriesFor } from './copies.ts'
 import { usesByName, usesOfHome } from './users.ts'
 import { volumesNamed, volumesOf, volumeView, type VolumeView } from './volume.ts'
@@ -47,10 +47,6 @@ export const isUnrestored = (
   { body: { StackRestore } }: VolumeView,
 ): boolean =>
   StackRestore?.IsDone === false && stackRestoreState(catalog, StackRestore.Stack) === 'incomplete'
-
-/** Lists the services of a stack. */
-export const servicesInStack = (catalog: CatalogReader, stack: string): ServiceView[] =>
-  servicesOf(catalog).filter((service) => stackOfService(service) === stack)
 
 /**
  * Lists the volumes that a stack mounts, or that its restore holds. A volume that the stack only
