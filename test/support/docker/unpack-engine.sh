@@ -5,16 +5,18 @@
 # The packages come from a newer Debian suite, through the system's mirror, with signatures checked.
 # They are unpacked into a cache directory and not installed. runc stays the system's.
 #
-# Debian's testing suite has Engine 28 and will move on; the tests accept any later version. If its
-# programs stop running on this system's C library, the stable suite's Engine 26 is used, with a
-# warning. Delete the cache directory to get the current packages.
+# The versions are pinned, so that the tests never meet an engine that nobody has tried. Debian's
+# mirrors keep only the newest package of a suite. Once testing has moved on, or its programs stop running
+# on this system's C library, the stable suite's engine is used, with a warning. Then update the pin.
 set -euo pipefail
 
 # shellcheck source=debian-suite.sh
 . "$(dirname "$0")/debian-suite.sh"
 
 suites=(forky trixie)
-cache=${XDG_CACHE_HOME:-$HOME/.cache}/meshd/engine
+declare -A engine_versions=([forky]=28.5.2 [trixie]=26.1.5)
+declare -A containerd_versions=([forky]=2.1 [trixie]=1.7)
+cache=${XDG_CACHE_HOME:-$HOME/.cache}/meshd/engine-${engine_versions[forky]}
 
 runs() { "$1/dockerd" --version >&2 && "$1/containerd" --version >&2; }
 
@@ -35,12 +37,11 @@ flock 9
 for suite in "${suites[@]}"; do
   [ ! -d "$cache/bin" ] || break
   rm -rf "$cache/work"
-  download "$suite" "$cache/work" docker.io containerd || { echo "cannot download Docker Engine from Debian $suite" >&2; exit 1; }
-  unpack "$cache/work"
-  if runs "$cache/work/bin"; then
+  packages=("docker.io=${engine_versions[$suite]}*" "containerd=${containerd_versions[$suite]}.*")
+  if download "$suite" "$cache/work" "${packages[@]}" && unpack "$cache/work" && runs "$cache/work/bin"; then
     mv "$cache/work/bin" "$cache/bin"
   else
-    echo "warning: Docker Engine from Debian $suite does not run on this system" >&2
+    echo "warning: Debian $suite has no ${packages[*]} that runs on this system" >&2
   fi
   rm -rf "$cache/work"
 done

@@ -2,7 +2,8 @@
 # Provides the nft, ip, iptables and conntrack of a Debian suite, and prints a directory to put first on
 # the PATH: unpack-host-programs.sh bullseye
 #
-# They are unpacked into a cache directory and not installed.
+# They are unpacked into a cache directory and not installed. The name bullseye pins their versions,
+# because that suite gets no more point releases.
 set -euo pipefail
 # shellcheck source=debian-suite.sh
 . "$(dirname "$0")/debian-suite.sh"
