@@ -99,7 +99,8 @@ const damages: Record<SoakCheck, PlantedDamage> = {
   'no answer comes from the wrong service': {
     async plant({ operator }) {
       await operator.run('service update -d --publish-rm 80 shop_web')
-      await operator.run('service update -d --publish-add 8080:80 blog_web')
+      // The clients stop at the first check, so the port must answer by then.
+      await operator.run('service update --publish-add 8080:80 blog_web')
     },
     expected: /port 8080 .* app blog_web/,
   },
