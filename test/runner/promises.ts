@@ -76,6 +76,9 @@ export const promises: Readonly<Record<string, string>> = {
 export const longPromises: Readonly<Record<string, string>> = {
   'the cluster converges without help':
     'after any mix of actions and faults, the cluster converges',
+  'data directories stay readable': "a cluster starts on a release's data directories",
+  'backups stay readable': "a release's backup restores a volume",
+  'snapshots stay readable': "a release's snapshot restores a removed stack",
 }
 
 /** Returns the promises that none of the named tests shows. */

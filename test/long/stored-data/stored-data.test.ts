@@ -1,0 +1,58 @@
+// This version reads what each release since 1.0 has stored, as docs/stability.md promises.
+import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
+import { readdirSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { after, before, describe, test } from 'node:test'
+import { eventually } from '#test/support/eventually.ts'
+import { ok } from '#test/support/meshctl.ts'
+import { soakUnavailable } from '#test/support/soak/cluster.ts'
+import { releasesDir, StoredCluster, type CommandOutputs } from './stored-cluster.ts'
+
+interface Expected {
+  readonly backupId: string
+  readonly outputs: CommandOutputs
+}
+
+for (const version of readdirSync(releasesDir)) {
+  const fixture = (name: string): string => join(releasesDir, version, name)
+  const expected = JSON.parse(readFileSync(fixture('expected.json'), 'utf8')) as Expected
+
+  describe(`the data of ${version}`, { skip: soakUnavailable() ?? false }, () => {
+    let cluster: StoredCluster
+
+    async function awaitRecordedState(): Promise<void> {
+      await cluster.awaitSite(fixture('site.crt'))
+      await eventually(async () => {
+        assert.deepEqual(await cluster.outputsOf(Object.keys(expected.outputs)), expected.outputs)
+      })
+      for (const machine of cluster.machines) assert.deepEqual(machine.takeCrashes(), [])
+    }
+
+    before(async () => {
+      cluster = new StoredCluster()
+      for (const { name, disk } of cluster.machines) {
+        execFileSync('tar', ['-xf', fixture(`${name}.tar.gz`), '-C', disk.path])
+      }
+      await cluster.boot()
+    })
+    after(() => cluster[Symbol.asyncDispose]())
+
+    test("a cluster starts on a release's data directories", awaitRecordedState)
+
+    test("a release's backup restores a volume", async () => {
+      await ok(cluster.manager, 'exec', 'shop_web', 'sh', '-c', 'echo mistake >/www/volume/file')
+
+      await cluster.meshctl(`volume restore --yes --at ${expected.backupId} shop_data`)
+      await awaitRecordedState()
+    })
+
+    test("a release's snapshot restores a removed stack", async () => {
+      await cluster.meshctl('stack rm --detach=false shop')
+      assert.deepEqual(await cluster.meshctl('service ls --quiet'), [])
+
+      await cluster.meshctl(`cluster snapshot restore --yes ${fixture('cluster.snapshot')}`)
+      await awaitRecordedState()
+    })
+  })
+}
