@@ -1,6 +1,6 @@
 // Builds the documents into a site with VitePress. `site/.vitepress` has its configuration.
 
-import { cpSync, globSync, mkdtempDisposableSync, readFileSync, writeFileSync } from 'node:fs'
+import { cpSync, mkdtempDisposableSync, readFileSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { copyDocuments } from '../packaging/archives.ts'
@@ -9,6 +9,9 @@ import { readSourceFile } from '../packaging/release.ts'
 
 /** The folders of the published folder that belong to the site. */
 export const siteFolders: readonly string[] = ['assets', 'docs']
+
+/** The pages whose commands have placeholders for the address and the version. */
+const downloadPages = ['docs/install.md', 'SECURITY.md']
 
 /** A group of VitePress's sidebar. */
 interface SidebarGroup {
@@ -51,9 +54,9 @@ export async function buildSite(outDir: string, url: string, version: string): P
   const project = await installProject('tools/publishing/site', work.path)
   const pages = join(project, 'pages')
   copyDocuments(pages)
-  // The guides have a placeholder for the address.
-  for (const path of globSync(join(pages, '**/*.md'))) {
-    writeFileSync(path, readFileSync(path, 'utf8').replaceAll('RELEASE_URL/', `${url}/`))
+  for (const path of downloadPages.map((page) => join(pages, page))) {
+    const text = readFileSync(path, 'utf8')
+    writeFileSync(path, text.replaceAll('RELEASE_URL', url).replaceAll('VERSION', version))
   }
 
   const inputs = { base: new URL(`${url}/`).pathname, version, sidebar: readSidebar() }

@@ -154,6 +154,7 @@ describe('a published release', { skip }, () => {
     await page.getByRole('searchbox').fill('tarball')
     await page.locator('a.result[href$="install.html#the-tarball"]').click()
     await page.locator('main').getByText(`${url}/install.sh`).waitFor()
+    await page.locator('main').getByText(`${url}/releases/${first}/meshctl-${first}.tgz`).waitFor()
 
     await page.goto(`${url}/docs/architecture.html`)
     await page.locator('.diagram svg').first().waitFor()
