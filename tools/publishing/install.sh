@@ -7,8 +7,10 @@ fail() {
   exit 1
 }
 
-download() {
-@DOWNLOAD@
+# These are the steps of `meshctl node add`. The last line of their output lists the packages that apt lacks.
+install_package() {
+set -e
+@INSTALL@
 }
 
 # Nothing runs before the last line, so a script that arrives only in part does nothing.
@@ -18,15 +20,17 @@ main() {
   # This version may be several minor releases ahead of the node.
   ! command -v meshd >/dev/null || fail 'meshd is installed already' 'apt upgrade, or meshctl node upgrade for the next minor release'
 
-  folder=$(mktemp -dp /var/tmp)
-  trap 'rm -rf "$folder"' EXIT
-  chmod 755 "$folder"
-  cd "$folder"
-  download
+  echo 'Installing meshd @VERSION@'
+  output=$(install_package </dev/null)
+  for name in ${output##*unavailable=}; do
+    echo "warning: apt cannot install $name; install it from its own site into /usr/local/bin" >&2
+  done
 
-  # Another source may be broken. If a dependency is then missing, the install says so.
-  apt-get -qq update || true
-  DEBIAN_FRONTEND=noninteractive apt-get --yes --no-remove install ./meshd.deb </dev/null
+  # No systemd runs while an image is built.
+  if [ -d /run/systemd/system ]; then
+    systemctl --quiet is-active meshd || fail 'meshd is installed, but did not start' 'journalctl -u meshd'
+  fi
+  echo 'meshd is installed. Create or join a cluster: @URL@/docs/install.html#create-or-join-a-cluster'
 }
 
 main

@@ -4,6 +4,7 @@ import { cpSync, existsSync, globSync, mkdtempDisposableSync, rmSync } from 'nod
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { downloadScript, suiteOf } from '#clients/meshctl/provision/apt-source.ts'
+import { installScript } from '#clients/meshctl/provision/install-script.ts'
 import { errorMessage, oneLine } from '#mesh/base/mesh-error.ts'
 import type { ReleaseSource } from '#platform/runtime/paths.ts'
 import { allArchitectures, debNameOf } from '../packaging/archives.ts'
@@ -112,6 +113,6 @@ async function requireUnchanged(
 
 const installScriptOf = (source: ReleaseSource, version: string): string =>
   readSourceFile('tools/publishing/install.sh')
-    .replace('@VERSION@', version)
-    .replace('@URL@', source.url)
-    .replace('@DOWNLOAD@', () => downloadScript(source, version).trim())
+    .replaceAll('@VERSION@', version)
+    .replaceAll('@URL@', source.url)
+    .replace('@INSTALL@', () => installScript(downloadScript(source, version)).trim())

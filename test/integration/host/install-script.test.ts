@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { gzipSync } from 'node:zlib'
 import which from 'which'
-import { installScript, receiveScript } from '#clients/meshctl/provision/ssh-machine.ts'
+import { installScript, receiveScript } from '#clients/meshctl/provision/install-script.ts'
 
 test('a recommended package that apt lacks is named, and the others are installed', () => {
   using bin = mkdtempDisposableSync(join(tmpdir(), 'meshd-apt-'))

@@ -233,11 +233,19 @@ describe('a published release', { skip }, () => {
 
   test('the install script installs the newest release but no candidate, and a purge leaves no source', async () => {
     const install = documented('docs/install.md', 'The install script', patch)
-    await h(3).run(`npm uninstall --global meshctl; ${install}; systemctl is-active meshd`)
+    await h(3).run(
+      `npm uninstall --global meshctl; ${install}; systemctl is-active meshd; command -v restic`,
+    )
     assert.equal(await h(3).run('meshd --version'), patch)
     await assertRefused(h(3).attempt(install), /meshd is installed already/)
 
     await h(3).run('apt-get purge meshd')
     assert.equal(await h(3).run("find /etc/apt -name 'meshd*'"), '')
+  })
+
+  test('the install script fails if the daemon does not start', async () => {
+    await h(3).run('mkdir -p /etc/meshd; echo "no-such-key: 1" >/etc/meshd/config.yaml')
+    const install = documented('docs/install.md', 'The install script', patch)
+    await assertRefused(h(3).attempt(install), /installed, but did not start/)
   })
 })

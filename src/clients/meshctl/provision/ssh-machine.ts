@@ -13,6 +13,7 @@ import { CommandError, exitCodes, invalidValue } from '../session/command-error.
 import { addressesOf } from '../session/connection.ts'
 import { downloadFailure, downloadScript } from './apt-source.ts'
 import type { HeartbeatIo } from './heartbeat.ts'
+import { featureByPackage, installScript, receiveScript } from './install-script.ts'
 import type { MachineConnector, MachineLogin } from './machine.ts'
 import type { MachineFacts } from './node-plan.ts'
 
@@ -31,47 +32,8 @@ echo "package=$(dpkg-query -Wf '\${db:Status-Status}' meshd)"
 [ ! -S /run/meshd.sock ] || echo socket=yes
 echo "free=$(df -B1 --output=avail /usr/lib /var/lib /var/tmp | sed 1d | sort -n | sed 1q)"`
 
-/** The recommended packages, and what needs each. */
-const featureByPackage = {
-  rsync: 'moves and copies of volumes',
-  restic: 'backups',
-  rclone: "node: targets and workers' backups",
-  logrotate: 'daily files of the access log',
-}
-
-/** Returns the shell script that saves a package of `bytes` from gzipped input as `meshd.deb`. */
-export const receiveScript = (bytes: number): string =>
-  `gzip -d >meshd.deb; [ "$(wc -c <meshd.deb)" = ${bytes} ]`
-
 const downloadHint =
   'if the machine cannot reach that address, add --package FILE; if the signature or a checksum is wrong, install nothing from there until its maintainer has corrected it'
-
-/**
- * Returns the shell script that installs the `meshd.deb` that `fetchScript` saves. apt writes to a
- * file, so that a lost connection does not end dpkg halfway. The recommended packages are named,
- * because apt would add an engine beside an engine that is no package. A recommended package that
- * apt cannot install is printed as `unavailable`, and costs only its feature.
- */
-export const installScript = (fetchScript: string): string => `
-dir=$(mktemp -dp /var/tmp); trap 'rm -rf "$dir"' EXIT; chmod 755 "$dir"; cd "$dir"
-${fetchScript}
-export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
-add() {
-  apt-get -qqy --no-remove -o DPkg::Lock::Timeout=300 -o DPkg::Options::=--force-confold install "$@" >log 2>&1 ||
-    { grep -E '^(error|try): ' log || grep -E '^E:|Depends:|No space' log || cat log; exit 1; } >&2
-}
-missing= unavailable=
-if ! command -v meshd; then
-  apt-get -qq update >log 2>&1 || true
-  command -v dockerd || [ -S /run/docker.sock ] || add docker.io
-  for name in ${Object.keys(featureByPackage).join(' ')}; do
-    if PATH=$PATH:/usr/local/bin command -v $name; then continue; fi
-    if apt-get -qq --simulate --no-remove --no-install-recommends install $name >log 2>&1
-    then missing="$missing $name"; else unavailable="$unavailable $name"; fi
-  done
-fi
-add --no-install-recommends ./meshd.deb $missing
-echo "unavailable=$unavailable"`
 
 /** Connects to host `$1` and port `$2`. bash exits with 1 if that fails, and timeout(1) with 124. */
 const dialScript = `said=$(LC_ALL=C timeout 5 bash -c 'exec 3<>"/dev/tcp/$0/$1"' "$1" "$2" 2>&1) ||
