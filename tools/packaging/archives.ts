@@ -236,6 +236,8 @@ export async function buildDeb(
     'passwd',
     'init-system-helpers (>= 1.52)',
   ]
+  // Without the certificates, `apt update` only warns, and the node never gets a fix.
+  if (publisher?.source.url.startsWith('https:')) depends.push('ca-certificates')
   const homepage = publisher ? `Homepage: ${publisher.source.url}/\n` : ''
   write(
     'DEBIAN/control',

@@ -33,7 +33,7 @@ echo "package=$(dpkg-query -Wf '\${db:Status-Status}' meshd)"
 echo "free=$(df -B1 --output=avail /usr/lib /var/lib /var/tmp | sed 1d | sort -n | sed 1q)"`
 
 const downloadHint =
-  'if the machine cannot reach that address, add --package FILE; if the signature or a checksum is wrong, install nothing from there until its maintainer has corrected it'
+  'for HTTPS, the machine needs the package ca-certificates; if it cannot reach that address, add --package FILE; if the signature or a checksum is wrong, install nothing from there until its maintainer has corrected it'
 
 /** Connects to host `$1` and port `$2`. bash exits with 1 if that fails, and timeout(1) with 124. */
 const dialScript = `said=$(LC_ALL=C timeout 5 bash -c 'exec 3<>"/dev/tcp/$0/$1"' "$1" "$2" 2>&1) ||
