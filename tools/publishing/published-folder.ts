@@ -8,6 +8,7 @@ import { installScript } from '#clients/meshctl/provision/install-script.ts'
 import { errorMessage, oneLine } from '#mesh/base/mesh-error.ts'
 import type { ReleaseSource } from '#platform/runtime/paths.ts'
 import { allArchitectures, debNameOf } from '../packaging/archives.ts'
+import { run } from '../packaging/build-tools.ts'
 import { buildPackageSet, packageFormats } from '../packaging/package-set.ts'
 import { readSourceFile, writeTreeFile } from '../packaging/release.ts'
 import { writeSuite } from './apt-suite.ts'
@@ -30,7 +31,8 @@ interface ReleaseRequest {
 /**
  * Builds a version in a temporary folder, and then copies it into the published folder.
  *
- * @throws Error if the version exists, if an earlier version of its suite was changed, or if a tool fails.
+ * @throws Error if the version exists, if an earlier version was changed or has another key or
+ *   address, or if a tool fails.
  */
 export async function addRelease(request: ReleaseRequest): Promise<void> {
   const { folder, url, maintainer, fingerprint, version, isCompressed, report } = request
@@ -39,8 +41,11 @@ export async function addRelease(request: ReleaseRequest): Promise<void> {
 
   const published = globSync('*', { cwd: join(folder, 'releases') }).filter(isPublishable)
   requireNewVersion(request, published)
+  for (const other of published) {
+    await requireUnchanged(request, other)
+    await requireSameAddress(request, other)
+  }
   const earlier = published.filter((other) => suiteOf(other) === suite).toSorted()
-  for (const other of earlier) await requireUnchanged(request, other)
 
   using stage = mkdtempDisposableSync(join(tmpdir(), 'meshd-release-'))
   const root = join(stage.path, 'folder')
@@ -92,7 +97,7 @@ function requireNewVersion(
   }
 }
 
-/** Checks an earlier version, which the new index signs again. It may come from a web server that was broken into. */
+/** Checks an earlier version against its signature, because it may come from a web server that was broken into. */
 async function requireUnchanged(
   { folder, fingerprint }: ReleaseRequest,
   version: string,
@@ -109,6 +114,14 @@ async function requireUnchanged(
   for (const name of allArchitectures.map((architecture) => debNameOf(version, architecture))) {
     if (!covered.includes(name)) refuse(`its checksums lack ${name}`)
   }
+}
+
+/** Refuses a new address. An upgrade would move every node there, and after a typo no correction could reach them. */
+async function requireSameAddress({ folder, url }: ReleaseRequest, version: string): Promise<void> {
+  const path = join(folder, 'releases', version, debNameOf(version, 'amd64'))
+  const homepage = (await run('dpkg-deb', ['--field', path, 'Homepage'])).trim()
+  if (homepage === `${url}/`) return
+  throw new Error(`${version} was published at another address\ntry: --url ${homepage}`)
 }
 
 const installScriptOf = (source: ReleaseSource, version: string): string =>

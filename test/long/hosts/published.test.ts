@@ -80,9 +80,9 @@ describe('a published release', { skip }, () => {
     return /KEY_CREATED \w (\w+)/.exec(await outputOf(asPublisher(script)))?.[1] ?? ''
   }
 
-  const publish = (version: string, fingerprint = key): Promise<ProgramOutput> =>
+  const publish = (version: string, fingerprint = key, address = url): Promise<ProgramOutput> =>
     asPublisher(`npm run --silent --prefix ${productRoot} release -- --no-compress --version ${version} \
-      --url ${url} --maintainer '${maintainer}' --key ${fingerprint} --out ${folder}`)
+      --url ${address} --maintainer '${maintainer}' --key ${fingerprint} --out ${folder}`)
 
   /** Replaces a published file until the result is disposed. */
   function replaceFile(path: string, content: string | Buffer): Disposable {
@@ -189,7 +189,13 @@ describe('a published release', { skip }, () => {
     changes.use(replaceFile(`dists/${suite}/InRelease`, await outputOf(asPublisher(sign))))
     changes.use(replaceFile('meshd.asc', await outputOf(asPublisher(exportKey))))
     await assertNothingInstalls(new RegExp(otherKey.slice(-16)))
-    await assertRefused(publish(patch, otherKey), /is not what this key has signed/)
+  })
+
+  test('a release keeps the key and the address of the earlier releases', async () => {
+    for (const version of [patch, nextMinor]) {
+      await assertRefused(publish(version, otherKey), /is not what this key has signed/)
+    }
+    await assertRefused(publish(patch, key, `${url}x`), /was published at another address/)
   })
 
   test('the client adds two machines, and deploys a site', async () => {
