@@ -3,6 +3,7 @@
 import { mkdtempDisposableSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { errorMessage, oneLine } from '#mesh/base/mesh-error.ts'
 import { run } from '../packaging/build-tools.ts'
 
 const gpg = (...args: string[]): Promise<string> => run('gpg', ['--batch', ...args])
@@ -16,7 +17,15 @@ const signWith = (fingerprint: string, ...args: string[]): Promise<string> =>
  * @throws Error if gpg cannot sign with the key, so that a build fails at its start.
  */
 export async function exportSigningKey(fingerprint: string): Promise<string> {
-  await signWith(fingerprint, '--output', '-', '--detach-sign', '/dev/null')
+  await signWith(fingerprint, '--output', '-', '--detach-sign', '/dev/null').catch(
+    (error: unknown) => {
+      const hint =
+        'see `gpg --list-secret-keys`; if the key has a passphrase, `export GPG_TTY=$(tty)`'
+      throw new Error(
+        `gpg cannot sign with this key\nwhy: ${oneLine(errorMessage(error))}\ntry: ${hint}`,
+      )
+    },
+  )
   return gpg('--armor', '--export-options', 'export-minimal', '--export', fingerprint)
 }
 
