@@ -52,7 +52,7 @@ jobs:
         run: rsync --recursive --times "${RELEASE_TARGET:?}/" /tmp/published/
       - name: Add this release
         run: npm run release -- --url "$RELEASE_URL" --maintainer "$RELEASE_MAINTAINER" --key "$RELEASE_FINGERPRINT" --out /tmp/published
-      - name: Publish the folder, with the signed indexes last
+      - name: Publish the folder, with the signed indexes and the install script last
         run: |
-          rsync --recursive --times --delay-updates --exclude InRelease /tmp/published/ "$RELEASE_TARGET/"
-          rsync --recursive --times --delete-after /tmp/published/ "$RELEASE_TARGET/"
+          rsync --recursive --times --delay-updates --exclude InRelease --exclude /install.sh /tmp/published/ "$RELEASE_TARGET/"
+          rsync --recursive --times --delay-updates --delete-after /tmp/published/ "$RELEASE_TARGET/"
