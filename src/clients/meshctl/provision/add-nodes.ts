@@ -36,6 +36,7 @@ import { adviseOnFirewalls, requireOpenFirewall } from './node-firewall.ts'
 import {
   countNewManagers,
   findNameClashes,
+  findOutdatedPackage,
   findUnnamedWorkers,
   isNewer,
   planJoins,
@@ -96,6 +97,8 @@ export async function addNodes(
   // Decide, warn and ask before the first change.
   const { installs, joins } = planJoins(machines, nodes, version)
   for (const clash of findNameClashes(joins, nodes)) io.err(`warning: ${oneLine(clash)}\n`)
+  const outdated = installs.length > 0 ? findOutdatedPackage(nodes, version) : null
+  if (outdated !== null) io.err(`warning: ${oneLine(outdated)}\n`)
   const isNewCluster = nodes.length === 0
   const joining = isNewCluster ? joins.slice(1) : joins
   if (!isNewCluster) {

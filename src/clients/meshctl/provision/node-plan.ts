@@ -226,6 +226,13 @@ export function findNameClashes(
   })
 }
 
+/** Returns a warning if a node is newer than the package, as after `apt upgrade`. Otherwise it returns null. */
+export function findOutdatedPackage(nodes: readonly ApiNode[], version: string): string | null {
+  const newer = nodes.find((node) => isNewer(versionOf(node), version))
+  if (newer === undefined) return null
+  return `${describeSkew(newer, version)}; afterwards, run \`node upgrade\` with the meshctl of the newer version`
+}
+
 /** Returns the workers that none of the machines admits to be. A machine that seems new may be such a worker. */
 export const findUnnamedWorkers = (
   machines: readonly NamedMachine[],

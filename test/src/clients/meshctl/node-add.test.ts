@@ -8,6 +8,7 @@ import { chooseClusterContext } from '#clients/meshctl/provision/cluster-context
 import { explainUnready } from '#clients/meshctl/provision/node-checks.ts'
 import {
   countNewManagers,
+  findOutdatedPackage,
   planJoins,
   planUpgrades,
   requireUnlocked,
@@ -163,4 +164,10 @@ test('a wrong command line is refused before any login', async () => {
     assert.match(err, message)
     assert.equal(code, 2)
   }
+})
+
+test('a package that lacks the patch of a node gets a warning', () => {
+  const patched = nodeOf('n4', { Description: { Hostname: 'n4', MeshVersion: '1.7.1' } })
+  assert.match(findOutdatedPackage([...nodes, patched], '1.7.0') ?? '', /^n4 runs meshd 1\.7\.1/)
+  assert.equal(findOutdatedPackage([...nodes, patched], '1.7.1'), null)
 })
