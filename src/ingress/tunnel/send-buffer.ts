@@ -20,7 +20,9 @@ export class SendBuffer {
     return this.#slices.bytes
   }
 
+  /** Queues a slice. It drops an empty slice, because an empty DATA frame violates the protocol. */
   push(slab: Slab, offset: number, length: number): void {
+    if (length === 0) return this.#loop.release(slab)
     this.#slices.push(slab, offset, length)
     if (this.#slices.count > maxChunks) this.#concatenate()
   }

@@ -8,7 +8,7 @@ export interface ByteStream {
   setHandler(handler: StreamHandler): void
   /**
    * Sends a slice of a slab, and takes ownership of the slab, as `Loop.send` does. Returns false if
-   * the source should pause until `onDrained`.
+   * the source should pause until `onDrained`. The slice may be empty.
    */
   send(slab: Slab, offset: number, length: number): boolean
   /** Moves a bulk transfer to `other` into the kernel, if both are sockets. See `Loop.splice`. */

@@ -79,6 +79,21 @@ test('opens a stream and carries data and FIN in both directions', async () => {
   assert.deepEqual([dialer.tunnel.openStreams, opened.length], [0, 1])
 })
 
+test('an empty write sends no frame, for which the peer would close the tunnel', async () => {
+  const { dialer, opened } = connectPair()
+  const dialled = new Recorder()
+  dialer.tunnel.dial(request, dialled)
+  await runIterations()
+  const { stream } = opened[0] ?? assert.fail()
+  const served = new Recorder(stream)
+  stream.accept()
+  await runIterations()
+
+  for (const text of ['before', '', ' and after']) sendText(dialled.stream, text)
+  await runIterations()
+  assert.equal(served.text, 'before and after')
+})
+
 test('distinguishes GONE from RESET before READY', async () => {
   const { dialer, opened } = connectPair()
   const first = new Recorder()
