@@ -51,7 +51,7 @@ export class LoopDisk implements Disposable {
     spawnSync('fallocate', ['-l', String(Math.max(1, bavail - 64) * bsize), file])
     // It ends with ENOSPC.
     spawnSync('dd', ['if=/dev/zero', `of=${file}`, 'bs=1k', 'oflag=append', 'conv=notrunc'])
-    return { [Symbol.dispose]: () => rmSync(file) }
+    return { [Symbol.dispose]: () => this.#removeFiller(file) }
   }
 
   /** The share of its space that is in use, from 0 to 1, as df(1) computes it. */
@@ -66,12 +66,18 @@ export class LoopDisk implements Disposable {
     const { blocks, bfree, bavail, bsize } = statfsSync(this.path)
     const count = Math.ceil(share * (blocks - bfree + bavail)) - (blocks - bfree)
     run('fallocate', '-l', String(count * bsize), file)
-    return { [Symbol.dispose]: () => rmSync(file) }
+    return { [Symbol.dispose]: () => this.#removeFiller(file) }
   }
 
   [Symbol.dispose](): void {
     run('umount', '--lazy', this.path)
     run('losetup', '--detach', this.#device)
+  }
+
+  /** Syncs the folder too, because a power cut would otherwise bring the file back. */
+  #removeFiller(file: string): void {
+    rmSync(file)
+    run('sync', this.path)
   }
 
   #mount(): void {
