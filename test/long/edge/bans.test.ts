@@ -278,6 +278,8 @@ test('CrowdSec bans a scanner from either format, and no node that sends the sam
     symlinkSync(join(hub, item), link)
   }
   const server = start(t, ...onEdge, join(debian, 'usr/bin/crowdsec'), '-c', config)
+  // If a ban fails, these lines show whether the log or the bouncer is the cause.
+  t.after(() => console.log(server.output.match(/^.*(?:performed|ban on).*$/gm)?.join('\n')))
   await shows(server, /Starting processing data/)
   const settings = join(etc, 'bouncers/crowdsec-firewall-bouncer.yaml')
   write(
