@@ -17,15 +17,14 @@ const signWith = (fingerprint: string, ...args: string[]): Promise<string> =>
  * @throws Error if gpg cannot sign with the key, so that a build fails at its start.
  */
 export async function exportSigningKey(fingerprint: string): Promise<string> {
-  await signWith(fingerprint, '--output', '-', '--detach-sign', '/dev/null').catch(
-    (error: unknown) => {
-      const hint =
-        'see `gpg --list-secret-keys`; if the key has a passphrase, `export GPG_TTY=$(tty)`'
-      throw new Error(
-        `gpg cannot sign with this key\nwhy: ${oneLine(errorMessage(error))}\ntry: ${hint}`,
-      )
-    },
-  )
+  try {
+    await signWith(fingerprint, '--output', '-', '--detach-sign', '/dev/null')
+  } catch (cause) {
+    const why = oneLine(errorMessage(cause))
+    const hint = 'see `gpg --list-secret-keys`; for a passphrase, run `export GPG_TTY=$(tty)`'
+    throw new Error(`gpg cannot sign with this key\nwhy: ${why}\ntry: ${hint}`, { cause })
+  }
+
   return gpg('--armor', '--export-options', 'export-minimal', '--export', fingerprint)
 }
 
