@@ -5,7 +5,7 @@ import { existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { eventually, waitFor } from '#test/support/eventually.ts'
-import { ok } from '#test/support/meshctl.ts'
+import { acceptFlagsIn, ok } from '#test/support/meshctl.ts'
 import type { SoakCheck } from '#test/support/soak/checks.ts'
 import { soakUnavailable } from '#test/support/soak/cluster.ts'
 import type { SoakMachine } from '#test/support/soak/machine.ts'
@@ -97,10 +97,21 @@ const damages: Record<SoakCheck, PlantedDamage> = {
     expected: /blog_web calls shop_db/,
   },
   'no answer comes from the wrong service': {
-    async plant({ operator }) {
+    async plant({ operator, cluster }) {
       await operator.run('service update -d --publish-rm 80 shop_web')
-      // The clients stop at the first check, so the port must answer by then.
-      await operator.run('service update --publish-add 8080:80 blog_web')
+
+      // The port leads past the password of blog_web, so meshctl first stops.
+      const { daemon } = cluster.machine('n1')
+      const publish = ['service', 'update', '--publish-add', '8080:80', 'blog_web']
+      const refusal = await daemon.meshctl(...publish)
+      assert.equal(refusal.code, 4, refusal.stderr)
+      await ok(daemon, ...publish, ...acceptFlagsIn(refusal.stderr))
+
+      // The clients choose their requests at random, and stop at the first check.
+      const movedAt = operator.history.exchanges.length
+      await waitFor('a request to the moved port', () =>
+        operator.history.exchanges.slice(movedAt).some(({ probe }) => probe.target === 8080),
+      )
     },
     expected: /port 8080 .* app blog_web/,
   },
