@@ -189,6 +189,7 @@ describe('a published release', { skip }, () => {
     changes.use(replaceFile(`dists/${suite}/InRelease`, await outputOf(asPublisher(sign))))
     changes.use(replaceFile('meshd.asc', await outputOf(asPublisher(exportKey))))
     await assertNothingInstalls(new RegExp(otherKey.slice(-16)))
+    await assertRefused(publish(patch, otherKey), /is not what this key has signed/)
   })
 
   test('a release keeps the key and the address of the earlier releases', async () => {
