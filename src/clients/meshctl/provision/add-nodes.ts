@@ -36,7 +36,7 @@ import { adviseOnFirewalls, requireOpenFirewall } from './node-firewall.ts'
 import {
   countNewManagers,
   findNameClashes,
-  findOutdatedPackage,
+  describeOutdatedPackage,
   findUnnamedWorkers,
   isNewer,
   planJoins,
@@ -97,7 +97,7 @@ export async function addNodes(
   // Decide, warn and ask before the first change.
   const { installs, joins } = planJoins(machines, nodes, version)
   for (const clash of findNameClashes(joins, nodes)) io.err(`warning: ${oneLine(clash)}\n`)
-  const outdated = installs.length > 0 ? findOutdatedPackage(nodes, version) : null
+  const outdated = installs.length > 0 ? describeOutdatedPackage(nodes, version) : null
   if (outdated !== null) io.err(`warning: ${oneLine(outdated)}\n`)
   const isNewCluster = nodes.length === 0
   const joining = isNewCluster ? joins.slice(1) : joins

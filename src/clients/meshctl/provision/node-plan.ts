@@ -227,7 +227,7 @@ export function findNameClashes(
 }
 
 /** Returns a warning if a node is newer than the package, as after `apt upgrade`. Otherwise it returns null. */
-export function findOutdatedPackage(nodes: readonly ApiNode[], version: string): string | null {
+export function describeOutdatedPackage(nodes: readonly ApiNode[], version: string): string | null {
   const newer = nodes.find((node) => isNewer(versionOf(node), version))
   if (newer === undefined) return null
   return `${describeSkew(newer, version)}; afterwards, run \`node upgrade\` with the meshctl of the newer version`
