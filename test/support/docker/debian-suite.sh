@@ -7,7 +7,10 @@ mirror() {
     --format '$(REPO_URI)' "Release: $VERSION_CODENAME" | sed -n 1p)
 }
 
+not_in_suite=2
+
 # download SUITE DIRECTORY PACKAGE…: uses the system's mirror, with apt state of its own.
+# Returns $not_in_suite if the suite's index lacks a package, and 1 after any other failure.
 download() {
   local mirror apt
   mirror=$(mirror)
@@ -17,5 +20,8 @@ download() {
   apt=(apt-get -qq -o "Dir::Etc::SourceList=$2/sources.list" -o Dir::Etc::SourceParts=-
     -o "Dir::State::Lists=$2/lists" -o Dir::State::status=/dev/null -o "Dir::Cache=$2"
     -o Acquire::Languages=none -o Acquire::Retries=3 -o "APT::Sandbox::User=$(id -un)")
-  "${apt[@]}" update --error-on=any >&2 && (cd "$2" && "${apt[@]}" download "${@:3}" >&2)
+
+  "${apt[@]}" update --error-on=any >&2 || return 1
+  "${apt[@]}" download --print-uris "${@:3}" >/dev/null || return "$not_in_suite"
+  (cd "$2" && "${apt[@]}" download "${@:3}" >&2) || return 1
 }

@@ -38,7 +38,14 @@ for suite in "${suites[@]}"; do
   [ ! -d "$cache/bin" ] || break
   rm -rf "$cache/work"
   packages=("docker.io=${engine_versions[$suite]}*" "containerd=${containerd_versions[$suite]}.*")
-  if download "$suite" "$cache/work" "${packages[@]}" && unpack "$cache/work" && runs "$cache/work/bin"; then
+  if download "$suite" "$cache/work" "${packages[@]}"; then
+    unpack "$cache/work"
+  elif [ $? != "$not_in_suite" ]; then
+    # The cache would keep the older engine long after the mirror is back.
+    exit 1
+  fi
+
+  if [ -d "$cache/work/bin" ] && runs "$cache/work/bin"; then
     mv "$cache/work/bin" "$cache/bin"
   else
     echo "warning: Debian $suite has no ${packages[*]} that runs on this system" >&2
