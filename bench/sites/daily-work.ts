@@ -36,11 +36,11 @@ export async function grow(node: SiteNode, fromSites: number, toSites: number): 
   const added = stacks.slice(fromSites / 2)
 
   // Stacks are added much more quickly while the edge is disabled.
-  if (!node.isSwarm && fromSites > 0) await runClient(node, 'edge', 'disable')
+  if (node.side !== 'swarm' && fromSites > 0) await runClient(node, 'edge', 'disable')
   await inParallel(added, (name) => addStack(node, name))
   if (fromSites === 0) await node.addCertificates([webHost, apiHost])
   await node.addCertificates(added.flatMap(hostsOf))
-  if (!node.isSwarm) await runClient(node, 'edge', 'enable')
+  if (node.side !== 'swarm') await runClient(node, 'edge', 'enable')
 
   await inParallel(stacks, async (name) => {
     const [path, status] = name === runningStack ? ['/', 200] : [redirectedPath, 302]
@@ -50,7 +50,7 @@ export async function grow(node: SiteNode, fromSites: number, toSites: number): 
 }
 
 async function addStack(node: SiteNode, name: string): Promise<void> {
-  const stack = { name, replicas: name === runningStack ? 1 : 0, isOnSwarm: node.isSwarm } as const
+  const stack = { name, replicas: name === runningStack ? 1 : 0, side: node.side } as const
   const Labels = namespaceLabel(stack)
   const network = { Name: `${name}_default`, Driver: 'overlay', Labels }
   const secret = { Name: `${name}_key`, Data: btoa(name), Labels }
@@ -78,7 +78,7 @@ export async function deploy(node: SiteNode): Promise<void> {
   const file = join(node.dir, 'stack.yml')
   const secret = join(node.dir, 'secret')
   writeFileSync(secret, 'correct horse')
-  writeFileSync(file, stackFile({ name: 'new', replicas: 1, isOnSwarm: node.isSwarm }, secret))
+  writeFileSync(file, stackFile({ name: 'new', replicas: 1, side: node.side }, secret))
 
   await runClient(node, 'stack', 'deploy', '--resolve-image=never', '-c', file, 'new')
   await until(async () => {

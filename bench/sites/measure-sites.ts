@@ -25,6 +25,7 @@ import {
 } from './daily-work.ts'
 import { byPart, nodeParts, totalOf, type PartFigures } from './node-meter.ts'
 import { startMeshNode, startSwarmNode, type SiteNode } from './site-nodes.ts'
+import type { SiteSide } from './stacks.ts'
 
 interface SitesOptions {
   /** An even number above `fewSites`. */
@@ -40,7 +41,7 @@ const fewSites = 20
 const peerUnits = { swarm: '× Swarm with Traefik', previous: `of ${previousCommit}` }
 
 type SitePeer = keyof typeof peerUnits
-type SiteSides = Readonly<Record<'ours' | SitePeer, SiteNode>>
+type SiteSides = Readonly<Record<SiteSide, SiteNode>>
 
 /** One measurement of one node. */
 interface SiteSample {
@@ -78,7 +79,7 @@ async function* measureFew(sides: SiteSides, { seconds }: SitesOptions): AsyncIt
       await grow(node, 0, fewSites)
       await deployAnew(node)
       // A node that has been used needs more memory, and has compiled the code of these commands.
-      if (!node.isSwarm) for (const command of Object.values(commands)) await command(node)
+      if (node.side !== 'swarm') for (const command of Object.values(commands)) await command(node)
     }),
   )
 
@@ -235,7 +236,7 @@ function medianOf(samples: readonly SiteSample[]): SiteSample {
 }
 
 function formatSample({ node, figures, unit, stallMs }: SiteSample): string {
-  const parts = node.isSwarm ? (['ingress', 'engine'] as const) : nodeParts
+  const parts = node.side === 'swarm' ? (['ingress', 'engine'] as const) : nodeParts
   const details = parts.map((part) => `${part} ${Math.round(figures[part])}`)
   if (stallMs > 0) details.push(`stall ${stallMs} ms`)
   return `${formatNumber(totalOf(figures))} ${unit} (${details.join(', ')})`

@@ -16,7 +16,7 @@ import { Lan } from '#test/support/namespaces.ts'
 import { previousRelease } from '#test/support/package/previous-release.ts'
 import { formSwarm } from '../stack.ts'
 import { NodeMeter, StallProbe } from './node-meter.ts'
-import { loginSpec } from './stacks.ts'
+import { loginSpec, type SiteSide } from './stacks.ts'
 import { metricsPort, SiteVisitors } from './visitors.ts'
 
 const block = '198.18.94'
@@ -36,7 +36,7 @@ interface SiteMachine {
 
 /** A cluster of one node, with the network `proxy` and the login service. */
 export interface SiteNode extends SiteMachine {
-  readonly isSwarm: boolean
+  readonly side: SiteSide
   readonly api: SwarmApi
   readonly meter: NodeMeter
   /** Null in a Swarm. */
@@ -73,16 +73,17 @@ export async function startMeshNode(
   })
   assert.ok(stalls.longestMs() > 0, 'the stall probe has not seen the start of the daemon')
 
+  const side = release === previousRelease ? 'previous' : 'ours'
   const api = new SwarmApi(daemon.socketPath)
   const node: SiteNode = {
     ...machine,
-    isSwarm: false,
+    side,
     api,
     meter: new NodeMeter(host.name, { daemon: daemon.pid }),
     stalls,
     client: clientOf(join(release, 'bin/meshctl'), daemon.socketPath, dir),
     createService: (spec) =>
-      release === previousRelease ? createWithRetries(api, spec) : api.createService(spec),
+      side === 'previous' ? createWithRetries(api, spec) : api.createService(spec),
     addCertificates: async (hosts) => {
       for (const name of hosts) {
         await api.call('POST', '/mesh/certificates', machine.visitors.certify(name))
@@ -91,7 +92,7 @@ export async function startMeshNode(
   }
 
   await runClient(node, ...createProxyNetwork)
-  await node.createService(loginSpec({ name: 'infra', replicas: 1, isOnSwarm: false }))
+  await node.createService(loginSpec({ name: 'infra', replicas: 1, side }))
   await eventually(() =>
     runClient(node, 'network', 'isolate', '--allow', 'infra_auth:9100', 'proxy'),
   )
@@ -116,13 +117,13 @@ export async function startSwarmNode(dir: string, scope: AsyncDisposableStack): 
   const { engine, visitors } = machine
   await formSwarm([engine], 'manager')
   await engine.docker(...createProxyNetwork, '--attachable')
-  await engine.api.createService(loginSpec({ name: 'infra', replicas: 1, isOnSwarm: true }))
+  await engine.api.createService(loginSpec({ name: 'infra', replicas: 1, side: 'swarm' }))
   const traefik = await startTraefik(engine, join(dir, 'dynamic'))
 
   const certificates: { certFile: string; keyFile: string }[] = []
   return {
     ...machine,
-    isSwarm: true,
+    side: 'swarm',
     api: engine.api,
     meter: new NodeMeter(engine.host.name, { traefik }),
     stalls: null,

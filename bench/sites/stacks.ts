@@ -7,12 +7,15 @@ import type { ServiceSpec } from '#model/docker.ts'
 
 type StackLabels = Readonly<Record<string, string>>
 
+/** The compared nodes: this checkout, the previous release, and a Swarm with Traefik. */
+export type SiteSide = 'ours' | 'previous' | 'swarm'
+
 /** A stack, and the orchestrator that gets it. */
 export interface SiteStack {
   readonly name: string
   /** With 0, the stack has no containers, and only a middleware answers its visitors. */
   readonly replicas: 0 | 1
-  readonly isOnSwarm: boolean
+  readonly side: SiteSide
 }
 
 interface SiteService {
@@ -36,6 +39,13 @@ const sharedMiddlewares = traefikLabels('middlewares', {
   'office.ipallowlist.sourcerange': '198.18.0.0/15,10.0.0.0/8',
   'login.forwardauth.address': 'http://infra_auth:80/',
 })
+
+/** Only the sites may call the database. 0.9 has another name for the label, and Swarm has no such rule. */
+const databaseLabels: Readonly<Record<SiteSide, StackLabels>> = {
+  ours: { 'mesh.callers': 'web,api' },
+  previous: { 'mesh.allow': 'web,api' },
+  swarm: {},
+}
 
 /** Returns the host names of a stack's two sites. */
 export const hostsOf = (stack: string): readonly [web: string, api: string] => [
@@ -92,11 +102,7 @@ function servicesOf(stack: SiteStack): SiteService[] {
   const apiLabels = siteLabels(stack, `${name}-api`, apiHost, ['login'])
 
   return [
-    {
-      name: 'db',
-      labels: stack.isOnSwarm ? {} : { 'mesh.callers': 'web,api' },
-      networks: ['default'],
-    },
+    { name: 'db', labels: databaseLabels[stack.side], networks: ['default'] },
     { name: 'api', labels: apiLabels, networks: ['default', 'proxy'] },
     { name: 'web', labels: webLabels, networks: ['default', 'proxy'] },
   ]
@@ -127,8 +133,8 @@ function specOf(stack: SiteStack, service: SiteService, secretIds: readonly stri
 }
 
 /** Swarm's running services get no virtual IP, for which Swarm needs a kernel with IPVS. */
-const endpointModeOf = ({ isOnSwarm, replicas }: SiteStack) =>
-  isOnSwarm && replicas > 0 ? 'dnsrr' : 'vip'
+const endpointModeOf = ({ side, replicas }: SiteStack) =>
+  side === 'swarm' && replicas > 0 ? 'dnsrr' : 'vip'
 
 function siteLabels(
   stack: SiteStack,
@@ -140,7 +146,7 @@ function siteLabels(
     'traefik.enable': 'true',
     'traefik.swarm.network': 'proxy',
     // Without this label, Traefik drops the routers of a service that has no tasks.
-    ...(stack.isOnSwarm && stack.replicas === 0 && { 'traefik.swarm.lbswarm': 'true' }),
+    ...(stack.side === 'swarm' && stack.replicas === 0 && { 'traefik.swarm.lbswarm': 'true' }),
     ...traefikLabels(`services.${name}`, { 'loadbalancer.server.port': '80' }),
     ...routerLabels(name, `Host(\`${host}\`)`, name, guards),
   }
