@@ -168,6 +168,9 @@ test('a wrong command line is refused before any login', async () => {
 
 test('a package that lacks the patch of a node gets a warning', () => {
   const patched = nodeOf('n4', { Description: { Hostname: 'n4', MeshVersion: '1.7.1' } })
-  assert.match(describeOutdatedPackage([...nodes, patched], '1.7.0') ?? '', /^n4 runs meshd 1\.7\.1/)
+  assert.match(
+    describeOutdatedPackage([...nodes, patched], '1.7.0') ?? '',
+    /^n4 runs meshd 1\.7\.1/,
+  )
   assert.equal(describeOutdatedPackage([...nodes, patched], '1.7.1'), null)
 })
