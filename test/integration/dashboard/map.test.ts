@@ -51,6 +51,16 @@ test('the map shows traffic, errors and refused calls, and new figures move noth
   assert.deepEqual(await readPositions(), positions)
 })
 
+test("the doctor's count moves nothing, because it may arrive at any time", async () => {
+  const count = page.locator('nav .count')
+  await count.waitFor()
+  const positions = await readPositions()
+
+  await count.evaluate((it) => it.style.setProperty('display', 'none'))
+  assert.deepEqual(await readPositions(), positions)
+  await count.evaluate((it) => it.style.removeProperty('display'))
+})
+
 test('the keyboard finds a host, and selects the service behind it', async () => {
   await page.getByLabel('Search the map').fill('blog.example')
   await vertexOf('shop_web').waitFor({ state: 'detached' })
