@@ -60,10 +60,7 @@ export const apiScenarios: readonly Scenario[] = [
       const members =
         '{{range .Containers}}{{.IPv4Address}}{{end}} {{(index .Services "api-web").VIP}}'
       const inspected = await onNode('network', 'inspect', '-v', '-f', members, 'api-small')
-      const virtualIps = '{{range .Endpoint.VirtualIPs}}{{.Addr}}{{end}}'
-      const withPrefix = await docker('service', 'inspect', '-f', virtualIps, 'api-web')
-      const [virtualIp] = withPrefix.split('/')
-      assert.equal(inspected.trim(), `10.201.0.2/29 ${virtualIp}`)
+      assert.equal(inspected.trim(), '10.201.0.2/29 10.201.0.4')
       assert.match(await docker('service', 'inspect', '--pretty', 'api-web'), /Networks: api-small/)
       assert.match(await failureOf(fixture, 'network', 'rm', 'api-small'), /in use by service/)
       assert.match(await failureOf(fixture, 'service', 'scale', 'api-web=9'), /too few free/)
