@@ -11,6 +11,7 @@ import { DaemonCluster, runProgram, sleep, type Daemon } from '#test/support/dae
 import { SwarmEngine } from '#test/support/docker/swarm-engines.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import { exitedChildrenSeconds } from '#test/support/load/process-cost.ts'
+import { ok, outputOf } from '#test/support/meshctl.ts'
 import { Lan, type LanHost } from '#test/support/namespaces.ts'
 import { useCubic } from '#test/support/overlay/overlay-lan.ts'
 import {
@@ -187,7 +188,7 @@ async function startCluster(
   })
   await daemons.startNode('worker', { prefix: far.host.prefix, dockerSocket: far.socket })
 
-  await meshctl(manager, 'network create --driver overlay shared')
+  await docker(manager, 'network create --driver overlay shared')
   const [server, local, remote, stranger] = await Promise.all([
     startTask(manager, near, 'shop', 'server'),
     startTask(manager, near, 'shop', 'local'),
@@ -196,12 +197,13 @@ async function startCluster(
   ])
   for (const host of [...lan.hosts, lan.wire]) disableBridgeFilter(host)
   for (const host of [server, local, remote]) useCubic(host)
-  if (variant === 'isolated') await meshctl(manager, 'network isolate --accept calls:shared shared')
+  if (variant === 'isolated') {
+    await ok(manager, 'network', 'isolate', '--accept', 'calls:shared', 'shared')
+  }
 
   const format = '{{range .Endpoint.VirtualIPs}}{{.Addr}}{{end}}'
-  const [vip = ''] = (await meshctl(manager, 'service inspect shop_server --format', format)).split(
-    '/',
-  )
+  const vipWithPrefix = await docker(manager, 'service inspect shop_server --format', format)
+  const [vip = ''] = vipWithPrefix.split('/')
   const pids = [await startNginx(server, sandbox), ...lan.hosts.flatMap(meshdPidsOf)]
   const clients = { 'between nodes': remote, 'on one node': local }
   const cluster = { variant, server, vip, clients, stranger, pids }
@@ -219,7 +221,7 @@ async function startTask(
   const name = `${stack}_${service}`
   const flags = '--detach --no-resolve-image --network shared --stop-signal SIGKILL'
   const place = `--label com.docker.stack.namespace=${stack} --constraint node.hostname==${engine.name}`
-  await meshctl(manager, `service create --name ${name} ${flags} ${place} busybox sleep 3600`)
+  await docker(manager, `service create --name ${name} ${flags} ${place} busybox sleep 3600`)
 
   const findContainer = (): Promise<string> => engine.docker('ps', '-q', '--filter', `name=${name}`)
   const isRunning = async (): Promise<boolean> => {
@@ -231,11 +233,9 @@ async function startTask(
   return { name, prefix: ['nsenter', `--net=/proc/${pid}/ns/net`] }
 }
 
-async function meshctl(manager: Daemon, command: string, ...args: string[]): Promise<string> {
-  const { code, stdout, stderr } = await manager.meshctl(...command.split(' '), ...args)
-  assert.equal(code, 0, stderr)
-  return stdout
-}
+/** Runs the docker CLI, because this checkout's `meshctl` may not work with the previous release. */
+const docker = (manager: Daemon, command: string, ...args: string[]): Promise<string> =>
+  outputOf(manager.docker(...command.split(' '), ...args), `docker ${command}`)
 
 /** Lists the daemon and the ingress processes of a node. */
 function meshdPidsOf({ name }: LanHost): number[] {

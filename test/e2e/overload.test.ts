@@ -8,7 +8,7 @@ import { namespacesUnavailable } from '../support/namespaces.ts'
 const count = 6
 /** Several times what a quiet node needs, and half of what the cluster gets after the overload. */
 const quietCores = count * 0.05
-const skip = namespacesUnavailable('busybox', 'curl') ?? false
+const skip = namespacesUnavailable('busybox', 'curl', 'docker') ?? false
 
 test(
   'a cluster that was starved of CPU time becomes quiet and serves again',

@@ -9,7 +9,7 @@ import { namespacesUnavailable } from '#test/support/namespaces.ts'
 
 const count = 12
 const timeoutMs = 180_000
-const skip = namespacesUnavailable('busybox', 'curl', 'nft') ?? false
+const skip = namespacesUnavailable('busybox', 'curl', 'docker', 'nft') ?? false
 
 async function runOn({ pid }: Daemon, ...command: string[]): Promise<string> {
   const { code, stdout, stderr } = await runProgram('nsenter', [`-t${pid}`, '-n', ...command])

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { orNull } from '#mesh/base/mesh-error.ts'
 import { DaemonCluster, joinLine, runProgram, sleep, type Daemon } from '../daemon.ts'
 import { eventually } from '../eventually.ts'
-import { lines, ok } from '../meshctl.ts'
+import { lines, ok, succeeded } from '../meshctl.ts'
 import { Lan } from '../namespaces.ts'
 import { CpuGroup } from './cpu-group.ts'
 import { anonymousBytes, threadSeconds } from './process-cost.ts'
@@ -116,7 +116,9 @@ export class ManyNodes implements AsyncDisposable {
     writeFileSync(join(dir, 'index.html'), 'ok\n')
     const flags = ['--detach', '--name', 'web', '--mode', 'global', '--publish', `${port}:80`]
     const server = `exec busybox httpd -f -p $HOST:$PORT -h ${dir}`
-    await ok(this.#first, 'service', 'create', ...flags, '--entrypoint', 'sh', 'any', '-c', server)
+    const task = ['--no-resolve-image', '--entrypoint', 'sh', 'any', '-c', server]
+    // This checkout's `meshctl` cannot create a service on the previous release.
+    await succeeded(this.#first.docker('service', 'create', ...flags, ...task))
   }
 
   /** Like `waitFor`, but it polls slowly, and fails at once if a daemon has exited. */
