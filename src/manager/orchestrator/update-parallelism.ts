@@ -120,7 +120,8 @@ const isServing = ({ slot }: SlotInProgress): boolean =>
 
 /**
  * Returns when the first successor of a drained task was created, or null if the slot is not
- * waiting for such a successor.
+ * waiting for such a successor. A superseded task does not count, because a cancelled drain leaves
+ * such a task behind, and the next drain would be overdue at once.
  */
 function successorSince({ tasks, draining, successor }: Slot, service: ServiceView): number | null {
   if (successor?.state === 'running') return null
@@ -129,6 +130,7 @@ function successorSince({ tasks, draining, successor }: Slot, service: ServiceVi
   const later = tasks.filter(
     (task) =>
       drained.every((one) => compareTaskAges(task, one) > 0) &&
+      task.stopCause !== 'superseded' &&
       !isTaskDirty(task, service, undefined),
   )
   return later.length === 0 ? null : Math.min(...later.map((task) => task.createdAtMs))

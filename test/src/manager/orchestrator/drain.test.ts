@@ -83,6 +83,23 @@ test('restarts a failed successor after the restart delay, and keeps the drained
   assert.ok(cluster.runnable.some((task) => task.node === idOf('n1')))
 })
 
+test('a drain waits for a successor even if an earlier drain was cancelled', () => {
+  const cluster = onOneNode()
+  cluster.addNode('n2')
+  cluster.advance(1000)
+  cluster.setAvailability('n1', 'drain')
+  cluster.pass()
+  cluster.setAvailability('n1', 'active')
+  cluster.pass()
+  cluster.converge()
+  cluster.advance(120_000)
+
+  cluster.setAvailability('n1', 'drain')
+  cluster.pass()
+  const nodes = cluster.runnable.map((task) => String(task.node)).toSorted()
+  assert.deepEqual(nodes, [idOf('n1'), idOf('n2')])
+})
+
 test('a paused node keeps its tasks and gets no new ones', () => {
   const cluster = onOneNode()
   cluster.setAvailability('n1', 'pause')
