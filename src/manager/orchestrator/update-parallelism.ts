@@ -120,21 +120,25 @@ const isServing = ({ slot }: SlotInProgress): boolean =>
 
 /**
  * Returns when the first successor of a drained task was created, or null if the slot is not
- * waiting for such a successor. A superseded task does not count, because a cancelled drain leaves
- * such a task behind, and the next drain would be overdue at once.
+ * waiting for such a successor.
  */
 function successorSince({ tasks, draining, successor }: Slot, service: ServiceView): number | null {
   if (successor?.state === 'running') return null
   const drained = draining.length > 0 ? draining : justDrained(tasks, successor)
   if (drained.length === 0) return null
+
+  // A cancelled drain ends with a superseded successor. Its tasks would make this drain overdue.
+  const superseded = tasks.filter((task) => task.stopCause === 'superseded')
+  const isOfThisDrain = (task: TaskView): boolean =>
+    isYoungerThanAll(task, drained) && (task === successor || isYoungerThanAll(task, superseded))
   const later = tasks.filter(
-    (task) =>
-      drained.every((one) => compareTaskAges(task, one) > 0) &&
-      task.stopCause !== 'superseded' &&
-      !isTaskDirty(task, service, undefined),
+    (task) => isOfThisDrain(task) && !isTaskDirty(task, service, undefined),
   )
   return later.length === 0 ? null : Math.min(...later.map((task) => task.createdAtMs))
 }
+
+const isYoungerThanAll = (task: TaskView, others: readonly TaskView[]): boolean =>
+  others.every((other) => compareTaskAges(task, other) > 0)
 
 /** Returns the drained task that had to stop before its successor could start, if any. */
 function justDrained(tasks: readonly TaskView[], successor: TaskView | null): TaskView[] {

@@ -83,22 +83,35 @@ test('restarts a failed successor after the restart delay, and keeps the drained
   assert.ok(cluster.runnable.some((task) => task.node === idOf('n1')))
 })
 
-test('a drain waits for a successor even if an earlier drain was cancelled', () => {
-  const cluster = onOneNode()
-  cluster.addNode('n2')
-  cluster.advance(1000)
-  cluster.setAvailability('n1', 'drain')
-  cluster.pass()
-  cluster.setAvailability('n1', 'active')
-  cluster.pass()
-  cluster.converge()
-  cluster.advance(120_000)
+for (const failures of [0, 2]) {
+  test(`a drain gets its full wait after a cancelled drain with ${failures} failed successors`, () => {
+    const cluster = onOneNode()
+    const nodesAfter = (waitMs: number): string[] => {
+      cluster.advance(waitMs)
+      cluster.pass()
+      return cluster.runnable.map((task) => String(task.node)).toSorted()
+    }
+    const failSuccessor = (): void => {
+      const successor = cluster.runnable.find((task) => task.node === idOf('n2'))
+      cluster.report(successor ?? assert.fail('the slot has no successor'), 'failed')
+      nodesAfter(10_000)
+    }
 
-  cluster.setAvailability('n1', 'drain')
-  cluster.pass()
-  const nodes = cluster.runnable.map((task) => String(task.node)).toSorted()
-  assert.deepEqual(nodes, [idOf('n1'), idOf('n2')])
-})
+    cluster.addNode('n2')
+    cluster.setAvailability('n1', 'drain')
+    nodesAfter(1000)
+    for (let count = 0; count < failures; count++) failSuccessor()
+    cluster.setAvailability('n1', 'active')
+    assert.deepEqual(nodesAfter(0), [idOf('n1')])
+    cluster.converge()
+
+    cluster.setAvailability('n1', 'drain')
+    assert.deepEqual(nodesAfter(120_000), [idOf('n1'), idOf('n2')])
+    failSuccessor()
+    assert.deepEqual(nodesAfter(49_000), [idOf('n1'), idOf('n2')])
+    assert.deepEqual(nodesAfter(1000), [idOf('n2')])
+  })
+}
 
 test('a paused node keeps its tasks and gets no new ones', () => {
   const cluster = onOneNode()
