@@ -4,11 +4,12 @@ import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
-import { connect } from 'node:net'
+import { connect, createServer } from 'node:net'
 import { join } from 'node:path'
+import { pipeline } from 'node:stream/promises'
 import { test } from 'node:test'
 import { condaProgram } from '#test/support/conda-program.ts'
-import { DaemonCluster } from '#test/support/daemon.ts'
+import { DaemonCluster, runProgram, sleep } from '#test/support/daemon.ts'
 import { SwarmEngines, swarmUnavailable } from '#test/support/docker/swarm-engines.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
@@ -82,6 +83,26 @@ volumes: { data: {} }
 networks: { default: { external: true, name: proxy_default } }
 `
 
+/** Longer than the 2.1 s that the import expects this Traefik to need for a new task. */
+const traefikLagMs = 3500
+
+/** Relays a socket to the engine. It can hold the requests back, as an overloaded engine does. */
+function relayEngine(path: string, engineSocket: string) {
+  let released: Promise<unknown> = Promise.resolve()
+  async function* hold(chunks: AsyncIterable<Buffer>) {
+    for await (const chunk of chunks) yield await released.then(() => chunk)
+  }
+  const server = createServer((caller) => {
+    pipeline(caller, hold, connect(engineSocket), caller).catch(() => null)
+  }).listen(path)
+
+  return {
+    path,
+    holdUntil: (event: Promise<unknown>) => void (released = event),
+    [Symbol.dispose]: () => void server.close(),
+  }
+}
+
 test(
   'a stack moves in from a live Swarm and back, without a failed request or a second writer',
   { skip: swarmUnavailable() ?? false },
@@ -96,7 +117,8 @@ test(
       ip netns exec ${host.name} sh -c 'echo 1 >/proc/sys/net/ipv4/ip_forward'`
     execFileSync('sh', ['-ec', cable])
     writeFileSync(join(cluster.dir, 'dynamic.yml'), dynamicFile)
-    const stacks = { proxy: proxyStack(await condaProgram('traefik'), socket), shop: shopStack }
+    using relay = relayEngine(join(cluster.dir, 'relay.sock'), socket)
+    const stacks = { proxy: proxyStack(await condaProgram('traefik'), relay.path), shop: shopStack }
     for (const [name, content] of Object.entries(stacks)) {
       const file = join(cluster.dir, `${name}.yml`)
       writeFileSync(file, content)
@@ -107,11 +129,17 @@ test(
     const run = (line: string, onOutput = (_text: string) => {}) =>
       succeeded(meshctl(daemon.socketPath, line.split(' '), { ...options, onOutput }))
     const isServed = async () => (await visit(site.address, `https://${site.host}`)) === site.body
+    const askTraefik = async (): Promise<string> => {
+      const curl = ['curl', '-H', `Host: ${site.host}`, `${site.address}:18080`]
+      return (await runProgram('ip', ['netns', 'exec', host.name, ...curl])).stdout
+    }
     const replicas = () =>
       engine.docker('service', 'ls', '-f', 'name=shop', '--format={{.Replicas}}')
+    const waitForStack = () =>
+      waitFor('the Swarm runs the stack', async () => (await replicas()) === '1/1\n1/1\n1/1')
     const log = (): string => readFileSync(join(engine.volumeDir('shop_data'), '_data/log'), 'utf8')
     await waitFor('Traefik serves the site', isServed)
-    await waitFor('the Swarm runs the stack', async () => (await replicas()) === '1/1\n1/1\n1/1')
+    await waitForStack()
     await run('edge import proxy_traefik')
 
     const { promise: isBehind, resolve } = Promise.withResolvers<void>()
@@ -143,6 +171,11 @@ test(
         const outsider = connect(port, site.address).unref()
         await assert.rejects(once(outsider, 'connect'), /ECONNREFUSED/)
       }
+
+      await waitFor('Traefik has dropped the route', async () =>
+        (await askTraefik()).startsWith('404'),
+      )
+      relay.holdUntil(waitForStack().then(() => sleep(traefikLagMs)))
       await run('swarm import shop --back --yes')
     }
     const move = moveInAndBack()

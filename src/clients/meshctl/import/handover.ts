@@ -10,7 +10,7 @@ import { acceptFlagsOf } from '../migration/plan.ts'
 import { errorsOf } from '../rollout/convergence.ts'
 import { stackOf } from './links.ts'
 import type { MovingService } from './plan.ts'
-import { servicesOnHostsOf, type MoveRoute } from './routes.ts'
+import { servicesOnHostsOf } from './routes.ts'
 import { isTraefik } from './selection.ts'
 import {
   markOf,
@@ -22,6 +22,7 @@ import {
 import { changeFallback, type MoveClients } from './swarm-traefik.ts'
 import { hostnameOf, isReady } from './swarm.ts'
 import { defaultPollMs, type TraefikPlan } from './traefik-plan.ts'
+import { lacksRoute, type TraefikProbeDeps } from './traefik-probe.ts'
 import { neededBy } from './traefik-rules.ts'
 import {
   homesOf,
@@ -45,16 +46,20 @@ const propagationMs = 1000
 const monitorMs = 3000
 /** Longest wait for services before a proxy starts without them. */
 const maxHeadStartMs = defaultPollMs
+/**
+ * Longest wait for a Traefik that is late with a route. It may never get the route, and that must not
+ * block the way back.
+ */
+const maxTraefikLagMs = 15_000
 
 type MoveSide = 'swarm' | 'meshd'
 
 /** What a `Handover` works with. */
-export interface HandoverDeps extends MoveClients {
+export interface HandoverDeps extends MoveClients, TraefikProbeDeps {
   /** Null unless the edge switches hosts for these services. */
   readonly traefik: TraefikPlan | null
   /** Whether Traefik's own stack moves, so that an import gives the edge all other hosts too. */
   readonly includesTraefik: boolean
-  readonly routes: readonly MoveRoute[]
   /** The names of the routes that need not work here. */
   readonly excused: ReadonlySet<string>
 }
@@ -211,9 +216,10 @@ export class Handover {
   async #switchReadyHosts(side: MoveSide): Promise<void> {
     await this.#observe(side)
     const delayMs = this.#switchDelayMs(side)
-    const ready = [...this.#unswitched].flatMap(([service, awaited]) =>
+    const due = [...this.#unswitched].flatMap(([service, awaited]) =>
       awaited.every((it) => this.#findUnready(it, delayMs).length === 0) ? service : [],
     )
+    const ready = side === 'swarm' ? await this.#withoutUnrouted(due) : due
     const endsFallback =
       side === 'meshd' &&
       this.#deps.includesTraefik &&
@@ -229,6 +235,20 @@ export class Handover {
     }
     for (const service of ready) this.#unswitched.delete(service)
     this.#lastSwitchMs = this.#deps.session.io.nowMs()
+  }
+
+  /** Leaves out the services that still serve here, and whose routes Traefik has yet to read. */
+  async #withoutUnrouted(services: readonly MovingService[]): Promise<readonly MovingService[]> {
+    const { traefik } = this.#deps
+    if (traefik === null) return services
+
+    const limitMs = this.#switchDelayMs('swarm') + maxTraefikLagMs
+    const mayWait = (service: MovingService): boolean =>
+      service.order === 'start-first' && this.#findUnready(service, limitMs).length > 0
+    const areUnrouted = await Promise.all(
+      services.map(async (it) => mayWait(it) && lacksRoute(traefik, it.Spec.Name, this.#deps)),
+    )
+    return services.filter((_, index) => !areUnrouted[index])
   }
 
   /** Sends the hosts of these services to Traefik, or lets the edge serve them. */
@@ -484,7 +504,8 @@ export class Handover {
         this.#unswitched.size === 0 && session.io.nowMs() >= this.#lastSwitchMs + drainMs
       return unready.length > 0 || isDrained ? unready : ['they were ready too late']
     }
-    await swarm.wait(what, findUnready, stableMs + drainMs)
+    const lagMs = side === 'swarm' ? maxTraefikLagMs : 0
+    await swarm.wait(what, findUnready, stableMs + lagMs + drainMs)
   }
 }
 

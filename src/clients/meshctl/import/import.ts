@@ -83,7 +83,8 @@ export async function importStacks(
   await sites.before()
 
   const { traefik, routes } = plan
-  const excused = excusedRoutesOf(routes, sites.answersBefore, accept)
+  const { answersBefore } = sites
+  const excused = excusedRoutesOf(routes, answersBefore, accept)
   const includesTraefik = selection.role.kind === 'moves'
   const handover = new Handover(selection.services, {
     ...clients,
@@ -91,6 +92,8 @@ export async function importStacks(
     includesTraefik,
     routes,
     excused,
+    vantage,
+    answersBefore,
   })
   const command = ['meshctl swarm import', ...names].join(' ')
   const options = {

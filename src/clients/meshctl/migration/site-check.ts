@@ -18,7 +18,7 @@ import {
 
 /** Where and how long the sites are asked. */
 export interface SiteCheckOptions {
-  readonly vantage: Vantage
+  readonly vantage: Pick<Vantage, 'ask'>
   /** An earlier run has begun the move, so a site that is down now may have worked before it. */
   readonly isResumed?: boolean
   /** This is the way back, on which the sites that the move has ended answer again. */
@@ -358,7 +358,7 @@ export class SiteCheck {
 export async function findDeadSites(
   io: CliIo,
   sites: readonly Site[],
-  vantage: Vantage,
+  vantage: SiteCheckOptions['vantage'],
 ): Promise<Set<string>> {
   const check = new SiteCheck(io, { sites, unchecked: [] }, { vantage, timeoutMs: 0 })
   await check.before()

@@ -12,6 +12,8 @@ import type { Site } from './sites.ts'
 /** Sends the probes of one move. A site's answers are comparable only if they share a vantage point. */
 export interface Vantage {
   ask(site: Site): Promise<SiteAnswer>
+  /** Asks from the daemon's node. Unless meshctl runs there, only that node's own sites can be asked. */
+  askFromNode(site: Site): Promise<SiteAnswer>
 }
 
 /** The most ports that are tried to find out whether this machine reaches a remote node. */
@@ -31,15 +33,15 @@ export async function chooseVantage(
   const node = await locateNode(session)
   const addressOf = ({ address = server }: Site): string =>
     address === undefined || address === node.advertised ? node.address : address
-  if (node.isHere) return { ask: (site) => prober.ask(site, addressOf(site)) }
 
   const askFromNode = async (site: Site): Promise<SiteAnswer> => {
+    if (node.isHere) return prober.ask(site, addressOf(site))
     const query = { site: JSON.stringify({ ...site, address: addressOf(site) }) }
     const answer = await client.call('GET /mesh/import/probe', { query }).catch(nullIfDenied)
     return answer ?? { kind: 'unasked' }
   }
-  const remote = await remoteAddressOf(session)
-  if (remote === null) return { ask: askFromNode }
+  const remote = node.isHere ? null : await remoteAddressOf(session)
+  if (remote === null) return { ask: askFromNode, askFromNode }
 
   // A private address means the same machine here only if meshctl is on the cluster's network.
   const isOnSameNetwork = remote === node.advertised && !isPublicIp(remote)
@@ -55,7 +57,7 @@ export async function chooseVantage(
 
   const byPort = new Map(sites.filter((it) => direct.has(addressOf(it))).map((it) => [it.port, it]))
   const answers = await Promise.all([...byPort.values()].slice(0, maxTriedPorts).map(ask))
-  return { ask: answers.some(({ kind }) => kind !== 'failed') ? ask : askFromNode }
+  return { ask: answers.some(({ kind }) => kind !== 'failed') ? ask : askFromNode, askFromNode }
 }
 
 /** Finds the address at which the daemon's node asks its own sites, and whether meshctl runs there. */

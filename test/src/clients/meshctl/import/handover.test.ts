@@ -132,6 +132,35 @@ test("on the way back, the hosts wait for Traefik's socket proxy", async (t) => 
   assert.equal(await stateWhileWaiting(sides, '--back', 'proxy_socket'), 'edge edge meshd meshd')
 })
 
+test('on the way back, a host stays here while Traefik says that it has no route', async (t) => {
+  for (const isRemote of [false, true]) {
+    const sides = withTraefik(t)
+    if (isRemote) sides.networkId = 'another'
+    await sides.run('shop blog')
+
+    const states: string[] = []
+    sides.statusOf = (name, side) => {
+      if (name !== 'shop_web' || side !== 'swarm' || states.length === 10) return undefined
+      states.push(stateOf(sides))
+      return 404
+    }
+    assert.equal((await sides.run('shop blog --back')).err, '')
+    assert.deepEqual(
+      [states.at(-1), stateOf(sides)],
+      ['edge edge meshd swarm', 'edge edge swarm swarm'],
+    )
+  }
+})
+
+test('a route that Traefik never gets does not block the way back', async (t) => {
+  const sides = withTraefik(t)
+  await sides.run('shop')
+  sides.statusOf = (name, side) => (name === 'shop_web' && side === 'swarm' ? 404 : undefined)
+  const { err } = await sides.run('shop --back --timeout=5s')
+  assert.match(err, /shop.test\/ no longer works/)
+  assert.equal(sides.meshd.services.size, 0)
+})
+
 test('a host waits for its login service, and for another service on that host', async (t) => {
   const login = {
     'traefik.http.middlewares.sso.forwardauth.address': 'http://blog_web/',

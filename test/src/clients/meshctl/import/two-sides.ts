@@ -259,7 +259,8 @@ export class TwoSides {
     if (!isOpen) return { kind: 'failed', code: 'ECONNREFUSED' }
     if (site.kind === 'tcp') return { kind: 'open' }
     const name = site.host.replace('.test', '_web')
-    const side = this.serverOf(name)
+    const isPastEdge = site.connectPort !== undefined
+    const side = isPastEdge ? 'swarm' : this.serverOf(name)
     const status = this.statusOf(name, side) ?? (side ? 200 : 503)
     return status === 404 ? { kind: 'no-route' } : { kind: 'response', status }
   }
