@@ -1,5 +1,6 @@
-// What the kernel rules between services cost, on an open and on an isolated network, against the previous
-// release. Each of the three has a cluster of real daemons and engines, and they take turns within each round.
+// What a call between services costs on an open and on an isolated network, against an open network of the
+// previous release. Each of the three has a cluster of real daemons and engines, and they take turns
+// within each round.
 
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
@@ -11,7 +12,7 @@ import { DaemonCluster, runProgram, sleep, type Daemon } from '#test/support/dae
 import { SwarmEngine } from '#test/support/docker/swarm-engines.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import { exitedChildrenSeconds } from '#test/support/load/process-cost.ts'
-import { ok, outputOf } from '#test/support/meshctl.ts'
+import { dockerOn, ok } from '#test/support/meshctl.ts'
 import { Lan, type LanHost } from '#test/support/namespaces.ts'
 import { useCubic } from '#test/support/overlay/overlay-lan.ts'
 import {
@@ -188,7 +189,9 @@ async function startCluster(
   })
   await daemons.startNode('worker', { prefix: far.host.prefix, dockerSocket: far.socket })
 
-  await docker(manager, 'network create --driver overlay shared')
+  // This checkout's `meshctl` may not work with the previous release.
+  const docker = dockerOn(manager)
+  await docker('network', 'create', '--driver', 'overlay', 'shared')
   const [server, local, remote, stranger] = await Promise.all([
     startTask(manager, near, 'shop', 'server'),
     startTask(manager, near, 'shop', 'local'),
@@ -202,7 +205,7 @@ async function startCluster(
   }
 
   const format = '{{range .Endpoint.VirtualIPs}}{{.Addr}}{{end}}'
-  const vipWithPrefix = await docker(manager, 'service inspect shop_server --format', format)
+  const vipWithPrefix = await docker('service', 'inspect', 'shop_server', '--format', format)
   const [vip = ''] = vipWithPrefix.split('/')
   const pids = [await startNginx(server, sandbox), ...lan.hosts.flatMap(meshdPidsOf)]
   const clients = { 'between nodes': remote, 'on one node': local }
@@ -221,7 +224,8 @@ async function startTask(
   const name = `${stack}_${service}`
   const flags = '--detach --no-resolve-image --network shared --stop-signal SIGKILL'
   const place = `--label com.docker.stack.namespace=${stack} --constraint node.hostname==${engine.name}`
-  await docker(manager, `service create --name ${name} ${flags} ${place} busybox sleep 3600`)
+  const command = `service create --name ${name} ${flags} ${place} busybox sleep 3600`
+  await dockerOn(manager)(...command.split(' '))
 
   const findContainer = (): Promise<string> => engine.docker('ps', '-q', '--filter', `name=${name}`)
   const isRunning = async (): Promise<boolean> => {
@@ -232,10 +236,6 @@ async function startTask(
   const pid = await engine.docker('inspect', '--format', '{{.State.Pid}}', await findContainer())
   return { name, prefix: ['nsenter', `--net=/proc/${pid}/ns/net`] }
 }
-
-/** Runs the docker CLI, because this checkout's `meshctl` may not work with the previous release. */
-const docker = (manager: Daemon, command: string, ...args: string[]): Promise<string> =>
-  outputOf(manager.docker(...command.split(' '), ...args), `docker ${command}`)
 
 /** Lists the daemon and the ingress processes of a node. */
 function meshdPidsOf({ name }: LanHost): number[] {

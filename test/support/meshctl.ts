@@ -4,6 +4,9 @@ import type { Daemon, ProgramOutput } from './daemon.ts'
 import type { MeshctlResult } from './fakes/fake-io.ts'
 
 type CommandResult = ProgramOutput | MeshctlResult
+type DaemonOrMachine = Daemon | { readonly daemon: Daemon }
+
+const daemonOf = (node: DaemonOrMachine): Daemon => ('daemon' in node ? node.daemon : node)
 
 /** Asserts that a command exits with 0. */
 export async function succeeded<Result extends CommandResult>(
@@ -23,11 +26,8 @@ export async function outputOf(running: Promise<CommandResult>, command?: string
 }
 
 /** Runs a meshctl command that must succeed on a daemon or a machine, and returns its trimmed output. */
-export async function ok(
-  node: Daemon | { readonly daemon: Daemon },
-  ...args: string[]
-): Promise<string> {
-  return (await meshctlOutput('daemon' in node ? node.daemon : node, args)).trim()
+export async function ok(node: DaemonOrMachine, ...args: string[]): Promise<string> {
+  return (await meshctlOutput(daemonOf(node), args)).trim()
 }
 
 /** Like `ok`, as a list of the lines that are not empty. */
@@ -37,6 +37,12 @@ export async function lines(daemon: Daemon, ...args: string[]): Promise<string[]
 
 const meshctlOutput = (daemon: Daemon, args: readonly string[]): Promise<string> =>
   outputOf(daemon.meshctl(...args), `meshctl ${args.join(' ')}`)
+
+/** Returns a function that runs the docker CLI against meshd's socket and asserts success. */
+export const dockerOn =
+  (node: DaemonOrMachine) =>
+  (...args: string[]): Promise<string> =>
+    outputOf(daemonOf(node).docker(...args), `docker ${args.join(' ')}`)
 
 /** Counts the tasks of a service that are running and meant to run. */
 export async function runningTasks(daemon: Daemon, service: string): Promise<number> {

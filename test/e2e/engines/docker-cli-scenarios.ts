@@ -4,8 +4,8 @@ import { join } from 'node:path'
 import { runProgram } from '#test/support/daemon.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import type { EngineFixture, Machine } from '#test/support/docker/engine-fixture.ts'
-import { lines, ok, outputOf } from '#test/support/meshctl.ts'
-import { dockerOn, placedTasksOf, type Scenario, waitForNoContainers } from './scenario-context.ts'
+import { dockerOn, lines, ok, outputOf } from '#test/support/meshctl.ts'
+import { placedTasksOf, type Scenario, waitForNoContainers } from './scenario-context.ts'
 import { startLinesOf, chattyTask } from './log-scenarios.ts'
 
 const pagePort = 18_084

@@ -5,7 +5,7 @@ import type { ApiNode, ApiTask } from '#model/responses/objects.ts'
 import { runProgram } from '#test/support/daemon.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import type { EngineFixture, Machine } from '#test/support/docker/engine-fixture.ts'
-import { ok, outputOf } from '#test/support/meshctl.ts'
+import { ok } from '#test/support/meshctl.ts'
 
 /** One end-to-end test that runs on a shared `EngineFixture`. */
 export interface Scenario {
@@ -33,12 +33,6 @@ export const timeoutMs = 60_000
 /** Image and arguments of a task that does nothing. */
 export const idle = ['busybox', 'sleep', '1000']
 const quickFlags = ['--no-resolve-image', '--stop-signal', 'SIGKILL', '--update-monitor', '500ms']
-
-/** Returns a function that runs the docker CLI against meshd's socket and asserts success. */
-export const dockerOn =
-  ({ daemon }: Machine) =>
-  (...args: string[]): Promise<string> =>
-    outputOf(daemon.docker(...args), `docker ${args.join(' ')}`)
 
 /** Creates a service without waiting for it, because some of them never converge. */
 export const createService = (

@@ -5,8 +5,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { waitFor } from '#test/support/eventually.ts'
 import type { EngineFixture } from '#test/support/docker/engine-fixture.ts'
+import { dockerOn } from '#test/support/meshctl.ts'
 import {
-  dockerOn,
   execInTask,
   idle,
   removeServices,

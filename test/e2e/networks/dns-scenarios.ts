@@ -5,10 +5,9 @@ import { runProgram, waitUntilUp } from '#test/support/daemon.ts'
 import type { EngineFixture, Machine } from '#test/support/docker/engine-fixture.ts'
 import { SwarmApi } from '#test/support/docker/swarm-api.ts'
 import { eventually, waitFor } from '#test/support/eventually.ts'
-import { ok } from '#test/support/meshctl.ts'
+import { dockerOn, ok } from '#test/support/meshctl.ts'
 import {
   createService,
-  dockerOn,
   execInTask,
   placedTasksOf,
   removeAndWait,

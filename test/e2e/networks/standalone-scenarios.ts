@@ -6,10 +6,9 @@ import { condaProgram } from '#test/support/conda-program.ts'
 import { runProgram, waitUntilUp } from '#test/support/daemon.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import type { EngineFixture, Machine } from '#test/support/docker/engine-fixture.ts'
-import { ok } from '#test/support/meshctl.ts'
+import { dockerOn, ok } from '#test/support/meshctl.ts'
 import {
   createService,
-  dockerOn,
   removeAndWait,
   waitForSingleTask,
   type Scenario,

@@ -5,10 +5,9 @@ import type { EngineFixture } from '#test/support/docker/engine-fixture.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import { getOver } from '#test/support/http.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
-import { ok, succeeded } from '#test/support/meshctl.ts'
+import { dockerOn, ok, succeeded } from '#test/support/meshctl.ts'
 import {
   createService,
-  dockerOn,
   idle,
   idsOf,
   runningTasksOf,

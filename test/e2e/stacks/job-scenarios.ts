@@ -3,10 +3,9 @@ import assert from 'node:assert/strict'
 import type { JobStatus } from '#model/docker.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import type { EngineFixture } from '#test/support/docker/engine-fixture.ts'
-import { ok } from '#test/support/meshctl.ts'
+import { dockerOn, ok } from '#test/support/meshctl.ts'
 import {
   createService,
-  dockerOn,
   execInTask,
   removeServices,
   tasksOf,

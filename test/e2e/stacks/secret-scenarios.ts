@@ -9,10 +9,9 @@ import type { DataKind } from '#model/secrets/data-object.ts'
 import { runProgram, waitUntilUp } from '#test/support/daemon.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import type { EngineFixture, Machine } from '#test/support/docker/engine-fixture.ts'
-import { ok } from '#test/support/meshctl.ts'
+import { dockerOn, ok } from '#test/support/meshctl.ts'
 import {
   createService,
-  dockerOn,
   execInTask,
   idle,
   placedTasksOf,

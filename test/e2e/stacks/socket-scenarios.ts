@@ -7,9 +7,9 @@ import { waitUntilUp } from '#test/support/daemon.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import type { EngineFixture } from '#test/support/docker/engine-fixture.ts'
 import { importImage } from '#test/support/docker/program-image.ts'
+import { dockerOn } from '#test/support/meshctl.ts'
 import {
   createService,
-  dockerOn,
   execInTask,
   removeAndWait,
   waitForSingleTask,

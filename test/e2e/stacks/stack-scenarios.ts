@@ -6,9 +6,8 @@ import { isSameContainer } from '#model/task-spec.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import type { EngineFixture, Machine } from '#test/support/docker/engine-fixture.ts'
 import { getOver } from '#test/support/http.ts'
-import { ok, outputOf } from '#test/support/meshctl.ts'
+import { dockerOn, ok, outputOf } from '#test/support/meshctl.ts'
 import {
-  dockerOn,
   execInTask,
   idsOf,
   runningTasksOf,

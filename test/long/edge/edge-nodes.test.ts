@@ -4,12 +4,12 @@ import { test } from 'node:test'
 import { connect } from 'node:tls'
 import { once } from 'node:events'
 import { enginesUnavailable } from '#test/e2e/engines/run-scenarios.ts'
-import { createService, dockerOn, idle } from '#test/e2e/engines/scenario-context.ts'
+import { createService, idle } from '#test/e2e/engines/scenario-context.ts'
 import { waitUntilUp } from '#test/support/daemon.ts'
 import { EngineFixture, type Machine } from '#test/support/docker/engine-fixture.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { getOver } from '#test/support/http.ts'
-import { ok } from '#test/support/meshctl.ts'
+import { dockerOn, ok } from '#test/support/meshctl.ts'
 
 const timeoutMs = 60_000
 

@@ -7,7 +7,6 @@ import { enginesUnavailable } from '#test/e2e/engines/run-scenarios.ts'
 import {
   containerRunsOf,
   createService,
-  dockerOn,
   placedTasksOf,
   removeAndWait,
   waitForRole,
@@ -18,7 +17,7 @@ import { waitUntilUp } from '#test/support/daemon.ts'
 import { EngineFixture, type Machine } from '#test/support/docker/engine-fixture.ts'
 import { expectFindings } from '#test/support/doctor.ts'
 import { eventually } from '#test/support/eventually.ts'
-import { ok } from '#test/support/meshctl.ts'
+import { dockerOn, ok } from '#test/support/meshctl.ts'
 import { FaultDisk } from './fault-disk.ts'
 
 const timeoutMs = 90_000

@@ -6,7 +6,6 @@ import { after, before, describe, test } from 'node:test'
 import { enginesUnavailable } from '#test/e2e/engines/run-scenarios.ts'
 import {
   createService,
-  dockerOn,
   placedTasksOf,
   removeAndWait,
   tasksOf,
@@ -19,7 +18,7 @@ import { EngineFixture, type Machine } from '#test/support/docker/engine-fixture
 import type { LanEngine } from '#test/support/docker/lan-engine.ts'
 import { storeImage } from '#test/support/docker/stored-images.ts'
 import { eventually } from '#test/support/eventually.ts'
-import { ok } from '#test/support/meshctl.ts'
+import { dockerOn, ok } from '#test/support/meshctl.ts'
 import type { LoopDisk } from '#test/support/volumes/loop-disk.ts'
 
 const diskMib = 200

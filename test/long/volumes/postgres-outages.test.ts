@@ -2,10 +2,10 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { enginesUnavailable } from '#test/e2e/engines/run-scenarios.ts'
-import { dockerOn, idle } from '#test/e2e/engines/scenario-context.ts'
+import { idle } from '#test/e2e/engines/scenario-context.ts'
 import type { Machine } from '#test/support/docker/engine-fixture.ts'
 import { waitFor } from '#test/support/eventually.ts'
-import { ok } from '#test/support/meshctl.ts'
+import { dockerOn, ok } from '#test/support/meshctl.ts'
 import { useDatabaseCluster, waitUntilDown, type DatabaseCluster } from './database-cluster.ts'
 
 /** Runs a task without a volume on the home. Its successor shows that the home counts as lost. */
