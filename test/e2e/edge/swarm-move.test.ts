@@ -130,7 +130,7 @@ test(
       succeeded(meshctl(daemon.socketPath, line.split(' '), { ...options, onOutput }))
     const isServed = async () => (await visit(site.address, `https://${site.host}`)) === site.body
     const askTraefik = async (): Promise<string> => {
-      const curl = ['curl', '-H', `Host: ${site.host}`, `${site.address}:18080`]
+      const curl = ['curl', '--noproxy', '*', '-H', `Host: ${site.host}`, `${site.address}:18080`]
       return (await runProgram('ip', ['netns', 'exec', host.name, ...curl])).stdout
     }
     const replicas = () =>
