@@ -136,12 +136,13 @@ function sitesOfRouter(
   )
 }
 
+/** Whether a site has a host and a path that a route names. */
+export const isSiteOf = (site: Site, { locations }: MoveRoute): boolean =>
+  'path' in site && locations.includes(site.host + site.path)
+
 /** Whether a site belongs to a route that leads to Traefik's own pages. */
 export const isPageOfTraefik = (site: Site, routes: readonly MoveRoute[]): boolean =>
-  'path' in site &&
-  routes.some(
-    ({ use, locations }) => use.kind === 'internal' && locations.includes(site.host + site.path),
-  )
+  routes.some((route) => route.use.kind === 'internal' && isSiteOf(site, route))
 
 /** Lists the sites of the routes that the edge cannot serve. */
 export const brokenSitesOf = (routes: readonly MoveRoute[]): Site[] =>

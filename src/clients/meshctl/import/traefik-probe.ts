@@ -2,7 +2,7 @@
 import type { SiteAnswer } from '#model/diagnosis/site-answer.ts'
 import type { Site } from '../migration/sites.ts'
 import type { Vantage } from '../migration/vantage.ts'
-import type { MoveRoute } from './routes.ts'
+import { isSiteOf, type MoveRoute } from './routes.ts'
 import type { TraefikPlan } from './traefik-plan.ts'
 
 /** What a probe of Traefik works with. */
@@ -22,9 +22,9 @@ export async function lacksRoute(
   serviceName: string,
   { vantage, routes, answersBefore }: TraefikProbeDeps,
 ): Promise<boolean> {
-  const locations = routes.flatMap((it) => (it.services.includes(serviceName) ? it.locations : []))
+  const ownRoutes = routes.filter(({ services }) => services.includes(serviceName))
   const sites = [...answersBefore].flatMap(([site, before]) => {
-    const isOfService = 'path' in site && locations.includes(site.host + site.path)
+    const isOfService = ownRoutes.some((route) => isSiteOf(site, route))
     const connectPort = ports.find(({ from }) => from === site.port)?.to.PublishedPort
     return isOfService && before.kind === 'response' && connectPort ? { ...site, connectPort } : []
   })
