@@ -12,6 +12,13 @@ function onOneNode(spec: Partial<ServiceSpec> = {}): FakeCluster {
   return cluster
 }
 
+/** Runs one pass after `waitMs`, and lists the nodes of the runnable tasks. */
+function nodesAfter(cluster: FakeCluster, waitMs: number): string[] {
+  cluster.advance(waitMs)
+  cluster.pass()
+  return cluster.runnable.map((task) => String(task.node)).toSorted()
+}
+
 test('stops a task on a drained node once its successor runs elsewhere', () => {
   const cluster = onOneNode()
   cluster.addNode('n2')
@@ -59,14 +66,9 @@ test('a task of a drained node waits for a slow successor until the update deadl
   const cluster = onOneNode({ Labels: { 'mesh.update.deadline': '5m' } })
   cluster.addNode('n2')
   cluster.setAvailability('n1', 'drain')
-  const nodesAfter = (waitMs: number): unknown[] => {
-    cluster.advance(waitMs)
-    cluster.pass()
-    return cluster.runnable.map((task) => String(task.node)).toSorted()
-  }
-  assert.deepEqual(nodesAfter(0), [idOf('n1'), idOf('n2')])
-  assert.deepEqual(nodesAfter(299_000), [idOf('n1'), idOf('n2')])
-  assert.deepEqual(nodesAfter(1000), [idOf('n2')])
+  assert.deepEqual(nodesAfter(cluster, 0), [idOf('n1'), idOf('n2')])
+  assert.deepEqual(nodesAfter(cluster, 299_000), [idOf('n1'), idOf('n2')])
+  assert.deepEqual(nodesAfter(cluster, 1000), [idOf('n2')])
 })
 
 test('restarts a failed successor after the restart delay, and keeps the drained task', () => {
@@ -86,30 +88,25 @@ test('restarts a failed successor after the restart delay, and keeps the drained
 for (const failures of [0, 2]) {
   test(`a drain gets its full wait after a cancelled drain with ${failures} failed successors`, () => {
     const cluster = onOneNode()
-    const nodesAfter = (waitMs: number): string[] => {
-      cluster.advance(waitMs)
-      cluster.pass()
-      return cluster.runnable.map((task) => String(task.node)).toSorted()
-    }
     const failSuccessor = (): void => {
       const successor = cluster.runnable.find((task) => task.node === idOf('n2'))
       cluster.report(successor ?? assert.fail('the slot has no successor'), 'failed')
-      nodesAfter(10_000)
+      nodesAfter(cluster, 10_000)
     }
 
     cluster.addNode('n2')
     cluster.setAvailability('n1', 'drain')
-    nodesAfter(1000)
+    nodesAfter(cluster, 1000)
     for (let count = 0; count < failures; count++) failSuccessor()
     cluster.setAvailability('n1', 'active')
-    assert.deepEqual(nodesAfter(0), [idOf('n1')])
+    assert.deepEqual(nodesAfter(cluster, 0), [idOf('n1')])
     cluster.converge()
 
     cluster.setAvailability('n1', 'drain')
-    assert.deepEqual(nodesAfter(120_000), [idOf('n1'), idOf('n2')])
+    assert.deepEqual(nodesAfter(cluster, 120_000), [idOf('n1'), idOf('n2')])
     failSuccessor()
-    assert.deepEqual(nodesAfter(49_000), [idOf('n1'), idOf('n2')])
-    assert.deepEqual(nodesAfter(1000), [idOf('n2')])
+    assert.deepEqual(nodesAfter(cluster, 49_000), [idOf('n1'), idOf('n2')])
+    assert.deepEqual(nodesAfter(cluster, 1000), [idOf('n2')])
   })
 }
 
