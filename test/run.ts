@@ -3,7 +3,8 @@
  * [--shard I/N] [--verbose] [--record-times] [--record-passed FILE] [PATH …]`. `runner/plan.ts` describes the tiers. Paths
  * restrict the run to those files or folders. `docs/soak.md` has the further flags of `--soak cluster`.
  *
- * It prints a line for each folder, then each failure in full, and last `N passed, N failed, N skipped`.
+ * It prints a line for each folder, and a failure in full as soon as its job ends. Last come the failed
+ * tests, the command that repeats their files, and `N passed, N failed, N skipped`.
  * With `--verbose`, and in the long tier, whose tests print their figures, it prints all output.
  */
 import { randomInt } from 'node:crypto'
@@ -21,7 +22,13 @@ import {
   type TestLane,
 } from './runner/plan.ts'
 import { findUntestedPromises, longPromises, promises } from './runner/promises.ts'
-import { formatCounts, formatFailure, formatTiming, FolderProgress } from './runner/report.ts'
+import {
+  formatCounts,
+  formatFailure,
+  formatRepeatCommand,
+  formatTiming,
+  FolderProgress,
+} from './runner/report.ts'
 import { runJob, type JobResult } from './runner/run-job.ts'
 import { jobsOfShard, parseShard } from './runner/shard.ts'
 import { recordSeconds } from './runner/times.ts'
@@ -93,6 +100,18 @@ const jobs = jobsOfShard(
 const progress = new FolderProgress([...jobs])
 const results: JobResult[] = []
 
+const hasFailed = ({ tests }: JobResult): boolean =>
+  tests.some(({ outcome }) => outcome === 'failed')
+
+/** Prints how to repeat the failures of these jobs. */
+function printRepeatHint(failed: readonly JobResult[]): void {
+  const seed = `--seed ${values.seed}`
+  if (values.soak.length > 0) return console.log(`repeat this run with ${seed}`)
+
+  const flags = [...(values.ci ? ['--ci'] : []), ...(values.long ? ['--long', seed] : [])]
+  console.log(`repeat with: ${formatRepeatCommand(failed, flags)}`)
+}
+
 async function runLane(lane: TestLane): Promise<void> {
   const queue = lane.jobs.filter((job) => jobs.has(job)).values()
   const work = async (): Promise<void> => {
@@ -100,6 +119,8 @@ async function runLane(lane: TestLane): Promise<void> {
       // A person waits for chosen files, so they must not yield to other programs.
       const result = await runJob(paths.length > 0 ? { ...job, isLowPriority: false } : job)
       if (isVerbose) console.log(`\n# ${formatTiming(result)}\n${result.output}`)
+      else if (hasFailed(result)) console.log(formatFailure(result))
+      if (hasFailed(result)) printRepeatHint([result])
       for (const line of progress.add(result)) console.log(line)
       results.push(result)
     }
@@ -124,9 +145,6 @@ const startsDaemons = [...jobs].some(({ name }) => needsHost(name))
 // Only a run of chosen files uses the sources, whose stack traces are easier to read.
 if (allowsSkips ? paths.length === 0 : startsDaemons) await useRelease()
 for (const lanes of stages) await Promise.all(lanes.map(runLane))
-
-const hasFailed = ({ tests }: JobResult): boolean =>
-  tests.some(({ outcome }) => outcome === 'failed')
 
 if (values['record-times']) {
   const times = results
@@ -155,7 +173,6 @@ if (isVerbose || values.ci) {
   const named = slowest.filter(({ job, seconds }, rank) => rank < 10 || seconds > job.budgetSeconds)
   console.log(`\nslowest files:\n${named.map(formatTiming).join('\n')}`)
 }
-for (const result of results.filter(hasFailed)) console.log(formatFailure(result))
 console.log()
 for (const { file, name, outcome, reason } of tests) {
   if (outcome === 'passed') continue
@@ -165,7 +182,7 @@ for (const { file, name, outcome, reason } of tests) {
 
 const outcomes = new Set(tests.map(({ outcome }) => outcome))
 const cpuSeconds = results.reduce((sum, result) => sum + result.cpuSeconds, 0)
-if (isLong && outcomes.has('failed')) console.log(`repeat this run with --seed ${values.seed}`)
+if (results.some(hasFailed)) printRepeatHint(results)
 console.log(`${Math.round(process.uptime())} s, ${Math.round(cpuSeconds)} CPU s`)
 console.log(formatCounts(tests))
 const isGreen =

@@ -7,7 +7,7 @@ import { allFiles, ciPlan, defaultPlan, longFilesInCi, longPlan, slowTests } fro
 import type { Job, TestLane } from './plan.ts'
 import { basicPrograms } from './programs.ts'
 import { findUntestedPromises, promises } from './promises.ts'
-import { FolderProgress } from './report.ts'
+import { FolderProgress, formatRepeatCommand } from './report.ts'
 import { jobsOfShard, parseShard } from './shard.ts'
 
 const jobsOf = (plan: readonly (readonly TestLane[])[]): Job[] =>
@@ -63,6 +63,24 @@ test('a folder is reported once, after its last job, with the tests of its own f
   assert.deepEqual(progress.add({ job: second, tests: [result('test/b/y.test.ts', 'passed')] }), [
     'FAIL test/b: 1 passed, 1 failed, 0 skipped',
   ])
+})
+
+test('in CI, no unit test waits for a cluster or a simulation', () => {
+  const isUnit = ({ files }: Job): boolean => files.some((file) => /^test\/(mesh|src)\//.test(file))
+  const isSlow = ({ name }: Job): boolean => /^test\/(e2e|integration|long|sim|smoke)\//.test(name)
+  const [firstStage = []] = ciPlan(() => true)
+  const early = firstStage.flatMap(({ jobs }) => jobs.slice(0, jobs.findIndex(isSlow)))
+
+  assert.deepEqual(namesOf(early.filter(isUnit)), namesOf(ciJobs.filter(isUnit)))
+  assert.ok(early.every(({ isLowPriority }) => !isLowPriority))
+})
+
+test('the command that repeats a run names each failed file once', () => {
+  const tests = [result('test/a.test.ts', 'passed'), result('test/b.test.ts', 'failed')]
+  assert.equal(
+    formatRepeatCommand([{ tests }, { tests }], ['--ci']),
+    'npm test -- --ci test/b.test.ts',
+  )
 })
 
 test('CI runs the listed long files, and no other', () => {

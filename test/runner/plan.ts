@@ -140,14 +140,17 @@ function inBatches(jobs: readonly Job[]): Job[] {
   )
 }
 
-function computeLane(files: readonly string[], env: Env): TestLane {
+/** Returns the one job that runs all tests of pure code, or no job if `files` has no such test. */
+function pureJobs(files: readonly string[]): Job[] {
   const pure = files.filter((file) => pureTests.test(file))
-  const others = files.filter((file) => kindOf(file) === 'compute' && !pureTests.test(file))
-  const shared = pure
-    .slice(0, 1)
-    .map((file) => ({ ...jobOf(file), name: 'pure code', files: pure }))
-  return { jobs: [...shared, ...others.map((file) => jobOf(file, env))], concurrency: 1 }
+  return pure.slice(0, 1).map((file) => ({ ...jobOf(file), name: 'pure code', files: pure }))
 }
+
+/** Returns a job for each simulation and each fuzzer. */
+const simulationJobs = (files: readonly string[], env: Env): Job[] =>
+  files
+    .filter((file) => kindOf(file) === 'compute' && !pureTests.test(file))
+    .map((file) => jobOf(file, env))
 
 const jobsOf = (files: readonly string[], kind: Kind): Job[] =>
   files.filter((file) => kindOf(file) === kind).map((file) => jobOf(file))
@@ -236,8 +239,13 @@ export function defaultPlan(): Plan {
   )
   const jobs = [...jobsOf(files, 'e2e'), ...inBatches(jobsOf(files, 'unit'))]
   // The low-priority jobs end last, and then have both cores.
-  const compute = { ...computeLane(files, { MESH_SIM_RAFT_SEEDS: '2' }), concurrency: 2 }
-  return [[{ jobs, concurrency: 3 }, compute]]
+  const compute = [...pureJobs(files), ...simulationJobs(files, { MESH_SIM_RAFT_SEEDS: '2' })]
+  return [
+    [
+      { jobs, concurrency: 3 },
+      { jobs: compute, concurrency: 2 },
+    ],
+  ]
 }
 
 /**
@@ -268,7 +276,12 @@ export const longFilesInCi: readonly string[] = [
   'test/long/lifecycle/corrupt-log.test.ts',
 ]
 
-/** `npm test -- --ci`: `longFilesInCi`, and all other folders on both ingress engines. */
+/**
+ * `npm test -- --ci`: `longFilesInCi`, and all other folders on both ingress engines.
+ *
+ * The unit tests come first, because they fail most often. The simulations come last: they use the CPU
+ * time that the largest clusters leave, and in the first stage they would lengthen the run.
+ */
 export function ciPlan(isSelected: Filter): Plan {
   const files = allFiles.filter(isSelected)
   const scenarios = jobsOf(files, 'e2e').flatMap(onEnginesOfCi)
@@ -276,15 +289,17 @@ export function ciPlan(isSelected: Filter): Plan {
   // With the timeout of a scenario, a long test that hangs is reported before CI itself is stopped.
   const long = longFilesInCi.filter(isSelected).map((file) => jobOf(file, {}, 'e2e'))
   const others = scenarios.filter((job) => !needsBothCores(job))
+  // The pure code opens the shorter lane. At a low priority, it would hold up the jobs behind it.
+  const pure = pureJobs(files).map((job) => ({ ...job, isLowPriority: false }))
 
   return [
     [
-      { jobs: scenarios.filter(needsBothCores), concurrency: 1 },
-      computeLane(files, { MESH_SIM_RAFT_SEEDS: '15' }),
+      { jobs: [...shorter('unit'), ...slowestFirst(others)], concurrency: 2 },
+      { jobs: [...pure, ...long, ...slowestFirst(shorter('integration'))], concurrency: 1 },
     ],
     [
-      { jobs: [...slowestFirst(others), ...shorter('unit')], concurrency: 2 },
-      { jobs: [...long, ...slowestFirst(shorter('integration'))], concurrency: 1 },
+      { jobs: scenarios.filter(needsBothCores), concurrency: 1 },
+      { jobs: simulationJobs(files, { MESH_SIM_RAFT_SEEDS: '15' }), concurrency: 1 },
     ],
   ]
 }

@@ -24,6 +24,16 @@ export function formatFailure({ job, output }: JobResult): string {
   return `\n# ${job.name} failed\n${lines.join('\n')}`
 }
 
+/** Returns the command that runs the failed files of these jobs again, with the runner's `flags`. */
+export function formatRepeatCommand(
+  results: readonly Pick<JobResult, 'tests'>[],
+  flags: readonly string[],
+): string {
+  const failed = results.flatMap(({ tests }) => tests).filter(({ outcome }) => outcome === 'failed')
+  const files = new Set(failed.map(({ file }) => file))
+  return ['npm test --', ...flags, ...files].join(' ')
+}
+
 /** The line of progress that counts a file: its folder, at most three levels below `test`, or a slow job. */
 const lineOf = (job: Job, file: string): string =>
   needsHost(file) ? job.name : dirname(file).split('/', 4).join('/')
