@@ -10,6 +10,7 @@ test('docs/reference is current', () => {
   }
 })
 
-test('the changelog starts with the current version', () => {
-  assert.equal(/^## (\S+)/m.exec(readSourceFile('docs/changelog.md'))?.[1], productVersion)
+test('the changelog starts with the current version, or with the release of a candidate', () => {
+  const [release] = productVersion.split('-')
+  assert.equal(/^## (\S+)/m.exec(readSourceFile('docs/changelog.md'))?.[1], release)
 })
