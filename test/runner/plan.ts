@@ -177,7 +177,13 @@ export const slowTests: readonly string[] = Object.entries({
     'task-sessions/',
     'volumes/volumes',
   ],
-  'src/clients/meshctl': ['access', 'image', 'import/handover', 'rollout/route-watch', 'stack'],
+  'src/clients/meshctl': [
+    'access',
+    'image',
+    'rollout/route-watch',
+    'stack',
+    'swarm-import/handover',
+  ],
   'src/ingress': [
     'dead-task',
     'detour/detours',

@@ -17,7 +17,7 @@ import { mergeConcerns, type Concerns, type Risk, type Step } from '../migration
 import type { PlanFlags } from '../migration/run-plan.ts'
 import { exitCodes, toCommandError } from '../session/command-error.ts'
 import type { Session } from '../session/session.ts'
-import { addCertificates, changeEdge } from './edge.ts'
+import { addCertificates, changeEdge } from '../edge/edge.ts'
 import type { ImportClients, ImportFacts } from './import-facts.ts'
 import { optIn, type ImportPlan } from './import-plan.ts'
 import { checkExtraHosts, findCertificateReaders } from './traefik-container.ts'

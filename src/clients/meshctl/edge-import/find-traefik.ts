@@ -34,7 +34,7 @@ import {
   readTraefikProcess,
   type ConfigFiles,
   type ConfigMount,
-} from './config-files.ts'
+} from '../edge/config-files.ts'
 import { findDockerHost } from './docker-host.ts'
 
 /** A Traefik with the means to read its files. */

@@ -28,7 +28,7 @@ import {
   storeSettings,
   type ImportContext,
 } from './import-settings.ts'
-import { formatDefaults, parseEntryPoint } from './settings-flags.ts'
+import { formatDefaults, parseEntryPoint } from '../edge/settings-flags.ts'
 import { switchBack, switchToEdge } from './switch.ts'
 import { findStopObstacles } from './traefik-container.ts'
 

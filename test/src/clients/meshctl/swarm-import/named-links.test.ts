@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { findNamedLinks } from '#clients/meshctl/import/named-links.ts'
+import { findNamedLinks } from '#clients/meshctl/swarm-import/named-links.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import type { ApiData } from '#model/responses/objects.ts'
 import { specOf } from './two-sides.ts'

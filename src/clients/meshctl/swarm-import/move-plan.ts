@@ -1,7 +1,7 @@
 // Makes the plan of a move in either direction. It is pure.
 import { compileSpecs } from '#model/access/swarm-move.ts'
 import { isBuiltInEntryPoint } from '#model/edge/settings.ts'
-import { describeSource, storedFormOf } from '../edge/import-plan.ts'
+import { describeSource, storedFormOf } from '../edge-import/import-plan.ts'
 import { mergeConcerns, note, obstacle, risk, type Concern, type Plan } from '../migration/plan.ts'
 import type { Site, SiteList } from '../migration/sites.ts'
 import { markOf, unmarked } from '../swarm/import-mark.ts'

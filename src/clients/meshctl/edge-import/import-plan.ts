@@ -33,7 +33,7 @@ import {
   usersIn,
   variablesIn,
   type NamedCertificate,
-} from './dynamic-files.ts'
+} from '../edge/dynamic-files.ts'
 import type { FoundTraefik } from './find-traefik.ts'
 
 /** Where Traefik's static configuration comes from. */

@@ -2,7 +2,7 @@
 import type { ServiceSpec } from '#model/docker.ts'
 import { hasImportedTraefik } from '#model/edge/settings.ts'
 import type { ApiService } from '#model/responses/objects.ts'
-import { isTraefikImage } from '../edge/find-traefik.ts'
+import { isTraefikImage } from '../edge-import/find-traefik.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
 import { markOf, unmarked } from '../swarm/import-mark.ts'
 import { routedHostsOf, stackOf } from './links.ts'

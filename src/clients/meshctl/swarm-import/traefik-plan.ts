@@ -12,7 +12,7 @@ import {
 import type { ApiData, ApiNode, ApiService } from '#model/responses/objects.ts'
 import { engineRange } from '#model/task-addresses.ts'
 import { defaultUpdateConfig } from '#model/task-spec.ts'
-import type { ImportPlan } from '../edge/import-plan.ts'
+import type { ImportPlan } from '../edge-import/import-plan.ts'
 import {
   markOf,
   unmarked,

@@ -1,6 +1,6 @@
 // `meshctl swarm import`: reads the facts, plans a move in either direction, asks, and runs the plan.
 import { printAccessChanges } from '../access/preview.ts'
-import { printWatcherAdvice } from '../edge/import-settings.ts'
+import { printWatcherAdvice } from '../edge-import/import-settings.ts'
 import { parseDurationNs } from '../flags/value-parsers.ts'
 import { mergeConcerns } from '../migration/plan.ts'
 import { firewallConcerns } from '../migration/reachability.ts'
