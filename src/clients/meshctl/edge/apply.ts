@@ -22,7 +22,7 @@ const pollMs = 1000
 
 interface ApplyFlags {
   readonly watch?: boolean
-  readonly 'dry-run'?: boolean
+  readonly dryRun?: boolean
 }
 
 /** The dynamic files to apply, and how they are read. */
@@ -50,7 +50,7 @@ export async function applyDynamicFiles(
     return apply(session, named.path, await readContent(session, named), flags)
   }
 
-  if (flags['dry-run']) throw usageError('--dry-run may not be combined with --watch')
+  if (flags.dryRun) throw usageError('--dry-run may not be combined with --watch')
   if (path === '-') throw usageError('standard input cannot be watched', 'name a file or a folder')
   await watch(session, named)
 }

@@ -12,6 +12,7 @@ import { invalidValue, toCommandError, usageError } from '../session/command-err
 import { observeReach, warnOfUnreachable } from '../session/reachability.ts'
 import type { NamedCertificate } from './dynamic-files.ts'
 import { edgeChangeOf } from './settings-flags.ts'
+import { FlagValues } from '../flags/flag-values.ts'
 import {
   printListing,
   printObjects,
@@ -36,7 +37,8 @@ export async function enableEdge(session: Session, options: object): Promise<voi
  * @throws CommandError (usage) if no flag is given.
  */
 export async function updateEdge(session: Session, options: object): Promise<void> {
-  if (Object.keys(options).every((name) => name === 'accept' || name === 'dry-run')) {
+  const flags = new FlagValues(options, session.io.env)
+  if (!flags.hasOtherThan('accept', 'dry-run')) {
     throw usageError('nothing to change', 'add a flag; `meshctl edge update --help` lists them')
   }
   const Edge = await edgeChangeOf(options, session.io)

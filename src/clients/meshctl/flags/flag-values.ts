@@ -2,6 +2,13 @@ import { Option } from 'commander'
 import { collect } from './common-flags.ts'
 
 /**
+ * Returns the key under which commander stores a flag, such as `dryRun` for `dry-run`. The options of this
+ * file use the same keys, so a reader finds a flag in whichever way the command has declared it.
+ */
+const keyOf = (name: string): string =>
+  name.replaceAll(/-(.)/g, (_, letter: string) => letter.toUpperCase())
+
+/**
  * The parsed flags of a command line, by their Docker names. A getter returns undefined if absent.
  */
 export class FlagValues {
@@ -15,31 +22,32 @@ export class FlagValues {
 
   /** Returns the value of a single-valued flag. */
   text(name: string): string | undefined {
-    return this.#flags[name] as string | undefined
+    return this.#flags[keyOf(name)] as string | undefined
   }
 
   /** Returns the values of a repeatable flag. */
   texts(name: string): readonly string[] | undefined {
-    return this.#flags[name] as readonly string[] | undefined
+    return this.#flags[keyOf(name)] as readonly string[] | undefined
   }
 
   isOn(name: string): boolean | undefined {
-    return this.#flags[name] as boolean | undefined
+    return this.#flags[keyOf(name)] as boolean | undefined
   }
 
   has(...names: readonly string[]): boolean {
-    return names.some((name) => this.#flags[name] !== undefined)
+    return names.some((name) => this.#flags[keyOf(name)] !== undefined)
   }
 
-  /** Returns the names of the flags that are present and not in `names`. */
-  namesExcept(names: ReadonlySet<string>): readonly string[] {
-    return Object.keys(this.#flags).filter((name) => !names.has(name))
+  /** Whether a flag is present that is not among `names`. */
+  hasOtherThan(...names: readonly string[]): boolean {
+    const keys = new Set(names.map(keyOf))
+    return Object.keys(this.#flags).some((key) => !keys.has(key))
   }
 }
 
 /**
- * An option that stores its value under the flag's exact name. Commander would treat `--no-x` as
- * negating `--x`.
+ * An option that stores its value under the key of the flag's whole name, so `--no-healthcheck` sets
+ * `noHealthcheck`. Commander would treat `--no-x` as negating `--x`.
  */
 class NamedOption extends Option {
   readonly #name: string
@@ -51,7 +59,7 @@ class NamedOption extends Option {
   }
 
   override attributeName(): string {
-    return this.#name
+    return keyOf(this.#name)
   }
 }
 

@@ -28,7 +28,7 @@ const settings = valueFlags(containerPath('Healthcheck'), {
 
 const settingNames = settings
   .flatMap(({ options }) => options('create'))
-  .map((option) => option.attributeName())
+  .map((option) => option.name())
 
 /**
  * The flag `--no-healthcheck`. Any `--health-*` flag re-enables a disabled check, with the image's

@@ -25,7 +25,7 @@ interface CreateFlags {
   readonly internal?: boolean
   readonly ipv6?: boolean
   readonly ingress?: boolean
-  readonly 'config-only'?: boolean
+  readonly configOnly?: boolean
   readonly configFrom?: string
   readonly scope?: string
   readonly auxAddress?: readonly string[]
@@ -44,11 +44,11 @@ export async function createNetwork(
   const { Id, Warning } = await session.client.createNetwork({
     Name: name,
     // A configuration belongs to one node.
-    Driver: flags.driver ?? (flags['config-only'] === true ? 'bridge' : 'overlay'),
+    Driver: flags.driver ?? (flags.configOnly === true ? 'bridge' : 'overlay'),
     ...(flags.scope !== undefined && { Scope: flags.scope }),
     ...(flags.ipv6 === true && { EnableIPv6: true }),
     ...(flags.ingress === true && { Ingress: true }),
-    ...(flags['config-only'] === true && { ConfigOnly: true }),
+    ...(flags.configOnly === true && { ConfigOnly: true }),
     ...(flags.configFrom !== undefined && { ConfigFrom: { Network: flags.configFrom } }),
     Attachable: flags.attachable === true,
     Internal: flags.internal === true,

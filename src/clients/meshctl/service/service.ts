@@ -281,7 +281,7 @@ export async function removeServices(
 }
 
 /** The flags that may be combined with `--rollback`. */
-const nonSpecFlags: ReadonlySet<string> = new Set([
+const nonSpecFlags: readonly string[] = [
   'rollback',
   'accept',
   'dry-run',
@@ -290,7 +290,7 @@ const nonSpecFlags: ReadonlySet<string> = new Set([
   'timeout',
   'no-resolve-image',
   'with-registry-auth',
-])
+]
 
 /**
  * `service update`: applies the flags to a service's spec, and waits for the rollout unless
@@ -305,7 +305,7 @@ export async function updateService(
 ): Promise<void> {
   const flagValues = new FlagValues(flags, session.io.env)
   if (flagValues.isOn('rollback') === true) {
-    if (flagValues.namesExcept(nonSpecFlags).length > 0) {
+    if (flagValues.hasOtherThan(...nonSpecFlags)) {
       throw usageError('other flags may not be combined with --rollback')
     }
     return rollBackService(session, name, flags)

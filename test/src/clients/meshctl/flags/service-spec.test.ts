@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { FlagValues } from '#clients/meshctl/flags/flag-values.ts'
+import { FlagValues, valueOption } from '#clients/meshctl/flags/flag-values.ts'
 import { applyFlags } from '#clients/meshctl/flags/service-spec.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import { startApi } from '#test/support/api-server.ts'
@@ -30,8 +30,14 @@ const spec: ServiceSpec = {
   },
 }
 
-const changed = (flags: object): ServiceSpec =>
-  applyFlags(spec, new FlagValues(flags, { HOME: '/root' }))
+/** Applies flags, by their Docker names, to `spec`. */
+function changed(flags: object): ServiceSpec {
+  const parsed = Object.entries(flags).map(([name, value]) => [
+    valueOption(`--${name}`, '').attributeName(),
+    value,
+  ])
+  return applyFlags(spec, new FlagValues(Object.fromEntries(parsed), { HOME: '/root' }))
+}
 
 test('keeps the fields that no flag sets', () => {
   assert.deepEqual(changed({}), spec)
