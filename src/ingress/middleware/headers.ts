@@ -36,15 +36,7 @@ export function editHeaders(config: HeadersMiddleware): MiddlewareStep {
     ([name, value]) => /^x-forwarded-for$/i.test(name) && !value,
   )
   const isAllowed = config.allowedHosts && compileHostCheck(config.allowedHosts)
-
-  // A request with one of these fields counts as HTTPS, for which the TLS edits apply.
-  const markers = (config.tlsMarkers ?? []).map(
-    ([name, value]) => [new FieldName(name), value] as const,
-  )
-  const isMarked = ({ fields }: EdgeRequest): boolean => {
-    for (const marker of markers) if (fields.get(marker[0]) === marker[1]) return true
-    return false
-  }
+  const isMarked = compileTlsMarkers(config.tlsMarkers ?? [])
 
   const onRequest = (request: EdgeRequest): DirectResponse | null => {
     applyEdits(requestEdits, request.fields)
@@ -82,6 +74,21 @@ function applyEdits(edits: readonly CompiledEdit[], fields: EditableFields): voi
   for (const { name, value } of edits) {
     if (value.length === 0) fields.remove(name)
     else fields.set(name, value)
+  }
+}
+
+/**
+ * Compiles `sslProxyHeaders`: a request with one of these fields counts as HTTPS. The usual marker
+ * `X-Forwarded-Proto: https` includes `wss`.
+ */
+function compileTlsMarkers(markers: readonly HeaderEdit[]): (request: EdgeRequest) => boolean {
+  const readsProto = markers.some(
+    ([name, value]) => /^x-forwarded-proto$/i.test(name) && value === 'https',
+  )
+  const compiled = markers.map(([name, value]) => ({ name: new FieldName(name), value }))
+  return (request) => {
+    for (const { name, value } of compiled) if (request.fields.get(name) === value) return true
+    return readsProto && request.isForwardedHttps
   }
 }
 

@@ -24,25 +24,27 @@ export function redirectScheme(config: RedirectScheme): MiddlewareStep {
     onRequest(request) {
       const scheme = request.isForwardedHttps ? 'https' : 'http'
       const port = Number(request.host.slice(request.hostname.length + 1)) || defaultPorts[scheme]
-      const isThere = scheme === config.scheme && port === (config.port ?? defaultPorts[scheme])
+      const hasPort = port === (config.port ?? defaultPorts[scheme])
+      const isThere = scheme === config.scheme && (hasPort || config.authority !== undefined)
       return isThere ? null : redirectToScheme(request, config)
     },
   }
 }
 
-/** Returns the redirect to the same host and target under another scheme and port. */
+/** Returns the redirect to the same target under another scheme and port, by default on the same host. */
 export function redirectToScheme(
   request: EdgeRequest,
-  { scheme, port, isPermanent }: RedirectScheme,
+  { scheme, port, authority, isPermanent }: RedirectScheme,
 ): DirectResponse {
   const suffix = port === undefined || port === defaultPorts[scheme] ? '' : `:${port}`
+  const host = authority ?? request.hostname + suffix
   const target = escapeRawBytes(request.target)
-  return redirect(request, `${scheme}://${request.hostname}${suffix}${target}`, isPermanent)
+  return redirect(request, `${scheme}://${host}${target}`, isPermanent)
 }
 
 /**
  * Traefik's `redirectregex`: redirects to the URL that a pattern's replacement gives. The pattern
- * sees the whole URL, with its port and query.
+ * sees the whole URL, with its port and query. As in Traefik, its scheme is that of the connection.
  */
 export function redirectRegex(
   config: Extract<Middleware, { kind: 'redirect-regex' }>,

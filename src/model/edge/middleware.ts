@@ -17,6 +17,8 @@ export type Middleware =
       readonly kind: 'redirect-scheme'
       readonly scheme: string
       readonly port?: number
+      /** `sslHost`: replaces the host and the port in a redirect. A request with the scheme passes on any host. */
+      readonly authority?: string
       readonly isPermanent: boolean
     }
   | {

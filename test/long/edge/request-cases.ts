@@ -98,6 +98,12 @@ export const requestCases: readonly RequestCase[] = [
   },
   { name: 'sticky.cookie', service: { 'sticky.cookie': 'true' }, requests: [{}] },
   {
+    name: 'redirectscheme after wss',
+    middleware: { 'headers.customrequestheaders.X-Forwarded-Proto': 'wss' },
+    next: { 'redirectscheme.scheme': 'https' },
+    requests: [{ headers: { connection: 'Upgrade', upgrade: 'websocket' }, status: 101 }],
+  },
+  {
     name: 'redirectscheme',
     middleware: { 'redirectscheme.scheme': 'https' },
     requests: [

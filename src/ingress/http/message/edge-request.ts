@@ -24,6 +24,7 @@ const requestIdName = new FieldName('X-Request-Id')
 const serverName = ascii(hostname())
 const defaultPorts = { http: ascii('80'), https: ascii('443') }
 const httpsScheme = ascii('https')
+const wssScheme = ascii('wss')
 const noCookies: readonly string[] = []
 const getMethod = ascii('GET')
 /**
@@ -168,12 +169,20 @@ export class EdgeRequest implements RequestHead {
     return this.fields.text(this.targetFrom, this.targetTo)
   }
 
-  /** The client used HTTPS, to this node or to a trusted proxy in front of it. */
+  /**
+   * The client used TLS, to this node or to a trusted proxy in front of it. For a WebSocket, Traefik
+   * states that as `wss`.
+   */
   get isForwardedHttps(): boolean {
     const { fields } = this
     const index = fields.indexOf(forwardedNames.proto)
     if (index < 0) return this.isTls
-    return fields.equalsIgnoreCase(fields.valueFrom(index), fields.valueTo(index), httpsScheme)
+
+    const from = fields.valueFrom(index)
+    const to = fields.valueTo(index)
+    return (
+      fields.equalsIgnoreCase(from, to, httpsScheme) || fields.equalsIgnoreCase(from, to, wssScheme)
+    )
   }
 
   /** Replaces the request's host. The bytes must be a valid authority. */

@@ -7,6 +7,7 @@ import { BucketTable } from '#ingress/middleware/bucket-table.ts'
 import { readUntil } from '../http/test-listener.ts'
 import { httpRoute } from '../router/edge-table.ts'
 import { TestEdge, type RequestSpec } from '../router/test-edge.ts'
+import { stepsOf } from './steps-of.ts'
 
 const edge = await TestEdge.open('127.0.71.3')
 const headers = (edits: Partial<HeadersMiddleware>): Middleware => ({
@@ -41,6 +42,46 @@ test('redirectscheme passes a request that has the scheme and the port', async (
   assert.equal(await edge.statusOf('/', { host: 'a.test:443' }), 200)
   edge.use([https, { kind: 'redirect-scheme', scheme: 'https', port: 8443, isPermanent: false }])
   assert.equal(await redirectOf('/'), '302 https://a.test:8443/')
+})
+
+for (const [proto, isTrusted, isSecure] of [
+  ['https', true, true],
+  ['wss', true, true],
+  ['WSS', true, true],
+  ['ws', true, false],
+  ['wss', false, false],
+] as const) {
+  test(`${proto} from a ${isTrusted ? 'trusted proxy' : 'client'} means ${isSecure ? 'TLS' : 'cleartext'}`, async () => {
+    const spec = { headers: { 'x-forwarded-proto': proto } }
+    const options = { trust: isTrusted ? ['127.0.0.0/8'] : [] }
+    const sendThrough = async (middlewares: readonly Middleware[], redirect = {}) => {
+      const entryPoints = [{ name: 'web', protocol: 'tcp', port: edge.port, ...redirect }] as const
+      edge.route({ entryPoints, http: [httpRoute('a.test', 'app', { middlewares })], options })
+      return (await edge.send('/live', spec)).headers
+    }
+
+    const replies = [
+      await sendThrough([], { redirectToHttpsPort: 443 }),
+      await sendThrough(stepsOf({ redirectScheme: { scheme: 'https' } })),
+      await sendThrough(stepsOf({ headers: { sslRedirect: true, sslHost: 'b.test:8443' } })),
+    ]
+    const redirects = ['https://a.test/live', 'https://a.test/live', 'https://b.test:8443/live']
+    assert.deepEqual(
+      replies.flatMap(({ location }) => location ?? []),
+      isSecure ? [] : redirects,
+    )
+
+    const sts = { stsSeconds: 1, sslProxyHeaders: { 'X-Forwarded-Proto': 'https' } }
+    const marked = await sendThrough(stepsOf({ headers: sts }))
+    assert.equal('strict-transport-security' in marked, isSecure)
+    assert.equal((await edge.seen('/', spec)).headers['x-forwarded-port'], isSecure ? '443' : '80')
+  })
+}
+
+test('sslhost passes an HTTPS request on any host and port', async () => {
+  const https = headers({ request: [['X-Forwarded-Proto', 'https']] })
+  edge.use([https, ...stepsOf({ headers: { sslRedirect: true, sslHost: 'b.test' } })])
+  assert.equal(await edge.statusOf('/', { host: 'a.test:8443' }), 200)
 })
 
 test('redirectregex rewrites the whole URL, and passes what does not match', async () => {

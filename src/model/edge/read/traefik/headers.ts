@@ -98,9 +98,14 @@ function readSslRedirect(options: OptionReader): Middleware[] {
   const host = options.text('sslhost')
   if (options.flag('sslforcehost')) options.warn('sslforcehost', 'is not supported, and ignored')
   if (!isOn) return []
-  if (host === '') return [{ kind: 'redirect-scheme', scheme: 'https', isPermanent }]
-  const replacement = `https://${host}\${1}`
-  return [{ kind: 'redirect-regex', pattern: '^http://[^/]+(.*)$', replacement, isPermanent }]
+  return [
+    {
+      kind: 'redirect-scheme',
+      scheme: 'https',
+      ...(host !== '' && { authority: host }),
+      isPermanent,
+    },
+  ]
 }
 
 function readCors(options: OptionReader): CorsPolicy | null {
