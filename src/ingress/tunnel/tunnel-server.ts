@@ -14,6 +14,7 @@ import { tunnelTimeoutMs } from '#wire/tables/route-table.ts'
 import type { DetourRelay } from '../detour/detour-relay.ts'
 import type { PeerStatsMap, TrafficStatsMap } from '../stats/traffic-stats.ts'
 import type { ChannelAcceptor, ChannelHandler, SecureChannel } from '../tls/secure-channel.ts'
+import { isDialTimeout } from '../upstream/connect-timeout.ts'
 import type { CancelDial, DialRequest, LocalDialer } from '../upstream/local-dialer.ts'
 import type { RouteIndex } from '../upstream/route-index.ts'
 import { BulkAcceptor } from './bulk-setup.ts'
@@ -350,8 +351,10 @@ class InboundStream implements StreamHandler, DialHandler {
     new BidirectionalCopy({ left: this.#stream, right: task }, { onFinished: () => {} }).start()
   }
 
-  onFailed({ kind }: DialFailure): void {
-    if (kind === 'failed') this.#stream.reset()
+  onFailed(failure: DialFailure): void {
+    // RESET has no cause, so the peer would take it for a refusal. Its `ConnectTimeout` ends the stream.
+    if (isDialTimeout(failure)) return
+    if (failure.kind === 'failed') this.#stream.reset()
     else this.#stream.refuse()
   }
 

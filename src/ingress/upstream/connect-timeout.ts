@@ -8,6 +8,10 @@ export interface ConnectTimeoutDeps {
   readonly loop: Pick<Loop, 'defer'>
 }
 
+/** Whether a dial has failed because the task did not answer it in time. */
+export const isDialTimeout = (failure: DialFailure): boolean =>
+  failure.kind === 'failed' && failure.cause === 'timed-out'
+
 /**
  * Fails a dial through a tunnel if the peer does not respond in time. The peer may be frozen, and
  * membership takes longer to detect that than a client should wait.

@@ -7,6 +7,7 @@ import type { Address } from '#platform/io/loop.ts'
 import { firstTunnelMs, type Endpoint, type UpstreamControl } from '#wire/tables/route-table.ts'
 import { CanaryAttempt, type AttemptOwner, type SplitStats } from '../stats/canary-attempt.ts'
 import type { ServiceLoadStats } from '../stats/control-stats.ts'
+import { isDialTimeout } from './connect-timeout.ts'
 import { previewBucket, type LoadBalancer } from './load-balancer.ts'
 import type { CancelDial, DialRequest, UpstreamTls } from './local-dialer.ts'
 import type { Route, RouteIndex, Upstream } from './route-index.ts'
@@ -19,6 +20,7 @@ import type { Route, RouteIndex, Upstream } from './route-index.ts'
  * - `no-task`: no task became eligible in time.
  * - `not-woken`: a sleeping service did not wake in time, or holds too many clients.
  * - `connect`: the tasks that were tried did not accept.
+ * - `timed-out`: a task did not answer its dial, and no other task accepted.
  * - `exhausted`: this node is out of descriptors, ports or memory.
  * - `reset`: after `reconnect`, no other task was available.
  */
@@ -27,6 +29,7 @@ export type ConnectFailure =
   | 'no-task'
   | 'not-woken'
   | 'connect'
+  | 'timed-out'
   | 'exhausted'
   | 'reset'
 
@@ -114,6 +117,11 @@ export class Connector<Stream> implements DialHandler<Stream> {
   #failedDials = 0
   /** The last dial failure other than `gone`. */
   #lastFailure: 'failed' | 'exhausted' | null = null
+  /**
+   * A dial has timed out, and no dial has succeeded since. Unlike `#lastFailure` it outlasts a round
+   * of redials, because the task that timed out is not dialled again.
+   */
+  #hasTimedOut = false
   #hasWaitExpired = false
   #cancelDial: CancelDial | null = null
   #cancelWait: (() => void) | null = null
@@ -141,6 +149,7 @@ export class Connector<Stream> implements DialHandler<Stream> {
     this.#redialable = null
     this.#failedDials = 0
     this.#lastFailure = null
+    this.#hasTimedOut = false
     this.#hasWaitExpired = false
     this.#splitStats = null
     this.#endLoad()
@@ -176,6 +185,7 @@ export class Connector<Stream> implements DialHandler<Stream> {
 
   onOpen(stream: Stream): void {
     this.#cancelDial = null
+    this.#hasTimedOut = false
     this.#stopConnecting()
     this.#handler.onConnected(stream)
   }
@@ -185,15 +195,16 @@ export class Connector<Stream> implements DialHandler<Stream> {
     if (this.endpoint === null) return
     if (failure.kind === 'failed') this.attempt?.fail()
     // A task that timed out has used up the client's time, so it is not dialled again.
-    const hasTimedOut = failure.kind === 'failed' && failure.cause === 'timed-out'
-    this.#exclude(this.endpoint.task, !hasTimedOut)
+    const isTimeout = isDialTimeout(failure)
+    this.#exclude(this.endpoint.task, !isTimeout)
+    this.#hasTimedOut ||= isTimeout
     this.#releaseHost()
     if (failure.kind !== 'gone') this.#lastFailure = failure.kind
     if (failure.kind === 'failed') this.#failedDials += 1
     if (this.#failedDials <= maxDialRetries) this.#tryNextHost()
     // The tasks of a service that has just woken may all run before any of them listens.
     else if (this.#heldIn !== null || this.waitMs > 0) this.#waitForHost()
-    else this.#fail('connect')
+    else this.#fail(this.#hasTimedOut ? 'timed-out' : 'connect')
   }
 
   #applyControl(control: UpstreamControl, route: Route, balancer: LoadBalancer): void {
@@ -359,6 +370,7 @@ export class Connector<Stream> implements DialHandler<Stream> {
 
   get #failure(): ConnectFailure {
     if (this.#lastFailure === 'exhausted') return 'exhausted'
+    if (this.#hasTimedOut) return 'timed-out'
     if (this.#isReconnect) return 'reset'
     if (this.#heldIn !== null) return 'not-woken'
     return this.#lastFailure === null ? 'no-task' : 'connect'

@@ -11,6 +11,7 @@ import { isPageRequest, requestedBucket, withBucketCookie } from '../../router/c
 import { EdgeFilter, type EdgeFilterHandler } from '../../router/edge-filter.ts'
 import { asleepReplyOf } from '../../router/ignored-requests.ts'
 import { phases, type RequestTrace } from '../../tap/request-trace.ts'
+import { isDialTimeout } from '../../upstream/connect-timeout.ts'
 import { Connector, type ConnectFailure, type ConnectorHandler } from '../../upstream/connector.ts'
 import type { CancelDial, DialRequest } from '../../upstream/local-dialer.ts'
 import type { RequestListener, Route } from '../../upstream/route-index.ts'
@@ -133,8 +134,12 @@ export class Exchange
   #interims = 0
   #maxBodyBytes: number | null = null
   readonly #idleTicks = new IdleTicks()
-  /** The last failed dial and the cause of the last upstream reset, for the log. */
-  #dialFailure: { readonly task: string; readonly cause: string } | null = null
+  /** The dial that explains why there is no connection, and the cause of the last upstream reset, for the log. */
+  #dialFailure: {
+    readonly task: string
+    readonly cause: string
+    readonly isTimeout: boolean
+  } | null = null
   #resetDetail = ''
   /** What the log has said about the local reply that is about to be sent. */
   #replyDetail = ''
@@ -164,7 +169,7 @@ export class Exchange
     return upload === null || upload.isSent ? this.#stream !== null : upload.isCollecting
   }
 
-  /** Why the request's last dial has failed, for the operator. */
+  /** Why the request's dials have failed, for the operator. */
   get dialError(): string | undefined {
     return this.#dialFailure?.cause
   }
@@ -421,6 +426,7 @@ export class Exchange
   onConnected(stream: UpstreamStream): void {
     assert(this.#head !== null, 'the connector is closed when the request ends')
     this.#stream = stream
+    this.#dialFailure = null
     this.trace?.enter(phases.answer)
     this.#record.host = this.#requireHost()
     this.#record.endpoint = this.#connector.endpoint
@@ -834,7 +840,10 @@ export class Exchange
 
   #recordDialFailure(host: UpstreamHost, failure: DialFailure): void {
     const cause = failure.kind === 'failed' ? (failure.detail ?? failure.cause) : failure.kind
-    this.#dialFailure = { task: host.task, cause }
+    // Like the connector, the log names a timeout whatever the later dials have met.
+    if (this.#dialFailure?.isTimeout !== true) {
+      this.#dialFailure = { task: host.task, cause, isTimeout: isDialTimeout(failure) }
+    }
     this.#upstream.recordDialFailure(host, failure)
   }
 

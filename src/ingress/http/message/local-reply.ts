@@ -95,6 +95,7 @@ export const connectFailureReplies: Readonly<Record<ConnectFailure, LocalReply>>
   'no-task': localReplies.noTask,
   'not-woken': retryLater(503, 'no-task', 'this service is still starting'),
   connect: localReplies.connectFailed,
+  'timed-out': reply(504, 'connect', 'the server did not accept a connection in time'),
   exhausted: localReplies.exhausted,
   reset: localReplies.upstreamReset,
 }

@@ -14,7 +14,7 @@ import type { InternalCall } from '#ingress/upstream/internal-calls.ts'
 import { LocalDialer } from '#ingress/upstream/local-dialer.ts'
 import { RouteIndex, type Listener } from '#ingress/upstream/route-index.ts'
 import type { Engine } from '#platform/io/engine.ts'
-import type { Loop } from '#platform/io/loop.ts'
+import type { CloseCause, Loop } from '#platform/io/loop.ts'
 import { DownstreamSocket } from '#platform/io/socket-stream.ts'
 import { defaultIngressOptions, type IngressOptions } from '#model/labels/ingress-options.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
@@ -51,6 +51,10 @@ export class TestHttpListener {
   readonly traffic = new TrafficStatsMap()
   /** The lines of the access log. */
   readonly accessLines: AccessLine[] = []
+  /** The status and the detail of each gateway error in the log. */
+  readonly gatewayErrors: string[] = []
+  /** The next dials fail with these causes, in this order. */
+  readonly dialFailures: CloseCause[] = []
   /** The node of each task that does not count as local, and the nodes that do not respond. */
   readonly nodes = new Map<string, NodeId>()
   readonly silentNodes = new Set<NodeId>()
@@ -93,12 +97,17 @@ export class TestHttpListener {
         random: systemRandom,
         accessLog: this.#accessLog,
         load: testLoad(),
-        onGatewayError: () => {},
+        onGatewayError: ({ status, detail }) => this.gatewayErrors.push(`${status} ${detail}`),
         buckets: new BucketTable(BucketTable.allocateMemory(1)),
         onRouteError: () => {},
         keyAuthorizationOf: () => undefined,
         dialer: {
-          dial: (_endpoint, request, handler) => dialer.dial(request, handler),
+          dial: (_endpoint, request, handler) => {
+            const cause = this.dialFailures.shift()
+            if (cause === undefined) return dialer.dial(request, handler)
+            handler.onFailed({ kind: 'failed', cause })
+            return () => {}
+          },
           isReachable: ({ node }) => !this.silentNodes.has(node),
         },
         isSilent: (node) => this.silentNodes.has(node),

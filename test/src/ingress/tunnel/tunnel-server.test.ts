@@ -136,6 +136,21 @@ function openFrame(stream: number): Uint8Array {
   return encodeTunnelFrame(stream, frameType.open, payload)
 }
 
+test('resets a stream whose dial is refused, and leaves a timeout to the peer', async (t) => {
+  const dial = t.mock.method(LocalDialer.prototype, 'dial', () => () => {})
+  const channel = acceptTunnel()
+  const resetsAfter = async (stream: number, cause: 'timed-out' | 'refused'): Promise<number> => {
+    channel.handler?.onBytes(openFrame(stream))
+    const handler = dial.mock.calls[stream - 1]?.arguments[1]
+    assert.ok(handler)
+    handler.onFailed({ kind: 'failed', cause })
+    await flushFrames()
+    return channel.frameTypes.filter((type) => type === frameType.reset).length
+  }
+  assert.equal(await resetsAfter(1, 'timed-out'), 0)
+  assert.equal(await resetsAfter(2, 'refused'), 1)
+})
+
 test('reports a peer whose tunnel it accepted', () => {
   acceptTunnel()
   assert.deepEqual(connectedPeers, [peerNode])

@@ -1,0 +1,63 @@
+import assert from 'node:assert/strict'
+import { afterEach, beforeEach, test } from 'node:test'
+import { eventually } from '#test/support/eventually.ts'
+import { FakeClock } from '#test/support/fakes/fake-clock.ts'
+import { TestHttpListener } from './test-listener.ts'
+
+const refusing = '127.0.0.1:1'
+const timeout = '504 connect: timed-out'
+
+let clock: FakeClock
+let proxy: TestHttpListener
+
+beforeEach(async () => {
+  clock = new FakeClock()
+  proxy = await TestHttpListener.open(clock)
+})
+
+afterEach(() => proxy.close())
+
+/** Sends a request, and advances the clock until the log has its error. Returns that error. */
+async function errorOfRequest(client = proxy.client()): Promise<string> {
+  client.write('GET / HTTP/1.1\r\nHost: web\r\n\r\n')
+  return eventually(() => {
+    clock.advance(200)
+    return proxy.gatewayErrors.pop() ?? assert.fail('no error yet')
+  })
+}
+
+test('answers 504 if the only task does not answer the dial, and forgets that afterwards', async () => {
+  const client = proxy.client()
+  proxy.route({ a: refusing })
+  proxy.dialFailures.push('timed-out')
+  assert.equal(await errorOfRequest(client), timeout)
+  proxy.route({})
+  assert.equal(await errorOfRequest(client), '503 no reachable task')
+})
+
+test('the refusals of other tasks do not hide a timeout', async () => {
+  const two = { a: refusing, b: refusing }
+  for (const tasks of [two, { ...two, c: refusing, d: refusing }]) {
+    proxy.route(tasks)
+    proxy.dialFailures.push('timed-out')
+    assert.equal(await errorOfRequest(), timeout)
+  }
+})
+
+test('reports the timeout of a retry after a lost connection', async () => {
+  const closing = await proxy.tasks.serve((socket) =>
+    socket.once('data', () => {
+      proxy.dialFailures.push('timed-out')
+      socket.end()
+    }),
+  )
+  proxy.route({ a: closing, b: closing })
+  assert.equal(await errorOfRequest(), timeout)
+})
+
+test('a timeout does not explain the failure of a task that has accepted', async () => {
+  const closing = await proxy.tasks.serve((socket) => socket.once('data', () => socket.end()))
+  proxy.route({ a: closing, b: closing })
+  proxy.dialFailures.push('timed-out')
+  assert.match(await errorOfRequest(), /^502 the task closed the connection/)
+})
