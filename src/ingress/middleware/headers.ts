@@ -16,8 +16,11 @@ interface CompiledEdit {
 
 const originName = new FieldName('Origin')
 const requestMethodName = new FieldName('Access-Control-Request-Method')
+const requestHeadersName = new FieldName('Access-Control-Request-Headers')
 const allowOriginName = new FieldName('Access-Control-Allow-Origin')
 const varyName = new FieldName('Vary')
+/** The longest list of a preflight that is repeated. Bounded, because it must fit a response head. */
+const maxRequestedLength = 8 * 1024
 /** The response to a request for a host outside `allowedHosts`. The status is Traefik's. */
 const hostNotAllowed = { status: 500, reason: 'this host is not in allowedHosts' }
 
@@ -39,11 +42,13 @@ export function editHeaders(config: HeadersMiddleware): MiddlewareStep {
   const isMarked = compileTlsMarkers(config.tlsMarkers ?? [])
 
   const onRequest = (request: EdgeRequest): DirectResponse | null => {
+    // The preflight comes first, because an edit may hide Origin from the task.
+    const preflight = cors?.respondToPreflight(request)
+    if (preflight) return preflight
+
     applyEdits(requestEdits, request.fields)
     if (host !== null) request.setHost(host)
     if (hidesPeer) request.hidesPeer = true
-    const preflight = cors?.respondToPreflight(request)
-    if (preflight) return preflight
     return isAllowed?.(request) === false ? hostNotAllowed : null
   }
 
@@ -116,6 +121,11 @@ class Cors {
   readonly #policy: CorsPolicy
   readonly #patterns: readonly RE2JS[]
   readonly #preflightFields: TextFields
+  /**
+   * The lists that have `*` beside credentials. A browser then reads `*` as a plain name, so a
+   * preflight gets the names that it has asked for.
+   */
+  readonly #wildcardLists: readonly { readonly name: string; readonly requestName: FieldName }[]
   readonly #responseEdits: readonly CompiledEdit[]
 
   constructor(policy: CorsPolicy) {
@@ -129,10 +139,25 @@ class Cors {
       'Access-Control-Expose-Headers',
       policy.exposedHeaders.join(','),
     ])
+
+    const lists = [
+      {
+        name: 'Access-Control-Allow-Headers',
+        requestName: requestHeadersName,
+        allowed: policy.headers,
+      },
+      {
+        name: 'Access-Control-Allow-Methods',
+        requestName: requestMethodName,
+        allowed: policy.methods,
+      },
+    ]
+    this.#wildcardLists = lists.filter(
+      ({ allowed }) => policy.allowsCredentials && allowed.includes('*'),
+    )
     this.#preflightFields = compile(
-      ['Access-Control-Allow-Headers', policy.headers.join(',')],
-      ['Access-Control-Allow-Methods', policy.methods.join(',')],
-      ['Access-Control-Max-Age', String(policy.maxAgeSeconds)],
+      ...lists.map(({ name, allowed }): HeaderEdit => [name, allowed.join(',')]),
+      ['Access-Control-Max-Age', String(policy.maxAgeSeconds ?? '')],
     ).map(({ name, value }) => [name.text, latin1(value)])
   }
 
@@ -140,9 +165,16 @@ class Cors {
     const { fields } = request
     if (!fields.has(requestMethodName) || !fields.has(originName)) return null
     if (request.method !== 'OPTIONS') return null
+
+    const answer = new Map(this.#preflightFields)
     const origin = this.#allowedOrigin(request)
-    const allowed: TextFields = origin === null ? [] : [[allowOriginName.text, origin]]
-    return { status: 200, reason: '', fields: [...this.#preflightFields, ...allowed], body: '' }
+    if (origin !== null) answer.set(allowOriginName.text, origin)
+    for (const { name, requestName } of this.#wildcardLists) {
+      const requested = fields.values(requestName).join(',')
+      if (requested === '' || requested.length > maxRequestedLength) answer.delete(name)
+      else answer.set(name, requested)
+    }
+    return { status: 200, reason: '', fields: [...answer], body: '' }
   }
 
   addFields(fields: EditableFields, request: EdgeRequest): void {
@@ -152,10 +184,19 @@ class Cors {
     if (this.#policy.addsVary) addVary(fields, 'Origin')
   }
 
+  /**
+   * Returns the value of Access-Control-Allow-Origin, or null. Unlike in Traefik 3.7.6, `*` never
+   * becomes the request's origin: with credentials, every site could then read a user's data.
+   */
   #allowedOrigin({ fields }: EdgeRequest): string | null {
+    const { origins, allowsCredentials } = this.#policy
     const origin = fields.get(originName)
-    const listed = this.#policy.origins.find((each) => each === '*' || each === origin)
-    if (listed !== undefined) return listed
-    return origin !== '' && this.#patterns.some((pattern) => pattern.test(origin)) ? origin : null
+    const firstMatch = origins.find((each) => each === '*' || each === origin) ?? null
+    if (origin === '' || (firstMatch !== null && !allowsCredentials)) return firstMatch
+
+    // Browsers refuse `*` with credentials, so it must not hide an origin that is listed after it.
+    const isListed =
+      origins.includes(origin) || this.#patterns.some((pattern) => pattern.test(origin))
+    return isListed ? origin : firstMatch
   }
 }

@@ -83,7 +83,8 @@ export interface CorsPolicy {
   readonly headers: readonly string[]
   readonly exposedHeaders: readonly string[]
   readonly allowsCredentials: boolean
-  readonly maxAgeSeconds: number
+  /** How long a browser may cache a preflight. If absent, the browser decides. */
+  readonly maxAgeSeconds?: number
   readonly addsVary: boolean
 }
 

@@ -257,6 +257,7 @@ export const requestCases: readonly RequestCase[] = [
       'headers.accesscontrolallowheaders': 'X-A,X-B',
       'headers.accesscontrolexposeheaders': 'X-C',
       'headers.accesscontrolallowcredentials': 'true',
+      'headers.accesscontrolmaxage': '0',
       'headers.addvaryheader': 'true',
     },
     requests: [
@@ -266,6 +267,33 @@ export const requestCases: readonly RequestCase[] = [
         { method: 'OPTIONS', headers: { origin: each, 'access-control-request-method': 'PUT' } },
       ]),
       { method: 'OPTIONS', headers: { origin } },
+    ],
+  },
+  {
+    name: 'headers with CORS, credentials and wildcards',
+    middleware: {
+      'headers.accesscontrolalloworiginlist': origin,
+      'headers.accesscontrolallowmethods': '*',
+      'headers.accesscontrolallowheaders': '*',
+      'headers.accesscontrolallowcredentials': 'true',
+      'headers.customrequestheaders.Origin': '',
+    },
+    requests: [
+      { headers: { origin } },
+      {
+        method: 'OPTIONS',
+        headers: {
+          origin,
+          'access-control-request-method': 'PUT',
+          'access-control-request-headers': 'x-a',
+        },
+        // Traefik fixed these three in 3.7.6, which is newer than the Traefik of the tests.
+        differences: {
+          'response access-control-allow-methods': ['*', 'PUT'],
+          'response access-control-allow-headers': ['*', 'x-a'],
+          'response access-control-max-age': ['0', undefined],
+        },
+      },
     ],
   },
   {

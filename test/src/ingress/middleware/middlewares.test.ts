@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { connect } from 'node:net'
 import { test } from 'node:test'
+import type { JsonObject } from '#mesh/base/json.ts'
 import type { CorsPolicy, HeadersMiddleware, Middleware } from '#model/edge/middleware.ts'
 import { BucketTable } from '#ingress/middleware/bucket-table.ts'
 import { readUntil } from '../http/test-listener.ts'
@@ -230,6 +231,55 @@ test('headers answers a CORS preflight, and allows only the listed origins', asy
     vary: 'Origin',
   })
   assert.equal((await from('https://z.test'))['access-control-allow-origin'], undefined)
+})
+
+/** Returns the CORS fields of the answer to a preflight, without `access-control-` in their names. */
+async function preflightOf(
+  options: JsonObject,
+  sent: RequestSpec['headers'] = {},
+): Promise<Record<string, unknown>> {
+  edge.use(stepsOf({ headers: { accessControlAllowOriginList: ['https://x.test'], ...options } }))
+  const preflight = { origin: 'https://x.test', 'access-control-request-method': 'PATCH', ...sent }
+  const reply = await edge.send('/', { method: 'OPTIONS', headers: preflight })
+  const prefix = 'access-control-'
+  const fields = Object.entries(reply.headers).filter(([name]) => name.startsWith(prefix))
+  return Object.fromEntries(fields.map(([name, value]) => [name.slice(prefix.length), value]))
+}
+
+async function allowedListsOf(options: JsonObject, names: string[]): Promise<unknown[]> {
+  const fields = await preflightOf(options, { 'access-control-request-headers': names })
+  return [fields['allow-methods'], fields['allow-headers']]
+}
+
+test('with credentials, a * in the lists of a preflight becomes what was requested', async () => {
+  const any = { accessControlAllowMethods: ['GET', '*'], accessControlAllowHeaders: ['*'] }
+  const withLogin = { ...any, accessControlAllowCredentials: true }
+
+  assert.deepEqual(await allowedListsOf(any, ['x-a']), ['GET,*', '*'])
+  assert.deepEqual(await allowedListsOf(withLogin, ['x-a', 'x-b']), ['PATCH', 'x-a,x-b'])
+  assert.deepEqual(await allowedListsOf(withLogin, []), ['PATCH', undefined])
+  assert.deepEqual(await allowedListsOf(withLogin, ['x'.repeat(9000)]), ['PATCH', undefined])
+  const listed = { ...withLogin, accessControlAllowHeaders: ['X-B'] }
+  assert.deepEqual(await allowedListsOf(listed, ['x-a']), ['PATCH', 'X-B'])
+})
+
+test('with credentials, only a listed origin is repeated', async () => {
+  const options = {
+    accessControlAllowOriginList: ['*', 'https://x.test'],
+    accessControlAllowCredentials: true,
+  }
+  assert.equal((await preflightOf(options))['allow-origin'], 'https://x.test')
+  assert.equal((await preflightOf(options, { origin: 'https://z.test' }))['allow-origin'], '*')
+})
+
+test('a preflight has an age only if the age is set', async () => {
+  assert.deepEqual(await preflightOf({}), { 'allow-origin': 'https://x.test' })
+  assert.equal((await preflightOf({ accessControlMaxAge: 0 }))['max-age'], '0')
+})
+
+test('answers a preflight although the same middleware removes Origin', async () => {
+  const fields = await preflightOf({ customRequestHeaders: { Origin: '' } })
+  assert.equal(fields['allow-origin'], 'https://x.test')
 })
 
 const proxiedStatus = (

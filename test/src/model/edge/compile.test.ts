@@ -254,6 +254,21 @@ test('a router or service of the dynamic file that cannot be built is an error',
   assert.match(errorsOf(serving('http://a', 'https://b')), /the same scheme/)
 })
 
+function corsProblemsOf(option: string, credentials: boolean): string {
+  const cors = {
+    [`m.c.headers.${option}`]: '*',
+    'm.c.headers.accesscontrolallowcredentials': String(credentials),
+  }
+  return problemsOf(compileLabels({ a: { ...hostA, 'r.a.middlewares': 'c', ...cors } }))
+}
+
+test('warns of a * that does not work with CORS credentials', () => {
+  assert.match(corsProblemsOf('accesscontrolalloworiginlist', true), /list the origins/)
+  assert.match(corsProblemsOf('accesscontrolexposeheaders', true), /list the headers/)
+  assert.equal(corsProblemsOf('accesscontrolalloworiginlist', false), '')
+  assert.equal(corsProblemsOf('accesscontrolallowheaders', true), '')
+})
+
 test('tells errors of a dynamic file from the parts that it ignores', () => {
   const { errors, warnings } = readDynamicFile({
     entryPoints: {},

@@ -110,6 +110,7 @@ function readSslRedirect(options: OptionReader): Middleware[] {
 
 function readCors(options: OptionReader): CorsPolicy | null {
   const patternsPath = 'accesscontrolalloworiginlistregex'
+  const maxAgeSeconds = options.integer('accesscontrolmaxage', -1)
   const cors: CorsPolicy = {
     origins: [
       ...options.list('accesscontrolalloworiginlist'),
@@ -122,8 +123,21 @@ function readCors(options: OptionReader): CorsPolicy | null {
     headers: options.list('accesscontrolallowheaders'),
     exposedHeaders: options.list('accesscontrolexposeheaders'),
     allowsCredentials: options.flag('accesscontrolallowcredentials'),
-    maxAgeSeconds: options.integer('accesscontrolmaxage', -1) ?? 0,
+    ...(maxAgeSeconds !== null && { maxAgeSeconds }),
     addsVary: options.flag('addvaryheader'),
+  }
+
+  if (cors.allowsCredentials && cors.origins.includes('*')) {
+    options.warn(
+      'accesscontrolallowcredentials',
+      "has no effect for the origin *, because every site could then read a user's data; list the origins in accesscontrolalloworiginlist",
+    )
+  }
+  if (cors.allowsCredentials && cors.exposedHeaders.includes('*')) {
+    options.warn(
+      'accesscontrolexposeheaders',
+      'has *, which browsers ignore in a call with credentials; list the headers',
+    )
   }
   return Object.values(cors).some(isSet) ? cors : null
 }
