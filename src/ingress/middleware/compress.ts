@@ -53,8 +53,14 @@ export function compress(config: CompressMiddleware, route: string): MiddlewareS
     onRequest: () => null,
     onResponse(response, request) {
       const { fields, framing } = response
-      if (!mayTransform(response) || !isTypeIncluded(fields.get(names.contentType))) return
+      if (!mayTransform(response)) return
+
+      // A 304 needs the Vary of its 200 (RFC 9110 §15.4.5), but seldom tells the type.
+      const type = fields.get(names.contentType)
+      const isTypeUnknown = response.status === 304 && type === ''
+      if (!isTypeUnknown && !isTypeIncluded(type)) return
       addVary(fields, names.acceptEncoding.text)
+      if (framing === 'none') return
       if (typeof framing === 'number' && framing < Math.max(1, config.minBytes)) return
 
       const lines = request.fields.values(names.acceptEncoding)
@@ -86,8 +92,10 @@ function cacheByValue<Result>(decide: (value: string) => Result): (value: string
   }
 }
 
+/** Whether a response's content may be compressed. A 304 stands for the content that a cache has. */
 function mayTransform({ fields, framing, status }: EdgeResponse): boolean {
-  if (framing === 'none' || status === 206 || fields.has(names.contentEncoding)) return false
+  const hasContent = framing !== 'none' || status === 304
+  if (!hasContent || status === 206 || fields.has(names.contentEncoding)) return false
   return !/no-transform/i.test(fields.values(names.cacheControl).join())
 }
 

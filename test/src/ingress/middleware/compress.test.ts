@@ -82,6 +82,21 @@ test('compresses pictures that can shrink, and any type that is included by name
   assert.equal(await codingOf('image/png'), 'gzip')
 })
 
+test('a 304 has the Vary of its 200, and no coding', async () => {
+  const unchanged = await edge.serve(({ url = '' }, response) =>
+    response.writeHead(304, url === '/' ? {} : { 'content-type': url.slice(1) }).end(),
+  )
+  edge.use([{ ...compress, includedTypes: ['text/html'] }], unchanged)
+  for (const [path, vary] of [
+    ['/', 'Accept-Encoding'],
+    ['/text/html', 'Accept-Encoding'],
+    ['/image/png', undefined],
+  ] as const) {
+    const { status, headers } = await edge.send(path, gzip)
+    assert.deepEqual([status, headers.vary, headers['content-encoding']], [304, vary, undefined])
+  }
+})
+
 test('takes a wildcard for gzip, whatever the order', async () => {
   edge.use([{ ...compress, encodings: ['zstd', 'gzip'] }], sized)
   const { headers } = await edge.send('/2000', { headers: { 'accept-encoding': '*' } })
