@@ -16,3 +16,6 @@ export function parseHttpUrl(text: string): HttpOrigin | null {
   const port = Number(digits ?? (scheme === 'https' ? 443 : 80))
   return port >= 1 && port <= 65_535 ? { scheme, host, port } : null
 }
+
+/** Whether a URL names a user, as `http://ann:secret@host/` does. */
+export const hasUserInfo = (text: string): boolean => /^https?:\/\/[^/?#]*@/i.test(text)

@@ -249,7 +249,10 @@ const serving = (...urls: string[]) => ({
 test('a router or service of the dynamic file that cannot be built is an error', () => {
   assert.match(errorsOf({ routers: { r: { rule: 'Host(`a`)' } } }), /r.service is required/)
   assert.match(errorsOf({ routers: { r: { service: 's' } } }), /invalid rule/)
-  assert.match(errorsOf(serving()), /must list 1 to 64 servers/)
+  assert.match(
+    errorsOf({ services: { s: { loadBalancer: { passHostHeader: true } } } }),
+    /must list 1 to 64 servers/,
+  )
   assert.match(errorsOf(serving('nas:80')), /servers\[0\].url must be like http:/)
   assert.match(errorsOf(serving('http://a', 'https://b')), /the same scheme/)
 })
@@ -267,6 +270,40 @@ test('warns of a * that does not work with CORS credentials', () => {
   assert.match(corsProblemsOf('accesscontrolexposeheaders', true), /list the headers/)
   assert.equal(corsProblemsOf('accesscontrolalloworiginlist', false), '')
   assert.equal(corsProblemsOf('accesscontrolallowheaders', true), '')
+})
+
+test('a service with an empty list of servers gets a warning, and its router keeps its place', () => {
+  const Dynamic = { http: { ...serving(), routers: { r: { rule: 'Host(`a`)', service: 's' } } } }
+  const { errors, warnings } = readDynamicFile(Dynamic)
+  assert.deepEqual(errors, [])
+  assert.match(warnings.join(), /servers is empty, so the routers of this service answer 503/)
+  assert.equal(compileLabels({}, { Dynamic }).routes.http[0]?.action.kind, 'forward')
+})
+
+test('says that a URL cannot have a password, without showing the password', () => {
+  const address = 'http://ann:SECRET@login/'
+  for (const http of [serving(address), { middlewares: { m: { forwardAuth: { address } } } }]) {
+    assert.match(errorsOf(http), /has a user or a password, which is not supported/)
+    assert.doesNotMatch(errorsOf(http), /SECRET/)
+  }
+})
+
+test('refuses a file with a host that no client can name, but serves a stored file', () => {
+  for (const [protocol, rule, error] of [
+    ['http', 'HostRegexp(`(bücher|books).test`)', /use punycode/],
+    ['tcp', 'HostSNIRegexp(`(bücher|books).test`)', /use punycode/],
+    ['tcp', 'HostSNI(`a.test`) || HostSNI(`*.*.a.test`)', /only as its first label/],
+    ['tcp', 'HostSNI(`*.a.test`) || HostSNI(`*`)', /^$/],
+  ] as const) {
+    const Dynamic = {
+      [protocol]: { ...serving(), routers: { r: { rule, service: 's', tls: {} } } },
+    }
+    assert.match(readDynamicFile(Dynamic).errors.join(), error)
+
+    const [stored] = compileLabels({}, { Dynamic }).routers
+    assert.equal(stored?.target.kind, 'forward')
+    assert.match(stored.problems.join(), error)
+  }
 })
 
 test('tells errors of a dynamic file from the parts that it ignores', () => {

@@ -167,6 +167,8 @@ function addRouter(
   const errors = options.finish()
   if (router.problem !== undefined) errors.push(`router ${name}: ${router.problem}`)
   out.errors.push(...errors)
+  // A new file is refused for a faulty rule, but the router of a stored file is still served.
+  if (router.warning !== undefined) out.errors.push(`router ${name}: ${router.warning}`)
   out.routers.push({
     ...router,
     backend: qualifyReference(router.backend, 'file'),

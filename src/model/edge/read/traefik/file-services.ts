@@ -1,7 +1,7 @@
 // Reads the services of a dynamic file, whose servers are addresses and not tasks.
 import type { HostPort } from '#mesh/base/host-port.ts'
 import type { BackendDeclaration, RouteProtocol } from '../../declarations.ts'
-import { parseHttpUrl } from '../../http-url.ts'
+import { hasUserInfo, parseHttpUrl } from '../../http-url.ts'
 import type { ServerHealthCheck } from '../../route-model.ts'
 import type { OptionReader } from './options.ts'
 import { readBackendSettings, readWeight } from './routers.ts'
@@ -24,7 +24,10 @@ export function readFileBackend(
   const paths = options.indexed('loadbalancer.servers')
   const found = paths.flatMap((path) => readServer(protocol, path, options) ?? [])
   const { scheme = 'http', port = 80 } = found[0] ?? {}
-  if (paths.length === 0 || paths.length > maxServers) {
+  if (options.skipEmptyList('loadbalancer.servers')) {
+    const effect = protocol === 'http' ? 'answer 503' : 'serve no client'
+    options.warn('loadbalancer.servers', `is empty, so the routers of this service ${effect}`)
+  } else if (paths.length === 0 || paths.length > maxServers) {
     options.reject('loadbalancer.servers', `must list 1 to ${maxServers} servers`)
   }
   if (found.some((server) => server.scheme !== scheme)) {
@@ -58,7 +61,8 @@ function readServer(
   const isH2c = protocol === 'http' && text.startsWith('h2c:')
   const url = protocol === 'http' ? text.replace(/^h2c:/, 'http:') : `http://${text}`
   const origin = protocol === 'http' || /:\d+$/.test(text) ? parseHttpUrl(url) : null
-  if (origin === null) {
+  if (hasUserInfo(url)) options.reject(key, 'has a user or a password, which is not supported')
+  else if (origin === null) {
     options.reject(key, `must be like ${protocol === 'http' ? 'http://' : ''}192.0.2.7:8080`)
   }
   for (const option of [`${path}.preservepath`, `${path}.tls`]) {

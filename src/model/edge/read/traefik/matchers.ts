@@ -40,8 +40,10 @@ const anyOf =
 const combine = (kind: 'and' | 'or', operands: Matcher[]): Matcher =>
   operands.length === 1 && operands[0] !== undefined ? operands[0] : { kind, operands }
 
+const notAscii = (name: string): string => `${name} is not an ASCII name; use punycode`
+
 const host = anyOf((value) => {
-  if (/[^!-~]/.test(value)) throw new RuleError(`${value} is not an ASCII name; use punycode`)
+  if (/[^!-~]/.test(value)) throw new RuleError(notAscii(value))
   return { kind: 'host', name: value.toLowerCase().replace(/\.$/, '') }
 })
 
@@ -142,6 +144,27 @@ export function buildMatcher(
   }
   if (values.length === 0 || values.includes('')) throw new RuleError(`${name} has an empty value`)
   return build(values, syntax)
+}
+
+/**
+ * Returns why Traefik refuses a host of a rule that no client can name, or null. It is no
+ * `RuleError`, because 1.0 has stored such rules and serves their other hosts: `books.test` of
+ * ``HostRegexp(`(bücher|books)\.test`)`` must outlast an upgrade.
+ */
+export function findHostError(matcher: Matcher, protocol: RuleDialect['protocol']): string | null {
+  if (matcher.kind === 'not') return findHostError(matcher.operand, protocol)
+  if ('operands' in matcher) {
+    return matcher.operands.flatMap((operand) => findHostError(operand, protocol) ?? [])[0] ?? null
+  }
+  if (matcher.kind === 'host-regexp' && /\P{ASCII}/u.test(matcher.pattern)) {
+    return notAscii(matcher.pattern)
+  }
+
+  if (protocol !== 'tcp' || matcher.kind !== 'host') return null
+  const domain = matcher.name.replace(/^\*(?:\.|$)/, '')
+  return domain.includes('*')
+    ? `${matcher.name} may have * only as its first label; use HostSNIRegexp`
+    : null
 }
 
 function pair(values: readonly string[]): [string, string] {

@@ -1,7 +1,7 @@
 // Reads Traefik's middlewares, from labels or from the dynamic file, and fills in its defaults.
 import { closestMatch } from '../../../formats/did-you-mean.ts'
 import type { MiddlewareDefinition, RouteProtocol } from '../../declarations.ts'
-import { parseHttpUrl } from '../../http-url.ts'
+import { hasUserInfo, parseHttpUrl } from '../../http-url.ts'
 import {
   passwordHashPattern,
   type CompressMiddleware,
@@ -227,7 +227,9 @@ function readBasicAuth(options: OptionReader): Middleware[] {
 
 function readForwardAuth(options: OptionReader): Middleware[] {
   const url = options.text('address')
-  if (parseHttpUrl(url) === null) {
+  if (hasUserInfo(url)) {
+    options.reject('address', 'has a user or a password, which is not supported')
+  } else if (parseHttpUrl(url) === null) {
     options.reject('address', 'must be a URL such as http://authelia:9091/api/verify')
   }
 

@@ -130,6 +130,12 @@ export class OptionReader {
     return keys.length > 0
   }
 
+  /** Accepts an option if it is an empty list. Returns whether it is. */
+  skipEmptyList(path: string): boolean {
+    const value = this.#unread.get(path)?.[1]
+    return Array.isArray(value) && value.length === 0 && this.skip(path)
+  }
+
   /** Accepts these options with a warning. */
   ignore(...paths: readonly string[]): void {
     for (const path of paths) if (this.skip(path)) this.warn(path, 'is not supported, and ignored')

@@ -3,6 +3,7 @@ import { jsonEqual } from '../../../json-equal.ts'
 import type { BackendDeclaration, RouteProtocol, RouterDeclaration } from '../../declarations.ts'
 import type { Matcher, StickyCookie } from '../../route-model.ts'
 import { hostsOf } from '../../rule-overlap.ts'
+import { findHostError } from './matchers.ts'
 import type { OptionReader } from './options.ts'
 import { parseAsTraefik3, parseRule } from './rule.ts'
 
@@ -95,7 +96,8 @@ function readMatching(
       problem: 'without TLS there is no server name; set tls, or use HostSNI(`*`)',
     }
   }
-  return router
+  const hostError = findHostError(parsed.matcher, protocol)
+  return hostError === null ? router : { ...router, warning: `invalid rule: ${hostError}` }
 }
 
 function readObservability(options: OptionReader): Pick<RouterDeclaration, 'isUnlogged'> {
