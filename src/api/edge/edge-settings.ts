@@ -47,6 +47,7 @@ import { createOrUpdate } from '../server/lookup.ts'
 const filePath = z.string().max(4096)
 
 const maxEntryPoints = 64
+const tooManyEntryPoints = `the edge can have at most ${maxEntryPoints} entry points`
 const maxDigests = 1024
 
 /** A name of the engine. It appears in the commands that `doctor` suggests. */
@@ -68,9 +69,9 @@ const changeSchema = z.strictObject({
         IsInternal: z.literal(true).exactOptional(),
       }),
     )
-    .max(maxEntryPoints)
+    .max(maxEntryPoints, tooManyEntryPoints)
     .default([]),
-  RemovedEntryPoints: z.array(entryPointName).max(maxEntryPoints).default([]),
+  RemovedEntryPoints: z.array(entryPointName).max(maxEntryPoints, tooManyEntryPoints).default([]),
   Constraints: z.array(z.string().max(1024)).max(64).exactOptional(),
   ExposedByDefault: z.boolean().exactOptional(),
   InsecureSkipVerify: z.boolean().exactOptional(),
@@ -429,7 +430,7 @@ function checkEntryPoints(
     )
   }
   if (EntryPoints.length > maxEntryPoints) {
-    throw badRequest(`the edge can have at most ${maxEntryPoints} entry points`)
+    throw badRequest(tooManyEntryPoints)
   }
 
   const names = new Map<string, string>()

@@ -216,6 +216,10 @@ function containerChangeOf(flags: FlagValues): EdgeChange {
   }
 }
 
+/** Whether a boolean option has a valid value. The empty value selects the default, which is false. */
+const isBooleanOption = (value: string | undefined): boolean =>
+  value === 'true' || value === 'false' || value === ''
+
 type ProviderOptions = Pick<ContainerProvider, 'Network' | 'Constraints' | 'ExposedByDefault'>
 
 /** Reads the values of one of the two flags for providers. A value that is reset becomes empty. */
@@ -228,7 +232,7 @@ function providerOptionsOf(
     const value = isUnset(given) ? '' : given
     if (key === 'network' && value !== undefined) return { Network: value }
     if (key === 'constraints' && value !== undefined) return { Constraints: value }
-    if (key === 'exposed-by-default' && (value === 'true' || value === 'false')) {
+    if (key === 'exposed-by-default' && isBooleanOption(given)) {
       return { ExposedByDefault: value === 'true' }
     }
     throw invalidValue(`--${flag}`, text, '`meshctl edge update --help` lists the keys')
@@ -251,7 +255,7 @@ function parseDefaults(options: readonly string[]): Record<string, EntryPointDef
   for (const option of options) {
     const [, name = '', key, text = ''] = /^([^.=]+)\.([^=]+)=(.*)$/.exec(option) ?? []
     const [field, form] = Object.entries(entryPointKeys).find(([one]) => one === key)?.[1] ?? []
-    if (field === undefined || (form === 'BOOLEAN' && !/^(?:true|false)$/.test(text))) {
+    if (field === undefined || (form === 'BOOLEAN' && !isBooleanOption(text))) {
       const keys = Object.entries(entryPointKeys).map(([one, [, value]]) => `${one}=${value}`)
       throw invalidValue('--entrypoint-opt', option, `write NAME. and one of ${keys.join(', ')}`)
     }

@@ -36,6 +36,24 @@ test('a guard of an entry point outlives other changes, and its removal is repor
   assert.equal((await run(api, 'edge update --entrypoint-opt web.tls=yes')).code, 2)
 })
 
+test('an empty value returns a boolean option to its default', async () => {
+  await using api = await startApi()
+  for (const value of ['true', '']) {
+    const services = `--services-opt network=proxy --services-opt exposed-by-default=${value}`
+    await succeeded(run(api, `edge update --entrypoint-opt web.tls=${value} ${services}`))
+    const { EntryPointDefaults, ExposedByDefault } = storedEdgeSettings(api.mesh.view().catalog)
+    assert.deepEqual(EntryPointDefaults, value ? { web: { Tls: true } } : undefined)
+    assert.equal(ExposedByDefault, value === 'true')
+  }
+})
+
+test('names the limit of entry points', async () => {
+  await using api = await startApi()
+  const added = Array.from({ length: 65 }, (_, at) => `e${at}=${9000 + at}`)
+  const { err } = await run(api, `edge update --entrypoint-add ${added.join()}`)
+  assert.match(err, /the edge can have at most 64 entry points/)
+})
+
 test('a worker gets the labels that the default rule reads, and no others', async () => {
   await using api = await startApi()
   await succeeded(run(api, 'edge enable'))
