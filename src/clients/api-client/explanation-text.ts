@@ -107,7 +107,7 @@ function whyLost(
 const describePrecedence = (priority = 0, winningPriority = 0): string =>
   priority < winningPriority
     ? `matches, but has the lower priority ${priority}`
-    : `matches with priority ${priority}, but exact hosts come first, and then the routers by name`
+    : `matches with priority ${priority}, but exact hosts come first, then guarded routes, and then the routers by name`
 
 /** Traefik's names of the kinds of middleware, where they differ by more than hyphens. */
 const traefikKinds: Partial<Record<ExplainedStep['Kind'], string>> = {

@@ -77,6 +77,15 @@ test('route explain names the entry point, certificate, routers, middlewares and
   assert.match(await explain(api, 'a.test:8443'), /listens on 80 \(web\), 443 \(websecure\)/)
 })
 
+test('route explain says that a guarded route wins a tie', async () => {
+  await using api = await startApi()
+  const routers = { b: router('PathPrefix(`/`)'), z: router('PathPrefix(`/`)', 'office') }
+  await api.call('POST', '/mesh/edge', { ...settings, Dynamic: { http: { ...http, routers } } })
+  const text = await explain(api, 'a.test')
+  assert.match(text, /Router: +z@file/)
+  assert.match(text, /b@file: matches with priority .* then guarded routes/)
+})
+
 test('route explain shows a reader no option of the dynamic file', async () => {
   const caller = { kind: 'local' } as const
   await using api = await startApi({}, { caller })
