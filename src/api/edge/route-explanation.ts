@@ -74,7 +74,7 @@ export const explainRoute: ApiHandler<'GET /mesh/routes/explain'> = (context, re
   const hasFile =
     Object.keys({ ...edge.settings.Dynamic, ...edge.settings.TraefikLabels }).length > 0
   const maySeeOptions = !hasFile || hasRole(catalog, request.caller, 'deployer')
-  const explanation = maySeeOptions ? whole : withoutOptions(whole)
+  const explanation = maySeeOptions ? whole : withoutOptions(whole, dry.hostname)
 
   const withRouter = <Route extends RouteName>(route: Route) => {
     const linked = routerOf(edge, route)
@@ -172,7 +172,7 @@ function withStepNames(
  * Hides the paths and locations that middlewares have built from their options. Those may come from the
  * dynamic file, which holds tokens, and which a reader does not get.
  */
-function withoutOptions(explanation: RouteExplanation): RouteExplanation {
+function withoutOptions(explanation: RouteExplanation, hostname: string): RouteExplanation {
   const Middlewares = explanation.Middlewares.map((step) =>
     step.Path === undefined ? step : { ...step, Path: withheld },
   )
@@ -181,12 +181,13 @@ function withoutOptions(explanation: RouteExplanation): RouteExplanation {
     Outcome = { ...Outcome, Target: withheld }
   }
 
-  // A change of scheme alone only repeats the URL.
+  // A change of scheme alone only repeats the URL, unless `sslHost` names another host.
   const hasOtherSteps = Middlewares.some(
     ({ Kind, Effect }) => Kind !== 'redirect-scheme' && Effect !== 'not-reached',
   )
-  if (Outcome.Kind === 'respond' && Outcome.Location !== undefined && hasOtherSteps) {
-    Outcome = { ...Outcome, Location: withheld }
+  if (Outcome.Kind === 'respond' && Outcome.Location !== undefined) {
+    const isOtherHost = URL.parse(Outcome.Location)?.hostname !== hostname
+    if (hasOtherSteps || isOtherHost) Outcome = { ...Outcome, Location: withheld }
   }
   return { ...explanation, Middlewares, Outcome }
 }

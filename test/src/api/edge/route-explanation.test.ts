@@ -23,8 +23,10 @@ const http = {
     site: router('PathPrefix(`/`)'),
     admin: router('PathPrefix(`/admin`)', 'office', 'key'),
     hook: router('Method(`POST`) && Header(`X-Hook`, `1`)', 'away'),
+    old: { rule: 'Host(`old.test`)', service: 'nas', middlewares: ['ssl'] },
   },
   middlewares: {
+    ssl: { headers: { sslRedirect: true, sslHost: 'canary.test' } },
     office: { ipAllowList: { sourceRange: ['10.0.0.0/8'] } },
     key: { addPrefix: { prefix: '/canary' } },
     away: { redirectRegex: { regex: '^.+$', replacement: 'https://b.test/canary' } },
@@ -91,7 +93,8 @@ test('route explain shows a reader no option of the dynamic file', async () => {
   await using api = await startApi({}, { caller })
   await api.call('POST', '/mesh/edge', settings)
   Object.assign(caller, await userCallerOf(api, 'reader'))
-  for (const words of [hook, fromOffice]) {
+  assert.match(await explain(api, 'http://a.test/'), /a redirect to https:\/\/a\.test/)
+  for (const words of [hook, fromOffice, ['http://old.test:443']]) {
     const json = await explain(api, ...words, '--format', 'json')
     assert.match(json, /hidden from readers/)
     assert.doesNotMatch(json, /canary|10\.0\.0\.0/)
