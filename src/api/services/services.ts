@@ -13,7 +13,7 @@ import { neededRollbackSpecOf } from '#model/traffic/stable-version.ts'
 import { renderWarnings, type ResponseWarnings } from '#model/responses/warnings.ts'
 import { accessWarnings } from './access-warnings.ts'
 import { routeWarnings, trustWarningsOf } from '../edge/route-list.ts'
-import { attachmentsOf, attachService, resolveServiceNetworks } from './service-networks.ts'
+import { attachService, resolveServiceNetworks } from './service-networks.ts'
 import { checkReferences } from './references.ts'
 import {
   retryOnContention,
@@ -106,7 +106,7 @@ export const createService: ApiHandler<'POST /services/create'> = async (context
   }
 
   const write = () => retryOnPortConflict(spec, () => retryOnContention(context, create))
-  const written = await (attachmentsOf(spec).length > 0 ? writeInTurn(context, write) : write())
+  const written = await writeInTurn(context, spec, write)
   sendJson(request, 201, { ID: id, ...written })
 }
 
@@ -222,8 +222,7 @@ export const updateService: ApiHandler<'POST /services/{}/update'> = async (cont
   }
 
   const store = () => updateFromVersion(context, { version, find }, update)
-  const hasNetworks = submitted !== null && attachmentsOf(submitted).length > 0
-  const written = await (hasNetworks ? writeInTurn(context, store) : store())
+  const written = await writeInTurn(context, submitted, store)
   sendJson(request, 200, written)
 }
 

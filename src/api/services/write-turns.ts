@@ -1,5 +1,7 @@
 import { withTimeout } from '#mesh/base/clock.ts'
 import type { ApiContext } from '../server/api-context.ts'
+import { attachmentsOf } from './service-networks.ts'
+import type { SubmittedSpec } from './service-schema.ts'
 
 /** The longest time that one write holds up the next write, because it may wait for an engine or a leader. */
 const maxTurnMs = 2000
@@ -8,9 +10,16 @@ const maxTurnMs = 2000
  * Runs `write` after this manager's earlier writes of services on networks. A service that joins a network
  * also writes the network, so of many concurrent writes only one would succeed in each round.
  *
+ * @param spec - The submitted spec, or null for a rollback. Only a spec with networks waits for its turn.
  * @throws As `write`.
  */
-export function writeInTurn<T>(context: ApiContext, write: () => Promise<T>): Promise<T> {
+export function writeInTurn<T>(
+  context: ApiContext,
+  spec: SubmittedSpec | null,
+  write: () => Promise<T>,
+): Promise<T> {
+  if (spec === null || attachmentsOf(spec).length === 0) return write()
+
   const { clock, node } = context.deps
   const result = Promise.withResolvers<T>()
   void context.serviceWrites.run(async () => {
