@@ -1,10 +1,7 @@
 // Specs that Swarm accepts, but whose tasks will hardly run.
-import { parseConstraint } from '#model/cluster/constraint.ts'
+import { isKnownKey, parseConstraint } from '#model/cluster/constraint.ts'
 import type { ContainerSpec } from '#model/container-spec.ts'
 import type { ServiceSpec } from '#model/docker.ts'
-
-const knownKey =
-  /^(?:node\.(?:id|ip|hostname|role|platform\.(?:os|arch))$|(?:node|engine)\.labels\.)/i
 
 /** Returns a warning for each likely mistake. A warning quotes no command and no value of a variable. */
 export function findLikelyMistakes({ TaskTemplate }: ServiceSpec): string[] {
@@ -20,7 +17,7 @@ function checkConstraint(text: string): string[] {
   const constraint = parseConstraint(text)
   if (constraint === null) return []
   const { key, value } = constraint
-  if (!knownKey.test(key)) {
+  if (!isKnownKey(key)) {
     return [
       `no node meets the constraint ${text}; use node.hostname, node.role or node.labels.NAME`,
     ]

@@ -17,6 +17,22 @@ const valuePattern = /^[a-z0-9:\-_\s.*()?+[\]\\^$|/]+$/i
 const nodeLabel = 'node.labels.'
 const engineLabel = 'engine.labels.'
 
+/** The keys that name no label, each with the function that reads a node's value. */
+const attributeReaders = new Map<string, (node: NodeAttributes) => string>([
+  ['node.id', ({ id }) => id],
+  ['node.ip', ({ address }) => address],
+  ['node.hostname', ({ hostname }) => hostname],
+  ['node.role', ({ role }) => role],
+  ['node.platform.os', ({ platform }) => platform.os],
+  ['node.platform.arch', ({ platform }) => normalizeArchitecture(platform.architecture)],
+])
+
+/** Whether a constraint's key names an attribute or a label. No node satisfies any other key. */
+export function isKnownKey(key: string): boolean {
+  const lower = key.toLowerCase()
+  return attributeReaders.has(lower) || lower.startsWith(nodeLabel) || lower.startsWith(engineLabel)
+}
+
 /** Parses a placement constraint, or returns null if the text is malformed. */
 export function parseConstraint(text: string): Constraint | null {
   const match = /^(.+?)(==|!=)(.+)$/s.exec(text)
@@ -68,20 +84,8 @@ export function normalizeArchitecture(name: string): string {
  * undefined for an unknown key.
  */
 function valueOf(node: NodeAttributes, key: string): string | null | undefined {
-  switch (key.toLowerCase()) {
-    case 'node.id':
-      return node.id
-    case 'node.hostname':
-      return node.hostname
-    case 'node.role':
-      return node.role
-    case 'node.platform.os':
-      return node.platform.os
-    case 'node.platform.arch':
-      return normalizeArchitecture(node.platform.architecture)
-    default:
-      return labelOf(node, key)
-  }
+  const read = attributeReaders.get(key.toLowerCase())
+  return read === undefined ? labelOf(node, key) : read(node)
 }
 
 /**
