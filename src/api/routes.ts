@@ -31,13 +31,7 @@ import {
   restoreSnapshot,
   saveSnapshot,
 } from './cluster/snapshot.ts'
-import {
-  getUnlockKey,
-  inspectSwarm,
-  rejectUnlock,
-  rotateGossipKey,
-  updateSwarm,
-} from './cluster/swarm.ts'
+import { getUnlockKey, inspectSwarm, rejectUnlock, updateSwarm } from './cluster/swarm.ts'
 import { doctorHandlers } from './doctor/handlers.ts'
 import { listAliases } from './edge/alias-status.ts'
 import { inspectEdge, updateEdge } from './edge/edge-settings.ts'
@@ -174,7 +168,6 @@ const table: { readonly [Name in Exclude<EndpointName, EngineEndpoint>]: Row<Nam
   'POST /mesh/networks/{}/isolation': ['deployer', 'audit', isolateNetwork],
   'GET /mesh/running-task/{}': ['deployer', 'no-audit', findRunningTask],
   'GET /mesh/logs': ['admin', 'no-audit', nodeLogs],
-  'POST /mesh/gossip-key/rotate': ['admin', 'audit', rotateGossipKey],
   'GET /mesh/access': ['reader', 'no-audit', listAccess],
   'POST /mesh/access/validate': ['deployer', 'no-audit', previewAccess],
   'GET /mesh/edge': ['reader', 'no-audit', inspectEdge],

@@ -116,7 +116,7 @@ const responseTimeoutMs = 2000
 type Outcome = 'yes' | 'no (403)' | 'cut off'
 
 /** Requests that contact a registry or disrupt the cluster. */
-const skippedForManager = ['/distribution/{*}/json', '/swarm/leave', '/mesh/gossip-key/rotate']
+const skippedForManager = ['/distribution/{*}/json', '/swarm/leave']
 
 /** It has a row of its own. For an unknown service, it has no effect. */
 const wakePath = '/mesh/traffic/wake/{}'

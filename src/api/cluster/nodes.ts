@@ -151,7 +151,7 @@ export const removeNode: ApiHandler<'DELETE /nodes/{}'> = async (context, reques
     rejectManagerRemoval(node, context)
     if (!isForced) rejectHomeRemoval(node, view)
     // The removed node knows the gossip key, which is all that 7946/udp requires.
-    const changes = gossipKeyRotationChanges(view, context, true)
+    const changes = gossipKeyRotationChanges(view, context)
     const vacancies = await warnOfVacancies(context, () =>
       context.write([deleteChange('node', node.id, node.version), ...changes]),
     )

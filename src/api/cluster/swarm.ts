@@ -145,22 +145,10 @@ export const getUnlockKey: ApiHandler<'GET /swarm/unlockkey'> = async (context, 
   sendJson(request, 200, { UnlockKey: cluster.body.Secrets.UnlockKey?.Key ?? '' })
 }
 
-/** Returns the changes that start a rotation of the gossip key. The leader completes it. */
-export function gossipKeyRotationChanges(
-  { catalog }: ClusterView,
-  { deps }: ApiContext,
-  isUrgent: boolean,
-): Change[] {
+/** Returns the changes that start an urgent rotation of the gossip key, for the removal of a node. The leader completes it. */
+export function gossipKeyRotationChanges({ catalog }: ClusterView, { deps }: ApiContext): Change[] {
   const key = randomBytes(32).toString('base64')
-  return beginKeyChange(catalog, key, deps.clock.nowMs(), isUrgent)
-}
-
-export const rotateGossipKey: ApiHandler<'POST /mesh/gossip-key/rotate'> = async (
-  context,
-  request,
-) => {
-  await context.write(gossipKeyRotationChanges(await context.linearizableView(), context, false))
-  request.res.writeHead(200, { 'content-length': 0 }).end()
+  return beginKeyChange(catalog, key, deps.clock.nowMs(), true)
 }
 
 function requireCluster(view: ClusterView): Stored<Cluster> {

@@ -78,8 +78,6 @@ export interface Endpoints extends DataEndpoints {
   'GET /swarm/unlockkey': { response: objects.ApiUnlockKey }
   /** Unlocks the connected manager only. */
   'POST /swarm/unlock': { body: objects.ApiUnlockKey; response: null }
-  /** Starts a rotation of the gossip key, which takes the cluster about 30 s. */
-  'POST /mesh/gossip-key/rotate': { response: null }
   /** A backup of the catalog. It contains all secrets of the cluster. */
   'GET /mesh/snapshot': object
   'POST /mesh/snapshot': {

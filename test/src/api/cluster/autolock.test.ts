@@ -5,7 +5,6 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { inactiveApi } from '#api/inactive-api.ts'
-import { gossipKeys } from '#model/cluster/keyring.ts'
 import { startApi, callApi, type ApiServer } from '#test/support/api-server.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
 import { lockedNode } from '#test/support/fakes/locked-node.ts'
@@ -66,16 +65,6 @@ test('meshctl turns autolock on and off, and shows and rotates the unlock key', 
   assert.notEqual(rotated.out, `${first}\n`)
   assert.equal((await run('unlock')).code, 4)
   assert.equal((await run('update', '--autolock=false')).out, 'Swarm updated.\n')
-})
-
-test('a rotation of the gossip key adds a new key behind the current one', async () => {
-  await using server = await startApi()
-  const before = gossipKeys(server.mesh.view().catalog)
-  await server.call('POST', '/mesh/gossip-key/rotate')
-  const keyring = gossipKeys(server.mesh.view().catalog)
-  assert.equal(keyring?.length, 2)
-  assert.equal(keyring[0], before?.[0], 'the old key encrypts until all nodes have the new one')
-  assert.equal(Buffer.from(keyring[1] ?? '', 'base64').length, 32)
 })
 
 test('a locked node serves only the system endpoints and unlock', async () => {

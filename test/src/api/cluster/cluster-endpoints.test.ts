@@ -253,11 +253,14 @@ test('removes only a worker, and only if it is down or force is set', async () =
   server.mesh.raftMembers.clear()
   server.mesh.setMember(third, 'alive')
   assert.equal((await server.call('DELETE', '/nodes/n3')).status, 400)
-  assert.equal(gossipKeys(server.mesh.view().catalog)?.length, 1)
+  const oldKeys = gossipKeys(server.mesh.view().catalog)
+  assert.equal(oldKeys?.length, 1)
   assert.equal((await server.call('DELETE', '/nodes/n3?force=1')).status, 200)
   assert.equal((await server.call('GET', '/nodes/n3')).status, 404)
   const keyring = gossipKeys(server.mesh.view().catalog)
   assert.equal(keyring?.length, 2, 'the removal starts a gossip key rotation')
+  assert.equal(keyring[0], oldKeys[0], 'the old key encrypts until all nodes have the new one')
+  assert.equal(Buffer.from(keyring[1] ?? '', 'base64').length, 32)
 })
 
 test('a worker can leave, and a manager only with force', async () => {

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '#mesh/base/random.ts'
 import { toJson } from '#model/catalog-object.ts'
+import { beginKeyChange } from '#model/cluster/keyring.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
 import { FakeCluster } from '#test/support/fakes/fake-cluster.ts'
 import { reconcile } from '#test/support/full-pass.ts'
@@ -75,7 +76,7 @@ test('a demotion does not make the version of the swarm stale', async () => {
 test('a rotation of the gossip key does not make the version of the swarm stale', async () => {
   await using server = await startApi()
   await assertOnlySpecsConflict(server, '/swarm', () =>
-    server.call('POST', '/mesh/gossip-key/rotate'),
+    server.mesh.apply(beginKeyChange(server.mesh.view().catalog, 'a new key', 0)),
   )
 })
 
