@@ -139,8 +139,8 @@ describe('imports', () => {
     assert.deepEqual(offences, [])
   })
 
-  test('pure folders do not read the system clock through Date or Temporal', () => {
-    const readers = pathsMatching(/new Date\(\)|Temporal\.Now/)
+  test('pure folders read neither the system clock nor Math.random', () => {
+    const readers = pathsMatching(/new Date\(\)|Date\.now|Temporal\.Now|Math\.random/)
     assert.deepEqual(
       readers.filter((path) => isPure(path)),
       [],
