@@ -103,11 +103,14 @@ test('sends a large file that changes under the same ETag, over HTTP/1.1 and HTT
   const file = randomBytes(3 * 1024 * 1024)
   respond = (_request, response) => response.setHeader('etag', '"same"').end(file)
   const headers = { 'accept-encoding': 'zstd' }
-  const session = connect(`http://${edge.node.address}:${edge.port}`)
-  t.after(() => session.destroy())
   const clients = [
     async () => (await edge.send('/', { headers })).body,
-    () => buffer(session.request({ ':authority': 'a.test', ...headers })),
+    () => {
+      // Each request opens its session, because the edge closes a session that waits for too long.
+      const session = connect(`http://${edge.node.address}:${edge.port}`)
+      t.after(() => session.destroy())
+      return buffer(session.request({ ':authority': 'a.test', ...headers }))
+    },
   ]
 
   for (const get of clients) {

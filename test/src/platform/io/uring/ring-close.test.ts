@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
+import { readFileSync } from 'node:fs'
 import { connect, createServer, type AddressInfo, type Socket } from 'node:net'
 import { test } from 'node:test'
 import { TrafficStats } from '#ingress/stats/traffic-stats.ts'
@@ -32,7 +33,7 @@ test(
       ;[task] = await accepted
       task.on('error', () => {})
       task.pause()
-      await fillBuffers(client)
+      await fillBuffers(client, task)
       client.resetAndDestroy()
       const taskSocket = task
       await eventually(() => {
@@ -86,12 +87,27 @@ function relay(
   })
 }
 
-/** Writes until all buffers on the path are full. */
-async function fillBuffers(socket: Socket): Promise<void> {
-  for (let queued = -1; queued !== socket.writableLength;) {
-    queued = socket.writableLength
-    socket.write(Buffer.alloc(8 * 1024 * 1024))
-    await new Promise((resolve) => setTimeout(resolve, 200))
-    queued += 8 * 1024 * 1024
-  }
+/** Writes more than the path holds, and waits until the relay can neither send nor receive. */
+async function fillBuffers(client: Socket, task: Socket): Promise<void> {
+  client.write(Buffer.alloc(64 * 1024 * 1024))
+
+  // The relay runs in this thread, so it has had a turn between two polls, however slow the machine is.
+  const polls: (string | null)[][] = []
+  await eventually(() => {
+    const queues = [
+      blockedQueueOf(client.localPort, client.remotePort),
+      blockedQueueOf(task.remotePort, task.localPort),
+    ]
+    polls.push(queues)
+    assert.ok(!queues.includes(null), 'both receive windows are closed')
+    assert.deepEqual(polls.at(-20), queues)
+  })
+}
+
+/** Returns the queue sizes of a socket whose peer has closed its receive window, and null for any other socket. */
+function blockedQueueOf(localPort = 0, remotePort = 0): string | null {
+  const [local, remote] = [localPort, remotePort].map((port) => port.toString(16).padStart(4, '0'))
+  // State 01 is ESTABLISHED, and timer 04 is the zero window probe.
+  const row = new RegExp(`:${local} \\w+:${remote} 01 (\\S+) 04:`, 'i')
+  return row.exec(readFileSync('/proc/net/tcp', 'utf8'))?.[1] ?? null
 }
