@@ -15,6 +15,8 @@ const jobsOf = (plan: readonly (readonly TestLane[])[]): Job[] =>
 const ciJobs = jobsOf(ciPlan(() => true))
 const namesOf = (jobs: readonly Job[]): string[] => jobs.map(({ name }) => name).toSorted()
 const exists = (path: string): boolean => allFiles.some((file) => file.startsWith(`test/${path}`))
+const isUnit = ({ files }: Job): boolean => files.some((file) => /^test\/(mesh|src)\//.test(file))
+const isSlow = ({ name }: Job): boolean => /^test\/(e2e|integration|long|sim|smoke)\//.test(name)
 const result = (file: string, outcome: 'passed' | 'failed') =>
   ({ file, root: file, name: 'a test', outcome, reason: '' }) as const
 
@@ -46,6 +48,12 @@ test('the shards run each job of the long tier once', () => {
   assert.ok(shards.every(({ length }) => length > jobs.length / 5))
 })
 
+test('jobs of unit tests fill up a shard, and do not count as much as a cluster', () => {
+  const cluster = ciJobs.filter(({ name }) => name === 'test/e2e/engines.test.ts')
+  const units = ciJobs.filter(({ name }) => name.startsWith('test/src/')).slice(0, 10)
+  assert.deepEqual([...jobsOfShard([...units, ...cluster], { index: 1, count: 2 })], cluster)
+})
+
 test('a shard is I/N, from 1 to N', () => {
   assert.deepEqual(parseShard('2/6'), { index: 2, count: 6 })
   for (const text of ['0/6', '7/6', '2', '1/0', 'a/b']) assert.equal(parseShard(text), null, text)
@@ -66,8 +74,6 @@ test('a folder is reported once, after its last job, with the tests of its own f
 })
 
 test('in CI, no unit test waits for a cluster or a simulation', () => {
-  const isUnit = ({ files }: Job): boolean => files.some((file) => /^test\/(mesh|src)\//.test(file))
-  const isSlow = ({ name }: Job): boolean => /^test\/(e2e|integration|long|sim|smoke)\//.test(name)
   const [firstStage = []] = ciPlan(() => true)
   const early = firstStage.flatMap(({ jobs }) => jobs.slice(0, jobs.findIndex(isSlow)))
 

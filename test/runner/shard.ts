@@ -1,4 +1,4 @@
-import type { Job } from './plan.ts'
+import { needsHost, type Job } from './plan.ts'
 import { recordedSeconds } from './times.ts'
 
 /** Part `index` of `count`, from 1. */
@@ -13,9 +13,10 @@ export function parseShard(text: string): TestShard | null {
   return index >= 1 && index <= count ? { index, count } : null
 }
 
-/** The time that is assumed for a job without a recorded one. */
-const defaultSeconds = 120
-const secondsOf = ({ name }: Job): number => recordedSeconds[name] ?? defaultSeconds
+/** The time that is assumed for a job without a recorded time. Most jobs that need no host are unit tests. */
+const defaultSeconds = { onHost: 120, other: 5 }
+const secondsOf = ({ name }: Job): number =>
+  recordedSeconds[name] ?? (needsHost(name) ? defaultSeconds.onHost : defaultSeconds.other)
 
 /**
  * Returns the jobs of one shard. Each job goes, the slowest first, to the shard with the least time so
