@@ -121,7 +121,7 @@ async function runLane(lane: TestLane): Promise<void> {
       if (isVerbose) console.log(`\n# ${formatTiming(result)}\n${result.output}`)
       else if (hasFailed(result)) console.log(formatFailure(result))
       if (hasFailed(result)) printRepeatHint([result])
-      for (const line of progress.add(result)) console.log(line)
+      for (const line of progress.add({ job, tests: result.tests })) console.log(line)
       results.push(result)
     }
   }
