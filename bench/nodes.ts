@@ -9,7 +9,7 @@ import { ManyNodes, measureNodes, type NodeCost } from '#test/support/load/many-
 import {
   buildPreviousRelease,
   previousCommit,
-  previousRelease,
+  previousDaemon,
 } from '#test/support/package/previous-release.ts'
 import { buildRelease } from '#tools/packaging/release.ts'
 import { formatNumber, type Result } from './result.ts'
@@ -39,7 +39,7 @@ export async function* measureManyNodes(options: NodesOptions): AsyncGenerator<R
   await buildPreviousRelease()
   const program = join(folder.path, 'bin/meshd')
 
-  const [previous] = await measureSizes(join(previousRelease, 'bin/meshd'), options)
+  const [previous] = await measureSizes(previousDaemon, options)
   const [compared, small] = await measureSizes(program, options)
   const among = `a quiet worker among ${sizes.compared}`
   yield ratio(among, 'CPU', [compared, previous], `of ${previousCommit}`, 1)

@@ -59,7 +59,7 @@ async function addStack(node: SiteNode, name: string): Promise<void> {
   const { ID } = JSON.parse(await node.api.call('POST', '/secrets/create', secret)) as {
     ID: string
   }
-  for (const spec of serviceSpecs(stack, ID)) await node.createService(spec)
+  for (const spec of serviceSpecs(stack, ID)) await node.api.createService(spec)
 }
 
 async function inParallel(

@@ -96,13 +96,13 @@ async function* measureMany(sides: SiteSides, options: SitesOptions): AsyncItera
   const rows = new SiteRows(sides, sites, seconds)
   printProgress(`growing to ${sites} sites`)
   await Promise.all(Object.values(sides).map((node) => grow(node, fewSites, sites)))
-  await deployAnew(previous)
 
+  // The previous release deploys too, because a deploy may have its longest stall.
   for (let round = 1; round <= rounds; round++) {
     printRound(round, rounds, 'deploy')
-    if (round > 1) await Promise.all([ours, swarm].map(undeploy))
-    await rows.inTurns('deploy', [ours, swarm], deployAnew)
-    await rows.inTurns('deploy-same', [ours, swarm], deploy)
+    if (round > 1) await Promise.all([ours, previous, swarm].map(undeploy))
+    await rows.inTurns('deploy', [ours, previous, swarm], deployAnew)
+    await rows.inTurns('deploy-same', [ours, previous, swarm], deploy)
   }
   yield rows.compare('deploy', 'swarm', 1.3)
   yield rows.compare('deploy-same', 'swarm', 3)
@@ -116,13 +116,13 @@ async function* measureMany(sides: SiteSides, options: SitesOptions): AsyncItera
   await rows.sideBySide('trickle', [ours, previous, swarm], trickle)
   yield rows.compare('trickle', 'swarm', 0.7)
   await rows.sideBySide('dashboard', [ours, previous], watchDashboard)
-  yield rows.compare('dashboard', 'previous', 0.4)
+  yield rows.compare('dashboard', 'previous', 1)
   await rows.sideBySide('quiet', [ours, swarm], (_, windowMs) => sleep(windowMs))
   yield rows.compare('quiet', 'swarm', 0.4)
 
   rows.readMemory([ours, swarm])
   yield rows.compare('memory', 'swarm', 1.7)
-  yield rows.compareStalls(0.25)
+  yield rows.compareStalls(1)
 }
 
 /** Takes and compares the samples at one number of sites. */
@@ -196,18 +196,18 @@ class SiteRows {
     }
   }
 
-  /** Compares our longest stall in any row and round with the previous release's stall in `doctor`. */
+  /** Compares our longest stall in any row and round with that of the previous release. */
   compareStalls(atMost: number): Result {
-    const ours = this.#samples.filter(({ node }) => node === this.#sides.ours)
-    const [longest] = ours.toSorted((a, b) => b.stallMs - a.stallMs)
-    const [doctor] = this.#samplesOf('previous', 'doctor')
-    assert.ok(longest && doctor)
+    const longestFirst = this.#samples.toSorted((a, b) => b.stallMs - a.stallMs)
+    const ours = longestFirst.find(({ node }) => node === this.#sides.ours)
+    const previous = longestFirst.find(({ node }) => node === this.#sides.previous)
+    assert.ok(ours && previous)
     return {
       name: `longest stall at ${this.#sites} sites`,
-      value: longest.stallMs / doctor.stallMs,
+      value: ours.stallMs / previous.stallMs,
       unit: peerUnits.previous,
       target: { atMost },
-      spread: `${longest.stallMs} ms in ${longest.row} against ${doctor.stallMs} ms in doctor`,
+      spread: `${ours.stallMs} ms in ${ours.row} against ${previous.stallMs} ms in ${previous.row}`,
     }
   }
 

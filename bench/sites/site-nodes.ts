@@ -5,7 +5,6 @@ import assert from 'node:assert/strict'
 import { mkdirSync, renameSync, writeFileSync } from 'node:fs'
 import { availableParallelism } from 'node:os'
 import { basename, join } from 'node:path'
-import type { ServiceSpec } from '#model/docker.ts'
 import { condaProgram } from '#test/support/conda-program.ts'
 import { DaemonCluster, runProgram, type ProgramOutput } from '#test/support/daemon.ts'
 import { SwarmApi } from '#test/support/docker/swarm-api.ts'
@@ -22,7 +21,6 @@ import { metricsPort, SiteVisitors } from './visitors.ts'
 const block = '198.18.94'
 const address = `${block}.1`
 const createProxyNetwork = 'network create --driver overlay --subnet 10.200.0.0/18 proxy'.split(' ')
-const maxCreateAttempts = 50
 
 /** Longest wait for a command or for its effect. */
 export const timeoutMs = 300_000
@@ -43,7 +41,6 @@ export interface SiteNode extends SiteMachine {
   readonly stalls: StallProbe | null
   /** Runs the node's own client, `meshctl` or `docker`. */
   readonly client: (...args: string[]) => Promise<ProgramOutput>
-  readonly createService: (spec: ServiceSpec) => Promise<void>
   readonly addCertificates: (hosts: readonly string[]) => Promise<void>
 }
 
@@ -82,8 +79,6 @@ export async function startMeshNode(
     meter: new NodeMeter(host.name, { daemon: daemon.pid }),
     stalls,
     client: clientOf(join(release, 'bin/meshctl'), daemon.socketPath, dir),
-    createService: (spec) =>
-      side === 'previous' ? createWithRetries(api, spec) : api.createService(spec),
     addCertificates: async (hosts) => {
       for (const name of hosts) {
         await api.call('POST', '/mesh/certificates', machine.visitors.certify(name))
@@ -92,23 +87,11 @@ export async function startMeshNode(
   }
 
   await runClient(node, ...createProxyNetwork)
-  await node.createService(loginSpec({ name: 'infra', replicas: 1, side }))
+  await api.createService(loginSpec({ name: 'infra', replicas: 1, side }))
   await eventually(() =>
     runClient(node, 'network', 'isolate', '--allow', 'infra_auth:9100', 'proxy'),
   )
   return node
-}
-
-/** Creates a service on 0.9, which rejects some parallel creates on one network. */
-async function createWithRetries(api: SwarmApi, spec: ServiceSpec): Promise<void> {
-  for (let attempt = 1; ; attempt++) {
-    try {
-      return await api.createService(spec)
-    } catch (error) {
-      const isConflict = String(error).includes('api/out-of-sequence')
-      if (!isConflict || attempt === maxCreateAttempts) throw error
-    }
-  }
 }
 
 /** Starts a Swarm with Traefik, which reads its certificates from a dynamic file. */
@@ -128,7 +111,6 @@ export async function startSwarmNode(dir: string, scope: AsyncDisposableStack): 
     meter: new NodeMeter(engine.host.name, { traefik }),
     stalls: null,
     client: clientOf('docker', engine.socket, dir),
-    createService: (spec) => engine.api.createService(spec),
     addCertificates: (hosts) => {
       for (const { ChainPem, KeyPem } of hosts.map((host) => visitors.certify(host))) {
         certificates.push({ certFile: ChainPem, keyFile: KeyPem })

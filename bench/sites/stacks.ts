@@ -40,12 +40,9 @@ const sharedMiddlewares = traefikLabels('middlewares', {
   'login.forwardauth.address': 'http://infra_auth:80/',
 })
 
-/** Only the sites may call the database. 0.9 has another name for the label, and Swarm has no such rule. */
-const databaseLabels: Readonly<Record<SiteSide, StackLabels>> = {
-  ours: { 'mesh.callers': 'web,api' },
-  previous: { 'mesh.allow': 'web,api' },
-  swarm: {},
-}
+/** Only the sites may call the database. Swarm has no such rule. */
+const databaseLabelsOf = ({ side }: SiteStack): StackLabels =>
+  side === 'swarm' ? {} : { 'mesh.callers': 'web,api' }
 
 /** Returns the host names of a stack's two sites. */
 export const hostsOf = (stack: string): readonly [web: string, api: string] => [
@@ -102,7 +99,7 @@ function servicesOf(stack: SiteStack): SiteService[] {
   const apiLabels = siteLabels(stack, `${name}-api`, apiHost, ['login'])
 
   return [
-    { name: 'db', labels: databaseLabels[stack.side], networks: ['default'] },
+    { name: 'db', labels: databaseLabelsOf(stack), networks: ['default'] },
     { name: 'api', labels: apiLabels, networks: ['default', 'proxy'] },
     { name: 'web', labels: webLabels, networks: ['default', 'proxy'] },
   ]

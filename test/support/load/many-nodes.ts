@@ -117,7 +117,7 @@ export class ManyNodes implements AsyncDisposable {
     const flags = ['--detach', '--name', 'web', '--mode', 'global', '--publish', `${port}:80`]
     const server = `exec busybox httpd -f -p $HOST:$PORT -h ${dir}`
     const task = ['--no-resolve-image', '--entrypoint', 'sh', 'any', '-c', server]
-    // This checkout's `meshctl` cannot create a service on the previous release.
+    // This checkout's `meshctl` may not work with the previous release.
     await succeeded(this.#first.docker('service', 'create', ...flags, ...task))
   }
 

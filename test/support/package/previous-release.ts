@@ -1,5 +1,5 @@
-// The release with which the benchmarks compare, built from the git history with its own dependencies.
-// It is kept in the user's cache directory.
+// The release with which the benchmarks compare, and from which the long upgrade tests start. It is built
+// from the git history with its own dependencies, and kept in the user's cache directory.
 
 import assert from 'node:assert/strict'
 import { existsSync, mkdirSync } from 'node:fs'
@@ -9,12 +9,13 @@ import { productRoot } from '#platform/runtime/paths.ts'
 import { runProgram } from '../daemon.ts'
 import { inRunnerNetwork } from '../namespaces.ts'
 
-/** Version 0.9.0. */
-export const previousCommit = 'ed94e5f4'
+export const previousVersion = '1.0.0'
+export const previousCommit = 'e2b41713'
 const cacheDir = process.env['XDG_CACHE_HOME'] ?? join(homedir(), '.cache')
 const checkout = join(cacheDir, 'meshd-test', previousCommit)
 /** The folder with `bin/meshd` and `bin/meshctl`. */
 export const previousRelease: string = join(checkout, 'release')
+export const previousDaemon: string = join(previousRelease, 'bin/meshd')
 
 const buildScript = `set -e
   git -C "$1" archive ${previousCommit} | tar -x -C "$2"
@@ -28,5 +29,20 @@ export async function buildPreviousRelease(): Promise<void> {
   mkdirSync(checkout, { recursive: true })
   const args = inRunnerNetwork('sh', '-c', buildScript, 'sh', productRoot, checkout)
   const { code, stderr } = await runProgram('env', args, { timeoutMs: 600_000 })
+  assert.equal(code, 0, stderr)
+}
+
+/** Builds the previous release's Debian package in `outDir`, with that release's own tools. */
+export async function buildPreviousPackage(outDir: string): Promise<void> {
+  await buildPreviousRelease()
+  const args = [
+    join(checkout, 'tools/packaging/build-packages.ts'),
+    '--no-compress',
+    '--out',
+    outDir,
+  ]
+  const { code, stderr } = await runProgram(join(checkout, 'bin/node'), args, {
+    timeoutMs: 600_000,
+  })
   assert.equal(code, 0, stderr)
 }
