@@ -33,6 +33,10 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+          # The long tier builds the previous release from the history.
+          fetch-depth: 0
+      # The container's root does not own the checkout.
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       # Traefik and Compose come from conda-forge.
       - uses: mamba-org/setup-micromamba@v2
         with:

@@ -16,13 +16,14 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { discoveryDefaults } from '#mesh/discovery/limits.ts'
-import { productRoot, productVersion } from '#platform/runtime/paths.ts'
+import { productVersion } from '#platform/runtime/paths.ts'
 import { enginesUnavailable } from '#test/e2e/engines/run-scenarios.ts'
-import { joinLine, runProgram, sleep, waitUntilUp } from '#test/support/daemon.ts'
+import { joinLine, runProgram, sleep } from '#test/support/daemon.ts'
 import { EngineFixture, type Machine } from '#test/support/docker/engine-fixture.ts'
 import { eventually, waitFor } from '#test/support/eventually.ts'
 import { ok } from '#test/support/meshctl.ts'
 import { buildDaemonAs, versionAfter } from '#test/support/package/next-release.ts'
+import { currentDaemon, replaceDaemon } from '#test/support/package/replace-daemon.ts'
 
 const ports = { tcp: 8080, http: 8081, echo: 8082 } as const
 /** By then, the other nodes have dropped the records of a restarted daemon's predecessor. */
@@ -44,11 +45,7 @@ const oldIngressesOf = (machine: Machine): string[] =>
 /** Does what `systemctl restart` does. */
 async function restart({ daemon }: Machine, program: string): Promise<void> {
   console.log(`${new Date().toISOString()} restarting ${daemon.options.name}`)
-  process.kill(daemon.pid, 'SIGUSR2')
-  await daemon.exited()
-  daemon.program = program
-  daemon.start()
-  await waitUntilUp(daemon)
+  await replaceDaemon(daemon, program)
 }
 
 async function assertEchoes(socket: Socket): Promise<void> {
@@ -63,8 +60,7 @@ test('the daemon refuses the data directory of 0.9, and leaves it as it is', asy
   writeFileSync(join(dir.path, 'version'), '0.9.0\n')
   writeFileSync(join(dir.path, 'settings.json'), 'another format')
 
-  const program = process.env['MESH_TEST_DAEMON'] ?? join(productRoot, 'bin/meshd')
-  const { code, stderr } = await runProgram(program, ['up', '--data-dir', dir.path])
+  const { code, stderr } = await runProgram(currentDaemon, ['up', '--data-dir', dir.path])
   assert.match(stderr, /meshd 0.9.0 wrote it.*\n +try: .*changelog/)
   assert.equal(code, 2)
   assert.deepEqual(readdirSync(dir.path).toSorted(), ['settings.json', 'version'])

@@ -1,4 +1,4 @@
-// Upgrades the package to a higher version on three managers and a worker, and goes back, with the steps of
+// Upgrades the previous release's package to this tree's on three managers and a worker, and goes back, with the steps of
 // docs/operations.md. Each test starts from the state that the previous test left.
 
 import assert from 'node:assert/strict'
@@ -20,11 +20,9 @@ import {
 } from '#test/support/hosts/host-cluster.ts'
 import { get } from '#test/support/http.ts'
 import { architecture, buildPackages } from '#test/support/package/documents.ts'
-import { versionAfter } from '#test/support/package/next-release.ts'
+import { buildPreviousPackage, previousVersion } from '#test/support/package/previous-release.ts'
 import { readSourceFile } from '#tools/packaging/release.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
-
-const nextVersion = versionAfter(1)
 
 /** `/` has the page of `store` and the secret, and `/version` the version. */
 const server = (version: number): string => `
@@ -228,7 +226,7 @@ describe(
     async function install(host: DebianHost, version: string): Promise<void> {
       const countHandovers = "journalctl --unit meshd | grep -c 'new ingress has taken over'"
       const handovers = await host.run(`${countHandovers} || true`)
-      const start = version === productVersion ? 'apt install --allow-downgrades' : 'apt install'
+      const start = version === previousVersion ? 'apt install --allow-downgrades' : 'apt install'
       await host.run(`${documented(start, version)} --yes </dev/null`)
       const printVersion = documented('meshctl node inspect').replace('NODE', host.name)
       await h(1).poll(`
@@ -263,10 +261,10 @@ describe(
       lan = new DebianLan()
       await lan.boot(['bookworm', 'trixie', 'bookworm', 'trixie'])
       await buildPackages(lan.share, '--no-compress')
-      await buildPackages(lan.share, '--no-compress', '--version', nextVersion)
+      await buildPreviousPackage(lan.share)
       await runOnAll(
         lan,
-        `apt install --yes ./meshd_${productVersion}_${architecture}.deb restic rclone rsync
+        `apt install --yes ./meshd_${previousVersion}_${architecture}.deb restic rclone rsync
       echo '${nodeSettings}' >>/etc/meshd/config.yaml
       systemctl restart meshd`,
       )
@@ -279,7 +277,7 @@ describe(
     after(() => lan[Symbol.asyncDispose]())
 
     test('runs a stack with a volume, a backup, the edge, a floating address and two canaries', async () => {
-      assert.equal(await h(1).run('meshctl version --format {{.Server.Version}}'), productVersion)
+      assert.equal(await h(1).run('meshctl version --format {{.Server.Version}}'), previousVersion)
       writeFileSync(join(lan.share, 'stack.yaml'), stackFile(1))
       await h(1).run(`${settingsScript}
       meshctl address add ${floatingAddress}
@@ -307,13 +305,13 @@ describe(
 
     test('is upgraded node by node without a failed request, a closed connection or a new task', async () => {
       await h(1).run(documented('meshctl cluster snapshot save'))
-      await installInTurn(lan.hosts, nextVersion)
+      await installInTurn(lan.hosts, productVersion)
     })
 
     test('comes back in the same way, and reads the backup of the later version', async () => {
       const newBackup = await h(1).run(lastBackup)
       assert.notEqual(newBackup, oldBackup)
-      await installInTurn(lan.hosts.toReversed(), productVersion)
+      await installInTurn(lan.hosts.toReversed(), previousVersion)
       await assertLimitsAreKept()
       await h(4).run('echo damaged >/var/lib/docker/volumes/s_data/_data/index.html')
       await h(1).run(`meshctl volume restore --yes --at ${newBackup} s_data`)
@@ -323,7 +321,7 @@ describe(
     test('is upgraded again while another program takes all CPU time that it can get', async () => {
       await runOnAll(lan, 'systemd-run --unit busy sha256sum /dev/zero')
       try {
-        await installInTurn(lan.hosts, nextVersion)
+        await installInTurn(lan.hosts, productVersion)
       } finally {
         await runOnAll(lan, 'systemctl stop busy')
       }

@@ -1,12 +1,12 @@
-// A manager and a worker, with an imported Traefik, Compose containers, a stack and a backup, upgrade to a
-// higher version and go back. test/long/hosts/upgrade.test.ts does so with packages, and without an import.
+// A manager and a worker, with an imported Traefik, Compose containers, a stack and a backup, upgrade from the
+// previous release and go back. test/long/hosts/upgrade.test.ts does so with packages, and without an import.
 import assert from 'node:assert/strict'
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { productRoot, productVersion } from '#platform/runtime/paths.ts'
+import { productVersion } from '#platform/runtime/paths.ts'
 import { condaProgram } from '#test/support/conda-program.ts'
-import { DaemonCluster, runProgram, sleep, waitUntilUp, type Daemon } from '#test/support/daemon.ts'
+import { DaemonCluster, runProgram, sleep, type Daemon } from '#test/support/daemon.ts'
 import { dockerUnavailable } from '#test/support/docker/docker-engine.ts'
 import { LanEngine } from '#test/support/docker/lan-engine.ts'
 import { eventually } from '#test/support/eventually.ts'
@@ -14,14 +14,17 @@ import { getOver } from '#test/support/http.ts'
 import { lines, ok, outputOf } from '#test/support/meshctl.ts'
 import { NamespaceSockets } from '#test/support/namespace-sockets.ts'
 import { Lan, namespacesUnavailable, type LanHost } from '#test/support/namespaces.ts'
-import { buildDaemonAs, versionAfter } from '#test/support/package/next-release.ts'
+import {
+  buildPreviousRelease,
+  previousDaemon,
+  previousVersion,
+} from '#test/support/package/previous-release.ts'
+import { currentDaemon, replaceDaemon } from '#test/support/package/replace-daemon.ts'
 
 const net = '198.18.97'
 const nodeAddresses = [`${net}.1`, `${net}.2`]
 const allowedClient = `${net}.3`
 const forbiddenClient = `${net}.4`
-const nextVersion = versionAfter(1)
-const oldDaemon = process.env['MESH_TEST_DAEMON'] ?? join(productRoot, 'bin/meshd')
 const timeoutMs = 90_000
 const skip = dockerUnavailable() ?? namespacesUnavailable('nft', 'restic', 'rclone') ?? false
 
@@ -75,11 +78,12 @@ const soon = <T>(check: () => Promise<T>): Promise<T> => eventually(check, timeo
 const countHandovers = (daemon: Daemon): number =>
   daemon.log().split('new ingress has taken over').length - 1
 
-/** Starts the cluster, and fills it. */
+/** Starts a cluster of the previous release, and fills it. */
 async function startOldCluster(scope: AsyncDisposableStack) {
+  await buildPreviousRelease()
   const addresses = [...nodeAddresses.map((it) => [it]), [allowedClient, forbiddenClient]]
   const lan = scope.use(new Lan('back', addresses))
-  const cluster = scope.use(new DaemonCluster(net, { runtime: 'docker', program: oldDaemon }))
+  const cluster = scope.use(new DaemonCluster(net, { runtime: 'docker', program: previousDaemon }))
   const engines = lan.hosts.slice(0, 2).map((host, at) => {
     const name = `n${at + 1}`
     const dir = join(cluster.dir, `${name}-engine`)
@@ -99,7 +103,7 @@ async function startOldCluster(scope: AsyncDisposableStack) {
   const run = (...command: string[]): Promise<string> =>
     outputOf(runProgram('env', [...engines[0].host.prefix, ...command], options), command.join(' '))
   const oldMeshctl = (...args: string[]): Promise<string> =>
-    run(join(oldDaemon, '../meshctl'), '-H', `unix://${manager.socketPath}`, ...args)
+    run(join(previousDaemon, '../meshctl'), '-H', `unix://${manager.socketPath}`, ...args)
   const composePath = join(cluster.dir, 'compose.yaml')
   const stackPath = join(cluster.dir, 'stack.yaml')
   writeFileSync(composePath, composeFile(await condaProgram('traefik'), engines[0].socket))
@@ -150,14 +154,10 @@ async function underLoad(sockets: NamespaceSockets, action: () => Promise<void>)
 /** Restarts a daemon as the package's `postinst` does, and waits for its new ingress. */
 async function install(daemon: Daemon, program: string, manager: Daemon): Promise<void> {
   const handovers = countHandovers(daemon)
-  process.kill(daemon.pid, 'SIGUSR2')
-  await daemon.exited()
-  daemon.program = program
-  daemon.start()
-  await waitUntilUp(daemon)
+  await replaceDaemon(daemon, program)
 
   const format = '{{.Description.MeshVersion}} {{.Status.State}}'
-  const expected = `${program === oldDaemon ? productVersion : nextVersion} ready`
+  const expected = `${program === previousDaemon ? previousVersion : productVersion} ready`
   await soon(async () => {
     assert.ok(countHandovers(daemon) > handovers, daemon.log())
     assert.equal(await ok(manager, 'node', 'inspect', '-f', format, daemon.options.name), expected)
@@ -167,7 +167,6 @@ async function install(daemon: Daemon, program: string, manager: Daemon): Promis
 test('a cluster with an imported Traefik upgrades and goes back', { skip }, async (t) => {
   await using scope = new AsyncDisposableStack()
   const { manager, worker, engines, sockets, oldMeshctl } = await startOldCluster(scope)
-  const newDaemon = await buildDaemonAs(nextVersion, manager.options.dir)
   const listContainers = () => Promise.all(engines.map((engine) => engine.docker('ps', '-q')))
   await soon(async () => assert.deepEqual(await requestSites(sockets), []))
   const containers = await listContainers()
@@ -175,7 +174,7 @@ test('a cluster with an imported Traefik upgrades and goes back', { skip }, asyn
 
   await t.test('the upgrade fails no request, and admits no forbidden client', () =>
     underLoad(sockets, async () => {
-      for (const daemon of [manager, worker]) await install(daemon, newDaemon, manager)
+      for (const daemon of [manager, worker]) await install(daemon, currentDaemon, manager)
       writeFileSync(note, 'upgraded')
       await ok(manager, 'backup', 'run', 's_data')
     }),
@@ -183,7 +182,7 @@ test('a cluster with an imported Traefik upgrades and goes back', { skip }, asyn
 
   await t.test('going back fails no request, and keeps the containers', async () => {
     await underLoad(sockets, async () => {
-      for (const daemon of [worker, manager]) await install(daemon, oldDaemon, manager)
+      for (const daemon of [worker, manager]) await install(daemon, previousDaemon, manager)
     })
     assert.deepEqual(await listContainers(), containers)
   })

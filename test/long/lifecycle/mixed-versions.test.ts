@@ -1,20 +1,26 @@
-// Clusters with nodes of this version and of a higher version. test/long/hosts/upgrade.test.ts has the upgrade under load.
+// Clusters with nodes of this version and of the previous release. test/long/hosts/upgrade.test.ts has the upgrade under load.
 
 import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
-import { productRoot, productVersion } from '#platform/runtime/paths.ts'
+import { productVersion } from '#platform/runtime/paths.ts'
 import { enginesUnavailable } from '#test/e2e/engines/run-scenarios.ts'
-import { waitUntilUp } from '#test/support/daemon.ts'
 import { EngineFixture, type Machine } from '#test/support/docker/engine-fixture.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { getOver } from '#test/support/http.ts'
 import { ok } from '#test/support/meshctl.ts'
-import { buildDaemonAs, versionAfter } from '#test/support/package/next-release.ts'
+import {
+  buildPreviousRelease,
+  previousDaemon,
+  previousVersion,
+} from '#test/support/package/previous-release.ts'
+import {
+  currentDaemon,
+  replaceDaemon,
+  runOwnMeshctl,
+} from '#test/support/package/replace-daemon.ts'
 
-const nextVersion = versionAfter(1)
-const oldDaemon = process.env['MESH_TEST_DAEMON'] ?? join(productRoot, 'bin/meshd')
 const timeoutMs = 90_000
 
 /** `store` writes a random value to its volume once. `web` serves it, followed by the secret. */
@@ -78,8 +84,8 @@ async function deploy(fixture: EngineFixture): Promise<void> {
   const file = join(fixture.dir, 'stack.yaml')
   writeFileSync(file, stackFile)
   writeFileSync(join(fixture.dir, 'password'), 'hunter2')
-  await ok(fixture.machines[0], 'edge', 'enable')
-  await ok(fixture.machines[0], 'stack', 'deploy', '-c', file, 's')
+  await runOwnMeshctl(fixture.machines[0].daemon, 'edge', 'enable')
+  await runOwnMeshctl(fixture.machines[0].daemon, 'stack', 'deploy', '-c', file, 's')
 }
 
 function assertVersions(machines: readonly Machine[], version: string): Promise<void> {
@@ -92,29 +98,22 @@ function assertVersions(machines: readonly Machine[], version: string): Promise<
   }, timeoutMs)
 }
 
-/** Does what the package's `postinst` does. */
-async function restart({ daemon }: Machine, program: string): Promise<void> {
-  process.kill(daemon.pid, 'SIGUSR2')
-  await daemon.exited()
-  daemon.program = program
-  daemon.start()
-  await waitUntilUp(daemon)
-}
-
 /** Replaces all tasks through the API of `machine`. */
 async function replaceTasks(machine: Machine): Promise<void> {
   const update = 'service update --force --update-parallelism 0 --stop-grace-period 1s'.split(' ')
-  await Promise.all(['s_store', 's_web'].map((name) => ok(machine, ...update, name)))
+  await Promise.all(
+    ['s_store', 's_web'].map((name) => runOwnMeshctl(machine.daemon, ...update, name)),
+  )
 }
 
 const skip = enginesUnavailable()
 
 describe('a cluster of two versions', { skip }, () => {
   test('runs its stack with a leader of either version, and a node can go back', async () => {
+    await buildPreviousRelease()
     await using fixture = await EngineFixture.ofEngines(['system', 'system', 'system'], {
-      program: oldDaemon,
+      program: previousDaemon,
     })
-    const newDaemon = await buildDaemonAs(nextVersion, fixture.dir)
     const [first, second, last] = fixture.machines
     await deploy(fixture)
     const page = await readPage(fixture)
@@ -125,8 +124,8 @@ describe('a cluster of two versions', { skip }, () => {
 
     // The node with the volume is new, and the leader is not. New tasks get the same data.
     const containers = await containersOf(fixture)
-    await restart(second, newDaemon)
-    await assertVersions([second], nextVersion)
+    await replaceDaemon(second.daemon, currentDaemon)
+    await assertVersions([second], productVersion)
     assert.equal(await readPage(fixture), page)
     assert.deepEqual(await containersOf(fixture), containers)
     assert.notEqual(await leader(), second.name)
@@ -134,10 +133,10 @@ describe('a cluster of two versions', { skip }, () => {
     assert.equal(await readPage(fixture), page)
 
     // The node with the volume returns to the earlier version, under a new leader.
-    for (const machine of [last, first]) await restart(machine, newDaemon)
-    await assertVersions(fixture.machines, nextVersion)
-    await restart(second, oldDaemon)
-    await assertVersions([second], productVersion)
+    for (const machine of [last, first]) await replaceDaemon(machine.daemon, currentDaemon)
+    await assertVersions(fixture.machines, productVersion)
+    await replaceDaemon(second.daemon, previousDaemon)
+    await assertVersions([second], previousVersion)
     assert.notEqual(await eventually(leader), second.name)
     await replaceTasks(second)
     assert.equal(await readPage(fixture), page)

@@ -1,4 +1,4 @@
-// Builds of this tree with higher versions, to which the upgrade tests upgrade it.
+// Builds of this tree with higher versions, for the tests that upgrade it.
 
 import { cpSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
