@@ -1,6 +1,7 @@
 /**
- * What meshd promises, with the start of the name of a test that shows it on real processes. A CI run
- * fails unless each of them has passed. A new feature adds a row; no row leaves to save time.
+ * What meshd promises, with the start of the name of a test that shows it. Most of these tests run real
+ * daemons; the others are unit tests or fuzzers. A CI run fails unless each of them has passed.
+ * A new feature adds a row; no row leaves to save time.
  */
 export const promises: Readonly<Record<string, string>> = {
   'no acknowledged write is lost': 'a killed leader is replaced, and no acknowledged write is lost',
@@ -28,6 +29,8 @@ export const promises: Readonly<Record<string, string>> = {
   'a verified backup': "the cluster's state is backed up to a node, and verified",
   'backups after a power cut': 'every backup survives a power cut of all nodes just after a prune',
   'a restore': 'a restore replaces the data of a volume by that of its backup',
+  'the restore of a stack':
+    'a restore replaces the data of a volume by that of its backup, for a whole stack',
   'a failover': "a lost node's volume returns from its backup",
   'a database after the loss of its node':
     "a lost node's PostgreSQL returns with the rows of its backup",
@@ -55,6 +58,8 @@ export const promises: Readonly<Record<string, string>> = {
   'an address is not an identity':
     'no connection goes to the address of a container that has ended',
   'a deploy says what opens': 'a deploy says what opens and closes',
+  'the check before a change':
+    "a stack with Traefik's labels is served on every node, keeps its login",
   'a move is judged by its sites': 'a lost site fails the move at its deadline',
   'a name has a scope': 'two stacks keep their own routers, middlewares and tasks',
   'the same files give the same routes': 'any order of the same files, with removals and repeats',
@@ -76,6 +81,7 @@ export const promises: Readonly<Record<string, string>> = {
 export const longPromises: Readonly<Record<string, string>> = {
   'the cluster converges without help':
     'after any mix of actions and faults, the cluster converges',
+  'the upgrade from the previous release': 'an upgrade from the previous release fails no request',
   'data directories stay readable': "a cluster starts on a release's data directories",
   'backups stay readable': "a release's backup restores a volume",
   'snapshots stay readable': "a release's snapshot restores a removed stack",

@@ -31,9 +31,12 @@ async function setRole({ machines }: EngineFixture, command: 'promote' | 'demote
   })
 }
 
-/** Gives n3 a volume with a backup on n1. n3 is a worker meanwhile, and so uses the proxy. It runs before n3 is lost. */
+/**
+ * Gives n3 two services with backups on n1, and restores both as the stack `kept`. n3 is a worker meanwhile,
+ * and so uses the proxy. It runs before n3 is lost.
+ */
 export const restoreScenario: Scenario = {
-  name: 'a restore replaces the data of a volume by that of its backup',
+  name: 'a restore replaces the data of a volume by that of its backup, for a whole stack',
   only: 'docker',
   async run(fixture) {
     const [first] = fixture.machines
@@ -48,15 +51,29 @@ export const restoreScenario: Scenario = {
     for (const name of ['n1', 'n2']) {
       await ok(first, 'node', 'update', '--availability=active', name)
     }
+    for (const name of ['saved', database.name]) {
+      await ok(
+        first,
+        'service',
+        'update',
+        '-d',
+        '--label-add=com.docker.stack.namespace=kept',
+        name,
+      )
+    }
+
     // A schedule that is far away leaves every backup to the test.
     await ok(first, 'backup', 'target', 'add', 'spare', 'node:n1', '--schedule', '0 0 29 2 *')
     await setRole(fixture, 'demote')
-    await ok(first, 'backup', 'run', 'saved')
-    await ok(first, 'backup', 'run', 'rows')
+    await ok(first, 'backup', 'run', 'kept')
 
     await inTask(fixture, 'echo damaged >/data/value; rm /data/blob')
-    await ok(first, 'volume', 'restore', 'saved', '--yes')
+    assert.notEqual(await database.addRows(first), saved.content)
+    const output = await ok(first, 'volume', 'restore', 'kept', '--yes')
+    assert.match(output, /Restored stack kept: rows_data, saved/)
+    assert.equal(await database.content(first), saved.content)
     assert.equal(await eventually(() => inTask(fixture, content)), 'saved\n/data/blob: OK\n70:71')
+
     await inTask(fixture, 'echo unsaved >/data/value')
     await setRole(fixture, 'promote')
     assert.notEqual(await database.addRows(first), saved.content)

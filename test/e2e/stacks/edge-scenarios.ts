@@ -56,7 +56,7 @@ const waitForStatus = (fixture: EngineFixture, host: string, expected: number): 
   })
 
 const traefikStack: Scenario = {
-  name: "a stack with Traefik's labels is served on every node, and its update fails no request",
+  name: "a stack with Traefik's labels is served on every node, keeps its login until a risk is accepted, and is updated without a failed request",
   needsDockerCli: true,
   async run(fixture) {
     const [n1, n2] = fixture.machines
@@ -89,6 +89,10 @@ const traefikStack: Scenario = {
     })
     assert.deepEqual(failures, [])
     assert.ok(idsOf(await runningTasksOf(fixture, 'site_app')).every((id) => !before.includes(id)))
+
+    const refused = await n1.daemon.meshctl('service', 'rm', 'site_auth')
+    assert.equal(refused.code, 4, refused.stderr)
+    await waitForStatus(fixture, 'sso.example.com', 200)
 
     const accept = ['sso', 'admin'].map((name) => `--accept=route:${name}.example.com:site`)
     await ok(n1, 'service', 'rm', ...accept, 'site_auth')
