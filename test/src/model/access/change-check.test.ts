@@ -245,6 +245,11 @@ const cases: Record<string, [Stacks, Stacks, ...string[]]> = {
     { b: mesh('a.test/api') },
     'open-path:a.test/api:a,b',
   ],
+  "an open path with the other owner's mesh.ignore-bypass": [
+    { a: guarded(host) },
+    { b: { ...router(api), 'mesh.ignore-bypass': 'web' } },
+    'open-path:a.test/api:a,b',
+  ],
   'an open path under a site for the office': [
     { a: router(office) },
     { b: router(api, high) },
@@ -296,6 +301,11 @@ const cases: Record<string, [Stacks, Stacks, ...string[]]> = {
   'a login at another port': [
     { a: asking('http://sso_web:9091/'), sso: {} },
     { a: asking('http://sso_web:9959/') },
+    'login:a.test:a,sso',
+  ],
+  'a login without its query': [
+    { a: asking('http://sso_web/auth?allowed_groups=admins'), sso: {} },
+    { a: asking('http://sso_web/auth') },
     'login:a.test:a,sso',
   ],
   'a login that leaves a host of the LAN': [

@@ -460,6 +460,21 @@ test('two nodes share a service name only for the same routers', () => {
   assert.deepEqual([site.get('a.test'), site.get('b.test')], [first, '172.30.0.2:80'])
 })
 
+test('a project gets no guarded backend of its namesake on another node', () => {
+  const project = { 'com.docker.compose.project': 'app', 'com.docker.compose.service': 'web' }
+  const a = {
+    labels: host('a', {
+      ...project,
+      'routers.a.middlewares': 'lan',
+      'middlewares.lan.ipallowlist.sourcerange': '10.0.0.0/8',
+      'services.app.loadbalancer.server.port': '80',
+    }),
+  }
+  const b = { labels: host('b', { ...project, 'routers.b.service': 'app' }) }
+  assert.equal(new Site().run({ a, b }).get('b.test'), first)
+  assert.equal(new Site().run({ a }).run({ b }, 'n2').get('b.test'), '503')
+})
+
 const intrusions: Record<string, Labels> = {
   'the same host': { 'routers.x.rule': 'Host(`web.test`)' },
   'a path of it': { 'routers.x.rule': 'Host(`web.test`) && PathPrefix(`/other`)' },

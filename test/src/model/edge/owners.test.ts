@@ -182,6 +182,21 @@ test('guarded tasks are lent only by share-with, and access agrees on what a gua
   }
 })
 
+test('a guarded route also guards the tasks of another service of its stack', () => {
+  const site = withStacks({ shop: { 's.shop.loadbalancer.server.port': '80' }, x: borrower })
+  const front = { ...guarded('front'), 'r.front.service': 'shop' }
+  site.deploy('stranger', 'front', front)
+  assert.equal(site.get('x.test'), 'shop_web')
+  site.deploy('shop', 'front', front)
+  assert.equal(site.get('x.test'), '503')
+})
+
+test('a container gets no host of a service on another entry point', () => {
+  const secure = { ...open('shop'), 'r.shop.entrypoints': 'websecure', 'r.shop.tls': 'true' }
+  const plain = { ...open('x', shop), 'r.x.entrypoints': 'web' }
+  assert.equal(withStacks({ shop: secure }).run('x', 'web', plain).get('shop.test'), '404')
+})
+
 test('neither an equal guard nor a broken guard lends tasks', () => {
   const withGuard = { ...borrower, 'r.x.middlewares': 'lan' }
   assert.equal(withStacks({ shop: guarded('shop'), x: withGuard }).get('x.test'), '503')
