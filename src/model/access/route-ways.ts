@@ -8,8 +8,8 @@ import {
   type LinkedRouter,
 } from '../edge/link/linked-router.ts'
 import type { CompiledEdge } from '../edge/compile.ts'
-import { RivalIndex } from '../edge/order/rival-index.ts'
-import { coverageOf, type RouteCoverage } from '../edge/order/route-coverage.ts'
+import { RivalIndex } from './rival-index.ts'
+import { coverageOf, type RouteCoverage } from './route-coverage.ts'
 import { redirectedRequestsOf } from '../edge/link/guards.ts'
 import { overlapOf, termsOf, type RuleTerm } from '../edge/rule-overlap.ts'
 import {

@@ -1,7 +1,12 @@
 // Which traffic a served router would get, and which part of that another one takes from it.
-import type { RouterDeclaration } from '../declarations.ts'
-import { isClosedRouter, isServed, secureInput, type LinkedRouter } from '../link/linked-router.ts'
-import type { Matcher } from '../route-model.ts'
+import type { RouterDeclaration } from '../edge/declarations.ts'
+import {
+  isClosedRouter,
+  isServed,
+  secureInput,
+  type LinkedRouter,
+} from '../edge/link/linked-router.ts'
+import type { Matcher } from '../edge/route-model.ts'
 import {
   exactHostOf,
   hostsOf,
@@ -9,9 +14,9 @@ import {
   termsOf,
   type Overlap,
   type RuleTerm,
-} from '../rule-overlap.ts'
-import { httpEntryPoint } from '../settings.ts'
-import { byPrecedence } from './precedence.ts'
+} from '../edge/rule-overlap.ts'
+import { httpEntryPoint } from '../edge/settings.ts'
+import { byPrecedence } from '../edge/order/precedence.ts'
 
 /** The hosts and paths that a router's rule covers. */
 interface RuleShape {

@@ -1,11 +1,11 @@
 // Which part of a route's requests another route takes.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { RivalIndex } from '#model/edge/order/rival-index.ts'
-import { coverageOf, takenBy } from '#model/edge/order/route-coverage.ts'
+import { RivalIndex } from '#model/access/rival-index.ts'
+import { coverageOf, takenBy } from '#model/access/route-coverage.ts'
 import { defaultEdgeSettings, type EdgeSettings } from '#model/edge/settings.ts'
-import { compileLabels } from '../compile-labels.ts'
-import { htpasswd, type ServiceLabels } from '../label-cases.ts'
+import { compileLabels } from '../edge/compile-labels.ts'
+import { htpasswd, type ServiceLabels } from '../edge/label-cases.ts'
 
 const hostA = 'Host(`a.test`)'
 const guarded = (rule = hostA) => ({

@@ -1,6 +1,6 @@
 // Finds the routes that may compete with one, without visiting those for other hosts and paths.
 import type { RouteCoverage } from './route-coverage.ts'
-import { matchesName, type PatternMatcher, type RuleTerm } from '../rule-overlap.ts'
+import { matchesName, type PatternMatcher, type RuleTerm } from '../edge/rule-overlap.ts'
 
 /**
  * The number of routes for one host from which they are indexed by path. A shorter list is searched
