@@ -5,7 +5,7 @@ import { findBypasses, isOpenOnPurpose, bypassWarnings } from '#model/access/byp
 import { listWays } from '#model/access/list-ways.ts'
 import { findSharedNetworks } from '#model/access/neighbours.ts'
 import { describeClients, restrictedPartsOf, withoutRepeats } from '#model/access/way.ts'
-import type { AccessTarget, AccessWay } from '#model/access/way.ts'
+import type { AccessDestination, AccessWay } from '#model/access/way.ts'
 import type { ApiWay } from '#model/responses/access.ts'
 import { servicesNamed } from '#model/service.ts'
 import { mapInSlices } from '#platform/runtime/slices.ts'
@@ -24,11 +24,11 @@ export const listAccess: ApiHandler<'GET /mesh/access'> = async (context, reques
   const view = await context.requestedView(request)
   const state = accessStateOf(view)
   const wanted = request.query.get('name') ?? ''
-  const isWanted = ({ name, stack }: AccessTarget): boolean =>
+  const isWanted = ({ name, stack }: AccessDestination): boolean =>
     ['', name, stack].includes(wanted) || name.startsWith(`${wanted} on `)
 
   const all = listWays(state)
-  const ways = all.filter(({ target }) => isWanted(target))
+  const ways = all.filter(({ destination }) => isWanted(destination))
   const isService = servicesNamed(view.catalog, wanted).length > 0
   if (wanted !== '' && ways.length === 0 && !isService) {
     throw notFound('service, stack or routed container', wanted)
@@ -36,7 +36,7 @@ export const listAccess: ApiHandler<'GET /mesh/access'> = async (context, reques
 
   // Each step visits all services, so other work runs between the steps.
   await setImmediate()
-  const bypasses = findBypasses(all, state.edge).filter(({ target }) => isWanted(target))
+  const bypasses = findBypasses(all, state.edge).filter(({ destination }) => isWanted(destination))
   await setImmediate()
   const distinct = withoutRepeats(ways, (way) => way)
   const Ways = await mapInSlices(distinct, renderWay)
@@ -45,9 +45,9 @@ export const listAccess: ApiHandler<'GET /mesh/access'> = async (context, reques
 }
 
 const renderWay = (way: AccessWay): ApiWay => ({
-  Target: way.target.name,
-  TargetKind: way.target.kind,
-  Stack: way.target.stack,
+  Target: way.destination.name,
+  TargetKind: way.destination.kind,
+  Stack: way.destination.stack,
   Port: way.port,
   Kind: way.kind,
   Name: way.name,

@@ -71,13 +71,13 @@ export const previewAccess: ApiHandler<'POST /mesh/access/validate'> = async (co
   const [formerWays, nextWays] = withoutUnchangedRoutes(before, after)
   // The edge's settings open only routes. A container had its ports before it got a route.
   const changes = diffWays(formerWays, nextWays).filter(
-    ({ way }) => way.kind === 'route' || way.target.kind !== 'container',
+    ({ way }) => way.kind === 'route' || way.destination.kind !== 'container',
   )
   await setImmediate()
 
   const known = new Set(findBypasses(before, current.edge).map(bypassKeyOf))
   const bypasses = findBypasses(after, proposed.edge).filter(
-    (it) => names.has(it.target.name) || !known.has(bypassKeyOf(it)),
+    (it) => names.has(it.destination.name) || !known.has(bypassKeyOf(it)),
   )
   await setImmediate()
 
@@ -106,7 +106,7 @@ export const previewAccess: ApiHandler<'POST /mesh/access/validate'> = async (co
     const { effect, way, lifted } = change
     const refusal = effect === 'opens' && way.route ? refusalOf?.(way) : undefined
     // A service of this cluster has its routes for the edge, whatever Traefik made of them.
-    const isMeantForEdge = way.target.kind === 'service'
+    const isMeantForEdge = way.destination.kind === 'service'
     const TraefikRefusal = (!isMeantForEdge && refusal) || ''
     const opened = TraefikRefusal ? [way, ...(repeats.get(way.address) ?? [])] : []
     return {
@@ -165,7 +165,7 @@ const routerOfWay = ({ route }: AccessWay) =>
       }
     : []
 
-const bypassKeyOf = ({ target, what }: GuardBypass): string => `${target.name} ${what}`
+const bypassKeyOf = ({ destination, what }: GuardBypass): string => `${destination.name} ${what}`
 
 function proposedState(
   view: ClusterView,

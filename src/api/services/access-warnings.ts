@@ -3,7 +3,7 @@ import { bypassWarnings, findBypasses } from '#model/access/bypasses.ts'
 import { findChangeRisks } from '#model/access/change-check.ts'
 import { listWays } from '#model/access/list-ways.ts'
 import { scopeOfBypasses } from '#model/access/scope.ts'
-import type { AccessTarget } from '#model/access/way.ts'
+import type { AccessDestination } from '#model/access/way.ts'
 import { plannedEdgeOf, servedEdgeOf } from '#model/cluster/edge-containers.ts'
 import { edgeServiceOf } from '#model/cluster/edge.ts'
 import type { CompiledEdge } from '#model/edge/compile.ts'
@@ -54,10 +54,10 @@ function bypassWarningsOf(view: ClusterView, edge: CompiledEdge, service: Servic
     .filter((all) => all.every(({ serviceId }) => serviceId !== service.id))
     .flat()
   const names = new Set([service.name, ...members.map(({ serviceName }) => serviceName)])
-  const isOwn = ({ name }: AccessTarget): boolean => names.has(name)
+  const isOwn = ({ name }: AccessDestination): boolean => names.has(name)
 
   const state = accessStateOf(view)
   const services = withServices(state.services, [service])
   const ways = listWays({ ...state, services, edge }, scopeOfBypasses(edge, names))
-  return bypassWarnings(findBypasses(ways, edge).filter(({ target }) => isOwn(target)))
+  return bypassWarnings(findBypasses(ways, edge).filter(({ destination }) => isOwn(destination)))
 }

@@ -40,9 +40,9 @@ function waysPastGuards({ view }: Examination): Finding[] {
     return cause === null ? [] : { severity: 'error' as const, what, ...cause }
   })
 
-  const warnings = findBypasses(ways, state.edge).map(({ target, what, hint }) => ({
+  const warnings = findBypasses(ways, state.edge).map(({ destination, what, hint }) => ({
     severity: 'warning' as const,
-    what: `${target.kind} ${target.name}: ${what}`,
+    what: `${destination.kind} ${destination.name}: ${what}`,
     hint: `${hint}; \`meshctl access\` lists all ways`,
   }))
   return [...internal, ...warnings].slice(0, maxFindings)

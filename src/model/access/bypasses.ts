@@ -10,21 +10,21 @@ import { overlapOf, type RuleTerm } from '../edge/rule-overlap.ts'
 import { ignoreBypassLabel } from '../labels/service-labels.ts'
 import { isHostCondition } from './route-address.ts'
 import { allPorts, describeGuards, isOpenToAnyone, withoutRepeats } from './way.ts'
-import type { AccessTarget, AccessWay, WayRoute } from './way.ts'
+import type { AccessDestination, AccessWay, WayRoute } from './way.ts'
 
-/** The unguarded ways to one target, in sentences for the operator. */
+/** The unguarded ways to one destination, in sentences for the operator. */
 export interface GuardBypass {
-  readonly target: AccessTarget
+  readonly destination: AccessDestination
   readonly what: string
   readonly hint: string
 }
 
-/** The most guarded ways of one target with which each of its open ways is compared. */
+/** The most guarded ways of one destination with which each of its open ways is compared. */
 const maxGuardedWays = 64
 
 /**
- * Reports the ways that anyone can use although their target is meant to be guarded, unless the
- * target's label `mesh.ignore-bypass` names them.
+ * Reports the ways that anyone can use although their destination is meant to be guarded, unless the
+ * destination's label `mesh.ignore-bypass` names them.
  */
 export function findBypasses(ways: readonly AccessWay[], edge: CompiledEdge | null): GuardBypass[] {
   if (edge === null) return []
@@ -32,46 +32,50 @@ export function findBypasses(ways: readonly AccessWay[], edge: CompiledEdge | nu
     ways.filter(({ guards }) => guards.length > 0),
     (way) => way,
   )
-  const guardedByTarget = Map.groupBy(guarded, ({ target }) => target)
+  const guardedByDestination = Map.groupBy(guarded, ({ destination }) => destination)
   const outranked = outrankedGuardsOf(guarded)
   const unused = unusedGuardsOf(edge)
 
   const findGuard = (way: AccessWay): string | undefined => {
     const passed =
-      findBypassed(way, guardedByTarget.get(way.target)) ??
+      findBypassed(way, guardedByDestination.get(way.destination)) ??
       (way.route && outranked.get(way.route.linked))
     if (passed !== undefined) return `the ${describeGuards(passed.guards)} of ${passed.address}`
-    const middleware = guardedByTarget.has(way.target) ? undefined : unused.get(way.target.name)
+    const middleware = guardedByDestination.has(way.destination)
+      ? undefined
+      : unused.get(way.destination.name)
     return middleware && `its middleware ${middleware}, which no router uses`
   }
 
   // A server outside the cluster has no labels, so nothing could end its warning.
-  const open = ways.filter((it) => isOpenToAnyone(it) && it.target.kind !== 'server')
+  const open = ways.filter((it) => isOpenToAnyone(it) && it.destination.kind !== 'server')
   const found = open.filter((way) => !isOpenOnPurpose(way) && findGuard(way) !== undefined)
-  const byTarget = Map.groupBy(
+  const byDestination = Map.groupBy(
     withoutRepeats(found, (way) => way),
-    ({ target }) => target,
+    ({ destination }) => destination,
   )
-  return [...byTarget].flatMap(([target, own]) =>
+  return [...byDestination].flatMap(([destination, own]) =>
     [...Map.groupBy(own, findGuard)].map(([guard, group]) => ({
-      target,
+      destination,
       what: `anyone can reach it through ${listOf(group.map(({ address }) => address))}, without ${guard}`,
-      hint: `close or guard that way, or if it is open on purpose, set the label ${openLabelFor(target, group)}`,
+      hint: `close or guard that way, or if it is open on purpose, set the label ${openLabelFor(destination, group)}`,
     })),
   )
 }
 
 const maxWarnings = 20
 
-/** Words the first bypasses as warnings, each with the name of its target. */
+/** Words the first bypasses as warnings, each with the name of its destination. */
 export const bypassWarnings = (bypasses: readonly GuardBypass[]): string[] =>
-  bypasses.slice(0, maxWarnings).map(({ target, what, hint }) => `${target.name}: ${what}; ${hint}`)
+  bypasses
+    .slice(0, maxWarnings)
+    .map(({ destination, what, hint }) => `${destination.name}: ${what}; ${hint}`)
 
-/** Whether the label `mesh.ignore-bypass` of its target names a way. */
-export const isOpenOnPurpose = ({ target, name }: AccessWay): boolean =>
-  target.openWays.includes(name)
+/** Whether the label `mesh.ignore-bypass` of its destination names a way. */
+export const isOpenOnPurpose = ({ destination, name }: AccessWay): boolean =>
+  destination.openWays.includes(name)
 
-/** Whether a route already passes every request of anyone to its target, with the path unchanged. */
+/** Whether a route already passes every request of anyone to its destination, with the path unchanged. */
 export function isWideOpen(way: AccessWay): boolean {
   const { route } = way
   if (route === undefined || !isOpenToAnyone(way)) return false
@@ -80,12 +84,12 @@ export function isWideOpen(way: AccessWay): boolean {
 }
 
 /** Returns the label that declares `ways` open too. A container's names are data, so only plain ones count. */
-function openLabelFor({ openWays }: AccessTarget, ways: readonly AccessWay[]): string {
+function openLabelFor({ openWays }: AccessDestination, ways: readonly AccessWay[]): string {
   const names = [...new Set([...openWays, ...ways.map(({ name }) => name)])]
   return `${ignoreBypassLabel}=${names.map((it) => (/^[\w*./@-]{1,128}$/.test(it) ? it : 'NAME')).join(',')}`
 }
 
-/** Finds the way among the `guarded` ways of a target whose requests can also go through `open`. */
+/** Finds the way among the `guarded` ways of a destination whose requests can also go through `open`. */
 export const findBypassed = (
   open: AccessWay,
   guarded: readonly AccessWay[] = [],

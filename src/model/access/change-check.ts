@@ -5,8 +5,8 @@ import { fileOwner } from '../edge/declarations.ts'
 import { ownerKeyOf } from '../edge/ownership.ts'
 import { termsOf } from '../edge/rule-overlap.ts'
 import { findBypassed, isOpenOnPurpose, isWideOpen } from './bypasses.ts'
-import { brokenRouteRisk, findDroppedGuards, risksOfHandover } from './handover-risks.ts'
-import { findHandovers } from './handovers.ts'
+import { brokenRouteRisk, findDroppedGuards, risksOfDiff } from './route-risks.ts'
+import { diffRoutes } from './route-diff.ts'
 import { changeRisk, siteNameOf, uncheckedRisk, type ChangeRisk } from './risk.ts'
 import { describeGuards, isOpenToAnyone, withoutRepeats, type AccessWay } from './way.ts'
 
@@ -36,10 +36,10 @@ export function findChangeRisks(
   )
   const change = { authors, after: after.edge, openRouters }
 
-  const handovers = findHandovers(before.edge, after.edge)
+  const diffs = diffRoutes(before.edge, after.edge)
   const risks = [
     ...findBrokenRoutes(before.edge, after.edge),
-    ...(handovers?.flatMap((it) => risksOfHandover(it, change)) ?? [
+    ...(diffs?.flatMap((it) => risksOfDiff(it, change)) ?? [
       uncheckedRisk('too many rules overlap'),
     ]),
     ...findRouterRisks(before.edge, after.edge),
@@ -120,19 +120,19 @@ function findBrokenRoutes(before: CompiledEdge, after: CompiledEdge): ChangeRisk
   })
 }
 
-const placeOf = ({ target, address }: AccessWay): string => `${target.name} ${address}`
-const portOf = ({ target, port }: AccessWay): string => `${target.name} ${port}`
+const placeOf = ({ destination, address }: AccessWay): string => `${destination.name} ${address}`
+const portOf = ({ destination, port }: AccessWay): string => `${destination.name} ${port}`
 
 /** Finds the new ways, such as a second host or a published port, that lead anyone to guarded tasks. */
 function findNewBypasses(before: readonly AccessWay[], after: readonly AccessWay[]): ChangeRisk[] {
   // A server outside the cluster has no label mesh.ignore-bypass. Its first open site speaks for the next sites.
   const openServers = new Set(
-    before.filter((way) => way.target.kind === 'server' && isWideOpen(way)).map(portOf),
+    before.filter((way) => way.destination.kind === 'server' && isWideOpen(way)).map(portOf),
   )
   const guardedWays = before.filter((way) => way.guards.length > 0 && !openServers.has(portOf(way)))
   const guarded = Map.groupBy(
     withoutRepeats(guardedWays, (way) => way),
-    ({ target }) => target.name,
+    ({ destination }) => destination.name,
   )
   const known = new Set(before.filter(isOpenToAnyone).map(placeOf))
   const opened = after.filter(
@@ -140,13 +140,13 @@ function findNewBypasses(before: readonly AccessWay[], after: readonly AccessWay
   )
 
   return withoutRepeats(opened, (way) => way).flatMap((way) => {
-    const { target, route, kind, name, address } = way
-    const passed = findBypassed(way, guarded.get(target.name))
+    const { destination, route, kind, name, address } = way
+    const passed = findBypassed(way, guarded.get(destination.name))
     if (passed?.route === undefined) return []
 
     const site = route ? siteNameOf(route.linked, route.term) : `${kind}/${name}`
     const owners = [passed.route, route ?? passed.route].map(({ linked }) => linked.service)
-    const text = `the change lets anyone reach ${target.name} through ${address}, without the ${describeGuards(passed.guards)} of ${passed.address}`
+    const text = `the change lets anyone reach ${destination.name} through ${address}, without the ${describeGuards(passed.guards)} of ${passed.address}`
     return changeRisk('guard', site, owners, text)
   })
 }

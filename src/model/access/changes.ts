@@ -9,7 +9,7 @@ import { allPorts, describeClients, describeGuards, isOpenToAnyone, wayKeyOf } f
 import {
   describeAllowed,
   withoutRepeats,
-  type AccessTarget,
+  type AccessDestination,
   type AccessWay,
   type AllowedCaller,
 } from './way.ts'
@@ -48,7 +48,7 @@ export function diffWays(before: readonly AccessWay[], after: readonly AccessWay
   addLostExceptions(next, old)
   const guarded = Map.groupBy(
     before.filter(({ guards }) => guards.length > 0),
-    ({ target }) => target.name,
+    ({ destination }) => destination.name,
   )
 
   const changes: WayChange[] = []
@@ -56,7 +56,7 @@ export function diffWays(before: readonly AccessWay[], after: readonly AccessWay
     const former = old.get(key)
     if (former === way) continue
     if (former === undefined) {
-      const lifted = isOpenToAnyone(way) && findBypassed(way, guarded.get(way.target.name))
+      const lifted = isOpenToAnyone(way) && findBypassed(way, guarded.get(way.destination.name))
       changes.push({ effect: 'opens', way, ...(lifted && { lifted }) })
     } else if (admitsMore(way, former)) {
       const wasGuarded = former.guards.length > 0 || former.clients.kind === 'nobody'
@@ -74,13 +74,16 @@ export function diffWays(before: readonly AccessWay[], after: readonly AccessWay
   for (const [key, way] of old) if (!next.has(key)) changes.push({ effect: 'closes', way })
 
   // That a service comes and goes with its stack's own network is no news.
-  const staying = targetNamesOf(before).intersection(targetNamesOf(after))
-  const news = changes.filter(({ way }) => !isPrivateNetwork(way) || staying.has(way.target.name))
+  const staying = destinationNamesOf(before).intersection(destinationNamesOf(after))
+  const news = changes.filter(
+    ({ way }) => !isPrivateNetwork(way) || staying.has(way.destination.name),
+  )
   const byEffect = Map.groupBy(news, ({ effect }) => effect)
   return [...byEffect.values()].flatMap((group) => withoutRepeats(group, ({ way }) => way))
 }
 
-const targetNamesOf = (ways: readonly AccessWay[]) => new Set(ways.map(({ target }) => target.name))
+const destinationNamesOf = (ways: readonly AccessWay[]) =>
+  new Set(ways.map(({ destination }) => destination.name))
 
 const isPrivateNetwork = ({ clients }: AccessWay): boolean =>
   clients.kind === 'network' && clients.isPrivate
@@ -163,7 +166,7 @@ function addLostExceptions(from: Map<string, AccessWay>, to: Map<string, AccessW
         ...(usualAddress && { usualAddress }),
       }
       const clients =
-        guards.length > 0 && leadsTo(linked, way.target)
+        guards.length > 0 && leadsTo(linked, way.destination)
           ? way.clients
           : ({ kind: 'nobody' } as const)
       const part = { ...way, address, guards, clients, route }
@@ -178,7 +181,7 @@ function addLostExceptions(from: Map<string, AccessWay>, to: Map<string, AccessW
   }
 }
 
-function leadsTo({ backend }: LinkedRouter, { name }: AccessTarget): boolean {
+function leadsTo({ backend }: LinkedRouter, { name }: AccessDestination): boolean {
   const { members = [], servers = [] } = backend ?? {}
   return (
     members.some(({ serviceName }) => serviceName === name) ||
@@ -194,7 +197,7 @@ const withOriginOf = (source: string, address: string): string =>
 /** Describes a change in one line, such as `opens port 8080 to web:80, for anyone`. */
 export function describeWayChange({ effect, way, lifted, lost }: WayChange): string {
   const port = way.port === allPorts ? '' : `:${way.port.replace('/tcp', '')}`
-  const subject = `${effect} ${way.address} to ${way.target.name}${port}`
+  const subject = `${effect} ${way.address} to ${way.destination.name}${port}`
   if (effect === 'closes') return subject
 
   const guards = describeGuards(way.guards)

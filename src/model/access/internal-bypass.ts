@@ -26,8 +26,8 @@ export function findInternalBypass(
   const ports = portsWithUnnamedCallers(service)
   if (ports.length === 0) return null
   const way = ways.find(
-    ({ route, target, port, guards }) =>
-      route && target.name === service.name && ports.includes(port) && guards.length > 0,
+    ({ route, destination, port, guards }) =>
+      route && destination.name === service.name && ports.includes(port) && guards.length > 0,
   )
   if (way === undefined) return null
   return {

@@ -12,13 +12,13 @@ import { namespaceLabel, type PortView, type ServiceView } from '../service.ts'
 import type { AccessNetwork, AccessState } from './access-state.ts'
 import { callerLookupOf } from './neighbours.ts'
 import { RouteWays } from './route-ways.ts'
-import { allPorts, type AccessClients, type AccessTarget, type AccessWay } from './way.ts'
+import { allPorts, type AccessClients, type AccessDestination, type AccessWay } from './way.ts'
 
 /** A service or a container, with the ways to it that bypass the edge. */
 interface Workload {
   /** The id by which upstreams name it. */
   readonly id: string
-  readonly target: AccessTarget
+  readonly destination: AccessDestination
   readonly ports: readonly AccessWay[]
   /** The ids or names of its networks. */
   readonly networks: readonly string[]
@@ -26,18 +26,21 @@ interface Workload {
   readonly node?: string
 }
 
-/** Whether the ways to a target are wanted. */
-export type TargetFilter = (target: AccessTarget) => boolean
+/** Whether the ways to a destination are wanted. */
+export type DestinationFilter = (destination: AccessDestination) => boolean
 
 /**
  * Lists the routes, then the published and host-mode ports, and then the networks. A way counts
  * whether or not a task runs behind it now.
  *
- * @param isWanted - Selects the targets, which saves the work for the other targets.
+ * @param isWanted - Selects the destinations, which saves the work for the other destinations.
  */
-export function listWays(state: AccessState, isWanted: TargetFilter = () => true): AccessWay[] {
+export function listWays(
+  state: AccessState,
+  isWanted: DestinationFilter = () => true,
+): AccessWay[] {
   const workloads = [...state.services.map(serviceWorkloadOf), ...routedContainersOf(state)]
-  const wanted = workloads.filter(({ target }) => isWanted(target))
+  const wanted = workloads.filter(({ destination }) => isWanted(destination))
   return [
     ...(state.edge === null ? [] : edgeWays(state.edge, wanted, isWanted)),
     ...wanted.flatMap(({ ports }) => ports),
@@ -48,7 +51,12 @@ export function listWays(state: AccessState, isWanted: TargetFilter = () => true
 const serviceWorkloadOf = memoize((service: ServiceView): Workload => {
   const { id, name, labels, mesh, template } = service
   const openWays = readLabel(labels, ignoreBypassLabel) ?? []
-  const target = { kind: 'service', name, stack: labels[namespaceLabel] ?? '', openWays } as const
+  const destination = {
+    kind: 'service',
+    name,
+    stack: labels[namespaceLabel] ?? '',
+    openWays,
+  } as const
 
   const { bindings = [] } = containerOptionsOf(labels)
   const fixed = new Set(service.body.Spec.EndpointSpec?.Ports?.map((it) => it.PublishedPort))
@@ -58,14 +66,14 @@ const serviceWorkloadOf = memoize((service: ServiceView): Workload => {
         ? bindings.filter((it) => isSameHostPort(it, port)).map(({ address }) => address)
         : (mesh.ingress.get(port.publishedPort)?.listen ?? [])
     const ways = (addresses.length > 0 ? addresses : ['']).map((host) =>
-      portWay(target, port, host),
+      portWay(destination, port, host),
     )
     // A label cannot name a number that the cluster chooses.
     return fixed.has(port.publishedPort)
       ? ways
       : ways.map((way) => ({ ...way, name: String(port.targetPort) }))
   })
-  return { id, target, ports, networks: template.networks.map(({ Target }) => Target) }
+  return { id, destination, ports, networks: template.networks.map(({ Target }) => Target) }
 })
 
 function routedContainersOf({ edge, recordOf }: AccessState): Workload[] {
@@ -78,11 +86,18 @@ function routedContainersOf({ edge, recordOf }: AccessState): Workload[] {
     if (container === undefined || !routed.has(id)) return []
     const { compose, access } = recordOf?.(container) ?? {}
     const { published = [], networks = [], openWays = [] } = access ?? {}
-    const target = { kind: 'container', name, stack: compose?.project ?? '', openWays } as const
-    const ports = published.map((it) => portWay(target, { ...it, publishMode: 'host' }, it.address))
+    const destination = {
+      kind: 'container',
+      name,
+      stack: compose?.project ?? '',
+      openWays,
+    } as const
+    const ports = published.map((it) =>
+      portWay(destination, { ...it, publishMode: 'host' }, it.address),
+    )
     return {
       id,
-      target,
+      destination,
       ports,
       networks: isOnHostNetwork ? ['host'] : networks,
       node: container.node,
@@ -91,13 +106,13 @@ function routedContainersOf({ edge, recordOf }: AccessState): Workload[] {
 }
 
 /** Builds the way of a port that listens on `host`. An empty `host` stands for all addresses. */
-function portWay(target: AccessTarget, port: PortView, host: string): AccessWay {
+function portWay(destination: AccessDestination, port: PortView, host: string): AccessWay {
   const { protocol, targetPort, publishedPort, publishMode } = port
   const listener = host ? formatHostPort({ host, port: publishedPort }) : String(publishedPort)
   const noun = publishMode === 'host' ? 'host port' : 'port'
   const suffix = protocol === 'tcp' ? '' : `/${protocol}`
   return {
-    target,
+    destination,
     port: `${targetPort}/${protocol}`,
     kind: publishMode === 'host' ? 'host-port' : 'published-port',
     name: String(publishedPort || targetPort),
@@ -107,32 +122,34 @@ function portWay(target: AccessTarget, port: PortView, host: string): AccessWay 
   }
 }
 
-const serverTarget = (name: string): AccessTarget => ({
+const serverDestination = (name: string): AccessDestination => ({
   kind: 'server',
   name,
   stack: '',
   openWays: [],
 })
 
-/** Caches the ways of the routers that have their hosts to themselves, with the targets of those ways. */
+/** Caches the ways of the routers that have their hosts to themselves, with the destinations of those ways. */
 const lastWays = new WeakMap<RouteCoverage, { ends: readonly WayEnd[]; ways: AccessWay[] }>()
 
 interface WayEnd {
-  readonly target: AccessTarget
+  readonly destination: AccessDestination
   readonly port: number
 }
 
-/** Ways are grouped by the identity of their target, except for a server. */
-const isSameEnd = ({ target, port }: WayEnd, other: WayEnd | undefined): boolean =>
+/** Ways are grouped by the identity of their destination, except for a server. */
+const isSameEnd = ({ destination, port }: WayEnd, other: WayEnd | undefined): boolean =>
   port === other?.port &&
-  (target.kind === 'server' ? jsonEqual(target, other.target) : target === other.target)
+  (destination.kind === 'server'
+    ? jsonEqual(destination, other.destination)
+    : destination === other.destination)
 
 function edgeWays(
   edge: CompiledEdge,
   wanted: readonly Workload[],
-  isWanted: TargetFilter,
+  isWanted: DestinationFilter,
 ): AccessWay[] {
-  const targets = new Map(wanted.map(({ id, target }) => [id, target]))
+  const destinations = new Map(wanted.map(({ id, destination }) => [id, destination]))
   let routeWays: RouteWays | undefined
 
   return edge.routers.flatMap((linked) => {
@@ -140,11 +157,11 @@ function edgeWays(
     const { members, servers = [] } = linked.target.upstream
     const ends = [
       ...members.flatMap(({ serviceId, port, isIdle }) => {
-        const target = targets.get(serviceId)
-        return target === undefined || isIdle ? [] : { target, port }
+        const destination = destinations.get(serviceId)
+        return destination === undefined || isIdle ? [] : { destination, port }
       }),
-      ...servers.map(({ host, port }) => ({ target: serverTarget(host), port })),
-    ].filter(({ target }) => isWanted(target))
+      ...servers.map(({ host, port }) => ({ destination: serverDestination(host), port })),
+    ].filter(({ destination }) => isWanted(destination))
     if (ends.length === 0) return []
 
     routeWays ??= new RouteWays(edge)
@@ -158,7 +175,11 @@ function edgeWays(
     const ways = routeWays
       .of(linked)
       .flatMap((way) =>
-        ends.map(({ target, port }) => ({ ...way, target, port: `${port}/${transport}` })),
+        ends.map(({ destination, port }) => ({
+          ...way,
+          destination,
+          port: `${port}/${transport}`,
+        })),
       )
     if (coverage !== null) lastWays.set(coverage, { ends, ways })
     return ways
@@ -168,15 +189,15 @@ function edgeWays(
 function networkWays(
   { networks, services }: AccessState,
   workloads: readonly Workload[],
-  isWanted: TargetFilter,
+  isWanted: DestinationFilter,
 ): AccessWay[] {
   const known = new Map(
     networks.flatMap((it) => [it.Id, it.Name, it.Name + besideSwarmSuffix].map((key) => [key, it])),
   )
 
   // A network that the cluster does not know belongs to one engine, where any container can join it.
-  const groups = new Map<string, { network: AccessNetwork; members: AccessTarget[] }>()
-  for (const { target, networks: references, node = '' } of workloads) {
+  const groups = new Map<string, { network: AccessNetwork; members: AccessDestination[] }>()
+  for (const { destination, networks: references, node = '' } of workloads) {
     for (const Name of references) {
       const network = known.get(Name) ?? {
         Id: `${node}/${Name}`,
@@ -185,7 +206,7 @@ function networkWays(
         Attachable: true,
       }
       if (network.Name === 'none') continue
-      groups.getOrInsert(network.Id, { network, members: [] }).members.push(target)
+      groups.getOrInsert(network.Id, { network, members: [] }).members.push(destination)
     }
   }
 
@@ -195,17 +216,22 @@ function networkWays(
     const { Name: name } = network
     const clients = clientsOfNetwork(network, members)
     const way = { kind: 'network', name, address: `network ${name}`, port: allPorts } as const
-    return members.filter(isWanted).map((target) => {
-      const hasRules = network.Driver === 'overlay' && target.kind === 'service'
-      const allowed = hasRules ? callersOf(target.name, network.Isolation) : undefined
-      return { ...way, target, clients: allowed ? { ...clients, allowed } : clients, guards: [] }
+    return members.filter(isWanted).map((destination) => {
+      const hasRules = network.Driver === 'overlay' && destination.kind === 'service'
+      const allowed = hasRules ? callersOf(destination.name, network.Isolation) : undefined
+      return {
+        ...way,
+        destination,
+        clients: allowed ? { ...clients, allowed } : clients,
+        guards: [],
+      }
     })
   })
 }
 
 function clientsOfNetwork(
   { Name, Driver, Attachable, Isolation }: AccessNetwork,
-  members: readonly AccessTarget[],
+  members: readonly AccessDestination[],
 ): AccessClients {
   if (Name === 'host' || Driver === 'macvlan' || Driver === 'ipvlan') return { kind: 'anyone' }
   const owners = new Set(members.map(({ stack, name }) => stack || name))

@@ -28,21 +28,21 @@ export function callerLookupOf(services: readonly ServiceView[]): CallerLookup {
   }
 }
 
-/** Reports each network on which other stacks or projects can call a target past the guard of its route. */
+/** Reports each network on which other stacks or projects can call a destination past the guard of its route. */
 export function findSharedNetworks(ways: readonly AccessWay[]): { what: string; hint: string }[] {
   const guarded = Map.groupBy(
     ways.filter(({ guards }) => guards.length > 0),
-    ({ target }) => target,
+    ({ destination }) => destination,
   )
   const shared = ways.filter(
-    (way) => isOpenToOthers(way, guarded.get(way.target)) && !isOpenOnPurpose(way),
+    (way) => isOpenToOthers(way, guarded.get(way.destination)) && !isOpenOnPurpose(way),
   )
 
   return [...Map.groupBy(shared, ({ name }) => name)].map(([name, own]) => {
     // The names of a container's networks are data.
     const network = /^\w[\w.-]{0,127}$/.test(name) ? name : 'NETWORK'
     return {
-      what: `other applications on network ${network} can call ${listOf(own.map(({ target }) => target.name))} past the guards of the edge`,
+      what: `other applications on network ${network} can call ${listOf(own.map(({ destination }) => destination.name))} past the guards of the edge`,
       hint: `the edge needs no shared network, so ${remedyFor(network, own)}; if it is open on purpose, add ${network} to the label ${ignoreBypassLabel}`,
     }
   })
@@ -53,8 +53,8 @@ function remedyFor(network: string, ways: readonly AccessWay[]): string {
     return 'replace *:PORT in mesh.callers or --allow with the names of the callers'
   }
   const canIsolate = ways.every(
-    ({ target, clients }) =>
-      target.kind === 'service' && clients.kind === 'network' && clients.canIsolate,
+    ({ destination, clients }) =>
+      destination.kind === 'service' && clients.kind === 'network' && clients.canIsolate,
   )
   return canIsolate
     ? `run \`meshctl network isolate ${network}\``
@@ -62,7 +62,10 @@ function remedyFor(network: string, ways: readonly AccessWay[]): string {
 }
 
 /** Whether a way is a network on which other stacks or projects reach the port of a `guarded` way without being named. */
-function isOpenToOthers({ clients, target }: AccessWay, guarded?: readonly AccessWay[]): boolean {
+function isOpenToOthers(
+  { clients, destination }: AccessWay,
+  guarded?: readonly AccessWay[],
+): boolean {
   if (guarded === undefined || clients.kind !== 'network') return false
   const opensGuardedPort = ({ service, stack, port }: AllowedCaller): boolean =>
     service === undefined &&
@@ -70,6 +73,6 @@ function isOpenToOthers({ clients, target }: AccessWay, guarded?: readonly Acces
     guarded.some((way) => way.port.startsWith(`${port}/`))
   return (
     (clients.allowed?.some(opensGuardedPort) ?? true) &&
-    clients.members.some(({ stack }) => stack !== target.stack)
+    clients.members.some(({ stack }) => stack !== destination.stack)
   )
 }

@@ -23,8 +23,8 @@ import { guardsOf } from './guards.ts'
 import { routeAddressOf } from './route-address.ts'
 import type { AccessClients, AccessWay, WayException } from './way.ts'
 
-/** A way through the edge, which all targets of its router share. */
-type RouterWay = Omit<AccessWay, 'target' | 'port'>
+/** A way through the edge, which all destinations of its router share. */
+type RouterWay = Omit<AccessWay, 'destination' | 'port'>
 
 /** The traffic of one entry point, with or without TLS. */
 interface WayInput {

@@ -48,7 +48,7 @@ export function accessOfMove(move: SwarmMove): MoveAccess {
   for (const change of isBack ? diffWays(onCluster, onSwarm) : diffWays(onSwarm, onCluster)) {
     const { effect, way, lifted } = change
     // On the side that lacks a service, its name in the dynamic file looks like that of a server.
-    if (way.target.kind === 'server' && !lifted) continue
+    if (way.destination.kind === 'server' && !lifted) continue
     // Every move splits Traefik's network. The plan names only the services that call each other on it.
     if (way.kind === 'network' && effect === 'restricts') continue
     const text = describeWayChange(change)
@@ -99,7 +99,7 @@ function swarmSideOf(
   )
   const refusalByLabels = traefikRefusalOf(state.edge)
   const refusalOf: TraefikRefusal = (way) => {
-    const isOutOfReach = way.kind === 'route' && !reached.has(way.target.name)
+    const isOutOfReach = way.kind === 'route' && !reached.has(way.destination.name)
     return refusalByLabels(way) ?? (isOutOfReach ? 'Traefik is on none of its networks' : null)
   }
   return { ways: listWays(state).filter((way) => refusalOf(way) === null), refusalOf }

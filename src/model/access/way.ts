@@ -6,7 +6,7 @@ import type { GuardCheck } from '../edge/link/guards.ts'
 import { isFieldCondition } from './route-address.ts'
 
 /** What a way leads to. A server is an address outside the cluster that the dynamic file names. */
-export interface AccessTarget {
+export interface AccessDestination {
   readonly kind: 'service' | 'container' | 'server'
   /** The name for operators. It is unique, and known before a service is created. */
   readonly name: string
@@ -46,15 +46,15 @@ export type AccessClients =
     }
   | {
       readonly kind: 'network'
-      /** All that is known to be on the network, including the target. */
-      readonly members: readonly AccessTarget[]
+      /** All that is known to be on the network, including the destination. */
+      readonly members: readonly AccessDestination[]
       /** Whether containers that are not among `members` can be on it. */
       readonly isAttachable: boolean
       /** Whether only the services of one stack can use it. */
       readonly isPrivate: boolean
       /** Whether it is an overlay network that is not isolated yet. */
       readonly canIsolate: boolean
-      /** The only callers beside its own tasks, if the target is a restricted service. */
+      /** The only callers beside its own tasks, if the destination is a restricted service. */
       readonly allowed?: readonly AllowedCaller[]
     }
 
@@ -80,10 +80,10 @@ export interface WayRoute {
   readonly usualAddress?: string
 }
 
-/** One way to a target. */
+/** One way to a destination. */
 export interface AccessWay {
-  readonly target: AccessTarget
-  /** The target's port, such as `80/tcp`, or `allPorts`. */
+  readonly destination: AccessDestination
+  /** The destination's port, such as `80/tcp`, or `allPorts`. */
   readonly port: string
   readonly kind: 'route' | 'published-port' | 'host-port' | 'network'
   /** What `mesh.ignore-bypass` calls it: the name of a router or a network, a site, or a published port. */
@@ -96,7 +96,7 @@ export interface AccessWay {
   readonly route?: WayRoute
 }
 
-/** The `port` of a way that leads to every port of its target. */
+/** The `port` of a way that leads to every port of its destination. */
 export const allPorts = 'all'
 
 const wayKeys = new WeakMap<AccessWay, string>()
@@ -104,9 +104,9 @@ const wayKeys = new WeakMap<AccessWay, string>()
 /** Identifies a way among the ways of two states. The name of its router does not count. */
 export const wayKeyOf = (way: AccessWay): string => wayKeys.getOrInsertComputed(way, buildWayKey)
 
-function buildWayKey({ target, port, address, route }: AccessWay): string {
+function buildWayKey({ destination, port, address, route }: AccessWay): string {
   const fields = route?.term.conditions.filter(isFieldCondition) ?? []
-  return `${target.name} ${port} ${address} ${fields.map((it) => JSON.stringify(it)).join()}`
+  return `${destination.name} ${port} ${address} ${fields.map((it) => JSON.stringify(it)).join()}`
 }
 
 /** Whether any client outside the cluster can use a way. */
@@ -126,7 +126,7 @@ const clientTexts = {
 const maxNamedMembers = 4
 
 /** Says who can connect to a way. */
-export function describeClients({ clients, target }: AccessWay): string {
+export function describeClients({ clients, destination }: AccessWay): string {
   if (clients.kind !== 'network') {
     const { kind, through } = clients
     return clientTexts[kind] + (through ? ` through network ${through.join(' or ')}` : '')
@@ -136,7 +136,7 @@ export function describeClients({ clients, target }: AccessWay): string {
     return `only ${[...new Set(allowed.map(describeAllowed))].join(', ') || 'its own tasks'}`
   }
 
-  const named = members.slice(0, maxNamedMembers).filter(({ name }) => name !== target.name)
+  const named = members.slice(0, maxNamedMembers).filter(({ name }) => name !== destination.name)
   const more = members.length - 1 - named.length
   const names = [
     ...named.map(({ name }) => name),

@@ -52,8 +52,8 @@ export function compareAccess(move: SwarmMove): {
   readonly risks: readonly Concern[]
 } {
   const { changes, openings } = accessOfMove(move)
-  const risks = openings.map(({ way: { route, target }, text }) =>
-    risk('access', (route && exactHostOf(route.term)) ?? target.name, `the move ${text}`),
+  const risks = openings.map(({ way: { route, destination }, text }) =>
+    risk('access', (route && exactHostOf(route.term)) ?? destination.name, `the move ${text}`),
   )
   return { changes, risks }
 }

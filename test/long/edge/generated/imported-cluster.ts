@@ -56,7 +56,7 @@ export class ImportedCluster extends FakeCluster {
   namesRisk(route: string, workload: string): boolean {
     this.#riskyWays ??= this.#listRiskyWays()
     return this.#riskyWays.some(
-      (way) => way.route?.linked.name === route && way.target.name.startsWith(workload),
+      (way) => way.route?.linked.name === route && way.destination.name.startsWith(workload),
     )
   }
 

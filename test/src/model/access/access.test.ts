@@ -82,7 +82,9 @@ test('lists routes, published ports, host-mode ports and networks, with clients 
   assert.deepEqual(
     withoutRepeats(listWays(state), (way) => way)
       .map((way) =>
-        [way.target.name, way.address, describeClients(way), describeGuards(way.guards)].join('|'),
+        [way.destination.name, way.address, describeClients(way), describeGuards(way.guards)].join(
+          '|',
+        ),
       )
       .sort(),
     [

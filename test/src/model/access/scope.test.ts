@@ -1,4 +1,4 @@
-// A check that lists only some targets must say what the whole derivation says.
+// A check that lists only some destinations must say what the whole derivation says.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '#mesh/base/random.ts'
@@ -7,7 +7,7 @@ import { plannedService, type AccessState } from '#model/access/access-state.ts'
 import { bypassWarnings, findBypasses } from '#model/access/bypasses.ts'
 import { findChangeRisks } from '#model/access/change-check.ts'
 import { describeWayChange, diffWays } from '#model/access/changes.ts'
-import { listWays, type TargetFilter } from '#model/access/list-ways.ts'
+import { listWays, type DestinationFilter } from '#model/access/list-ways.ts'
 import { scopeOfChange } from '#model/access/scope.ts'
 import { compileServices } from '#model/cluster/edge.ts'
 import type { ServiceSpec } from '#model/docker.ts'
@@ -64,10 +64,12 @@ function stateOf(specs: readonly ServiceSpec[]): AccessState {
   return { services, networks, edge: compileServices(settings, services) }
 }
 
-function check(before: AccessState, after: AccessState, name: string, scope?: TargetFilter) {
+function check(before: AccessState, after: AccessState, name: string, scope?: DestinationFilter) {
   const former = { ...before, ways: listWays(before, scope) }
   const next = { ...after, ways: listWays(after, scope) }
-  const bypasses = findBypasses(next.ways, next.edge).filter(({ target }) => target.name === name)
+  const bypasses = findBypasses(next.ways, next.edge).filter(
+    ({ destination }) => destination.name === name,
+  )
   return {
     changes: diffWays(former.ways, next.ways).map(describeWayChange),
     risks: findChangeRisks(former, next, new Set([name])).map(({ id }) => id),
@@ -75,7 +77,7 @@ function check(before: AccessState, after: AccessState, name: string, scope?: Ta
   }
 }
 
-test('the check of a deploy gives the same result in its scope as over all targets', () => {
+test('the check of a deploy gives the same result in its scope as over all destinations', () => {
   const seen = new Set<string>()
   for (let seed = firstSeed; seed < firstSeed + 600; seed++) {
     const random = new SeededRandom(seed)

@@ -1,4 +1,4 @@
-// Judges one handover: whether its requests lose their route, their owner or a guard.
+// Judges one diff: whether its requests lose their route, their owner or a guard.
 import { memoize } from '../catalog-object.ts'
 import { redirectedRequestsOf } from '../edge/link/guards.ts'
 import { isClosedRouter, isTlsInput, type LinkedRouter } from '../edge/link/linked-router.ts'
@@ -18,12 +18,12 @@ import { coversClientAuth } from '../edge/tls-requirement.ts'
 import { jsonEqual } from '../json-equal.ts'
 import { keepsCheck, lacksServer, looksLikeServiceName } from './guard-strength.ts'
 import { guardsOf } from './guards.ts'
-import { allOf, type RouteChoice, type RouteHandover } from './handovers.ts'
+import { allOf, type RouteChoice, type RouteDiff } from './route-diff.ts'
 import { changeRisk, describeRoute, siteNameOf, type ChangeRisk } from './risk.ts'
 import { isHostCondition } from './route-address.ts'
 import { describeGuards, type AccessGuard } from './way.ts'
 
-/** What all handovers of one change share. */
+/** What all diffs of one change share. */
 interface JudgedChange {
   /** The keys of the owners whose declarations the change writes. */
   readonly authors: ReadonlySet<string>
@@ -32,17 +32,17 @@ interface JudgedChange {
   readonly openRouters: ReadonlySet<LinkedRouter>
 }
 
-/** A handover whose requests still have a route. */
-type ServedHandover = RouteHandover & { readonly to: RouteChoice }
+/** A diff whose requests still have a route. */
+type ServedDiff = RouteDiff & { readonly to: RouteChoice }
 
-/** Lists the risks of a handover. */
-export function risksOfHandover(handover: RouteHandover, change: JudgedChange): ChangeRisk[] {
-  const { from, to } = handover
-  const problems = findOutage(handover, change.after)
+/** Lists the risks of a diff. */
+export function risksOfDiff(diff: RouteDiff, change: JudgedChange): ChangeRisk[] {
+  const { from, to } = diff
+  const problems = whyUnserved(diff, change.after)
   const broken = problems ? [brokenRouteRisk(from, problems)] : []
   if (to === undefined) return broken
 
-  const served = { ...handover, to }
+  const served = { ...diff, to }
   // `mesh.ignore-bypass` allows an exemption beside a guarded route, but not the loss of that route's guard.
   const staysGuarded = to.matches.some(
     ({ route, term }) =>
@@ -93,7 +93,7 @@ const replicaKeyOf = ({ router }: LinkedRouter): string =>
 /** Lists the services that declare a route: one service, or several replicas. */
 function holdersOf({ edge, linked }: RouteChoice): EdgeService[] {
   const namesakes = lookupOf(edge).duplicates.get(replicaKeyOf(linked)) ?? []
-  const replicas = namesakes.filter((it) => endsOf(it).isSubsetOf(endsOf(linked)))
+  const replicas = namesakes.filter((it) => endpointsOf(it).isSubsetOf(endpointsOf(linked)))
   return [linked, ...replicas].map(({ service }) => service)
 }
 
@@ -104,10 +104,7 @@ const membersOf = ({ edge, linked }: RouteChoice): EdgeService[] =>
   )
 
 /** Returns why the requests of a route are no longer served although nothing is wrong with its router. */
-function findOutage(
-  { from, to }: RouteHandover,
-  after: CompiledEdge,
-): readonly string[] | undefined {
+function whyUnserved({ from, to }: RouteDiff, after: CompiledEdge): readonly string[] | undefined {
   if (isClosedRouter(from.linked)) return undefined
   if (to === undefined || isForMoreHosts(to, from)) {
     // A service has named the host of a container, and serves only a part of it.
@@ -158,8 +155,8 @@ function coversSite({ term }: RouteChoice, site: RouteChoice): boolean {
   return overlapOf(allOf(conditions), site.term) === 'all'
 }
 
-/** Says which requests of a handover a route redirects. The cleartext half of `mesh.route` is a redirect. */
-const redirectedBy = ({ linked, edge }: RouteChoice, { requests, input }: RouteHandover) =>
+/** Says which requests of a diff a route redirects. The cleartext half of `mesh.route` is a redirect. */
+const redirectedBy = ({ linked, edge }: RouteChoice, { requests, input }: RouteDiff) =>
   linked.router.tls === 'redirect' && !isTlsInput(input)
     ? 'cleartext'
     : redirectedRequestsOf(linked, requests, input, edge.settings)
@@ -171,17 +168,15 @@ const mayHaveSite = (other: EdgeService, holder: EdgeService): boolean =>
   (holder.container !== undefined && other.container === undefined && isSharedWith(other, holder))
 
 /** Finds the owners that lose a site, or must share it, through the change of another owner. */
-function findTakenSite(handover: ServedHandover, { authors }: JudgedChange): ChangeRisk[] {
-  const { from, to } = handover
+function findTakenSite(diff: ServedDiff, { authors }: JudgedChange): ChangeRisk[] {
+  const { from, to } = diff
   // A service also has the sites of those of its routers that its wider router outranks.
   const outranked = from.matches.filter(({ route }) => route.linked.service === from.linked.service)
   const taken = [from, ...outranked].find(({ term }) => coversSite(to, { ...from, term }))
   if (taken === undefined) return []
 
   const site = siteNameOf(from.linked, taken.term)
-  const [sentToHttps, sendsToHttps] = [from, to].map(
-    (it) => redirectedBy(it, handover) === 'cleartext',
-  )
+  const [sentToHttps, sendsToHttps] = [from, to].map((it) => redirectedBy(it, diff) === 'cleartext')
 
   return holdersOf(from).flatMap((holder) => {
     if (authors.has(ownerKeyOf(holder))) return []
@@ -205,10 +200,10 @@ function findTakenSite(handover: ServedHandover, { authors }: JudgedChange): Cha
       return riskOf(to.linked.service, `takes ${site} from`)
     }
 
-    const risks = newMembersOf(handover).flatMap((it) =>
+    const risks = newMembersOf(diff).flatMap((it) =>
       riskOf(it, `joins ${site}, and gets requests of`),
     )
-    for (const loser of newTieLosersOf(handover)) {
+    for (const loser of newTieLosersOf(diff)) {
       risks.push(
         ...riskOf(loser, `gets no requests for ${site}, because it has the same priority as`),
       )
@@ -222,7 +217,7 @@ function findTakenSite(handover: ServedHandover, { authors }: JudgedChange): Cha
 }
 
 /** Lists the services that newly declare a site at the priority of its route. Only the alphabet keeps them from taking it. */
-function newTieLosersOf({ from, to, input }: ServedHandover): EdgeService[] {
+function newTieLosersOf({ from, to, input }: ServedDiff): EdgeService[] {
   const tiedIn = ({ matches, linked, term: site }: RouteChoice): EdgeService[] =>
     matches
       .filter(({ route, term }) => route.inputs.includes(input) && jsonEqual(term, site))
@@ -237,7 +232,7 @@ function newTieLosersOf({ from, to, input }: ServedHandover): EdgeService[] {
 }
 
 /** Lists the services that get requests which the tasks of other owners had to themselves. */
-function newMembersOf({ from, to }: ServedHandover): EdgeService[] {
+function newMembersOf({ from, to }: ServedDiff): EdgeService[] {
   const former = membersOf(from)
   // A route may name its service before that service exists.
   if (former.length === 0) return []
@@ -261,7 +256,7 @@ function guardsOfChoice({ linked, term, certifier }: GuardedChoice, hasRule = tr
 const missingIn = (guards: readonly AccessGuard[], wanted: readonly AccessGuard[]): AccessGuard[] =>
   wanted.filter((model) => !guards.some(({ check }) => keepsCheck(check, model.check)))
 
-function endsOf(linked: LinkedRouter): Set<string> {
+function endpointsOf(linked: LinkedRouter): Set<string> {
   const { members = [], servers = [] } = upstreamOf(linked) ?? {}
   return new Set([
     ...members.map(({ serviceId, port }) => `${serviceId} ${port}`),
@@ -269,10 +264,10 @@ function endsOf(linked: LinkedRouter): Set<string> {
   ])
 }
 
-/** Finds the guards that the requests of a handover no longer pass on their way to a task. */
-function findLiftedGuard(handover: ServedHandover): ChangeRisk[] {
-  const { requests, from, to } = handover
-  if (to.linked.target.kind !== 'forward' || redirectedBy(to, handover) !== 'none') return []
+/** Finds the guards that the requests of a diff no longer pass on their way to a task. */
+function findLiftedGuard(diff: ServedDiff): ChangeRisk[] {
+  const { requests, from, to } = diff
+  if (to.linked.target.kind !== 'forward' || redirectedBy(to, diff) !== 'none') return []
 
   // The clients that failed a rule's `ClientIP` have gone to the next route all along.
   const wasBehind = from.matches.some(
@@ -284,16 +279,16 @@ function findLiftedGuard(handover: ServedHandover): ChangeRisk[] {
   const lost = missingIn(guards, former)
   if (lost.length === 0) return []
 
-  const hasSameTasks = !endsOf(from.linked).isDisjointFrom(endsOf(to.linked))
+  const hasSameTasks = !endpointsOf(from.linked).isDisjointFrom(endpointsOf(to.linked))
   if (coversSite(to, from)) {
     const fallsToCatchAll = wasBehind && !hasSameTasks && isForMoreHosts(to, from)
-    return fallsToCatchAll ? [] : liftRisks(handover, siteNameOf(from.linked, from.term), lost)
+    return fallsToCatchAll ? [] : risksOfLostGuards(diff, siteNameOf(from.linked, from.term), lost)
   }
 
   const site = siteNameOf(to.linked, requests)
-  if (wasBehind) return liftRisks(handover, site, lost)
+  if (wasBehind) return risksOfLostGuards(diff, site, lost)
   // Without any guard, the new route is a bypass, which `mesh.ignore-bypass` can allow.
-  if (hasSameTasks) return guards.length > 0 ? liftRisks(handover, site, lost) : []
+  if (hasSameTasks) return guards.length > 0 ? risksOfLostGuards(diff, site, lost) : []
 
   const hasOwnGuard = missingIn(former, guards).length > 0
   const isNewHost = to.term.host !== null && from.matches.every(({ term }) => term.host === null)
@@ -313,7 +308,7 @@ export function findDroppedGuards(former: LinkedRouter, next: LinkedRouter): Cha
   return termsOf(matcher).flatMap((term) => {
     const from = { linked: former, term, certifier: undefined }
     const to = { ...from, linked: next }
-    return liftRisks(
+    return risksOfLostGuards(
       { from, to },
       siteNameOf(former, term),
       missingIn(guardsOfChoice(to), guardsOfChoice(from)),
@@ -322,7 +317,7 @@ export function findDroppedGuards(former: LinkedRouter, next: LinkedRouter): Cha
 }
 
 /** Words the lost guards of a site. A login that another login replaces is a risk of its own kind. */
-function liftRisks(
+function risksOfLostGuards(
   { from, to }: Record<'from' | 'to', GuardedChoice>,
   site: string,
   lost: readonly AccessGuard[],

@@ -32,7 +32,7 @@ export interface RouteChoice {
 }
 
 /** Some requests that had a route before a change. Their route may be the same afterwards. */
-export interface RouteHandover {
+export interface RouteDiff {
   readonly requests: RuleTerm
   /** One of the `inputs` of both routers. */
   readonly input: string
@@ -44,13 +44,13 @@ export interface RouteHandover {
 const maxComparisons = 500_000
 
 /**
- * Lists the handovers of the requests that a changed router matches. Those requests are divided by
+ * Lists the diffs of the requests that a changed router matches. Those requests are divided by
  * the alternatives of its rule, and by their intersections with other rules.
  *
  * @returns Null if there are too many overlapping rules to compare.
  */
-export const findHandovers = (before: CompiledEdge, after: CompiledEdge): RouteHandover[] | null =>
-  new HandoverSearch(before, after).run()
+export const diffRoutes = (before: CompiledEdge, after: CompiledEdge): RouteDiff[] | null =>
+  new RouteDiffSearch(before, after).run()
 
 /** Returns the matcher for the requests that meet all conditions. */
 export const allOf = (operands: readonly Matcher[]): Matcher => ({ kind: 'and', operands })
@@ -76,7 +76,7 @@ function servedRoutesOf(edge: CompiledEdge): ServedRoutes {
   return { edge, routes: new Set(routes), certifiers }
 }
 
-class HandoverSearch {
+class RouteDiffSearch {
   readonly #before: ServedRoutes
   readonly #after: ServedRoutes
   readonly #index: RivalIndex
@@ -88,17 +88,17 @@ class HandoverSearch {
     this.#index = new RivalIndex([...this.#before.routes.union(this.#after.routes)])
   }
 
-  run(): RouteHandover[] | null {
-    const handovers = new Map<string, RouteHandover[]>()
+  run(): RouteDiff[] | null {
+    const diffs = new Map<string, RouteDiff[]>()
     // The compiler keeps the identity of a router that has not changed.
     for (const route of this.#before.routes.symmetricDifference(this.#after.routes)) {
       for (const requests of this.#partsOf(route)) {
         if (this.#comparisons > maxComparisons) return null
         const key = JSON.stringify(requests.conditions)
-        handovers.getOrInsertComputed(key, () => this.#handoversOf(requests, route))
+        diffs.getOrInsertComputed(key, () => this.#diffsOf(requests, route))
       }
     }
-    return [...handovers.values()].flat()
+    return [...diffs.values()].flat()
   }
 
   /** Yields the sets of requests on which a route may have an effect. */
@@ -135,7 +135,7 @@ class HandoverSearch {
     return rivals
   }
 
-  #handoversOf(requests: RuleTerm, changed: RouteCoverage): RouteHandover[] {
+  #diffsOf(requests: RuleTerm, changed: RouteCoverage): RouteDiff[] {
     const pathStart = requests.path?.path ?? ''
     const query = { ...changed, sites: [[requests]], pathStart, isGuarded: false }
     const coversRequests = (matcher: Matcher): boolean => overlapOf(matcher, requests) === 'all'
