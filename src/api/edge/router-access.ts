@@ -61,8 +61,8 @@ function loginServicesOf(edge: CompiledEdge, { middlewares }: LinkedRouter): str
 /** Names the guards of the kinds that every alternative of a route's rule has. */
 function guardsOfRoute({ linked, sites }: RouteCoverage): string[] {
   const byTerm = sites.flat().map((term) => guardsOf(linked, term))
-  const guards = [...Map.groupBy(byTerm.flat(), ({ kind }) => kind)]
-    .filter(([kind]) => byTerm.every((own) => own.some((guard) => guard.kind === kind)))
+  const guards = [...Map.groupBy(byTerm.flat(), ({ check }) => check.kind)]
+    .filter(([kind]) => byTerm.every((own) => own.some(({ check }) => check.kind === kind)))
     .flatMap(([, ofKind]) => ofKind)
   return [...new Set(guards.map(({ text }) => text))]
 }

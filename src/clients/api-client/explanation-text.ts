@@ -1,4 +1,5 @@
 // Words the explanation of a request, for `meshctl route explain` and the dashboard.
+import { middlewareRows } from '#model/edge/middleware.ts'
 import type {
   ApiRouteExplanation,
   ExplainedStep,
@@ -109,18 +110,13 @@ const describePrecedence = (priority = 0, winningPriority = 0): string =>
     ? `matches, but has the lower priority ${priority}`
     : `matches with priority ${priority}, but exact hosts come first, then guarded routes, and then the routers by name`
 
-/** Traefik's names of the kinds of middleware, where they differ by more than hyphens. */
-const traefikKinds: Partial<Record<ExplainedStep['Kind'], string>> = {
-  'body-limit': 'buffering',
-  'client-certificate': 'passtlsclientcert',
-  'error-page': 'errors',
-  'in-flight': 'inflightreq',
-}
+/** The rows of the middlewares. A newer daemon may name a kind that has none here. */
+const rowsByKind: Partial<typeof middlewareRows> = middlewareRows
 
 /** Returns Traefik's name for a kind of middleware. */
 export function describeMiddlewareKind(kind: ExplainedStep['Kind'], protocol = 'http'): string {
   if (protocol === 'tcp' && kind === 'in-flight') return 'inflightconn'
-  return traefikKinds[kind] ?? kind.replaceAll('-', '')
+  return rowsByKind[kind]?.traefikName ?? kind
 }
 
 const middlewareLines = ({ Middlewares, Outcome, Route }: ApiRouteExplanation): string[] =>
@@ -138,7 +134,7 @@ function describeEffect(
     case 'answers':
       return outcome.Kind === 'close' ? 'refuses the client' : 'answers the request'
     case 'undecided':
-      return Kind === 'basic-auth' ? 'would check the password' : 'would ask the login server'
+      return `would check the ${rowsByKind[Kind]?.guard ?? 'request'}`
     case 'limits':
       return 'lets it pass, unless the limit is reached'
     case 'shows-page':

@@ -1,5 +1,5 @@
 // Runs the middlewares of a route, as far as they act on nothing but the request.
-import type { Middleware } from '#model/edge/middleware.ts'
+import { middlewareRows, type Middleware } from '#model/edge/middleware.ts'
 import type { ExplainedStep } from '#model/responses/route-explanation.ts'
 import { assert } from '#mesh/base/assert.ts'
 import type { EdgeRequest } from '../http/message/edge-request.ts'
@@ -12,32 +12,6 @@ import { edgeReplies, type CompiledRoute } from '../router/edge-router.ts'
 export interface DryRun {
   readonly steps: readonly ExplainedStep[]
   readonly reply: DirectResponse | null
-}
-
-/**
- * Whether each kind of middleware is run, or else the effect that it is reported to have. A new kind
- * does not compile until it has a row, so none is run by accident.
- */
-const treatments: Readonly<Record<Middleware['kind'], 'run' | 'undecided' | 'limits'>> = {
-  'basic-auth': 'undecided',
-  'forward-auth': 'undecided',
-  'rate-limit': 'limits',
-  'in-flight': 'limits',
-  'add-prefix': 'run',
-  'body-limit': 'run',
-  'client-certificate': 'run',
-  compress: 'run',
-  'encoded-characters': 'run',
-  'error-page': 'run',
-  headers: 'run',
-  'ip-allow-list': 'run',
-  'redirect-regex': 'run',
-  'redirect-scheme': 'run',
-  'replace-path': 'run',
-  'replace-path-regex': 'run',
-  retry: 'run',
-  'strip-prefix': 'run',
-  'strip-prefix-regex': 'run',
 }
 
 /**
@@ -57,7 +31,7 @@ export function runSteps(
   for (const [at, { kind }] of middlewares.entries()) {
     // Without credentials, the step answers 401 and checks no password.
     const isAnonymous = kind === 'basic-auth' && readCredentials(request) === null
-    const treatment = isAnonymous ? 'run' : treatments[kind]
+    const treatment = isAnonymous ? 'run' : middlewareRows[kind].inExplain
     if (reply !== null) steps.push({ Kind: kind, Effect: 'not-reached' })
     else if (treatment === 'run') {
       const findChanges = watchChanges(request)

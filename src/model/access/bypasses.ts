@@ -3,7 +3,7 @@ import { listOf } from '../diagnosis/report.ts'
 import type { CompiledEdge } from '../edge/compile.ts'
 import type { EdgeService, MiddlewareDeclaration } from '../edge/declarations.ts'
 import { parseHttpUrl } from '../edge/http-url.ts'
-import { isGuard, type Middleware } from '../edge/middleware.ts'
+import { isGuard, middlewareRows, type Middleware } from '../edge/middleware.ts'
 import { splitReference } from '../edge/read/reference.ts'
 import type { Matcher } from '../edge/route-model.ts'
 import { overlapOf, type RuleTerm } from '../edge/rule-overlap.ts'
@@ -79,7 +79,7 @@ export const isOpenOnPurpose = ({ destination, name }: AccessWay): boolean =>
 export function isWideOpen(way: AccessWay): boolean {
   const { route } = way
   if (route === undefined || !isOpenToAnyone(way)) return false
-  const keepsPath = !route.linked.middlewares.some(({ kind }) => pathChanges[kind])
+  const keepsPath = !route.linked.middlewares.some(changesPath)
   return keepsPath && route.exceptions.length === 0 && route.term.conditions.every(isHostCondition)
 }
 
@@ -121,31 +121,10 @@ const withoutHost = ({ conditions }: RuleTerm): Matcher => ({
   operands: conditions.filter((it) => !isHostCondition(it)),
 })
 
-/** Whether a middleware changes the path that a task gets. A new kind does not compile without a row. */
-const pathChanges: Readonly<Record<Middleware['kind'], boolean>> = {
-  'strip-prefix': true,
-  'strip-prefix-regex': true,
-  'add-prefix': true,
-  'replace-path': true,
-  'replace-path-regex': true,
-  'basic-auth': false,
-  'body-limit': false,
-  'client-certificate': false,
-  compress: false,
-  'encoded-characters': false,
-  'error-page': false,
-  'forward-auth': false,
-  headers: false,
-  'in-flight': false,
-  'ip-allow-list': false,
-  'rate-limit': false,
-  'redirect-regex': false,
-  'redirect-scheme': false,
-  retry: false,
-}
+const changesPath = ({ kind }: Middleware): boolean => middlewareRows[kind].changesPath
 
 const pathChangesOf = ({ linked }: WayRoute): string =>
-  JSON.stringify(linked.middlewares.filter(({ kind }) => pathChanges[kind]))
+  JSON.stringify(linked.middlewares.filter(changesPath))
 
 /**
  * By the router of a `mesh.route`: the guarded way of the same stack from which it takes a path. Between

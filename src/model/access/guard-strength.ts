@@ -41,7 +41,7 @@ function isAsStrict(step: GuardCheck, wanted: GuardCheck, succeeds: ServerSucces
       wanted.ranges.includes(range) || wanted.ranges.some((outer) => isWithin(range, outer))
     return jsonEqual(step.ipStrategy, wanted.ipStrategy) && step.ranges.every(isListed)
   }
-  return false
+  return jsonEqual(step, wanted)
 }
 
 function isWithin(innerText: string, outerText: string): boolean {

@@ -328,8 +328,8 @@ function risksOfLostGuards(
     (guard) => !guardsOfChoice(from).some(({ check }) => keepsCheck(guard.check, check)),
   )
 
-  const login = added.find(({ kind }) => kind === 'login')?.check
-  const lifted = lost.filter(({ kind }) => kind !== 'login' || login === undefined)
+  const login = added.find(({ check }) => check.kind === 'forward-auth')?.check
+  const lifted = lost.filter(({ check }) => check.kind !== 'forward-auth' || login === undefined)
   const risks: ChangeRisk[] = []
   if (lifted.length > 0) {
     const rest = added.length > 0 ? `; its new ${describeGuards(added)} admits other clients` : ''

@@ -112,7 +112,7 @@ export class RouteWays {
   #wayOf(linked: LinkedRouter, term: RuleTerm, input: WayInput): RouterWay {
     const { entryPoint, scheme, port } = input
     const guards = guardsOf(linked, term)
-    const lacksTls = scheme === 'http' && guards.some(({ kind }) => kind === 'certificate')
+    const lacksTls = scheme === 'http' && guards.some(({ check }) => check.kind === 'certificate')
 
     const usual = scheme === 'http' ? httpEntryPoint : httpsEntryPoint
     const isUnusual = isBuiltInEntryPoint(entryPoint) && entryPoint !== usual

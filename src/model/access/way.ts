@@ -18,7 +18,6 @@ export interface AccessDestination {
 
 /** A check that a client must pass. */
 export interface AccessGuard {
-  readonly kind: 'password' | 'login' | 'addresses' | 'certificate'
   /** The guard for operators. It holds no secret. */
   readonly text: string
   /** The check itself. It may hold password hashes, and must never be shown. */

@@ -232,27 +232,84 @@ export interface CompressMiddleware {
   readonly excludedTypes: readonly string[]
 }
 
-/** Says for each kind whether it is a guard. There is no default, so a new kind does not compile without a row. */
-const isGuardByKind: Readonly<Record<Middleware['kind'], boolean>> = {
-  'basic-auth': true,
-  'forward-auth': true,
-  'ip-allow-list': true,
-  'add-prefix': false,
-  'body-limit': false,
-  'client-certificate': false,
-  compress: false,
-  'encoded-characters': false,
-  'error-page': false,
-  headers: false,
-  'in-flight': false,
-  'rate-limit': false,
-  'redirect-regex': false,
-  'redirect-scheme': false,
-  'replace-path': false,
-  'replace-path-regex': false,
-  retry: false,
-  'strip-prefix': false,
-  'strip-prefix-regex': false,
+/** What `meshctl access`, the check before a change and `route explain` know of a kind of middleware. */
+interface MiddlewareRow {
+  /** Its name in Traefik's labels. */
+  readonly traefikName: string
+  /** Its name for operators if it decides who may use a route, and otherwise null. */
+  readonly guard: string | null
+  /** Whether it changes the path that a task gets. */
+  readonly changesPath: boolean
+  /** `run` if it acts on nothing but the request. Otherwise the effect that `route explain` reports without running it. */
+  readonly inExplain: 'run' | 'undecided' | 'limits'
+}
+
+/** The kinds of middleware. There are no defaults, so a new kind does not compile without its row. */
+export const middlewareRows: Readonly<Record<Middleware['kind'], MiddlewareRow>> = {
+  'add-prefix': { traefikName: 'addprefix', guard: null, changesPath: true, inExplain: 'run' },
+  'basic-auth': {
+    traefikName: 'basicauth',
+    guard: 'password',
+    changesPath: false,
+    inExplain: 'undecided',
+  },
+  'body-limit': { traefikName: 'buffering', guard: null, changesPath: false, inExplain: 'run' },
+  'client-certificate': {
+    traefikName: 'passtlsclientcert',
+    guard: null,
+    changesPath: false,
+    inExplain: 'run',
+  },
+  compress: { traefikName: 'compress', guard: null, changesPath: false, inExplain: 'run' },
+  'encoded-characters': {
+    traefikName: 'encodedcharacters',
+    guard: null,
+    changesPath: false,
+    inExplain: 'run',
+  },
+  'error-page': { traefikName: 'errors', guard: null, changesPath: false, inExplain: 'run' },
+  'forward-auth': {
+    traefikName: 'forwardauth',
+    guard: 'login',
+    changesPath: false,
+    inExplain: 'undecided',
+  },
+  headers: { traefikName: 'headers', guard: null, changesPath: false, inExplain: 'run' },
+  'in-flight': { traefikName: 'inflightreq', guard: null, changesPath: false, inExplain: 'limits' },
+  'ip-allow-list': {
+    traefikName: 'ipallowlist',
+    guard: 'allow list',
+    changesPath: false,
+    inExplain: 'run',
+  },
+  'rate-limit': { traefikName: 'ratelimit', guard: null, changesPath: false, inExplain: 'limits' },
+  'redirect-regex': {
+    traefikName: 'redirectregex',
+    guard: null,
+    changesPath: false,
+    inExplain: 'run',
+  },
+  'redirect-scheme': {
+    traefikName: 'redirectscheme',
+    guard: null,
+    changesPath: false,
+    inExplain: 'run',
+  },
+  'replace-path': { traefikName: 'replacepath', guard: null, changesPath: true, inExplain: 'run' },
+  'replace-path-regex': {
+    traefikName: 'replacepathregex',
+    guard: null,
+    changesPath: true,
+    inExplain: 'run',
+  },
+  retry: { traefikName: 'retry', guard: null, changesPath: false, inExplain: 'run' },
+  'strip-prefix': { traefikName: 'stripprefix', guard: null, changesPath: true, inExplain: 'run' },
+  'strip-prefix-regex': {
+    traefikName: 'stripprefixregex',
+    guard: null,
+    changesPath: true,
+    inExplain: 'run',
+  },
 }
 
 /**
@@ -260,7 +317,7 @@ const isGuardByKind: Readonly<Record<Middleware['kind'], boolean>> = {
  * address family is no guard.
  */
 export const isGuard = (step: Middleware): boolean =>
-  isGuardByKind[step.kind] &&
+  middlewareRows[step.kind].guard !== null &&
   !(step.kind === 'ip-allow-list' && step.ranges.some((range) => range.endsWith('/0')))
 
 /** Returns the permanent redirect to HTTPS on `port`. */

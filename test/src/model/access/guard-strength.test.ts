@@ -35,3 +35,9 @@ for (const [name, [checks, wanted, isCovered]] of Object.entries(cases)) {
     assert.equal(coversChecks(checks, wanted), isCovered)
   })
 }
+
+test('a kind of check without a comparison of its own is as strict as an equal check only', () => {
+  const check: GuardCheck = { kind: 'encoded-characters', refused: ['%2F'] }
+  assert.equal(coversChecks([{ ...check }], [check]), true)
+  assert.equal(coversChecks([{ ...check, refused: [] }], [check]), false)
+})
