@@ -4,10 +4,12 @@ import * as z from 'zod'
 import { accessStateOf, plannedService, withServices } from '#model/access/access-state.ts'
 import type { AccessState } from '#model/access/access-state.ts'
 import { bypassWarnings, findBypasses, type GuardBypass } from '#model/access/bypasses.ts'
-import { findChangeRisks, servicesHandingOverGuards } from '#model/access/change-check.ts'
+import { checkAccess } from '#model/access/change-check.ts'
 import { describeWayChange, diffWays, withoutUnchangedRoutes } from '#model/access/changes.ts'
 import { listWays } from '#model/access/list-ways.ts'
-import type { ChangeRisk } from '#model/access/risk.ts'
+import { uniqueRisks, type ChangeRisk } from '#model/access/risk.ts'
+import { checkRoutes } from '#model/access/route-risks.ts'
+import { servicesGivingUpGuards } from '#model/access/router-changes.ts'
 import { scopeOfChange } from '#model/access/scope.ts'
 import { traefikRefusalOf } from '#model/access/traefik-refusals.ts'
 import type { AccessWay } from '#model/access/way.ts'
@@ -84,7 +86,7 @@ export const previewAccess: ApiHandler<'POST /mesh/access/validate'> = async (co
   const changed = new Set([...names, ...proposal.RemovedServices])
   const [file, nextFile] = [current, proposed].map(({ edge }) => edge?.settings.Dynamic)
   if (!jsonEqual(file, nextFile)) changed.add(fileOwner.name)
-  const risks = findChangeRisks(
+  const { risks } = checkAccess(
     { edge: current.edge, ways: before },
     { edge: proposed.edge, ways: nextWays },
     changed,
@@ -96,8 +98,8 @@ export const previewAccess: ApiHandler<'POST /mesh/access/validate'> = async (co
       proposal,
       specs.filter(({ Name }) => first.has(Name)),
     ),
-  ).filter(({ id }) => risks.every((it) => it.id !== id))
-  const Risks = [...risks, ...interim].map(({ id, text }) => ({ ID: id, Text: text }))
+  )
+  const Risks = uniqueRisks([...risks, ...interim]).map(({ id, text }) => ({ ID: id, Text: text }))
 
   const refusalOf = proposal.ListsRoutes && proposed.edge ? traefikRefusalOf(proposed.edge) : null
   // A change also stands for the same way on the other built-in entry point; see `withoutRepeats`.
@@ -133,7 +135,8 @@ export const previewAccess: ApiHandler<'POST /mesh/access/validate'> = async (co
 
 /**
  * Finds the guards that are missing in the middle of a deploy. A deploy prunes first and then writes one
- * service at a time, and it may fail before it writes the service that gets a guarded router.
+ * service at a time, and it may fail before it writes the service that gets a guarded router. If
+ * the router of `a.test/admin` moves to a renamed service, the open `a.test` gets that path meanwhile.
  *
  * @param stateAfter - Returns the state after the removals and the writes of only some services.
  */
@@ -142,13 +145,11 @@ function findInterimRisks(
   { edge: after }: AccessState,
   stateAfter: (first: ReadonlySet<string>) => AccessState,
 ): ChangeRisk[] {
-  const first = before && after && servicesHandingOverGuards(before, after)
+  const first = before && after && servicesGivingUpGuards(before, after)
   if (!first?.size) return []
-  return findChangeRisks(
-    { edge: before, ways: [] },
-    { edge: stateAfter(first).edge, ways: [] },
-    first,
-  )
+
+  const { risks } = checkRoutes({ before, after: stateAfter(first).edge, changed: first })
+  return risks
     .filter(({ kind }) => kind === 'guard')
     .map((risk) => ({
       ...risk,

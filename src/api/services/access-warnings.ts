@@ -1,7 +1,7 @@
 import { accessStateOf, withServices } from '#model/access/access-state.ts'
 import { bypassWarnings, findBypasses } from '#model/access/bypasses.ts'
-import { findChangeRisks } from '#model/access/change-check.ts'
 import { listWays } from '#model/access/list-ways.ts'
+import { checkRoutes } from '#model/access/route-risks.ts'
 import { scopeOfBypasses } from '#model/access/scope.ts'
 import type { AccessDestination } from '#model/access/way.ts'
 import { plannedEdgeOf, servedEdgeOf } from '#model/cluster/edge-containers.ts'
@@ -26,12 +26,7 @@ export function accessWarnings(view: ClusterView, service: ServiceView): string[
   if (![stored, service].some((it) => concernsEdge(before, edgeServiceOf(it)))) return []
 
   const edge = plannedEdgeOf(view, before.settings, service)
-  // The ways are left out, because a new bypass gets its own warning, with a hint.
-  const risks = findChangeRisks(
-    { edge: before, ways: [] },
-    { edge, ways: [] },
-    new Set([service.name]),
-  )
+  const { risks } = checkRoutes({ before, after: edge, changed: new Set([service.name]) })
   const mayHaveGuards = hasTraefikLabels || edge.routers.some(({ isGuarded }) => isGuarded)
   return [
     ...risks.slice(0, maxRiskWarnings).map(({ text }) => text),

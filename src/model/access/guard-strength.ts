@@ -7,6 +7,7 @@ import { ownerNameOf } from '../edge/ownership.ts'
 import { subrequestOf } from '../edge/resolve/middlewares.ts'
 import { coversClientAuth } from '../edge/tls-requirement.ts'
 import type { GuardCheck } from '../edge/link/guards.ts'
+import type { AccessGuard } from './way.ts'
 
 /** Whether one login server stands for another with the same URL. Undefined is a server in the DNS. */
 type ServerSuccession = (server?: EdgeService, former?: EdgeService) => boolean
@@ -68,6 +69,13 @@ export function keepsCheck(check: GuardCheck, former: GuardCheck): boolean {
   const isSameServer = server.name === formerServer.name || formerServer.container !== undefined
   return isSameServer && portAndPathOf(check.url) === portAndPathOf(former.url)
 }
+
+/** Lists the `wanted` guards that none of `guards` continues. */
+export const missingIn = (
+  guards: readonly AccessGuard[],
+  wanted: readonly AccessGuard[],
+): AccessGuard[] =>
+  wanted.filter((model) => !guards.some(({ check }) => keepsCheck(check, model.check)))
 
 /** Whether a host has no domain, and so most likely means a service. */
 export const looksLikeServiceName = (host: string): boolean =>

@@ -23,6 +23,10 @@ export function changeRisk(
   return { kind, id: `${kind}:${site}:${[...owners].sort().join(',')}`, text }
 }
 
+/** Keeps the first risk of each id. Several rules, entry points and paths often find the same risk. */
+export const uniqueRisks = (risks: readonly ChangeRisk[]): ChangeRisk[] =>
+  [...Map.groupBy(risks, ({ id }) => id).values()].flatMap((same) => same.slice(0, 1))
+
 /** The risk of a change whose effects are not known. */
 export const uncheckedRisk = (reason: string): ChangeRisk => ({
   kind: 'unchecked',

@@ -13,23 +13,7 @@ import { coverageOf, type RouteCoverage } from './route-coverage.ts'
 import { exactHostOf, overlapOf, termsOf, type RuleTerm } from '../edge/rule-overlap.ts'
 import { httpEntryPoint, httpsEntryPoint } from '../edge/settings.ts'
 import { jsonEqual } from '../json-equal.ts'
-
-/** A route, with the alternative of its rule that matches some requests. */
-interface MatchingRoute {
-  readonly route: RouteCoverage
-  readonly term: RuleTerm
-}
-
-/** The route that gets some requests in one edge. */
-export interface RouteChoice {
-  readonly edge: CompiledEdge
-  readonly linked: LinkedRouter
-  readonly term: RuleTerm
-  /** All routes that match the requests, on any entry point. */
-  readonly matches: readonly MatchingRoute[]
-  /** The router that requires a client certificate for the host. A handshake precedes all paths. */
-  readonly certifier: LinkedRouter | undefined
-}
+import { allOf, type MatchingRoute, type RouteChoice } from './route-choice.ts'
 
 /** Some requests that had a route before a change. Their route may be the same afterwards. */
 export interface RouteDiff {
@@ -39,6 +23,14 @@ export interface RouteDiff {
   readonly from: RouteChoice
   readonly to: RouteChoice | undefined
 }
+
+/** A diff whose requests still have a route. */
+export interface ServedDiff extends RouteDiff {
+  readonly to: RouteChoice
+}
+
+/** Whether the requests of a diff still have a route. */
+export const hasRoute = (diff: RouteDiff): diff is ServedDiff => diff.to !== undefined
 
 /** The most comparisons of two rules for one change. Bounded, because they block the manager. */
 const maxComparisons = 500_000
@@ -51,9 +43,6 @@ const maxComparisons = 500_000
  */
 export const diffRoutes = (before: CompiledEdge, after: CompiledEdge): RouteDiff[] | null =>
   new RouteDiffSearch(before, after).run()
-
-/** Returns the matcher for the requests that meet all conditions. */
-export const allOf = (operands: readonly Matcher[]): Matcher => ({ kind: 'and', operands })
 
 interface ServedRoutes {
   readonly edge: CompiledEdge

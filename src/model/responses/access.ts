@@ -76,7 +76,7 @@ export interface AccessPreview {
       readonly EntryPoint: string
     })[]
   }[]
-  /** What the change would take, break or open; see `findChangeRisks`. */
+  /** What the change would take, break or open; see `checkAccess`. */
   readonly Risks: readonly { readonly ID: ChangeRiskId; readonly Text: string }[]
   /** With `ListsRoutes`: the routers after the change, as `GET /mesh/routes` would list them. */
   readonly Routes?: readonly ApiRouter[]

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Catalog } from '#mesh/catalog/catalog.ts'
 import { accessStateOf, plannedService } from '#model/access/access-state.ts'
-import { findChangeRisks } from '#model/access/change-check.ts'
+import { checkAccess } from '#model/access/change-check.ts'
 import { listWays } from '#model/access/list-ways.ts'
 import { defaultEdgeSettings, type EdgeSettings } from '#model/edge/settings.ts'
 import { OwnedEdge } from '#test/support/owned-edge.ts'
@@ -52,7 +52,7 @@ function stateOf(stacks: Stacks) {
 
 function riskIdsOf(before: Stacks, change: Stacks): string[] {
   const changed = new Set(Object.keys(change).map((stack) => `${stack}_web`))
-  const risks = findChangeRisks(stateOf(before), stateOf({ ...before, ...change }), changed)
+  const { risks } = checkAccess(stateOf(before), stateOf({ ...before, ...change }), changed)
   return risks.map(({ id }) => id).sort()
 }
 
@@ -456,7 +456,7 @@ for (const [name, [project, stack, ...ids]] of Object.entries(projectCases)) {
     const current = () => ({ edge: cluster.edge, ways: listWays(accessStateOf(cluster.view)) })
     const before = current()
     cluster.deploy('b', 'web', { ...stack, 's.web.loadbalancer.server.port': '80' })
-    const risks = findChangeRisks(before, current(), new Set(['b_web']))
+    const { risks } = checkAccess(before, current(), new Set(['b_web']))
     assert.deepEqual(
       risks.map(({ id }) => id),
       ids,

@@ -5,7 +5,7 @@ import { SeededRandom } from '#mesh/base/random.ts'
 import { Catalog } from '#mesh/catalog/catalog.ts'
 import { plannedService, type AccessState } from '#model/access/access-state.ts'
 import { bypassWarnings, findBypasses } from '#model/access/bypasses.ts'
-import { findChangeRisks } from '#model/access/change-check.ts'
+import { checkAccess } from '#model/access/change-check.ts'
 import { describeWayChange, diffWays } from '#model/access/changes.ts'
 import { listWays, type DestinationFilter } from '#model/access/list-ways.ts'
 import { scopeOfChange } from '#model/access/scope.ts'
@@ -72,7 +72,7 @@ function check(before: AccessState, after: AccessState, name: string, scope?: De
   )
   return {
     changes: diffWays(former.ways, next.ways).map(describeWayChange),
-    risks: findChangeRisks(former, next, new Set([name])).map(({ id }) => id),
+    risks: checkAccess(former, next, new Set([name])).risks.map(({ id }) => id),
     warnings: bypassWarnings(bypasses),
   }
 }

@@ -1,0 +1,177 @@
+// The rules for the risks `guard` and `login`: requests would no longer pass a guard that they pass now.
+import { parseHttpUrl } from '../edge/http-url.ts'
+import type { LinkedRouter } from '../edge/link/linked-router.ts'
+import { describeOwner, isSameOwner } from '../edge/ownership.ts'
+import { subrequestOf } from '../edge/resolve/middlewares.ts'
+import { jsonEqual } from '../json-equal.ts'
+import { keepsCheck, missingIn } from './guard-strength.ts'
+import { changeRisk, describeRoute, siteNameOf, type ChangeRisk } from './risk.ts'
+import {
+  coversSite,
+  guardsOfSite,
+  isForMoreHosts,
+  redirectedBy,
+  shareTasks,
+  sitesOf,
+  type RoutedSite,
+} from './route-choice.ts'
+import type { ServedDiff } from './route-diff.ts'
+import type { RouterChange } from './router-changes.ts'
+import { describeGuards, type AccessGuard } from './way.ts'
+
+/** Some requests, with the guards that their new route lacks. */
+interface GuardLoss extends ServedDiff {
+  readonly lost: readonly AccessGuard[]
+}
+
+/**
+ * Finds the guards that some requests no longer pass on their way to a task.
+ *
+ * @param openRouters - The routers after the change that `mesh.ignore-bypass` names.
+ */
+export function findLiftedGuard(
+  diff: ServedDiff,
+  openRouters: ReadonlySet<LinkedRouter>,
+): ChangeRisk[] {
+  const { from, to } = diff
+  const reachesTask = to.linked.target.kind === 'forward' && redirectedBy(to, diff) === 'none'
+  const lost = reachesTask ? missingIn(guardsOfSite(to), formerGuardsOf(diff)) : []
+  if (lost.length === 0 || isExemption(diff, openRouters)) return []
+
+  const loss = { ...diff, lost }
+  if (coversSite(to, from)) return risksOfReplacedRoute(loss)
+  if (wasBehind(diff)) return risksOfUncoveredRoute(loss)
+  return shareTasks(from, to) ? risksOfPartToSameTasks(loss) : risksOfPartToOtherTasks(loss)
+}
+
+/** Whether the new route of some requests has already matched them before the change. */
+const wasBehind = ({ from, to }: ServedDiff): boolean =>
+  from.matches.some(
+    ({ route, term }) =>
+      route.linked.service.id === to.linked.service.id && jsonEqual(term, to.term),
+  )
+
+/** Whether the former site of some requests keeps a guarded route, which is only outranked. */
+const staysGuarded = ({ from, to }: ServedDiff): boolean =>
+  to.matches.some(
+    ({ route, term }) =>
+      route.isGuarded && route.linked !== to.linked && jsonEqual(term, from.term),
+  )
+
+/**
+ * Lists the guards that have kept clients from the new route. `ClientIP(10.0.0.0/8)` in the rule for
+ * `a.test/admin` refuses no one: other clients fall through to the next route. If that route now gets
+ * all requests, no client gains access.
+ */
+function formerGuardsOf(diff: ServedDiff): AccessGuard[] {
+  const { from } = diff
+  return guardsOfSite(wasBehind(diff) ? { ...from, term: { ...from.term, conditions: [] } } : from)
+}
+
+/**
+ * Whether an owner opens a part of its own guarded site on purpose, such as `a.test/hook` with
+ * `mesh.ignore-bypass=hook`. The label does not allow the loss of the site's guard itself.
+ */
+function isExemption(diff: ServedDiff, openRouters: ReadonlySet<LinkedRouter>): boolean {
+  const { from, to } = diff
+  return (
+    openRouters.has(to.linked) &&
+    isSameOwner(from.linked.service, to.linked.service) &&
+    staysGuarded(diff)
+  )
+}
+
+/**
+ * Judges a site that gets another route as a whole. For example, the guarded router of `a.test/admin`
+ * is removed, and the open router of `a.test` gets its requests.
+ */
+function risksOfReplacedRoute(loss: GuardLoss): ChangeRisk[] {
+  const { from, lost } = loss
+  if (fallsToCatchAll(loss)) return []
+  return risksOfLostGuards(loss, siteNameOf(from.linked, from.term), lost)
+}
+
+/** Whether a removed site, such as `a.test/admin`, falls to a page that was there for all unknown hosts. */
+const fallsToCatchAll = (diff: ServedDiff): boolean =>
+  wasBehind(diff) && isForMoreHosts(diff.to, diff.from) && !shareTasks(diff.from, diff.to)
+
+/**
+ * Judges a lower route that a guarded route no longer covers. For example, a guard for `/admin` of
+ * all hosts is removed, and the open router of `a.test` gets `a.test/admin`.
+ */
+const risksOfUncoveredRoute = (loss: GuardLoss): ChangeRisk[] => risksOfPart(loss)
+
+/**
+ * Judges a new route for a part of a site that leads to the site's tasks. For example, `a.test/api` has
+ * an allow list in place of the password of `a.test`. A route without any guard is left to
+ * `findNewBypasses`, because the owner of the tasks may allow it with `mesh.ignore-bypass`.
+ */
+const risksOfPartToSameTasks = (loss: GuardLoss): ChangeRisk[] =>
+  guardsOfSite(loss.to).length > 0 ? risksOfPart(loss) : []
+
+/** Judges a new route for a part of a site that leads to other tasks, such as another stack's `a.test/api`. */
+function risksOfPartToOtherTasks({ requests, from, to, lost }: GuardLoss): ChangeRisk[] {
+  const hasOwnGuard = missingIn(guardsOfSite(from), guardsOfSite(to)).length > 0
+  const isNewHost = to.term.host !== null && from.matches.every(({ term }) => term.host === null)
+  const owners = [from.linked.service, to.linked.service] as const
+  if (hasOwnGuard || isNewHost || isSameOwner(...owners)) return []
+
+  const site = siteNameOf(to.linked, requests)
+  const text = `${describeOwner(to.linked.service)} serves ${site} without the ${describeGuards(lost)} of ${describeRoute(from.linked)}`
+  return [changeRisk('open-path', site, owners, text)]
+}
+
+/** Words the lost guards of a part of a site, under the name of that part. */
+const risksOfPart = (loss: GuardLoss): ChangeRisk[] =>
+  risksOfLostGuards(loss, siteNameOf(loss.to.linked, loss.requests), loss.lost)
+
+/**
+ * Finds the guards that a router loses, whether or not it gets requests now. If `a.test/admin` lost its
+ * password behind a maintenance page, it would open without a question when that page goes.
+ */
+export function findDroppedGuards({ former, successors }: RouterChange): ChangeRisk[] {
+  const isNamesake = ({ service, router }: LinkedRouter): boolean =>
+    service.id === former.service.id && router.name === former.router.name
+  const next = successors.find(isNamesake) ?? successors[0]
+  if (next?.target.kind !== 'forward' || next.onlyRedirects) return []
+
+  return sitesOf(former).flatMap((from) => {
+    const to = { ...from, linked: next }
+    const lost = missingIn(guardsOfSite(to), guardsOfSite(from))
+    return risksOfLostGuards({ from, to }, siteNameOf(former, from.term), lost)
+  })
+}
+
+const isLogin = ({ check }: AccessGuard): boolean => check.kind === 'forward-auth'
+
+/** Words the lost guards of a site. A login that another login replaces is a risk of its own kind. */
+function risksOfLostGuards(
+  { from, to }: Record<'from' | 'to', RoutedSite>,
+  site: string,
+  lost: readonly AccessGuard[],
+): ChangeRisk[] {
+  const owners = [from.linked.service, to.linked.service]
+  const subject = `${site} of ${describeOwner(from.linked.service)}`
+  const added = guardsOfSite(to).filter(
+    (guard) => !guardsOfSite(from).some(({ check }) => keepsCheck(guard.check, check)),
+  )
+  const newLogin = added.find(isLogin)?.check
+  const risks: ChangeRisk[] = []
+
+  const lifted = newLogin ? lost.filter((guard) => !isLogin(guard)) : lost
+  if (lifted.length > 0) {
+    const rest = added.length > 0 ? `; its new ${describeGuards(added)} admits other clients` : ''
+    const text = `the change lifts the ${describeGuards(lifted)} from ${subject}${rest}`
+    risks.push(changeRisk('guard', site, owners, text))
+  }
+
+  if (newLogin?.kind === 'forward-auth' && lost.some(isLogin)) {
+    const server = subrequestOf(newLogin)?.server
+    const place = server
+      ? describeOwner(server)
+      : `${parseHttpUrl(newLogin.url)?.host}, outside the cluster`
+    const text = `the change leads the login for ${subject} to another address, at ${place}`
+    risks.push(changeRisk('login', site, server ? [...owners, server] : owners, text))
+  }
+  return risks
+}
