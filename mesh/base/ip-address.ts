@@ -67,6 +67,37 @@ export function isInRanges(host: string, ranges: readonly IpRange[]): boolean {
   )
 }
 
+/** All of IPv4, and the global unicast addresses of IPv6 (RFC 4291 §2.4). */
+const addressFamilies = ['0.0.0.0/0', '2000::/3']
+
+/** Whether some ranges together hold all of IPv4 or all public IPv6 addresses, as `0.0.0.0/1` and `128.0.0.0/1` do. */
+export function coversAddressFamily(ranges: readonly string[]): boolean {
+  const intervals = ranges
+    .flatMap(intervalOf)
+    .sort((left, right) => Number(left.start - right.start))
+  return addressFamilies.flatMap(intervalOf).some((family) => {
+    let firstUncovered = family.start
+    for (const { bits, start, end } of intervals) {
+      if (bits === family.bits && start <= firstUncovered && end > firstUncovered)
+        firstUncovered = end
+    }
+    return firstUncovered >= family.end
+  })
+}
+
+/** Returns a range as numbers, with `end` after its last address. The list is empty if the text is no range. */
+function intervalOf(text: string): { bits: number; start: bigint; end: bigint }[] {
+  const range = parseIpRange(text)
+  if (range === null) return []
+
+  const bytes = range.address.toByteArray()
+  const bits = bytes.length * 8
+  const size = 1n << BigInt(bits - range.prefixLength)
+  const address = bytes.reduce((sum, byte) => sum * 256n + BigInt(byte), 0n)
+  const start = address - (address % size)
+  return [{ bits, start, end: start + size }]
+}
+
 /** Whether the text is an address in 127.0.0.0/8, or `::1`. */
 export const isLoopbackIp = (text: string): boolean => parseHost(text)?.range() === 'loopback'
 

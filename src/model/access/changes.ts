@@ -194,6 +194,11 @@ const originPattern = /^\w+:\/\/[^/ ]*/
 const withOriginOf = (source: string, address: string): string =>
   address.replace(originPattern, () => originPattern.exec(source)?.[0] ?? '')
 
+const kindsOf = (way: AccessWay): string =>
+  checksOf(way)
+    .map(({ kind }) => kind)
+    .join()
+
 /** Describes a change in one line, such as `opens port 8080 to web:80, for anyone`. */
 export function describeWayChange({ effect, way, lifted, lost }: WayChange): string {
   const port = way.port === allPorts ? '' : `:${way.port.replace('/tcp', '')}`
@@ -206,6 +211,7 @@ export function describeWayChange({ effect, way, lifted, lost }: WayChange): str
   if (lifted?.route === undefined) return text
   const former = describeGuards(lifted.guards)
   if (former !== '' && former === guards) return `${text}, which now admits other clients`
+  if (guards !== '' && kindsOf(way) === kindsOf(lifted)) return `${text}, in place of ${former}`
   const { router, service } = lifted.route.linked
   return `${text}, without the ${former || 'refusal'} of route ${router.name} of ${describeOwner(service)}`
 }

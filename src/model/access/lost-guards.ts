@@ -4,6 +4,7 @@ import type { LinkedRouter } from '../edge/link/linked-router.ts'
 import { describeOwner, isSameOwner } from '../edge/ownership.ts'
 import { subrequestOf } from '../edge/resolve/middlewares.ts'
 import { jsonEqual } from '../json-equal.ts'
+import { joinsExemptClients, lostGuardsOf } from './allow-list-edits.ts'
 import { keepsCheck, missingIn } from './guard-strength.ts'
 import { changeRisk, describeRoute, siteNameOf, type ChangeRisk } from './risk.ts'
 import {
@@ -35,7 +36,7 @@ export function findLiftedGuard(
 ): ChangeRisk[] {
   const { from, to } = diff
   const reachesTask = to.linked.target.kind === 'forward' && redirectedBy(to, diff) === 'none'
-  const lost = reachesTask ? missingIn(guardsOfSite(to), formerGuardsOf(diff)) : []
+  const lost = reachesTask ? lostGuardsOf(formerSiteOf(diff), to) : []
   if (lost.length === 0 || isExemption(diff, openRouters)) return []
 
   const loss = { ...diff, lost }
@@ -59,13 +60,13 @@ const staysGuarded = ({ from, to }: ServedDiff): boolean =>
   )
 
 /**
- * Lists the guards that have kept clients from the new route. `ClientIP(10.0.0.0/8)` in the rule for
- * `a.test/admin` refuses no one: other clients fall through to the next route. If that route now gets
- * all requests, no client gains access.
+ * Returns the former site with only the guards that have kept clients from the new route.
+ * `ClientIP(10.0.0.0/8)` in the rule for `a.test/admin` refuses no one: other clients fall through
+ * to the next route. If that route now gets all requests, no client gains access.
  */
-function formerGuardsOf(diff: ServedDiff): AccessGuard[] {
+function formerSiteOf(diff: ServedDiff): RoutedSite {
   const { from } = diff
-  return guardsOfSite(wasBehind(diff) ? { ...from, term: { ...from.term, conditions: [] } } : from)
+  return wasBehind(diff) ? { ...from, term: { ...from.term, conditions: [] } } : from
 }
 
 /**
@@ -74,11 +75,8 @@ function formerGuardsOf(diff: ServedDiff): AccessGuard[] {
  */
 function isExemption(diff: ServedDiff, openRouters: ReadonlySet<LinkedRouter>): boolean {
   const { from, to } = diff
-  return (
-    openRouters.has(to.linked) &&
-    isSameOwner(from.linked.service, to.linked.service) &&
-    staysGuarded(diff)
-  )
+  if (!isSameOwner(from.linked.service, to.linked.service) || !staysGuarded(diff)) return false
+  return openRouters.has(to.linked) || joinsExemptClients(diff)
 }
 
 /**
@@ -137,7 +135,7 @@ export function findDroppedGuards({ former, successors }: RouterChange): ChangeR
 
   return sitesOf(former).flatMap((from) => {
     const to = { ...from, linked: next }
-    const lost = missingIn(guardsOfSite(to), guardsOfSite(from))
+    const lost = lostGuardsOf(from, to)
     return risksOfLostGuards({ from, to }, siteNameOf(former, from.term), lost)
   })
 }

@@ -99,7 +99,8 @@ export class MiddlewareRegistry {
 
       const own = ownMiddlewares?.[text]
       if (own?.kind === 'invalid') return own.problem
-      return own?.kind === 'steps' ? namedSteps(text, own.steps) : this.#expand(text, site)
+      if (own?.kind === 'steps') return stepsFrom({ name: text, definer: user.service }, own.steps)
+      return this.#expand(text, site)
     }
 
     let problem: string | undefined
@@ -161,7 +162,9 @@ export class MiddlewareRegistry {
 
     const steps =
       definition.kind === 'steps' ? this.#link(definition.steps, user) : definition.problem
-    if (typeof steps !== 'string') return namedSteps(`${name}@${provider}`, steps)
+    if (typeof steps !== 'string') {
+      return stepsFrom({ name: `${name}@${provider}`, definer: service }, steps)
+    }
     return `middleware ${provider === 'file' ? `${name}@file` : name}: ${steps}`
   }
 
@@ -239,13 +242,23 @@ function withSubrequest(
 /** Returns the subrequest of a linked router's step, if the step has an upstream. */
 export const subrequestOf = (step: Middleware): Subrequest | undefined => subrequests.get(step)
 
-/** The middleware that each resolved step comes from. Steps have no name, because they are compared by value. */
-const stepNames = new WeakMap<Middleware, string>()
+/** The middleware that a resolved step comes from. */
+interface StepOrigin {
+  /** Such as `staff@file`. */
+  readonly name: string
+  readonly definer: EdgeService
+}
 
-function namedSteps(name: string, steps: readonly Middleware[]): Expansion {
-  for (const step of steps) stepNames.set(step, name)
+/** Kept beside the steps, because steps are compared by value. */
+const stepOrigins = new WeakMap<Middleware, StepOrigin>()
+
+function stepsFrom(origin: StepOrigin, steps: readonly Middleware[]): Expansion {
+  for (const step of steps) stepOrigins.set(step, origin)
   return { steps, referenceCount: 0 }
 }
 
+/** Returns the origin of a linked router's step. Undefined for a step that meshd has added. */
+export const originOfStep = (step: Middleware): StepOrigin | undefined => stepOrigins.get(step)
+
 /** Returns the name of a linked router's step, such as `staff@file`. Undefined for a step that meshd has added. */
-export const nameOfStep = (step: Middleware): string | undefined => stepNames.get(step)
+export const nameOfStep = (step: Middleware): string | undefined => originOfStep(step)?.name

@@ -269,6 +269,11 @@ const changeCases: Record<string, [ServiceView[], ServiceView[], ...string[]]> =
     [service(allowing('10.0.0.1'))],
     'restricts https://a.test to s_web:80, guarded by allow list 10.0.0.1',
   ],
+  'a longer allow list': [
+    [service(allowing('10.0.0.1'))],
+    [service(allowing('10.0.0.1,10.0.0.2'))],
+    'opens https://a.test to s_web:80, guarded by allow list 10.0.0.1 and 10.0.0.2, in place of allow list 10.0.0.1',
+  ],
   'a narrower range': [
     [service(allowing('10.0.0.0/8'))],
     [service(allowing('10.1.0.0/16'))],

@@ -93,6 +93,18 @@ const loginOf = (stack: string, server = `${stack}_web`): Labels => ({
   ...router(`Host(\`${stack}.test\`)`),
   'm.login.forwardauth.address': `http://${server}/verify`,
 })
+const list = (name: string, ranges: string): Labels => ({
+  [`m.${name}.ipallowlist.sourcerange`]: ranges,
+})
+const using = (middlewares: string, rule = host, name = 'web') =>
+  router(rule, { middlewares }, name)
+const twoLists = { ...list('lan', '10.0.0.0/8'), ...list('admins', '10.0.0.1') }
+const forClients = (rule: string, ...ranges: string[]): string =>
+  `${rule} && (${ranges.map((range) => `ClientIP(\`${range}\`)`).join(' || ')})`
+const exempting = (rule: string, options: Labels = {}): Labels => ({
+  ...guarded(host),
+  ...router(rule, options, 'lan'),
+})
 const toHttps = {
   ...prefixed('r.all', { rule: anyHost, middlewares: 'https', ...high }),
   'm.https.redirectscheme.scheme': 'https',
@@ -179,12 +191,69 @@ const cases: Record<string, [Stacks, Stacks, ...string[]]> = {
   ],
   'a wider allow list': [
     { a: mesh('a.test', { allow: '10.0.0.1' }) },
-    { a: mesh('a.test', { allow: '10.0.0.0/8' }) },
+    { a: mesh('a.test', { allow: '10.0.0.0/8,fc00::/7' }) },
+  ],
+  'other addresses in a list that other stacks use': [
+    { a: using('lan'), b: list('lan', '10.0.0.1') },
+    { b: list('lan', '10.0.0.2') },
+  ],
+  'a further address together with a removed password': [
+    { a: mesh('a.test', { ...password, allow: '10.0.0.1' }) },
+    { a: mesh('a.test', { allow: '10.0.0.1,10.0.0.2' }) },
     'guard:a.test:a',
   ],
-  'a wider ClientIP': [
-    { a: router(office.replace('/8', '/16')) },
+  'an allow list that starts to read X-Forwarded-For': [
+    { a: { ...using('lan'), ...twoLists } },
+    { a: { ...using('lan'), ...twoLists, 'm.lan.ipallowlist.ipstrategy.depth': '1' } },
+    'guard:a.test:a',
+  ],
+  'the loss of the narrower of two allow lists': [
+    { a: { ...using('lan,admins'), ...twoLists } },
+    { a: { ...using('lan'), ...twoLists } },
+    'guard:a.test:a',
+  ],
+  "a path that falls to its site's wider allow list": [
+    { a: { ...using('lan'), ...using('admins', api, 'api'), ...twoLists } },
+    { a: { ...using('lan'), ...twoLists } },
+    'guard:a.test/api:a',
+  ],
+  "a site that falls to another stack's allow list of the same name": [
+    { a: mesh('a.test/api', { allow: '10.0.0.1' }), b: mesh('a.test', { allow: '10.0.0.0/8' }) },
+    { a: null },
+    'guard:a.test/api:a,b',
+  ],
+  'a wider ClientIP': [{ a: router(office.replace('/8', '/16')) }, { a: router(office) }],
+  'a further ClientIP': [
     { a: router(office) },
+    { a: router(forClients(host, '192.0.2.1', '10.0.0.0/8')) },
+  ],
+  'ClientIP for both halves of IPv4': [
+    { a: router(office) },
+    { a: router(forClients(host, '0.0.0.0/1', '128.0.0.0/1')) },
+    'guard:a.test:a',
+  ],
+  'a first office that needs no password': [
+    { a: guarded(host) },
+    { a: exempting(office) },
+    'guard:a.test:a',
+  ],
+  'a second office that needs no password': [
+    { a: exempting(office) },
+    { a: exempting(forClients(host, '10.0.0.0/8', '192.0.2.1')) },
+  ],
+  "an office's exemption that grows from a path to the site": [
+    { a: exempting(forClients(api, '10.0.0.0/8')) },
+    { a: exempting(office) },
+    'guard:a.test:a',
+  ],
+  "an office's exemption that starts to outrank the password": [
+    { a: exempting(office, low) },
+    { a: exempting(office) },
+    'guard:a.test:a',
+  ],
+  "an office's exemption without its ClientIP": [
+    { a: exempting(office, high) },
+    { a: exempting(host, high) },
     'guard:a.test:a',
   ],
   'a narrower ClientIP': [{ a: router(office) }, { a: router(office.replace('/8', '/16')) }],
@@ -412,6 +481,21 @@ for (const [name, [before, change, ...ids]] of Object.entries(cases)) {
     assert.deepEqual(riskIdsOf(before, change), ids)
   })
 }
+
+test('stops for an allow list that admits a whole address family, however it is written', () => {
+  const idsFor = (allow: string) =>
+    riskIdsOf({ a: mesh('a.test', { allow: '10.0.0.1' }) }, { a: mesh('a.test', { allow }) })
+  for (const allow of [
+    '0.0.0.0/0',
+    '10.0.0.1,::/0',
+    '128.0.0.1/1,10.0.0.1,0.0.0.0/1',
+    '::ffff:0:0/96',
+    '2000::/3',
+  ]) {
+    assert.deepEqual(idsFor(allow), ['guard:a.test:a'], allow)
+  }
+  assert.deepEqual(idsFor('0.0.0.0/2,128.0.0.0/1,::/64'), [])
+})
 
 test('stops if too many rules overlap to compare them', () => {
   const routers = Array.from({ length: 150 }, (_, at) =>
