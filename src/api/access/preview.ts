@@ -7,7 +7,7 @@ import { bypassWarnings, findBypasses, type GuardBypass } from '#model/access/by
 import { checkAccess } from '#model/access/change-check.ts'
 import { describeWayChange, diffWays, withoutUnchangedRoutes } from '#model/access/changes.ts'
 import { listWays } from '#model/access/list-ways.ts'
-import { uniqueRisks, type ChangeRisk } from '#model/access/risk.ts'
+import { firstWarnings, uniqueRisks, type ChangeRisk } from '#model/access/risk.ts'
 import { checkRoutes } from '#model/access/route-risks.ts'
 import { servicesGivingUpGuards } from '#model/access/router-changes.ts'
 import { scopeOfChange } from '#model/access/scope.ts'
@@ -86,7 +86,7 @@ export const previewAccess: ApiHandler<'POST /mesh/access/validate'> = async (co
   const changed = new Set([...names, ...proposal.RemovedServices])
   const [file, nextFile] = [current, proposed].map(({ edge }) => edge?.settings.Dynamic)
   if (!jsonEqual(file, nextFile)) changed.add(fileOwner.name)
-  const { risks } = checkAccess(
+  const { risks, warnings } = checkAccess(
     { edge: current.edge, ways: before },
     { edge: proposed.edge, ways: nextWays },
     changed,
@@ -129,7 +129,7 @@ export const previewAccess: ApiHandler<'POST /mesh/access/validate'> = async (co
     Changes,
     Risks,
     ...(Routes && { Routes }),
-    Warnings: bypassWarnings(bypasses),
+    Warnings: [...firstWarnings(warnings), ...bypassWarnings(bypasses)],
   })
 }
 

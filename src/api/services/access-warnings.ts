@@ -1,6 +1,7 @@
 import { accessStateOf, withServices } from '#model/access/access-state.ts'
 import { bypassWarnings, findBypasses } from '#model/access/bypasses.ts'
 import { listWays } from '#model/access/list-ways.ts'
+import { firstWarnings } from '#model/access/risk.ts'
 import { checkRoutes } from '#model/access/route-risks.ts'
 import { scopeOfBypasses } from '#model/access/scope.ts'
 import type { AccessDestination } from '#model/access/way.ts'
@@ -12,11 +13,9 @@ import { isNamedByUrl } from '#model/edge/name-warnings.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { servingById, type ServiceView } from '#model/service.ts'
 
-const maxRiskWarnings = 20
-
 /**
  * Returns the warnings about a service that is about to be stored: the risks for which `meshctl`
- * would stop, and the unguarded ways to guarded tasks.
+ * would stop, the open paths under guarded sites, and the unguarded ways to guarded tasks.
  */
 export function accessWarnings(view: ClusterView, service: ServiceView): string[] {
   const before = servedEdgeOf(view)
@@ -26,10 +25,11 @@ export function accessWarnings(view: ClusterView, service: ServiceView): string[
   if (![stored, service].some((it) => concernsEdge(before, edgeServiceOf(it)))) return []
 
   const edge = plannedEdgeOf(view, before.settings, service)
-  const { risks } = checkRoutes({ before, after: edge, changed: new Set([service.name]) })
+  const { risks, warnings } = checkRoutes({ before, after: edge, changed: new Set([service.name]) })
   const mayHaveGuards = hasTraefikLabels || edge.routers.some(({ isGuarded }) => isGuarded)
   return [
-    ...risks.slice(0, maxRiskWarnings).map(({ text }) => text),
+    ...firstWarnings(risks.map(({ text }) => text)),
+    ...firstWarnings(warnings),
     ...(mayHaveGuards ? bypassWarningsOf(view, edge, service) : []),
   ]
 }

@@ -8,6 +8,7 @@ import { splitReference } from '../edge/read/reference.ts'
 import type { Matcher } from '../edge/route-model.ts'
 import { overlapOf, type RuleTerm } from '../edge/rule-overlap.ts'
 import { ignoreBypassLabel } from '../labels/service-labels.ts'
+import { firstWarnings } from './risk.ts'
 import { isHostCondition } from './route-address.ts'
 import { allPorts, describeGuards, isOpenToAnyone, withoutRepeats } from './way.ts'
 import type { AccessDestination, AccessWay, WayRoute } from './way.ts'
@@ -63,13 +64,11 @@ export function findBypasses(ways: readonly AccessWay[], edge: CompiledEdge | nu
   )
 }
 
-const maxWarnings = 20
-
 /** Words the first bypasses as warnings, each with the name of its destination. */
 export const bypassWarnings = (bypasses: readonly GuardBypass[]): string[] =>
-  bypasses
-    .slice(0, maxWarnings)
-    .map(({ destination, what, hint }) => `${destination.name}: ${what}; ${hint}`)
+  firstWarnings(
+    bypasses.map(({ destination, what, hint }) => `${destination.name}: ${what}; ${hint}`),
+  )
 
 /** Whether the label `mesh.ignore-bypass` of its destination names a way. */
 export const isOpenOnPurpose = ({ destination, name }: AccessWay): boolean =>

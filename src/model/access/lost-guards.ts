@@ -5,13 +5,15 @@ import { describeOwner, isSameOwner } from '../edge/ownership.ts'
 import { subrequestOf } from '../edge/resolve/middlewares.ts'
 import { jsonEqual } from '../json-equal.ts'
 import { joinsExemptClients, lostGuardsOf } from './allow-list-edits.ts'
-import { keepsCheck, missingIn } from './guard-strength.ts'
-import { changeRisk, describeRoute, siteNameOf, type ChangeRisk } from './risk.ts'
+import { keepsCheck } from './guard-strength.ts'
+import { changeRisk, siteNameOf, type ChangeRisk } from './risk.ts'
 import {
+  coversPaths,
   coversSite,
   guardsOfSite,
+  hasOwnGuard,
   isForMoreHosts,
-  redirectedBy,
+  reachesTask,
   shareTasks,
   sitesOf,
   type RoutedSite,
@@ -35,8 +37,7 @@ export function findLiftedGuard(
   openRouters: ReadonlySet<LinkedRouter>,
 ): ChangeRisk[] {
   const { from, to } = diff
-  const reachesTask = to.linked.target.kind === 'forward' && redirectedBy(to, diff) === 'none'
-  const lost = reachesTask ? lostGuardsOf(formerSiteOf(diff), to) : []
+  const lost = reachesTask(to, diff) ? lostGuardsOf(formerSiteOf(diff), to) : []
   if (lost.length === 0 || isExemption(diff, openRouters)) return []
 
   const loss = { ...diff, lost }
@@ -97,7 +98,12 @@ const fallsToCatchAll = (diff: ServedDiff): boolean =>
  * Judges a lower route that a guarded route no longer covers. For example, a guard for `/admin` of
  * all hosts is removed, and the open router of `a.test` gets `a.test/admin`.
  */
-const risksOfUncoveredRoute = (loss: GuardLoss): ChangeRisk[] => risksOfPart(loss)
+function risksOfUncoveredRoute(loss: GuardLoss): ChangeRisk[] {
+  const { from, to } = loss
+  // A path to other tasks that only gets a higher priority counts as a new path.
+  const isOpenPath = staysGuarded(loss) && !coversPaths(to, from) && !shareTasks(from, to)
+  return isOpenPath ? [] : risksOfPart(loss)
+}
 
 /**
  * Judges a new route for a part of a site that leads to the site's tasks. For example, `a.test/api` has
@@ -107,16 +113,17 @@ const risksOfUncoveredRoute = (loss: GuardLoss): ChangeRisk[] => risksOfPart(los
 const risksOfPartToSameTasks = (loss: GuardLoss): ChangeRisk[] =>
   guardsOfSite(loss.to).length > 0 ? risksOfPart(loss) : []
 
-/** Judges a new route for a part of a site that leads to other tasks, such as another stack's `a.test/api`. */
-function risksOfPartToOtherTasks({ requests, from, to, lost }: GuardLoss): ChangeRisk[] {
-  const hasOwnGuard = missingIn(guardsOfSite(from), guardsOfSite(to)).length > 0
-  const isNewHost = to.term.host !== null && from.matches.every(({ term }) => term.host === null)
-  const owners = [from.linked.service, to.linked.service] as const
-  if (hasOwnGuard || isNewHost || isSameOwner(...owners)) return []
-
-  const site = siteNameOf(to.linked, requests)
-  const text = `${describeOwner(to.linked.service)} serves ${site} without the ${describeGuards(lost)} of ${describeRoute(from.linked)}`
-  return [changeRisk('open-path', site, owners, text)]
+/**
+ * Judges a new route for a part of a site that leads to other tasks. Another stack's `a.test/api` under
+ * `a.test` only gets the warning of `findOpenPath`. But a route that takes `a.test` by name from the
+ * guarded `*.test` opens a whole host.
+ */
+function risksOfPartToOtherTasks(loss: GuardLoss): ChangeRisk[] {
+  const { from, to } = loss
+  const isNewHost = from.matches.every(({ term }) => term.host === null)
+  const takesHost = coversPaths(to, from) && !isNewHost
+  const isOwnDecision = hasOwnGuard(to, from) || isSameOwner(from.linked.service, to.linked.service)
+  return takesHost && !isOwnDecision ? risksOfPart(loss) : []
 }
 
 /** Words the lost guards of a part of a site, under the name of that part. */

@@ -50,3 +50,13 @@ export function siteNameOf(
 /** Names a router for operators. */
 export const describeRoute = ({ router, service }: LinkedRouter): string =>
   `route ${router.name} of ${describeOwner(service)}`
+
+const maxWarnings = 20
+
+/** Shortens a long list of warnings, and says how many it leaves out. */
+export function firstWarnings(warnings: readonly string[]): string[] {
+  const more = warnings.length - maxWarnings
+  const rest =
+    more > 0 ? [`${more} more like these; \`meshctl access\` lists who can reach what`] : []
+  return [...warnings.slice(0, maxWarnings), ...rest]
+}

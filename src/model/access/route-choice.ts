@@ -7,10 +7,18 @@ import { isTlsInput, type LinkedRouter } from '../edge/link/linked-router.ts'
 import type { EdgeUpstream } from '../edge/resolve/upstreams.ts'
 import type { Matcher } from '../edge/route-model.ts'
 import { overlapOf, termsOf, type RuleTerm } from '../edge/rule-overlap.ts'
+import { missingIn } from './guard-strength.ts'
 import { guardsOf } from './guards.ts'
 import { isHostCondition } from './route-address.ts'
 import type { RouteCoverage } from './route-coverage.ts'
 import type { AccessGuard } from './way.ts'
+
+/** The requests that meet some conditions, and arrive in the same way. */
+export interface RequestSet {
+  readonly requests: RuleTerm
+  /** An entry of `LinkedRouter.inputs`, such as `websecure tls`. */
+  readonly input: string
+}
 
 /** A route, with the alternative of its rule that matches some requests. */
 export interface MatchingRoute {
@@ -50,7 +58,7 @@ export const coversSite = (route: RoutedSite, site: RoutedSite): boolean =>
   coversPaths(route, site)
 
 /** Whether a route matches all paths of `site`, whatever the hosts. A TCP or UDP site has no paths. */
-function coversPaths({ term }: RoutedSite, site: RoutedSite): boolean {
+export function coversPaths({ term }: RoutedSite, site: RoutedSite): boolean {
   if (site.linked.router.protocol !== 'http') return true
   const paths = term.conditions.filter((it) => 'path' in it || it.kind === 'path-regexp')
   return overlapOf(allOf(paths), site.term) === 'all'
@@ -59,17 +67,25 @@ function coversPaths({ term }: RoutedSite, site: RoutedSite): boolean {
 /** Says which of some requests a route redirects. The cleartext half of `mesh.route` is a redirect. */
 export function redirectedBy(
   { linked, edge }: RouteChoice,
-  { requests, input }: { readonly requests: RuleTerm; readonly input: string },
+  { requests, input }: RequestSet,
 ): 'all' | 'cleartext' | 'none' {
   if (linked.router.tls === 'redirect' && !isTlsInput(input)) return 'cleartext'
   return redirectedRequestsOf(linked, requests, input, edge.settings)
 }
+
+/** Whether a route forwards some requests, and does not answer them itself. */
+export const reachesTask = (route: RouteChoice, requests: RequestSet): boolean =>
+  route.linked.target.kind === 'forward' && redirectedBy(route, requests) === 'none'
 
 /** Lists the guards of a site, with the client certificate of its host. */
 export function guardsOfSite({ linked, term, certifier }: RoutedSite): AccessGuard[] {
   const requiredCertificate = certifier?.requiredCertificate
   return guardsOf(requiredCertificate ? { ...linked, requiredCertificate } : linked, term)
 }
+
+/** Whether a route has a guard that `site` lacks, so that its owner has decided who may use it. */
+export const hasOwnGuard = (route: RoutedSite, site: RoutedSite): boolean =>
+  missingIn(guardsOfSite(site), guardsOfSite(route)).length > 0
 
 /** Returns the upstream of a router, or undefined if the edge answers its requests itself. */
 export const upstreamOf = ({ target }: LinkedRouter): EdgeUpstream | undefined =>

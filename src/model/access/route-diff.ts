@@ -13,13 +13,10 @@ import { coverageOf, type RouteCoverage } from './route-coverage.ts'
 import { exactHostOf, overlapOf, termsOf, type RuleTerm } from '../edge/rule-overlap.ts'
 import { httpEntryPoint, httpsEntryPoint } from '../edge/settings.ts'
 import { jsonEqual } from '../json-equal.ts'
-import { allOf, type MatchingRoute, type RouteChoice } from './route-choice.ts'
+import { allOf, type MatchingRoute, type RequestSet, type RouteChoice } from './route-choice.ts'
 
 /** Some requests that had a route before a change. Their route may be the same afterwards. */
-export interface RouteDiff {
-  readonly requests: RuleTerm
-  /** One of the `inputs` of both routers. */
-  readonly input: string
+export interface RouteDiff extends RequestSet {
   readonly from: RouteChoice
   readonly to: RouteChoice | undefined
 }

@@ -5,6 +5,7 @@ import type { LinkedRouter } from '../edge/link/linked-router.ts'
 import { ownerKeyOf } from '../edge/ownership.ts'
 import { findBrokenRouters, findHiddenRouters, findUnservedSite } from './broken-routes.ts'
 import { findDroppedGuards, findLiftedGuard } from './lost-guards.ts'
+import { findOpenPath } from './open-paths.ts'
 import { uncheckedRisk, uniqueRisks, type ChangeRisk } from './risk.ts'
 import { diffRoutes, hasRoute } from './route-diff.ts'
 import { diffRouters } from './router-changes.ts'
@@ -25,6 +26,8 @@ interface ChangeOfRoutes {
 export interface CheckResult {
   /** Each id once. */
   readonly risks: readonly ChangeRisk[]
+  /** What the operator should know, but need not answer. */
+  readonly warnings: readonly string[]
 }
 
 /** Finds the routes that a change would break, the sites that it would take, and the guards that it would lift. */
@@ -34,7 +37,7 @@ export function checkRoutes({
   changed,
   openRouters = new Set(),
 }: ChangeOfRoutes): CheckResult {
-  if (before === null || after === null) return { risks: [] }
+  if (before === null || after === null) return { risks: [], warnings: [] }
   const services = [fileOwner, ...before.services, ...after.services]
   const authors = new Set(services.filter(({ name }) => changed.has(name)).map(ownerKeyOf))
 
@@ -51,5 +54,5 @@ export function checkRoutes({
     ...served.flatMap((diff) => findLiftedGuard(diff, openRouters)),
     ...routers.flatMap(findDroppedGuards),
   ])
-  return { risks }
+  return { risks, warnings: [...new Set(served.flatMap(findOpenPath))] }
 }

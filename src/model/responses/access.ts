@@ -53,9 +53,9 @@ export interface AccessProposal {
 }
 
 /** The kinds of risk of a change. They are part of the command line, so they stay as they are. */
-export type ChangeRiskKind = 'guard' | 'login' | 'open-path' | 'route' | 'site' | 'unchecked'
+export type ChangeRiskKind = 'guard' | 'login' | 'route' | 'site' | 'unchecked'
 
-/** `KIND:SITE:OWNERS`. It names no router, priority or object id, so a CI job can keep it. */
+/** `KIND:SITE:OWNERS`. It names no router, priority or object id, so it stays the same from one deploy to the next. */
 export type ChangeRiskId = `${ChangeRiskKind}:${string}`
 
 /** The response of `POST /mesh/access/validate`. */
@@ -80,6 +80,6 @@ export interface AccessPreview {
   readonly Risks: readonly { readonly ID: ChangeRiskId; readonly Text: string }[]
   /** With `ListsRoutes`: the routers after the change, as `GET /mesh/routes` would list them. */
   readonly Routes?: readonly ApiRouter[]
-  /** The unguarded ways to guarded ports: those of the proposal's services, and all that are new. */
+  /** New open paths under guarded sites, and the ways past a guard that are new or lead to the proposal's services. */
   readonly Warnings: readonly string[]
 }

@@ -66,9 +66,9 @@ const fileFor = (url: string): Step => {
 /** By command: the steps before it, the command, and the id of its risk. */
 const cases: Record<string, [Step[], Step, string]> = {
   'stack deploy': [
-    [addPassword],
-    [`${deploy} b`, stackWith({ 'mesh.route': 'a.test/api:80' })],
-    'open-path:a.test/api:a,b',
+    [],
+    [`${deploy} b`, stackWith({ 'mesh.route': 'a.test:80' })],
+    'site:a.test:a,b',
   ],
   'stack deploy of a renamed guard': [
     [withAdmin('admin')],
@@ -86,11 +86,7 @@ const cases: Record<string, [Step[], Step, string]> = {
     'route:f.test:@file',
   ],
   'stack rm': [[lender, useMiddleware('pw')], 'stack rm -d sso', 'route:a.test:a'],
-  'service create': [
-    [addPassword],
-    `${create} --label mesh.route=a.test/api:80 x`,
-    'open-path:a.test/api:a,unnamed',
-  ],
+  'service create': [[], `${create} --label mesh.route=a.test:80 x`, 'site:a.test:a,unnamed'],
   'service update': [[], useMiddleware('logn@file'), 'route:a.test:a'],
   'service rollback': [[addPassword], 'service rollback -d a', 'guard:a.test:a'],
   'service update --rollback': [[addPassword], 'service update -d --rollback a', 'guard:a.test:a'],
@@ -126,6 +122,17 @@ for (const [name, [steps, command, id]] of Object.entries(cases)) {
   })
 }
 
+test('warns once of an open path, and ignores an id that no longer applies', async () => {
+  await using api = await startApi()
+  await prepare(api, [openSite, addPassword])
+  const step: Step = [`${deploy} b`, stackWith({ 'mesh.route': 'a.test/api:80' })]
+
+  for (const flags of [['--dry-run'], ['--accept', 'open-path:a.test/api:a,b']]) {
+    const err: string = (await succeeded(run(api, step, flags))).err
+    assert.equal(err.match(/service b_web serves a.test.api without the password/g)?.length, 1, err)
+  }
+})
+
 test('asks at a terminal, and takes no answer from a script', async () => {
   await using api = await startApi()
   await prepare(api, [openSite, addPassword])
@@ -152,10 +159,11 @@ test("Docker's API makes a risky change, and warns", async () => {
   await prepare(api, [openSite, addPassword])
   const response = await api.call('POST', '/services/create', {
     Name: 'b',
-    Labels: { 'mesh.route': 'a.test/api:80' },
+    Labels: { 'mesh.route': 'a.test:80,a.test/api:80' },
     TaskTemplate: { ContainerSpec: { Image: 'x' } },
   })
   assert.equal(response.status, 201)
+  assert.match(JSON.stringify(response), /service b gets no requests for a.test/)
   assert.match(JSON.stringify(response), /service b serves a.test.api without the password/)
 })
 

@@ -50,10 +50,16 @@ function stateOf(stacks: Stacks) {
   return { edge, ways: listWays({ services, networks: [], edge }) }
 }
 
-function riskIdsOf(before: Stacks, change: Stacks): string[] {
+/** Lists the ids of a change's risks, and `warning PATH` for each open path. */
+function findingsOf(before: Stacks, change: Stacks): string[] {
   const changed = new Set(Object.keys(change).map((stack) => `${stack}_web`))
-  const { risks } = checkAccess(stateOf(before), stateOf({ ...before, ...change }), changed)
-  return risks.map(({ id }) => id).sort()
+  const { risks, warnings } = checkAccess(
+    stateOf(before),
+    stateOf({ ...before, ...change }),
+    changed,
+  )
+  const paths = warnings.map((text) => `warning ${/ serves (\S+) without /.exec(text)?.[1]}`)
+  return [...risks.map(({ id }) => id), ...paths].sort()
 }
 
 const prefixed = (prefix: string, options: Labels): Labels =>
@@ -110,7 +116,7 @@ const toHttps = {
   'm.https.redirectscheme.scheme': 'https',
 }
 
-/** By case: the deployed stacks, the change, and the ids of its risks. */
+/** By case: the deployed stacks, the change, and its findings. */
 const cases: Record<string, [Stacks, Stacks, ...string[]]> = {
   'a new site': [{ a: guarded(host) }, { b: mesh('b.test') }],
   'a repeated deploy of a stack that has taken a site': [
@@ -130,6 +136,7 @@ const cases: Record<string, [Stacks, Stacks, ...string[]]> = {
   'a first password above the path of another stack': [
     { a: mesh('a.test'), b: mesh('a.test/api') },
     { a: mesh('a.test', password) },
+    'warning a.test/api',
   ],
   'a new password': [{ a: mesh('a.test', password) }, { a: mesh('a.test', otherPassword) }],
   'a path beside an open site': [{ a: mesh('a.test') }, { b: mesh('a.test/api') }],
@@ -312,22 +319,66 @@ const cases: Record<string, [Stacks, Stacks, ...string[]]> = {
   'an open path under a guarded site': [
     { a: { ...mesh('a.test', password), ...sharing } },
     { b: mesh('a.test/api') },
-    'open-path:a.test/api:a,b',
+    'warning a.test/api',
   ],
   "an open path with the other owner's mesh.ignore-bypass": [
     { a: guarded(host) },
     { b: { ...router(api), 'mesh.ignore-bypass': 'web' } },
-    'open-path:a.test/api:a,b',
+    'warning a.test/api',
+  ],
+  "a takeover with the other owner's mesh.ignore-bypass": [
+    { a: { ...guarded(host), ...sharing } },
+    { b: { ...router(host, high), 'mesh.ignore-bypass': 'web' } },
+    'guard:a.test:a,b',
+  ],
+  'a repeated deploy of an open path': [
+    { a: guarded(host), b: router(api) },
+    { b: router(api, high) },
+  ],
+  'an open path that starts to outrank a guarded site': [
+    { a: guarded(host), b: router(api, low) },
+    { b: router(api) },
+    'warning a.test/api',
+  ],
+  'an open path that a removed guard has covered': [
+    { a: guarded(host), b: router(api, low) },
+    { a: null },
+    'guard:a.test/api:a,b',
+  ],
+  'a site that starts to outrank the guard for a path of all hosts': [
+    { a: site, b: guarded('PathPrefix(`/admin`)', high) },
+    { a: router(host, { priority: '901' }) },
+    'guard:a.test/admin:a,b',
+  ],
+  'an open path to the guarded tasks': [
+    { a: guarded(host) },
+    { a: exempting(api) },
+    'guard:a.test/api:a',
+  ],
+  'a path to the guarded tasks with another guard': [
+    { a: guarded(host) },
+    { a: { ...exempting(api, { middlewares: 'lan' }), ...twoLists } },
+    'guard:a.test/api:a',
+  ],
+  'an open path beside a guarded catch-all': [{ a: guarded(anyHost, low) }, { b: router(api) }],
+  'an open host under a guarded wildcard': [
+    { a: guarded('Host(`*.test`)', low) },
+    { b: site },
+    'guard:a.test:a,b',
+  ],
+  'a host with its own guard under a guarded wildcard': [
+    { a: guarded('Host(`*.test`)', low) },
+    { b: mesh('a.test', { allow: '10.0.0.1' }) },
   ],
   'an open path under a site for the office': [
     { a: router(office) },
     { b: router(api, high) },
-    'open-path:a.test/api:a,b',
+    'warning a.test/api',
   ],
   'an open path of all hosts': [
     { a: guarded(host) },
     { b: router('Path(`/robots.txt`)', high) },
-    'open-path:a.test/robots.txt:a,b',
+    'warning a.test/robots.txt',
   ],
 
   'a misspelt middleware': [
@@ -477,14 +528,15 @@ const cases: Record<string, [Stacks, Stacks, ...string[]]> = {
 }
 
 for (const [name, [before, change, ...ids]] of Object.entries(cases)) {
-  test(`${ids.length > 0 ? 'stops' : 'does not stop'} for ${name}`, () => {
-    assert.deepEqual(riskIdsOf(before, change), ids)
+  const stops = ids.some((id) => !id.startsWith('warning'))
+  test(`${stops ? 'stops' : 'does not stop'} for ${name}`, () => {
+    assert.deepEqual(findingsOf(before, change), ids)
   })
 }
 
 test('stops for an allow list that admits a whole address family, however it is written', () => {
   const idsFor = (allow: string) =>
-    riskIdsOf({ a: mesh('a.test', { allow: '10.0.0.1' }) }, { a: mesh('a.test', { allow }) })
+    findingsOf({ a: mesh('a.test', { allow: '10.0.0.1' }) }, { a: mesh('a.test', { allow }) })
   for (const allow of [
     '0.0.0.0/0',
     '10.0.0.1,::/0',
@@ -501,7 +553,7 @@ test('stops if too many rules overlap to compare them', () => {
   const routers = Array.from({ length: 150 }, (_, at) =>
     router(`Header(\`x\`,\`${at}\`)`, {}, `r${at}`),
   )
-  assert.deepEqual(riskIdsOf({}, { a: Object.assign({}, ...routers) }), ['unchecked:routes'])
+  assert.deepEqual(findingsOf({}, { a: Object.assign({}, ...routers) }), ['unchecked:routes'])
 })
 
 const withProject = { 'mesh.route.share-with': 'front' }
@@ -529,7 +581,7 @@ const projectCases: Record<string, [Labels, Labels, ...string[]]> = {
   'succeeds it without its guard for all hosts': [
     { ...site, ...sharing, ...guarded('PathPrefix(`/admin`)', high, 'admin') },
     site,
-    'open-path:a.test/admin:b,front',
+    'guard:a.test/admin:b,front',
   ],
   'adds a host beside its catch-all': [router(anyHost, low), router(api)],
 }
