@@ -86,13 +86,23 @@ function isExemption(diff: ServedDiff, openRouters: ReadonlySet<LinkedRouter>): 
  */
 function risksOfReplacedRoute(loss: GuardLoss): ChangeRisk[] {
   const { from, lost } = loss
-  if (fallsToCatchAll(loss)) return []
+  if (fallsToCatchAll(loss) || isMaintenancePage(loss)) return []
   return risksOfLostGuards(loss, siteNameOf(from.linked, from.term), lost)
 }
 
 /** Whether a removed site, such as `a.test/admin`, falls to a page that was there for all unknown hosts. */
 const fallsToCatchAll = (diff: ServedDiff): boolean =>
   wasBehind(diff) && isForMoreHosts(diff.to, diff.from) && !shareTasks(diff.from, diff.to)
+
+/**
+ * Whether a route for all hosts answers in place of a narrower site, such as `a.test/admin`. The site
+ * keeps its guarded route, and its tasks get no request, so nothing opens.
+ */
+function isMaintenancePage(diff: ServedDiff): boolean {
+  const { from, to } = diff
+  const isWider = to.term.host === null && !coversSite(from, to)
+  return isWider && staysGuarded(diff) && !shareTasks(from, to)
+}
 
 /**
  * Judges a lower route that a guarded route no longer covers. For example, a guard for `/admin` of

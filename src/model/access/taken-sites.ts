@@ -16,6 +16,7 @@ import { changeRisk, siteNameOf, type ChangeRisk } from './risk.ts'
 import {
   coversSite,
   endpointsOf,
+  isForMoreHosts,
   membersOf,
   redirectedBy,
   type RouteChoice,
@@ -36,7 +37,7 @@ interface SiteRival {
  */
 export function findTakenSite(diff: ServedDiff, authors: ReadonlySet<string>): ChangeRisk[] {
   const site = findCoveredSite(diff)
-  if (site === undefined) return []
+  if (site === undefined || outranksStandby(diff)) return []
 
   const holders = holdersOf(diff.from).filter(
     (holder) => !authors.has(ownerKeyOf(holder)) && !onlyRedirectsToHttps(diff, holder),
@@ -68,6 +69,15 @@ function findCoveredSite({ from, to }: ServedDiff): string | undefined {
   const covered = [from, ...outranked].find(({ term }) => coversSite(to, { linked, term }))
   return covered && siteNameOf(linked, covered.term)
 }
+
+/** The priority with which a router says that it should serve only while no other router does. */
+const standbyPriority = 1
+
+/** Whether a site returns in front of its standby, such as a page for `a.test/shop` that says "back soon". */
+const outranksStandby = ({ from, to }: ServedDiff): boolean =>
+  from.linked.router.priority === standbyPriority &&
+  to.linked.router.priority > standbyPriority &&
+  !isForMoreHosts(to, from)
 
 /**
  * Whether the new route only sends clients to the holder's HTTPS. A redirect for all hosts gets

@@ -470,6 +470,58 @@ const cases: Record<string, [Stacks, Stacks, ...string[]]> = {
     'site:a.test:a,b',
     'site:nas.test:@file,b',
   ],
+  'a maintenance page in front of guarded sites': [
+    { a: { ...router(host, staff), ...guarded(api, {}, 'api') }, c: mesh('c.test', password) },
+    { b: router('HostRegexp(`.+`)', high) },
+    'site:a.test/api:a,b',
+    'site:a.test:a,b',
+    'site:c.test:b,c',
+    'site:nas.test:@file,b',
+  ],
+  'a route for all hosts to the guarded tasks': [
+    { a: guarded(host) },
+    { a: exempting(anyHost, high) },
+    'guard:*:a',
+    'guard:a.test:a',
+    'site:nas.test:@file,a',
+  ],
+  'an open route for all hosts that replaces a guarded site': [
+    { a: guarded(host) },
+    { a: null, b: router(anyHost, low) },
+    'guard:a.test:a,b',
+  ],
+  'an open copy of a guarded route for all hosts': [
+    { a: guarded(anyHost, low) },
+    { b: router(anyHost, { priority: '2' }) },
+    'guard:*:a,b',
+  ],
+  'an open site that outranks a guarded path': [
+    { a: guarded(api) },
+    { b: router(host, high) },
+    'guard:a.test/api:a,b',
+    'site:a.test/api:a,b',
+  ],
+  'a site in front of its standby': [{ a: router(host, low) }, { b: mesh('a.test') }],
+  'a site in front of a route of priority 2': [
+    { a: router(host, { priority: '2' }) },
+    { b: site },
+    'site:a.test:a,b',
+  ],
+  'a second standby': [
+    { a: router(host, low) },
+    { b: router(host, low, 'first') },
+    'site:a.test:a,b',
+  ],
+  'an open site in front of a guarded standby': [
+    { a: guarded(host, low) },
+    { b: site },
+    'guard:a.test:a,b',
+  ],
+  'a route for all hosts in front of a standby': [
+    { a: router(host, low) },
+    { b: router(anyHost, { priority: '2' }) },
+    'site:a.test:a,b',
+  ],
   'a redirect of a site without HTTPS': [
     { a: { 'r.web.rule': host } },
     { b: toHttps },
