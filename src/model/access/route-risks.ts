@@ -4,6 +4,7 @@ import { fileOwner } from '../edge/declarations.ts'
 import type { LinkedRouter } from '../edge/link/linked-router.ts'
 import { ownerKeyOf } from '../edge/ownership.ts'
 import { findBrokenRouters, findHiddenRouters, findUnservedSite } from './broken-routes.ts'
+import { findForeignNames } from './foreign-names.ts'
 import { findDroppedGuards, findLiftedGuard } from './lost-guards.ts'
 import { findOpenPath } from './open-paths.ts'
 import { uncheckedRisk, uniqueRisks, type ChangeRisk } from './risk.ts'
@@ -48,6 +49,7 @@ export function checkRoutes({
   const risks = uniqueRisks([
     ...(diffs === null ? [uncheckedRisk('too many rules overlap')] : []),
     ...findBrokenRouters(before, after),
+    ...findForeignNames(before, after),
     ...findHiddenRouters(routers, after),
     ...(diffs ?? []).flatMap((diff) => findUnservedSite(diff, after)),
     ...served.flatMap((diff) => findTakenSite(diff, authors)),

@@ -33,6 +33,11 @@ export interface CompiledEdge {
   readonly upstreams: readonly EdgeUpstream[]
   /** Every declared router, including the routers that are not served. */
   readonly routers: readonly LinkedRouter[]
+  /** What each name means. The check before a change compares the meanings in two edges. */
+  readonly names: {
+    readonly middleware: MiddlewareRegistry['names']
+    readonly backend: UpstreamRegistry['names']
+  }
   /** By service id: the problems that concern no single router. */
   readonly problems: ReadonlyMap<string, readonly string[]>
   /** The DNS names that need a certificate: sorted, in lower case, and possibly `*.a.test`. */
@@ -104,6 +109,7 @@ export function compileEdge(
     },
     upstreams: [...upstreamsOf(routers, limit), ...(fallback?.upstreams ?? [])],
     routers,
+    names: { middleware: middlewares.names, backend: upstreams.names },
     problems,
     certificateNames,
   }

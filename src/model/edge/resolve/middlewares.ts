@@ -52,7 +52,7 @@ export interface RouterSteps {
 
 /** The middlewares of all exposed services and of the dynamic file. */
 export class MiddlewareRegistry {
-  readonly #names: NameTable<ProvidedMiddleware>
+  readonly names: NameTable<ProvidedMiddleware>
   readonly #upstreams: UpstreamRegistry
   /** The expansions so far, for the users that see containers and for the other users. */
   readonly #withContainers = new Map<Definitions<ProvidedMiddleware>, ExpansionResult>()
@@ -64,10 +64,10 @@ export class MiddlewareRegistry {
     ofLabels: readonly Declared<MiddlewareDeclaration>[],
     upstreams: UpstreamRegistry,
   ) {
-    this.#names = new NameTable(settings)
+    this.names = new NameTable(settings)
     this.#upstreams = upstreams
     const add = (service: EdgeService, middleware: MiddlewareDeclaration, provider: string): void =>
-      this.#names.add(`${middleware.name}@${provider}`, {
+      this.names.add(`${middleware.name}@${provider}`, {
         service,
         declaration: { provider, ...middleware },
       })
@@ -120,7 +120,7 @@ export class MiddlewareRegistry {
   #expand(text: string, site: ReferenceSite): ExpansionResult {
     const { user, protocol, provider, depth } = site
     if (depth > maxReferences) return null
-    const definitions = this.#names.find(user, protocol, text, provider)
+    const definitions = this.names.find(user, protocol, text, provider)
     if (definitions === undefined) {
       const isOfFile = splitReference(text, provider).provider === 'file'
       return `middleware ${text} does not exist${isOfFile ? '; define it with `meshctl edge apply`' : ''}`

@@ -77,7 +77,7 @@ const unverifiedTransport = { skipsVerification: true }
 
 /** The backends of all exposed services and of the dynamic file. */
 export class UpstreamRegistry {
-  readonly #names: NameTable<BackendDeclaration>
+  readonly names: NameTable<BackendDeclaration>
   /** The upstreams so far. Only those of the dynamic file differ for a user that sees containers. */
   readonly #resolved = new Map<Definitions<BackendDeclaration>, EdgeUpstream | string>()
   readonly #withContainers = new Map<Definitions<BackendDeclaration>, EdgeUpstream | string>()
@@ -91,12 +91,12 @@ export class UpstreamRegistry {
     transports: ReadonlyMap<string, ServersTransport>,
     hosts: HostNames,
   ) {
-    this.#names = new NameTable(settings)
+    this.names = new NameTable(settings)
     this.#hosts = hosts
     this.#transports = transports
     this.#defaultTransport = settings.InsecureSkipVerify ? unverifiedTransport : verifiedTransport
     for (const backend of backends) {
-      this.#names.add(qualifyReference(backend.declaration.name, 'swarm'), backend)
+      this.names.add(qualifyReference(backend.declaration.name, 'swarm'), backend)
     }
   }
 
@@ -106,7 +106,7 @@ export class UpstreamRegistry {
     protocol: RouteProtocol,
     reference: string,
   ): EdgeUpstream | string | undefined {
-    const definitions = this.#names.find(user, protocol, reference)
+    const definitions = this.names.find(user, protocol, reference)
     if (definitions === undefined) return undefined
 
     const [{ service, declaration: backend }] = definitions

@@ -111,6 +111,10 @@ const exempting = (rule: string, options: Labels = {}): Labels => ({
   ...guarded(host),
   ...router(rule, options, 'lan'),
 })
+const users = { 'm.pw.basicauth.users': htpasswd }
+const chain = { 'm.staff.chain.middlewares': 'pw' }
+const errors = { 'm.e.errors.service': 'app', 'm.e.errors.status': '404' }
+const backend = (name: string): Labels => ({ [`s.${name}.loadbalancer.server.port`]: '80' })
 const toHttps = {
   ...prefixed('r.all', { rule: anyHost, middlewares: 'https', ...high }),
   'm.https.redirectscheme.scheme': 'https',
@@ -401,6 +405,35 @@ const cases: Record<string, [Stacks, Stacks, ...string[]]> = {
     { a: withLogin, sso: loginOf('sso') },
     { id: loginOf('id') },
     'route:a.test:a',
+  ],
+  "a middleware's name that falls to another stack": [
+    { a: guarded(host), b: users },
+    { a: using('pw', host, 'renamed') },
+    'route:a.test:a,b',
+  ],
+  'a name in a chain that falls to another stack': [
+    { a: using('staff'), sso: { ...chain, ...users }, b: users },
+    { sso: chain },
+    'route:a.test:a,b',
+  ],
+  "a backend's name that falls to another stack": [
+    { a: { ...router(host, { service: 'app' }), ...backend('app') }, b: backend('app') },
+    { a: { ...router(host, { service: 'app' }), ...backend('renamed') } },
+    'route:a.test:a,b',
+  ],
+  "an error page's backend that falls to another stack": [
+    { a: { ...using('e'), ...errors, ...backend('app') }, b: backend('app') },
+    { a: { ...using('e'), ...errors, ...backend('renamed') } },
+    'route:a.test:a,b',
+  ],
+  "a first use of another stack's middleware": [{ a: site, b: users }, { a: using('pw') }],
+  "an own middleware in place of another stack's": [
+    { a: using('pw'), b: users },
+    { a: guarded(host) },
+  ],
+  'the removal of one of two equal middlewares of other stacks': [
+    { a: using('pw'), b: users, c: users },
+    { b: null },
   ],
   'the removal of a service that the file names': [
     { nas: {} },
