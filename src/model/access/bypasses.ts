@@ -3,28 +3,24 @@ import { listOf } from '../diagnosis/report.ts'
 import type { CompiledEdge } from '../edge/compile.ts'
 import type { EdgeService, MiddlewareDeclaration } from '../edge/declarations.ts'
 import { parseHttpUrl } from '../edge/http-url.ts'
-import { isGuard, middlewareRows, type Middleware } from '../edge/middleware.ts'
+import { isGuard, type Middleware } from '../edge/middleware.ts'
 import { splitReference } from '../edge/read/reference.ts'
-import type { Matcher } from '../edge/route-model.ts'
-import { overlapOf, type RuleTerm } from '../edge/rule-overlap.ts'
 import { ignoreBypassLabel } from '../labels/service-labels.ts'
+import { missingIn } from './guard-strength.ts'
+import { GuardedWays } from './guarded-ways.ts'
 import { firstWarnings } from './risk.ts'
-import { isHostCondition } from './route-address.ts'
-import { allPorts, describeGuards, isOpenToAnyone, withoutRepeats } from './way.ts'
-import type { AccessDestination, AccessWay, WayRoute } from './way.ts'
+import { describeGuards, isOpenToAnyone, withoutRepeats } from './way.ts'
+import type { AccessDestination, AccessWay } from './way.ts'
 
-/** The unguarded ways to one destination, in sentences for the operator. */
+/** The ways past a guard of one destination, in sentences for the operator. */
 export interface GuardBypass {
   readonly destination: AccessDestination
   readonly what: string
   readonly hint: string
 }
 
-/** The most guarded ways of one destination with which each of its open ways is compared. */
-const maxGuardedWays = 64
-
 /**
- * Reports the ways that anyone can use although their destination is meant to be guarded, unless the
+ * Reports the ways from outside that lack a guard which their destination is meant to have, unless the
  * destination's label `mesh.ignore-bypass` names them.
  */
 export function findBypasses(ways: readonly AccessWay[], edge: CompiledEdge | null): GuardBypass[] {
@@ -33,23 +29,23 @@ export function findBypasses(ways: readonly AccessWay[], edge: CompiledEdge | nu
     ways.filter(({ guards }) => guards.length > 0),
     (way) => way,
   )
-  const guardedByDestination = Map.groupBy(guarded, ({ destination }) => destination)
+  const guardedWays = new GuardedWays(guarded)
   const outranked = outrankedGuardsOf(guarded)
   const unused = unusedGuardsOf(edge)
 
   const findGuard = (way: AccessWay): string | undefined => {
-    const passed =
-      findBypassed(way, guardedByDestination.get(way.destination)) ??
-      (way.route && outranked.get(way.route.linked))
-    if (passed !== undefined) return `the ${describeGuards(passed.guards)} of ${passed.address}`
-    const middleware = guardedByDestination.has(way.destination)
+    const outrankedWay =
+      way.route && isOpenToAnyone(way) ? outranked.get(way.route.linked) : undefined
+    const passed = guardedWays.findBypassedBy(way) ?? outrankedWay
+    if (passed !== undefined) return describeBypassed(way, passed)
+    const middleware = guardedWays.guardsDestinationOf(way)
       ? undefined
       : unused.get(way.destination.name)
     return middleware && `its middleware ${middleware}, which no router uses`
   }
 
   // A server outside the cluster has no labels, so nothing could end its warning.
-  const open = ways.filter((it) => isOpenToAnyone(it) && it.destination.kind !== 'server')
+  const open = ways.filter((it) => it.clients.kind === 'anyone' && it.destination.kind !== 'server')
   const found = open.filter((way) => !isOpenOnPurpose(way) && findGuard(way) !== undefined)
   const byDestination = Map.groupBy(
     withoutRepeats(found, (way) => way),
@@ -58,11 +54,19 @@ export function findBypasses(ways: readonly AccessWay[], edge: CompiledEdge | nu
   return [...byDestination].flatMap(([destination, own]) =>
     [...Map.groupBy(own, findGuard)].map(([guard, group]) => ({
       destination,
-      what: `anyone can reach it through ${listOf(group.map(({ address }) => address))}, without ${guard}`,
+      what: `${describeBypassers(group)} can reach it through ${listOf(group.map(({ address }) => address))}, without ${guard}`,
       hint: `close or guard that way, or if it is open on purpose, set the label ${openLabelFor(destination, group)}`,
     })),
   )
 }
+
+/** Names the guards of `passed` that `way` lacks, such as `the password of https://a.test`. */
+export const describeBypassed = (way: AccessWay, passed: AccessWay): string =>
+  `the ${describeGuards(missingIn(way.guards, passed.guards))} of ${passed.address}`
+
+/** Says who can use some bypasses. A bypass that has a part of the guards does not admit everyone. */
+export const describeBypassers = (ways: readonly AccessWay[]): string =>
+  ways.some(isOpenToAnyone) ? 'anyone' : 'clients'
 
 /** Words the first bypasses as warnings, each with the name of its destination. */
 export const bypassWarnings = (bypasses: readonly GuardBypass[]): string[] =>
@@ -74,56 +78,11 @@ export const bypassWarnings = (bypasses: readonly GuardBypass[]): string[] =>
 export const isOpenOnPurpose = ({ destination, name }: AccessWay): boolean =>
   destination.openWays.includes(name)
 
-/** Whether a route already passes every request of anyone to its destination, with the path unchanged. */
-export function isWideOpen(way: AccessWay): boolean {
-  const { route } = way
-  if (route === undefined || !isOpenToAnyone(way)) return false
-  const keepsPath = !route.linked.middlewares.some(changesPath)
-  return keepsPath && route.exceptions.length === 0 && route.term.conditions.every(isHostCondition)
-}
-
 /** Returns the label that declares `ways` open too. A container's names are data, so only plain ones count. */
 function openLabelFor({ openWays }: AccessDestination, ways: readonly AccessWay[]): string {
   const names = [...new Set([...openWays, ...ways.map(({ name }) => name)])]
   return `${ignoreBypassLabel}=${names.map((it) => (/^[\w*./@-]{1,128}$/.test(it) ? it : 'NAME')).join(',')}`
 }
-
-/** Finds the way among the `guarded` ways of a destination whose requests can also go through `open`. */
-export const findBypassed = (
-  open: AccessWay,
-  guarded: readonly AccessWay[] = [],
-): AccessWay | undefined =>
-  guarded.slice(0, maxGuardedWays).find(({ port, route }) => {
-    if (open.port !== port && open.port !== allPorts) return false
-    return !open.route || !route || admitsRequestsOf(open.route, route)
-  })
-
-/**
- * Whether `open` passes a task the paths that `guarded` protects. The host does not count, because
- * most programs answer for any host. A public site with a guarded `/admin` is no such case.
- */
-function admitsRequestsOf(open: WayRoute, guarded: WayRoute): boolean {
-  if (pathChangesOf(open) !== pathChangesOf(guarded)) return true
-  if (overlapOf(withoutHost(open.term), guarded.term) === 'none') return false
-  if (guarded.term.path && overlapOf(guarded.term.path, open.term) === 'none') return false
-
-  // A route with ClientIP leaves all other clients to the open route.
-  const conditions = guarded.term.conditions.filter(({ kind }) => kind !== 'client-ip')
-  const requests = { ...guarded.term, conditions }
-  return !open.exceptions.some(
-    ({ term }) => term.host === open.term.host && overlapOf(withoutHost(term), requests) === 'all',
-  )
-}
-
-const withoutHost = ({ conditions }: RuleTerm): Matcher => ({
-  kind: 'and',
-  operands: conditions.filter((it) => !isHostCondition(it)),
-})
-
-const changesPath = ({ kind }: Middleware): boolean => middlewareRows[kind].changesPath
-
-const pathChangesOf = ({ linked }: WayRoute): string =>
-  JSON.stringify(linked.middlewares.filter(changesPath))
 
 /**
  * By the router of a `mesh.route`: the guarded way of the same stack from which it takes a path. Between

@@ -1,9 +1,11 @@
 // The check before a change: finds what it would take, break or open.
 import type { CompiledEdge } from '../edge/compile.ts'
-import { findBypassed, isOpenOnPurpose, isWideOpen } from './bypasses.ts'
+import { describeBypassed, describeBypassers, isOpenOnPurpose } from './bypasses.ts'
+import { missingIn } from './guard-strength.ts'
+import { GuardedWays, passesEveryPath } from './guarded-ways.ts'
 import { changeRisk, siteNameOf, uniqueRisks, type ChangeRisk } from './risk.ts'
 import { checkRoutes, type CheckResult } from './route-risks.ts'
-import { describeGuards, isOpenToAnyone, withoutRepeats, type AccessWay } from './way.ts'
+import { withoutRepeats, type AccessWay } from './way.ts'
 
 /** The cluster before or after a change. */
 export interface CheckedState {
@@ -31,33 +33,51 @@ export function checkAccess(
   return { ...ofRoutes, risks: uniqueRisks([...ofRoutes.risks, ...bypasses]) }
 }
 
-const placeOf = ({ destination, address }: AccessWay): string => `${destination.name} ${address}`
 const portOf = ({ destination, port }: AccessWay): string => `${destination.name} ${port}`
+const placeOf = (way: AccessWay): string => `${portOf(way)} ${way.address}`
 
-/** Finds the new ways, such as a second host or a published port, that lead anyone to guarded tasks. */
+/**
+ * Finds the new ways to guarded tasks that lack their guards. For example, `a.test/admin` has a
+ * password, and its service gets the second host `b.test`, or a published port.
+ */
 function findNewBypasses(before: readonly AccessWay[], after: readonly AccessWay[]): ChangeRisk[] {
-  // A server outside the cluster has no label mesh.ignore-bypass. Its first open site speaks for the next sites.
-  const openServers = new Set(
-    before.filter((way) => way.destination.kind === 'server' && isWideOpen(way)).map(portOf),
-  )
-  const guardedWays = before.filter((way) => way.guards.length > 0 && !openServers.has(portOf(way)))
-  const guarded = Map.groupBy(
-    withoutRepeats(guardedWays, (way) => way),
-    ({ destination }) => destination.name,
-  )
-  const known = new Set(before.filter(isOpenToAnyone).map(placeOf))
-  const opened = after.filter(
-    (way) => isOpenToAnyone(way) && !isOpenOnPurpose(way) && !known.has(placeOf(way)),
-  )
+  const guardedWays = before.filter(({ guards }) => guards.length > 0)
+  const guarded = new GuardedWays(withoutRepeats(guardedWays, (way) => way))
+  const wasOpen = openWaysAmong(before)
+  const opened = after.filter((way) => !isOpenOnPurpose(way) && !wasOpen(way))
 
   return withoutRepeats(opened, (way) => way).flatMap((way) => {
     const { destination, route, kind, name, address } = way
-    const passed = findBypassed(way, guarded.get(destination.name))
+    const passed = guarded.findBypassedBy(way)
     if (passed?.route === undefined) return []
 
     const site = route ? siteNameOf(route.linked, route.term) : `${kind}/${name}`
     const owners = [passed.route, route ?? passed.route].map(({ linked }) => linked.service)
-    const text = `the change lets anyone reach ${destination.name} through ${address}, without the ${describeGuards(passed.guards)} of ${passed.address}`
+    const text = `the change lets ${describeBypassers([way])} reach ${destination.name} through ${address}, without ${describeBypassed(way, passed)}`
     return changeRisk('guard', site, owners, text)
   })
+}
+
+/**
+ * Returns a test for whether a way was as open before the change. A server outside the cluster has no label
+ * `mesh.ignore-bypass`, so once it serves all of `www.test` openly, `blog.test/feed` needs no answer.
+ */
+function openWaysAmong(before: readonly AccessWay[]): (way: AccessWay) => boolean {
+  const byPlace = Map.groupBy(
+    before.filter(({ clients }) => clients.kind === 'anyone'),
+    placeOf,
+  )
+  const byServer = Map.groupBy(
+    before.filter((way) => way.destination.kind === 'server' && passesEveryPath(way)),
+    portOf,
+  )
+
+  return (way) => {
+    const atPlace = byPlace.get(placeOf(way)) ?? []
+    const ofServer = byServer.get(portOf(way)) ?? []
+    return (
+      atPlace.some(({ guards }) => guards.length <= way.guards.length) ||
+      ofServer.some(({ guards }) => missingIn(way.guards, guards).length === 0)
+    )
+  }
 }

@@ -4,7 +4,8 @@ import type { LinkedRouter } from '../edge/link/linked-router.ts'
 import { describeOwner } from '../edge/ownership.ts'
 import { overlapOf } from '../edge/rule-overlap.ts'
 import { coversChecks, hasMovedToStack } from './guard-strength.ts'
-import { findBypassed } from './bypasses.ts'
+import { GuardedWays } from './guarded-ways.ts'
+import { allOf } from './route-choice.ts'
 import { allPorts, describeClients, describeGuards, isOpenToAnyone, wayKeyOf } from './way.ts'
 import {
   describeAllowed,
@@ -46,17 +47,14 @@ export function diffWays(before: readonly AccessWay[], after: readonly AccessWay
   const next = usableWays(after)
   addLostExceptions(old, next)
   addLostExceptions(next, old)
-  const guarded = Map.groupBy(
-    before.filter(({ guards }) => guards.length > 0),
-    ({ destination }) => destination.name,
-  )
+  const guarded = new GuardedWays(before)
 
   const changes: WayChange[] = []
   for (const [key, way] of next) {
     const former = old.get(key)
     if (former === way) continue
     if (former === undefined) {
-      const lifted = isOpenToAnyone(way) && findBypassed(way, guarded.get(way.destination.name))
+      const lifted = isOpenToAnyone(way) && guarded.findBypassedBy(way)
       changes.push({ effect: 'opens', way, ...(lifted && { lifted }) })
     } else if (admitsMore(way, former)) {
       const wasGuarded = former.guards.length > 0 || former.clients.kind === 'nobody'
@@ -71,7 +69,14 @@ export function diffWays(before: readonly AccessWay[], after: readonly AccessWay
       changes.push({ effect, way, ...lossOf(former, way) })
     }
   }
-  for (const [key, way] of old) if (!next.has(key)) changes.push({ effect: 'closes', way })
+
+  const uncompared = [...next.values()].filter(({ route }) => route?.isUncompared)
+  for (const [key, way] of old) {
+    if (next.has(key)) continue
+    changes.push({ effect: 'closes', way })
+    const heir = way.guards.length > 0 && uncompared.find((it) => mayInherit(it, way))
+    if (heir) changes.push({ effect: 'opens', way: heir, lifted: way })
+  }
 
   // That a service comes and goes with its stack's own network is no news.
   const staying = destinationNamesOf(before).intersection(destinationNamesOf(after))
@@ -80,6 +85,15 @@ export function diffWays(before: readonly AccessWay[], after: readonly AccessWay
   )
   const byEffect = Map.groupBy(news, ({ effect }) => effect)
   return [...byEffect.values()].flatMap((group) => withoutRepeats(group, ({ way }) => way))
+}
+
+/** Whether a route whose exceptions are not known may get the requests of a closed way, without its guards. */
+function mayInherit(way: AccessWay, closed: AccessWay): boolean {
+  if (!way.route || way.route.entryPoint !== closed.route?.entryPoint) return false
+  return (
+    overlapOf(allOf(way.route.term.conditions), closed.route.term) !== 'none' &&
+    admitsMore(way, closed)
+  )
 }
 
 const destinationNamesOf = (ways: readonly AccessWay[]) =>

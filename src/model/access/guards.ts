@@ -4,12 +4,24 @@ import { parseHttpUrl } from '../edge/http-url.ts'
 import { guardChecksOf, type GuardCheck } from '../edge/link/guards.ts'
 import type { LinkedRouter } from '../edge/link/linked-router.ts'
 import { isGuard, middlewareRows, type Middleware } from '../edge/middleware.ts'
-import type { RuleTerm } from '../edge/rule-overlap.ts'
+import type { Matcher } from '../edge/route-model.ts'
+import { termsOf, type RuleTerm } from '../edge/rule-overlap.ts'
 import type { AccessGuard } from './way.ts'
 
 /** Lists the guards of one alternative of a router's rule. */
 export const guardsOf = (linked: LinkedRouter, term: RuleTerm): AccessGuard[] =>
-  guardChecksOf(linked, term).map(guardOfCheck)
+  [...term.conditions.flatMap(allowListAmong), ...guardChecksOf(linked, term)].map(guardOfCheck)
+
+/** Returns the allow list that the `ClientIP` alternatives of a rule are, if the rule is too large to split them. */
+function allowListAmong(condition: Matcher): Middleware[] {
+  if (!('operands' in condition)) return []
+  const ranges = termsOf(condition).map(
+    ({ conditions }) => conditions.find((it) => it.kind === 'client-ip')?.range,
+  )
+  if (!ranges.every((range) => range !== undefined)) return []
+  const list: Middleware = { kind: 'ip-allow-list', ranges, rejectStatus: 404 }
+  return isGuard(list) ? [list] : []
+}
 
 /** Returns the guard that a middleware is, or an empty list. */
 export const guardOfStep = (step: Middleware): AccessGuard[] =>

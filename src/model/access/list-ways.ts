@@ -3,6 +3,7 @@ import { formatHostPort } from '#mesh/base/host-port.ts'
 import { isLoopbackIp } from '#mesh/base/ip-address.ts'
 import { memoize } from '../catalog-object.ts'
 import type { CompiledEdge } from '../edge/compile.ts'
+import { maxAccessItems, type ContainerAccess } from '../edge/container-record.ts'
 import type { RouteCoverage } from './route-coverage.ts'
 import { jsonEqual } from '../json-equal.ts'
 import { containerOptionsOf, isSameHostPort } from '../labels/container-options.ts'
@@ -98,11 +99,26 @@ function routedContainersOf({ edge, recordOf }: AccessState): Workload[] {
     return {
       id,
       destination,
-      ports,
+      ports: [...ports, ...unlistedPortsOf(destination, published)],
       networks: isOnHostNetwork ? ['host'] : networks,
       node: container.node,
     }
   })
+}
+
+/** Returns a way to all ports if a container may publish more TCP ports than its record holds. TCP comes first there. */
+function unlistedPortsOf(
+  destination: AccessDestination,
+  published: ContainerAccess['published'],
+): AccessWay[] {
+  if (published[maxAccessItems - 1]?.protocol !== 'tcp') return []
+  const way = {
+    kind: 'host-port',
+    name: 'more-ports',
+    address: 'further host ports',
+    port: allPorts,
+  } as const
+  return [{ ...way, destination, clients: { kind: 'anyone' }, guards: [] }]
 }
 
 /** Builds the way of a port that listens on `host`. An empty `host` stands for all addresses. */
@@ -172,15 +188,13 @@ function edgeWays(
     if (isSame) return last.ways
 
     const transport = linked.router.protocol === 'udp' ? 'udp' : 'tcp'
-    const ways = routeWays
-      .of(linked)
-      .flatMap((way) =>
-        ends.map(({ destination, port }) => ({
-          ...way,
-          destination,
-          port: `${port}/${transport}`,
-        })),
-      )
+    const ways = routeWays.of(linked).flatMap((way) =>
+      ends.map(({ destination, port }) => ({
+        ...way,
+        destination,
+        port: `${port}/${transport}`,
+      })),
+    )
     if (coverage !== null) lastWays.set(coverage, { ends, ways })
     return ways
   })

@@ -3,12 +3,13 @@ import type { CompiledEdge } from '../edge/compile.ts'
 import { fileOwner } from '../edge/declarations.ts'
 import type { LinkedRouter } from '../edge/link/linked-router.ts'
 import { ownerKeyOf } from '../edge/ownership.ts'
+import { hasAlternatives } from '../edge/rule-overlap.ts'
 import { findBrokenRouters, findHiddenRouters, findUnservedSite } from './broken-routes.ts'
 import { findForeignNames } from './foreign-names.ts'
 import { findDroppedGuards, findLiftedGuard } from './lost-guards.ts'
 import { findOpenPath } from './open-paths.ts'
-import { uncheckedRisk, uniqueRisks, type ChangeRisk } from './risk.ts'
-import { diffRoutes, hasRoute } from './route-diff.ts'
+import { describeRoute, uncheckedRisk, uniqueRisks, type ChangeRisk } from './risk.ts'
+import { diffRoutes, hasRoute, type ServedDiff } from './route-diff.ts'
 import { diffRouters } from './router-changes.ts'
 import { findTakenSite } from './taken-sites.ts'
 
@@ -48,6 +49,7 @@ export function checkRoutes({
 
   const risks = uniqueRisks([
     ...(diffs === null ? [uncheckedRisk('too many rules overlap')] : []),
+    ...served.flatMap(findOversizedRule),
     ...findBrokenRouters(before, after),
     ...findForeignNames(before, after),
     ...findHiddenRouters(routers, after),
@@ -57,4 +59,14 @@ export function checkRoutes({
     ...routers.flatMap(findDroppedGuards),
   ])
   return { risks, warnings: [...new Set(served.flatMap(findOpenPath))] }
+}
+
+/**
+ * Finds requests that change their router, if one of the two rules is too large to split. A rule for 20 paths
+ * on 20 hosts looks like a rule for all hosts, so the other rules would not see who takes `a.test/admin`.
+ */
+function findOversizedRule({ from, to }: ServedDiff): ChangeRisk[] {
+  const oversized = [from, to].find(({ term }) => hasAlternatives(term))
+  if (oversized === undefined || describeRoute(from.linked) === describeRoute(to.linked)) return []
+  return [uncheckedRisk(`${describeRoute(oversized.linked)} has too many alternatives`)]
 }

@@ -33,8 +33,8 @@ interface WayInput {
   readonly entryPoint: string
   readonly scheme: string
   readonly port: number
-  /** The routes with a higher priority that may take some of it. */
-  readonly ahead: readonly RouteCoverage[]
+  /** The routes with a higher priority that may take some of it. Undefined if they are too many to compare. */
+  readonly ahead: readonly RouteCoverage[] | undefined
 }
 
 /**
@@ -72,7 +72,7 @@ export class RouteWays {
       if (linked.router.tls === 'redirect' && tls === undefined) return []
       const { protocol } = linked.router
       const scheme = tls === undefined ? protocol : protocol === 'http' ? 'https' : 'tls'
-      const ahead = rivals.filter(({ inputs }) => inputs.includes(input))
+      const ahead = rivals?.filter(({ inputs }) => inputs.includes(input))
       const from = { name: input, entryPoint, scheme, port: this.#portOf(entryPoint), ahead }
       return route.sites.flat().map((term) => this.#wayOf(linked, term, from))
     })
@@ -92,16 +92,17 @@ export class RouteWays {
     return this.#settings.EntryPoints.find(({ Name }) => Name === entryPoint)?.Port ?? 0
   }
 
-  #routesAheadOf(route: RouteCoverage): RouteCoverage[] {
+  /** Lists the routes that may take requests from a route, or returns null beyond the budget. */
+  #routesAheadOf(route: RouteCoverage): RouteCoverage[] | null {
     const found = this.#index.rivalsOf({ ...route, isGuarded: false })
-    if (found.length > maxRivals) return []
+    if (found.length > maxRivals) return null
     const rivals = [...new Set(found)].filter(
       ({ linked }) =>
         linked !== route.linked && linked.router.protocol === route.linked.router.protocol,
     )
     const rivalTerms = rivals.reduce((sum, rival) => sum + termCountOf(rival), 0)
     const cost = termCountOf(route) * Math.max(0, rivalTerms - comparisonsPerTerm)
-    if (cost > this.#reserve) return []
+    if (cost > this.#reserve) return null
     this.#reserve -= cost
     return rivals.filter(
       (rival) =>
@@ -127,6 +128,7 @@ export class RouteWays {
         term,
         entryPoint,
         exceptions: exceptionsOf(term, input),
+        ...(!input.ahead && { isUncompared: true }),
         ...(isUnusual && { usualAddress: routeAddressOf(scheme, this.#portOf(usual), term) }),
       },
     }
@@ -140,7 +142,7 @@ export class RouteWays {
     return through.length > 0 ? { kind, through } : { kind: 'node' }
   }
 
-  #clientsOf(linked: LinkedRouter, term: RuleTerm, { name, ahead }: WayInput) {
+  #clientsOf(linked: LinkedRouter, term: RuleTerm, { name, ahead = [] }: WayInput) {
     const isTaken = ahead.some(
       (it) => overlapOf(servedMatcherOf(it.linked, it.matcher), term) === 'all',
     )
@@ -163,7 +165,7 @@ function leavesOut({ excluded }: LinkedRouter, left: RuleTerm, right: RuleTerm):
   return shared.every((term) => overlapOf({ kind: 'or', operands: excluded }, term) === 'all')
 }
 
-function exceptionsOf(own: RuleTerm, { scheme, port, ahead }: WayInput): WayException[] {
+function exceptionsOf(own: RuleTerm, { scheme, port, ahead = [] }: WayInput): WayException[] {
   return ahead.flatMap(({ linked, sites }) =>
     sites.flat().flatMap((theirs) => {
       if (overlapOf({ kind: 'and', operands: theirs.conditions }, own) === 'none') return []

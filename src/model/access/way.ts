@@ -75,6 +75,8 @@ export interface WayRoute {
   /** The edge's name of the entry point. */
   readonly entryPoint: string
   readonly exceptions: readonly WayException[]
+  /** Too many routes overlap with it, so `exceptions` is empty although it may have some. */
+  readonly isUncompared?: true
   /** For cleartext on the HTTPS port, and TLS on the HTTP port: the address with the usual port. */
   readonly usualAddress?: string
 }

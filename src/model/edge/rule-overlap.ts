@@ -43,6 +43,10 @@ export const termsOf = (matcher: Matcher): RuleTerm[] =>
         .toSorted((left, right) => right.path.length - left.path.length)[0] ?? null,
   }))
 
+/** Whether a term still holds alternatives because of `maxTerms`. Its `host` and `path` then miss theirs. */
+export const hasAlternatives = ({ conditions }: RuleTerm): boolean =>
+  conditions.some((it) => 'operands' in it)
+
 function alternativesOf(matcher: Matcher): Matcher[][] {
   if (!('operands' in matcher)) return [[matcher]]
   if (matcher.kind === 'or') return matcher.operands.flatMap(alternativesOf)

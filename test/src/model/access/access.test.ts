@@ -1,15 +1,17 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Catalog } from '#mesh/catalog/catalog.ts'
-import { plannedService } from '#model/access/access-state.ts'
+import { accessStateOf, plannedService } from '#model/access/access-state.ts'
 import { findBypasses } from '#model/access/bypasses.ts'
 import { describeWayChange, diffWays } from '#model/access/changes.ts'
 import { listWays } from '#model/access/list-ways.ts'
 import { accessOfMove } from '#model/access/swarm-move.ts'
 import { describeClients, describeGuards, withoutRepeats } from '#model/access/way.ts'
 import type { PortConfig } from '#model/docker.ts'
+import { maxAccessItems } from '#model/edge/container-record.ts'
 import { defaultEdgeSettings, type EdgeSettings } from '#model/edge/settings.ts'
 import type { ServiceView } from '#model/service.ts'
+import { OwnedEdge } from '#test/support/owned-edge.ts'
 import { compileViews } from '../edge/compile-labels.ts'
 import { htpasswd } from '../edge/label-cases.ts'
 
@@ -146,6 +148,16 @@ const bypassCases: Record<string, [ServiceView[], string?]> = {
     'https://a.test/api',
   ],
   'a password that no router uses': [[service({ ...site, ...password })], 'https://a.test'],
+  'a second host with only one of two guards': [
+    [
+      service({
+        ...allowing('10.0.0.1'),
+        'traefik.http.routers.site.middlewares': 'ip,pw',
+        ...guarded('b', 'Host(`b.test`)'),
+      }),
+    ],
+    'https://b.test',
+  ],
   'a webhook': [[service({ ...login, ...hook })], 'https://a.test/hook$'],
   'a second host without the guarded path': [
     [service({ ...admin, ...router('site', `${host} || Host(\`b.test\`)`) })],
@@ -226,6 +238,24 @@ test('warns of the ways past a client certificate', () => {
   )
   assert.deepEqual(bypassOf(router('b', 'Host(`b.test`)')), ['https://b.test'])
   assert.deepEqual(bypassOf({ ...hook, ...toHttps }), [])
+})
+
+test('warns if a guarded container may publish more TCP ports than its record holds', () => {
+  const warningsWith = (protocol: 'tcp' | 'udp'): string => {
+    const published = Array.from({ length: maxAccessItems }, (_, at) => ({
+      protocol,
+      targetPort: at + 1,
+      publishedPort: at + 1,
+      address: '',
+    }))
+    const access = { published, networks: ['proxy'], openWays: [] }
+    const state = accessStateOf(new OwnedEdge().run('a', 'web', login, { access }).view)
+    return findBypasses(listWays(state), state.edge)
+      .map(({ what }) => what)
+      .join()
+  }
+  assert.match(warningsWith('tcp'), /through further host ports, without the password/)
+  assert.equal(warningsWith('udp'), '')
 })
 
 const db = service({}, { Name: 's_db', network: 'back' })
@@ -313,6 +343,17 @@ for (const [name, [before, after, ...expected]] of Object.entries(changeCases)) 
     assert.deepEqual(changes.map(describeWayChange), expected)
   })
 }
+
+test('tells that a guard is lifted although its site has too many paths to compare', () => {
+  const paths = Array.from({ length: 300 }, (_, at) => `a.test/p${at}:80`)
+  const others = service({ 'mesh.route': paths.join() }, { Name: 't_web' })
+  const waysOf = (labels: object) => listWays(stateOf([service(labels), others]))
+  const changes = diffWays(waysOf({ ...site, ...admin }), waysOf(site))
+  assert.deepEqual(
+    changes.flatMap(({ lifted }) => lifted?.address ?? []),
+    ['https://a.test/admin'],
+  )
+})
 
 test("an internal entry point is reached through the networks of the edge's aliases", () => {
   const EntryPoints = [{ Name: 'websecure', Protocol: 'tcp', Port: 443, IsInternal: true }] as const

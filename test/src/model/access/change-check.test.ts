@@ -115,6 +115,22 @@ const users = { 'm.pw.basicauth.users': htpasswd }
 const chain = { 'm.staff.chain.middlewares': 'pw' }
 const errors = { 'm.e.errors.service': 'app', 'm.e.errors.status': '404' }
 const backend = (name: string): Labels => ({ [`s.${name}.loadbalancer.server.port`]: '80' })
+const ban = { 'm.ban.forwardauth.address': 'http://bouncer.test/' }
+const banAndPassword = { ...using('ban,pw'), ...ban, ...users }
+const numbered = (count: number, pattern: string): string[] =>
+  Array.from({ length: count }, (_, at) => pattern.replace('#', String(at)))
+const anyOf = (count: number, pattern: string): string =>
+  `(${numbered(count, pattern).join(' || ')})`
+const customers = (count: number): Labels => ({
+  ...router(anyOf(count, 'Host(`c#.test`)')),
+  ...guarded(`${anyOf(count, 'Host(`c#.test`)')} && PathPrefix(\`/admin\`)`, {}, 'admin'),
+})
+const manySites = mesh(`${numbered(70, 'a.test/p#:90').join()},staff.test`, password)
+const manyPaths = mesh(`${numbered(70, 'a.test/p#:80').join()},a.test/zone`, password)
+const manyOffices = {
+  ...router(`${anyOf(2, 'Host(`c#.test`)')} && ${anyOf(129, 'ClientIP(`10.0.0.#`)')}`),
+  ...backend('web'),
+}
 const toHttps = {
   ...prefixed('r.all', { rule: anyHost, middlewares: 'https', ...high }),
   'm.https.redirectscheme.scheme': 'https',
@@ -309,6 +325,45 @@ const cases: Record<string, [Stacks, Stacks, ...string[]]> = {
     { a: mesh('a.test', password) },
     { a: { ...mesh('a.test', password), published: '81' } },
     'guard:published-port/81:a',
+  ],
+  'a published port of the last of many guarded sites': [
+    { a: manySites },
+    { a: { ...manySites, published: '81' } },
+    'guard:published-port/81:a',
+  ],
+  'a second host for the last of many guarded paths': [
+    { a: manyPaths },
+    { a: { ...manyPaths, ...backend('web'), ...router('Host(`b.test`) && PathPrefix(`/zone`)') } },
+    'guard:b.test/zone:a',
+  ],
+  'one more of many hosts with a guarded path': [{ a: customers(70) }, { a: customers(71) }],
+  'a published port beside a rule with very many ClientIP': [
+    { a: manyOffices },
+    { a: { ...manyOffices, published: '81' } },
+    'guard:published-port/81:a',
+  ],
+  'a host that is taken from a rule with too many alternatives': [
+    { a: guarded(`${anyOf(2, 'Path(`/p#`)')} && ${anyOf(129, 'Host(`c#.test`)')}`, low) },
+    { b: router('Host(`c7.test`)') },
+    'unchecked:routes',
+  ],
+  'an open host that changes to the guarded port': [
+    { a: { ...guarded(host), ...backend('web'), 'mesh.route': 'b.test:90' } },
+    { a: { ...guarded(host), ...backend('web'), 'mesh.route': 'b.test:80' } },
+    'guard:b.test:a',
+  ],
+  'a second host with the ban service, but without the password': [
+    { a: banAndPassword },
+    { a: { ...banAndPassword, ...using('ban', 'Host(`b.test`)', 'b') } },
+    'guard:b.test:a',
+  ],
+  'a repeated deploy of a host with only the ban service': [
+    { a: { ...banAndPassword, ...using('ban', 'Host(`b.test`)', 'b') } },
+    { a: { ...banAndPassword, ...using('ban', 'Host(`b.test`)', 'c') } },
+  ],
+  'a second host with a guard of its own': [
+    { a: banAndPassword },
+    { a: { ...banAndPassword, ...twoLists, ...using('lan', 'Host(`b.test`)', 'b') } },
   ],
   'a handover with share-with that lifts a guard': [
     { a: { ...guarded(host), ...sharing } },
