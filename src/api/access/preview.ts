@@ -99,7 +99,11 @@ export const previewAccess: ApiHandler<'POST /mesh/access/validate'> = async (co
       specs.filter(({ Name }) => first.has(Name)),
     ),
   )
-  const Risks = uniqueRisks([...risks, ...interim]).map(({ id, text }) => ({ ID: id, Text: text }))
+  const Risks = uniqueRisks([...risks, ...interim]).map(({ id, text, remedy }) => ({
+    ID: id,
+    Text: text,
+    ...(remedy && { Remedy: remedy }),
+  }))
 
   const refusalOf = proposal.ListsRoutes && proposed.edge ? traefikRefusalOf(proposed.edge) : null
   // A change also stands for the same way on the other built-in entry point; see `withoutRepeats`.

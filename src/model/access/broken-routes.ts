@@ -2,7 +2,7 @@
 import { memoize } from '../catalog-object.ts'
 import type { CompiledEdge } from '../edge/compile.ts'
 import { isClosedRouter, stateOf, type LinkedRouter } from '../edge/link/linked-router.ts'
-import { describeOwner, isSameOwner, ownerKeyOf } from '../edge/ownership.ts'
+import { describeOwner, isSameOwner, ownerKeyOf, shareHintOf } from '../edge/ownership.ts'
 import { exactHostOf } from '../edge/rule-overlap.ts'
 import { jsonEqual } from '../json-equal.ts'
 import { lacksServer, looksLikeServiceName } from './guard-strength.ts'
@@ -80,9 +80,9 @@ export function findUnservedSite(diff: RouteDiff, after: CompiledEdge): ChangeRi
   return problems ? [brokenRouteRisk(diff.from, problems)] : []
 }
 
-const routersWithProblemsOf = memoize(
+const displacedRoutersOf = memoize(
   ({ routers }: CompiledEdge) =>
-    new Map(routers.filter((it) => it.problems.length > 0).map((it) => [describeRoute(it), it])),
+    new Map(routers.filter((it) => it.displacedBy).map((it) => [describeRoute(it), it])),
 )
 
 /**
@@ -97,8 +97,10 @@ function findDisplacedContainer(
   const hasSuccessor = to !== undefined && !isForMoreHosts(to, from)
   if (hasSuccessor) return undefined
 
-  const displaced = routersWithProblemsOf(after).get(describeRoute(from.linked))
-  return displaced && brokenRouteRisk(from, displaced.problems)
+  const displaced = displacedRoutersOf(after).get(describeRoute(from.linked))
+  if (!displaced?.displacedBy) return undefined
+  const remedy = shareHintOf(displaced.displacedBy, displaced.service)
+  return { ...brokenRouteRisk(from, displaced.problems), remedy }
 }
 
 /** Says why requests that still have a route reach no task. Undefined if they do, or if that is intended. */

@@ -10,6 +10,8 @@ export interface ChangeRisk {
   readonly kind: ChangeRiskKind
   readonly id: ChangeRiskId
   readonly text: string
+  /** How to make the change without the risk, if that is known. */
+  readonly remedy?: string
 }
 
 /** Builds a risk. The owners are sorted, so two stacks that take turns need one id. */

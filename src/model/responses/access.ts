@@ -77,7 +77,11 @@ export interface AccessPreview {
     })[]
   }[]
   /** What the change would take, break or open; see `checkAccess`. */
-  readonly Risks: readonly { readonly ID: ChangeRiskId; readonly Text: string }[]
+  readonly Risks: readonly {
+    readonly ID: ChangeRiskId
+    readonly Text: string
+    readonly Remedy?: string
+  }[]
   /** With `ListsRoutes`: the routers after the change, as `GET /mesh/routes` would list them. */
   readonly Routes?: readonly ApiRouter[]
   /** New open paths under guarded sites, and the ways past a guard that are new or lead to the proposal's services. */

@@ -47,7 +47,11 @@ export async function checkChange(
   if (stream !== 'none') printAccessChanges(io, lines, stream)
   printWarnings(session, preview)
 
-  const risks = preview.Risks.map(({ ID, Text }) => ({ id: ID, text: Text }))
+  const risks = preview.Risks.map(({ ID, Text, Remedy }) => ({
+    id: ID,
+    text: Text,
+    remedy: Remedy,
+  }))
   const open = isUnattended ? [] : risks.filter(({ id }) => !flags.texts('accept')?.includes(id))
   // Standard input has ended if the command has read its file from there.
   const asks = open.length > 0 && !isDryRun && io.isTerminal && !io.input().readableEnded

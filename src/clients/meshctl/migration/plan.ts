@@ -47,6 +47,8 @@ export type RiskId = `${RiskKind | ChangeRiskKind}:${string}`
 export interface Risk {
   readonly id: RiskId
   readonly text: string
+  /** How to avoid the loss, if that is known. */
+  readonly remedy?: string | undefined
 }
 
 /** What the operator must know before a move. */

@@ -62,10 +62,11 @@ export function refusalFor(
   obstacles: readonly string[] = [],
 ): CommandError {
   const errors = [...obstacles, ...risks.map(describeRisk)]
+  const remedies = new Set(risks.map(({ remedy }) => remedy ?? 'remove the cause of each risk'))
   const accepting = acceptFlagsOf(risks.map(({ id }) => id))
   return new CommandError(exitCodes.conflict, {
     what: [...errors.map(oneLine), 'nothing was changed'].join('\nerror: '),
-    hint: risks.length > 0 ? `remove the cause of each risk, or add ${accepting}` : undefined,
+    hint: risks.length > 0 ? `${[...remedies].join(', and ')}, or add ${accepting}` : undefined,
   })
 }
 

@@ -47,6 +47,8 @@ export interface LinkedRouter {
   readonly isDuplicate?: true
   /** It belongs to a container, and is not served because services have all its hosts. */
   readonly isInactive?: true
+  /** For a container: a service that has one of the hosts in its rule, and does not share that host. */
+  readonly displacedBy?: EdgeService
   /** It is closed only because its target or login is outside the edge's reach. */
   readonly isOutOfReach?: true
   /** The hosts of services, which a container's route leaves out although its rule matches them. */

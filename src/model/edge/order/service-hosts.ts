@@ -81,7 +81,7 @@ function withoutNamed(linked: LinkedRouter, reserved: readonly NamedHost[]): Lin
   const matcher = withoutHosts(router.matcher, new Set(reserved.map(({ host }) => host.name)))
   if (matcher === null) return deactivate(linked, first)
   const warned = warn(linked, describeReservation(linked, first), { isConflict: true })
-  return { ...warned, router: { ...router, matcher } }
+  return { ...warned, router: { ...router, matcher }, displacedBy: first.service }
 }
 
 /** Returns a rule without its alternatives for some hosts, or null if no alternative is left. */
@@ -111,6 +111,7 @@ const deactivate = (linked: LinkedRouter, cause: NamedHost): LinkedRouter => ({
   ...closeRouter(linked, describeReservation(linked, cause)),
   target: { kind: 'none' },
   isInactive: true,
+  displacedBy: cause.service,
 })
 
 const describeReservation = (

@@ -1,9 +1,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { refusalFor } from '#clients/meshctl/migration/run-plan.ts'
 import { Catalog } from '#mesh/catalog/catalog.ts'
 import { accessStateOf, plannedService } from '#model/access/access-state.ts'
 import { checkAccess } from '#model/access/change-check.ts'
 import { listWays } from '#model/access/list-ways.ts'
+import { checkRoutes } from '#model/access/route-risks.ts'
 import { defaultEdgeSettings, type EdgeSettings } from '#model/edge/settings.ts'
 import { OwnedEdge } from '#test/support/owned-edge.ts'
 import { compileViews } from '../edge/compile-labels.ts'
@@ -739,3 +741,14 @@ for (const [name, [project, stack, ...ids]] of Object.entries(projectCases)) {
     )
   })
 }
+
+test('names share-with as the remedy for a project that loses its host', () => {
+  const cluster = new OwnedEdge().run('front', 'web', site)
+  const before = cluster.edge
+  cluster.deploy('b', 'web', mesh('a.test/api'))
+  const { risks } = checkRoutes({ before, after: cluster.edge, changed: new Set(['b_web']) })
+  assert.equal(
+    refusalFor(risks).text.hint,
+    'give b_web the label mesh.route.share-with=front, or add --accept route:a.test:front',
+  )
+})
