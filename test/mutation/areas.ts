@@ -46,6 +46,22 @@ export const areas: Readonly<Record<string, MutationArea>> = {
     tests: ['test/src/model/calls/*.test.ts', 'test/src/api/networks/calls.test.ts'],
     share: 0.25,
   },
+  routes: {
+    sources: ['src/model/edge/{order,link,resolve}/*.ts', 'src/model/edge/ownership.ts'],
+    tests: [
+      'test/src/model/edge/**/!(label-cases).test.ts',
+      'test/src/model/{access/!(scope),edge/label-cases}.test.ts',
+    ],
+    share: 0.04,
+  },
+  access: {
+    sources: ['src/model/access/*.ts'],
+    tests: [
+      'test/src/model/access/!(scope).test.ts',
+      'test/src/{api/access/access,clients/meshctl/change-check,model/access/scope}.test.ts',
+    ],
+    share: 0.035,
+  },
   proxy: {
     sources: ['src/model/backup/proxy-rules.ts', 'src/node/backup/proxy.ts'],
     tests: ['test/src/model/backup/proxy-rules.test.ts', 'test/src/node/backup/proxy.test.ts'],
