@@ -4,6 +4,7 @@
 import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { text } from 'node:stream/consumers'
 import { test } from 'node:test'
 import { connect as connectTls } from 'node:tls'
 import { productVersion } from '#platform/runtime/paths.ts'
@@ -11,7 +12,6 @@ import { DaemonCluster } from '#test/support/daemon.ts'
 import { dockerUnavailable } from '#test/support/docker/docker-engine.ts'
 import { LanEngine } from '#test/support/docker/lan-engine.ts'
 import { eventually, waitFor } from '#test/support/eventually.ts'
-import { getOver } from '#test/support/http.ts'
 import { NamespaceSockets } from '#test/support/namespace-sockets.ts'
 import { Lan, namespacesUnavailable } from '#test/support/namespaces.ts'
 import {
@@ -68,8 +68,11 @@ async function visit(sockets: NamespaceSockets, port: number): Promise<void> {
     port === ports.https
       ? connectTls({ socket, servername: site, rejectUnauthorized: false })
       : socket
-  const { status, body } = await getOver(stream, { host: site }, 15_000)
-  assert.match(`${status} ${body}`, /^200 task: /)
+  stream.setTimeout(15_000, () => stream.destroy(new Error('timed out')))
+
+  // Node's HTTP client would drop the socket if bytes of the TLS handshake were still unread.
+  stream.write(`GET / HTTP/1.1\r\nHost: ${site}\r\nConnection: close\r\n\r\n`)
+  assert.match(await text(stream), /^HTTP\/1\.1 200 [^]*\r\n\r\n[^]*task: /)
 }
 
 /** Sends requests to both ports on a schedule, without retries, during and after `action`. None may fail. */
