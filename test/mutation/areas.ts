@@ -49,8 +49,8 @@ export const areas: Readonly<Record<string, MutationArea>> = {
   routes: {
     sources: ['src/model/edge/{order,link,resolve}/*.ts', 'src/model/edge/ownership.ts'],
     tests: [
-      'test/src/model/edge/**/!(label-cases).test.ts',
-      'test/src/model/{access/!(scope),edge/label-cases}.test.ts',
+      'test/src/model/edge/**/!(label-cases|reuse).test.ts',
+      'test/src/model/{access/change-check,edge/reuse}.test.ts',
     ],
     share: 0.04,
   },
