@@ -142,7 +142,7 @@ const risksOfPart = (loss: GuardLoss): ChangeRisk[] =>
 
 /**
  * Finds the guards that a router loses, whether or not it gets requests now. If `a.test/admin` lost its
- * password behind a maintenance page, it would open without a question when that page goes.
+ * password while another stack's router outranks it, it would open when that stack goes.
  */
 export function findDroppedGuards({ former, successors }: RouterChange): ChangeRisk[] {
   const isNamesake = ({ service, router }: LinkedRouter): boolean =>

@@ -19,6 +19,8 @@ import { allOf, type MatchingRoute, type RequestSet, type RouteChoice } from './
 export interface RouteDiff extends RequestSet {
   readonly from: RouteChoice
   readonly to: RouteChoice | undefined
+  /** If an open route for all hosts gets the requests, as a maintenance page does: their diff without that route. */
+  readonly behindPage?: RouteDiff | undefined
 }
 
 /** A diff whose requests still have a route. */
@@ -131,11 +133,31 @@ class RouteDiffSearch {
     )
 
     return [...new Set(matches.flatMap(({ route }) => route.inputs))].flatMap((input) => {
-      const [from, to] = [this.#before, this.#after].map((it) => choose(it, matches, input))
-      return from && !repeatsUsualInput(input, from.linked) ? { requests, input, from, to } : []
+      const diff = this.#diffAmong(matches, { requests, input })
+      if (diff === undefined) return []
+
+      const pages = [diff.from, diff.to].flatMap((it) =>
+        it && isPageForAllHosts(it) ? it.linked : [],
+      )
+      if (pages.length === 0) return diff
+      const others = matches.filter(({ route }) => !pages.includes(route.linked))
+      return { ...diff, behindPage: this.#diffAmong(others, diff) }
     })
   }
+
+  #diffAmong(
+    matches: readonly MatchingRoute[],
+    { requests, input }: RequestSet,
+  ): RouteDiff | undefined {
+    const [from, to] = [this.#before, this.#after].map((it) => choose(it, matches, input))
+    return from && !repeatsUsualInput(input, from.linked)
+      ? { requests, input, from, to }
+      : undefined
+  }
 }
+
+const isPageForAllHosts = ({ linked, term }: RouteChoice): boolean =>
+  term.host === null && !linked.isGuarded && !linked.onlyRedirects
 
 /** A router without entry points also gets TLS on the HTTP port, or the reverse. No client relies on that. */
 const repeatsUsualInput = (input: string, { inputs }: LinkedRouter): boolean =>

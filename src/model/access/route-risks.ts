@@ -46,6 +46,8 @@ export function checkRoutes({
   const routers = diffRouters(before, after)
   const diffs = diffRoutes(before, after)
   const served = diffs?.filter(hasRoute) ?? []
+  // If `a.test/admin` lost its router behind a maintenance page, it would open when that page goes.
+  const hidden = served.flatMap(({ behindPage }) => behindPage ?? []).filter(hasRoute)
 
   const risks = uniqueRisks([
     ...(diffs === null ? [uncheckedRisk('too many rules overlap')] : []),
@@ -55,7 +57,7 @@ export function checkRoutes({
     ...findHiddenRouters(routers, after),
     ...(diffs ?? []).flatMap((diff) => findUnservedSite(diff, after)),
     ...served.flatMap((diff) => findTakenSite(diff, authors)),
-    ...served.flatMap((diff) => findLiftedGuard(diff, openRouters)),
+    ...[...served, ...hidden].flatMap((diff) => findLiftedGuard(diff, openRouters)),
     ...routers.flatMap(findDroppedGuards),
   ])
   return { risks, warnings: [...new Set(served.flatMap(findOpenPath))] }

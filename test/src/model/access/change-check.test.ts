@@ -291,6 +291,26 @@ const cases: Record<string, [Stacks, Stacks, ...string[]]> = {
     { a: site },
     'guard:a.test:a',
   ],
+  'a guarded path that is removed behind a maintenance page': [
+    { a: { ...site, ...guarded(api, {}, 'api') }, b: router(anyHost, high) },
+    { a: site },
+    'guard:a.test/api:a',
+  ],
+  'a guarded path that is removed together with a maintenance page': [
+    { a: { ...site, ...guarded(api, {}, 'api'), ...router(anyHost, high, 'page') } },
+    { a: site },
+    'guard:a.test/api:a',
+    'guard:a.test:a',
+  ],
+  'the end of a maintenance page': [
+    { a: { ...site, ...guarded(api, {}, 'api') }, b: router(anyHost, high) },
+    { b: null },
+  ],
+  'a password that is removed from an outranked router': [
+    { a: guarded(host), b: router(host, high) },
+    { a: site },
+    'guard:a.test:a',
+  ],
   'a password that is removed from a closed route': [
     { a: mesh('a.test', { ...password, middlewares: 'x@file' }) },
     { a: mesh('a.test') },
