@@ -6,7 +6,10 @@ import type { CompiledEdge } from '../edge/compile.ts'
 import { isServed, type LinkedRouter } from '../edge/link/linked-router.ts'
 import type { IpAllowListMiddleware } from '../edge/middleware.ts'
 import { byPrecedence } from '../edge/order/precedence.ts'
+import { ownerKeyOf } from '../edge/ownership.ts'
 import { originOfStep } from '../edge/resolve/middlewares.ts'
+import type { Matcher } from '../edge/route-model.ts'
+import { termsOf } from '../edge/rule-overlap.ts'
 import { jsonEqual } from '../json-equal.ts'
 import { missingIn } from './guard-strength.ts'
 import { guardsOfSite, shareTasks, sitesOf, type RoutedSite } from './route-choice.ts'
@@ -43,20 +46,27 @@ interface ListDefinition {
 function definitionOf(list: IpAllowListMiddleware, linked: LinkedRouter): ListDefinition {
   const origin = originOfStep(list)
   if (origin === undefined) return definitionInRuleOf(linked)
-  return { key: `${origin.definer.name} middleware ${origin.name}`, ranges: list.ranges }
+
+  // The list of `mesh.route.allow` has the same name in every service.
+  const isOfRouter = linked.router.ownMiddlewares?.[origin.name] !== undefined
+  const scope = isOfRouter ? routerKeyOf(linked) : ownerKeyOf(origin.definer)
+  return { key: `${scope} middleware ${origin.name}`, ranges: list.ranges }
 }
 
 const routerKeyOf = ({ service, router }: LinkedRouter): string =>
-  `${service.name} ${router.protocol} router ${router.name}`
+  `${ownerKeyOf(service)} ${router.protocol} router ${router.name}`
 
-const definitionInRuleOf = memoize((linked: LinkedRouter): ListDefinition => {
-  const ranges = sitesOf(linked)
-    .flatMap(guardsOfSite)
-    .flatMap(({ check }) =>
-      check.kind === 'ip-allow-list' && !originOfStep(check) ? check.ranges : [],
-    )
-  return { key: routerKeyOf(linked), ranges: [...new Set(ranges)] }
-})
+const definitionInRuleOf = memoize((linked: LinkedRouter): ListDefinition => ({
+  key: routerKeyOf(linked),
+  ranges: linked.router.matcher ? clientRangesIn(linked.router.matcher) : [],
+}))
+
+/** Lists the ranges of all `ClientIP` conditions, also of the negated conditions. */
+function clientRangesIn(matcher: Matcher): string[] {
+  if ('operands' in matcher) return matcher.operands.flatMap(clientRangesIn)
+  if (matcher.kind === 'not') return clientRangesIn(matcher.operand)
+  return matcher.kind === 'client-ip' ? [matcher.range] : []
+}
 
 const servedRoutersOf = memoize(
   ({ routers }: CompiledEdge) =>
@@ -80,5 +90,32 @@ export function joinsExemptClients({ from, to, input }: ServedDiff): boolean {
       jsonEqual(withoutClientIp(site), withoutClientIp(to)) &&
       shareTasks(site, to) &&
       lostGuardsOf(site, to).length === 0,
+  )
+}
+
+/** Whether a condition is `!ClientIP(a)` or `!(ClientIP(a) || ClientIP(b))`. */
+const excludesClients = (condition: Matcher): boolean =>
+  condition.kind === 'not' &&
+  termsOf(condition.operand).every(({ conditions }) =>
+    conditions.every(({ kind }) => kind === 'client-ip'),
+  )
+
+const withoutExcludedClients = ({ term }: RoutedSite) =>
+  term.conditions.filter((it) => !excludesClients(it))
+
+/**
+ * Whether some requests leave a guarded route only because its `!ClientIP` has other addresses. For example,
+ * `a.test/admin` asks everyone but the office for the password, and now leaves out a second office.
+ */
+export function leavesGuardedClients({ from, to, input }: ServedDiff): boolean {
+  const next = servedRoutersOf(to.edge).get(routerKeyOf(from.linked))
+  const staysAhead = next?.inputs.includes(input) && byPrecedence(next, to.linked) < 0
+  if (!next || !staysAhead || !from.term.conditions.some(excludesClients)) return false
+  if (coversAddressFamily(definitionInRuleOf(next).ranges)) return false
+
+  return sitesOf(next).some(
+    (site) =>
+      jsonEqual(withoutExcludedClients(site), withoutExcludedClients(from)) &&
+      lostGuardsOf(from, site).length === 0,
   )
 }

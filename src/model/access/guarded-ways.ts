@@ -81,10 +81,11 @@ function admitsRequestsOf(open: WayRoute, guarded: WayRoute): boolean {
   if (overlapOf(withoutHost(open.term), requests) === 'none') return false
   if (requests.path && overlapOf(requests.path, open.term) === 'none') return false
 
-  const onOpenHost = { ...requests, host: open.term.host }
+  const conditions = [...requests.conditions, ...open.term.conditions]
+  const throughOpen = { ...requests, host: open.term.host, conditions }
   return !open.exceptions.some(
     ({ term }) =>
-      term.host === open.term.host && overlapOf(withoutHost(term), onOpenHost) === 'all',
+      term.host === open.term.host && overlapOf(withoutHost(term), throughOpen) === 'all',
   )
 }
 

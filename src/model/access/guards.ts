@@ -1,4 +1,6 @@
 // Words the guards of a route for operators. `edge/link/guards.ts` decides what a guard is.
+import { coversAddressFamily } from '#mesh/base/ip-address.ts'
+import { memoize } from '../catalog-object.ts'
 import { listOf } from '../diagnosis/report.ts'
 import { parseHttpUrl } from '../edge/http-url.ts'
 import { guardChecksOf, type GuardCheck } from '../edge/link/guards.ts'
@@ -10,7 +12,7 @@ import type { AccessGuard } from './way.ts'
 
 /** Lists the guards of one alternative of a router's rule. */
 export const guardsOf = (linked: LinkedRouter, term: RuleTerm): AccessGuard[] =>
-  [...term.conditions.flatMap(allowListAmong), ...guardChecksOf(linked, term)].map(guardOfCheck)
+  [...term.conditions.flatMap(allowListAmong), ...guardChecksOf(linked, term)].flatMap(guardOfCheck)
 
 /** Returns the allow list that the `ClientIP` alternatives of a rule are, if the rule is too large to split them. */
 function allowListAmong(condition: Matcher): Middleware[] {
@@ -19,15 +21,21 @@ function allowListAmong(condition: Matcher): Middleware[] {
     ({ conditions }) => conditions.find((it) => it.kind === 'client-ip')?.range,
   )
   if (!ranges.every((range) => range !== undefined)) return []
-  const list: Middleware = { kind: 'ip-allow-list', ranges, rejectStatus: 404 }
-  return isGuard(list) ? [list] : []
+  return [{ kind: 'ip-allow-list', ranges, rejectStatus: 404 }]
 }
 
 /** Returns the guard that a middleware is, or an empty list. */
 export const guardOfStep = (step: Middleware): AccessGuard[] =>
-  isGuard(step) ? [guardOfCheck(step)] : []
+  isGuard(step) ? guardOfCheck(step) : []
 
-const guardOfCheck = (check: GuardCheck): AccessGuard => ({ text: describeCheck(check), check })
+/**
+ * Returns the guard that a check is, or an empty list. `0.0.0.0/1,128.0.0.0/1` keeps no one out. The compiler
+ * still takes that list for a guard, so that the routes of 1.0 stay as they are.
+ */
+const guardOfCheck = memoize((check: GuardCheck): AccessGuard[] => {
+  const admitsEveryone = check.kind === 'ip-allow-list' && coversAddressFamily(check.ranges)
+  return admitsEveryone ? [] : [{ text: describeCheck(check), check }]
+})
 
 function describeCheck(check: GuardCheck): string {
   if (check.kind === 'certificate') return 'client certificate'

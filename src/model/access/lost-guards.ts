@@ -4,7 +4,7 @@ import type { LinkedRouter } from '../edge/link/linked-router.ts'
 import { describeOwner, isSameOwner } from '../edge/ownership.ts'
 import { subrequestOf } from '../edge/resolve/middlewares.ts'
 import { jsonEqual } from '../json-equal.ts'
-import { joinsExemptClients, lostGuardsOf } from './allow-list-edits.ts'
+import { joinsExemptClients, leavesGuardedClients, lostGuardsOf } from './allow-list-edits.ts'
 import { keepsCheck } from './guard-strength.ts'
 import { changeRisk, siteNameOf, type ChangeRisk } from './risk.ts'
 import {
@@ -76,7 +76,8 @@ function formerSiteOf(diff: ServedDiff): RoutedSite {
  */
 function isExemption(diff: ServedDiff, openRouters: ReadonlySet<LinkedRouter>): boolean {
   const { from, to } = diff
-  if (!isSameOwner(from.linked.service, to.linked.service) || !staysGuarded(diff)) return false
+  if (!isSameOwner(from.linked.service, to.linked.service)) return false
+  if (!staysGuarded(diff)) return leavesGuardedClients(diff)
   return openRouters.has(to.linked) || joinsExemptClients(diff)
 }
 

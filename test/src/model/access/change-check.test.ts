@@ -133,6 +133,14 @@ const manyOffices = {
   ...router(`${anyOf(2, 'Host(`c#.test`)')} && ${anyOf(129, 'ClientIP(`10.0.0.#`)')}`),
   ...backend('web'),
 }
+const guardedExceptFor = (range: string, options: Labels = {}): Labels => ({
+  ...site,
+  ...guarded(`${host} && !ClientIP(\`${range}\`)`, options, 'wan'),
+})
+const intranet = (range: string): Labels => ({
+  ...router(forClients(host, range)),
+  ...guarded(forClients(api, range), {}, 'api'),
+})
 const toHttps = {
   ...prefixed('r.all', { rule: anyHost, middlewares: 'https', ...high }),
   'm.https.redirectscheme.scheme': 'https',
@@ -284,6 +292,40 @@ const cases: Record<string, [Stacks, Stacks, ...string[]]> = {
     { a: exempting(office, high) },
     { a: exempting(host, high) },
     'guard:a.test:a',
+  ],
+  'a wider ClientIP of a site and of its guarded path': [
+    { a: intranet('10.0.0.0/24') },
+    { a: intranet('10.0.0.0/16') },
+  ],
+  'another office that a password leaves out': [
+    { a: guardedExceptFor('10.0.0.1') },
+    { a: guardedExceptFor('10.0.0.2') },
+  ],
+  'a first office that a password leaves out': [
+    { a: { ...site, ...guarded(host, high, 'wan') } },
+    { a: guardedExceptFor('10.0.0.1') },
+    'guard:a.test:a',
+  ],
+  'a password that leaves out everyone': [
+    { a: guardedExceptFor('10.0.0.1') },
+    { a: guardedExceptFor('0.0.0.0/0') },
+    'guard:a.test:a',
+  ],
+  'a password for strangers that loses its priority': [
+    { a: guardedExceptFor('10.0.0.1') },
+    { a: guardedExceptFor('10.0.0.2', low) },
+    'guard:a.test:a',
+  ],
+  'a second host with an allow list for everyone': [
+    { a: guarded(host) },
+    {
+      a: {
+        ...guarded(host),
+        ...using('all', 'Host(`b.test`)', 'b'),
+        ...list('all', '0.0.0.0/1,128.0.0.0/1'),
+      },
+    },
+    'guard:b.test:a',
   ],
   'a narrower ClientIP': [{ a: router(office) }, { a: router(office.replace('/8', '/16')) }],
   'a password that is removed behind a maintenance page': [
@@ -771,4 +813,20 @@ test('names share-with as the remedy for a project that loses its host', () => {
     refusalFor(risks).text.hint,
     'give b_web the label mesh.route.share-with=front, or add --accept route:a.test:front',
   )
+})
+
+test('tells the lists of mesh.route.allow in one stack apart by their sites', () => {
+  const cluster = new OwnedEdge()
+  cluster.deploy('a', 'web', mesh('a.test', { allow: '10.0.0.0/8' }))
+  cluster.deploy('a', 'admin', mesh('a.test/admin', { allow: '10.0.0.1' }))
+  const before = cluster.edge
+  const ids = () =>
+    checkRoutes({ before, after: cluster.edge, changed: new Set(['a_admin']) }).risks.map(
+      ({ id }) => id,
+    )
+
+  cluster.removeService('a_admin')
+  assert.deepEqual(ids(), ['guard:a.test/admin:a'])
+  cluster.deploy('a', 'renamed', mesh('a.test/admin', { allow: '10.0.0.1,10.0.0.2' }))
+  assert.deepEqual(ids(), [])
 })
