@@ -1,12 +1,14 @@
-// The rule for a name that changes its owner. A name means its owner's definition first, and otherwise the only
+// The rules for a name that changes its owner. A name means its owner's definition first, and otherwise the only
 // definition in the cluster. So a missing definition breaks no route while another stack has the same name.
 import type { CompiledEdge } from '../edge/compile.ts'
-import type { EdgeService, RouteProtocol } from '../edge/declarations.ts'
+import { fileOwner, type EdgeService, type RouteProtocol } from '../edge/declarations.ts'
 import { stateOf, type LinkedRouter } from '../edge/link/linked-router.ts'
 import { describeOwner, isSameOwner } from '../edge/ownership.ts'
+import { originOfStep, type StepOrigin } from '../edge/resolve/middlewares.ts'
 import { innerUserOf, type NameUser } from '../edge/resolve/names.ts'
-import { changeRisk, siteNameOf, type ChangeRisk } from './risk.ts'
+import { changeRisk, describeRoute, siteNameOf, type ChangeRisk } from './risk.ts'
 import { sitesOf } from './route-choice.ts'
+import type { RouterChange } from './router-changes.ts'
 
 /** A reference in a router, a chain or an error page. */
 interface NameUse {
@@ -79,3 +81,28 @@ function risksOfForeignName(
     return changeRisk('route', site, [linked.service, definer], text)
   })
 }
+
+/**
+ * Warns of a router that names another stack's guard in place of its own. That may be meant. But `books.test/admin` may
+ * also name `staff` before its own `auth` is renamed, and then gets the `staff` of the stack `demo`.
+ */
+export function findBorrowedGuards({ former, successors }: RouterChange): string[] {
+  const isOwn = ({ definer }: StepOrigin): boolean => isSameOwner(definer, former.service)
+  const had = guardOriginsOf(former)
+  const isNewlyBorrowed = (origin: StepOrigin): boolean =>
+    !isOwn(origin) && origin.definer !== fileOwner && had.every(({ name }) => name !== origin.name)
+
+  return successors.flatMap((next) => {
+    const has = guardOriginsOf(next)
+    if (has.filter(isOwn).length >= had.filter(isOwn).length) return []
+    return has
+      .filter(isNewlyBorrowed)
+      .map(
+        ({ name, definer }) =>
+          `${describeRoute(next)} uses the middleware ${name} of ${describeOwner(definer)} in place of its own guard`,
+      )
+  })
+}
+
+const guardOriginsOf = ({ guardSteps }: LinkedRouter): StepOrigin[] =>
+  guardSteps.flatMap((step) => originOfStep(step) ?? [])

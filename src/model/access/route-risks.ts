@@ -5,7 +5,7 @@ import type { LinkedRouter } from '../edge/link/linked-router.ts'
 import { ownerKeyOf } from '../edge/ownership.ts'
 import { hasAlternatives } from '../edge/rule-overlap.ts'
 import { findBrokenRouters, findHiddenRouters, findUnservedSite } from './broken-routes.ts'
-import { findForeignNames } from './foreign-names.ts'
+import { findBorrowedGuards, findForeignNames } from './foreign-names.ts'
 import { findDroppedGuards, findLiftedGuard } from './lost-guards.ts'
 import { findOpenPath } from './open-paths.ts'
 import { describeRoute, uncheckedRisk, uniqueRisks, type ChangeRisk } from './risk.ts'
@@ -60,7 +60,11 @@ export function checkRoutes({
     ...[...served, ...hidden].flatMap((diff) => findLiftedGuard(diff, openRouters)),
     ...routers.flatMap(findDroppedGuards),
   ])
-  return { risks, warnings: [...new Set(served.flatMap(findOpenPath))] }
+  const warnings = new Set([
+    ...routers.flatMap(findBorrowedGuards),
+    ...served.flatMap(findOpenPath),
+  ])
+  return { risks, warnings: [...warnings] }
 }
 
 /**

@@ -84,6 +84,6 @@ export interface AccessPreview {
   }[]
   /** With `ListsRoutes`: the routers after the change, as `GET /mesh/routes` would list them. */
   readonly Routes?: readonly ApiRouter[]
-  /** New open paths under guarded sites, and the ways past a guard that are new or lead to the proposal's services. */
+  /** The warnings of `checkAccess`, and the ways past a guard that are new or lead to the proposal's services. */
   readonly Warnings: readonly string[]
 }

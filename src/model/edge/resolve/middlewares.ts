@@ -243,7 +243,7 @@ function withSubrequest(
 export const subrequestOf = (step: Middleware): Subrequest | undefined => subrequests.get(step)
 
 /** The middleware that a resolved step comes from. */
-interface StepOrigin {
+export interface StepOrigin {
   /** Such as `staff@file`. */
   readonly name: string
   readonly definer: EdgeService

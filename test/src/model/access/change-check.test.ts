@@ -52,7 +52,7 @@ function stateOf(stacks: Stacks) {
   return { edge, ways: listWays({ services, networks: [], edge }) }
 }
 
-/** Lists the ids of a change's risks, and `warning PATH` for each open path. */
+/** Lists the ids of a change's risks, and `warning SUBJECT` for each warning. */
 function findingsOf(before: Stacks, change: Stacks): string[] {
   const changed = new Set(Object.keys(change).map((stack) => `${stack}_web`))
   const { risks, warnings } = checkAccess(
@@ -60,8 +60,10 @@ function findingsOf(before: Stacks, change: Stacks): string[] {
     stateOf({ ...before, ...change }),
     changed,
   )
-  const paths = warnings.map((text) => `warning ${/ serves (\S+) without /.exec(text)?.[1]}`)
-  return [...risks.map(({ id }) => id), ...paths].sort()
+  const subjects = warnings.map(
+    (text) => `warning ${/ (?:serves|middleware) (\S+) /.exec(text)?.[1]}`,
+  )
+  return [...risks.map(({ id }) => id), ...subjects].sort()
 }
 
 const prefixed = (prefix: string, options: Labels): Labels =>
@@ -529,6 +531,11 @@ const cases: Record<string, [Stacks, Stacks, ...string[]]> = {
     { a: guarded(host), b: users },
     { a: using('pw', host, 'renamed') },
     'route:a.test:a,b',
+  ],
+  "another stack's password in place of the site's own": [
+    { a: guarded(host), b: { 'm.staff.basicauth.users': htpasswd } },
+    { a: guarded(host, { middlewares: 'staff' }) },
+    'warning staff@swarm',
   ],
   'a name in a chain that falls to another stack': [
     { a: using('staff'), sso: { ...chain, ...users }, b: users },
