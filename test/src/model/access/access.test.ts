@@ -158,6 +158,30 @@ const bypassCases: Record<string, [ServiceView[], string?]> = {
     ],
     'https://b.test',
   ],
+  'a guarded host whose path is rewritten, beside a host whose path is not': [
+    [
+      service({
+        ...site,
+        ...admin,
+        ...router('z', 'Host(`z.test`) && PathPrefix(`/admin`)', {
+          tls: 'true',
+          middlewares: 'pw,strip',
+        }),
+        'traefik.http.middlewares.strip.stripprefix.prefixes': '/admin',
+      }),
+    ],
+    'https://a.test',
+  ],
+  'a redirect to HTTP, which leaves cleartext as it is': [
+    [
+      service({
+        ...login,
+        ...toHttps,
+        'traefik.http.middlewares.https.redirectscheme.scheme': 'http',
+      }),
+    ],
+    'http://a.test',
+  ],
   'a webhook': [[service({ ...login, ...hook })], 'https://a.test/hook$'],
   'a second host without the guarded path': [
     [service({ ...admin, ...router('site', `${host} || Host(\`b.test\`)`) })],

@@ -170,6 +170,7 @@ test('guarded tasks are lent only by share-with, and access agrees on what a gua
     [guarded('shop'), true],
     [open('shop', `${shop} && ClientIP(\`${office}\`)`), true],
     [guarded('shop', shop, '0.0.0.0/0'), false],
+    [open('shop', `${shop} && ClientIP(\`0.0.0.0/0\`)`), false],
     [open('shop'), false],
   ] as const) {
     const site = withStacks({ shop: labels, x: borrower })
@@ -214,6 +215,68 @@ test('the dynamic file needs no label, and its backend lends nothing further', (
   const site = withStacks({ shop: guarded('shop'), x: { ...borrower, 'r.x.service': 'f@file' } })
   site.configure({ Dynamic: { http } })
   assert.deepEqual([site.get('file.test'), site.get('x.test')], ['shop_web', '503'])
+})
+
+/** A dynamic file that routes `file.test` to one server, behind an allow list. */
+const guardingFile = (url: string) => ({
+  Dynamic: {
+    http: {
+      routers: { f: { rule: 'Host(`file.test`)', service: 'f', middlewares: ['lan'] } },
+      services: { f: { loadBalancer: { servers: [{ url }] } } },
+      middlewares: { lan: { ipAllowList: { sourceRange: [office] } } },
+    },
+  },
+})
+
+test('a guard in the dynamic file keeps other stacks from its tasks and its servers', () => {
+  const site = withStacks({ shop: { 's.shop.loadbalancer.server.port': '80' }, x: borrower })
+  assert.equal(site.configure(guardingFile('http://shop_web')).get('x.test'), '503')
+
+  site
+    .configure(guardingFile('http://192.0.2.7'))
+    .deploy('x', 'web', { ...borrower, 'r.x.service': 'f@file' })
+  assert.equal(site.get('x.test'), '503')
+})
+
+test('a container gets no host that the dynamic file routes to a service', () => {
+  const site = withStacks({ shop: {} }).configure(guardingFile('http://shop_web'))
+  site.run('x', 'web', { ...open('file'), 'r.file.priority': '900' })
+  assert.equal(site.get('file.test'), `${office} shop_web`)
+})
+
+test('share-with lends guarded tasks only from their owner, and only to whom it names', () => {
+  const fateOf = (ofShop: ShortLabels, ofBorrower: ShortLabels = {}) =>
+    withStacks({ shop: { ...guarded('shop'), ...ofShop }, x: { ...borrower, ...ofBorrower } }).get(
+      'x.test',
+    )
+  assert.deepEqual(
+    ['*', 'x_web', 'y,x', 'x_', 'xy'].map((names) => fateOf(sharedWith(names))),
+    ['shop_web', 'shop_web', 'shop_web', '503', '503'],
+  )
+  assert.equal(fateOf({}, sharedWith('shop')), '503')
+})
+
+test('a stack, a lone service, a project and a lone container of one name are four owners', () => {
+  const services = withStacks({ shop: guarded('shop') })
+  services.deploy('', 'shop', borrower)
+  const containers = new OwnedEdge().run('shop', 'web', guarded('shop')).run('', 'shop', borrower)
+  assert.deepEqual([services.get('x.test'), containers.get('x.test')], ['503', '503'])
+})
+
+test("a service gets no container's middleware through a chain that another route has used", () => {
+  const http = {
+    routers: { f: { rule: 'Host(`file.test`)', service: 'f', middlewares: ['staff'] } },
+    services: { f: { loadBalancer: { servers: [{ url: 'http://192.0.2.7' }] } } },
+    middlewares: { staff: { chain: { middlewares: ['lan@docker'] } } },
+  }
+  const site = new OwnedEdge().configure({ Dynamic: { http } }).run('gate', 'web', allowList())
+  site.deploy('shop', 'web', using('shop', 'staff@file'))
+  assert.deepEqual([site.get('file.test'), site.get('shop.test')], [`${office} dns`, '503'])
+})
+
+test("a container with a service's labels is no replica of that service", () => {
+  const labels = open('all', 'PathPrefix(`/`)')
+  assert.doesNotMatch(withStacks({ shop: labels }).run('x', 'web', labels).get('shop.test'), /,/)
 })
 
 test("an error page comes from another owner's guarded tasks only if they are shared", () => {

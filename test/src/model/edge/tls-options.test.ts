@@ -119,3 +119,27 @@ test('under default options, the part of a router without TLS forwards nothing',
     'true forward',
   ])
 })
+
+test('the default options guard a host without TLS too, but no route that passes TLS through', () => {
+  const relay = {
+    'traefik.tcp.routers.relay.rule': 'HostSNI(`b.test`)',
+    'traefik.tcp.routers.relay.tls.passthrough': 'true',
+    'traefik.tcp.services.relay.loadbalancer.server.port': '443',
+  }
+  const { routers } = compileLabels(
+    {
+      a: {
+        ...router('site', '/'),
+        'r.plain.rule': 'Host(`a.test`)',
+        's.a.loadbalancer.server.port': '80',
+        ...relay,
+      },
+    },
+    { Dynamic: { tls: { options: { default: caOf('one') } } } },
+  )
+  assert.deepEqual(routers.map(({ name, isGuarded }) => `${name} ${isGuarded}`).sort(), [
+    'plain true',
+    'relay false',
+    'site true',
+  ])
+})
