@@ -50,14 +50,14 @@ export const areas: Readonly<Record<string, MutationArea>> = {
     sources: ['src/model/edge/{order,link,resolve}/*.ts', 'src/model/edge/ownership.ts'],
     tests: [
       'test/src/model/edge/**/!(label-cases|reuse).test.ts',
-      'test/src/model/{access/change-check,edge/reuse}.test.ts',
+      'test/src/model/{access/check/change-check,edge/reuse}.test.ts',
     ],
     share: 0.04,
   },
   access: {
-    sources: ['src/model/access/*.ts'],
+    sources: ['src/model/access/**/*.ts'],
     tests: [
-      'test/src/model/access/!(scope).test.ts',
+      'test/src/model/access/**/!(scope).test.ts',
       'test/src/{api/access/access,clients/meshctl/change-check,model/access/scope}.test.ts',
     ],
     share: 0.035,

@@ -2,10 +2,9 @@
 import type { EdgeService } from '../edge/declarations.ts'
 import type { LinkedRouter } from '../edge/link/linked-router.ts'
 import { describeOwner } from '../edge/ownership.ts'
-import { overlapOf } from '../edge/rule-overlap.ts'
+import { allOf, overlapOf } from '../edge/rule-overlap.ts'
 import { coversChecks, hasMovedToStack } from './guard-strength.ts'
 import { GuardedWays } from './guarded-ways.ts'
-import { allOf } from './route-choice.ts'
 import { allPorts, describeClients, describeGuards, isOpenToAnyone, wayKeyOf } from './way.ts'
 import {
   describeAllowed,

@@ -29,6 +29,9 @@ const maxCachedSamples = 20_000
 const sampleLabels = ['a', 'sample']
 const sampleTails = ['', '/a', '/x-9/Y.z']
 
+/** Returns the matcher for the requests that meet all conditions. */
+export const allOf = (operands: readonly Matcher[]): Matcher => ({ kind: 'and', operands })
+
 /** Splits a rule into its alternatives (disjunctive normal form). */
 export const termsOf = (matcher: Matcher): RuleTerm[] =>
   alternativesOf(matcher).map((conditions) => ({

@@ -1,12 +1,12 @@
 // The rules for a name that changes its owner. A name means its owner's definition first, and otherwise the only
 // definition in the cluster. So a missing definition breaks no route while another stack has the same name.
-import type { CompiledEdge } from '../edge/compile.ts'
-import { fileOwner, type EdgeService, type RouteProtocol } from '../edge/declarations.ts'
-import { stateOf, type LinkedRouter } from '../edge/link/linked-router.ts'
-import { describeOwner, isSameOwner } from '../edge/ownership.ts'
-import { originOfStep, type StepOrigin } from '../edge/resolve/middlewares.ts'
-import { innerUserOf, type NameUser } from '../edge/resolve/names.ts'
-import { changeRisk, describeRoute, siteNameOf, type ChangeRisk } from './risk.ts'
+import type { CompiledEdge } from '../../edge/compile.ts'
+import { fileOwner, type EdgeService, type RouteProtocol } from '../../edge/declarations.ts'
+import { stateOf, type LinkedRouter } from '../../edge/link/linked-router.ts'
+import { describeOwner, isSameOwner } from '../../edge/ownership.ts'
+import { originOfStep, type StepOrigin } from '../../edge/resolve/middlewares.ts'
+import { innerUserOf, type NameUser } from '../../edge/resolve/names.ts'
+import { changeRisk, describeRoute, siteNameOf, type ChangeRisk } from '../risk.ts'
 import { sitesOf } from './route-choice.ts'
 import type { RouterChange } from './router-changes.ts'
 

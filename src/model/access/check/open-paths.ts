@@ -1,9 +1,9 @@
 // The warning about an open path under another owner's guarded site. Such a path leads to other tasks, and is
 // often meant to be open, as a common `/robots.txt` is. So it is no risk.
-import { byPrecedence } from '../edge/order/precedence.ts'
-import { describeOwner, isSameOwner } from '../edge/ownership.ts'
-import { missingIn } from './guard-strength.ts'
-import { describeRoute, siteNameOf } from './risk.ts'
+import { byPrecedence } from '../../edge/order/precedence.ts'
+import { describeOwner, isSameOwner } from '../../edge/ownership.ts'
+import { missingIn } from '../guard-strength.ts'
+import { describeRoute, siteNameOf } from '../risk.ts'
 import {
   coversPaths,
   guardsOfSite,
@@ -14,7 +14,7 @@ import {
   type RoutedSite,
 } from './route-choice.ts'
 import type { ServedDiff } from './route-diff.ts'
-import { describeGuards } from './way.ts'
+import { describeGuards } from '../way.ts'
 
 /**
  * Warns of a path that newly lacks the guards of the site around it. Either a stack adds `a.test/api` under

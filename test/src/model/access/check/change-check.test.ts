@@ -3,13 +3,13 @@ import { test } from 'node:test'
 import { refusalFor } from '#clients/meshctl/migration/run-plan.ts'
 import { Catalog } from '#mesh/catalog/catalog.ts'
 import { accessStateOf, plannedService } from '#model/access/access-state.ts'
-import { checkAccess } from '#model/access/change-check.ts'
+import { checkAccess } from '#model/access/check/change-check.ts'
 import { listWays } from '#model/access/list-ways.ts'
-import { checkRoutes } from '#model/access/route-risks.ts'
+import { checkRoutes } from '#model/access/check/route-risks.ts'
 import { defaultEdgeSettings, type EdgeSettings } from '#model/edge/settings.ts'
 import { OwnedEdge } from '#test/support/owned-edge.ts'
-import { compileViews } from '../edge/compile-labels.ts'
-import { htpasswd, labelsOf } from '../edge/label-cases.ts'
+import { compileViews } from '../../edge/compile-labels.ts'
+import { htpasswd, labelsOf } from '../../edge/label-cases.ts'
 
 type Labels = Record<string, string>
 /** By stack: the labels of its service `STACK_web`, in the form of `labelsOf`. Null removes the stack. */

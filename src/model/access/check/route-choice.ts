@@ -1,17 +1,16 @@
 // The route that gets some requests, and the facts about it that the rules of the check share.
-import { memoize } from '../catalog-object.ts'
-import type { CompiledEdge } from '../edge/compile.ts'
-import type { EdgeService } from '../edge/declarations.ts'
-import { redirectedRequestsOf } from '../edge/link/guards.ts'
-import { isTlsInput, type LinkedRouter } from '../edge/link/linked-router.ts'
-import type { EdgeUpstream } from '../edge/resolve/upstreams.ts'
-import type { Matcher } from '../edge/route-model.ts'
-import { overlapOf, termsOf, type RuleTerm } from '../edge/rule-overlap.ts'
-import { missingIn } from './guard-strength.ts'
-import { guardsOf } from './guards.ts'
-import { isHostCondition } from './route-address.ts'
-import type { RouteCoverage } from './route-coverage.ts'
-import type { AccessGuard } from './way.ts'
+import { memoize } from '../../catalog-object.ts'
+import type { CompiledEdge } from '../../edge/compile.ts'
+import type { EdgeService } from '../../edge/declarations.ts'
+import { redirectedRequestsOf } from '../../edge/link/guards.ts'
+import { isTlsInput, type LinkedRouter } from '../../edge/link/linked-router.ts'
+import type { EdgeUpstream } from '../../edge/resolve/upstreams.ts'
+import { allOf, overlapOf, termsOf, type RuleTerm } from '../../edge/rule-overlap.ts'
+import { missingIn } from '../guard-strength.ts'
+import { guardsOf } from '../guards.ts'
+import { isHostCondition } from '../route-address.ts'
+import type { RouteCoverage } from '../route-coverage.ts'
+import type { AccessGuard } from '../way.ts'
 
 /** The requests that meet some conditions, and arrive in the same way. */
 export interface RequestSet {
@@ -44,9 +43,6 @@ export interface RouteChoice extends RoutedSite {
 /** Lists the sites of a router. A router with an invalid rule has none. */
 export const sitesOf = (linked: LinkedRouter): RoutedSite[] =>
   linked.router.matcher ? termsOf(linked.router.matcher).map((term) => ({ linked, term })) : []
-
-/** Returns the matcher for the requests that meet all conditions. */
-export const allOf = (operands: readonly Matcher[]): Matcher => ({ kind: 'and', operands })
 
 /** Whether a route is for hosts that `other` does not match, as `*.test` is beside `a.test`. */
 export const isForMoreHosts = ({ term }: RoutedSite, other: RoutedSite): boolean =>

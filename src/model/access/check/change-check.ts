@@ -1,11 +1,11 @@
 // The check before a change: finds what it would take, break or open.
-import type { CompiledEdge } from '../edge/compile.ts'
-import { describeBypassed, describeBypassers, isOpenOnPurpose } from './bypasses.ts'
-import { missingIn } from './guard-strength.ts'
-import { GuardedWays, passesEveryPath } from './guarded-ways.ts'
-import { changeRisk, siteNameOf, uniqueRisks, type ChangeRisk } from './risk.ts'
-import { checkRoutes, type CheckResult } from './route-risks.ts'
-import { withoutRepeats, type AccessWay } from './way.ts'
+import type { CompiledEdge } from '../../edge/compile.ts'
+import { describeBypassed, describeBypassers, isOpenOnPurpose } from '../bypasses.ts'
+import { missingIn } from '../guard-strength.ts'
+import { GuardedWays, passesEveryPath } from '../guarded-ways.ts'
+import { changeRisk, siteNameOf, uniqueRisks, type ChangeRisk } from '../risk.ts'
+import { checkRoutes, type ChangeFindings } from './route-risks.ts'
+import { withoutRepeats, type AccessWay } from '../way.ts'
 
 /** The cluster before or after a change. */
 export interface CheckedState {
@@ -24,7 +24,7 @@ export function checkAccess(
   before: CheckedState,
   after: CheckedState,
   changed: ReadonlySet<string>,
-): CheckResult {
+): ChangeFindings {
   const openRouters = new Set(
     after.ways.filter(isOpenOnPurpose).flatMap(({ route }) => route?.linked ?? []),
   )

@@ -1,12 +1,12 @@
 // The rules for the risks `guard` and `login`: requests would no longer pass a guard that they pass now.
-import { parseHttpUrl } from '../edge/http-url.ts'
-import type { LinkedRouter } from '../edge/link/linked-router.ts'
-import { describeOwner, isSameOwner } from '../edge/ownership.ts'
-import { subrequestOf } from '../edge/resolve/middlewares.ts'
-import { jsonEqual } from '../json-equal.ts'
+import { parseHttpUrl } from '../../edge/http-url.ts'
+import type { LinkedRouter } from '../../edge/link/linked-router.ts'
+import { describeOwner, isSameOwner } from '../../edge/ownership.ts'
+import { subrequestOf } from '../../edge/resolve/middlewares.ts'
+import { jsonEqual } from '../../json-equal.ts'
 import { joinsExemptClients, leavesGuardedClients, lostGuardsOf } from './allow-list-edits.ts'
-import { keepsCheck } from './guard-strength.ts'
-import { changeRisk, siteNameOf, type ChangeRisk } from './risk.ts'
+import { keepsCheck } from '../guard-strength.ts'
+import { changeRisk, siteNameOf, type ChangeRisk } from '../risk.ts'
 import {
   coversPaths,
   coversSite,
@@ -20,7 +20,7 @@ import {
 } from './route-choice.ts'
 import type { ServedDiff } from './route-diff.ts'
 import type { RouterChange } from './router-changes.ts'
-import { describeGuards, type AccessGuard } from './way.ts'
+import { describeGuards, type AccessGuard } from '../way.ts'
 
 /** Some requests, with the guards that their new route lacks. */
 interface GuardLoss extends ServedDiff {

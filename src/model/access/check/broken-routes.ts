@@ -1,12 +1,12 @@
 // The rules for the risk `route`: a route works now, stays declared, and would no longer work.
-import { memoize } from '../catalog-object.ts'
-import type { CompiledEdge } from '../edge/compile.ts'
-import { isClosedRouter, stateOf, type LinkedRouter } from '../edge/link/linked-router.ts'
-import { describeOwner, isSameOwner, ownerKeyOf, shareHintOf } from '../edge/ownership.ts'
-import { exactHostOf } from '../edge/rule-overlap.ts'
-import { jsonEqual } from '../json-equal.ts'
-import { lacksServer, looksLikeServiceName } from './guard-strength.ts'
-import { changeRisk, describeRoute, siteNameOf, type ChangeRisk } from './risk.ts'
+import { memoize } from '../../catalog-object.ts'
+import type { CompiledEdge } from '../../edge/compile.ts'
+import { isClosedRouter, stateOf, type LinkedRouter } from '../../edge/link/linked-router.ts'
+import { describeOwner, isSameOwner, ownerKeyOf, shareHintOf } from '../../edge/ownership.ts'
+import { exactHostOf } from '../../edge/rule-overlap.ts'
+import { jsonEqual } from '../../json-equal.ts'
+import { lacksServer, looksLikeServiceName } from '../guard-strength.ts'
+import { changeRisk, describeRoute, siteNameOf, type ChangeRisk } from '../risk.ts'
 import {
   coversSite,
   isForMoreHosts,

@@ -1,14 +1,14 @@
 // Applies the rules of the check to the routes of two edges.
-import type { CompiledEdge } from '../edge/compile.ts'
-import { fileOwner } from '../edge/declarations.ts'
-import type { LinkedRouter } from '../edge/link/linked-router.ts'
-import { ownerKeyOf } from '../edge/ownership.ts'
-import { hasAlternatives } from '../edge/rule-overlap.ts'
+import type { CompiledEdge } from '../../edge/compile.ts'
+import { fileOwner } from '../../edge/declarations.ts'
+import type { LinkedRouter } from '../../edge/link/linked-router.ts'
+import { ownerKeyOf } from '../../edge/ownership.ts'
+import { hasAlternatives } from '../../edge/rule-overlap.ts'
 import { findBrokenRouters, findHiddenRouters, findUnservedSite } from './broken-routes.ts'
 import { findBorrowedGuards, findForeignNames } from './foreign-names.ts'
 import { findDroppedGuards, findLiftedGuard } from './lost-guards.ts'
 import { findOpenPath } from './open-paths.ts'
-import { describeRoute, uncheckedRisk, uniqueRisks, type ChangeRisk } from './risk.ts'
+import { describeRoute, uncheckedRisk, uniqueRisks, type ChangeRisk } from '../risk.ts'
 import { diffRoutes, hasRoute, type ServedDiff } from './route-diff.ts'
 import { diffRouters } from './router-changes.ts'
 import { findTakenSite } from './taken-sites.ts'
@@ -25,7 +25,7 @@ interface ChangeOfRoutes {
 }
 
 /** What the check finds in a change. */
-export interface CheckResult {
+export interface ChangeFindings {
   /** Each id once. */
   readonly risks: readonly ChangeRisk[]
   /** What the operator should know, but need not answer. */
@@ -38,7 +38,7 @@ export function checkRoutes({
   after,
   changed,
   openRouters = new Set(),
-}: ChangeOfRoutes): CheckResult {
+}: ChangeOfRoutes): ChangeFindings {
   if (before === null || after === null) return { risks: [], warnings: [] }
   const services = [fileOwner, ...before.services, ...after.services]
   const authors = new Set(services.filter(({ name }) => changed.has(name)).map(ownerKeyOf))

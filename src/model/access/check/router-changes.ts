@@ -1,7 +1,7 @@
 // Pairs the routers of two edges, whether or not they get requests.
-import type { CompiledEdge } from '../edge/compile.ts'
-import type { LinkedRouter } from '../edge/link/linked-router.ts'
-import { ownerKeyOf } from '../edge/ownership.ts'
+import type { CompiledEdge } from '../../edge/compile.ts'
+import type { LinkedRouter } from '../../edge/link/linked-router.ts'
+import { ownerKeyOf } from '../../edge/ownership.ts'
 
 /** A router that a change affects. */
 export interface RouterChange {

@@ -1,20 +1,20 @@
 // Recognizes that an owner only edits the addresses of its own allow list. That is as common as a new user of
 // a password, so it needs no answer: a CI job would keep the id, which also accepts the loss of every guard.
 import { coversAddressFamily } from '#mesh/base/ip-address.ts'
-import { memoize } from '../catalog-object.ts'
-import type { CompiledEdge } from '../edge/compile.ts'
-import { isServed, type LinkedRouter } from '../edge/link/linked-router.ts'
-import type { IpAllowListMiddleware } from '../edge/middleware.ts'
-import { byPrecedence } from '../edge/order/precedence.ts'
-import { ownerKeyOf } from '../edge/ownership.ts'
-import { originOfStep } from '../edge/resolve/middlewares.ts'
-import type { Matcher } from '../edge/route-model.ts'
-import { termsOf } from '../edge/rule-overlap.ts'
-import { jsonEqual } from '../json-equal.ts'
-import { missingIn } from './guard-strength.ts'
+import { memoize } from '../../catalog-object.ts'
+import type { CompiledEdge } from '../../edge/compile.ts'
+import { isServed, type LinkedRouter } from '../../edge/link/linked-router.ts'
+import type { IpAllowListMiddleware } from '../../edge/middleware.ts'
+import { byPrecedence } from '../../edge/order/precedence.ts'
+import { ownerKeyOf } from '../../edge/ownership.ts'
+import { originOfStep } from '../../edge/resolve/middlewares.ts'
+import type { Matcher } from '../../edge/route-model.ts'
+import { termsOf } from '../../edge/rule-overlap.ts'
+import { jsonEqual } from '../../json-equal.ts'
+import { missingIn } from '../guard-strength.ts'
 import { guardsOfSite, shareTasks, sitesOf, type RoutedSite } from './route-choice.ts'
 import type { ServedDiff } from './route-diff.ts'
-import type { AccessGuard } from './way.ts'
+import type { AccessGuard } from '../way.ts'
 
 /** Lists the guards of `from` that `to` neither keeps nor has with edited addresses. */
 export const lostGuardsOf = (from: RoutedSite, to: RoutedSite): AccessGuard[] =>

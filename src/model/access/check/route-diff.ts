@@ -4,16 +4,16 @@ import {
   isTlsInput,
   secureInput,
   type LinkedRouter,
-} from '../edge/link/linked-router.ts'
-import { byPrecedence } from '../edge/order/precedence.ts'
-import type { CompiledEdge } from '../edge/compile.ts'
-import { RivalIndex } from './rival-index.ts'
-import type { Matcher } from '../edge/route-model.ts'
-import { coverageOf, type RouteCoverage } from './route-coverage.ts'
-import { exactHostOf, overlapOf, termsOf, type RuleTerm } from '../edge/rule-overlap.ts'
-import { httpEntryPoint, httpsEntryPoint } from '../edge/settings.ts'
-import { jsonEqual } from '../json-equal.ts'
-import { allOf, type MatchingRoute, type RequestSet, type RouteChoice } from './route-choice.ts'
+} from '../../edge/link/linked-router.ts'
+import { byPrecedence } from '../../edge/order/precedence.ts'
+import type { CompiledEdge } from '../../edge/compile.ts'
+import { RivalIndex } from '../rival-index.ts'
+import type { Matcher } from '../../edge/route-model.ts'
+import { coverageOf, type RouteCoverage } from '../route-coverage.ts'
+import { allOf, exactHostOf, overlapOf, termsOf, type RuleTerm } from '../../edge/rule-overlap.ts'
+import { httpEntryPoint, httpsEntryPoint } from '../../edge/settings.ts'
+import { jsonEqual } from '../../json-equal.ts'
+import { type MatchingRoute, type RequestSet, type RouteChoice } from './route-choice.ts'
 
 /** Some requests that had a route before a change. Their route may be the same afterwards. */
 export interface RouteDiff extends RequestSet {

@@ -1,18 +1,18 @@
 // The rules for the risk `site`: an owner loses a site, or must share it, through the change of another owner.
-import { memoize } from '../catalog-object.ts'
-import type { CompiledEdge } from '../edge/compile.ts'
-import type { EdgeService } from '../edge/declarations.ts'
-import { isTlsInput, type LinkedRouter } from '../edge/link/linked-router.ts'
+import { memoize } from '../../catalog-object.ts'
+import type { CompiledEdge } from '../../edge/compile.ts'
+import type { EdgeService } from '../../edge/declarations.ts'
+import { isTlsInput, type LinkedRouter } from '../../edge/link/linked-router.ts'
 import {
   describeOwner,
   isSameOwner,
   isSharedWith,
   ownerKeyOf,
   ownerNameOf,
-} from '../edge/ownership.ts'
-import { coversClientAuth } from '../edge/tls-requirement.ts'
-import { jsonEqual } from '../json-equal.ts'
-import { changeRisk, siteNameOf, type ChangeRisk } from './risk.ts'
+} from '../../edge/ownership.ts'
+import { coversClientAuth } from '../../edge/tls-requirement.ts'
+import { jsonEqual } from '../../json-equal.ts'
+import { changeRisk, siteNameOf, type ChangeRisk } from '../risk.ts'
 import {
   coversSite,
   endpointsOf,
