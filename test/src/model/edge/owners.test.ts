@@ -279,6 +279,22 @@ test("a container with a service's labels is no replica of that service", () => 
   assert.doesNotMatch(withStacks({ shop: labels }).run('x', 'web', labels).get('shop.test'), /,/)
 })
 
+test('a guarded path that cannot be built does not fall to the open site around it', () => {
+  for (const mistake of [
+    { 'r.admin.service': 'gone' },
+    { 'r.admin.middlewares': 'gone' },
+    { 'r.admin.middlewares': 'staff', 'm.staff.chain.middlewares': 'lan,gone' },
+    { 'r.admin.middlewares': 'staff', 'm.staff.chain.middlewares': 'lan,staff' },
+    { 'm.lan.ipallowlist.sourcerange': 'office' },
+    { 'r.admin.rule': 'Hots(`shop.test`)' },
+  ]) {
+    const site = withStacks({
+      shop: { ...guarded('admin', admin), 'r.site.rule': shop, ...mistake },
+    })
+    assert.equal(site.get('shop.test/admin'), '503', JSON.stringify(mistake))
+  }
+})
+
 test("an error page comes from another owner's guarded tasks only if they are shared", () => {
   const errors = { 'm.e.errors.service': 'shop', 'm.e.errors.status': '400-499' }
   for (const [ofShop, ofOther, hasPage] of [

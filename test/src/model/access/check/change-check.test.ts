@@ -355,6 +355,56 @@ const cases: Record<string, [Stacks, Stacks, ...string[]]> = {
     { a: site },
     'guard:a.test:a',
   ],
+  'a password that the second of two routers with one rule loses': [
+    { a: { ...guarded(host, high, 'first'), ...guarded(host) } },
+    { a: { ...guarded(host, high, 'first'), ...site } },
+    'guard:a.test:a',
+  ],
+  'a password that is removed from a pattern of hosts': [
+    { a: guarded('HostRegexp(`^b`)') },
+    { a: router('HostRegexp(`^b`)') },
+    'guard:{^b}:a',
+  ],
+  'a password in place of a login': [
+    { a: asking('http://gate.example/') },
+    { a: guarded(host) },
+    'guard:a.test:a',
+  ],
+  'a login in place of a password': [
+    { a: guarded(host) },
+    { a: asking('http://gate.example/') },
+    'guard:a.test:a',
+  ],
+  'another path of a login outside the cluster': [
+    { a: asking('http://gate.example/admins') },
+    { a: asking('http://gate.example/all') },
+    'login:a.test:a',
+  ],
+  'a removed site that falls to a catch-all with its tasks': [
+    { a: exempting(anyHost, low) },
+    { a: router(anyHost, low, 'lan') },
+    'guard:a.test:a',
+  ],
+  'an open wildcard in front of a guarded site': [
+    { a: { ...guarded(host), ...sharing } },
+    { b: router('HostRegexp(`^a`)', high) },
+    'guard:a.test:a,b',
+  ],
+  'a cleartext route that loses its redirect to the guarded site': [
+    { a: { ...guarded(host), ...toHttps, 'r.all.rule': host } },
+    { a: { ...guarded(host), 'r.all.rule': host } },
+    'guard:a.test:a',
+  ],
+  'a takeover with share-with on the side that takes': [
+    { b: site },
+    { a: { ...router(host, high), ...sharing } },
+    'site:a.test:a,b',
+  ],
+  'a closed route that outranks a site': [
+    { a: { ...site, ...sharing } },
+    { b: router(host, { ...high, middlewares: 'gone' }) },
+    'route:a.test:a',
+  ],
   'a password that is removed from a closed route': [
     { a: mesh('a.test', { ...password, middlewares: 'x@file' }) },
     { a: mesh('a.test') },
@@ -836,4 +886,18 @@ test('tells the lists of mesh.route.allow in one stack apart by their sites', ()
   assert.deepEqual(ids(), ['guard:a.test/admin:a'])
   cluster.deploy('a', 'renamed', mesh('a.test/admin', { allow: '10.0.0.1,10.0.0.2' }))
   assert.deepEqual(ids(), [])
+})
+
+test('stops for a login that asks another service of the same stack', () => {
+  const cluster = new OwnedEdge()
+  for (const name of ['gate', 'docs']) cluster.deploy('sso', name)
+  cluster.deploy('a', 'web', { ...asking('http://sso_gate/'), ...backend('web') })
+  const before = cluster.edge
+  cluster.deploy('a', 'web', { ...asking('http://sso_docs/'), ...backend('web') })
+
+  const { risks } = checkRoutes({ before, after: cluster.edge, changed: new Set(['a_web']) })
+  assert.deepEqual(
+    risks.map(({ id }) => id),
+    ['login:a.test:a,sso'],
+  )
 })
