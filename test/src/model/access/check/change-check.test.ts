@@ -6,9 +6,10 @@ import { accessStateOf, plannedService } from '#model/access/access-state.ts'
 import { checkAccess } from '#model/access/check/change-check.ts'
 import { listWays } from '#model/access/list-ways.ts'
 import { checkRoutes } from '#model/access/check/route-risks.ts'
+import { compileServices } from '#model/cluster/edge.ts'
 import { defaultEdgeSettings, type EdgeSettings } from '#model/edge/settings.ts'
+import type { ServiceView } from '#model/service.ts'
 import { OwnedEdge } from '#test/support/owned-edge.ts'
-import { compileViews } from '../../edge/compile-labels.ts'
 import { htpasswd, labelsOf } from '../../edge/label-cases.ts'
 
 type Labels = Record<string, string>
@@ -16,7 +17,9 @@ type Labels = Record<string, string>
 type Stacks = Record<string, Labels | null>
 
 const caOf = (name: string) => ({ clientAuth: { caFiles: [`-----BEGIN CERTIFICATE-----${name}`] } })
-const settings: Partial<EdgeSettings> = {
+const settings: EdgeSettings = {
+  ...defaultEdgeSettings,
+  Enabled: true,
   EntryPoints: [
     ...defaultEdgeSettings.EntryPoints,
     { Name: 'db', Protocol: 'tcp', Port: 5432 },
@@ -46,20 +49,22 @@ function serviceOf(stack: string, { published, ...short }: Labels) {
   })
 }
 
-function stateOf(stacks: Stacks) {
-  const services = Object.entries(stacks).flatMap(([name, it]) => (it ? serviceOf(name, it) : []))
-  const edge = compileViews(services, settings)
+const servicesOf = (stacks: Stacks): ServiceView[] =>
+  Object.entries(stacks).flatMap(([name, it]) => (it ? serviceOf(name, it) : []))
+
+function stateOf(services: readonly ServiceView[]) {
+  const edge = compileServices(settings, services)
   return { edge, ways: listWays({ services, networks: [], edge }) }
 }
 
 /** Lists the ids of a change's risks, and `warning SUBJECT` for each warning. */
 function findingsOf(before: Stacks, change: Stacks): string[] {
   const changed = new Set(Object.keys(change).map((stack) => `${stack}_web`))
-  const { risks, warnings } = checkAccess(
-    stateOf(before),
-    stateOf({ ...before, ...change }),
-    changed,
-  )
+  // As in a cluster, an unchanged service keeps its identity, so the check must find its routers as neighbours.
+  const deployed = servicesOf(before)
+  const next = [...deployed.filter(({ name }) => !changed.has(name)), ...servicesOf(change)]
+
+  const { risks, warnings } = checkAccess(stateOf(deployed), stateOf(next), changed)
   const subjects = warnings.map(
     (text) => `warning ${/ (?:serves|middleware) (\S+) /.exec(text)?.[1]}`,
   )
@@ -899,5 +904,26 @@ test('stops for a login that asks another service of the same stack', () => {
   assert.deepEqual(
     risks.map(({ id }) => id),
     ['login:a.test:a,sso'],
+  )
+})
+
+// This is no row of `cases`, because the router of `a.test/shop` must keep its identity, as in a cluster.
+test("stops for a client certificate beside another stack's path that only redirects", () => {
+  const cluster = new OwnedEdge().configure(settings)
+  cluster.deploy('a', 'web', {
+    ...router(`${host} && PathPrefix(\`/shop\`)`, {
+      middlewares: 'moved',
+      service: 'noop@internal',
+    }),
+    ...prefixed('m.moved.redirectregex', { regex: '.*', replacement: 'https://shop.test/' }),
+    ...backend('web'),
+  })
+  const before = cluster.edge
+  cluster.deploy('b', 'web', { ...router(api, staff, 'api'), ...backend('api') })
+
+  const { risks } = checkRoutes({ before, after: cluster.edge, changed: new Set(['b_web']) })
+  assert.deepEqual(
+    risks.map(({ id }) => id),
+    ['site:a.test/shop:a,b'],
   )
 })
