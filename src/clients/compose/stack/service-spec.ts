@@ -7,7 +7,6 @@ import type {
   ServiceMode,
   ServiceSpec,
   TaskSpec,
-  UpdateConfig,
 } from '#model/docker.ts'
 import type { DeviceRequest } from '#model/labels/container-options.ts'
 import { addressLabels, containerLabels, splitSecurityOptions } from '#model/labels/write-labels.ts'
@@ -21,6 +20,7 @@ import { reject, type Diagnostics } from '../syntax/diagnostics.ts'
 import { compact, plainMap, sortedBy, toContainerSpec, withNamespace } from './container-spec.ts'
 import { routeLabelsOf } from './route-labels.ts'
 import { clusterName, serviceName } from './swarm-limits.ts'
+import { withUpdateConfigs } from './update-config.ts'
 
 /** What the conversion of a project needs. */
 export interface ConversionContext {
@@ -28,8 +28,6 @@ export interface ConversionContext {
   readonly diagnostics: Diagnostics
   readonly readFile: ReadFile
 }
-
-type Deploy = NonNullable<ComposeService['deploy']>
 
 /**
  * Builds the spec of a service. Networks are given by name.
@@ -82,15 +80,11 @@ export function toServiceSpec(
         compact({ Name: service.logging.driver, Options: plainMap(service.logging.options) }),
     }),
     Mode,
-    UpdateConfig: isJob
-      ? undefined
-      : toUpdateConfig(deploy.update_config ?? defaultUpdate(service, project)),
-    RollbackConfig: toUpdateConfig(deploy.rollback_config),
     EndpointSpec: compact({ Mode: deploy.endpoint_mode || undefined, Ports: ports.configs }),
   })
 
   warnOfMisplacedLabel(service, diagnostics)
-  return spec
+  return withUpdateConfigs(spec, service, project)
 }
 
 /** The service keys that meshd honours, while `docker stack` accepts and drops them. */
@@ -220,30 +214,6 @@ function toPlacement({ deploy, platform }: ComposeService): TaskSpec['Placement'
     Preferences: preferences?.map(({ spread = '' }) => ({ Spread: { SpreadDescriptor: spread } })),
     MaxReplicas: max_replicas_per_node || undefined,
     Platforms: platform ? [{ Architecture, OS }] : undefined,
-  })
-}
-
-/**
- * Returns the update config of a service that has none. With `restart: "no"` it continues on
- * failure, because a task may be meant to exit, which would pause the update.
- */
-function defaultUpdate(
-  { restart, deploy }: ComposeService,
-  { isSwarmCompatible }: ComposeProject,
-): Deploy['update_config'] {
-  const mayExit = restart === 'no' && deploy?.restart_policy === undefined && !isSwarmCompatible
-  return mayExit ? { failure_action: 'continue' } : undefined
-}
-
-function toUpdateConfig(config: Deploy['update_config']): UpdateConfig | undefined {
-  if (config === undefined) return undefined
-  return compact<UpdateConfig>({
-    Parallelism: config.parallelism ?? 1,
-    Delay: config.delay || undefined,
-    FailureAction: config.failure_action || undefined,
-    Monitor: config.monitor || undefined,
-    MaxFailureRatio: config.max_failure_ratio ?? 0,
-    Order: config.order || undefined,
   })
 }
 

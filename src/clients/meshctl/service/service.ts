@@ -28,6 +28,7 @@ import {
   type Session,
 } from '../session/session.ts'
 import { expandStacks } from './stack-names.ts'
+import { withChosenOrder } from './update-order.ts'
 import { converge } from '../rollout/converge.ts'
 import type { ServiceChange } from '../rollout/convergence.ts'
 import { waitOptions, type WaitFlags } from '../rollout/wait.ts'
@@ -311,7 +312,8 @@ export async function updateService(
     return rollBackService(session, name, flags)
   }
   await submitAndWait(session, name, flags, async ({ ID, Version, Spec }) => {
-    const changed = await resolveData(session.client, applyFlags(Spec, flagValues))
+    const requested = withChosenOrder(Spec, applyFlags(Spec, flagValues), flagValues)
+    const changed = await resolveData(session.client, requested)
     const spec = await changeNetworks(session.client, changed, flagValues)
     // Without --image, the service keeps the digest that it runs.
     const shouldPin = flagValues.has('image') || flagValues.isOn('with-registry-auth') === true

@@ -1,0 +1,40 @@
+// Keeps `service update` from giving data two writers. A service may be start-first only by the
+// default of `stack deploy`, which its operator has never seen.
+import type { ServiceSpec } from '#model/docker.ts'
+import { classifyMounts, writesData } from '#model/volumes/mounts.ts'
+import type { FlagValues } from '../flags/flag-values.ts'
+import { CommandError, exitCodes } from '../session/command-error.ts'
+
+const writtenMountsOf = (spec: ServiceSpec): string[] =>
+  classifyMounts(spec)
+    .filter(writesData)
+    .map(({ source }) => source)
+
+/**
+ * Returns the spec to submit for an update from `current` to `next`. If the update adds a writable
+ * mount to a start-first service, `--update-order stop-first` applies to its rollbacks too.
+ *
+ * @throws CommandError (usage) if such an update lacks `--update-order`.
+ */
+export function withChosenOrder(
+  current: ServiceSpec,
+  next: ServiceSpec,
+  flags: FlagValues,
+): ServiceSpec {
+  const known = writtenMountsOf(current)
+  const added = writtenMountsOf(next).find((source) => !known.includes(source))
+  if (added === undefined || current.UpdateConfig?.Order !== 'start-first') return next
+
+  if (!flags.has('update-order')) {
+    throw new CommandError(exitCodes.usage, {
+      what: `a writable mount for service ${current.Name} needs --update-order`,
+      why: `the service is start-first, so an old and a new task would write to ${added} at the same time`,
+      hint: 'add `--update-order stop-first`, or `--update-order start-first` if the program allows two writers',
+    })
+  }
+
+  const { UpdateConfig, RollbackConfig } = next
+  const followsUpdate = UpdateConfig?.Order === 'stop-first' && !flags.has('rollback-order')
+  if (!followsUpdate || RollbackConfig === undefined) return next
+  return { ...next, RollbackConfig: { ...RollbackConfig, Order: 'stop-first' } }
+}
