@@ -38,7 +38,7 @@ export interface LoadOptions {
   readonly profiles?: readonly string[] | undefined
   readonly isSwarmCompatible?: boolean
   readonly skipsInterpolation?: boolean
-  /** Whether the `build` keys take effect. */
+  /** Whether the caller acts on the `build` keys. Otherwise they are reported as ignored. */
   readonly builds?: boolean
   /** Says which errors a caller that reads only a part can pass over. A malformed file is never loaded. */
   readonly isHarmless?: (error: Diagnostic) => boolean

@@ -56,6 +56,17 @@ export const imageKey = (reference: string): number =>
 export const normalizeImage = (reference: string): string =>
   repositoryOf(reference) + (/(?::[^:/@]*)?(?:@.*)?$/.exec(reference)?.[0] || ':latest')
 
+/** Returns the normalized name and tag of a reference, without its digest. */
+export const taggedNameOf = (reference: string): string =>
+  normalizeImage(reference.replace(/@.*/, ''))
+
+/**
+ * Formats a reference for people, as in `shop/app:latest@e4d8859dd907`. Twelve characters of the
+ * digest tell the builds of one tag apart.
+ */
+export const abbreviateImage = (reference: string): string =>
+  reference.replace(/@sha256:([0-9a-f]{12})[0-9a-f]*$/, '@$1')
+
 /** Identifies a pushed image in the catalog. */
 export interface PushedImageRef {
   readonly kind: 'image' | 'image-tag'

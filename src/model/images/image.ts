@@ -2,7 +2,7 @@
 // changes, because specs hold its digest.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { getBody, typedBody } from '../catalog-object.ts'
-import { imageRefOf, normalizeImage } from '../formats/image-reference.ts'
+import { imageRefOf, taggedNameOf } from '../formats/image-reference.ts'
 import { humanDuration } from '../formats/units.ts'
 import type { ImagePlatform } from '../responses/images.ts'
 
@@ -89,11 +89,11 @@ export function findPushedImage(
 ): PushedImage | undefined {
   const { kind, id } = imageRefOf(reference)
   const image = getBody(catalog, kind, id)
-  const tag = image && getBody(catalog, 'image-tag', normalizeImage(reference.split('@')[0] ?? ''))
+  const tag = image && getBody(catalog, 'image-tag', taggedNameOf(reference))
   return tag?.Digest === image?.Digest ? tag : image
 }
 
-/** The warning of every deployment that uses a pushed image, because that hides the registry's. */
+/** The warning of a deployment that uses a pushed image, because that hides the registry's. */
 export function pushedImageNotice(reference: string, pushedAt: string, nowMs: number): string {
   const age = humanDuration(nowMs - Date.parse(pushedAt))
   return `image ${reference.split('@')[0]} was pushed to the cluster ${age} ago, and no registry is consulted for it (see \`meshctl image ls\`)`

@@ -3,7 +3,7 @@ import { byCreation } from '#mesh/catalog/object-groups.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { clusterOf } from '../cluster/cluster.ts'
 import type { ServiceSpec } from '../docker.ts'
-import { imageName } from '../formats/image-reference.ts'
+import { imageName, taggedNameOf } from '../formats/image-reference.ts'
 import { jsonEqual } from '../json-equal.ts'
 import { nodesOf } from '../node.ts'
 import { servicesOf, type ServiceView } from '../service.ts'
@@ -45,14 +45,12 @@ const usagesOf = (spec: ServiceSpec): string[] =>
     .filter(isWritten)
     .map((mount) => JSON.stringify(usageOf(spec, mount)))
 
-const tagOf = (image: string): string => imageName(image.replace(/@.*/, ''))
-
 /**
  * Whether two references name the same image. A tag may have moved between two deploys, so either
  * the tag or the digest suffices.
  */
 function isSameImage(one: string, other: string): boolean {
-  return imageName(one) === imageName(other) || tagOf(one) === tagOf(other)
+  return imageName(one) === imageName(other) || taggedNameOf(one) === taggedNameOf(other)
 }
 
 const namesPeer = ({ labels }: ServiceView, { name }: ServiceView): boolean =>

@@ -4,6 +4,9 @@ import { resolvePath } from '#model/formats/posix-path.ts'
 import { anything, environment } from './scalars.ts'
 import type { Shape } from './shape.ts'
 
+/** What to do about a `build` key that has no effect. */
+export const buildRemedy = 'add --build to build the image and push it to the cluster'
+
 /** The keys of `build` as the files have them, with an absolute `context`. */
 export interface BuildSection {
   readonly keys: JsonObject

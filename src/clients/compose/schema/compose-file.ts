@@ -3,7 +3,7 @@ import type { JsonObject } from '#mesh/base/json.ts'
 import { reject } from '../syntax/diagnostics.ts'
 import { resolvePath } from '#model/formats/posix-path.ts'
 import { formatDuration } from '#model/formats/units.ts'
-import { build } from './build.ts'
+import { build, buildRemedy } from './build.ts'
 import {
   anything,
   byteSize,
@@ -202,7 +202,7 @@ export const serviceFields = {
   annotations: ignored('use labels', pairs),
   attach: ignored(localOnly, keepingZero(flag)),
   blkio_config: ignored(noField, anything),
-  build: ignored('add --build to build the image and push it to the cluster', build),
+  build: ignored(buildRemedy, build),
   cpu_count: ignored(useCpus, anything),
   cpu_percent: ignored(useCpus, anything),
   cpu_period: ignored(useCpus, anything),

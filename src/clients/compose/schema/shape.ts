@@ -70,6 +70,10 @@ export function positionOf(mapping: object, key = ''): SourcePosition {
   return known?.keys.get(key) ?? known?.self ?? { file: '', line: 0, key }
 }
 
+/** Whether a key of a mapping comes from a file, and is no default. */
+export const isWritten = (mapping: object, key: string): boolean =>
+  positionsOf(mapping)?.keys.has(key) === true
+
 /** Gives a position to a mapping that was made from a short form. */
 export function located<T extends object>(
   mapping: T,

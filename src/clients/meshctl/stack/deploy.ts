@@ -3,31 +3,25 @@ import { existsSync } from 'node:fs'
 import { dirname, resolve } from 'node:path'
 import { nullIfNotFound } from '../../api-client/client-error.ts'
 import type { ApiService } from '#model/responses/objects.ts'
-import { imageLabel, namespaceLabel } from '#model/service.ts'
+import { namespaceLabel } from '#model/service.ts'
 import {
   describePlan,
   planDeployment,
   type DeployedData,
   type DeployedState,
-  type ServiceStep,
   type StackPlan,
 } from '../../compose/stack/plan.ts'
 import type { Stack, StackData } from '../../compose/stack/stack.ts'
 import { Diagnostics } from '../../compose/syntax/diagnostics.ts'
-import type { ServiceSpec } from '#model/docker.ts'
-import { pushedImageNotice } from '#model/images/image.ts'
-import { findListedImage } from '#model/images/report.ts'
-import { normalizeImage } from '#model/formats/image-reference.ts'
 import type { AccessProposal } from '#model/responses/access.ts'
 import { checkChange } from '../access/check.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
 import type { PinnedImage } from '../image/push.ts'
-import { pinImage, withPinnedImage, type PinnedSpec } from '../rollout/image-pin.ts'
 import { waitOptions } from '../rollout/wait.ts'
 import { FlagValues } from '../flags/flag-values.ts'
-import { oneOf } from '../flags/value-parsers.ts'
 import type { Session } from '../session/session.ts'
 import { withExposedPorts } from './exposed-ports.ts'
+import { resolveImages } from './resolve-images.ts'
 import { rollOut } from './rollout.ts'
 import { loadStack, orFail } from './stack-files.ts'
 import { validatePlan } from './validate-plan.ts'
@@ -85,7 +79,6 @@ export async function deployStack(
       io.err(`warning: the files no longer define ${Spec.Name}; --prune removes it\n`)
     }
   }
-  await warnOfPushedImages(session, plan.services, builds)
 
   const lines = describePlan(plan, { prunes })
   if (isDryRun || !wait.isQuiet) io.out(`${lines.join('\n') || 'no changes'}\n`)
@@ -154,24 +147,6 @@ async function warnOfLocalMounts(
   }
 }
 
-/** Warns of pushed images, which may be older than the user thinks, unless this deploy builds them. */
-async function warnOfPushedImages(
-  { client, io }: Session,
-  steps: readonly ServiceStep[],
-  builds: readonly { readonly image: string }[],
-): Promise<void> {
-  const built = new Set(builds.map(({ image }) => normalizeImage(image)))
-  const images = await client.call('GET /mesh/images')
-  for (const { spec } of steps) {
-    const { Image } = spec.TaskTemplate.ContainerSpec
-    const pushed = findListedImage(images, Image)
-    const isBuilt = built.has(normalizeImage(Image.split('@')[0] ?? ''))
-    if (pushed !== undefined && !isBuilt) {
-      io.err(`warning: ${spec.Name}: ${pushedImageNotice(Image, pushed.PushedAt, io.nowMs())}\n`)
-    }
-  }
-}
-
 /**
  * Removes the plan's orphaned services if `prunes` is set, and creates its networks. The services
  * go first, because their ports may now belong to other services.
@@ -230,69 +205,4 @@ async function putData(
   const results: DeployedData[] = []
   for (const entry of stack.data) results.push(...(await put(entry)))
   return results
-}
-
-/**
- * Pins each image to its digest. A service whose image is not looked up keeps the one that it has.
- *
- * @param built - The images of `--build`, by name. Another push may have taken a name since.
- */
-async function resolveImages(
-  session: Session,
-  stack: Stack,
-  deployed: readonly ApiService[],
-  flags: FlagValues,
-  built: ReadonlyMap<string, PinnedImage>,
-): Promise<{ readonly stack: Stack; readonly registryAuths: ReadonlyMap<string, string | null> }> {
-  const when = oneOf('--resolve-image', flags.text('resolve-image') ?? 'always', [
-    'always',
-    'changed',
-    'never',
-  ])
-
-  const lookups = new Map<string, Promise<PinnedSpec>>()
-  const registryAuths = new Map<string, string | null>()
-  const resolve = async (spec: ServiceSpec): Promise<ServiceSpec> => {
-    const Image = normalizeImage(spec.TaskTemplate.ContainerSpec.Image)
-    const current = deployed.find(({ Spec }) => Spec.Name === spec.Name)?.Spec
-    const isUnchanged = current?.Labels?.[imageLabel] === spec.Labels?.[imageLabel]
-    const queriesRegistry = when === 'always' || (when === 'changed' && !isUnchanged)
-
-    const bare = { Name: spec.Name, TaskTemplate: { ContainerSpec: { Image } } }
-    const own = built.get(Image)
-    if (own !== undefined) {
-      return withImageOf(withPinnedImage(bare, own.reference, [own.platform]), spec)
-    }
-    const pinned = await lookups.getOrInsertComputed(`${queriesRegistry} ${Image}`, () =>
-      pinImage(session, bare, flags, queriesRegistry),
-    )
-    registryAuths.set(spec.Name, pinned.registryAuth)
-
-    // Without a new digest, a service keeps the image that it runs under the same name.
-    const wasResolved = pinned.spec.TaskTemplate.ContainerSpec.Image !== Image
-    const running = current?.TaskTemplate.ContainerSpec.Image ?? ''
-    const isSameName = [running, running.split('@')[0] ?? ''].map(normalizeImage).includes(Image)
-    const keepsImage = current !== undefined && isSameName && !wasResolved
-    return withImageOf(keepsImage ? current : pinned.spec, spec)
-  }
-
-  const services = await Promise.all(
-    stack.services.map(async (service) => ({ ...service, spec: await resolve(service.spec) })),
-  )
-  return { stack: { ...stack, services }, registryAuths }
-}
-
-/**
- * Returns `spec` with the image of the first argument, and with that image's platforms unless the
- * file names a platform.
- */
-function withImageOf({ TaskTemplate: source }: ServiceSpec, spec: ServiceSpec): ServiceSpec {
-  const task = spec.TaskTemplate
-  const { Image } = source.ContainerSpec
-  const Platforms = Image.includes('@') ? source.Placement?.Platforms : undefined
-  const Placement = { ...(Platforms && { Platforms }), ...task.Placement }
-  return {
-    ...spec,
-    TaskTemplate: { ...task, Placement, ContainerSpec: { ...task.ContainerSpec, Image } },
-  }
 }

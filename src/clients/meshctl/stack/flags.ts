@@ -28,7 +28,7 @@ export const deployOptions: readonly Option[] = [
   ...booleanOptions('--prune', 'Remove the services that the files no longer define'),
   valueOption(
     '--resolve-image <when>',
-    'When to look up image digests in the registry: always, changed or never (default always)',
+    'When to look up image digests in the registry: always, changed or never (default always, but an image that the files build keeps its digest)',
   ),
   ...booleanOptions(
     '--build',

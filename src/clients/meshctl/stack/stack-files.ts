@@ -44,7 +44,7 @@ export async function loadStack(
   flags: FlagValues,
 ): Promise<Stack & { readonly builds: readonly ImageBuild[] }> {
   const diagnostics = diagnosticsFor(flags)
-  const { project, readFile } = await load(io, name, flags, diagnostics)
+  const { project, readFile } = await load(io, name, flags, diagnostics, { builds: true })
   const builds = project && flags.isOn('build') === true ? toBuilds(project, diagnostics) : []
   const stack = project && toStack({ project, diagnostics, readFile })
   return { ...orFail(io, diagnostics, stack), builds }
@@ -60,6 +60,7 @@ async function load(
   name: string | undefined,
   flags: FlagValues,
   diagnostics: Diagnostics,
+  { builds = false } = {},
 ): Promise<{ project: ComposeProject | null; readFile: ReadFile }> {
   if (name?.trim() === '') throw usageError('the name of the stack is empty')
   const given = flags.texts('compose-file')?.flatMap((list) => list.split(','))
@@ -86,7 +87,7 @@ async function load(
     envFiles,
     profiles: flags.texts('profile'),
     isSwarmCompatible: compat === 'swarm',
-    builds: flags.isOn('build') === true,
+    builds,
     skipsInterpolation: flags.isOn('skip-interpolation') === true,
   }
   return { project: loadProject(options, diagnostics), readFile }

@@ -81,15 +81,14 @@ test('--build pins what it has built, and an unchanged or failed build updates n
   await holdImage(cluster, testImage(['base']), 'classic')
   await succeeded(deploy('--build', '--dry-run'))
   assert.deepEqual(callsOf(cluster), [''])
-  const notice = /^warning: s_web: image shop\/web:latest was pushed to the cluster .* ago/gm
   const created = await succeeded(deploy('--build', '--resolve-image', 'never'))
-  assert.doesNotMatch(created.err, notice)
+  assert.equal(created.err, '')
   assert.equal(callsOf(cluster)[0], 'default build --platform=linux/amd64')
   const { TaskTemplate } = (await cluster.client.call('GET /services/{}', 's_web')).Spec
   assert.match(TaskTemplate.ContainerSpec.Image, /^shop\/web:latest@sha256:/)
   const version = await versionOf()
-  assert.doesNotMatch((await succeeded(deploy('--build'))).err, notice)
-  assert.equal((await succeeded(deploy())).err.match(notice)?.length, 1)
+  assert.equal((await succeeded(deploy('--build'))).err, '')
+  assert.equal((await succeeded(deploy())).err, '')
   await holdImage(cluster, testImage(['other']), 'classic')
   writeFileSync(file, 'services: {web: {image: shop/web, build: .}, x: {build: {target: broken}}}')
   assert.match((await deploy('--build')).err, /the build of s-x has failed/)
@@ -97,4 +96,70 @@ test('--build pins what it has built, and an unchanged or failed build updates n
     [await versionOf(), (await cluster.client.call('GET /mesh/images')).length],
     [version, 1],
   )
+})
+
+/** Deploys `services` as a stack, and returns the warnings. */
+async function deployServices(cluster: ImageCluster, services: string, ...args: string[]) {
+  const file = join(cluster.root, 'compose.yaml')
+  writeFileSync(file, `services: {${services}}`)
+  return (await succeeded(run(cluster, 'stack', 'deploy', '-qdc', file, ...args))).err
+}
+
+const imageOf = async ({ client }: ImageCluster, service: string): Promise<string> =>
+  (await client.call('GET /services/{}', service)).Spec.TaskTemplate.ContainerSpec.Image
+
+test('a deploy without --build keeps the build of its stack, also for a new worker', async () => {
+  await using cluster = await startImageCluster()
+  const services = 'web: {image: app, build: .}, worker: {image: "app:latest"}'
+  for (const stack of ['staging', 'live', 'staging']) {
+    await holdImage(cluster, testImage([stack]), 'classic')
+    await deployServices(cluster, services, '--build', stack)
+  }
+  const released = await imageOf(cluster, 'live_web')
+  const untested = await imageOf(cluster, 'staging_web')
+  assert.notEqual(released, untested)
+  const extended = `${services}, mail: {image: app}`
+  const liveImages = () =>
+    Promise.all(['web', 'worker', 'mail'].map((it) => imageOf(cluster, `live_${it}`)))
+
+  assert.match(
+    await deployServices(cluster, extended, 'live'),
+    /^warning: .* keeps app:latest@\w{12}; --resolve-image always takes the newer .*\n$/,
+  )
+  assert.deepEqual(await liveImages(), [released, released, released])
+
+  assert.equal(await deployServices(cluster, extended, '--resolve-image', 'always', 'live'), '')
+  assert.deepEqual(await liveImages(), [untested, untested, untested])
+  assert.match(await deployServices(cluster, services, 'third'), /no build to keep, and takes app:/)
+  assert.match(
+    await deployServices(cluster, 'a: {image: app}', 'other'),
+    /no registry is consulted/,
+  )
+})
+
+test('a new service takes the build that the site runs, and not the newer build of a job', async () => {
+  await using cluster = await startImageCluster()
+  const services = 'a: {image: app, deploy: {mode: replicated-job}}, web: {image: app, build: .}'
+  await holdImage(cluster, testImage(['old']), 'classic')
+  await deployServices(cluster, services, '--build', 's')
+  await holdImage(cluster, testImage(['new']), 'classic')
+  await succeeded(run(cluster, 'image', 'push', 'app'))
+  await succeeded(run(cluster, 'service', 'update', '-d', '--image', 'app:latest', 's_a'))
+
+  await deployServices(cluster, `${services}, worker: {image: app}`, 's')
+  assert.equal(await imageOf(cluster, 's_worker'), await imageOf(cluster, 's_web'))
+  assert.notEqual(await imageOf(cluster, 's_worker'), await imageOf(cluster, 's_a'))
+})
+
+test('a service without an image key needs --build only the first time', async () => {
+  await using cluster = await startImageCluster()
+  await assert.rejects(deployServices(cluster, 'web: {build: .}', 's'), /no image yet; add --build/)
+  assert.match(
+    await deployServices(cluster, 'a: {image: a, build: .}', 't'),
+    /ignored: add --build/,
+  )
+  await holdImage(cluster, testImage(['base']), 'classic')
+  await deployServices(cluster, 'web: {build: .}', '--build', 's')
+  assert.equal(await deployServices(cluster, 'web: {build: ., user: app}', 's'), '')
+  assert.match(await imageOf(cluster, 's_web'), /^s-web:latest@sha256:/)
 })
