@@ -1,5 +1,6 @@
 // Lists and compares the fields of service specs, without the values that may be passwords.
 import type { ServiceSpec, UpdateConfig } from './docker.ts'
+import { abbreviateImage } from './formats/image-reference.ts'
 import { inSwarmForm } from './formats/swarm-spec-form.ts'
 import { defaultUpdateConfig, withTaskDefaults } from './task-spec.ts'
 import { formatDuration } from './formats/units.ts'
@@ -147,6 +148,7 @@ const durationFields = /(?:Delay|Monitor|Window|Interval|Timeout|Period)$/
 type FieldValue = string | number | boolean
 
 function formatValue(field: string, value: FieldValue): string {
+  if (field === 'Image') return abbreviateImage(String(value))
   if (typeof value !== 'number') return String(value)
   if (field.endsWith('.Mode')) return `0${value.toString(8)}`
   return durationFields.test(field) ? formatDuration(value) : String(value)

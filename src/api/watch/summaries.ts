@@ -41,6 +41,7 @@ import {
 } from '../server/render.ts'
 import { apiUpdateStatus } from '../services/update-status.ts'
 import { renderTraffic } from '../traffic/render-traffic.ts'
+import { abbreviateImage } from '#model/formats/image-reference.ts'
 
 /** Summarises a node, with its observed state. */
 export function summarizeNode(
@@ -180,7 +181,7 @@ export function summarizeTask(object: StoredObject, view: ClusterView): TaskSumm
     Message: (State !== 'running' && Message) || undefined,
     Err: Err || undefined,
     ExitCode: hasEnded(State) ? ContainerStatus?.ExitCode : undefined,
-    Image: spec.image.replace(/@sha256:.*/, ''),
+    Image: abbreviateImage(spec.image),
     Canary: body.Canary,
     NanoCPUs: nanoCpus > 0 ? nanoCpus : undefined,
     MemoryBytes: memoryBytes > 0 ? memoryBytes : undefined,

@@ -3,6 +3,7 @@ import { humanDuration } from '#model/formats/units.ts'
 import { capitalize, shortId, shortImage, truncate } from './format.ts'
 import { printListing, type ListingOptions, type ListingRow } from './listing.ts'
 import { nodeName, type Session } from '../session/session.ts'
+import { abbreviateImage } from '#model/formats/image-reference.ts'
 
 /** The flags of `service ps` and `node ps`. */
 export interface TaskListingOptions extends ListingOptions {
@@ -75,15 +76,16 @@ function rowOf(task: ApiTask, { names, isOlder, canary, options, nowMs }: RowCon
     Error: error === '' ? '' : JSON.stringify(errorText),
     Ports: '',
   }
+  const shown = { Image: options.trunc ? abbreviateImage(Image) : Image }
 
   // During a canary, a slot can have a task of each version, and neither is history.
   if (canary !== undefined && ['running', 'ready'].includes(task.DesiredState)) {
     return {
       fields,
-      tableOverrides: { Name: `${name} (${task.Canary === canary ? 'new' : 'old'})` },
+      tableOverrides: { ...shown, Name: `${name} (${task.Canary === canary ? 'new' : 'old'})` },
     }
   }
-  return { fields, tableOverrides: isOlder ? { Name: ` \\_ ${name}` } : {} }
+  return { fields, tableOverrides: isOlder ? { ...shown, Name: ` \\_ ${name}` } : shown }
 }
 
 /** Returns `service.slot`, or `service.node` for a global service. */

@@ -8,6 +8,7 @@ import { withListFlags } from '../flags/common-flags.ts'
 import { shortId, shortImage, toSeconds } from '../output/format.ts'
 import { printListing, type ListingOptions, type ListingRow } from '../output/listing.ts'
 import { parseFilterFlags, type Session, type WithSession } from '../session/session.ts'
+import { abbreviateImage } from '#model/formats/image-reference.ts'
 
 /** Declares `ls` below `service`. */
 export function addListCommand(service: Command, withSession: WithSession): void {
@@ -34,6 +35,7 @@ export async function listServices(session: Session, flags: ListingOptions): Pro
 
 function rowOf(service: ApiService, hasFullId: boolean): ListingRow {
   const { Spec, ServiceStatus: status } = service
+  const { Image } = Spec.TaskTemplate.ContainerSpec
   const maxReplicas = Spec.TaskTemplate.Placement?.MaxReplicas ?? 0
   const summary = isStopped(Spec.Labels)
     ? ' (stopped)'
@@ -44,10 +46,10 @@ function rowOf(service: ApiService, hasFullId: boolean): ListingRow {
     Name: Spec.Name,
     Mode: modeView(Spec.Mode).kind.replace('-', ' '),
     Replicas: maxReplicas === 0 ? replicas : `${replicas} (max ${maxReplicas} per node)`,
-    Image: shortImage(Spec.TaskTemplate.ContainerSpec.Image),
+    Image: shortImage(Image),
     Ports: (service.Endpoint?.Ports ?? []).map(portText).join(', '),
   }
-  return { fields }
+  return { fields, tableOverrides: { Image: abbreviateImage(Image) } }
 }
 
 /**

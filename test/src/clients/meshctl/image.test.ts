@@ -163,3 +163,16 @@ test('a service without an image key needs --build only the first time', async (
   assert.equal(await deployServices(cluster, 'web: {build: ., user: app}', 's'), '')
   assert.match(await imageOf(cluster, 's_web'), /^s-web:latest@sha256:/)
 })
+
+test('a plan and a table show 12 characters of a digest, and a template shows what Docker does', async () => {
+  await using cluster = await startImageCluster()
+  const file = join(cluster.root, 'compose.yaml')
+  const outputOf = async (...args: string[]) => (await succeeded(run(cluster, ...args))).out
+  await deployServices(cluster, `web: {image: "app:1@sha256:${'a'.repeat(64)}"}`, 's')
+  writeFileSync(file, `services: {web: {image: "app:1@sha256:${'b'.repeat(64)}"}}`)
+
+  const plan = await outputOf('stack', 'deploy', '-dc', file, 's')
+  assert.match(plan, /~ Image: app:1@a{12} → app:1@b{12}$/m)
+  assert.match(await outputOf('stack', 'services', 's'), / app:1@b{12}\s/)
+  assert.equal(await outputOf('stack', 'services', '--format', '{{.Image}}', 's'), 'app:1\n')
+})

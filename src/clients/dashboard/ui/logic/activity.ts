@@ -1,8 +1,8 @@
 // Turns a service's events and log frames into lines for display.
 import type { ApiEvent } from '#model/responses/system.ts'
 import type { LogFrame } from '#model/formats/log-frames.ts'
-import { withoutDigest } from './format.ts'
 import type { HealthLabel, Tone } from './health.ts'
+import { abbreviateImage } from '#model/formats/image-reference.ts'
 
 /** An event in words. */
 export interface EventEntry extends HealthLabel {
@@ -53,7 +53,7 @@ function describeServiceEvent({ Action, Actor: { Attributes } }: ApiEvent): Heal
   )
   const changes = [
     replicas && `Scaled from ${Attributes['replicas.old']} to ${replicas}`,
-    image && `Image changed to ${withoutDigest(image)}`,
+    image && `Image changed to ${abbreviateImage(image)}`,
     update && (updateTexts.get(update) ?? update),
     job && `Job ${job}`,
   ].filter(Boolean)

@@ -57,6 +57,3 @@ function formatMinutes(minutes: number): string {
 
 /** Formats the local time of day as `HH:MM:SS`. */
 export const formatClock = (atMs: number): string => new Date(atMs).toTimeString().slice(0, 8)
-
-/** Removes the digest from an image reference. */
-export const withoutDigest = (image: string): string => image.split('@')[0] ?? ''

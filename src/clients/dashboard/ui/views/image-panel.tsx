@@ -39,7 +39,10 @@ const columns: TableColumn<ApiImage>[] = [
     cell: ({ Name, Digest, IsTagged }) => (
       <>
         <b title={Digest}>{Name}</b>
-        {!IsTagged && <div class="note">earlier push {Digest.slice(7, 19)}</div>}
+        <div class="note">
+          {IsTagged ? '' : 'earlier push '}
+          {Digest.slice(7, 19)}
+        </div>
       </>
     ),
   },

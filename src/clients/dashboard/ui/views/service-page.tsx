@@ -2,7 +2,6 @@
 import type { JSX } from 'preact'
 import type { ServiceSummary, TaskSummary } from '#model/cluster/watch.ts'
 import { parseEventEntries } from '../logic/activity.ts'
-import { withoutDigest } from '../logic/format.ts'
 import { isJobService } from '../logic/health.ts'
 import { serviceHref, serviceTabs, type ServiceTab } from '../logic/location.ts'
 import { getText } from '../api.ts'
@@ -19,6 +18,7 @@ import { SpecPanel } from './service-spec.tsx'
 import { Endpoints, StatsNotice, useRouting } from './service-table.tsx'
 import { CurrentTasks, TaskHistory } from './service-tasks.tsx'
 import { ControlledTraffic } from './service-traffic.tsx'
+import { abbreviateImage } from '#model/formats/image-reference.ts'
 
 /** The page of the service with this name. */
 export function ServicePage({ name, tab }: { name: string; tab: ServiceTab }): JSX.Element {
@@ -66,7 +66,7 @@ function ServiceDetails({
         </span>
       )}
       {service.Stack !== undefined && <span>stack {service.Stack}</span>}
-      <span title={service.Image}>{withoutDigest(service.Image)}</span>
+      <span title={service.Image}>{abbreviateImage(service.Image)}</span>
       <Endpoints service={service} routing={routing} max={12} />
     </div>
   )

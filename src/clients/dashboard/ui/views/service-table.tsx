@@ -2,13 +2,7 @@
 import type { JSX } from 'preact'
 import type { ApiRouter, EdgeSummary } from '#model/responses/extensions.ts'
 import type { ServiceSummary } from '#model/cluster/watch.ts'
-import {
-  formatLatency,
-  formatNumber,
-  formatPercent,
-  formatThroughput,
-  withoutDigest,
-} from '../logic/format.ts'
+import { formatLatency, formatNumber, formatPercent, formatThroughput } from '../logic/format.ts'
 import { hasRollout, isJobService } from '../logic/health.ts'
 import { isServed, portLink, routeLink } from '../logic/links.ts'
 import { serviceHref } from '../logic/location.ts'
@@ -26,6 +20,7 @@ import {
 } from '../store.ts'
 import { Bar, Empty, Endpoint, Health, Notice, Sparkline, Table } from './elements.tsx'
 import type { TableColumn } from './elements.tsx'
+import { abbreviateImage } from '#model/formats/image-reference.ts'
 
 /** The edge's routers and settings, from which links are built. */
 export interface PolledRouting {
@@ -54,7 +49,8 @@ export function ServiceTable(props: {
       title: 'Service',
       cell: ({ ID, Name, Image }) => (
         <>
-          <ServiceLink id={ID} name={Name} /> <span class="note wide">{withoutDigest(Image)}</span>
+          <ServiceLink id={ID} name={Name} />{' '}
+          <span class="note wide">{abbreviateImage(Image)}</span>
         </>
       ),
     },

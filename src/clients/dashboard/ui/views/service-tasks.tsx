@@ -9,7 +9,6 @@ import {
   formatPercent,
   formatSize,
   formatThroughput,
-  withoutDigest,
 } from '../logic/format.ts'
 import { hasEnded, healthOfTask, isWanted } from '../logic/health.ts'
 import { findSlowReplicas } from '../logic/latency.ts'
@@ -28,6 +27,7 @@ import {
   type TableColumn,
 } from './elements.tsx'
 import { ErrorRate } from './service-table.tsx'
+import { abbreviateImage } from '#model/formats/image-reference.ts'
 
 /** The properties of the components that show a service's tasks. */
 export interface ServiceTasksProps {
@@ -60,7 +60,7 @@ function TaskState({ task, service }: { task: TaskSummary; service: ServiceSumma
   return (
     <>
       <Health of={healthOfTask(task, nodesById.value.get(task.NodeID ?? ''))} note={detail} />
-      {task.Image !== service.Image && <div class="note">{withoutDigest(task.Image)}</div>}
+      {task.Image !== abbreviateImage(service.Image) && <div class="note">{task.Image}</div>}
     </>
   )
 }
