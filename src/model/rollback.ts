@@ -8,6 +8,7 @@ import { overlayIdsOf } from './network.ts'
 import { isJob, jobStatusAfterChange } from './jobs/job.ts'
 import { publishPorts } from './published-ports.ts'
 import { repositoryOf } from './formats/image-reference.ts'
+import { deployNumberOf, withDeployNumber } from './deploy-mark.ts'
 
 /** The service after the rollback with its claims, or the reason why it is not possible. */
 export type RollbackResult =
@@ -51,7 +52,8 @@ export function rollBack(service: Service, request: RollbackRequest): RollbackRe
   const isOnTrial = Stable !== undefined && Stable.IsSuperseded !== true
   const body: Service = {
     ...rest,
-    Spec: spec,
+    // The mark stays, or `stack rollback` would take an earlier deploy for the last deploy.
+    Spec: withDeployNumber(spec, deployNumberOf(service.Spec)),
     ...(isManual && !isOnTrial && { PreviousSpec: service.Spec }),
     Endpoint: {
       Spec: { Mode: 'vip', ...spec.EndpointSpec },

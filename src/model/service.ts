@@ -21,6 +21,9 @@ export const namespaceLabel = 'com.docker.stack.namespace'
 /** The label in which a stack keeps the image of a service as its files spell it. */
 export const imageLabel = 'com.docker.stack.image'
 
+/** The label with the number of the last `meshctl stack deploy` that wrote a service. */
+export const deployLabel = 'meshd.stack.deploy'
+
 /** A service of the catalog, with Swarm's defaults filled in and its labels parsed. */
 export interface ServiceView extends ObjectVersion {
   readonly id: string

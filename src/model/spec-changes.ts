@@ -4,7 +4,7 @@ import { abbreviateImage } from './formats/image-reference.ts'
 import { inSwarmForm } from './formats/swarm-spec-form.ts'
 import { defaultUpdateConfig, withTaskDefaults } from './task-spec.ts'
 import { formatDuration } from './formats/units.ts'
-import { imageLabel } from './service.ts'
+import { deployLabel, imageLabel } from './service.ts'
 
 /** One field that differs. */
 export interface SpecChange {
@@ -211,6 +211,8 @@ function fieldsOf(spec: ServiceSpec): Map<string, FieldValue> {
 
   const fields = new Map<string, FieldValue>()
   flatten(normalized, '', fields)
+  // The mark of a deploy is no setting, and never counts as a change.
+  fields.delete(`Labels.${deployLabel}`)
 
   // Flattening drops zeros, but in these fields 0 has a meaning.
   for (const name of ['SwapBytes', 'MemorySwappiness'] as const) {

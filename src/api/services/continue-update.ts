@@ -33,6 +33,7 @@ import { stableTasksOf } from '#manager/orchestrator/canary.ts'
 import { withRenewedRollbackAuth } from '#model/rollback.ts'
 import { isEdgeLabel } from '#model/cluster/edge.ts'
 import { routeLabel } from '#model/edge/read/mesh-route.ts'
+import { withDeployNumber } from '#model/deploy-mark.ts'
 
 /**
  * Returns the service to store after a write, with the status and rollback target of any update
@@ -247,7 +248,7 @@ const portsOf = ({ EndpointSpec }: Amendable): readonly PortConfig[] => Endpoint
 
 const amendableOf = (spec: ServiceSpec): object => ({
   replicas: spec.Mode?.Replicated?.Replicas,
-  labels: spec.Labels ?? {},
+  labels: withDeployNumber(spec, 0).Labels ?? {},
   ports: portListOf(spec),
 })
 

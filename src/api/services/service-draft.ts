@@ -49,6 +49,7 @@ import {
 import { continueUpdate } from './continue-update.ts'
 import { checkHttpLabel } from './check-http-label.ts'
 import type { SubmittedSpec } from './service-schema.ts'
+import { withMarkedTarget } from '#model/deploy-mark.ts'
 
 /** A validated service object that has not been written to the catalog yet. */
 export interface ServiceDraft {
@@ -180,7 +181,8 @@ function draft(
   checkHttpLabel(context.view, viewOfDraft(old?.id ?? 'new', { claims: [], body: toJson(body) }))
   const amended = old === null ? body : continueUpdate(context.view.catalog, old.id, body, nowMs)
   checkCanaryKeepsLabel(amended)
-  return { claims: serviceClaims(amended), body: toJson(amended) }
+  const marked = current === null ? amended : withMarkedTarget(amended, current.Spec)
+  return { claims: serviceClaims(marked), body: toJson(marked) }
 }
 
 function allocatePorts(

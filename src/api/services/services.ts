@@ -156,7 +156,10 @@ export async function writeService(
       : [],
     stableVersionWarnings(view.catalog, service),
     specWarnings(view, service),
-    imageWarnings(view, service, context.deps.clock.nowMs()),
+    // A rollback names no image, so no registry could have been expected.
+    service.updateStatus?.State === 'rollback_started'
+      ? []
+      : imageWarnings(view, service, context.deps.clock.nowMs()),
     volumeWarnings(view, service),
     routeWarnings(view, service),
     isPreviewed ? [] : accessWarnings(view, service),

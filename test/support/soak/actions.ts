@@ -88,9 +88,16 @@ const scaleTo =
       sets: intentsOf([`${stack}_web`], { replicas: String(replicas) }),
     })
 
+const anyValues = { version: null, replicas: null, state: null, secret: null }
+
+const rollBackStack: ActionStep = (operator, { stack, detach }) =>
+  operator.run(`stack rollback --yes ${detach} ${stack}`, {
+    sets: intentsOf(servicesOf(stack), anyValues),
+  })
+
 const rollBack: ActionStep = (operator, { service, detach }) =>
   operator.run(`service rollback ${detach} ${service}`, {
-    sets: intentsOf([service], { version: null, replicas: null, state: null, secret: null }),
+    sets: intentsOf([service], anyValues),
   })
 
 const moveVolume: ActionStep = (operator, { stack, node, detach }) =>
@@ -138,7 +145,7 @@ export const actions: Readonly<Record<string, SoakAction>> = {
           ...intentsOf([`${stack}_web`], { replicas: '2' }),
         },
       }),
-    inverse: rollBack,
+    inverse: rollBackStack,
   },
   'add a stack': { weight: 2, group: 'preview', run: deployPreview, inverse: removePreview },
   'remove a stack and deploy it again': {

@@ -294,7 +294,11 @@ function withReferences(
   return { ...spec, TaskTemplate: { ...TaskTemplate, ForceUpdate } }
 }
 
-function withNetworkNames(spec: ServiceSpec, networks: readonly DeployedNetwork[]): ServiceSpec {
+/** Replaces the ids of networks in a spec by their names, as `specChanges` needs them. */
+export function withNetworkNames(
+  spec: ServiceSpec,
+  networks: readonly DeployedNetwork[],
+): ServiceSpec {
   const Networks = (spec.TaskTemplate.Networks ?? []).map((attachment) => ({
     ...attachment,
     Target: networks.find(({ Id }) => Id === attachment.Target)?.Name ?? attachment.Target,

@@ -173,7 +173,7 @@ export async function noSuchService(
   return new CommandError(exitCodes.notFound, {
     what: `no such ${noun}: ${name}`,
     ...(isStack && {
-      why: `${name} is a stack; \`meshctl stack\` has ps, logs, start, stop and rm`,
+      why: `${name} is a stack; \`meshctl stack\` has ps, logs, rollback, start, stop and rm`,
     }),
     hint: similarServicesHint(name, names) ?? 'list the services with `meshctl service ls`',
   })

@@ -1,4 +1,5 @@
 import type { Command, Option } from 'commander'
+import { checkOptions } from '../access/flags.ts'
 import { waitFlagOptions, withWaitFlags } from '../rollout/wait.ts'
 import {
   listFormatHelp,
@@ -28,6 +29,13 @@ export function addStackCommands(program: Command, withSession: WithSession): vo
       '\nExample:\n  meshctl stack deploy -c compose.yaml -c production.yaml shop',
     )
     .action(lazy(async () => (await import('./deploy.ts')).deployStack))
+  withWaitFlags(withOptions(stack.command('rollback <stack>'), checkOptions))
+    .description('Undo the last deploy of a stack, for the services that it updated')
+    .option(
+      '-y, --yes',
+      'Do not ask before a service that writes data gets an earlier image or secret',
+    )
+    .action(lazy(async () => (await import('./rollback.ts')).rollBackStack))
   withFiles('config [stack]', 'Print the merged and interpolated files', configOptions).action(
     lazy(async () => (await import('./stack-files.ts')).showConfig),
   )

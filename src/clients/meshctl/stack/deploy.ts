@@ -13,6 +13,7 @@ import {
 } from '../../compose/stack/plan.ts'
 import type { Stack, StackData } from '../../compose/stack/stack.ts'
 import { Diagnostics } from '../../compose/syntax/diagnostics.ts'
+import { lastDeployOf, withDeployNumber } from '#model/deploy-mark.ts'
 import type { AccessProposal } from '#model/responses/access.ts'
 import { checkChange } from '../access/check.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
@@ -60,6 +61,8 @@ export async function deployStack(
     client.call('GET /networks'),
     putData(session, loaded, { isDryRun: true }),
   ])
+  const members = services.filter(({ Spec }) => Spec.Labels?.[namespaceLabel] === loaded.name)
+  const lastDeploy = lastDeployOf(members)
   const { stack: pinned, registryAuths } = await resolveImages(
     session,
     loaded,
@@ -95,8 +98,12 @@ export async function deployStack(
 
   // The second plan has the ids of the versions that were just created.
   const final = planDeployment(stack, { ...state, data: stored }, { prunes }, new Diagnostics())
+  const steps = final.services.map((it) => ({
+    ...it,
+    spec: withDeployNumber(it.spec, lastDeploy + 1),
+  }))
   const isDetached = flags.isOn('detach') === true
-  await rollOut(session, stack.name, final.services, { ...wait, isDetached, registryAuths })
+  await rollOut(session, stack.name, steps, { ...wait, isDetached, registryAuths })
 }
 
 /** Reads the services that a plan needs. All services are a large response, which only the check of ports needs. */

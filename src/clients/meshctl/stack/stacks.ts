@@ -42,7 +42,7 @@ export async function listStacks({ client, io }: Session, flags: ListingOptions)
  *
  * @throws CommandError (not found) if there are none.
  */
-async function servicesOfStack({ client }: Session, stack: string): Promise<ApiService[]> {
+export async function servicesOfStack({ client }: Session, stack: string): Promise<ApiService[]> {
   const services = await client.services(filterFor(stack))
   if (services.length === 0) throw noSuchStack(stack)
   return services

@@ -1,0 +1,76 @@
+// Decides what `stack rollback` does with the services of a stack's last deploy.
+import { deployNumberOf, lastDeployOf } from '#model/deploy-mark.ts'
+import { isJob } from '#model/jobs/job.ts'
+import { stoppedLabel } from '#model/labels/service-labels.ts'
+import type { ApiService } from '#model/responses/objects.ts'
+import { describeSpecChange, specChanges, type SpecChange } from '#model/spec-changes.ts'
+import { classifyMounts, writesData } from '#model/volumes/mounts.ts'
+import { withNetworkNames, type DeployedNetwork } from './plan.ts'
+
+/** A service that returns to its previous spec. */
+interface RollbackStep {
+  readonly service: ApiService
+  readonly changes: readonly SpecChange[]
+  /**
+   * Whether a service that writes data gets another image or other secrets. An older database may
+   * not read the files of a newer version, and an older key may not decrypt them.
+   */
+  readonly endangersData: boolean
+}
+
+/** What happens to the services of the last deploy. Both lists are empty if no service has a mark. */
+export interface StackRollbackPlan {
+  /** In the reverse order of their updates, so that a port is free when its former holder returns. */
+  readonly steps: readonly RollbackStep[]
+  readonly skipped: readonly { readonly name: string; readonly reason: string }[]
+}
+
+/** Plans the rollback of the last deploy, from all services of one stack. */
+export function planStackRollback(
+  services: readonly ApiService[],
+  networks: readonly DeployedNetwork[],
+): StackRollbackPlan {
+  const deploy = lastDeployOf(services)
+  const written = services
+    .filter((service) => deploy > 0 && lastDeployOf([service]) === deploy)
+    .sort((left, right) => right.SpecVersion.Index - left.SpecVersion.Index)
+
+  const steps = []
+  const skipped = []
+  for (const service of written) {
+    const reason = findReasonToSkip(service, deploy)
+    if (reason === null) steps.push(stepOf(service, networks))
+    else skipped.push({ name: service.Spec.Name, reason })
+  }
+  return { steps, skipped }
+}
+
+function findReasonToSkip(
+  { Spec, PreviousSpec, UpdateStatus }: ApiService,
+  deploy: number,
+): string | null {
+  if (isJob(Spec.Mode)) return 'it is a job, and its run cannot be undone'
+  if (UpdateStatus?.State.startsWith('rollback_')) return 'it was rolled back since the deploy'
+  if (PreviousSpec === undefined) return 'it has no earlier version'
+  return deployNumberOf(PreviousSpec) === deploy ? 'it was changed since the deploy' : null
+}
+
+function stepOf(service: ApiService, networks: readonly DeployedNetwork[]): RollbackStep {
+  const { Spec, PreviousSpec = Spec } = service
+  // A rollback leaves a service running or stopped as it is.
+  const changes = specChanges(
+    withNetworkNames(Spec, networks),
+    withNetworkNames(PreviousSpec, networks),
+  ).filter(({ field }) => field !== `Labels.${stoppedLabel}`)
+
+  const isWriter = [Spec, PreviousSpec].some((spec) => classifyMounts(spec).some(writesData))
+  const isRisky = ({ field }: SpecChange) => field === 'Image' || field.startsWith('Secrets.')
+  return { service, changes, endangersData: isWriter && changes.some(isRisky) }
+}
+
+/** Describes the steps of a plan, one line for each change. */
+export const describeRollback = ({ steps }: StackRollbackPlan): string[] =>
+  steps.flatMap(({ service, changes }) => [
+    `roll back service ${service.Spec.Name}`,
+    ...changes.map((change) => `  ${describeSpecChange(change)}`),
+  ])

@@ -1,0 +1,80 @@
+// `stack rollback`: undoes the last deploy of a stack.
+import type { ApiService } from '#model/responses/objects.ts'
+import { retryOutOfSequence } from '../../api-client/client-error.ts'
+import {
+  describeRollback,
+  planStackRollback,
+  type StackRollbackPlan,
+} from '../../compose/stack/rollback-plan.ts'
+import { checkChange } from '../access/check.ts'
+import { converge } from '../rollout/converge.ts'
+import { waitOptions, type WaitFlags } from '../rollout/wait.ts'
+import { CommandError, exitCodes } from '../session/command-error.ts'
+import { confirm, forEachItem, printWarnings, type Session } from '../session/session.ts'
+import { servicesOfStack } from './stacks.ts'
+
+/**
+ * Rolls back the services that the stack's last deploy has updated, and then waits for them unless
+ * `--detach` is set. A service that is refused does not hold back the other services.
+ *
+ * @throws CommandError (conflict) if no service is left to roll back.
+ */
+export async function rollBackStack(
+  session: Session,
+  stack: string,
+  flags: WaitFlags & { readonly yes?: boolean; readonly dryRun?: boolean },
+): Promise<void> {
+  const { client, io } = session
+  const wait = waitOptions(flags)
+  const networks = await client.call('GET /networks')
+  const plan = planStackRollback(await servicesOfStack(session, stack), networks)
+
+  for (const { name, reason } of plan.skipped) io.out(`skip ${name}: ${reason}\n`)
+  if (plan.steps.length === 0) throw nothingToRollBack(stack, plan)
+  if (flags.dryRun === true || !wait.isQuiet) io.out(`${describeRollback(plan).join('\n')}\n`)
+
+  const writers = plan.steps.filter(({ endangersData }) => endangersData)
+  for (const { service } of writers) {
+    io.err(
+      `warning: ${service.Spec.Name} writes data, which is not rolled back; its earlier image or secrets may not work with that data\n`,
+    )
+  }
+  const services = plan.steps.map(({ service }) => service)
+  const RolledBackServices = services.map(({ Spec }) => Spec.Name)
+  if (!(await checkChange(session, { RolledBackServices }, flags, { listsOn: 'out' }))) return
+  if (writers.length > 0 && flags.yes !== true) await confirm(session, 'Roll back?')
+
+  await forEachItem(services, session, (service) => submitRollback(session, service))
+  if (flags.detach === true) return
+  await forEachItem(services, session, ({ ID }) => converge(session, ID, wait, 'rollback'))
+  if (!wait.isQuiet) io.out(`stack ${stack} rolled back\n`)
+}
+
+/** Rolls back a service, unless its spec has changed since the plan: a second rollback undoes the first. */
+function submitRollback(session: Session, planned: ApiService): Promise<void> {
+  const { client } = session
+  return retryOutOfSequence(async () => {
+    const { ID, Version, Spec, SpecVersion } = await client.call('GET /services/{}', planned.ID)
+    if (SpecVersion.Index !== planned.SpecVersion.Index) {
+      throw new CommandError(exitCodes.conflict, {
+        what: `service ${Spec.Name} was not rolled back`,
+        why: 'it has changed while this command ran',
+        hint: `see \`meshctl service inspect --pretty ${Spec.Name}\``,
+      })
+    }
+    printWarnings(
+      session,
+      await client.rollBackService(ID, Version.Index, Spec, { isPreviewed: true }),
+    )
+  })
+}
+
+const nothingToRollBack = (stack: string, { skipped }: StackRollbackPlan): CommandError =>
+  new CommandError(exitCodes.conflict, {
+    what: `stack ${stack} has nothing to roll back`,
+    why:
+      skipped.length > 0
+        ? 'only the last deploy can be undone, and all its services are skipped'
+        : 'its last deploy is not known, because docker and meshctl 1.0 do not mark the services',
+    hint: 'deploy the earlier files again, or use `meshctl service rollback SERVICE`',
+  })
