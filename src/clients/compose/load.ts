@@ -121,7 +121,11 @@ class ProjectLoader {
     const message = 'variables are taken from this file, which docker stack does not read'
     return (name) => {
       if (lookup(name) !== shell.lookup(name)) {
-        this.#diagnostics.warnOfDifference(wholeFile(resolvePath('.env', shell)), message)
+        this.#diagnostics.warnOfDifference(
+          wholeFile(resolvePath('.env', shell)),
+          message,
+          'dot-env',
+        )
       }
       return lookup(name)
     }

@@ -76,7 +76,7 @@ export function placeData(store: HomeStore, task: TaskView): DataPlacement | nul
 
   if (settling !== undefined && home === undefined) {
     store.requeueAt(service.id, settling.atMs)
-    const reason = `volume ${settling.volume} gets its home when the stack is complete`
+    const reason = `choosing a node for volume ${settling.volume}`
     return waitFor({ reason, hint: 'wait a few seconds', isRoutine: true })
   }
 

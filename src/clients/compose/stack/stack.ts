@@ -144,6 +144,12 @@ function orderServices(
         diagnostics.warn(positionOf(written, other), `ignored: it closes the cycle ${cycle}`)
         return []
       }
+      if (condition === 'service_healthy' && !entryOf(project.services, other)?.healthcheck) {
+        diagnostics.warn(
+          positionOf(written, other),
+          `${other} has no healthcheck; unless its image has a check, it counts as healthy once it runs`,
+        )
+      }
       visit(other, [...path, other])
       return [
         { service: serviceName(project, other), condition, isRequired: entry.required ?? true },

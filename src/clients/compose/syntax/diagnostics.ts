@@ -14,7 +14,7 @@ export interface SourcePosition {
 export interface Diagnostic extends SourcePosition {
   readonly message: string
   /** Marks the warnings that a caller treats apart. */
-  readonly kind?: 'unset-variable'
+  readonly kind?: 'unset-variable' | 'dot-env'
 }
 
 /**
@@ -68,8 +68,9 @@ export class Diagnostics {
   }
 
   /** Warns of a value that `docker stack` accepts with another meaning. */
-  warnOfDifference(at: SourcePosition, message: string): void {
-    if (!this.#omitsDifferences) this.warn(at, `${message}; choose with --compat swarm or compose`)
+  warnOfDifference(at: SourcePosition, message: string, kind?: Diagnostic['kind']): void {
+    if (this.#omitsDifferences) return
+    this.warn(at, `${message}; choose with --compat swarm or compose`, kind)
   }
 
   /** Runs `read`. If that rejects a value, it records the error and returns undefined. */

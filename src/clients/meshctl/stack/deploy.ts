@@ -38,7 +38,7 @@ export async function deployStack(
   const prunes = flags.isOn('prune') === true
   const isDryRun = flags.isOn('dry-run') === true
 
-  const { builds, ...loaded } = await loadStack(io, name, flags)
+  const { builds, ...loaded } = await loadStack(session, name, flags)
   if (name === undefined && !wait.isQuiet) {
     io.err(
       `The stack is named ${loaded.name}, as in Compose. To choose a name, add it to the command.\n`,

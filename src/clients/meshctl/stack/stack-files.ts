@@ -1,6 +1,8 @@
 // Loads the Compose files that the flags select, and prints what is wrong with them.
 import { existsSync } from 'node:fs'
 import { stringify } from 'yaml'
+import { deployNumberOf } from '#model/deploy-mark.ts'
+import { namespaceLabel } from '#model/service.ts'
 import { loadProject } from '../../compose/load.ts'
 import { printProject, type ComposeProject, type ReadFile } from '../../compose/project.ts'
 import { toBuilds, type ImageBuild } from '../../compose/stack/builds.ts'
@@ -39,7 +41,7 @@ const toYaml = (model: object): string =>
  * @throws CommandError that lists the errors in the files.
  */
 export async function loadStack(
-  io: CliIo,
+  { client, io }: Session,
   name: string | undefined,
   flags: FlagValues,
 ): Promise<Stack & { readonly builds: readonly ImageBuild[] }> {
@@ -47,7 +49,19 @@ export async function loadStack(
   const { project, readFile } = await load(io, name, flags, diagnostics, { builds: true })
   const builds = project && flags.isOn('build') === true ? toBuilds(project, diagnostics) : []
   const stack = project && toStack({ project, diagnostics, readFile })
-  return { ...orFail(io, diagnostics, stack), builds }
+
+  // That `.env` is read can surprise only a user whose stack was deployed without that file.
+  const { errors, warnings: all } = diagnostics
+  const others = all.filter(({ kind }) => kind !== 'dot-env')
+  const readsDotEnv = others.length < all.length
+  const warnings = readsDotEnv && stack && (await isFromDocker(client, stack)) ? all : others
+  return { ...orFail(io, { errors, warnings }, stack), builds }
+}
+
+/** Whether a stack exists without the mark of meshctl's deploys, as after `docker stack deploy`. */
+async function isFromDocker(client: Session['client'], { name }: Stack): Promise<boolean> {
+  const services = await client.services({ label: [`${namespaceLabel}=${name}`] })
+  return services.length > 0 && services.every(({ Spec }) => deployNumberOf(Spec) === 0)
 }
 
 const diagnosticsFor = (flags: FlagValues): Diagnostics =>
@@ -100,7 +114,11 @@ const maxErrors = 20
  *
  * @throws CommandError that lists the errors.
  */
-export function orFail<T>(io: CliIo, diagnostics: Diagnostics, result: T | null): T {
+export function orFail<T>(
+  io: CliIo,
+  diagnostics: Pick<Diagnostics, 'errors' | 'warnings'>,
+  result: T | null,
+): T {
   const [errors = [], warnings = []] = [diagnostics.errors, diagnostics.warnings].map((list) =>
     list.map((each) => formatDiagnostic(each, process.cwd())),
   )

@@ -454,3 +454,27 @@ test('control characters reach a pipe, and not the terminal', async () => {
   assert.equal((await meshctl(server.socketPath, args, { isTerminal: true })).out, '\\x1b[1m\n')
   assert.equal((await meshctl(server.socketPath, args)).out, '\x1b[1m\n')
 })
+
+test('a deploy warns of .env only for a stack that docker has deployed', async (t) => {
+  await using server = await startApi()
+  server.mesh.useDocker()
+  const dir = realpathSync(mkdtempSync(join(tmpdir(), 'stack-')))
+  t.after(() => rmSync(dir, { recursive: true }))
+  writeFileSync(join(dir, '.env'), 'TAG=1')
+  writeFileSync(join(dir, 'compose.yaml'), 'services: {a: {image: "i:$TAG"}}')
+  const warningsOf = async (...args: string[]) => (await meshctl(server.socketPath, args)).err
+  const args = ['stack', 'deploy', '-dc', join(dir, 'compose.yaml'), 's']
+
+  assert.deepEqual([await warningsOf(...args), await warningsOf(...args)], ['', ''])
+  await warningsOf('service', 'update', '-d', '--label-rm', 'meshd.stack.deploy', 's_a')
+  assert.match(await warningsOf(...args), /\.env: variables are taken from this file/)
+})
+
+test('a deploy warns if it is to wait for the health of a service without a health check', async () => {
+  await using server = await startApi()
+  const web = 'web: {image: i, depends_on: {db: {condition: service_healthy}}}'
+  const warningsOf = async (db: string) =>
+    (await deploy(server, `services: {${web}, db: {${db}}}`, ['--dry-run'])).err
+  assert.match(await warningsOf('image: i'), /depends_on\.db: db has no healthcheck/)
+  assert.equal(await warningsOf('image: i, healthcheck: {test: check}'), '')
+})

@@ -642,7 +642,7 @@ test('meshctl shows the waits that end by themselves as progress, and a lost hom
   assert.equal(shownWait(), 'looking for existing data of volume data')
   cluster.slow.clear()
   cluster.converge()
-  assert.equal(shownWait(), 'volume data gets its home when the stack is complete')
+  assert.equal(shownWait(), 'choosing a node for volume data')
 
   cluster.wait(10_000)
   const { body, home } = cluster.volume
