@@ -44,6 +44,12 @@ export function selectContext(flags: ConnectionFlags, env: CliIo['env']): CliCon
   return flags.tlsDir === undefined ? context : { ...context, tls: readCredentials(flags.tlsDir) }
 }
 
+/** Prints the selected context if the user has saved several, and so may mean another cluster. */
+export function announceContext({ io, connection }: LocalSession): void {
+  const { name } = selectContext(connection, io.env)
+  if (name !== '' && readContexts(io.env).contexts.length > 1) io.err(`using context ${name}\n`)
+}
+
 /** Creates a client for the selected context. It connects on the first call. */
 export const openClient = (flags: ConnectionFlags, env: CliIo['env']): MeshClient =>
   new MeshClient(...addressesOf(selectContext(flags, env)))

@@ -9,13 +9,18 @@ import {
   withPsFlags,
 } from '../flags/common-flags.ts'
 import { configOptions, deployOptions, fileOptions, removeOptions } from './flags.ts'
+import { announceContext, type LocalSession } from '../session/connection.ts'
 import type { SessionAction, WithSession } from '../session/session.ts'
 
 /**
  * Declares `meshctl stack` and its subcommands. Their actions are imported on demand, because the
  * Compose parser is large.
  */
-export function addStackCommands(program: Command, withSession: WithSession): void {
+export function addStackCommands(
+  program: Command,
+  withSession: WithSession,
+  local: LocalSession,
+): void {
   const stack = program.command('stack').description('Deploy Compose files')
   const lazy = <Rest extends unknown[]>(load: () => Promise<SessionAction<Rest>>) =>
     withSession(async (session, ...rest: Rest) => (await load())(session, ...rest))
@@ -24,6 +29,7 @@ export function addStackCommands(program: Command, withSession: WithSession): vo
 
   withFiles('deploy [stack]', 'Create or update a stack', [...deployOptions, ...waitFlagOptions])
     .alias('up')
+    .hook('preAction', () => announceContext(local))
     .addHelpText(
       'after',
       '\nExample:\n  meshctl stack deploy -c compose.yaml -c production.yaml shop',
@@ -35,6 +41,7 @@ export function addStackCommands(program: Command, withSession: WithSession): vo
       '-y, --yes',
       'Do not ask before a service that writes data gets an earlier image or secret',
     )
+    .hook('preAction', () => announceContext(local))
     .action(lazy(async () => (await import('./rollback.ts')).rollBackStack))
   withFiles('config [stack]', 'Print the merged and interpolated files', configOptions).action(
     lazy(async () => (await import('./stack-files.ts')).showConfig),

@@ -478,3 +478,15 @@ test('a deploy warns if it is to wait for the health of a service without a heal
   assert.match(await warningsOf('image: i'), /depends_on\.db: db has no healthcheck/)
   assert.equal(await warningsOf('image: i, healthcheck: {test: check}'), '')
 })
+
+test('a deploy names its context if there are several', async (t) => {
+  await using server = await startApi()
+  const env = { HOME: mkdtempSync(join(tmpdir(), 'stack-')), MESH_HOST: '', MESH_CONTEXT: 'live' }
+  t.after(() => rmSync(env.HOME, { recursive: true }))
+  const notes = []
+  for (const name of ['live', 'test']) {
+    await meshctl('/absent', ['context', 'create', name, `unix://${server.socketPath}`], { env })
+    notes.push((await deploy(server, 'services: {a: {image: i}}', ['--dry-run'], { env })).err)
+  }
+  assert.deepEqual(notes, ['', 'using context live\n'])
+})
