@@ -3,7 +3,7 @@ import { checkOptions } from '../access/flags.ts'
 import { imageOptions } from '../rollout/image-pin.ts'
 import { withWaitFlags } from '../rollout/wait.ts'
 import { addListCommand } from './list.ts'
-import { showLogs } from './logs.ts'
+import { showNamedLogs } from './logs.ts'
 import { rebalanceServices } from './rebalance.ts'
 import { previewService, promoteService } from './releases.ts'
 import {
@@ -43,14 +43,14 @@ export function addServiceCommands(program: Command, withSession: WithSession): 
   withPsFlags(service.command('ps <service...>').description('List the tasks of services')).action(
     withSession(listServiceTasks),
   )
-  withLogFlags(service.command('logs <service|task>'))
-    .description('Print the logs of a service or task')
+  withLogFlags(service.command('logs <service|task|stack>'))
+    .description('Print the logs of a service, task or stack')
     .option('--details', 'Include the attributes added by the log driver')
     .option('--raw', 'Print lines unchanged, without the task prefix')
     .option('--no-resolve', 'Print IDs instead of names')
     .option('--no-task-ids', 'Omit task IDs from the prefix')
     .option('--no-trunc', 'Print task IDs in full')
-    .action(withSession(showLogs))
+    .action(withSession(showNamedLogs))
   withInspectFlags(
     service.command('inspect <service...>').description('Show details of services'),
   ).action(withSession(inspectServices))

@@ -7,6 +7,8 @@ import { parseTimestamp } from '../flags/value-parsers.ts'
 import { shortId } from '../output/format.ts'
 import { nodeName, type Session } from '../session/session.ts'
 import { noSuchService } from './service.ts'
+import type { ApiService } from '#model/responses/objects.ts'
+import { namespaceLabel } from '#model/service.ts'
 
 /** The flags that `service logs` and `stack logs` share, as `withLogFlags` declares them. */
 export interface LogSelection extends TimeRange {
@@ -23,8 +25,36 @@ interface LogFlags extends LogSelection {
   readonly trunc: boolean
 }
 
+/** `service logs`: prints the logs of a service or task, or else of the stack with that name. */
+export async function showNamedLogs(
+  session: Session,
+  name: string,
+  flags: LogFlags,
+): Promise<void> {
+  const { client } = session
+  const members = await client.services({ label: [`${namespaceLabel}=${name}`] })
+  const namesakes = members.length > 0 ? await client.services({ name: [name] }) : []
+  const isStack = members.length > 0 && !namesakes.some(({ Spec }) => Spec.Name === name)
+  await (isStack ? showLogsOfAll(session, members, flags) : showLogs(session, name, flags))
+}
+
+/** Prints the logs of services, one service after the other, or with `--follow` all at once. */
+export async function showLogsOfAll(
+  session: Session,
+  services: readonly ApiService[],
+  flags: LogFlags,
+): Promise<void> {
+  const show = ({ ID, Spec }: ApiService): Promise<void> => {
+    const raw = flags.raw === true || Spec.TaskTemplate.ContainerSpec.TTY === true
+    return showLogs(session, ID, { ...flags, raw })
+  }
+  const sorted = services.toSorted((left, right) => left.Spec.Name.localeCompare(right.Spec.Name))
+  if (flags.follow === true) await Promise.all(sorted.map(show))
+  else for (const service of sorted) await show(service)
+}
+
 /**
- * `service logs`: prints lines in Docker's format, `web.1.<task>@<node>    | line`.
+ * Prints the lines of a service or task in Docker's format, `web.1.<task>@<node>    | line`.
  *
  * @throws CommandError (usage) if `--tail` is invalid, or a service with a TTY is read without `--raw`.
  */

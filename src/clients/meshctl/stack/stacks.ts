@@ -12,7 +12,7 @@ import { checkChange } from '../access/check.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
 import { defaultTimeoutMs, waitOptions, type WaitFlags } from '../rollout/wait.ts'
 import { listServices } from '../service/list.ts'
-import { showLogs, type LogSelection } from '../service/logs.ts'
+import { showLogsOfAll, type LogSelection } from '../service/logs.ts'
 import { listServiceTasks } from '../service/service.ts'
 import { setServicesState } from '../service/start-stop.ts'
 import { printListing, type ListingOptions } from '../output/listing.ts'
@@ -78,13 +78,7 @@ export async function showStackLogs(
   flags: LogSelection,
 ): Promise<void> {
   const services = await servicesOfStack(session, stack)
-  const show = ({ ID, Spec }: ApiService): Promise<void> => {
-    const raw = Spec.TaskTemplate.ContainerSpec.TTY === true
-    return showLogs(session, ID, { ...flags, raw, resolve: true, taskIds: false, trunc: true })
-  }
-  services.sort((left, right) => left.Spec.Name.localeCompare(right.Spec.Name))
-  if (flags.follow === true) await Promise.all(services.map(show))
-  else for (const service of services) await show(service)
+  await showLogsOfAll(session, services, { ...flags, resolve: true, taskIds: false, trunc: true })
 }
 
 /**

@@ -124,7 +124,7 @@ test('the restart of a stack runs no job, and touches no other stack', async () 
     (await run(api, 'service wake blog')).err,
     /stack blog has no service with mesh.sleep/,
   )
-  assert.match((await run(api, 'service logs shop')).err, /shop is a stack/)
+  assert.match((await run(api, 'service rollback shop')).err, /shop is a stack/)
 })
 
 test('the restore of a snapshot names what goes, and removes nothing without a yes', async () => {
