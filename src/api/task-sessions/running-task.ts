@@ -37,7 +37,10 @@ export const findRunningTask: ApiHandler<'GET /mesh/running-task/{}'> = async (
       (each) => !each.hasEnded && (taskRecordOf(view.observed, each) ?? each).state === 'running',
     )
     .sort((left, right) => rank(left) - rank(right) || left.slot - right.slot)
-  if (task === undefined) throw notRunning(`${reference} has no running task`)
+  if (task === undefined) {
+    const hint = `${sessionRemedies.listTasks}; ${sessionRemedies.addConsole}`
+    throw notRunning(`${reference} has no running task`, hint)
+  }
   sendJson(request, 200, {
     Name: containerName(task),
     NodeName: nodeNameOf(view, task),
@@ -49,12 +52,12 @@ export const nodeNameOf = ({ catalog }: ClusterView, { node }: TaskView): string
   nodeById(catalog, node ?? '')?.name ?? node ?? ''
 
 /** 409: the task has ended, or has not started yet. */
-export const notRunning = (what: string): ApiError =>
+export const notRunning = (what: string, hint: string = sessionRemedies.listTasks): ApiError =>
   new ApiError({
     status: 409,
     code: notRunningCode,
     what,
-    hint: sessionRemedies.listTasks,
+    hint,
   })
 
 function tasksFor(view: ClusterView, reference: string, self: string): TaskView[] {

@@ -2,7 +2,7 @@
 import type { Command } from 'commander'
 
 /** Commands that people guess or that 0.9 had, each with the command that does the job. */
-const meantCommands: ReadonlyMap<string, string> = new Map([
+const meantCommands = new Map<string, string | string[]>([
   ['import', 'swarm import'],
   ['ingress errors', 'tap --errors'],
   ['node prune', 'cluster prune'],
@@ -11,6 +11,7 @@ const meantCommands: ReadonlyMap<string, string> = new Map([
   ['service exec', 'exec SERVICE'],
   ['service restore', 'volume restore VOLUME'],
   ['stack backup', 'backup run STACK'],
+  ['stack history', ['stack ps STACK', 'image ls', 'stack rollback --dry-run STACK']],
   ['stack restart', 'service restart STACK'],
   ['stack restore', 'volume restore STACK'],
   ['stack update', 'stack deploy'],

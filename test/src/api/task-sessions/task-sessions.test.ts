@@ -110,7 +110,7 @@ test('a target is a service, a slot, a node, or the id or name of a task', async
   assert.deepEqual(found, [first, second, second, second, second])
   assert.equal((await exec('nothing true')).err, 'error: service or task nothing not found\n')
   assert.equal((await exec('web.n9 true')).code, 3)
-  assert.match((await exec('web.9 true')).err, /web\.9 has no running task/)
+  assert.match((await exec('web.9 true')).err, /web\.9 has no running task\ntry: .*console service/)
 })
 
 test('flags after the command belong to the command', async () => {

@@ -490,3 +490,8 @@ test('a deploy names its context if there are several', async (t) => {
   }
   assert.deepEqual(notes, ['', 'using context live\n'])
 })
+
+test('a guessed command for a history or a one-off command gets a hint', async () => {
+  assert.match((await meshctl('/absent', ['stack', 'history', 's'])).err, /`meshctl image ls`/)
+  assert.match((await meshctl('/absent', ['service', 'run', 'job', 'sh'])).err, /console service/)
+})
