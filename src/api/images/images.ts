@@ -4,9 +4,8 @@ import type { CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts
 import { deleteChange, typedBody } from '#model/catalog-object.ts'
 import { listOf } from '#model/diagnosis/report.ts'
 import { describeImages } from '#model/images/report.ts'
-import { imageUsersOf } from '#model/images/retention.ts'
+import { imageUsersOf, unpinnedUsersOf } from '#model/images/retention.ts'
 import type { ImageRemoval } from '#model/responses/images.ts'
-import { servicesOf } from '#model/service.ts'
 import { normalizeImage, validateImageReference } from '#model/formats/image-reference.ts'
 import { splitIntoBatches } from '../cluster/restore-plan.ts'
 import { retryOnContention, type ApiHandler } from '../server/api-context.ts'
@@ -83,13 +82,7 @@ function warningsOf(
   tags: readonly StoredObject[],
   users: string,
 ): string[] {
-  const names = new Set(tags.map(({ id }) => id))
-  const unpinned = servicesOf(catalog).flatMap(
-    (service) =>
-      [service, service.stable].find(
-        (one) => one && names.has(normalizeImage(one.template.image)),
-      ) ?? [],
-  )
+  const unpinned = tags.flatMap(({ id }) => unpinnedUsersOf(catalog, id))
   if (unpinned.length === 0) {
     return users === '' ? [] : [`the layers stay as long as ${users} may need them`]
   }

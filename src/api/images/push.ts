@@ -29,6 +29,7 @@ import { ApiError, badRequest, conflict, unavailable } from '../server/api-error
 import { decode, decodeBody } from '../server/decode.ts'
 import { sendJson } from '../server/request-context.ts'
 import { closingSignal } from '../server/streaming.ts'
+import { unpinnedUsersOf } from '#model/images/retention.ts'
 
 /**
  * Longest name of a pushed image. The name is an object's id, and a snapshot allows no longer ids.
@@ -108,12 +109,20 @@ export const pushImage: ApiHandler<'POST /mesh/images/{*}/push'> = async (contex
   const { catalog } = await context.linearizableView()
   try {
     const { content, blobs } = await assemble(context, Name, Config, signal)
-    const Warnings = checkPlatform(catalog, Name, content.Platform)
+    const platformWarnings = checkPlatform(catalog, Name, content.Platform)
     await context.deps.blobs.replicate(blobs, signal)
     const Digest = `sha256:${createHash('sha256').update(manifestOf(content)).digest('hex')}`
     const PushedAt = formatRfc3339(context.deps.clock.nowMs())
     const image = { Name, Digest, ...content, PushedAt }
     const IsChanged = await retryOnContention(context, (view) => writeImage(context, view, image))
+
+    const followers = IsChanged ? unpinnedUsersOf(catalog, Name) : []
+    const Warnings = platformWarnings.concat(
+      followers.map(
+        ({ name }) =>
+          `${name} has no digest in its spec, so its next tasks run this push of ${Name}`,
+      ),
+    )
     sendJson(request, 200, { Digest, IsChanged, Warnings })
   } catch (error) {
     throw toApiError(context, error)

@@ -32,9 +32,13 @@ export function describeImages(
   const tags = catalog.list('image-tag').map((object) => typedBody('image-tag', object))
   const tagged = new Set(tags.map(({ Digest }) => Digest))
   const untagged = imagesOf(catalog).filter(({ Digest }) => !tagged.has(Digest))
-  const users = tags.length + untagged.length > 0 ? imageUsersOf(catalog) : undefined
+  if (tags.length + untagged.length === 0) return []
+
+  const users = imageUsersOf(catalog)
+  const currentUsers = imageUsersOf(catalog, { countsRollbacks: false })
   const described = [...tags, ...untagged].map((image): ApiImage => {
     const { Name, Digest, Platform, PushedAt } = image
+    const Services = [...(users.get(Digest) ?? [])].sort()
     return {
       Name,
       IsTagged: tagged.has(Digest),
@@ -42,7 +46,8 @@ export function describeImages(
       Platform: `${Platform.os}/${Platform.architecture}`,
       Size: blobsOf([image]).reduce((sum, { Size }) => sum + Size, 0),
       PushedAt,
-      Services: [...(users?.get(Digest) ?? [])].sort(),
+      Services,
+      RollbackServices: Services.filter((name) => !currentUsers.get(Digest)?.has(name)),
       ...(managers && { Copies: copiesOf(image, managers) }),
     }
   })

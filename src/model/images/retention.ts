@@ -3,6 +3,8 @@
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { deleteChange, typedBody, updateChange } from '../catalog-object.ts'
 import { formatRfc3339, parseRfc3339 } from '../formats/rfc3339.ts'
+import { normalizeImage } from '../formats/image-reference.ts'
+import { servicesOf, type ServiceView } from '../service.ts'
 import { tasksOf } from '../task.ts'
 import { findPushedImage } from './image.ts'
 
@@ -25,13 +27,17 @@ const maxChanges = 256
  * Returns the names of the services that need each image, by its digest: in their current spec, in
  * their previous one, or in a task that has not ended.
  */
-export function imageUsersOf(catalog: CatalogReader): ReadonlyMap<string, ReadonlySet<string>> {
+export function imageUsersOf(
+  catalog: CatalogReader,
+  { countsRollbacks = true } = {},
+): ReadonlyMap<string, ReadonlySet<string>> {
   const byReference = new Map<string, Set<string>>()
   const add = (reference: string, service: string): unknown =>
     byReference.getOrInsertComputed(reference, () => new Set()).add(service)
   for (const object of catalog.list('service')) {
     const { Spec, PreviousSpec = Spec } = typedBody('service', object)
-    for (const spec of [Spec, PreviousSpec]) add(spec.TaskTemplate.ContainerSpec.Image, Spec.Name)
+    add(Spec.TaskTemplate.ContainerSpec.Image, Spec.Name)
+    if (countsRollbacks) add(PreviousSpec.TaskTemplate.ContainerSpec.Image, Spec.Name)
   }
   for (const task of tasksOf(catalog)) if (!task.hasEnded) add(task.spec.image, task.serviceName)
   const users = new Map<string, ReadonlySet<string>>()
@@ -41,6 +47,13 @@ export function imageUsersOf(catalog: CatalogReader): ReadonlyMap<string, Readon
   }
   return users
 }
+
+/** Lists the services that name a tag without a digest, so that their next tasks follow the tag. */
+export const unpinnedUsersOf = (catalog: CatalogReader, tag: string): ServiceView[] =>
+  servicesOf(catalog).flatMap(
+    (service) =>
+      [service, service.stable].find((it) => it && normalizeImage(it.template.image) === tag) ?? [],
+  )
 
 /**
  * Returns one transaction, possibly empty. It marks the images that neither a tag nor a service

@@ -22,6 +22,8 @@ export interface ApiImage {
   readonly PushedAt: string
   /** The services that run it, or would after a rollback. */
   readonly Services: readonly string[]
+  /** The `Services` that need it only for a rollback. A manager that runs 1.0 does not say. */
+  readonly RollbackServices?: readonly string[]
   /** Which managers store the image, by name. Only with `copies=1`. */
   readonly Copies?: {
     readonly Complete: readonly string[]
@@ -32,6 +34,10 @@ export interface ApiImage {
     readonly IsAvailable: boolean
   }
 }
+
+/** Lists the services of an image for people, as in `blog_web, shop_web (rollback)`. */
+export const describeImageUsers = ({ Services, RollbackServices = [] }: ApiImage): string =>
+  Services.map((name) => (RollbackServices.includes(name) ? `${name} (rollback)` : name)).join(', ')
 
 /** The body of `POST /mesh/images/validate`, the first step of a push. */
 export interface ImageOffer {

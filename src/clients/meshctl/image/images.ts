@@ -1,6 +1,6 @@
 // `image push`, `image ls` and `image rm`.
 import { humanBytes, humanDuration } from '#model/formats/units.ts'
-import type { ApiImage } from '#model/responses/images.ts'
+import { describeImageUsers, type ApiImage } from '#model/responses/images.ts'
 import { capitalize } from '../output/format.ts'
 import { printListing, type ListingOptions } from '../output/listing.ts'
 import { forEachItem, printWarnings, type Session } from '../session/session.ts'
@@ -47,7 +47,14 @@ export async function listImages(
       Services: image.Services.join(', '),
     }
     const title = IsTagged ? Name : `${Name} (earlier)`
-    return { fields, tableOverrides: { Name: title, Digest: Digest.slice(7, 19) } }
+    return {
+      fields,
+      tableOverrides: {
+        Name: title,
+        Digest: Digest.slice(7, 19),
+        Services: describeImageUsers(image),
+      },
+    }
   })
   printListing(io, columns, rows, options)
 }

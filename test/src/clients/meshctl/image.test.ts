@@ -176,3 +176,21 @@ test('a plan and a table show 12 characters of a digest, and a template shows wh
   assert.match(await outputOf('stack', 'services', 's'), / app:1@b{12}\s/)
   assert.equal(await outputOf('stack', 'services', '--format', '{{.Image}}', 's'), 'app:1\n')
 })
+
+test('a push names the services that follow its tag, and image ls marks what only a rollback needs', async () => {
+  await using cluster = await startImageCluster()
+  const web = 'web: {image: app, build: ., deploy: {replicas: 0}}'
+  await holdImage(cluster, testImage(['old']), 'classic')
+  await deployServices(cluster, web, '--build', 's')
+  await cluster.createService('loose', 'app')
+  await holdImage(cluster, testImage(['new']), 'classic')
+  assert.match(
+    await deployServices(cluster, web, '--build', 's'),
+    /^warning: loose has no digest.*\n$/,
+  )
+
+  const { out } = await run(cluster, 'image', 'ls')
+  assert.match(out, /^app:latest {2}.* loose, s_web$/m)
+  assert.match(out, /^app:latest \(earlier\) .* s_web \(rollback\)$/m)
+  assert.equal((await succeeded(run(cluster, 'stack', 'rollback', '-d', 's'))).err, '')
+})

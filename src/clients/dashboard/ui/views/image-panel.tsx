@@ -1,6 +1,6 @@
 // The images that were pushed to the cluster.
 import type { JSX } from 'preact'
-import type { ApiImage } from '#model/responses/images.ts'
+import { describeImageUsers, type ApiImage } from '#model/responses/images.ts'
 import { countOf, formatSize } from '../logic/format.ts'
 import { usePolled } from '../polling.ts'
 import { Panel, RelativeTime, Status, Table, type TableColumn } from './elements.tsx'
@@ -50,5 +50,5 @@ const columns: TableColumn<ApiImage>[] = [
   { title: 'Size', class: 'number wide', cell: ({ Size }) => formatSize(Size) },
   { title: 'Pushed', cell: ({ PushedAt }) => <RelativeTime atMs={Date.parse(PushedAt)} /> },
   { title: 'Copies', cell: copiesOf },
-  { title: 'Services', class: 'wrap wide', cell: ({ Services }) => Services.join(', ') },
+  { title: 'Services', class: 'wrap wide', cell: describeImageUsers },
 ]
