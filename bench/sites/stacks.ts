@@ -75,7 +75,13 @@ export function stackFile(stack: SiteStack, secretPath: string): string {
     stop_signal: 'SIGKILL',
   }
   const services = servicesOf(stack).map(({ name, labels, networks }) => {
-    const deploy = { labels, replicas: stack.replicas, endpoint_mode: endpointModeOf(stack) }
+    // meshctl polls for the monitor period, while Docker's CLI does not wait at all.
+    const deploy = {
+      update_config: { monitor: '1s' },
+      labels,
+      replicas: stack.replicas,
+      endpoint_mode: endpointModeOf(stack),
+    }
     return [name, { ...common, networks, deploy }] as const
   })
   return stringify({

@@ -62,7 +62,7 @@ test(
     const oldLine = await joinLine(n1, 'worker')
     // Not on n1: its daemon is killed below, and a process task would die with it and reset clients.
     const onWorkers = 'service create --name web --constraint node.role==worker --replicas 4'
-    await ok(n1, ...onWorkers.split(' '), '-p', '8080:80', 'meshd/whoami')
+    await ok(n1, ...onWorkers.split(' '), '--update-monitor=1s', '-p', '8080:80', 'meshd/whoami')
     await n3.killNode()
     await waitFor('n3 is down', async () => !(await isReady(n1, 'n3')))
     await waitFor(

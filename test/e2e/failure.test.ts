@@ -20,7 +20,15 @@ before(async () => {
   nodes = await cluster.startNodes('manager', 'manager', 'manager')
   await ok(
     nodes[0],
-    ...['service', 'create', '--name', 'web', '--replicas', String(replicas)],
+    ...[
+      'service',
+      'create',
+      '--update-monitor=1s',
+      '--name',
+      'web',
+      '--replicas',
+      String(replicas),
+    ],
     ...['--restart-delay', '100ms', '--publish', `${port}:80`, 'meshd/whoami'],
   )
 })

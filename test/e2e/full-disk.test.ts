@@ -38,7 +38,15 @@ test(
     let attempts = 0
     const create = async () => {
       const name = `attempt-${++attempts}`
-      const args = ['service', 'create', '--detach', '--name', name, 'meshd/whoami']
+      const args = [
+        'service',
+        'create',
+        '--update-monitor=1s',
+        '--detach',
+        '--name',
+        name,
+        'meshd/whoami',
+      ]
       const result = await daemon.meshctl(...args)
       if (result.code === 0) accepted.push(name)
       return result
@@ -49,7 +57,7 @@ test(
       daemon.start()
       await waitUntilUp(daemon)
       const web = ['--name', 'web', '--restart-delay', '0s', '-p', '8080:80', 'meshd/whoami']
-      const created = await daemon.meshctl('service', 'create', ...web)
+      const created = await daemon.meshctl('service', 'create', '--update-monitor=1s', ...web)
       assert.equal(created.code, 0, created.stderr)
       const filler = join(data, 'filler')
       fill(filler)

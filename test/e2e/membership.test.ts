@@ -17,7 +17,15 @@ const request = ({ address }: Daemon): Promise<TestResponse> => get(`http://${ad
 const isServed = async (daemon: Daemon): Promise<boolean> => (await request(daemon)).status === 200
 
 async function createWeb(manager: Daemon, ...flags: string[]): Promise<void> {
-  const args = ['service', 'create', '--name', 'web', '--publish', `${port}:80`]
+  const args = [
+    'service',
+    'create',
+    '--update-monitor=1s',
+    '--name',
+    'web',
+    '--publish',
+    `${port}:80`,
+  ]
   const { code, stderr } = await manager.meshctl(...args, ...flags, 'meshd/whoami')
   assert.equal(code, 0, stderr)
 }

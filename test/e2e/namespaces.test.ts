@@ -121,7 +121,15 @@ describe('three nodes on an isolated network', { skip: namespacesUnavailable() ?
   test('a request from node to node is encrypted on the wire, and keeps its client address', async () => {
     const environment = randomMarker()
     const created = await node(3).meshctl(
-      ...['service', 'create', '--name', 'web', '--constraint', 'node.hostname==n2'],
+      ...[
+        'service',
+        'create',
+        '--update-monitor=1s',
+        '--name',
+        'web',
+        '--constraint',
+        'node.hostname==n2',
+      ],
       ...['--env', `MARK=${environment}`, '--publish', `${port}:80`],
       ...['--label', `mesh.ingress.${port}.proxy-protocol=v2`, 'meshd/whoami'],
     )

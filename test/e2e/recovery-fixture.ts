@@ -3,7 +3,7 @@ import { ok } from '../support/meshctl.ts'
 
 /** Creates the service `web` from the built-in image, and waits for it. */
 export const createWeb = (daemon: Daemon, ...flags: string[]): Promise<string> =>
-  ok(daemon, 'service', 'create', '--name', 'web', ...flags, 'meshd/whoami')
+  ok(daemon, 'service', 'create', '--update-monitor=1s', '--name', 'web', ...flags, 'meshd/whoami')
 
 /** The ids and tokens that a recovery must keep. */
 export async function identityOf(daemon: Daemon): Promise<readonly string[]> {

@@ -85,7 +85,7 @@ for (const runtime of ['process', 'docker'] as const) {
       const node = runtime === 'docker' ? '/usr/bin/node' : 'node'
       await ok(
         first(),
-        ...['service', 'create', '--name', 'dns', '--replicas', '2'],
+        ...['service', 'create', '--update-monitor=1s', '--name', 'dns', '--replicas', '2'],
         ...['--publish', `${port}:${targetPort}/udp`, '--stop-grace-period', '1s'],
         ...['--label', `mesh.ingress.${port}.idle-timeout=30s`],
         ...['--entrypoint', node, 'meshd/whoami', '-e', program],
@@ -118,7 +118,16 @@ for (const runtime of ['process', 'docker'] as const) {
     test('is independent of the same TCP port, and belongs to one service', async () => {
       await ok(
         first(),
-        ...['service', 'create', '--name', 'web', '--publish', `${port}:80`, 'meshd/whoami'],
+        ...[
+          'service',
+          'create',
+          '--update-monitor=1s',
+          '--name',
+          'web',
+          '--publish',
+          `${port}:80`,
+          'meshd/whoami',
+        ],
       )
       const response = await fetch(`http://${first().address}:${port}/`)
       assert.match(await response.text(), /^task: /)

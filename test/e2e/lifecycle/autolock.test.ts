@@ -107,6 +107,7 @@ test('restarted managers wait for the unlock key and resume once each has receiv
     n1,
     'service',
     'create',
+    '--update-monitor=1s',
     '--name',
     'web',
     '--replicas',
@@ -117,7 +118,18 @@ test('restarted managers wait for the unlock key and resume once each has receiv
   )
   const secret = 'planted-for-managers-only'
   const managersOnly = ['--constraint', 'node.role==manager', '--env', `SECRET=${secret}`]
-  await ok(n1, ...['service', 'create', '--name', 'private', ...managersOnly, 'meshd/whoami'])
+  await ok(
+    n1,
+    ...[
+      'service',
+      'create',
+      '--update-monitor=1s',
+      '--name',
+      'private',
+      ...managersOnly,
+      'meshd/whoami',
+    ],
+  )
   for (const manager of managers) assertNoKeysInClear(manager)
   for (const daemon of cluster.daemons) assertKeysArePrivate(daemon)
 

@@ -100,7 +100,17 @@ describe('a cluster of three engines', { skip: enginesUnavailable() }, () => {
     fixture = await EngineFixture.ofEngines(['system', 'system', 'system'], { program, flags })
     await ok(fixture.machines[0], 'network', 'create', '--driver', 'overlay', 'back')
     const create = (name: string, ...args: string[]) =>
-      ok(fixture.machines[0], 'service', 'create', '--name', name, '--network', 'back', ...args)
+      ok(
+        fixture.machines[0],
+        'service',
+        'create',
+        '--update-monitor=1s',
+        '--name',
+        name,
+        '--network',
+        'back',
+        ...args,
+      )
     const http = `mesh.ingress.${ports.http}.protocol=http`
     const publish = ['-p', `${ports.tcp}:80`, '-p', `${ports.http}:80`, '--label', http]
     const web = create('web', '--replicas', '3', ...publish, ...fixture.web)

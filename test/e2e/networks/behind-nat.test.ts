@@ -44,7 +44,16 @@ test('a worker behind a masquerading router joins and serves', { skip }, async (
   const create = (name: string, node: string, ...rest: string[]) =>
     ok(
       manager,
-      ...['service', 'create', '--name', name, '--network', 'back', '--no-resolve-image'],
+      ...[
+        'service',
+        'create',
+        '--update-monitor=1s',
+        '--name',
+        name,
+        '--network',
+        'back',
+        '--no-resolve-image',
+      ],
       ...['--stop-grace-period', '0s', '--constraint', `node.hostname==${node}`, ...rest],
     )
   const serve = 'echo home | tee /tmp/index.html; exec httpd -f -p 80 -h /tmp'

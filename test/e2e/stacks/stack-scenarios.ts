@@ -298,7 +298,7 @@ services:
     tmpfs: /scratch:size=1m
     configs: [token]
     depends_on: {prepare: {condition: service_completed_successfully}}
-    deploy: {update_config: {monitor: 1m, failure_action: rollback}, rollback_config: {monitor: 100ms}}
+    deploy: {update_config: {monitor: 5s, failure_action: rollback}, rollback_config: {monitor: 100ms}}
 configs:
   token: {content: ${token}}
 `

@@ -77,7 +77,7 @@ test('the doctor names a replaced library, and a restart replaces the ingress wi
   const daemon = await cluster.startNode('manager', options)
   await cluster.startNode('worker')
   const service = ['--name', 'web', '-p', '8080:80', '--constraint', 'node.role==worker']
-  await ok(daemon, 'service', 'create', ...service, 'meshd/whoami')
+  await ok(daemon, 'service', 'create', '--update-monitor=1s', ...service, 'meshd/whoami')
   const pidOf = () => Number(readFileSync(join(daemon.options.dir, 'data/ingress.pid'), 'utf8'))
   const agent = new Agent({ keepAlive: true, maxSockets: 1 })
   const localPort = async (): Promise<number | undefined> => {

@@ -16,7 +16,10 @@ test('the daemon and an io_uring ingress serve without a deprecated API', { skip
   const flags = ['--ingress-engine', 'io_uring']
   await using cluster = new DaemonCluster(reserveAddressBlock(), { flags })
   const node = await cluster.startNode('manager')
-  await ok(node, ...'service create --name web --publish 18080:80 meshd/whoami'.split(' '))
+  await ok(
+    node,
+    ...'service create --name web --update-monitor 1s --publish 18080:80 meshd/whoami'.split(' '),
+  )
   await waitFor('the service responds', async () => {
     return (await get(`http://${node.address}:18080/`)).status === 200
   })

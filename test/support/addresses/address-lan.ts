@@ -62,7 +62,16 @@ export class AddressLan implements AsyncDisposable {
     }
     const flags = ['--name', 'web', '--publish', `${webPort}:80`, ...placement]
     const label = `mesh.ingress.${webPort}.proxy-protocol=v2`
-    await ok(self.node(1), 'service', 'create', ...flags, '--label', label, 'meshd/whoami')
+    await ok(
+      self.node(1),
+      'service',
+      'create',
+      '--update-monitor=1s',
+      ...flags,
+      '--label',
+      label,
+      'meshd/whoami',
+    )
     scope.move()
     return self
   }
