@@ -233,7 +233,8 @@ export interface RolloutView {
 
 const defaultMonitorNs = 5e9
 
-function rolloutView(config: UpdateConfig = {}): RolloutView {
+/** Fills in the defaults of an `UpdateConfig` or a `RollbackConfig`. */
+export function rolloutView(config: UpdateConfig = {}): RolloutView {
   return {
     parallelism: config.Parallelism === 0 ? Number.POSITIVE_INFINITY : (config.Parallelism ?? 1),
     delayMs: (config.Delay ?? 0) / 1e6,

@@ -38,15 +38,7 @@ test(
     let attempts = 0
     const create = async () => {
       const name = `attempt-${++attempts}`
-      const args = [
-        'service',
-        'create',
-        '--update-monitor=1s',
-        '--detach',
-        '--name',
-        name,
-        'meshd/whoami',
-      ]
+      const args = ['service', 'create', '--detach', '--name', name, 'meshd/whoami']
       const result = await daemon.meshctl(...args)
       if (result.code === 0) accepted.push(name)
       return result

@@ -12,7 +12,7 @@ import { checkRoutes } from '#model/access/check/route-risks.ts'
 import { servicesGivingUpGuards } from '#model/access/check/router-changes.ts'
 import { scopeOfChange } from '#model/access/scope.ts'
 import { traefikRefusalOf } from '#model/access/traefik-refusals.ts'
-import type { AccessWay } from '#model/access/way.ts'
+import { describeGuards, type AccessWay } from '#model/access/way.ts'
 import { recordOfContainer, withContainers } from '#model/cluster/edge-containers.ts'
 import { compileServices, networkNamesOf, storedEdgeSettings } from '#model/cluster/edge.ts'
 import type { ServiceSpec } from '#model/docker.ts'
@@ -119,6 +119,7 @@ export const previewAccess: ApiHandler<'POST /mesh/access/validate'> = async (co
       Effect: effect,
       Name: way.name,
       Text: describeWayChange(change),
+      ...(way.guards.length > 0 && { Guards: describeGuards(way.guards) }),
       LiftsGuard: lifted !== undefined,
       TraefikRefusal,
       IsAsInTraefik: refusal === null && lifted === undefined,

@@ -7,6 +7,7 @@ import { RivalIndex } from '#model/access/rival-index.ts'
 import { coverageOf, takenBy, type RouteCoverage } from '#model/access/route-coverage.ts'
 import type { RouterAccess } from '#model/responses/extensions.ts'
 import { guardsOf } from '#model/access/guards.ts'
+import type { RuleTerm } from '#model/edge/rule-overlap.ts'
 
 /** Most routes with which one host of a route is compared. A host may have thousands. */
 const maxRivals = 64
@@ -65,6 +66,18 @@ function guardsOfRoute({ linked, sites }: RouteCoverage): string[] {
     .filter(([kind]) => byTerm.every((own) => own.some(({ check }) => check.kind === kind)))
     .flatMap(([, ofKind]) => ofKind)
   return [...new Set(guards.map(({ text }) => text))]
+}
+
+/** Finds the router that gets, at one input, all requests for one alternative of another router's rule. */
+export function findWinner(
+  edge: CompiledEdge,
+  linked: LinkedRouter,
+  term: RuleTerm,
+  input: string,
+): LinkedRouter | undefined {
+  const route = coverageOf(linked)
+  if (route === null) return undefined
+  return findShadow(indexOf(edge), { ...route, sites: [[term]], inputs: [input] })
 }
 
 /** Finds the first router that gets all requests of a route. A redirect loses nothing to another redirect. */

@@ -7,7 +7,7 @@ import { isInLatestRun, visibleDesiredState, visibleSlot } from '#model/jobs/job
 import { nodeById } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { serviceById } from '#model/service.ts'
-import { taskById, tasksByNode, tasksByService } from '#model/task.ts'
+import { runningAtMs, taskById, tasksByNode, tasksByService } from '#model/task.ts'
 import { canaryOnTrial, trafficStateOf } from '#model/traffic/state.ts'
 import { needsNewTask } from '#manager/orchestrator/task-dirty.ts'
 import { findNode } from '../cluster/nodes.ts'
@@ -35,7 +35,18 @@ export const listTasks: ApiHandler<'GET /tasks'> = async (context, request) => {
   const view = await context.linearizableView()
   const resolved = resolveNames(filters, view, context.deps.node.self)
   const tasks = candidatesOf(resolved, view).filter((task) => matchesFilters(task, resolved, view))
-  await sendList(request, tasks, (task) => renderTask(task, view))
+  const nowMs = context.deps.clock.nowMs()
+  await sendList(request, tasks, (task) => ({
+    ...renderTask(task, view),
+    ...(filters.has('_up-to-date') && { UptimeMs: uptimeMs(task, view, nowMs) }),
+  }))
+}
+
+/** Returns how long a task has been running, or 0. A node whose clock is behind cannot make a task older than it is. */
+function uptimeMs({ id }: Stored<Task>, { catalog }: ClusterView, nowMs: number): number {
+  const task = taskById(catalog, id)
+  if (task?.state !== 'running') return 0
+  return Math.max(0, nowMs - Math.max(runningAtMs(task) ?? nowMs, task.createdAtMs))
 }
 
 /** Returns the tasks that may match, in order of creation. It uses an index if a filter has one. */

@@ -150,9 +150,16 @@ export class MeshClient implements Disposable {
   }
 
   /** Streams log messages. Each starts with its timestamp and details, if those were requested. */
-  async *logs({ kind, id }: LogSubject, options: LogOptions): AsyncGenerator<LogFrame> {
+  async *logs(
+    { kind, id }: LogSubject,
+    options: LogOptions,
+    signal?: AbortSignal,
+  ): AsyncGenerator<LogFrame> {
     const query = { stdout: true, stderr: true, ...options }
-    const { contentType, chunks } = await this.#stream(`GET /${kind}s/{}/logs`, id, { query })
+    const { contentType, chunks } = await this.http.stream({
+      ...toRequest(`GET /${kind}s/{}/logs`, [id, { query }]),
+      ...(signal && { signal }),
+    })
     // A task with a TTY has a single stream, which has no frames.
     const decoder = contentType.includes('multiplexed') ? new LogFrameDecoder() : null
     for await (const chunk of chunks) {

@@ -56,6 +56,8 @@ export interface RouterDeclaration {
    */
   readonly matcherInV3?: Matcher | null
   readonly priority: number
+  /** The labels or the file give the priority. Otherwise it follows from the rule. */
+  readonly hasExplicitPriority?: true
   /** The names of the entry points on which the router is served. Empty means all. */
   readonly entryPoints: readonly string[]
   /**

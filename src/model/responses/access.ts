@@ -65,6 +65,8 @@ export interface AccessPreview {
     /** The way's name, as in `ApiWay`. */
     readonly Name: string
     readonly Text: string
+    /** The way's guards for operators, if it has any. */
+    readonly Guards?: string
     /** It lets in clients whom a guard has kept out. */
     readonly LiftsGuard: boolean
     /** With `ListsRoutes`: why Traefik has kept this way closed, or an empty string. */

@@ -114,9 +114,14 @@ export interface ApiRouteOutage {
   readonly Name: string
   readonly ServiceID: string
   readonly ServiceName: string
-  /** `broken`: its state is not `active`. `no-listener`: no task accepts on its TCP port. */
-  readonly Cause: 'broken' | 'no-listener'
+  /**
+   * `broken`: its state is not `active`, or its login is missing or stopped. `no-listener`: no task
+   * accepts on the TCP port of its backend or its login. `outranked`: other routes get all its requests.
+   */
+  readonly Cause: 'broken' | 'no-listener' | 'outranked'
   readonly Problem: string
+  /** With `outranked`: the values of `--accept`, each of which allows that. */
+  readonly RiskIDs?: readonly string[]
   /** With `no-listener`: how long the youngest of its tasks has been running. */
   readonly UptimeMs?: number
 }

@@ -79,6 +79,11 @@ export interface ApiTask extends ApiObject, Omit<Task, 'Addresses' | 'Slot' | 'D
   /** The task's replica number. The slots of a job count from 0. */
   readonly Slot: Task['Slot']
   readonly DesiredState: DesiredState | 'complete'
+  /**
+   * Extension, only with the filter `_up-to-date`: how long the task has been running. A client that
+   * waits cannot compute that, because its clock may differ from the cluster's.
+   */
+  readonly UptimeMs?: number
   /** Cluster volumes, which meshd does not have. */
   readonly Volumes: null
   /**

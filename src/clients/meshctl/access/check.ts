@@ -69,7 +69,7 @@ function uncheckedPreview(reason: string): AccessPreview {
 }
 
 /** Reduces a spec to the parts that decide access. */
-function accessPartOf({
+export function accessPartOf({
   Name,
   Labels = {},
   EndpointSpec = {},

@@ -177,6 +177,8 @@ const hasPrefix = (prefixes: readonly string[] | undefined, value = ''): boolean
   prefixes?.some((prefix) => value.startsWith(prefix)) ?? true
 
 function rowOf(router: ApiRouter): ListingRow {
+  const { ShadowedBy } = router
+  const shadow = ShadowedBy?.IsPartial === false ? [`outranked by ${ShadowedBy.Name}`] : []
   const fields = {
     ID: router.Name ?? '',
     Name: router.Name ?? '',
@@ -191,7 +193,7 @@ function rowOf(router: ApiRouter): ListingRow {
     Destination: router.Targets?.join(',') ?? '',
     Tasks: String(router.Tasks ?? ''),
     State: router.State ?? '',
-    Problems: router.Problems.join('; '),
+    Problems: [...shadow, ...router.Problems].join('; '),
   }
   const names = Object.keys(fields).filter((name) => name !== 'Problems')
   return withDashes(fields, names)

@@ -79,6 +79,9 @@ export function jobProgressOf({ Spec }: ApiService, tasks: readonly ApiTask[]): 
 const isLive = ({ DesiredState, IsLost }: ApiTask): boolean =>
   DesiredState !== 'shutdown' && DesiredState !== 'remove' && IsLost !== true
 
+/** Whether a task runs, and is meant to keep running. */
+export const isRunning = (task: ApiTask): boolean => isLive(task) && task.Status.State === 'running'
+
 /** Whether a task has ended with an error. */
 export const hasFailed = (task: ApiTask): boolean =>
   task.Status.State === 'failed' || task.Status.State === 'rejected'

@@ -69,7 +69,7 @@ export async function printUrls(
 }
 
 /** Whether a service has labels from which the edge may make a route. */
-export const hasRouteLabels = ({ Spec }: ApiService): boolean =>
+export const hasRouteLabels = ({ Spec }: Pick<ApiService, 'Spec'>): boolean =>
   Object.keys(Spec.Labels ?? {}).some((label) => label === routeLabel || /^traefik\./i.test(label))
 
 /** Lists the ports of the edge, if it routes to one of the services. */

@@ -14,10 +14,12 @@ import {
   errorsOf,
   isActiveJob,
   runConvergenceOf,
+  unmonitoredText,
   withTaskError,
   type Convergence,
   type ServiceChange,
 } from './convergence.ts'
+import { ReleaseWatch, replacedError } from './release-watch.ts'
 import { RouteWatch } from './route-watch.ts'
 import { nullIfTransient, pollUntil, WaitTimer, type WaitOptions } from './wait.ts'
 
@@ -47,6 +49,8 @@ class ServiceWatcher {
   readonly #view: ProgressView
   readonly #startedMs: number
   readonly #canary: CanaryWatch
+  readonly #release: ReleaseWatch
+  #failure: CommandError | null = null
   #nodeNames = new Map<string, string>()
   #service: ApiService | null = null
   #state: Convergence | null = null
@@ -66,6 +70,7 @@ class ServiceWatcher {
     this.#view = options.isQuiet ? silentView : createProgressView(session.io)
     this.#startedMs = session.io.nowMs()
     this.#canary = new CanaryWatch(session)
+    this.#release = new ReleaseWatch(session, options)
   }
 
   async run(): Promise<void> {
@@ -74,16 +79,27 @@ class ServiceWatcher {
     const routes = new RouteWatch(this.#session, this.#options, (it) => this.#view.printLine(it))
     const hasEnded = await pollUntil(io, async () => {
       this.#state = await this.#poll().catch(nullIfTransient)
-      if (this.#state?.failure) throw this.#state.failure
-      if (this.#jobOutcome !== null || this.#needsNextPromotion) return true
+      this.#failure = this.#state?.failure ?? null
+      if (this.#failure !== null || this.#jobOutcome !== null || this.#needsNextPromotion) {
+        return true
+      }
       timer.observe(this.#state, io.nowMs())
-      if (timer.expiredMs !== null) throw await this.#timedOut(timer.expiredMs)
+      if (timer.expiredMs !== null) {
+        this.#failure = await this.#timedOut(timer.expiredMs)
+        return true
+      }
       if (!timer.isStable || this.#service === null) return false
       const keepsRoutes = this.#change === 'scale' || this.#change === 'none'
       return keepsRoutes || routes.poll([this.#service], this.#startedMs)
     }).finally(() => this.#view.end())
+
     if (!hasEnded) throw this.#interrupted()
-    if (routes.failure) throw routes.failure
+    if (this.#failure) throw await this.#release.explain(this.#failure)
+    if (routes.failure) {
+      await this.#release.explainOutage()
+      throw routes.failure
+    }
+
     if (this.#needsNextPromotion) return
     if (this.#jobOutcome !== null) this.#view.printLine(`job ${this.#name} ${this.#jobOutcome}`)
     else if (this.#service !== null) await this.#report(this.#service)
@@ -101,7 +117,11 @@ class ServiceWatcher {
         query: { filters: { service: [this.#id], '_up-to-date': ['true'] } },
       }),
     ])
-    const state = convergenceOf(service, tasks, new Set(current.map(({ ID }) => ID)), this.#change)
+    const state = convergenceOf(service, tasks, current, this.#change)
+    await this.#release.observe(service, tasks)
+    if (this.#change === 'update' && this.#release.fate === 'replaced') {
+      return { ...state, failure: replacedError(this.#name) }
+    }
 
     await this.#show(state.progress, await this.#canary.linesOf(service))
     await this.#explain(tasks, state.progress)
@@ -127,6 +147,7 @@ class ServiceWatcher {
     const tasks = await this.#session.client.call('GET /tasks', {
       query: { filters: { service: [this.#id] } },
     })
+    await this.#release.observe(job, tasks)
     this.#runTasks = tasks.filter(({ JobIteration }) => JobIteration?.Index === this.#iteration)
     const { run, ...state } = runConvergenceOf(job, tasks, this.#iteration)
     await this.#show(state.progress)
@@ -211,10 +232,10 @@ class ServiceWatcher {
     const counts = progress && `${progress.running} out of ${progress.desired} tasks are running`
     const state = this.#state?.isWorking ? 'its canary goes on in the background' : counts
     const { Lines, Hint } = this.#explanation
+    const lastError = this.#state?.lastError ?? (this.#state?.isDone ? unmonitoredText : undefined)
     return new CommandError(exitCodes.notConverged, {
       what: `service ${this.#name} did not converge within ${timeoutMs / 1000} s: ${state ?? 'the cluster is not responding'}`,
-      why:
-        (Lines.length > 0 ? Lines : errorsOf(progress?.tasks)).join('; ') || this.#state?.lastError,
+      why: (Lines.length > 0 ? Lines : errorsOf(progress?.tasks)).join('; ') || lastError,
       hint: Hint || ps,
     })
   }

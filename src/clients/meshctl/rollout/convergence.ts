@@ -2,10 +2,12 @@
 import { asData, quote } from '#mesh/base/mesh-error.ts'
 import type { JobRun } from '#model/docker.ts'
 import { runsOf } from '#model/jobs/job.ts'
-import { isStopped } from '#model/labels/service-labels.ts'
+import { defaultUpdateDeadlineMs, isStopped, readLabel } from '#model/labels/service-labels.ts'
 import type { ApiService, ApiTask } from '#model/responses/objects.ts'
+import { rolloutView } from '#model/service.ts'
 import {
   hasFailed as hasTaskFailed,
+  isRunning,
   jobProgressOf,
   progressOf,
   type ServiceProgress,
@@ -22,8 +24,12 @@ export type ServiceChange = 'update' | 'promote' | 'scale' | 'rollback' | 'none'
 export interface Convergence {
   readonly progress: ServiceProgress
   readonly isDone: boolean
-  /** How long `isDone` must hold, so that a task that exits at once is noticed. */
+  /** How much longer `isDone` must hold with the same tasks, so that a task that soon exits is noticed. */
   readonly stableMs: number
+  /** The longest time that the cluster may take for its verdict on one new task. Absent for a job. */
+  readonly maxStepMs?: number
+  /** Whether a rollback is in progress. */
+  readonly isRollingBack?: boolean
   /** Whether an update or a rollback is in progress. */
   readonly isUpdating?: boolean
   /** Whether it is done because all tasks have completed, and are not restarted. */
@@ -36,6 +42,13 @@ export interface Convergence {
   readonly failure: CommandError | null
 }
 
+/** Shortest watch after a change, in which the leader creates the tasks and the nodes get the routes. */
+const settleMs = 1_000
+
+/** Whether the service's latest change is a rollback, finished or not. */
+export const isInRollback = ({ UpdateStatus }: Pick<ApiService, 'UpdateStatus'>): boolean =>
+  UpdateStatus?.State.startsWith('rollback') === true
+
 /** Whether to wait for a run of the service. A stopped job is a service without tasks. */
 export const isActiveJob = ({ JobStatus, Spec }: ApiService): boolean =>
   JobStatus !== undefined && !isStopped(Spec.Labels)
@@ -44,17 +57,18 @@ export const isActiveJob = ({ JobStatus, Spec }: ApiService): boolean =>
  * Evaluates a service. It is done when no update is in progress, and every slot has an up-to-date
  * task that runs or has completed.
  *
- * @param upToDate - The ids of the tasks that match the current spec.
+ * @param current - The tasks that match the current spec, with their `UptimeMs`.
  * @param change - A rollback is a failure only after an update. Otherwise the user requested it,
  *   or it belongs to an earlier command.
  */
 export function convergenceOf(
   service: ApiService,
   tasks: readonly ApiTask[],
-  upToDate: ReadonlySet<string>,
+  current: readonly ApiTask[],
   change: ServiceChange,
 ): Convergence {
   const { Spec, UpdateStatus: update } = service
+  const upToDate = new Set(current.map(({ ID }) => ID))
   const progress = progressOf(service, tasks, upToDate)
   // `desired` cannot show this: it is also 0 for a global service whose tasks are not created yet.
   const wantsNoTasks = isStopped(Spec.Labels) || Spec.Mode?.Replicated?.Replicas === 0
@@ -76,14 +90,51 @@ export function convergenceOf(
   const hasFailed = progress.hasFailedPermanently && !isUpdating && !wantsNoTasks
   const failure = findFailure(service, tasks, change, { progress, hasCompleted, hasFailed })
 
-  const stableMs = isSettling ? 1_000 : 0
+  // A scale or a start releases nothing new, so its tasks are not monitored.
+  const { monitorLeftMs, ...timing } = timingOf(service, progress, current)
+  const stableMs = Math.max(isSettling ? settleMs : 0, change === 'scale' ? 0 : monitorLeftMs)
   const isWorking = service.Traffic?.Canary?.StartedAt !== undefined
   const failed = tasks.filter((task) => hasTaskFailed(task) && upToDate.has(task.ID))
   const [taskError] = errorsOf(failed.toSorted((a, b) => b.Version.Index - a.Version.Index))
   const exits = tasks.filter(({ ID, Status }) => upToDate.has(ID) && Status.State === 'complete')
   const lastError = taskError ?? (exits.length > 1 ? repeatedExitText : undefined)
-  return { progress, isDone, stableMs, isUpdating, hasCompleted, failure, isWorking, lastError }
+  return {
+    progress,
+    isDone,
+    stableMs,
+    isUpdating,
+    hasCompleted,
+    failure,
+    isWorking,
+    lastError,
+    ...timing,
+  }
 }
+
+/** Applies the service's update settings: a task counts once it has run for `monitor`. */
+function timingOf(
+  { Spec, UpdateStatus }: ApiService,
+  { tasks }: ServiceProgress,
+  current: readonly ApiTask[],
+) {
+  const isRollback = isInRollback({ UpdateStatus })
+  const { monitorMs, delayMs } = rolloutView(isRollback ? Spec.RollbackConfig : Spec.UpdateConfig)
+  const deadlineMs = readLabel(Spec.Labels, 'mesh.update.deadline') ?? defaultUpdateDeadlineMs
+
+  // A 1.0 manager reports no uptime, so its tasks are watched for the whole period.
+  const uptimes = new Map(current.map(({ ID, UptimeMs }) => [ID, UptimeMs]))
+  const monitorLeftMs = tasks
+    .filter(isRunning)
+    .reduce((longest, { ID }) => Math.max(longest, monitorMs - (uptimes.get(ID) ?? 0)), 0)
+  return {
+    monitorLeftMs,
+    maxStepMs: Math.max(deadlineMs, defaultUpdateDeadlineMs) + delayMs + monitorMs,
+    isRollingBack: UpdateStatus?.State === 'rollback_started',
+  }
+}
+
+/** Why a service whose tasks all run has not converged at its timeout. */
+export const unmonitoredText = 'its tasks have not yet run for the period of update_config.monitor'
 
 const repeatedExitText =
   'its command keeps ending with code 0; keep the program in the foreground, or make the service a job'
@@ -104,7 +155,7 @@ function findFailure(
   if (paused !== null) return paused
 
   const wantsNewSpec = change === 'update' || change === 'promote'
-  const rolledBack = wantsNewSpec ? rolledBackError(service, tasks) : null
+  const rolledBack = wantsNewSpec ? rolledBackError(service, tasks, state.progress) : null
   if (rolledBack !== null) return rolledBack
 
   return state.hasFailed ? restartError(service.Spec.Name, state.progress) : null
@@ -151,11 +202,12 @@ function runError(name: string, { State, Message = '' }: JobRun): CommandError |
 function rolledBackError(
   { Spec, UpdateStatus: status }: ApiService,
   tasks: readonly ApiTask[],
+  { running }: ServiceProgress,
 ): CommandError | null {
   if (status?.State !== 'rollback_completed') return null
   return new CommandError(exitCodes.rolledBack, {
-    what: `service ${Spec.Name} was rolled back`,
-    why: withTaskError(status.Message, tasks),
+    what: `service ${Spec.Name} was rolled back${running > 0 ? ', and its previous version runs' : ''}`,
+    why: withTaskError(status.Message.replace(/^rollback completed: /, ''), tasks),
     hint: `see what failed with \`meshctl service ps --no-trunc ${Spec.Name}\``,
   })
 }

@@ -2,6 +2,7 @@
 import { asData } from '#mesh/base/mesh-error.ts'
 import type { ApiRouteOutage } from '#model/responses/extensions.ts'
 import type { ApiService } from '#model/responses/objects.ts'
+import { acceptFlagsOf } from '../migration/plan.ts'
 import { hasRouteLabels } from '../output/service-urls.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
 import type { Session } from '../session/session.ts'
@@ -45,7 +46,7 @@ export class RouteWatch {
     const all = await (isOverdue ? request : request.catch(nullIfTransient))
     if (all === null) return false
 
-    const outages = all.filter(({ ServiceID }) => ids.has(ServiceID))
+    const outages = all.filter((outage) => ids.has(outage.ServiceID) && !this.#isAllowed(outage))
     const failed = isOverdue ? outages : outages.filter((outage) => this.#isFinal(outage))
     if (failed.length > 0) {
       this.failure = outageError(failed)
@@ -60,10 +61,18 @@ export class RouteWatch {
     return false
   }
 
-  /** Whether waiting is of no use: the route is broken, or its tasks have long had the time to listen. */
+  /** Whether an outranked route does not fail this command. */
+  #isAllowed({ Cause, RiskIDs = [] }: ApiRouteOutage): boolean {
+    const { acceptedRisks } = this.#options
+    if (Cause !== 'outranked') return false
+    return acceptedRisks === undefined || RiskIDs.some((id) => acceptedRisks.includes(id))
+  }
+
+  /** Whether waiting is of no use: the route is broken or outranked, or its tasks have long had the time to listen. */
   #isFinal({ Cause, UptimeMs = 0 }: ApiRouteOutage): boolean {
     return (
-      Cause === 'broken' || UptimeMs >= Math.max(defaultTimeoutMs, this.#options.timeoutMs ?? 0)
+      Cause !== 'no-listener' ||
+      UptimeMs >= Math.max(defaultTimeoutMs, this.#options.timeoutMs ?? 0)
     )
   }
 }
@@ -84,6 +93,23 @@ function outageError(outages: readonly ApiRouteOutage[]): CommandError {
         ? `a route of ${names} is not served`
         : `${outages.length} routes of ${names} are not served`,
     why: describeOutages(outages),
-    hint: 'the change stays in effect; see `meshctl route ls`, correct the cause, and deploy again',
+    hint: hintFor(outages),
   })
+}
+
+function hintFor(outages: readonly ApiRouteOutage[]): string {
+  const hints = [
+    'the change stays in effect; see `meshctl route ls`, correct the cause, and deploy again',
+  ]
+  if (outages.some(({ Cause }) => Cause === 'no-listener')) {
+    hints.push('If the port opens only later, as after an installer, --detach skips this check')
+  }
+
+  const riskIds = new Set(outages.flatMap(({ RiskIDs }) => RiskIDs?.[0] ?? []))
+  if (riskIds.size > 0) {
+    hints.push(
+      `Without a priority the longer rule wins, so give one router a priority, or add ${acceptFlagsOf([...riskIds])}`,
+    )
+  }
+  return hints.join('. ')
 }

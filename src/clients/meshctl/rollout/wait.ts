@@ -8,19 +8,28 @@ import type { CliIo } from '../session/session.ts'
 import type { Convergence } from './convergence.ts'
 
 const pollMs = 200
-/** The time to wait without `--timeout`. */
+/** The time to wait without `--timeout`, where no update settings apply. */
 export const defaultTimeoutMs = 600_000
 /** The shorter default timeout while no task can be placed, which waiting is unlikely to change. */
 const unplacedTimeoutMs = 60_000
+/** Time by which the default timeout outlasts a step of an update, so that the command reports the cluster's verdict. */
+const verdictMarginMs = 60_000
+/** Longest time past the timeout for which tasks that already run are still watched. It is the default of `monitor`. */
+const maxOvertimeMs = 5_000
 
 /** How to wait for a service. */
 export interface WaitOptions {
   /** The longest wait, from `--timeout`. Null selects the default timeouts. */
   readonly timeoutMs: number | null
   readonly isQuiet: boolean
+  /** The values of `--accept`. Absent if the command writes no routes, and so does not fail for an outranked route. */
+  readonly acceptedRisks?: readonly string[]
 }
 
 export interface WaitFlags {
+  /** Set by `withRouteCheck`; it is no flag. */
+  readonly writesRoutes?: true
+  readonly accept?: readonly string[]
   readonly detach?: boolean
   readonly quiet?: boolean
   readonly timeout?: string
@@ -29,10 +38,10 @@ export interface WaitFlags {
 /** The flags of the commands that wait for a service to converge. */
 export const waitFlagOptions: readonly Option[] = [
   ...booleanOptions('-d, --detach', 'Return without waiting for the service to converge'),
-  ...booleanOptions('-q, --quiet', 'Do not print progress while waiting'),
+  ...booleanOptions('-q, --quiet', 'Print neither progress nor the output of a failed task'),
   valueOption(
     '--timeout <duration>',
-    'Maximum time to wait (default 10m, or 60s if no task can be placed)',
+    'Maximum time to wait (default 10m or more, to outlast an update; 60s if no task can be placed)',
   ),
 ]
 
@@ -40,14 +49,23 @@ export const waitFlagOptions: readonly Option[] = [
 export const withWaitFlags = (command: Command): Command => withOptions(command, waitFlagOptions)
 
 /**
- * Converts `--quiet` and `--timeout` to the options of a wait.
+ * Converts `--accept`, `--quiet` and `--timeout` to the options of a wait.
  *
  * @throws CommandError (usage) if the timeout is malformed.
  */
-export const waitOptions = ({ quiet, timeout }: WaitFlags): WaitOptions => ({
+export const waitOptions = ({
+  writesRoutes,
+  accept = [],
+  quiet,
+  timeout,
+}: WaitFlags): WaitOptions => ({
+  ...(writesRoutes && { acceptedRisks: accept }),
   isQuiet: quiet === true,
   timeoutMs: timeout === undefined ? null : parseDurationNs('--timeout', timeout) / 1e6,
 })
+
+/** Marks the flags of a command that writes routes, so that its wait fails for an outranked route. */
+export const withRouteCheck = (flags: WaitFlags): WaitFlags => ({ ...flags, writesRoutes: true })
 
 /** Repeats `poll` until it returns true. Returns false if the user interrupts the wait first. */
 export async function pollUntil(io: CliIo, poll: () => Promise<boolean>): Promise<boolean> {
@@ -69,10 +87,14 @@ export function nullIfTransient(error: unknown): null {
 export class WaitTimer {
   readonly #timeoutMs: number | null
   #startedMs: number
-  #doneSinceMs: number | null = null
+  #defaultLimitMs = defaultTimeoutMs
+  /** The furthest that the update, or its rollback, has come. */
+  #best = { isRollingBack: false, running: 0 }
+  /** The tasks with which the service is done, and when they will have run for long enough. */
+  #watch: { readonly taskIds: string; readonly endMs: number } | null = null
   /** Whether the service has been done for long enough. */
   isStable = false
-  /** The timeout, if it has passed and the service is neither done nor failed. */
+  /** The timeout, if it has passed and the service is neither about to be stable nor failed. */
   expiredMs: number | null = null
 
   constructor({ timeoutMs }: WaitOptions, nowMs: number) {
@@ -86,13 +108,33 @@ export class WaitTimer {
    * @param state - Null if it is not known.
    */
   observe(state: Convergence | null, nowMs: number): void {
-    if (state?.isWorking === true && this.#timeoutMs === null) this.#startedMs = nowMs
-    this.#doneSinceMs = state?.isDone === true ? (this.#doneSinceMs ?? nowMs) : null
-    this.isStable =
-      this.#doneSinceMs !== null && nowMs - this.#doneSinceMs >= (state?.stableMs ?? 0)
-    const limitMs =
-      this.#timeoutMs ?? (state?.progress.isUnplaced ? unplacedTimeoutMs : defaultTimeoutMs)
-    const isWaiting = this.#doneSinceMs === null && !state?.failure
-    this.expiredMs = isWaiting && nowMs - this.#startedMs >= limitMs ? limitMs : null
+    if (state !== null && this.#timeoutMs === null) this.#extendDefault(state, nowMs)
+    this.#watch = state?.isDone === true ? this.#nextWatch(state, nowMs) : null
+    const stableAtMs = this.#watch?.endMs ?? Infinity
+    this.isStable = nowMs >= stableAtMs
+
+    const isUnplaced = state?.progress.isUnplaced === true && !state.isDone
+    const limitMs = this.#timeoutMs ?? (isUnplaced ? unplacedTimeoutMs : this.#defaultLimitMs)
+    const deadlineMs = this.#startedMs + limitMs
+    const isWaiting = !this.isStable && !state?.failure && stableAtMs > deadlineMs + maxOvertimeMs
+    this.expiredMs = isWaiting && nowMs >= deadlineMs ? limitMs : null
+  }
+
+  /** Starts the default timeout again with each step of an update, because each step has its own deadline. */
+  #extendDefault(state: Convergence, nowMs: number): void {
+    const { maxStepMs, isRollingBack = false, isWorking, progress } = state
+    if (maxStepMs !== undefined) this.#defaultLimitMs = maxStepMs + verdictMarginMs
+
+    const hasAdvanced =
+      progress.running > this.#best.running || (isRollingBack && !this.#best.isRollingBack)
+    if (hasAdvanced) this.#best = { isRollingBack, running: progress.running }
+    if (hasAdvanced || isWorking === true) this.#startedMs = nowMs
+  }
+
+  /** Continues the watch, or begins it anew if a task was replaced between two polls. */
+  #nextWatch({ progress, stableMs }: Convergence, nowMs: number) {
+    const taskIds = progress.tasks.map(({ ID }) => ID).join()
+    const formerEndMs = this.#watch?.taskIds === taskIds ? this.#watch.endMs : Infinity
+    return { taskIds, endMs: Math.min(formerEndMs, nowMs + stableMs) }
   }
 }

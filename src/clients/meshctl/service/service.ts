@@ -31,7 +31,7 @@ import { expandStacks } from './stack-names.ts'
 import { withChosenOrder } from './update-order.ts'
 import { converge } from '../rollout/converge.ts'
 import type { ServiceChange } from '../rollout/convergence.ts'
-import { waitOptions, type WaitFlags } from '../rollout/wait.ts'
+import { waitOptions, withRouteCheck, type WaitFlags } from '../rollout/wait.ts'
 import { pinImage } from '../rollout/image-pin.ts'
 
 export async function createService(
@@ -40,7 +40,7 @@ export async function createService(
   args: readonly string[],
   flags: WaitFlags,
 ): Promise<void> {
-  const options = waitOptions(flags)
+  const options = waitOptions(withRouteCheck(flags))
   const flagValues = new FlagValues(flags, session.io.env)
   const requested = await resolveData(session.client, buildSpec(image, args, flagValues))
   const { spec, registryAuth } = await pinImage(session, requested, flagValues)
@@ -311,7 +311,7 @@ export async function updateService(
     }
     return rollBackService(session, name, flags)
   }
-  await submitAndWait(session, name, flags, async ({ ID, Version, Spec }) => {
+  await submitAndWait(session, name, withRouteCheck(flags), async ({ ID, Version, Spec }) => {
     const requested = withChosenOrder(Spec, applyFlags(Spec, flagValues), flagValues)
     const changed = await resolveData(session.client, requested)
     const spec = await changeNetworks(session.client, changed, flagValues)

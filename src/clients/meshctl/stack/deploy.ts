@@ -1,7 +1,7 @@
 // `stack deploy`: reads the cluster, plans, and applies the plan.
 import { existsSync } from 'node:fs'
 import { dirname, resolve } from 'node:path'
-import { nullIfNotFound } from '../../api-client/client-error.ts'
+import { nullIfNotFound, refusalOf } from '../../api-client/client-error.ts'
 import type { ApiService } from '#model/responses/objects.ts'
 import { namespaceLabel } from '#model/service.ts'
 import {
@@ -18,7 +18,8 @@ import type { AccessProposal } from '#model/responses/access.ts'
 import { checkChange } from '../access/check.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
 import type { PinnedImage } from '../image/push.ts'
-import { waitOptions } from '../rollout/wait.ts'
+import { hasRouteLabels } from '../output/service-urls.ts'
+import { waitOptions, withRouteCheck } from '../rollout/wait.ts'
 import { FlagValues } from '../flags/flag-values.ts'
 import type { Session } from '../session/session.ts'
 import { withExposedPorts } from './exposed-ports.ts'
@@ -34,7 +35,7 @@ export async function deployStack(
 ): Promise<void> {
   const { io, client } = session
   const flags = new FlagValues(options, io.env)
-  const wait = waitOptions(options)
+  const wait = waitOptions(withRouteCheck(options))
   const prunes = flags.isOn('prune') === true
   const isDryRun = flags.isOn('dry-run') === true
 
@@ -79,7 +80,10 @@ export async function deployStack(
 
   if (!prunes) {
     for (const { Spec } of plan.orphans) {
-      io.err(`warning: the files no longer define ${Spec.Name}; --prune removes it\n`)
+      const effect = hasRouteLabels({ Spec })
+        ? ', but it keeps its routes and still serves their requests'
+        : ''
+      io.err(`warning: the files no longer define ${Spec.Name}${effect}; --prune removes it\n`)
     }
   }
 
@@ -164,8 +168,15 @@ async function prepare({ client, io }: Session, plan: StackPlan, prunes: boolean
   }
   for (const { spec } of plan.networks) {
     if (spec === null) continue
-    const { Warning } = await client.createNetwork({ ...spec, Driver: 'overlay' })
-    if (Warning) io.err(`warning: ${spec.Name}: ${Warning}\n`)
+    try {
+      const { Warning } = await client.createNetwork({ ...spec, Driver: 'overlay' })
+      if (Warning) io.err(`warning: ${spec.Name}: ${Warning}\n`)
+    } catch (error) {
+      // An overlapping deploy may have created the network since the plan was made.
+      if (refusalOf(error)?.status !== 409) throw error
+      const existing = await client.call('GET /networks/{}', spec.Name).catch(nullIfNotFound)
+      if (existing?.Scope !== 'swarm' || existing.Internal !== Boolean(spec.Internal)) throw error
+    }
   }
 }
 

@@ -1,11 +1,13 @@
 // Submits the services of a plan in the order of their dependencies, and waits for them.
-import { retryOutOfSequence } from '../../api-client/client-error.ts'
-import type { ApiService, WriteResult } from '#model/responses/objects.ts'
+import { nullIfNotFound, refusalOf, retryOutOfSequence } from '../../api-client/client-error.ts'
+import { isJob } from '#model/jobs/job.ts'
+import type { ApiService, ApiTask, WriteResult } from '#model/responses/objects.ts'
 import { namespaceLabel } from '#model/service.ts'
 import type { ServiceStep } from '../../compose/stack/plan.ts'
 import type { ServiceDependency } from '../../compose/stack/stack.ts'
 import { CommandError, exitCodes, formatError, toCommandError } from '../session/command-error.ts'
 import { CanaryWatch } from '../rollout/canary-watch.ts'
+import { ReleaseWatch, replacedError } from '../rollout/release-watch.ts'
 import { RouteWatch } from '../rollout/route-watch.ts'
 import { nullIfTransient, pollUntil, WaitTimer, type WaitOptions } from '../rollout/wait.ts'
 import { LiveLines } from '../output/progress-view.ts'
@@ -89,6 +91,7 @@ interface Entry {
   /** The dependency whose failure kept the service from being submitted. */
   blockedBy: string | null
   printedText: string
+  readonly release: ReleaseWatch
   readonly canary: CanaryWatch
   canaryLines: readonly string[]
 }
@@ -123,7 +126,13 @@ class Rollout {
     this.#entries = new Map(
       steps.map((step) => [
         step.spec.Name,
-        { ...initial, step, id: step.id, canary: new CanaryWatch(session) },
+        {
+          ...initial,
+          step,
+          id: step.id,
+          release: new ReleaseWatch(session, options),
+          canary: new CanaryWatch(session),
+        },
       ]),
     )
     this.#live = session.io.isTerminal && !options.isQuiet ? new LiveLines(session.io) : null
@@ -152,8 +161,11 @@ class Rollout {
 
     await this.#printRouteWarnings()
     this.#live?.end()
-    this.#failIfIncomplete(entries)
-    if (routes.failure) throw routes.failure
+    await this.#failIfIncomplete(entries)
+    if (routes.failure) {
+      for (const { release } of entries) await release.explainOutage()
+      throw routes.failure
+    }
 
     if (this.#options.isQuiet || this.#options.isDetached) return
     io.out(`stack ${this.#stack} converged\n`)
@@ -190,6 +202,7 @@ class Rollout {
 
     try {
       const { Warnings, WarningCodes } = await this.#submit(entry)
+      await this.#readSubmitted(entry).catch(nullIfTransient)
       for (const warning of Warnings ?? []) {
         const coded = WarningCodes?.find(({ Text }) => Text === warning)
         // The deploy has reported pushed images with its plan.
@@ -207,6 +220,12 @@ class Rollout {
 
     entry.submittedMs = this.#session.io.nowMs()
     entry.timer = new WaitTimer(this.#options, entry.submittedMs)
+  }
+
+  /** Reads a service back at once, before an overlapping deploy or a rollback can replace its spec. */
+  async #readSubmitted({ step, id, release }: Entry): Promise<void> {
+    if (step.action === 'keep' || this.#options.isDetached) return
+    await release.observe(await this.#session.client.call('GET /services/{}', id), [])
   }
 
   /** Whether the stack's files have a service with this short name. */
@@ -247,9 +266,17 @@ class Rollout {
 
     const request = { body: spec, registryAuth, query: { previewed: true } }
     if (action === 'create') {
-      const created = await client.call('POST /services/create', request)
-      entry.id = created.ID
-      return created
+      try {
+        const created = await client.call('POST /services/create', request)
+        entry.id = created.ID
+        return created
+      } catch (error) {
+        // An overlapping first deploy may have created the service. An update would run a job twice.
+        if (refusalOf(error)?.status !== 409 || isJob(spec.Mode)) throw error
+        const existing = await client.call('GET /services/{}', spec.Name).catch(nullIfNotFound)
+        if (existing?.Spec.Labels?.[namespaceLabel] !== this.#stack) throw error
+        entry.id = existing.ID
+      }
     }
     return retryOutOfSequence(async () => {
       const { Version } = await client.call('GET /services/{}', entry.id)
@@ -274,24 +301,18 @@ class Rollout {
   async #read(entries: readonly Entry[]): Promise<void> {
     const { client } = this.#session
     const label = [`${namespaceLabel}=${this.#stack}`]
-    // Tasks are read first: after a rollback they match the spec, and the service then shows why.
+    // The tasks are read second, so that they show why an update has failed, and what runs after its rollback.
+    const services = await client.services({ label })
     const [tasks, current] = await Promise.all([
       client.call('GET /tasks', { query: { filters: { label } } }),
       client.call('GET /tasks', { query: { filters: { label, '_up-to-date': ['true'] } } }),
     ])
-    const services = await client.services({ label })
 
-    const upToDate = new Set(current.map(({ ID }) => ID))
     const tasksByService = Map.groupBy(tasks, ({ ServiceID }) => ServiceID)
+    const currentByService = Map.groupBy(current, ({ ServiceID }) => ServiceID)
     for (const entry of entries) {
-      const { spec, action } = entry.step
-      const change = action === 'keep' ? 'none' : 'update'
       entry.service = services.find(({ ID }) => ID === entry.id) ?? null
-      const what = `service ${spec.Name} was removed during the deployment`
-      entry.state =
-        entry.service === null
-          ? failedState('removed', new CommandError(exitCodes.notFound, { what }))
-          : stateOf(entry.service, tasksByService.get(entry.id) ?? [], upToDate, change)
+      entry.state = await judge(entry, tasksByService.get(entry.id), currentByService.get(entry.id))
       entry.canaryLines = entry.service === null ? [] : await entry.canary.linesOf(entry.service)
     }
   }
@@ -347,7 +368,7 @@ class Rollout {
    * Warns of the skipped services, and throws the first failure after printing the others. The
    * failure of a service that others need only optionally still fails the command.
    */
-  #failIfIncomplete(entries: readonly Entry[]): void {
+  async #failIfIncomplete(entries: readonly Entry[]): Promise<void> {
     for (const { step, blockedBy } of entries) {
       if (blockedBy !== null) {
         this.#session.io.err(
@@ -355,7 +376,12 @@ class Rollout {
         )
       }
     }
-    const [first, ...others] = entries.flatMap(({ state }) => state?.failure ?? [])
+
+    const failures: CommandError[] = []
+    for (const { state, release } of entries) {
+      if (state?.failure) failures.push(await release.explain(state.failure))
+    }
+    const [first, ...others] = failures
     for (const other of others) this.#session.io.err(formatError(other))
     if (first !== undefined) throw first
   }
@@ -368,6 +394,27 @@ class Rollout {
       hint: 'deploy the stack again to continue',
     })
   }
+}
+
+/** Evaluates a submitted service after a poll. */
+async function judge(
+  { step, service, release }: Entry,
+  tasks: readonly ApiTask[] = [],
+  current: readonly ApiTask[] = [],
+): Promise<StackServiceState> {
+  const { Name } = step.spec
+  if (service === null) {
+    const what = `service ${Name} was removed during the deployment`
+    return failedState('removed', new CommandError(exitCodes.notFound, { what }))
+  }
+
+  await release.observe(service, tasks)
+  const { fate } = release
+  if (fate === 'replaced') return failedState('replaced by a later deploy', replacedError(Name))
+
+  // A repeated deploy changes nothing while the update of the first attempt goes on, but shares its outcome.
+  const isUnchanged = step.action === 'keep' && fate === 'current'
+  return stateOf(service, tasks, current, isUnchanged ? 'none' : 'update')
 }
 
 const isPending = ({ submittedMs, blockedBy }: Entry): boolean =>

@@ -8,6 +8,7 @@ import {
   errorsOf,
   isActiveJob,
   runConvergenceOf,
+  unmonitoredText,
   type Convergence,
   type ServiceChange,
 } from '../rollout/convergence.ts'
@@ -33,9 +34,10 @@ export interface StackServiceState {
 export function stateOf(
   service: ApiService,
   tasks: readonly ApiTask[],
-  upToDate: ReadonlySet<string>,
+  current: readonly ApiTask[],
   change: ServiceChange,
 ): StackServiceState {
+  const upToDate = new Set(current.map(({ ID }) => ID))
   const job = isActiveJob(service) ? service.JobStatus : undefined
   const isCurrent = ({ ID, JobIteration }: ApiTask): boolean =>
     job ? JobIteration?.Index === job.JobIteration.Index : upToDate.has(ID)
@@ -66,7 +68,7 @@ export function stateOf(
     return stateWith(run, job.State)
   }
 
-  const convergence = convergenceOf(service, tasks, upToDate, change)
+  const convergence = convergenceOf(service, tasks, current, change)
   const { progress, hasCompleted, isUpdating, failure } = convergence
   const counts = hasCompleted ? 'completed' : `${progress.running}/${progress.desired} running`
   const phase = isUpdating || failure ? phases[service.UpdateStatus?.State ?? ''] : undefined
@@ -95,9 +97,10 @@ export const failedState = (text: string, failure: CommandError): StackServiceSt
 /** Describes a service for a timeout. Between two attempts, only the failed task has the cause. */
 export function describeLastState(state: StackServiceState | null): string {
   if (state === null) return 'the cluster is not responding'
-  const { lastError, progress } = state.convergence ?? {}
+  const { lastError, progress, isDone } = state.convergence ?? {}
+  const cause = lastError ?? (isDone ? unmonitoredText : undefined)
   const hasCause = errorsOf(progress?.tasks).length > 0
-  return lastError === undefined || hasCause ? state.text : `${state.text}: ${lastError}`
+  return cause === undefined || hasCause ? state.text : `${state.text}: ${cause}`
 }
 
 /** The state of a service that did not converge in time. */

@@ -11,7 +11,7 @@ import {
 import { findUnknownAuthService } from '#model/edge/link/link-routers.ts'
 import type { CompiledEdge } from '#model/edge/compile.ts'
 import { fileOwner } from '#model/edge/declarations.ts'
-import { redirectOf } from '#model/edge/read/router-defaults.ts'
+import { isHiddenByRedirect } from '#model/edge/link/guards.ts'
 import { exactHostOf, termsOf } from '#model/edge/rule-overlap.ts'
 import type { EdgeSettings } from '#model/edge/settings.ts'
 import { parseGoBool, type OptionEntry } from '#model/edge/read/traefik/options.ts'
@@ -83,11 +83,8 @@ function useOf(
   { settings }: CompiledEdge,
   options?: readonly OptionEntry[],
 ): MoveRoute['use'] {
-  const { router, entryPoints, middlewares, problems } = linked
-  const isCleartext = router.protocol === 'http' && router.tls === 'none'
-  const isHidden =
-    isCleartext && entryPoints.length > 0 && entryPoints.every((it) => redirectOf(settings, it))
-  if (isHidden) return { kind: 'idle' }
+  const { middlewares, problems } = linked
+  if (isHiddenByRedirect(linked, settings)) return { kind: 'idle' }
   if (leadsToTraefik(linked)) return { kind: 'internal' }
 
   // Traefik could not dial a target that is out of the edge's reach.

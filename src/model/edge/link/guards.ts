@@ -80,6 +80,17 @@ export function redirectsEveryRequest(checks: RouterChecks, settings: EdgeSettin
   )
 }
 
+/** Whether all entry points of a cleartext router redirect to HTTPS, so that no visitor notices if the router is broken. */
+export function isHiddenByRedirect(
+  { router, entryPoints }: LinkedRouter,
+  settings: EdgeSettings,
+): boolean {
+  const isCleartext = router.protocol === 'http' && router.tls === 'none'
+  return (
+    isCleartext && entryPoints.length > 0 && entryPoints.every((it) => redirectOf(settings, it))
+  )
+}
+
 type RegexRedirect = Extract<Middleware, { kind: 'redirect-regex' }>
 
 const patternOf = memoize(({ pattern }: RegexRedirect) => RE2JS.compile(pattern))

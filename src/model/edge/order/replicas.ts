@@ -55,7 +55,7 @@ function describeBehaviour({
   excluded,
   problems,
 }: LinkedRouter): string {
-  const { declared: _, backend, ...rule } = router
+  const { declared: _, hasExplicitPriority: _origin, backend, ...rule } = router
   return JSON.stringify([
     rule,
     // The backend of a `mesh.route` is named after its service.

@@ -59,7 +59,7 @@ test('a timeout between two attempts has the error of the failed task', () => {
     { ID: 'b', DesiredState: 'running', Status: { State: 'preparing' } },
   ].map((task) => ({ ...task, Slot: 1, NodeID: 'n' }) as ApiTask)
   const service = { Spec: { Name: 'web', TaskTemplate: {} } } as ApiService
-  const state = stateOf(service, tasks, new Set(['a', 'b']), 'update')
+  const state = stateOf(service, tasks, tasks, 'update')
   assert.equal(describeLastState(state), '0/1 running: "no such path"')
 })
 
@@ -359,7 +359,7 @@ const failureOf = (State: string, upToDate: string[]) => {
     UpdateStatus: { State: 'paused', Message: '' },
   } as ApiService
   const task = { ID: 't', Slot: 1, DesiredState: 'shutdown', Status: { State } } as ApiTask
-  return stateOf(service, [task], new Set(upToDate), 'none').failure
+  return stateOf(service, [task], upToDate.includes(task.ID) ? [task] : [], 'none').failure
 }
 
 test('a paused update is no failure if every task of the new spec has completed', () => {

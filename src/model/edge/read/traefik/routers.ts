@@ -62,8 +62,8 @@ function readMatching(
 
   const isCatchAll = protocol === 'tcp' && matcher?.kind === 'host' && matcher.name === '*'
   // Traefik's priorities are 64 bits wide.
-  const priority =
-    options.integer('priority', -(2 ** 63), 2 ** 63) || (isCatchAll ? -1 : rule.length)
+  const explicitPriority = options.integer('priority', -(2 ** 63), 2 ** 63)
+  const priority = explicitPriority || (isCatchAll ? -1 : rule.length)
 
   const hasResolver = options.has('tls.certresolver')
   const tls = readTls(protocol, options)
@@ -83,6 +83,7 @@ function readMatching(
     matcher,
     ...(!jsonEqual(matcher, matcherInV3) && { matcherInV3 }),
     priority,
+    ...(explicitPriority ? ({ hasExplicitPriority: true } as const) : {}),
     ...tls,
     ...readObservability(options),
     middlewares,

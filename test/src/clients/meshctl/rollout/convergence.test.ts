@@ -15,6 +15,9 @@ interface Case {
   readonly replicas?: number | 'global' | 'stopped'
   readonly update?: string
   readonly change?: ServiceChange
+  /** How long the tasks have run. The default is an hour. */
+  readonly uptimeMs?: number
+  readonly spec?: object
 }
 
 function taskOf(text: string, at: number): ApiTask {
@@ -24,7 +27,14 @@ function taskOf(text: string, at: number): ApiTask {
   return { ID: `${text} ${at}`, Slot: at + 1, NodeID, DesiredState, Status: { State } } as ApiTask
 }
 
-function evaluate({ tasks: texts, replicas = 1, update, change = 'update' }: Case): Convergence {
+function evaluate({
+  tasks: texts,
+  replicas = 1,
+  update,
+  change = 'update',
+  uptimeMs = 3_600_000,
+  spec,
+}: Case): Convergence {
   const tasks = texts.map(taskOf)
   const service = {
     Spec: {
@@ -32,11 +42,14 @@ function evaluate({ tasks: texts, replicas = 1, update, change = 'update' }: Cas
       Labels: replicas === 'stopped' ? { 'mesh.stopped': 'true' } : {},
       Mode: typeof replicas === 'number' ? { Replicated: { Replicas: replicas } } : { Global: {} },
       TaskTemplate: { RestartPolicy: { Condition: 'none' } },
+      ...spec,
     },
     UpdateStatus: update && { State: update, Message: '' },
   } as unknown as ApiService
-  const upToDate = tasks.map(({ ID }) => ID).filter((id) => !id.startsWith('old'))
-  return convergenceOf(service, tasks, new Set(upToDate), change)
+  const current = tasks.flatMap((task) =>
+    task.ID.startsWith('old') ? [] : { ...task, UptimeMs: uptimeMs },
+  )
+  return convergenceOf(service, tasks, current, change)
 }
 
 const outcomeOf = ({ failure, isDone, stableMs }: Convergence): string =>
@@ -126,4 +139,45 @@ test('the default timeout is shorter without a node, and does not count the work
   assert.equal(expiredAt(600_000, null), 600_000)
   assert.equal(expiredAt(600_000, evaluateRun('running')), null)
   assert.equal(expiredAt(5_000, evaluateRun('running'), 5_000), 5_000)
+})
+
+const longMonitor = { UpdateConfig: { Monitor: 1_200e9 } }
+
+const leftMs = (input: Partial<Case>) =>
+  evaluate({ tasks: ['running'], uptimeMs: 2_000, ...input }).stableMs
+
+test('a task counts once it has run for the monitor period, also if nothing was changed', () => {
+  assert.equal(leftMs({}), 3_000)
+  assert.equal(leftMs({ change: 'none' }), 3_000)
+  assert.equal(leftMs({ spec: longMonitor }), 1_198_000)
+  assert.equal(leftMs({ spec: longMonitor, update: 'rollback_completed' }), 3_000)
+  assert.equal(leftMs({ change: 'scale' }), 1_000)
+  assert.equal(leftMs({ tasks: ['complete'] }), 1_000)
+})
+
+test('a task that is replaced between two polls starts the monitor period again', () => {
+  const timer = new WaitTimer({ timeoutMs: null, isQuiet: false }, 0)
+  const state = evaluate({ tasks: ['running'], uptimeMs: 0 })
+  const replaced = { ...state, progress: { ...state.progress, tasks: [taskOf('running', 1)] } }
+  timer.observe(state, 0)
+  timer.observe(replaced, 5_000)
+  assert.ok(!timer.isStable)
+  timer.observe(replaced, 10_000)
+  assert.ok(timer.isStable)
+})
+
+test('the default timeout outlasts the monitor period, the deadline and the rollback after it', () => {
+  const spec = { ...longMonitor, Labels: { 'mesh.update.deadline': '20m' } }
+  const stuck = evaluate({ tasks: ['starting'], update: 'updating', spec })
+  assert.equal(expiredAt(2_400_000, stuck), null)
+  assert.equal(expiredAt(2_460_000, stuck), 2_460_000)
+  assert.equal(
+    expiredAt(2_460_000, evaluate({ tasks: ['starting'], update: 'rollback_started' })),
+    null,
+  )
+})
+
+test('--timeout ends a long monitor period', () => {
+  const young = evaluate({ tasks: ['running'], uptimeMs: 0, spec: longMonitor })
+  assert.equal(expiredAt(9_000, young, 9_000), 9_000)
 })

@@ -62,7 +62,7 @@ async function start(t: TestContext) {
     })
   const deploy = (stack: string, labels: Labels, options: FakeIoOptions = {}) => {
     const input = JSON.stringify({ services: { web: { image: 'i', deploy: { labels } } } })
-    return run(`stack deploy --timeout 2s -c - ${stack}`, { input, ...options })
+    return run(`stack deploy --timeout 7s -c - ${stack}`, { input, ...options })
   }
   await run('edge enable')
   return { mesh, ports, run, deploy }
@@ -99,7 +99,7 @@ test('an update or a rollback that breaks a working site fails, but a scale does
 
 test('a closed port fails at the timeout, and a port that opens before it does not', async (t) => {
   const { ports, run, deploy } = await start(t)
-  const created = await run('service create --timeout 2s --name web --route b.test:81 i')
+  const created = await run('service create --timeout 7s --name web --route b.test:81 i')
   for (const { code, out, err } of [created, await deploy('s', wrongPort)]) {
     assert.equal(code, 1, err)
     assert.equal(out.match(/waiting for route/g)?.length, 1)
@@ -136,7 +136,7 @@ test('a stack that joins a site succeeds only if its own port accepts', async (t
     const flags = Object.entries({ ...labels, 'com.docker.stack.namespace': stack }).map(
       ([name, value]) => `--label=${name}=${value}`,
     )
-    return run(`service create --timeout 2s --name ${stack}_web ${flags.join(' ')} i`, agreeing)
+    return run(`service create --timeout 7s --name ${stack}_web ${flags.join(' ')} i`, agreeing)
   }
 
   assert.equal((await create('replica', traefikSite('blue', 100, 81))).code, 1)
@@ -170,7 +170,7 @@ const withoutListener = {
 for (const [name, flags] of Object.entries(withoutListener)) {
   test(`no failure: ${name}`, async (t) => {
     const { run } = await start(t)
-    const { code, err } = await run(`service create --timeout 2s --name web ${flags} i`)
+    const { code, err } = await run(`service create --timeout 7s --name web ${flags} i`)
     assert.equal(code, 0, err)
   })
 }
@@ -194,4 +194,101 @@ test('no failure: a sleeping service', async (t) => {
 
   const { code, err } = await deploy('s', labels)
   assert.equal(code, 0, err)
+})
+
+const loginAt = (address: string): Labels => ({
+  ...site,
+  'mesh.route.middlewares': 'login',
+  'traefik.http.middlewares.login.forwardauth.address': `http://${address}/`,
+})
+
+test('a login in the cluster must exist, run and accept', async (t) => {
+  const { ports, run, deploy } = await start(t)
+  const errorOf = async () => (await deploy('s', loginAt('sso:4180'))).err
+  assert.match(await errorOf(), /not served\nwhy: .*asks sso, but no service has that name/)
+
+  await run('service create -d --name sso --replicas 0 i')
+  assert.match(await errorOf(), /not served\nwhy: .*its login sso is stopped/)
+  await run('service scale -d sso=1')
+  assert.match(await errorOf(), /login cannot answer: no task of sso .* 4180\ntry: .*--detach/)
+
+  ports.push(4180)
+  assert.equal((await deploy('s', loginAt('sso:4180'))).code, 0)
+  assert.equal((await deploy('s', loginAt('sso.example.com'), agreeing)).code, 0)
+})
+
+const routerLabels = (name: string, rule: string): Labels => ({
+  'traefik.enable': 'true',
+  [`traefik.http.routers.${name}.rule`]: rule,
+})
+const apiRule = 'Host(`a.test`) && PathPrefix(`/api`)'
+const frontRouter = routerLabels('front', 'Host(`a.test`) || Host(`www.shop.a.test`)')
+
+/** Returns a file in which the longer rule of `front` takes the requests of `api`. */
+function outrankingFile({ front = {}, api = {} }: { front?: Labels; api?: Labels }): string {
+  const serviceWith = (name: string, labels: Labels) => ({
+    image: 'i',
+    deploy: {
+      labels: { ...labels, [`traefik.http.services.${name}.loadbalancer.server.port`]: '80' },
+    },
+  })
+  return JSON.stringify({
+    services: {
+      front: serviceWith('front', { ...frontRouter, ...front }),
+      api: serviceWith('api', { ...routerLabels('api', apiRule), ...api }),
+    },
+  })
+}
+
+test('an outranked route fails each deploy that does not accept it, but no rollback', async (t) => {
+  const { run } = await start(t)
+  const input = outrankingFile({})
+  const { code, err } = await run('stack deploy -c - s', { input })
+  assert.equal(code, 1)
+  assert.match(
+    err,
+    /route api: all its requests go to route front of service s_front\ntry: .*--accept site:a.test\/api:s$/m,
+  )
+  assert.match((await run('route ls')).out, /^api .* outranked by front$/m)
+
+  assert.equal((await run('stack deploy --accept site:a.test/api:s -c - s', { input })).code, 0)
+  assert.equal((await run('stack deploy -c - s', { input })).code, 1)
+  assert.equal((await run('service update s_api')).code, 1)
+  assert.equal((await run('service rollback s_api')).code, 0)
+})
+
+const allowedOrders = {
+  'the winner has a priority': { front: { 'traefik.http.routers.front.priority': '99' } },
+  'the loser has a priority': { api: { 'traefik.http.routers.api.priority': `${apiRule.length}` } },
+  'the site is shared': { front: { 'mesh.route.share-with': 's_api' } },
+  'both routes do the same': { api: { 'traefik.http.routers.api.service': 'front' } },
+  'another host remains': {
+    api: { 'traefik.http.routers.api.rule': 'Host(`a.test`) || Host(`b.test`)' },
+  },
+  'the winner redirects': {
+    front: {
+      'traefik.http.routers.front.middlewares': 'https',
+      'traefik.http.middlewares.https.redirectscheme.scheme': 'https',
+    },
+  },
+}
+
+for (const [name, labels] of Object.entries(allowedOrders)) {
+  test(`no failure for an outranked route: ${name}`, async (t) => {
+    const { run } = await start(t)
+    const { code, err } = await run('stack deploy -c - s', { input: outrankingFile(labels) })
+    assert.equal(code, 0, err)
+  })
+}
+
+test("no failure: a broken router that its entry point's redirect hides", async (t) => {
+  const { run, deploy } = await start(t)
+  const labels = {
+    ...traefikSite('old', 1),
+    'traefik.http.routers.old.entrypoints': 'web',
+    'traefik.http.routers.old.middlewares': 'gone@file',
+  }
+  assert.equal((await deploy('s', labels)).code, 1)
+  assert.equal((await run('edge update --entrypoint-opt web.redirect-to=websecure')).code, 0)
+  assert.equal((await deploy('s', labels)).code, 0)
 })

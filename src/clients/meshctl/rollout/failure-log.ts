@@ -1,0 +1,90 @@
+// The program's own output for a failed deploy. In a CI job, nobody can type `service logs` next.
+import { printable } from '#mesh/base/mesh-error.ts'
+import type { ApiTask } from '#model/responses/objects.ts'
+import { deadline } from '#platform/runtime/deadline.ts'
+import { systemClock } from '#platform/runtime/system-clock.ts'
+import { shortId } from '../output/format.ts'
+import { toCommandError } from '../session/command-error.ts'
+import type { Session } from '../session/session.ts'
+
+const maxLines = 20
+const maxLineLength = 1_000
+const maxLogBytes = 1024 * 1024
+/** Longest wait for a log. Bounded, because the task may have failed together with its node. */
+const readTimeoutMs = 10_000
+
+/** Keeps the end of the log of a service's first task that fails or never becomes ready. */
+export class FailureLog {
+  readonly #session: Session
+  #failedText: string | null = null
+  #unready: ApiTask | undefined
+
+  constructor(session: Session) {
+    this.#session = session
+  }
+
+  /**
+   * Takes the tasks that the command waits for, oldest first. The log of a failed task is read at
+   * once, because a crash loop soon pushes that task out of the history.
+   */
+  async observe(tasks: readonly ApiTask[]): Promise<void> {
+    this.#unready = tasks.find(isUnready)
+    const failed = tasks.find(hasEndedEarly)
+    if (failed !== undefined) this.#failedText ??= await this.#read(failed)
+  }
+
+  /** Prints the log of the task that has failed, or else of a task that is not ready. */
+  async print(): Promise<void> {
+    if (this.#failedText === null) return this.printUnready()
+    this.#session.io.err(this.#failedText)
+  }
+
+  /** Prints the log of a task that is not ready, if there is such a task. */
+  async printUnready(): Promise<void> {
+    if (this.#unready !== undefined) this.#session.io.err(await this.#read(this.#unready))
+  }
+
+  async #read({ ID, ServiceName }: ApiTask): Promise<string> {
+    const subject = `task ${shortId(ID)} of ${ServiceName}`
+    try {
+      const lines = await readLastLines(this.#session, ID)
+      // The prefix keeps a task from writing a line that looks like meshctl's own advice.
+      const quoted = lines.map((line) => `  | ${printable(line.slice(0, maxLineLength))}\n`)
+      return lines.length === 0 ? '' : `last output of ${subject}:\n${quoted.join('')}`
+    } catch (error) {
+      return `warning: cannot read the output of ${subject}: ${printable(toCommandError(error).message)}\n`
+    }
+  }
+}
+
+/** Whether a task has failed, or has exited with code 0 although it belongs to no job. */
+const hasEndedEarly = ({ Status: { State }, JobIteration, StopCause }: ApiTask): boolean =>
+  State === 'failed' ||
+  StopCause === 'timed-out' ||
+  (State === 'complete' && JobIteration === undefined && StopCause === undefined)
+
+/** Whether a task was started, but has not become healthy, opened its ports or finished its job. */
+function isUnready({ Status, RunningAt, JobIteration }: ApiTask): boolean {
+  if (Status.State === 'running') {
+    return JobIteration !== undefined || Status.Cause?.Code === 'ports-closed'
+  }
+  return Status.State === 'starting' || (Status.State === 'shutdown' && RunningAt === undefined)
+}
+
+async function readLastLines({ client }: Session, id: string): Promise<string[]> {
+  using limit = deadline(systemClock, readTimeoutMs)
+  const chunks: Uint8Array[] = []
+  let bytes = 0
+  for await (const { message } of client.logs(
+    { kind: 'task', id },
+    { tail: `${maxLines}` },
+    limit.signal,
+  )) {
+    chunks.push(message)
+    bytes += message.length
+    if (bytes >= maxLogBytes) break
+  }
+
+  const text = Buffer.concat(chunks).toString().trimEnd()
+  return text === '' ? [] : text.split(/\r?\n/).slice(-maxLines)
+}

@@ -1,0 +1,140 @@
+// Follows the version of a service that a command waits for, to explain why that version failed.
+import type { ServiceSpec } from '#model/docker.ts'
+import type { AccessPreview } from '#model/responses/access.ts'
+import type { ApiService, ApiTask } from '#model/responses/objects.ts'
+import { specChanges } from '#model/spec-changes.ts'
+import { canRunTwice } from '../../compose/stack/update-config.ts'
+import { accessPartOf } from '../access/check.ts'
+import { isRunning } from '../output/progress.ts'
+import { hasRouteLabels } from '../output/service-urls.ts'
+import { slotOf } from '../output/task-listing.ts'
+import { CommandError, exitCodes } from '../session/command-error.ts'
+import type { Session } from '../session/session.ts'
+import { isInRollback } from './convergence.ts'
+import { FailureLog } from './failure-log.ts'
+import type { WaitOptions } from './wait.ts'
+
+/** Remembers what the polls of one service have shown. The first poll has the awaited version. */
+export class ReleaseWatch {
+  readonly #session: Session
+  /** Null with `--quiet`, which is for a CI log that strangers can read. */
+  readonly #log: FailureLog | null
+  #awaited: ApiService | null = null
+  #latest: ApiService | null = null
+  #hasRunningTask = false
+  /** The ids of the tasks whose end the service had already got over when the wait began. */
+  #history: ReadonlySet<string> | null = null
+
+  constructor(session: Session, { isQuiet }: WaitOptions) {
+    this.#session = session
+    this.#log = isQuiet ? null : new FailureLog(session)
+  }
+
+  /** Takes the result of one poll. */
+  async observe(service: ApiService, tasks: readonly ApiTask[]): Promise<void> {
+    this.#awaited ??= service
+    this.#latest = service
+    this.#hasRunningTask = tasks.some(isRunning)
+    await this.#log?.observe(this.#ownTasksOf(this.#awaited, tasks))
+  }
+
+  /** Whether the service still has the awaited version. A scale or a restart keeps the version. */
+  get fate(): 'current' | 'rolled-back' | 'replaced' {
+    const awaited = this.#awaited
+    const latest = this.#latest
+    if (awaited === null || latest === null) return 'current'
+    if (isInRollback(latest) && !isInRollback(awaited)) return 'rolled-back'
+    return hasSameTasks(awaited, latest) ? 'current' : 'replaced'
+  }
+
+  /** Prints the failed task's output and the guards that a rollback has removed. Returns the error to end with. */
+  async explain(failure: CommandError): Promise<CommandError> {
+    await this.#log?.print()
+    if (this.#awaited !== null && this.fate === 'rolled-back') {
+      await warnOfRemovedGuards(this.#session, this.#awaited.Spec)
+    }
+
+    if (this.#latest === null || this.#hasRunningTask || !couldHaveStayedUp(this.#latest)) {
+      return failure
+    }
+    const hint = [failure.text.hint ?? [], downtimeHint].flat().join('. ')
+    return new CommandError(failure.exitCode, { ...failure.text, hint })
+  }
+
+  /** Prints the output of a task that runs with a closed port, for a route that is not served. */
+  async explainOutage(): Promise<void> {
+    if (this.#latest?.JobStatus === undefined) await this.#log?.printUnready()
+  }
+
+  /** Selects the tasks that say something about the awaited version. A crash of last week does not. */
+  #ownTasksOf({ JobStatus, SpecVersion }: ApiService, tasks: readonly ApiTask[]): ApiTask[] {
+    if (JobStatus !== undefined) {
+      return tasks.filter(
+        ({ JobIteration }) => JobIteration?.Index === JobStatus.JobIteration.Index,
+      )
+    }
+
+    const own = tasks.filter((task) => task.SpecVersion.Index === SpecVersion.Index)
+    if (own.length > 0) this.#history ??= historyOf(own)
+    return own.filter(({ ID }) => !this.#history?.has(ID))
+  }
+}
+
+/** Returns the ids of the former tasks of the slots that have a running task. */
+function historyOf(tasks: readonly ApiTask[]): Set<string> {
+  const recovered = new Set(tasks.filter(isRunning).map(slotOf))
+  const former = tasks.filter((task) => !isRunning(task) && recovered.has(slotOf(task)))
+  return new Set(former.map(({ ID }) => ID))
+}
+
+/** The error for a service whose `fate` is `replaced`. */
+export const replacedError = (name: string): CommandError =>
+  new CommandError(exitCodes.error, {
+    what: `this version of service ${name} was replaced by a later deploy`,
+    hint: `see what runs now with \`meshctl service ps ${name}\``,
+  })
+
+const taskPartOf = ({ Spec: { Name, TaskTemplate } }: ApiService): ServiceSpec => ({
+  Name,
+  TaskTemplate,
+})
+
+const hasSameTasks = (left: ApiService, right: ApiService): boolean =>
+  left.SpecVersion.Index === right.SpecVersion.Index ||
+  specChanges(taskPartOf(left), taskPartOf(right)).length === 0
+
+const downtimeHint =
+  'The site is down; to keep the old version serving next time, set `order: start-first` and `failure_action: rollback` in deploy.update_config (--update-order, --update-failure-action)'
+
+/** Whether a site is in an update that other settings would have made harmless. */
+function couldHaveStayedUp(service: ApiService): boolean {
+  const { Spec, UpdateStatus, JobStatus } = service
+  const { Order, FailureAction } = Spec.UpdateConfig ?? {}
+  const hasSafeSettings = Order === 'start-first' && FailureAction === 'rollback'
+  const wasUpdated = UpdateStatus !== undefined && JobStatus === undefined
+  return wasUpdated && !hasSafeSettings && hasRouteLabels(service) && canRunTwice(Spec)
+}
+
+/** Warns of the guards that a rollback has removed, which are the guards that the `failed` spec would add again. */
+async function warnOfRemovedGuards({ client, io }: Session, failed: ServiceSpec): Promise<void> {
+  const body = { Services: [accessPartOf(failed)] }
+  const preview = await client.call('POST /mesh/access/validate', { body }).catch(() => null)
+  const subject = `warning: the rollback of ${failed.Name}`
+  if (preview === null) {
+    return io.err(
+      `${subject} also restored its former guards; check them with \`meshctl access\`\n`,
+    )
+  }
+
+  for (const { Text } of addedGuardsOf(preview)) {
+    io.err(`${subject} removed a guard that this deploy had added. No longer in effect: ${Text}\n`)
+  }
+}
+
+/** Selects the changes that add a guard. If the port changes too, the old way closes and a guarded way opens. */
+const addedGuardsOf = ({ Changes }: AccessPreview): AccessPreview['Changes'] =>
+  Changes.filter(({ Effect, Name, Guards }) => {
+    if (Effect !== 'opens') return Effect === 'restricts'
+    const former = Changes.find((it) => it.Effect === 'closes' && it.Name === Name)
+    return former !== undefined && Guards !== undefined && Guards !== former.Guards
+  })

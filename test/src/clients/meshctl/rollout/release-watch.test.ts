@@ -1,0 +1,185 @@
+// What a deploy reports when its version fails or is replaced. The tests act as the leader and the agents.
+import assert from 'node:assert/strict'
+import { test, type TestContext } from 'node:test'
+import { SeededRandom } from '#mesh/base/random.ts'
+import { deleteChange, updateChange } from '#model/catalog-object.ts'
+import type { Service, TaskState, UpdateState } from '#model/docker.ts'
+import { rollBack } from '#model/rollback.ts'
+import { serviceByName } from '#model/service.ts'
+import { tasksOf } from '#model/task.ts'
+import { startApi } from '#test/support/api-server.ts'
+import { meshctl } from '#test/support/fakes/fake-io.ts'
+import { reportListening } from '#test/support/fakes/listening-tasks.ts'
+
+const site = { 'mesh.route': 'a.test:80' }
+const password = { 'mesh.route.password': 'ann:{SHA}GpHWL3ymc5liWkNopqtdSjuqYHM=' }
+const Timestamp = '2027-01-01T00:00:00Z'
+const statusOf = (State: UpdateState) => ({ State, StartedAt: Timestamp, Message: 'a task failed' })
+
+interface DeployOptions {
+  readonly labels?: object
+  readonly volumes?: readonly string[]
+  readonly flags?: readonly string[]
+  /** What happens in the cluster after each poll. */
+  readonly steps?: (() => void)[]
+}
+
+/** Starts a cluster with an edge. Each task's log has 30 numbered lines. */
+async function start(t: TestContext) {
+  const server = await startApi({
+    async *taskLogs(_task, { tail }) {
+      for (let number = 31 - (tail ?? 30); number <= 30; number++) {
+        yield {
+          at: '2027-01-01T00:00:00.000000000Z',
+          attributes: '',
+          stream: 'stderr',
+          text: Buffer.from(`line ${number}\n`),
+        }
+      }
+    },
+  })
+  t.after(() => server[Symbol.asyncDispose]())
+  const { mesh, socketPath } = server
+  await meshctl(socketPath, ['edge', 'enable'])
+
+  const service = () => serviceByName(mesh.view().catalog, 's_web') ?? assert.fail()
+  const store = (body: Service): void => {
+    mesh.apply([
+      updateChange(mesh.view().catalog.get('service', service().id) ?? assert.fail(), body),
+    ])
+  }
+  return {
+    mesh,
+    service,
+    deploy: (
+      image: string,
+      { labels = site, volumes, flags = [], steps = [] }: DeployOptions = {},
+    ) => {
+      const input = JSON.stringify({ services: { web: { image, volumes, deploy: { labels } } } })
+      const onSleep = (): void => {
+        steps.shift()?.()
+        reportListening(mesh, [80])
+      }
+      return meshctl(socketPath, ['stack', 'deploy', ...flags, '-c', '-', 's'], {
+        input,
+        onSleep,
+        hasVirtualTime: true,
+      })
+    },
+    addTask: (id: string, State: TaskState) => (): void => {
+      const DesiredState = State === 'failed' ? 'shutdown' : 'running'
+      mesh.putTask(id.padEnd(25, '0'), service().id, { Status: { Timestamp, State }, DesiredState })
+    },
+    deleteTasks: (): void => {
+      mesh.apply(tasksOf(mesh.view().catalog).map(({ id }) => deleteChange('task', id, null)))
+    },
+    pause: (): void => store({ ...service().body, UpdateStatus: statusOf('paused') }),
+    undo: (): void => {
+      const { id, body } = service()
+      const request = { id, catalog: mesh.view().catalog, random: new SeededRandom(1) }
+      const result = rollBack(body, {
+        ...request,
+        status: statusOf('rollback_completed'),
+        isManual: false,
+      })
+      store(result.kind === 'rolled-back' ? result.body : assert.fail())
+    },
+  }
+}
+
+test('a rollback shows the last lines of the failed task, except with --quiet', async (t) => {
+  const { deploy, addTask, undo } = await start(t)
+  await deploy('good')
+  const { code, out, err } = await deploy('bad', { steps: [addTask('first', 'failed'), undo] })
+  assert.equal(code, 7)
+  assert.match(out, /rolled back, 1\/1 running/)
+  assert.match(
+    err,
+    /^last output of task first0+ of s_web:\n {2}\| line 11\n(?: {2}\| .*\n){19}error: .*its previous version runs/m,
+  )
+  assert.doesNotMatch(err, /guard|start-first/)
+
+  const quiet = await deploy('bad', { flags: ['-q'], steps: [addTask('second', 'failed'), undo] })
+  assert.equal(quiet.code, 7)
+  assert.doesNotMatch(quiet.err, /line/)
+})
+
+test('a crash loop fails a first deploy, with the log of a task that has left the history', async (t) => {
+  const { deploy, addTask, deleteTasks } = await start(t)
+  const twoSeconds = Array.from({ length: 10 }, () => () => {})
+  const steps = [
+    ...twoSeconds,
+    deleteTasks,
+    addTask('first', 'failed'),
+    deleteTasks,
+    addTask('second', 'failed'),
+  ]
+  const { code, err } = await deploy('bad', { flags: ['--timeout=4s'], steps })
+  assert.equal(code, 6)
+  assert.deepEqual(err.match(/output of task [a-z]+/g), ['output of task first'])
+})
+
+test('a timeout shows the log of a task that never became ready', async (t) => {
+  const { deploy, addTask } = await start(t)
+  await deploy('good')
+  const { err } = await deploy('bad', {
+    flags: ['--timeout=1s'],
+    steps: [addTask('slow', 'starting')],
+  })
+  assert.match(err, /last output of task slow/)
+})
+
+test('a rollback names the guard that it removes, also if the port had changed', async (t) => {
+  const { deploy, undo } = await start(t)
+  await deploy('good')
+  for (const route of ['a.test:80', 'a.test:81']) {
+    const labels = { 'mesh.route': route, ...password }
+    const { err } = await deploy('bad', { labels, flags: ['-q'], steps: [undo] })
+    assert.match(err, /rollback of s_web removed a guard .*https:\/\/a.test .*guarded by password/)
+  }
+
+  await deploy('good', { labels: { ...site, ...password } })
+  const kept = await deploy('bad', {
+    labels: { 'mesh.route': 'a.test:81', ...password },
+    steps: [undo],
+  })
+  assert.doesNotMatch(kept.err, /removed a guard/)
+})
+
+test('a repeated deploy fails if the update of the first attempt is rolled back', async (t) => {
+  const { deploy, undo } = await start(t)
+  await deploy('good')
+  await deploy('bad', { flags: ['--detach'] })
+  const { code, out } = await deploy('bad', { steps: [undo] })
+  assert.match(out, /^no changes/)
+  assert.equal(code, 7)
+})
+
+test('a site that is left down gets the two settings as advice, unless it writes data', async (t) => {
+  const { deploy, deleteTasks, pause } = await start(t)
+  const flags = ['--compat=swarm']
+  await deploy('good', { flags })
+  const down = await deploy('bad', { flags, steps: [deleteTasks, pause] })
+  assert.match(down.err, /try: .*`order: start-first` and `failure_action: rollback`/)
+
+  const { err } = await deploy('worse', { volumes: ['/srv:/d'], steps: [deleteTasks, pause] })
+  assert.match(err, /is paused/)
+  assert.doesNotMatch(err, /start-first/)
+})
+
+test('a deploy whose version a later deploy replaces does not succeed', async (t) => {
+  const { mesh, service, deploy } = await start(t)
+  await deploy('good')
+  const { id, body } = service()
+  const { code, err } = await deploy('bad', { steps: [() => mesh.putService(id, body.Spec)] })
+  assert.equal(code, 1)
+  assert.match(err, /replaced by a later deploy/)
+})
+
+test('two first deploys at once share their network and their service', async (t) => {
+  const { deploy } = await start(t)
+  for (const { code, out, err } of await Promise.all([deploy('good'), deploy('good')])) {
+    assert.match(out, /create network s_default/)
+    assert.equal(code, 0, err)
+  }
+})
