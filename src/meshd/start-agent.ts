@@ -4,7 +4,7 @@ import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import { Agent } from '#node/agent/agent.ts'
 import { findContainerProcess, sharesPidsWithEngine } from '#node/agent/container-process.ts'
 import { SecretsDir } from '#node/agent/secrets-dir.ts'
-import { probe } from '#node/agent/port-probe.ts'
+import { probe, probeWithRequest } from '#node/agent/port-probe.ts'
 import type { Config } from './config/config.ts'
 import type { ContainerEngine } from '#node/containers/container-engine.ts'
 import type { DockerdSettingsReader } from '#node/containers/dockerd-settings.ts'
@@ -157,6 +157,8 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
         return ingress.drain({ task, serviceId }, deadlineMs)
       },
       probe: (address) => probe(address, overlays?.gatewayFor(address)),
+      probeWithRequest: (address, request, signal) =>
+        probeWithRequest(address, request, signal, overlays?.gatewayFor(address)),
       overlays,
       volumes,
     },

@@ -148,6 +148,8 @@ export type TaskCause =
   | { readonly Code: 'restarting' }
   /** The target ports in the port list `Ports` are closed, and the task listens on `Listeners`. */
   | { readonly Code: 'ports-closed'; readonly Ports: string; readonly Listeners: readonly string[] }
+  /** The task has not answered one of its `ProbeRequests` with a status below 500. */
+  | { readonly Code: 'request-failed' }
   /** The task waits for a volume, which is part of a healthy deploy and ends by itself. */
   | { readonly Code: 'volume-wait'; readonly Reason: string }
   /** The task fits no node that these volumes allow. */
@@ -286,6 +288,11 @@ export interface Task {
   /** Extension: the TCP route ports that the predecessor served. See `AwaitedPorts`. */
   readonly AwaitedRoutes?: readonly RoutePort[]
   /**
+   * Extension: the requests that the task must answer before it is `running`, unless its container has
+   * a health check. A node that runs 1.0 ignores them.
+   */
+  readonly ProbeRequests?: readonly ProbeRequest[]
+  /**
    * Extension: the id of the old task that this task replaces stop-first. The old task is stopped
    * once the new container is created, and this task starts when the old task has terminated. They
    * may share host ports and reservations.
@@ -312,6 +319,13 @@ export interface RoutePort {
   readonly TargetPort: number
   /** The port before a change of the labels. It is dialled until the task's record has `TargetPort`. */
   readonly FormerPort?: number
+}
+
+/** The `GET` in the probe of a target port. The port counts as closed until the status is below 500. */
+export interface ProbeRequest {
+  readonly TargetPort: number
+  readonly Host: string
+  readonly Path: string
 }
 
 /** `Count` consecutive published ports that lead to as many consecutive target ports. */

@@ -115,7 +115,13 @@ export const startConditions = ['health', 'ports'] as const
 export type StartCondition = (typeof startConditions)[number]
 
 /** The codes of `TaskCause` that a node may report. */
-export const taskErrorCodes = ['exited', 'unhealthy', 'interrupted', 'ports-closed'] as const
+export const taskErrorCodes = [
+  'exited',
+  'unhealthy',
+  'interrupted',
+  'ports-closed',
+  'request-failed',
+] as const
 export type TaskErrorCode = (typeof taskErrorCodes)[number]
 
 /** The value of the gossiped record `task/<task id>`: the task's state as its node reports it. */

@@ -150,7 +150,8 @@ export function servingById(catalog: CatalogReader, id: string): ServiceView | u
   return service && servingOf(service)
 }
 
-const isRollback = ({ UpdateStatus: status }: Service): boolean =>
+/** Whether the service got its current spec from a rollback. */
+export const isRollback = ({ UpdateStatus: status }: Service): boolean =>
   status?.State.startsWith('rollback_') === true
 
 /**

@@ -1,7 +1,7 @@
 // How published ports map to the ports of a task, and the compact forms that are stored and
 // gossiped.
 import { memoize } from './catalog-object.ts'
-import type { IngressPortRange, RoutePort, Task } from './docker.ts'
+import type { IngressPortRange, ProbeRequest, RoutePort, Task } from './docker.ts'
 import type { TaskRecord } from './observed.ts'
 import { formatPortList, parsePortList } from './port-list.ts'
 import { ingressPortsOf, type ServiceView } from './service.ts'
@@ -87,6 +87,8 @@ export interface TaskPorts {
    * `Task.AwaitedPorts` and `Task.AwaitedRoutes`.
    */
   readonly awaitedPorts: readonly number[]
+  /** See `Task.ProbeRequests`. */
+  readonly requests: readonly ProbeRequest[]
 }
 
 /** Expands the port ranges that a task stores. The result is cached. */
@@ -115,6 +117,7 @@ export const portsOfTask: (task: Task) => TaskPorts = memoize((task) => {
       ...awaited.flatMap((port) => mappings.get(portKey('tcp', port))?.targetPort ?? []),
       ...awaitedRoutes.map(({ TargetPort }) => TargetPort),
     ],
+    requests: task.ProbeRequests ?? [],
   }
 })
 

@@ -26,6 +26,7 @@ import { updateNodes } from './node-status.ts'
 import { DirtyTracker } from './queue/dirty-tracker.ts'
 import { reconcileReplicated } from './replicated.ts'
 import { startDelayedTasks } from './restart.ts'
+import { syncProbeRequests } from './probe-requests.ts'
 import { syncIngressPorts } from './task-dirty.ts'
 import { removeTask, stopTask } from './task-lifecycle.ts'
 import { reapTasks } from './task-reaper.ts'
@@ -173,6 +174,7 @@ export class Reconciler {
 
     // Create, assign and start tasks.
     syncIngressPorts(changeSet)
+    syncProbeRequests(changeSet)
     tracker.updateNodeRanges(changeSet)
     for (const id of changeSet.serviceIds()) this.#explanations.delete(id)
     reconcileServices(changeSet, scheduler, (serviceId, id, explanation) => {

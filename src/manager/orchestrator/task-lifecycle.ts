@@ -16,6 +16,7 @@ import type { ServiceView } from '#model/service.ts'
 import { portRangesOf, portsOfRecord, portsOfTask } from '#model/task-ports.ts'
 import { holdsSlot, newestFirst, runningAtMs, type TaskView } from '#model/task.ts'
 import type { ChangeSet } from './change-set.ts'
+import { probeRequestsOfNewTask } from './probe-requests.ts'
 import type { TaskStart } from './restart.ts'
 import { hostPortsOf } from './task-dirty.ts'
 
@@ -63,6 +64,7 @@ export function createTask(
     ...(LocalNetworks.length > 0 && { LocalNetworks }),
     ...(RoutePorts.length > 0 && { RoutePorts }),
     ...awaitedPorts(changeSet, history, isUpdate),
+    ...probeRequestsOfNewTask(changeSet, service, history, isUpdate),
     ...(startsAfter !== undefined && { StartsAfter: startsAfter.id }),
     ...(start.kind === 'after' && afterFailure(start, changeSet.nowMs)),
     ...(isUpdate && { IsUpdate: true }),

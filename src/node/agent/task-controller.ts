@@ -10,6 +10,7 @@ import type {
   OverlayAttachment,
 } from '../containers/container-engine.ts'
 import type { Mount } from '#model/container-spec.ts'
+import type { ProbeRequest } from '#model/docker.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { defaultDrainMs } from '#model/labels/service-labels.ts'
@@ -18,6 +19,8 @@ import { formatPortList } from '#model/port-list.ts'
 import { portsOfTask, type TaskPorts } from '#model/task-ports.ts'
 import { referencesOf } from '#model/secrets/data-reference.ts'
 import { compareTaskStates, hasEnded, type TaskView } from '#model/task.ts'
+import { deadline } from '#platform/runtime/deadline.ts'
+import { isWorking, type FailedProbeRequest, type ProbeResponse } from '../task/probe-response.ts'
 import type { TaskEffect, TaskInput, TaskReport } from '../task/task-io.ts'
 import { TaskMachine } from '../task/task-machine.ts'
 import type { ContainerProcess } from './container-process.ts'
@@ -41,6 +44,12 @@ export interface TaskServices extends DriverDeps {
   readonly drain: (taskId: string, deadlineMs: number) => Promise<void>
   /** Resolves with whether a TCP connection to `host:port` is accepted. */
   readonly probe: (address: string) => Promise<boolean>
+  /** Sends a request to `host:port`, and waits for the response until `signal` aborts. */
+  readonly probeWithRequest: (
+    address: string,
+    request: ProbeRequest,
+    signal: AbortSignal,
+  ) => Promise<ProbeResponse>
   /**
    * Returns the addresses on which a container's process listens, as in `TaskSockets.listeners`.
    * `address` is the container's IPv4 address.
@@ -74,6 +83,8 @@ const noOverlays: OverlaysResult = { kind: 'ready', overlays: [] }
  * not every probe does it.
  */
 const probesPerListing = 10
+/** Longest wait for the response to a probe. An application may load its code at the first request. */
+const requestTimeoutMs = 30_000
 const drainMarginMs = 5_000
 /** Delay before a request is repeated. Retries continue for as long as the task exists. */
 const retryMs = 2_000
@@ -100,7 +111,7 @@ export class TaskController {
   readonly #machine: TaskMachine
   /** The node's overlay networks, or null if the task is on none. */
   readonly #overlays: TaskOverlays | null
-  /** Aborted when the task is to stop, which ends its waits for overlay networks. */
+  /** Aborted when the task is to stop, which ends its waits for overlay networks and responses. */
   readonly #wanted = new AbortController()
   #listening: Pick<TaskRecord, 'listeningPorts'> = {}
   #ports: TaskPorts
@@ -125,6 +136,8 @@ export class TaskController {
   #isClosed = false
   /** Counts the probe loops that have begun. Only the latest loop goes on. */
   #probeLoops = 0
+  /** The latest batch of probes. A new loop waits for it, so the task gets one request at a time. */
+  #probing: Promise<void> | null = null
   #isRefreshing = false
   #shouldRefreshAgain = false
   #creation = new AbortController()
@@ -146,6 +159,7 @@ export class TaskController {
       hasSecrets: (task.body.Spec.ContainerSpec.Secrets ?? []).length > 0,
       probedPorts: this.#ports.probedPorts,
       awaitedPorts: this.#ports.awaitedPorts,
+      requests: this.#ports.requests,
       // The leader fails an update at its deadline. A node drain continues without the ports.
       maxAwaitMs: task.body.IsUpdate === true ? Number.POSITIVE_INFINITY : task.updateDeadlineMs,
     })
@@ -193,13 +207,16 @@ export class TaskController {
     this.checkData()
     const ports = portsOfTask(task.body)
     if (ports === this.#ports) return
-    const { targetPorts, probedPorts, awaitedPorts } = ports
+    const { targetPorts, probedPorts, awaitedPorts, requests } = ports
     const isSame =
       jsonEqual([...targetPorts], [...this.#ports.targetPorts]) &&
       jsonEqual(probedPorts, this.#ports.probedPorts) &&
-      jsonEqual(awaitedPorts, this.#ports.awaitedPorts)
+      jsonEqual(awaitedPorts, this.#ports.awaitedPorts) &&
+      jsonEqual(requests, this.#ports.requests)
     this.#ports = ports
-    if (!isSame) this.#step({ kind: 'ports-changed', targetPorts, probedPorts, awaitedPorts })
+    if (!isSame) {
+      this.#step({ kind: 'ports-changed', targetPorts, probedPorts, awaitedPorts, requests })
+    }
   }
 
   /** Passes the desired state to the machine, as far as the task's data allows it. */
@@ -537,22 +554,40 @@ export class TaskController {
   /** Probes the task's TCP ports until none is left to probe. It replaces an earlier loop, which may be in a long pause. */
   async #probe(): Promise<void> {
     const loop = ++this.#probeLoops
+    await this.#probing
     for (let round = 0; this.#machine.shouldProbe && !this.#isClosed; round++) {
-      const accepted: number[] = []
-      const refused: number[] = []
-      const probes = this.#machine.probeTargets.map(async ([port, address]) => {
-        if (address !== undefined && (await this.#deps.probe(address))) accepted.push(port)
-        else refused.push(port)
-      })
-      await Promise.all(probes)
-      const { readListeners } = this.#deps
-      const owner = refused.length > 0 && round % probesPerListing === 0 && this.#machine.ownNetwork
-      const listeners = owner && readListeners ? await readListeners(...owner) : undefined
-      this.#step({ kind: 'probed', accepted, refused, listeners })
+      if (loop !== this.#probeLoops) return
+      this.#probing = this.#probeBatch(round)
+      await this.#probing
       const pauseMs = this.#machine.probePauseMs(this.#deps.clock.monotonicMs())
       if (this.#machine.shouldProbe) await this.#sleep(pauseMs)
-      if (loop !== this.#probeLoops) return
     }
+  }
+
+  /** Probes the next ports once, and tells the machine. */
+  async #probeBatch(round: number): Promise<void> {
+    const { clock, probe, probeWithRequest, readListeners } = this.#deps
+    const targets = this.#machine.probeTargets
+    const accepted: number[] = []
+    const connections = targets.map(async ({ port, address, request }) => {
+      if (address && !request && (await probe(address))) accepted.push(port)
+    })
+    await Promise.all(connections)
+
+    // Requests take turns, because the application may have only one worker.
+    let failedRequest: FailedProbeRequest | undefined
+    for (const { port, address, request } of targets) {
+      if (!address || !request) continue
+      using limit = deadline(clock, requestTimeoutMs, this.#wanted.signal)
+      const response = await probeWithRequest(address, request, limit.signal)
+      if (isWorking(response)) accepted.push(port)
+      else if (response !== 'refused') failedRequest ??= { request, response }
+    }
+
+    const refused = targets.map(({ port }) => port).filter((port) => !accepted.includes(port))
+    const owner = refused.length > 0 && round % probesPerListing === 0 && this.#machine.ownNetwork
+    const listeners = owner && readListeners ? await readListeners(...owner) : undefined
+    this.#step({ kind: 'probed', accepted, refused, failedRequest, listeners })
   }
 
   /**

@@ -90,6 +90,10 @@ export class PortReadiness {
       : `target ports ${list} are closed: nothing in the task listens on them${instead}`
   }
 
+  isClosed(port: number): boolean {
+    return this.#closed.has(port)
+  }
+
   /**
    * Follows a change of the spec. A removed port is no longer probed or awaited.
    *

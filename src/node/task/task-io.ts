@@ -1,7 +1,8 @@
 // The interface of `TaskMachine`: the events that it takes and the effects that it requests.
 import type { ContainerStatus } from '#model/container-status.ts'
-import type { DesiredState } from '#model/docker.ts'
+import type { DesiredState, ProbeRequest } from '#model/docker.ts'
 import type { TaskRecord } from '#model/observed.ts'
+import type { FailedProbeRequest } from './probe-response.ts'
 
 /** An event for one task: a change in the catalog, in its container, or the result of an effect. */
 export type TaskInput =
@@ -42,6 +43,8 @@ export type TaskInput =
       readonly kind: 'probed'
       readonly accepted: readonly number[]
       readonly refused: readonly number[]
+      /** The first request that failed. Its port is among `refused`. */
+      readonly failedRequest?: FailedProbeRequest | undefined
       /** Where the task listens, if that was read anew. */
       readonly listeners?: readonly string[] | undefined
     }
@@ -51,6 +54,7 @@ export type TaskInput =
       readonly targetPorts: ReadonlySet<number>
       readonly probedPorts: readonly number[]
       readonly awaitedPorts: readonly number[]
+      readonly requests?: readonly ProbeRequest[]
     }
   /** The task's record is too large to be published, so no node could route to the task. */
   | { readonly kind: 'record-too-large' }

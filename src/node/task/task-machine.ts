@@ -2,11 +2,12 @@ import { unreachable } from '#mesh/base/assert.ts'
 import { backoffMs } from '#mesh/base/backoff.ts'
 import type { ContainerStatus } from '#model/container-status.ts'
 import { imageVolumePattern, maxImageVolumes } from '#model/container-status.ts'
-import type { DesiredState, TaskState } from '#model/docker.ts'
+import type { DesiredState, ProbeRequest, TaskState } from '#model/docker.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { packTargets, targetAt } from '#model/task-ports.ts'
 import { compareTaskStates, hasEnded, isRunnable } from '#model/task.ts'
 import { PortReadiness } from './port-readiness.ts'
+import { describeFailedRequest, type FailedProbeRequest } from './probe-response.ts'
 import type { TaskEffect, TaskInput, TaskReport } from './task-io.ts'
 import {
   containerRemoved,
@@ -84,6 +85,17 @@ export interface TaskMachineOptions {
   readonly awaitedPorts: readonly number[]
   /** After this time the task is `running` although `awaitedPorts` are closed. May be infinite. */
   readonly maxAwaitMs: number
+  /** Without a health check, the task is not `running` until it has answered these requests. */
+  readonly requests?: readonly ProbeRequest[]
+}
+
+/** A port to probe. */
+export interface PortProbeTarget {
+  readonly port: number
+  /** Its `host:port`, or undefined if the container has no address. */
+  readonly address: string | undefined
+  /** The request to send. Without a request, an accepted connection is enough. */
+  readonly request: ProbeRequest | undefined
 }
 
 const slowStartMessage = 'the engine is still starting the container; a volume may be slow to mount'
@@ -101,6 +113,8 @@ const maxPrunes = 100
 const maxPortWaitMs = 30_000
 /** A starting task reports its closed ports after this time; a running one does so at once. */
 const portWarningAfterMs = 5_000
+/** Shortest pause after a failed request, because an application logs or mails each of its errors. */
+const minRequestPauseMs = 1_000
 /**
  * Most host-mode ports in a task's record, which bounds its size. The leader takes the remaining
  * ports from the task's spec.
@@ -118,6 +132,8 @@ export class TaskMachine {
   readonly #options: TaskMachineOptions
   readonly #ports: PortReadiness
   #targetPorts: ReadonlySet<number>
+  #requests: readonly ProbeRequest[]
+  #failedRequest: FailedProbeRequest | undefined
   /** When this daemon first saw the container running. */
   #startedAtMs = 0
   #isSlowToListen = false
@@ -145,6 +161,7 @@ export class TaskMachine {
     this.#options = options
     this.#ports = new PortReadiness(options.probedPorts, options.awaitedPorts)
     this.#targetPorts = options.targetPorts
+    this.#requests = options.requests ?? []
     this.#desired = options.desired
     this.#state = options.lastState
   }
@@ -172,10 +189,15 @@ export class TaskMachine {
     return this.#targetPorts.size > 0
   }
 
-  /** The next ports to probe, each with its `host:port`, or undefined if it has no address. */
-  get probeTargets(): readonly (readonly [port: number, address: string | undefined])[] {
+  /** The next ports to probe. */
+  get probeTargets(): readonly PortProbeTarget[] {
     const address = this.#container?.address
-    return this.#ports.batch.map((port) => [port, address ? targetAt(address, port) : undefined])
+    const requests = this.#awaitedRequests
+    return this.#ports.batch.map((port) => ({
+      port,
+      address: address ? targetAt(address, port) : undefined,
+      request: requests.find(({ TargetPort }) => TargetPort === port),
+    }))
   }
 
   /** The container's process and address. Null on the host's network, which has the sockets of other programs. */
@@ -186,7 +208,8 @@ export class TaskMachine {
 
   /** How long to wait before the next probes. */
   probePauseMs(nowMs: number): number {
-    return this.#ports.pauseMs(nowMs - this.#startedAtMs)
+    const pauseMs = this.#ports.pauseMs(nowMs - this.#startedAtMs)
+    return this.#failedRequest ? Math.max(pauseMs, minRequestPauseMs) : pauseMs
   }
 
   /**
@@ -226,6 +249,7 @@ export class TaskMachine {
       case 'probed':
         if (!this.shouldProbe) return []
         this.#ports.record(input.accepted, input.refused)
+        this.#failedRequest = input.failedRequest
         if (input.listeners) this.#ports.listeners = input.listeners
         return this.#checkPorts(nowMs)
       case 'ports-changed':
@@ -287,6 +311,21 @@ export class TaskMachine {
     return this.#container?.health === 'none' || this.#container?.health === 'healthy'
   }
 
+  /**
+   * The requests that the task has yet to answer. A task that was running under the former daemon has
+   * none, because an error of its application must not take it out of the routes.
+   */
+  get #awaitedRequests(): readonly ProbeRequest[] {
+    if (this.#phase !== 'awaiting-ready' || this.#container?.health !== 'none') return []
+    return this.#requests.filter(({ TargetPort }) => this.#ports.isClosed(TargetPort))
+  }
+
+  /** The error of a task that waits because its last request has failed, or else null. */
+  get #requestError(): Pick<TaskResult, 'err' | 'errCode'> | null {
+    if (this.#failedRequest === undefined || this.#awaitedRequests.length === 0) return null
+    return { err: describeFailedRequest(this.#failedRequest), errCode: 'request-failed' }
+  }
+
   /** Whether the task takes traffic. A starting task already serves the ports that are open. */
   get #isServing(): boolean {
     if (this.#hasProcessExited) return false
@@ -328,12 +367,15 @@ export class TaskMachine {
 
   /**
    * Returns the result of a task that is stopped on request. A task that stops with its daemon is
-   * reported as failed, so that the leader replaces it.
+   * reported as failed, so that the leader replaces it. A failed request stays in the result, where it
+   * explains a rollback.
    */
   #requestedResult(): TaskResult {
     const needsReplacement =
       this.#isDaemonStopping && !this.#isUnassigned && isRunnable(this.#desired)
-    return needsReplacement ? failed('the daemon of its node was stopped') : shutdown
+    return needsReplacement
+      ? failed('the daemon of its node was stopped')
+      : { ...shutdown, ...this.#requestError }
   }
 
   /** Repeats the effect that got no response, unless the container shows that it succeeded. */
@@ -527,6 +569,7 @@ export class TaskMachine {
   ): TaskEffect[] {
     // An open port stays a target, because other nodes dial it until they learn of the change.
     this.#targetPorts = ports.targetPorts.union(this.#ports.openPorts)
+    this.#requests = ports.requests ?? []
     const hasNewPort = this.#ports.follow(ports.probedPorts, ports.awaitedPorts)
 
     if (hasNewPort && this.shouldProbe) return [{ kind: 'probe-ports' }]
@@ -544,6 +587,7 @@ export class TaskMachine {
 
   #isReady(ageMs: number): boolean {
     const ports = this.#ports
+    if (this.#awaitedRequests.length > 0) return false
     if (ports.isAwaiting) return ageMs >= this.#options.maxAwaitMs
     if (ports.hasOpenPort || !ports.hasClosedPort) return true
     return this.#container?.health === 'healthy' || ageMs >= maxPortWaitMs
@@ -633,7 +677,7 @@ export class TaskMachine {
   }
 
   get #reportedError(): Pick<TaskReport, 'err' | 'errCode' | 'listeners'> {
-    const { err, errCode } = this.#result ?? {}
+    const { err, errCode } = this.#result ?? this.#requestError ?? {}
     if (err) return { err, ...(errCode && { errCode }) }
     if (this.#isUnstarted) return { err: this.#waitReason }
 

@@ -48,6 +48,7 @@ export class AgentFixture {
         labels: {},
       },
       {
+        probeWithRequest: () => assert.fail('the task must get no request'),
         ...deps,
         engine,
         volumes: new VolumeKeeper({

@@ -124,7 +124,9 @@ test('a task with only UDP ports is not probed, but is drained', () => {
 
 test('probes only the TCP ports', () => {
   const machine = runSteps({ targetPorts: new Set([53, 80]) }, toCreating, toStarting, toProbing)
-  assert.deepEqual(machine.probeTargets, [[80, '127.0.0.1:4711']])
+  assert.deepEqual(machine.probeTargets, [
+    { port: 80, address: '127.0.0.1:4711', request: undefined },
+  ])
 })
 
 test('creates but does not start a task whose desired state is ready', () => {

@@ -1,0 +1,85 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { ServiceSpec } from '#model/docker.ts'
+import { rollBackService } from '#test/support/api-writes.ts'
+import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
+
+const route = { 'mesh.route': 'a.test:80' }
+const request = { TargetPort: 80, Host: 'a.test', Path: '/' }
+
+function runSite(spec: Partial<ServiceSpec> = {}): FakeCluster {
+  const cluster = new FakeCluster()
+  for (const name of ['n1', 'n2']) cluster.addNode(name)
+  const config = { Order: 'start-first' } as const
+  cluster.addService('web', {
+    Labels: route,
+    UpdateConfig: config,
+    RollbackConfig: config,
+    ...spec,
+  })
+  cluster.converge()
+  return cluster
+}
+
+/** Runs a pass, and returns the requests of each task that does not run yet. */
+function awaitedRequests(cluster: FakeCluster) {
+  cluster.pass()
+  const waiting = cluster.runnable.filter(({ state }) => state !== 'running')
+  return waiting.map(({ body }) => body.ProbeRequests ?? [])
+}
+
+test('a start-first update asks for the first route of each port', () => {
+  const cluster = runSite({ Labels: { 'mesh.route': 'a.test:80,b.test:80,b.test/api:81' } })
+  cluster.setImage('web', 'v2')
+  assert.deepEqual(awaitedRequests(cluster), [
+    [request, { TargetPort: 81, Host: 'b.test', Path: '/api' }],
+  ])
+})
+
+test('a replica that the update adds must answer too', () => {
+  const cluster = runSite()
+  const TaskTemplate = { ContainerSpec: { Image: 'v2' } }
+  cluster.patchSpec('web', { TaskTemplate, Mode: { Replicated: { Replicas: 2 } } })
+  assert.deepEqual(awaitedRequests(cluster), [[request], [request]])
+})
+
+test('the request of a waiting task follows the route, and ends with stop-first', () => {
+  const cluster = runSite()
+  cluster.setImage('web', 'v2')
+  cluster.pass()
+  cluster.patchSpec('web', { Labels: { 'mesh.route': 'b.test:80' } })
+  assert.deepEqual(awaitedRequests(cluster), [[{ ...request, Host: 'b.test' }]])
+  cluster.patchSpec('web', { UpdateConfig: { Order: 'stop-first' } })
+  assert.deepEqual(awaitedRequests(cluster), [[]])
+})
+
+for (const [name, spec] of Object.entries<Partial<ServiceSpec>>({
+  'stop-first': { UpdateConfig: {} },
+  'a wildcard host': { Labels: { 'mesh.route': '*.a.test:80' } },
+  middlewares: { Labels: { ...route, 'mesh.route.middlewares': 'strip' } },
+  'a canary': { Labels: { ...route, 'mesh.canary': '10%' } },
+})) {
+  test(`the port decides in an update with ${name}`, () => {
+    const cluster = runSite(spec)
+    cluster.setImage('web', 'v2')
+    assert.deepEqual(awaitedRequests(cluster), [[]])
+  })
+}
+
+for (const [name, act] of Object.entries<(cluster: FakeCluster) => unknown>({
+  'a first start': (it) =>
+    it.addService('other', { ...it.service('web').body.Spec, Name: 'other' }),
+  'a restart after a crash': (it) => it.report(it.running[0] ?? assert.fail(), 'failed'),
+  'a drain': (it) => it.setAvailability(it.running[0]?.node === idOf('n1') ? 'n1' : 'n2', 'drain'),
+  'a rollback': (it) => it.apply(rollBackService(it, it.service('web').id)),
+})) {
+  test(`the port decides in ${name}`, () => {
+    const cluster = runSite()
+    cluster.setImage('web', 'v2')
+    cluster.converge()
+    cluster.advance(6000)
+    cluster.converge()
+    act(cluster)
+    assert.deepEqual(awaitedRequests(cluster), [[]])
+  })
+}
