@@ -388,6 +388,11 @@ export interface Amendment {
    * that were made during the update.
    */
   readonly Rollback?: Pick<ServiceSpec, 'Mode' | 'Labels' | 'EndpointSpec'>
+  /**
+   * The update is a `meshctl service restart`, and this is the `ForceUpdate` before it. A failed restart
+   * restores only this counter, so that it never brings back the code of `PreviousSpec`.
+   */
+  readonly RestartedFrom?: number
 }
 
 /** What a canary keeps of the version before it. Its spec is the rollback target. */

@@ -2,10 +2,11 @@ import type { Random } from '#mesh/base/random.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { findMissingData } from './secrets/data-reference.ts'
 import { parseRfc3339 } from './formats/rfc3339.ts'
-import { rollbackSpecOf, serviceClaims } from './service.ts'
+import { previousSpecOf, serviceClaims, specBeforeRestart, withStopped } from './service.ts'
 import type { Service, ServiceSpec, UpdateStatus } from './docker.ts'
 import { overlayIdsOf } from './network.ts'
 import { isJob, jobStatusAfterChange } from './jobs/job.ts'
+import { isStopped } from './labels/service-labels.ts'
 import { publishPorts } from './published-ports.ts'
 import { repositoryOf } from './formats/image-reference.ts'
 import { deployNumberOf, withDeployNumber } from './deploy-mark.ts'
@@ -27,17 +28,20 @@ export interface RollbackRequest {
    * trial, because undoing it would release that spec unjudged.
    */
   readonly isManual: boolean
+  /** The current spec has never worked, so a manual rollback drops it too. */
+  readonly isUnproven?: boolean
 }
 
 /**
- * Restores the previous spec of a service. It fails if another service has taken one of its ports,
- * or if one of its networks was removed.
+ * Restores the previous spec of a service, which stays running or stopped as it is. It fails if another
+ * service has taken one of its ports, or if one of its networks was removed.
  */
 export function rollBack(service: Service, request: RollbackRequest): RollbackResult {
   const { PreviousSpec: _a, UpdateStatus: _b, Amendment: _c, Stable, ...rest } = service
-  const spec = rollbackSpecOf(service)
-  if (spec === undefined) return refused('there is no previous spec')
-  const { id, catalog, random, status, isManual } = request
+  const [target, PreviousSpec] = specsAfterRollback(service, request)
+  if (target === undefined) return refused('there is no previous spec')
+  const spec = withStopped(target, isStopped(service.Spec.Labels))
+  const { id, catalog, random, status } = request
   const obstacle = findRollbackObstacle(catalog, spec)
   if (obstacle !== null) return refused(obstacle)
 
@@ -49,12 +53,11 @@ export function rollBack(service: Service, request: RollbackRequest): RollbackRe
   const { ports } = published
 
   const nowMs = parseRfc3339(status.StartedAt) ?? 0
-  const isOnTrial = Stable !== undefined && Stable.IsSuperseded !== true
   const body: Service = {
     ...rest,
     // The mark stays, or `stack rollback` would take an earlier deploy for the last deploy.
     Spec: withDeployNumber(spec, deployNumberOf(service.Spec)),
-    ...(isManual && !isOnTrial && { PreviousSpec: service.Spec }),
+    ...(PreviousSpec && { PreviousSpec }),
     Endpoint: {
       Spec: { Mode: 'vip', ...spec.EndpointSpec },
       ...(ports.length > 0 && { Ports: ports }),
@@ -70,6 +73,19 @@ export function rollBack(service: Service, request: RollbackRequest): RollbackRe
   const taken = claims.find((claim) => (catalog.holder(claim)?.id ?? id) !== id)
   if (taken !== undefined) return refused(`${taken} now belongs to another service`)
   return { kind: 'rolled-back', body, claims }
+}
+
+/** Returns the current and the previous spec that a service has after a rollback. */
+function specsAfterRollback(
+  service: Service,
+  { isManual, isUnproven = false }: RollbackRequest,
+): [current: ServiceSpec | undefined, previous: ServiceSpec | undefined] {
+  const previous = previousSpecOf(service)
+  const beforeRestart = specBeforeRestart(service)
+  const isOnTrial = service.Stable !== undefined && service.Stable.IsSuperseded !== true
+
+  if (isManual && !isOnTrial) return [previous, isUnproven ? beforeRestart : service.Spec]
+  return beforeRestart ? [beforeRestart, previous] : [previous, undefined]
 }
 
 /** Names a secret, config or network of a previous spec that was removed, or returns null. */

@@ -11,6 +11,7 @@ import type {
 } from './docker.ts'
 import { imageKey } from './formats/image-reference.ts'
 import { parseMeshLabels, type MeshLabels } from './labels/mesh-labels.ts'
+import { stoppedLabel } from './labels/service-labels.ts'
 import { addressClaims } from './network.ts'
 import { modeView, type ModeView } from './service-mode.ts'
 import { taskSpecView, type TaskSpecView } from './task-spec.ts'
@@ -103,9 +104,24 @@ function stableViewOf(object: StoredObject, body: Service): ServiceView | null {
   return buildServiceView({ ...object, body: toJson({ ...rest, Spec, Endpoint }) })
 }
 
-/** The spec that a rollback restores, with the writes that have amended it. */
-export const rollbackSpecOf = ({ PreviousSpec, Amendment }: Service): ServiceSpec | undefined =>
+/** The previous spec, with the writes that have amended it. */
+export const previousSpecOf = ({ PreviousSpec, Amendment }: Service): ServiceSpec | undefined =>
   PreviousSpec && { ...PreviousSpec, ...Amendment?.Rollback }
+
+/** Returns the spec of the tasks that an unfinished restart replaces, or undefined without such a restart. */
+export function specBeforeRestart({
+  Spec,
+  Amendment,
+  UpdateStatus,
+}: Service): ServiceSpec | undefined {
+  const ForceUpdate = Amendment?.RestartedFrom
+  if (ForceUpdate === undefined || UpdateStatus?.State === 'completed') return undefined
+  return { ...Spec, TaskTemplate: { ...Spec.TaskTemplate, ForceUpdate } }
+}
+
+/** The spec to which the service returns if its update fails. */
+export const rollbackSpecOf = (service: Service): ServiceSpec | undefined =>
+  specBeforeRestart(service) ?? previousSpecOf(service)
 
 /**
  * Returns the version of a service that is in effect for its published ports, its routes, its
@@ -287,3 +303,10 @@ export const withForcedUpdate = ({
   ...spec,
   TaskTemplate: { ...template, ForceUpdate: (template.ForceUpdate ?? 0) + 1 },
 })
+
+/** Sets or removes the label `mesh.stopped`. */
+export function withStopped(spec: ServiceSpec, isStopped: boolean): ServiceSpec {
+  const { [stoppedLabel]: former, ...others } = spec.Labels ?? {}
+  if (isStopped) return { ...spec, Labels: { ...others, [stoppedLabel]: 'true' } }
+  return former === undefined ? spec : { ...spec, Labels: others }
+}

@@ -5,6 +5,7 @@ import { decode } from '#api/server/decode.ts'
 import { findService } from '#api/server/lookup.ts'
 import { checkReferences } from '#api/services/references.ts'
 import {
+  draftRestart,
   draftRollback,
   draftService,
   draftUpdate,
@@ -55,6 +56,11 @@ export function updateService(state: HandlerState, old: ServiceView, spec: Servi
 /** Returns the changes of `POST /services/{id}/update?rollback=previous`. */
 export function rollBackService(state: HandlerState, id: string): Change[] {
   return storeService(state, id, draftRollback(findService(state.view, id), draftContextOf(state)))
+}
+
+/** Returns the changes of `POST /services/{id}/update?restart=true`. */
+export function restartService(state: HandlerState, id: string): Change[] {
+  return storeService(state, id, draftRestart(findService(state.view, id), draftContextOf(state)))
 }
 
 /** Returns the change with which `POST /networks/create` stores a network. */

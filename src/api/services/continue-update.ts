@@ -21,12 +21,7 @@ import { holdsSlot, runningAtMs, tasksOfService, type TaskView } from '#model/ta
 import { canaryOnTrial, trafficStateOf } from '#model/traffic/state.ts'
 import { checkEligibility } from '#manager/orchestrator/global.ts'
 import { minStableRunMs } from '#manager/orchestrator/restart.ts'
-import {
-  hasContainerOf,
-  hasCurrentContainer,
-  hasOldTasks,
-  isTaskDirty,
-} from '#manager/orchestrator/task-dirty.ts'
+import { hasOldTasks, isTaskDirty } from '#manager/orchestrator/task-dirty.ts'
 import { isUpdating } from '#manager/orchestrator/update-progress.ts'
 import { stablePortsOf } from '#model/traffic/stable-version.ts'
 import { stableTasksOf } from '#manager/orchestrator/canary.ts'
@@ -34,6 +29,7 @@ import { withRenewedRollbackAuth } from '#model/rollback.ts'
 import { isEdgeLabel } from '#model/cluster/edge.ts'
 import { routeLabel } from '#model/edge/read/mesh-route.ts'
 import { withDeployNumber } from '#model/deploy-mark.ts'
+import { isStopOrStart, isUnproven, withSamePreviousSpec } from './rollback-target.ts'
 
 /**
  * Returns the service to store after a write, with the status and rollback target of any update
@@ -53,7 +49,12 @@ export function continueUpdate(
   nowMs: number,
 ): Service {
   const before = serviceById(catalog, id)
-  if (before === undefined || isJob(next.Spec.Mode)) return next
+  if (before === undefined) return next
+
+  // The service to store if no update begins or goes on.
+  const isSameVersion = isStopOrStart(before.body.Spec, next.Spec)
+  const settled = isSameVersion ? withSamePreviousSpec(before.body, next) : next
+  if (isJob(next.Spec.Mode)) return settled
 
   const after = viewWith(before, next)
   const tasks = tasksOfService(catalog, id).filter(({ isRunnable }) => isRunnable)
@@ -82,11 +83,14 @@ export function continueUpdate(
     return withStable(catalog, before, amended, before.body.Stable?.IsSuperseded)
   }
 
-  if (!isStuck) return next
+  // With `failure_action: continue`, an update completes although all of its tasks have failed.
+  if (state === 'completed' && isUnproven(catalog, before, nowMs)) return amend(before, next)
+
+  if (!isStuck) return settled
   const wantsTasks = after.mode.kind !== 'replicated' || after.mode.replicas > 0
   const isAmended = !jsonEqual(amendableOf(before.body.Spec), amendableOf(next.Spec))
   if (isAmended && wantsTasks) return amend(before, next)
-  return state === 'paused' ? resume(amend(before, next), wantsTasks) : next
+  return state === 'paused' ? resume(amend(before, next), wantsTasks) : settled
 }
 
 /** A write that replaces tasks, and the state in which it finds the service. */
@@ -106,8 +110,8 @@ function beginUpdate(
   next: Service,
   { before, after, tasks, hasFailed, nowMs }: ReplacingWrite,
 ): Service {
-  const isOvertaken = after.mesh.traffic.canary !== null && runsOnlyTarget(before, tasks)
-  const keepsTarget = hasFailed || isOvertaken || isUntried(catalog, before, tasks)
+  const keepsTarget =
+    hasFailed || isUnproven(catalog, before, nowMs) || isUntried(catalog, before, tasks)
   const targeted = keepsTarget ? withSameTarget(before, next) : next
 
   const isEarly = awaitsFirstTasks(catalog, before) && awaitsFirstTasks(catalog, after)
@@ -156,16 +160,6 @@ function isUntried(catalog: CatalogReader, service: ServiceView, tasks: TaskView
 /** Whether a service should have tasks, but its restart policy starts no more. */
 const hasGivenUp = ({ mode }: ServiceView, tasks: TaskView[]): boolean =>
   tasks.length === 0 && mode.kind === 'replicated' && mode.replicas > 0
-
-/** Whether the rollback target runs, and no task of the spec does yet. */
-function runsOnlyTarget(service: ServiceView, tasks: TaskView[]): boolean {
-  const target = rollbackSpecOf(service.body)
-  const running = tasks.filter(({ state }) => state === 'running')
-  if (target === undefined || running.some((task) => hasCurrentContainer(task, service))) {
-    return false
-  }
-  return running.some((task) => hasContainerOf(task, target))
-}
 
 /**
  * Gives the next service the current rollback target. The next update is then tried against the
@@ -217,6 +211,7 @@ function amend(before: ServiceView, { PreviousSpec: _replaced, ...next }: Servic
     ...(PreviousSpec && { PreviousSpec }),
     ...(UpdateStatus && { UpdateStatus }),
     Amendment: {
+      ...Amendment,
       SinceVersion: before.updateVersion,
       ...(target && { Rollback: merge(target, Spec, next.Spec) }),
     },

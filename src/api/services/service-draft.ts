@@ -28,6 +28,8 @@ import {
   serviceView,
   validateServiceName,
   type ServiceView,
+  serviceById,
+  withForcedUpdate,
 } from '#model/service.ts'
 import { modeView } from '#model/service-mode.ts'
 import { defaultUpdateConfig, withStoredDefaults, withTaskDefaults } from '#model/task-spec.ts'
@@ -48,6 +50,7 @@ import {
 } from '../server/swarm-errors.ts'
 import { continueUpdate } from './continue-update.ts'
 import { checkHttpLabel } from './check-http-label.ts'
+import { asRestart, isUnproven } from './rollback-target.ts'
 import type { SubmittedSpec } from './service-schema.ts'
 import { withMarkedTarget } from '#model/deploy-mark.ts'
 
@@ -96,6 +99,12 @@ export function draftUpdate(
   return draft(isWriteBack ? withUnsetOrder(spec, current) : spec, old, context)
 }
 
+/** Builds the service with a forced update that keeps its previous spec. */
+export function draftRestart(old: Stored<Service>, context: DraftContext): ServiceDraft {
+  const forced = draft(withForcedUpdate(old.body.Spec), old, context)
+  return { ...forced, body: toJson(asRestart(old.body, viewOfDraft(old.id, forced).body)) }
+}
+
 /**
  * Keeps `UpdateConfig.Order` unset if a client only writes back the shown default while it changes
  * something else, as in a scale. The API shows an unset order as `stop-first`, but only an explicit
@@ -112,7 +121,8 @@ function withUnsetOrder(spec: ServiceSpec, current: ServiceSpec): ServiceSpec {
 }
 
 /**
- * Builds the service with its previous spec. A second rollback undoes the first.
+ * Builds the service with its previous spec. A second rollback undoes the first, unless the first
+ * left a spec that never worked.
  *
  * @throws ApiError 400 without a previous spec, or 409 if its ports are no longer free.
  */
@@ -124,16 +134,23 @@ export function draftRollback(old: Stored<Service>, context: DraftContext): Serv
       'it has not been updated, or its last update was already rolled back',
     ).asInSwarm(failedPrecondition(`service ${old.id} does not have a previous spec`))
   }
+
+  const { catalog } = context.view
+  const nowMs = context.deps.clock.nowMs()
+  const service = serviceById(catalog, old.id)
+  // A spec without a status has had no tasks yet, so a second rollback may still try it.
+  const wasTried = service !== undefined && service.updateStatus !== null
   const rolledBack = rollBack(old.body, {
     id: old.id,
-    catalog: context.view.catalog,
+    catalog,
     random: context.deps.random,
     status: {
       State: 'rollback_started',
-      StartedAt: formatRfc3339(context.deps.clock.nowMs()),
+      StartedAt: formatRfc3339(nowMs),
       Message: 'manually requested rollback',
     },
     isManual: true,
+    isUnproven: wasTried && isUnproven(catalog, service, nowMs),
   })
   if (rolledBack.kind === 'refused') {
     throw conflict(`service ${name} cannot be rolled back`, rolledBack.problem)

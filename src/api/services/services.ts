@@ -8,6 +8,8 @@ import type { ClusterView } from '#model/observed.ts'
 import { serviceById } from '#model/service.ts'
 import { modeView } from '#model/service-mode.ts'
 import { explainPending, startFirstWarning } from '#manager/orchestrator/dry-run/dry-run.ts'
+import { nodesOlderThan } from '#model/cluster/node-versions.ts'
+import { productVersion } from '#platform/runtime/paths.ts'
 import { withRenewedRollbackAuth } from '#model/rollback.ts'
 import { neededRollbackSpecOf } from '#model/traffic/stable-version.ts'
 import { renderWarnings, type ResponseWarnings } from '#model/responses/warnings.ts'
@@ -33,6 +35,7 @@ import { withStoredCount } from '../traffic/replicas.ts'
 import { renderService } from './render-service.ts'
 import { registryAuthOf, withAuthOfUpdate, withRegistryAuth } from './registry-auth.ts'
 import {
+  draftRestart,
   draftRollback,
   draftService,
   draftUpdate,
@@ -191,6 +194,7 @@ function retryOnPortConflict<T>(spec: ServiceSpec, write: () => Promise<T>): Pro
 
 /**
  * `POST /services/{id}/update`: stores a new spec, or the previous one with `rollback=previous`.
+ * With the extension `restart=true`, it replaces the tasks and keeps the previous spec.
  */
 export const updateService: ApiHandler<'POST /services/{}/update'> = async (context, request) => {
   context.requireManager()
@@ -204,6 +208,15 @@ export const updateService: ApiHandler<'POST /services/{}/update'> = async (cont
   const find = (view: ClusterView) => findService(view, request.reference)
   const update = async (old: Stored<Service>, view: ClusterView): Promise<ResponseWarnings> => {
     const draftContext = { view, deps: context.deps }
+    const write = { id: old.id, ifVersion: old.version, ...writeFlagsOf(request.query) }
+    if (isRestartRequest(request.query, view)) {
+      return writeService(context, view, {
+        ...write,
+        draft: draftRestart(old, draftContext),
+        warnings,
+      })
+    }
+
     const from = request.query.get('registryAuthFrom')
     const resolved =
       submitted && (await resolveServiceNetworks(context, view, submitted, old.body.Spec))
@@ -217,9 +230,9 @@ export const updateService: ApiHandler<'POST /services/{}/update'> = async (cont
     const draft = next
       ? draftUpdate(old, next.spec, draftContext)
       : draftRollback(old, draftContext)
-    const write = { id: old.id, draft, ifVersion: old.version, ...writeFlagsOf(request.query) }
     return writeService(context, view, {
       ...write,
+      draft,
       warnings: [...warnings, ...(counted?.warnings ?? []), ...(next?.warnings ?? [])],
     })
   }
@@ -249,6 +262,13 @@ export const renewRegistryAuth: ApiHandler<'POST /services/{}/registry-auth'> = 
   const warning = `the stored registry credentials of ${body.Spec.Name} were removed, because you are not logged in to its registry`
   sendJson(request, 200, { Warnings: isCleared ? [warning] : null })
 }
+
+/**
+ * Whether the query has `restart=true`, and every manager can act on it. During an upgrade the body
+ * counts, which is a forced update: a leader that runs 1.0 would roll a failed restart back to older code.
+ */
+const isRestartRequest = (query: URLSearchParams, { catalog }: ClusterView): boolean =>
+  queryFlag(query, 'restart') && nodesOlderThan(catalog, productVersion, 'manager').length === 0
 
 /**
  * Whether the query has `rollback=previous`. The body of a rollback request is ignored, since

@@ -2,6 +2,7 @@ import { pipeline, Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import split from 'split2'
 import type { ServiceSpec } from '#model/docker.ts'
+import { withForcedUpdate } from '#model/service.ts'
 import { LogFrameDecoder, type LogFrame } from '#model/formats/log-frames.ts'
 import type { EndpointName, QueryOf, ResponseOf } from '#model/responses/endpoints/endpoints.ts'
 import type {
@@ -98,6 +99,12 @@ export class MeshClient implements Disposable {
     const { spec: body, registryAuth = null, isImported: imported } = change
     const query = { version, imported, previewed: change.isPreviewed }
     return this.call('POST /services/{}/update', id, { query, body, registryAuth })
+  }
+
+  /** Replaces every task, and keeps the previous spec. The body is for a cluster that still runs 1.0. */
+  restartService(id: string, version: number, spec: ServiceSpec): Promise<WriteResult> {
+    const query = { version, restart: true }
+    return this.call('POST /services/{}/update', id, { query, body: withForcedUpdate(spec) })
   }
 
   /** Reverts to the previous spec. The API expects the current spec as the body. */

@@ -180,7 +180,8 @@ describe('disk space on real engines', { skip: enginesUnavailable() }, () => {
     await createGlobal('stopped', stopped)
     await ok(n1, 'service', 'stop', 'stopped')
     const images = [await publish('app', '0', layerBytes)]
-    await createGlobal('app', images[0] ?? '')
+    // Each image is replaced as soon as it runs, and must still become the rollback target.
+    await createGlobal('app', images[0] ?? '', '--update-monitor', '1ms')
     const peaks = disks.map(() => 0)
     while (images.length <= deployments) {
       images.push(await publish('app', String(images.length), layerBytes))

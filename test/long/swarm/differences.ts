@@ -18,6 +18,8 @@ failing update start-first rolls back | failed: updateMessage | rollback complet
 failing update of a global service rolls back | failed: updateMessage | rollback completed | rollback completed: update rolled back due to failure or early termination of task X | the reason for the rollback stays readable
 rolled back manually to a failing spec | rolled back: updateMessage | update paused due to failure or early termination of task X | rollback paused due to failure or early termination of task X | a paused rollback is not a paused update
 fixed after an update paused | fixed: previous | V=2 x3 | V=1 x3 | a rollback does not return to a spec whose update has failed
+rolled back manually from a pause | rolled back: previous | V=2 x3 | none | a rollback does not return to a spec whose update has failed
+another update while one runs | updated: previous | V=2 x3 | V=1 x3 | a rollback does not return to a spec that has not run for its monitor period
 
 start-first where every node is full | updated: live | pending (max replicas), running x3 | running x3 | start-first does not deadlock with max-replicas-per-node
 start-first where every node is full | updated: ended | | shutdown/shutdown (shutdown) x3 | start-first does not deadlock with max-replicas-per-node

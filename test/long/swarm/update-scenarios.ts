@@ -152,7 +152,7 @@ export const updateScenarios: readonly ServiceScenario[] = [
     name: 'another update while one runs',
     precision: { slots: false },
     run: async (fixture) => {
-      await fixture.create({ replicas: 3, update: { delayMs: 10_000 } })
+      await fixture.create({ replicas: 3, update: { delayMs: 10_000, monitorMs: 10_000 } })
       await fixture.snapshot('created')
       await fixture.update({ version: 2 })
       await fixture.until('one task is replaced', ({ versions }) => versions === 'V=1 x2, V=2')

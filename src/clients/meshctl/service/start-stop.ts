@@ -1,7 +1,8 @@
 // `service start|stop`, which remove and set the label `mesh.stopped`, and `service wake`.
 import { retryOutOfSequence } from '../../api-client/client-error.ts'
-import { isStopped, stoppedLabel } from '#model/labels/service-labels.ts'
+import { isStopped } from '#model/labels/service-labels.ts'
 import { trafficSettingsOf } from '#model/labels/traffic-labels.ts'
+import { withStopped } from '#model/service.ts'
 import { forEachItem, printWarnings, type Session } from '../session/session.ts'
 import { converge } from '../rollout/converge.ts'
 import type { ServiceChange } from '../rollout/convergence.ts'
@@ -23,12 +24,8 @@ export async function setServicesState(
       const { ID, Version, Spec } = await findService(session, name)
       const isChange = isStopped(Spec.Labels) !== (action === 'stop')
       if (isChange) {
-        const { [stoppedLabel]: _, ...others } = Spec.Labels ?? {}
-        const Labels = action === 'stop' ? { ...others, [stoppedLabel]: 'true' } : others
-        printWarnings(
-          session,
-          await session.client.updateService(ID, Version.Index, { spec: { ...Spec, Labels } }),
-        )
+        const spec = withStopped(Spec, action === 'stop')
+        printWarnings(session, await session.client.updateService(ID, Version.Index, { spec }))
       }
       changes.getOrInsert(ID, isChange ? 'scale' : 'none')
       session.io.out(`${Spec.Name}\n`)

@@ -115,6 +115,7 @@ export interface Endpoints extends DataEndpoints {
     query: Versioned & {
       imported?: Flag
       previewed?: Flag
+      restart?: Flag
       rollback?: 'previous'
       registryAuthFrom?: string
     }

@@ -1,0 +1,176 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { initialLeaderState } from '#manager/orchestrator/lost-nodes.ts'
+import type { UpdateConfig } from '#model/docker.ts'
+import { serviceByName, withStopped } from '#model/service.ts'
+import { startApi } from '#test/support/api-server.ts'
+import { restartService, rollBackService } from '#test/support/api-writes.ts'
+import { FakeCluster } from '#test/support/fakes/fake-cluster.ts'
+import { meshctl } from '#test/support/fakes/fake-io.ts'
+
+/** A cluster whose service `web` was updated from the image `old` to `good`. The image `crash` fails. */
+class UpdatedCluster extends FakeCluster {
+  constructor(UpdateConfig: UpdateConfig = { Order: 'start-first', FailureAction: 'rollback' }) {
+    super()
+    this.failingImages.add('crash')
+    this.addNode('n1')
+    this.addService('web', { UpdateConfig, TaskTemplate: { ContainerSpec: { Image: 'old' } } })
+    this.run(10)
+    this.deploy('good', 10)
+  }
+
+  /** The images of the current and the previous spec. */
+  get images(): (string | undefined)[] {
+    const { Spec, PreviousSpec } = this.service('web').body
+    return [Spec, PreviousSpec].map((spec) => spec?.TaskTemplate.ContainerSpec.Image)
+  }
+
+  /** Lets time pass, with a new leader every second. */
+  run(seconds: number): void {
+    for (let second = 0; second < seconds; second++) {
+      this.leaderState = initialLeaderState
+      this.converge()
+      this.advance(1000)
+    }
+  }
+
+  deploy(image: string, seconds = 0): void {
+    this.setImage('web', image)
+    this.run(seconds)
+  }
+
+  setStopped(isStopped: boolean): void {
+    this.patchSpec('web', withStopped(this.service('web').body.Spec, isStopped))
+    this.run(1)
+  }
+
+  restart(seconds = 0): void {
+    this.apply(restartService(this, this.service('web').id))
+    this.run(seconds)
+  }
+
+  rollBack(): void {
+    this.apply(rollBackService(this, this.service('web').id))
+  }
+}
+
+for (const [name, act] of Object.entries<(cluster: UpdatedCluster) => void>({
+  'waits for its task': (cluster) => {
+    cluster.pass()
+    cluster.advance(60_000)
+  },
+  'has run for less than `monitor`': (cluster) => cluster.run(3),
+  'was restarted before it worked': (cluster) => {
+    cluster.run(1)
+    cluster.restart(1)
+  },
+  'was stopped before it worked': (cluster) => {
+    cluster.run(1)
+    cluster.setStopped(true)
+  },
+})) {
+  test(`an update that ${name} does not become the target`, () => {
+    const deployed = new UpdatedCluster()
+    const rolledBack = new UpdatedCluster()
+    for (const cluster of [deployed, rolledBack]) {
+      cluster.deploy('bad')
+      act(cluster)
+    }
+    deployed.deploy('next')
+    assert.deepEqual(deployed.images, ['next', 'good'])
+    rolledBack.rollBack()
+    assert.deepEqual(rolledBack.images, ['good', undefined])
+  })
+}
+
+test('an update that is replaced before the leader sees it does not become the target', () => {
+  const cluster = new UpdatedCluster()
+  cluster.deploy('bad')
+  cluster.deploy('next')
+  assert.deepEqual(cluster.images, ['next', 'good'])
+})
+
+test('the working task outlasts two failed deploys in a row', () => {
+  const cluster = new UpdatedCluster()
+  const working = cluster.running
+  cluster.deploy('never-listens')
+  cluster.pass()
+  cluster.deploy('crash', 10)
+  assert.deepEqual(cluster.images, ['good', undefined])
+  assert.deepEqual(cluster.running, working)
+})
+
+test('a crash loop that `continue` has completed does not become the target, also after a scale', () => {
+  const cluster = new UpdatedCluster({ FailureAction: 'continue' })
+  cluster.deploy('crash', 60)
+  assert.equal(cluster.service('web').updateStatus?.State, 'completed')
+  cluster.scale('web', 2)
+  cluster.deploy('next')
+  assert.deepEqual(cluster.images, ['next', 'good'])
+})
+
+test('a version that has worked becomes the target, although it crashes now', () => {
+  const cluster = new UpdatedCluster()
+  cluster.failingImages.add('good')
+  cluster.report(cluster.running[0] ?? assert.fail(), 'failed')
+  cluster.run(60)
+  cluster.deploy('next')
+  assert.deepEqual(cluster.images, ['next', 'good'])
+})
+
+test('a rollback leaves a service stopped or running as it is', () => {
+  const cluster = new UpdatedCluster()
+  cluster.setStopped(true)
+  cluster.rollBack()
+  assert.deepEqual([cluster.images, cluster.service('web').mesh.isStopped], [['old', 'good'], true])
+  cluster.run(1)
+  cluster.setStopped(false)
+  cluster.rollBack()
+  assert.deepEqual(
+    [cluster.images, cluster.service('web').mesh.isStopped],
+    [['good', 'old'], false],
+  )
+})
+
+for (const seconds of [0, 1, 10]) {
+  test(`${seconds} s after two restarts, a rollback and a deploy act as without them`, () => {
+    const deployed = new UpdatedCluster()
+    const rolledBack = new UpdatedCluster()
+    for (const cluster of [deployed, rolledBack, deployed, rolledBack]) cluster.restart(seconds)
+    deployed.deploy('next')
+    assert.deepEqual(deployed.images, ['next', 'good'])
+    rolledBack.rollBack()
+    assert.deepEqual(rolledBack.images, ['old', 'good'])
+  })
+}
+
+for (const canary of [{}, { 'mesh.canary': '10%' }]) {
+  test(`a failed restart returns to the running task, with the labels ${JSON.stringify(canary)}`, () => {
+    const cluster = new UpdatedCluster()
+    cluster.deploy('newer', 1)
+    cluster.patchSpec('web', { Labels: { 'mesh.route': 'a.test:80', ...canary } })
+    cluster.run(10)
+    const working = cluster.running
+    cluster.failingImages.add('newer')
+    cluster.restart(10)
+    assert.equal(cluster.service('web').updateStatus?.State, 'rollback_completed')
+    assert.deepEqual(cluster.images, ['newer', 'good'])
+    assert.deepEqual(cluster.running, working)
+  })
+}
+
+for (const [commands, image] of [
+  [['stop', 'start', 'restart'], 'good'],
+  [['update --force'], 'bad'],
+] as const) {
+  test(`after meshctl's ${commands.join(', ')}, a rollback returns to the ${image} image`, async () => {
+    await using server = await startApi()
+    const steps = ['update --image bad', ...commands, 'rollback'].map((it) => `${it} -d web`)
+    for (const step of ['create -d --name web --replicas 0 -p 81:80 good', ...steps]) {
+      const { code, err } = await meshctl(server.socketPath, ['service', ...step.split(' ')])
+      assert.equal(code, 0, err)
+    }
+    const service = serviceByName(server.mesh.view().catalog, 'web')
+    assert.deepEqual([service?.template.image, service?.mesh.isStopped], [`${image}:latest`, false])
+  })
+}
