@@ -20,7 +20,7 @@ import { isRootless, rootlessWarning, type DockerdSettingsReader } from '../dock
 import { engineFault, isUnreachable, taskNotRunning } from '../engine-fault.ts'
 import { LogRotation } from './log-rotation.ts'
 import { idRangeOf } from '../engine-volumes.ts'
-import type { SocketRelay } from '../socket-relay/socket-relay.ts'
+import { withoutInheritedIdentities, type SocketRelay } from '../socket-relay/socket-relay.ts'
 import {
   attachmentsOf,
   endpointOf,
@@ -258,7 +258,10 @@ export class DockerEngine implements ContainerEngine {
     await this.#requireApiSupport(request)
     request = { ...request, image: await this.#images.ensure(request, observer) }
     request = { ...request, logDriver: await this.#logRotation.driverFor(request) }
-    request = (await this.#deps.relay?.redirect(request, this)) ?? request
+    if (this.#deps.relay !== undefined) {
+      request = withoutInheritedIdentities(request, await this.#images.labelsOf(request.image))
+      request = await this.#deps.relay.redirect(request, this)
+    }
     const dockerd = request.overlays?.length ? await this.#deps.dockerd?.read() : null
     if (dockerd) request = withEngineDns(request, dockerd.dns)
     await this.#scoped.ensure(request.scopedNetworks ?? [])

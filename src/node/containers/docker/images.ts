@@ -126,8 +126,17 @@ export class DockerImages {
     const local = pull
       ? await this.ensure({ image, ...pull }, { signal: pull.signal, onProgress: () => {} })
       : ((await this.#deps.pushed?.locate(image))?.local ?? image)
-    const found = await this.#calls.find(() => this.#docker.getImage(encodeURI(local)).inspect())
+    const found = await this.#inspect(local)
     return found && Object.keys(found.Config?.ExposedPorts ?? {})
+  }
+
+  /** Returns the labels that a container inherits from an image that `ensure` has returned. */
+  async labelsOf(local: string): Promise<Readonly<Record<string, string>>> {
+    return (await this.#inspect(local))?.Config?.Labels ?? {}
+  }
+
+  #inspect(local: string): Promise<Docker.ImageInspectInfo | null> {
+    return this.#calls.find(() => this.#docker.getImage(encodeURI(local)).inspect())
   }
 
   async #ensure(options: ImagePullOptions, observer: CreateObserver): Promise<void> {
@@ -178,7 +187,7 @@ export class DockerImages {
   async #fetch(options: ImagePullOptions, observer: TransferObserver): Promise<void> {
     const { image } = options
     await this.#deps.pulls?.afterRemoval()
-    const found = await this.#calls.find(() => this.#docker.getImage(encodeURI(image)).inspect())
+    const found = await this.#inspect(image)
     if (isWhoami(image)) {
       if (found === null || !isWhoamiCurrent(found.Config.Labels ?? {})) await this.#build(observer)
       return

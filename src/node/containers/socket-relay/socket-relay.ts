@@ -131,7 +131,7 @@ export class SocketRelay {
   /** Whether a container with these labels has a socket that no longer listens. */
   async isLost(labels: Labels): Promise<boolean> {
     const identity = labels[identityLabel]
-    if (identity !== undefined && identity !== (await this.#identity())) return true
+    if (identity && identity !== (await this.#identity())) return true
     return this.#hasOldEngineSocket(labels)
   }
 
@@ -149,7 +149,7 @@ export class SocketRelay {
   }
 
   #observeUsers(containers: readonly { Id: string; Labels: Labels }[]): Promise<string[]> {
-    const users = containers.filter(({ Labels }) => identityLabel in Labels)
+    const users = containers.filter(({ Labels }) => Labels[identityLabel])
     this.#users = users
     return this.#queue.run(async () => {
       if (users.length === 0) {
@@ -192,7 +192,7 @@ export class SocketRelay {
    */
   async #hasOldEngineSocket(labels: Labels): Promise<boolean> {
     const mounted = labels[engineIdentityLabel]
-    if (mounted === undefined) return false
+    if (!mounted) return false
     return mounted !== ((await identityOf(this.#options.dockerSocket)) ?? mounted)
   }
 
@@ -290,3 +290,19 @@ async function identityOf(path: string): Promise<string | null> {
  * system.
  */
 const canonicalPath = (path: string): string => resolve(path).replace(/^\/var\/run\//, '/run/')
+
+/**
+ * Empties the identity labels that a container would inherit, as from a `docker commit` of a task.
+ * They would report a socket as lost that the container never had. Other containers get no empty
+ * label, because a node that goes back to 1.0 would replace them all.
+ */
+export function withoutInheritedIdentities(
+  request: ContainerRequest,
+  ofImage: Labels,
+): ContainerRequest {
+  const labels = { ...request.labels }
+  for (const name of [identityLabel, engineIdentityLabel]) {
+    if (name in ofImage || name in labels) labels[name] = ''
+  }
+  return { ...request, labels }
+}

@@ -8,7 +8,10 @@ import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { test } from 'node:test'
 import type { ContainerRequest } from '#node/containers/container-engine.ts'
-import { SocketRelay } from '#node/containers/socket-relay/socket-relay.ts'
+import {
+  SocketRelay,
+  withoutInheritedIdentities,
+} from '#node/containers/socket-relay/socket-relay.ts'
 import type { Mount } from '#model/container-spec.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 
@@ -116,4 +119,14 @@ test("reports a container that kept the engine's socket, once the engine has a n
   await writeFile(paths.dockerSocket, '')
   assert.deepEqual(await findLost(), ['a'])
   assert.equal(await relay.isLost(Labels), true)
+})
+
+test('a container loses no socket by the labels of its image', async () => {
+  await using fixture = await setUp()
+  const { relay } = fixture
+  const ofImage = { 'mesh.relay': '1-1', 'mesh.engine-socket': '1-1' }
+  const Labels = { ...ofImage, ...withoutInheritedIdentities(requestWith([]), ofImage).labels }
+  assert.deepEqual([await relay.isLost(ofImage), await relay.isLost(Labels)], [true, false])
+  assert.deepEqual(await relay.observe([{ Id: 'a', Labels }]), [])
+  assert.deepEqual(withoutInheritedIdentities(requestWith([]), {}).labels, {})
 })
