@@ -22,6 +22,7 @@ export class ReleaseWatch {
   #awaited: ApiService | null = null
   #latest: ApiService | null = null
   #hasRunningTask = false
+  #hasFailedRequest = false
   /** The ids of the tasks whose end the service had already got over when the wait began. */
   #history: ReadonlySet<string> | null = null
 
@@ -35,7 +36,13 @@ export class ReleaseWatch {
     this.#awaited ??= service
     this.#latest = service
     this.#hasRunningTask = tasks.some(isRunning)
-    await this.#log?.observe(this.#ownTasksOf(this.#awaited, tasks))
+
+    const own = this.#ownTasksOf(this.#awaited, tasks)
+    const waiting = tasks.filter(({ Status }) => Status.State === 'starting')
+    this.#hasFailedRequest = [...own, ...waiting].some(
+      ({ Status }) => Status.Cause?.Code === 'request-failed',
+    )
+    await this.#log?.observe(own)
   }
 
   /** Whether the service still has the awaited version. A scale or a restart keeps the version. */
@@ -54,10 +61,9 @@ export class ReleaseWatch {
       await warnOfRemovedGuards(this.#session, this.#awaited.Spec)
     }
 
-    if (this.#latest === null || this.#hasRunningTask || !couldHaveStayedUp(this.#latest)) {
-      return failure
-    }
-    const hint = [failure.text.hint ?? [], downtimeHint].flat().join('. ')
+    const isDown = this.#latest !== null && !this.#hasRunningTask && couldHaveStayedUp(this.#latest)
+    const hints = [failure.text.hint, this.#hasFailedRequest && requestHint, isDown && downtimeHint]
+    const hint = hints.filter(Boolean).join('. ')
     return new CommandError(failure.exitCode, { ...failure.text, hint })
   }
 
@@ -102,6 +108,9 @@ const taskPartOf = ({ Spec: { Name, TaskTemplate } }: ApiService): ServiceSpec =
 const hasSameTasks = (left: ApiService, right: ApiService): boolean =>
   left.SpecVersion.Index === right.SpecVersion.Index ||
   specChanges(taskPartOf(left), taskPartOf(right)).length === 0
+
+const requestHint =
+  'A new task must answer one GET of its mesh.route with a status below 500; a health check or `order: stop-first` (--update-order) replaces that request'
 
 const downtimeHint =
   'The site is down; to keep the old version serving next time, set `order: start-first` and `failure_action: rollback` in deploy.update_config (--update-order, --update-failure-action)'

@@ -129,6 +129,16 @@ test('a timeout shows the log of a task that never became ready', async (t) => {
   assert.match(err, /last output of task slow/)
 })
 
+test('a deploy whose task fails its request shows the status, and what replaces the request', async (t) => {
+  const { deploy, mesh, service } = await start(t)
+  await deploy('good')
+  const Err = 'GET a.test/ on port 80 got status 500'
+  const Status = { Timestamp, State: 'starting', Err, Cause: { Code: 'request-failed' } } as const
+  const steps = [() => mesh.putTask('failing'.padEnd(25, '0'), service().id, { Status })]
+  const { err } = await deploy('bad', { flags: ['-q', '--timeout=1s'], steps })
+  assert.match(err, /got status 500.*\n.*a health check or `order: stop-first`/)
+})
+
 test('a rollback names the guard that it removes, also if the port had changed', async (t) => {
   const { deploy, undo } = await start(t)
   await deploy('good')
