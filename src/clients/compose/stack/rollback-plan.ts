@@ -50,9 +50,13 @@ function findReasonToSkip(
   deploy: number,
 ): string | null {
   if (isJob(Spec.Mode)) return 'it is a job, and its run cannot be undone'
+  if (PreviousSpec !== undefined && deployNumberOf(PreviousSpec) !== deploy) return null
+
+  // Only the marks decide, because the rollback of a failed restart has the same status.
   if (UpdateStatus?.State.startsWith('rollback_')) return 'it was rolled back since the deploy'
-  if (PreviousSpec === undefined) return 'it has no earlier version'
-  return deployNumberOf(PreviousSpec) === deploy ? 'it was changed since the deploy' : null
+  return PreviousSpec === undefined
+    ? 'it has no earlier version'
+    : 'it was changed since the deploy'
 }
 
 function stepOf(service: ApiService, networks: readonly DeployedNetwork[]): RollbackStep {

@@ -34,6 +34,16 @@ const imagesOf = (api: ApiServer): string =>
     .sort()
     .join(' ')
 
+/** Makes the leader's write of an automatic rollback, because the fake cluster has no leader. */
+function failUpdate(api: ApiServer, name: string): void {
+  const { catalog } = api.mesh.view()
+  const { id, body } = serviceByName(catalog, name) ?? assert.fail()
+  const status = { State: 'rollback_completed', StartedAt: '', Message: '' } as const
+  const result = rollBack(body, { id, catalog, random: systemRandom, status, isManual: false })
+  assert.equal(result.kind, 'rolled-back')
+  api.mesh.apply([updateChange(catalog.get('service', id) ?? assert.fail(), result.body)])
+}
+
 const job = (image: string) => ({ image, deploy: { mode: 'replicated-job' } })
 
 test('stack rollback undoes the last deploy that changed something, and only once', async () => {
@@ -77,16 +87,24 @@ test('stack rollback reaches no earlier deploy after an automatic rollback has d
   await deploy(api, { db: 'db:2', web: 'web:1' })
   await deploy(api, { db: 'db:2', web: 'web:2' })
 
-  // The fake cluster has no leader, so the test makes the leader's write.
-  const { catalog } = api.mesh.view()
-  const { id, body } = serviceByName(catalog, 's_web') ?? assert.fail()
-  const status = { State: 'rollback_completed', StartedAt: '', Message: '' } as const
-  const result = rollBack(body, { id, catalog, random: systemRandom, status, isManual: false })
-  assert.equal(result.kind, 'rolled-back')
-  api.mesh.apply([updateChange(catalog.get('service', id) ?? assert.fail(), result.body)])
+  failUpdate(api, 's_web')
 
   assert.equal((await run(api, 'stack rollback -d s')).code, 4)
   assert.equal(imagesOf(api), 'db:2 web:1')
+})
+
+test('stack rollback still undoes a deploy after a stop, a start, and a restart that fails', async () => {
+  await using api = await startApi()
+  await deploy(api, { web: 'web:1' })
+  await deploy(api, { web: 'web:2' })
+  for (const verb of ['stop', 'start', 'restart']) {
+    await succeeded(run(api, `service ${verb} -d s_web`))
+  }
+  failUpdate(api, 's_web')
+  assert.equal(imagesOf(api), 'web:2')
+
+  await succeeded(run(api, 'stack rollback -d s'))
+  assert.equal(imagesOf(api), 'web:1')
 })
 
 test('stack rollback asks before it changes the image or a secret of a service that writes data', async () => {
