@@ -384,7 +384,7 @@ const digests: Scenario = {
     assert.equal(await diff('always'), 'no changes\n')
     await pushImage(fixture, image, '2')
     assert.deepEqual([await diff('changed'), await diff('never')], ['no changes\n', 'no changes\n'])
-    assert.match(await diff('always'), /~ Image: \S+:latest@sha256:\w+ → \S+:latest@sha256:/)
+    assert.match(await diff('always'), /~ Image: \S+:latest@\w{12} → \S+:latest@\w{12}$/m)
     assert.deepEqual(idsOf(await runningTasksOf(fixture, 'pinned_app')), ids)
     await ok(n1, 'stack', 'rm', 'pinned')
     await waitForNoContainers(fixture, 'pinned_app')

@@ -68,8 +68,8 @@ function stepOf(service: ApiService, networks: readonly DeployedNetwork[]): Roll
   ).filter(({ field }) => field !== `Labels.${stoppedLabel}`)
 
   const isWriter = [Spec, PreviousSpec].some((spec) => classifyMounts(spec).some(writesData))
-  const isRisky = ({ field }: SpecChange) => field === 'Image' || field.startsWith('Secrets.')
-  return { service, changes, endangersData: isWriter && changes.some(isRisky) }
+  const isRisky = changes.some(({ field }) => field === 'Image' || field.startsWith('Secrets.'))
+  return { service, changes, endangersData: isWriter && isRisky }
 }
 
 /** Describes the steps of a plan, one line for each change. */

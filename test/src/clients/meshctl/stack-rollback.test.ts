@@ -138,9 +138,10 @@ test('stack rollback stops before it lifts a guard, also with --yes', async () =
   assert.equal(imagesOf(api), 'web:2')
 })
 
+const specOf = (Image: string, number: number): ServiceSpec =>
+  withDeployNumber({ Name: 'web', TaskTemplate: { ContainerSpec: { Image } } }, number)
+
 test('a write that keeps an older rollback target marks it, unless the write is a stop or a restart', () => {
-  const specOf = (Image: string, number: number): ServiceSpec =>
-    withDeployNumber({ Name: 'web', TaskTemplate: { ContainerSpec: { Image } } }, number)
   const failed = specOf('bad', 2)
   const markAfter = (Spec: ServiceSpec): number => {
     const next = { Spec, PreviousSpec: specOf('good', 1) } as Service
