@@ -677,7 +677,9 @@ export class TaskMachine {
   }
 
   get #reportedError(): Pick<TaskReport, 'err' | 'errCode' | 'listeners'> {
-    const { err, errCode } = this.#result ?? this.#requestError ?? {}
+    // A rollback can complete before the task has stopped, so a failed request shows meanwhile too.
+    const pending = this.#pendingResult?.errCode === 'request-failed' ? this.#pendingResult : null
+    const { err, errCode } = this.#result ?? pending ?? this.#requestError ?? {}
     if (err) return { err, ...(errCode && { errCode }) }
     if (this.#isUnstarted) return { err: this.#waitReason }
 

@@ -100,8 +100,15 @@ test('a request has 30 s, and an event of the engine starts no second request', 
 })
 
 test('a task that a rollback stops keeps the status that it answered', async () => {
-  const { assign, record } = await startTask(502)
+  const { fixture, assign, record } = await startTask(502)
+  const { promise, resolve } = Promise.withResolvers<void>()
+  const stop = fixture.engine.stop.bind(fixture.engine)
+  fixture.engine.stop = (...args) => promise.then(() => stop(...args))
   await assign({ DesiredState: 'shutdown' })
+  assert.deepEqual([record().state, record().errCode], ['starting', 'request-failed'])
+
+  resolve()
+  await fixture.flush()
   assert.deepEqual([record().state, record().errCode], ['shutdown', 'request-failed'])
 })
 
