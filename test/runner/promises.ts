@@ -6,6 +6,7 @@
 export const promises: Readonly<Record<string, string>> = {
   'no acknowledged write is lost': 'a killed leader is replaced, and no acknowledged write is lost',
   'a rolling update': 'a start-first update replaces every task and fails no request',
+  'a broken release leaves the site up': 'two broken releases in a row, and then a good release',
   'scaling down': 'scaling down fails no request',
   'the drain of a node': 'draining a node, and its return, fail no request',
   'the move of a volume': 'a volume moves to another node with its task',

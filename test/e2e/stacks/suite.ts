@@ -3,6 +3,7 @@ import { buildScenarios } from './build-scenarios.ts'
 import { databaseScenarios } from './database-scenarios.ts'
 import { edgeScenarios, exclusiveEdgeScenarios } from './edge-scenarios.ts'
 import { movedProject } from './moved-project-scenario.ts'
+import { brokenReleases } from './release-scenario.ts'
 import { stackScenarios } from './stack-scenarios.ts'
 import { jobNodeScenarios, jobScenarios } from './job-scenarios.ts'
 import { secretNodeScenarios, secretScenarios } from './secret-scenarios.ts'
@@ -10,7 +11,7 @@ import { socketFailureScenarios, socketScenarios } from './socket-scenarios.ts'
 
 /** The scenarios for stacks, secrets and jobs. */
 export const stackSuite: ScenarioSuite = {
-  groups: { 'the edge': [...edgeScenarios, movedProject] },
+  groups: { 'the edge': [...edgeScenarios, brokenReleases, movedProject] },
   concurrent: [
     ...stackScenarios,
     ...buildScenarios,

@@ -1,0 +1,103 @@
+// A site that gets one release after another while a visitor keeps requesting it.
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import type { Socket } from 'node:net'
+import { connect } from 'node:tls'
+import { sleep } from '#test/support/daemon.ts'
+import type { EngineFixture } from '#test/support/docker/engine-fixture.ts'
+import { waitFor } from '#test/support/eventually.ts'
+import { meshctl } from '#test/support/fakes/fake-io.ts'
+import { getOver } from '#test/support/http.ts'
+import { ok } from '#test/support/meshctl.ts'
+import { timeoutMs } from '../engines/scenario-context.ts'
+
+/** The host for the site's `mesh.route`. */
+export const releasedHost = 'released.test'
+const httpsPort = 18_581
+const pauseMs = 50
+
+/** One request of the visitor. */
+interface SiteVisit {
+  readonly atMs: number
+  readonly durationMs: number
+  /** The body of a response with status 200, or else what went wrong. */
+  readonly answer: string
+}
+
+/** The stack `released` behind the edge. */
+export class ReleasedSite {
+  readonly #fixture: EngineFixture
+  #requests = 0
+
+  private constructor(fixture: EngineFixture) {
+    this.#fixture = fixture
+  }
+
+  /** Enables the edge, deploys the first release, and waits until every node answers with `answer`. */
+  static async start(fixture: EngineFixture, file: string, answer: string): Promise<ReleasedSite> {
+    const [n1] = fixture.machines
+    await ok(
+      n1,
+      'edge',
+      'update',
+      '--entrypoint-add',
+      `web=${httpsPort - 1},websecure=${httpsPort}`,
+    )
+    await ok(n1, 'edge', 'enable')
+
+    const site = new ReleasedSite(fixture)
+    const { code, output } = await site.#deploy(file, [])
+    assert.equal(code, 0, output)
+    await waitFor('every node serves the site', async () => {
+      for (const _ of fixture.machines) assert.equal((await site.#visit()).answer, answer)
+      return true
+    })
+    return site
+  }
+
+  /**
+   * Deploys a file under open-loop load from a client that does not retry.
+   *
+   * @returns The outcome of the command, the visits, and their distinct answers in order.
+   */
+  async release(file: string, ...flags: string[]) {
+    const started = [Promise.resolve(await this.#visit())]
+    const deploy = this.#deploy(file, flags)
+    while (!(await Promise.race([deploy, sleep(pauseMs)]))) started.push(this.#visit())
+
+    const visits = await Promise.all([...started, this.#visit()])
+    return { ...(await deploy), visits, answers: [...new Set(visits.map(({ answer }) => answer))] }
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    const [n1] = this.#fixture.machines
+    await ok(n1, 'stack', 'rm', 'released')
+    await ok(n1, 'edge', 'disable')
+  }
+
+  async #deploy(input: string, flags: readonly string[]) {
+    const { socketPath } = this.#fixture.machines[0].daemon
+    const args = ['stack', 'deploy', '--resolve-image=never', ...flags, '-c', '-', 'released']
+    const { code, out, err } = await meshctl(socketPath, args, { input, speedup: 1 })
+    return { code, err, output: out + err }
+  }
+
+  /** Sends one request on a new connection, to each node in turn. */
+  async #visit(): Promise<SiteVisit> {
+    const { machines } = this.#fixture
+    const atMs = performance.now()
+    const answer = await this.#fixture
+      .connect(machines[this.#requests++ % machines.length] ?? machines[0], httpsPort)
+      .then(startTls)
+      .then((socket) => getOver(socket, { host: releasedHost }, timeoutMs))
+      .then(({ status, body }) => (status === 200 ? body.trim() : `status ${status}`), String)
+    return { atMs, durationMs: performance.now() - atMs, answer }
+  }
+}
+
+/** Completes the handshake. On a socket from another process, a request that is written earlier often fails. */
+async function startTls(socket: Socket): Promise<Socket> {
+  const secure = connect({ socket, servername: releasedHost, rejectUnauthorized: false })
+  await once(secure, 'secureConnect')
+  return secure
+}
