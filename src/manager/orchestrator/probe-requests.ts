@@ -7,18 +7,18 @@ import { jsonEqual } from '#model/json-equal.ts'
 import { middlewaresLabel } from '#model/labels/route-options.ts'
 import { readLabel } from '#model/labels/service-labels.ts'
 import { isRollback, type ServiceView } from '#model/service.ts'
-import { holdsSlot, type TaskView } from '#model/task.ts'
+import type { TaskView } from '#model/task.ts'
 import type { ChangeSet } from './change-set.ts'
 import { isTaskDirty } from './task-dirty.ts'
 
 /**
  * Returns the requests for a task that an update creates, also in a slot that the update adds. A first
  * start, a restart and a drain get none, because no other version could serve in the task's place.
+ * An update needs no old task for that: a sleeping service has none, and can still be rolled back.
  *
  * @param history - All tasks of the slot.
  */
 export function probeRequestsOfNewTask(
-  changeSet: ChangeSet,
   service: ServiceView,
   history: readonly TaskView[],
   isUpdate: boolean,
@@ -26,12 +26,7 @@ export function probeRequestsOfNewTask(
   const isNewSlot = history.length === 0
   if (service.updateStatus?.State !== 'updating' || !(isUpdate || isNewSlot)) return {}
   const ProbeRequests = requestsOf(service)
-  if (ProbeRequests.length === 0) return {}
-
-  const hasEarlierVersion = changeSet
-    .tasksOf(service.id)
-    .some((task) => holdsSlot(task) && task.specVersion < service.updateVersion)
-  return hasEarlierVersion ? { ProbeRequests } : {}
+  return ProbeRequests.length > 0 ? { ProbeRequests } : {}
 }
 
 /**

@@ -1,6 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ServiceSpec } from '#model/docker.ts'
+import { newObject } from '#model/catalog-object.ts'
+import { formatRfc3339 } from '#model/formats/rfc3339.ts'
+import { withStopped } from '#model/service.ts'
+import { trafficKind } from '#model/traffic/state.ts'
 import { rollBackService } from '#test/support/api-writes.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
 
@@ -41,6 +45,28 @@ test('a replica that the update adds must answer too', () => {
   const TaskTemplate = { ContainerSpec: { Image: 'v2' } }
   cluster.patchSpec('web', { TaskTemplate, Mode: { Replicated: { Replicas: 2 } } })
   assert.deepEqual(awaitedRequests(cluster), [[request], [request]])
+})
+
+test('the update of a sleeping site must answer too', () => {
+  const cluster = runSite({ Labels: { ...route, 'mesh.sleep': '1m' } })
+  const Sleep = { IsAsleep: true, At: formatRfc3339(cluster.nowMs), Nodes: [] }
+  const object = newObject(trafficKind, cluster.service('web').id, { Sleep })
+  cluster.apply([{ kind: 'create', object }])
+  cluster.converge()
+  assert.deepEqual(cluster.runnable, [])
+
+  cluster.setImage('web', 'v2')
+  assert.deepEqual(awaitedRequests(cluster), [[request]])
+})
+
+test('a stop and a start during the wait keep the request', () => {
+  const cluster = runSite()
+  cluster.setImage('web', 'v2')
+  cluster.pass()
+  cluster.patchSpec('web', withStopped(cluster.service('web').body.Spec, true))
+  cluster.converge()
+  cluster.patchSpec('web', withStopped(cluster.service('web').body.Spec, false))
+  assert.deepEqual(awaitedRequests(cluster), [[request]])
 })
 
 test('the request of a waiting task follows the route, and ends with stop-first', () => {
