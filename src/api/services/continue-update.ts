@@ -29,7 +29,12 @@ import { withRenewedRollbackAuth } from '#model/rollback.ts'
 import { isEdgeLabel } from '#model/cluster/edge.ts'
 import { routeLabel } from '#model/edge/read/mesh-route.ts'
 import { withDeployNumber } from '#model/deploy-mark.ts'
-import { isStopOrStart, isUnproven, withSamePreviousSpec } from './rollback-target.ts'
+import {
+  hasNeverWorked,
+  isStopOrStart,
+  isUnproven,
+  withSamePreviousSpec,
+} from './rollback-target.ts'
 
 /**
  * Returns the service to store after a write, with the status and rollback target of any update
@@ -110,6 +115,8 @@ function beginUpdate(
   next: Service,
   { before, after, tasks, hasFailed, nowMs }: ReplacingWrite,
 ): Service {
+  if (hasNeverWorked(catalog, before, nowMs)) return withSamePreviousSpec(before.body, next)
+
   const keepsTarget =
     hasFailed || isUnproven(catalog, before, nowMs) || isUntried(catalog, before, tasks)
   const targeted = keepsTarget ? withSameTarget(before, next) : next

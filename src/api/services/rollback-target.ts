@@ -1,5 +1,6 @@
 // Decides which writes leave the rollback target of a service as it is, so that a rollback returns to
 // a version that worked. In Swarm, every write makes the spec before it the target.
+import { restartDelayMs } from '#manager/orchestrator/restart.ts'
 import { isTaskDirty } from '#manager/orchestrator/task-dirty.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { deployNumberOf, withDeployNumber } from '#model/deploy-mark.ts'
@@ -45,6 +46,36 @@ export function isUnproven(catalog: CatalogReader, service: ServiceView, nowMs: 
   // A stop during the update has removed the tasks.
   const wantsNoTasks = mode.kind === 'replicated' && mode.replicas === 0
   return tasks.length > 0 || wantsNoTasks
+}
+
+/**
+ * Whether no version of the service has worked so far, so that its next update has no target. A first
+ * spec counts only after its tasks have failed: Docker's clients expect a previous spec after an update
+ * that follows `create` at once.
+ */
+export function hasNeverWorked(
+  catalog: CatalogReader,
+  service: ServiceView,
+  nowMs: number,
+): boolean {
+  const { body, rollout, updateStatus } = service
+  if (body.PreviousSpec !== undefined || isRollback(body)) return false
+
+  const tasks = tasksOfService(catalog, service.id)
+  if (tasks.some((task) => wasReadyFor(task, rollout.monitorMs, nowMs))) return false
+  if (updateStatus !== null) return isUnproven(catalog, service, nowMs)
+  return tasks.some((task) => hasFailedSinceCreation(task, service))
+}
+
+/**
+ * Whether a task has failed after a series of failures that is long enough to fill the service's life.
+ * The short history alone would also blame a version that ran for a month, and then lost its database.
+ */
+function hasFailedSinceCreation(task: TaskView, { createdAtMs, rollout }: ServiceView): boolean {
+  const { Restarts = 0 } = task.body
+  const hasFailedAgain = Restarts > 0 && (task.state === 'failed' || task.state === 'rejected')
+  const seriesMs = Restarts * (restartDelayMs(task) + rollout.monitorMs)
+  return hasFailedAgain && task.createdAtMs - createdAtMs <= seriesMs
 }
 
 function wasReadyFor(task: TaskView, durationMs: number, nowMs: number): boolean {

@@ -118,6 +118,50 @@ test('a version that has worked becomes the target, although it crashes now', ()
   assert.deepEqual(cluster.images, ['next', 'good'])
 })
 
+/** Returns a cluster whose service `web` has just been created with this image. */
+function withFirstImage(Image: string): UpdatedCluster {
+  const cluster = new UpdatedCluster()
+  const { id, body } = cluster.service('web')
+  cluster.remove('service', id)
+  cluster.run(1)
+  cluster.addService('web', { ...body.Spec, TaskTemplate: { ContainerSpec: { Image } } })
+  return cluster
+}
+
+for (const seconds of [8, 300]) {
+  test(`first versions that each crash for ${seconds} s do not become the target`, () => {
+    const cluster = withFirstImage('crash')
+    cluster.run(seconds)
+    cluster.failingImages.add('crash2')
+    cluster.deploy('crash2', seconds)
+    assert.deepEqual(cluster.images, ['crash2', undefined])
+    assert.equal(cluster.service('web').updateStatus?.State, 'paused')
+
+    cluster.deploy('good', 10)
+    assert.deepEqual(cluster.images, ['good', undefined])
+    cluster.deploy('next')
+    assert.deepEqual(cluster.images, ['next', 'good'])
+  })
+}
+
+test('a first version that has not failed becomes the target at once', () => {
+  const cluster = withFirstImage('good')
+  cluster.run(1)
+  cluster.deploy('next')
+  assert.deepEqual(cluster.images, ['next', 'good'])
+})
+
+test('a first version that has worked becomes the target, although its history has only crashes', () => {
+  const cluster = withFirstImage('good')
+  cluster.run(1)
+  cluster.advance(3_600_000)
+  cluster.failingImages.add('good')
+  cluster.report(cluster.running[0] ?? assert.fail(), 'failed')
+  cluster.run(120)
+  cluster.deploy('next')
+  assert.deepEqual(cluster.images, ['next', 'good'])
+})
+
 test('a rollback leaves a service stopped or running as it is', () => {
   const cluster = new UpdatedCluster()
   cluster.setStopped(true)
