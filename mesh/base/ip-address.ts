@@ -78,8 +78,9 @@ export function coversAddressFamily(ranges: readonly string[]): boolean {
   return addressFamilies.flatMap(intervalOf).some((family) => {
     let firstUncovered = family.start
     for (const { bits, start, end } of intervals) {
-      if (bits === family.bits && start <= firstUncovered && end > firstUncovered)
+      if (bits === family.bits && start <= firstUncovered && end > firstUncovered) {
         firstUncovered = end
+      }
     }
     return firstUncovered >= family.end
   })

@@ -29,7 +29,7 @@ const maxChanges = 256
  */
 export function imageUsersOf(
   catalog: CatalogReader,
-  { countsRollbacks = true } = {},
+  { countsRollbacks = true }: { readonly countsRollbacks?: boolean } = {},
 ): ReadonlyMap<string, ReadonlySet<string>> {
   const byReference = new Map<string, Set<string>>()
   const add = (reference: string, service: string): unknown =>

@@ -29,8 +29,9 @@ export const lostGuardsOf = (from: RoutedSite, to: RoutedSite): AccessGuard[] =>
 function isEdited(former: IpAllowListMiddleware, from: RoutedSite, to: RoutedSite): boolean {
   const { key } = definitionOf(former, from.linked)
   return guardsOfSite(to).some(({ check }) => {
-    if (check.kind !== 'ip-allow-list' || !jsonEqual(check.ipStrategy, former.ipStrategy))
+    if (check.kind !== 'ip-allow-list' || !jsonEqual(check.ipStrategy, former.ipStrategy)) {
       return false
+    }
     const next = definitionOf(check, to.linked)
     return next.key === key && !coversAddressFamily(next.ranges)
   })

@@ -63,8 +63,9 @@ function namesUsedBy({ service, router }: LinkedRouter, { names }: CompiledEdge)
       uses.push({ ...inner, kind: 'middleware', reference, provider })
     }
     for (const step of definition.kind === 'steps' ? definition.steps : []) {
-      if (step.kind === 'error-page')
+      if (step.kind === 'error-page') {
         uses.push({ ...inner, kind: 'backend', reference: step.upstream })
+      }
     }
   }
   return uses

@@ -13,7 +13,7 @@ import { coverageOf, type RouteCoverage } from '../route-coverage.ts'
 import { allOf, exactHostOf, overlapOf, termsOf, type RuleTerm } from '../../edge/rule-overlap.ts'
 import { httpEntryPoint, httpsEntryPoint } from '../../edge/settings.ts'
 import { jsonEqual } from '../../json-equal.ts'
-import { type MatchingRoute, type RequestSet, type RouteChoice } from './route-choice.ts'
+import type { MatchingRoute, RequestSet, RouteChoice } from './route-choice.ts'
 
 /** Some requests that had a route before a change. Their route may be the same afterwards. */
 export interface RouteDiff extends RequestSet {
@@ -183,6 +183,8 @@ function choose(
   return { edge, linked, term, matches, certifier }
 }
 
+const isLast = ({ route }: MatchingRoute): boolean => isTlsCatchAll(route.linked.router)
+
 const isHttp = ({ route }: MatchingRoute): boolean => route.linked.router.protocol === 'http'
 
 /**
@@ -194,7 +196,6 @@ function yieldsConnection(
   all: readonly MatchingRoute[],
   isTls: boolean,
 ): boolean {
-  const isLast = ({ route }: MatchingRoute): boolean => isTlsCatchAll(route.linked.router)
   if (isLast(match)) return !all.every(isLast)
 
   const isNamedByHttps = isTls && all.some((it) => isHttp(it) && exactHostOf(it.term) !== null)

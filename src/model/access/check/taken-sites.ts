@@ -147,8 +147,9 @@ function tiedServicesOf({ matches, linked, term }: RouteChoice, input: string): 
 function findCertificateDemand({ from, to }: ServedDiff, site: string): SiteRival[] {
   const { certifier } = to
   if (certifier === undefined || certifier === to.linked) return []
-  if (coversClientAuth(from.certifier?.requiredCertificate, certifier.requiredCertificate))
+  if (coversClientAuth(from.certifier?.requiredCertificate, certifier.requiredCertificate)) {
     return []
+  }
   return [{ service: certifier.service, effect: `requires a client certificate for ${site} of` }]
 }
 

@@ -264,22 +264,23 @@ test('warns of the ways past a client certificate', () => {
   assert.deepEqual(bypassOf({ ...hook, ...toHttps }), [])
 })
 
+const warningsOfManyPorts = (protocol: 'tcp' | 'udp'): string => {
+  const published = Array.from({ length: maxAccessItems }, (_, at) => ({
+    protocol,
+    targetPort: at + 1,
+    publishedPort: at + 1,
+    address: '',
+  }))
+  const access = { published, networks: ['proxy'], openWays: [] }
+  const state = accessStateOf(new OwnedEdge().run('a', 'web', login, { access }).view)
+  return findBypasses(listWays(state), state.edge)
+    .map(({ what }) => what)
+    .join()
+}
+
 test('warns if a guarded container may publish more TCP ports than its record holds', () => {
-  const warningsWith = (protocol: 'tcp' | 'udp'): string => {
-    const published = Array.from({ length: maxAccessItems }, (_, at) => ({
-      protocol,
-      targetPort: at + 1,
-      publishedPort: at + 1,
-      address: '',
-    }))
-    const access = { published, networks: ['proxy'], openWays: [] }
-    const state = accessStateOf(new OwnedEdge().run('a', 'web', login, { access }).view)
-    return findBypasses(listWays(state), state.edge)
-      .map(({ what }) => what)
-      .join()
-  }
-  assert.match(warningsWith('tcp'), /through further host ports, without the password/)
-  assert.equal(warningsWith('udp'), '')
+  assert.match(warningsOfManyPorts('tcp'), /through further host ports, without the password/)
+  assert.equal(warningsOfManyPorts('udp'), '')
 })
 
 const db = service({}, { Name: 's_db', network: 'back' })

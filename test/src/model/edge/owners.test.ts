@@ -244,16 +244,17 @@ test('a container gets no host that the dynamic file routes to a service', () =>
   assert.equal(site.get('file.test'), `${office} shop_web`)
 })
 
+const fateOfBorrower = (ofShop: ShortLabels, ofBorrower: ShortLabels = {}) =>
+  withStacks({ shop: { ...guarded('shop'), ...ofShop }, x: { ...borrower, ...ofBorrower } }).get(
+    'x.test',
+  )
+
 test('share-with lends guarded tasks only from their owner, and only to whom it names', () => {
-  const fateOf = (ofShop: ShortLabels, ofBorrower: ShortLabels = {}) =>
-    withStacks({ shop: { ...guarded('shop'), ...ofShop }, x: { ...borrower, ...ofBorrower } }).get(
-      'x.test',
-    )
   assert.deepEqual(
-    ['*', 'x_web', 'y,x', 'x_', 'xy'].map((names) => fateOf(sharedWith(names))),
+    ['*', 'x_web', 'y,x', 'x_', 'xy'].map((names) => fateOfBorrower(sharedWith(names))),
     ['shop_web', 'shop_web', 'shop_web', '503', '503'],
   )
-  assert.equal(fateOf({}, sharedWith('shop')), '503')
+  assert.equal(fateOfBorrower({}, sharedWith('shop')), '503')
 })
 
 test('a stack, a lone service, a project and a lone container of one name are four owners', () => {

@@ -800,9 +800,10 @@ for (const [name, [before, change, ...ids]] of Object.entries(cases)) {
   })
 }
 
+const findingsOfAllowing = (allow: string) =>
+  findingsOf({ a: mesh('a.test', { allow: '10.0.0.1' }) }, { a: mesh('a.test', { allow }) })
+
 test('stops for an allow list that admits a whole address family, however it is written', () => {
-  const idsFor = (allow: string) =>
-    findingsOf({ a: mesh('a.test', { allow: '10.0.0.1' }) }, { a: mesh('a.test', { allow }) })
   for (const allow of [
     '0.0.0.0/0',
     '10.0.0.1,::/0',
@@ -810,9 +811,9 @@ test('stops for an allow list that admits a whole address family, however it is 
     '::ffff:0:0/96',
     '2000::/3',
   ]) {
-    assert.deepEqual(idsFor(allow), ['guard:a.test:a'], allow)
+    assert.deepEqual(findingsOfAllowing(allow), ['guard:a.test:a'], allow)
   }
-  assert.deepEqual(idsFor('0.0.0.0/2,128.0.0.0/1,::/64'), [])
+  assert.deepEqual(findingsOfAllowing('0.0.0.0/2,128.0.0.0/1,::/64'), [])
 })
 
 test('stops if too many rules overlap to compare them', () => {
