@@ -279,6 +279,7 @@ test('scales, restarts and rolls back, and keeps the rest of the spec', async ()
   assert.equal(await act('restart'), 200)
   const TaskTemplate = { ...Spec.TaskTemplate, ForceUpdate: 1 }
   assert.deepEqual((await serviceOf(api)).Spec, { ...scaled, TaskTemplate })
+  // A restart leaves the target as it is, so the rollback undoes the scaling.
   assert.equal(await act('rollback'), 200)
   const tooLong = { Replicas: 1, more: 'a'.repeat(1024) }
   for (const body of [{}, { Replicas: -1 }, { Replicas: 1.5 }, { Replicas: '1' }, null, tooLong]) {
@@ -287,7 +288,7 @@ test('scales, restarts and rolls back, and keeps the rest of the spec', async ()
   await using viewer = await signedIn([api], true)
   assert.match((await viewer.call('/api/mesh/whoami')).body, /"Role":"reader"/)
   assert.equal((await viewer.call('/api/services/full/restart', { body: {} })).status, 403)
-  assert.deepEqual((await serviceOf(api)).Spec, scaled)
+  assert.deepEqual((await serviceOf(api)).Spec, Spec)
 })
 
 test('a stream is never a page, has only cluster events, and ends with its request', async () => {
