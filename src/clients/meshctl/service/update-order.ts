@@ -12,9 +12,9 @@ const writtenMountsOf = (spec: ServiceSpec): string[] =>
 
 /**
  * Returns the spec to submit for an update from `current` to `next`. If the update adds a writable
- * mount to a start-first service, `--update-order stop-first` applies to its rollbacks too.
+ * mount and leaves the service stop-first, its rollbacks become stop-first too.
  *
- * @throws CommandError (usage) if such an update lacks `--update-order`.
+ * @throws CommandError (usage) if a start-first service gets such a mount without `--update-order`.
  */
 export function withChosenOrder(
   current: ServiceSpec,
@@ -23,9 +23,9 @@ export function withChosenOrder(
 ): ServiceSpec {
   const known = writtenMountsOf(current)
   const added = writtenMountsOf(next).find((source) => !known.includes(source))
-  if (added === undefined || current.UpdateConfig?.Order !== 'start-first') return next
+  if (added === undefined) return next
 
-  if (!flags.has('update-order')) {
+  if (current.UpdateConfig?.Order === 'start-first' && !flags.has('update-order')) {
     throw new CommandError(exitCodes.usage, {
       what: `a writable mount for service ${current.Name} needs --update-order`,
       why: `the service is start-first, so an old and a new task would write to ${added} at the same time`,
@@ -34,7 +34,7 @@ export function withChosenOrder(
   }
 
   const { UpdateConfig, RollbackConfig } = next
-  const followsUpdate = UpdateConfig?.Order === 'stop-first' && !flags.has('rollback-order')
-  if (!followsUpdate || RollbackConfig === undefined) return next
+  const followsUpdate = UpdateConfig?.Order !== 'start-first' && !flags.has('rollback-order')
+  if (!followsUpdate || RollbackConfig?.Order !== 'start-first') return next
   return { ...next, RollbackConfig: { ...RollbackConfig, Order: 'stop-first' } }
 }

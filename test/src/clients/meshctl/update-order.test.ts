@@ -31,4 +31,14 @@ test('a site that gets a writable mount does not stay start-first unasked', asyn
 
   assert.equal((await run(`${update} --update-order stop-first`)).code, 0)
   assert.deepEqual(orders(), ['stop-first', 'stop-first'])
+
+  for (const [command, rollbackOrder] of [
+    [update, 'stop-first'],
+    [`${update} --rollback-order start-first`, 'start-first'],
+  ] as const) {
+    await deploy([])
+    await run('service update -d s_web --update-order stop-first')
+    assert.equal((await run(command)).code, 0)
+    assert.deepEqual(orders(), ['stop-first', rollbackOrder])
+  }
 })
