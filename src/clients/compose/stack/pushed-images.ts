@@ -35,8 +35,8 @@ const findBuilder = ({ services }: Stack, service: StackService): StackService |
   services.find((it) => it.written.build && writtenImageOf(it) === writtenImageOf(service))
 
 /**
- * Returns, by service name, the deployed spec whose image the service keeps. That is the service's
- * own spec, or for a new service the spec of another service of the stack with that image name.
+ * Returns, by service name, the deployed spec whose image the service keeps. A long-running service
+ * keeps its own image. A job or a new service follows the long-running services with that image name.
  */
 export function keptBuildsOf(
   stack: Stack,
@@ -45,19 +45,24 @@ export function keptBuildsOf(
   const kept = new Map<string, ServiceSpec>()
   if (takesNewest) return kept
 
-  // Jobs come last: after a failed migration or a rollback, only the job has the newer build. A
+  // Jobs come last: after a failed migration or a rollback, a job has the withdrawn build. A
   // service that the files no longer define has missed the later builds, and comes before the jobs.
   const names = new Set(stack.services.map(({ spec }) => spec.Name))
   const rankOf = ({ Name, Mode }: ServiceSpec): number =>
     isJob(Mode) ? 2 : names.has(Name) ? 0 : 1
+  // The older push wins: a failed migration holds back the site, but not a console.
+  const pushedMsOf = (spec: ServiceSpec): number =>
+    Date.parse(findListedImage(images, imageOf(spec))?.PushedAt ?? '')
   const pinned = deployed
     .filter(({ Labels }) => Labels?.[namespaceLabel] === stack.name)
     .filter((spec) => imageOf(spec).includes('@') && findListedImage(images, imageOf(spec)))
-    .sort((left, right) => rankOf(left) - rankOf(right))
+    .sort((left, right) => rankOf(left) - rankOf(right) || pushedMsOf(left) - pushedMsOf(right))
 
   for (const service of stack.services.filter((it) => findBuilder(stack, it))) {
     const candidates = pinned.filter((it) => taggedNameOf(imageOf(it)) === writtenImageOf(service))
-    const source = candidates.find(({ Name }) => Name === service.spec.Name) ?? candidates[0]
+    const own = candidates.find(({ Name }) => Name === service.spec.Name)
+    const followsOthers = isJob(service.spec.Mode) && candidates.some((it) => rankOf(it) === 0)
+    const source = own === undefined || followsOthers ? candidates[0] : own
     if (source !== undefined) kept.set(service.spec.Name, source)
   }
   return kept

@@ -145,10 +145,31 @@ test('a new service takes the build that the site runs, and not the newer build 
   await holdImage(cluster, testImage(['new']), 'classic')
   await succeeded(run(cluster, 'image', 'push', 'app'))
   await succeeded(run(cluster, 'service', 'update', '-d', '--image', 'app:latest', 's_a'))
+  const withdrawn = await imageOf(cluster, 's_a')
 
   await deployServices(cluster, `${services}, worker: {image: app}`, 's')
   assert.equal(await imageOf(cluster, 's_worker'), await imageOf(cluster, 's_web'))
-  assert.notEqual(await imageOf(cluster, 's_worker'), await imageOf(cluster, 's_a'))
+  assert.notEqual(await imageOf(cluster, 's_worker'), withdrawn)
+})
+
+test('a job returns to the oldest build of the long-running services that the files define', async () => {
+  await using cluster = await startImageCluster()
+  const job = 'job: {image: app, build: ., deploy: {mode: replicated-job}}'
+  for (const [ahead, behind] of ['ab', 'ba']) {
+    const services = `${job}, a: {image: app}, b: {image: app}`
+    await holdImage(cluster, testImage([`old ${ahead}`]), 'classic')
+    await deployServices(cluster, services, '--build', 's')
+    await holdImage(cluster, testImage([`new ${ahead}`]), 'classic')
+    await deployServices(cluster, `${job}, ${ahead}: {image: app}`, '--build', 's')
+    const withdrawn = await imageOf(cluster, 's_job')
+
+    await deployServices(cluster, job, 's')
+    assert.equal(await imageOf(cluster, 's_job'), withdrawn)
+
+    await deployServices(cluster, services, 's')
+    assert.equal(await imageOf(cluster, 's_job'), await imageOf(cluster, `s_${behind}`))
+    assert.equal(await imageOf(cluster, `s_${ahead}`), withdrawn)
+  }
 })
 
 test('a service without an image key needs --build only the first time', async () => {
