@@ -161,6 +161,7 @@ class Rollout {
 
     await this.#printRouteWarnings()
     this.#live?.end()
+    if (routes.failure || entries.some(({ state }) => state?.failure)) this.#warnOfUpdated(entries)
     await this.#failIfIncomplete(entries)
     if (routes.failure) {
       for (const { release } of entries) await release.explainOutage()
@@ -246,8 +247,11 @@ class Rollout {
     // A new global service looks done until the leader has created its tasks.
     const isDone = entry.step.spec.Mode?.Global ? isSettled(entry) : state?.convergence?.isDone
     if (!isStart) return isDone ? 'met' : 'waiting'
+
+    // One early exit fails an update, so a new app must not meet a database that is still restarting.
+    const isUp = isServiceUpdate(entry) ? isSettled(entry) : state?.hasStarted === true
     const isOverdue = this.#session.io.nowMs() - submittedMs >= maxStartWaitMs
-    return state?.hasStarted === true || isOverdue || this.#options.isDetached ? 'met' : 'waiting'
+    return isUp || isOverdue || this.#options.isDetached ? 'met' : 'waiting'
   }
 
   async #submit(entry: Entry): Promise<WriteResult> {
@@ -364,6 +368,17 @@ class Rollout {
     else this.#live.printLine(`warning: ${text}`)
   }
 
+  /** Names the services whose update has succeeded, for a deploy that fails. */
+  #warnOfUpdated(entries: readonly Entry[]): void {
+    const names = entries
+      .filter((it) => isServiceUpdate(it) && it.submittedMs !== null && !it.state?.failure)
+      .map(({ step }) => step.spec.Name)
+    if (names.length === 0) return
+    this.#session.io.err(
+      `warning: the new version stays in ${names.join(', ')}; to undo that, run \`meshctl stack rollback ${this.#stack}\` before the next deploy\n`,
+    )
+  }
+
   /**
    * Warns of the skipped services, and throws the first failure after printing the others. The
    * failure of a service that others need only optionally still fails the command.
@@ -416,6 +431,10 @@ async function judge(
   const isUnchanged = step.action === 'keep' && fate === 'current'
   return stateOf(service, tasks, current, isUnchanged ? 'none' : 'update')
 }
+
+/** Whether the deploy changes a long-running service that already exists. */
+const isServiceUpdate = ({ step }: Entry): boolean =>
+  step.action === 'update' && !isJob(step.spec.Mode)
 
 const isPending = ({ submittedMs, blockedBy }: Entry): boolean =>
   submittedMs === null && blockedBy === null

@@ -9,6 +9,8 @@ import { listObjects } from '#api/server/lookup.ts'
 import type { ApiService, ApiTask } from '#model/responses/objects.ts'
 import { MeshClient } from '#clients/api-client/mesh-client.ts'
 import { describeLastState, stateOf } from '#clients/meshctl/stack/service-state.ts'
+import { deleteChange } from '#model/catalog-object.ts'
+import { tasksOfService } from '#model/task.ts'
 import type { Service } from '#model/docker.ts'
 import { isSameContainer } from '#model/task-spec.ts'
 import { normalizeImage } from '#model/formats/image-reference.ts'
@@ -180,6 +182,53 @@ test('a service that is not placed times out, and holds back only those that nee
       .sort(),
     ['s_db', 's_optional', 's_started'],
   )
+})
+
+const appWithDatabase = (image: string): string =>
+  `services: {db: {image: ${image}}, web: {image: ${image}, depends_on: [db]}}`
+
+/** Replaces the tasks that have an outdated image, because the fake cluster runs no updates. */
+function replaceTasks({ mesh }: ApiServer): void {
+  const { catalog } = mesh.view()
+  for (const { id, body } of listObjects(catalog, 'service')) {
+    const { Image } = body.Spec.TaskTemplate.ContainerSpec
+    const taskId = `${body.Spec.Name}${Image}`.replaceAll(/[_:]/g, '').padEnd(25, '0')
+    const outdated = tasksOfService(catalog, id).filter((task) => task.id !== taskId)
+    if (outdated.length === 0) continue
+    mesh.putTask(taskId, id)
+    mesh.apply(outdated.map((task) => deleteChange('task', task.id, null)))
+  }
+}
+
+test('a service waits for an updated dependency to settle, but for a new dependency only to start', async () => {
+  await using server = await startApi()
+  const countPollsBeforeWeb = async (image: string): Promise<number> => {
+    let polls = 0
+    const onSleep = (): void => {
+      const images = servicesOf(server).map(({ Spec }) => Spec.TaskTemplate.ContainerSpec.Image)
+      if (images.filter((it) => it === image).length === 1) polls++
+      replaceTasks(server)
+    }
+    const options = { onSleep, hasVirtualTime: true }
+    const { code, err } = await deploy(server, appWithDatabase(image), ['--timeout=20s'], options)
+    assert.equal(code, 0, err)
+    assert.doesNotMatch(err, /stack rollback/)
+    return polls
+  }
+
+  assert.equal(await countPollsBeforeWeb('i:1'), 1)
+  assert.ok((await countPollsBeforeWeb('i:2')) > 5)
+})
+
+test('a failed deploy names the services that keep the new version', async () => {
+  await using server = await startApi()
+  await deploy(server, appWithDatabase('i:1'), ['-d'])
+  server.mesh.pendingServices.set('s_web', 'no suitable node')
+  const { err } = await deploy(server, appWithDatabase('i:2'), ['--timeout=8s'], {
+    onSleep: () => replaceTasks(server),
+    hasVirtualTime: true,
+  })
+  assert.match(err, /the new version stays in s_db; .*`meshctl stack rollback s`/)
 })
 
 const config = (input: string, ...flags: string[]) =>
