@@ -1,5 +1,6 @@
 // Decides what `stack rollback` does with the services of a stack's last deploy.
 import { deployNumberOf, lastDeployOf } from '#model/deploy-mark.ts'
+import { taggedNameOf } from '#model/formats/image-reference.ts'
 import { isJob } from '#model/jobs/job.ts'
 import { stoppedLabel } from '#model/labels/service-labels.ts'
 import type { ApiService } from '#model/responses/objects.ts'
@@ -78,3 +79,26 @@ export const describeRollback = ({ steps }: StackRollbackPlan): string[] =>
     `roll back service ${service.Spec.Name}`,
     ...changes.map((change) => `  ${describeSpecChange(change)}`),
   ])
+
+/**
+ * Returns a warning for each image name whose long-running services have different digests after
+ * the plan. Two failed deploys in a row cause that, because only the second deploy can be undone.
+ */
+export function describeMixedBuilds(
+  services: readonly ApiService[],
+  { steps }: StackRollbackPlan,
+): string[] {
+  const restored = new Map(steps.map(({ service }) => [service.ID, service.PreviousSpec]))
+  const pinned = services
+    .map(({ ID, Spec }) => restored.get(ID) ?? Spec)
+    .filter(({ Mode }) => !isJob(Mode))
+    .map(({ Name, TaskTemplate }) => ({ name: Name, image: TaskTemplate.ContainerSpec.Image }))
+    .filter(({ image }) => image.includes('@'))
+
+  return [...Map.groupBy(pinned, ({ image }) => taggedNameOf(image))]
+    .filter(([, users]) => new Set(users.map(({ image }) => image.split('@')[1])).size > 1)
+    .map(([imageName, users]) => {
+      const builds = users.map(({ name, image }) => `${name} has ${image}`).sort()
+      return `services are left with different builds of ${imageName} (${builds.join(', ')}); give each the build that works with \`meshctl service update --image IMAGE SERVICE\``
+    })
+}

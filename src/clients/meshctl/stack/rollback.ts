@@ -2,6 +2,7 @@
 import type { ApiService } from '#model/responses/objects.ts'
 import { retryOutOfSequence } from '../../api-client/client-error.ts'
 import {
+  describeMixedBuilds,
   describeRollback,
   planStackRollback,
   type StackRollbackPlan,
@@ -27,9 +28,11 @@ export async function rollBackStack(
   const { client, io } = session
   const wait = waitOptions(flags)
   const networks = await client.call('GET /networks')
-  const plan = planStackRollback(await servicesOfStack(session, stack), networks)
+  const members = await servicesOfStack(session, stack)
+  const plan = planStackRollback(members, networks)
 
   for (const { name, reason } of plan.skipped) io.out(`skip ${name}: ${reason}\n`)
+  for (const warning of describeMixedBuilds(members, plan)) io.err(`warning: ${warning}\n`)
   if (plan.steps.length === 0) throw nothingToRollBack(stack, plan)
   if (flags.dryRun === true || !wait.isQuiet) io.out(`${describeRollback(plan).join('\n')}\n`)
 

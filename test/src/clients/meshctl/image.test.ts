@@ -215,3 +215,17 @@ test('a push names the services that follow its tag, and image ls marks what onl
   assert.match(out, /^app:latest \(earlier\) .* s_web \(rollback\)$/m)
   assert.equal((await succeeded(run(cluster, 'stack', 'rollback', '-d', 's'))).err, '')
 })
+
+test('the command that stack rollback suggests returns a service to an earlier push', async () => {
+  await using cluster = await startImageCluster()
+  const worker = 'worker: {image: app, build: .}'
+  await holdImage(cluster, testImage(['old']), 'classic')
+  await deployServices(cluster, 'web: {image: app, build: .}', '--build', 's')
+  await holdImage(cluster, testImage(['new']), 'classic')
+  await deployServices(cluster, worker, '--build', 's')
+
+  const { err } = await run(cluster, 'stack', 'rollback', '-d', 's')
+  const image = /s_web has (\S+),.*service update --image/.exec(err)?.[1] ?? assert.fail(err)
+  await succeeded(run(cluster, 'service', 'update', '-d', '--image', image, 's_worker'))
+  assert.equal(await imageOf(cluster, 's_worker'), await imageOf(cluster, 's_web'))
+})
