@@ -213,14 +213,16 @@ function rolledBackError(
 }
 
 function pausedError(
-  { Spec: { Name }, UpdateStatus: status }: ApiService,
+  { Spec: { Name }, PreviousSpec, UpdateStatus: status }: ApiService,
   tasks: readonly ApiTask[],
 ): CommandError | null {
   if (status?.State.endsWith('paused') !== true) return null
+  const orRollBack =
+    PreviousSpec === undefined ? '' : ` or run \`meshctl service rollback ${Name}\``
   return new CommandError(exitCodes.error, {
     what: `the ${status.State === 'paused' ? 'update' : 'rollback'} of service ${Name} is paused`,
     why: withTaskError(status.Message, tasks),
-    hint: `find the cause with \`meshctl service ps ${Name}\`, then update it again or run \`meshctl service rollback ${Name}\``,
+    hint: `find the cause with \`meshctl service ps ${Name}\`, then update it again${orRollBack}`,
   })
 }
 

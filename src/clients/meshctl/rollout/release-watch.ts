@@ -62,7 +62,15 @@ export class ReleaseWatch {
     }
 
     const isDown = this.#latest !== null && !this.#hasRunningTask && couldHaveStayedUp(this.#latest)
-    const hints = [failure.text.hint, this.#hasFailedRequest && requestHint, isDown && downtimeHint]
+    const goesOn =
+      failure.exitCode === exitCodes.notConverged &&
+      this.#latest?.UpdateStatus?.State === 'updating'
+    const hints = [
+      failure.text.hint,
+      goesOn && continuationHint,
+      this.#hasFailedRequest && requestHint,
+      isDown && downtimeHint,
+    ]
     const hint = hints.filter(Boolean).join('. ')
     return new CommandError(failure.exitCode, { ...failure.text, hint })
   }
@@ -108,6 +116,9 @@ const taskPartOf = ({ Spec: { Name, TaskTemplate } }: ApiService): ServiceSpec =
 const hasSameTasks = (left: ApiService, right: ApiService): boolean =>
   left.SpecVersion.Index === right.SpecVersion.Index ||
   specChanges(taskPartOf(left), taskPartOf(right)).length === 0
+
+const continuationHint =
+  'The update continues in the background; the label mesh.update.deadline limits its wait for a task'
 
 const requestHint =
   'A new task must answer one GET of its mesh.route with a status below 500; a health check or `order: stop-first` (--update-order) replaces that request'

@@ -51,6 +51,7 @@ async function start(t: TestContext) {
   return {
     mesh,
     service,
+    store,
     deploy: (
       image: string,
       { labels = site, volumes, flags = [], steps = [] }: DeployOptions = {},
@@ -192,4 +193,18 @@ test('two first deploys at once share their network and their service', async (t
     assert.match(out, /create network s_default/)
     assert.equal(code, 0, err)
   }
+})
+
+test('a timeout says that the update continues', async (t) => {
+  const { deploy, service, store } = await start(t)
+  await deploy('good')
+  const steps = [() => store({ ...service().body, UpdateStatus: statusOf('updating') })]
+  const { err } = await deploy('slow', { flags: ['--timeout=1s'], steps })
+  assert.match(err, /did not converge[^]*The update continues/)
+})
+
+test('a pause suggests a rollback only if the service has a previous spec', async (t) => {
+  const { deploy, pause } = await start(t)
+  assert.match((await deploy('first', { steps: [pause] })).err, /then update it again$/m)
+  assert.match((await deploy('second', { steps: [pause] })).err, /or run `meshctl service rollback/)
 })
