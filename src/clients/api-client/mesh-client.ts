@@ -2,7 +2,6 @@ import { pipeline, Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import split from 'split2'
 import type { ServiceSpec } from '#model/docker.ts'
-import { withForcedUpdate } from '#model/service.ts'
 import { LogFrameDecoder, type LogFrame } from '#model/formats/log-frames.ts'
 import type { EndpointName, QueryOf, ResponseOf } from '#model/responses/endpoints/endpoints.ts'
 import type {
@@ -101,10 +100,14 @@ export class MeshClient implements Disposable {
     return this.call('POST /services/{}/update', id, { query, body, registryAuth })
   }
 
-  /** Replaces every task, and keeps the previous spec. The body is for a cluster that still runs 1.0. */
-  restartService(id: string, version: number, spec: ServiceSpec): Promise<WriteResult> {
+  /**
+   * Replaces every task, and keeps the previous spec.
+   *
+   * @param forced - The spec after `withForcedUpdate`, which a cluster stores while it still runs 1.0.
+   */
+  restartService(id: string, version: number, forced: ServiceSpec): Promise<WriteResult> {
     const query = { version, restart: true }
-    return this.call('POST /services/{}/update', id, { query, body: withForcedUpdate(spec) })
+    return this.call('POST /services/{}/update', id, { query, body: forced })
   }
 
   /** Reverts to the previous spec. The API expects the current spec as the body. */
