@@ -94,16 +94,19 @@ async function startNode(t: TestContext, keepMs = 60 * minuteMs, cluster = new F
   }
   /** Runs the service `app` with each image in turn. Its tasks leave their containers. */
   const deploy = async (...images: string[]): Promise<void> => {
+    // Each version outlasts `monitor`, and so becomes the target of a rollback.
+    const UpdateConfig = { Monitor: 1e9 }
     for (const Image of images) {
       cluster.nowMs = clock.nowMs()
       if (cluster.tasks.length > 0) cluster.setImage('app', Image)
-      else cluster.addService('app', { TaskTemplate: { ContainerSpec: { Image } } })
+      else cluster.addService('app', { TaskTemplate: { ContainerSpec: { Image } }, UpdateConfig })
       cluster.converge()
       storage.stored = cluster.tasks.map(({ id, spec: { image }, hasEnded }) => {
         return { id, name: image, taskId: id, imageId: image, isRunning: !hasEnded }
       })
       await pull(Image)
     }
+    cluster.nowMs = clock.nowMs()
   }
   const ids = (): string[] => [...storage.names.keys()]
   return { ...shared, state, lost, cluster, pulled, keeper, pull, deploy, ids }
