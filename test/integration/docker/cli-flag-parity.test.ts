@@ -148,7 +148,7 @@ const updates: readonly string[] = [
   '--container-label-add k=v --container-label-rm x',
   '--env-add A=9 --env-add C=3 --env-rm B --env-add HERE --env-add NOWHERE',
   '--env-rm A',
-  '--mount-add type=volume,source=q,target=/z,readonly --mount-rm /a --mount-add type=bind,source=/b,target=/b',
+  '--mount-add type=volume,source=q,target=/z,readonly --mount-rm /a --mount-add type=bind,source=/b,target=/b --update-order start-first',
   '--mount-add type=tmpfs,target=/t --mount-rm /t',
   '--constraint-add node.role==worker --constraint-add a==b --constraint-rm node.labels.a==b',
   '--placement-pref-add spread=node.labels.q --placement-pref-rm spread=node.labels.z',
