@@ -206,5 +206,10 @@ test('a timeout says that the update continues', async (t) => {
 test('a pause suggests a rollback only if the service has a previous spec', async (t) => {
   const { deploy, pause } = await start(t)
   assert.match((await deploy('first', { steps: [pause] })).err, /then update it again$/m)
-  assert.match((await deploy('second', { steps: [pause] })).err, /or run `meshctl service rollback/)
+  assert.match((await deploy('second', { steps: [pause] })).err, /then update it again$/m)
+
+  const working = await start(t)
+  await working.deploy('good')
+  const { err } = await working.deploy('bad', { steps: [working.pause] })
+  assert.match(err, /or run `meshctl service rollback/)
 })
