@@ -128,14 +128,14 @@ secrets:
     assert.ok(answers.includes('crash'), 'the release has served before its crash')
     assert.equal(visits.at(-1)?.answer, 'v2')
 
-    // The outage is the longest time without a good response, while requests were still being sent.
-    const served = visits.filter(({ answer }) => answer === 'v2' || answer === 'crash')
-    const endsMs = served
-      .map(({ atMs, durationMs }) => atMs + durationMs)
-      .filter((endMs) => endMs <= (visits.at(-1)?.atMs ?? 0))
-      .toSorted((a, b) => a - b)
-    const downMs = Math.max(...endsMs.map((endMs, at) => endMs - (endsMs[at - 1] ?? endMs)))
-    const failed = visits.length - served.length
+    // The outage lasts from the release's last response to the old version's next response.
+    const endsMsOf = (version: string): number[] =>
+      visits.flatMap(({ answer, atMs, durationMs }) =>
+        answer === version ? atMs + durationMs : [],
+      )
+    const crashedMs = Math.max(...endsMsOf('crash'))
+    const downMs = Math.min(...endsMsOf('v2').filter((endMs) => endMs > crashedMs)) - crashedMs
+    const failed = visits.filter(({ answer }) => answer !== 'v2' && answer !== 'crash').length
     t.diagnostic(`down for ${Math.round(downMs)} ms; ${failed} of ${visits.length} requests failed`)
     const slowestMs = Math.max(...visits.map(({ durationMs }) => durationMs))
     t.diagnostic(`the slowest request took ${Math.round(slowestMs)} ms`)
