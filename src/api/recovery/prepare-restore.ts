@@ -7,6 +7,7 @@ import type { VolumeRestorePlan, VolumeRestoreRequest } from '#model/responses/r
 import { tasksOfService } from '#model/task.ts'
 import { isNodeLost, listCopies } from '#model/volumes/copies.ts'
 import { dataFolder } from '#model/volumes/folders.ts'
+import { nodesOfOtherMembers } from '#model/volumes/members.ts'
 import { writesData } from '#model/volumes/mounts.ts'
 import { startTransfer } from '#model/volumes/transfer-groups.ts'
 import { markRestored, type TransferSource } from '#model/volumes/transfer.ts'
@@ -59,7 +60,7 @@ export function prepareRestore(
   const home = group.volumes[0]?.home ?? null
   const IsHomeDown = home !== null && isNodeLost(view, home)
 
-  const node = destinationOf(context, view, group, sources, wanted.Node)
+  const node = destinationOf(context, view, scope, sources, wanted.Node)
   if (wanted.Empty) requireEmptiable(view, scope.owners[0], node)
   const IsCopied = wanted.Empty
     ? isEmptiedByTransfer(view, scope.owners[0], node)
@@ -69,6 +70,7 @@ export function prepareRestore(
   const warnings = [...chosen.warnings]
   const misfit = node && findMisfit(view, group, node)
   if (misfit) warnings.push(`${node.name} cannot run ${misfit}, so that service will wait`)
+  if (node !== null && node.id !== home) warnings.push(...warnOfOtherMember(view, scope, node))
   if (node !== null) warnings.push(...folderWarnings(view, scope, node, IsCopied, wanted.Empty))
 
   const Now = formatRfc3339(clock.nowMs())
@@ -101,6 +103,15 @@ export function prepareRestore(
         )
       : group.volumes.map((volume) => [volume, adopt(volume, sourceOf(volume), node)] as const)
   return { plan, bodies }
+}
+
+/** Warns if the new home has another member of the same service. */
+function warnOfOtherMember(view: ClusterView, { group }: RestoreScope, node: NodeView): string[] {
+  const service = nodesOfOtherMembers(view, group.volumes).get(node.id)
+  if (service === undefined) return []
+  return [
+    `${node.name} has another replica of ${service}, so the loss of that node would take both`,
+  ]
 }
 
 /** Whether the node continues with what it has in the volumes' folders, or with nothing. */

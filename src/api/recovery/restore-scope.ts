@@ -11,7 +11,12 @@ import { dataFolder } from '#model/volumes/folders.ts'
 import { classifyMounts } from '#model/volumes/mounts.ts'
 import { groupOf, type VolumeGroup } from '#model/volumes/transfer-groups.ts'
 import { usesByName } from '#model/volumes/users.ts'
-import { unstoredVolume, volumesNamed, type VolumeView } from '#model/volumes/volume.ts'
+import {
+  unstoredVolume,
+  volumesNamed,
+  type Volume,
+  type VolumeView,
+} from '#model/volumes/volume.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { badRequest, conflict, missing } from '../server/api-error.ts'
 import { findPlace, nameOfNode, onlyHome, selectVolumes } from '../volumes/lookup.ts'
@@ -42,6 +47,8 @@ export interface RestoreScope {
   readonly leftOut: readonly string[]
   /** The stack that the request names. Hints must then not offer the flags for one volume. */
   readonly stack?: string
+  /** The bodies that the same request gives other volumes. The choice of a node counts them. */
+  readonly planned?: readonly (readonly [VolumeView, Volume])[]
 }
 
 /**
@@ -135,7 +142,7 @@ export function findMisfit(view: ClusterView, group: VolumeGroup, node: NodeView
 export function destinationOf(
   context: ApiContext,
   view: ClusterView,
-  group: VolumeGroup,
+  { group, planned = [] }: RestoreScope,
   [source]: readonly RestoreSource[],
   reference: string | undefined,
 ): NodeView | null {
@@ -158,10 +165,12 @@ export function destinationOf(
     (it) => it.availability === 'drain' || isNodeLost(view, it.id),
   )
   const pass = scratchTransferPass(view, group)
+  for (const [volume, body] of planned) pass.store.volumes.replace(volume, body)
   const picked = pickDestination(
     pass,
     group,
     unusable.map(({ id }) => id),
+    { mayJoinMember: true },
   )
   if (!('reason' in picked)) return picked
   const holder = source?.kind === 'copy' ? upNode(view, source.copy.NodeID) : undefined

@@ -54,7 +54,8 @@ export async function restoreStack(
 
   const parts: PreparedRestore[] = []
   for (const scope of scopesOf(view, volumes)) {
-    const part = await preparePart(context, view, stack, scope, wanted)
+    const earlier = parts.flatMap(({ bodies }) => bodies)
+    const part = await preparePart(context, view, stack, { ...scope, planned: earlier }, wanted)
     if (part !== null) parts.push(part)
   }
   if (wanted.Confirmed !== undefined && parts.length > 0) {

@@ -1,12 +1,19 @@
 // The rules for kept volumes, and for their moves and restores.
-import { countOf, listOf, namesOf } from '#model/diagnosis/report.ts'
+import { countOf, listOf, namesOf, type Finding } from '#model/diagnosis/report.ts'
 import { checkTransfers } from '#model/diagnosis/transfer-rules.ts'
+import { nodeById } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
+import { servicesOf, type ServiceView } from '#model/service.ts'
 import { tasksOfService } from '#model/task.ts'
+import { isNodeLost } from '#model/volumes/copies.ts'
+import { membersOf } from '#model/volumes/members.ts'
 import { reportVolumes, type VolumeReport } from '#model/volumes/report.ts'
+import { findImmovable, groupOf } from '#model/volumes/transfer-groups.ts'
 import { servicesOfVolume } from '#model/volumes/users.ts'
 import { findDataFault, volumesOf } from '#model/volumes/volume.ts'
 import { describeWait, findVolumeProblem } from '../homes/locate.ts'
+import { scratchTransferPass } from '../orchestrator/dry-run/dry-run.ts'
+import { pickDestination } from '../transfers/destination.ts'
 import { gapOf, type DoctorCheck } from './check.ts'
 import { undecided, type Condition, type HealthFacts, type Verdict } from './condition.ts'
 
@@ -27,7 +34,8 @@ export const volumesCheck: DoctorCheck = {
         hint: it.Remedy,
       })),
     )
-    return [...problems, ...checkTransfers(kept, nowMs)].map((finding) => ({
+    const crowded = servicesOf(view.catalog).flatMap((service) => membersOnOneNode(view, service))
+    return [...problems, ...checkTransfers(kept, nowMs), ...crowded].map((finding) => ({
       ...finding,
       followsOutage: finding.severity === 'error',
     }))
@@ -41,6 +49,31 @@ export const volumesCheck: DoctorCheck = {
     const { length } = keptVolumes(view)
     return length > 0 ? countOf(length, 'kept volume') : { skipped: 'there is no kept volume' }
   },
+}
+
+/**
+ * Warns if members of a service share a node, while a node without a member could take one. It names
+ * one move at a time, because that move may use up the free node.
+ */
+function membersOnOneNode(view: ClusterView, service: ServiceView): Finding[] {
+  const settled = membersOf(view, service)
+    .flatMap(({ volumes }) => volumes.slice(0, 1))
+    .filter(({ body }) => body.Transfer === undefined)
+
+  for (const [id, volumes] of Map.groupBy(settled, ({ home }) => home)) {
+    const home = nodeById(view.catalog, id ?? '')
+    if (volumes.length < 2 || home === undefined || isNodeLost(view, home.id)) continue
+    const movable = volumes.find((volume) => findImmovable(view.observed, volume) === null)
+    if (movable === undefined) continue
+    const group = groupOf(view.catalog, movable)
+    const free = pickDestination(scratchTransferPass(view, group), group, [])
+    if ('reason' in free) continue
+
+    const what = `${volumes.length} replicas of ${service.name} have their volumes on ${home.name} (${listOf(namesOf(volumes))}), so they would be lost together`
+    const hint = `meshctl volume move ${movable.name} ${free.name}`
+    return [{ severity: 'warning', nodes: [home.name], what, hint }]
+  }
+  return []
 }
 
 /**

@@ -7,6 +7,7 @@ import type { ServiceView } from '#model/service.ts'
 import { newestFirst, runningAtMs, tasksOfService, type TaskView } from '#model/task.ts'
 import { trafficStateOf } from '#model/traffic/state.ts'
 import { suitsAll } from '#model/volumes/claims.ts'
+import { nodesOfOtherMembers } from '#model/volumes/members.ts'
 import { classifyTaskMounts, writesData, type ClassifiedMount } from '#model/volumes/mounts.ts'
 import type { VolumeView } from '#model/volumes/volume.ts'
 import { findWriterConflict } from '#model/volumes/writers.ts'
@@ -46,7 +47,8 @@ export function placeData(store: HomeStore, task: TaskView): DataPlacement | nul
   let preferred = lastNodeOf(store, task, service)
   let home: { readonly node: NodeView; readonly volume: string } | undefined
   let settling: { readonly volume: string; readonly atMs: number } | undefined
-  for (const volume of kept.map((mount) => enlist(store, service, mount))) {
+  const volumes = kept.map((mount) => enlist(store, service, mount))
+  for (const volume of volumes) {
     const location = locateVolume(store, volume)
     if (location.kind === 'wait') {
       const { kind, hint } = location.problem
@@ -82,7 +84,11 @@ export function placeData(store: HomeStore, task: TaskView): DataPlacement | nul
 
   if (kept.length + checks.length + preferred.length === 0) return null
   const check: NodeCheck = (node) => checks.map((one) => one(node)).find(Boolean) ?? null
-  if (home === undefined) return awaitPreferred(store, task, preferred) ?? { check, preferred }
+  if (home === undefined) {
+    // The spread counts only assigned tasks, and misses a member that has a home but no task yet.
+    const avoided = new Set(nodesOfOtherMembers(store, volumes).keys())
+    return awaitPreferred(store, task, preferred) ?? { check, preferred, avoided }
+  }
   const reason = `volume ${home.volume} is on ${home.node.name}`
   const elsewhere = { reason, hint: moveHint(home.volume), volumes: [home.volume] }
   return { check, preferred, home: { node: home.node.id, ...elsewhere } }

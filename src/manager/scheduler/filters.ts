@@ -74,6 +74,8 @@ export interface DataPlacement {
   readonly check: (node: NodeView) => FilterRejection | null
   /** If one of these nodes fits, no other is chosen. */
   readonly preferred: readonly NodeId[]
+  /** These nodes are chosen only if no other node fits. `preferred` comes first. */
+  readonly avoided?: ReadonlySet<NodeId>
 }
 
 /** Why a filter rejects a node. */

@@ -2,6 +2,7 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { NodeView } from '#model/node.ts'
 import { isPresent, presenceOf } from '#model/observed.ts'
+import { nodesOfOtherMembers } from '#model/volumes/members.ts'
 import { groupOf, type VolumeGroup } from '#model/volumes/transfer-groups.ts'
 import type { VolumeView } from '#model/volumes/volume.ts'
 import { volumeRecordOf } from '../homes/home-store.ts'
@@ -47,14 +48,22 @@ export function checkDestination(
   return null
 }
 
-/** Returns the node with the fewest tasks that a group fits, or why there is none. */
+/**
+ * Returns the node with the fewest tasks that a group fits, or why there is none. A node with another
+ * member of the same service does not fit: nothing would move the member back, so one reboot would
+ * leave two of etcd's three members on one machine.
+ *
+ * @param mayJoinMember - Allows such a node if no other node fits.
+ */
 export function pickDestination(
   pass: TransferPass,
   group: VolumeGroup,
   excluded: readonly NodeId[],
+  { mayJoinMember = false } = {},
 ): NodeView | { readonly reason: string } {
   const { store } = pass
   const arriving = arrivingGroups(store)
+  const members = nodesOfOtherMembers(store, group.volumes)
   const reasons = new Set<string>()
   const ranked = store.nodes().flatMap((node) => {
     const isHome = ({ name }: VolumeView): boolean =>
@@ -62,15 +71,29 @@ export function pickDestination(
     if (node.runtime !== 'docker' || excluded.includes(node.id) || group.volumes.some(isHome)) {
       return []
     }
+    const hasMember = members.has(node.id)
+    if (hasMember && !mayJoinMember) {
+      reasons.add(
+        `${members.get(node.id)}: replicas with their own volumes stay on different nodes`,
+      )
+      return []
+    }
+
     const others = arriving.get(node.id) ?? []
     const rejection = checkDestination(pass, node.id, group, others)
     if (rejection !== null) reasons.add(rejection.reason)
     // Data of the same name would have to be set aside.
     const hasData = group.volumes.some(({ name }) => volumeRecordOf(store, node.id, name)?.hasData)
     const tasks = store.tasksOn(node.id).filter(({ isRunnable }) => isRunnable).length
-    return rejection === null ? { node, hasData, load: tasks + others.length } : []
+    return rejection === null ? { node, hasMember, hasData, load: tasks + others.length } : []
   })
-  ranked.sort((one, other) => Number(one.hasData) - Number(other.hasData) || one.load - other.load)
+
+  ranked.sort(
+    (one, other) =>
+      Number(one.hasMember) - Number(other.hasMember) ||
+      Number(one.hasData) - Number(other.hasData) ||
+      one.load - other.load,
+  )
   const why = reasons.size === 0 ? '' : ` (${[...reasons].slice(0, 3).join('; ')})`
   return ranked[0]?.node ?? { reason: `no other node fits${why}` }
 }

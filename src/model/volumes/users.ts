@@ -12,7 +12,7 @@ export interface VolumeUse {
 }
 
 /** The most slots for which a name with `{{.Task.Slot}}` is expanded. */
-const maxExpandedSlots = 1000
+export const maxExpandedSlots = 1000
 
 /** Lists the named volumes of a service. A name that depends on the slot is listed for each slot. */
 export const namedMountsOf: (service: ServiceView) => readonly ClassifiedMount[] = memoize(

@@ -232,7 +232,9 @@ async function restoreVolumes(
   }
 
   // The first volume of a task chooses the run, so one whose last good backup is old must not be the first.
-  for (const volume of volumes.toSorted((a, b) => timeOf(b) - timeOf(a))) {
+  const newestFirst = volumes.toSorted((a, b) => timeOf(b) - timeOf(a))
+  // Volumes that have no node yet come last, so that a member does not take the node of another member.
+  for (const volume of newestFirst.toSorted((a, b) => Number(!a.NodeID) - Number(!b.NodeID))) {
     await session.repeat(() => start(volume)).catch((error: unknown) => fail(volume.Name, error))
   }
 

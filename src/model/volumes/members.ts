@@ -1,0 +1,87 @@
+// The members of a service: its replicas with volumes of their own, such as `data-{{.Task.Slot}}`. They
+// usually replicate one database, which survives the loss of a node only while they are on different nodes.
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { memoize } from '../catalog-object.ts'
+import type { ServiceView } from '../service.ts'
+import { classifyMounts } from './mounts.ts'
+import { maxExpandedSlots, servicesOfVolume } from './users.ts'
+import { volumesNamed, type VolumeView } from './volume.ts'
+
+/** A replica with volumes of its own. */
+interface Member {
+  readonly slot: number
+  /** Empty until the replica has had a task. */
+  readonly volumes: readonly VolumeView[]
+}
+
+/** The catalog, and in a pass of the leader its working copy of the volumes. */
+interface MemberReader {
+  readonly catalog: CatalogReader
+  readonly volumes?: { named(name: string): readonly VolumeView[] }
+}
+
+const namesBySlotOf = memoize((_service: ServiceView) => new Map<number, readonly string[]>())
+
+/** Lists the names of the kept volumes that only this slot mounts. */
+const ownNamesOf = (service: ServiceView, slot: number): readonly string[] =>
+  namesBySlotOf(service).getOrInsertComputed(slot, () =>
+    classifyMounts(service.body.Spec, slot, service.id)
+      .filter((mount) => mount.class === 'kept' && mount.isPerSlot)
+      .map(({ source }) => source),
+  )
+
+/**
+ * Lists the members of a service, by slot. A stopped service has no replicas, so its members are
+ * the slots whose volumes exist.
+ */
+export function membersOf(reader: MemberReader, service: ServiceView): Member[] {
+  const { mode } = service
+  if (mode.kind !== 'replicated' || ownNamesOf(service, 1).length === 0) return []
+
+  const find = (name: string): VolumeView[] => {
+    const named = reader.volumes?.named(name) ?? volumesNamed(reader.catalog, name)
+    // A volume that was restored before the first deploy lists no service yet.
+    return named.filter(({ body }) => named.length === 1 || body.Services.includes(service.name))
+  }
+
+  const isStopped = mode.replicas === 0
+  const lastSlot = isStopped ? maxExpandedSlots : Math.min(mode.replicas, maxExpandedSlots)
+  const members: Member[] = []
+  for (let slot = 1; slot <= lastSlot; slot++) {
+    const volumes = ownNamesOf(service, slot).flatMap(find)
+    if (isStopped && volumes.length === 0) break
+    members.push({ slot, volumes })
+  }
+  return members
+}
+
+/** Lists the other members of a service. Empty unless the volume belongs to a member. */
+function otherMembersOf(reader: MemberReader, service: ServiceView, { id }: VolumeView): Member[] {
+  const members = membersOf(reader, service)
+  const own = members.find(({ volumes }) => volumes.some((volume) => volume.id === id))
+  return own === undefined ? [] : members.filter((member) => member !== own)
+}
+
+/**
+ * Finds the nodes that these volumes should stay away from, because another member of their service
+ * is there, or on its way there.
+ *
+ * @returns The name of that service, by node.
+ */
+export function nodesOfOtherMembers(
+  reader: MemberReader,
+  volumes: readonly VolumeView[],
+): Map<NodeId, string> {
+  const taken = new Map<NodeId, string>()
+  for (const volume of volumes) {
+    for (const service of servicesOfVolume(reader.catalog, volume.body)) {
+      const others = otherMembersOf(reader, service, volume).flatMap((member) => member.volumes)
+      for (const { home, body } of others) {
+        if (home !== null) taken.set(home, service.name)
+        if (body.Transfer !== undefined) taken.set(body.Transfer.To, service.name)
+      }
+    }
+  }
+  return taken
+}
