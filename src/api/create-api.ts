@@ -67,7 +67,7 @@ export function createApi(deps: ApiDeps): Api {
         const { path, query } = parseTarget(req.url ?? '/')
         const request = { caller, req, res, method: req.method ?? 'GET', path, query }
         const matched = matchRoute(request.method, path)
-        const actor = await authorize(context, request, matched.role)
+        const actor = await authorize(context, request, matched)
         const serve = (): Promise<void> => handleRequest(context, { ...request, actor }, matched)
         await (matched.isAudited ? deps.audit.record(actor, request, res, serve) : serve())
       }
@@ -82,7 +82,7 @@ export function createApi(deps: ApiDeps): Api {
       const proxy = async (): Promise<void> => {
         const { path } = parseTarget(req.url ?? '/')
         const request = { caller, req, socket, head, method: 'UPGRADE', path }
-        const actor = await authorize(context, request, upgradeRole(path))
+        const actor = await authorize(context, request, { role: upgradeRole(path) })
         await deps.audit.record(actor, request, null, () =>
           isTaskSessionPath(path)
             ? sessions.open(request)

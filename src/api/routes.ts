@@ -5,7 +5,13 @@ import { listAccess } from './access/access.ts'
 import { previewAccess } from './access/preview.ts'
 import { addAddress, listAddresses, moveAddress, removeAddress } from './addresses/addresses.ts'
 import { listAudit, reportAudit } from './auth/audit.ts'
-import { enginePermission, readerOr, roleOn, type Permission } from './auth/permissions.ts'
+import {
+  enginePermission,
+  readerOr,
+  releaserEndpoints,
+  roleOn,
+  type Permission,
+} from './auth/permissions.ts'
 import { createUser, inspectCaller, listUsers, removeUser } from './auth/users.ts'
 import { listBackups, listGaps, requestRun } from './backup/backups.ts'
 import { sendProgramProblems } from './backup/programs.ts'
@@ -328,7 +334,16 @@ export function matchRoute(method: string, path: string): RouteMatch {
   const parameter = pattern.exec(path)?.[1] ?? ''
   const declared = typeof route.role === 'string' ? route.role : route.role(parameter)
   const role = roleOn(path, declared)
-  return { kind: 'found', role, isAudited, handle, reference: decodeParameter(parameter) }
+  // A path that needs an admin here may lead to another endpoint; see `roleOn`.
+  const admitsReleaser = role !== 'admin' && releaserEndpoints.has(`${route.method} ${route.path}`)
+  return {
+    kind: 'found',
+    role,
+    isAudited,
+    admitsReleaser,
+    handle,
+    reference: decodeParameter(parameter),
+  }
 }
 
 /** The lowest role that may take over a connection. Every such request is audited. */

@@ -20,9 +20,11 @@ import { fileOwner } from '#model/edge/declarations.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { unnamedService } from '#model/responses/access.ts'
+import { checkReleaserDraft } from '../services/releaser-update.ts'
+import { releaserRefusal, releaserScopeOf, type ReleaserScope } from '../auth/releaser-scope.ts'
 import { settingsAfter } from '../edge/edge-settings.ts'
 import { renderRouter, targetsOf } from '../edge/route-list.ts'
-import type { ApiHandler } from '../server/api-context.ts'
+import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import { decode } from '../server/decode.ts'
 import { findService } from '../server/lookup.ts'
 import { readJson } from '../server/request-body.ts'
@@ -52,6 +54,13 @@ export const previewAccess: ApiHandler<'POST /mesh/access/validate'> = async (co
   context.requireManager()
   const proposal = decode(proposalSchema, await readJson(request.req), 'request')
   const view = await context.linearizableView()
+  const releaser = releaserScopeOf(view.catalog, request.caller)
+  if (releaser !== null) {
+    checkReleaserProposal(context, view, releaser, proposal)
+    // No free field changes access.
+    return sendJson(request, 200, { Changes: [], Risks: [], Warnings: [] })
+  }
+
   const current = accessStateOf(view)
   const specs = [
     ...proposal.Services.map((spec) => ({ ...spec, Name: spec.Name || unnamedService })),
@@ -136,6 +145,24 @@ export const previewAccess: ApiHandler<'POST /mesh/access/validate'> = async (co
     ...(Routes && { Routes }),
     Warnings: [...firstWarnings(warnings), ...bypassWarnings(bypasses)],
   })
+}
+
+/** Refuses the removals and rollbacks that a releaser may not make, before meshctl changes the first service. */
+function checkReleaserProposal(
+  { deps }: ApiContext,
+  view: ClusterView,
+  { services }: ReleaserScope,
+  { RemovedServices, RolledBackServices }: DecodedProposal,
+): void {
+  for (const { id, name } of services) {
+    if (RemovedServices.includes(name)) {
+      throw releaserRefusal(`remove service ${name}`, 'it may only update services')
+    }
+    if (RolledBackServices.includes(name)) {
+      const old = findService(view, id)
+      checkReleaserDraft(old, draftRollback(old, { view, deps }))
+    }
+  }
 }
 
 /**

@@ -7,19 +7,22 @@ import type { Caller } from '../server/deps.ts'
 import { forwardedHeader } from '../server/gateway.ts'
 import type { RequestContext } from '../server/request-context.ts'
 import type { AuditActor } from '../recorders/audit-log.ts'
+import type { Permission } from './permissions.ts'
+
+/** The users that may send a request. */
+type AdmittedRoles = Pick<Permission, 'role' | 'admitsReleaser'>
 
 /**
  * Checks that `caller` may send a request. A certificate only authenticates. The role is read from
  * the catalog for every request, so that a demotion or removal takes effect at once.
  *
- * @param needed - The lowest role of a user that may send it.
  * @returns The caller for the audit log. Null if the node that forwarded the request logs it.
  * @throws ApiError 403, or 404 on the metrics port.
  */
 export async function authorize(
   context: ApiContext,
   { caller, req, method, path }: Pick<RequestContext, 'caller' | 'req' | 'method' | 'path'>,
-  needed: UserRole,
+  needed: AdmittedRoles,
 ): Promise<AuditActor | null> {
   switch (caller.kind) {
     case 'local':
@@ -54,7 +57,7 @@ async function authorizeUser(
   context: ApiContext,
   { id, address }: Extract<Caller, { kind: 'user' }>,
   request: string,
-  needed: UserRole,
+  { role: needed, admitsReleaser = false }: AdmittedRoles,
 ): Promise<AuditActor> {
   // A follower may not have applied a removal yet. Without a quorum, users must still get in.
   if (context.deps.node.leader().leader !== null) await context.linearizableView().catch(() => {})
@@ -68,13 +71,17 @@ async function authorizeUser(
     )
   }
 
-  if (includesRole(user.Role, needed)) {
+  const isReleaser = user.Role === 'releaser'
+  if (isReleaser ? admitsReleaser : includesRole(user.Role, needed)) {
     return { User: user.Name, Address: address }
   }
   context.denials.warn({ remoteAddress: address, reason: `user ${user.Name} may not ${request}` })
   throw forbidden(
     `user ${user.Name} may not do this`,
     `${request} needs the role ${needed}, and the user has the role ${user.Role}`,
+    isReleaser
+      ? `ask an admin; this releaser can only update the existing services of ${user.Stacks?.join(', ')}`
+      : undefined,
   )
 }
 

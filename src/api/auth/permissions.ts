@@ -1,13 +1,66 @@
-// The roles of the engine's paths, and the checks of names. Those of meshd's own endpoints are a
-// column of the routing table.
+// The roles of the engine's paths, the routes of a releaser, and the checks of names. The roles of
+// meshd's own endpoints are a column of the routing table.
 import { unescape } from 'node:querystring'
 import type { UserRole } from '#model/cluster/user.ts'
+import type { EndpointName } from '#model/responses/endpoints/endpoints.ts'
 
 /** The lowest role that may send a request, and whether the request belongs in the audit log. */
 export interface Permission {
   readonly role: UserRole
   readonly isAudited: boolean
+  /** Whether a releaser may send it too, whatever `role` says. */
+  readonly admitsReleaser?: boolean
 }
+
+/**
+ * The routes that meshctl and docker need to deploy a stack and to watch it. Every other route is closed
+ * to a releaser. Before you add a route, make its handler apply the `ReleaserScope`.
+ */
+export const releaserEndpoints: ReadonlySet<string> = new Set<EndpointName>([
+  // A releaser gets what a reader gets.
+  'GET /_ping',
+  'GET /version',
+  'GET /info',
+  'GET /nodes',
+  'GET /nodes/{}',
+  'GET /mesh/whoami',
+  'GET /mesh/edge',
+  'GET /mesh/doctor/firewall',
+
+  // Another stack's object looks like a missing object.
+  'GET /services',
+  'GET /services/{}',
+  'GET /services/{}/logs',
+  'GET /services/{}/explanation',
+  'GET /services/{}/traffic',
+  'GET /tasks',
+  'GET /tasks/{}',
+  'GET /tasks/{}/logs',
+  'GET /networks',
+  'GET /networks/{}',
+  'GET /secrets',
+  'GET /secrets/{}',
+  'GET /configs',
+  'GET /configs/{}',
+  'GET /mesh/routes',
+  'GET /mesh/routes/outages',
+  'GET /mesh/images',
+  'GET /distribution/{*}/json',
+  'POST /mesh/images/{*}/ports',
+
+  // The writes and their dry runs. A blob has no name, so its upload needs no check.
+  'POST /services/{}/update',
+  'POST /services/{}/registry-auth',
+  'POST /mesh/services/validate',
+  'POST /mesh/access/validate',
+  'POST /secrets/{}/update',
+  'POST /configs/{}/update',
+  'POST /mesh/secrets/put',
+  'POST /mesh/configs/put',
+  'POST /mesh/images/validate',
+  'POST /mesh/images/{*}/push',
+  'POST /mesh/image-blobs/{}',
+])
 
 /**
  * Pattern of a name or id in a path. It cannot hide a slash, a dot segment or a query from the

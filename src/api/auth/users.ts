@@ -12,17 +12,19 @@ import {
 } from '#mesh/identity/certificate-authority.ts'
 import { deleteChange, nameClaim, toJson } from '#model/catalog-object.ts'
 import {
+  roleFlagsOf,
   userBody,
   userCaOf,
   userCaRef,
   userRoles,
   type User,
   type UserCa,
-  type UserRole,
 } from '#model/cluster/user.ts'
 import type { CallerIdentity } from '#model/cluster/watch.ts'
 import type { ApiUser } from '#model/responses/extensions.ts'
-import { managersOf } from '#model/node.ts'
+import { managersOf, nodesOf } from '#model/node.ts'
+import { findNodeControl } from '#model/host-access.ts'
+import { jsonEqual } from '#model/json-equal.ts'
 import { retryOnContention, type ApiHandler } from '../server/api-context.ts'
 import { badRequest, conflict, notFound } from '../server/api-error.ts'
 import type { Caller } from '../server/deps.ts'
@@ -30,15 +32,22 @@ import { decodeBody } from '../server/decode.ts'
 import { createOrUpdate } from '../server/lookup.ts'
 import { apiAddress } from '../server/render.ts'
 import { sendJson } from '../server/request-context.ts'
+import { requireVersion } from '../server/version-guards.ts'
+import { ReleaserScope } from './releaser-scope.ts'
 import { isDnsName } from './user-listener.ts'
 
 const maxUsers = 1000
 const maxHosts = 100
+const maxStacks = 100
 const yearSeconds = 365 * 24 * 3600
 
 const requestSchema = z.object({
   Name: z.string().regex(/^[a-zA-Z0-9][\w.@-]{0,63}$/, 'must be 1 to 64 letters, digits or ._@-'),
   Role: z.enum(userRoles),
+  Stacks: z
+    .array(z.string().regex(/^\w[\w.-]{0,62}$/, 'must be the name of a stack'))
+    .max(maxStacks)
+    .default([]),
   PublicKeyPem: z.string().max(4096),
   ValiditySeconds: z
     .int()
@@ -71,14 +80,17 @@ export const createUser: ApiHandler<'POST /mesh/users/create'> = async (context,
   const { node, clock, random } = context.deps
   const { clusterId } = node
   const wanted = await decodeBody(request, requestSchema, 'user')
-  const { Role } = wanted
+  const grant = grantOf(wanted)
   const publicKey = parsePublicKey(wanted.PublicKeyPem)
 
   const result = await retryOnContention(context, async ({ catalog }) => {
     const nowMs = clock.nowMs()
     const existing = findUsers(catalog, wanted.Name)
     const { Name } = existing[0] ?? wanted
-    checkRenewal(existing, Role)
+    checkRenewal(existing, grant)
+    if (grant.Role === 'releaser') {
+      requireVersion(catalog, 'the role releaser', { version: '1.1', role: 'manager' })
+    }
     const valid = existing.filter(({ ExpiresAt }) => Date.parse(ExpiresAt) > nowMs)
     const expired = existing.filter((user) => !valid.includes(user))
     if (catalog.list('user').length - expired.length >= maxUsers) {
@@ -94,7 +106,13 @@ export const createUser: ApiHandler<'POST /mesh/users/create'> = async (context,
     )
     const { fingerprint256: Fingerprint, validToDate } = new X509Certificate(CertificatePem)
     const CreatedAt = new Date(nowMs).toISOString()
-    const user: User = { Name, Role, Fingerprint, CreatedAt, ExpiresAt: validToDate.toISOString() }
+    const user: User = {
+      Name,
+      ...grant,
+      Fingerprint,
+      CreatedAt,
+      ExpiresAt: validToDate.toISOString(),
+    }
 
     const object = {
       kind: 'user',
@@ -109,23 +127,68 @@ export const createUser: ApiHandler<'POST /mesh/users/create'> = async (context,
     const Managers = managersOf(catalog).map(({ body }) => apiAddress(body))
     const Earlier = valid.map(({ ID, ExpiresAt }) => ({ ID, ExpiresAt }))
     const pems = { CertificatePem, CaCertificatePem: ca.CertificatePem }
-    return { ID: object.id, ...user, ...pems, Managers, Earlier }
+    const Warnings = grant.Stacks && releaserWarnings(catalog, grant.Stacks)
+    return { ID: object.id, ...user, ...pems, Managers, Earlier, ...(Warnings && { Warnings }) }
   })
   sendJson(request, 201, result)
 }
 
+/** What a user may do. */
+type UserGrant = Pick<User, 'Role' | 'Stacks'>
+
 /**
- * Checks that a further certificate of an existing user has that user's role.
+ * Returns the role and the stacks of a request as they are stored.
  *
- * @throws ApiError 409 if the user exists with another role.
+ * @throws ApiError 400 for a releaser without stacks, and for stacks with another role.
  */
-function checkRenewal([user]: readonly ApiUser[], role: UserRole): void {
-  if (user === undefined || user.Role === role) return
+function grantOf({ Role, Stacks }: Required<UserGrant>): UserGrant {
+  if (Role === 'releaser') {
+    if (Stacks.length > 0) return { Role, Stacks: [...new Set(Stacks)].sort() }
+    throw badRequest('a releaser needs a stack', undefined, 'add --stack NAME')
+  }
+  if (Stacks.length === 0) return { Role }
+  throw badRequest(
+    `the role ${Role} cannot be confined to a stack`,
+    undefined,
+    'use --role releaser',
+  )
+}
+
+/**
+ * Checks that a further certificate of an existing user has that user's role and stacks.
+ *
+ * @throws ApiError 409 if the user exists with another role or other stacks.
+ */
+function checkRenewal([user]: readonly ApiUser[], { Role, Stacks }: UserGrant): void {
+  if (user === undefined || (user.Role === Role && jsonEqual(user.Stacks, Stacks))) return
   throw conflict(
     `user ${user.Name} already exists`,
-    `it has the role ${user.Role}`,
-    `renew its certificate with --role ${user.Role}, or run \`meshctl user rm ${user.Name}\` first`,
+    user.Role === Role ? 'it has other stacks' : `it has the role ${user.Role}`,
+    `renew its certificate with ${roleFlagsOf(user)}, or run \`meshctl user rm ${user.Name}\` first`,
   )
+}
+
+/** Warns of what a new releaser cannot deploy, and of the nodes on which nothing confines its commands. */
+function releaserWarnings(catalog: CatalogReader, stacks: readonly string[]): string[] {
+  const warnings: string[] = []
+  for (const stack of stacks) {
+    const { services } = new ReleaserScope(catalog, [stack])
+    if (services.length === 0) {
+      warnings.push(
+        `stack ${stack} has no services, and a releaser creates none; deploy it once yourself`,
+      )
+    }
+    for (const { name, body } of services) {
+      const control = findNodeControl(body.Spec)
+      if (control === null) continue
+      warnings.push(`a releaser cannot change ${name}, which controls its node with ${control}`)
+    }
+  }
+
+  if (nodesOf(catalog).some(({ runtime }) => runtime === 'process')) {
+    warnings.push('on nodes with the `process` runtime, no container confines what a releaser runs')
+  }
+  return warnings
 }
 
 /**

@@ -32,6 +32,7 @@ import { servingTasksOf, type ServingTasks } from '#node/routing/serving-tasks.t
 import { routeKey } from '#wire/ingress-series.ts'
 import type { ApiWarning, CodedWarning } from '#model/responses/warnings.ts'
 import { mapInSlices } from '#platform/runtime/slices.ts'
+import { releaserScopeOf, type ReleaserScope } from '../auth/releaser-scope.ts'
 import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import { sendList } from '../server/streaming.ts'
 import { aliasProblemsOf } from './alias-status.ts'
@@ -50,10 +51,15 @@ const maxWarnings = 20
  * other problems. The list is empty while the edge is disabled.
  */
 export const listRoutes: ApiHandler<'GET /mesh/routes'> = async (context, request) => {
-  const entries = routeEntries(await context.requestedView(request), context.deps.failingServers())
+  const view = await context.requestedView(request)
+  const scope = releaserScopeOf(view.catalog, request.caller)
+  const entries = routeEntries(view, context.deps.failingServers(), scope)
   const since = request.query.get('since')
   if (since === null) return sendList(request, entries, (render) => render())
-  context.polled.send(request, since, { Routes: await mapInSlices(entries, (render) => render()) })
+
+  // The changes since another caller's token would tell where that caller's list has other routes.
+  const token = scope === null ? since : ''
+  context.polled.send(request, token, { Routes: await mapInSlices(entries, (render) => render()) })
 }
 
 type ServerFailures = ReadonlyMap<string, string>
@@ -70,23 +76,31 @@ export const targetsOf = (
  * Returns a render function for each entry of the route list. The entries are rendered on demand,
  * because there may be thousands.
  */
-function routeEntries(view: ClusterView, failures: ServerFailures): (() => ApiRouter)[] {
+function routeEntries(
+  view: ClusterView,
+  failures: ServerFailures,
+  scope: ReleaserScope | null,
+): (() => ApiRouter)[] {
   const compiled = servedEdgeOf(view)
   if (compiled === null) return []
   const targets = targetsOf(view)
+  const isVisible = ({ id }: EdgeService): boolean => scope?.sees({ kind: 'service', id }) ?? true
+  const routers = compiled.routers.filter(({ service }) => isVisible(service))
+  const owners = withOwners(compiled, serviceProblems(view.catalog, compiled)).filter(([owner]) =>
+    isVisible(owner),
+  )
+  const listings = scope === null ? listingProblemsOf(view) : []
+
   return [
-    ...compiled.routers.map((linked) => () => ({
+    ...routers.map((linked) => () => ({
       ...renderRouter(linked, targets, failures),
       ...accessOfRouter(compiled, linked),
     })),
-    ...withOwners(compiled, serviceProblems(view.catalog, compiled)).map(
-      ([owner, problems]) =>
-        (): ApiRouter => ({
-          ...serviceFields(owner),
-          Problems: problems.map(shorten),
-        }),
-    ),
-    ...listingProblemsOf(view).map(({ subject, problem, hint }) => (): ApiRouter => ({
+    ...owners.map(([owner, problems]) => (): ApiRouter => ({
+      ...serviceFields(owner),
+      Problems: problems.map(shorten),
+    })),
+    ...listings.map(({ subject, problem, hint }) => (): ApiRouter => ({
       ServiceID: '',
       ServiceName: subject,
       Problems: [`${problem}; ${hint}`],

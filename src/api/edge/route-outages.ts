@@ -15,6 +15,7 @@ import { serviceById } from '#model/service.ts'
 import { runningAtMs, tasksOfService } from '#model/task.ts'
 import { replicasOf, trafficStateOf } from '#model/traffic/state.ts'
 import { targetState } from '#node/routing/serving-tasks.ts'
+import { visibleTo } from '../auth/releaser-scope.ts'
 import type { ApiHandler } from '../server/api-context.ts'
 import { sendList } from '../server/streaming.ts'
 import { findOutranking } from './outranked-routes.ts'
@@ -25,7 +26,11 @@ export const listRouteOutages: ApiHandler<'GET /mesh/routes/outages'> = async (
   context,
   request,
 ) => {
-  const outages = routeOutagesOf(await context.requestedView(request), context.deps.clock.nowMs())
+  const view = await context.requestedView(request)
+  const isVisible = visibleTo(view.catalog, request.caller)
+  const outages = routeOutagesOf(view, context.deps.clock.nowMs()).filter(({ ServiceID }) =>
+    isVisible({ kind: 'service', id: ServiceID }),
+  )
   await sendList(request, outages, (outage) => outage)
 }
 

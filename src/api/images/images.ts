@@ -7,10 +7,11 @@ import { describeImages } from '#model/images/report.ts'
 import { imageUsersOf, unpinnedUsersOf } from '#model/images/retention.ts'
 import type { ImageRemoval } from '#model/responses/images.ts'
 import { normalizeImage, validateImageReference } from '#model/formats/image-reference.ts'
+import { releaserScopeOf } from '../auth/releaser-scope.ts'
 import { splitIntoBatches } from '../cluster/restore-plan.ts'
-import { retryOnContention, type ApiHandler } from '../server/api-context.ts'
+import { retryOnContention, type ApiContext, type ApiHandler } from '../server/api-context.ts'
 import { ambiguous, badRequest, conflict, notFound } from '../server/api-error.ts'
-import { queryFlag, sendJson } from '../server/request-context.ts'
+import { queryFlag, sendJson, type RequestContext } from '../server/request-context.ts'
 import { closingSignal, sendList } from '../server/streaming.ts'
 import { registryAuthOf } from '../services/registry-auth.ts'
 
@@ -22,7 +23,30 @@ export const listImages: ApiHandler<'GET /mesh/images'> = async (context, reques
   const { catalog } = await context.requestedView(request)
   const hasCopies = queryFlag(request.query, 'copies') && catalog.list('image').length > 0
   const managers = hasCopies ? await context.deps.blobs.inventories() : undefined
-  await sendList(request, describeImages(catalog, managers), (image) => image)
+  const images = describeImages(catalog, managers)
+  const scope = releaserScopeOf(catalog, request.caller)
+  if (scope === null) return sendList(request, images, (image) => image)
+
+  const isOwn = (name: string): boolean => scope.services.some((it) => it.name === name)
+  const visible = images.filter(({ Name }) => scope.seesImage(Name))
+  await sendList(request, visible, (image) => ({
+    ...image,
+    Services: image.Services.filter(isOwn),
+    RollbackServices: image.RollbackServices?.filter(isOwn) ?? [],
+  }))
+}
+
+/**
+ * Checks that the caller may ask about the image in the path of its request.
+ *
+ * @throws ApiError 404 for a releaser, unless one of its services runs that repository.
+ */
+export function requireVisibleImage(
+  context: ApiContext,
+  { caller, reference }: RequestContext,
+): void {
+  const scope = releaserScopeOf(context.localView().catalog, caller)
+  if (scope !== null && !scope.seesImage(reference)) throw notFound('image', reference)
 }
 
 /**
@@ -37,6 +61,7 @@ export const readExposedPorts: ApiHandler<'POST /mesh/images/{*}/ports'> = async
   const { req, res, reference, query } = request
   const problem = validateImageReference(reference)
   if (problem !== null) throw badRequest(`invalid image reference: ${problem}`)
+  requireVisibleImage(context, request)
   const pull = queryFlag(query, 'pull')
     ? { registryAuth: registryAuthOf(req), signal: closingSignal(req, res) }
     : undefined

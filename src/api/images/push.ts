@@ -24,6 +24,7 @@ import type { ImageOffer, ImagePlatform } from '#model/responses/images.ts'
 import { failOnStall } from '#node/images/blob-codec.ts'
 import type { LocatedBlob } from '#node/images/cluster-blobs.ts'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
+import { releaserScopeOf } from '../auth/releaser-scope.ts'
 import { retryOnContention, type ApiContext, type ApiHandler } from '../server/api-context.ts'
 import { ApiError, badRequest, conflict, unavailable } from '../server/api-error.ts'
 import { decode, decodeBody } from '../server/decode.ts'
@@ -65,7 +66,9 @@ export const validatePush: ApiHandler<'POST /mesh/images/validate'> = async (con
   context.requireManager()
   const { Name, Platform, Blobs } = await decodeBody(request, offerSchema, 'image')
   const { catalog } = await context.linearizableView()
-  checkPlatform(catalog, checkedName(Name), Platform)
+  const name = checkedName(Name)
+  releaserScopeOf(catalog, request.caller)?.checkPush(name)
+  checkPlatform(catalog, name, Platform)
   const located = await context.deps.blobs.locate(Blobs)
   const Missing = [...new Set(Blobs)].filter((blob) => !located.has(blob))
   const kept = await context.deps.blobs.store.listUploads()
@@ -107,6 +110,7 @@ export const pushImage: ApiHandler<'POST /mesh/images/{*}/push'> = async (contex
   const { Config } = await decodeBody(request, pushSchema, 'image')
   const signal = closingSignal(request.req, request.res)
   const { catalog } = await context.linearizableView()
+  releaserScopeOf(catalog, request.caller)?.checkPush(Name)
   try {
     const { content, blobs } = await assemble(context, Name, Config, signal)
     const platformWarnings = checkPlatform(catalog, Name, content.Platform)
@@ -114,7 +118,11 @@ export const pushImage: ApiHandler<'POST /mesh/images/{*}/push'> = async (contex
     const Digest = `sha256:${createHash('sha256').update(manifestOf(content)).digest('hex')}`
     const PushedAt = formatRfc3339(context.deps.clock.nowMs())
     const image = { Name, Digest, ...content, PushedAt }
-    const IsChanged = await retryOnContention(context, (view) => writeImage(context, view, image))
+    const IsChanged = await retryOnContention(context, (view) => {
+      // The copies can take minutes, in which another stack may have begun to use the name.
+      releaserScopeOf(view.catalog, request.caller)?.checkPush(Name)
+      return writeImage(context, view, image)
+    })
 
     const followers = IsChanged ? unpinnedUsersOf(catalog, Name) : []
     const Warnings = platformWarnings.concat(

@@ -6,7 +6,8 @@ import type { TaskSpec } from '#model/docker.ts'
 import { nodeById } from '#model/node.ts'
 import { taskRecordOf, type ClusterView } from '#model/observed.ts'
 import { compareTaskStates, taskById, tasksOfService, type TaskView } from '#model/task.ts'
-import { findService } from '../server/lookup.ts'
+import { visibleTo } from '../auth/releaser-scope.ts'
+import { findRequestedService } from '../server/lookup.ts'
 import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import type { ApiDeps } from '../server/deps.ts'
 import { queryFlag, type RequestContext } from '../server/request-context.ts'
@@ -29,7 +30,7 @@ const batchDelayMs = 50
 /** `GET /services/{id}/logs`. With `follow`, tasks that start later are included. */
 export const serviceLogs: ApiHandler<'GET /services/{}/logs'> = async (context, request) => {
   const query = parseLogQuery(request.query)
-  const { id, body } = findService(await context.requestedView(request), request.reference)
+  const { id, body } = findRequestedService(await context.requestedView(request), request)
   await streamLogs(context, request, {
     query,
     isRaw: hasTerminal(body.Spec.TaskTemplate),
@@ -40,7 +41,8 @@ export const serviceLogs: ApiHandler<'GET /services/{}/logs'> = async (context, 
 
 export const taskLogs: ApiHandler<'GET /tasks/{}/logs'> = async (context, request) => {
   const query = parseLogQuery(request.query)
-  const { id, body } = findTask(await context.requestedView(request), request.reference)
+  const view = await context.requestedView(request)
+  const { id, body } = findTask(view, request.reference, visibleTo(view.catalog, request.caller))
   await streamLogs(context, request, {
     query,
     isRaw: hasTerminal(body.Spec),

@@ -5,6 +5,7 @@ import { overlayLabel, predefinedNetworks } from '#model/network.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { tasksOfNode, type TaskView } from '#model/task.ts'
 import type { ApiNetwork } from '#model/responses/objects.ts'
+import { releaserScopeOf, visibleTo } from '../auth/releaser-scope.ts'
 import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import { badRequest, notFound } from '../server/api-error.ts'
 import {
@@ -14,7 +15,7 @@ import {
   parseFilters,
   type Filters,
 } from '../server/filters.ts'
-import type { Stored } from '../server/lookup.ts'
+import { findObject, type Stored } from '../server/lookup.ts'
 import type { JsonFields } from '../server/local-engine.ts'
 import { queryFlag, writeJson, type RequestContext } from '../server/request-context.ts'
 import { sendList } from '../server/streaming.ts'
@@ -38,6 +39,7 @@ export const listNetworks: ApiHandler<'GET /networks'> = async (context, request
   const filters = parseFilters(request.query, filterKeys)
   checkFilters(filters)
   const canMatchEngine =
+    !isReleaser(context, request) &&
     matchesFilter(filters, 'scope', (scope) => scope !== 'swarm') &&
     matchesFilter(filters, 'driver', (driver) => driver !== 'overlay')
   const [view, local] = await Promise.all([
@@ -48,6 +50,7 @@ export const listNetworks: ApiHandler<'GET /networks'> = async (context, request
 
   const ownTasks = tasksOfNode(view.catalog, context.deps.node.self)
   const cluster = clusterNetworksOf(view.catalog)
+    .filter(visibleTo(view.catalog, request.caller))
     .filter((network) => context.isManager || isUsable(network, ownTasks))
     .filter((network) => matchesFilters(network, filters, view))
     .filter(({ body }) => body.Spec.Ingress !== true || !isTraefik(request))
@@ -55,6 +58,10 @@ export const listNetworks: ApiHandler<'GET /networks'> = async (context, request
   const own = (local ?? []).filter(({ Name }) => !findNetwork(view, Name)?.body.Spec.Driver)
   await sendList(request, [...cluster.map(renderNetwork), ...own], (one) => one)
 }
+
+/** Whether the caller is a releaser, which sees neither the engine's networks nor the members of a network. */
+const isReleaser = (context: ApiContext, { caller }: RequestContext): boolean =>
+  releaserScopeOf(context.localView().catalog, caller) !== null
 
 /**
  * Whether the request comes from Traefik. Without a label, Traefik dials a task on any one of the
@@ -172,6 +179,12 @@ export const inspectNetwork: ApiHandler<'GET /networks/{}'> = async (context, re
 
   if (scope === 'swarm' && predefinedNetworks.includes(reference)) {
     return sendNodeLocal(reference, reference)
+  }
+  if (isReleaser(context, request)) {
+    const { catalog } = await readView(context)
+    const isVisible = visibleTo(catalog, request.caller)
+    const own = findObject(catalog, 'network', reference, ({ body }) => body.Spec.Name, isVisible)
+    return writeJson<ApiNetwork>(request, 200, renderNetwork(own))
   }
   if (scope === 'local') {
     const local = findEngineNetwork(await listEngineNetworks(context), reference)

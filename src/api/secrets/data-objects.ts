@@ -16,6 +16,7 @@ import {
 import type { EndpointName } from '#model/responses/endpoints/endpoints.ts'
 import type { ApiData } from '#model/responses/objects.ts'
 import { explainRollbackUse } from '#model/traffic/stable-version.ts'
+import { releaserScopeOf, visibleTo } from '../auth/releaser-scope.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { ambiguous, badRequest, conflict, invalid, notFound } from '../server/api-error.ts'
 import { matchesFilter, matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'
@@ -26,6 +27,7 @@ import {
   sendJson,
   sendUpdated,
   type EndpointRequest,
+  type RequestContext,
 } from '../server/request-context.ts'
 import { rpcError } from '../server/swarm-errors.ts'
 import { sendList } from '../server/streaming.ts'
@@ -43,7 +45,9 @@ export type DataHandler<Name extends EndpointName> = (
 export const listData: DataHandler<`GET /${DataKind}s`> = async (kind, context, request) => {
   const filters = parseFilters(request.query, ['id', 'name', 'names', 'label'])
   const { catalog } = await context.linearizableView()
-  const found = currentData(catalog, kind).filter((version) => matchesFilters(version, filters))
+  const found = currentData(catalog, kind)
+    .filter((version) => matchesFilters(version, filters))
+    .filter(visibleTo(catalog, request.caller))
   await sendList(request, found, renderData, { hasLargeItems: kind === 'config' })
 }
 
@@ -64,14 +68,22 @@ function renderData({ kind, object, body }: DataView): ApiData {
 }
 
 /**
- * Resolves a reference in Docker's order: full id, then name, then id prefix.
+ * Resolves the reference of a request among the objects that its caller may read, in Docker's order:
+ * full id, then name, then id prefix.
  *
  * @throws ApiError 404 if nothing matches, or 400 if several objects do.
  */
-function findData(catalog: CatalogReader, kind: DataKind, reference: string): DataView {
+function findData(
+  catalog: CatalogReader,
+  kind: DataKind,
+  { caller, reference }: RequestContext,
+): DataView {
+  const isVisible = visibleTo(catalog, caller)
   const exact = dataById(catalog, kind, reference) ?? dataByName(catalog, kind, reference)
-  if (exact !== undefined) return exact
-  const [first, ...others] = currentData(catalog, kind).filter(({ id }) => id.startsWith(reference))
+  if (exact !== undefined && isVisible(exact)) return exact
+  const [first, ...others] = currentData(catalog, kind)
+    .filter(({ id }) => id.startsWith(reference))
+    .filter(isVisible)
   if (first === undefined) throw notFound(kind, reference)
   if (others.length === 0) return first
   throw ambiguous(kind, reference, others.length + 1)
@@ -80,7 +92,7 @@ function findData(catalog: CatalogReader, kind: DataKind, reference: string): Da
 /** `GET /secrets/{id}` and `GET /configs/{id}`: one object. A secret's data is left out. */
 export const inspectData: DataHandler<`GET /${DataKind}s/{}`> = async (kind, context, request) => {
   const { catalog } = await context.linearizableView()
-  sendJson(request, 200, renderData(findData(catalog, kind, request.reference)))
+  sendJson(request, 200, renderData(findData(catalog, kind, request)))
 }
 
 /** `POST /secrets/create` and `POST /configs/create`: stores the first version under a new name. */
@@ -117,13 +129,16 @@ export const updateData: DataHandler<`POST /${DataKind}s/{}/update`> = async (
   const ifVersion = requiredVersion(request.query, kind)
   const { value: spec, warnings } = decodeDataSpec(kind, await readJson(request.req))
   const { catalog } = await context.linearizableView()
-  const old = findData(catalog, kind, request.reference)
+  const old = findData(catalog, kind, request)
+  const scope = releaserScopeOf(catalog, request.caller)
+  scope?.checkDataSpec(kind, old, spec)
 
   const refusal = 'only updates to Labels are allowed'
   if (spec.Name.toLowerCase() !== old.name.toLowerCase()) throw invalid(refusal)
   if (spec.Data === undefined || spec.Data === old.body.Spec.Data) {
-    await context.write([relabel(old, spec, ifVersion)])
+    if (scope === null) await context.write([relabel(old, spec, ifVersion)])
   } else if (old.object.version === ifVersion && isRolledBackTo(catalog, old, spec.Data)) {
+    scope?.checkRotation(old)
     const { random } = context.deps
     await context.write(draftVersion(spec, { kind, catalog, random, current: old }).changes)
   } else {
@@ -152,7 +167,7 @@ export const removeData: DataHandler<`DELETE /${DataKind}s/{}`> = async (
   request,
 ) => {
   await retryOnContention(context, ({ catalog }) =>
-    context.write(planRemoval(catalog, findData(catalog, kind, request.reference))),
+    context.write(planRemoval(catalog, findData(catalog, kind, request))),
   )
   request.res.writeHead(204).end()
 }

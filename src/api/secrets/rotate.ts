@@ -6,6 +6,7 @@ import { toJson } from '#model/catalog-object.ts'
 import type { Service } from '#model/docker.ts'
 import { jobStatusAfterRotation } from '#model/jobs/job.ts'
 import { jsonEqual } from '#model/json-equal.ts'
+import type { ClusterView } from '#model/observed.ts'
 import {
   dataByName,
   versionsOf,
@@ -15,11 +16,14 @@ import {
 } from '#model/secrets/data-object.ts'
 import { mapReferences } from '#model/secrets/data-reference.ts'
 import type { PutDataResult } from '#model/responses/extensions.ts'
-import { servingOf, type ServiceView } from '#model/service.ts'
+import { servingOf, withForcedUpdate, type ServiceView } from '#model/service.ts'
+import { releaserScopeOf } from '../auth/releaser-scope.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { decodeBody } from '../server/decode.ts'
-import { asStored } from '../server/lookup.ts'
+import type { Caller } from '../server/deps.ts'
+import { asStored, findService } from '../server/lookup.ts'
 import { sendJson } from '../server/request-context.ts'
+import { checkReleaserDraft } from '../services/releaser-update.ts'
 import { draftUpdate } from '../services/service-draft.ts'
 import { writeService } from '../services/services.ts'
 import { decodeDataSpec, draftVersion, relabel, type DataDraft } from './data-draft.ts'
@@ -55,20 +59,25 @@ export const putData: DataHandler<`POST /mesh/${DataKind}s/put`> = async (
   const body = await decodeBody(request, putSchema, 'request')
   const { DryRun: isDryRun = false, SkipServices: skipped = [] } = body
   const spec = decodeDataSpec(kind, body.Spec).value
+  const { caller } = request
 
   const { outcome, id, name, revision, former } = await retryOnContention(context, async (view) => {
+    checkReleaserPut(context, view, { caller, kind, spec })
     const plan = planPut(context, view.catalog, kind, spec)
     if (!isDryRun && plan.changes.length > 0) await context.write(plan.changes)
     return plan
   })
 
   const { catalog } = context.localView()
-  const users = servicesUsing(catalog, former).filter((user) => !skipped.includes(user.name))
+  const scope = releaserScopeOf(catalog, caller)
+  const isMoved = (user: ServiceView): boolean =>
+    !skipped.includes(user.name) && (scope?.mayRelease(user.body.Spec) ?? true)
+  const users = servicesUsing(catalog, former).filter(isMoved)
   const Services: string[] = []
   const Errors: string[] = []
   for (const service of users) {
     try {
-      if (!isDryRun) await moveService(context, service.id, { kind, name })
+      if (!isDryRun) await moveService(context, caller, service.id, { kind, name })
       Services.push(service.name)
     } catch (error) {
       Errors.push(`service ${service.name} was not updated: ${describeFault(error)}`)
@@ -78,10 +87,36 @@ export const putData: DataHandler<`POST /mesh/${DataKind}s/put`> = async (
   const isStored = !isDryRun || outcome === 'relabelled' || outcome === 'unchanged'
   const version = { ID: isStored ? id : '', Name: name, Revision: revision }
   const Warnings = servicesKeeping(catalog, former, users)
-    .filter((service) => !skipped.includes(service.name))
+    .filter(isMoved)
     .map((service) => keptDataWarning(service, { kind, name }))
   const result = { ...version, Outcome: outcome, Services, Errors }
   sendJson(request, 200, { ...result, ...(Warnings.length > 0 && { Warnings }) })
+}
+
+/**
+ * Checks that a releaser may store a spec, and may update every service that will get the new content.
+ *
+ * @throws ApiError 403 otherwise.
+ */
+function checkReleaserPut(
+  { deps }: ApiContext,
+  view: ClusterView,
+  { caller, kind, spec }: { caller: Caller; kind: DataKind; spec: DataSpec },
+): void {
+  const { catalog } = view
+  const scope = releaserScopeOf(catalog, caller)
+  if (scope === null) return
+
+  const current = dataByName(catalog, kind, spec.Name)
+  scope.checkDataSpec(kind, current, spec)
+  if (current === undefined || hasSameContent(current.body.Spec, spec)) return
+
+  scope.checkRotation(current)
+  for (const { id } of servicesUsing(catalog, versionsOf(catalog, current))) {
+    // The new version has no id yet. A forced update replaces the tasks in the same way.
+    const old = findService(view, id)
+    checkReleaserDraft(old, draftUpdate(old, withForcedUpdate(old.body.Spec), { view, deps }))
+  }
 }
 
 /**
@@ -135,7 +170,12 @@ const hasSameContent = (left: DataSpec, right: DataSpec): boolean =>
   left.Data === right.Data && left.Templating?.Name === right.Templating?.Name
 
 /** Updates a service to the current version of a name. Its previous spec keeps the earlier one. */
-function moveService(context: ApiContext, id: string, data: NamedData): Promise<void> {
+function moveService(
+  context: ApiContext,
+  caller: Caller,
+  id: string,
+  data: NamedData,
+): Promise<void> {
   return retryOnContention(context, async (view) => {
     const stored = view.catalog.get('service', id)
     if (stored === undefined) return
@@ -146,6 +186,7 @@ function moveService(context: ApiContext, id: string, data: NamedData): Promise<
     const JobStatus = old.body.JobStatus && jobStatusAfterRotation(spec, old.body.JobStatus)
     const body = toJson({ ...(updated.body as object), ...(JobStatus && { JobStatus }) })
     const draft = { ...updated, body }
+    if (releaserScopeOf(view.catalog, caller) !== null) checkReleaserDraft(old, draft)
     await writeService(context, view, { id, draft, ifVersion: old.version })
   })
 }

@@ -103,12 +103,15 @@ export class ApiContext {
   /**
    * Proxies the request to the leader.
    *
+   * @param url - Replaces the request's target. The leader does not learn the caller, and could resolve
+   *   a name to an object that the caller may not read, so name the object by its id.
    * @returns False if this node must respond itself: it is the leader, it knows no leader, or the
    *   request was already forwarded once.
    */
-  forwardToLeader({ req, res }: RequestContext): boolean {
+  forwardToLeader({ req, res }: RequestContext, url: string | undefined = req.url): boolean {
     const { leader, isSelf } = this.deps.node.leader()
     if (leader === null || isSelf || req.headers[forwardedHeader] !== undefined) return false
+    req.url = url
     this.#gateway.toNode(req, res, this.deps.dialApi(leader), this.deps.node.self)
     return true
   }

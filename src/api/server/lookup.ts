@@ -1,5 +1,11 @@
 import { assert } from '#mesh/base/assert.ts'
-import type { CatalogReader, Change, NewObject, StoredObject } from '#mesh/catalog/types.ts'
+import type {
+  CatalogReader,
+  Change,
+  NewObject,
+  ObjectRef,
+  StoredObject,
+} from '#mesh/catalog/types.ts'
 import { putChange, type BodyByKind, type CatalogKind } from '#model/catalog-object.ts'
 import { listOf } from '#model/diagnosis/report.ts'
 import type { Service } from '#model/docker.ts'
@@ -7,7 +13,9 @@ import { nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { similarServicesHint } from '#model/formats/did-you-mean.ts'
 import { serviceByName, servicesNamed, servicesOf, stackOfService } from '#model/service.ts'
+import { visibleTo } from '../auth/releaser-scope.ts'
 import { ambiguous, ApiError, missing, notFound } from './api-error.ts'
+import type { RequestContext } from './request-context.ts'
 
 /** A catalog object with a typed body. */
 export type Stored<Body> = Omit<StoredObject, 'body'> & { readonly body: Body }
@@ -33,6 +41,9 @@ export function listObjects<Kind extends CatalogKind>(
   return catalog.list(kind) as readonly Stored<BodyByKind[Kind]>[]
 }
 
+/** Whether the caller may read an object. A lookup treats a hidden object as missing. */
+export type Visibility = (object: ObjectRef) => boolean
+
 /**
  * Resolves a reference in Docker's order: full id, then name, then id prefix.
  *
@@ -43,10 +54,11 @@ export function findObject<Kind extends CatalogKind>(
   kind: Kind,
   reference: string,
   nameOf: (object: Stored<BodyByKind[Kind]>) => string,
+  isVisible: Visibility = () => true,
 ): Stored<BodyByKind[Kind]> {
   const exact = catalog.get(kind, reference)
-  if (exact !== undefined) return asStored(kind, exact)
-  const objects = listObjects(catalog, kind)
+  if (exact !== undefined && isVisible(exact)) return asStored(kind, exact)
+  const objects = listObjects(catalog, kind).filter(isVisible)
   const named = objects.filter((object) => nameOf(object) === reference)
   const matches =
     named.length > 0 ? named : objects.filter((object) => object.id.startsWith(reference))
@@ -65,17 +77,30 @@ export const createOrUpdate = (catalog: CatalogReader, object: NewObject): Chang
  *
  * @throws ApiError 404 if no service matches, or 400 if several do.
  */
-export function findService(view: ClusterView, reference: string): Stored<Service> {
+export function findService(
+  view: ClusterView,
+  reference: string,
+  isVisible: Visibility = () => true,
+): Stored<Service> {
   const named = serviceByName(view.catalog, reference)
   // The claim spares the search, unless the name is also the id of a service.
   const isName = named?.name === reference && view.catalog.get('service', reference) === undefined
   return findObject(
     view.catalog,
     'service',
-    isName ? named.id : reference,
+    isName && isVisible({ kind: 'service', id: named.id }) ? named.id : reference,
     ({ body }) => body.Spec.Name,
+    isVisible,
   )
 }
+
+/**
+ * Resolves the service in the path of a request, among the services that its caller may read.
+ *
+ * @throws As `findService`.
+ */
+export const findRequestedService = (view: ClusterView, request: RequestContext): Stored<Service> =>
+  findService(view, request.reference, visibleTo(view.catalog, request.caller))
 
 /** Returns a hint that names the services or stacks which an unknown name may mean, or null if none is similar. */
 export function suggestServices({ catalog }: ClusterView, reference: string): string | null {

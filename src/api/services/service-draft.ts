@@ -433,7 +433,7 @@ const asStoredRollout = ({ Monitor, ...config }: UpdateConfig): UpdateConfig => 
  * Fills in the defaults of a spec's mode. The default mode is one replica. It is stored explicitly,
  * because Docker's CLI reads it back.
  */
-function withDefaultMode(spec: ServiceSpec): ServiceSpec {
+export function withDefaultMode(spec: ServiceSpec): ServiceSpec {
   if (spec.Mode?.Global !== undefined || spec.Mode?.GlobalJob !== undefined) return spec
   if (spec.Mode?.ReplicatedJob !== undefined) {
     const { MaxConcurrent = 1, TotalCompletions = MaxConcurrent } = spec.Mode.ReplicatedJob

@@ -13,6 +13,7 @@ import { productVersion } from '#platform/runtime/paths.ts'
 import { withRenewedRollbackAuth } from '#model/rollback.ts'
 import { neededRollbackSpecOf } from '#model/traffic/stable-version.ts'
 import { renderWarnings, type ResponseWarnings } from '#model/responses/warnings.ts'
+import { releaserScopeOf, visibleTo } from '../auth/releaser-scope.ts'
 import { accessWarnings } from './access-warnings.ts'
 import { routeWarnings, trustWarningsOf } from '../edge/route-list.ts'
 import { attachService, resolveServiceNetworks } from './service-networks.ts'
@@ -26,12 +27,12 @@ import {
 import { ApiError, badRequest } from '../server/api-error.ts'
 import { decodeLeniently } from '../server/decode.ts'
 import { matchesFilter, matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'
-import { findService, listObjects, type Stored } from '../server/lookup.ts'
+import { findRequestedService, listObjects, type Stored } from '../server/lookup.ts'
 import { countServiceTasks } from '../server/render.ts'
 import { readJson } from '../server/request-body.ts'
 import { queryFlag, requiredVersion, sendJson } from '../server/request-context.ts'
 import { sendList } from '../server/streaming.ts'
-import { withStoredCount } from '../traffic/replicas.ts'
+import { checkReleaserDraft } from './releaser-update.ts'
 import { renderService } from './render-service.ts'
 import { registryAuthOf, withAuthOfUpdate, withRegistryAuth } from './registry-auth.ts'
 import {
@@ -45,6 +46,7 @@ import {
 } from './service-draft.ts'
 import { serviceSpecSchema } from './service-schema.ts'
 import { imageWarnings, specWarnings } from './spec-warnings.ts'
+import { specOfUpdate } from './update-spec.ts'
 import { volumeWarnings } from './volume-warnings.ts'
 import { writeInTurn } from './write-turns.ts'
 import { stableVersionWarnings } from '../traffic/canary-changes.ts'
@@ -56,9 +58,9 @@ export const listServices: ApiHandler<'GET /services'> = async (context, request
   const filters = parseFilters(request.query, filterKeys)
   const view = await context.linearizableView()
   const hasCounts = queryFlag(request.query, 'status')
-  const services = listObjects(view.catalog, 'service').filter((service) =>
-    matchesFilters(service, filters),
-  )
+  const services = listObjects(view.catalog, 'service')
+    .filter(visibleTo(view.catalog, request.caller))
+    .filter((service) => matchesFilters(service, filters))
   const nowMs = context.deps.clock.nowMs()
   await sendList(request, services, (service) =>
     renderService(service, hasCounts ? countServiceTasks(service, view) : null, view, nowMs),
@@ -76,7 +78,7 @@ function matchesFilters({ id, body }: Stored<Service>, filters: Filters): boolea
 
 export const inspectService: ApiHandler<'GET /services/{}'> = async (context, request) => {
   const view = await context.linearizableView()
-  const service = findService(view, request.reference)
+  const service = findRequestedService(view, request)
   const spec = queryFlag(request.query, 'insertDefaults')
     ? withDefaults(service.body.Spec)
     : service.body.Spec
@@ -205,38 +207,34 @@ export const updateService: ApiHandler<'POST /services/{}/update'> = async (cont
     ? { value: null, warnings: [] }
     : decodeLeniently(serviceSpecSchema, body, 'service spec')
 
-  const find = (view: ClusterView) => findService(view, request.reference)
-  const update = async (old: Stored<Service>, view: ClusterView): Promise<ResponseWarnings> => {
+  const draftRequest = async (old: Stored<Service>, view: ClusterView) => {
     const draftContext = { view, deps: context.deps }
-    const write = { id: old.id, ifVersion: old.version, ...writeFlagsOf(request.query) }
-    if (isRestartRequest(request.query, view)) {
-      return writeService(context, view, {
-        ...write,
-        draft: draftRestart(old, draftContext),
-        warnings,
-      })
-    }
+    if (isRestartRequest(request.query, view))
+      return { draft: draftRestart(old, draftContext), warnings }
+    if (submitted === null) return { draft: draftRollback(old, draftContext) }
 
+    const wanted = await specOfUpdate(context, view, { caller: request.caller, old, submitted })
     const from = request.query.get('registryAuthFrom')
-    const resolved =
-      submitted && (await resolveServiceNetworks(context, view, submitted, old.body.Spec))
-    const before = serviceById(view.catalog, old.id)
-    const counted =
-      resolved &&
-      before &&
-      withStoredCount(view.catalog, before, resolved, context.deps.clock.nowMs())
-
-    const next = counted && withAuthOfUpdate(counted.spec, request.req, from, old.body)
-    const draft = next
-      ? draftUpdate(old, next.spec, draftContext)
-      : draftRollback(old, draftContext)
-    return writeService(context, view, {
-      ...write,
-      draft,
-      warnings: [...warnings, ...(counted?.warnings ?? []), ...(next?.warnings ?? [])],
-    })
+    const next = withAuthOfUpdate(wanted.spec, request.req, from, old.body)
+    return {
+      draft: draftUpdate(old, next.spec, draftContext),
+      warnings: [...warnings, ...wanted.warnings, ...next.warnings],
+    }
   }
 
+  const update = async (old: Stored<Service>, view: ClusterView): Promise<ResponseWarnings> => {
+    const drafted = await draftRequest(old, view)
+    const write = { id: old.id, ifVersion: old.version, ...writeFlagsOf(request.query), ...drafted }
+    const scope = releaserScopeOf(view.catalog, request.caller)
+    if (scope === null) return writeService(context, view, write)
+
+    checkReleaserDraft(old, drafted.draft)
+    // Even a write that changes no field would run a job again, or resume a paused update.
+    if (!scope.mayRelease(old.body.Spec)) return renderWarnings([])
+    return writeService(context, view, { ...write, isImported: false })
+  }
+
+  const find = (view: ClusterView) => findRequestedService(view, request)
   const store = () => updateFromVersion(context, { version, find }, update)
   const written = await writeInTurn(context, submitted, store)
   sendJson(request, 200, written)
@@ -252,8 +250,14 @@ export const renewRegistryAuth: ApiHandler<'POST /services/{}/registry-auth'> = 
 ) => {
   context.requireManager()
   const auth = registryAuthOf(request.req)
-  const service = findService(await context.linearizableView(), request.reference)
+  const view = await context.linearizableView()
+  const service = findRequestedService(view, request)
   const { id, claims, body } = service
+  // A deploy sends this for each unchanged service, so it must pass for a service without free fields.
+  const scope = releaserScopeOf(view.catalog, request.caller)
+  if (scope !== null && !scope.mayRelease(body.Spec))
+    return sendJson(request, 200, { Warnings: null })
+
   const current = { ...body, Spec: withRegistryAuth(body.Spec, auth).spec }
   const target = neededRollbackSpecOf(viewOfDraft(id, { claims, body: toJson(body) }))
   const renewed = target === undefined ? current : withRenewedRollbackAuth(current)
@@ -282,7 +286,7 @@ function isRollbackRequest(query: URLSearchParams): boolean {
 
 /** `DELETE /services/{id}`. The leader then stops the tasks. */
 export const removeService: ApiHandler<'DELETE /services/{}'> = async (context, request) => {
-  const { id } = findService(await context.linearizableView(), request.reference)
+  const { id } = findRequestedService(await context.linearizableView(), request)
   await context.write([deleteChange('service', id, null)])
   request.res.writeHead(200, { 'content-length': 0 }).end()
 }
@@ -296,8 +300,8 @@ export const explainService: ApiHandler<'GET /services/{}/explanation'> = async 
   request,
 ) => {
   const view = await context.linearizableView()
-  const { id } = findService(view, request.reference)
-  if (context.forwardToLeader(request)) return
+  const { id } = findRequestedService(view, request)
+  if (context.forwardToLeader(request, `/services/${id}/explanation`)) return
   const service = serviceById(view.catalog, id)
   const explanation = service === undefined ? null : explainPending(view, service)
   sendJson(request, 200, {

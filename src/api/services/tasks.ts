@@ -10,11 +10,19 @@ import { serviceById } from '#model/service.ts'
 import { runningAtMs, taskById, tasksByNode, tasksByService } from '#model/task.ts'
 import { canaryOnTrial, trafficStateOf } from '#model/traffic/state.ts'
 import { needsNewTask } from '#manager/orchestrator/task-dirty.ts'
+import { visibleTo } from '../auth/releaser-scope.ts'
 import { findNode } from '../cluster/nodes.ts'
 import type { ApiHandler } from '../server/api-context.ts'
 import { hasStatus } from '../server/api-error.ts'
 import { matchesFilter, matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'
-import { findService, asStored, findObject, listObjects, type Stored } from '../server/lookup.ts'
+import {
+  findService,
+  asStored,
+  findObject,
+  listObjects,
+  type Stored,
+  type Visibility,
+} from '../server/lookup.ts'
 import { sendJson } from '../server/request-context.ts'
 import { sendList } from '../server/streaming.ts'
 import { renderTask } from './render-service.ts'
@@ -33,8 +41,11 @@ const filterKeys = [
 export const listTasks: ApiHandler<'GET /tasks'> = async (context, request) => {
   const filters = parseFilters(request.query, filterKeys)
   const view = await context.linearizableView()
-  const resolved = resolveNames(filters, view, context.deps.node.self)
-  const tasks = candidatesOf(resolved, view).filter((task) => matchesFilters(task, resolved, view))
+  const isVisible = visibleTo(view.catalog, request.caller)
+  const resolved = resolveNames(filters, view, context.deps.node.self, isVisible)
+  const tasks = candidatesOf(resolved, view).filter(
+    (task) => isVisible(task) && matchesFilters(task, resolved, view),
+  )
   const nowMs = context.deps.clock.nowMs()
   await sendList(request, tasks, (task) => ({
     ...renderTask(task, view),
@@ -65,7 +76,8 @@ function candidatesOf(filters: Filters, { catalog }: ClusterView): readonly Stor
 
 export const inspectTask: ApiHandler<'GET /tasks/{}'> = async (context, request) => {
   const view = await context.linearizableView()
-  sendJson(request, 200, renderTask(findTask(view, request.reference), view))
+  const task = findTask(view, request.reference, visibleTo(view.catalog, request.caller))
+  sendJson(request, 200, renderTask(task, view))
 }
 
 /**
@@ -73,8 +85,12 @@ export const inspectTask: ApiHandler<'GET /tasks/{}'> = async (context, request)
  *
  * @throws ApiError 404 if no task matches, or 400 if several do.
  */
-export function findTask(view: ClusterView, reference: string): Stored<Task> {
-  return findObject(view.catalog, 'task', reference, taskName)
+export function findTask(
+  view: ClusterView,
+  reference: string,
+  isVisible?: Visibility,
+): Stored<Task> {
+  return findObject(view.catalog, 'task', reference, taskName, isVisible)
 }
 
 /** Returns a task's name: `service.slot.id`, or `service.node.id` for a global service. */
@@ -87,7 +103,12 @@ const taskName = ({ id, body }: Stored<Task>): string =>
  *
  * @throws ApiError 404 for an unknown name, as in Swarm.
  */
-function resolveNames(filters: Filters, view: ClusterView, self: string): Filters {
+function resolveNames(
+  filters: Filters,
+  view: ClusterView,
+  self: string,
+  isVisible: Visibility,
+): Filters {
   const toIds = (key: string, find: (reference: string) => Stored<unknown>): string[] =>
     (filters.get(key) ?? []).map((reference) => {
       try {
@@ -97,7 +118,7 @@ function resolveNames(filters: Filters, view: ClusterView, self: string): Filter
         throw error
       }
     })
-  const services = toIds('service', (reference) => findService(view, reference))
+  const services = toIds('service', (reference) => findService(view, reference, isVisible))
   const nodes = toIds('node', (reference) => findNode(view, reference, self))
   return new Map([...filters, ['service', services], ['node', nodes]])
 }

@@ -4,6 +4,7 @@ import { generateId } from '#mesh/base/ids.ts'
 import { describePortHolder } from '#model/cluster/edge.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { portClaim, serviceById, type ServiceView } from '#model/service.ts'
+import { releaserRefusal, releaserScopeOf } from '../auth/releaser-scope.ts'
 import { attachService, resolveServiceNetworks } from './service-networks.ts'
 import { checkTargets } from './references.ts'
 import type { ApiHandler } from '../server/api-context.ts'
@@ -11,8 +12,10 @@ import { conflict } from '../server/api-error.ts'
 import { decode, decodeBody } from '../server/decode.ts'
 import { listObjects } from '../server/lookup.ts'
 import { sendJson } from '../server/request-context.ts'
+import { checkReleaserDraft } from './releaser-update.ts'
 import { draftService, draftUpdate, viewOfDraft } from './service-draft.ts'
 import { serviceSpecSchema } from './service-schema.ts'
+import { specOfUpdate } from './update-spec.ts'
 
 const requestSchema = z.strictObject({
   Spec: z.unknown(),
@@ -39,17 +42,31 @@ export const validateService: ApiHandler<'POST /mesh/services/validate'> = async
   const view = await context.linearizableView()
   const services = listObjects(view.catalog, 'service')
   const old = services.find((service) => service.body.Spec.Name === named.Name)
+  const { caller } = request
+  const scope = releaserScopeOf(view.catalog, caller)
+  if (scope !== null && !scope.owns(old?.body.Spec)) {
+    const why = `it may update only the existing services of ${scope.stacks.join(', ')}`
+    throw releaserRefusal(`create service ${named.Name}`, why)
+  }
+
   const id = old?.id ?? generateId(context.deps.random)
   const changed = new Set([id, ...body.ChangedServices])
   const freedPorts = services.flatMap((service) =>
     changed.has(service.id) ? (service.body.Endpoint.Ports ?? []) : [],
   )
-  const spec = await resolveServiceNetworks(context, view, named, old?.body.Spec, body.NewNetworks)
   const draftContext = { view, deps: context.deps, freedPorts }
-  const draft = old ? draftUpdate(old, spec, draftContext) : draftService(spec, draftContext)
+  const update = { caller, submitted: named, plannedNetworks: body.NewNetworks }
+  const draft = old
+    ? draftUpdate(old, (await specOfUpdate(context, view, { ...update, old })).spec, draftContext)
+    : draftService(
+        await resolveServiceNetworks(context, view, named, undefined, body.NewNetworks),
+        draftContext,
+      )
+  if (scope !== null && old !== undefined) checkReleaserDraft(old, draft)
+
   const service = viewOfDraft(id, draft)
   attachService(service, view)
-  checkTargets(spec.TaskTemplate.ContainerSpec)
+  checkTargets(named.TaskTemplate.ContainerSpec)
   checkPortClaims(service, changed, view)
   sendJson(request, 200, {})
 }

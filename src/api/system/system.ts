@@ -9,6 +9,7 @@ import { tasksOfNode } from '#model/task.ts'
 import type { ApiInfo, MeshInfo } from '#model/responses/system.ts'
 import { findPushedImage, manifestMediaType, manifestOf } from '#model/images/image.ts'
 import type { ApiWarning } from '#model/responses/warnings.ts'
+import { requireVisibleImage } from '../images/images.ts'
 import { specWarnings } from '../cluster/swarm-spec.ts'
 import { findCluster, renderCluster } from '../cluster/swarm.ts'
 import { mergedInfo, mergedVersion, sendPing } from './system-info.ts'
@@ -208,6 +209,7 @@ export const inspectDistribution: ApiHandler<'GET /distribution/{*}/json'> = asy
   const { engine, deps } = context
   // The push may have gone to another manager. Without a quorum, the local catalog must do.
   if (deps.node.leader().leader !== null) await context.linearizableView().catch(() => {})
+  requireVisibleImage(context, request)
   const pushed = findPushedImage(context.localView().catalog, reference)
   if (pushed !== undefined) {
     const size = manifestOf(pushed).length

@@ -19,7 +19,8 @@ import type { TrafficReport } from '#model/traffic/figures.ts'
 import { trafficReportSchema } from '#node/usage/traffic-reporter.ts'
 import { previewName } from '#wire/tables/route-table.ts'
 import { planWake } from '#model/traffic/sleep.ts'
-import { findService } from '../server/lookup.ts'
+import { releaserScopeOf } from '../auth/releaser-scope.ts'
+import { findRequestedService, findService } from '../server/lookup.ts'
 import { retryOnContention, type ApiContext, type ApiHandler } from '../server/api-context.ts'
 import { conflict } from '../server/api-error.ts'
 import type { ApiDeps } from '../server/deps.ts'
@@ -123,9 +124,13 @@ export const rebalanceService: ApiHandler<'POST /services/{}/rebalance'> = async
 /** `GET /services/{id}/traffic`. It is forwarded to the leader, which has the figures. */
 export const inspectTraffic: ApiHandler<'GET /services/{}/traffic'> = (context, request) => {
   context.requireManager()
-  if (context.forwardToLeader(request)) return
   const view = context.localView()
-  const service = findServiceView(view, request.reference)
+  // A follower may not know a new service yet, so only a releaser's service is resolved here.
+  const isConfined = releaserScopeOf(view.catalog, request.caller) !== null
+  const reference = isConfined ? findRequestedService(view, request).id : request.reference
+  if (context.forwardToLeader(request, `/services/${encodeURIComponent(reference)}/traffic`)) return
+
+  const service = findServiceView(view, reference)
   sendJson(request, 200, {
     Decisions: [],
     Missing: [],

@@ -11,19 +11,21 @@ declare module '../catalog-object.ts' {
 }
 
 /**
- * The roles of API users, from the least to the most privileged. Each role may do all that the
- * roles before it may.
+ * The roles of API users, from the least to the most privileged. From `reader` on, each role includes
+ * the roles before it. A releaser has its own list of routes, and is confined to its stacks.
  */
-export const userRoles = ['reader', 'deployer', 'admin'] as const
+export const userRoles = ['releaser', 'reader', 'deployer', 'admin'] as const
 export type UserRole = (typeof userRoles)[number]
 
 /**
  * The body of a catalog object of the kind `user`: one certificate. A renewed user has several,
- * with the same name and role. Times are RFC 3339.
+ * with the same name, role and stacks. Times are RFC 3339.
  */
 export interface User {
   readonly Name: string
   readonly Role: UserRole
+  /** The stacks of a releaser, sorted. Other roles have none. */
+  readonly Stacks?: readonly string[]
   /** The SHA-256 fingerprint of the certificate. */
   readonly Fingerprint: string
   readonly CreatedAt: string
@@ -62,12 +64,16 @@ export const latestUsersOf = (catalog: CatalogReader): User[] => [
 export const lifetimeMsOf = ({ CreatedAt, ExpiresAt }: User): number =>
   Date.parse(ExpiresAt) - Date.parse(CreatedAt)
 
+/** Returns the flags of `user add` that say what a user may do, such as `--role releaser --stack shop`. */
+export const roleFlagsOf = ({ Role, Stacks = [] }: Pick<User, 'Role' | 'Stacks'>): string =>
+  [`--role ${Role}`, ...Stacks.map((stack) => `--stack ${stack}`)].join(' ')
+
 /** Returns the command that gives a user a further certificate with the same lifetime. */
 export function renewalCommand(user: User): string {
   const minutes = Math.max(1, Math.round(lifetimeMsOf(user) / 60_000))
   const expiry = minutes % 1440 === 0 ? `${minutes / 1440}d` : formatGoDuration(minutes * 60_000)
   const flag = expiry === '365d' ? '' : ` --expiry ${expiry}`
-  return `meshctl user add ${user.Name} --role ${user.Role}${flag} -o NEW_FOLDER`
+  return `meshctl user add ${user.Name} ${roleFlagsOf(user)}${flag} -o NEW_FOLDER`
 }
 
 /** Returns the CA of users. It is undefined without users, and on a worker. */

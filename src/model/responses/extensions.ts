@@ -208,6 +208,8 @@ export interface CreatedUser extends ApiUser {
   readonly Managers: readonly string[]
   /** The user's earlier certificates, which stay valid. */
   readonly Earlier: readonly Pick<ApiUser, 'ID' | 'ExpiresAt'>[]
+  /** What a releaser will not be able to deploy. */
+  readonly Warnings?: readonly string[]
 }
 
 /** The audit entries of one node, or why they are missing. */

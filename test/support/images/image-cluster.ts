@@ -7,6 +7,7 @@ import { join } from 'node:path'
 import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { silentLog as log } from '#mesh/base/log.ts'
+import type { Caller } from '#api/server/deps.ts'
 import { MeshClient } from '#clients/api-client/mesh-client.ts'
 import { toJson } from '#model/catalog-object.ts'
 import type { Node } from '#model/docker.ts'
@@ -40,7 +41,7 @@ export interface ImageNode {
 }
 
 /** Starts the managers `n1` to `n3`, and the worker `n4`. All have an engine for amd64. */
-export async function startImageCluster() {
+export async function startImageCluster(caller: Caller = { kind: 'local' }) {
   await using scope = new AsyncDisposableStack()
   const root = scope.adopt(mkdtempSync(join(tmpdir(), 'images-')), (path) =>
     rmSync(path, { recursive: true, maxRetries: 5 }),
@@ -102,7 +103,7 @@ export async function startImageCluster() {
   assert.ok(n1 && n2 && n3 && n4)
   setRole(n4, 'worker')
   const overrides = { node: mesh, view: mesh.view, blobs: n1.blobs, clock, dialApi }
-  const api = scope.use(await startApi(overrides))
+  const api = scope.use(await startApi(overrides, { caller }))
   const client = scope.use(new MeshClient({ kind: 'unix', path: api.socketPath }))
   return Object.assign(scope.move(), {
     root,

@@ -53,6 +53,11 @@ export interface DeployedState {
    * The secrets and configs that the stack names. An external object that does not exist is absent.
    */
   readonly data: readonly DeployedData[]
+  /**
+   * The caller is a releaser, which sees only what its stacks use. An external object that is not
+   * listed may then exist, and the API refuses the service that adds it.
+   */
+  readonly isConfined?: boolean
 }
 
 /** What happens to one service of the stack. */
@@ -98,7 +103,7 @@ export function planDeployment(
         `the ${kind} ${name} has other content and is not part of this stack; declare it as external, or run \`meshctl ${kind} rotate ${name} FILE\``,
       )
     }
-    if (spec === null && stored === undefined) {
+    if (spec === null && stored === undefined && !state.isConfined) {
       diagnostics.error(
         at,
         `the external ${kind} ${name} does not exist; run \`meshctl ${kind} create ${name} FILE\``,
@@ -124,7 +129,9 @@ function isToBeCreated(
 ): boolean {
   const named = state.networks.filter(({ Name }) => Name === name)
   if (spec === null) {
-    if (!named.some(({ Scope }) => Scope === 'swarm') && !predefinedNetworks.includes(name)) {
+    const isKnown =
+      named.some(({ Scope }) => Scope === 'swarm') || predefinedNetworks.includes(name)
+    if (!isKnown && !state.isConfined) {
       diagnostics.error(
         at,
         `the external network ${name} does not exist in the cluster; run \`meshctl network create ${name}\``,

@@ -57,10 +57,11 @@ export async function deployStack(
       : await (await import('./build.ts')).buildAndPush(session, builds, wait)
 
   // Read the cluster, and pin the images.
-  const [services, networks, data] = await Promise.all([
+  const [services, networks, data, { Role }] = await Promise.all([
     readServices(session, loaded),
     client.call('GET /networks'),
     putData(session, loaded, { isDryRun: true }),
+    client.call('GET /mesh/whoami'),
   ])
   const members = services.filter(({ Spec }) => Spec.Labels?.[namespaceLabel] === loaded.name)
   const lastDeploy = lastDeployOf(members)
@@ -72,7 +73,7 @@ export async function deployStack(
     built,
   )
 
-  const state: DeployedState = { services, networks, data }
+  const state: DeployedState = { services, networks, data, isConfined: Role === 'releaser' }
   const diagnostics = new Diagnostics()
   const stack = await withExposedPorts(session, pinned, isDryRun, diagnostics)
   const plan = orFail(io, diagnostics, planDeployment(stack, state, { prunes }, diagnostics))

@@ -6,12 +6,17 @@ import { showAudit } from './audit.ts'
 import { addUser, listUsers, removeUsers } from './users.ts'
 
 const addHelp = `
-With the name and the role of an existing user, it issues a further certificate.
+A releaser can deploy its stacks again, and change what runs inside their services:
+the image's version, the environment, the command, and the content of secrets.
+Mounts, networks, ports, routes, labels and replicas stay as you deployed them.
+
+With the name, role and stacks of an existing user, it issues a further certificate.
 The earlier one stays valid until it expires or is removed by its ID.
 
 Examples:
-  meshctl user add ci --role deployer
-  meshctl user add ci --role deployer -o ci-renewed`
+  meshctl user add anna --role deployer
+  meshctl user add shop-ci --role releaser --stack shop
+  meshctl user add shop-ci --role releaser --stack shop -o shop-ci-renewed`
 
 /** Declares `meshctl user` with its subcommands, and `meshctl audit`. */
 export function addUserCommands(program: Command, withSession: WithSession): void {
@@ -22,6 +27,7 @@ export function addUserCommands(program: Command, withSession: WithSession): voi
     .addOption(
       new Option('--role <role>', 'What the user may do').choices(userRoles).makeOptionMandatory(),
     )
+    .option('--stack <name>', 'A stack that the releaser may deploy (can be repeated)', collect)
     .option('--expiry <duration>', 'Validity of the certificate', '365d')
     .option('-o, --output <folder>', 'Folder for ca.pem, cert.pem and key.pem (default: the name)')
     .option(

@@ -15,6 +15,7 @@ import { removeEach, type Session } from '../session/session.ts'
 
 interface AddFlags {
   readonly role: UserRole
+  readonly stack?: readonly string[]
   readonly expiry: string
   readonly output?: string
   readonly address?: readonly string[]
@@ -25,6 +26,13 @@ export async function addUser(session: Session, name: string, flags: AddFlags): 
   const { io, client } = session
   const seconds = Math.floor((parseGoDuration(flags.expiry, { allowDays: true }) ?? 0) / 1000)
   if (seconds < 1) throw invalidValue('--expiry', flags.expiry, 'write it as 90d or 12h')
+  // A manager that runs 1.0 would ignore the stacks, and issue a key for the whole cluster.
+  if ((flags.role === 'releaser') !== (flags.stack !== undefined)) {
+    throw usageError(
+      'only a releaser is confined to stacks, and it needs at least one',
+      'use --role releaser together with --stack NAME',
+    )
+  }
 
   const directory = flags.output ?? name.replaceAll('/', '_')
   const [caPath, certPath, keyPath] = ['ca', 'cert', 'key'].map((file) =>
@@ -49,8 +57,15 @@ export async function addUser(session: Session, name: string, flags: AddFlags): 
     throw fileError(`cannot write ${keyPath}`, error)
   }
 
-  const { role: Role, address: Hosts = [] } = flags
-  const request = { Name: name, Role, PublicKeyPem: publicKey, ValiditySeconds: seconds, Hosts }
+  const { role: Role, stack: Stacks = [], address: Hosts = [] } = flags
+  const request = {
+    Name: name,
+    Role,
+    Stacks,
+    PublicKeyPem: publicKey,
+    ValiditySeconds: seconds,
+    Hosts,
+  }
   const user = await client
     .call('POST /mesh/users/create', { body: request })
     .catch((error: unknown) => {
@@ -62,6 +77,7 @@ export async function addUser(session: Session, name: string, flags: AddFlags): 
   saveFile(caPath, user.CaCertificatePem, 'replace', 0o666)
   saveFile(certPath, user.CertificatePem, 'replace', 0o666)
   io.out(instructions(user, directory, Hosts))
+  for (const warning of user.Warnings ?? []) io.err(`warning: ${warning}\n`)
   await warnOfFirewalls(session, portOf(user.Managers))
 }
 
@@ -126,11 +142,18 @@ export async function listUsers({ io, client }: Session, flags: ListingOptions):
       CreatedAt: capitalize(`${humanDuration(io.nowMs() - Date.parse(user.CreatedAt))} ago`),
       ExpiresAt: leftMs > 0 ? `In ${humanDuration(leftMs)}` : 'Expired',
     }
-    return { fields: { ...user }, tableOverrides }
+    return { fields: { ...user, Stacks: user.Stacks?.join(', ') ?? '' }, tableOverrides }
   })
   printListing(
     io,
-    { Name: 'NAME', Role: 'ROLE', CreatedAt: 'CREATED', ExpiresAt: 'EXPIRES', ID: 'ID' },
+    {
+      Name: 'NAME',
+      Role: 'ROLE',
+      CreatedAt: 'CREATED',
+      ExpiresAt: 'EXPIRES',
+      ID: 'ID',
+      Stacks: 'STACKS',
+    },
     rows,
     flags,
   )

@@ -102,6 +102,8 @@ export interface PutData {
 export interface UserRequest {
   readonly Name: string
   readonly Role: UserRole
+  /** The stacks of a releaser. */
+  readonly Stacks?: readonly string[]
   readonly PublicKeyPem: string
   readonly ValiditySeconds: number
   /** Names and addresses to add to the managers' certificates. */

@@ -35,6 +35,7 @@ test('a role includes the lower roles, and no higher role', async () => {
     ]
   }
   assert.deepEqual(statuses, {
+    releaser: [200, 403, 403],
     reader: [200, 403, 403],
     deployer: [200, 404, 403],
     admin: [200, 404, 200],

@@ -12,11 +12,15 @@ import { userCaOf, userRoles, type UserRole } from '#model/cluster/user.ts'
 import { toJson } from '#model/catalog-object.ts'
 import { selfSigned } from '#test/support/acme/key-pairs.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
+import { userCallerOf } from '../user-caller.ts'
 
 type Route = (typeof routes)[number]
 
 /** The pieces of text that must stay with some roles, by their row in the page. */
 type Canaries = Readonly<Record<string, string>>
+
+/** The roles of which each includes the role before it. */
+const rankedRoles = userRoles.filter((role) => role !== 'releaser')
 
 const keyLine = (pem = ''): string => pem.split('\n')[2] ?? ''
 
@@ -136,7 +140,7 @@ async function addUsers(server: ApiServer): Promise<Map<UserRole, string>> {
   const { publicKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' })
   const PublicKeyPem = publicKey.export({ type: 'spki', format: 'pem' })
   const ids = new Map<UserRole, string>()
-  for (const Role of userRoles) {
+  for (const Role of rankedRoles) {
     const { json } = await server.call('POST', '/mesh/users/create', {
       Name: Role,
       Role,
@@ -182,7 +186,7 @@ test('each role reaches the routes and the credentials that the page lists, and 
   }
 
   const rolesOf = (group: readonly Route[]): string =>
-    userRoles.filter((role) => group.some((route) => lowestRoles.get(route) === role)).join(', ')
+    rankedRoles.filter((role) => group.some((route) => lowestRoles.get(route) === role)).join(', ')
   const actual = [...Map.groupBy(routes, resourceOf)].map(([resource, group]) => [
     resource,
     rolesOf(group.filter(({ method }) => method === 'GET')),
@@ -200,7 +204,44 @@ test('each role reaches the routes and the credentials that the page lists, and 
 
   const found = Object.entries(canaries).map(([name, text]) => [
     name,
-    ...userRoles.map((role) => (responses.get(role)?.includes(text) ? 'yes' : 'no')),
+    ...rankedRoles.map((role) => (responses.get(role)?.includes(text) ? 'yes' : 'no')),
   ])
   assert.deepEqual(found, tableOfPage('In a response'))
+})
+
+test('a releaser reaches only the routes that the page lists, and no credential outside its stack', async () => {
+  const caller = { kind: 'local' } as const
+  await using server = await startApi({}, { caller, nodes: ['n1'] })
+  const releaser = await userCallerOf(server, 'releaser')
+  const canaries = await plantCanaries(server)
+  const ids = ['service', 'task', 'config'].flatMap((kind) => server.mesh.view().catalog.list(kind))
+  Object.assign(caller, releaser)
+
+  const open = new Set<string>()
+  for (const route of routes) {
+    for (const path of pathsOf(route, ['canary', ...ids.map(({ id }) => id)])) {
+      const body = route.method === 'POST' ? '[' : ''
+      const { status, bytes } = await send(server, route.method, path, {}, body)
+      if (status !== 403) open.add(`${route.method} ${route.path}`)
+      const found = Object.values(canaries).filter((text) => decodedText(bytes).includes(text))
+      assert.deepEqual(found, [], path)
+    }
+  }
+  const documented = tableOfPage('Method').flatMap(([method, paths = '']) =>
+    paths.split(', ').map((path) => `${method} ${path.replaceAll('`', '')}`),
+  )
+  assert.deepEqual([...open].toSorted(), documented.toSorted())
+
+  for (const path of [
+    '/containers/json',
+    '/images/json',
+    '/volumes',
+    '/distribution/a/../../json',
+  ]) {
+    assert.equal((await send(server, 'GET', path, {})).status, 403, path)
+  }
+  const headers = { connection: 'Upgrade', upgrade: 'tcp' }
+  for (const path of ['/services', '/session', '/containers/a/attach']) {
+    assert.equal((await send(server, 'GET', path, { headers })).status, 403, path)
+  }
 })
