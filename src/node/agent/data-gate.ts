@@ -48,6 +48,11 @@ export class DataGate {
     this.#orphans.delete(taskId)
   }
 
+  /** Whether this node is no longer the home of one of the task's volumes, as after a failover. */
+  isOnFormerHome(task: TaskView): boolean {
+    return this.#volumes?.check(task).kind === 'stop'
+  }
+
   /** Whether a task may start, or continue if it has started. */
   checkStart(task: TaskView, mounts: readonly Mount[], hasStarted: boolean): DataCheck {
     if (mounts.length === 0) return ready

@@ -113,6 +113,8 @@ export class TaskController {
   readonly #overlays: TaskOverlays | null
   /** Aborted when the task is to stop, which ends its waits for overlay networks and responses. */
   readonly #wanted = new AbortController()
+  /** Resolved when this node is no longer the home of the task's volume, which ends a drain. */
+  readonly #homeChanged = Promise.withResolvers<void>()
   #listening: Pick<TaskRecord, 'listeningPorts'> = {}
   #ports: TaskPorts
   /** The task as the catalog has it now. */
@@ -221,6 +223,7 @@ export class TaskController {
 
   /** Passes the desired state to the machine, as far as the task's data allows it. */
   checkData(): void {
+    this.#checkHome()
     const task = this.#latest
     const hasStarted = compareTaskStates(this.#record?.state ?? task.state, 'starting') >= 0
     const check = task.isRunnable ? this.#deps.gate.checkStart(task, this.mounts, hasStarted) : null
@@ -238,6 +241,7 @@ export class TaskController {
 
   /** Stops and removes the task, because it was deleted from the catalog. */
   unassign(): void {
+    this.#checkHome()
     this.#wanted.abort()
     this.#step({ kind: 'unassigned' })
   }
@@ -319,6 +323,14 @@ export class TaskController {
     this.#creation.abort()
     for (const cancel of this.#timers) cancel()
     this.#timers.clear()
+  }
+
+  /**
+   * Lets a task on a former home stop without a drain, because each write that it confirms is lost. A
+   * planned move still drains, because it changes the home only after the task has ended.
+   */
+  #checkHome(): void {
+    if (this.#deps.gate.isOnFormerHome(this.#latest)) this.#homeChanged.resolve()
   }
 
   #step(input: TaskInput): void {
@@ -603,7 +615,7 @@ export class TaskController {
         this.#overlays?.drain(this.#task, this.#record?.pid ?? 0, deadlineMs),
         this.#sampleListening(),
       ])
-      await Promise.race([drains, timeout.expired])
+      await Promise.race([drains, timeout.expired, this.#homeChanged.promise])
     } catch (error) {
       this.#deps.log.warn({ task: this.id, error }, 'drain failed, stopping the task anyway')
     }

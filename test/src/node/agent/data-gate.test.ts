@@ -149,14 +149,27 @@ test('after a restart of the daemon, a task waits for an orphan on its volume', 
   assert.deepEqual(calls.slice(-2), ['stop c1', 'start c2'])
 })
 
-test('a node that sees another home stops its task, and keeps its copy', async () => {
+test('a node that sees another home stops its task without a drain, and keeps its copy', async () => {
   const fixture = await atHome()
   await fixture.assign('t1', kept())
   await fixture.setVolume('v1', { ...volume, Home: nodeId('n2'), Epoch: 3 })
-  await finishDrains(fixture)
   assert.equal(fixture.task('t1')?.state, 'shutdown')
   assert.deepEqual(fixture.engine.disk.volumes.get('data'), { data: 'rows', marker, proof })
 })
+
+for (const [state, stop] of Object.entries({
+  'is to shut down': (it: AgentFixture) => it.assign('t1', kept({ DesiredState: 'shutdown' })),
+  'was deleted': (it: AgentFixture) => it.withdraw('t1'),
+})) {
+  test(`a task that ${state} drains only while its node is the home`, async () => {
+    const fixture = await atHome()
+    await fixture.assign('t1', kept())
+    await stop(fixture)
+    assert.deepEqual([fixture.drains.length, verbs(fixture).includes('stop c1')], [1, false])
+    await fixture.setVolume('v1', { ...volume, Home: nodeId('n2'), Epoch: 3 })
+    assert.ok(verbs(fixture).includes('stop c1'))
+  })
+}
 
 test('an empty start sets the data aside once, when no container uses it', async () => {
   const fixture = await atHome()
