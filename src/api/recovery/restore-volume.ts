@@ -106,13 +106,16 @@ function requireLostHome(
 }
 
 /** Names the other volumes of the stack, whose data may no longer match after this restore. */
-function warnOfOtherVolumes({ catalog }: ClusterView, { group }: RestoreScope): string[] {
+function warnOfOtherVolumes(view: ClusterView, { group }: RestoreScope): string[] {
+  const { catalog } = view
+  const isFailover = group.volumes.some(({ home }) => home !== null && isNodeLost(view, home))
+  const cost = isFailover ? ', but also rolls back the volumes whose nodes are up' : ''
   const stacks = new Set(group.users.flatMap(({ service }) => stackOfService(service) ?? []))
   return [...stacks].flatMap((stack) => {
     const others = volumesOfStack(catalog, stack)
       .filter(({ id }) => !group.volumes.some((volume) => volume.id === id))
       .map(({ name }) => name)
     if (others.length === 0) return []
-    return `stack ${stack} also has ${listOf(others)}, whose data stays and may then not match; \`${restoreStackCommand(catalog, stack)}\` restores the whole stack`
+    return `stack ${stack} also has ${listOf(others)}, whose data stays and may then not match; \`${restoreStackCommand(catalog, stack)}\` restores the whole stack${cost}`
   })
 }

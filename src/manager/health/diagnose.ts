@@ -107,12 +107,14 @@ function joinConsequences(
   const byCause = Map.groupBy(findings, causeOf)
   return (byCause.get(undefined) ?? []).map((finding) => {
     const all = [finding, ...(byCause.get(finding) ?? [])]
+    const main = all.filter(({ hasMainRemedy }) => hasMainRemedy)
+    const advising = main.length > 0 ? [finding, ...main] : all
     return {
       ...finding,
       severity: all.some(isError) ? 'error' : 'warning',
       what: [...new Set(all.map(({ what, why }) => withCause(what, why)))].join('; meanwhile, '),
       why: '',
-      hint: [...new Set(all.map(({ hint }) => hint))].join('; or else, '),
+      hint: [...new Set(advising.map(({ hint }) => hint))].join('; or else, '),
     }
   })
 }

@@ -36,6 +36,7 @@ import {
 import { defaultHoldMs, liveRecordOf, maintenanceMs, undecided } from './condition.ts'
 import type { Condition, ManagerFacts, Verdict } from './condition.ts'
 import { replacedFiles } from './process-rules.ts'
+import { describeLostHome } from '../homes/lost-home.ts'
 import { engineFaultOf } from '../orchestrator/node-health.ts'
 
 const mebibyte = 2 ** 20
@@ -462,16 +463,22 @@ function checkClocks({ nodes, self }: Examination): Finding[] {
 }
 
 /**
- * Reports a node that is down, or cut off from the managers. A node that gets no catalog updates
- * stays Ready, but takes no tasks and has no vote.
+ * Reports a node that is down, or cut off from the managers, with the volumes that wait for it. A node
+ * that gets no catalog updates stays Ready, but takes no tasks and has no vote.
  */
-export function nodeDown({ observed }: ClusterView, node: NodeView): Condition[] {
-  const { id, name, state, message: why } = node
+export function nodeDown(view: ClusterView, node: NodeView): Condition[] {
+  const { observed } = view
+  const { id, name, state, message } = node
   const isCutOff =
     observed.contacts.get(id)?.isFollowing === false && diskFaultOf(observed, id) === undefined
   if (state !== 'down' && !isCutOff) return []
+
+  const lost = describeLostHome(view, id)
   const what = `node ${name} is ${state === 'down' ? 'down' : 'cut off from the managers'}`
-  const hint = `\`meshctl doctor\` names the cause; if the node is gone for good, run \`meshctl node rm ${name}\``
+  const why = [lost?.what, message].filter(Boolean).join('; ')
+  const hint =
+    lost?.hint ??
+    `\`meshctl doctor\` names the cause; if the node is gone for good, run \`meshctl node rm ${name}\``
   const holdMs = node.availability === 'drain' ? maintenanceMs : defaultHoldMs
   return [{ kind: 'node-down', id, subject: name, severity: 'error', what, why, hint, holdMs }]
 }

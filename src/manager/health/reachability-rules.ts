@@ -27,6 +27,7 @@ import {
 import { listOf, type Finding } from '#model/diagnosis/report.ts'
 import { nodeById, nodesOf } from '#model/node.ts'
 import { isPresent, presenceOf, type ClusterView } from '#model/observed.ts'
+import { describeLostHome } from '../homes/lost-home.ts'
 import { asArgument, distinct, explainedElsewhere, gapOf, groupBySuspect } from './check.ts'
 import type { DoctorCheck, NodeProblem, Reachability } from './check.ts'
 import { clusterPortRemedies } from './firewall-remedies.ts'
@@ -193,7 +194,8 @@ function findSilentNodes(
   const down = new Set<string>()
   for (const node of examination.nodes) {
     const received = byTarget.get(node.id) ?? []
-    const outage = node.result.kind === 'observed' ? null : explainOutage(node, received, view)
+    const outage =
+      node.result.kind === 'observed' ? null : explainOutage(node, received, examination)
     if (outage !== null) down.add(node.id)
 
     const isExplained =
@@ -376,8 +378,9 @@ const transitions: Readonly<Record<DaemonTransition, Finding>> = {
 function explainOutage(
   node: ExaminedNode,
   received: readonly ReceivedProbe[],
-  view: ClusterView,
+  examination: Examination,
 ): Finding | null {
+  const { view } = examination
   if (node.transition && node.result.kind === 'silent') return transitions[node.transition]
   // Only a running daemon gossips, whatever its ports say.
   if (isPresent(presenceOf(view.observed, nodeId(node.id)))) return null
@@ -387,7 +390,7 @@ function explainOutage(
       ? stoppedDaemon
       : outageOf(
           'it is outbound only, and has no connection to the cluster: the machine is off, meshd is stopped, or it cannot reach the managers',
-          'run `meshctl doctor` there; if it is gone for good, remove it with `meshctl node rm`',
+          adviseOnAbsence(examination, node, 'run `meshctl doctor` there'),
         )
   }
 
@@ -399,7 +402,11 @@ function explainOutage(
       ? stoppedDaemon
       : outageOf(
           'no response on any cluster port: the machine is off, or cut off from the network',
-          'start it, and check the firewalls of all nodes, also for a ban (`cscli decisions list`); if it is gone for good, remove it with `meshctl node rm`',
+          adviseOnAbsence(
+            examination,
+            node,
+            'start it, and check the firewalls of all nodes, also for a ban (`cscli decisions list`)',
+          ),
         )
   }
 
@@ -418,6 +425,21 @@ function explainOutage(
     'meshd accepts connections but does not respond: it is suspended, or the machine is overloaded',
     `check the load and free memory of the machine, ${readLog}, and restart meshd`,
   )
+}
+
+/**
+ * Returns the remedy for a machine that may be lost. `node rm` is refused on a worker, and does not help
+ * a volume that waits for the machine.
+ */
+function adviseOnAbsence(
+  { view, hasQuorum }: Examination,
+  { id }: ExaminedNode,
+  firstStep: string,
+): string {
+  const isWorker = hasQuorum === null
+  if (isWorker) return firstStep
+  const removal = `${firstStep}; if it is gone for good, remove it with \`meshctl node rm\``
+  return describeLostHome(view, id)?.hint ?? removal
 }
 
 function explainUnchecked(

@@ -1,7 +1,7 @@
 // The rules for kept volumes, and for their moves and restores.
 import { countOf, listOf, namesOf, type Finding } from '#model/diagnosis/report.ts'
 import { checkTransfers } from '#model/diagnosis/transfer-rules.ts'
-import { nodeById } from '#model/node.ts'
+import { nodeById, nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { servicesOf, type ServiceView } from '#model/service.ts'
 import { tasksOfService } from '#model/task.ts'
@@ -12,6 +12,7 @@ import { findImmovable, groupOf } from '#model/volumes/transfer-groups.ts'
 import { servicesOfVolume } from '#model/volumes/users.ts'
 import { findDataFault, volumesOf } from '#model/volumes/volume.ts'
 import { describeWait, findVolumeProblem } from '../homes/locate.ts'
+import { describeLostHome } from '../homes/lost-home.ts'
 import { scratchTransferPass } from '../orchestrator/dry-run/dry-run.ts'
 import { pickDestination } from '../transfers/destination.ts'
 import { gapOf, type DoctorCheck } from './check.ts'
@@ -26,7 +27,19 @@ export const volumesCheck: DoctorCheck = {
   needsManager: true,
   findings({ view, nowMs }) {
     const kept = keptVolumes(view)
-    const problems = kept.flatMap(({ Problems }) =>
+
+    // The volumes that wait for one node share a finding.
+    const summarized = new Set<string>()
+    const lostHomes = nodesOf(view.catalog).flatMap(({ id, name }): Finding[] => {
+      const lost = describeLostHome(view, id)
+      if (lost === null) return []
+      for (const volumeId of lost.volumeIds) summarized.add(volumeId)
+      const what = `without ${name}, ${lost.what}`
+      return [{ severity: 'error', nodes: [name], what, hint: lost.hint, hasMainRemedy: true }]
+    })
+
+    const others = kept.filter(({ ID }) => !summarized.has(ID))
+    const problems = others.flatMap(({ Problems }) =>
       Problems.map((it) => ({
         severity: it.Severity,
         nodes: it.Nodes,
@@ -35,10 +48,12 @@ export const volumesCheck: DoctorCheck = {
       })),
     )
     const crowded = servicesOf(view.catalog).flatMap((service) => membersOnOneNode(view, service))
-    return [...problems, ...checkTransfers(kept, nowMs), ...crowded].map((finding) => ({
-      ...finding,
-      followsOutage: finding.severity === 'error',
-    }))
+    return [...lostHomes, ...problems, ...checkTransfers(kept, nowMs), ...crowded].map(
+      (finding) => ({
+        ...finding,
+        followsOutage: finding.severity === 'error',
+      }),
+    )
   },
   gaps({ view, nodes }) {
     const silent = namesOf(nodes.filter(({ result }) => result.kind !== 'observed'))

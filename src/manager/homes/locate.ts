@@ -5,7 +5,9 @@ import type { ClusterView } from '#model/observed.ts'
 import { adviseRestore, describeCopy, fallbacksOf, restoreCommand } from '#model/volumes/advice.ts'
 import { suitsAll } from '#model/volumes/claims.ts'
 import { isNodeLost, isNodeStarting, listCopies } from '#model/volumes/copies.ts'
+import { adviseOnLostHome } from '#model/volumes/failover.ts'
 import { findLaterHome } from '#model/volumes/forced-recovery.ts'
+import { nodesOfOtherMembers } from '#model/volumes/members.ts'
 import { isUnrestored, restoreStackCommand } from '#model/volumes/stack-restore.ts'
 import { findDataFault, isHeld, type DataFault, type VolumeView } from '#model/volumes/volume.ts'
 import { awaitStartHint } from '#model/remedies.ts'
@@ -121,16 +123,16 @@ function locateOn(reader: HomeReader, volume: VolumeView, node: NodeView): Volum
       const reason = `volume ${name} is on ${node.name}, which is still starting`
       return wait('starting', reason, awaitStartHint)
     }
-    const hasRejoined = listCopies(reader, volume).some(
-      ({ Kind, Node }) => Kind === 'current' && Node === node.name,
-    )
-    const restart = hasRejoined ? '' : `start ${node.name} again; if it is lost, `
-    const hint = `${restart}${adviseRestore(reader, volume)}`
+    const hint = adviseOnLostHome(reader, volume, node)
     return wait('down', `volume ${name} is on ${node.name}, which is down`, hint)
   }
   if (node.availability !== 'drain') return { kind: 'node', node }
-  const hint = `meshctl volume move ${name} NODE, or meshctl node update --availability active ${node.name}`
   if (body.Transfer !== undefined) return held(name)
+
+  // A move by hand would probably put a member beside another member.
+  const isMember = nodesOfOtherMembers(reader, [volume]).size > 0
+  const activate = `meshctl node update --availability active ${node.name}`
+  const hint = isMember ? activate : `${moveHint(name)}, or ${activate}`
   const why = body.Drain === undefined ? '' : `; it was not moved: ${body.Drain.Reason}`
   return wait('drained', `volume ${name} is on ${node.name}, which is drained${why}`, hint)
 }

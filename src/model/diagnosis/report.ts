@@ -12,6 +12,11 @@ export interface Finding extends Problem {
    * part of the outage's finding.
    */
   readonly followsOutage?: boolean
+  /**
+   * The outage's finding omits the hints of its other consequences. While a database waits for its
+   * node, advice on its route or its overdue backup only distracts.
+   */
+  readonly hasMainRemedy?: boolean
 }
 
 /** A finding in a response. */

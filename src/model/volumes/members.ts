@@ -3,8 +3,12 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { memoize } from '../catalog-object.ts'
+import type { ClusterView } from '../observed.ts'
 import type { ServiceView } from '../service.ts'
+import { tasksOfService } from '../task.ts'
+import { isNodeLost } from './copies.ts'
 import { classifyMounts } from './mounts.ts'
+import { groupOf } from './transfer-groups.ts'
 import { maxExpandedSlots, servicesOfVolume } from './users.ts'
 import { volumesNamed, type VolumeView } from './volume.ts'
 
@@ -84,4 +88,23 @@ export function nodesOfOtherMembers(
     }
   }
   return taken
+}
+
+/**
+ * Says how many members run while the member with this volume does not, as in `db runs 2 of 3 replicas`.
+ * Null if the volume belongs to no member's task, or if no other member runs.
+ */
+export function describeRunningMembers(view: ClusterView, volume: VolumeView): string | null {
+  for (const { service, slot } of groupOf(view.catalog, volume).users) {
+    const members = membersOf(view, service)
+    const runningSlots = new Set(
+      tasksOfService(view.catalog, service.id)
+        .filter(({ isRunnable, state }) => isRunnable && state === 'running')
+        .filter(({ node }) => node !== null && !isNodeLost(view, node))
+        .map((task) => task.slot),
+    )
+    const { length } = members.filter((it) => it.slot !== slot && runningSlots.has(it.slot))
+    if (length > 0) return `${service.name} runs ${length} of ${members.length} replicas`
+  }
+  return null
 }

@@ -3,6 +3,7 @@ import type { ClusterView } from '../observed.ts'
 import { tasksOfService } from '../task.ts'
 import { adviseOnStray, restoreCommand } from './advice.ts'
 import { isNodeStarting, type VolumeCopy } from './copies.ts'
+import { describeRunningMembers } from './members.ts'
 import { wantsTasks, type VolumeUse } from './users.ts'
 import type { VolumeView } from './volume.ts'
 import { describeDuplicate, findWriterConflict, otherWritersOf } from './writers.ts'
@@ -128,9 +129,9 @@ function checkStart(
   const { kind, reason, hint: Remedy } = obstacle
   if (services.length > 0) {
     const names = services.map(({ name }) => name).join(', ')
-    return [
-      { Severity: 'error', Nodes, Problem: `${names} cannot start a task: ${reason}`, Remedy },
-    ]
+    const members = services.length === 1 ? describeRunningMembers(view, volume) : null
+    const effect = members ?? `${names} cannot start a task`
+    return [{ Severity: 'error', Nodes, Problem: `${effect}: ${reason}`, Remedy }]
   }
 
   // An unused volume can stay on a node that is away for a while.

@@ -7,6 +7,7 @@ import { nodeById, nodesOf, type NodeView } from '../node.ts'
 import type { ClusterView, VolumeRecord } from '../observed.ts'
 import { tasksOfService } from '../task.ts'
 import { listCopies, listPerNodeCopies, type VolumeCopy } from './copies.ts'
+import { failoverStateOf, type FailoverState } from './failover.ts'
 import { findProblems, type FindObstacle, type VolumeFinding } from './problems.ts'
 import { stackRestoreState } from './stack-restore.ts'
 import { reportTransfers, type TransferReport } from './transfer-report.ts'
@@ -44,6 +45,8 @@ export interface VolumeReport extends TransferReport {
   readonly State: 'in use' | 'unused' | 'moving' | 'waiting'
   /** The home has yet to take over the data that was chosen. */
   readonly IsSettingUp?: true
+  /** Whether it should be failed over. Only while its home is lost. A manager that runs 1.0 does not say. */
+  readonly Failover?: FailoverState
   /** What is wrong with the volume, errors first. */
   readonly Problems: readonly VolumeFinding[]
   /**
@@ -168,6 +171,7 @@ function reportHome(
   const verified = lastVerifiedOf(repositories)
   const Problems = findProblems(view, { volume, home: Home, uses, copies }, findObstacle)
   const hasError = Problems.some(({ Severity }) => Severity === 'error')
+  const Failover = failoverStateOf(view, volume)
   const stack = body.StackRestore?.Stack
   const awaitsStack = stack !== undefined && stackRestoreState(view.catalog, stack) !== 'ended'
 
@@ -175,6 +179,7 @@ function reportHome(
     ...report,
     ...((hasError || awaitsStack) && { State: 'waiting' }),
     ...(body.Setup !== undefined && { IsSettingUp: true }),
+    ...(Failover !== undefined && { Failover }),
     Problems,
     ...reportTransfers(view, volume),
     ID: id,

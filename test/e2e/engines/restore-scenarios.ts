@@ -105,7 +105,7 @@ export const databaseRestoreScenario: Scenario = {
   async run(fixture) {
     const [first] = fixture.machines
     const { database, content: rows } = saved ?? assert.fail()
-    const output = await ok(first, 'volume', 'restore', database.volume, '--yes')
+    const output = await ok(first, 'volume', 'restore', 'node/n3', '--yes')
     assert.match(output, /The backup of rows_data is .* old[^]*Restored rows_data on n[12]/)
     assert.equal(await database.content(first), rows)
     database.assertOneServer()

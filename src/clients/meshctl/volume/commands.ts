@@ -54,11 +54,13 @@ export function addVolumeCommands(program: Command, withSession: WithSession): v
     .addHelpText('after', '\nTo cancel a move, name the node that the volume is still on.')
     .action(withSession(moveVolumes))
 
-  withRestoreFlags(volume.command('restore <volume|stack>')).action(withSession(restoreVolume))
+  withRestoreFlags(volume.command('restore <volume|stack|node/NAME>')).action(
+    withSession(restoreVolume),
+  )
   // People look for it there too. It is the same command, so only the help of `backup` mentions it.
   const backup = program.commands.find((command) => command.name() === 'backup')
   if (backup !== undefined) {
-    withRestoreFlags(backup.command('restore <volume|stack>', { hidden: true })).action(
+    withRestoreFlags(backup.command('restore <volume|stack|node/NAME>', { hidden: true })).action(
       withSession(restoreVolume),
     )
   }
@@ -84,6 +86,7 @@ const withRestoreFlags = (command: Command): Command =>
     .addHelpText(
       'after',
       '\nIt shows its plan, with the age of the data, and asks first. The volumes of one task are restored together.\n' +
-        'A stack takes only --at TIME and --target. Its tasks stay stopped until all its volumes are restored;\nafter a failure, repeat the command.\n\n' +
-        'Examples:\n  meshctl volume restore shop\n  meshctl volume restore shop_data --at 3h\n  meshctl volume restore shop_data --from n2',
+        'A stack takes only --at TIME and --target. Its tasks stay stopped until all its volumes are restored;\nafter a failure, repeat the command.\n' +
+        'node/NAME fails over the volumes of a lost node, and takes the same flags as a stack. It leaves a replica\nwith a volume of its own alone while another replica runs.\n\n' +
+        'Examples:\n  meshctl volume restore shop\n  meshctl volume restore shop_data --at 3h\n  meshctl volume restore shop_data --from n2\n  meshctl volume restore node/n2',
     )

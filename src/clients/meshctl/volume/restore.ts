@@ -5,11 +5,13 @@ import { usageError } from '../session/command-error.ts'
 import { confirm, printWarnings, type Session } from '../session/session.ts'
 import { describeBackup, describeEffect, describeSources, warningsOf } from './describe-restore.ts'
 import { restoreMount, type RestoreFlags } from './restore-mount.ts'
+import { restoreNode } from './restore-node.ts'
 import { restoreStack } from './restore-stack.ts'
 import { waitForSetup, waitForTransfer } from './wait-transfer.ts'
 
 /**
- * Returns the volumes of a task or a stack to one of their copies, or restores one into a new volume.
+ * Returns the volumes of a task, a stack or a lost node to one of their copies, or restores one into a
+ * new volume.
  *
  * @throws CommandError if the operator does not confirm, or the transfer fails.
  */
@@ -18,6 +20,8 @@ export async function restoreVolume(
   reference: string,
   flags: RestoreFlags,
 ): Promise<void> {
+  const node = /^node\/(.+)/.exec(reference)?.[1]
+  if (node !== undefined) return await restoreNode(session, node, flags)
   if (await restoreMount(session, reference, flags, describeBackup)) return
   const { client, io } = session
   if ([flags.from, flags.at, flags.empty].filter(Boolean).length > 1) {

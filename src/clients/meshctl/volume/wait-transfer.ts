@@ -156,12 +156,13 @@ export async function waitForDrainedVolumes(session: Session, nodeId: string): P
   const all = await followVolumes(session, filters, (listed) => ofNode(listed).every(isSettled))
 
   for (const volume of ofNode(all)) {
-    const { Name, Home, NotMoved = 'the drain has ended', Services } = volume
+    const { Name, Home, NotMoved = 'the drain has ended', Services, Problems } = volume
     if (!isHere(volume)) io.out(`volume ${Name} is now on ${Home}\n`)
     else {
       const effect = withRemedy(
-        `${Services.join(', ')} waits for it`,
-        `meshctl volume move ${Name} NODE`,
+        `a task of ${Services.join(', ')} waits for it`,
+        Problems.find(({ Severity }) => Severity === 'error')?.Remedy ??
+          `meshctl volume move ${Name} NODE`,
       )
       io.err(`warning: volume ${Name} stays on ${Home}: ${asData(NotMoved)}; ${effect}\n`)
     }

@@ -79,5 +79,5 @@ test('a drain waits for the leader, and warns of a volume that stays', async () 
   await succeeded(cluster.createService('db', 'v1'))
   const args = ['node', 'update', '--availability', 'drain', 'n2']
   const { err } = await succeeded(runUntil(cluster, args, /^n2/, stay))
-  assert.match(err, /^warning: volume v1 stays on n2: it is too large; db waits for it/)
+  assert.match(err, /^warning: volume v1 stays on n2: it is too large; a task of db waits for it/)
 })

@@ -18,7 +18,10 @@ import {
 } from '#model/diagnosis/observations.ts'
 import { describeStatus, type Finding } from '#model/diagnosis/report.ts'
 import { transitionOf } from '#model/diagnosis/transition.ts'
+import { nodeById } from '#model/node.ts'
+import { HomeCluster } from '#test/src/manager/homes/home-cluster.ts'
 import { diagnose, examinationOf } from '#test/support/fakes/examination.ts'
+import { idOf } from '#test/support/fakes/fake-cluster.ts'
 
 const dayMs = 86_400_000
 const nowMs = 1000 * dayMs
@@ -35,6 +38,8 @@ interface Faults extends Partial<Examination> {
   readonly hanging?: readonly string[]
   readonly withoutVote?: string
   readonly size?: number
+  /** The ids of the nodes. The default is n1, n2 and so on. */
+  readonly ids?: readonly string[]
   readonly isBlocked?: (from: string, to: string, kind: ClusterPortKind) => boolean
   readonly dropsPackets?: (from: string, to: string) => boolean
   readonly results?: Readonly<Record<string, NodeResult>>
@@ -49,7 +54,7 @@ const errorIf = (isFailed = false) => (isFailed ? 'no response' : null)
 
 /** Diagnoses the nodes n1, n2 and so on, of which the first three are managers. */
 function reportOf({ size = 3, isBlocked, dropsPackets, ...faults }: Faults, checks = doctorChecks) {
-  const names = Array.from({ length: size }, (_, at) => `n${at + 1}`)
+  const names = faults.ids ?? Array.from({ length: size }, (_, at) => `n${at + 1}`)
   const observe = (self: string): NodeObservation => {
     const others = names.filter((name) => name !== self)
     const paths = others.map((node) => {
@@ -100,7 +105,8 @@ function reportOf({ size = 3, isBlocked, dropsPackets, ...faults }: Faults, chec
     const role = at < 3 ? 'manager' : 'worker'
     const state = { diskFault, diskPressure, transition: faults.transitions?.[name] }
     const isVoter = role === 'manager' && name !== faults.withoutVote
-    return { id: name, name, role, isVoter, isFollowing: true, ...state, result } as const
+    const shown = (faults.view && nodeById(faults.view.catalog, name)?.name) ?? name
+    return { id: name, name: shown, role, isVoter, isFollowing: true, ...state, result } as const
   })
   const caNotAfterMs = nowMs + 999 * dayMs
   const fields = { nowMs, nodes, caNotAfterMs, networks: ['net'], ...faults }
@@ -834,6 +840,27 @@ const waits = (node: string): Finding => {
   const what = `a task waits for ${node}`
   return { severity: 'error', nodes: [node], what, hint: 'move it', followsOutage: true }
 }
+
+test('the finding about a lost home names what waits, and has one remedy', () => {
+  const cluster = new HomeCluster()
+  cluster.deploy('db', { on: 'c' })
+  cluster.setMember('c', 'dead')
+  cluster.wait(60_000)
+  const lost = idOf('c')
+  const faults: Faults = {
+    view: cluster.view,
+    ids: [idOf('a'), idOf('b'), lost],
+    results: { [lost]: silent },
+    isBlocked: (_, to) => to === lost,
+  }
+  const checks = [...doctorChecks, checkOf('a', [], { findings: () => [waits('c')] })]
+  const [{ Problem, Remedy } = assert.fail()] = reportOf(faults, checks).Findings
+  assert.match(
+    Problem,
+    /^c: no response .* db waits for volume data \(no backup\).*a task waits for c/,
+  )
+  assert.match(Remedy, /^start c again, which loses nothing; if it is lost, [^;]*$/)
+})
 
 test('what follows from the outage of a node is part of its finding', () => {
   const checks = [...doctorChecks, checkOf('a', [], { findings: () => [waits('n3'), waits('n2')] })]

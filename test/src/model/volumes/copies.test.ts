@@ -85,13 +85,10 @@ test('the hint for a lost home names the newest copy first, and an empty start o
   lose(cluster, 'b')
   assert.match(
     problemsOf(cluster),
-    /start b again; if it is lost, meshctl volume restore data --empty/,
+    /start b again, which loses nothing; if it is lost, meshctl volume restore data --empty/,
   )
   addBackup(cluster, 3)
-  assert.match(
-    problemsOf(cluster),
-    /lost, meshctl volume restore data takes the backup on t3 [^;]*$/,
-  )
+  assert.match(problemsOf(cluster), /lost, switch it off and run meshctl volume restore node\/b\)$/)
   cluster.setRecord('a', 'data', { ...empty, folders: [old] })
   assert.match(problemsOf(cluster), /lost, [^;]*--from a\/old-[^;]*; otherwise .*--from 00000003/)
   lose(cluster, 'a')
@@ -137,7 +134,10 @@ describe('a home that is down', () => {
     cluster.showMarker('c', secret)
     lose(cluster, 'b')
     assert.deepEqual(cluster.homes, ['data@b'])
-    assert.match(problemsOf(cluster), /start b again; if it is lost, c has its data/)
+    assert.match(
+      problemsOf(cluster),
+      /start b again, which loses nothing; if it is lost, c has its data/,
+    )
   })
 })
 

@@ -1,0 +1,155 @@
+// The failover of a lost node's volumes, and where the members of a service go in a failover.
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { namespaceLabel, serviceByName } from '#model/service.ts'
+import { tasksOf } from '#model/task.ts'
+import { completeTransfer, failTransfer } from '#model/volumes/transfer-groups.ts'
+import { updateVolume, volumesOf } from '#model/volumes/volume.ts'
+import { meshctl } from '#test/support/fakes/fake-io.ts'
+import { snapshotOf, startCluster } from './backed-up-cluster.ts'
+
+/** Starts a cluster whose node n2 is down. Volumes have their home there, and services are in the stack `app`. */
+async function startWithLostNode() {
+  const cluster = await startCluster()
+  const { mesh, socketPath } = cluster.api
+  const catalog = () => mesh.view().catalog
+  cluster.addTarget('offsite')
+  mesh.setMember(cluster.node(1), 'dead')
+
+  async function addService(
+    Name: string,
+    sources: string[],
+    { Replicas = 1, hasBackups = true } = {},
+  ) {
+    const Mounts = sources.map((Source, at) => ({ Type: 'volume', Source, Target: `/${at}` }))
+    await cluster.api.call('POST', '/services/create', {
+      Name,
+      Labels: { [namespaceLabel]: 'app' },
+      TaskTemplate: { ContainerSpec: { Image: Name, Mounts } },
+      Mode: { Replicated: { Replicas } },
+    })
+    for (let slot = 1; slot <= Math.max(1, Replicas); slot++) {
+      for (const name of sources.map((it) => it.replace('{{.Task.Slot}}', String(slot)))) {
+        cluster.addVolume(name, Name)
+        if (hasBackups) cluster.addBackups('offsite', name, [snapshotOf('a', 2)])
+      }
+    }
+  }
+
+  /** Puts the volume of a member of `etcd` on the node with this index. */
+  function placeMember(Slot: number, at: number, { isRunning = true } = {}): void {
+    const volume = volumesOf(catalog()).find(({ name }) => name === `keys${Slot}`) ?? assert.fail()
+    const NodeID = cluster.node(at)
+    mesh.apply([updateVolume(volume, { ...volume.body, Home: NodeID })])
+    const Status = { State: 'running', Timestamp: new Date().toISOString() } as const
+    const { id } = serviceByName(catalog(), 'etcd') ?? assert.fail()
+    if (isRunning) mesh.putTask(`t${Slot}`, id, { Slot, NodeID, Status, DesiredState: 'running' })
+  }
+
+  /** Runs `volume restore`, and meanwhile does the work of the nodes and the leader. */
+  function restore(args: string, failing?: string) {
+    const onSleep = (): void => {
+      const now = new Date().toISOString()
+      for (const volume of volumesOf(catalog())) {
+        const { name, body } = volume
+        if (body.Transfer === undefined) continue
+        const ended =
+          name === failing
+            ? failTransfer(body, 'disk full', now)
+            : completeTransfer(catalog(), body, body.Transfer, now)
+        mesh.apply([updateVolume(volume, ended)])
+      }
+    }
+    return meshctl(socketPath, ['volume', 'restore', ...args.split(' ')], {
+      onSleep,
+      hasVirtualTime: true,
+    })
+  }
+
+  const namesOn = (at: number): string[] =>
+    cluster.volumes().flatMap(({ Name, Home }) => (Home === cluster.node(at) ? Name : []))
+  return { ...cluster, addService, placeMember, restore, namesOn }
+}
+
+const keys = ['keys{{.Task.Slot}}']
+
+test('one command fails over what waits for a node, and names what it leaves alone', async () => {
+  await using cluster = await startWithLostNode()
+  await cluster.addService('db', ['rows', 'log'])
+  await cluster.addService('web', ['files'])
+  await cluster.addService('wiki', ['pages'], { hasBackups: false })
+  await cluster.addService('stopped', ['old'], { Replicas: 0 })
+  await cluster.addService('etcd', keys, { Replicas: 3 })
+  cluster.placeMember(1, 0)
+  cluster.placeMember(3, 2)
+
+  const before = cluster.volumes()
+  const { out: plan, err } = await cluster.restore('node/n2')
+  assert.equal(plan.match(/^The backup of (rows|log|files) is 2 hours old/gm)?.length, 3, plan)
+  assert.match(plan, /keys2 is left alone, because another replica/)
+  assert.match(plan, /old is left alone, because no service/)
+  assert.match(plan, /pages is left alone, because it has no backup.*\n.*pages --empty/)
+  assert.equal(err.match(/Switch that machine off/g)?.length, 1)
+  assert.deepEqual(cluster.volumes(), before)
+
+  const done = await cluster.restore('node/n2 --yes')
+  assert.equal(done.code, 0, done.err)
+  assert.deepEqual(cluster.namesOn(1), ['pages', 'old', 'keys2'])
+  assert.match((await cluster.restore('node/n2 --yes')).err, /error: services still wait for pages/)
+})
+
+test('a volume that fails does not stop the others, and the repeated command restores only that volume', async () => {
+  await using cluster = await startWithLostNode()
+  await cluster.addService('db', ['rows'])
+  await cluster.addService('web', ['files'])
+  const { code, err } = await cluster.restore('node/n2 --yes', 'files')
+  assert.match(err, /disk full[^]*services still wait for files/)
+  assert.deepEqual([code, cluster.namesOn(1)], [1, ['files']])
+
+  const again = await cluster.restore('node/n2 --yes')
+  assert.doesNotMatch(again.out, /rows/)
+  assert.deepEqual([again.code, cluster.namesOn(1)], [0, []])
+})
+
+test('the volumes of a lost node are spread over the other nodes', async () => {
+  await using cluster = await startWithLostNode()
+  await cluster.addService('db', ['rows'])
+  await cluster.addService('web', ['files'])
+  const { mesh } = cluster.api
+  for (const { id, serviceId } of tasksOf(mesh.view().catalog)) {
+    mesh.putTask(id, serviceId, { NodeID: cluster.node(1) })
+  }
+  await cluster.restore('node/n2 --yes')
+  assert.deepEqual([cluster.namesOn(0).length, cluster.namesOn(2).length], [1, 1])
+})
+
+test('a node that is up, an unknown node and the flags of one volume are refused', async () => {
+  await using cluster = await startWithLostNode()
+  await cluster.addService('db', ['rows'])
+  assert.equal((await cluster.restore('node/n2 --yes --empty')).code, 2)
+  assert.equal((await cluster.restore('node/n9 --yes')).code, 3)
+  cluster.api.mesh.setMember(cluster.node(1), 'alive')
+  assert.equal((await cluster.restore('node/n2 --yes')).code, 4)
+  assert.deepEqual(cluster.namesOn(1), ['rows'])
+})
+
+test('a member is restored by its name, and joins another member only as a last resort', async () => {
+  await using cluster = await startWithLostNode()
+  await cluster.addService('etcd', keys, { Replicas: 3 })
+  cluster.placeMember(1, 0, { isRunning: false })
+  const apart = await cluster.restore('keys2 --yes')
+  assert.match(apart.out, /Restored keys2 on n3/)
+  assert.match(apart.err, /the whole stack, but also rolls back the volumes whose nodes are up/)
+
+  cluster.placeMember(2, 2)
+  const { out, err } = await cluster.restore('keys3 --yes')
+  assert.match(out, /Restored keys3 on n1/)
+  assert.match(err, /n1 has another replica of etcd/)
+})
+
+test('the restore of a stack gives two lost members different nodes', async () => {
+  await using cluster = await startWithLostNode()
+  await cluster.addService('etcd', keys, { Replicas: 2 })
+  const { out } = await cluster.restore('app')
+  assert.deepEqual(out.match(/n\d(?= becomes the home)/g)?.toSorted(), ['n1', 'n3'])
+})
