@@ -19,7 +19,7 @@ import { danglingReferences } from './reference-rules.ts'
 import { closedEdge, unreadyContainers } from './route-rules.ts'
 import { serviceConditions, type ServiceFacts } from './service-rules.ts'
 import { closedPorts } from './traffic-rules.ts'
-import { failingRequests } from './unserved-rules.ts'
+import { failingRequestVerdicts } from './unserved-rules.ts'
 import { lostVolumes, stuckTransfers } from './volume-rules.ts'
 
 /** The state that the leader's alert rules read. */
@@ -45,7 +45,7 @@ export function* clusterConditions(facts: ClusterFacts): Generator<Verdict[]> {
   yield danglingReferences(view.catalog)
   yield closedEdge(view)
   yield unreadyContainers(view)
-  yield failingRequests(view)
+  yield failingRequestVerdicts(facts)
   yield* serviceConditions(facts)
 }
 

@@ -20,7 +20,13 @@ import { describeBackend, httpRoutersOf } from '#model/stats/route-owners.ts'
 import { maxErrorAgeMs } from '#model/stats/serving.ts'
 import { tasksOfService } from '#model/task.ts'
 import { listTasks } from './check.ts'
-import { liveRecordOf, type Condition } from './condition.ts'
+import {
+  liveRecordOf,
+  undecided,
+  type Condition,
+  type HealthFacts,
+  type Verdict,
+} from './condition.ts'
 import { describeListeners, failingServices, judgeClosedPorts } from './service-rules.ts'
 
 /**
@@ -127,6 +133,25 @@ export function failingRequests(view: ClusterView, kind?: 'port' | 'route'): Con
       holdMs: failingHoldMs,
     }
   })
+}
+
+/**
+ * Returns the verdicts for the alerts about failing requests. An alert stays open while a node reports
+ * errors, also if the service has lost its last ready task. The report of a node that is down counts
+ * until the nodes that have taken over its clients can have their own.
+ */
+export function failingRequestVerdicts({ view, nowMs }: HealthFacts): Verdict[] {
+  const conditions = failingRequests(view)
+  const reported = new Set(
+    nodesOf(view.catalog)
+      .filter(
+        ({ state, updatedAtMs }) =>
+          state !== 'down' || Math.abs(nowMs - updatedAtMs) < failingHoldMs,
+      )
+      .flatMap(({ id }) => view.observed.nodes.get(id)?.failingBackends ?? []),
+  )
+  for (const { id } of conditions) reported.delete(id)
+  return [...conditions, ...Array.from(reported, (id) => undecided('requests-failing', id))]
 }
 
 /** Lists the hosts that the routes of a backend ask by forwardAuth. The rest of a URL may hold a token. */

@@ -201,6 +201,22 @@ test('a service that runs but keeps answering with errors is reported, and no un
   await expectEvents(cluster, /^Resolved: /)
 })
 
+test('failing requests are not resolved by the loss of the last ready task, the leader or their node', async () => {
+  const cluster = new NotifiedCluster()
+  cluster.addService('web')
+  await cluster.run(10)
+  patchRecord(cluster, 'n2', { failingBackends: [cluster.service('web').id] })
+  await cluster.run(60)
+  await expectEvents(cluster, /^Requests to service web keep failing$/)
+
+  patchTasks(cluster, { serving: false })
+  cluster.leader = 'n3'
+  await expectEvents(cluster)
+  cluster.stopDaemon('n2')
+  await expectEvents(cluster, /^Node n2 is down$/)
+  await expectEvents(cluster, /^Resolved: Requests/)
+})
+
 test("failing requests name their route's login server as a possible cause", async () => {
   const cluster = new NotifiedCluster()
   cluster.put('edge', edgeId, { ...defaultEdgeSettings, Enabled: true })
