@@ -157,7 +157,11 @@ export function readBackend(
       'is not supported for another server; define the service in the dynamic file, and name it as NAME@file'
     options.reject('loadbalancer.server.url', reason)
   }
-  options.ignore('loadbalancer.healthcheck')
+  if (options.skip('loadbalancer.healthcheck')) {
+    const reason =
+      'is not supported, and ignored, so a task that fails only this check gets requests'
+    options.warn('loadbalancer.healthcheck', reason)
+  }
   const isIdle = readWeight(options, 'loadbalancer.server.weight') === 0
   const port = options.port('loadbalancer.server.port') ?? defaultPort
   const settings = readBackendSettings(protocol, name, options)
