@@ -104,3 +104,7 @@ export const unreadableRemedy = (folder: string, id: string): string =>
 
 /** The advice for a node whose daemon does not know yet whether it can run a task. */
 export const awaitStartHint = 'wait until the node has started; if that takes minutes, see its log'
+
+/** The advice for a worker whose managers may all be lost. A worker has no state to continue from. */
+export const lostManagersHint =
+  'only if all managers are lost for good, run `meshctl swarm leave --force`, `meshctl swarm init` and `meshctl cluster recover` here; see "All managers are lost" in docs/backup.md'

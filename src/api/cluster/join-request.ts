@@ -9,6 +9,7 @@ import { caConfigOf } from '#model/cluster/ca-rotation.ts'
 import { clusterOf } from '#model/cluster/cluster.ts'
 import { defaultClusterSpec, type NewCluster } from '#model/cluster/mesh-policy.ts'
 import type { Cluster } from '#model/docker.ts'
+import { lostManagersHint } from '#model/remedies.ts'
 import { retryOnContention, type ApiContext, type ApiHandler } from '../server/api-context.ts'
 import { badRequest, unavailable, type ApiError } from '../server/api-error.ts'
 import { anyCase, decode } from '../server/decode.ts'
@@ -175,7 +176,7 @@ export const reinitSwarm: ApiHandler<'POST /swarm/init'> = async (context, reque
   const init = parseInitRequest(await readJson(request.req))
   if (init.ForceNewCluster !== true) throw alreadyMemberError()
   requireLocalCaller(request, 'recover the cluster')
-  context.requireManager()
+  context.requireManager(lostManagersHint)
   sendJson(request, 200, await context.deps.membership.recover(init))
 }
 

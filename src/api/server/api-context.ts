@@ -123,9 +123,10 @@ export class ApiContext {
   /**
    * Checks that this node is a manager.
    *
+   * @param otherwise - Further advice for the hint.
    * @throws ApiError 503 `api/not-a-manager` on a worker. The hint lists the managers.
    */
-  requireManager(): void {
+  requireManager(otherwise?: string): void {
     if (this.isManager) return
     const managers = managersOf(this.localView().catalog).map(({ body }) => apiAddress(body))
     throw new ApiError({
@@ -133,7 +134,7 @@ export class ApiContext {
       code: 'api/not-a-manager',
       what: 'This node is not a swarm manager',
       why: 'a worker serves only its own state and its own engine',
-      hint: `run the command on a manager. Managers: ${managers.join(', ') || 'none known'}`,
+      hint: `run the command on a manager. Managers: ${managers.join(', ') || 'none known'}${otherwise ? `; ${otherwise}` : ''}`,
     })
   }
 

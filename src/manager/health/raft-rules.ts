@@ -8,6 +8,7 @@ import {
 import { countOf, listOf, namesOf, type Finding } from '#model/diagnosis/report.ts'
 import { managersOf } from '#model/node.ts'
 import { isPresent, presenceOf } from '#model/observed.ts'
+import { lostManagersHint } from '#model/remedies.ts'
 import { explainedElsewhere, gapOf, mergeProblems, skippedOnWorker } from './check.ts'
 import type { DoctorCheck, NodeProblem, Reachability } from './check.ts'
 import type { Condition, ManagerFacts } from './condition.ts'
@@ -113,12 +114,16 @@ const stalled = (nodes: readonly string[]): Finding => ({
  */
 function noQuorum(total: number, missing: readonly string[], isWorker: boolean): Finding {
   const cause = missing.length > 0 ? `missing: ${listOf(missing)}` : 'they have elected no leader'
+  const workerStep =
+    missing.length === total
+      ? `start ${listOf(missing)}; ${lostManagersHint}`
+      : 'run `meshctl doctor` on a manager'
   return {
     severity: 'error',
     nodes: missing,
     what: `${isWorker ? 'this worker reaches' : 'there is'} no quorum, which needs ${quorumOf(total)} of ${countOf(total, 'manager')} (${cause}); services keep running, but nothing can be changed or rescheduled${isWorker ? ' on it' : ''}`,
     hint: isWorker
-      ? "check this node's own network and firewall, and run `meshctl doctor` on a manager"
+      ? `check this node's own network and firewall, and ${workerStep}`
       : 'run `meshctl doctor` on another manager, because this one may be cut off from the rest; bring the managers back and connect them; only if they are lost for good, run `meshctl swarm init --force-new-cluster` on one that is left',
   }
 }

@@ -1,5 +1,6 @@
 // `cluster recover`: the state and then every volume of a lost cluster.
 import { countOf } from '#model/diagnosis/report.ts'
+import { imageTitle } from '#model/images/report.ts'
 import type {
   LostMount,
   LostVolume,
@@ -83,6 +84,9 @@ export async function recoverCluster(
   const { Mounts = [], Warnings = [] } = done
   printWarnings(session, { Warnings: Warnings.filter((it) => !plan.Warnings?.includes(it)) })
   await repeat(() => warnOfMounts(session, Mounts))
+  // Before the volumes, because the wait for a task without its image takes minutes.
+  const pushAgain = await repeat(() => describeMissingImages(session))
+  printWarnings(session, { Warnings: pushAgain })
 
   // Restore the data. A volume that fails does not stop the others.
   const lost = done.Volumes.filter(({ FoundOn, NeedsAdoption }) => !FoundOn || NeedsAdoption)
@@ -98,7 +102,10 @@ export async function recoverCluster(
   await restoreVolumes(session, lost, plan, at, fail)
 
   if (failures.length === 0) {
-    return io.out('The cluster is recovered. Users of remote access must be added again.\n')
+    const images = pushAgain.length > 0 ? ', except for the images named above' : ''
+    return io.out(
+      `The cluster is recovered${images}. Users of remote access must be added again.\n`,
+    )
   }
   for (const { error } of failures) io.err(formatError(error))
   throw new CommandError(exitCodes.error, {
@@ -106,6 +113,20 @@ export async function recoverCluster(
     why: 'see above; the services of these volumes wait',
     hint: 'remove the cause and repeat this command, or use `meshctl volume restore`',
   })
+}
+
+/** Returns a warning that names the pushed images which no manager has, or no warning. */
+async function describeMissingImages({ client }: Session): Promise<string[]> {
+  const images = await client.call('GET /mesh/images', { query: { copies: true } })
+  const names = images
+    .filter(
+      ({ IsTagged, Services, Copies }) => (IsTagged || Services.length > 0) && !Copies?.IsAvailable,
+    )
+    .map(imageTitle)
+  if (names.length === 0) return []
+  return [
+    `backups hold no images, so push these again with \`meshctl image push\` or \`meshctl stack deploy --build\`: ${[...new Set(names)].join(', ')}`,
+  ]
 }
 
 /**

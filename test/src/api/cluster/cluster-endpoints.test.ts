@@ -395,6 +395,8 @@ test('a worker serves the system endpoints, and names the managers for all other
     }
   }
   assert.equal((await server.call('POST', '/services/create', webSpec)).status, 503)
+  const forced = await server.call('POST', '/swarm/init', { ForceNewCluster: true })
+  assert.match(errorTextOf(forced.json), /swarm leave --force.*swarm init.*cluster recover/)
 })
 
 test('rejects a peer that is not in the catalog', async () => {

@@ -116,6 +116,30 @@ test('a recovery goes on when the leader is lost between its writes', async () =
   assert.equal(backupTargetsOf(cluster.catalog()).length, 1)
 })
 
+test('a recovery names the pushed images, which no backup holds', async () => {
+  await using cluster = await loseCluster(async ({ api }) => {
+    const Digest = `sha256:${'1'.repeat(64)}`
+    const Platform = { os: 'linux', architecture: 'amd64' }
+    const body = {
+      Name: 'shop:1',
+      Digest,
+      Config: { Digest, Size: 2 },
+      Layers: [],
+      Platform,
+      PushedAt: new Date().toISOString(),
+    }
+    api.mesh.apply([
+      { kind: 'create', object: { kind: 'image', id: Digest, claims: [], body } },
+      { kind: 'create', object: { kind: 'image-tag', id: body.Name, claims: [], body } },
+    ])
+  })
+  const record = { exists: true, hasData: true, marker: { id: cluster.volumeId, epoch: 3 } }
+  cluster.api.mesh.volumes.set(cluster.node(1), new Map([['data', record]]))
+  const { out, err } = await cluster.meshctl('cluster', 'recover', Address, '--yes')
+  assert.match(err, /push these again .*: shop:1$/m)
+  assert.match(out, /The cluster is recovered, except for the images/)
+})
+
 test('a copy that has survived on a node wins over the backup', async () => {
   await using cluster = await loseCluster()
   const record = { exists: true, hasData: true, marker: { id: cluster.volumeId, epoch: 3 } }

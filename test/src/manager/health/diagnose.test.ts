@@ -755,6 +755,23 @@ test('a row alone gives a check its status, its summary and its place among the 
   )
 })
 
+test('a worker that reaches no manager names the way to a new cluster, and no `node rm`', () => {
+  const skipped = { kind: 'skipped' } as const
+  const worker = {
+    size: 4,
+    self: 'n4',
+    hasQuorum: null,
+    results: { n1: skipped, n2: skipped, n3: skipped },
+  }
+  const remediesOf = (reached: string): string =>
+    reportOf({ ...worker, isBlocked: (_, to) => to !== reached })
+      .Findings.map(({ Remedy }) => Remedy)
+      .join()
+  assert.match(remediesOf('none'), /swarm leave --force.*swarm init.*cluster recover/)
+  assert.doesNotMatch(remediesOf('none'), /node rm|on a manager/)
+  assert.doesNotMatch(remediesOf('n1'), /swarm leave/)
+})
+
 test('a worker skips the checks that need a manager', () => {
   const checks = [checkOf('a', ['error'], { needsManager: true })]
   assert.equal(diagnose(checks, examinationOf()).Status, 'error')
