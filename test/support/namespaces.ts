@@ -115,6 +115,15 @@ export class Lan implements Disposable {
     ip('-n', name, 'link', 'set', 'eth0', 'address', /ether (\S+)/.exec(link)?.[1] ?? '')
   }
 
+  /** Puts the test's own network namespace on the LAN, so that the hosts reach the test's servers. */
+  attachTest(address: string): void {
+    const wire = this.wire.name
+    ip('link', 'add', 'lan0', 'type', 'veth', 'peer', 'name', 'port1', 'netns', wire)
+    ip('-n', wire, 'link', 'set', 'port1', 'master', 'br0', 'up')
+    ip('addr', 'add', `${address}/24`, 'dev', 'lan0')
+    ip('link', 'set', 'lan0', 'up')
+  }
+
   /** Creates a namespace that is not on the LAN, and is deleted with it. */
   addNamespace(name: string): LanHost {
     ip('netns', 'add', name)

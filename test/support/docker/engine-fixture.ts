@@ -194,6 +194,12 @@ export class EngineFixture implements AsyncDisposable {
     return this.#parts.registries
   }
 
+  /** The machines' network. Only a fixture with engines has it. */
+  get lan(): Lan {
+    assert.ok(this.#parts.lan)
+    return this.#parts.lan
+  }
+
   /** Only a fixture with engines has this machine. */
   get outside(): OutsideHost {
     assert.ok(this.#parts.outside)
@@ -259,8 +265,7 @@ export class EngineFixture implements AsyncDisposable {
 
   /** Drops all packets from and to the machine for this long. Its link stays up. */
   async silence(machine: Machine, durationMs: number): Promise<void> {
-    const { lan } = this.#parts
-    assert.ok(lan)
+    const { lan } = this
     const number = this.machines.indexOf(machine) + 1
     lan.setSilent(number, true)
     await sleep(durationMs)
@@ -275,8 +280,7 @@ export class EngineFixture implements AsyncDisposable {
 
   /** Pulls or plugs in the machine's cable. Only a fixture with engines has cables. */
   setPlugged(machine: Machine, isPlugged: boolean): void {
-    assert.ok(this.#parts.lan)
-    this.#parts.lan.setPlugged(this.machines.indexOf(machine) + 1, isPlugged)
+    this.lan.setPlugged(this.machines.indexOf(machine) + 1, isPlugged)
   }
 
   async powerOn(machine: Machine): Promise<void> {

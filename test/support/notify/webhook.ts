@@ -1,4 +1,4 @@
-// A receiver of notifications on loopback.
+// A receiver of notifications, by default on loopback.
 import assert from 'node:assert/strict'
 import { createHmac } from 'node:crypto'
 import { once } from 'node:events'
@@ -27,7 +27,10 @@ export interface TestWebhook extends Disposable {
 }
 
 /** Starts a receiver. The body of each response repeats the URL. */
-export async function startWebhook(tls?: { cert: string; key: string }): Promise<TestWebhook> {
+export async function startWebhook(
+  tls?: { cert: string; key: string },
+  host = '127.0.0.1',
+): Promise<TestWebhook> {
   const requests: WebhookRequest[] = []
   const handle: RequestListener = (req, res) => {
     void text(req).then((body) => {
@@ -36,11 +39,11 @@ export async function startWebhook(tls?: { cert: string; key: string }): Promise
     })
   }
   const server = tls ? createTlsServer(tls, handle) : createServer(handle)
-  await once(server.listen(0, '127.0.0.1'), 'listening')
+  await once(server.listen(0, host), 'listening')
   const { port } = server.address() as AddressInfo
   const webhook: TestWebhook = {
     port,
-    url: `${tls ? 'https://localhost' : 'http://127.0.0.1'}:${port}/MARKER?token=MARKER`,
+    url: `${tls ? 'https://localhost' : `http://${host}`}:${port}/MARKER?token=MARKER`,
     requests,
     status: 200,
     events: () => requests.flatMap(({ body }) => (JSON.parse(body) as NotifyMessage).events),

@@ -1,4 +1,4 @@
-// PostgreSQL clients that write without pause, and record each write that the server confirms.
+// Database clients that write without pause, and record each write that the server confirms.
 import assert from 'node:assert/strict'
 import { on } from 'node:events'
 import type { Socket } from 'node:net'
@@ -8,6 +8,17 @@ import { eventually, waitFor } from '../eventually.ts'
 /** Opens a connection to the server by one path, such as the published port of one node. */
 export type DialServer = () => Promise<Socket>
 
+/** A connection on which a client runs statements. */
+export interface SqlSession extends Disposable {
+  /** Returns the first column of each row, once the transaction is committed. */
+  query(sql: string): Promise<string[]>
+}
+
+/** Starts the server's protocol on a new connection. */
+type OpenSession = (socket: Socket) => SqlSession | Promise<SqlSession>
+
+const openPostgres: OpenSession = (socket) => PostgresConnection.open(socket)
+
 const pauseMs = 25
 const queryTimeoutMs = 10_000
 /** The longest that a server may be away. It covers a recovery on an overloaded machine. */
@@ -16,6 +27,7 @@ const outageTimeoutMs = 120_000
 /** Inserts distinct numbers into the table `ledger`, on one connection for each path. */
 export class Ledger implements AsyncDisposable {
   readonly #paths: readonly DialServer[]
+  readonly #open: OpenSession
   readonly #confirmed: { readonly id: number; readonly atMs: number }[] = []
   readonly #countByPath: number[]
   readonly #writers: Promise<unknown>
@@ -23,7 +35,8 @@ export class Ledger implements AsyncDisposable {
   #lastError: unknown
   #isStopped = false
 
-  constructor(paths: readonly DialServer[], firstId = 1) {
+  constructor(paths: readonly DialServer[], firstId = 1, open: OpenSession = openPostgres) {
+    this.#open = open
     this.#paths = paths
     this.#nextId = firstId
     this.#countByPath = paths.map(() => 0)
@@ -51,7 +64,11 @@ export class Ledger implements AsyncDisposable {
   /** Asserts that the server has every write that was confirmed so far. */
   async assertComplete(): Promise<void> {
     const expected = this.#confirmed.map(({ id }) => id)
-    const rows = await queryServer(this.#paths[0] as DialServer, 'select id from ledger')
+    const rows = await queryServer(
+      this.#paths[0] as DialServer,
+      'select id from ledger',
+      this.#open,
+    )
     const stored = new Set(rows.map(Number))
     const lost = expected.filter((id) => !stored.has(id))
     assert.equal(lost.length, 0, `${lost.length} of ${expected.length} confirmed writes are lost`)
@@ -71,7 +88,7 @@ export class Ledger implements AsyncDisposable {
   async #write(dial: DialServer, path: number): Promise<void> {
     while (!this.#isStopped) {
       try {
-        using connection = await PostgresConnection.open(await dial())
+        using connection = await this.#open(await dial())
         while (!this.#isStopped) {
           const id = this.#nextId++
           await connection.query(`insert into ledger values (${id})`)
@@ -88,9 +105,13 @@ export class Ledger implements AsyncDisposable {
 }
 
 /** Runs statements, and repeats them until the server responds. Returns the first column of each row. */
-export function queryServer(dial: DialServer, sql: string): Promise<string[]> {
+export function queryServer(
+  dial: DialServer,
+  sql: string,
+  open: OpenSession = openPostgres,
+): Promise<string[]> {
   const attempt = async (): Promise<string[]> => {
-    using connection = await PostgresConnection.open(await dial())
+    using connection = await open(await dial())
     return await connection.query(sql)
   }
   return eventually(attempt, outageTimeoutMs, 500)
@@ -103,7 +124,7 @@ const int32 = (value: number): Buffer => {
 }
 
 /** The simple query flow of PostgreSQL's protocol 3.0, for a server that asks for no password. */
-class PostgresConnection implements Disposable {
+class PostgresConnection implements SqlSession {
   readonly #socket: Socket
   readonly #chunks: AsyncIterator<Buffer[]>
   #unread: Buffer = Buffer.alloc(0)
@@ -125,7 +146,6 @@ class PostgresConnection implements Disposable {
     return connection
   }
 
-  /** Returns the first column of each row, once the transaction is committed. */
   query(sql: string): Promise<string[]> {
     return this.#exchange('Q', Buffer.from(`${sql}\0`))
   }
