@@ -14,7 +14,7 @@ const signWith = (fingerprint: string, ...args: string[]): Promise<string> =>
 /**
  * Returns the public part of a key, in ASCII armor.
  *
- * @throws Error if gpg cannot sign with the key, so that a build fails at its start.
+ * @throws Error if gpg cannot sign with the key, or if the key expires, so that a build fails at its start.
  */
 export async function exportSigningKey(fingerprint: string): Promise<string> {
   try {
@@ -25,7 +25,25 @@ export async function exportSigningKey(fingerprint: string): Promise<string> {
     throw new Error(`gpg cannot sign with this key\nwhy: ${why}\ntry: ${hint}`, { cause })
   }
 
+  if (await hasExpiry(fingerprint)) {
+    const why =
+      'machines keep their copy of the key, and would refuse every download from that day on'
+    const hint = `gpg --quick-set-expire ${fingerprint} never, and the same with '*' added for the subkeys`
+    throw new Error(`this key expires\nwhy: ${why}\ntry: ${hint}`)
+  }
+
   return gpg('--armor', '--export-options', 'export-minimal', '--export', fingerprint)
+}
+
+/** Whether the primary key, or a subkey that can sign, will expire. GnuPG's `doc/DETAILS` has the columns. */
+async function hasExpiry(fingerprint: string): Promise<boolean> {
+  const listing = await gpg('--with-colons', '--list-keys', fingerprint)
+  return listing.split('\n').some((line) => {
+    const { 0: type, 1: validity, 6: expiry, 11: uses = '' } = line.split(':')
+    const isRevokedOrExpired = validity === 'r' || validity === 'e'
+    const isNeeded = type === 'pub' || (type === 'sub' && uses.includes('s'))
+    return isNeeded && !isRevokedOrExpired && expiry !== ''
+  })
 }
 
 /** Returns the text of a file inside a signature. */

@@ -21,6 +21,7 @@ import { outputOf, succeeded } from '#test/support/meshctl.ts'
 import { inRunnerNetwork } from '#test/support/namespaces.ts'
 import { architecture, documentedCommands } from '#test/support/package/documents.ts'
 import { versionAfter } from '#test/support/package/next-release.ts'
+import { ReleaseKey } from '#test/support/package/release-key.ts'
 import { oldestNode, unpackNode } from '#test/support/package/stock-node.ts'
 
 const server = '198.18.61.254:8000'
@@ -64,6 +65,8 @@ describe('a published release', { skip }, () => {
   const scope = new AsyncDisposableStack()
   let lan: DebianLan
   let folder = ''
+  let releaseKey: ReleaseKey
+  let publisherHome = ''
   let key = ''
   let otherKey = ''
   const h = (number: number): DebianHost => lan.hosts[number - 1] as DebianHost
@@ -71,7 +74,7 @@ describe('a published release', { skip }, () => {
   const onLaptop = async (script: string) => console.log(await h(3).run(`exec 2>&1; ${script}`))
 
   function asPublisher(script: string): Promise<ProgramOutput> {
-    const options = { env: { GNUPGHOME: lan.dir }, timeoutMs: 1_200_000 }
+    const options = { env: { GNUPGHOME: publisherHome }, timeoutMs: 1_200_000 }
     return runProgram('env', inRunnerNetwork('sh', '-ec', script), options)
   }
 
@@ -120,8 +123,9 @@ describe('a published release', { skip }, () => {
   before(async () => {
     lan = scope.use(new DebianLan())
     folder = join(lan.dir, 'www/meshd')
-    scope.defer(async () => void (await asPublisher('gpgconf --kill all')))
-    key = await createKey('publisher')
+    releaseKey = scope.use(new ReleaseKey())
+    publisherHome = await releaseKey.follow('The key')
+    key = (await releaseKey.fingerprints())[0] ?? ''
     otherKey = await createKey('intruder')
     await Promise.all([
       succeeded(publish(first)),
@@ -167,11 +171,11 @@ describe('a published release', { skip }, () => {
 
     // The laptop has no gpg.
     const script = `export GNUPGHOME=$(mktemp -dp .); echo no-autostart >$GNUPGHOME/gpg.conf
-      ${documented('SECURITY.md', 'Verifying a release', first)}`
+      ${documented('SECURITY.md', 'Verifying a release', first).replaceAll('FILE', `meshctl-${first}.tgz`)}`
     const { stdout, stderr } = await succeeded(
       runProgram('env', ['-C', lan.share, 'sh', '-ec', script]),
     )
-    assert.ok(stderr.includes(key), stderr)
+    assert.ok(stderr.replaceAll(' ', '').includes(key), stderr)
     assert.equal(stdout, `meshctl-${first}.tgz: OK\n`)
   })
 
@@ -213,8 +217,9 @@ describe('a published release', { skip }, () => {
     }
   })
 
-  test('apt upgrade brings the patch release and not the next minor release, without a failed request', async () => {
+  test('apt upgrade brings a patch that the spare subkey has signed, and not the next minor release, without a failed request', async () => {
     await assertRefused(publish(first), /has \S+ already/)
+    publisherHome = await releaseKey.follow('After a leak of the key')
     await Promise.all([patch, nextMinor].map((version) => succeeded(publish(version))))
 
     await assertNoRequestFails(async () => {
@@ -227,6 +232,9 @@ describe('a published release', { skip }, () => {
     })
     const offered = "apt-cache madison meshd | cut -d'|' -f2 | xargs"
     assert.deepEqual(await onNodes(offered), Array(2).fill(`${patch} ${first}`))
+
+    const revokingKey = readFileSync(join(folder, 'meshd.asc'), 'utf8').trim()
+    assert.deepEqual(await onNodes('cat /etc/apt/keyrings/meshd.asc'), [revokingKey, revokingKey])
   })
 
   test('the client of the next minor release upgrades the nodes, and apt follows that release', async () => {
