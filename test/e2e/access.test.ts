@@ -318,3 +318,24 @@ test('ssh:// reaches the socket over one connection', async (t) => {
   })
   await renewLogin({ kind: 'ssh', ...address })
 })
+
+test('removing all users replaces their CA on every manager', async () => {
+  const [first, second] = nodes
+  const caOf = (user: string) => readFileSync(join(dir, user, 'ca.pem'), 'utf8')
+  await ok(second, 'user', 'add', 'intruder', '--role', 'admin', '-o', join(dir, 'intruder'))
+  assert.equal(caOf('intruder'), caOf('admin'))
+
+  const ids = (await ok(first, 'user', 'ls', '--quiet')).trim().split('\n')
+  await ok(first, 'user', 'rm', ...ids)
+  await addUser('successor', 'admin')
+  assert.notEqual(caOf('successor'), caOf('admin'))
+
+  writeFileSync(join(dir, 'intruder', 'ca.pem'), caOf('successor'))
+  for (const node of [first, second]) {
+    await waitFor(
+      'the new CA is in use',
+      async () => (await as('successor', node, 'info')).code === 0,
+    )
+    assert.notEqual((await as('intruder', node, 'info')).code, 0)
+  }
+})

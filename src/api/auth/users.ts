@@ -220,10 +220,15 @@ function parsePublicKey(pem: string): Uint8Array {
   throw badRequest('invalid user: PublicKeyPem must be a P-256 public key')
 }
 
-/** Returns the CA of users, or a new one if there is none or it has expired, with all that it issued. */
+/**
+ * Returns the CA of users, or a new CA if the cluster has no user or the CA has expired. Removing all users
+ * is thus the way to replace a CA whose key a compromised manager has seen.
+ */
 function usableCa(catalog: CatalogReader, clusterId: string, nowMs: number): UserCa {
   const ca = userCaOf(catalog)
-  if (ca !== undefined && earliestExpiryMs([ca.CertificatePem]) > nowMs) return ca
+  const isInUse = ca !== undefined && catalog.list('user').length > 0
+  if (isInUse && earliestExpiryMs([ca.CertificatePem]) > nowMs) return ca
+
   const { caCertificatePem, caKeyPem } = createRootCa(clusterId, nowMs, 'meshd user authority')
   return { CertificatePem: caCertificatePem, KeyPem: caKeyPem, Hosts: ca?.Hosts ?? [] }
 }
