@@ -23,7 +23,7 @@ import { unnamedService } from '#model/responses/access.ts'
 import { checkReleaserDraft } from '../services/releaser-update.ts'
 import { releaserRefusal, releaserScopeOf, type ReleaserScope } from '../auth/releaser-scope.ts'
 import { settingsAfter } from '../edge/edge-settings.ts'
-import { renderRouter, targetsOf } from '../edge/route-list.ts'
+import { renderRouter, ruleFilterFor, targetsOf } from '../edge/route-list.ts'
 import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import { decode } from '../server/decode.ts'
 import { findService } from '../server/lookup.ts'
@@ -138,7 +138,8 @@ export const previewAccess: ApiHandler<'POST /mesh/access/validate'> = async (co
 
   const edge = proposal.ListsRoutes ? proposed.edge : null
   const targets = targetsOf(view)
-  const Routes = edge?.routers.map((it) => renderRouter(it, targets, new Map()))
+  const showRule = ruleFilterFor(view.catalog, request.caller)
+  const Routes = edge?.routers.map((it) => renderRouter(it, targets, new Map(), showRule))
   sendJson(request, 200, {
     Changes,
     Risks,

@@ -41,7 +41,7 @@ import { aliasFields, bridgeAliasesOf, changeAliases } from './alias-settings.ts
 import { awaitListings, changeProviders, containerFields } from './container-nodes.ts'
 import { defaultsSchema, entryPointName, findLiftedDefaults } from './entry-point-defaults.ts'
 import { changeReach, checkReach, reachFields } from './reach-settings.ts'
-import { allRouteWarnings, trustWarningsOf } from './route-list.ts'
+import { allRouteWarnings, ruleFilterFor, trustWarningsOf } from './route-list.ts'
 import { createOrUpdate } from '../server/lookup.ts'
 
 const filePath = z.string().max(4096)
@@ -170,7 +170,8 @@ export const inspectEdge: ApiHandler<'GET /mesh/edge'> = async (context, request
   } = settings
   const { caller, query, actor, res } = request
   if (queryFlag(query, 'brief') || !hasRole(catalog, caller, 'deployer')) {
-    return sendJson(request, 200, withoutFile)
+    const DefaultRule = ruleFilterFor(catalog, caller)(settings.DefaultRule ?? '')
+    return sendJson(request, 200, { ...withoutFile, ...(DefaultRule && { DefaultRule }) })
   }
   const send = async (): Promise<void> => sendJson(request, 200, settings)
   await (Object.keys({ ...Dynamic, ...TraefikLabels, ...FileSource }).length > 0

@@ -11,6 +11,7 @@ import { buildRoutes } from '#model/edge/table/build-routes.ts'
 import { isServed, type LinkedRouter } from '#model/edge/link/linked-router.ts'
 import type { CompiledEdge } from '#model/edge/compile.ts'
 import { nameOfStep } from '#model/edge/resolve/middlewares.ts'
+import { hideRuleValues } from '#model/edge/rule-values.ts'
 import { nodeById } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type {
@@ -31,7 +32,7 @@ import { badRequest, conflict } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
 import { sendJson } from '../server/request-context.ts'
 import { certificateLookup } from './route-details.ts'
-import { renderRouter, targetsOf } from './route-list.ts'
+import { renderRouter, ruleFilterFor, targetsOf } from './route-list.ts'
 
 /** Most losing routes in a response. A host may have thousands. */
 const maxOtherRoutes = 50
@@ -76,9 +77,10 @@ export const explainRoute: ApiHandler<'GET /mesh/routes/explain'> = (context, re
   const maySeeOptions = !hasFile || hasRole(catalog, request.caller, 'deployer')
   const explanation = maySeeOptions ? whole : withoutOptions(whole, dry.hostname)
 
+  const showRule = ruleFilterFor(catalog, request.caller)
   const withRouter = <Route extends RouteName>(route: Route) => {
     const linked = routerOf(edge, route)
-    const Router = linked && renderRouter(linked, targetsOf(view), failures)
+    const Router = linked && renderRouter(linked, targetsOf(view), failures, showRule)
     return { ...route, ...(Router && { Router }) }
   }
   const { Route, OtherRoutes, Upstream, TLS } = explanation
@@ -130,12 +132,16 @@ function withoutFailingServers(
   return { ...table, edgeUpstreams }
 }
 
-/** Lists the routers that are not served. A rule that cannot be parsed counts if its text has the host. */
+/**
+ * Lists the routers that are not served. A rule that cannot be parsed counts if its text has the host. Its
+ * values do not count, or a reader could guess a key letter by letter.
+ */
 const absentRoutes = ({ routers }: CompiledEdge, host: string): AbsentRoute[] =>
   routers.flatMap((linked): AbsentRoute[] => {
     const { protocol: Protocol, matcher, rule } = linked.router
     if (Protocol === 'udp' || linked.isDuplicate) return []
-    const isAbsent = matcher === null ? rule.toLowerCase().includes(host) : !isServed(linked)
+    const isAbsent =
+      matcher === null ? hideRuleValues(rule).toLowerCase().includes(host) : !isServed(linked)
     return isAbsent
       ? [{ Name: linked.name, Protocol, matcher: matcher ?? { kind: 'host', name: '*' } }]
       : []

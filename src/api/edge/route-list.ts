@@ -13,6 +13,7 @@ import type { CompiledEdge } from '#model/edge/compile.ts'
 import { fileOwner, type EdgeService, type RouteProtocol } from '#model/edge/declarations.ts'
 import { routeLabel } from '#model/edge/read/mesh-route.ts'
 import { describeOwner, isSameOwner } from '#model/edge/ownership.ts'
+import { hideRuleValues } from '#model/edge/rule-values.ts'
 import { findNameWarnings, isNamedByUrl } from '#model/edge/name-warnings.ts'
 import { trustedRangesOf } from '#model/edge/settings.ts'
 import { isTraefikLabel } from '#model/edge/read/traefik/labels.ts'
@@ -33,7 +34,9 @@ import { routeKey } from '#wire/ingress-series.ts'
 import type { ApiWarning, CodedWarning } from '#model/responses/warnings.ts'
 import { mapInSlices } from '#platform/runtime/slices.ts'
 import { releaserScopeOf, type ReleaserScope } from '../auth/releaser-scope.ts'
+import { hasRole } from '../auth/authorize.ts'
 import type { ApiContext, ApiHandler } from '../server/api-context.ts'
+import type { Caller } from '../server/deps.ts'
 import { sendList } from '../server/streaming.ts'
 import { aliasProblemsOf } from './alias-status.ts'
 import { listingProblemsOf } from './container-nodes.ts'
@@ -53,7 +56,8 @@ const maxWarnings = 20
 export const listRoutes: ApiHandler<'GET /mesh/routes'> = async (context, request) => {
   const view = await context.requestedView(request)
   const scope = releaserScopeOf(view.catalog, request.caller)
-  const entries = routeEntries(view, context.deps.failingServers(), scope)
+  const showRule = ruleFilterFor(view.catalog, request.caller)
+  const entries = routeEntries(view, context.deps.failingServers(), scope, showRule)
   const since = request.query.get('since')
   if (since === null) return sendList(request, entries, (render) => render())
 
@@ -63,6 +67,13 @@ export const listRoutes: ApiHandler<'GET /mesh/routes'> = async (context, reques
 }
 
 type ServerFailures = ReadonlyMap<string, string>
+
+/** Turns the text of a rule into the text that a caller may see. */
+type RuleFilter = (rule: string) => string
+
+/** Returns a caller's filter. Only a role that may read the dynamic file sees the values of header fields and queries. */
+export const ruleFilterFor = (catalog: CatalogReader, caller: Caller): RuleFilter =>
+  hasRole(catalog, caller, 'deployer') ? (rule) => rule : hideRuleValues
 
 /** Returns the lookups of the tasks and the containers that may get traffic. */
 export const targetsOf = (
@@ -80,6 +91,7 @@ function routeEntries(
   view: ClusterView,
   failures: ServerFailures,
   scope: ReleaserScope | null,
+  showRule: RuleFilter,
 ): (() => ApiRouter)[] {
   const compiled = servedEdgeOf(view)
   if (compiled === null) return []
@@ -93,7 +105,7 @@ function routeEntries(
 
   return [
     ...routers.map((linked) => () => ({
-      ...renderRouter(linked, targets, failures),
+      ...renderRouter(linked, targets, failures, showRule),
       ...accessOfRouter(compiled, linked),
     })),
     ...owners.map(([owner, problems]) => (): ApiRouter => ({
@@ -229,6 +241,7 @@ export function renderRouter(
   linked: LinkedRouter,
   { serving, containers }: { serving: ServingTasks; containers: ServingContainers },
   failures: ServerFailures,
+  showRule: RuleFilter,
 ): ApiRouter & Required<Omit<ApiRouter, 'Cause' | 'PartOf' | keyof RouterAccess>> {
   const { service, router, name, entryPoints, target } = linked
   const upstream = target.kind === 'forward' ? target.upstream : null
@@ -256,7 +269,7 @@ export function renderRouter(
     ...(PartOf !== name && { PartOf }),
     ...serviceFields(service),
     Protocol: router.protocol,
-    Rule: router.rule,
+    Rule: showRule(router.rule),
     Priority: router.priority,
     EntryPoints: entryPoints,
     TLS: linked.requiredCertificate ? 'mutual' : router.tls,

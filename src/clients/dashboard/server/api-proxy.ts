@@ -10,11 +10,12 @@ import type { EndpointName } from '#model/responses/endpoints/endpoints.ts'
 import type { WriteResult } from '#model/responses/objects.ts'
 import type { CallerIdentity } from '#model/cluster/watch.ts'
 import type { ServiceSpec } from '#model/docker.ts'
+import { hideRuleValues } from '#model/edge/rule-values.ts'
 import { withForcedUpdate, withReplicas } from '#model/service.ts'
 import type { EdgeSummary } from '#model/responses/extensions.ts'
 import { readFields, refusal, sendValue } from './messages.ts'
 import { pollDocument } from './poll-document.ts'
-import { hideRuleValues, listShownFields } from './shown-labels.ts'
+import { listShownFields } from './shown-labels.ts'
 
 /** The pattern of an id or a name in a path. It cannot hold a slash, a dot or an escape. */
 const name = String.raw`\w[\w-]*`

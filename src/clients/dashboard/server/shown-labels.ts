@@ -1,6 +1,7 @@
 // What the browser gets of labels and rules. Labels are on an allow-list, so that an unknown option, such
 // as a plugin's key or a misspelt `users`, stays hidden.
 import type { ServiceSpec } from '#model/docker.ts'
+import { hideRuleValues } from '#model/edge/rule-values.ts'
 import { listSpecFields, type SpecField } from '#model/spec-changes.ts'
 
 const hidden = '[hidden]'
@@ -50,14 +51,3 @@ function hideUrlCredentials(value: string, label: string): string {
   if (/(?:regex|rule)$/i.test(label)) return value
   return value.replace(/:\/\/.*@/s, `://${hidden}@`).replace(/\?\S+/g, `?${hidden}`)
 }
-
-/** Matches a rule's condition on a header field or the query, up to its closing parenthesis or the text's end. */
-const valueCondition =
-  /\b((?:Headers?|Query)(?:Regexp)?)\s*\(((?:`[^`]*`?|"(?:[^"\\]|\\.)*"?|[^)`"])*)/gi
-
-/** Hides the values with which the rules in a text compare header fields and queries. */
-export const hideRuleValues = (text: string): string =>
-  text.replace(valueCondition, (_, matcher: string, operands: string) => {
-    const [name = ''] = /[\w.-]+/.exec(operands) ?? []
-    return `${matcher}(\`${name}\`, ${hidden}`
-  })

@@ -22,6 +22,15 @@ type Canaries = Readonly<Record<string, string>>
 /** The roles of which each includes the role before it. */
 const rankedRoles = userRoles.filter((role) => role !== 'releaser')
 
+const keyedRule = [
+  'Host(`a.test`)',
+  'PathRegexp(`^/query(/.*)?`)',
+  ...['Header', '!HeaderRegexp', 'Query', 'queryregexp'].map(
+    (it) => `${it}("k", "canary-of-a-rule")`,
+  ),
+  'Query(`v2=canary-of-a-rule`)',
+].join(' && ')
+
 const keyLine = (pem = ''): string => pem.split('\n')[2] ?? ''
 
 async function send(server: ApiServer, method: string, path: string, more: object, body = '') {
@@ -61,9 +70,17 @@ async function plantCanaries(server: ApiServer): Promise<Canaries> {
   const service = { Name: 'canary', TaskTemplate: { ContainerSpec } }
   await post('/services/create', service, { 'x-registry-auth': auth })
   const headers = { customRequestHeaders: { 'X-Token': 'canary-of-dynamic-file' } }
+  const routers = {
+    keyed: { rule: keyedRule, service: 'nas', middlewares: ['a'] },
+    rival: { rule: keyedRule, service: 'nas' },
+    unserved: { rule: keyedRule, service: 'absent' },
+  }
+  const services = { nas: { loadBalancer: { servers: [{ url: 'http://192.0.2.7' }] } } }
   await post('/mesh/edge', {
     Enabled: true,
-    Dynamic: { http: { middlewares: { a: { headers } } } },
+    DefaultRule: 'Header(`X-Key`, `canary-of-a-rule`)',
+    TraefikLabels: { 'traefik.http.routers.broken.rule': `${keyedRule} &&` },
+    Dynamic: { http: { routers, services, middlewares: { a: { headers } } } },
   })
   const { cert, key } = selfSigned(['canary'])
   await post('/mesh/certificates', { ChainPem: cert, KeyPem: key })
@@ -89,6 +106,7 @@ async function plantCanaries(server: ApiServer): Promise<Canaries> {
     'Environment variables': 'canary-of-variable',
     'The data of configs': 'canary-of-config',
     "The edge's dynamic file": 'canary-of-dynamic-file',
+    'Keys in the rules of that file': 'canary-of-a-rule',
     'The data of secrets': 'canary-of-secret',
     'Passwords of registries': 'canary-of-registry',
     "Keys of the edge's certificates": keyLine(key),
@@ -110,6 +128,8 @@ function decodedText(bytes: Buffer): string {
 }
 
 const queries: Readonly<Record<string, string>> = {
+  '/mesh/routes/explain': `?request=${encodeURIComponent('{"URL":"http://a.test/"}')}`,
+  '/mesh/routes/inspect': '?name=keyed@file',
   '/events': '?since=1&until=0s',
   '/services/{}/logs': '?stdout=1&details=1',
   '/tasks/{}/logs': '?stdout=1&details=1',

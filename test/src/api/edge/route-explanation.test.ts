@@ -101,6 +101,35 @@ test('route explain shows a reader no option of the dynamic file', async () => {
   }
 })
 
+test('only a deployer or an admin gets the key in a rule, and no URL confirms a part of that key', async () => {
+  const caller = { kind: 'local' } as const
+  await using api = await startApi({}, { caller })
+  const keyed = router('PathRegexp(`^/query(/.*)?`) && Header(`X-Key`, `canary`)')
+  await api.call('POST', '/mesh/edge', {
+    ...settings,
+    Dynamic: { http: { ...http, routers: { keyed } } },
+    TraefikLabels: { 'traefik.http.routers.broken.rule': `${keyed.rule} &&` },
+  })
+  const deployer = await userCallerOf(api, 'deployer')
+  const reader = await userCallerOf(api, 'reader')
+  const readRules = async () => [
+    await outputOf(meshctl(api.socketPath, ['route', 'ls', '--format', 'json'])),
+    JSON.stringify((await api.call('GET', '/mesh/routes?since=')).json),
+    await explain(api, 'https://a.test/', '--format', 'json'),
+  ]
+
+  Object.assign(caller, deployer)
+  for (const text of await readRules()) assert.ok(text.includes(keyed.rule), text)
+
+  Object.assign(caller, reader)
+  for (const text of await readRules()) {
+    assert.ok(text.includes(keyed.rule.replace('`canary`', '[hidden]')), text)
+    assert.doesNotMatch(text, /canary/)
+  }
+  assert.match(await explain(api, 'https://a.test/'), /broken/)
+  assert.doesNotMatch(await explain(api, 'https://cana/'), /broken/)
+})
+
 test('route explain refuses a malformed request without quoting it, and a disabled edge', async () => {
   await using api = await startApi()
   const cases: [RegExp, ...string[]][] = [
