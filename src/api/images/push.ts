@@ -75,7 +75,8 @@ export const validatePush: ApiHandler<'POST /mesh/images/validate'> = async (con
   const Offsets = Object.fromEntries(
     kept.filter((it) => Missing.includes(it.Digest)).map((it) => [it.Digest, it.bytes]),
   )
-  sendJson(request, 200, { Missing, Offsets })
+  const PresentBytes = Blobs.reduce((sum, blob) => sum + (located.get(blob)?.Size ?? 0), 0)
+  sendJson(request, 200, { Missing, Offsets, PresentBytes })
 }
 
 /**

@@ -51,6 +51,8 @@ export interface MissingBlobs {
   readonly Missing: readonly string[]
   /** By digest: the compressed bytes that this manager has kept of an interrupted upload. */
   readonly Offsets: Readonly<Record<string, number>>
+  /** The uncompressed size of the blobs that are not missing. A manager that runs 1.0 does not say. */
+  readonly PresentBytes?: number
 }
 
 /** The response of `POST /mesh/images/{name}/push`. */

@@ -11,14 +11,14 @@ import { extract } from 'tar-stream'
 import { tryParseJson } from '#mesh/base/json.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 
-/** A file of the archive, in the temporary folder. */
+/** A file of an export, in the temporary folder. */
 export interface UnpackedFile {
   readonly path: string
   readonly bytes: number
 }
 
-/** One image of an archive. */
-export interface ArchivedImage {
+/** An image that the engine has exported. */
+export interface ExportedImage {
   readonly configDigest: string
   /** The config and the layers, by the digest of their content. A layer may be absent. */
   readonly files: ReadonlyMap<string, UnpackedFile>
@@ -63,14 +63,15 @@ export async function unpackArchive(
   return files
 }
 
-const readSmall = async (file: UnpackedFile | undefined): Promise<Buffer> =>
+/** Reads a manifest or a config. A file that is absent or too large reads as empty. */
+export const readSmall = async (file: UnpackedFile | undefined): Promise<Buffer> =>
   file === undefined || file.bytes > maxJsonBytes ? Buffer.alloc(0) : readFile(file.path)
 
 /** Finds the image with these layers. Returns null if the archive has none. */
 export async function findArchivedImage(
   archive: UnpackedFiles,
   layers: readonly string[],
-): Promise<ArchivedImage | null> {
+): Promise<ExportedImage | null> {
   const manifest = tryParseJson(String(await readSmall(archive.get('manifest.json'))))
   for (const { Config, Layers } of (manifest ?? []) as { Config: string; Layers: string[] }[]) {
     const configFile = archive.get(Config)

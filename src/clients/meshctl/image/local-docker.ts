@@ -17,25 +17,48 @@ export interface DockerCall {
    * last messages.
    */
   readonly isVerbose?: boolean
+  /** Ends the command, which then counts as failed. */
+  readonly signal?: AbortSignal
+  /** Whether the command runs without the terminal, so that Ctrl-C does not reach it. */
+  readonly isDetached?: boolean
 }
 
 const maxMessageLength = 2000
 
-const chosenContexts = new WeakMap<CliIo, Promise<string>>()
+/** A Docker context, and the address of its engine, such as `ssh://builder`. */
+interface EngineContext {
+  readonly name: string
+  readonly host: string
+}
+
+const chosenContexts = new WeakMap<CliIo, Promise<EngineContext>>()
 
 /**
  * Returns the Docker context in which to run `docker`: the current context, or `default` if that
  * leads to meshd. The default context follows DOCKER_HOST.
  */
-async function chooseContext(io: CliIo): Promise<string> {
-  if (io.env['DOCKER_HOST']) return 'default'
+async function chooseContext(io: CliIo): Promise<EngineContext> {
+  const defaultContext = { name: 'default', host: io.env['DOCKER_HOST'] ?? '' }
+  if (defaultContext.host !== '') return defaultContext
+
   const query = async (...args: string[]): Promise<string> =>
     (await spawnDocker(io, { args, failure: 'cannot read the Docker context' }, text)).trim()
-  const current = await query('context', 'inspect', '--format', '{{.Name}}')
-  if (current === 'default') return current
+  const format = '{{.Name}} {{.Endpoints.docker.Host}}'
+  const [name = '', host = ''] = (await query('context', 'inspect', '--format', format)).split(' ')
+  if (name === 'default') return defaultContext
+
   // If it does not respond, the next call says so. Another engine may have an older image of the same name.
   const platform = await query('version', '--format', '{{.Server.Platform.Name}}').catch(() => '')
-  return platform === 'meshd' ? 'default' : current
+  return platform === 'meshd' ? defaultContext : { name, host }
+}
+
+/**
+ * Whether the engine is known to run on another machine: behind SSH, or in the virtual machine that
+ * it needs outside Linux. An engine behind TCP may be on this machine.
+ */
+export async function isEngineRemote(io: CliIo): Promise<boolean> {
+  const { host } = await chosenContexts.getOrInsertComputed(io, chooseContext)
+  return process.platform !== 'linux' || host.startsWith('ssh://')
 }
 
 /**
@@ -48,7 +71,7 @@ export async function runDocker<T>(
   call: DockerCall,
   consume: (output: Readable) => Promise<T>,
 ): Promise<T> {
-  const context = await chosenContexts.getOrInsertComputed(io, chooseContext)
+  const { name: context } = await chosenContexts.getOrInsertComputed(io, chooseContext)
   const engine = io.env['DOCKER_HOST'] || `the Docker context ${context}`
   const hint = `this used ${engine}; if that is the wrong engine, set DOCKER_CONTEXT or DOCKER_HOST`
   return spawnDocker(io, { ...call, hint, env: { ...call.env, DOCKER_CONTEXT: context } }, consume)
@@ -60,13 +83,19 @@ export async function runDocker<T>(
  */
 export async function spawnDocker<T>(
   io: CliIo,
-  { args, failure, hint, input, env, isVerbose = false }: DockerCall & { readonly hint?: string },
+  call: DockerCall & { readonly hint?: string },
   consume: (output: Readable) => Promise<T>,
 ): Promise<T> {
+  const { args, failure, hint, input, env, signal, isVerbose = false, isDetached = false } = call
   const environment = { ...io.env, ...env }
   // BuildKit draws its progress only on a terminal.
   const stderr = isVerbose && io.isTerminal ? 'inherit' : 'pipe'
-  const child = spawn('docker', args, { env: environment, stdio: ['pipe', 'pipe', stderr] })
+  const child = spawn('docker', args, {
+    env: environment,
+    stdio: ['pipe', 'pipe', stderr],
+    signal,
+    detached: isDetached,
+  })
   const ended = new Promise<number | Error | null>((resolve) => {
     child.once('error', resolve).once('close', resolve)
   })
@@ -106,6 +135,11 @@ export interface LocalImage {
   readonly Os: string
   readonly Architecture: string
   readonly RootFS: { readonly Layers?: readonly string[] }
+  /** The bytes of the image's files, or with the containerd store the bytes of its blobs. */
+  readonly Size: number
+  readonly GraphDriver?: { readonly Name: string }
+  /** Only the containerd store has it, from Engine 28 on. */
+  readonly Descriptor?: object
 }
 
 /**
@@ -117,4 +151,14 @@ export async function inspectLocalImage(io: CliIo, name: string): Promise<LocalI
   const failure = `cannot read the image ${name}`
   const call = { args: ['image', 'inspect', '--format', '{{json .}}', '--', name], failure }
   return JSON.parse(await runDocker(io, call, text)) as LocalImage
+}
+
+/** Lists the ids of the local images that have this repository or have lost their name, newest first. */
+export async function listBuilds(io: CliIo, repository: string): Promise<string[]> {
+  const args = ['image', 'ls', '--all', '--no-trunc', '--format', '{{.ID}} {{.Repository}}']
+  const output = await runDocker(io, { args, failure: 'cannot list the images' }, text)
+  return output.split('\n').flatMap((line) => {
+    const [id = '', name] = line.split(' ')
+    return name === repository || name === '<none>' ? [id] : []
+  })
 }

@@ -1,22 +1,31 @@
 // Pushes one image from the local engine to the cluster.
 import { once } from 'node:events'
-import { createReadStream, rmSync } from 'node:fs'
-import { mkdtemp, rm } from 'node:fs/promises'
+import { createReadStream } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
 import { pipeline, Readable } from 'node:stream'
 import { createZstdCompress } from 'node:zlib'
 import { humanBytes } from '#model/formats/units.ts'
-import { normalizeImage } from '#model/formats/image-reference.ts'
-import type { ImagePlatform } from '#model/responses/images.ts'
+import { normalizeImage, repositoryOf } from '#model/formats/image-reference.ts'
+import { maxLayers } from '#model/images/image.ts'
+import type { ImagePlatform, MissingBlobs } from '#model/responses/images.ts'
 import { refusalOf } from '../../api-client/client-error.ts'
 import { CommandError, exitCodes, toCommandError } from '../session/command-error.ts'
 import { createRepeat } from '../session/repeat.ts'
 import { printWarnings, type Session } from '../session/session.ts'
 import { decodersOf, findArchivedImage, unpackArchive, type UnpackedFile } from './archive.ts'
-import type { ArchivedImage } from './archive.ts'
+import type { ExportedImage } from './archive.ts'
+import { CleanupScope } from './cleanup-scope.ts'
+import { exportByPush } from './export-by-push.ts'
+import { isPushFaster } from './export-rules.ts'
 import { LayerProgress } from './layer-progress.ts'
-import { inspectLocalImage, runDocker, type LocalImage } from './local-docker.ts'
+import {
+  inspectLocalImage,
+  isEngineRemote,
+  listBuilds,
+  runDocker,
+  type LocalImage,
+} from './local-docker.ts'
+import { TemporaryTag } from './temporary-tag.ts'
 
 /** An image that the cluster has. */
 export interface PinnedImage {
@@ -83,8 +92,8 @@ export function isInterruption(error: unknown): boolean {
 class BlobUpload implements AsyncDisposable {
   /** What has succeeded at least once: the offer, each upload, and each part of an upload. */
   readonly steps = new Set<string>()
-  readonly #folders = new AsyncDisposableStack()
-  #exported: ArchivedImage | null = null
+  readonly #scope = new CleanupScope()
+  #exported: ExportedImage | null = null
   #offsets: Readonly<Record<string, number>> = {}
   readonly #session: Session
   readonly #name: string
@@ -101,7 +110,7 @@ class BlobUpload implements AsyncDisposable {
   }
 
   [Symbol.asyncDispose](): Promise<void> {
-    return this.#folders.disposeAsync()
+    return this.#scope[Symbol.asyncDispose]()
   }
 
   /**
@@ -110,7 +119,9 @@ class BlobUpload implements AsyncDisposable {
    */
   async run(): Promise<string> {
     const { Id } = this.#local
-    const missing = await this.#missingOf([Id, ...this.#layers])
+    const { Missing, Offsets, PresentBytes = 0 } = await this.#offer([Id, ...this.#layers])
+    this.#offsets = Offsets
+    const missing = new Set(Missing)
     const present = new Set(this.#layers).difference(missing)
     const isFirstRun = this.steps.size === 0
     if (isFirstRun) {
@@ -121,7 +132,7 @@ class BlobUpload implements AsyncDisposable {
 
     const layers = [...new Set(this.#layers).difference(present)]
     if (this.#exported === null || !layers.every((layer) => this.#exported?.files.has(layer))) {
-      this.#exported = await this.#export(await temporaryFolder(this.#folders), present)
+      this.#exported = await this.#export(layers, PresentBytes)
     }
     const { configDigest, files } = this.#exported
     const uploads = layers.map((layer) => [layer, files.get(layer) ?? this.#lacks(layer)] as const)
@@ -133,21 +144,53 @@ class BlobUpload implements AsyncDisposable {
     return configDigest
   }
 
-  async #missingOf(Blobs: readonly string[]): Promise<ReadonlySet<string>> {
-    const offer = { Name: this.#name, Platform: platformOf(this.#local), Blobs }
-    const result = await this.#session.client.call('POST /mesh/images/validate', { body: offer })
-    this.#offsets = result.Offsets
-    return new Set(result.Missing)
+  #offer(Blobs: readonly string[]): Promise<MissingBlobs> {
+    const body = { Name: this.#name, Platform: platformOf(this.#local), Blobs }
+    return this.#session.client.call('POST /mesh/images/validate', { body })
+  }
+
+  /** Gets the config and the `missing` layers from the engine, in the faster way that works. */
+  async #export(missing: readonly string[], presentBytes: number): Promise<ExportedImage> {
+    const { io } = this.#session
+    const image = this.#local
+    const present = new Set(this.#layers).difference(new Set(missing))
+    this.#progress.showWait('reading the image from the engine')
+    if (!isPushFaster(image, presentBytes) || (await isEngineRemote(io))) {
+      return this.#exportBySave(present)
+    }
+
+    // The tag outlasts `docker save`: if a build has moved the image's name, its removal deletes the image.
+    using tag = new TemporaryTag(io, this.#scope)
+    const acceptsOtherLayers = () => this.#acceptsOtherLayers()
+    const request = { image, missing, presentBytes, acceptsOtherLayers }
+    // If the engine or the disk is at fault, `docker save` fails too, and reports the cause.
+    const pushed = await exportByPush(io, this.#scope, tag, request).catch(() => null)
+    return pushed ?? (await this.#exportBySave(present))
   }
 
   /**
-   * Unpacks the output of `docker save` into `folder`, skipping the `present` layers. It exports by
-   * id, in case a build moves the name meanwhile.
+   * Whether to let the engine compress layers that the cluster has. That is slower than `docker save`,
+   * but the engine then knows their digests, and skips them from the next push on. So it pays only on
+   * an engine that is kept, unlike that of a CI job. An earlier build that the cluster has shows that.
    */
-  async #export(folder: string, present: ReadonlySet<string>) {
+  async #acceptsOtherLayers(): Promise<boolean> {
+    const builds = await listBuilds(this.#session.io, repositoryOf(this.#name))
+    const earlier = builds.filter((id) => id !== this.#local.Id).slice(0, maxLayers)
+    const { Missing } = await this.#offer(earlier)
+    if (earlier.every((id) => Missing.includes(id))) return false
+
+    this.#progress.print('the engine compresses the unchanged layers once; later pushes skip them')
+    return true
+  }
+
+  /**
+   * Unpacks the output of `docker save`, skipping the `present` layers. It exports by id, in case a
+   * build moves the name meanwhile.
+   */
+  async #exportBySave(present: ReadonlySet<string>) {
+    const folder = this.#scope.makeFolder()
     const failure = `cannot export the image ${this.#name}`
-    this.#progress.showWait('reading the image from the engine')
-    const call = { args: ['image', 'save', this.#local.Id], failure }
+    const call = { args: ['image', 'save', this.#local.Id], failure, signal: this.#scope.signal }
     const archive = await runDocker(this.#session.io, call, (output) =>
       unpackArchive(output, folder, present),
     ).catch((error: unknown) => {
@@ -222,22 +265,3 @@ const platformOf = (image: LocalImage): ImagePlatform => ({
 })
 
 const labelOf = (digest: string): string => `layer ${digest.slice(7, 19)}`
-
-/**
- * Creates a temporary folder that is removed with `scope`. It may hold gigabytes, so a signal
- * removes it too.
- */
-async function temporaryFolder(scope: AsyncDisposableStack): Promise<string> {
-  const path = await mkdtemp(join(tmpdir(), 'meshctl-push-'))
-  const signals = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
-  const onSignal = (signal: NodeJS.Signals): void => {
-    rmSync(path, { recursive: true, force: true })
-    process.kill(process.pid, signal)
-  }
-  for (const signal of signals) process.once(signal, onSignal)
-  scope.defer(async () => {
-    await rm(path, { recursive: true, force: true })
-    for (const signal of signals) process.off(signal, onSignal)
-  })
-  return path
-}

@@ -20,6 +20,15 @@ const refusal = (status: number, text: RegExp) => (error: unknown) => {
   return error.fault.status === status
 }
 
+test('an offer learns the size of the blobs that the cluster has', async () => {
+  await using cluster = await startImageCluster()
+  await pushTestImage(cluster.client, 'app', testImage(['base']))
+  const Blobs = testImage(['base', 'top']).layers.map((layer) => blobOf(layer).Digest)
+  const body = { Name: 'app', Platform, Blobs }
+  const result = await cluster.client.call('POST /mesh/images/validate', { body })
+  assert.deepEqual(result, { Missing: Blobs.slice(1), Offsets: {}, PresentBytes: 'base'.length })
+})
+
 test('a pushed name resolves to its digest in every spelling, and each write of a service warns', async () => {
   await using cluster = await startImageCluster()
   const { client } = cluster
