@@ -28,7 +28,7 @@ interface Setup {
   readonly socket: string
   readonly engines: readonly LanEngine[]
   readonly context: string
-  /** Runs a program that must succeed, with the builder as its engine. */
+  /** Runs a program that must succeed, on the builder's machine. */
   readonly run: (program: string, ...args: string[]) => Promise<void>
 }
 
@@ -71,7 +71,7 @@ export async function measureImage(options: {
       name: `from a changed 1 MB layer of a ${options.megabytes} MB image to running tasks`,
       value: quantile(ratios, 0.5),
       unit: '× a registry',
-      target: { atMost: 1.5 },
+      target: { atMost: 1.2 },
       spread: `${medians.join(' against ')} s; ${formatSpread(ratios)}`,
     },
     { name: 'sent to a node', value: quantile(received, 1), unit: 'MB', target: { atMost: 2 } },
@@ -106,7 +106,8 @@ async function start(scope: AsyncDisposableStack, sandbox: Sandbox) {
   const socket = cluster.daemons[0]?.socketPath ?? ''
   const env = { DOCKER_HOST: `unix://${builder.socket}`, MESH_HOST: `unix://${socket}` }
   const run: Setup['run'] = async (program, ...args) => {
-    const { code, stderr } = await runProgram(program, args, { env, timeoutMs })
+    const command = [...builder.host.prefix, program, ...args]
+    const { code, stderr } = await runProgram('env', command, { env, timeoutMs })
     assert.equal(code, 0, stderr)
   }
   return { socket, engines, run, context: sandbox.makeFolder('context'), registry: open.host }

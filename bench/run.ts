@@ -12,6 +12,7 @@ import { measureFootprint } from './footprint.ts'
 import { measureGrowth } from './growth.ts'
 import { measureIdleConnections } from './idle-connections.ts'
 import { measureIdle } from './idle.ts'
+import { measureFirstPush, measurePush } from './image-push.ts'
 import { measureImage } from './image.ts'
 import { measureIngress } from './ingress.ts'
 import { measureInternalHttp } from './internal-http.ts'
@@ -73,6 +74,9 @@ const benchmarks: Readonly<Record<BenchName, (options: BenchOptions) => ReturnTy
   'scale-change': measureChangeCost,
   stack: (options) => measureStack({ rounds: 5, ...options }),
   image: (options) => measureImage({ rounds: 5, megabytes: 200, ...options }),
+  push: (options) => measurePush({ rounds: 5, megabytes: 200, ...options }, 0.33),
+  'push-large': (options) => measurePush({ rounds: 3, megabytes: 1000, ...options }, 0.15),
+  'push-first': (options) => measureFirstPush({ rounds: 3, megabytes: 200, ...options }),
   volume: (options) => measureVolume({ rounds: 1, megabytes: 1000, ...options }),
   backup: (options) => measureBackup({ rounds: 3, megabytes: 1000, ...options }),
   wake: (options) => measureWake({ rounds: 7, ...options }),
