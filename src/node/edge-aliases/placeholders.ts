@@ -66,10 +66,12 @@ export class Placeholders {
   ): Promise<(Placeholder | BlockedAlias)[] | null> {
     const calls = this.#calls
     const networks = (await calls.listNetworks()).map(networkOf)
-    const existing = await calls.listContainers({
+    const labelled = await calls.listContainers({
       all: true,
       filters: { label: [placeholderLabel] },
     })
+    // A task, or the check of its backup, can inherit the label from an image that a releaser has built.
+    const existing = labelled.filter(({ Labels }) => !('mesh.task' in Labels))
     const wanted = aliases.map((alias) => {
       const network = networks.find(({ name }) => name === alias.Network)
       const spec = network && specOf(alias, network)

@@ -101,6 +101,10 @@ test(
     })
 
     await t.test('lets the container start again once the edge is disabled', async () => {
+      // A task can inherit the label of a placeholder from its image, and is still no placeholder.
+      const [worker] = workers
+      await runServer(worker, '--name task -l mesh.task=a -l mesh.edge.alias=a')
+
       await meshctl('edge disable')
       await awaitStates()
       for (const machine of workers) {
@@ -110,6 +114,7 @@ test(
           '172.30.0.100',
         )
       }
+      assert.match(await docker(worker, 'ps --format {{.Names}}'), /^task$/m)
     })
   },
 )

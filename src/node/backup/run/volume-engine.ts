@@ -10,7 +10,11 @@ import type { Clock } from '#mesh/base/clock.ts'
 import type { TrialCheck } from '#model/backup/repository.ts'
 import { entryScripts } from '#platform/runtime/paths.ts'
 import { DockerCalls } from '../../containers/docker/calls.ts'
-import { ownerFilter } from '../../containers/docker/container-state.ts'
+import {
+  backupCheckLabel,
+  backupCheckLabels,
+  ownerFilter,
+} from '../../containers/docker/container-state.ts'
 import type { ContainerOwner } from '../../containers/docker/container-state.ts'
 import { limitsConfig } from '../../containers/docker/create-options.ts'
 import { dial, type DockerClient, type Modem } from '../../containers/docker/docker-client.ts'
@@ -57,7 +61,6 @@ export const maxPauseMs = 8000
  * during a pause may end after it.
  */
 const pauseMemoryMs = 2000
-const checkLabel = 'mesh.backup-check'
 
 interface DockerVolumeEngineOptions extends ContainerOwner {
   readonly client: DockerClient
@@ -149,7 +152,7 @@ export class DockerVolumeEngine implements VolumeEngine {
       Env: [...Env],
       User,
       WorkingDir,
-      Labels: { [checkLabel]: this.#options.node },
+      Labels: backupCheckLabels(this.#options),
       Healthcheck: { Test: ['NONE'] },
       HostConfig: {
         ...limitsConfig(Limits.Resources, Limits.Settings, Limits.SecurityOptions),
@@ -181,7 +184,7 @@ export class DockerVolumeEngine implements VolumeEngine {
     const ids = await readFile(this.#pausedFile, 'utf8').catch(() => '')
     if (ids !== '') await this.#thaw(ids.split('\n'))
     await rm(this.#pausedFile, { force: true })
-    for (const { Id } of await this.#list([`${checkLabel}=${this.#options.node}`], true)) {
+    for (const { Id } of await this.#list([`${backupCheckLabel}=${this.#options.node}`], true)) {
       await this.#calls.removeContainer(Id)
     }
   }

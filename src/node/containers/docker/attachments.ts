@@ -28,7 +28,8 @@ export interface AttachmentPlan {
   readonly labels: Readonly<Record<string, string>>
 }
 
-const attachmentsLabel = 'mesh.attachments'
+/** The label that holds a container's `NetworkAttachment`s as JSON. */
+export const attachmentsLabel = 'mesh.attachments'
 /**
  * The driver option that names a container's interface, such as `eth0`. Engine 28 and later order
  * interfaces at random without it. Older engines ignore it.

@@ -9,7 +9,7 @@ import {
   type ContainerState,
   type ContainerSummary,
 } from '../container-engine.ts'
-import { attachmentsOf, subnetsOf } from './attachments.ts'
+import { attachmentsLabel, attachmentsOf, subnetsOf } from './attachments.ts'
 
 /** The cluster and node that a container belongs to. Several daemons may share one engine. */
 export interface ContainerOwner {
@@ -37,6 +37,21 @@ export function ownerLabels(
     [addressLabel]: address ?? '',
   }
 }
+
+/** The label of a container that checks a backup. Its value is the node's id. */
+export const backupCheckLabel = 'mesh.backup-check'
+
+/**
+ * Returns the labels of a container that checks a backup. It inherits the labels of a service's image,
+ * which a releaser may have built, so these labels keep it from passing for a task or getting a route.
+ */
+export const backupCheckLabels = ({ node }: ContainerOwner): Record<string, string> => ({
+  [backupCheckLabel]: node,
+  'mesh.cluster': '',
+  'mesh.task': '',
+  [attachmentsLabel]: '[]',
+  'traefik.enable': 'false',
+})
 
 /** Name of the node's task network. Daemons that share an engine have one each. */
 export const bridgeNameOf = ({ node }: Pick<ContainerOwner, 'node'>): string =>

@@ -17,7 +17,7 @@ import { defaultEdgeSettings } from '#model/edge/settings.ts'
 import { parseConstraints } from '#model/edge/read/traefik/constraints.ts'
 import { parseGoBool } from '#model/edge/read/traefik/options.ts'
 import { besideSwarmSuffix } from '#model/network.ts'
-import { hasTaskName } from '../docker/container-state.ts'
+import { backupCheckLabel, hasTaskName } from '../docker/container-state.ts'
 import { isSwarmTask } from '../swarm-mode.ts'
 import { containerAccessOf } from './container-access.ts'
 
@@ -53,7 +53,7 @@ export function listingOf(
   const all = containers.flatMap((container) => {
     const { Id, Labels, Names } = container
     const isTask = ('mesh.task' in Labels || isSwarmTask(Labels)) && hasTaskName(Labels, Names)
-    if (isTask || placeholderLabel in Labels) return []
+    if (isTask || placeholderLabel in Labels || backupCheckLabel in Labels) return []
 
     const owner = networkOwnerOf(container, containers)
     const isOnHostNetwork = owner.HostConfig.NetworkMode === 'host'

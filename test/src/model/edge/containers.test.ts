@@ -16,6 +16,7 @@ import { overlapOf } from '#model/edge/rule-overlap.ts'
 import { defaultEdgeSettings, type EdgeSettings } from '#model/edge/settings.ts'
 import { parseConstraints } from '#model/edge/read/traefik/constraints.ts'
 import { labelsNamedBy } from '#model/edge/read/traefik/default-rule.ts'
+import { backupCheckLabels, isOwnedBy } from '#node/containers/docker/container-state.ts'
 import { listingOf } from '#node/containers/standalone/container-listing.ts'
 import { RouteDeriver } from '#node/routing/derive-routes.ts'
 import { hasUnreportedTasks } from '#node/state/restoring.ts'
@@ -723,4 +724,18 @@ test("the route of Traefik's dashboard answers 404 without its login, and keeps 
   const all = { 'routers.all.rule': 'PathPrefix(`/`)', 'routers.all.priority': '1' }
   const site = new Site().run({ all: { labels: all }, dash: { labels: dash } })
   assert.deepEqual([site.get('dash.test'), site.get('other.test')], ['404', first])
+})
+
+test("the labels of its image give a backup's check no route, and do not make it a task", () => {
+  const owner = { cluster: 'cluster', node: 'node' }
+  const routed = { 'mesh.route': 'a.test:80', 'com.docker.swarm.task.name': 'other' }
+  const routesOf = (rawLabels: Labels): number =>
+    servedEdgeOf(new Site().run({ a: { rawLabels } }).view)?.routers.length ?? 0
+  assert.ok(routesOf(routed) > 0)
+  assert.equal(routesOf({ ...routed, ...backupCheckLabels(owner) }), 0)
+
+  const owned = { 'mesh.cluster': 'cluster', 'mesh.node': 'node', 'mesh.task': 'task' }
+  const isTask = (rawLabels: Labels): boolean => isOwnedBy(infoOf('a', { rawLabels }, 0), owner)
+  assert.ok(isTask(owned))
+  assert.ok(!isTask({ ...owned, ...backupCheckLabels(owner) }))
 })
