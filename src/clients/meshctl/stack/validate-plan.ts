@@ -42,7 +42,7 @@ export async function validatePlan(
   }
   for (const { spec, written } of changed) {
     // A reference needs an id, which a secret or config does not have before it is created.
-    const Spec = mapReferences(spec, () => ({ id: 'new' }))
+    const Spec = mapReferences(spec, (_kind, _name, id) => ({ id: id || 'new' }))
     await client
       .call('POST /mesh/services/validate', { body: { Spec, ...others } })
       .catch((error) => report(error, (what) => positionOfError(written, what)))

@@ -1,8 +1,17 @@
 // The releaser of the stack `shop`, beside the stack `shop_admin`, through meshctl and the API.
 import assert from 'node:assert/strict'
-import { readdirSync, writeFileSync } from 'node:fs'
-import { join } from 'node:path'
+import {
+  cpSync,
+  existsSync,
+  globSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  writeFileSync,
+} from 'node:fs'
+import { dirname, join } from 'node:path'
 import { test } from 'node:test'
+import { parse } from 'yaml'
 import { newObject, updateChange } from '#model/catalog-object.ts'
 import { latestUsersOf, renewalCommand } from '#model/cluster/user.ts'
 import { namespaceLabel, serviceByName } from '#model/service.ts'
@@ -342,3 +351,45 @@ test('user add warns of what a releaser cannot deploy, and waits for every manag
   }))
   await isRefused(() => add('b --role releaser --stack shop'), /needs meshd 1.1 on every manager/)
 })
+
+const examples = join(import.meta.dirname, '../../../../docs/examples')
+
+interface ExampleFile {
+  readonly services: object
+  readonly secrets?: Record<string, { file?: string; environment?: string; external?: true }>
+}
+
+for (const example of globSync('*/compose.yaml', { cwd: examples }).map(dirname)) {
+  test(`a releaser can deploy the example ${example} again`, async () => {
+    await using cluster = await start()
+    const { root, asAdmin, run, passes } = cluster
+    const dir = join(root, example)
+    cpSync(join(examples, example), dir, { recursive: true })
+    const text = readFileSync(join(dir, 'compose.yaml'), 'utf8')
+    const { services, secrets = {} } = parse(text) as ExampleFile
+
+    // Supply what the guide tells its reader to create.
+    const variables = [...text.matchAll(/\$\{(\w+)(?:\}|:?\?)/g)].map(([, name]) => name)
+    for (const [name, { file = name, environment, external }] of Object.entries(secrets)) {
+      const path = join(dir, file)
+      mkdirSync(dirname(path), { recursive: true })
+      if (!existsSync(path)) writeFileSync(path, 'secret')
+      if (external) await asAdmin(() => passes(() => run(`secret create ${name} ${path}`)))
+      variables.push(environment)
+    }
+    const env = Object.fromEntries(variables.map((name) => [name, 'example.test']))
+
+    // The job of the lego example that has the socket stays as it is.
+    const released = Object.keys(services).filter((name) => name !== 'upload')
+    const deploy = (VERSION: string) => () => {
+      // No task of this cluster becomes healthy or completes, so the deploy must not wait for one.
+      const change = `{ environment: { VERSION: '${VERSION}' }, depends_on: !reset [] }`
+      const lines = released.map((name) => `  ${name}: ${change}`)
+      writeFileSync(join(dir, 'next.yaml'), ['services:', ...lines].join('\n'))
+      return run(`stack deploy --detach -c ${dir}/compose.yaml -c ${dir}/next.yaml shop`, env)
+    }
+    await asAdmin(() => passes(() => run('service rm shop_web shop_worker')))
+    await asAdmin(() => passes(deploy('1')))
+    await passes(deploy('2'))
+  })
+}
