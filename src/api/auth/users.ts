@@ -33,7 +33,7 @@ import { createOrUpdate } from '../server/lookup.ts'
 import { apiAddress } from '../server/render.ts'
 import { sendJson } from '../server/request-context.ts'
 import { requireVersion } from '../server/version-guards.ts'
-import { ReleaserScope } from './releaser-scope.ts'
+import { ReleaserScope } from '../server/releaser-scope.ts'
 import { isDnsName } from './user-listener.ts'
 
 const maxUsers = 1000

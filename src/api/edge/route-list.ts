@@ -33,7 +33,7 @@ import { servingTasksOf, type ServingTasks } from '#node/routing/serving-tasks.t
 import { routeKey } from '#wire/ingress-series.ts'
 import type { ApiWarning, CodedWarning } from '#model/responses/warnings.ts'
 import { mapInSlices } from '#platform/runtime/slices.ts'
-import { releaserScopeOf, type ReleaserScope } from '../auth/releaser-scope.ts'
+import { releaserScopeOf, type ReleaserScope } from '../server/releaser-scope.ts'
 import { hasRole } from '../auth/authorize.ts'
 import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import type { Caller } from '../server/deps.ts'

@@ -5,7 +5,7 @@ import { overlayLabel, predefinedNetworks } from '#model/network.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { tasksOfNode, type TaskView } from '#model/task.ts'
 import type { ApiNetwork } from '#model/responses/objects.ts'
-import { releaserScopeOf, visibleTo } from '../auth/releaser-scope.ts'
+import { releaserScopeOf, visibleTo } from '../server/releaser-scope.ts'
 import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import { badRequest, notFound } from '../server/api-error.ts'
 import {

@@ -16,7 +16,8 @@ import {
 import type { EndpointName } from '#model/responses/endpoints/endpoints.ts'
 import type { ApiData } from '#model/responses/objects.ts'
 import { explainRollbackUse } from '#model/traffic/stable-version.ts'
-import { releaserScopeOf, visibleTo } from '../auth/releaser-scope.ts'
+import { servicesRollingBackTo, servicesUsing } from '#model/data-users.ts'
+import { releaserScopeOf, visibleTo } from '../server/releaser-scope.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { ambiguous, badRequest, conflict, invalid, notFound } from '../server/api-error.ts'
 import { matchesFilter, matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'
@@ -32,7 +33,6 @@ import {
 import { rpcError } from '../server/swarm-errors.ts'
 import { sendList } from '../server/streaming.ts'
 import { decodeDataSpec, draftVersion, relabel } from './data-draft.ts'
-import { servicesRollingBackTo, servicesUsing } from '../services/references.ts'
 
 /** A handler that serves both `/secrets` and `/configs`. */
 export type DataHandler<Name extends EndpointName> = (

@@ -17,7 +17,8 @@ import {
 import { mapReferences } from '#model/secrets/data-reference.ts'
 import type { PutDataResult } from '#model/responses/extensions.ts'
 import { servingOf, withForcedUpdate, type ServiceView } from '#model/service.ts'
-import { releaserScopeOf } from '../auth/releaser-scope.ts'
+import { servicesRollingBackTo, servicesUsing } from '#model/data-users.ts'
+import { releaserScopeOf } from '../server/releaser-scope.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { decodeBody } from '../server/decode.ts'
 import type { Caller } from '../server/deps.ts'
@@ -28,7 +29,6 @@ import { draftUpdate } from '../services/service-draft.ts'
 import { writeService } from '../services/services.ts'
 import { decodeDataSpec, draftVersion, relabel, type DataDraft } from './data-draft.ts'
 import type { DataHandler } from './data-objects.ts'
-import { servicesRollingBackTo, servicesUsing } from '../services/references.ts'
 import { keptDataWarning } from '../traffic/canary-changes.ts'
 
 const putSchema = z.strictObject({

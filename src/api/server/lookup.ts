@@ -13,7 +13,7 @@ import { nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { similarServicesHint } from '#model/formats/did-you-mean.ts'
 import { serviceByName, servicesNamed, servicesOf, stackOfService } from '#model/service.ts'
-import { visibleTo } from '../auth/releaser-scope.ts'
+import { visibleTo } from './releaser-scope.ts'
 import { ambiguous, ApiError, missing, notFound } from './api-error.ts'
 import type { RequestContext } from './request-context.ts'
 

@@ -1,13 +1,11 @@
 // Validates the references of a service spec to secrets and configs.
 import * as z from 'zod'
-import type { CatalogReader, Change, NewObject } from '#mesh/catalog/types.ts'
+import type { Change, NewObject } from '#mesh/catalog/types.ts'
 import { typedBody } from '#model/catalog-object.ts'
 import type { ConfigReference, ContainerSpec, SecretReference } from '#model/container-spec.ts'
 import type { ClusterView } from '#model/observed.ts'
-import { dataById, dataNameKind, touchName, type DataView } from '#model/secrets/data-object.ts'
+import { dataById, dataNameKind, touchName } from '#model/secrets/data-object.ts'
 import { referencesOf, targetPath } from '#model/secrets/data-reference.ts'
-import { servicesOf, type ServiceView } from '#model/service.ts'
-import { neededRollbackSpecOf } from '#model/traffic/stable-version.ts'
 import { badRequest, invalid } from '../server/api-error.ts'
 
 const maxReferences = 1000
@@ -94,27 +92,4 @@ export function checkTargets(spec: ContainerSpec): void {
     }
     namesByTarget.set(kind + path, name)
   }
-}
-
-/** Lists the services whose current spec refers to one of `versions`. */
-export function servicesUsing(
-  catalog: CatalogReader,
-  versions: readonly DataView[],
-): ServiceView[] {
-  const ids = new Set(versions.map(({ id }) => id))
-  return servicesOf(catalog).filter(({ template }) =>
-    referencesOf(template.settings).some(({ id }) => ids.has(id)),
-  )
-}
-
-/** Lists the services whose stable version, or the version before a paused update, refers to one of `versions`. */
-export function servicesRollingBackTo(
-  catalog: CatalogReader,
-  versions: readonly DataView[],
-): ServiceView[] {
-  const ids = new Set(versions.map(({ id }) => id))
-  return servicesOf(catalog).filter((service) => {
-    const container = neededRollbackSpecOf(service)?.TaskTemplate.ContainerSpec
-    return container !== undefined && referencesOf(container).some(({ id }) => ids.has(id))
-  })
 }

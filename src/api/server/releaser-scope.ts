@@ -20,9 +20,9 @@ import {
   type DataView,
 } from '#model/secrets/data-object.ts'
 import { namespaceLabel, previousSpecOf, servicesOf, type ServiceView } from '#model/service.ts'
-import { forbidden, type ApiError } from '../server/api-error.ts'
-import type { Caller } from '../server/deps.ts'
-import { servicesRollingBackTo, servicesUsing } from '../services/references.ts'
+import { servicesRollingBackTo, servicesUsing } from '#model/data-users.ts'
+import { forbidden, type ApiError } from './api-error.ts'
+import type { Caller } from './deps.ts'
 
 type Labelled = Pick<ServiceSpec, 'Labels'>
 
