@@ -320,7 +320,11 @@ export class DockerEngine implements ContainerEngine {
     if (info === null || !info.State.Running) return
     if (signal === null) return this.#stopByDefault(id, graceMs)
     // Docker's stop endpoint takes no signal before API 1.42.
-    await this.#kill(id, signal)
+    await this.#kill(id, signal).catch((error: unknown) => {
+      if (isUnreachable(error)) throw error
+      // The engine refuses a number that is no signal, such as 99. The container must still stop.
+      return this.#kill(id, 'SIGTERM')
+    })
     if (await this.#waitForExit(id, graceMs)) return
     await this.#kill(id, 'SIGKILL')
     if (await this.#waitForExit(id, stopMarginMs)) return

@@ -176,6 +176,12 @@ export function engineContract(name: string, open: () => Promise<EngineUnderTest
       assert.equal((await waitForExit(id)).exitCode, 137)
     })
 
+    test('stops a container whose stop signal does not exist', async () => {
+      const id = await runTrapped(`'exit 7' TERM`)
+      await subject.engine.stop(id, { signal: '99', graceMs: 200 })
+      assert.equal((await waitForExit(id)).running, false)
+    })
+
     test('stop and remove succeed for an exited or missing container', async () => {
       const id = await run(shell('exit 0'))
       await waitForExit(id)
