@@ -12,6 +12,7 @@ const secretPaths = [
   '/run/systemd/private',
   '/run/dbus',
   '/var/lib/meshd',
+  '/var/lib/docker/containers',
   '/var/lib/docker/volumes',
   '/etc/meshd',
   '/etc/shadow',

@@ -1,10 +1,10 @@
-// Confines a releaser's write to the free fields of a service; see `model/free-fields.ts`.
+// Confines a releaser's write to the free fields of a service; see `model/cluster/free-fields.ts`.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { typedBody } from '#model/catalog-object.ts'
 import { listOf } from '#model/diagnosis/report.ts'
 import type { Service, ServiceSpec } from '#model/docker.ts'
 import { repositoryOf } from '#model/formats/image-reference.ts'
-import { changedFixedFields, withFreeFields } from '#model/free-fields.ts'
+import { changedFixedFields, withFreeFields } from '#model/cluster/free-fields.ts'
 import { findNodeControl } from '#model/host-access.ts'
 import { findPushedImage } from '#model/images/image.ts'
 import { isJob } from '#model/jobs/job.ts'
@@ -40,6 +40,7 @@ export function confineSpec(
   const wanted = comparable(submitted)
   checkFixedFields(comparable(stored), wanted)
   checkDigest(catalog, scope, stored, wanted)
+  checkGracePeriod(stored, wanted)
 
   // `draftUpdate` takes a spec with the implied `Runtime` for a client's write-back.
   const copy = withFreeFields(stored, wanted)
@@ -79,6 +80,20 @@ function checkFixedFields(stored: ServiceSpec, wanted: ServiceSpec): void {
     control === null
       ? "it may change only what runs inside a service, such as the image's tag and the environment"
       : `the service controls its node with ${control}`,
+  )
+}
+
+/** The longest grace period that a releaser may set. Without a bound, its tasks would outlive every later deploy. */
+const maxGraceNs = 3600e9
+
+const graceNsOf = ({ TaskTemplate }: ServiceSpec): number =>
+  TaskTemplate.ContainerSpec.StopGracePeriod ?? 0
+
+function checkGracePeriod(stored: ServiceSpec, wanted: ServiceSpec): void {
+  if (graceNsOf(wanted) <= Math.max(maxGraceNs, graceNsOf(stored))) return
+  throw releaserRefusal(
+    `raise StopGracePeriod of service ${stored.Name} above an hour`,
+    'its tasks could run for that long after they were replaced',
   )
 }
 

@@ -128,6 +128,7 @@ test('a refused deploy names the service, the field and the cure, and changes no
   const refusals: (readonly [file: string, error: string])[] = [
     [withKey('volumes: [/srv:/srv]'), 'change Mounts./srv.* of service shop_web'],
     [withKey("ports: ['81:80']"), 'change Ports.81:80/tcp of service shop_web'],
+    [withKey('stop_grace_period: 61m'), 'raise StopGracePeriod of service shop_web'],
     [shop.replace('shop.test', 'marker.test'), 'change Labels.mesh.route of service shop_web'],
     [shop.replace('{ labels', '{ replicas: 2, labels'), 'change Replicas of service shop_web'],
     [shop.replace('shop:1', 'marker:1'), 'change Image of service shop_worker'],

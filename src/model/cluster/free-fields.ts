@@ -1,14 +1,14 @@
 // The fields of a service that a releaser may change: what runs inside its containers. Whoever chooses
 // the image controls the process, so these fields give nothing more. Every other field is fixed, also a
 // field that is added later, because mounts, networks, ports and labels can lead into another stack.
-import { deployNumberOf, withDeployNumber } from './deploy-mark.ts'
-import type { ServiceSpec } from './docker.ts'
-import { repositoryOf } from './formats/image-reference.ts'
-import { findNodeControl } from './host-access.ts'
-import { mapReferences, referencesOf } from './secrets/data-reference.ts'
-import { imageLabel } from './service.ts'
-import { modeView } from './service-mode.ts'
-import { specChanges } from './spec-changes.ts'
+import { deployNumberOf, withDeployNumber } from '../deploy-mark.ts'
+import type { ServiceSpec } from '../docker.ts'
+import { repositoryOf } from '../formats/image-reference.ts'
+import { findNodeControl } from '../host-access.ts'
+import { mapReferences, referencesOf } from '../secrets/data-reference.ts'
+import { imageLabel } from '../service.ts'
+import { modeView } from '../service-mode.ts'
+import { specChanges } from '../spec-changes.ts'
 
 const freeContainerFields = [
   'Env',
@@ -59,7 +59,6 @@ export function withFreeFields(stored: ServiceSpec, wanted: ServiceSpec): Servic
  */
 export function changedFixedFields(stored: ServiceSpec, wanted: ServiceSpec): string[] {
   const copy = withFreeFields(stored, wanted)
-  const forcedUpdatesOf = (spec: ServiceSpec): number => spec.TaskTemplate.ForceUpdate ?? 0
   return [
     ...(copy.Name === wanted.Name ? [] : ['Name']),
     ...(modeView(copy.Mode).kind === modeView(wanted.Mode).kind ? [] : ['Mode']),
@@ -67,6 +66,8 @@ export function changedFixedFields(stored: ServiceSpec, wanted: ServiceSpec): st
     ...specChanges(copy, wanted).map(({ field }) => field),
   ]
 }
+
+const forcedUpdatesOf = (spec: ServiceSpec): number => spec.TaskTemplate.ForceUpdate ?? 0
 
 /** Whether two specs name versions of one image. An image id, `sha256:…`, names no repository. */
 function hasSameRepository(...specs: readonly [ServiceSpec, ServiceSpec]): boolean {

@@ -5,7 +5,7 @@ import * as z from 'zod'
 import { serviceSpecSchema } from '#api/services/service-schema.ts'
 import type { ContainerSpec } from '#model/container-spec.ts'
 import type { ServiceSpec } from '#model/docker.ts'
-import { changedFixedFields, withFreeFields } from '#model/free-fields.ts'
+import { changedFixedFields, withFreeFields } from '#model/cluster/free-fields.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { labelTable } from '#model/labels/mesh-labels.ts'
 import { deployLabel, imageLabel, namespaceLabel } from '#model/service.ts'
@@ -86,6 +86,7 @@ test('a service that controls its node has no free field, however a client spell
     }),
     specWith({ Mounts: [{ Type: 'bind', Source: '/srv/engine/docker.sock/', Target }] }),
     specWith({ Mounts: [{ Source: '/etc', Target }] }),
+    specWith({ Mounts: [{ Source: '/var/lib/docker/containers', Target, ReadOnly: true }] }),
     specWith({ CapabilityAdd: ['sys_admin'] }),
     specWith({}, { Networks: [{ Target: 'host' }] }),
     { ...stored, Labels: { 'mesh.container.privileged': 'true' } },
