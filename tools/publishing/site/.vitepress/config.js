@@ -58,7 +58,7 @@ function configureMarkdown(markdown) {
 // oxlint-disable-next-line import/no-default-export -- VitePress reads the default export.
 export default {
   title: 'meshd',
-  description: 'A container orchestrator for Docker Swarm users',
+  description: 'Turns a Compose file into an HTTPS site, on one machine or a few dozen',
   base: inputs.base,
   srcDir: 'pages',
   rewrites: pageOf,
