@@ -283,9 +283,3 @@ export interface DrainCounts {
   readonly inProgress: number
   readonly byService: ReadonlyMap<string, Readonly<DrainCount>>
 }
-
-/** How often a standby replaced the ingress process, and whether the next standby is ready. */
-export interface FailoverCounts {
-  readonly failovers: number
-  readonly isStandbyReady: boolean
-}

@@ -150,16 +150,10 @@ export function processLossScenarios(): void {
 
   test('a killed ingress is replaced, and requests through other nodes succeed', async (t) => {
     const [first, second, third] = nodes
-    await waitFor('the standby ingress is ready', async () => {
-      const { text } = await callApi(first.socketPath, { method: 'GET', path: '/metrics' })
-      return text.includes('\nmeshd_ingress_spare_ready 1\n')
-    })
     await underLoad([second, third], async () => {
-      const warmMs = await killIngress(first)
-      // There is no standby process the second time, so a new one has to start.
-      const coldMs = await killIngress(first)
+      const outagesMs = [await killIngress(first), await killIngress(first)]
       const { text } = await callApi(first.socketPath, { method: 'GET', path: '/metrics' })
-      t.diagnostic(`responds again after ${warmMs} ms, without a standby after ${coldMs} ms`)
+      t.diagnostic(`responds again after ${outagesMs.join(' and ')} ms`)
       assert.match(text, /^meshd_ingress_take_overs_total 2$/m)
     })
   })

@@ -10,7 +10,6 @@ import type {
   IngressCounts,
   NetworkCount,
   PeerCount,
-  FailoverCounts,
   TrafficCount,
 } from '#wire/ingress-counts.ts'
 import type { ErrorTable } from '#wire/ingress-errors.ts'
@@ -34,13 +33,13 @@ import {
 interface IngressStats {
   readonly counts: IngressCounts
   readonly drains: DrainCounts
-  readonly failover: FailoverCounts
+  readonly failovers: number
   readonly errors?: ErrorTable
 }
 
 /** Converts the counters of this node's ingress to metrics, with names in place of ids. */
 export function ingressMetrics(stats: IngressStats, view: ClusterView): Metric[] {
-  const { counts, drains, failover } = stats
+  const { counts, drains, failovers } = stats
   const labels = labelResolver(view)
   const tunnels = [...view.observed.dataPath].map(([id, isUp]) => ({ id, up: Number(isUp) }))
   const drained = [...drains.byService].map(([id, count]) => ({ id, ...count }))
@@ -71,7 +70,7 @@ export function ingressMetrics(stats: IngressStats, view: ClusterView): Metric[]
       drains.inProgress,
     ),
     ...metricsOf('meshd_ingress_', drainSpecs, drained, labels.service),
-    ...failoverMetrics(failover),
+    ...failoverMetrics(failovers),
     dnsMetric(counts),
     ...loadMetrics(counts),
     handshakeMetric(stats),
@@ -264,18 +263,18 @@ const tunnelSpecs = [
   gauge('up', 'Whether the data path of a peer is reachable from this node.', 'up'),
 ]
 
-const failoverMetrics = ({ failovers, isStandbyReady }: FailoverCounts): Metric[] => [
+const failoverMetrics = (failovers: number): Metric[] => [
   {
     name: 'meshd_ingress_take_overs_total',
     type: 'counter',
-    help: 'Times that a standby replaced the ingress process of this node.',
+    help: 'Times that a new process replaced the ingress process of this node.',
     samples: [{ value: failovers }],
   },
   {
     name: 'meshd_ingress_spare_ready',
     type: 'gauge',
-    help: 'Whether a standby ingress process is ready to take over.',
-    samples: [{ value: Number(isStandbyReady) }],
+    help: 'Always 0, because a node keeps no spare ingress process since 1.1.',
+    samples: [{ value: 0 }],
   },
 ]
 

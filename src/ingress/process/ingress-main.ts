@@ -44,8 +44,6 @@ export interface IngressMainOptions {
   readonly workers: number
   /** How many workers start without waiting for load. Default: 1. */
   readonly minWorkers?: number
-  /** The first worker starts only in `serve`. */
-  readonly isDeferred?: boolean
   /** The settings as the daemon requested them, reported back in `ready`. */
   readonly settings: StartupSettings
   readonly version: string
@@ -168,7 +166,6 @@ export class IngressMain {
 
     this.#pool = new WorkerPool({
       size: options.workers,
-      isDeferred: options.isDeferred === true,
       clock,
       log,
       spawn,

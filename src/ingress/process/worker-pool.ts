@@ -46,8 +46,6 @@ export interface WorkerEvents {
 export interface WorkerPoolOptions extends DriverDeps {
   /** The largest number of workers. */
   readonly size: number
-  /** No worker starts before `growTo`. */
-  readonly isDeferred?: boolean
   readonly spawn: (events: WorkerEvents) => WorkerHandle
   readonly events: WorkerPoolEvents
 }
@@ -165,7 +163,7 @@ export class WorkerPool {
         if (throttle.shouldLog(peer)) options.events.onWarning(tooManyDetours, { peer })
       },
     })
-    if (options.isDeferred !== true) this.#addWorkers(1, true)
+    this.#addWorkers(1, true)
   }
 
   /** Starts workers until there are `count`, or as many as allowed. They listen at once. */

@@ -46,7 +46,7 @@ interface AddressKeeperDeps {
 const periodMs = 5000
 /** The time after which the kernel of a machine without a daemon has surely dropped the address. */
 const expiredMs = leaseMs + periodMs
-/** A holder keeps the address this long without a carrier or an ingress, as in a failover to the standby. */
+/** A holder keeps the address this long without a carrier or an ingress, as while a crashed ingress is replaced. */
 const graceMs = 1500
 /**
  * How much longer each candidate waits with its claim than the candidate before it, which may never

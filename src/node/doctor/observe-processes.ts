@@ -4,7 +4,7 @@ import { relayPidOf } from '../containers/socket-relay/socket-relay.ts'
 import { relayFolderOf } from '../containers/socket-relay/standalone-links.ts'
 import type { IngressSupervisor } from '../ingress-control/ingress-supervisor.ts'
 
-/** Finds the replaced files of this node's long-lived processes. A standby ingress ends with the daemon. */
+/** Finds the replaced files of this node's long-lived processes. */
 export async function observeProcesses(
   dataDir: string,
   ingress: Pick<IngressSupervisor, 'pid' | 'predecessorPids'>,

@@ -25,8 +25,6 @@ export interface IngressSettings extends StartupSettings {
   readonly user?: UserIds | null
   /** How many workers start without waiting for load. Default: 1. */
   readonly minWorkers?: number
-  /** The process starts its first worker thread only when it is activated. */
-  readonly isDeferred?: boolean
   readonly logFormat: 'json' | 'pretty'
   readonly logLevel: 'debug' | 'info' | 'warn' | 'error'
   /** The node's name, for its log lines. */
@@ -36,8 +34,6 @@ export interface IngressSettings extends StartupSettings {
 /** A handle on a spawned ingress process. */
 export interface IngressProcess {
   readonly pid: number
-  /** The process is running and has loaded its code, so it could serve at once. */
-  readonly isLoaded: boolean
   /** Resolves when the process has loaded its code, or has exited. */
   readonly loaded: Promise<void>
   /** The exit code, the signal or the spawn error. Null while the process runs. */
@@ -104,7 +100,6 @@ export function spawnIngress(
   }
 
   let exitStatus: number | string | null = null
-  let isLoaded = false
   const loaded = Promise.withResolvers<void>()
   const exited = Promise.withResolvers<number | string>()
   const onExit = (status: number | string): void => {
@@ -117,16 +112,12 @@ export function spawnIngress(
   stdin.on('error', () => {})
   stdout.on('error', () => {})
   stdout.once('data', () => {
-    isLoaded = true
     loaded.resolve()
     stdout.destroy()
   })
 
   return {
     pid: child.pid ?? 0,
-    get isLoaded() {
-      return isLoaded && exitStatus === null
-    },
     get exitStatus() {
       return exitStatus
     },
@@ -180,7 +171,6 @@ export function ingressArguments(
     'publish-addr': settings.publishAddr,
     'data-path-port': String(settings.dataPathPort),
     'min-workers': String(settings.minWorkers ?? 1),
-    ...(settings.isDeferred === true && { 'first-worker': 'deferred' }),
     engine: settings.engine,
     'log-format': settings.logFormat,
     'log-level': settings.logLevel,

@@ -19,7 +19,7 @@ import { productVersion } from '#platform/runtime/paths.ts'
 import { watchStarvation } from '#platform/runtime/starvation.ts'
 import { defaultHandoverTimeoutMs } from '#wire/ingress-handover.ts'
 import { noCounts } from '#wire/counts-delta.ts'
-import type { DrainCounts, IngressCounts, FailoverCounts } from '#wire/ingress-counts.ts'
+import type { DrainCounts, IngressCounts } from '#wire/ingress-counts.ts'
 import { ErrorTable } from '#wire/ingress-errors.ts'
 import {
   defaultShutdownTimeoutMs,
@@ -35,16 +35,17 @@ import type { DaemonDetours } from './daemon-detours.ts'
 import { IngressDrains, type DrainTarget } from './ingress-drains.ts'
 import { followNameFiles, removeIngressFiles, writeIngressPid } from './ingress-files.ts'
 import { IngressLink, type IngressLinkOptions, type LinkMessage } from './ingress-link.ts'
-import { cleanExitStatuses, type IngressProcess } from './ingress-process.ts'
+import {
+  cleanExitStatuses,
+  spawnIngress,
+  type IngressProcess,
+  type IngressSettings,
+} from './ingress-process.ts'
 import { maxReportedPeers, Predecessors, stopMarginMs } from './predecessors.ts'
-import { StandbyIngress, type StandbyIngressOptions } from './standby-ingress.ts'
 import { signTable, verifyTable } from './table-signature.ts'
 
 export interface IngressSupervisorOptions
-  extends
-    StandbyIngressOptions,
-    Pick<AccessLogDeps, 'nodeHosts'>,
-    Omit<IngressLinkOptions, 'version'> {
+  extends IngressSettings, Pick<AccessLogDeps, 'nodeHosts'>, Omit<IngressLinkOptions, 'version'> {
   /** An ingress of any other version is replaced. Default: this build's version. */
   readonly version?: string
   /** How long a replaced ingress may keep its connections. */
@@ -89,7 +90,7 @@ const stableUptimeMs = 5000
 
 /**
  * Supervises this node's ingress process on behalf of the daemon. It adopts a running ingress or
- * starts one, sends it the identity, routes, networks and drains, and fails over to a standby when it dies.
+ * starts one, sends it the identity, routes, networks and drains, and starts another ingress when it dies.
  * Every new ingress receives the latest of that state.
  */
 export class IngressSupervisor {
@@ -101,7 +102,6 @@ export class IngressSupervisor {
   readonly #log: Log
   #link: IngressLink | null = null
   #process: IngressProcess | null = null
-  readonly #standby: StandbyIngress
   readonly #predecessors: Predecessors
   #attachedAtMs = 0
   #failovers = 0
@@ -150,7 +150,6 @@ export class IngressSupervisor {
     this.#accessLog = new AccessLogFile(accessLogPath(options.dataDir, process.env), options)
     this.#drains = new IngressDrains(options.clock)
     this.#resolvers = new ContainerResolvers(options.clock, () => this.#networks)
-    this.#standby = new StandbyIngress(options)
     const sendReachSoon = coalesce(options.clock, reachDelayMs, () => this.#sendReach())
     this.#predecessors = new Predecessors(this.#options, {
       onAdded: (link) => {
@@ -179,10 +178,14 @@ export class IngressSupervisor {
     await supervisor.#predecessors.discover()
     supervisor.#isAdopted = await supervisor.#adopt()
     if (supervisor.#isAdopted) return supervisor
+
     // An ingress responds before its workers have loaded. Wait for them, or the node would get
     // tasks that no client can reach.
-    await supervisor.#standby.load(loadTimeoutMs)
-    await supervisor.#spawn().catch((error: unknown) => {
+    const standby = spawnIngress(options)
+    const isStarved = watchStarvation(options.clock, standby.pid)
+    while (await withTimeout(options.clock, loadTimeoutMs, standby.loaded, isStarved));
+
+    await supervisor.#activate(standby).catch((error: unknown) => {
       // A predecessor keeps serving, for a daemon that can start.
       supervisor.#predecessors.detach()
       throw error
@@ -254,8 +257,9 @@ export class IngressSupervisor {
     return countLocalContainers(this.#networks)
   }
 
-  get failover(): FailoverCounts {
-    return { failovers: this.#failovers, isStandbyReady: this.#standby.isReady }
+  /** How often a new process has replaced a lost ingress. */
+  get failovers(): number {
+    return this.#failovers
   }
 
   get drains(): DrainCounts {
@@ -281,11 +285,6 @@ export class IngressSupervisor {
       isMeantConfined: Boolean(this.#options.user),
       accessLog: this.#accessLog.observe(),
     }
-  }
-
-  /** The pid of the standby, or null if none is ready to take over. */
-  get standbyPid(): number | null {
-    return this.#standby.isReady ? this.#standby.pid : null
   }
 
   /** Subscribes to the counters of every ingress process, including those that were replaced. It starts with their latest reports. */
@@ -436,7 +435,6 @@ export class IngressSupervisor {
   async stop(options: { readonly leaveRunning: boolean }): Promise<void> {
     this.#drains.endAll()
     this.#stopFollowingNames?.()
-    this.#standby.stop()
     this.#credentialsApplied.resolve()
     if (options.leaveRunning) {
       // A batch that is written but not acknowledged would be written again by the next daemon.
@@ -492,9 +490,9 @@ export class IngressSupervisor {
     return [this.#link ?? [], this.#predecessors.followingLinks].flat()
   }
 
-  async #spawn(): Promise<void> {
+  /** Makes a new process the active ingress, and attaches to it. */
+  async #activate(child: IngressProcess): Promise<void> {
     const { clock } = this.#options
-    const child = this.#standby.take()
     this.#process = child
     this.#isAdopted = false
     try {
@@ -525,7 +523,6 @@ export class IngressSupervisor {
     if (user && !this.#isStopping) this.#stopFollowingNames ??= followNameFiles(dataDir, clock)
     const reason = link.ready.confinement?.error
     if (reason !== undefined) this.#log.warn({ reason }, 'the ingress runs as root')
-    this.#standby.schedule()
     this.#appliedVersion = 0
 
     this.#options.detours?.attach({
@@ -717,13 +714,11 @@ export class IngressSupervisor {
     // Uptime ends at the last message, so that the time of a hang does not count.
     const uptimeMs = link.lastMessageAtMs - this.#attachedAtMs
     if (uptimeMs >= stableUptimeMs) this.#restarts = 0
-    const fields = { reason, pid: link.pid, standby: this.standbyPid }
-    this.#log.error(fields, 'lost the ingress; failing over')
+    this.#log.error({ reason, pid: link.pid }, 'lost the ingress; failing over')
     void this.#restart()
   }
 
   async #restart(): Promise<void> {
-    this.#standby.startNow()
     await this.#waitBeforeRestart()
     if (this.#isStopping) return
     // A clean exit means a signal for the node, whose `stopping` message was lost or never sent.
@@ -732,7 +727,7 @@ export class IngressSupervisor {
     try {
       // The process may still be running, with only the connection lost.
       if (await this.#adopt()) return
-      await this.#spawn()
+      await this.#activate(spawnIngress(this.#options))
       this.#failovers += 1
     } catch (error) {
       this.#log.error({ error: String(error) }, 'the ingress did not start')

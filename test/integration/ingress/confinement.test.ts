@@ -239,7 +239,7 @@ describe('a confined ingress', { skip: chosen === null && 'needs root' }, () => 
     const identity = await new TestCluster().member()
     const port = await freePort()
     const dataPathPort = await freePort()
-    const settings = { dataDir, dataPathPort, user, standbyDelayMs: 600_000 }
+    const settings = { dataDir, dataPathPort, user }
     const supervisor = await IngressSupervisor.start({ ...supervisorOptions, ...settings })
     t.after(() => {
       tasks.close()

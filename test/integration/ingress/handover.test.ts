@@ -121,7 +121,6 @@ const start = (node: TestNode, overrides: Partial<IngressSupervisorOptions> = {}
     publishAddr: node.host,
     dataPathPort,
     engine: testEngine,
-    standbyDelayMs: 600_000,
     hangTimeoutMs: 600_000,
     ...overrides,
   })

@@ -1,12 +1,10 @@
 // A minimal daemon that only supervises an ingress. The test that forks it kills it.
 
-import assert from 'node:assert/strict'
 import { silentLog } from '#mesh/base/log.ts'
 import type { NodeIdentity } from '#mesh/identity/node-identity.ts'
 import { IngressSupervisor } from '#node/ingress-control/ingress-supervisor.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
-import { eventually } from '#test/support/eventually.ts'
 
 /** The first IPC message from the test. */
 interface DaemonSetup {
@@ -32,10 +30,8 @@ async function supervise(setup: DaemonSetup): Promise<void> {
     logName: '',
     log: silentLog,
     clock: systemClock,
-    standbyDelayMs: 0,
   })
   supervisor.setIdentity(setup.identity)
   supervisor.setRoutes(setup.table)
-  await eventually(() => assert.ok(supervisor.standbyPid !== null))
-  process.send?.({ standbyPid: supervisor.standbyPid })
+  process.send?.('started')
 }

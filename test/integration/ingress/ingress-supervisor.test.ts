@@ -80,11 +80,6 @@ function routeTo(supervisor: IngressSupervisor, address: string): void {
   )
 }
 
-function assertStandbyReady({ standbyPid }: IngressSupervisor): number {
-  assert.ok(standbyPid !== null)
-  return standbyPid
-}
-
 /** Sends SIGSTOP, so that the ingress keeps its sockets but does nothing. Returns its pid. */
 function suspendIngress({ pid }: IngressSupervisor): number {
   assert.ok(pid !== null)
@@ -218,18 +213,12 @@ async function replaceIngress(
   return after
 }
 
-test('a standby takes over from a killed ingress, with its identity and routes', async (t) => {
-  const supervisor = await start({ standbyDelayMs: 0 })
+test('a new process takes over from a killed ingress, with its identity and routes', async (t) => {
+  const supervisor = await start()
   routeTo(supervisor, await tasks.echo())
   await waitForEcho('x')
-  const standby = await eventually(() => assertStandbyReady(supervisor))
-  // The standby handles the first failover. No standby is ready for the second.
-  const warmMs = await measureFailoverMs(supervisor)
-  assert.equal(supervisor.pid, standby)
-  const coldMs = await measureFailoverMs(supervisor)
-  t.diagnostic(`a standby served after ${warmMs} ms, a new process after ${coldMs} ms`)
-  assert.notEqual(supervisor.pid, standby)
-  assert.equal(supervisor.failover.failovers, 2)
+  t.diagnostic(`served again after ${await measureFailoverMs(supervisor)} ms`)
+  assert.equal(supervisor.failovers, 1)
 })
 
 test('the successor of a killed ingress gets the network table', async () => {
@@ -314,7 +303,7 @@ test('start resolves after the ingress has loaded, so its first client costs lit
   assert.ok(after < 0.4 * before, `${before} CPU seconds to start, ${after} more to serve`)
 })
 
-test('replaces a standby that dies, and leaves none running after stop', async (t) => {
+test('the first process writes the compile cache for its successors', async (t) => {
   // Without this variable, as for a daemon without a home, the compile cache is in the data
   // directory.
   const { NODE_COMPILE_CACHE: cache } = process.env
@@ -324,20 +313,9 @@ test('replaces a standby that dies, and leaves none running after stop', async (
   delete process.env['NODE_COMPILE_CACHE']
   // The number of cached files below is that of the sources.
   t.mock.property(entryScripts, 'ingressMain', join(productRoot, entrySources.ingressMain))
-  const supervisor = await start({ standbyDelayMs: 0 })
-  const first = await eventually(() => assertStandbyReady(supervisor))
-  process.kill(first, 'SIGKILL')
-  const second = await eventually(() => {
-    const pid = assertStandbyReady(supervisor)
-    assert.notEqual(pid, first)
-    return pid
-  })
-  assert.ok(supervisor.pid !== null && second !== supervisor.pid)
+  await start()
   const cached = await readdir(join(dataDir, 'compiled'), { recursive: true })
-  assert.ok(cached.length > 50, 'the first process wrote the compile cache for its successors')
-  await supervisor.stop({ leaveRunning: false })
-  running = []
-  await eventually(() => assert.equal(isAlive(second), false))
+  assert.ok(cached.length > 50, `${cached.length} files`)
 })
 
 test('no connection breaks when the daemon is killed', async () => {
@@ -353,7 +331,7 @@ test('no connection breaks when the daemon is killed', async () => {
       localTasks: [taskAt('a', await tasks.echo())],
     }),
   })
-  const [{ standbyPid }] = (await once(daemon, 'message')) as [{ standbyPid: number }]
+  await once(daemon, 'message')
   await waitForEcho('x')
   const client = tasks.client(host, port)
   client.write('one')
@@ -362,7 +340,6 @@ test('no connection breaks when the daemon is killed', async () => {
   daemon.stderr?.destroy()
   daemon.kill('SIGKILL')
   await once(daemon, 'exit')
-  await eventually(() => assert.equal(isAlive(standbyPid), false))
   client.write('two')
   const [received] = (await once(client, 'data')) as [Buffer]
   assert.equal(received.toString(), 'two')

@@ -62,7 +62,6 @@ async function start(version: string): Promise<IngressSupervisor> {
     dataDir,
     user,
     version,
-    standbyDelayMs: 600_000,
   })
   const task = { task: 'a', generation: 1 }
   const transparent = { ports: [80], subnets: [network.subnet] }

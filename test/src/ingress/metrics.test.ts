@@ -66,9 +66,9 @@ function scrape(node: TestNode): Map<string, number> {
   if (last !== undefined) aggregator.report(node, last.counts)
   const view = new FakeMesh(systemClock).view()
   const drains = { inProgress: 0, byService: new Map() }
-  const failover = { failovers: 0, isStandbyReady: false }
+  const failovers = 0
   const lines = [
-    ...formatMetrics(ingressMetrics({ counts: aggregator.sum(), drains, failover }, view)),
+    ...formatMetrics(ingressMetrics({ counts: aggregator.sum(), drains, failovers }, view)),
   ]
     .join('')
     .split('\n')

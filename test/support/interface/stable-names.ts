@@ -91,7 +91,7 @@ async function metricNames(api: ApiServer): Promise<string[]> {
   const idleIngress = {
     counts: { ports: [], tasks: [], http: [], httpTasks: [], peers: [] },
     drains: { inProgress: 0, byService: new Map() },
-    failover: { failovers: 0, isStandbyReady: true },
+    failovers: 0,
   }
   const defined = [
     ...managerMetrics(api.mesh.view(), Date.now()),

@@ -215,5 +215,5 @@ const expectedErrors = [
 ]
 
 const isLoggedBug = (line: string): boolean =>
-  /"level":[56]0\b|the standby ingress exited|InvariantError|TypeError|RangeError/.test(line) &&
+  /"level":[56]0\b|InvariantError|TypeError|RangeError/.test(line) &&
   !expectedErrors.some((pattern) => pattern.test(line))

@@ -58,8 +58,8 @@ const counts: IngressCounts = {
   ],
 }
 const drains = { inProgress: 1, byService: new Map([['s1', { started: 4, overdue: 1 }]]) }
-const failover = { failovers: 3, isStandbyReady: true }
-const text = [...formatMetrics(ingressMetrics({ counts, drains, failover }, mesh.view()))].join('')
+const failovers = 3
+const text = [...formatMetrics(ingressMetrics({ counts, drains, failovers }, mesh.view()))].join('')
 const lines = text.split('\n')
 
 const assertLine = (line: string): void => assert.ok(lines.includes(line), `${line}\n---\n${text}`)
@@ -101,9 +101,9 @@ test("labels tunnels with the peer's name, and drains with the service", () => {
   assertLine('meshd_ingress_draining_tasks 1')
 })
 
-test('exports take-overs and the readiness of the standby', () => {
+test('exports take-overs and the stable name of the former spare process', () => {
   assertLine('meshd_ingress_take_overs_total 3')
-  assertLine('meshd_ingress_spare_ready 1')
+  assertLine('meshd_ingress_spare_ready 0')
 })
 
 test('declares each metric once, with the suffix that its type requires', () => {
@@ -134,7 +134,7 @@ test('bounds the number of series when all counters are at their limits', () => 
   }
   assert.deepEqual(ingressCountsSchema.parse(maxCounts), maxCounts)
   const series = [
-    ...formatMetrics(ingressMetrics({ counts: maxCounts, drains, failover }, mesh.view())),
+    ...formatMetrics(ingressMetrics({ counts: maxCounts, drains, failovers }, mesh.view())),
   ]
     .join('')
     .split('\n')

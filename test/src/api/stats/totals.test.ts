@@ -280,8 +280,8 @@ test("the dashboard's totals equal what a client sent, for every kind of answer"
   assert.match((await api.call('GET', `/mesh/stats/self/route${query}`)).text, /\[0\.4,/)
 
   const drains = { inProgress: 0, byService: new Map() }
-  const failover = { failovers: 0, isStandbyReady: false }
-  const metrics = ingressMetrics({ counts: readCounts(), drains, failover }, api.mesh.view())
+  const failovers = 0
+  const metrics = ingressMetrics({ counts: readCounts(), drains, failovers }, api.mesh.view())
   const sumOf = (pattern: RegExp): number =>
     metrics
       .flatMap(({ name, samples }) => (pattern.test(name) ? [...samples] : []))

@@ -323,11 +323,3 @@ test('does not wait for a dead worker whose respawn is pending', () => {
   worker(1).emit({ kind: 'finished' })
   assert.deepEqual(events, [['finished']])
 })
-
-test('a deferred pool starts its first worker only when it is asked to', () => {
-  workers = []
-  const deferred = new WorkerPool({ ...options(), isDeferred: true })
-  assert.equal(workers.length, 0)
-  deferred.growTo(1)
-  assert.equal(workers.length, 1)
-})

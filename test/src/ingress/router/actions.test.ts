@@ -288,7 +288,7 @@ test('retries the rewritten request, and logs and counts it under its route', as
   const stats = {
     counts: ingressCountsSchema.parse(aggregator.sum()),
     drains: { inProgress: 0, byService: new Map() },
-    failover: { failovers: 0, isStandbyReady: false },
+    failovers: 0,
   }
   const text = [...formatMetrics(ingressMetrics(stats, new FakeMesh(systemClock).view()))].join('')
   for (const sample of [
