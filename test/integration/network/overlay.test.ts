@@ -188,6 +188,14 @@ const steps: Readonly<Record<string, (setup: Setup, engine: Engine) => Promise<v
     })
   },
 
+  'carries 200 transfers at once': async (setup) => {
+    const bytes = randomBytes(50_000)
+    const sockets: Socket[] = []
+    while (sockets.length < 200) sockets.push(await setup.connect())
+    await Promise.all(sockets.map((socket) => assertEchoed(socket, bytes)))
+    for (const socket of sockets) socket.destroy()
+  },
+
   'passes TCP segments beyond the MTU through the TAP devices': async (setup) => {
     using folder = mkdtempDisposableSync(join(tmpdir(), 'overlay-capture-'))
     await using capture = await PacketCapture.start({

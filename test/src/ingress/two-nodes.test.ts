@@ -50,6 +50,13 @@ test('proxies a connection to a task on another node, including half-closes', as
   assert.equal(await roundTrip(tasks.client(entry, port), 'hello'), 'hello')
 })
 
+test('200 downloads at once arrive intact through the tunnels', async () => {
+  const body = randomBytes(200_000)
+  await routeToSecond(await tasks.serve((socket) => socket.end(body)))
+  const downloads = Array.from({ length: 200 }, () => readAll(tasks.client(entry, port)))
+  for (const received of await Promise.all(downloads)) assert.ok(received.equals(body))
+})
+
 // The node engine allocates for every read and write.
 if (testEngine === 'io_uring') {
   test('allocates almost nothing for a request and response through a tunnel', async () => {

@@ -35,11 +35,23 @@ export class Receiver {
   }
 
   /**
+   * Asks for more data. A bulk transfer with unread data waits for its turn, usually only until the
+   * end of this iteration. Otherwise 64 downloads could take all provided buffers in every iteration.
+   */
+  receive(connection: RingConnection): void {
+    const mustWait = connection.isBulk && !connection.isEmpty
+    if (!mustWait) return this.receiveNow(connection)
+    if (!connection.canReceive || this.#deps.splicer.tryStart(connection)) return
+    this.#deps.bufferWaiters.add(connection)
+    this.#deps.scheduler.requestIteration()
+  }
+
+  /**
    * Queues a receive if the connection wants data. A quiet connection gets a multishot receive. A
    * bulk transfer gets one slab at a time, and so does every connection under high load, because
    * whatever a multishot receive reads before it is cancelled must be buffered.
    */
-  receive(connection: RingConnection): void {
+  receiveNow(connection: RingConnection): void {
     if (!connection.canReceive) return
     if (this.#deps.splicer.tryStart(connection)) return
     const { isHighLoad } = this.#deps.connections
@@ -54,7 +66,7 @@ export class Receiver {
   onCompletion(connection: RingConnection, completion: Completion): void {
     const { result, slab, hasMore } = completion
     if (!hasMore) connection.isReceiving = false
-    connection.isEmpty = !completion.hasPendingData
+    connection.isEmpty = !completion.hasPendingData && result !== -ENOBUFS
     if (slab >= 0 && (result <= 0 || connection.isDetached)) this.#deps.ring.arena.release(slab)
     if (connection.isClosed) return
     if (result > 0) this.#onData(connection, slab, result)

@@ -18,7 +18,7 @@ export interface RingContext {
   readonly bufferWaiters: BufferWaitQueue
 }
 
-/** The connections that found no free slab to receive into or to send from. Each is queued once. */
+/** The connections that wait for a slab to receive into or to send from. Each is queued once. */
 export class BufferWaitQueue {
   readonly #waiting = new Fifo<RingConnection>()
 

@@ -2,6 +2,7 @@ import { assert } from '#mesh/base/assert.ts'
 import type { Clock } from '#mesh/base/clock.ts'
 import { Sockets } from '../../kernel/sockets.ts'
 import type { TapQueue } from '../../kernel/tap.ts'
+import { providedSmallSlabs } from '../../kernel/uring/provided-buffer-ring.ts'
 import { POLLOUT } from '../../kernel/uring/opcodes.ts'
 import {
   Ring,
@@ -399,7 +400,8 @@ export class RingLoop implements Loop, RingEvents {
   }
 
   #poll(mayWait: boolean): NextIteration {
-    const next = this.#ring.runOnce(mayWait && !this.#sender.hasUrgentWork)
+    const hasWork = this.#sender.hasUrgentWork || this.#canServeBufferWaiters
+    const next = this.#ring.runOnce(mayWait && !hasWork)
     if (this.#ring.isSubmitted) this.#sender.completeSubmitted()
     return next
   }
@@ -411,14 +413,18 @@ export class RingLoop implements Loop, RingEvents {
     this.#sender.flush()
   }
 
+  get #canServeBufferWaiters(): boolean {
+    return !this.#bufferWaiters.isEmpty && this.#ring.arena.freeCount > 0
+  }
+
   #retryBufferWaiters(): void {
-    const { arena } = this.#ring
-    for (const connection of this.#bufferWaiters.take(arena.freeCount)) {
-      this.#receiver.receive(connection)
+    // Receives beyond the provided buffers would only fail again.
+    const slabs = Math.min(this.#ring.arena.freeCount, providedSmallSlabs)
+    for (const connection of this.#bufferWaiters.take(slabs)) {
+      this.#receiver.receiveNow(connection)
       this.#sender.flushLater(connection)
     }
-    // Some of the dequeued connections may be closed and need no slab.
-    if (!this.#bufferWaiters.isEmpty && arena.freeCount > 0) this.#scheduler.requestIteration()
+    if (this.#canServeBufferWaiters) this.#scheduler.requestIteration()
   }
 
   #add(fd: number, handler: ConnectionHandler): RingConnection {

@@ -178,7 +178,7 @@ export class Ring {
     const word =
       IORING_OP_RECV | IOSQE_BUFFER_SELECT | (source.isEmpty ? IORING_RECVSEND_POLL_FIRST : 0)
     const sqe = this.#pushSqe(word, source, opKind.receive)
-    if (source.isBulk && this.#largeBuffers.provided > 0) this.#sqes[sqe + 10] = largeGroup
+    if (source.isBulk && this.#largeBuffers.claim()) this.#sqes[sqe + 10] = largeGroup
     else this.#sqes[sqe + 6] = maxBytes
   }
 
@@ -328,6 +328,7 @@ export class Ring {
   #enter(minComplete: number): void {
     this.#smallBuffers.refill()
     this.#largeBuffers.refill()
+    this.#largeBuffers.resetClaims()
     const count = this.#queued
     const { fd } = this.#memory
     const flags = IORING_ENTER_GETEVENTS
