@@ -392,6 +392,11 @@ export class Exchange
     this.trace?.connectTo(endpoint)
     this.#host = this.#upstream.hostOf(endpoint)
     this.#pool = this.#host.beginAttempt(this.#isBound || isClientShown ? affinity : null)
+
+    // Only a sweep takes a request from a silent node, and closes the pool of a client that has left.
+    const isRemote = endpoint.node !== this.#context.deps.routes.table?.self
+    if (isRemote || this.#pool.isPrivate) this.#context.sweeps.wake()
+
     // A retry dials: if the task has closed one idle connection, it may have closed the others too.
     if (this.#needsNewConnection) return null
     return this.#pool.acquireStream(this.#upstreamScheme, this.#context.nowMs(), this.#isIdempotent)

@@ -13,6 +13,7 @@ import { ascii, latin1 } from '../message/char-classes.ts'
 import type { UpstreamCodec } from '../message/streams.ts'
 import type { AccessLog } from './access-log.ts'
 import { HttpUpstream } from './http-upstream.ts'
+import type { SweepTimer } from './sweep-timer.ts'
 
 /** What the HTTP proxy needs from its worker. */
 export interface HttpDeps extends EdgeRouterDeps {
@@ -51,6 +52,7 @@ export class HttpContext {
   readonly deps: HttpDeps
   readonly upstreamCodec: UpstreamCodec
   readonly edge: EdgeRouter
+  readonly sweeps: SweepTimer
   readonly spool: Spool
   readonly taps: Taps = new Taps(this)
   /** The HTTP state of each upstream, by its key. */
@@ -71,10 +73,11 @@ export class HttpContext {
     this.#nowMs = null
   }
 
-  constructor(deps: HttpDeps, upstreamCodec: UpstreamCodec, edge: EdgeRouter) {
+  constructor(deps: HttpDeps, upstreamCodec: UpstreamCodec, edge: EdgeRouter, sweeps: SweepTimer) {
     this.deps = deps
     this.upstreamCodec = upstreamCodec
     this.edge = edge
+    this.sweeps = sweeps
     this.spool = new Spool(deps.spool ?? { directory: tmpdir() }, deps.load.counts, deps.clock)
     const digits = Array.from({ length: 16 }, () => deps.random.below(16).toString(16))
     this.requestIdPrefix = ascii(`${digits.join('')}-`)

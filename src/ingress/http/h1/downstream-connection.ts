@@ -281,23 +281,24 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
     switch (this.#state) {
       case 'idle':
         this.deadlineMs = nowMs + this.#idleTimeoutMs
-        return
+        break
       case 'head':
         // One deadline covers the entire head, so that sending it byte by byte gains no time.
         this.deadlineMs = this.#stateSinceMs + options.headTimeoutMs
-        return
+        break
       case 'exchange':
         this.deadlineMs = nowMs + this.#exchange.timeoutTickMs
-        return
+        break
       case 'discarding':
         this.deadlineMs = nowMs + options.bodyTimeoutMs
-        return
+        break
       case 'upgraded':
         this.deadlineMs = nowMs + streamIdleTimeoutMs(options) / ticksPerTimeout
-        return
+        break
       case 'lingering':
         this.deadlineMs = Math.min(nowMs + lingerIdleMs, this.#stateSinceMs + maxLingerMs)
     }
+    this.#context.sweeps.wakeFor(this.deadlineMs, nowMs)
   }
 
   reset(): void {

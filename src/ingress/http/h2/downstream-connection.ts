@@ -173,7 +173,9 @@ export class Http2DownstreamConnection
   // Called by the streams.
 
   wakeAt(deadlineMs: number): void {
-    if (deadlineMs < this.deadlineMs) this.deadlineMs = deadlineMs
+    if (deadlineMs >= this.deadlineMs) return
+    this.deadlineMs = deadlineMs
+    this.context.sweeps.wakeFor(deadlineMs, this.context.nowMs())
   }
 
   countReset(): void {
