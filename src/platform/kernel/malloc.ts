@@ -2,6 +2,9 @@ import type { Clock } from '#mesh/base/clock.ts'
 import { lazyNative } from './native.ts'
 
 const trimPeriodMs = 60_000
+const workCheckPeriodMs = 2000
+/** The CPU time between two trims of `trimMallocAfterWork`, which keeps their share of it small. */
+const minWorkMs = 500
 const getMalloc = lazyNative((binder) => binder.bindFunctions('malloc'))
 
 /** Returns the free pages of the C heap to the kernel (malloc_trim(3)), where the C library can. */
@@ -21,3 +24,19 @@ export function trimMalloc(): void {
  */
 export const trimMallocRegularly = (clock: Clock): (() => void) =>
   clock.every(trimPeriodMs, trimMalloc)
+
+/**
+ * Calls `trimMalloc` within seconds of heavy work, and rarely in a quiet process. Under load, V8's
+ * compiler threads leave up to 40 MB in glibc's arenas.
+ *
+ * @returns A function that stops the calls.
+ */
+export function trimMallocAfterWork(clock: Clock): () => void {
+  let usageAtTrim = process.cpuUsage()
+  return clock.every(workCheckPeriodMs, () => {
+    const { user, system } = process.cpuUsage(usageAtTrim)
+    if ((user + system) / 1000 < minWorkMs) return
+    trimMalloc()
+    usageAtTrim = process.cpuUsage()
+  })
+}
