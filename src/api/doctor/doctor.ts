@@ -5,6 +5,7 @@ import { judgeReachability } from '#manager/health/reachability-rules.ts'
 import type { DoctorReport } from '#model/diagnosis/report.ts'
 import { expiriesOf } from '#manager/notify/expiries.ts'
 import { sleep } from '#mesh/base/clock.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
 import { asData, isFault, printable } from '#mesh/base/mesh-error.ts'
 import { earliestExpiryMs } from '#mesh/identity/certificate-authority.ts'
 import { listRestrictedServices } from '#model/calls/enforcement.ts'
@@ -43,11 +44,11 @@ import { examineRoutes } from '../edge/route-list.ts'
 import { collectCalls } from '../networks/calls.ts'
 import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import { conflict } from '../server/api-error.ts'
-import type { QueryOutcome } from '../server/fan-out.ts'
 import { sendJson, sendSlowJson } from '../server/request-context.ts'
 import { doctorChecks } from './checks.ts'
 import { filteredPortsSchema } from './firewall.ts'
 import { observedPartsOf, slowQueryLimits } from './node-access.ts'
+import { askInTurns, orderTurns } from './turns.ts'
 
 /**
  * Validates an error text and leaves it unchanged, because it may select a remedy; see
@@ -324,32 +325,27 @@ async function examine(context: ApiContext): Promise<Examination> {
   const appliedIndex = catalog.index
   const contacts = new Map(observed.contacts)
   const beganAtMs = context.deps.clock.nowMs()
-  const transitions = new Map(
-    nodesOf(catalog).map(({ id }) => [id, transitionOf(observed, id, beganAtMs)]),
-  )
+  const nodes = nodesOf(catalog)
+  const transitions = new Map(nodes.map(({ id }) => [id, transitionOf(observed, id, beganAtMs)]))
 
   // The queries run at the same time.
   const { isManager } = context
-  const outcomes = context.fanOut.queryAll({
-    ...slowQueryLimits,
-    path: `/mesh/doctor/self?index=${appliedIndex}`,
-    schema: responseSchema,
-    local: () => observe(context, 0),
-  })
+  const turns = orderTurns(context.localView(), context.deps.node.self, context.deps.random)
+  const asking = askInTurns(turns, context.deps.clock, (id) => askNode(context, id, appliedIndex))
   const images = isManager ? examineImages(context) : undefined
   const calls =
     isManager && listRestrictedServices(catalog).length > 0 ? collectCalls(context) : undefined
   const quorum = isManager ? hasQuorum(context) : null
 
-  const isUndecided = ([{ id }, outcome]: Awaited<typeof outcomes>[number]): boolean =>
-    'error' in outcome && !outcome.isSlow && isPresent(presenceOf(observed, id))
-  if (isManager && (await outcomes).some(isUndecided)) {
+  const results = await asking
+  const isUndecided = ([id, result]: [NodeId, NodeResult]): boolean =>
+    result.kind === 'silent' && !result.isSlow && isPresent(presenceOf(observed, id))
+  if ([...results].some(isUndecided)) {
     await sleep(context.deps.clock, gossipDelayMs)
   }
 
-  const examined = (await outcomes).map(([{ id, name, role }, outcome]) => {
-    const isSelf = id === context.deps.node.self
-    const result: NodeResult = isSelf || isManager ? resultOf(outcome, isSelf) : { kind: 'skipped' }
+  const examined = nodes.map(({ id, name, role }) => {
+    const result: NodeResult = results.get(id) ?? { kind: 'out-of-time' }
     const isFollowing = contacts.get(id)?.isFollowing !== false
     const diskFault = diskFaultOf(observed, id)
     const refusedName = refusedNameOf({ catalog, observed }, id)
@@ -418,10 +414,22 @@ function hasQuorum(context: ApiContext): Promise<boolean> {
     )
 }
 
-function resultOf(result: QueryOutcome<TimedObservation>, isSelf: boolean): NodeResult {
+/** Makes a node run its probes. A manager first tries to reach `appliedIndex`. */
+async function askNode(context: ApiContext, id: NodeId, appliedIndex: number): Promise<NodeResult> {
+  if (id === context.deps.node.self) {
+    const { observation } = await observe(context, 0)
+    return { kind: 'observed', observation, clock: { aheadMs: 0, uncertaintyMs: 0 } }
+  }
+  if (!context.isManager) return { kind: 'skipped' }
+
+  const result = await context.fanOut.queryRemote(id, {
+    ...slowQueryLimits,
+    path: `/mesh/doctor/self?index=${appliedIndex}`,
+    schema: responseSchema,
+  })
   if ('error' in result) return { kind: 'silent', ...result }
   const { startedAtMs, endedAtMs, observation } = result.value
-  if (isSelf) return { kind: 'observed', observation, clock: { aheadMs: 0, uncertaintyMs: 0 } }
+
   // The offset and the round-trip delay, as in NTP (RFC 5905 §8).
   const outboundMs = startedAtMs - result.sentAtMs
   const inboundMs = result.receivedAtMs - endedAtMs

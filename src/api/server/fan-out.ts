@@ -66,7 +66,7 @@ type NodeQuery<Report> = RemoteQuery<Report> & { readonly local: () => Report | 
  * A node's report, or why there is none. The times are this node's wall clock. An `error` completes
  * a sentence about the node. `isSlow` means that the node is alive, and the time ran out.
  */
-export type QueryOutcome<Report> =
+type QueryOutcome<Report> =
   | { readonly value: Report; readonly sentAtMs: number; readonly receivedAtMs: number }
   | { readonly error: string; readonly isSlow?: true }
 

@@ -1,5 +1,5 @@
 // Runs the checks of the doctor, and assembles their report.
-import { observedNodes, type Examination } from '#model/diagnosis/observations.ts'
+import { observedNodes, type Examination, type NodeResult } from '#model/diagnosis/observations.ts'
 import { namesOf, toApiFinding, withCause } from '#model/diagnosis/report.ts'
 import type { CheckResult, DoctorReport, Finding } from '#model/diagnosis/report.ts'
 import { gapOf, skippedOnWorker } from './check.ts'
@@ -74,10 +74,13 @@ export function resultOf(
 
 function gapsOf(check: DoctorCheck, examination: Examination, findings: readonly Finding[]): Gap[] {
   const { nodes, hasQuorum } = examination
-  const missing = nodes.filter(({ result }) => check.needsNodes && result.kind !== 'observed')
+  const nodesThatAre = (kind: NodeResult['kind']): string[] =>
+    namesOf(nodes.filter(({ result }) => check.needsNodes && result.kind === kind))
   const isStale = check.needsManager === true && hasQuorum === false
   return [
-    ...gapOf('', namesOf(missing), hasQuorum === null ? 'needs a manager' : 'no response'),
+    ...gapOf('', nodesThatAre('skipped'), 'needs a manager'),
+    ...gapOf('', nodesThatAre('silent'), 'no response'),
+    ...gapOf('', nodesThatAre('out-of-time'), 'the time ran out'),
     ...(isStale ? [{ what: 'recent changes', why: 'no quorum' }] : []),
     ...(check.gaps?.(examination, findings) ?? []),
   ]

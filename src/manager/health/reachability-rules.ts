@@ -4,6 +4,7 @@ import { nodeId } from '#mesh/base/ids.ts'
 import {
   clusterAddressOf,
   countObserved,
+  maxProbingNodes,
   nodesWhere,
   observedNodes,
   type ClusterPortKind,
@@ -447,6 +448,14 @@ function explainUnchecked(
   received: readonly ReceivedProbe[],
   { self, view }: Examination,
 ): Finding | null {
+  if (result.kind === 'out-of-time') {
+    return {
+      severity: 'warning',
+      what: `not checked, because ${maxProbingNodes} nodes probe at a time, and the time ran out`,
+      hint: 'run `meshctl doctor` there, or here again, which takes the workers in another order',
+    }
+  }
+
   const isControlBlocked = received.some(
     ({ sender, kind, error }) => sender === self && kind === 'control' && error !== null,
   )
@@ -564,12 +573,17 @@ function blockedPorts(failed: readonly FailedProbe[], { nodes }: Examination): F
     const instead = isOnlyUdp
       ? 'failure detection uses TCP instead'
       : detours && `traffic takes a detour, ${detours}`
+    // A node reports only the pauses during its own turn.
+    const mayBePause = isOnlyUdp && nodes.length > maxProbingNodes
 
     return {
       severity: instead === '' ? 'error' : 'warning',
       nodes: all,
       what: `${listOf(ports)} ${verb} blocked ${describeDirection(from, to)}${reverse ? ' and back' : ''} (${errors}); ${instead || `needed for ${purposes}`}`,
       hint: [
+        ...(mayBePause
+          ? ['first run `meshctl doctor` again, because an overloaded node misses pings too']
+          : []),
         `allow ${listOf(ports)} ${ways}, in the firewalls of the machines and of your provider`,
         ...clusterPortRemedies(
           nodes.filter(({ name }) => (isMutual ? all : to).includes(name)),

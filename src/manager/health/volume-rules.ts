@@ -58,7 +58,7 @@ export const volumesCheck: DoctorCheck = {
   gaps({ view, nodes }) {
     const silent = namesOf(nodes.filter(({ result }) => result.kind !== 'observed'))
     const away = keptVolumes(view).flatMap(({ Name, Home }) => (silent.includes(Home) ? Name : []))
-    return gapOf('', away, 'its home does not respond')
+    return gapOf('', away, 'its home was not checked')
   },
   summary({ view }) {
     const { length } = keptVolumes(view)

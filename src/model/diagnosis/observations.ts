@@ -322,6 +322,12 @@ export interface AccessLogObservation {
   readonly reason: string | null
 }
 
+/**
+ * Most nodes that run the doctor's probes at the same time. Each connects to all other nodes, so
+ * sixty nodes at once made the cluster's own handshakes time out.
+ */
+export const maxProbingNodes = 8
+
 /** The result of the request for a node's observation. */
 export type NodeResult =
   | {
@@ -339,6 +345,8 @@ export type NodeResult =
    * The node was not asked, because the coordinator is a worker, which may not call other nodes.
    */
   | { readonly kind: 'skipped' }
+  /** The node was not asked, because the time ran out before its turn. */
+  | { readonly kind: 'out-of-time' }
 
 /** The state of a daemon that is not fully running. `stuck`: it has been starting for minutes. */
 export type DaemonTransition = 'starting' | 'stuck' | 'stopping'

@@ -6,8 +6,8 @@ import type { DoctorReport } from '#model/diagnosis/report.ts'
 import { call } from './api.ts'
 import { repeatWhileVisible, type Polled } from './polling.ts'
 
-/** Timeout of the request for the doctor's report, which takes up to 20 s. */
-const timeoutMs = 45_000
+/** Timeout of the request for the doctor's report, which takes up to two minutes in a large cluster. */
+const timeoutMs = 125_000
 const renewAfterMs = 5 * 60_000
 
 export const doctorReport = signal<Polled<DoctorReport> & { readonly atMs?: number }>({})

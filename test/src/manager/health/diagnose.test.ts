@@ -967,6 +967,13 @@ test('warns of exactly two managers', () => {
   )
 })
 
+test('names a node that had no turn, and does not call it silent', () => {
+  const { Status, Findings, Checks } = reportOf({ results: { n3: { kind: 'out-of-time' } } })
+  assert.deepEqual([Status, Findings.map(({ Nodes }) => Nodes)], ['warning', [['n3']]])
+  const clocks = Checks.find(({ Name }) => Name === 'clocks')
+  assert.match(clocks?.Summary ?? '', /not checked: n3 \(the time ran out\)$/)
+})
+
 test('prints one line or the findings, and the table only on request', () => {
   const checks = doctorChecks.filter(({ name }) => ['nodes', 'clocks', 'networks'].includes(name))
   const textOf = (faults: Faults, verbose = false) =>
