@@ -50,7 +50,7 @@ const options = z
     seconds: positiveInteger(600),
     'warm-seconds': positiveInteger(600),
     services: positiveInteger(20_000),
-    sites: z.coerce.number().gt(20).max(10_000).multipleOf(2).exactOptional(),
+    sites: z.coerce.number().min(20).max(10_000).multipleOf(2).exactOptional(),
     megabytes: positiveInteger(100_000),
     threads: positiveInteger(64),
     work: positiveInteger(1000),

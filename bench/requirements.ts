@@ -77,6 +77,7 @@ const needs = {
   ingress: ['io_uring', 'nginx', 'wrk'],
   edge: ['io_uring', 'nginx', 'h2load'],
   traffic: ['io_uring', 'nginx', 'h2load', 'micromamba'],
+  'ingress-footprint': ['io_uring', ...history, 'nginx', 'h2load'],
   tap: [...history, 'nginx', 'wrk', 'curl'],
   growth: ['io_uring', 'nginx', 'wrk'],
   'open-loop': ['io_uring', 'nginx', 'h2load'],

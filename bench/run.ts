@@ -29,6 +29,7 @@ import { measureScheduling } from './scale/scheduling.ts'
 import { measureSites } from './sites/measure-sites.ts'
 import { measureStack } from './stack.ts'
 import { measureTap } from './tap.ts'
+import { measureIngressFootprint } from './traffic/measure-ingress-footprint.ts'
 import { measureTraffic } from './traffic/measure-traffic.ts'
 import { measureVolume } from './volume.ts'
 import { measureWake } from './wake.ts'
@@ -38,7 +39,8 @@ import { exitCodes, runBenchmarks, type BenchRun } from './run-benchmarks.ts'
 const benchmarks: Readonly<Record<BenchName, (options: BenchOptions) => ReturnType<BenchRun>>> = {
   proposals: measureProposals,
   idle: (options) => measureIdle({ rounds: 15, seconds: 300, warmSeconds: 60, ...options }),
-  sites: (options) => measureSites({ sites: 500, rounds: 3, seconds: 300, ...options }),
+  sites: (options) =>
+    measureSites({ sites: 500, rounds: 3, seconds: 300, warmSeconds: 600, ...options }),
   footprint: (options) =>
     measureFootprint({ rounds: 15, seconds: 30, warmSeconds: 45, ...options }),
   nodes: (options) => measureManyNodes({ seconds: 60, warmSeconds: 60, ...options }),
@@ -58,6 +60,8 @@ const benchmarks: Readonly<Record<BenchName, (options: BenchOptions) => ReturnTy
       ...options,
     }),
   traffic: (options) => measureTraffic({ rounds: 5, work: 100, ...options }),
+  'ingress-footprint': (options) =>
+    measureIngressFootprint({ rounds: 3, seconds: 30, warmSeconds: 90, work: 100, ...options }),
   tap: (options) => measureTap({ rounds: 12, seconds: 3, warmSeconds: 5, ...options }),
   growth: (options) => measureGrowth({ rounds: 7, seconds: 1, warmSeconds: 5, ...options }),
   'open-loop': (options) => measureOpenLoop({ rounds: 7, seconds: 2, warmSeconds: 5, ...options }),

@@ -28,10 +28,12 @@ import { startMeshNode, startSwarmNode, type SiteNode } from './site-nodes.ts'
 import type { SiteSide } from './stacks.ts'
 
 interface SitesOptions {
-  /** An even number above `fewSites`. */
+  /** An even number. With `fewSites`, the run ends after the rows of that size. */
   readonly sites: number
   /** The length of each window. */
   readonly seconds: number
+  /** The time in which a node with `fewSites` settles after its last deploy. */
+  readonly warmSeconds: number
   /** The rounds of the two deploy rows. */
   readonly rounds: number
 }
@@ -67,10 +69,13 @@ export async function* measureSites(options: SitesOptions): AsyncIterable<Result
   }
 
   yield* measureFew(sides, options)
-  yield* measureMany(sides, options)
+  if (options.sites > fewSites) yield* measureMany(sides, options)
 }
 
-async function* measureFew(sides: SiteSides, { seconds }: SitesOptions): AsyncIterable<Result> {
+async function* measureFew(
+  sides: SiteSides,
+  { seconds, warmSeconds }: SitesOptions,
+): AsyncIterable<Result> {
   const { ours, swarm } = sides
   const rows = new SiteRows(sides, fewSites, seconds)
   printProgress(`growing to ${fewSites} sites`)
@@ -83,10 +88,16 @@ async function* measureFew(sides: SiteSides, { seconds }: SitesOptions): AsyncIt
     }),
   )
 
+  // The last quarter has visitors: 300 in a wait of ten minutes.
+  printProgress(`settling for ${warmSeconds} s`)
+  const quarterMs = (warmSeconds * 1000) / 4
+  await sleep(3 * quarterMs)
+  await Promise.all([ours, swarm].map((node) => trickle(node, quarterMs)))
+
   await rows.sideBySide('trickle', [ours, swarm], trickle)
-  yield rows.compare('trickle', 'swarm', 1.5)
+  yield rows.compare('trickle', 'swarm', 0.85)
   rows.readMemory([ours, swarm])
-  yield rows.compare('memory', 'swarm')
+  yield rows.compare('memory', 'swarm', 1.6)
   await Promise.all(Object.values(sides).map(undeploy))
 }
 

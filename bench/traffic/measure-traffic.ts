@@ -36,7 +36,9 @@ export async function* measureTraffic(options: TrafficBenchOptions): AsyncIterab
 
   for (const row of options.trafficRows) {
     printRound(0, options.rounds, row.id)
-    for (const client of clients) await runStep(client, () => prepare(row, client))
+    const prepareOne = (client: TrafficClient) => runStep(client, () => prepare(row, client))
+    if (row.workload.isConcurrent) await Promise.all(clients.map(prepareOne))
+    else for (const client of clients) await prepareOne(client)
 
     const [ours = [], theirs = []] = await measureRounds(row, clients, options.rounds)
     yield* resultsOf(row, ours, theirs)

@@ -5,6 +5,18 @@ import type { TrafficSample } from './workloads.ts'
 
 const unit = 'of that of Traefik'
 
+/** Returns the median of the rounds' ratios, with their spread and the medians of both sides. */
+export function compareRounds(
+  ours: readonly number[],
+  theirs: readonly number[],
+  sampleUnit: string,
+): Pick<Result, 'value' | 'spread'> {
+  const ratios = ratiosOf(ours, theirs)
+  const medians = [ours, theirs].map((values) => formatNumber(quantile(values, 0.5)))
+  const spread = `${formatSpread(ratios)}; ${medians.join(' against ')} ${sampleUnit}`
+  return { value: quantile(ratios, 0.5), spread }
+}
+
 /** Compares the rounds of meshd with those of Traefik. A row with compression also compares sizes. */
 export function resultsOf(
   { id, maxRatio, maxSizeRatio, workload }: TrafficRow,
@@ -14,10 +26,7 @@ export function resultsOf(
   const compare = (field: keyof TrafficSample, fieldUnit: string): Omit<Result, 'name'> => {
     const ourValues = ours.map((sample) => sample[field] ?? Number.NaN)
     const theirValues = theirs.map((sample) => sample[field] ?? Number.NaN)
-    const ratios = ratiosOf(ourValues, theirValues)
-    const medians = [ourValues, theirValues].map((values) => formatNumber(quantile(values, 0.5)))
-    const spread = `${formatSpread(ratios)}; ${medians.join(' against ')} ${fieldUnit}`
-    return { value: quantile(ratios, 0.5), unit, spread }
+    return { ...compareRounds(ourValues, theirValues, fieldUnit), unit }
   }
 
   const cost = { name: id, ...compare('value', workload.unit), target: { atMost: maxRatio } }

@@ -7,6 +7,7 @@ import { join } from 'node:path'
 import { testCertificate } from '#test/src/ingress/entry-point/test-certificate.ts'
 import { condaProgram } from '#test/support/conda-program.ts'
 import { Daemon, waitUntilUp } from '#test/support/daemon.ts'
+import { buildPreviousRelease, previousRelease } from '#test/support/package/previous-release.ts'
 import { buildRelease } from '#tools/packaging/release.ts'
 import { domain } from '../edge/edge-proxies.ts'
 import type { Sandbox } from '../ingress/sandbox.ts'
@@ -14,7 +15,7 @@ import { uploadServer, webServer } from './site.ts'
 
 /** A proxy whose routes can change. No method waits until the proxy serves the result. */
 export interface TrafficProxy {
-  readonly name: 'meshd' | 'Traefik'
+  readonly name: string
   readonly host: string
   /** The processes that carry traffic. */
   dataPlanePids(): number[]
@@ -38,6 +39,7 @@ export const httpsPort = 8443
 const loginPort = 8445
 const meshdHost = '127.0.57.41'
 const traefikHost = '127.0.57.42'
+const previousHost = '127.0.57.43'
 const manyRoutes = 1000
 
 export const hostOf = (site: string): string => `${site}.${domain}`
@@ -89,21 +91,47 @@ function dynamicFile(loginService: string, changedSite?: string): string {
 
 /** Starts meshd and Traefik, with the same P-256 certificate. */
 export async function startTrafficProxies(sandbox: Sandbox): Promise<[TrafficProxy, TrafficProxy]> {
+  const certificate = writeCertificate(sandbox)
+  return [await startCheckout(sandbox, certificate), await startTraefik(sandbox, certificate)]
+}
+
+/** Starts a node of this checkout, and a node of the previous release. */
+export async function startBothReleases(sandbox: Sandbox): Promise<[TrafficProxy, TrafficProxy]> {
+  const certificate = writeCertificate(sandbox)
+  await buildPreviousRelease()
+  const previous = { name: 'previous', host: previousHost, release: previousRelease }
+  return [
+    await startCheckout(sandbox, certificate),
+    await startMeshd(sandbox, certificate, previous),
+  ]
+}
+
+function writeCertificate(sandbox: Sandbox): CertificateFiles {
   const { chainPem, keyPem } = testCertificate(domain, hostOf('*'))
-  const certificate = {
+  return {
     certFile: sandbox.write('site.crt', chainPem),
     keyFile: sandbox.write('site.key', keyPem, 0o600),
   }
-  return [await startMeshd(sandbox, certificate), await startTraefik(sandbox, certificate)]
 }
 
-async function startMeshd(sandbox: Sandbox, certificate: CertificateFiles): Promise<TrafficProxy> {
+async function startCheckout(
+  sandbox: Sandbox,
+  certificate: CertificateFiles,
+): Promise<TrafficProxy> {
   const release = join(sandbox.folder, 'release')
   await buildRelease({ directory: release })
+  return startMeshd(sandbox, certificate, { name: 'meshd', host: meshdHost, release })
+}
+
+async function startMeshd(
+  sandbox: Sandbox,
+  certificate: CertificateFiles,
+  { name, host, release }: Readonly<Record<'name' | 'host' | 'release', string>>,
+): Promise<TrafficProxy> {
   const daemon = new Daemon({
     name: 'edge',
-    address: meshdHost,
-    dir: sandbox.makeFolder('meshd'),
+    address: host,
+    dir: sandbox.makeFolder(name),
     program: join(release, 'bin/meshd'),
     flags: ['--ingress-workers', String(availableParallelism())],
   })
@@ -126,8 +154,8 @@ async function startMeshd(sandbox: Sandbox, certificate: CertificateFiles): Prom
 
   const pidFile = join(daemon.options.dir, 'data/ingress.pid')
   return {
-    name: 'meshd',
-    host: meshdHost,
+    name,
+    host,
     dataPlanePids: () => [Number(readFileSync(pidFile, 'utf8'))],
     controlPlanePids: () => [daemon.pid],
     async restart() {

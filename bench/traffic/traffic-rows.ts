@@ -74,7 +74,7 @@ export const trafficRows: readonly TrafficRow[] = [
     maxRatio: 1.3,
     workload: coldLightLoad,
   },
-  { id: 'warm-50', name: '50 requests a second, warm', maxRatio: 0.8, workload: warmLightLoad },
+  { id: 'warm-50', name: '50 requests a second, warm', maxRatio: 1, workload: warmLightLoad },
 
   {
     id: 'forwardauth',

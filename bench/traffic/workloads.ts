@@ -117,30 +117,37 @@ function costOfTurns(
   return cpuCostOf(client.proxy.dataPlanePids(), total, () => Promise.all(actions.map(repeat)))
 }
 
-/** 200 small requests, 50 a second. */
-const lightLoad: TrafficWorkload = {
-  unit: 'µs per request',
-  isConcurrent: true,
-  measure: (client) =>
-    withConnections(client, 4, (sockets) => {
-      const count = client.scaled(200)
-      const work = (): Promise<unknown> => sendPaced(client, sockets, 50, (sent) => sent < count)
-      return cpuCostOf(client.proxy.dataPlanePids(), count, work)
-    }),
+/** Sends `usualCount` small requests, 50 a second, and returns the cost of a request. */
+const sendLightLoad = (client: TrafficClient, usualCount: number): Promise<CpuCost> =>
+  withConnections(client, 4, (sockets) => {
+    const count = client.scaled(usualCount)
+    const work = (): Promise<unknown> => sendPaced(client, sockets, 50, (sent) => sent < count)
+    return cpuCostOf(client.proxy.dataPlanePids(), count, work)
+  })
+
+/** Restarts a proxy, so that it has nothing left of earlier work. */
+export async function restartProxy(client: TrafficClient): Promise<void> {
+  await client.proxy.restart()
+  await client.waitForSite('www')
+  await sleep(2000)
 }
 
 export const coldLightLoad: TrafficWorkload = {
-  ...lightLoad,
-  async reset(client) {
-    await client.proxy.restart()
-    await client.waitForSite('www')
-    await sleep(2000)
-  },
+  unit: 'µs per request',
+  isConcurrent: true,
+  reset: restartProxy,
+  measure: (client) => sendLightLoad(client, 200),
 }
 
+/**
+ * A light load after a warm-up at the same rate. A burst would train the code for full load, and could
+ * start a second worker, which is cold. Five rounds last 40 s.
+ */
 export const warmLightLoad: TrafficWorkload = {
-  ...lightLoad,
-  prepare: (client) => warmUpSmallRequests(client).then(() => sleep(1000)),
+  unit: 'µs per request',
+  isConcurrent: true,
+  prepare: (client) => sendLightLoad(client, 5000),
+  measure: (client) => sendLightLoad(client, 400),
 }
 
 const warmUpSmallRequests = (client: TrafficClient): Promise<unknown> =>
@@ -163,7 +170,7 @@ export const beside = (heavy: TrafficRequest, count: number, flags: string): Tra
 })
 
 /** Runs `use` on HTTP/1.1 connections that have each served one request. */
-async function withConnections<T>(
+export async function withConnections<T>(
   client: TrafficClient,
   length: number,
   use: (sockets: readonly TLSSocket[]) => Promise<T>,

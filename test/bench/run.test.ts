@@ -37,7 +37,7 @@ test('refuses peers that leave a row nothing to compare with', () => {
 test('the sites benchmark needs both of its peers, and grows from 20 sites by whole stacks', () => {
   const [missing] = explain('sites --sites 24', 'the git history', 'micromamba')
   assert.equal(missing, 'sites needs the git history, micromamba')
-  assert.throws(() => explain('sites --sites 20'), />20/)
+  assert.throws(() => explain('sites --sites 18'), />=20/)
   assert.throws(() => explain('sites --sites 25'), /multiple of 2/)
 })
 
