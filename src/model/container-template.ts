@@ -122,6 +122,9 @@ export interface TemplateProblem {
   readonly path: readonly (string | number)[]
 }
 
+/** Limit on the characters of all templates of a spec. The budget does not cover their parsing, and no stored spec is larger. */
+const maxTemplatesLength = 512 * 1024
+
 type TemplateFields = Pick<ContainerSpec, 'Env' | 'Hostname' | 'Mounts'>
 type Expand = (text: string, ...path: (string | number)[]) => string
 
@@ -135,7 +138,12 @@ export function expandContainer<Spec extends TemplateFields>(
 ): { readonly kind: 'spec'; readonly spec: Spec } | TemplateProblem {
   const problems: TemplateProblem[] = []
   const budget = templateBudget()
+  let length = 0
   const expand: Expand = (text, ...path) => {
+    if (text.includes('{{')) length += text.length
+    if (length > maxTemplatesLength) {
+      problems.push({ kind: 'malformed', problem: 'the templates of the spec are too long', path })
+    }
     if (problems.length > 0) return text
     const expanded = expandTemplate(text, context, {}, budget)
     if (expanded.kind === 'text') return expanded.text

@@ -216,6 +216,8 @@ class Evaluation {
     this.#charge('')
     if (expression.kind === 'literal') return expression.value
     if (expression.kind === 'call') return this.#call(expression.name, expression.args, scope)
+    // A name of the path costs a tenth of a step, and a path can have thousands.
+    this.#charge('', expression.path.length / 10)
     const base =
       expression.kind === 'field'
         ? this.#value(expression.of, scope)

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import {
   expandContainer,
+  validateTemplates,
   expandTemplate,
   type TemplateContext,
   validateTemplate,
@@ -122,4 +123,13 @@ test('the templates of a spec share one budget', () => {
   assert.ok(many.kind === 'malformed')
   assert.match(many.problem, /too many steps/)
   assert.deepEqual(many.path, ['Env', 4])
+})
+
+test('long field paths and the length of all templates are bounded too', () => {
+  const path = `{{$a := .Task}}{{range 1000}}{{if $a${'.a'.repeat(1000)}}}{{end}}{{end}}`
+  assert.match(validateTemplates({ Env: [`A=${path}`] })?.problem ?? '', /too many steps/)
+
+  const Env = Array.from({ length: 9 }, () => `A={{.Task.Slot}}${'a'.repeat(60_000)}`)
+  assert.equal(validateTemplates({ Env: Env.slice(1) }), null)
+  assert.match(validateTemplates({ Env })?.problem ?? '', /too long/)
 })
