@@ -40,6 +40,17 @@ async function publish(root: string, version: string, fingerprint: string): Prom
   return key
 }
 
+/** Runs the commands of SECURITY.md for the client of a version that `root` serves. */
+function checkByHand(root: string, version: string): Promise<ProgramOutput> {
+  const commands = documentedCommands('SECURITY.md', 'Verifying a release', version)
+    .join('\n')
+    .replaceAll('RELEASE_URL', `file://${root}`)
+    .replaceAll('FILE', `meshctl-${version}.tgz`)
+  // A terminal goes on after a failed command, and the folder still has the previous client.
+  const script = `set +e; export GNUPGHOME=$PWD; echo no-autostart >gpg.conf; cp ../releases/*/*.tgz .; ${commands}`
+  return runInNewFolder(root, script)
+}
+
 test('after a leak, a machine accepts the spare subkey, and with that release refuses the leaked subkey', async () => {
   using root = temporaryFolder()
   await using releaseKey = new ReleaseKey()
@@ -63,6 +74,10 @@ test('after a leak, a machine accepts the spare subkey, and with that release re
   const { code, stderr } = await download(patchedKey, '1.0.2')
   assert.equal(code, downloadFailure)
   assert.ok(stderr.includes(leaked.slice(-16)), stderr)
+
+  writeFileSync(join(root.path, 'meshd.asc'), patchedKey)
+  await succeeded(checkByHand(root.path, '1.0.1'))
+  assert.notEqual((await checkByHand(root.path, '1.0.2')).code, 0)
 })
 
 test('a release refuses a key that expires, also if only the spare does', async () => {
@@ -87,13 +102,7 @@ test('the check by hand passes only for a file that the signed checksums have', 
   for (const version of ['1.0.0', '1.0.1']) await publish(root.path, version, primary)
 
   const file = 'meshctl-1.0.1.tgz'
-  const commands = documentedCommands('SECURITY.md', 'Verifying a release', '1.0.1')
-    .join('\n')
-    .replaceAll('RELEASE_URL', `file://${root.path}`)
-    .replaceAll('FILE', file)
-  // A terminal goes on after a failed command, and the folder still has the previous client.
-  const script = `set +e; export GNUPGHOME=$PWD; echo no-autostart >gpg.conf; cp ../releases/*/*.tgz .; ${commands}`
-  const check = () => runInNewFolder(root.path, script)
+  const check = () => checkByHand(root.path, '1.0.1')
   const { stdout, stderr } = await succeeded(check())
   assert.equal(stdout, `${file}: OK\n`)
   assert.ok(stderr.replaceAll(' ', '').includes(`Primarykeyfingerprint:${primary}`), stderr)
