@@ -11,8 +11,9 @@ bootstrap:
     ttl: 20
     loop_wait: 2
     retry_timeout: 9
-    # A write is confirmed once either standby has it too. Without a standby, writes wait.
-    synchronous_mode: quorum
+    # A write is confirmed once a standby has it too. Without a standby, writes wait. With the mode
+    # `quorum`, Patroni 4.0.7 let a restarted primary confirm writes alone.
+    synchronous_mode: true
     synchronous_mode_strict: true
     # The primary goes on without etcd as long as it reaches all other members.
     failsafe_mode: true
