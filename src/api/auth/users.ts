@@ -10,7 +10,7 @@ import {
   earliestExpiryMs,
   issueTlsCertificate,
 } from '#mesh/identity/certificate-authority.ts'
-import { deleteChange, nameClaim, toJson } from '#model/catalog-object.ts'
+import { deleteChange, getBody, nameClaim, toJson } from '#model/catalog-object.ts'
 import {
   roleFlagsOf,
   userBody,
@@ -25,6 +25,8 @@ import type { ApiUser } from '#model/responses/extensions.ts'
 import { managersOf, nodesOf } from '#model/node.ts'
 import { findNodeControl } from '#model/host-access.ts'
 import { jsonEqual } from '#model/json-equal.ts'
+import { declaresRoutes } from '#model/cluster/edge.ts'
+import type { ServiceView } from '#model/service.ts'
 import { retryOnContention, type ApiHandler } from '../server/api-context.ts'
 import { badRequest, conflict, notFound } from '../server/api-error.ts'
 import type { Caller } from '../server/deps.ts'
@@ -178,10 +180,16 @@ function releaserWarnings(catalog: CatalogReader, stacks: readonly string[]): st
         `stack ${stack} has no services, and a releaser creates none; deploy it once yourself`,
       )
     }
-    for (const { name, body } of services) {
+    for (const service of services) {
+      const { name, body } = service
       const control = findNodeControl(body.Spec)
-      if (control === null) continue
-      warnings.push(`a releaser cannot change ${name}, which controls its node with ${control}`)
+      if (control !== null) {
+        warnings.push(`a releaser cannot change ${name}, which controls its node with ${control}`)
+      } else if (canForgeOnTaskBridge(catalog, service)) {
+        warnings.push(
+          `${name} shares a bridge of its node with other stacks, and could intercept their traffic; deploy it with \`cap_drop: [NET_RAW]\``,
+        )
+      }
     }
   }
 
@@ -190,6 +198,20 @@ function releaserWarnings(catalog: CatalogReader, stacks: readonly string[]): st
   }
   return warnings
 }
+
+/**
+ * Whether a service's tasks may join a bridge that all stacks of a node share, and can send false ARP
+ * there. No file shows that bridge; see `needsTaskBridge`.
+ */
+function canForgeOnTaskBridge(catalog: CatalogReader, service: ServiceView): boolean {
+  const { networks, overlayIds, settings } = service.template
+  if (namesNetRaw(settings.CapabilityDrop) && !namesNetRaw(settings.CapabilityAdd)) return false
+  if (overlayIds.some((id) => getBody(catalog, 'network', id)?.Spec.Internal !== true)) return false
+  return networks.length === 0 || service.ports.length > 0 || declaresRoutes(service.labels)
+}
+
+const namesNetRaw = (capabilities: readonly string[] = []): boolean =>
+  capabilities.some((name) => /^(?:CAP_)?(?:NET_RAW|ALL)$/i.test(name))
 
 /**
  * `DELETE /mesh/users/{name or id}`: a name revokes all certificates of a user, and an id only one. Every

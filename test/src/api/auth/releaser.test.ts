@@ -353,6 +353,19 @@ test('user add warns of what a releaser cannot deploy, and waits for every manag
   await isRefused(() => add('b --role releaser --stack shop'), /needs meshd 1.1 on every manager/)
 })
 
+test('user add warns of a site that could pose as another task on the bridge of its node', async () => {
+  const internal = `${shop}networks: { default: { internal: true } }`
+  const dropped = internal.replace('    secrets:', '    cap_drop: [NET_RAW]\n    secrets:')
+  const warned: string[][] = []
+  for (const file of [shop, internal, dropped]) {
+    await using cluster = await start(file)
+    const command = `user add ci --role releaser --stack shop -o ${join(cluster.root, 'ci')}`
+    const { err } = await cluster.asAdmin(() => cluster.run(command))
+    warned.push([...(err.match(/\w+(?= shares a bridge)/g) ?? [])])
+  }
+  assert.deepEqual(warned, [[], ['shop_web'], []])
+})
+
 const examples = join(import.meta.dirname, '../../../../docs/examples')
 
 interface ExampleFile {
