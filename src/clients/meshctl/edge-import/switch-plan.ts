@@ -31,6 +31,8 @@ export interface SwitchFacts extends ImportFacts {
   /** The containers that share a network with Traefik. */
   readonly peers: readonly ContainerInspectInfo[]
   readonly node: ApiNode
+  /** The known addresses of that node's machine. */
+  readonly hostAddresses: readonly string[]
   /** The ready nodes that the edge's constraints select. */
   readonly edgeNodes: readonly ApiNode[]
 }

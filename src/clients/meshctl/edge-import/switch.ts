@@ -9,10 +9,12 @@ import type { EdgeSettings, TraefikSwitch } from '#model/edge/settings.ts'
 import type { AccessPreview } from '#model/responses/access.ts'
 import type { ApiRouter } from '#model/responses/extensions.ts'
 import type { ApiNode } from '#model/responses/objects.ts'
+import { ownAddresses } from '#platform/runtime/own-network.ts'
 import { CommandError, exitCodes, toCommandError } from '../session/command-error.ts'
 import { confirm, nodeName } from '../session/session.ts'
 import { readComposeEdits } from './compose-edits.ts'
 import { getFromEngine } from './find-traefik.ts'
+import { findHostTargets } from './host-targets.ts'
 import { causeOf, findLostRoutes, previewImport, type ImportFacts } from './import-facts.ts'
 import { storedFormOf } from './import-plan.ts'
 import { printImportPreview, printWatcherAdvice, type ImportContext } from './import-settings.ts'
@@ -57,9 +59,11 @@ export async function switchToEdge(
     IsInternal ? [] : { port: Port, protocol: Protocol },
   )
   const firewall = await firewallConcerns(context, ports, [facts.node.ID])
+  const hostTargets = findHostTargets(facts, Routes)
+  const notes = hostTargets.map(({ advice }) => advice)
 
   const plan = {
-    ...mergeConcerns([concerns, { risks }, lost, firewall]),
+    ...mergeConcerns([concerns, { risks, notes }, lost, firewall]),
     steps: [...trial, ...handover],
   }
   printImportPreview(context, preview, flags)
@@ -78,6 +82,10 @@ export async function switchToEdge(
     accept,
     dead: siteNamesOf(lost.broken, stored),
     opening: siteNamesOf(openingRoutersOf(preview), stored),
+    remedies: hostTargets.map(({ router, advice }) => ({
+      sites: siteNamesOf([router], stored),
+      advice,
+    })),
     isResumed: !facts.container.info.State.Running,
   })
   const resumeHint = 'repeat the command, or go back with `meshctl edge import --back`'
@@ -143,7 +151,11 @@ async function readSwitchFacts(
   const edgeNodes = (await client.call('GET /nodes')).filter(
     (it) => it.Status.State === 'ready' && (selection?.Nodes.includes(nodeName(it)) ?? true),
   )
-  return { ...facts, container, node, edgeNodes, peers: await readPeers(engine, container) }
+
+  const own = ownAddresses()
+  const hostAddresses = own.includes(node.Status.Addr) ? own : [node.Status.Addr]
+  const peers = await readPeers(engine, container)
+  return { ...facts, container, node, hostAddresses, edgeNodes, peers }
 }
 
 async function withSites(

@@ -28,7 +28,7 @@ export function checkContainerCallers(
     .map(({ IPAddress }) => IPAddress)
     .filter((address) => address && !fixed.includes(address))
   const changing = note(
-    `the edge may not get Traefik's dynamic address ${dynamic.join(', ')}; an application that trusts it must trust the subnet instead`,
+    `the edge may not get Traefik's dynamic address ${dynamic.join(', ')}; a container on that network that trusts it must trust the subnet instead`,
   )
 
   return [

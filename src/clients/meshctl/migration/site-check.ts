@@ -29,6 +29,8 @@ export interface SiteCheckOptions {
   readonly accept?: readonly string[] | undefined
   /** The names of the sites that may begin to answer, because the operator has accepted that in the plan. */
   readonly opening?: ReadonlySet<string>
+  /** What the operator can do if one of the named sites is lost. */
+  readonly remedies?: readonly { readonly sites: ReadonlySet<string>; readonly advice: string }[]
   /** The names of the sites that the plan has called dead. While they stay down, they are neither listed nor counted. */
   readonly dead?: ReadonlySet<string>
 }
@@ -155,10 +157,17 @@ export class SiteCheck {
     this.#print(comparisons)
     if (failures.length === 0) return
 
+    const lost = failures.filter(({ verdict }) => verdict === 'lost')
+    const remedies = (this.#options.remedies ?? [])
+      .filter(({ sites }) => lost.some(({ site }) => sites.has(describeSite(site))))
+      .map(({ advice }) => advice)
     const flags = acceptFlagsOf(failures.map(({ site }) => riskIdOf(site)))
     throw new CommandError(exitCodes.notConverged, {
       what: failures.map(describeFailure).join('\nerror: '),
-      hint: `if that is expected, add ${flags}`,
+      hint: [
+        ...new Set(remedies),
+        `if ${remedies.length > 0 ? 'the difference' : 'that'} is expected, add ${flags}`,
+      ].join('; '),
     })
   }
 

@@ -257,6 +257,52 @@ test('a lost site undoes the switch unless it is accepted, but never the way bac
   machine.assertServedBy('traefik')
 })
 
+test('if an application on the host refuses the edge, the hint names the address to trust before --accept', async (t) => {
+  await using api = await startApi()
+  const machine = new TraefikMachine(t, api)
+  const Addr = '198.51.100.1'
+  const object = api.mesh.view().catalog.list('node')[0] ?? assert.fail()
+  const node = typedBody('node', object)
+  const body = toJson({ ...node, Status: { ...node.Status, Addr } })
+  api.mesh.apply([{ kind: 'update', object: { ...object, body }, ifVersion: null }])
+
+  Object.assign(machine.network, {
+    IPAM: { Config: [{ Subnet: '172.18.0.0/16', Gateway: '172.18.0.1' }] },
+  })
+  Object.assign(machine.app.NetworkSettings.Networks.proxy, { Gateway: '172.18.0.1' })
+  machine.addSite('labelled')
+  Object.assign(machine.others[0] ?? {}, {
+    HostConfig: { NetworkMode: 'host' },
+    NetworkSettings: { Networks: { host: {} } },
+  })
+
+  const http = { routers: {}, services: {} }
+  for (const [name, host] of Object.entries({
+    home: Addr,
+    gateway: '172.18.0.1',
+    nas: '192.0.2.77',
+  })) {
+    Object.assign(http.routers, { [name]: { rule: `Host(\`${name}.test\`)`, service: name } })
+    Object.assign(http.services, {
+      [name]: { loadBalancer: { servers: [{ url: `http://${host}:8123` }] } },
+    })
+  }
+  machine.files.set('/d.yml', JSON.stringify({ http }))
+  machine.traefik.Args.push('--providers.file.filename=/d.yml')
+  Object.assign(machine.answers, { traefik: status(200), trial: status(200) })
+  machine.lostHosts.add('home.test').add('nas.test')
+
+  const { code, out, err } = await machine.run(toEdge)
+  assert.equal(code, 7, err)
+  const advised = new RegExp(
+    `(?<=route )\\w+(?=\\S* is on the host, and sees the edge at ${Addr})`,
+    'g',
+  )
+  assert.deepEqual(out.match(advised)?.toSorted(), ['gateway', 'home', 'labelled'])
+  assert.deepEqual(err.match(advised), ['home'])
+  assert.match(err, /^try: .*trusted proxies.*--accept site:home\.test/m)
+})
+
 test('a resumed switch fails for a site that is down, and is not undone', async (t) => {
   await using api = await startApi()
   const machine = new TraefikMachine(t, api)
