@@ -40,11 +40,11 @@ export const lostOptionsOf = ({ failures }: ImportPlan): Risk[] =>
   failures.map(({ option, text }) => ({ id: `option:${option}`, text }))
 
 /** Returns a risk for each option that is unknown, or may lift a guard. It stops an import before any change. */
-export const riskyOptionsOf = ({ risks, unknownOptions }: ImportPlan): Risk[] => [
+export const riskyOptionsOf = ({ risks, unknownOptions, source }: ImportPlan): Risk[] => [
   ...risks.map(({ option, text }): Risk => ({ id: `option:${option}`, text })),
   ...unknownOptions.map((option): Risk => ({
     id: `option:${option}`,
-    text: `${option} is unknown to this version of meshd, and is left out; check that no site relies on it`,
+    text: `${option} is unknown to this version of meshd, and is left out; check that no site relies on it${source.kind === 'file' ? ' (if it is misspelt, the running Traefik may ignore it too)' : ''}`,
   })),
 ]
 

@@ -29,6 +29,7 @@ import {
   type ImportContext,
 } from './import-settings.ts'
 import { formatDefaults, parseEntryPoint } from '../edge/settings-flags.ts'
+import { warnOfLostRenewals } from './renewal-warning.ts'
 import { switchBack, switchToEdge } from './switch.ts'
 import { findStopObstacles } from './traefik-container.ts'
 
@@ -114,6 +115,10 @@ async function importBesideTraefik(
   // Traefik keeps serving, so there is nothing to ask or to undo.
   const isApproved = await approvePlan(context, plan, { ...flags, yes: true })
   if (isApproved) for (const step of steps) await step.apply(context)
+
+  // The certificates are stored, also if a loss fails the import.
+  await using atEnd = new AsyncDisposableStack()
+  if (isApproved) atEnd.defer(() => warnOfLostRenewals(context))
 
   const routes = isApproved ? await client.call('GET /mesh/routes') : (preview.Routes ?? [])
   const lost = await findLostRoutes(context, facts, opens ? routes : [])

@@ -18,6 +18,7 @@ import { findHostTargets } from './host-targets.ts'
 import { causeOf, findLostRoutes, previewImport, type ImportFacts } from './import-facts.ts'
 import { storedFormOf } from './import-plan.ts'
 import { printImportPreview, printWatcherAdvice, type ImportContext } from './import-settings.ts'
+import { warnOfLostRenewals } from './renewal-warning.ts'
 import { routerNameOf, siteNamesOf, sitesOfRouters } from './route-sites.ts'
 import { planReturn, planSwitch, type SwitchFacts } from './switch-plan.ts'
 import type { SwitchContext } from './switch-steps.ts'
@@ -119,7 +120,11 @@ export async function switchToEdge(
   const edits = await readComposeEdits(io, facts.container)
   const heading = 'Make these edits, or the next `docker compose up` tries to start Traefik:'
   if (edits.length > 0) io.out(`${[heading, ...edits].join('\n  ')}\n`)
-  await run.sites.confirm()
+  try {
+    await run.sites.confirm()
+  } finally {
+    await warnOfLostRenewals(context)
+  }
 }
 
 /** Lists the routers that Traefik has kept closed, each with only the entry point on which it opens. */

@@ -1,6 +1,7 @@
 // `meshctl swarm import`: reads the facts, plans a move in either direction, asks, and runs the plan.
 import { printAccessChanges } from '../access/preview.ts'
 import { printWatcherAdvice } from '../edge-import/import-settings.ts'
+import { warnOfLostRenewals } from '../edge-import/renewal-warning.ts'
 import { parseDurationNs } from '../flags/value-parsers.ts'
 import { mergeConcerns } from '../migration/plan.ts'
 import { firewallConcerns } from '../migration/reachability.ts'
@@ -113,7 +114,11 @@ export async function importStacks(
   if (traefik && includesTraefik && !isBack) {
     printWatcherAdvice(session, traefik.imported, sides.here.edge)
   }
-  await sites.confirm()
+  try {
+    await sites.confirm()
+  } finally {
+    if (!isBack) await warnOfLostRenewals(session)
+  }
 }
 
 /** Reads Traefik's configuration, if the move needs it. */

@@ -1,4 +1,5 @@
 // Translates Traefik's `entryPoints`.
+import { isLoopbackIp } from '#mesh/base/ip-address.ts'
 import { isTrustedSubnet } from '../../cluster/proxy-trust.ts'
 import { listOf } from '../../diagnosis/report.ts'
 import {
@@ -320,6 +321,9 @@ function translateAmbiguousHeaders(
   return ofAliases || ofUnderscores
 }
 
+const isLoopbackRange = (range: string): boolean =>
+  isTrustedSubnet(['127.0.0.0/8'], range) || isLoopbackIp(range.replace(/\/128$/, ''))
+
 /** Returns the ranges that any entry point trusts in one section. It is a risk if a public entry point gains ranges. */
 function translateTrust(
   kept: readonly KeptEntryPoint[],
@@ -345,8 +349,10 @@ function translateTrust(
     } else remarks.notes.push(text)
   }
 
+  // Only the machine's own programs connect from the loopback.
+  const remoteRanges = [...ranges].filter((it) => !isLoopbackRange(it))
   for (const [name, own] of rangesOfPublic) {
-    const gained = [...ranges].filter((it) => !own.includes(it) && !isTrustedSubnet(own, it))
+    const gained = remoteRanges.filter((it) => !own.includes(it) && !isTrustedSubnet(own, it))
     if (gained.length === 0) continue
     const option = `entryPoints.${name}.${section}.trustedips`
     const text = `${option} gains ${listOf(gained)}, because the edge has one list for all entry points; a client there can state any address, and so pass an allow list`

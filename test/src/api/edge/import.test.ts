@@ -839,6 +839,22 @@ test("it is a risk if an entry point that serves requests gains another's trust"
   await succeeded(importWith(redirect, 'web.forwardedHeaders.trustedIPs=192.168.5.5'))
 })
 
+test('it is no risk if an entry point gains trust in the loopback alone', async () => {
+  const flag = '--entrypoints.websecure.forwardedHeaders.trustedIPs'
+  await succeeded(dryRun({ command: [...base, `${flag}=127.0.0.1,127.0.0.0/8,::1,::1/128`] }))
+  const { err } = await dryRun({ command: [...base, `${flag}=127.0.0.1/1,::1/0`] })
+  assert.match(err, /gains 127\.0\.0\.1\/1.*::1\/0/)
+})
+
+test('a misspelt key of a static file is a risk that Traefik may ignore too', async () => {
+  const file = {
+    serverTransport: { insecureSkipVerify: true },
+    entryPoints: { web: { address: ':80' } },
+  }
+  const { err } = await dryRun({ volumes: ['./t.yml:/traefik.yml'] }, { 't.yml': file })
+  assert.match(err, /serverTransport.* is unknown.*Traefik may ignore it too/)
+})
+
 test('the trustedIPs of forwarded headers and of the PROXY protocol stay apart', async () => {
   await using api = await startApi()
   const trusted = () => [settingsOf(api).Trust, settingsOf(api).ProxyProtocolTrust]

@@ -1,5 +1,6 @@
 // `meshctl edge import --switch` and `--back` against the API of a fake cluster, on a simulated machine.
 import assert from 'node:assert/strict'
+import { X509Certificate } from 'node:crypto'
 import { mkdtempDisposableSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -14,6 +15,7 @@ import { toJson, typedBody } from '#model/catalog-object.ts'
 import { certificatesOf } from '#model/certificates/certificate.ts'
 import { storedEdgeSettings } from '#model/cluster/edge.ts'
 import type { EdgeContainerRecord } from '#model/edge/container-record.ts'
+import { selfSigned } from '#test/support/acme/key-pairs.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
@@ -771,4 +773,35 @@ test('a router that its entry points split is named once by a switch, doctor and
   ])
   assert.equal((await api.call('GET', '/mesh/routes/outages')).text.match(/"Cause"/g)?.length, 1)
   assert.equal(await namedBy(toTraefik), null)
+})
+
+test('an import that cannot renew its certificates ends by saying when the first expires', async (t) => {
+  await using api = await startApi()
+  const machine = new TraefikMachine(t, api)
+  const dayMs = 86_400_000
+  const issued = [10, 40, 20].map((ageDays) => {
+    const main = `age-${ageDays}.example.com`
+    return { main, ...selfSigned([main], Date.now() - ageDays * dayMs) }
+  })
+  const Certificates = issued.map(({ main, cert, key }) => ({
+    domain: { main },
+    certificate: btoa(cert),
+    key: btoa(key),
+  }))
+  machine.files.set('/acme.json', JSON.stringify({ le: { Certificates } }))
+  machine.traefik.Args.push('--certificatesresolvers.le.acme.dnschallenge.provider=ovh')
+
+  const day = new X509Certificate(issued[1]?.cert ?? '').validToDate.toISOString().slice(0, 10)
+  const lastLine = new RegExp(
+    `not renew 3 imported certificates; the first expires on ${day} \\(age-40.*\\n$`,
+  )
+  for (const command of ['edge import traefik', toEdge]) {
+    const { err } = await succeeded(
+      machine.run(`${command} --accept option:certificatesResolvers.le`),
+    )
+    assert.match(err, lastLine)
+  }
+
+  machine.traefik.Args.splice(-1, 1, '--certificatesresolvers.le.acme.tlschallenge')
+  assert.doesNotMatch((await succeeded(machine.run(toEdge))).err, /not renew/)
 })
