@@ -8,6 +8,7 @@ import {
   existsSync,
   globSync,
   mkdirSync,
+  mkdtempSync,
   readFileSync,
   renameSync,
   rmSync,
@@ -20,6 +21,7 @@ import { DaemonCluster, runProgram, waitUntilUp, type Daemon } from '#test/suppo
 import { eventually, waitFor } from '#test/support/eventually.ts'
 import { ok, outputOf } from '#test/support/meshctl.ts'
 import { inRunnerNetwork, Lan } from '#test/support/namespaces.ts'
+import { documentedCommands } from '#test/support/package/documents.ts'
 import { htpasswd } from '#test/src/model/edge/label-cases.ts'
 
 const checkout = join(import.meta.dirname, '../../..')
@@ -35,7 +37,8 @@ const [edge, visitor, ...attackers] = ['1', '2', '11', '12', '13'].map(
 ) as [string, string, string, string, string]
 /** The second node connects from its first address, as if behind a router, and advertises the other. */
 const workerAddresses = ['203.0.113.21', '203.0.113.22'] as const
-const lan = new Lan('bans', [[edge], [visitor, ...attackers], workerAddresses])
+const tunnelledAttacker = '203.0.113.14'
+const lan = new Lan('bans', [[edge], [visitor, ...attackers, tunnelledAttacker], workerAddresses])
 const [onEdge = [], onClients = [], onWorker = []] = lan.hosts.map(({ prefix }) => prefix)
 const cluster = new DaemonCluster()
 const logPath = join(cluster.dir, 'logs/access.log')
@@ -236,8 +239,9 @@ test('fail2ban bans a client that guesses passwords, also after a rotation', asy
   )
 })
 
-test('CrowdSec bans a scanner from either format, and no node that sends the same requests', async (t) => {
-  const home = join(cluster.dir, 'crowdsec')
+/** Starts a CrowdSec with an empty database on the edge's node, for the time of a test. */
+async function startCrowdSec(t: TestContext) {
+  const home = mkdtempSync(join(cluster.dir, 'crowdsec-'))
   const relocate = (text: string): string =>
     text
       .replaceAll(/\/(?:etc|var\/lib)\/crowdsec/g, (path) => home + path)
@@ -263,7 +267,6 @@ test('CrowdSec bans a scanner from either format, and no node that sends the sam
   const cscli = (...args: string[]) =>
     run(...onEdge, join(debian, 'usr/bin/cscli'), '-c', config, ...args)
   await cscli('machines', 'add', 'test', '--password', 'test')
-  await cscli('bouncers', 'add', 'firewall', '--key', 'test')
   // The package links all of these but the last when it is installed. `cscli` would need the internet.
   const hub = join(home, 'var/lib/crowdsec/hub')
   const items = [
@@ -281,6 +284,12 @@ test('CrowdSec bans a scanner from either format, and no node that sends the sam
   // If a ban fails, these lines show whether the log or the bouncer is the cause.
   t.after(() => console.log(server.output.match(/^.*(?:performed|ban on).*$/gm)?.join('\n')))
   await shows(server, /Starting processing data/)
+  return { etc, relocate, cscli }
+}
+
+test('CrowdSec bans a scanner from either format, and no node that sends the same requests', async (t) => {
+  const { etc, relocate, cscli } = await startCrowdSec(t)
+  await cscli('bouncers', 'add', 'firewall', '--key', 'test')
   const settings = join(etc, 'bouncers/crowdsec-firewall-bouncer.yaml')
   write(
     settings,
@@ -321,4 +330,51 @@ test('CrowdSec bans a scanner from either format, and no node that sends the sam
   const banned = (await cscli('decisions', 'list', '-o', 'raw')).match(/(?<=Ip:)[\d.]+/g)
   assert.deepEqual(new Set(banned), new Set(attackers.slice(1)))
   assert.equal(await ok(node, 'node', 'ls', '--format', '{{.Status}}'), 'Ready\nReady')
+})
+
+test('the example with forwardauth bans a scanner behind a tunnel, and no other visitor', async (t) => {
+  const example = join(checkout, 'docs/examples/crowdsec')
+  const { cscli } = await startCrowdSec(t)
+  const key = (await cscli('bouncers', 'add', 'meshd', '-o', 'raw')).trim()
+  start(
+    t,
+    ...onEdge,
+    'env',
+    '-i',
+    `CROWDSEC_KEY=${key}`,
+    '/usr/bin/python3',
+    join(example, 'bouncer.py'),
+  )
+  await run('systemd-analyze', 'verify', join(example, 'meshd-bouncer.service'))
+  for (const command of documentedCommands('docs/examples/crowdsec/README.md', 'On a manager')) {
+    await ok(node, ...command.replace('dynamic.yaml', `${example}/$&`).split(' ').slice(1))
+  }
+
+  // Like the client of a tunnel, HAProxy runs on the node and names its visitor.
+  const tunnel = `listen tunnel
+    mode http
+    bind :8088
+    option forwardfor
+    server edge 127.0.0.1:443 ssl verify none sni str(web.test)\n`
+  start(t, ...onEdge, 'haproxy', '-f', write(join(cluster.dir, 'tunnel.cfg'), tunnel))
+  const url = 'http://web.test:8088/'
+  const untilStatus = (source: string, status: string) =>
+    eventually(async () => assert.deepEqual(await curl(source, url), [status]), 60_000, 200)
+  await untilStatus(tunnelledAttacker, '200')
+
+  // The attacker claims to be the other visitor.
+  const forged = ['-H', `X-Forwarded-For: ${visitor}`]
+  await curl(tunnelledAttacker, `${url}[1-5]`, '-A', 'Nikto', ...forged)
+  await untilStatus(tunnelledAttacker, '403')
+  for (const way of [url, 'https://web.test/']) {
+    assert.deepEqual(await curl(tunnelledAttacker, way, ...forged), ['403'])
+    assert.deepEqual(await curl(visitor, way), ['200'])
+  }
+  const banned = (await cscli('decisions', 'list', '-o', 'raw')).match(/(?<=Ip:)[\d.]+/g)
+  assert.deepEqual(new Set(banned), new Set([tunnelledAttacker]))
+
+  await cscli('decisions', 'delete', '--ip', tunnelledAttacker)
+  await untilStatus(tunnelledAttacker, '200')
+  await cscli('bouncers', 'delete', 'meshd')
+  await untilStatus(visitor, '503')
 })

@@ -200,12 +200,26 @@ test('a plugin closes its routes and fails the import, and on an entry point it 
   const refused = await runImport(api, filesWith('--entrypoints.web.http.middlewares=ban@file'))
   assert.match(
     refused.err,
-    /entry point web needs the middleware ban@file: plugin is not supported[^]*try: .*CrowdSec/,
+    /entry point web needs the middleware ban@file: plugin is not supported .*docs\/examples\/crowdsec/,
   )
   assert.deepEqual([refused.code, settingsOf(api)], [1, defaultEdgeSettings])
   const closed = await runImport(api, filesWith())
   assert.match(closed.err, /error: route app is closed: middleware ban@file: plugin/)
   assert.deepEqual([closed.code, settingsOf(api).Enabled], [1, true])
+})
+
+test('the refusal of a plugin names the page that replaces it', async () => {
+  const middlewares = {
+    ban: { plugin: { bouncer: { crowdsecLapiKey: 'a' } } },
+    sso: { plugin: { oidc: { clientId: 'a' } } },
+  }
+  const { out } = await runImport(
+    null,
+    { ...filesWith(), 'd.yml': { http: { middlewares } } },
+    '--dry-run',
+  )
+  assert.match(out, /middleware ban: .*docs\/examples\/crowdsec/)
+  assert.match(out, /middleware sso: .*docs\/login\.md/)
 })
 
 test('a refusal by the manager leaves no secret, and a port that a service holds leaves the edge disabled', async () => {

@@ -104,6 +104,12 @@ const ignoredKinds = ['circuitbreaker']
  */
 const unsupportedKinds = ['digestauth', 'grpcweb', 'plugin']
 
+/** Names the page that replaces a plugin. The user chooses a plugin's name, so an option such as `crowdsecLapiKey` counts too. */
+const pluginRemedyOf = (entries: readonly OptionEntry[]): string =>
+  entries.some(([path]) => /crowdsec/i.test(path))
+    ? 'for CrowdSec, see docs/examples/crowdsec'
+    : 'for a login, see docs/login.md'
+
 /**
  * Reads one middleware.
  *
@@ -124,7 +130,8 @@ export function readMiddleware(
     return { definition: { kind: 'steps', steps: [] }, warnings }
   }
   if (unsupportedKinds.includes(kind)) {
-    return { ...invalid(`${kind} is not supported`), isUnsupported: true }
+    const remedy = kind === 'plugin' ? ` (${pluginRemedyOf(entries)})` : ''
+    return { ...invalid(`${kind} is not supported${remedy}`), isUnsupported: true }
   }
 
   const readers = protocol === 'http' ? httpReaders : tcpReaders
