@@ -23,7 +23,11 @@ main() {
   echo 'Installing meshd @VERSION@'
   output=$(install_package </dev/null)
   for name in ${output##*unavailable=}; do
-    echo "warning: apt cannot install $name; install it from its own site into /usr/local/bin" >&2
+    case $name in
+      restic | rclone) hint='install it from its own site into /usr/local/bin' ;;
+      *) hint="check apt's sources, and then install it" ;;
+    esac
+    echo "warning: apt cannot install $name; $hint" >&2
   done
 
   # No systemd runs while an image is built.

@@ -1,11 +1,19 @@
 // The documented commands for the release key, with the real gpg and apt. The packages are empty.
 
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
 import { mkdtempDisposableSync, mkdtempSync, writeFileSync } from 'node:fs'
+import { createServer } from 'node:https'
+import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { downloadFailure, downloadScript } from '#clients/meshctl/provision/apt-source.ts'
+import {
+  downloadFailure,
+  downloadHintOf,
+  downloadScript,
+} from '#clients/meshctl/provision/apt-source.ts'
+import { selfSigned } from '#test/support/acme/key-pairs.ts'
 import { runProgram, type ProgramOutput } from '#test/support/daemon.ts'
 import { succeeded } from '#test/support/meshctl.ts'
 import { documentedCommands } from '#test/support/package/documents.ts'
@@ -74,10 +82,27 @@ test('after a leak, a machine accepts the spare subkey, and with that release re
   const { code, stderr } = await download(patchedKey, '1.0.2')
   assert.equal(code, downloadFailure)
   assert.ok(stderr.includes(leaked.slice(-16)), stderr)
+  assert.match(downloadHintOf(stderr), /^a signature/)
 
   writeFileSync(join(root.path, 'meshd.asc'), patchedKey)
   await succeeded(checkByHand(root.path, '1.0.1'))
   assert.notEqual((await checkByHand(root.path, '1.0.2')).code, 0)
+})
+
+test('a failed download gets the one hint that fits', async () => {
+  using root = temporaryFolder()
+  await using server = createServer(selfSigned(['localhost'])).listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  const config = join(root.path, 'apt.conf')
+  writeFileSync(config, 'Acquire::Retries 0; Acquire::https::Proxy::localhost DIRECT;\n')
+  const hintFor = async (url: string): Promise<string> => {
+    const script = `export APT_CONFIG=${config}; ${downloadScript({ url, key: '' }, '1.0.0')}`
+    return downloadHintOf((await runInNewFolder(root.path, script)).stderr)
+  }
+
+  const { port } = server.address() as AddressInfo
+  assert.match(await hintFor(`https://localhost:${port}`), /^install the package ca-certificates/)
+  assert.match(await hintFor('https://localhost:1'), /--package FILE$/)
 })
 
 test('a release refuses a key that expires, also if only the spare does', async () => {

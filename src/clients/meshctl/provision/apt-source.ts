@@ -18,6 +18,17 @@ Signed-By: ${keyPath}
 /** The exit code of `downloadScript` if apt cannot get the package, or refuses it (EX_UNAVAILABLE). */
 export const downloadFailure = 69
 
+/** Returns the remedy for a failure of `downloadScript`, by the messages of apt. */
+export function downloadHintOf(messages: string): string {
+  if (/No system certificates|certificate verif/i.test(messages)) {
+    return 'install the package ca-certificates on the machine; then repeat this command'
+  }
+  if (/GPG error|OpenPGP|not signed|Hash Sum mismatch|unexpected size/.test(messages)) {
+    return 'a signature or a checksum is wrong, so install nothing from there until its maintainer has corrected it'
+  }
+  return 'if the machine cannot reach that address, add --package FILE'
+}
+
 /**
  * Returns a script for `sh -e` that downloads a version as `meshd.deb` into the current folder, which
  * all users must be able to read. apt checks the index against the key, and the package against the

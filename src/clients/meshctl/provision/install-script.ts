@@ -8,6 +8,12 @@ export const featureByPackage: Readonly<Record<string, string>> = {
   logrotate: 'daily files of the access log',
 }
 
+/** Says how to get a recommended package that apt lacks. Only restic and rclone are single programs to download. */
+export const unavailableHintOf = (name: string): string =>
+  ['restic', 'rclone'].includes(name)
+    ? 'install it from its own site into /usr/local/bin'
+    : "check apt's sources, and then install it"
+
 /** Returns the shell script that saves a package of `bytes` from gzipped input as `meshd.deb`. */
 export const receiveScript = (bytes: number): string =>
   `gzip -d >meshd.deb; [ "$(wc -c <meshd.deb)" = ${bytes} ]`

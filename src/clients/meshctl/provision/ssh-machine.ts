@@ -11,9 +11,14 @@ import { prepareSsh, renewLogin, shellCommand } from '../../api-client/ssh-conne
 import { explainSshFailure, missingSsh } from '../../api-client/ssh-failure.ts'
 import { CommandError, exitCodes, invalidValue } from '../session/command-error.ts'
 import { addressesOf } from '../session/connection.ts'
-import { downloadFailure, downloadScript } from './apt-source.ts'
+import { downloadFailure, downloadHintOf, downloadScript } from './apt-source.ts'
 import type { HeartbeatIo } from './heartbeat.ts'
-import { featureByPackage, installScript, receiveScript } from './install-script.ts'
+import {
+  featureByPackage,
+  installScript,
+  receiveScript,
+  unavailableHintOf,
+} from './install-script.ts'
 import type { MachineConnector, MachineLogin } from './machine.ts'
 import type { MachineFacts } from './node-plan.ts'
 
@@ -31,9 +36,6 @@ const factsScript = `echo "boot=$(cat /proc/sys/kernel/random/boot_id)"; echo "h
 echo "package=$(dpkg-query -Wf '\${db:Status-Status}' meshd)"
 [ ! -S /run/meshd.sock ] || echo socket=yes
 echo "free=$(df -B1 --output=avail /usr/lib /var/lib /var/tmp | sed 1d | sort -n | sed 1q)"`
-
-const downloadHint =
-  'for HTTPS, the machine needs the package ca-certificates; if it cannot reach that address, add --package FILE; if the signature or a checksum is wrong, install nothing from there until its maintainer has corrected it'
 
 /** Connects to host `$1` and port `$2`. bash exits with 1 if that fails, and timeout(1) with 124. */
 const dialScript = `said=$(LC_ALL=C timeout 5 bash -c 'exec 3<>"/dev/tcp/$0/$1"' "$1" "$2" 2>&1) ||
@@ -120,7 +122,7 @@ class SshMachine implements MachineLogin {
     for (const [name, feature] of Object.entries(featureByPackage)) {
       if (!unavailable.includes(name)) continue
       this.#io.err(
-        `warning: ${this.name}: apt cannot install ${name}, which ${feature} need; install it from its own site into /usr/local/bin\n`,
+        `warning: ${this.name}: apt cannot install ${name}, which ${feature} need; ${unavailableHintOf(name)}\n`,
       )
     }
   }
@@ -189,7 +191,10 @@ class SshMachine implements MachineLogin {
     throw new CommandError(code === sshFailure ? exitCodes.unreachable : exitCodes.error, {
       what: `${this.name}: cannot ${purpose}`,
       why: reason,
-      hint: code === downloadFailure ? downloadHint : `${hint}; then repeat this command`,
+      hint:
+        code === downloadFailure
+          ? downloadHintOf(output.stderr)
+          : `${hint}; then repeat this command`,
     })
   }
 
