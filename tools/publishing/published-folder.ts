@@ -52,6 +52,7 @@ export async function addRelease(request: ReleaseRequest): Promise<void> {
   const isRecommended = recommendedVersion([...published, version]) === version
   if (isRecommended) {
     report('Building the site')
+    warnOfUnpreparedPages(request)
     await buildSite(root, url, version)
     writeTreeFile(join(root, 'install.sh'), installScriptOf(source, version))
   }
@@ -79,6 +80,18 @@ export async function addRelease(request: ReleaseRequest): Promise<void> {
   }
   cpSync(root, folder, { recursive: true })
   report(`Publish ${folder} at ${url}/`)
+}
+
+/** Warns if the pages lack the release's address or key, and so still say that nothing is published. */
+function warnOfUnpreparedPages({ url, fingerprint, report }: ReleaseRequest): void {
+  const wantedByPage = { 'README.md': url, 'SECURITY.md': fingerprint.toUpperCase() }
+  for (const [page, wanted] of Object.entries(wantedByPage)) {
+    // gpg prints a fingerprint in groups.
+    if (readSourceFile(page).replaceAll(' ', '').includes(wanted)) continue
+    report(
+      `warning: ${page} lacks ${wanted}, so the site may say that nothing is published; see step 2 of docs/releasing.md`,
+    )
+  }
 }
 
 /** Refuses to replace a published version, or files that belong to no release. */

@@ -127,10 +127,11 @@ describe('a published release', { skip }, () => {
     publisherHome = await releaseKey.follow('The key')
     key = (await releaseKey.fingerprints())[0] ?? ''
     otherKey = await createKey('intruder')
-    await Promise.all([
+    const [{ stdout }] = await Promise.all([
       succeeded(publish(first)),
       lan.boot(['bookworm', 'trixie', 'bookworm']).then(() => createWorkstation(lan)),
     ])
+    assert.match(stdout, /^warning: README.md lacks .*\nwarning: SECURITY.md lacks /m)
     scope.use(spawn('busybox', ['httpd', '-f', '-p', server, '-h', join(lan.dir, 'www')]))
 
     await importImages(lan, { busybox: {} })
