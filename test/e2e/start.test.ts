@@ -8,17 +8,21 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { MeshClient } from '#clients/api-client/mesh-client.ts'
+import type { DecisionKind } from '#model/traffic/state.ts'
 import type { ClusterStats } from '#model/stats/stats-api.ts'
 import { setSessionPriority } from '../runner/session-priority.ts'
-import { runProgram } from '../support/daemon.ts'
+import { runProgram, type ProgramOutput } from '../support/daemon.ts'
 import { waitFor } from '../support/eventually.ts'
 import { DashboardSession, nextEvent } from '../support/dashboard-session.ts'
 import { get, isConnectionRefused } from '../support/http.ts'
+import { outputOf, succeeded } from '../support/meshctl.ts'
 
 const root = join(import.meta.dirname, '../..')
 const urls = [1, 2, 3].map((number) => `http://127.0.0.${number}:8080/`)
 
-test('npm start serves on three addresses, prints example commands, and leaves nothing behind', async () => {
+test('npm start serves on three addresses, prints commands that work, and leaves nothing behind', async () => {
   const temporary = mkdtempSync(join(tmpdir(), 'meshd-start-'))
   const child = spawn('npm', ['start'], {
     cwd: root,
@@ -46,16 +50,19 @@ test('npm start serves on three addresses, prints example commands, and leaves n
       },
       180_000,
     )
-    await assertDashboardShowsTraffic(output)
-    await assertServesAsPrinted(output)
-    await assertServesSites(output)
-    await assertTapShowsDemoTraffic(output)
-    await assertHostCommandsDenied(output)
-    await waitFor(
-      'a bad canary is rolled back, and a site sleeps and wakes',
-      () => /^release: rolled back because/m.test(output) && /^sleepy: woke after/m.test(output),
-      150_000,
-    )
+    const browser = await openDashboard(output)
+    await assertServesOnEachNode()
+    await assertServesSites()
+
+    const { scale, deployBroken, stopNode } = suggestionsOf(output)
+    await Promise.all([
+      assertScales(output, scale).then(() => assertSurvivesRelease(output, deployBroken)),
+      assertShowsTraffic(browser).then(() => assertTapShowsDemoTraffic(output)),
+      assertHostCommandsDenied(output),
+      assertCanaryFails(output),
+      assertSleepsAndWakes(output),
+    ])
+    await assertSurvivesStop(output, stopNode)
   } finally {
     if (child.exitCode === null) process.kill(-(child.pid as number), 'SIGINT')
     await exited
@@ -76,14 +83,105 @@ test('npm start serves on three addresses, prints example commands, and leaves n
   rmSync(temporary, { recursive: true, force: true })
 })
 
-async function assertDashboardShowsTraffic(output: string): Promise<void> {
+/** Returns the printed commands, and checks that the whole output is short. */
+function suggestionsOf(output: string) {
+  const lines =
+    output
+      .slice(output.search(/^starting /m))
+      .split(/(?<=Ctrl-C)/)[0]
+      ?.split('\n') ?? []
+  assert.ok(lines.length <= 15, output)
+  const commands = lines.filter((line) => line.startsWith('    '))
+  assert.equal(commands.length, 4, output)
+  const [connect = '', scale = '', deployBroken = '', stopNode = ''] = commands
+  return { connect, scale, deployBroken, stopNode }
+}
+
+/** Runs a command as in the user's other terminal, after the printed `export`. */
+function inTerminal(output: string, command: string): Promise<ProgramOutput> {
+  const script = `${suggestionsOf(output).connect}\n${command}`
+  return runProgram('env', ['-C', root, 'sh', '-c', script], { timeoutMs: 150_000 })
+}
+
+const meshctl = (output: string, line: string): Promise<string> =>
+  outputOf(inTerminal(output, `bin/meshctl ${line}`))
+
+async function assertScales(output: string, command: string): Promise<void> {
+  assert.match(await outputOf(inTerminal(output, command)), /converged[^]*^task: /m)
+  const tasks = new Set<string | undefined>()
+  await waitFor('five tasks respond', async () => {
+    for (const url of urls) tasks.add((await get(url)).fields['task'])
+    return tasks.size === 5
+  })
+}
+
+async function assertSurvivesRelease(output: string, command: string): Promise<void> {
+  const deploy = succeeded(inTerminal(output, command))
+  do {
+    for (const url of urls) assert.equal((await get(url)).status, 200)
+  } while (!(await Promise.race([deploy, sleep(100)])))
+
+  const { stdout, stderr } = await deploy
+  assert.match(stderr, /rolled back/)
+  assert.match(stdout, /^task: /m)
+}
+
+async function assertSurvivesStop(output: string, command: string): Promise<void> {
+  assert.match(await outputOf(inTerminal(output, command)), /^task: /m)
+  await waitFor('node3 has stopped', () => isConnectionRefused('http://127.0.0.3:8080/'), 60_000)
+  for (const url of urls.slice(0, 2)) {
+    assert.equal((await get(url)).status, 200)
+  }
+}
+
+/** Repeats `act` until the cluster has made a decision about a service. */
+async function untilDecision(
+  output: string,
+  service: string,
+  kind: DecisionKind,
+  act?: () => Promise<unknown>,
+): Promise<void> {
+  using client = new MeshClient({ kind: 'unix', path: /unix:\/\/(\S+)/.exec(output)?.[1] ?? '' })
+  const hasDecided = async (): Promise<boolean> => {
+    await act?.()
+    const { Decisions } = await client.call('GET /services/{}/traffic', service)
+    return Decisions.some(({ Kind }) => Kind === kind)
+  }
+  await waitFor(`${service} has the decision ${kind}`, hasDecided, 150_000)
+}
+
+const createSite = (output: string, name: string, label: string): Promise<string> =>
+  meshctl(
+    output,
+    `service create --name ${name} --route ${name}.localhost:80 --label ${label} meshd/whoami`,
+  )
+
+async function assertCanaryFails(output: string): Promise<void> {
+  await createSite(output, 'release', 'mesh.canary=50%:1m')
+  await meshctl(output, 'service update --detach --env-add WHOAMI_STATUS=500 release')
+  await untilDecision(output, 'release', 'canary-failed', () => visit(siteOf('release')))
+}
+
+async function assertSleepsAndWakes(output: string): Promise<void> {
+  await createSite(output, 'sleepy', 'mesh.sleep=15s')
+  await untilDecision(output, 'sleepy', 'sleep')
+  // The task still answers for a moment after the decision, so the first request may wake nothing.
+  await untilDecision(output, 'sleepy', 'wake', () => visit(siteOf('sleepy')))
+  assert.equal((await visit(siteOf('sleepy'))).status, 200)
+}
+
+async function openDashboard(output: string): Promise<DashboardSession> {
   const browser = new DashboardSession(/http:\S+#token=[^&\s]+/.exec(output)?.[0] ?? '')
   assert.equal(await browser.signIn(), 200)
   const stream = browser.watch()
   const { Nodes, Services } = (await nextEvent(stream)).data
   await stream.return()
-  assert.deepEqual([Nodes?.length, Services?.length], [3, 6])
+  assert.deepEqual([Nodes?.length, Services?.length], [3, 4])
   assert.deepEqual(Services?.flatMap(({ Stack }) => Stack ?? []).sort(), ['blog', 'shop', 'shop'])
+  return browser
+}
+
+async function assertShowsTraffic(browser: DashboardSession): Promise<void> {
   // The start sends each site too few requests for this rate.
   await waitFor(
     'both sites have traffic',
@@ -97,7 +195,7 @@ async function assertDashboardShowsTraffic(output: string): Promise<void> {
   )
 }
 
-async function assertServesAsPrinted(output: string): Promise<void> {
+async function assertServesOnEachNode(): Promise<void> {
   const nodes = new Set<string>()
   const tasks = new Set<string>()
   for (const url of [...urls, ...urls, ...urls, ...urls]) {
@@ -108,23 +206,19 @@ async function assertServesAsPrinted(output: string): Promise<void> {
     tasks.add(fields['task'] ?? '')
   }
   assert.ok(nodes.size >= 2 && tasks.size >= 2, `responses came from ${[...nodes].join(', ')} only`)
-  for (const url of urls) assert.ok(output.includes(url.slice(0, -1)), `${url} is not named`)
-  const commands = output.split('\n').filter((line) => /^\s+(?:\S*meshctl|curl|docker) /.test(line))
-  assert.ok(commands.length >= 3, `expected three example commands:\n${output}`)
 }
 
-async function assertServesSites(output: string): Promise<void> {
-  const sites = [...output.matchAll(/^\s+(https:\S+)/gm)].map(([, url]) => new URL(url ?? ''))
-  assert.equal(new Set(sites.map(({ port }) => port)).size, 1, output)
-  const login = /log in as (\S+)\)/.exec(output)?.[1]
+const siteOf = (name: string): URL => new URL(`https://${name}.localhost:8443`)
 
+async function assertServesSites(): Promise<void> {
+  const sites = ['blog', 'shop', 'admin'].map(siteOf)
   const anonymous = await Promise.all(sites.map((site) => visit(site)))
   assert.deepEqual(
     anonymous.map(({ status }) => status),
     [200, 200, 401],
   )
 
-  const loggedIn = await Promise.all(sites.map((site) => visit(site, login)))
+  const loggedIn = await Promise.all(sites.map((site) => visit(site, 'demo:demo')))
   assert.deepEqual(
     loggedIn.map(({ status }) => status),
     [200, 200, 200],
@@ -139,14 +233,8 @@ async function visit({ host, port }: URL, auth?: string) {
 }
 
 async function assertTapShowsDemoTraffic(output: string): Promise<void> {
-  const host = /export MESH_HOST=(\S+)\n.*meshctl tap$/m.exec(output)?.[1] ?? assert.fail(output)
   await waitFor('tap has the slow path and the refusal', async () => {
-    const { stdout } = await runProgram(join(root, 'bin/meshctl'), [
-      '-H',
-      host,
-      'tap',
-      '--no-stream',
-    ])
+    const stdout = await meshctl(output, 'tap --no-stream')
     assert.match(stdout, / 200 .* 127\.0\.0\.100 GET shop\.localhost\/slow\?demo= .*answer=/)
     assert.match(stdout, / 401 .* 127\.0\.0\.100 GET admin\.localhost\/\?demo= .*middleware=/)
     return true
@@ -154,10 +242,10 @@ async function assertTapShowsDemoTraffic(output: string): Promise<void> {
 }
 
 async function assertHostCommandsDenied(output: string): Promise<void> {
-  const hosts = [...output.matchAll(/^\s*export MESH_HOST=(\S+)$/gm)].map(([, host]) => host ?? '')
-  assert.equal(hosts.length, 1, output)
-  const create = ['-H', ...hosts, 'service', 'create', '-d', 'alpine', 'sh', '-c', 'true']
-  const { code, stderr } = await runProgram(join(root, 'bin/meshctl'), create)
+  const { code, stderr } = await inTerminal(
+    output,
+    'bin/meshctl service create -d alpine sh -c true',
+  )
   assert.equal(code, 1)
   assert.match(stderr, /--allow-host-commands/)
 }

@@ -29,7 +29,15 @@ export async function createWhoami(
 export async function createDemo(client: MeshClient, replicas: number): Promise<void> {
   await createWhoami(client, {
     Name: 'demo',
-    Labels: { [`mesh.ingress.${demoPort}.proxy-protocol`]: 'v2' },
+    Labels: {
+      [`mesh.ingress.${demoPort}.proxy-protocol`]: 'v2',
+      // With a route, a new task must answer a request before it gets visitors.
+      'mesh.route': 'demo.localhost:80',
+      // By default, a broken release is rolled back only after ten minutes.
+      'mesh.update.deadline': '10s',
+    },
+    UpdateConfig: { Parallelism: 1, Order: 'start-first', FailureAction: 'rollback' },
+    RollbackConfig: { Parallelism: 1, Order: 'start-first' },
     Mode: { Replicated: { Replicas: replicas } },
     EndpointSpec: { Ports: [{ Protocol: 'tcp', TargetPort: 80, PublishedPort: demoPort }] },
   })

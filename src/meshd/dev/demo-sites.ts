@@ -51,7 +51,7 @@ export async function createDemoSites(client: MeshClient): Promise<void> {
 }
 
 /** Creates a service with a route for `host`, unless it exists. */
-export async function createSite(
+async function createSite(
   client: MeshClient,
   Name: string,
   host: string,

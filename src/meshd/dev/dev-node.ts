@@ -1,6 +1,8 @@
 import { spawn, type ChildProcess } from 'node:child_process'
 import { closeSync, mkdirSync, openSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { orNull } from '#mesh/base/mesh-error.ts'
+import { formatPrettyLine } from '#platform/runtime/log/pretty-line.ts'
 import { entryScripts } from '#platform/runtime/paths.ts'
 
 /** The flags of `meshd dev`, as commander returns them. */
@@ -44,13 +46,19 @@ export class DevNode {
     this.#exited = new Promise((resolve) => this.#child.once('exit', () => resolve()))
   }
 
+  get pid(): number | undefined {
+    return this.#child.pid
+  }
+
   get hasExited(): boolean {
     return this.#child.exitCode !== null || this.#child.signalCode !== null
   }
 
   /** Returns the last five lines of the node's log, which explain a failed start. */
   logTail(): string {
-    return readFileSync(this.logPath, 'utf8').trimEnd().split('\n').slice(-5).join('\n')
+    const lines = readFileSync(this.logPath, 'utf8').trimEnd().split('\n').slice(-5)
+    // The error that ends a daemon is not JSON.
+    return lines.map((line) => orNull(() => formatPrettyLine(line).trimEnd()) ?? line).join('\n')
   }
 
   /** Sends SIGTERM, then SIGKILL after `graceMs`, and waits for the exit. */

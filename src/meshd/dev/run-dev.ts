@@ -1,5 +1,5 @@
 import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { availableParallelism, loadavg, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { retryWhile } from '#mesh/base/backoff.ts'
@@ -7,11 +7,11 @@ import { MeshError } from '#mesh/base/mesh-error.ts'
 import { isTransient } from '#clients/api-client/client-error.ts'
 import { MeshClient } from '#clients/api-client/mesh-client.ts'
 import { startDashboard } from '#clients/dashboard/server/dashboard-server.ts'
+import { countOf } from '#model/diagnosis/report.ts'
 import { waitForSignal } from '#platform/runtime/shutdown.ts'
 import { meshctlCommand } from '#platform/runtime/paths.ts'
-import { createControlledSites, showDecisions } from './demo-decisions.ts'
-import { fetchTaskName, createDemo, demoClientAddress, demoPort } from './demo-service.ts'
-import { createDemoSites, demoEdgePorts, demoHosts, demoLogin, isSiteUp } from './demo-sites.ts'
+import { fetchTaskName, createDemo, demoPort } from './demo-service.ts'
+import { createDemoSites, demoEdgePorts, demoHosts, isSiteUp } from './demo-sites.ts'
 import { sendDemoTraffic } from './demo-traffic.ts'
 import { DevNode, type DevFlags } from './dev-node.ts'
 import { checkPorts, type RequiredPort } from './port-check.ts'
@@ -19,12 +19,14 @@ import { checkPorts, type RequiredPort } from './port-check.ts'
 const startTimeoutMs = 150_000
 const maxCreateAttempts = 10
 const stopGraceMs = 15_000
+/** The load average per CPU above which a timeout is put down to a busy machine. */
+const maxLoadPerCpu = 3
 
 /**
  * Runs `meshd dev`: starts several nodes and a demo service on this machine, and waits for a
  * signal. It then stops the nodes and deletes their data.
  *
- * @throws MeshError `config/invalid`, `daemon/port-taken` or `dev/not-started`.
+ * @throws MeshError `config/invalid`, `daemon/port-taken`, `dev/busy` or `dev/not-started`.
  */
 export async function runDev(flags: DevFlags): Promise<void> {
   const count = Number(flags.nodes)
@@ -49,7 +51,7 @@ export async function runDev(flags: DevFlags): Promise<void> {
   if (isStarted) {
     const suggestions = formatSuggestions(nodes, await serveDashboard(nodes, scope))
     print(`${suggestions}\nPress Ctrl-C to stop the nodes and delete their data.`)
-    startDemos(nodes, scope)
+    startTraffic(nodes, scope)
   }
   await signal
   print('\nstopping ...')
@@ -71,16 +73,14 @@ async function serveDashboard(
   return dashboard.address()
 }
 
-/** Sends traffic and shows the cluster's decisions until `scope` is disposed. */
-function startDemos(nodes: readonly DevNode[], scope: AsyncDisposableStack): void {
-  const [first] = nodes as [DevNode]
+/** Sends the demo's own traffic until `scope` is disposed. */
+function startTraffic(nodes: readonly DevNode[], scope: AsyncDisposableStack): void {
   const stopping = new AbortController()
   const addresses = nodes.map(({ address }) => address)
   const traffic = sendDemoTraffic(addresses, stopping.signal)
-  const shown = showDecisions(scope.use(clientOf(...nodes)), first.address, print, stopping.signal)
   scope.defer(async () => {
     stopping.abort()
-    await Promise.all([traffic, shown])
+    await traffic
   })
 }
 
@@ -107,11 +107,11 @@ async function startCluster(
   const startNode = async (index: number, joinValue: string | null): Promise<DevNode> => {
     const node = new DevNode({ ...flags, baseDir, index, join: joinValue })
     nodes.push(node)
-    print(`starting ${node.name} on ${node.address} ...`)
     await waitUntil(node, 'it to become a member', isMember)
     return node
   }
 
+  print(`starting ${countOf(count, 'node')} ...`)
   const first = await startNode(1, null)
   using client = clientOf(first)
   await waitUntil(
@@ -135,7 +135,6 @@ async function startCluster(
   await retryWhile(isTransient, maxCreateAttempts, async () => {
     await createDemo(client, count)
     await createDemoSites(client)
-    await createControlledSites(client)
   })
   print('starting the demo services ...')
   await Promise.all(nodes.map((node) => waitForAllTasks(node, count)))
@@ -177,7 +176,7 @@ async function countReadyNodes(client: MeshClient): Promise<number> {
 /**
  * Polls `condition` every 50 ms. A rejection counts as false, because the API may not be up yet.
  *
- * @throws MeshError `dev/not-started` if the node exits or the start timeout passes.
+ * @throws MeshError `dev/not-started` or `dev/busy` if the node exits or the start timeout passes.
  */
 async function waitUntil(
   node: DevNode,
@@ -193,44 +192,41 @@ async function waitUntil(
   }
   const outcome = node.hasExited ? 'exited' : `timed out after ${startTimeoutMs / 1000} s`
   const reason = `${node.name} ${outcome} while waiting for ${description}`
+
+  const [load = 0] = loadavg()
+  const cpus = availableParallelism()
+  if (!node.hasExited && load > maxLoadPerCpu * cpus) {
+    throw new MeshError({
+      code: 'dev/busy',
+      reason,
+      load: `${Math.round(load)} on ${countOf(cpus, 'CPU')}`,
+    })
+  }
   throw new MeshError({ code: 'dev/not-started', reason, logTail: node.logTail() })
 }
 
-const urlOf = (host: string): string => `https://${host}:${demoEdgePorts.websecure}`
-
+/** Returns the site, the dashboard and the things to try. Each indented line is a command for a shell. */
 function formatSuggestions(nodes: readonly DevNode[], dashboardAddress: string): string {
-  const [first] = nodes as [DevNode]
+  // With fewer than three nodes, the cluster would lose its quorum with a node.
+  const [first, , third] = nodes as [DevNode, ...DevNode[]]
+  const site = `http://${first.address}:${demoPort}`
+  const stopNode = third && [
+    `3. Stop ${third.name}. The site stays up, and the dashboard shows its tasks move within a minute:`,
+    `    kill ${third.pid}; sleep 5; curl ${site}`,
+  ]
+
   return [
     '',
-    `${nodes.length} nodes are up. See their traffic on the dashboard's map:`,
-    `  ${dashboardAddress}&page=map`,
-    'The demo has no calls between services and no volumes, because both need Docker.',
+    `A site runs on ${countOf(nodes.length, 'node')}: ${site}`,
+    `The dashboard, with some demo traffic: ${dashboardAddress}&page=map`,
     '',
-    'Watch each request in another terminal:',
-    `  export MESH_HOST=unix://${first.socketPath}`,
-    `  ${meshctlCommand} tap`,
-    `The requests from ${demoClientAddress} with the query ?demo= are the demo's own traffic.`,
-    '',
-    'The stacks "blog" and "shop" share one port of the edge, with a self-signed certificate:',
-    `  ${urlOf(demoHosts.blog)}`,
-    `  ${urlOf(demoHosts.shop)}   (its path /slow is slow)`,
-    `  ${urlOf(demoHosts.admin)}  (log in as ${demoLogin})`,
-    '',
-    'The service "demo" is published on each node:',
-    ...nodes.map((node) => `  http://${node.address}:${demoPort}`),
-    '',
-    'Within a minute, a bad canary of "release" is rolled back, and "sleepy" sleeps and wakes.',
-    '',
-    'More to try:',
-    `  curl http://${first.address}:${demoPort}`,
-    `  curl -k ${urlOf(demoHosts.blog)}`,
-    `  ${meshctlCommand} stack services shop`,
-    `  ${meshctlCommand} access`,
-    `  ${meshctlCommand} route explain ${urlOf(demoHosts.admin)}`,
-    `  ${meshctlCommand} node ls`,
-    `  ${meshctlCommand} service scale demo=9`,
-    '  docker -H "$MESH_HOST" service ls',
-    '',
+    'Try this in another terminal:',
+    `    export MESH_HOST=unix://${first.socketPath}`,
+    '1. Scale the site. Each response names the task and the node that sent it:',
+    `    ${meshctlCommand} service scale demo=${nodes.length + 2}; curl ${site}`,
+    '2. Deploy a broken release. It is rolled back, and the site stays up all the time:',
+    `    ${meshctlCommand} service update --env-add WHOAMI_STATUS=500 demo; curl ${site}`,
+    ...(stopNode ?? []),
   ].join('\n')
 }
 

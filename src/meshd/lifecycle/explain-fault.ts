@@ -92,6 +92,11 @@ const explanations: { readonly [Code in FaultCode]?: (field: FieldReader) => Exp
     why: `a manager reports that node ${field('node')} is no longer a member; its tasks were stopped`,
     hint: 'to become a member again, empty the data directory and start with --join',
   }),
+  'dev/busy': (field) => ({
+    what: 'the local cluster did not start in time',
+    why: `this machine is busy, with a load of ${field('load')}; ${field('reason')}`,
+    hint: 'repeat the command when the machine has less to do, or with --nodes 1',
+  }),
   'dev/not-started': (field) => ({
     what: 'the local cluster did not start',
     why: `${field('reason')}; its log ends with:\n${field('logTail')}`,

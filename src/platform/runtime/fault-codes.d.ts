@@ -49,7 +49,7 @@ declare module '#mesh/base/mesh-error.ts' {
       | 'port-taken'
       | 'removed'
       | 'version-skew'
-    readonly dev: 'not-started'
+    readonly dev: 'busy' | 'not-started'
     readonly engine:
       /** The request got no response: the engine is down, or blocked on this one container. */
       | 'unreachable'
