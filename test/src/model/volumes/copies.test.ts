@@ -85,7 +85,7 @@ test('the hint for a lost home names the newest copy first, and an empty start o
   lose(cluster, 'b')
   assert.match(
     problemsOf(cluster),
-    /start b again, which loses nothing; if it is lost, meshctl volume restore data --empty/,
+    /start b again, which loses nothing; if it is lost, switch it off, and then: meshctl volume restore data --empty/,
   )
   addBackup(cluster, 3)
   assert.match(problemsOf(cluster), /lost, switch it off and run meshctl volume restore node\/b\)$/)
@@ -136,7 +136,7 @@ describe('a home that is down', () => {
     assert.deepEqual(cluster.homes, ['data@b'])
     assert.match(
       problemsOf(cluster),
-      /start b again, which loses nothing; if it is lost, c has its data/,
+      /start b again, which loses nothing; if it is lost, switch it off, and then: c has its data/,
     )
   })
 })
