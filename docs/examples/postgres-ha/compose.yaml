@@ -34,6 +34,8 @@ services:
     configs: [{ source: patroni, target: /etc/patroni.yaml }]
     secrets: [db_admin_password, db_replication_password, db_app_password]
     stop_grace_period: 1m
+    # Parallel queries need more than Docker's 64 MB.
+    shm_size: 1g
     # Passes on a standby too. A member may take long to copy the database.
     healthcheck:
       test: [CMD, pg_isready, -q]
