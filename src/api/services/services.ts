@@ -209,8 +209,9 @@ export const updateService: ApiHandler<'POST /services/{}/update'> = async (cont
 
   const draftRequest = async (old: Stored<Service>, view: ClusterView) => {
     const draftContext = { view, deps: context.deps }
-    if (isRestartRequest(request.query, view))
+    if (isRestartRequest(request.query, view)) {
       return { draft: draftRestart(old, draftContext), warnings }
+    }
     if (submitted === null) return { draft: draftRollback(old, draftContext) }
 
     const wanted = await specOfUpdate(context, view, { caller: request.caller, old, submitted })
@@ -255,8 +256,9 @@ export const renewRegistryAuth: ApiHandler<'POST /services/{}/registry-auth'> = 
   const { id, claims, body } = service
   // A deploy sends this for each unchanged service, so it must pass for a service without free fields.
   const scope = releaserScopeOf(view.catalog, request.caller)
-  if (scope !== null && !scope.mayRelease(body.Spec))
+  if (scope !== null && !scope.mayRelease(body.Spec)) {
     return sendJson(request, 200, { Warnings: null })
+  }
 
   const current = { ...body, Spec: withRegistryAuth(body.Spec, auth).spec }
   const target = neededRollbackSpecOf(viewOfDraft(id, { claims, body: toJson(body) }))

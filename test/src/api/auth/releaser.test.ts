@@ -206,8 +206,9 @@ test("no list has a neighbour's marker, and its objects look like missing object
       assert.equal(reply.status, 404, request)
       return reply.text.replaceAll(reference, 'NAME')
     }
-    for (const reference of hidden)
+    for (const reference of hidden) {
       assert.equal(await answerTo(reference), await answerTo('absent'))
+    }
   }
 })
 
@@ -235,9 +236,7 @@ test('a secret that another stack or a backup target uses keeps its content', as
     TimeZone: 'UTC',
     Secret: 'shop_key',
   }
-  cluster.mesh.apply([
-    { kind: 'create', object: newObject('backup-target', 'a', target as never, []) },
-  ])
+  cluster.mesh.apply([{ kind: 'create', object: newObject('backup-target', 'a', target, []) }])
   await isRefused(() => deploy(shop, { KEY: 'second' }), /a backup target/)
 })
 

@@ -726,11 +726,12 @@ test("the route of Traefik's dashboard answers 404 without its login, and keeps 
   assert.deepEqual([site.get('dash.test'), site.get('other.test')], ['404', first])
 })
 
+const routesOf = (rawLabels: Labels): number =>
+  servedEdgeOf(new Site().run({ a: { rawLabels } }).view)?.routers.length ?? 0
+
 test("the labels of its image give a backup's check no route, and do not make it a task", () => {
   const owner = { cluster: 'cluster', node: 'node' }
   const routed = { 'mesh.route': 'a.test:80', 'com.docker.swarm.task.name': 'other' }
-  const routesOf = (rawLabels: Labels): number =>
-    servedEdgeOf(new Site().run({ a: { rawLabels } }).view)?.routers.length ?? 0
   assert.ok(routesOf(routed) > 0)
   assert.equal(routesOf({ ...routed, ...backupCheckLabels(owner) }), 0)
 
