@@ -333,7 +333,7 @@ test('forwards a request for an explanation to the leader', async () => {
   leader.mesh.pendingServices.set('web', 'no suitable node')
   const Placement = { Constraints: ['node.role==worker'] }
   const spec = { ...webSpec, TaskTemplate: { ...webSpec.TaskTemplate, Placement } }
-  await leader.call('POST', '/services/create', spec)
+  const { ID } = (await leader.call('POST', '/services/create', spec)).json as { ID: string }
   const relay = createServer((req, res) => {
     leader.api.request({ kind: 'peer', node: leader.mesh.self }, req, res)
   })
@@ -344,7 +344,7 @@ test('forwards a request for an explanation to the leader', async () => {
   const agent = new Agent()
   const target = `http://127.0.0.1:${(relay.address() as AddressInfo).port}`
   await using follower = await startApi({ dialApi: () => ({ target, agent }) })
-  await follower.call('POST', '/services/create', webSpec)
+  follower.mesh.putService(ID, webSpec)
   follower.mesh.leaderId = follower.mesh.nodeIds[1] ?? null
   const { status, json, text } = await follower.call('GET', '/services/web/explanation')
   assert.equal(status, 200, text)

@@ -246,7 +246,7 @@ test('the undo asks, and keeps the quorum even with --accept', async () => {
 })
 
 test('the undo leaves data behind only with --accept', async () => {
-  const home = { Name: 'db', HomeID: 'b', Kind: 'kept', Services: [] }
+  const home = { Name: 'db', HomeID: 'b', Kind: 'kept', Services: [], Problems: [] }
   const Copies = [{ NodeID: 'b', HasData: true }]
   const Spec = { ContainerSpec: { Mounts: [{ Type: 'bind', Source: '/srv' }] } }
   for (const [endpoint, item, id, message, changes = []] of [
