@@ -53,7 +53,8 @@ export function adviseOnLostHome(view: ClusterView, volume: VolumeView, home: No
   const start = `start ${home.name} again, which loses nothing; if it is lost,`
   const state = failoverStateOf(view, volume)
   if (state === 'member') return `${start} see "Replacing a replica" in docs/volumes.md`
-  if (state !== 'possible')
+  if (state !== 'possible') {
     return `${start} switch it off, and then: ${adviseRestore(view, volume)}`
+  }
   return `${start} switch it off and run meshctl volume restore node/${home.name}`
 }
