@@ -344,7 +344,7 @@ test('forwards a request for an explanation to the leader', async () => {
   const agent = new Agent()
   const target = `http://127.0.0.1:${(relay.address() as AddressInfo).port}`
   await using follower = await startApi({ dialApi: () => ({ target, agent }) })
-  follower.mesh.putService(ID, webSpec)
+  follower.mesh.putService(ID, { Name: 'web', TaskTemplate: webSpec.TaskTemplate })
   follower.mesh.leaderId = follower.mesh.nodeIds[1] ?? null
   const { status, json, text } = await follower.call('GET', '/services/web/explanation')
   assert.equal(status, 200, text)
