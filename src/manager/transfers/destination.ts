@@ -59,7 +59,7 @@ export function pickDestination(
   pass: TransferPass,
   group: VolumeGroup,
   excluded: readonly NodeId[],
-  { mayJoinMember = false } = {},
+  { mayJoinMember = false }: { readonly mayJoinMember?: boolean } = {},
 ): NodeView | { readonly reason: string } {
   const { store } = pass
   const arriving = arrivingGroups(store)
