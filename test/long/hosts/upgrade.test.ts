@@ -43,6 +43,8 @@ services:
     image: busybox
     stop_signal: SIGKILL
     command: [sh, -c, '[ -s /data/index.html ] || echo first >/data/index.html; exec httpd -f -h /data']
+    # httpd has a backlog of 9. With SYN cookies, its kernel resets some calls of a burst; without, they wait.
+    sysctls: { net.ipv4.tcp_syncookies: 0 }
     volumes: [data:/data]
     deploy:
       placement: { constraints: [node.hostname==h4] }
