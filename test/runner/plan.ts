@@ -179,6 +179,7 @@ export const slowTests: readonly string[] = Object.entries({
   ],
   'src/clients/meshctl': [
     'access',
+    'closed-output',
     'image',
     'rollout/route-watch',
     'stack',

@@ -2,22 +2,15 @@
 import { createInterface, type ReadLineOptions } from 'node:readline/promises'
 import { Writable } from 'node:stream'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { isCleanupPending } from './session/cleanup-scope.ts'
 import type { CliIo } from './session/session.ts'
 import { runMeshctl } from './program.ts'
 
 const interrupt = new AbortController()
 const onInterrupt = (): void => interrupt.abort()
 
-process.stdout.on('error', ({ code, message }: NodeJS.ErrnoException) => {
-  // A push does not need its output, and goes on to its end.
-  if (isCleanupPending()) return
-
-  // A reader such as `head` may close the pipe early, which is not a failure.
-  if (code === 'EPIPE' || code === 'ECONNRESET') process.exit(0)
-  process.stderr.write(`error: cannot write the output\nwhy: ${message}\n`)
-  process.exit(1)
-})
+// A command goes on without its output, because a deploy must not stop halfway.
+const outputs = [process.stdout, process.stderr]
+for (const output of outputs) output.once('error', reportLostOutput).on('error', () => {})
 
 const io: CliIo = {
   out: (text) => void process.stdout.write(text),
@@ -29,6 +22,9 @@ const io: CliIo = {
   },
   input: () => process.stdin,
   output: (name) => process[name],
+  exitOnClosedOutput() {
+    for (const output of outputs) output.once('error', () => process.exit())
+  },
   env: process.env,
   isTerminal: process.stdout.isTTY,
   // A terminal of unknown width reports 0.
@@ -42,9 +38,17 @@ const io: CliIo = {
   },
 }
 
-process.exitCode = await runMeshctl(process.argv.slice(2), io)
+const exitCode = await runMeshctl(process.argv.slice(2), io)
+if (exitCode !== 0) process.exitCode = exitCode
 // Once nothing is pending, skip Node's teardown of the heap, which takes 5 ms.
 process.once('beforeExit', () => process.exit())
+
+/** Fails the command if its output is lost, as on a full disk. A reader such as `head` may close the pipe early. */
+function reportLostOutput({ code, message }: NodeJS.ErrnoException): void {
+  if (code === 'EPIPE' || code === 'ECONNRESET') return
+  process.stderr.write(`error: cannot write the output\nwhy: ${message}\n`)
+  process.exitCode ??= 1
+}
 
 /** Reads one line of standard input. On a terminal it prompts and does not echo. */
 async function readSecret(prompt: string): Promise<string> {

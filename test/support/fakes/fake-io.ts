@@ -63,6 +63,7 @@ export async function meshctl(
           done()
         },
       }),
+    exitOnClosedOutput: () => {},
     env: { MESH_HOST: `unix://${socketPath}`, ...env },
     isTerminal,
     columns: 80,

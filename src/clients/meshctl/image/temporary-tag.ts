@@ -1,6 +1,6 @@
 import { text } from 'node:stream/consumers'
 import type { CliIo } from '../session/session.ts'
-import type { CleanupScope } from '../session/cleanup-scope.ts'
+import type { CleanupScope } from './cleanup-scope.ts'
 import { runDocker } from './local-docker.ts'
 
 /**

@@ -31,7 +31,8 @@ export async function showNamedLogs(
   name: string,
   flags: LogFlags,
 ): Promise<void> {
-  const { client } = session
+  const { io, client } = session
+  io.exitOnClosedOutput()
   const members = await client.services({ label: [`${namespaceLabel}=${name}`] })
   const namesakes = members.length > 0 ? await client.services({ name: [name] }) : []
   const isStack = members.length > 0 && !namesakes.some(({ Spec }) => Spec.Name === name)

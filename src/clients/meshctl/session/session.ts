@@ -147,6 +147,11 @@ export interface CliIo {
   input(): Readable
   /** Returns the stream behind `out` or `err`, for bytes and back-pressure. */
   output(name: 'stdout' | 'stderr'): Writable
+  /**
+   * After this call, the process ends as soon as a write to an output fails, as in `meshctl events | head`.
+   * It is for commands that stream. Any other command runs to its end, so that its exit code is true.
+   */
+  exitOnClosedOutput(): void
   readonly env: Readonly<Record<string, string | undefined>>
   /** Whether standard output is a terminal. Progress bars are drawn only on a terminal. */
   readonly isTerminal: boolean

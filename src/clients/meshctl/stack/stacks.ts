@@ -78,6 +78,7 @@ export async function showStackLogs(
   flags: LogSelection,
 ): Promise<void> {
   const services = await servicesOfStack(session, stack)
+  session.io.exitOnClosedOutput()
   await showLogsOfAll(session, services, { ...flags, resolve: true, taskIds: false, trunc: true })
 }
 

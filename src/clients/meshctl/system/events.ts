@@ -32,6 +32,7 @@ export async function showEvents({ io, client }: Session, flags: EventFlags): Pr
     until: parseTimestamp(io, 'until', flags.until),
     filters: isScoped ? filters : { ...filters, scope: ['swarm'] },
   })
+  io.exitOnClosedOutput()
   for await (const event of events) io.out(`${render(event)}\n`)
 }
 

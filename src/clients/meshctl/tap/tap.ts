@@ -39,6 +39,7 @@ export async function showTap(
   }
 
   const { io } = session
+  io.exitOnClosedOutput()
   const { status, path, client, route, minDuration } = flags
   const query = { target, status, path, client, route, 'min-duration': minDuration }
   const quit = new AbortController()

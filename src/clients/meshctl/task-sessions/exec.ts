@@ -61,6 +61,7 @@ export async function execInTask(
     if (tty && input instanceof ReadStream) scope.use(enterRawMode(input))
   }
 
+  io.exitOnClosedOutput()
   const code = await command.run(
     ({ stream, message }) =>
       new Promise((resolve) => outputs[stream].write(message, () => resolve())),

@@ -47,6 +47,7 @@ export async function showTop(
     intervalMs: parseInterval(flags.interval ?? '2s'),
   }
 
+  io.exitOnClosedOutput()
   const first = await run.read(run.layout.view)
   const isTable = format === 'table' || format.startsWith('table ')
   const canRender = io.isTerminal && io.env['TERM'] !== 'dumb'

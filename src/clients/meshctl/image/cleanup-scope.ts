@@ -7,11 +7,6 @@ const endingSignals = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
 /** Longest wait for the removal after a signal, in case the engine hangs. */
 const maxRemovalMs = 5000
 
-const openScopes = new Set<CleanupScope>()
-
-/** Whether a push is under way, so that an exit would leave its tag or its folder behind. */
-export const isCleanupPending = (): boolean => openScopes.size > 0
-
 /**
  * Removes what a push has created on this machine, such as a tag or a folder of gigabytes. A signal
  * ends the process only after that removal. Further signals change nothing, because one Ctrl-C arrives
@@ -30,13 +25,11 @@ export class CleanupScope implements AsyncDisposable {
   }
 
   readonly #passSignalOn = (): void => {
-    openScopes.delete(this)
     for (const signal of endingSignals) process.off(signal, this.#onSignal)
     if (this.#received !== null) process.kill(process.pid, this.#received)
   }
 
   constructor() {
-    openScopes.add(this)
     for (const signal of endingSignals) process.on(signal, this.#onSignal)
   }
 
