@@ -5,7 +5,7 @@ import { reconcileVirtualIps, releaseAddresses } from '../allocator/reconcile-ad
 import { clusterOf, defaultTaskHistoryLimit } from '#model/cluster/cluster.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { deleteUnusedVersions } from '#model/secrets/unused-versions.ts'
-import { serviceById, serviceByName } from '#model/service.ts'
+import { serviceById } from '#model/service.ts'
 import { tasksByService, type TaskView } from '#model/task.ts'
 import { reviewTasks } from '../homes/bind-tasks.ts'
 import { followRecords } from '../homes/follow-records.ts'
@@ -162,7 +162,7 @@ export class Reconciler {
     releaseUnusedHomes(changeSet)
     advanceTransfers({ store: changeSet, scheduler })
     drainVolumes({ store: changeSet, scheduler })
-    this.#widenScope(changeSet, servicesOfEditedVolumes(changeSet))
+    this.#widenScope(changeSet, tracker.servicesAffectedByVolumes(changeSet))
 
     // Stop the tasks that cannot stay.
     for (const task of reviewTasks(changeSet)) stopTask(changeSet, task, 'volume-moved')
@@ -249,16 +249,6 @@ export class Reconciler {
     }
   }
 }
-
-/**
- * Returns the ids of the services whose volumes this pass has edited. Their tasks stop and start in
- * the same write as a hold begins and ends.
- */
-const servicesOfEditedVolumes = ({ volumes, catalog }: ChangeSet): string[] =>
-  volumes
-    .edited()
-    .flatMap(({ body }) => body.Services)
-    .flatMap((name) => serviceByName(catalog, name)?.id ?? [])
 
 /**
  * Makes a service with pending tasks wait for the changes that could alter its explanation. Any

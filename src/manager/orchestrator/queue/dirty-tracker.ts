@@ -122,6 +122,16 @@ export class DirtyTracker {
     })
   }
 
+  /**
+   * Returns the services that this pass's edits of volumes may affect. Their tasks stop and start in the
+   * same write as a hold begins and ends. A volume may not list a service whose first task still waits.
+   */
+  servicesAffectedByVolumes({ volumes, catalog }: ChangeSet): string[] {
+    const edited = volumes.edited()
+    if (edited.length === 0) return []
+    return [...serviceIdsOf(catalog, edited), ...this.queue.waitingFor('volumes')]
+  }
+
   /** Updates the nodes' address ranges if nodes, networks or addresses have changed. */
   updateNodeRanges(changeSet: ChangeSet): void {
     if (!this.#areRangesDirty) return
@@ -205,10 +215,7 @@ export class DirtyTracker {
   }
 
   #addUsersOf(catalog: CatalogReader, volumes: readonly VolumeView[]): void {
-    for (const name of volumes.flatMap(({ body }) => body.Services)) {
-      const service = serviceByName(catalog, name)
-      if (service !== undefined) this.queue.add(service.id)
-    }
+    for (const id of serviceIdsOf(catalog, volumes)) this.queue.add(id)
   }
 
   #addServicesOn(catalog: CatalogReader, node: NodeId): void {
@@ -223,6 +230,12 @@ export class DirtyTracker {
     }
   }
 }
+
+/** Returns the ids of the existing services that the volumes list as their users. */
+const serviceIdsOf = (catalog: CatalogReader, volumes: readonly VolumeView[]): string[] =>
+  volumes
+    .flatMap(({ body }) => body.Services)
+    .flatMap((name) => serviceByName(catalog, name)?.id ?? [])
 
 /** What has happened since the last pass. `all` requires a full pass. */
 type Events = Set<Dependency | 'all'>
