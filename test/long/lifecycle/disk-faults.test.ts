@@ -25,9 +25,19 @@ const timeoutMs = 90_000
 const statusOfN3 = (via: Machine): Promise<string> =>
   dockerOn(via)('node', 'ls', '--filter', 'name=n3', '--format', '{{.Status}}')
 
-async function restart({ daemon }: Machine, meanwhile = (): void => {}): Promise<void> {
+async function restart({ daemon }: Machine, meanwhile: () => void): Promise<void> {
   await daemon.stop()
   meanwhile()
+  daemon.start()
+  await waitUntilUp(daemon)
+}
+
+/**
+ * Kills the leader and starts it again, so that any manager can win. A leader that stops cleanly always picks the
+ * same successor among equal logs, so two managers could hand over to each other for ever.
+ */
+async function forceElection({ daemon }: Machine): Promise<void> {
+  await daemon.killNode()
   daemon.start()
   await waitUntilUp(daemon)
 }
@@ -98,7 +108,7 @@ describe('a full or hanging disk on real engines', { skip: enginesUnavailable() 
       async () => {
         const status = await ok(n1, 'node', 'ls', '--format', '{{.Hostname}} {{.ManagerStatus}}')
         const leader = [n1, n2].find(({ name }) => status.includes(`${name} Leader`))
-        if (leader !== undefined) await restart(leader)
+        if (leader !== undefined) await forceElection(leader)
         assert.match(status, /n3 Leader/)
       },
       4 * timeoutMs,
