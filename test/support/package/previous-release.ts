@@ -18,7 +18,10 @@ export const previousCheckout: string = join(cacheDir, 'meshd-test', previousCom
 export const previousRelease: string = join(previousCheckout, 'release')
 export const previousDaemon: string = join(previousRelease, 'bin/meshd')
 
+/** It takes a lock, because all checkouts on this machine share the folder. */
 const buildScript = `set -e
+  exec 9>"$2/lock"; flock 9
+  [ ! -e "$2/built" ] || exit 0
   git -C "$1" archive ${previousCommit} | tar -x -C "$2"
   cd "$2" && rm -rf release && bin/install
   bin/node -e "await (await import('./tools/packaging/release.ts')).buildRelease({ directory: '$2/release' })"
