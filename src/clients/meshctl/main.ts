@@ -23,7 +23,9 @@ const io: CliIo = {
   input: () => process.stdin,
   output: (name) => process[name],
   exitOnClosedOutput() {
-    for (const output of outputs) output.once('error', () => process.exit())
+    process.stdout.once('error', () => process.exit())
+    // Standard output may still have a reader, which must not take a truncated dump for a success.
+    process.stderr.once('error', () => process.exit(1))
   },
   env: process.env,
   isTerminal: process.stdout.isTTY,
