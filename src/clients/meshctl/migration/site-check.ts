@@ -294,8 +294,10 @@ export class SiteCheck {
         continue
       }
 
-      // The probes themselves may reach a rate limit, which must not replace a verdict.
-      const isUninformative = verdict === 'unknown' && isConclusive(site, before)
+      // The probes themselves may reach a rate limit, which must not replace a verdict. An expected
+      // refusal does replace it: the first probe may have come before the proxy had its routes.
+      const isUninformative =
+        verdict === 'unknown' && isConclusive(site, before) && !comparison.isExpected(after)
       if (isUninformative && comparison.verdict !== 'unknown') break
 
       if (comparison.streak > 0) {

@@ -87,6 +87,7 @@ async function check(
   t: TestContext,
   [first, ...later]: [ScriptedAnswer | ScriptedAnswer[], ...ScriptedAnswer[]],
   accept: string[] = [],
+  isExpected?: (answer: SiteAnswer) => boolean,
 ) {
   let answers = [first].flat()
   const ask = async (): Promise<SiteAnswer> => {
@@ -108,7 +109,7 @@ async function check(
   await sites.before()
   answers = later
   await sites
-    .verify()
+    .verify(undefined, undefined, isExpected)
     .then(() => sites.confirm())
     .catch((error: Error) => (run.error = error.message))
   return run
@@ -119,6 +120,14 @@ test('a lost site fails the move at its deadline, also behind a rate limit', asy
   assert.match(error, /a.test\/ no longer works/)
   assert.match(out, /https:\/\/a.test\/ +200 +502 +no longer works/)
   assert.equal(elapsedMs, 60_000)
+})
+
+const isForbidden = (answer: SiteAnswer) => answer.kind === 'response' && answer.status === 403
+
+test('an expected refusal replaces the answer of a proxy that had no routes yet', async (t) => {
+  const { error, out } = await check(t, [200, { kind: 'no-route' }, 403], [], isForbidden)
+  assert.equal(error, '')
+  assert.match(out, /https:\/\/a.test\/ +200 +403 +not checked/)
 })
 
 test('a site that no longer refuses fails the move at the third answer', async (t) => {
