@@ -3,7 +3,6 @@
 import { assert } from '#mesh/base/assert.ts'
 import type { Json } from '#mesh/base/json.ts'
 import type { CatalogReader, Change, NewObject, StoredObject } from '#mesh/catalog/types.ts'
-import type { EdgeSettings } from './edge/settings.ts'
 import type { Cluster, Network, Node, Service, Task } from './docker.ts'
 
 /**
@@ -12,7 +11,6 @@ import type { Cluster, Network, Node, Service, Task } from './docker.ts'
  */
 export interface BodyByKind {
   readonly cluster: Cluster
-  readonly edge: EdgeSettings
   /**
    * An empty object that serializes writes. Every creation of a network writes it, so that two
    * networks cannot get the same subnet.

@@ -3,7 +3,7 @@
 import { memoize } from './catalog-object.ts'
 import type { IngressPortRange, ProbeRequest, RoutePort, Task } from './docker.ts'
 import type { TaskRecord } from './observed.ts'
-import { formatPortList, parsePortList } from './port-list.ts'
+import { formatPortList, parsePortList } from './formats/port-list.ts'
 import { ingressPortsOf, type ServiceView } from './service.ts'
 
 /** How one published port reaches a task. */

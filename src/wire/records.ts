@@ -32,7 +32,7 @@ import {
   type VolumeRecord,
   taskErrorCodes,
 } from '#model/observed.ts'
-import { parsePortList } from '#model/port-list.ts'
+import { parsePortList } from '#model/formats/port-list.ts'
 import { maxListedFolders, setAsideAtMs } from '#model/volumes/folders.ts'
 import { markerKeyPattern } from './marker-proof.ts'
 import { addressHolder } from './address-holder-schema.ts'

@@ -14,7 +14,7 @@ import { isGuard } from '#model/edge/middleware.ts'
 import type { EdgeRoutes, HandshakeOptions, HttpRoute, TcpRoute } from '#model/edge/route-model.ts'
 import { defaultEdgeSettings, type EdgeSettings } from '#model/edge/settings.ts'
 import { serviceByName } from '#model/service.ts'
-import { renderWarnings } from '#model/responses/warnings.ts'
+import { renderWarnings } from '#model/warnings.ts'
 import { createService, updateService } from './api-writes.ts'
 import { FakeCluster, idOf } from './fakes/fake-cluster.ts'
 

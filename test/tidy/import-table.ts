@@ -63,6 +63,55 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
   ],
 }
 
+/**
+ * The files and folders of `src/model`, from the bottom up. A part imports only the parts before it.
+ * A nested list is an exception: its parts import each other. Shrink those lists, and add none.
+ */
+export const modelOrder: readonly (string | readonly string[])[] = [
+  'formats',
+  'json-equal.ts',
+  'list-delta.ts',
+  'task-addresses.ts',
+  'remedies.ts',
+  'bind-error.ts',
+  'warnings.ts',
+  'host-traits.ts',
+  'container-spec.ts',
+  'docker.ts',
+  'container-status.ts',
+  'process-runtime.ts',
+  'service-mode.ts',
+  'catalog-object.ts',
+  'network.ts',
+  'task-spec.ts',
+  'node.ts',
+  'notify',
+  'edge',
+  'labels',
+  'observed.ts',
+  'stats',
+  'service.ts',
+  'spec-changes.ts',
+  'deploy-mark.ts',
+  'host-access.ts',
+  ['task.ts', 'jobs'],
+  'task-ports.ts',
+  'container-template.ts',
+  'secrets',
+  ['cluster', 'kinds.ts', 'certificates', 'volumes', 'backup', 'node-errors.ts'],
+  'published-ports.ts',
+  'calls',
+  'addresses',
+  'traffic',
+  'disk',
+  'edge-import',
+  'data-users.ts',
+  'rollback.ts',
+  ['responses', 'diagnosis', 'images'],
+  'access',
+  'firewall',
+]
+
 /** Synchronous, deterministic code with no I/O, clock or randomness of its own, subfolders included. */
 export const pureFolders: readonly string[] = [
   'mesh/base',

@@ -4,11 +4,13 @@ import assert from 'node:assert/strict'
 import { existsSync, globSync, readdirSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { describe, test } from 'node:test'
-import { importTable, layers, pureFolders, purePackages } from './import-table.ts'
+import { importTable, layers, modelOrder, pureFolders, purePackages } from './import-table.ts'
 import { allFiles, parseSource, productFiles, root, type SourceFile } from './sources.ts'
 
 /** The folder that has a subpath of its own: `src/api` or `mesh`. */
 const groupOf = (path: string): string => path.split('/', path.startsWith('src/') ? 2 : 1).join('/')
+/** The file or folder directly below a group: `edge` or `task.ts`. */
+const partOf = (path: string): string => path.split('/')[2] ?? ''
 const layerOf = (path: string): number => layers.findIndex((layer) => layer.includes(groupOf(path)))
 const isIn = (folders: readonly string[], path: string): boolean =>
   folders.some((folder) => path.startsWith(`${folder}/`))
@@ -205,6 +207,39 @@ describe('imports', () => {
     assert.deepEqual(pathsMatching(/import\.meta\.(?:dirname|filename|url)/), [
       'src/platform/runtime/paths.ts',
     ])
+  })
+})
+
+describe('the order of src/model', () => {
+  const modelFiles = productFiles.filter(({ path }) => isIn(['src/model'], path))
+  const rankOf = (path: string): number =>
+    modelOrder.findIndex((parts) => [parts].flat().includes(partOf(path)))
+
+  test('every part has one place in the order', () => {
+    const parts = new Set(modelFiles.map(({ path }) => partOf(path)))
+    assert.deepEqual(modelOrder.flat().toSorted(), [...parts].toSorted())
+  })
+
+  test('no part imports a later part', () => {
+    const offences = modelFiles.flatMap(({ path, imports }) =>
+      imports
+        .filter((target) => isIn(['src/model'], target) && rankOf(target) > rankOf(path))
+        .map((target) => `${path} imports ${target}`),
+    )
+    assert.deepEqual(offences, [])
+  })
+
+  test('at most six parts import each other', () => {
+    assert.deepEqual(
+      modelOrder.filter((parts) => [parts].flat().length > 6),
+      [],
+    )
+  })
+
+  test('the README lists the parts in that order', () => {
+    const items = read('src/model/README.md').match(/^\d+\. .*/gm) ?? []
+    const listed = [...items.join().matchAll(/`(.+?)`/g)].map(([, part]) => part)
+    assert.deepEqual(listed, modelOrder.flat())
   })
 })
 

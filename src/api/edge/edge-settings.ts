@@ -17,7 +17,7 @@ import {
   type EdgeSettings,
   type EntryPointSettings,
 } from '#model/edge/settings.ts'
-import { renderWarnings } from '#model/responses/warnings.ts'
+import { renderWarnings } from '#model/warnings.ts'
 import { readDynamicFile, withoutKeys } from '#model/edge/read/traefik/dynamic-file.ts'
 import { findDefaultsError } from '#model/edge/read/check-defaults.ts'
 import { parseConstraints } from '#model/edge/read/traefik/constraints.ts'

@@ -2,7 +2,7 @@
 import { describeFault, MeshError } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
 import { deleteChange, typedBody } from '#model/catalog-object.ts'
-import { listOf } from '#model/diagnosis/report.ts'
+import { listOf } from '#model/formats/words.ts'
 import { describeImages } from '#model/images/report.ts'
 import { imageUsersOf, unpinnedUsersOf } from '#model/images/retention.ts'
 import type { ImageRemoval } from '#model/responses/images.ts'

@@ -7,7 +7,7 @@ import { describeFault, MeshError } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { getBody, toJson } from '#model/catalog-object.ts'
 import { normalizeArchitecture } from '#model/cluster/constraint.ts'
-import { listOf } from '#model/diagnosis/report.ts'
+import { listOf } from '#model/formats/words.ts'
 import { validateImageReference, normalizeImage } from '#model/formats/image-reference.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import {

@@ -2,7 +2,7 @@
 import { generateId, type NodeId } from '#mesh/base/ids.ts'
 import { scratchTransferPass } from '#manager/orchestrator/dry-run/dry-run.ts'
 import { checkDestination, pickDestination } from '#manager/transfers/destination.ts'
-import { listOf } from '#model/diagnosis/report.ts'
+import { listOf } from '#model/formats/words.ts'
 import { nodeById, nodesOf, type NodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { ChosenBackup, VolumeRestoreRequest } from '#model/responses/recovery.ts'

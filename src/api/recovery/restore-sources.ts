@@ -1,7 +1,7 @@
 // Which copy each volume of a restore receives. The volumes of one task get copies of the same instant.
 import type { NodeId } from '#mesh/base/ids.ts'
 import { hasFolder, isShrunken } from '#model/backup/repository.ts'
-import { listOf } from '#model/diagnosis/report.ts'
+import { listOf } from '#model/formats/words.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { ChosenBackup, VolumeRestoreRequest } from '#model/responses/recovery.ts'

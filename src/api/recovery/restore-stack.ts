@@ -2,7 +2,7 @@
 import type { Change } from '#mesh/catalog/types.ts'
 import { backupReportsOf } from '#manager/backup/planning/status.ts'
 import { skippedMountsOf } from '#manager/backup/planning/gaps.ts'
-import { listOf } from '#model/diagnosis/report.ts'
+import { listOf } from '#model/formats/words.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { readDataError } from '#model/node-errors.ts'
 import type { ClusterView } from '#model/observed.ts'

@@ -1,6 +1,6 @@
 // `POST /mesh/volumes/{reference}/restore`: returns a volume to one of its copies, or to no data.
 import * as z from 'zod'
-import { listOf } from '#model/diagnosis/report.ts'
+import { listOf } from '#model/formats/words.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { stackOfService } from '#model/service.ts'
 import { isNodeLost } from '#model/volumes/copies.ts'

@@ -7,7 +7,7 @@ import type {
   StoredObject,
 } from '#mesh/catalog/types.ts'
 import { putChange, type BodyByKind, type CatalogKind } from '#model/catalog-object.ts'
-import { listOf } from '#model/diagnosis/report.ts'
+import { listOf } from '#model/formats/words.ts'
 import type { Service } from '#model/docker.ts'
 import { nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'

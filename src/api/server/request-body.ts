@@ -1,7 +1,7 @@
 // Reads request bodies within limits on size, nesting depth and number of entries.
 import type { IncomingMessage } from 'node:http'
 import type { Readable } from 'node:stream'
-import { maxPortsPerService } from '#model/port-list.ts'
+import { maxPortsPerService } from '#model/formats/port-list.ts'
 import { ApiError, badRequest, tooLarge } from './api-error.ts'
 
 const maxBodyBytes = 10 * 1024 * 1024

@@ -1,7 +1,7 @@
 // Confines a releaser's write to the free fields of a service; see `model/cluster/free-fields.ts`.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { typedBody } from '#model/catalog-object.ts'
-import { listOf } from '#model/diagnosis/report.ts'
+import { listOf } from '#model/formats/words.ts'
 import type { Service, ServiceSpec } from '#model/docker.ts'
 import { repositoryOf } from '#model/formats/image-reference.ts'
 import { changedFixedFields, withFreeFields } from '#model/cluster/free-fields.ts'

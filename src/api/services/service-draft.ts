@@ -17,7 +17,7 @@ import { findIneffectiveLabel, parseMeshLabels } from '#model/labels/mesh-labels
 import { jobTimeoutLabel } from '#model/labels/service-labels.ts'
 import { canaryLabel } from '#model/labels/traffic-labels.ts'
 import type { ClusterView } from '#model/observed.ts'
-import { formatPortList } from '#model/port-list.ts'
+import { formatPortList } from '#model/formats/port-list.ts'
 import { hostCommandOf, whoamiImage } from '#model/process-runtime.ts'
 import { publishPorts } from '#model/published-ports.ts'
 import { rollBack } from '#model/rollback.ts'

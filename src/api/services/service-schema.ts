@@ -1,6 +1,6 @@
 import * as z from 'zod'
 import type { NetworkAttachmentConfig, PortConfig, ServiceSpec } from '#model/docker.ts'
-import { maxPortsPerService } from '#model/port-list.ts'
+import { maxPortsPerService } from '#model/formats/port-list.ts'
 import { int64, supportedOnly } from '../server/decode.ts'
 import { choiceOrFirst, ignored } from '../server/go-input.ts'
 import { containerSpecSchema, driverSchema } from './container-schema.ts'

@@ -2,7 +2,7 @@
 import { withRemedy } from '#mesh/base/mesh-error.ts'
 import { isDumped } from '#model/backup/planning/included-mounts.ts'
 import { clusterOf } from '#model/cluster/cluster.ts'
-import { listOf } from '#model/diagnosis/report.ts'
+import { listOf } from '#model/formats/words.ts'
 import { nodesOf, nodeById, type NodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { ServiceView } from '#model/service.ts'

@@ -2,11 +2,7 @@
 import type { ServerResponse } from 'node:http'
 import type { ApiInfo, ApiVersion } from '#model/responses/system.ts'
 import { isRootless, rootlessWarning } from '#node/containers/dockerd-settings.ts'
-import {
-  renderWarnings,
-  type ApiWarning,
-  type ResponseWarnings,
-} from '#model/responses/warnings.ts'
+import { renderWarnings, type ApiWarning, type ResponseWarnings } from '#model/warnings.ts'
 import { minorOf, maxApiMinor } from '../server/request-context.ts'
 import type { LocalEngine } from '../server/local-engine.ts'
 

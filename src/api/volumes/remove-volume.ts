@@ -2,7 +2,7 @@
 import { generateId, type NodeId } from '#mesh/base/ids.ts'
 import type { Change } from '#mesh/catalog/types.ts'
 import { deleteChange } from '#model/catalog-object.ts'
-import { listOf } from '#model/diagnosis/report.ts'
+import { listOf } from '#model/formats/words.ts'
 import { nodeById } from '#model/node.ts'
 import { isPresent, presenceOf, type ClusterView, type VolumeRecord } from '#model/observed.ts'
 import { listCopies, type VolumeCopy } from '#model/volumes/copies.ts'

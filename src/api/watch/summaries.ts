@@ -29,7 +29,7 @@ import {
 import { modeView } from '#model/service-mode.ts'
 import { hasEnded, tasksOfService, taskView } from '#model/task.ts'
 import { needsNewTask } from '#manager/orchestrator/task-dirty.ts'
-import { withCause } from '#model/diagnosis/report.ts'
+import { withCause } from '#model/formats/words.ts'
 import { containersOn } from '../networks/network-users.ts'
 import { asStored } from '../server/lookup.ts'
 import {

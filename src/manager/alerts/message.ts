@@ -1,5 +1,5 @@
 // A message and its events, and their plain text. `formats.ts` renders them for a receiver.
-import { countOf } from '#model/diagnosis/report.ts'
+import { countOf } from '#model/formats/words.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import type { AlertKind } from '#model/notify/alert.ts'
 import type { AlertEvent } from '#model/notify/delivery.ts'

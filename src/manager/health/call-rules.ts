@@ -3,7 +3,8 @@ import { describeCaller, isCallAllowed, recentCallMs } from '#model/calls/cluste
 import { findUnenforced, listRestrictedServices } from '#model/calls/enforcement.ts'
 import { containerAdvice, widenLabel } from '#model/calls/suggestions.ts'
 import type { Examination } from '#model/diagnosis/observations.ts'
-import { listOf, type Finding } from '#model/diagnosis/report.ts'
+import type { Finding } from '#model/diagnosis/report.ts'
+import { listOf } from '#model/formats/words.ts'
 
 const maxFindings = 20
 

@@ -2,7 +2,8 @@
 import { adaptHint } from '#model/host-traits.ts'
 import { observedNodes } from '#model/diagnosis/observations.ts'
 import type { ClusterPortKind, Examination, ObservedNode } from '#model/diagnosis/observations.ts'
-import { listOf, type Finding } from '#model/diagnosis/report.ts'
+import type { Finding } from '#model/diagnosis/report.ts'
+import { listOf } from '#model/formats/words.ts'
 
 /** One check of the doctor, which gives one row of its report. */
 export interface DoctorCheck {

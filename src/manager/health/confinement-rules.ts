@@ -6,7 +6,8 @@ import type {
   NodeObservation,
   ObservedNode,
 } from '#model/diagnosis/observations.ts'
-import { listOf, namesOf, type Finding } from '#model/diagnosis/report.ts'
+import type { Finding } from '#model/diagnosis/report.ts'
+import { listOf, namesOf } from '#model/formats/words.ts'
 import { readHostError } from '#model/node-errors.ts'
 import { asArgument, checkEachNode, gapOf, type CheckSummary, type DoctorCheck } from './check.ts'
 

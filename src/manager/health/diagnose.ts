@@ -1,6 +1,7 @@
 // Runs the checks of the doctor, and assembles their report.
 import { observedNodes, type Examination, type NodeResult } from '#model/diagnosis/observations.ts'
-import { namesOf, toApiFinding, withCause } from '#model/diagnosis/report.ts'
+import { toApiFinding } from '#model/diagnosis/report.ts'
+import { namesOf, withCause } from '#model/formats/words.ts'
 import type { CheckResult, DoctorReport, Finding } from '#model/diagnosis/report.ts'
 import { gapOf, skippedOnWorker } from './check.ts'
 import type { CheckSummary, DoctorCheck, Gap, Reachability } from './check.ts'

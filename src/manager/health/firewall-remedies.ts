@@ -1,6 +1,6 @@
 // Remedies in the commands of the firewall that a node has.
 import type { ExaminedNode, FirewallObservation } from '#model/diagnosis/observations.ts'
-import { listOf } from '#model/diagnosis/report.ts'
+import { listOf } from '#model/formats/words.ts'
 
 const firewallOf = ({ result }: ExaminedNode): FirewallObservation | undefined =>
   result.kind === 'observed' ? result.observation.firewall : undefined

@@ -1,6 +1,7 @@
 // The check `images`: whether the managers have the blobs of the pushed images.
 import type { Examination } from '#model/diagnosis/observations.ts'
-import { countOf, listOf, type Finding } from '#model/diagnosis/report.ts'
+import type { Finding } from '#model/diagnosis/report.ts'
+import { countOf, listOf } from '#model/formats/words.ts'
 import { imageTitle, type ManagerInventory } from '#model/images/report.ts'
 import type { ApiImage } from '#model/responses/images.ts'
 import { gapOf, type DoctorCheck } from './check.ts'

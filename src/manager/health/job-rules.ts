@@ -1,7 +1,7 @@
 // The rules for jobs.
 import { asData, quote, type Problem } from '#mesh/base/mesh-error.ts'
 import { nodesOfServices, type Examination } from '#model/diagnosis/observations.ts'
-import { countOf } from '#model/diagnosis/report.ts'
+import { countOf } from '#model/formats/words.ts'
 import { problemsOfJob, type JobProblems } from '#model/jobs/job-problems.ts'
 import { isRunning, runsOf } from '#model/jobs/job.ts'
 import { hasProcess } from '#model/observed.ts'

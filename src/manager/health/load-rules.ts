@@ -3,7 +3,8 @@ import {
   type Examination,
   type LoadObservation,
 } from '#model/diagnosis/observations.ts'
-import { listOf, type Finding } from '#model/diagnosis/report.ts'
+import type { Finding } from '#model/diagnosis/report.ts'
+import { listOf } from '#model/formats/words.ts'
 
 /** Refusals are reported for this long, so that a daily run of `doctor` sees them. */
 const recentMs = 24 * 3_600_000

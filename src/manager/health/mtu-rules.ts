@@ -4,7 +4,8 @@ import {
   type Examination,
   type MtuObservation,
 } from '#model/diagnosis/observations.ts'
-import { listOf, type Finding } from '#model/diagnosis/report.ts'
+import type { Finding } from '#model/diagnosis/report.ts'
+import { listOf } from '#model/formats/words.ts'
 import { asArgument, checkEachNode, distinct, groupBySuspect } from './check.ts'
 
 /** The smallest common MTU that `smallSegmentBytes` fits. */

@@ -1,5 +1,6 @@
 // The rules for the receivers of notifications.
-import { countOf, type Finding } from '#model/diagnosis/report.ts'
+import type { Finding } from '#model/diagnosis/report.ts'
+import { countOf } from '#model/formats/words.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { reportReceivers, type ReceiverReport } from '#model/notify/report.ts'
 import type { ClusterView } from '#model/observed.ts'

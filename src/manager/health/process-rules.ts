@@ -1,6 +1,7 @@
 // The check `processes`: whether an update of the host has reached meshd's own processes.
 import { countObserved, needsRestart, nodesWhere } from '#model/diagnosis/observations.ts'
-import { listOf, type Finding } from '#model/diagnosis/report.ts'
+import type { Finding } from '#model/diagnosis/report.ts'
+import { listOf } from '#model/formats/words.ts'
 import { checkEachNode, gapOf, type DoctorCheck } from './check.ts'
 
 /** The finding for a process that still maps a file that an update has replaced. */

@@ -5,7 +5,8 @@ import {
   type Examination,
   type ObservedNode,
 } from '#model/diagnosis/observations.ts'
-import { countOf, listOf, namesOf, type Finding } from '#model/diagnosis/report.ts'
+import type { Finding } from '#model/diagnosis/report.ts'
+import { countOf, listOf, namesOf } from '#model/formats/words.ts'
 import { managersOf } from '#model/node.ts'
 import { isPresent, presenceOf } from '#model/observed.ts'
 import { lostManagersHint } from '#model/remedies.ts'

@@ -25,7 +25,8 @@ import {
   isOutboundOnly,
   pathOf,
 } from '#model/diagnosis/paths.ts'
-import { listOf, type Finding } from '#model/diagnosis/report.ts'
+import type { Finding } from '#model/diagnosis/report.ts'
+import { listOf } from '#model/formats/words.ts'
 import { nodeById, nodesOf } from '#model/node.ts'
 import { isPresent, presenceOf, type ClusterView } from '#model/observed.ts'
 import { describeLostHome } from '../homes/lost-home.ts'

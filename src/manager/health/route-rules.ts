@@ -9,7 +9,8 @@ import {
   type Examination,
   type RouteExamination,
 } from '#model/diagnosis/observations.ts'
-import { countOf, listOf, namesOf, withCause, type Finding } from '#model/diagnosis/report.ts'
+import type { Finding } from '#model/diagnosis/report.ts'
+import { countOf, listOf, namesOf, withCause } from '#model/formats/words.ts'
 import { startWatcherCommand } from '#model/edge/settings.ts'
 import { readHostError } from '#model/node-errors.ts'
 import { nodeById } from '#model/node.ts'

@@ -1,6 +1,7 @@
 // The rules for the labels that act on traffic.
 import { asData } from '#mesh/base/mesh-error.ts'
-import { countOf, listOf, type Finding } from '#model/diagnosis/report.ts'
+import type { Finding } from '#model/diagnosis/report.ts'
+import { countOf, listOf } from '#model/formats/words.ts'
 import { parseRfc3339 } from '#model/formats/rfc3339.ts'
 import { formatGoDuration } from '#model/formats/units.ts'
 import { hasTrafficLabel } from '#model/labels/traffic-labels.ts'

@@ -8,7 +8,8 @@ import {
   type Examination,
   type ObservedNode,
 } from '#model/diagnosis/observations.ts'
-import { countOf, listOf, type Finding } from '#model/diagnosis/report.ts'
+import type { Finding } from '#model/diagnosis/report.ts'
+import { countOf, listOf } from '#model/formats/words.ts'
 import { describeClosed } from '#model/diagnosis/filtered-port.ts'
 import { dnsPort } from '#model/network.ts'
 import { readHostError } from '#model/node-errors.ts'

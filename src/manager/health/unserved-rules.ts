@@ -7,14 +7,15 @@ import {
   unservedOf,
   type Examination,
 } from '#model/diagnosis/observations.ts'
-import { listOf, namesOf, withCause, type Finding } from '#model/diagnosis/report.ts'
+import type { Finding } from '#model/diagnosis/report.ts'
+import { listOf, namesOf, withCause } from '#model/formats/words.ts'
 import { isClosedRouter } from '#model/edge/link/linked-router.ts'
 import type { CompiledEdge } from '#model/edge/compile.ts'
 import { parseHttpUrl } from '#model/edge/http-url.ts'
 import { backendIdOf, type EdgeUpstream } from '#model/edge/resolve/upstreams.ts'
 import { nodesOf } from '#model/node.ts'
 import { taskRecordOf, type ClusterView } from '#model/observed.ts'
-import { formatPortList } from '#model/port-list.ts'
+import { formatPortList } from '#model/formats/port-list.ts'
 import { serviceById } from '#model/service.ts'
 import { describeBackend, httpRoutersOf } from '#model/stats/route-owners.ts'
 import { maxErrorAgeMs } from '#model/stats/serving.ts'

@@ -1,5 +1,6 @@
 // The rules for kept volumes, and for their moves and restores.
-import { countOf, listOf, namesOf, type Finding } from '#model/diagnosis/report.ts'
+import type { Finding } from '#model/diagnosis/report.ts'
+import { countOf, listOf, namesOf } from '#model/formats/words.ts'
 import { checkTransfers } from '#model/diagnosis/transfer-rules.ts'
 import { nodeById, nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'

@@ -1,5 +1,5 @@
 // Sums up what waits for a node that is down, for its alert and for the doctor.
-import { listOf } from '#model/diagnosis/report.ts'
+import { listOf } from '#model/formats/words.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { fallbacksOf } from '#model/volumes/advice.ts'
 import { listCopies } from '#model/volumes/copies.ts'

@@ -1,6 +1,6 @@
 // Turns the filters' rejections into an explanation for the operator. The API returns it as JSON.
 import { withRemedy } from '#mesh/base/mesh-error.ts'
-import { countOf } from '#model/diagnosis/report.ts'
+import { countOf } from '#model/formats/words.ts'
 import type { TaskCause } from '#model/docker.ts'
 import { type FilterName, type FilterRejection, filters, joinHint } from './filters.ts'
 

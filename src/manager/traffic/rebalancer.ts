@@ -1,7 +1,7 @@
 // Moves tasks of stateless services to emptier nodes, one at a time and start-first.
 import { nodeId, type NodeId } from '#mesh/base/ids.ts'
 import { clusterOf } from '#model/cluster/cluster.ts'
-import { countOf } from '#model/diagnosis/report.ts'
+import { countOf } from '#model/formats/words.ts'
 import { formatRfc3339, parseRfc3339 } from '#model/formats/rfc3339.ts'
 import { formatGoDuration } from '#model/formats/units.ts'
 import { defaultDrainMs } from '#model/labels/service-labels.ts'

@@ -1,5 +1,5 @@
 // Finds the ways from outside that lead past a guard.
-import { listOf } from '../diagnosis/report.ts'
+import { listOf } from '../formats/words.ts'
 import type { CompiledEdge } from '../edge/compile.ts'
 import type { EdgeService, MiddlewareDeclaration } from '../edge/declarations.ts'
 import { parseHttpUrl } from '../edge/http-url.ts'

@@ -1,7 +1,7 @@
 // Words the guards of a route for operators. `edge/link/guards.ts` decides what a guard is.
 import { coversAddressFamily } from '#mesh/base/ip-address.ts'
 import { memoize } from '../catalog-object.ts'
-import { listOf } from '../diagnosis/report.ts'
+import { listOf } from '../formats/words.ts'
 import { parseHttpUrl } from '../edge/http-url.ts'
 import { guardChecksOf, type GuardCheck } from '../edge/link/guards.ts'
 import type { LinkedRouter } from '../edge/link/linked-router.ts'

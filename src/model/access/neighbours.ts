@@ -1,6 +1,6 @@
 // What the neighbours of a service on a network may call, and which guards of the edge they get past.
 import { callPolicyOf } from '../calls/call-policy.ts'
-import { listOf } from '../diagnosis/report.ts'
+import { listOf } from '../formats/words.ts'
 import type { NetworkIsolation } from '../docker.ts'
 import { ignoreBypassLabel } from '../labels/service-labels.ts'
 import { stackOfService, type ServiceView } from '../service.ts'

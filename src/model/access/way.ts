@@ -1,5 +1,5 @@
 // A way: one address at which clients reach a service, a container or a server, and what guards it.
-import { listOf } from '../diagnosis/report.ts'
+import { listOf } from '../formats/words.ts'
 import type { LinkedRouter } from '../edge/link/linked-router.ts'
 import type { RuleTerm } from '../edge/rule-overlap.ts'
 import type { GuardCheck } from '../edge/link/guards.ts'

@@ -1,7 +1,7 @@
 // The response of `GET /mesh/addresses`, and the wording that the doctor and notifications share with it.
 import { isInFuture } from '#mesh/base/clock.ts'
 import { floatingAddressesOf, type FloatingAddress } from '../cluster/floating-address.ts'
-import { listOf, namesOf } from '../diagnosis/report.ts'
+import { listOf, namesOf } from '../formats/words.ts'
 import type { ClusterView } from '../observed.ts'
 import { activeHolders, elect, type Contender, type Election, type Exclusion } from './election.ts'
 

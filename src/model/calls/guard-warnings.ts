@@ -3,7 +3,7 @@ import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { nearMatch } from '../formats/did-you-mean.ts'
 import { callersLabel, type CallerName } from '../labels/callers-label.ts'
 import { readLabel } from '../labels/service-labels.ts'
-import type { ApiWarning, CodedWarning } from '../responses/warnings.ts'
+import type { ApiWarning, CodedWarning } from '../warnings.ts'
 import { servicesOf, stackOfService, type ServiceView } from '../service.ts'
 import { callerNameOf, grantOf } from './call-policy.ts'
 

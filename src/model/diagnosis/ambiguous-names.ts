@@ -1,6 +1,7 @@
 // The short names that lead to several stacks, although the caller's own stack comes first.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
-import { listOf, type Finding } from './report.ts'
+import type { Finding } from './report.ts'
+import { listOf } from '../formats/words.ts'
 import { servicesOf, stackOfService, type ServiceView } from '../service.ts'
 
 const maxFindings = 20

@@ -1,6 +1,6 @@
 // What a node reports about its firewall, and the commands that open a port. The field names are
 // wire names.
-import { listOf } from './report.ts'
+import { listOf } from '../formats/words.ts'
 
 /**
  * What a firewall does with the clients of a port, worst first.

@@ -14,7 +14,7 @@ import type { IngressError } from '../responses/extensions.ts'
 import type { ApiImage } from '../responses/images.ts'
 import { servicesOf } from '../service.ts'
 import { tasksOfService } from '../task.ts'
-import { countOf, namesOf } from './report.ts'
+import { countOf, namesOf } from '../formats/words.ts'
 
 /** Why a manager cannot use a backup target. */
 export interface TargetProblem {

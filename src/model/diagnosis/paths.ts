@@ -1,7 +1,7 @@
 // The path that traffic takes between two nodes, from what the dialling node reports about itself.
 import type { NodeId } from '#mesh/base/ids.ts'
 import { soleFamilyOf } from '#mesh/base/address-family.ts'
-import { listOf } from './report.ts'
+import { listOf } from '../formats/words.ts'
 import { familiesOf, nodeById, nodesOf, type NodeView } from '../node.ts'
 import { isPresent, presenceOf, type ClusterView } from '../observed.ts'
 

@@ -1,5 +1,6 @@
-// The response of `GET /mesh/doctor`, and the wording that the rules share.
+// The response of `GET /mesh/doctor`, and the findings that it is made of.
 import { printable, type Problem } from '#mesh/base/mesh-error.ts'
+import { countOf, listOf, withCause } from '../formats/words.ts'
 
 /** What a health rule returns. An `error` affects the cluster now, and a `warning` may do so later. */
 export interface Finding extends Problem {
@@ -26,9 +27,6 @@ export interface ApiFinding {
   readonly Problem: string
   readonly Remedy: string
 }
-
-/** Joins a problem and its cause. */
-export const withCause = (what: string, why = ''): string => (why === '' ? what : `${what}: ${why}`)
 
 /** Renders a finding for a response. A name from a worker cannot start a line of its own there. */
 export const toApiFinding = ({ severity, nodes = [], what, why, hint }: Finding): ApiFinding => ({
@@ -97,24 +95,3 @@ export const rootlessEngine: { readonly what: string; readonly hint: string } = 
   what: 'the engine is rootless, which meshd does not support: the node cannot reach its containers, so published ports and overlay networks do not work',
   hint: 'run the engine as root (`systemctl enable --now docker`), and restart meshd with that socket as --docker-socket',
 }
-
-const maxListed = 5
-
-/** Lists distinct names as `a, b and c`. A long list ends with the number of the others. */
-export function listOf(names: readonly string[]): string {
-  const all = [...new Set(names)]
-  const shown =
-    all.length > maxListed + 1
-      ? [...all.slice(0, maxListed), `${all.length - maxListed} more`]
-      : all
-  return shown.length < 2 ? shown.join('') : `${shown.slice(0, -1).join(', ')} and ${shown.at(-1)}`
-}
-
-/** Returns `1 node` or `2 nodes`. */
-export const countOf = (count: number, noun: string): string =>
-  `${count} ${noun}${count === 1 ? '' : 's'}`
-
-/** Returns the distinct names of nodes. */
-export const namesOf = (nodes: readonly { readonly name: string }[]): string[] => [
-  ...new Set(nodes.map(({ name }) => name)),
-]

@@ -2,7 +2,8 @@
 import type { SwarmServiceObservation } from '../cluster/swarm-import.ts'
 import { servicesOf } from '../service.ts'
 import { observedNodes, type Examination } from './observations.ts'
-import { listOf, type Finding } from './report.ts'
+import type { Finding } from './report.ts'
+import { listOf } from '../formats/words.ts'
 
 /** Reports each stack whose move, in either direction, has begun and not ended. */
 export function findUnfinishedMoves(examination: Examination): Finding[] {

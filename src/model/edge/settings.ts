@@ -5,6 +5,12 @@ import type { AcmeSettings } from './acme-settings.ts'
 import type { ContainerProvider } from './container-record.ts'
 import type { AccessLogFormat } from './route-model.ts'
 
+declare module '../catalog-object.ts' {
+  interface BodyByKind {
+    readonly edge: EdgeSettings
+  }
+}
+
 /** What `meshctl edge update` and `edge apply` set. It corresponds to Traefik's static settings. */
 export interface EdgeSettings {
   /** Whether the edge is on. A disabled edge keeps its settings, but holds no ports. */

@@ -4,7 +4,7 @@ import type { AuditEntry, User } from '../cluster/user.ts'
 import type { RouterDeclaration } from '../edge/declarations.ts'
 import type { EdgeSettings } from '../edge/settings.ts'
 import type { CreateResult, WriteResult } from './objects.ts'
-import type { CodedWarning } from './warnings.ts'
+import type { CodedWarning } from '../warnings.ts'
 
 /** An entry of `GET /mesh/ingress`: the published ports of one node. */
 export interface ApiIngress extends IngressReport {

@@ -10,7 +10,7 @@ import type {
 } from '../docker.ts'
 import type { DataSpec } from '../secrets/data-object.ts'
 import type { ApiTraffic } from './traffic.ts'
-import type { ResponseWarnings } from './warnings.ts'
+import type { ResponseWarnings } from '../warnings.ts'
 
 type Labels = Readonly<Record<string, string>>
 

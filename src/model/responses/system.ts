@@ -1,7 +1,7 @@
 // The responses that meshd and the node's engine produce together, and the body of an error.
 import type { FaultCode, Problem } from '#mesh/base/mesh-error.ts'
 import type { ApiCluster } from './objects.ts'
-import type { CodedWarning } from './warnings.ts'
+import type { CodedWarning } from '../warnings.ts'
 
 /** The response of `GET /version`. `Components` has `meshd`, and those of the engine. */
 export interface ApiVersion {

@@ -1,4 +1,9 @@
-import { formatPortList, isInPortRange, type PortList, shortenPortList } from '#model/port-list.ts'
+import {
+  formatPortList,
+  isInPortRange,
+  type PortList,
+  shortenPortList,
+} from '#model/formats/port-list.ts'
 
 /** Most ports of one task that are probed at once. */
 const maxBatchSize = 64

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { TaskRecord } from '#model/observed.ts'
-import { formatPortList, parsePortList } from '#model/port-list.ts'
+import { formatPortList, parsePortList } from '#model/formats/port-list.ts'
 import { packTargets, portsOfRecord } from '#model/task-ports.ts'
 
 test('a port list joins consecutive ports, and rejects malformed or huge ranges', () => {

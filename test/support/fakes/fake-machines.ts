@@ -6,7 +6,7 @@ import type { MachineConnector, MachineLogin } from '#clients/meshctl/provision/
 import { packageVersionOf } from '#clients/meshctl/provision/package-files.ts'
 import type { CliContext } from '#clients/meshctl/session/context-store.ts'
 import type { NodeSpec } from '#model/docker.ts'
-import { renderWarnings, type ApiWarning } from '#model/responses/warnings.ts'
+import { renderWarnings, type ApiWarning } from '#model/warnings.ts'
 
 interface FakeMachine {
   hostname: string

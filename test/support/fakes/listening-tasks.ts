@@ -1,5 +1,5 @@
 import type { TaskRecord } from '#model/observed.ts'
-import { formatPortList } from '#model/port-list.ts'
+import { formatPortList } from '#model/formats/port-list.ts'
 import { packTargets, portsOfTask } from '#model/task-ports.ts'
 import { taskView } from '#model/task.ts'
 import type { FakeMesh } from './fake-mesh.ts'

@@ -1,5 +1,5 @@
 // `meshctl access`.
-import { listOf } from '#model/diagnosis/report.ts'
+import { listOf } from '#model/formats/words.ts'
 import type { ApiWay } from '#model/responses/access.ts'
 import { printListing, type ListingOptions, type ListingRow } from '../output/listing.ts'
 import { printWarnings, type Session } from '../session/session.ts'

@@ -1,5 +1,5 @@
 // `meshctl backup target`.
-import { countOf } from '#model/diagnosis/report.ts'
+import { countOf } from '#model/formats/words.ts'
 import { hasZonePrefix } from '#model/labels/schedule-labels.ts'
 import type { AddedBackupTarget, SkippedMount } from '#model/responses/backups.ts'
 import { formatTable } from '../output/format.ts'

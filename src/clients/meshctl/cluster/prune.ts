@@ -1,4 +1,4 @@
-import { countOf, listOf } from '#model/diagnosis/report.ts'
+import { countOf, listOf } from '#model/formats/words.ts'
 import { humanBytes } from '#model/formats/units.ts'
 import type { NodePruneReport } from '#model/responses/extensions.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'

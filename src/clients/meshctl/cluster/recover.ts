@@ -1,5 +1,5 @@
 // `cluster recover`: the state and then every volume of a lost cluster.
-import { countOf } from '#model/diagnosis/report.ts'
+import { countOf } from '#model/formats/words.ts'
 import { imageTitle } from '#model/images/report.ts'
 import type {
   LostMount,

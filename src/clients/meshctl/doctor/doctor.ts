@@ -1,11 +1,7 @@
 import { printable } from '#mesh/base/mesh-error.ts'
 import { ClientError, isTransient } from '../../api-client/client-error.ts'
-import {
-  countOf,
-  describeCleanReport,
-  describeStatus,
-  toApiFinding,
-} from '#model/diagnosis/report.ts'
+import { describeCleanReport, describeStatus, toApiFinding } from '#model/diagnosis/report.ts'
+import { countOf } from '#model/formats/words.ts'
 import type { DoctorReport } from '#model/diagnosis/report.ts'
 import { CommandError, exitCodes, toCommandError } from '../session/command-error.ts'
 import { formatTable } from '../output/format.ts'

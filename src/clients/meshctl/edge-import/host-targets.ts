@@ -3,7 +3,7 @@
 import { isIPv4 } from 'node:net'
 import { parseHostPort } from '#mesh/base/host-port.ts'
 import { isLoopbackIp } from '#mesh/base/ip-address.ts'
-import { listOf } from '#model/diagnosis/report.ts'
+import { listOf } from '#model/formats/words.ts'
 import { dockerHostName } from '#model/edge/settings.ts'
 import type { ApiRouter } from '#model/responses/extensions.ts'
 import { bridgeGatewayOf } from '#model/task-addresses.ts'

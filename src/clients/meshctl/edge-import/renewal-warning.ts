@@ -1,6 +1,6 @@
 // The last line of an import whose certificates Traefik has renewed, and the edge cannot renew.
 import { whyNotOrderable } from '#model/certificates/order-plan.ts'
-import { countOf, listOf } from '#model/diagnosis/report.ts'
+import { countOf, listOf } from '#model/formats/words.ts'
 import type { Session } from '../session/session.ts'
 import type { ImportPlan } from './import-plan.ts'
 

@@ -1,6 +1,6 @@
 // Plans the switch from a Traefik container to the edge, and the way back. It is pure.
 import type { ContainerInspectInfo } from 'dockerode'
-import { listOf } from '#model/diagnosis/report.ts'
+import { listOf } from '#model/formats/words.ts'
 import { aliasesOfContainer } from '#model/edge/aliases/from-traefik.ts'
 import type { EdgeSettings, EntryPointSettings, TraefikSwitch } from '#model/edge/settings.ts'
 import type { ApiNode } from '#model/responses/objects.ts'

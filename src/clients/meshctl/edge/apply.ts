@@ -1,6 +1,6 @@
 // `meshctl edge apply`, once or with `--watch`.
 import { dirname, resolve } from 'node:path'
-import { listOf } from '#model/diagnosis/report.ts'
+import { listOf } from '#model/formats/words.ts'
 import { watcherHeartbeatMs } from '#model/edge/settings.ts'
 import { ClientError, refusalOf } from '../../api-client/client-error.ts'
 import { checkChange } from '../access/check.ts'

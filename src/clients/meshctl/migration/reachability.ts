@@ -1,5 +1,5 @@
 // Finds the ports that a node's firewall will close after a move.
-import { listOf } from '#model/diagnosis/report.ts'
+import { listOf } from '#model/formats/words.ts'
 import { firewallFindings, readFirewalls } from '../session/reachability.ts'
 import { nodeName, type Session } from '../session/session.ts'
 import { mergeConcerns, type Concerns, type Risk } from './plan.ts'

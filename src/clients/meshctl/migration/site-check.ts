@@ -1,5 +1,5 @@
 // Asks the sites before and after a switch, and judges the switch by their answers.
-import { countOf } from '#model/diagnosis/report.ts'
+import { countOf } from '#model/formats/words.ts'
 import type { SiteAnswer } from '#model/diagnosis/site-answer.ts'
 import { formatTable } from '../output/format.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'

@@ -1,6 +1,6 @@
 import type { ApiService, ApiTask } from '#model/responses/objects.ts'
 import { isStopped } from '#model/labels/service-labels.ts'
-import { shortenPortList } from '#model/port-list.ts'
+import { shortenPortList } from '#model/formats/port-list.ts'
 import { bySlot, slotOf } from './task-listing.ts'
 
 /** A service's progress towards its desired state, at one poll. */

@@ -2,7 +2,7 @@
 import { isIP } from 'node:net'
 import { isLoopbackIp } from '#mesh/base/ip-address.ts'
 import { oneLine } from '#mesh/base/mesh-error.ts'
-import { countOf, listOf } from '#model/diagnosis/report.ts'
+import { countOf, listOf } from '#model/formats/words.ts'
 import type { ApiNode } from '#model/responses/objects.ts'
 import { refusalOf } from '../../api-client/client-error.ts'
 import type { MeshClient } from '../../api-client/mesh-client.ts'

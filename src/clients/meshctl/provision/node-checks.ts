@@ -1,6 +1,7 @@
 // The conditions on which `node add`, `upgrade` and `uninstall` go on to their next step.
 import { oneLine, printable } from '#mesh/base/mesh-error.ts'
-import { countOf, type ReportedFinding } from '#model/diagnosis/report.ts'
+import type { ReportedFinding } from '#model/diagnosis/report.ts'
+import { countOf } from '#model/formats/words.ts'
 import type { ApiNode } from '#model/responses/objects.ts'
 import { isTransient } from '../../api-client/client-error.ts'
 import { acceptFlagsOf } from '../migration/plan.ts'

@@ -1,6 +1,6 @@
 // `node upgrade`: installs a newer package on the nodes of a cluster over SSH, one node at a time.
 import { oneLine } from '#mesh/base/mesh-error.ts'
-import { listOf } from '#model/diagnosis/report.ts'
+import { listOf } from '#model/formats/words.ts'
 import type { ApiNode } from '#model/responses/objects.ts'
 import { selectContext, type LocalSession } from '../session/connection.ts'
 import { nodeName } from '../session/session.ts'

@@ -1,7 +1,7 @@
 // `swarm init`, `join` and `update`, and the flags that change the swarm's spec.
 import { formatHostPort } from '#mesh/base/host-port.ts'
 import type { ApiSwarm } from '#model/responses/objects.ts'
-import type { CodedWarning } from '#model/responses/warnings.ts'
+import type { CodedWarning } from '#model/warnings.ts'
 import { invalidValue, usageError } from '../session/command-error.ts'
 import {
   ifGiven,

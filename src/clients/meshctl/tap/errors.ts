@@ -1,5 +1,5 @@
 // The table of `tap --errors`.
-import { withCause } from '#model/diagnosis/report.ts'
+import { withCause } from '#model/formats/words.ts'
 import { humanDuration } from '#model/formats/units.ts'
 import type { ApiRouter } from '#model/responses/extensions.ts'
 import { printListing, withDashes, type ListingOptions } from '../output/listing.ts'

@@ -1,7 +1,7 @@
 // Explains a failed validation by the addresses of its name, which are the usual cause.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { floatingAddressesOf } from '#model/cluster/floating-address.ts'
-import { listOf } from '#model/diagnosis/report.ts'
+import { listOf } from '#model/formats/words.ts'
 import { nodesOf } from '#model/node.ts'
 import { createResolver } from './propagation.ts'
 

@@ -2,7 +2,7 @@
 import { sleep, type Clock } from '#mesh/base/clock.ts'
 import { isInCidr } from '#mesh/base/ipv4.ts'
 import type { Observed } from '#model/observed.ts'
-import { parsePortList } from '#model/port-list.ts'
+import { parsePortList } from '#model/formats/port-list.ts'
 import type { NetworkTable, OverlayNetwork } from '#wire/tables/network-table.ts'
 import type { RunCommand } from '../host-command.ts'
 import { parseFlows } from '../stale-flows.ts'
