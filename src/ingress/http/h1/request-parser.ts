@@ -27,8 +27,8 @@ const methods = {
   options: ascii('options'),
   head: ascii('head'),
 }
-/** The methods whose requests may be repeated safely (RFC 9110 §9.2.2), in lower case. */
-const idempotentMethods = ['get', 'head', 'put', 'delete', 'options', 'trace'].map(ascii)
+/** The methods whose requests may be repeated safely (RFC 9110 §9.2.2, RFC 10008), in lower case. */
+const idempotentMethods = ['get', 'head', 'put', 'delete', 'options', 'trace', 'query'].map(ascii)
 const schemePrefixes = { http: ascii('http://'), https: ascii('https://') }
 /** The start of a HEAD request. The reply to it has no body, even if the request is invalid. */
 const headPrefix = ascii('head ')

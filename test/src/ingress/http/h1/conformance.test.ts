@@ -483,6 +483,23 @@ test('24: retries only idempotent requests', async () => {
   for (let at = 0; at < 6; at++) assert.equal(statusOf(await sendRaw(proxy, get())), 200)
 })
 
+test('24: retries QUERY with its body, as it retries PUT', async () => {
+  const dying = await RawTask.serve(proxy, (socket) => socket.destroy())
+  const good = await RawTask.serve(proxy)
+
+  for (const method of ['PUT', 'QUERY']) {
+    // A new task id for each method, so that no ejection keeps the requests from the dying task.
+    proxy.route(
+      { [`dying-${method}`]: dying.address, good: good.address },
+      { balance: 'round-robin' },
+    )
+    const request = `${get(`${method} / HTTP/1.1`, 'Content-Length: 3')}q=1`
+    for (let at = 0; at < 2; at++) assert.equal(statusOf(await sendRaw(proxy, request)), 200)
+    assert.match(dying.allReceived, new RegExp(`${method} /`))
+  }
+  assert.equal(good.allReceived.match(/\r\n\r\nq=1/g)?.length, 4)
+})
+
 test('25: appends to Via, and responds with 508 to a request that already has its entry', async () => {
   const received = await forwardRequest(get('GET / HTTP/1.1', 'Via: 1.0 fred', 'Via: 1.1 other'))
   const via = `1.1 mesh-svc1-${proxy.port}`
