@@ -41,6 +41,11 @@ export interface Http2Limits {
    * frame of a message allows four more.
    */
   readonly controlFrames: EventRate
+  /**
+   * The allowed rate of SETTINGS frames, which sent frames do not raise. A new window size changes
+   * every open stream, so such a frame costs far more than the other control frames.
+   */
+  readonly settingsFrames: EventRate
 }
 
 export const defaultHttp2Limits: Http2Limits = {
@@ -54,6 +59,7 @@ export const defaultHttp2Limits: Http2Limits = {
   maxHeaderBlocksPerIteration: 32,
   resets: { burst: 500, perSecond: 50 },
   controlFrames: { burst: 1000, perSecond: 100 },
+  settingsFrames: { burst: 100, perSecond: 10 },
 }
 
 /**

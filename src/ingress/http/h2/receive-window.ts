@@ -1,3 +1,4 @@
+import { assert } from '#mesh/base/assert.ts'
 import { frameTypes } from './frame.ts'
 import type { FrameWriter } from './frame-writer.ts'
 
@@ -44,9 +45,14 @@ export class Http2ReceiveWindow {
   /**
    * Gives credit back to the peer by WINDOW_UPDATE, in steps of a quarter of the window unless the
    * peer is about to run out.
+   *
+   * @throws InvariantError if more bytes are released than were received.
    */
   release(bytes: number, writer: FrameWriter, streamId: number): void {
     this.#releasedBytes += bytes
+    const creditBytes = this.#availableBytes + this.#releasedBytes
+    assert(creditBytes <= this.#sizeBytes, 'the credit of a receive window is at most its size')
+
     const stepBytes = Math.min(this.#sizeBytes / 4, this.#availableBytes)
     if (this.#releasedBytes === 0 || this.#releasedBytes < stepBytes) return
     writer.word(frameTypes.windowUpdate, streamId, this.#releasedBytes)

@@ -94,6 +94,7 @@ export abstract class Http2Session<
   readonly #decoder = new HpackDecoder()
   readonly #input = new SliceQueue()
   readonly #controlFrames: TokenBucket
+  readonly #settingsFrames: TokenBucket
   /** Further control frames that sent frames of messages have allowed. */
   #earnedControlFrames = 0
   /** The streams with data to send, in round-robin order. */
@@ -116,10 +117,9 @@ export abstract class Http2Session<
     this.limits = limits
     this.writer = new FrameWriter(transport, this.loop)
     this.receiveWindow = new Http2ReceiveWindow(limits.connectionWindowBytes)
-    this.#controlFrames = new TokenBucket(
-      limits.controlFrames.burst,
-      limits.controlFrames.perSecond,
-    )
+    const { controlFrames, settingsFrames } = limits
+    this.#controlFrames = new TokenBucket(controlFrames.burst, controlFrames.perSecond)
+    this.#settingsFrames = new TokenBucket(settingsFrames.burst, settingsFrames.perSecond)
     transport.setHandler(this)
   }
 
@@ -378,10 +378,15 @@ export abstract class Http2Session<
       this.rttMs ||= this.context.nowMs() - this.#settingsSentAtMs
       return
     }
+
     const { bytes, from, to, length } = frame
     if (length > maxSettingsPerFrame * settingBytes) {
       return this.fail(enhanceYourCalm, 'too many settings')
     }
+    if (!this.#settingsFrames.take(this.context.nowMs())) {
+      return this.fail(enhanceYourCalm, 'too many SETTINGS frames')
+    }
+
     const previousWindowBytes = this.initialSendWindowBytes
     for (let at = from; at < to; at += settingBytes) {
       const id = ((bytes[at] ?? 0) << 8) | (bytes[at + 1] ?? 0)
@@ -389,9 +394,12 @@ export abstract class Http2Session<
       if (errorCode !== errorCodes.noError) return this.fail(errorCode, 'invalid setting')
     }
     this.hasPeerSettings = true
+
     const change = this.initialSendWindowBytes - previousWindowBytes
-    for (const stream of this.streams.values()) {
-      if (!stream.growSendWindow(change)) return this.fail(flowControlError, windowTooLarge)
+    if (change !== 0) {
+      for (const stream of this.streams.values()) {
+        if (!stream.growSendWindow(change)) return this.fail(flowControlError, windowTooLarge)
+      }
     }
     this.writer.begin(frameTypes.settings, frameFlags.ack, 0, 0)
     this.#sendScheduled()

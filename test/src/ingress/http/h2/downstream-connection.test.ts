@@ -231,6 +231,21 @@ describe('limits', () => {
     assert.deepEqual(client.all(frameTypes.goAway), [])
   })
 
+  test('does not allow more SETTINGS frames after completed requests', async (t) => {
+    const { client } = await open(t, { settingsFrames: few })
+    for (let id = 1; id < 20; id += 2) {
+      client.send(headersFrame(id, get()))
+      assert.equal(await client.outcome(id), '200')
+    }
+
+    // The preface has used one of the five frames.
+    client.send(...repeat(4, () => [frame(frameTypes.settings, 0, 0)]), headersFrame(21, get()))
+    assert.equal(await client.outcome(21), '200')
+    client.send(frame(frameTypes.settings, 0, 0))
+    const { code, reason } = await client.goAway()
+    assert.deepEqual([code, reason], [errorCodes.enhanceYourCalm, 'too many SETTINGS frames'])
+  })
+
   test('refuses streams beyond the announced number', async (t) => {
     const { client } = await open(t, { maxConcurrentStreams: 2 })
     client.send(...repeat(3, (id) => [headersFrame(id, hold)]), cancel(1), headersFrame(7, get()))
