@@ -4,35 +4,42 @@ import { enginesUnavailable } from '#test/e2e/engines/run-scenarios.ts'
 import { interrupt, type Interruption } from '#test/support/interruptions/interrupt.ts'
 import { DatabaseSite } from '#test/support/interruptions/site.ts'
 
-/** These cover each operation, each phase and each role. The simulations run every combination. */
+/** Returns the row only under `npm run test:long -- --soak interruptions`. */
+const inSoak = (row: Interruption): Interruption[] =>
+  process.env['MESH_INTERRUPTIONS'] === 'all' ? [row] : []
+
+/**
+ * The long tier has one power cut for each operation. The soak covers each phase and each role, and the
+ * simulations run every combination.
+ */
 const interruptions: readonly Interruption[] = [
-  ['backup', 'staging', 'home', 'a power cut'],
-  ['backup', 'uploading', 'home', 'silence'],
-  ['backup', 'uploading', 'store', 'a power cut'],
-  ['backup', 'uploading', 'proxy', 'a power cut'],
+  ...inSoak(['backup', 'staging', 'home', 'a power cut']),
+  ...inSoak(['backup', 'uploading', 'home', 'silence']),
+  ...inSoak(['backup', 'uploading', 'store', 'a power cut']),
+  ...inSoak(['backup', 'uploading', 'proxy', 'a power cut']),
   ['backup', 'pruning', 'store', 'a power cut'],
-  ['backup', 'pruning', 'leader', 'a power cut'],
-  ['backup', 'done', 'all', 'a power cut'],
+  ...inSoak(['backup', 'pruning', 'leader', 'a power cut']),
+  ...inSoak(['backup', 'done', 'all', 'a power cut']),
   ['trial restore', 'reading', 'home', 'a power cut'],
-  ['restore', 'copying', 'store', 'silence'],
-  ['restore', 'copying', 'proxy', 'a power cut'],
-  ['restore', 'copying', 'home', 'a power cut'],
-  ['restore', 'stopping', 'leader', 'silence'],
+  ...inSoak(['restore', 'copying', 'store', 'silence']),
+  ...inSoak(['restore', 'copying', 'proxy', 'a power cut']),
+  ...inSoak(['restore', 'copying', 'home', 'a power cut']),
+  ...inSoak(['restore', 'stopping', 'leader', 'silence']),
   ['restore', 'installing', 'home', 'a power cut'],
-  ['restore', 'done', 'home', 'a power cut'],
-  ['push', 'replicating', 'receiver', 'silence'],
-  ['push', 'replicating', 'leader', 'a power cut'],
-  ['push', 'pulling', 'worker', 'silence'],
+  ...inSoak(['restore', 'done', 'home', 'a power cut']),
+  ...inSoak(['push', 'replicating', 'receiver', 'silence']),
+  ...inSoak(['push', 'replicating', 'leader', 'a power cut']),
+  ...inSoak(['push', 'pulling', 'worker', 'silence']),
   ['push', 'done', 'all', 'a power cut'],
-  ['move', 'copying', 'source', 'silence'],
-  ['move', 'copying', 'destination', 'a power cut'],
-  ['move', 'copying', 'leader', 'a power cut'],
-  ['move', 'stopping', 'source', 'a power cut'],
-  ['move', 'stopping', 'destination', 'silence'],
+  ...inSoak(['move', 'copying', 'source', 'silence']),
+  ...inSoak(['move', 'copying', 'destination', 'a power cut']),
+  ...inSoak(['move', 'copying', 'leader', 'a power cut']),
+  ...inSoak(['move', 'stopping', 'source', 'a power cut']),
+  ...inSoak(['move', 'stopping', 'destination', 'silence']),
   ['move', 'installing', 'destination', 'a power cut'],
-  ['move', 'done', 'all', 'a power cut'],
-  ['recovery', 'reading', 'store', 'silence'],
-  ['recovery', 'restored', 'leader', 'a power cut'],
+  ...inSoak(['move', 'done', 'all', 'a power cut']),
+  ...inSoak(['recovery', 'reading', 'store', 'silence']),
+  ...inSoak(['recovery', 'restored', 'leader', 'a power cut']),
   ['recovery', 'copying', 'destination', 'a power cut'],
 ]
 
