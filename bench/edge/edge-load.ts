@@ -39,6 +39,8 @@ export const browserFields: Readonly<Record<string, string>> = {
 const openingMs = 700
 /** The load goes on for this long after the measurement. */
 const closingMs = 200
+/** How long h2load may outlast its duration before it is stopped. */
+const maxOverrunMs = 10_000
 const connectionsPerBatch = 100
 
 /** Sends requests on open connections, each as soon as the previous one has its response. */
@@ -49,8 +51,9 @@ export const requestLoad =
       await sleep(openingMs)
       return costOf(proxy, backend, () => sleep(seconds * 1000))
     }
-    const duration = `-D${openingMs + seconds * 1000 + closingMs}ms`
-    const [failed, cost] = await Promise.all([h2load(proxy, [duration, ...args]), measure()])
+    const durationMs = openingMs + seconds * 1000 + closingMs
+    const load = h2load(proxy, [`-D${durationMs}ms`, ...args], durationMs + maxOverrunMs)
+    const [failed, cost] = await Promise.all([load, measure()])
     return { ...cost, failed }
   }
 
@@ -87,16 +90,26 @@ async function costOf(
 }
 
 /** Returns the number of requests that failed. */
-async function h2load({ addresses }: ProxyUnderTest, args: readonly string[]): Promise<number> {
-  const report = await loadAsBrowser(addresses.http ?? '', [...args, `https://${loadedHost}/small`])
+async function h2load(
+  { addresses }: ProxyUnderTest,
+  args: readonly string[],
+  timeoutMs?: number,
+): Promise<number> {
+  const url = `https://${loadedHost}/small`
+  const report = await loadAsBrowser(addresses.http ?? '', [...args, url], {}, timeoutMs)
   return Number(/ (\d+) failed,/.exec(report)?.[1])
 }
 
-/** Runs h2load against `address`, and returns its report. `fields` replace those of a browser. */
+/**
+ * Runs h2load against `address`, and returns its report. `fields` replace those of a browser.
+ *
+ * @throws Error if h2load fails or times out.
+ */
 export async function loadAsBrowser(
   address: string,
   args: readonly string[],
   fields: Readonly<Record<string, string>> = {},
+  timeoutMs = 120_000,
 ): Promise<string> {
   const headers = Object.entries({ ...browserFields, ...fields })
   const { code, stdout, stderr } = await runProgram(
@@ -108,7 +121,7 @@ export async function loadAsBrowser(
       `--connect-to=${address}`,
       ...args,
     ],
-    { timeoutMs: 120_000 },
+    { timeoutMs },
   )
   if (code !== 0) throw new Error(`h2load exited with ${code}: ${stderr}`)
   return stdout

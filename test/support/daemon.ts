@@ -28,7 +28,7 @@ export interface ProgramOutput {
 
 /**
  * Runs a program until it exits. Never rejects: a signal, a timeout or a failed start gives code
- * 255.
+ * 255. After a timeout, the last line of `stderr` says so.
  */
 export function runProgram(
   file: string,
@@ -40,7 +40,8 @@ export function runProgram(
   return new Promise((resolve) => {
     execFile(file, [...args], limits, (error, stdout, stderr) => {
       const code = error === null ? 0 : typeof error.code === 'number' ? error.code : 255
-      resolve({ code, stdout, stderr })
+      const timeout = error?.killed ? `${file} timed out after ${limits.timeout / 1000} s\n` : ''
+      resolve({ code, stdout, stderr: stderr + timeout })
     })
   })
 }
