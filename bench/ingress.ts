@@ -27,8 +27,6 @@ export interface IngressBenchOptions extends ProxyChoice {
   /** Unmeasured time before the first round, so that JIT compilation is not counted. */
   readonly warmSeconds: number
   readonly rows: readonly Row[]
-  /** See `Topology`. */
-  readonly morePorts: readonly number[]
 }
 
 /**
@@ -37,9 +35,9 @@ export interface IngressBenchOptions extends ProxyChoice {
  */
 export async function* measureIngress(options: IngressBenchOptions): AsyncIterable<Result> {
   await using sandbox = new Sandbox()
-  const { rounds, seconds, warmSeconds, rows, engines, morePorts } = options
+  const { rounds, seconds, warmSeconds, rows, engines } = options
   const paths = [...new Set(rows.map(({ path }) => path))]
-  const all = await startProxies(sandbox, options, { paths, morePorts })
+  const all = await startProxies(sandbox, options, paths)
   await verifyResponses(all, 'bulk')
   const { backend, proxies } = all
   if (options.isVerbose) printSettings(proxies)

@@ -1,7 +1,7 @@
 import { DaemonCluster, waitUntilUp, sleep, type Daemon } from '#test/support/daemon.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import { get } from '#test/support/http.ts'
-import { ok, runningTasks } from '#test/support/meshctl.ts'
+import { ok } from '#test/support/meshctl.ts'
 import { formatSpread, type Result } from './result.ts'
 import { printRound } from './run-benchmarks.ts'
 
@@ -57,7 +57,7 @@ async function measureNodeFailure({
   while (samples.length < rounds) {
     printRound(samples.length + 1, rounds)
     // Tasks that are killed again and again would wait up to a minute for their restart.
-    await createWeb(manager, '--mode', 'global')
+    await createWeb(manager)
     await waitForAllTasks(manager)
     const victim = workers[samples.length % 2] as Daemon
     const others = cluster.daemons.filter((daemon) => daemon !== victim)
@@ -70,33 +70,9 @@ async function measureNodeFailure({
   return [{ ...result, unit: 'ms', target: { atMost: maxMs }, spread: formatSpread(samples) }]
 }
 
-/** Kills and restarts a daemon while its ingress keeps running, and counts the failed requests. */
-export async function measureLostDaemon(): Promise<Result[]> {
-  await using cluster = new DaemonCluster()
-  const manager = await cluster.startNode('manager')
-  await cluster.startNode('worker')
-  const victim = await cluster.startNode('worker')
-  await createWeb(manager, '--replicas', '4', '--constraint', 'node.hostname!=n3')
-  await waitFor('all tasks run', async () => (await runningTasks(manager, 'web')) === 4)
-  await waitFor('the service responds', async () => (await sendRequest(victim)).isOk, 20_000)
-  let sent = 0
-  let failed = 0
-  for (let round = 0; round < rounds; round++) {
-    printRound(round + 1, rounds)
-    const requests = await sendRequestsAfter([victim], 3000, () => {
-      void victim.killDaemon().then(() => victim.start())
-    })
-    sent += requests.length
-    failed += requests.filter(({ isOk }) => !isOk).length
-    await waitUntilUp(victim)
-  }
-  const name = `requests that failed while a daemon was killed ${rounds} times`
-  return [{ name, value: failed, unit: `of ${sent}`, target: { atMost: 0 } }]
-}
-
-async function createWeb(manager: Daemon, ...flags: string[]): Promise<void> {
+async function createWeb(manager: Daemon): Promise<void> {
   const args = ['service', 'create', '--name', 'web', '--publish', `${port}:80`]
-  const { code, stderr } = await manager.meshctl(...args, ...flags, 'meshd/whoami')
+  const { code, stderr } = await manager.meshctl(...args, '--mode', 'global', 'meshd/whoami')
   if (code !== 0) throw new Error(stderr)
 }
 

@@ -64,7 +64,6 @@ const history = ['git', 'the git history'] as const
 
 /** What a benchmark needs with any peers. `io_uring` counts only if `--engines` has it. */
 const needs = {
-  proposals: [],
   idle: [...engines, ...history],
   sites: [...engines, ...history, 'micromamba'],
   footprint: history,
@@ -72,15 +71,12 @@ const needs = {
   failover: [],
   'lost-node': [],
   'silent-node': [],
-  'lost-daemon': [],
   address: [...namespaces, 'keepalived'],
   ingress: ['io_uring', 'nginx', 'wrk'],
   edge: ['io_uring', 'nginx', 'h2load'],
   traffic: ['io_uring', 'nginx', 'h2load', 'micromamba'],
   'ingress-footprint': ['io_uring', ...history, 'nginx', 'h2load'],
   tap: [...history, 'nginx', 'wrk', 'curl'],
-  growth: ['io_uring', 'nginx', 'wrk'],
-  'open-loop': ['io_uring', 'nginx', 'h2load'],
   'idle-connections': ['io_uring', 'nginx'],
   overlay: ['io_uring', ...namespaces, 'nginx', 'wrk', 'iperf3', 'curl'],
   isolation: [...engines, ...history, 'nginx', 'wrk', 'iperf3', 'curl'],
@@ -111,7 +107,7 @@ const portPeers: PeerNeeds = {
   caddy: 'caddy',
 }
 /** The benchmarks of published ports. Their results are ratios to HAProxy. */
-const portBenchmarks: readonly BenchName[] = ['ingress', 'growth', 'open-loop', 'idle-connections']
+const portBenchmarks: readonly BenchName[] = ['ingress', 'idle-connections']
 
 function requirementsOf(name: BenchName, options: BenchOptions): Requirement[] {
   const ofPeers = name === 'edge' ? edgePeers : portBenchmarks.includes(name) ? portPeers : {}

@@ -9,7 +9,6 @@ import { measureBackup } from './backup.ts'
 import { measureEdge } from './edge/measure-edge.ts'
 import { measureFailover } from './failover.ts'
 import { measureFootprint } from './footprint.ts'
-import { measureGrowth } from './growth.ts'
 import { measureIdleConnections } from './idle-connections.ts'
 import { measureIdle } from './idle.ts'
 import { measureFirstPush, measurePush } from './image-push.ts'
@@ -19,11 +18,9 @@ import { measureInternalHttp } from './internal-http.ts'
 import { measureIsolation } from './isolation.ts'
 import { measureDetour } from './link/measure-detour.ts'
 import { measureLink } from './link/measure-link.ts'
-import { measureLostDaemon, measureLostNode, measureSilentNode } from './lost-node.ts'
+import { measureLostNode, measureSilentNode } from './lost-node.ts'
 import { measureManyNodes } from './nodes.ts'
-import { measureOpenLoop } from './open-loop.ts'
 import { measureOverlay } from './overlay.ts'
-import { measureProposals } from './proposals.ts'
 import { measureChangeCost, measureLoad } from './scale/measure-scale.ts'
 import { measureScheduling } from './scale/scheduling.ts'
 import { measureSites } from './sites/measure-sites.ts'
@@ -37,7 +34,6 @@ import { explainMissing, installRequirements, type BenchName } from './requireme
 import { exitCodes, runBenchmarks, type BenchRun } from './run-benchmarks.ts'
 
 const benchmarks: Readonly<Record<BenchName, (options: BenchOptions) => ReturnType<BenchRun>>> = {
-  proposals: measureProposals,
   idle: (options) => measureIdle({ rounds: 15, seconds: 300, warmSeconds: 60, ...options }),
   sites: (options) =>
     measureSites({ sites: 500, rounds: 3, seconds: 300, warmSeconds: 600, ...options }),
@@ -47,10 +43,8 @@ const benchmarks: Readonly<Record<BenchName, (options: BenchOptions) => ReturnTy
   failover: measureFailover,
   'lost-node': measureLostNode,
   'silent-node': measureSilentNode,
-  'lost-daemon': measureLostDaemon,
   address: (options) => measureAddress({ rounds: 7, ...options }),
-  ingress: (options) =>
-    measureIngress({ rounds: 7, seconds: 2, warmSeconds: 10, ...options, morePorts: [] }),
+  ingress: (options) => measureIngress({ rounds: 7, seconds: 2, warmSeconds: 10, ...options }),
   edge: (options) =>
     measureEdge({
       rounds: 5,
@@ -63,8 +57,6 @@ const benchmarks: Readonly<Record<BenchName, (options: BenchOptions) => ReturnTy
   'ingress-footprint': (options) =>
     measureIngressFootprint({ rounds: 3, seconds: 30, warmSeconds: 90, work: 100, ...options }),
   tap: (options) => measureTap({ rounds: 12, seconds: 3, warmSeconds: 5, ...options }),
-  growth: (options) => measureGrowth({ rounds: 7, seconds: 1, warmSeconds: 5, ...options }),
-  'open-loop': (options) => measureOpenLoop({ rounds: 7, seconds: 2, warmSeconds: 5, ...options }),
   'idle-connections': (options) => measureIdleConnections({ rounds: 7, ...options }),
   overlay: (options) => measureOverlay({ rounds: 5, seconds: 2, warmSeconds: 2, ...options }),
   isolation: (options) => measureIsolation({ rounds: 7, seconds: 1, warmSeconds: 3, ...options }),

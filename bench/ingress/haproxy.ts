@@ -15,8 +15,6 @@ export interface Topology {
   readonly remote: NodeIdentity
   /** The entry node has one service for each path. */
   readonly paths: readonly ProxyPath[]
-  /** Consecutive further ports of the entry node, each of a service that gets no traffic. */
-  readonly morePorts: readonly number[]
 }
 
 /**
@@ -24,7 +22,7 @@ export interface Topology {
  * the backend directly.
  */
 export function startHaproxyPair(sandbox: Sandbox, topology: Topology): ProxyUnderTest {
-  const { backend, entry, remote, paths, morePorts } = topology
+  const { backend, entry, remote, paths } = topology
   const bind = (path: ProxyPath): string => `bind ${entryHost}:${ports[path]}`
   const toRemote = (path: ProxyPath): string =>
     `server far ${remoteHost}:${ports[path]} ssl ${tlsOptions(sandbox, entry, 'entry')}`
@@ -64,14 +62,7 @@ listen far-http
   bind ${remoteHost}:${ports['far-http']} ssl ${tlsOptions(sandbox, remote, 'far')}
   server backend ${backend}
 `
-  const more = morePorts.map(
-    (port) => `listen ${port}
-  mode tcp
-  bind ${entryHost}:${port}
-  server backend ${backend}
-`,
-  )
-  const all = { entry: `${entrySettings}${more.join('')}`, remote: remoteSettings }
+  const all = { entry: entrySettings, remote: remoteSettings }
   const pids = Object.entries(all).map(([name, settings]) =>
     sandbox.start('haproxy', ['-db', '-q', '-f', sandbox.write(`haproxy-${name}.cfg`, settings)]),
   )
@@ -79,7 +70,7 @@ listen far-http
     name: 'HAProxy',
     pids,
     addresses: addressesAt(entryHost, paths),
-    settings: `${entrySettings}# and ${morePorts.length} more like tcp\n# the remote node\n${remoteSettings}`,
+    settings: `${entrySettings}# the remote node\n${remoteSettings}`,
   }
 }
 

@@ -66,16 +66,14 @@ export async function readBackendCounters(backend: string): Promise<BackendCount
 
 export function startNginxProxy(
   sandbox: Sandbox,
-  { backend, morePorts }: Topology,
+  { backend }: Topology,
 ): ProxyUnderTest & { readonly main: number } {
   const tcp = `${proxyHost}:${ports.tcp}`
   const http = `${proxyHost}:${ports.http}`
-  const more =
-    morePorts.length === 0 ? '' : `listen ${proxyHost}:${morePorts[0]}-${morePorts.at(-1)};`
   const settings = `worker_processes auto;
 load_module ${streamModule};
 events { worker_connections ${maxConnections}; }
-stream { server { listen ${tcp}; ${more} proxy_pass ${backend}; } }
+stream { server { listen ${tcp}; proxy_pass ${backend}; } }
 http {
   access_log off;
   ${temporaryPaths(sandbox, 'proxy')}

@@ -30,13 +30,13 @@ export interface ProxyChoice {
 export async function startProxies(
   sandbox: Sandbox,
   choice: ProxyChoice,
-  services: Pick<Topology, 'paths' | 'morePorts'>,
+  paths: Topology['paths'],
 ): Promise<ProxySet> {
   const backend = startBackend(sandbox)
   const cluster = new TestCluster()
   const entry = await cluster.member()
   const remote = await cluster.member()
-  const proxies = await startAll(sandbox, { backend, entry, remote, ...services }, choice)
+  const proxies = await startAll(sandbox, { backend, entry, remote, paths }, choice)
   const all = { backend, proxies }
   await verifyResponses(all, 'small')
   return all

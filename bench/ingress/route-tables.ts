@@ -9,7 +9,7 @@ const targetPort = 80
 
 /** Builds the route tables of the entry node and the remote node. Each node has one task. */
 export function buildRouteTables(
-  { entry, remote: far, backend, paths, morePorts }: Topology,
+  { entry, remote: far, backend, paths }: Topology,
   [entryHost, remoteHost]: readonly [string, string],
 ): { readonly entry: RouteTable; readonly remote: RouteTable } {
   const localTask = { task: 'here', node: entry.nodeId }
@@ -18,18 +18,13 @@ export function buildRouteTables(
     entry: {
       version: 1,
       self: entry.nodeId,
-      listeners: [
-        ...paths.map((path) =>
-          listenerOf(
-            ports[path],
-            path.endsWith('http') ? 'http' : 'tcp',
-            path.startsWith('far') ? remoteTask : localTask,
-          ),
+      listeners: paths.map((path) =>
+        listenerOf(
+          ports[path],
+          path.endsWith('http') ? 'http' : 'tcp',
+          path.startsWith('far') ? remoteTask : localTask,
         ),
-        ...morePorts.map((port) =>
-          listenerOf(port, 'tcp', { ...remoteTask, task: `task-${port}` }),
-        ),
-      ],
+      ),
       peers: [peerOf(far.nodeId, remoteHost)],
       localTasks: [taskOf('here', backend)],
     },

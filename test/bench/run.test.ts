@@ -28,7 +28,7 @@ test('a peer or an engine is required unless the command line leaves it out', ()
 })
 
 test('refuses peers that leave a row nothing to compare with', () => {
-  assert.deepEqual(explain('open-loop --peers nginx'), ['open-loop needs haproxy in --peers'])
+  assert.deepEqual(explain('ingress --peers nginx'), ['ingress needs haproxy in --peers'])
   assert.deepEqual(explain('edge --peers haproxy --rows https,access-log,routes'), [
     'edge needs traefik in --peers, or --rows without access-log',
   ])
