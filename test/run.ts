@@ -13,6 +13,7 @@ import { tmpdir } from 'node:os'
 import { join, relative, resolve } from 'node:path'
 import { parseArgs } from 'node:util'
 import {
+  allFiles,
   ciPlan,
   defaultPlan,
   longPlan,
@@ -64,6 +65,12 @@ const isWholeTier =
 function exitWithUsage(message: string): never {
   console.error(message)
   process.exit(2)
+}
+
+// A soak and a plain `npm test` run some files at other sizes than those that have times.
+const hasRecordedSizes = values.soak.length === 0 && (values.ci || values.long || paths.length > 0)
+if (values['record-times'] && !hasRecordedSizes) {
+  exitWithUsage('--record-times needs --ci, --long or paths, and does not work with --soak')
 }
 
 const isSelected = (file: string): boolean =>
@@ -147,17 +154,12 @@ if (allowsSkips ? paths.length === 0 : startsDaemons) await useRelease()
 for (const lanes of stages) await Promise.all(lanes.map(runLane))
 
 if (values['record-times']) {
-  const times = results
-    .filter((result) => !hasFailed(result) && (isLong || needsHost(result.job.name)))
-    .map(({ job, seconds }) => [job.name, Math.ceil(seconds)] as const)
-  recordSeconds(Object.fromEntries(times))
+  const passedJobs = results.filter((result) => !hasFailed(result))
+  recordSeconds(passedJobs, allFiles)
 }
 
 const tests = results.flatMap(({ job, tests }) =>
-  tests.map((test) => ({
-    ...test,
-    file: job.name.includes(' (node)') ? `${test.file} (node)` : test.file,
-  })),
+  tests.map((test) => ({ ...test, file: test.file + job.variant })),
 )
 const passed = tests.filter(({ outcome }) => outcome === 'passed').map(({ name }) => name)
 if (values['record-passed']) writeFileSync(values['record-passed'], JSON.stringify(passed))

@@ -17,6 +17,8 @@ export interface Summary {
   readonly tests: readonly TestResult[]
   /** Of the process and of the child processes that were waited for. */
   readonly cpuSeconds: number
+  /** The duration of each outermost suite or test, by its name. */
+  readonly rootSeconds: Readonly<Record<string, number>>
 }
 
 /** A test that timed out usually leaves handles open. Its hooks get this long to clean up. */
@@ -26,11 +28,13 @@ const exitAfterTimeoutMs = 30_000
 // oxlint-disable-next-line import/no-default-export -- `--test-reporter` loads the default export
 export default async function* summarize(events: AsyncIterable<TestEvent>): AsyncIterable<string> {
   const tests: TestResult[] = []
+  const rootSeconds: Record<string, number> = {}
   let root = ''
   for await (const event of events) {
     if (event.type === 'test:start' && event.data.nesting === 0) root = event.data.name
     if (event.type !== 'test:pass' && event.type !== 'test:fail') continue
-    const { name, skip, todo, details } = event.data
+    const { name, skip, todo, details, nesting } = event.data
+    if (nesting === 0) rootSeconds[name] = details.duration_ms / 1000
     const reason = skip ?? todo ?? false
     if (reason !== false) {
       tests.push({ root, name, outcome: 'skipped', reason: reason === true ? '' : reason })
@@ -45,7 +49,7 @@ export default async function* summarize(events: AsyncIterable<TestEvent>): Asyn
       setTimeout(() => process.exit(1), exitAfterTimeoutMs).unref()
     }
   }
-  yield JSON.stringify({ tests, cpuSeconds: cpuSeconds() } satisfies Summary)
+  yield JSON.stringify({ tests, cpuSeconds: cpuSeconds(), rootSeconds } satisfies Summary)
 }
 
 /** The sum of `utime`, `stime`, `cutime` and `cstime`, which count hundredths (proc_pid_stat(5)). */

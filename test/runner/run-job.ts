@@ -16,6 +16,9 @@ export interface JobResult extends Summary {
   readonly output: string
 }
 
+/** The summary of a process that has ended without a report. */
+const emptySummary: Summary = { tests: [], cpuSeconds: 0, rootSeconds: {} }
+
 /** A file may take as long as this many of its slowest possible tests. */
 const maxTestTimeouts = 4
 
@@ -40,7 +43,7 @@ export async function runJob(job: Job): Promise<JobResult> {
     const seconds = (performance.now() - startedMs) / 1000
     const output = readFileSync(outputPath, 'utf8')
     const text = existsSync(summaryPath) ? readFileSync(summaryPath, 'utf8') : ''
-    const { tests, cpuSeconds } = JSON.parse(text || '{"tests":[],"cpuSeconds":0}') as Summary
+    const { tests, ...times } = text === '' ? emptySummary : (JSON.parse(text) as Summary)
     const [first = ''] = job.files
     const results = tests.map((test) => ({
       ...test,
@@ -53,7 +56,7 @@ export async function runJob(job: Job): Promise<JobResult> {
       if (exit !== 0 && !hasFailed) fail(file, `ended with ${exit}`)
       else if (!results.some((result) => result.file === file)) fail(file, 'ran no test')
     }
-    return { job, seconds, cpuSeconds, output, tests: results }
+    return { job, seconds, ...times, output, tests: results }
   } finally {
     rmSync(dir, { recursive: true })
   }

@@ -1,5 +1,5 @@
 import { needsHost, type Job } from './plan.ts'
-import { recordedSeconds } from './times.ts'
+import { recordedSeconds, secondsOfJob, type TestTimes } from './times.ts'
 
 /** Part `index` of `count`, from 1. */
 export interface TestShard {
@@ -13,16 +13,19 @@ export function parseShard(text: string): TestShard | null {
   return index >= 1 && index <= count ? { index, count } : null
 }
 
-/** The time that is assumed for a job without a recorded time. Most jobs that need no host are unit tests. */
-const defaultSeconds = { onHost: 120, other: 5 }
-const secondsOf = ({ name }: Job): number =>
-  recordedSeconds[name] ?? (needsHost(name) ? defaultSeconds.onHost : defaultSeconds.other)
+/** The time that is assumed for a file without a recorded time. Most files that need no host are unit tests. */
+const defaultSeconds = ({ name }: Job): number => (needsHost(name) ? 120 : 1)
 
 /**
  * Returns the jobs of one shard. Each job goes, the slowest first, to the shard with the least time so
  * far, so every machine computes the same shards and they take about equally long.
  */
-export function jobsOfShard(jobs: readonly Job[], { index, count }: TestShard): Set<Job> {
+export function jobsOfShard(
+  jobs: readonly Job[],
+  { index, count }: TestShard,
+  times: TestTimes = recordedSeconds,
+): Set<Job> {
+  const secondsOf = (job: Job): number => secondsOfJob(job, times, defaultSeconds(job))
   const totals = Array<number>(count).fill(0)
   const chosen = new Set<Job>()
   for (const job of jobs.toSorted((a, b) => secondsOf(b) - secondsOf(a))) {
