@@ -1,5 +1,5 @@
 /**
- * Runs the tests: `bin/node test/run.ts [--ci | --long [--seed N] | --soak NAME]
+ * Runs the tests: `bin/node test/run.ts [--changed [--base COMMIT] | --ci | --long [--seed N] | --soak NAME]
  * [--shard I/N] [--verbose] [--record-times] [--record-passed FILE] [PATH …]`. `runner/plan.ts` describes the tiers. Paths
  * restrict the run to those files or folders. `docs/soak.md` has the further flags of `--soak cluster`.
  *
@@ -12,9 +12,11 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, relative, resolve } from 'node:path'
 import { parseArgs } from 'node:util'
+import { listChangedFiles, selectTests } from './runner/changed.ts'
 import {
   allFiles,
   ciPlan,
+  defaultFiles,
   defaultPlan,
   longPlan,
   needsHost,
@@ -37,6 +39,8 @@ import { recordSeconds } from './runner/times.ts'
 const { values, positionals } = parseArgs({
   allowPositionals: true,
   options: {
+    changed: { type: 'boolean', default: false },
+    base: { type: 'string' },
     ci: { type: 'boolean', default: false },
     long: { type: 'boolean', default: false },
     'record-times': { type: 'boolean', default: false },
@@ -67,6 +71,13 @@ function exitWithUsage(message: string): never {
   process.exit(2)
 }
 
+if (values.base !== undefined && !values.changed) exitWithUsage('--base needs --changed')
+if (values.changed && (values.ci || isLong || paths.length > 0)) {
+  exitWithUsage(
+    '--changed selects among the files of `npm test`, so it takes no other tier and no path',
+  )
+}
+
 // A soak and a plain `npm test` run some files at other sizes than those that have times.
 const hasRecordedSizes = values.soak.length === 0 && (values.ci || values.long || paths.length > 0)
 if (values['record-times'] && !hasRecordedSizes) {
@@ -93,9 +104,32 @@ function clusterSoakSettings(): Record<string, string> {
   }
 }
 
+/** Returns the test files of `--changed`, and prints what they leave out. Exits if nothing has changed. */
+function selectChangedTests(base = 'HEAD'): readonly string[] {
+  let changed: string[]
+  try {
+    changed = listChangedFiles(root, base)
+  } catch {
+    exitWithUsage(`no test ran: git could not list the changes since ${base}`)
+  }
+  if (changed.length === 0) {
+    exitWithUsage(
+      `no test ran: nothing has changed since ${base}; name an earlier commit with --base`,
+    )
+  }
+
+  const { tests, untested } = selectTests(root, defaultFiles, changed)
+  console.log(
+    `changed files: ${changed.length}; test files: ${tests.length} of ${defaultFiles.length}`,
+  )
+  for (const file of untested) console.log(`no test of \`npm test\` uses ${file}`)
+  return tests
+}
+
 function plan(): readonly (readonly TestLane[])[] {
   if (values.soak.length > 0) return soakPlan(values.soak, values.seed, clusterSoakSettings())
   if (values.long) return longPlan(values.seed, isSelected)
+  if (values.changed) return defaultPlan(selectChangedTests(values.base))
   return values.ci || paths.length > 0 ? ciPlan(isSelected) : defaultPlan()
 }
 
@@ -149,8 +183,9 @@ for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => process.e
 
 if (isLong) console.log(`seed ${values.seed}`)
 const startsDaemons = [...jobs].some(({ name }) => needsHost(name))
+const hasChosenFiles = paths.length > 0 || values.changed
 // Only a run of chosen files uses the sources, whose stack traces are easier to read.
-if (allowsSkips ? paths.length === 0 : startsDaemons) await useRelease()
+if (allowsSkips ? !hasChosenFiles : startsDaemons) await useRelease()
 for (const lanes of stages) await Promise.all(lanes.map(runLane))
 
 if (values['record-times']) {
