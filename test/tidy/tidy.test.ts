@@ -11,6 +11,9 @@ import { allFiles, parseSource, productFiles, root, type SourceFile } from './so
 const groupOf = (path: string): string => path.split('/', path.startsWith('src/') ? 2 : 1).join('/')
 /** The file or folder directly below a group: `edge` or `task.ts`. */
 const partOf = (path: string): string => path.split('/')[2] ?? ''
+/** The place of a file's part in `modelOrder`. */
+const rankOf = (path: string): number =>
+  modelOrder.findIndex((parts) => [parts].flat().includes(partOf(path)))
 const layerOf = (path: string): number => layers.findIndex((layer) => layer.includes(groupOf(path)))
 const isIn = (folders: readonly string[], path: string): boolean =>
   folders.some((folder) => path.startsWith(`${folder}/`))
@@ -212,8 +215,6 @@ describe('imports', () => {
 
 describe('the order of src/model', () => {
   const modelFiles = productFiles.filter(({ path }) => isIn(['src/model'], path))
-  const rankOf = (path: string): number =>
-    modelOrder.findIndex((parts) => [parts].flat().includes(partOf(path)))
 
   test('every part has one place in the order', () => {
     const parts = new Set(modelFiles.map(({ path }) => partOf(path)))
