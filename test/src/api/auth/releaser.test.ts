@@ -240,6 +240,19 @@ test('a secret that another stack or a backup target uses keeps its content', as
   await isRefused(() => deploy(shop, { KEY: 'second' }), /a backup target/)
 })
 
+test("a secret keeps its content while another stack's paused update may return to it", async () => {
+  await using cluster = await start()
+  const { mesh, asAdmin, run, deploy, passes, isRefused, service } = cluster
+  await asAdmin(() => passes(() => run('service create --detach --name other --secret shop_key a')))
+  await asAdmin(() => passes(() => run('service update --detach --secret-rm shop_key other')))
+
+  const { id, body } = service('other')
+  const UpdateStatus = { State: 'paused', StartedAt: new Date().toISOString(), Message: '' }
+  const object = mesh.view().catalog.get('service', id) ?? assert.fail()
+  mesh.apply([updateChange(object, { ...body, UpdateStatus })])
+  await isRefused(() => deploy(shop, { KEY: 'second' }), /a service of another stack uses it too/)
+})
+
 test("docker's update of an own secret passes without a write, unless a label differs", async () => {
   await using cluster = await start()
   const { ID, Version, Spec } = await cluster.client.call('GET /secrets/{}', 'shop_key')

@@ -109,6 +109,16 @@ test('a crash loop that `continue` has completed does not become the target, als
   assert.deepEqual(cluster.images, ['next', 'good'])
 })
 
+test('the time after the end of a task does not count towards `monitor`', () => {
+  const cluster = new UpdatedCluster({ FailureAction: 'continue' })
+  cluster.deploy('bad', 2)
+  cluster.failingImages.add('bad')
+  cluster.report(cluster.running[0] ?? assert.fail(), 'failed')
+  cluster.run(12)
+  cluster.deploy('next')
+  assert.deepEqual(cluster.images, ['next', 'good'])
+})
+
 test('a version that has worked becomes the target, although it crashes now', () => {
   const cluster = new UpdatedCluster()
   cluster.failingImages.add('good')

@@ -88,6 +88,17 @@ test('a verified certificate guards the tasks of all routes on its host', () => 
   assert.equal(borrowerOf({ a: router('a', '/', 'any') }), 'x forward')
 })
 
+function isSiteGuarded(rule: string): boolean | undefined {
+  const a = { ...router('admin', '/admin', 'one'), ...router('site', '/'), 'r.site.rule': rule }
+  return compileLabels({ a }, { Dynamic }).routers.find(({ name }) => name === 'site')?.isGuarded
+}
+
+test("a router is guarded by other routers' certificates only if each of its hosts needs one", () => {
+  assert.equal(isSiteGuarded('Host(`a.test`)'), true)
+  assert.equal(isSiteGuarded('Host(`a.test`) || Host(`open.test`)'), false)
+  assert.equal(isSiteGuarded('Host(`open.test`) || Host(`a.test`)'), false)
+})
+
 const conflictsOf = (more: Record<string, string>): string[] =>
   compileLabels({ a: { ...router('a', '/', 'one'), ...more } }, { Dynamic }).routers.flatMap(
     ({ conflict }) => conflict ?? [],
