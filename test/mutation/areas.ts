@@ -72,4 +72,22 @@ export const areas: Readonly<Record<string, MutationArea>> = {
     tests: ['test/src/api/auth/{authorize,permissions}.test.ts'],
     share: 0.3,
   },
+  releaser: {
+    sources: [
+      'src/api/server/releaser-scope.ts',
+      'src/api/services/releaser-update.ts',
+      'src/model/cluster/free-fields.ts',
+    ],
+    tests: ['test/src/model/cluster/free-fields.test.ts', 'test/src/api/auth/releaser.test.ts'],
+    share: 0.15,
+  },
+  rollback: {
+    sources: ['src/api/services/{rollback-target,continue-update}.ts', 'src/model/rollback.ts'],
+    tests: [
+      'test/src/api/services/{rollback-target,update-status}.test.ts',
+      'test/src/manager/{orchestrator/update,traffic/{canary,sleep,stable-version}}.test.ts',
+      'test/src/{api/services/{registry-auth,services},clients/meshctl/stack-rollback}.test.ts',
+    ],
+    share: 0.15,
+  },
 }
