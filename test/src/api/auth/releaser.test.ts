@@ -212,6 +212,19 @@ test("no list has a neighbour's marker, and its objects look like missing object
   }
 })
 
+test('a releaser sees its own tasks, and an external network that its stack uses', async () => {
+  await using cluster = await start()
+  const { api, mesh, asAdmin, run, deploy, passes, service } = cluster
+  const [task] = tasksOfService(mesh.view().catalog, service('shop_web').id)
+  assert.equal((await api.call('GET', `/tasks/${task?.id}`)).status, 200)
+
+  await asAdmin(() => passes(() => run('network create --driver overlay shared')))
+  assert.equal((await api.call('GET', '/networks/shared')).status, 404)
+  const file = `${shop}networks: { default: { external: true, name: shared } }`
+  await asAdmin(() => passes(() => deploy(file)))
+  await passes(() => deploy(file, { VERSION: '2' }))
+})
+
 test("a dry run does not confirm a guess of a neighbour's secret", async () => {
   await using cluster = await start()
   const Labels = { [namespaceLabel]: 'shop_admin', a: 'marker' }
@@ -283,6 +296,16 @@ test('a push needs a repository that was pushed before, and that only own servic
   // A rollback of that service would still follow the tag.
   await asAdmin(() => passes(() => run('service update --detach --image marker:1 other')))
   assert.match(await push('shop:1'), /another stack uses it too/)
+})
+
+test('a releaser may deploy a digest that another stack has pushed too', async () => {
+  await using cluster = await start()
+  const { client, asAdmin, run, passes } = cluster
+  const image = testImage(['shared'])
+  await asAdmin(() => pushTestImage(client, 'marker:2', image))
+  const digest = await pushTestImage(client, 'shop:2', image)
+  await asAdmin(() => pushTestImage(client, 'marker:3', image))
+  await passes(() => run(`service update --detach --image shop@${digest} shop_web`))
 })
 
 test("neither a rollback nor a failing update undoes a deployer's change", async () => {

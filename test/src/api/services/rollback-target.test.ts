@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { initialLeaderState } from '#manager/orchestrator/lost-nodes.ts'
 import type { UpdateConfig } from '#model/docker.ts'
-import { serviceByName, withStopped } from '#model/service.ts'
+import { serviceByName, withForcedUpdate, withStopped } from '#model/service.ts'
 import { startApi } from '#test/support/api-server.ts'
 import { restartService, rollBackService } from '#test/support/api-writes.ts'
 import { FakeCluster } from '#test/support/fakes/fake-cluster.ts'
@@ -128,6 +128,35 @@ test('a version that has worked becomes the target, although it crashes now', ()
   assert.deepEqual(cluster.images, ['next', 'good'])
 })
 
+test('a paused update becomes the target only after its tasks have recovered', () => {
+  const targets = [0, 200].map((recoverySeconds) => {
+    // The first slot works for longer than `monitor`, and then the second slot fails.
+    const cluster = new UpdatedCluster({ Parallelism: 1, Delay: 10e9 })
+    cluster.scale('web', 2)
+    cluster.run(1)
+    cluster.deploy('flaky', 7)
+    cluster.failingImages.add('flaky')
+    cluster.run(10)
+    assert.equal(cluster.service('web').updateStatus?.State, 'paused')
+
+    cluster.failingImages.clear()
+    cluster.run(recoverySeconds)
+    cluster.deploy('next')
+    return cluster.images[1]
+  })
+  assert.deepEqual(targets, ['good', 'flaky'])
+})
+
+test('a scale does not make a failed rollback the target', () => {
+  const cluster = new UpdatedCluster()
+  cluster.failingImages.add('old')
+  cluster.rollBack()
+  cluster.run(10)
+  cluster.scale('web', 2)
+  assert.equal(cluster.service('web').updateStatus?.State, 'rollback_paused')
+  assert.deepEqual(cluster.images, ['old', 'good'])
+})
+
 /** Returns a cluster whose service `web` has just been created with this image. */
 function withFirstImage(Image: string): UpdatedCluster {
   const cluster = new UpdatedCluster()
@@ -154,6 +183,19 @@ for (const seconds of [8, 300]) {
   })
 }
 
+test('a first version whose tasks are rejected, each after 3 s, does not become the target', () => {
+  const cluster = withFirstImage('missing')
+  for (let attempt = 0; attempt < 3; attempt++) {
+    for (let pass = 0; pass < 3; pass++) cluster.pass()
+    cluster.advance(3000)
+    cluster.report(cluster.runnable[0] ?? assert.fail(), 'rejected')
+    cluster.pass()
+    cluster.advance(5000)
+  }
+  cluster.deploy('next')
+  assert.deepEqual(cluster.images, ['next', undefined])
+})
+
 test('a first version that has not failed becomes the target at once', () => {
   const cluster = withFirstImage('good')
   cluster.run(1)
@@ -170,6 +212,33 @@ test('a first version that has worked becomes the target, although its history h
   cluster.run(120)
   cluster.deploy('next')
   assert.deepEqual(cluster.images, ['next', 'good'])
+})
+
+test('a rollback keeps the virtual IPs', () => {
+  const cluster = new UpdatedCluster()
+  const Networks = [{ Target: cluster.addNetwork('back', '10.9.0.0/24') }]
+  const deploy = (Image: string) =>
+    cluster.patchSpec('web', { TaskTemplate: { ContainerSpec: { Image }, Networks } })
+  deploy('good')
+  cluster.run(10)
+  const { VirtualIPs } = cluster.service('web').body.Endpoint
+  assert.equal(VirtualIPs?.length, 1)
+
+  deploy('crash')
+  cluster.run(10)
+  assert.equal(cluster.service('web').updateStatus?.State, 'rollback_completed')
+  assert.deepEqual(cluster.service('web').body.Endpoint.VirtualIPs, VirtualIPs)
+})
+
+test('a rollback to a forced spec does not run a scheduled job', () => {
+  const cluster = new UpdatedCluster()
+  const Labels = { 'mesh.job.schedule': '@yearly' }
+  const id = cluster.addService('job', { Labels, Mode: { ReplicatedJob: {} } })
+  cluster.patchSpec('job', withForcedUpdate(cluster.service('job').body.Spec))
+  const run = cluster.service('job').body.JobStatus?.JobIteration ?? assert.fail()
+
+  for (let count = 0; count < 2; count++) cluster.apply(rollBackService(cluster, id))
+  assert.deepEqual(cluster.service('job').body.JobStatus?.JobIteration, run)
 })
 
 test('a rollback leaves a service stopped or running as it is', () => {

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '#mesh/base/random.ts'
 import type { ServiceSpec, UpdateConfig, UpdateState } from '#model/docker.ts'
+import { previousSpecOf } from '#model/service.ts'
 import type { TaskView } from '#model/task.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
 
@@ -564,6 +565,15 @@ test('writes that replace no task keep the update, and its rollback keeps what t
   )
 })
 
+test('a rollback does not open the only port again, if it was removed during the update', () => {
+  const cluster = running(1, rollsBack, { EndpointSpec: { Ports: [published(81)] } })
+  cluster.setImage('web', 'v2')
+  cluster.converge()
+  cluster.patchSpec('web', { EndpointSpec: { Ports: [] } })
+  failNewTask(cluster)
+  assert.deepEqual([state(cluster), cluster.service('web').ports], ['rollback_completed', []])
+})
+
 test('a scale keeps a rollback going, and a write that replaces tasks ends it', () => {
   const cluster = running(1, { ...rollsBack, Order: 'stop-first' })
   cluster.failingImages.add('v2')
@@ -590,6 +600,31 @@ test('a paused update stays paused after a scale, and an unchanged spec resumes 
   finish(cluster)
   assert.deepEqual([state(cluster), runningOf(cluster, 'v2')], ['completed', 4])
   assert.equal(cluster.service('web').body.PreviousSpec?.TaskTemplate.ContainerSpec.Image, 'v1')
+})
+
+test('a paused update stays paused after a new port, and a rollback keeps that port', () => {
+  const cluster = running(3, {}, { EndpointSpec: { Ports: [published(81)] } })
+  cluster.setImage('web', 'v2')
+  cluster.pass()
+  failNewTask(cluster)
+  const Ports = [published(81), published(82)]
+  cluster.patchSpec('web', { EndpointSpec: { Ports } })
+  assert.equal(state(cluster), 'paused')
+  assert.deepEqual(previousSpecOf(cluster.service('web').body)?.EndpointSpec?.Ports, Ports)
+})
+
+test('a paused update that is scaled to zero goes on with its next tasks', () => {
+  const cluster = running(3)
+  cluster.setImage('web', 'v2')
+  cluster.pass()
+  failNewTask(cluster)
+  cluster.scale('web', 0)
+  cluster.converge()
+  assert.equal(state(cluster), 'updating')
+
+  cluster.scale('web', 3)
+  finish(cluster)
+  assert.deepEqual([state(cluster), runningOf(cluster, 'v2')], ['completed', 3])
 })
 
 test('a scale ends a paused update once its tasks have recovered', () => {

@@ -9,7 +9,7 @@ import { repositoryKind } from '#model/backup/repository.ts'
 import { defaultTaskHistoryLimit } from '#model/cluster/cluster.ts'
 import { edgeObject } from '#model/cluster/edge.ts'
 import { defaultEdgeSettings } from '#model/edge/settings.ts'
-import { withReplicas } from '#model/service.ts'
+import { servingOf, withReplicas } from '#model/service.ts'
 import {
   lastTasksOfSleepers,
   planWake,
@@ -266,6 +266,17 @@ test('the canary of a sleeping service starts both versions', () => {
   cluster.setImage('web', 'v2')
   cluster.run(60)
   assert.deepEqual([cluster.runningWith('v1').length, cluster.runningWith('v2').length], [2, 1])
+})
+
+test("the ports of a sleeping service wait for its canary's promotion", () => {
+  const cluster = sleepy({ 'mesh.canary': '10%' })
+  cluster.run(30)
+  const Ports = [8080, 9090].map((PublishedPort) => ({ PublishedPort, TargetPort: 80 }))
+  const TaskTemplate = { ContainerSpec: { Image: 'v2' } }
+  cluster.patchSpec('web', { TaskTemplate, EndpointSpec: { Ports } })
+  cluster.converge()
+  const open = servingOf(cluster.service('web')).ports.map(({ publishedPort }) => publishedPort)
+  assert.deepEqual(open, [8080])
 })
 
 test('a submitted 0 stops an awake service, and keeps the count of a sleeping one', () => {

@@ -80,6 +80,15 @@ test('published ports and their options change at the promotion, and stay claime
   assert.equal(cluster.service('web').body.Stable, undefined)
 })
 
+test('the stable version keeps a port that was assigned to it', () => {
+  const cluster = new TrafficCluster({}, 2, { Labels: canary, EndpointSpec: { Ports: [port(0)] } })
+  const assigned = openPorts(cluster)
+  assert.equal(assigned.length, 1)
+  deploy(cluster, 'v2', moved)
+  cluster.converge()
+  assert.deepEqual(openPorts(cluster), assigned)
+})
+
 test('a rollback releases the ports of the canary, and replaces no stable task', () => {
   const cluster = new TrafficCluster(canary, 2)
   const before = cluster.running.map(({ id }) => id)

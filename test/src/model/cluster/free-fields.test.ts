@@ -66,6 +66,11 @@ test('an image keeps its repository, and an image id cannot change', () => {
   }
 })
 
+test('another name or mode is named as a change', () => {
+  const wanted = { ...stored, Name: 'other', Mode: { Global: {} } }
+  assert.deepEqual(changedFixedFields(stored, wanted).slice(0, 2), ['Name', 'Mode'])
+})
+
 test('a secret may get another version, but no other name or file', () => {
   const secret = { SecretID: '1', SecretName: 'a', File: { Name: 'key' } }
   const changeOf = (change: object): string[] =>
