@@ -23,17 +23,20 @@ interface PushBenchOptions {
 /** The seconds of each round: first of this tree, and then of the previous release. */
 type PushTimes = readonly (readonly number[])[]
 
+/** No push may be slower than in the previous release. The margin is for noise. */
+const target = { atMost: 1.1 }
+
 const stores = { classic: 'current', containerd: 'current-containerd' } as const
 
 /** Measures the pushes from an engine that is kept, and has built the base image itself. */
-export function measurePush(options: PushBenchOptions, maxRatio: number): AsyncIterable<Result> {
+export function measurePush(options: PushBenchOptions): AsyncIterable<Result> {
   return withEachStore(options, async function* (store, machine, daemons) {
     const name = `1 MB changed in ${options.megabytes} MB, ${store} store`
     // In this push, the classic store compresses the base.
     yield resultOf(`the second push, ${name}`, await timePushes(machine, daemons, 1))
 
     const times = await timePushes(machine, daemons, options.rounds)
-    yield { ...resultOf(`a later push, ${name}`, times), target: { atMost: maxRatio } }
+    yield { ...resultOf(`a later push, ${name}`, times), target }
   })
 }
 
@@ -43,7 +46,7 @@ export function measureFirstPush(options: PushBenchOptions): AsyncIterable<Resul
     await machine.run('docker', 'push', machine.base)
     const times = await timePushes(machine, daemons, options.rounds, () => machine.renewEngine())
     const name = `a new engine's first push, pulled base of ${options.megabytes} MB, ${store} store`
-    yield { ...resultOf(name, times), target: { atMost: 1.5 } }
+    yield { ...resultOf(name, times), target }
   })
 }
 

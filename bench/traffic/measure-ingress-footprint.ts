@@ -26,10 +26,13 @@ interface IngressFootprintOptions {
 const download: TrafficRequest = { site: 'www', file: 'big' }
 const script: TrafficRequest = { site: 'www', file: 'app.js' }
 
+/** No figure may be worse than that of the previous release. The margin is for noise. */
+const target = { atMost: 1.1 }
+
 const rows = {
-  quiet: { name: 'CPU of a quiet ingress', unit: 'µs a second', atMost: 0.5 },
-  memory: { name: 'memory after full load and downloads', unit: 'MiB', atMost: 0.6 },
-  crowd: { name: 'CPU for 200 downloads at once', unit: 'µs per download', atMost: 1.1 },
+  quiet: { name: 'CPU of a quiet ingress', unit: 'µs a second' },
+  memory: { name: 'memory after full load and downloads', unit: 'MiB' },
+  crowd: { name: 'CPU for 200 downloads at once', unit: 'µs per download' },
 }
 
 /** A node, with its sample of each row in each round. */
@@ -63,10 +66,10 @@ export async function measureIngressFootprint(options: IngressFootprintOptions):
     }
   }
 
-  return Object.entries(rows).map(([id, { name, unit, atMost }]) => {
+  return Object.entries(rows).map(([id, { name, unit }]) => {
     const [ours = [], previous = []] = sides.map((side) => side[id as keyof typeof rows])
     const comparison = compareRounds(ours, previous, unit)
-    return { name, ...comparison, unit: `of ${previousCommit}`, target: { atMost } }
+    return { name, ...comparison, unit: `of ${previousCommit}`, target }
   })
 }
 

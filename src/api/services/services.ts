@@ -8,8 +8,6 @@ import type { ClusterView } from '#model/observed.ts'
 import { serviceById } from '#model/service.ts'
 import { modeView } from '#model/service-mode.ts'
 import { explainPending, startFirstWarning } from '#manager/orchestrator/dry-run/dry-run.ts'
-import { nodesOlderThan } from '#model/cluster/node-versions.ts'
-import { productVersion } from '#platform/runtime/paths.ts'
 import { withRenewedRollbackAuth } from '#model/rollback.ts'
 import { neededRollbackSpecOf } from '#model/traffic/stable-version.ts'
 import { renderWarnings, type ResponseWarnings } from '#model/warnings.ts'
@@ -209,7 +207,7 @@ export const updateService: ApiHandler<'POST /services/{}/update'> = async (cont
 
   const draftRequest = async (old: Stored<Service>, view: ClusterView) => {
     const draftContext = { view, deps: context.deps }
-    if (isRestartRequest(request.query, view)) {
+    if (queryFlag(request.query, 'restart')) {
       return { draft: draftRestart(old, draftContext), warnings }
     }
     if (submitted === null) return { draft: draftRollback(old, draftContext) }
@@ -268,13 +266,6 @@ export const renewRegistryAuth: ApiHandler<'POST /services/{}/registry-auth'> = 
   const warning = `the stored registry credentials of ${body.Spec.Name} were removed, because you are not logged in to its registry`
   sendJson(request, 200, { Warnings: isCleared ? [warning] : null })
 }
-
-/**
- * Whether the query has `restart=true`, and every manager can act on it. During an upgrade the body
- * counts, which is a forced update: a leader that runs 1.0 would roll a failed restart back to older code.
- */
-const isRestartRequest = (query: URLSearchParams, { catalog }: ClusterView): boolean =>
-  queryFlag(query, 'restart') && nodesOlderThan(catalog, productVersion, 'manager').length === 0
 
 /**
  * Whether the query has `rollback=previous`. The body of a rollback request is ignored, since

@@ -286,7 +286,7 @@ describe(
       meshctl cert add --default site.pem site.key
       meshctl node update --label-add spare=true h4
       ${deploy} s
-      ${createService('guest', '--route app.example.com/admin/guest:80 --accept open-path:app.example.com/admin/guest:guest,s')}
+      ${createService('guest', '--route app.example.com/admin/guest:80')}
       ${createService('single', '--label mesh.reschedule=none')}
       meshctl backup target add spare node:h3
       meshctl backup run s_data`)
