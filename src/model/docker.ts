@@ -289,7 +289,7 @@ export interface Task {
   readonly AwaitedRoutes?: readonly RoutePort[]
   /**
    * Extension: the requests that the task must answer before it is `running`, unless its container has
-   * a health check. A node that runs 1.0 ignores them.
+   * a health check.
    */
   readonly ProbeRequests?: readonly ProbeRequest[]
   /**

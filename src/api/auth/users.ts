@@ -34,7 +34,6 @@ import { decodeBody } from '../server/decode.ts'
 import { createOrUpdate } from '../server/lookup.ts'
 import { apiAddress } from '../server/render.ts'
 import { sendJson } from '../server/request-context.ts'
-import { requireVersion } from '../server/version-guards.ts'
 import { ReleaserScope } from '../server/releaser-scope.ts'
 import { isDnsName } from './user-listener.ts'
 
@@ -90,9 +89,6 @@ export const createUser: ApiHandler<'POST /mesh/users/create'> = async (context,
     const existing = findUsers(catalog, wanted.Name)
     const { Name } = existing[0] ?? wanted
     checkRenewal(existing, grant)
-    if (grant.Role === 'releaser') {
-      requireVersion(catalog, 'the role releaser', { version: '1.1', role: 'manager' })
-    }
     const valid = existing.filter(({ ExpiresAt }) => Date.parse(ExpiresAt) > nowMs)
     const expired = existing.filter((user) => !valid.includes(user))
     if (catalog.list('user').length - expired.length >= maxUsers) {

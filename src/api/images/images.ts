@@ -32,7 +32,7 @@ export const listImages: ApiHandler<'GET /mesh/images'> = async (context, reques
   await sendList(request, visible, (image) => ({
     ...image,
     Services: image.Services.filter(isOwn),
-    RollbackServices: image.RollbackServices?.filter(isOwn) ?? [],
+    RollbackServices: image.RollbackServices.filter(isOwn),
   }))
 }
 

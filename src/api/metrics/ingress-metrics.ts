@@ -270,12 +270,6 @@ const failoverMetrics = (failovers: number): Metric[] => [
     help: 'Times that a new process replaced the ingress process of this node.',
     samples: [{ value: failovers }],
   },
-  {
-    name: 'meshd_ingress_spare_ready',
-    type: 'gauge',
-    help: 'Always 0, because a node keeps no spare ingress process since 1.1.',
-    samples: [{ value: 0 }],
-  },
 ]
 
 /** Builds labels from ids. An object that has been removed is labelled with its id. */

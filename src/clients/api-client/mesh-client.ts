@@ -100,14 +100,9 @@ export class MeshClient implements Disposable {
     return this.call('POST /services/{}/update', id, { query, body, registryAuth })
   }
 
-  /**
-   * Replaces every task, and keeps the previous spec.
-   *
-   * @param forced - The spec after `withForcedUpdate`, which a cluster stores while it still runs 1.0.
-   */
-  restartService(id: string, version: number, forced: ServiceSpec): Promise<WriteResult> {
-    const query = { version, restart: true }
-    return this.call('POST /services/{}/update', id, { query, body: forced })
+  /** Replaces every task, and keeps the previous spec. The API expects the current spec as the body. */
+  restartService(id: string, version: number, body: ServiceSpec): Promise<WriteResult> {
+    return this.call('POST /services/{}/update', id, { query: { version, restart: true }, body })
   }
 
   /** Reverts to the previous spec. The API expects the current spec as the body. */

@@ -30,7 +30,7 @@ export const guardOfStep = (step: Middleware): AccessGuard[] =>
 
 /**
  * Returns the guard that a check is, or an empty list. `0.0.0.0/1,128.0.0.0/1` keeps no one out. The compiler
- * still takes that list for a guard, so that the routes of 1.0 stay as they are.
+ * still takes that list for a guard, so that an upgrade changes no route.
  */
 const guardOfCheck = memoize((check: GuardCheck): AccessGuard[] => {
   const admitsEveryone = check.kind === 'ip-allow-list' && coversAddressFamily(check.ranges)

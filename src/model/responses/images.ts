@@ -22,8 +22,8 @@ export interface ApiImage {
   readonly PushedAt: string
   /** The services that run it, or would after a rollback. */
   readonly Services: readonly string[]
-  /** The `Services` that need it only for a rollback. A manager that runs 1.0 does not say. */
-  readonly RollbackServices?: readonly string[]
+  /** The `Services` that need it only for a rollback. */
+  readonly RollbackServices: readonly string[]
   /** Which managers store the image, by name. Only with `copies=1`. */
   readonly Copies?: {
     readonly Complete: readonly string[]
@@ -36,7 +36,7 @@ export interface ApiImage {
 }
 
 /** Lists the services of an image for people, as in `blog_web, shop_web (rollback)`. */
-export const describeImageUsers = ({ Services, RollbackServices = [] }: ApiImage): string =>
+export const describeImageUsers = ({ Services, RollbackServices }: ApiImage): string =>
   Services.map((name) => (RollbackServices.includes(name) ? `${name} (rollback)` : name)).join(', ')
 
 /** The body of `POST /mesh/images/validate`, the first step of a push. */
@@ -51,8 +51,8 @@ export interface MissingBlobs {
   readonly Missing: readonly string[]
   /** By digest: the compressed bytes that this manager has kept of an interrupted upload. */
   readonly Offsets: Readonly<Record<string, number>>
-  /** The uncompressed size of the blobs that are not missing. A manager that runs 1.0 does not say. */
-  readonly PresentBytes?: number
+  /** The uncompressed size of the blobs that are not missing. */
+  readonly PresentBytes: number
 }
 
 /** The response of `POST /mesh/images/{name}/push`. */

@@ -45,7 +45,7 @@ export interface VolumeReport extends TransferReport {
   readonly State: 'in use' | 'unused' | 'moving' | 'waiting'
   /** The home has yet to take over the data that was chosen. */
   readonly IsSettingUp?: true
-  /** Whether it should be failed over. Only while its home is lost. A manager that runs 1.0 does not say. */
+  /** Whether it should be failed over. Only while its home is lost. */
   readonly Failover?: FailoverState
   /** What is wrong with the volume, errors first. */
   readonly Problems: readonly VolumeFinding[]

@@ -11,7 +11,7 @@ import type { WriteResult } from '#model/responses/objects.ts'
 import type { CallerIdentity } from '#model/cluster/watch.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import { hideRuleValues } from '#model/edge/rule-values.ts'
-import { withForcedUpdate, withReplicas } from '#model/service.ts'
+import { withReplicas } from '#model/service.ts'
 import type { EdgeSummary } from '#model/responses/extensions.ts'
 import { readFields, refusal, sendValue } from './messages.ts'
 import { pollDocument } from './poll-document.ts'
@@ -213,9 +213,7 @@ function changeService(
   return retryOutOfSequence(async () => {
     const { ID, Version, Spec } = await client.call('GET /services/{}', reference)
     if (action === 'rollback') return client.rollBackService(ID, Version.Index, Spec)
-    if (action === 'restart') {
-      return client.restartService(ID, Version.Index, withForcedUpdate(Spec))
-    }
+    if (action === 'restart') return client.restartService(ID, Version.Index, Spec)
     return client.updateService(ID, Version.Index, { spec: scaled(Spec, replicas) })
   })
 }

@@ -119,7 +119,7 @@ class BlobUpload implements AsyncDisposable {
    */
   async run(): Promise<string> {
     const { Id } = this.#local
-    const { Missing, Offsets, PresentBytes = 0 } = await this.#offer([Id, ...this.#layers])
+    const { Missing, Offsets, PresentBytes } = await this.#offer([Id, ...this.#layers])
     this.#offsets = Offsets
     const missing = new Set(Missing)
     const present = new Set(this.#layers).difference(missing)

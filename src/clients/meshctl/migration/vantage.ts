@@ -78,8 +78,8 @@ async function locateNode({ client }: Session) {
   return { isHere, advertised, address }
 }
 
-/** Returns null if the daemon forbids a request, or is too old to know it. */
+/** Returns null if the daemon forbids a request. */
 function nullIfDenied(error: unknown): null {
-  if ([403, 404].includes(refusalOf(error)?.status ?? 0)) return null
+  if (refusalOf(error)?.status === 403) return null
   throw error
 }

@@ -121,7 +121,6 @@ function timingOf(
   const { monitorMs, delayMs } = rolloutView(isRollback ? Spec.RollbackConfig : Spec.UpdateConfig)
   const deadlineMs = readLabel(Spec.Labels, 'mesh.update.deadline') ?? defaultUpdateDeadlineMs
 
-  // A 1.0 manager reports no uptime, so its tasks are watched for the whole period.
   const uptimes = new Map(current.map(({ ID, UptimeMs }) => [ID, UptimeMs]))
   const monitorLeftMs = tasks
     .filter(isRunning)

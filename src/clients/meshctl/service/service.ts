@@ -6,7 +6,7 @@ import type { ApiService, ApiTask, WriteResult } from '#model/responses/objects.
 import type { ApiTrafficStatus } from '#model/responses/traffic.ts'
 import { similarServicesHint } from '#model/formats/did-you-mean.ts'
 import { isStopped } from '#model/labels/service-labels.ts'
-import { namespaceLabel, withForcedUpdate, withReplicas } from '#model/service.ts'
+import { namespaceLabel, withReplicas } from '#model/service.ts'
 import { checkChange } from '../access/check.ts'
 import { CommandError, exitCodes, invalidValue, usageError } from '../session/command-error.ts'
 import { resolveData } from '../flags/data-flags.ts'
@@ -250,7 +250,7 @@ export async function restartServices(
         const hint = `start it with \`meshctl service start ${name}\``
         throw new CommandError(exitCodes.conflict, { what: `service ${name} is stopped`, hint })
       }
-      return session.client.restartService(ID, Version.Index, withForcedUpdate(Spec))
+      return session.client.restartService(ID, Version.Index, Spec)
     })
   }
 }

@@ -78,6 +78,6 @@ const nothingToRollBack = (stack: string, { skipped }: StackRollbackPlan): Comma
     why:
       skipped.length > 0
         ? 'only the last deploy can be undone, and all its services are skipped'
-        : 'its last deploy is not known, because docker and meshctl 1.0 do not mark the services',
+        : 'its last deploy is not known, because docker does not mark the services',
     hint: 'deploy the earlier files again, or use `meshctl service rollback SERVICE`',
   })

@@ -118,7 +118,7 @@ async function listLostVolumes({ client }: Session, node: string): Promise<Volum
   throw new CommandError(exitCodes.conflict, {
     what: `the manager does not report ${node} as lost`,
     why: 'a node that is up has newer data than any backup',
-    hint: `\`meshctl node update --availability drain ${node}\` moves its volumes; if the manager still runs 1.0, restore each volume by its name`,
+    hint: `\`meshctl node update --availability drain ${node}\` moves its volumes`,
   })
 }
 

@@ -363,7 +363,7 @@ test('a service with the Docker socket stays as it is, and does not block its st
   assert.equal(service('shop_web').version, version)
 })
 
-test('user add warns of what a releaser cannot deploy, and waits for every manager to run 1.1', async () => {
+test('user add warns of what a releaser cannot deploy, and only a releaser has stacks', async () => {
   await using cluster = await start(
     shop.replace('    secrets:', '    cap_add: [SYS_ADMIN]\n    secrets:'),
   )
@@ -380,12 +380,7 @@ test('user add warns of what a releaser cannot deploy, and waits for every manag
 
   await isRefused(() => add('ci --role releaser --stack shop_admin'), /it has other stacks/)
   await isRefused(() => add('b --role releaser'), /--stack NAME/)
-  await isRefused(() => add('b --role deployer --stack shop'), /only a releaser/)
-  cluster.changeNode(cluster.nodes[1].id, (node) => ({
-    ...node,
-    Description: { ...node.Description, MeshVersion: '1.0.0' },
-  }))
-  await isRefused(() => add('b --role releaser --stack shop'), /needs meshd 1.1 on every manager/)
+  await isRefused(() => add('b --role deployer --stack shop'), /cannot be confined to a stack/)
 })
 
 test('user add warns of a site that could pose as another task on the bridge of its node', async () => {

@@ -101,9 +101,8 @@ test("labels tunnels with the peer's name, and drains with the service", () => {
   assertLine('meshd_ingress_draining_tasks 1')
 })
 
-test('exports take-overs and the stable name of the former spare process', () => {
+test('exports take-overs', () => {
   assertLine('meshd_ingress_take_overs_total 3')
-  assertLine('meshd_ingress_spare_ready 0')
 })
 
 test('declares each metric once, with the suffix that its type requires', () => {

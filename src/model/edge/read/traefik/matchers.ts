@@ -148,8 +148,8 @@ export function buildMatcher(
 
 /**
  * Returns what is wrong with a host of a rule that no client can name, or null. It is no
- * `RuleError`, because 1.0 has stored such rules and serves their other hosts: `books.test` of
- * ``HostRegexp(`(bücher|books)\.test`)`` must outlast an upgrade.
+ * `RuleError`, because a stored service may have such a rule, and the rule's other hosts are served:
+ * `books.test` of ``HostRegexp(`(bücher|books)\.test`)`` must outlast an upgrade.
  */
 export function findHostError(matcher: Matcher, protocol: RuleDialect['protocol']): string | null {
   if (matcher.kind === 'not') return findHostError(matcher.operand, protocol)
