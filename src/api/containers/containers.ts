@@ -5,7 +5,6 @@ import * as z from 'zod'
 import { isLoopbackIp } from '#mesh/base/ip-address.ts'
 import { isJsonObject, parseJsonObject } from '#mesh/base/json.ts'
 import { callersLabel } from '#model/labels/callers-label.ts'
-import { findRenamedLabel } from '#model/labels/renamed-labels.ts'
 import { forwardingOptions, networksOf } from '#model/network.ts'
 import type { ApiNetwork } from '#model/responses/objects.ts'
 import { hasRole } from '../auth/authorize.ts'
@@ -98,8 +97,6 @@ async function createContainer(
 ): Promise<void> {
   const original = await redirectSockets(engine, await readBody(req))
   const body = createSchema.safeParse(parseLossless(original)).data
-  const renamed = findRenamedLabel(body?.Labels ?? {})
-  if (renamed !== null) throw badRequest(`label ${renamed}`)
   if (body?.Labels?.[callersLabel] !== undefined) {
     throw badRequest(
       `${callersLabel} cannot restrict a stand-alone container`,

@@ -4,7 +4,6 @@ import type { Json } from '#mesh/base/json.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { findUnenforced } from '#model/calls/enforcement.ts'
 import { callersLabel } from '#model/labels/callers-label.ts'
-import { findRenamedLabel } from '#model/labels/renamed-labels.ts'
 import { inSwarmForm } from '#model/formats/swarm-spec-form.ts'
 import { toJson } from '#model/catalog-object.ts'
 import type { EndpointSpec, PortConfig, Service, ServiceSpec, UpdateConfig } from '#model/docker.ts'
@@ -258,14 +257,8 @@ function checkPortRanges(ports: readonly PortConfig[]): void {
   )
 }
 
-function checkLabels(
-  { Labels: labels = {}, TaskTemplate }: ServiceSpec,
-  ports: readonly PortConfig[],
-): void {
-  const text =
-    parseMeshLabels(labels).problems[0]?.text ??
-    findRenamedLabel(TaskTemplate.ContainerSpec.Labels) ??
-    findIneffectiveLabel(labels, ports)
+function checkLabels({ Labels: labels = {} }: ServiceSpec, ports: readonly PortConfig[]): void {
+  const text = parseMeshLabels(labels).problems[0]?.text ?? findIneffectiveLabel(labels, ports)
   if (text !== null) throw notImplemented(`label ${text}`)
 }
 

@@ -1,10 +1,8 @@
 // What a usage error suggests, beyond commander's correction of typos.
 import type { Command } from 'commander'
 
-/** Commands that people guess or that 0.9 had, each with the command that does the job. */
+/** Commands that people guess, each with the command that does the job. */
 const meantCommands = new Map<string, string | string[]>([
-  ['import', 'swarm import'],
-  ['ingress errors', 'tap --errors'],
   ['node prune', 'cluster prune'],
   ['restore', 'volume restore'],
   ['service backup', 'backup run SERVICE'],
@@ -17,14 +15,12 @@ const meantCommands = new Map<string, string | string[]>([
   ['stack update', 'stack deploy'],
 ])
 
-/** Flags that people guess or that 0.9 had. Each has successors, which count if the command has them. */
+/** Flags that people guess. Each has suggestions, which count if the command has them. */
 const meantFlags: ReadonlyMap<string, readonly string[]> = new Map([
   ['--force', ['--yes to answer the question', '--accept ID for a risk that the command names']],
   ['--yes', ['--accept ID for a risk that the command names']],
   ['--email', ['--acme-email']],
   ['-f', ['--compose-file FILE, or -c']],
-  ['--redirect-https', ['--entrypoint-opt web.redirect-to=websecure']],
-  ['--tls-default', ['--entrypoint-opt websecure.tls=true']],
 ])
 
 /** Gives the command that `args` names a hint, which commander prints only if it refuses the line. */

@@ -10,7 +10,6 @@ import {
   type FileDeclarations,
 } from '../edge/declarations.ts'
 import { isBelowRouteLabel, routeLabel } from '../edge/read/mesh-route.ts'
-import { isRenamedLabel } from '../labels/renamed-labels.ts'
 import { sanitizePathLabel, separatorsLabel, shareLabel } from '../edge/ownership.ts'
 import type { NetworkNames } from '../edge/declarations.ts'
 import { staticSettingsOf } from '../edge/static-settings.ts'
@@ -77,10 +76,7 @@ const meshEdgeLabels = new Set([routeLabel, namespaceLabel])
 
 /** Whether the edge reads a service label. Workers that serve it get these labels. */
 export const isEdgeLabel = (label: string): boolean =>
-  meshEdgeLabels.has(label) ||
-  isBelowRouteLabel(label) ||
-  isRenamedLabel(label) ||
-  isTraefikLabel(label)
+  meshEdgeLabels.has(label) || isBelowRouteLabel(label) || isTraefikLabel(label)
 
 /** Whether the labels of a container ask for a route, as they would on a service. */
 export function declaresRoutes(labels: Readonly<Record<string, string>>): boolean {

@@ -17,7 +17,6 @@ import {
   type IngressOptions,
 } from './ingress-options.ts'
 import { explainMalformed, type LabelRow, type LabelValues } from './label-row.ts'
-import { describeRenamed, isRenamedLabel } from './renamed-labels.ts'
 import { routeOptionLabels } from './route-options.ts'
 import { scheduleLabels, scheduleOf, type Schedule } from './schedule-labels.ts'
 import { isStopped, jobTimeoutLabel, readLabel, serviceLabels } from './service-labels.ts'
@@ -164,10 +163,8 @@ function findProblems(labels: LabelValues, ingress: MeshLabels['ingress']): Labe
 const quote = ({ isSecret }: LabelRow, label: string, value: string): string =>
   isSecret ? label : `${label}=${value}`
 
-/** Returns the error message for an unknown label, with its new name or the closest valid label. */
+/** Returns the error message for an unknown label, with the closest valid label. */
 export function describeUnknown(label: string): string {
-  if (isRenamedLabel(label)) return describeRenamed(label)
-
   const port = portDigits.exec(label)?.[0] ?? '<published port>'
   const prefix = label.startsWith('mesh.ingress.') ? 'mesh.ingress.' : ''
   const valid = [...labelTable.keys()]

@@ -15,7 +15,6 @@ import type { Middleware } from '../edge/middleware.ts'
 import type { readTraefikLabels } from '../edge/read/traefik/labels.ts'
 import { explainMalformed, type LabelValues } from './label-row.ts'
 import { describeUnknown, labelRowOf } from './mesh-labels.ts'
-import { findRenamedLabel, isRenamedLabel } from './renamed-labels.ts'
 import {
   allowLabel,
   isRouteOption,
@@ -32,11 +31,11 @@ type RouterGuards = Pick<RouterDeclaration, 'middlewares' | 'ownMiddlewares' | '
 
 const maxQuotedLength = 100
 
-/** Lists the labels that may restrict access to a `mesh.route`. An unknown option or an old name may be meant as a guard. */
+/** Lists the labels that may restrict access to a `mesh.route`. An unknown option may be meant as a guard. */
 export const guardLabelsIn = (labels: LabelValues = {}): string[] =>
   Object.keys(labels).filter((label) => {
     if (isRouteOption(label)) return label !== redirectLabel
-    return isRenamedLabel(label) || (isBelowRouteLabel(label) && !labelRowOf(label))
+    return isBelowRouteLabel(label) && !labelRowOf(label)
   })
 
 /** Declares the sites of `mesh.route` with their guards, and the redirects to them. */
@@ -123,9 +122,7 @@ export function besideGuards(labels: LabelValues, traefik: TraefikLabels): Traef
   const { declarations } = traefik
 
   if (readLabel(labels, routeLabel) === null) {
-    const closed = closedBy(
-      findRenamedLabel(labels) ?? `${guard.slice(0, maxQuotedLength)} needs a valid ${routeLabel}`,
-    )
+    const closed = closedBy(`${guard.slice(0, maxQuotedLength)} needs a valid ${routeLabel}`)
     const routers = declarations.routers.map((router) => ({ ...router, ...closed }))
     return { ...traefik, declarations: { ...declarations, routers } }
   }

@@ -143,13 +143,11 @@ test('the restore of a snapshot names what goes, and removes nothing without a y
   assert.equal(await hasService(), false)
 })
 
-test('an old or a mistaken label is refused with the right label', async () => {
+test('an unknown or a mistaken label is refused with the right label', async () => {
   await using api = await startApi({}, { nodes: ['n1'] })
   for (const [flag, cure] of [
-    ['-l mesh.allow=192.0.2.7', /renamed to mesh.callers.*mesh.route.allow/],
-    ['--container-label mesh.allow=web', /renamed to mesh.callers/],
-    ['-l mesh.open=admin', /renamed to mesh.ignore-bypass/],
-    ['-l mesh.schedule=@daily', /renamed to mesh.job.schedule/],
+    ['-l mesh.allow=192.0.2.7', /mesh.allow: unknown; did you mean/],
+    ['-l mesh.caller=web', /mesh.caller: unknown; did you mean mesh.callers/],
     ['-l mesh.callers=web,192.0.2.7', /use mesh.route.allow/],
     ['-l mesh.callers=2001:db8::/32', /use mesh.route.allow/],
     ['-l meshd.route.allow=192.0.2.7', /did you mean mesh.route.allow/],
