@@ -13,29 +13,20 @@ export function isOlderRelease(left: string, right: string): boolean {
   return leftMajor < rightMajor || (leftMajor === rightMajor && leftMinor < rightMinor)
 }
 
-/** Whether a version is older than 1.0. No later version reads its data or shares a cluster with it. */
-export const isUnsupported = (version: string): boolean => isOlderRelease(version, '1.0')
-
-/** What to try with a node or with data of an unsupported version. */
-export const unsupportedHint = 'follow "Coming from 0.9" in docs/changelog.md'
-
 /**
  * Whether more than one minor release separates two versions. `X.0` follows every release of the
- * major version before it, because an older build cannot know which of them is the last. Only 1.0
- * follows no release.
+ * major version before it, because an older build cannot know which of them is the last.
  */
 export function isTooFarApart(left: string, right: string): boolean {
   if (isOlderRelease(right, left)) return isTooFarApart(right, left)
   if (!isOlderRelease(left, right)) return false
-  if (isUnsupported(left) !== isUnsupported(right)) return true
   const [oldMajor, oldMinor] = numbersOf(left)
   const [major, minor] = numbersOf(right)
   return major === oldMajor ? minor > oldMinor + 1 : major > oldMajor + 1 || minor > 0
 }
 
 /** The version skew policy in words, for error messages. */
-export const skewRule =
-  'versions in one cluster may differ by one minor release at most, from 1.0 on'
+export const skewRule = 'versions in one cluster may differ by one minor release at most'
 
 function numbersOf(version: string): [major: number, minor: number] {
   const [major = Number.NaN, minor = Number.NaN] =

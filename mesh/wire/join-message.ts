@@ -50,8 +50,7 @@ export type CertificateRequest = Readonly<z.infer<typeof certificateRequest>>
 
 /** The schema of `JoinRequest`. */
 export const joinRequest = z.object({
-  /** Nodes send 2, which a manager before 1.0 rejects. A node that sends 1 is told that it is too old. */
-  version: z.literal([1, 2]),
+  version: z.literal(2),
   secret: z.string().max(100),
   certificateRequest,
   name: z

@@ -262,7 +262,7 @@ describe('three nodes on an isolated network', { skip: namespacesUnavailable() ?
     }
     const keys = await generateNodeKeys()
     const joinRequest = {
-      version: 1,
+      version: 2,
       secret: generateJoinSecret(),
       certificateRequest: createCertificateRequest(keys),
       name: 'n9',

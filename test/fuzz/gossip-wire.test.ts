@@ -107,7 +107,7 @@ const certificateRequest = {
 const joinRequests: JoinRequest[] = [
   {
     ...meta,
-    version: 1,
+    version: 2,
     secret: 'a'.repeat(25),
     certificateRequest,
     availability: 'active',

@@ -303,17 +303,17 @@ async function controlProbes(node: NodeIdentity): Promise<TlsProbe[]> {
   const addresses = { gossipAddress: ':1', controlAddress: ':2', dataPathAddress: ':3' }
   const machine = { name: 'n9', nonce: '0123456789abcdef'.repeat(2), ...addresses }
   const more = { availability: 'active', description: {}, secret: 'x'.repeat(25) }
-  const common = { version: 1, certificateRequest }
+  const joining = { version: 2, certificateRequest, ...machine, ...more, nowMs: Date.now() }
   return [
     {
       port: 2377,
       alpn: joinAlpn,
-      payload: encodeControlMessage({ ...common, ...machine, ...more, nowMs: Date.now() }),
+      payload: encodeControlMessage(joining),
     },
     {
       port: 2377,
       alpn: renewAlpn,
-      payload: encodeControlMessage({ ...common, node: node.nodeId }),
+      payload: encodeControlMessage({ version: 1, certificateRequest, node: node.nodeId }),
     },
   ]
 }

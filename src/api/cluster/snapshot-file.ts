@@ -3,7 +3,6 @@ import { createHash } from 'node:crypto'
 import { setImmediate } from 'node:timers/promises'
 import * as z from 'zod'
 import { isJsonObject, type JsonObject } from '#mesh/base/json.ts'
-import { unsupportedHint } from '#mesh/base/version-skew.ts'
 import type { CatalogReader, NewObject } from '#mesh/catalog/types.ts'
 import { kindsWhere } from '#model/kinds.ts'
 import { badRequest } from '../server/api-error.ts'
@@ -115,13 +114,6 @@ export function decodeSnapshot(
   const [name, fileVersion, sha256] = file.toString('utf8', 0, Math.max(0, end)).split(' ')
   if (name !== magic) {
     throw badRequest('the file is not a cluster snapshot', `it does not begin with ${magic}`)
-  }
-  if (fileVersion === '1') {
-    throw badRequest(
-      'the snapshot is from meshd 0.9 or older',
-      'snapshots are readable only from 1.0 on; nothing was changed',
-      unsupportedHint,
-    )
   }
   if (fileVersion !== String(formatVersion)) {
     throw badRequest(

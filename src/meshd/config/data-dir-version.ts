@@ -2,25 +2,28 @@
 
 import type { Disk } from '#mesh/base/disk.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
-import { isOlderRelease, isTooFarApart, isUnsupported } from '#mesh/base/version-skew.ts'
+import { isOlderRelease, isTooFarApart } from '#mesh/base/version-skew.ts'
 import { protectedFiles } from '#mesh/node/node-state.ts'
 import { FsDisk } from '#mesh/storage/fs-disk.ts'
 
 const path = 'version'
 
+/** The first release whose data stays readable. The package's `preinst` has the same limit. */
+const oldest = '1.1'
+
 const readVersion = async (disk: Disk): Promise<string> =>
   new TextDecoder().decode((await disk.read(path)) ?? undefined).trim()
 
 /**
- * Refuses the data directory of a version before 1.0. It only reads, so it can precede the lock and
- * every other use of the directory. `lockDataDir` reports a directory that is unreadable.
+ * Refuses the data directory of a release before `oldest`. It only reads, so it can precede the lock
+ * and every other use of the directory. `lockDataDir` reports a directory that is unreadable.
  *
  * @throws MeshError `daemon/data-dir-too-old`
  */
 export async function requireSupportedDataDir(dataDir: string): Promise<void> {
   const written = await readVersion(new FsDisk(dataDir)).catch(() => '')
-  if (!isUnsupported(written)) return
-  throw new MeshError({ code: 'daemon/data-dir-too-old', dataDir, written })
+  if (!isOlderRelease(written, oldest)) return
+  throw new MeshError({ code: 'daemon/data-dir-too-old', dataDir, written, oldest })
 }
 
 /**

@@ -8,7 +8,6 @@ import {
   type FaultCode,
   type Problem,
 } from '#mesh/base/mesh-error.ts'
-import { unsupportedHint } from '#mesh/base/version-skew.ts'
 import { ApiError } from '#api/server/api-error.ts'
 import { invalidArgument } from '#api/server/swarm-errors.ts'
 import { explainBindError } from '#model/bind-error.ts'
@@ -50,8 +49,8 @@ const explanations: { readonly [Code in FaultCode]?: (field: FieldReader) => Exp
   }),
   'daemon/data-dir-too-old': (field) => ({
     what: `cannot use the data directory ${field('dataDir')}`,
-    why: `meshd ${field('written')} wrote it, and data is readable only from 1.0 on; nothing was changed`,
-    hint: `run meshd ${field('written')} on it, and ${unsupportedHint}`,
+    why: `meshd ${field('written')} wrote it, and data is readable only from ${field('oldest')} on; nothing was changed`,
+    hint: `run meshd ${field('written')} on it, or use an empty directory`,
   }),
   'daemon/version-skew': (field) => ({
     what: `meshd ${field('version')} cannot use this data directory`,

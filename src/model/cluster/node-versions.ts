@@ -2,13 +2,7 @@
 
 import type { NodeRole } from '#mesh/base/ids.ts'
 import type { JsonObject } from '#mesh/base/json.ts'
-import {
-  isOlderRelease,
-  isTooFarApart,
-  isUnsupported,
-  skewRule,
-  unsupportedHint,
-} from '#mesh/base/version-skew.ts'
+import { isOlderRelease, isTooFarApart, skewRule } from '#mesh/base/version-skew.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { typedBody } from '../catalog-object.ts'
 import type { Node } from '../docker.ts'
@@ -57,8 +51,7 @@ export function explainJoinSkew(
     (node) => node.Status.State !== 'down' && isTooFarApart(version, meshVersionOf(node)),
   )
   if (distant !== undefined) {
-    const advice = isUnsupported(version) ? unsupportedHint : skewRule
-    return `the node runs meshd ${version}, but ${describeVersion(distant)}; ${advice}`
+    return `the node runs meshd ${version}, but ${describeVersion(distant)}; ${skewRule}`
   }
   const tooOld = role === 'manager' ? explainManagerTooOld(catalog, version) : null
   return tooOld && `${tooOld}; upgrade it, or join it as a worker`

@@ -55,16 +55,16 @@ async function assertEchoes(socket: Socket): Promise<void> {
   assert.equal(String(reply), 'ping\n')
 }
 
-test('the daemon refuses the data directory of 0.9, and leaves it as it is', async () => {
+test('the daemon refuses a data directory that is too old, and leaves it as it is', async () => {
   using dir = mkdtempDisposableSync(join(tmpdir(), 'meshd-old-'))
-  writeFileSync(join(dir.path, 'version'), '0.9.0\n')
+  writeFileSync(join(dir.path, 'version'), '1.0.0\n')
   writeFileSync(join(dir.path, 'settings.json'), 'another format')
 
   const { code, stderr } = await runProgram(currentDaemon, ['up', '--data-dir', dir.path])
-  assert.match(stderr, /meshd 0.9.0 wrote it.*\n +try: .*changelog/)
+  assert.match(stderr, /meshd 1.0.0 wrote it, and data is readable only from 1.1 on/)
   assert.equal(code, 2)
   assert.deepEqual(readdirSync(dir.path).toSorted(), ['settings.json', 'version'])
-  assert.equal(readFileSync(join(dir.path, 'version'), 'utf8'), '0.9.0\n')
+  assert.equal(readFileSync(join(dir.path, 'version'), 'utf8'), '1.0.0\n')
 })
 
 describe('a cluster of three engines', { skip: enginesUnavailable() }, () => {

@@ -25,8 +25,8 @@ function isRefused(version: string, files: { version: string } & Record<string, 
 }
 
 test("the package refuses the same versions of a member's data as the daemon", () => {
-  const versions = ['1.0.9', '1.1.0', '1.2.0-rc.1', '1.9.0', '1.10.0', '2.0.0', '2.1.0', '3.0.0']
-  for (const written of ['0.9.0', ...versions]) {
+  const versions = ['1.1.0', '1.2.0-rc.1', '1.3.0', '1.9.0', '1.10.0', '2.0.0', '2.1.0', '3.0.0']
+  for (const written of versions) {
     const files = { version: written, [protectedFiles.anchor]: '' }
     assert.deepEqual(
       versions.filter((version) => isRefused(version, files)),
@@ -36,5 +36,9 @@ test("the package refuses the same versions of a member's data as the daemon", (
 })
 
 test('a machine outside a cluster may skip releases', () => {
-  assert.equal(isRefused('1.5.0', { version: '1.0.0' }), false)
+  assert.equal(isRefused('1.5.0', { version: '1.1.0' }), false)
+})
+
+test('the data directory of a version before 1.1 is refused, also outside a cluster', () => {
+  for (const version of ['0.9.0', '1.0.0']) assert.ok(isRefused('1.2.0', { version }), version)
 })

@@ -4,7 +4,7 @@ import { decodeJson, encodeJson, isRefused } from '#mesh/wire/frames.ts'
 import { joinReply, joinRequest, type JoinRequest } from '#mesh/wire/join-message.ts'
 
 const request: JoinRequest = {
-  version: 1,
+  version: 2,
   secret: 'a'.repeat(25),
   certificateRequest: {
     peerId: `12D3Koo${'W'.repeat(45)}`,

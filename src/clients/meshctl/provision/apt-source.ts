@@ -4,7 +4,7 @@ import type { ReleaseSource } from '#platform/runtime/paths.ts'
 /** Returns a version as dpkg needs it, where a tilde sorts before the release (deb-version(7)). */
 export const debianVersionOf = (version: string): string => version.replace('-', '~')
 
-/** Returns the suite of a version, such as `1.0`. Each minor release has its own, so that apt cannot skip any. */
+/** Returns the suite of a version, such as `1.1`. Each minor release has its own, so that apt cannot skip any. */
 export const suiteOf = (version: string): string => version.split('.', 2).join('.')
 
 /** Returns the entry of sources.list(5) for a version's suite, which trusts only the key at `keyPath`. */

@@ -1,11 +1,5 @@
 // Decides what `node add` and `node upgrade` do to which machine. It performs no I/O.
-import {
-  isOlderRelease,
-  isTooFarApart,
-  isUnsupported,
-  skewRule,
-  unsupportedHint,
-} from '#mesh/base/version-skew.ts'
+import { isOlderRelease, isTooFarApart, skewRule } from '#mesh/base/version-skew.ts'
 import { humanBytes } from '#model/formats/units.ts'
 import type { ApiNode } from '#model/responses/objects.ts'
 import type { ApiInfo } from '#model/responses/system.ts'
@@ -113,11 +107,8 @@ export function planUpgrades<Machine extends NamedMachine>(
 const nodeOf = ({ info }: NamedMachine, nodes: readonly ApiNode[]): ApiNode | undefined =>
   nodes.find(({ ID }) => ID === info?.Swarm.NodeID)
 
-/** Checks that all versions are supported, and that each machine is a distinct node or in no cluster. */
+/** Checks that each machine is a distinct node or in no cluster. */
 function requireOneCluster(machines: readonly NamedMachine[], nodes: readonly ApiNode[]): void {
-  for (const { name, info } of machines) requireSupported(name, info?.Mesh.Version)
-  for (const node of nodes) requireSupported(nodeName(node), node.Description.MeshVersion)
-
   const byNode = Map.groupBy(machines, (machine) => nodeOf(machine, nodes))
   for (const { name, info } of byNode.get(undefined) ?? []) {
     if (info === null || info.Swarm.LocalNodeState === 'inactive') continue
@@ -170,11 +161,6 @@ export function requireUnlocked({ name, info }: NamedMachine): void {
   if (info?.Swarm.LocalNodeState === 'locked') {
     throw conflictError(`${name} is locked`, `run \`meshctl -H ssh://${name} swarm unlock\``)
   }
-}
-
-function requireSupported(name: string, running = ''): void {
-  if (!isUnsupported(running)) return
-  throw conflictError(`${name} runs meshd ${running}, which cannot be upgraded`, unsupportedHint)
 }
 
 function requireInstallable(machine: NamedMachine, version: string): void {

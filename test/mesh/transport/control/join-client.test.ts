@@ -154,7 +154,7 @@ function joinConnection(at: Running, localAddress = '127.0.0.1'): TLSSocket {
 async function joinFrom(localAddress: string, at: Running): Promise<string> {
   const socket = joinConnection(at, localAddress)
   socket.write(
-    encodeControlMessage({ ...(await createRequest()), version: 1, secret, nowMs: Date.now() }),
+    encodeControlMessage({ ...(await createRequest()), version: 2, secret, nowMs: Date.now() }),
   )
   const chunks: Buffer[] = []
   socket.on('data', (chunk: Buffer) => chunks.push(chunk))

@@ -25,31 +25,18 @@ function setVersions({ mesh }: ApiServer, ...versions: string[]): void {
 test('versions work together if at most one minor release separates them', () => {
   const pairs = [
     ['1.4.0', '1.4.9', false],
-    ['1.0.0-rc.1', '1.0.0', false],
-    ['1.0.0-rc.1', '1.1', false],
+    ['1.2.0-rc.1', '1.2.0', false],
+    ['1.2.0-rc.1', '1.1', false],
     ['1.9.0', '1.10.0', false],
     ['1.9.0', '2.0.2', false],
     ['1.4.0', '', false],
     ['1.0.9', '1.2.0-rc.1', true],
     ['1.9.0', '2.1.0', true],
     ['1.9.0', '3.0.0', true],
-    ['0.9', '1.0.0-rc.1', true],
   ] as const
   for (const [left, right, expected] of pairs) {
     assert.deepEqual([isTooFarApart(left, right), isTooFarApart(right, left)], [expected, expected])
   }
-})
-
-test('a node and a snapshot of 0.9 are refused, with a pointer to the changelog', async () => {
-  await using server = await startApi()
-  setVersions(server, '1.0.0-rc.1', '1.0.0-rc.1', '1.0.0-rc.1')
-  const refusal = explainJoinSkew(server.mesh.view().catalog, 'worker', { MeshVersion: '0.9.0' })
-  assert.match(refusal ?? '', /runs meshd 0.9.0.*changelog/)
-
-  const file = Buffer.from('meshd-cluster-snapshot 1 checksum\n{}')
-  const { status, text } = await server.call('POST', '/mesh/snapshot?foreign=1', file)
-  assert.equal(status, 400)
-  assert.match(text, /0.9 or older.*changelog/s)
 })
 
 test('a joining node must fit every node, and a manager must not be behind all others', async () => {

@@ -88,13 +88,6 @@ test('only a manager may get ahead of a manager, and only by one minor release',
   assert.throws(() => planUpgrades(members, nodes, '1.9.0'), /the package is 1.9.0/)
 })
 
-test('neither a machine nor a cluster of 0.9 gets a package', () => {
-  const oldNode = nodeOf('old', { Description: { Hostname: 'old', MeshVersion: '0.9.0' } })
-  const refusal = /old runs meshd 0.9.0, which cannot be upgraded/
-  assert.throws(() => planJoins([running('old', '0.9.0', 'inactive')], [], '1.0.0-rc.1'), refusal)
-  assert.throws(() => planJoins([empty], [oldNode], '1.0.0-rc.1'), refusal)
-})
-
 test('no machine is downgraded', () => {
   const ascending = ['1.8.0-rc.2', '1.8.0-rc.10', '1.8.0', '1.8.9', '1.8.10', '1.10.0']
   for (const [index, newer] of ascending.entries()) {
