@@ -4,9 +4,9 @@ import { uncheckedRisk } from '#model/access/risk.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import type { AccessPreview, AccessProposal } from '#model/responses/access.ts'
 import { FlagValues } from '../flags/flag-values.ts'
-import { describeRisk, refusalFor } from '../migration/run-plan.ts'
 import { isConfirmed, printWarnings, type Session } from '../session/session.ts'
 import { previewAccess, printAccessChanges } from './preview.ts'
+import { describeRisk, refusalFor } from './risk-texts.ts'
 
 /** How a command differs from the usual check. */
 interface CheckStyle {

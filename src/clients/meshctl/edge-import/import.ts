@@ -5,14 +5,9 @@ import { defaultsOf, formatEntryPort } from '#model/edge/settings.ts'
 import { ClientError } from '../../api-client/client-error.ts'
 import { FlagValues } from '../flags/flag-values.ts'
 import { parseDurationNs } from '../flags/value-parsers.ts'
-import { acceptFlagsOf, mergeConcerns, type Risk } from '../migration/plan.ts'
-import {
-  approvePlan,
-  openRisksOf,
-  printPlan,
-  refusalFor,
-  type PlanFlags,
-} from '../migration/run-plan.ts'
+import { acceptFlagsOf, refusalFor } from '../access/risk-texts.ts'
+import { mergeConcerns, type Risk } from '../migration/plan.ts'
+import { approvePlan, openRisksOf, printPlan, type PlanFlags } from '../migration/run-plan.ts'
 import { CommandError, exitCodes, toCommandError, usageError } from '../session/command-error.ts'
 import type { CliIo, Session } from '../session/session.ts'
 import { findTraefik, openEngine, withProcessFlags } from './find-traefik.ts'

@@ -1,5 +1,6 @@
 // The plan of a move, which `swarm import` and `edge import` share. It is pure.
 import type { ChangeRiskKind } from '#model/responses/access.ts'
+import type { NamedRisk } from '../access/risk-texts.ts'
 
 /** One change. It describes, applies and undoes itself. `Context` has the clients that it needs. */
 export interface Step<Context> {
@@ -44,11 +45,8 @@ export type RiskKind =
 export type RiskId = `${RiskKind | ChangeRiskKind}:${string}`
 
 /** A possible loss, which stops the move unless the operator accepts it. */
-export interface Risk {
+export interface Risk extends NamedRisk {
   readonly id: RiskId
-  readonly text: string
-  /** How to avoid the loss, if that is known. */
-  readonly remedy?: string | undefined
 }
 
 /** What the operator must know before a move. */
@@ -96,10 +94,3 @@ export function mergeConcerns(parts: readonly Partial<Concerns>[]): Concerns {
     notes: [...new Set(parts.flatMap((part) => part.notes ?? []))],
   }
 }
-
-/** Returns the flags that accept risks, quoted for a shell. */
-export const acceptFlagsOf = (ids: readonly string[]): string =>
-  [...new Set(ids)].map((id) => `--accept ${quoted(id)}`).join(' ')
-
-const quoted = (word: string): string =>
-  /^[\w:./@,+=-]+$/.test(word) ? word : `'${word.replaceAll("'", String.raw`'\''`)}'`

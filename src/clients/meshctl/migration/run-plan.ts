@@ -1,8 +1,9 @@
 // Prints a plan, asks, and runs its steps.
 import { oneLine } from '#mesh/base/mesh-error.ts'
+import { refusalFor } from '../access/risk-texts.ts'
 import { CommandError, exitCodes, formatError, toCommandError } from '../session/command-error.ts'
 import { confirm, type CliIo, type Session } from '../session/session.ts'
-import { acceptFlagsOf, mergeConcerns, type Plan, type Risk, type Step } from './plan.ts'
+import { mergeConcerns, type Plan, type Risk, type Step } from './plan.ts'
 
 /** The flags that both imports have. */
 export interface PlanFlags {
@@ -52,23 +53,6 @@ export async function approvePlan(
 /** Returns the risks that the operator has not accepted. */
 export const openRisksOf = (risks: readonly Risk[], { accept = [] }: PlanFlags): Risk[] =>
   risks.filter(({ id }) => !accept.includes(id))
-
-/** Words a risk with its id. */
-export const describeRisk = ({ id, text }: Risk): string => `${text} (risk ${id})`
-
-/** Returns the error for the risks that are not accepted, and for obstacles. */
-export function refusalFor(
-  risks: readonly Risk[],
-  obstacles: readonly string[] = [],
-): CommandError {
-  const errors = [...obstacles, ...risks.map(describeRisk)]
-  const remedies = new Set(risks.map(({ remedy }) => remedy ?? 'remove the cause of each risk'))
-  const accepting = acceptFlagsOf(risks.map(({ id }) => id))
-  return new CommandError(exitCodes.conflict, {
-    what: [...errors.map(oneLine), 'nothing was changed'].join('\nerror: '),
-    hint: risks.length > 0 ? `${[...remedies].join(', and ')}, or add ${accepting}` : undefined,
-  })
-}
 
 /** What a failed run does and says. */
 export interface RunOptions {

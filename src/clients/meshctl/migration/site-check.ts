@@ -4,7 +4,7 @@ import type { SiteAnswer } from '#model/diagnosis/site-answer.ts'
 import { formatTable } from '../output/format.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
 import type { CliIo } from '../session/session.ts'
-import { acceptFlagsOf } from './plan.ts'
+import { acceptFlagsOf } from '../access/risk-texts.ts'
 import { describeSite, riskIdOf, type Site, type SiteList } from './sites.ts'
 import type { Vantage } from './vantage.ts'
 import {

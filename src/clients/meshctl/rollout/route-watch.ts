@@ -2,7 +2,7 @@
 import { asData } from '#mesh/base/mesh-error.ts'
 import type { ApiRouteOutage } from '#model/responses/extensions.ts'
 import type { ApiService } from '#model/responses/objects.ts'
-import { acceptFlagsOf } from '../migration/plan.ts'
+import { acceptFlagsOf } from '../access/risk-texts.ts'
 import { hasRouteLabels } from '../output/service-urls.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
 import type { Session } from '../session/session.ts'

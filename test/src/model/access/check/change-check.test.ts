@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { refusalFor } from '#clients/meshctl/migration/run-plan.ts'
+import { refusalFor } from '#clients/meshctl/access/risk-texts.ts'
 import { Catalog } from '#mesh/catalog/catalog.ts'
 import { accessStateOf, plannedService } from '#model/access/access-state.ts'
 import { checkAccess } from '#model/access/check/change-check.ts'
