@@ -20,12 +20,12 @@ import type { ClusterView } from '#model/observed.ts'
 import type { ApiRouteStep, ApiRouteTarget } from '#model/responses/route-details.ts'
 import { taskById } from '#model/task.ts'
 import { endpointsOf, serverId } from '#node/routing/derive-edge.ts'
+import { targetsOf } from '#node/routing/route-outages.ts'
 import { routeKey } from '#wire/ingress-series.ts'
 import type { Endpoint } from '#wire/tables/route-table.ts'
 import type { ApiHandler } from '../server/api-context.ts'
 import { notFound } from '../server/api-error.ts'
 import { sendJson } from '../server/request-context.ts'
-import { targetsOf } from './route-list.ts'
 
 /**
  * `GET /mesh/routes/inspect`: what a request of one router passes.

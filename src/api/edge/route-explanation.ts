@@ -24,6 +24,7 @@ import { serviceById } from '#model/service.ts'
 import { taskById } from '#model/task.ts'
 import { RouteDeriver } from '#node/routing/derive-routes.ts'
 import { isDown, observedHealth } from '#node/routing/node-health.ts'
+import { targetsOf } from '#node/routing/route-outages.ts'
 import { routeKey } from '#wire/ingress-series.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
 import { hasRole } from '../auth/authorize.ts'
@@ -32,7 +33,7 @@ import { badRequest, conflict } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
 import { sendJson } from '../server/request-context.ts'
 import { certificateLookup } from './route-details.ts'
-import { renderRouter, ruleFilterFor, targetsOf } from './route-list.ts'
+import { renderRouter, ruleFilterFor } from './route-list.ts'
 
 /** Most losing routes in a response. A host may have thousands. */
 const maxOtherRoutes = 50

@@ -26,10 +26,14 @@ import type { RouteExamination, UnservedRoute } from '#model/diagnosis/observati
 import type { ClusterView } from '#model/observed.ts'
 import { servicesOf, servingById, type ServiceView } from '#model/service.ts'
 import type { ApiRouter, RouterAccess } from '#model/responses/extensions.ts'
-import { servingContainersOf, type ServingContainers } from '#node/routing/derive-containers.ts'
 import { endpointsOf, serverId } from '#node/routing/derive-edge.ts'
 import { observedHealth } from '#node/routing/node-health.ts'
-import { servingTasksOf, type ServingTasks } from '#node/routing/serving-tasks.ts'
+import {
+  routeOutagesOf,
+  targetsOf,
+  type RouteOutage,
+  type RouteTargets,
+} from '#node/routing/route-outages.ts'
 import { routeKey } from '#wire/ingress-series.ts'
 import type { ApiWarning, CodedWarning } from '#model/warnings.ts'
 import { mapInSlices } from '#platform/runtime/slices.ts'
@@ -74,14 +78,6 @@ type RuleFilter = (rule: string) => string
 /** Returns a caller's filter. Only a role that may read the dynamic file sees the values of header fields and queries. */
 export const ruleFilterFor = (catalog: CatalogReader, caller: Caller): RuleFilter =>
   hasRole(catalog, caller, 'deployer') ? (rule) => rule : hideRuleValues
-
-/** Returns the lookups of the tasks and the containers that may get traffic. */
-export const targetsOf = (
-  view: ClusterView,
-): { serving: ServingTasks; containers: ServingContainers } => ({
-  serving: (id) => servingTasksOf(view, id, (node) => observedHealth(view.observed, node)),
-  containers: servingContainersOf(view, (node) => observedHealth(view.observed, node)),
-})
 
 /**
  * Returns a render function for each entry of the route list. The entries are rendered on demand,
@@ -143,7 +139,10 @@ export function examineRoutes(
   const compiled = servedEdgeOf(view)
   if (compiled === null) return null
 
-  const broken = compiled.routers.filter((one) => stateOf(one) !== 'active')
+  const outages = [...routeOutagesOf(view, compiled)].flatMap(([linked, own]) =>
+    own.map((outage) => ({ linked, outage })),
+  )
+  const broken = outages.filter(({ outage }) => outage.kind === 'broken')
   const { Constraints: constraints = [] } = compiled.settings
   const nodes = selectedNodes(view.catalog, compiled.settings).map(({ id, name }) => {
     return { name, isDown: observedHealth(view.observed, id) === 'silent' }
@@ -153,7 +152,7 @@ export function examineRoutes(
     count: compiled.routers.length,
     ...(constraints.length > 0 && { selection: { constraints, nodes } }),
     broken: [
-      ...new Set(broken.flatMap((linked) => problemsWithOwner(linked).at(-1)?.Text ?? [])),
+      ...new Set(broken.flatMap(({ linked }) => problemsWithOwner(linked).at(-1)?.Text ?? [])),
       ...compiled.services.flatMap((one) =>
         one.container ? one.mesh.problems.map((text) => `${describeOwner(one)}: ${text}`) : [],
       ),
@@ -174,22 +173,19 @@ export function examineRoutes(
     trust: trustWarnings(trustedRangesOf(compiled.settings), containerSourcesOf(view, self)),
     failingServers: [...failures].map(([server, reason]) => `${server} (${reason})`),
     listings: [...aliasProblemsOf(view), ...listingProblemsOf(view)],
-    unserved: unservedRoutes(view, compiled),
+    unserved: outages.flatMap(({ linked, outage }) => unservedRoutesOf(linked, outage)),
   }
 }
 
-function unservedRoutes(view: ClusterView, { routers }: CompiledEdge): UnservedRoute[] {
-  const { serving, containers } = targetsOf(view)
-  return routers.flatMap((linked) => {
-    const { target } = linked
-    if (target.kind !== 'forward' || stateOf(linked) !== 'active') return []
-    const { open, closed } = endpointsOf(target.upstream, serving, containers)
-    if (open.length > 0 || target.upstream.servers?.length) return []
-    const unserved = { route: declaredNameOf(linked), closedTarget: closed[0]?.targetPort ?? null }
-    return target.upstream.members.flatMap(({ serviceName, isIdle, container }) =>
-      isIdle ? [] : { ...unserved, service: serviceName, isContainer: container !== undefined },
-    )
-  })
+/** Lists the services and containers of a router for which the ingress has no target. */
+function unservedRoutesOf(linked: LinkedRouter, outage: RouteOutage): UnservedRoute[] {
+  if (outage.kind !== 'no-endpoint') return []
+  return outage.members.map(({ serviceName, container }) => ({
+    route: declaredNameOf(linked),
+    closedTarget: outage.closedPort,
+    service: serviceName,
+    isContainer: container !== undefined,
+  }))
 }
 
 function ownerOf(linked: LinkedRouter): string {
@@ -239,7 +235,7 @@ function findContainerLabels({ labels, template: { containerLabels } }: ServiceV
 /** Describes a router as `route ls` shows it. */
 export function renderRouter(
   linked: LinkedRouter,
-  { serving, containers }: { serving: ServingTasks; containers: ServingContainers },
+  { serving, containers }: RouteTargets,
   failures: ServerFailures,
   showRule: RuleFilter,
 ): ApiRouter & Required<Omit<ApiRouter, 'Cause' | 'PartOf' | keyof RouterAccess>> {
