@@ -1,26 +1,24 @@
 // Submits the services of a plan in the order of their dependencies, and waits for them.
 import { nullIfNotFound, refusalOf, retryOutOfSequence } from '../../api-client/client-error.ts'
+import { taskStates } from '#model/docker.ts'
 import { isJob } from '#model/jobs/job.ts'
-import type { ApiService, ApiTask, WriteResult } from '#model/responses/objects.ts'
+import type { WriteResult } from '#model/responses/objects.ts'
 import { namespaceLabel } from '#model/service.ts'
 import type { ServiceStep } from '../../compose/stack/plan.ts'
 import type { ServiceDependency } from '../../compose/stack/stack.ts'
-import { CommandError, exitCodes, formatError, toCommandError } from '../session/command-error.ts'
-import { CanaryWatch } from '../rollout/canary-watch.ts'
-import { ReleaseWatch, replacedError } from '../rollout/release-watch.ts'
+import { CommandError, exitCodes, toCommandError } from '../session/command-error.ts'
+import { ReleaseWatch } from '../rollout/release-watch.ts'
 import { RouteWatch } from '../rollout/route-watch.ts'
-import { nullIfTransient, pollUntil, WaitTimer, type WaitOptions } from '../rollout/wait.ts'
-import { LiveLines } from '../output/progress-view.ts'
-import { repetitionKey } from '../output/progress.ts'
+import {
+  haveEnded,
+  ServiceWait,
+  throwIfFailed,
+  type ServiceState,
+} from '../rollout/service-wait.ts'
+import { nullIfTransient, pollUntil, type WaitOptions } from '../rollout/wait.ts'
 import { printUrls } from '../output/service-urls.ts'
 import type { Session } from '../session/session.ts'
-import {
-  describeLastState,
-  failedState,
-  stateOf,
-  timedOutState,
-  type StackServiceState,
-} from './service-state.ts'
+import { StackWaitView, type RolloutRow } from './rollout-view.ts'
 
 /** How to roll out a stack. The timeout applies to each service from its submission. */
 export interface RolloutOptions extends WaitOptions {
@@ -78,23 +76,17 @@ function withIndirectDependencies(steps: readonly ServiceStep[]): ServiceStep[] 
  * so a dependency that does not start must not block for long.
  */
 const maxStartWaitMs = 30_000
-const maxLiveLines = 20
 
 interface Entry {
   readonly step: ServiceStep
   id: string
-  /** When the service was submitted to the API, or null until then. */
-  submittedMs: number | null
-  timer: WaitTimer | null
-  state: StackServiceState | null
-  service: ApiService | null
+  /** Null until the service is submitted to the API. */
+  wait: ServiceWait | null
   /** The dependency whose failure kept the service from being submitted. */
   blockedBy: string | null
-  printedText: string
-  readonly release: ReleaseWatch
-  readonly canary: CanaryWatch
-  canaryLines: readonly string[]
 }
+
+type SubmittedEntry = Entry & { readonly wait: ServiceWait }
 
 class Rollout {
   readonly #session: Session
@@ -102,8 +94,7 @@ class Rollout {
   readonly #options: RolloutOptions
   readonly #entries: ReadonlyMap<string, Entry>
   readonly #routeWarnings: [Entry, warning: string, problem: string][] = []
-  readonly #printed = new Set<string>()
-  readonly #live: LiveLines | null
+  readonly #view: StackWaitView
 
   constructor(
     session: Session,
@@ -114,65 +105,40 @@ class Rollout {
     this.#session = session
     this.#stack = stack
     this.#options = options
-    const initial = {
-      submittedMs: null,
-      timer: null,
-      state: null,
-      service: null,
-      blockedBy: null,
-      printedText: '',
-      canaryLines: [],
-    }
     this.#entries = new Map(
-      steps.map((step) => [
-        step.spec.Name,
-        {
-          ...initial,
-          step,
-          id: step.id,
-          release: new ReleaseWatch(session, options),
-          canary: new CanaryWatch(session),
-        },
-      ]),
+      steps.map((step) => [step.spec.Name, { step, id: step.id, wait: null, blockedBy: null }]),
     )
-    this.#live = session.io.isTerminal && !options.isQuiet ? new LiveLines(session.io) : null
+    this.#view = new StackWaitView(session.io, options)
   }
 
   async run(): Promise<void> {
     const { io, client } = this.#session
     const entries = [...this.#entries.values()]
-    const routes = new RouteWatch(this.#session, this.#options, (line) =>
-      this.#live === null ? io.out(`${line}\n`) : this.#live.printLine(line),
-    )
+    const routes = new RouteWatch(this.#session, this.#options, (it) => this.#view.printLine(it))
     const hasEnded = await pollUntil(io, async () => {
       for (const entry of entries) await this.#advance(entry)
-      if (this.#options.isDetached && !entries.some(isPending)) return true
-      await this.#poll(
-        entries.filter(({ submittedMs, state }) => submittedMs !== null && !state?.failure),
-      )
-      this.#show(entries)
-      if (!entries.every(isSettled)) return false
-      if (entries.some(({ state }) => state?.failure)) return true
+      const isSubmitted = !entries.some(isPending)
+      if (this.#options.isDetached && isSubmitted) return true
 
-      const services = entries.flatMap(({ service }) => service ?? [])
-      return routes.poll(services, Math.max(...entries.map(({ submittedMs }) => submittedMs ?? 0)))
+      await this.#poll(entries)
+      const rows = entries.map((entry) => this.#rowOf(entry))
+      await this.#view.show(rows, entries.every(isSettled))
+      return isSubmitted && haveEnded(waitsOf(entries), routes)
     })
     if (!hasEnded) throw this.#interrupted(entries)
 
     await this.#printRouteWarnings()
-    this.#live?.end()
-    if (routes.failure || entries.some(({ state }) => state?.failure)) this.#warnOfUpdated(entries)
-    await this.#failIfIncomplete(entries)
-    if (routes.failure) {
-      for (const { release } of entries) await release.explainOutage()
-      throw routes.failure
-    }
+    this.#view.end()
+    // The failure of a service that others need only optionally still fails the command.
+    const waits = waitsOf(entries)
+    if (routes.failure || waits.some(({ failure }) => failure)) this.#warnOfPartialDeploy(entries)
+    await throwIfFailed(io, waits, routes)
 
     if (this.#options.isQuiet || this.#options.isDetached) return
     io.out(`stack ${this.#stack} converged\n`)
     const nodes = await client.call('GET /nodes')
-    const deployed = entries.flatMap(({ service, state }) =>
-      service === null ? [] : { service, tasks: state?.convergence?.progress.tasks },
+    const deployed = waits.flatMap(({ state }) =>
+      state === null ? [] : { service: state.service, tasks: state.convergence.progress.tasks },
     )
     await printUrls(this.#session, deployed, nodes)
   }
@@ -189,7 +155,7 @@ class Rollout {
         ServiceName === step.spec.Name ? Problems : [],
       )
       if (problems.includes(problem)) {
-        this.#warn(`${step.spec.Name}: ${warning}`)
+        this.#view.warn(`${step.spec.Name}: ${warning}`)
       }
     }
   }
@@ -201,32 +167,39 @@ class Rollout {
     entry.blockedBy = dependencies.find((each) => this.#check(each) === 'failed')?.service ?? null
     if (dependencies.some((each) => this.#check(each) !== 'met')) return
 
+    const release = new ReleaseWatch(this.#session, this.#options)
+    let rejection: CommandError | null = null
     try {
-      const { Warnings, WarningCodes } = await this.#submit(entry)
-      await this.#readSubmitted(entry).catch(nullIfTransient)
-      for (const warning of Warnings ?? []) {
-        const coded = WarningCodes?.find(({ Text }) => Text === warning)
-        // The deploy has reported pushed images with its plan.
-        if (coded?.Code === 'pushed-image') continue
-        if (coded?.Code === 'unknown-caller' && this.#defines(coded.Caller)) continue
-        if (coded?.Code === 'route-problem') {
-          this.#routeWarnings.push([entry, warning, coded.Problem])
-        } else this.#warn(`${entry.step.spec.Name}: ${warning}`)
-      }
+      const result = await this.#submit(entry)
+      await this.#readSubmitted(entry, release).catch(nullIfTransient)
+      this.#noteWarnings(entry, result)
     } catch (error) {
       const { exitCode, text } = toCommandError(error)
       const what = `service ${entry.step.spec.Name}: ${text.what}`
-      entry.state = failedState('rejected', new CommandError(exitCode, { ...text, what }))
+      rejection = new CommandError(exitCode, { ...text, what })
     }
 
-    entry.submittedMs = this.#session.io.nowMs()
-    entry.timer = new WaitTimer(this.#options, entry.submittedMs)
+    const change = entry.step.action === 'keep' ? 'none' : 'update'
+    entry.wait = new ServiceWait(this.#session, this.#options, { change, isDeploy: true }, release)
+    if (rejection !== null) entry.wait.fail('rejected', rejection)
   }
 
   /** Reads a service back at once, before an overlapping deploy or a rollback can replace its spec. */
-  async #readSubmitted({ step, id, release }: Entry): Promise<void> {
+  async #readSubmitted({ step, id }: Entry, release: ReleaseWatch): Promise<void> {
     if (step.action === 'keep' || this.#options.isDetached) return
     await release.observe(await this.#session.client.call('GET /services/{}', id), [])
+  }
+
+  /** Prints the API's warnings about a service. Those about its routes are kept for the end. */
+  #noteWarnings(entry: Entry, { Warnings, WarningCodes }: WriteResult): void {
+    for (const warning of Warnings ?? []) {
+      const coded = WarningCodes?.find(({ Text }) => Text === warning)
+      // The deploy has reported pushed images with its plan.
+      if (coded?.Code === 'pushed-image') continue
+      if (coded?.Code === 'unknown-caller' && this.#defines(coded.Caller)) continue
+      if (coded?.Code === 'route-problem') this.#routeWarnings.push([entry, warning, coded.Problem])
+      else this.#view.warn(`${entry.step.spec.Name}: ${warning}`)
+    }
   }
 
   /** Whether the stack's files have a service with this short name. */
@@ -239,18 +212,18 @@ class Rollout {
   #check({ service, condition, isRequired }: ServiceDependency): 'met' | 'waiting' | 'failed' {
     const entry = this.#entries.get(service)
     if (entry === undefined) return 'met'
-    const { state, submittedMs, blockedBy } = entry
+    const { wait, blockedBy } = entry
     const isStart = condition === 'service_started'
     if (blockedBy !== null) return isRequired ? 'failed' : 'met'
-    if (state?.failure) return isRequired && !isStart ? 'failed' : 'met'
-    if (submittedMs === null) return 'waiting'
+    if (wait === null) return 'waiting'
+    if (wait.failure) return isRequired && !isStart ? 'failed' : 'met'
     // A new global service looks done until the leader has created its tasks.
-    const isDone = entry.step.spec.Mode?.Global ? isSettled(entry) : state?.convergence?.isDone
+    const isDone = entry.step.spec.Mode?.Global ? wait.isSettled : wait.convergence?.isDone
     if (!isStart) return isDone ? 'met' : 'waiting'
 
     // One early exit fails an update, so a new app must not meet a database that is still restarting.
-    const isUp = isServiceUpdate(entry) ? isSettled(entry) : state?.hasStarted === true
-    const isOverdue = this.#session.io.nowMs() - submittedMs >= maxStartWaitMs
+    const isUp = isServiceUpdate(entry) ? wait.isSettled : hasStarted(wait.state)
+    const isOverdue = this.#session.io.nowMs() - wait.startedMs >= maxStartWaitMs
     return isUp || isOverdue || this.#options.isDetached ? 'met' : 'waiting'
   }
 
@@ -289,23 +262,19 @@ class Rollout {
     })
   }
 
+  /** Polls the submitted services that have not failed. A poll without an answer keeps their last states. */
   async #poll(entries: readonly Entry[]): Promise<void> {
-    await this.#read(entries).catch(nullIfTransient)
-    for (const entry of entries) {
-      const { step, state, timer } = entry
-      if (timer === null || state?.failure) continue
-      timer.observe(state?.convergence ?? null, this.#session.io.nowMs())
-      const last = entry.canaryLines[0] ?? describeLastState(state)
-      if (timer.expiredMs !== null) {
-        entry.state = timedOutState(step.spec.Name, last, timer.expiredMs)
-      }
+    const polled = entries.filter(isWatched)
+    await this.#read(polled).catch(nullIfTransient)
+    for (const { step, wait } of polled) {
+      await wait.checkTime((timeoutMs) => this.#view.timeoutError(step.spec.Name, wait, timeoutMs))
     }
   }
 
-  async #read(entries: readonly Entry[]): Promise<void> {
+  /** Reads the whole stack in three requests, and gives each wait its part. */
+  async #read(entries: readonly SubmittedEntry[]): Promise<void> {
     const { client } = this.#session
     const label = [`${namespaceLabel}=${this.#stack}`]
-    // The tasks are read second, so that they show why an update has failed, and what runs after its rollback.
     const services = await client.services({ label })
     const [tasks, current] = await Promise.all([
       client.call('GET /tasks', { query: { filters: { label } } }),
@@ -314,91 +283,47 @@ class Rollout {
 
     const tasksByService = Map.groupBy(tasks, ({ ServiceID }) => ServiceID)
     const currentByService = Map.groupBy(current, ({ ServiceID }) => ServiceID)
-    for (const entry of entries) {
-      entry.service = services.find(({ ID }) => ID === entry.id) ?? null
-      entry.state = await judge(entry, tasksByService.get(entry.id), currentByService.get(entry.id))
-      entry.canaryLines = entry.service === null ? [] : await entry.canary.linesOf(entry.service)
-    }
-  }
-
-  #show(entries: readonly Entry[]): void {
-    if (this.#options.isQuiet) return
-    if (this.#live !== null) {
-      const width = Math.max(...entries.map(({ step }) => step.spec.Name.length))
-      const visible =
-        entries.length > maxLiveLines
-          ? entries.filter(({ state }) => !state?.convergence?.isDone)
-          : entries
-      const linesOf = (entry: Entry) =>
-        this.#linesOf(entry).map(
-          (line, at) => `${(at === 0 ? entry.step.spec.Name : '').padEnd(width)}  ${line}`,
-        )
-      return this.#live.render(visible.slice(0, maxLiveLines).flatMap(linesOf))
-    }
-
-    const isOver = entries.every(isSettled)
-    for (const entry of entries) {
-      const text = `${entry.step.spec.Name}: ${this.#linesOf(entry).join('; ')}`
-      // A crash loop passes through the same states again and again. Only the outcome is repeated.
-      const stateKey = entry.canaryLines.length === 0 ? entry.state?.key : undefined
-      const key = stateKey ? `${entry.step.spec.Name}: ${stateKey}` : repetitionKey(text)
-      const isPrinted = isOver ? text === entry.printedText : this.#printed.has(key)
-      if (isPrinted) continue
-      this.#session.io.out(`${text}\n`)
-      this.#printed.add(key)
-      entry.printedText = text
-    }
-  }
-
-  #linesOf(entry: Entry): readonly string[] {
-    const isOnTrial = entry.canaryLines.length > 0 && !entry.state?.failure
-    return isOnTrial ? entry.canaryLines : [this.#textOf(entry)]
-  }
-
-  #textOf({ step, state, submittedMs, blockedBy }: Entry): string {
-    if (blockedBy !== null) return `skipped, because ${blockedBy} is not ready`
-    if (submittedMs !== null) return state?.text ?? 'submitted'
-    const awaited = step.dependencies.filter((each) => this.#check(each) !== 'met')
-    if (awaited.length === 0) return 'submitting'
-    return `waiting for ${[...new Set(awaited.map(({ service }) => service))].join(', ')}`
-  }
-
-  #warn(text: string): void {
-    if (this.#live === null) this.#session.io.err(`warning: ${text}\n`)
-    else this.#live.printLine(`warning: ${text}`)
-  }
-
-  /** Names the services whose update has succeeded, for a deploy that fails. */
-  #warnOfUpdated(entries: readonly Entry[]): void {
-    const names = entries
-      .filter((it) => isServiceUpdate(it) && it.submittedMs !== null && !it.state?.failure)
-      .map(({ step }) => step.spec.Name)
-    if (names.length === 0) return
-    this.#session.io.err(
-      `warning: the new version stays in ${names.join(', ')}; to undo that, run \`meshctl stack rollback ${this.#stack}\` before the next deploy\n`,
-    )
-  }
-
-  /**
-   * Warns of the skipped services, and throws the first failure after printing the others. The
-   * failure of a service that others need only optionally still fails the command.
-   */
-  async #failIfIncomplete(entries: readonly Entry[]): Promise<void> {
-    for (const { step, blockedBy } of entries) {
-      if (blockedBy !== null) {
-        this.#session.io.err(
-          `warning: ${step.spec.Name} was not ${step.action === 'create' ? 'created' : 'updated'}, because it depends on ${blockedBy}\n`,
-        )
+    for (const { id, step, wait } of entries) {
+      const service = services.find(({ ID }) => ID === id)
+      if (service === undefined) {
+        const what = `service ${step.spec.Name} was removed during the deployment`
+        wait.fail('removed', new CommandError(exitCodes.notFound, { what }))
+        continue
       }
+      await wait.observe({
+        service,
+        tasks: tasksByService.get(id) ?? [],
+        current: currentByService.get(id) ?? [],
+      })
+    }
+  }
+
+  #rowOf(entry: Entry): RolloutRow {
+    const { step, wait, blockedBy } = entry
+    const unmet = isPending(entry)
+      ? step.dependencies.filter((it) => this.#check(it) !== 'met')
+      : []
+    const awaited = [...new Set(unmet.map(({ service }) => service))]
+    return { name: step.spec.Name, wait, blockedBy, awaited }
+  }
+
+  /** Names the services that a failed deploy has updated, and the services that it has skipped. */
+  #warnOfPartialDeploy(entries: readonly Entry[]): void {
+    const { io } = this.#session
+    const updated = entries
+      .filter((it) => isServiceUpdate(it) && isWatched(it))
+      .map(({ step }) => step.spec.Name)
+    if (updated.length > 0) {
+      io.err(
+        `warning: the new version stays in ${updated.join(', ')}; to undo that, run \`meshctl stack rollback ${this.#stack}\` before the next deploy\n`,
+      )
     }
 
-    const failures: CommandError[] = []
-    for (const { state, release } of entries) {
-      if (state?.failure) failures.push(await release.explain(state.failure))
+    for (const { step, blockedBy } of entries) {
+      if (blockedBy === null) continue
+      const action = step.action === 'create' ? 'created' : 'updated'
+      io.err(`warning: ${step.spec.Name} was not ${action}, because it depends on ${blockedBy}\n`)
     }
-    const [first, ...others] = failures
-    for (const other of others) this.#session.io.err(formatError(other))
-    if (first !== undefined) throw first
   }
 
   #interrupted(entries: readonly Entry[]): CommandError {
@@ -411,33 +336,31 @@ class Rollout {
   }
 }
 
-/** Evaluates a submitted service after a poll. */
-async function judge(
-  { step, service, release }: Entry,
-  tasks: readonly ApiTask[] = [],
-  current: readonly ApiTask[] = [],
-): Promise<StackServiceState> {
-  const { Name } = step.spec
-  if (service === null) {
-    const what = `service ${Name} was removed during the deployment`
-    return failedState('removed', new CommandError(exitCodes.notFound, { what }))
-  }
-
-  await release.observe(service, tasks)
-  const { fate } = release
-  if (fate === 'replaced') return failedState('replaced by a later deploy', replacedError(Name))
-
-  // A repeated deploy changes nothing while the update of the first attempt goes on, but shares its outcome.
-  const isUnchanged = step.action === 'keep' && fate === 'current'
-  return stateOf(service, tasks, current, isUnchanged ? 'none' : 'update')
+/** Whether a task of the current spec, or of a job's awaited run, has been started, healthy or not. */
+function hasStarted(state: ServiceState | null): boolean {
+  if (state === null) return false
+  const { tasks, current, convergence, job } = state
+  const upToDate = new Set(current.map(({ ID }) => ID))
+  const own = tasks.filter(({ ID, JobIteration }) =>
+    job?.run ? JobIteration?.Index === job.run.JobIteration.Index : upToDate.has(ID),
+  )
+  const starting = taskStates.indexOf('starting')
+  return (
+    convergence.isDone || own.some(({ Status }) => taskStates.indexOf(Status.State) >= starting)
+  )
 }
 
 /** Whether the deploy changes a long-running service that already exists. */
 const isServiceUpdate = ({ step }: Entry): boolean =>
   step.action === 'update' && !isJob(step.spec.Mode)
 
-const isPending = ({ submittedMs, blockedBy }: Entry): boolean =>
-  submittedMs === null && blockedBy === null
+const isPending = ({ wait, blockedBy }: Entry): boolean => wait === null && blockedBy === null
 
-const isSettled = ({ blockedBy, state, timer }: Entry): boolean =>
-  blockedBy !== null || Boolean(state?.failure) || timer?.isStable === true
+/** Whether a service is submitted, and has not failed. */
+const isWatched = (entry: Entry): entry is SubmittedEntry => entry.wait?.failure === null
+
+const isSettled = ({ wait, blockedBy }: Entry): boolean =>
+  blockedBy !== null || wait?.isSettled === true
+
+const waitsOf = (entries: readonly Entry[]): ServiceWait[] =>
+  entries.flatMap(({ wait }) => wait ?? [])

@@ -155,6 +155,21 @@ test('a refused deploy names the service, the field and the cure, and changes no
   }
 })
 
+test("a releaser's deploy says why a task is pending", async () => {
+  await using cluster = await start()
+  const picky =
+    '  db: { image: "shop:1", deploy: { placement: { constraints: [node.labels.a==b] } } }'
+  const input = shop.replace('services:', `services:\n${picky}`)
+  cluster.mesh.pendingServices.set('shop_db', 'no suitable node')
+  await cluster.asAdmin(() => cluster.passes(() => cluster.deploy(input)))
+
+  const command = 'stack deploy --timeout 3s -c - shop'.split(' ')
+  const options = { input, env: { KEY: 'first' }, hasVirtualTime: true }
+  const { code, out, err } = await cluster.meshctl(command, options)
+  assert.equal(code, 6, err)
+  assert.match(out, /shop_db: tasks are waiting for a node:\n \* .*node\.labels\.a==b.*\nhint: /)
+})
+
 test("no list has a neighbour's marker, and its objects look like missing objects", async () => {
   await using cluster = await start()
   const { api, asAdmin } = cluster

@@ -8,7 +8,8 @@ import { test } from 'node:test'
 import { listObjects } from '#api/server/lookup.ts'
 import type { ApiService, ApiTask } from '#model/responses/objects.ts'
 import { MeshClient } from '#clients/api-client/mesh-client.ts'
-import { describeLastState, stateOf } from '#clients/meshctl/stack/service-state.ts'
+import { convergenceOf } from '#clients/meshctl/rollout/convergence.ts'
+import { describeLastState } from '#clients/meshctl/stack/service-state.ts'
 import { deleteChange } from '#model/catalog-object.ts'
 import { tasksOfService } from '#model/task.ts'
 import type { Service } from '#model/docker.ts'
@@ -61,7 +62,8 @@ test('a timeout between two attempts has the error of the failed task', () => {
     { ID: 'b', DesiredState: 'running', Status: { State: 'preparing' } },
   ].map((task) => ({ ...task, Slot: 1, NodeID: 'n' }) as ApiTask)
   const service = { Spec: { Name: 'web', TaskTemplate: {} } } as ApiService
-  const state = stateOf(service, tasks, tasks, 'update')
+  const convergence = convergenceOf(service, tasks, tasks, 'update')
+  const state = { service, tasks, current: tasks, convergence }
   assert.equal(describeLastState(state), '0/1 running: "no such path"')
 })
 
@@ -408,7 +410,7 @@ const failureOf = (State: string, upToDate: string[]) => {
     UpdateStatus: { State: 'paused', Message: '' },
   } as ApiService
   const task = { ID: 't', Slot: 1, DesiredState: 'shutdown', Status: { State } } as ApiTask
-  return stateOf(service, [task], upToDate.includes(task.ID) ? [task] : [], 'none').failure
+  return convergenceOf(service, [task], upToDate.includes(task.ID) ? [task] : [], 'none').failure
 }
 
 test('a paused update is no failure if every task of the new spec has completed', () => {

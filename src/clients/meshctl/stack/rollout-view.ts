@@ -1,0 +1,138 @@
+// What `stack deploy` prints while it waits: one line for each service.
+import { oneLine } from '#mesh/base/mesh-error.ts'
+import { LiveLines } from '../output/progress-view.ts'
+import { repetitionKey } from '../output/progress.ts'
+import { errorsOf } from '../rollout/convergence.ts'
+import { isUnplaced, type ServiceWait } from '../rollout/service-wait.ts'
+import type { WaitOptions } from '../rollout/wait.ts'
+import { CommandError, exitCodes } from '../session/command-error.ts'
+import type { CliIo } from '../session/session.ts'
+import { describeLastState, hasUnusualError, statusOf } from './service-state.ts'
+
+const maxLiveLines = 20
+
+/** One service of the stack. */
+export interface RolloutRow {
+  readonly name: string
+  /** Null until the service is submitted. */
+  readonly wait: ServiceWait | null
+  /** The dependency whose failure kept the service from being submitted. */
+  readonly blockedBy: string | null
+  /** The dependencies that a service waits for before it is submitted. */
+  readonly awaited: readonly string[]
+}
+
+/** Redraws the lines of the services on a terminal, and otherwise prints each line that is new. */
+export class StackWaitView {
+  readonly #io: CliIo
+  readonly #isQuiet: boolean
+  readonly #live: LiveLines | null
+  readonly #printedKeys = new Set<string>()
+  readonly #lastTextByName = new Map<string, string>()
+  /** For each wait, the `pendingErrorsOf` that the scheduler was last asked about. */
+  readonly #explained = new Map<ServiceWait, string>()
+
+  constructor(io: CliIo, { isQuiet }: WaitOptions) {
+    this.#io = io
+    this.#isQuiet = isQuiet
+    this.#live = io.isTerminal && !isQuiet ? new LiveLines(io) : null
+  }
+
+  /** Shows the result of one poll. `isOver` says that all services have settled. */
+  async show(rows: readonly RolloutRow[], isOver: boolean): Promise<void> {
+    if (this.#live !== null) this.#live.render(liveLinesOf(rows))
+    else if (!this.#isQuiet) for (const row of rows) this.#printIfNew(row, isOver)
+    await this.#explainNext(rows)
+  }
+
+  #printIfNew(row: RolloutRow, isOver: boolean): void {
+    const { name, wait } = row
+    const text = `${name}: ${linesOf(row).join('; ')}`
+
+    // A crash loop passes through the same states again and again. Only the outcome is repeated.
+    const stateKey = wait?.canaryLines.length === 0 ? statusOf(wait).key : undefined
+    const key = stateKey ? `${name}: ${stateKey}` : repetitionKey(text)
+    const isPrinted = isOver ? text === this.#lastTextByName.get(name) : this.#printedKeys.has(key)
+    if (isPrinted) return
+
+    this.#io.out(`${text}\n`)
+    this.#printedKeys.add(key)
+    this.#lastTextByName.set(name, text)
+  }
+
+  /**
+   * Prints why the tasks of one service are pending. The scheduler is asked only when the errors of
+   * those tasks have changed, and at most once in a poll, because a stack may have hundreds of services.
+   */
+  async #explainNext(rows: readonly RolloutRow[]): Promise<void> {
+    for (const { name, wait } of rows) {
+      if (wait === null || wait.failure !== null || !wait.hasPendingTasks) continue
+      const errors = pendingErrorsOf(wait)
+      if (errors === '' || errors === this.#explained.get(wait)) continue
+      this.#explained.set(wait, errors)
+
+      // The service's own line has the error already, so a missing answer must not end the deploy.
+      const [heading, ...reasons] = await wait.explainPending().catch(() => [])
+      if (heading !== undefined && !this.#isQuiet) {
+        for (const line of [`${name}: ${heading}`, ...reasons]) this.printLine(oneLine(line))
+      }
+      return
+    }
+  }
+
+  /** Prints a permanent line. */
+  printLine(line: string): void {
+    if (this.#live === null) this.#io.out(`${line}\n`)
+    else this.#live.printLine(line)
+  }
+
+  /** Prints a warning without breaking the lines that are redrawn. */
+  warn(text: string): void {
+    if (this.#live === null) this.#io.err(`warning: ${text}\n`)
+    else this.#live.printLine(`warning: ${text}`)
+  }
+
+  end(): void {
+    this.#live?.end()
+  }
+
+  /** Returns the error for the timeout of one service. */
+  timeoutError(name: string, wait: ServiceWait, timeoutMs: number): CommandError {
+    const isExplained = this.#explained.get(wait) === pendingErrorsOf(wait)
+    return new CommandError(exitCodes.notConverged, {
+      what: `service ${name} did not converge within ${timeoutMs / 1000} s`,
+      why: wait.canaryLines[0] ?? describeLastState(wait.state),
+      hint: (isExplained && wait.explanation.Hint) || `meshctl service ps --no-trunc ${name}`,
+    })
+  }
+}
+
+/** Joins the scheduler's errors for the tasks without a node. Empty if it has refused no task. */
+function pendingErrorsOf({ convergence }: ServiceWait): string {
+  const refused = convergence?.progress.tasks.filter((it) => isUnplaced(it) && hasUnusualError(it))
+  return errorsOf(refused).join('\n')
+}
+
+/** Lays out the lines for a terminal. A large stack shows only the services that are not done. */
+function liveLinesOf(rows: readonly RolloutRow[]): string[] {
+  const width = Math.max(...rows.map(({ name }) => name.length))
+  const visible = rows.length > maxLiveLines ? rows.filter((row) => !isDone(row)) : rows
+  return visible
+    .slice(0, maxLiveLines)
+    .flatMap((row) =>
+      linesOf(row).map((line, at) => `${(at === 0 ? row.name : '').padEnd(width)}  ${line}`),
+    )
+}
+
+/** Whether the tasks of a service are done, and its line says nothing else. */
+const isDone = ({ wait }: RolloutRow): boolean =>
+  wait?.convergence?.isDone === true && (wait.failure === null || wait.failure.kind === 'tasks')
+
+function linesOf({ wait, blockedBy, awaited }: RolloutRow): readonly string[] {
+  if (blockedBy !== null) return [`skipped, because ${blockedBy} is not ready`]
+  if (wait === null) {
+    return [awaited.length === 0 ? 'submitting' : `waiting for ${awaited.join(', ')}`]
+  }
+  const isOnTrial = wait.canaryLines.length > 0 && wait.failure === null
+  return isOnTrial ? wait.canaryLines : [statusOf(wait).text]
+}
