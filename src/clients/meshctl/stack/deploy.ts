@@ -73,11 +73,12 @@ export async function deployStack(
     built,
   )
 
-  const state: DeployedState = { services, networks, data, isConfined: Role === 'releaser' }
+  const isConfined = Role === 'releaser'
+  const state: DeployedState = { services, networks, data, isConfined }
   const diagnostics = new Diagnostics()
   const stack = await withExposedPorts(session, pinned, isDryRun, diagnostics)
   const plan = orFail(io, diagnostics, planDeployment(stack, state, { prunes }, diagnostics))
-  await validatePlan(session, plan, prunes)
+  await validatePlan(session, plan, { prunes, isConfined })
 
   if (!prunes) {
     for (const { Spec } of plan.orphans) {

@@ -15,7 +15,7 @@ import { orFail } from './stack-files.ts'
 export async function validatePlan(
   { client, io }: Session,
   plan: StackPlan,
-  prunes: boolean,
+  { prunes, isConfined }: { readonly prunes: boolean; readonly isConfined: boolean },
 ): Promise<void> {
   const diagnostics = new Diagnostics()
   const report = (error: unknown, locate: (what: string) => SourcePosition): void => {
@@ -26,7 +26,8 @@ export async function validatePlan(
     diagnostics.error(locate(what), [what, why, hint].filter(Boolean).join('; '))
   }
 
-  for (const { spec, at } of plan.networks) {
+  // A releaser may neither create nor validate a network. The API refuses the service that joins it.
+  for (const { spec, at } of isConfined ? [] : plan.networks) {
     if (spec !== null) {
       await client
         .call('POST /mesh/networks/validate', { body: { ...spec, Driver: 'overlay' } })

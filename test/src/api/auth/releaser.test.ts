@@ -155,6 +155,15 @@ test('a refused deploy names the service, the field and the cure, and changes no
   }
 })
 
+test('a file with a new network gets one error, which names the service', async () => {
+  await using cluster = await start()
+  const joined = shop.replace('    secrets:', '    networks: [default, back]\n    secrets:')
+  const { code, err } = await cluster.deploy(`${joined}networks: { back: {} }`)
+  const errors = err.match(/^error: .*/gm) ?? []
+  assert.deepEqual([code, errors.length], [1, 1], err)
+  assert.match(err, /a releaser cannot change Networks.shop_back of service shop_web/)
+})
+
 test("a releaser's deploy says why a task is pending", async () => {
   await using cluster = await start()
   const picky =
