@@ -2,13 +2,14 @@
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { typedBody } from '#model/catalog-object.ts'
 import { listOf } from '#model/formats/words.ts'
+import { deployNumberOf, lastDeployOf } from '#model/deploy-mark.ts'
 import type { Service, ServiceSpec } from '#model/docker.ts'
 import { repositoryOf } from '#model/formats/image-reference.ts'
 import { changedFixedFields, withFreeFields } from '#model/cluster/free-fields.ts'
 import { findNodeControl } from '#model/host-access.ts'
 import { findPushedImage } from '#model/images/image.ts'
 import { isJob } from '#model/jobs/job.ts'
-import { rollbackSpecOf } from '#model/service.ts'
+import { deployLabel, namespaceLabel, rollbackSpecOf } from '#model/service.ts'
 import { releaserRefusal, type ReleaserScope } from '../server/releaser-scope.ts'
 import { listObjects, type Stored } from '../server/lookup.ts'
 import { viewOfDraft, withDefaultMode, type ServiceDraft } from './service-draft.ts'
@@ -41,6 +42,7 @@ export function confineSpec(
   checkFixedFields(comparable(stored), wanted)
   checkDigest(catalog, scope, stored, wanted)
   checkGracePeriod(stored, wanted)
+  checkDeployMark(scope, stored, wanted)
 
   // `draftUpdate` takes a spec with the implied `Runtime` for a client's write-back.
   const copy = withFreeFields(stored, wanted)
@@ -94,6 +96,21 @@ function checkGracePeriod(stored: ServiceSpec, wanted: ServiceSpec): void {
   throw releaserRefusal(
     `raise StopGracePeriod of service ${stored.Name} above an hour`,
     'its tasks could run for that long after they were replaced',
+  )
+}
+
+/** Refuses a mark that skips numbers. After the largest readable mark, no later deploy could be rolled back. */
+function checkDeployMark(scope: ReleaserScope, stored: ServiceSpec, wanted: ServiceSpec): void {
+  const stack = stored.Labels?.[namespaceLabel]
+  const members = scope.services
+    .map(({ body }) => body)
+    .filter(({ Spec }) => Spec.Labels?.[namespaceLabel] === stack)
+  const next = lastDeployOf(members) + 1
+  if (deployNumberOf(wanted) <= next) return
+  throw releaserRefusal(
+    `raise the label ${deployLabel} of service ${stored.Name} above ${next}`,
+    '`stack rollback` finds the last deploy of a stack by that number',
+    'leave the label to `meshctl stack deploy`, and deploy again',
   )
 }
 

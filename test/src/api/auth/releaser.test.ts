@@ -14,7 +14,7 @@ import { test } from 'node:test'
 import { parse } from 'yaml'
 import { newObject, updateChange } from '#model/catalog-object.ts'
 import { latestUsersOf, renewalCommand } from '#model/cluster/user.ts'
-import { namespaceLabel, serviceByName } from '#model/service.ts'
+import { deployLabel, namespaceLabel, serviceByName } from '#model/service.ts'
 import { tasksOfService } from '#model/task.ts'
 import { startImageCluster } from '#test/support/images/image-cluster.ts'
 import { blobOf, pushTestImage, testImage } from '#test/support/images/test-image.ts'
@@ -162,6 +162,30 @@ test('a file with a new network gets one error, which names the service', async 
   const errors = err.match(/^error: .*/gm) ?? []
   assert.deepEqual([code, errors.length], [1, 1], err)
   assert.match(err, /a releaser cannot change Networks.shop_back of service shop_web/)
+})
+
+test('a deploy mark cannot skip numbers, so the next deploy can be rolled back', async () => {
+  await using cluster = await start()
+  const { run, deploy, passes, isRefused, service } = cluster
+  const mark = (name: string, number: string) => () =>
+    run(`service update --detach --label-add ${deployLabel}=${number} ${name}`)
+
+  // The number of another stack does not count, and the number of another own service does.
+  await cluster.asAdmin(() => passes(mark('shop_admin_web', '7')))
+  for (const number of ['3', '9'.repeat(15)]) {
+    await isRefused(
+      mark('shop_web', number),
+      /cannot raise the label .* of service shop_web above 2/,
+    )
+  }
+  await passes(mark('shop_worker', '2'))
+  await passes(mark('shop_web', '3'))
+
+  await passes(() => deploy(shop, { VERSION: '2' }))
+  await passes(() => run('stack rollback --detach shop'))
+  for (const name of ['shop_web', 'shop_worker']) {
+    assert.deepEqual(service(name).template.env, ['VERSION=1'])
+  }
 })
 
 test("a releaser's deploy says why a task is pending", async () => {
