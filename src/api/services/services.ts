@@ -269,11 +269,11 @@ export const renewRegistryAuth: ApiHandler<'POST /services/{}/registry-auth'> = 
 
 /**
  * Whether the query has `rollback=previous`. The body of a rollback request is ignored, since
- * clients send the current spec in it.
+ * clients send the current spec in it. The docker CLI 29 marks an update with `rollback=none`.
  */
 function isRollbackRequest(query: URLSearchParams): boolean {
-  const value = query.get('rollback') ?? ''
-  if (value === '' || value === 'previous') return value === 'previous'
+  const value = query.get('rollback') || 'none'
+  if (value === 'none' || value === 'previous') return value === 'previous'
   throw badRequest(`unrecognized Rollback option ${value}`, undefined, 'use rollback=previous')
 }
 

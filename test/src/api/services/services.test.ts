@@ -118,6 +118,16 @@ test('an update saves the previous spec, and each rollback swaps the two', async
   }
 })
 
+test('stores an update that has rollback=none, as the docker CLI 29 sends it', async () => {
+  await using server = await startApi()
+  await create(server, webSpec)
+  for (const [at, query] of ['&registryAuthFrom=spec&rollback=none', '&rollback='].entries()) {
+    const Labels = { release: String(at) }
+    const { Spec, UpdateStatus } = await update(server, { Labels }, query)
+    assert.deepEqual([Spec.Labels, UpdateStatus], [Labels, undefined])
+  }
+})
+
 test('a rollback reclaims its ports, and fails while another service has them', async () => {
   await using server = await startApi()
   await create(server, webSpec)
