@@ -1,6 +1,6 @@
 // Turns the body of `POST /networks/create` into the network to store.
 import * as z from 'zod'
-import { parseIpRange } from '#mesh/base/ip-address.ts'
+import { canonicalIp, parseIpRange } from '#mesh/base/ip-address.ts'
 import {
   formatIpv4,
   formatIpv4Block,
@@ -87,6 +87,7 @@ export function parseNetworkRequest(body: unknown): NetworkRequest {
   const { CheckDuplicate: _always, Scope: _swarm, ConfigOnly: _never, ...submitted } = request
   if ((request.Driver || 'overlay') !== 'overlay') {
     if (request.Ingress) throw badRequest('only an overlay network can be the ingress network')
+    for (const config of request.IPAM?.Config ?? []) checkNotation(config)
     return { spec: submitted, warnings: dropped }
   }
 
@@ -109,6 +110,25 @@ function checkName(Name: string): void {
         ? engineError(`network with name ${Name} already exists`, 409)
         : engineError(`operation is not permitted on predefined ${Name} network `, 403),
     )
+  }
+}
+
+/**
+ * Refuses an IPAM config with a malformed block or address. The docker CLI 29 parses them, and
+ * lists no network at all if one is malformed.
+ */
+function checkNotation({ Subnet, IPRange, Gateway, AuxiliaryAddresses = {} }: IpamConfig): void {
+  for (const [name, block] of Object.entries({ subnet: Subnet, 'ip-range': IPRange })) {
+    if (!block || (block.includes('/') && parseIpRange(block) !== null)) continue
+    throw badRequest(
+      `invalid ${name} ${block}`,
+      'it must be a CIDR, such as 10.20.0.0/24',
+    ).asInSwarm(ipamError(`invalid ${name} ${block}: invalid CIDR block notation`))
+  }
+
+  for (const host of [Gateway, ...Object.values(AuxiliaryAddresses)]) {
+    if (!host || canonicalIp(host) !== null) continue
+    throw badRequest(`invalid address ${host}`, 'it must be an IP address, such as 10.20.0.1')
   }
 }
 
@@ -213,7 +233,7 @@ function outsideError(name: string, value: string, subnet: string): SwarmError |
   return ipamError(`invalid ip-range ${value}: ${problem}`)
 }
 
-/** Validates an IPAM config, and returns it with its blocks in canonical form. */
+/** Validates an IPAM config, and returns it with its blocks and addresses in canonical form. */
 function checkConfig(config: IpamConfig): IpamConfig {
   const { Subnet = '', IPRange, Gateway, AuxiliaryAddresses = {} } = config
   const subnet = parseIpv4Block(Subnet)
@@ -241,12 +261,15 @@ function checkConfig(config: IpamConfig): IpamConfig {
     throw badRequest(`invalid ${name} ${value}`, 'it is the network or the broadcast address')
   }
 
-  for (const value of Object.values(AuxiliaryAddresses)) host('auxiliary address', value)
+  const auxiliary = Object.entries(AuxiliaryAddresses).map(
+    ([name, value]) => [name, host('auxiliary address', value)] as const,
+  )
   return {
     ...config,
     Subnet: formatIpv4Block(subnet),
     ...(IPRange !== undefined && { IPRange: formatIpv4Block(inside('IP range', IPRange)) }),
     ...(Gateway !== undefined && { Gateway: host('gateway', Gateway) }),
+    ...(auxiliary.length > 0 && { AuxiliaryAddresses: Object.fromEntries(auxiliary) }),
   }
 }
 

@@ -169,6 +169,11 @@ async function networks(side: Transcript): Promise<void> {
     'a range above the subnet': block({ IPRange: '192.168.8.0/23' }),
     'an invalid range': block({ IPRange: 'a' }),
     'an invalid gateway': block({ Gateway: 'a' }),
+    'a bridge with an invalid range': {
+      Driver: 'bridge',
+      Scope: 'swarm',
+      ...block({ IPRange: 'a' }),
+    },
     'a taken subnet': block({}),
   }
   for (const [name, fields] of Object.entries(invalid)) {

@@ -44,6 +44,24 @@ test("creates a network and returns it in Docker's form, by name, id and id pref
   assertError(await server.call('GET', '/networks/back?scope=local'), 404, /network back not found/)
 })
 
+test('stores no address that the docker CLI 29 cannot parse', async () => {
+  await using server = await startApi()
+  const Subnet = '10.7.0.0/24'
+  const ipam = (fields: object) => ({ IPAM: { Config: [{ Subnet, ...fields }] } })
+  const withPrefix = { AuxiliaryAddresses: { router: '10.7.0.3/24' } }
+  await addNetwork(server, 'back', undefined, ipam(withPrefix))
+  const { json } = await server.call('GET', '/networks/back')
+  assert.partialDeepStrictEqual(json, ipam({ AuxiliaryAddresses: { router: '10.7.0.3' } }))
+
+  const scoped = (fields: object) => ({ Driver: 'macvlan', Scope: 'swarm', ...ipam(fields) })
+  const malformed = [{ Subnet: '10.7.0.0' }, { IPRange: 'a/25' }, { Gateway: '10.7.0.1/24' }]
+  for (const fields of [...malformed, withPrefix]) {
+    assertError(await postNetwork(server, 'lan', undefined, scoped(fields)), 400, /invalid /)
+  }
+  const valid = { Subnet: 'fd00::/64', IPRange: '', Gateway: 'fd00::1' }
+  await addNetwork(server, 'lan', undefined, scoped(valid))
+})
+
 test("chooses /20s that avoid other networks and the nodes' own", async () => {
   await using server = await startApi()
   server.mesh.localSubnets = ['0.0.0.0/1', '10.232.200.0/24']
