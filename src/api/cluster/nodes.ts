@@ -18,7 +18,13 @@ import { volumesOf } from '#model/volumes/volume.ts'
 import { retryOnContention, type ApiContext, type ApiHandler } from '../server/api-context.ts'
 import { conflict } from '../server/api-error.ts'
 import { anyCase, decodeLeniently } from '../server/decode.ts'
-import { matchesFilter, matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'
+import {
+  matchesChoiceFilter,
+  matchesFilter,
+  matchesLabelFilter,
+  parseFilters,
+  type Filters,
+} from '../server/filters.ts'
 import { findObject, listObjects, type Stored } from '../server/lookup.ts'
 import { nodeState, renderNode } from '../server/render.ts'
 import { readJson } from '../server/request-body.ts'
@@ -73,8 +79,8 @@ function matchesFilters({ id, body }: Stored<Node>, filters: Filters): boolean {
   return (
     matchesFilter(filters, 'id', (prefix) => id.startsWith(prefix)) &&
     matchesFilter(filters, 'name', (prefix) => body.Description.Hostname.startsWith(prefix)) &&
-    matchesFilter(filters, 'role', (role) => role === body.Spec.Role) &&
-    matchesFilter(filters, 'membership', (membership) => membership === 'accepted') &&
+    matchesChoiceFilter(filters, 'role', body.Spec.Role) &&
+    matchesChoiceFilter(filters, 'membership', 'accepted') &&
     matchesLabelFilter(filters, 'label', body.Description.Engine.Labels ?? {}) &&
     matchesLabelFilter(filters, 'node.label', body.Spec.Labels ?? {})
   )

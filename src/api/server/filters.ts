@@ -10,13 +10,14 @@ import { engineError } from './swarm-errors.ts'
 export type Filters = ReadonlyMap<string, readonly string[]>
 
 /**
- * Parses `filters`. Clients send both `{"name":{"web":true}}` and `{"name":["web"]}`.
+ * Parses `filters`. Clients send both `{"name":{"web":true}}` and `{"name":["web"]}`. As in Go,
+ * null is an empty map or list.
  *
  * @throws ApiError 400 for malformed JSON, or for a key that is not in `allowedKeys`.
  */
 export function parseFilters(query: URLSearchParams, allowedKeys: readonly string[]): Filters {
   const text = query.get('filters') ?? ''
-  if (text === '') return new Map()
+  if (text === '' || text === 'null') return new Map()
   const parsed = parseJsonObject(text)
   if (parsed === null) {
     throw badRequest('invalid filters', 'expected a JSON object such as {"name":["web"]}')
@@ -41,10 +42,10 @@ export function formatFilters(filters: Filters): string {
 }
 
 function valuesOf(key: string, value: unknown): readonly string[] {
+  if (value === null) return []
   if (Array.isArray(value) && value.every((item) => typeof item === 'string')) return value
-  if (isJsonObject(value)) {
-    return Object.entries(value).flatMap(([name, isEnabled]) => (isEnabled === true ? [name] : []))
-  }
+  // Docker reads the object as a set, so `{"web":false}` also selects `web`.
+  if (isJsonObject(value)) return Object.keys(value)
   throw badRequest(`invalid filter '${key}'`, 'expected values such as ["web"] or {"web":true}')
 }
 
@@ -56,6 +57,15 @@ export function matchesFilter(
 ): boolean {
   const values = filters.get(key)
   return values === undefined || values.length === 0 || values.some(matches)
+}
+
+/**
+ * Whether one of the values of `key` names `choice`, such as a node's role. Swarm reads these
+ * values in any case, and skips an empty value.
+ */
+export function matchesChoiceFilter(filters: Filters, key: string, choice: string): boolean {
+  const values = (filters.get(key) ?? []).filter((value) => value !== '')
+  return values.length === 0 || values.some((value) => value.toLowerCase() === choice)
 }
 
 /**

@@ -120,10 +120,13 @@ export function sendError(request: Pick<RequestContext, 'res'>, error: ErrorBody
   writeJson<ErrorResponse>(request, error.status, renderError(error))
 }
 
-/** Reads a boolean query parameter as Docker does: all but a few values mean true. */
+/**
+ * Reads a boolean query parameter. Docker reads some parameters with Go's `ParseBool`, and others
+ * with a list of its own. A value is true unless one of the two reads it as false.
+ */
 export function queryFlag<Key extends string>(query: Query<Key>, name: NoInfer<Key>): boolean {
   const value = (query.get(name) ?? '').trim().toLowerCase()
-  return !['', '0', 'no', 'false', 'none'].includes(value)
+  return !['', '0', 'no', 'f', 'false', 'none'].includes(value)
 }
 
 /**

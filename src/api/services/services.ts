@@ -70,6 +70,7 @@ function matchesFilters({ id, body }: Stored<Service>, filters: Filters): boolea
     matchesFilter(filters, 'id', (prefix) => id.startsWith(prefix)) &&
     matchesFilter(filters, 'name', (prefix) => body.Spec.Name.startsWith(prefix)) &&
     matchesFilter(filters, 'mode', (value) => value === modeView(body.Spec.Mode).kind) &&
+    matchesFilter(filters, 'runtime', (runtime) => runtime === 'container') &&
     matchesLabelFilter(filters, 'label', body.Spec.Labels ?? {})
   )
 }

@@ -14,7 +14,13 @@ import { visibleTo } from '../server/releaser-scope.ts'
 import { findNode } from '../cluster/nodes.ts'
 import type { ApiHandler } from '../server/api-context.ts'
 import { hasStatus } from '../server/api-error.ts'
-import { matchesFilter, matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'
+import {
+  matchesChoiceFilter,
+  matchesFilter,
+  matchesLabelFilter,
+  parseFilters,
+  type Filters,
+} from '../server/filters.ts'
 import {
   findService,
   asStored,
@@ -130,7 +136,8 @@ function matchesFilters(task: Stored<Task>, filters: Filters, view: ClusterView)
     matchesFilter(filters, 'service', (service) => service === body.ServiceID) &&
     matchesFilter(filters, 'node', (node) => node === body.NodeID) &&
     matchesFilter(filters, 'name', (prefix) => taskName(task).startsWith(prefix)) &&
-    matchesFilter(filters, 'desired-state', (state) => state === visibleDesiredState(body)) &&
+    matchesChoiceFilter(filters, 'desired-state', visibleDesiredState(body)) &&
+    matchesFilter(filters, 'runtime', (runtime) => runtime === 'container') &&
     matchesFilter(filters, '_up-to-date', (value) => isTrue(value) === isUpToDate(task, view)) &&
     (!filters.has('label') || matchesLabelFilter(filters, 'label', labelsOf(body, view)))
   )

@@ -26,7 +26,9 @@ export interface RegistryLogin {
  * null if it is malformed.
  */
 export function parseRegistryAuth(auth: string): RegistryLogin | null {
-  const fields = parseJsonObject(decodeBase64(auth))
+  const json = decodeBase64(auth)
+  // Go reads null as an object without fields.
+  const fields = json.trim() === 'null' ? {} : parseJsonObject(json)
   if (fields === null) return null
   // The engine reads the names without regard to case.
   const given = Object.entries(fields).filter(([, value]) => Boolean(value))

@@ -361,12 +361,53 @@ async function swarm(side: Transcript): Promise<void> {
   }
 }
 
+/** Spellings of query parameters that Swarm accepts, whether or not a client uses them today. */
+async function parameters(side: Transcript): Promise<void> {
+  const one = { Mode: { Replicated: { Replicas: 1 } } }
+  await side.send('POST /services/create', idleService('listed', one, nowhere))
+  await settled(side, '/tasks?filters={"service":["listed"]}', /"State":"pending"/)
+  const count = async (path: string): Promise<void> => {
+    const { status, body } = await side.send<unknown[]>(`GET ${path}`)
+    side.record(`count ${path}`, body.length, status)
+  }
+
+  const choices = ['"role":["MANAGER"]', '"role":[""]', '"membership":["Accepted"]']
+  for (const filter of [...choices, '"name":null', '"id":{"-":false}']) {
+    await count(`/nodes?filters={${filter}}`)
+  }
+  await count('/nodes?filters=null')
+  for (const runtime of ['"runtime":["container"]', '"runtime":["plugin"]']) {
+    await count(`/services?filters={"name":["listed"],${runtime}}`)
+    await count(`/tasks?filters={"service":["listed"],${runtime}}`)
+  }
+  for (const state of ['RUNNING', 'Shutdown', '']) {
+    await count(`/tasks?filters={"service":["listed"],"desired-state":["${state}"]}`)
+  }
+
+  const path = '/services/listed'
+  for (const value of ['1', 't', 'True', '0', 'f', 'F', 'FALSE', '']) {
+    const { Spec } = (await side.send(`GET ${path}?insertDefaults=${value}`)).body
+    side.record(`insertDefaults=${value}`, 'UpdateConfig' in Spec)
+  }
+  await remove(side, path)
+
+  await side.send('POST /services/create', idleService('listed'))
+  const sources = ['', 'spec', 'previous-spec'].map((source) => `registryAuthFrom=${source}`)
+  for (const query of ['rollback=none', 'rollback=', ...sources]) {
+    const change = (spec: object): object => ({ ...spec, Labels: { query } })
+    await side.update(`update service: ${query}`, path, change, `&${query}`)
+    side.record(`labels after ${query}`, (await side.send(`GET ${path}`)).body.Spec['Labels'])
+  }
+  await remove(side, path)
+}
+
 /** The scenarios by title. */
 export const objectScenarios: Readonly<Record<string, ApiScenario>> = {
   'generated services': generatedServices,
   'services with their endpoints': wholeServices,
   jobs,
   tasks,
+  'query parameters': parameters,
   secrets: dataScenario('secret'),
   configs: dataScenario('config'),
   networks,

@@ -348,6 +348,30 @@ test('filters tasks by service, node, name and desired state', async () => {
   assert.equal((one.json as RenderedTask).ID, first?.ID)
 })
 
+test('reads every spelling of a filter that Swarm accepts', async () => {
+  await using server = await startApi()
+  await server.call('POST', '/services/create', {
+    ...webSpec,
+    Mode: { Replicated: { Replicas: 2 } },
+  })
+  const counts = {
+    '/nodes?filters=null': 3,
+    '/nodes?filters={"name":null}': 3,
+    '/nodes?filters={"name":{"n1":false}}': 1,
+    '/nodes?filters={"role":["MANAGER"],"membership":["Accepted"]}': 3,
+    '/nodes?filters={"role":[""]}': 3,
+    '/nodes?filters={"role":["","Worker"]}': 0,
+    '/tasks?filters={"desired-state":["RUNNING"],"runtime":["container"]}': 2,
+    '/tasks?filters={"runtime":["plugin"]}': 0,
+    '/services?filters={"runtime":["container"]}': 1,
+    '/services?filters={"runtime":["plugin"]}': 0,
+  }
+  for (const [path, count] of Object.entries(counts)) {
+    const { json, text } = await server.call('GET', path)
+    assert.equal((json as unknown[]).length, count, `${path}: ${text}`)
+  }
+})
+
 test('the swarm shows its join tokens and no other secret, and rotates one token at a time', async () => {
   await using server = await startApi()
   const read = async (): Promise<{
@@ -360,7 +384,7 @@ test('the swarm shows its join tokens and no other secret, and rotates one token
     return json as Awaited<ReturnType<typeof read>>
   }
   const before = await read()
-  const path = `/swarm/update?version=${before.Version.Index}&rotateWorkerToken=true`
+  const path = `/swarm/update?version=${before.Version.Index}&rotateWorkerToken=true&rotateManagerToken=F`
   const { status, text } = await server.call('POST', path, before.Spec)
   assert.equal(status, 200, text)
   const after = await read()

@@ -3,8 +3,10 @@ import { request } from 'node:http'
 import { test } from 'node:test'
 import type { StoredObject } from '#mesh/catalog/types.ts'
 import { EventJournal, type ClusterEvent } from '#api/recorders/journal.ts'
+import type { Caller } from '#api/server/deps.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
 import { webSpec } from '../service-spec.ts'
+import { userCallerOf } from '../user-caller.ts'
 
 interface Stream {
   /** Resolves with the next event. */
@@ -179,4 +181,18 @@ test('emits node events when the leader changes', async () => {
     { name: 'n2', 'leader.old': 'false', 'leader.new': 'true' },
   ])
   stream.close()
+})
+
+test('a reader cannot filter by the command of an exec, in any spelling of the filter', async () => {
+  const caller: Caller = { kind: 'local' }
+  await using server = await startApi({}, { caller })
+  Object.assign(caller, await userCallerOf(server, 'reader'))
+  const statusWith = async (event: object): Promise<number> => {
+    const filters = encodeURIComponent(JSON.stringify({ event }))
+    return (await server.call('GET', `/events?since=1&until=1&filters=${filters}`)).status
+  }
+  assert.equal(await statusWith(['exec_start']), 200)
+  for (const event of [['exec_start: a'], { 'exec_start: a': true }, { 'exec_start: a': false }]) {
+    assert.equal(await statusWith(event), 403, JSON.stringify(event))
+  }
 })

@@ -29,6 +29,7 @@ test('returns the header unchanged, treats empty credentials as none, and reject
   assert.equal(registryAuthOf(requestWith()), null)
   assert.equal(registryAuthOf(requestWith('')), null)
   assert.equal(registryAuthOf(requestWith(encode({}))), null)
+  assert.equal(registryAuthOf(requestWith(encode(null))), null)
   assert.equal(registryAuthOf(requestWith(encode({ username: '', password: '' }))), null)
   for (const bad of ['%%%', encode('text'), encode([1]), 'e30x', 'a'.repeat(70_000)]) {
     assert.throws(() => registryAuthOf(requestWith(bad)), /X-Registry-Auth/, bad.slice(0, 20))
