@@ -37,7 +37,7 @@ jobs:
           fetch-depth: 0
       # The container's root does not own the checkout.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      # Traefik and Compose come from conda-forge.
+      # Traefik, Compose and the newest docker CLI come from conda-forge.
       - uses: mamba-org/setup-micromamba@v2
         with:
           micromamba-binary-path: /usr/local/bin/micromamba

@@ -10,6 +10,7 @@ import { inRunnerNetwork } from './namespaces.ts'
 export async function condaProgram(
   name:
     | 'traefik'
+    | 'docker-cli'
     | 'docker-compose'
     | 'rclone'
     | 'restic'

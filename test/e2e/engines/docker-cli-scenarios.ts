@@ -1,11 +1,18 @@
 import assert from 'node:assert/strict'
 import { mkdtempSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { condaProgram } from '#test/support/conda-program.ts'
 import { runProgram } from '#test/support/daemon.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import type { EngineFixture, Machine } from '#test/support/docker/engine-fixture.ts'
-import { dockerOn, lines, ok, outputOf } from '#test/support/meshctl.ts'
-import { placedTasksOf, type Scenario, waitForNoContainers } from './scenario-context.ts'
+import { dockerOn, lines, ok, outputOf, runningTasks } from '#test/support/meshctl.ts'
+import {
+  placedTasksOf,
+  removeAndWait,
+  type Scenario,
+  timeoutMs,
+  waitForNoContainers,
+} from './scenario-context.ts'
 import { startLinesOf, chattyTask } from './log-scenarios.ts'
 
 const pagePort = 18_084
@@ -41,6 +48,44 @@ const worksOnFollower: Scenario = {
     assert.equal(kept.length, 3, listing)
     for (const slot of kept) assert.ok(slots.has(slot), startLines.join())
     await docker('service', 'rm', 'cli')
+  },
+}
+
+const servesNewestCli: Scenario = {
+  name: 'the newest docker CLI updates and rolls back a service, and parses every kind of object',
+  only: 'docker',
+  async run(fixture) {
+    const program = await condaProgram('docker-cli')
+    const { daemon } = await followerOf(fixture)
+    const docker = (line: string): Promise<string> =>
+      outputOf(runProgram(program, ['-H', `unix://${daemon.socketPath}`, ...line.split(' ')]), line)
+
+    await docker('network create --driver overlay newest')
+    const flags =
+      '--detach --no-resolve-image --stop-signal SIGKILL --network newest --dns 192.0.2.1'
+    await docker(`service create ${flags} --name newest busybox sleep 600`)
+    await waitFor(
+      'its task runs',
+      async () => (await runningTasks(daemon, 'newest')) === 1,
+      timeoutMs,
+    )
+    // This CLI fails on any address in a response that it cannot parse.
+    assert.match(await docker('network inspect --verbose newest'), /"EndpointIP": "\d/)
+    assert.match(await docker('network ls'), /newest +overlay/)
+    assert.match(await docker('service ps newest'), /newest\.1 /)
+    assert.match(await docker('service ls'), /newest +replicated/)
+    assert.match(await docker('node ls'), /n3 +Ready/)
+    assert.match(await docker('info'), /Swarm: active/)
+
+    const env = 'service inspect --format {{.Spec.TaskTemplate.ContainerSpec.Env}} newest'
+    await docker('service update --detach --env-add A=1 newest')
+    assert.equal(await docker(env), '[A=1]\n')
+    await docker('service rollback --detach newest')
+    assert.equal(await docker(env), '[]\n')
+
+    await removeAndWait(fixture, 'newest')
+    const isRemoved = async () => (await daemon.docker('network', 'rm', 'newest')).code === 0
+    await waitFor('its network is removed', isRemoved, timeoutMs)
   },
 }
 
@@ -158,6 +203,7 @@ const servesUsers: Scenario = {
 /** The real docker CLI against meshd's socket. */
 export const dockerCliScenarios: readonly Scenario[] = [
   worksOnFollower,
+  servesNewestCli,
   publishesPort,
   forwardsEngineCommands,
   servesUsers,

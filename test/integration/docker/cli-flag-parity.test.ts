@@ -110,7 +110,7 @@ const creations: readonly string[] = [
   '--mount type=bind,source=/a,target=/b,readonly,bind-propagation=rslave,consistency=cached',
   '--mount type=bind,src=.,dst=/b,bind-recursive=disabled --mount type=bind,src=/c,dst=/c,ro=false',
   '--mount type=bind,src=/a,dst=/b,ro,bind-propagation=rprivate,bind-recursive=readonly',
-  '--mount type=bind,src=/a,dst=/b,Readonly,bind-recursive=writable,bind-nonrecursive',
+  '--mount type=bind,src=/a,dst=/b,Readonly,bind-recursive=writable',
   '--mount type=volume,source=v,target=/v,volume-label=a=b,volume-driver=local,volume-nocopy',
   '--mount "type=volume","dst=/v","volume-opt=o=addr=1,rw",volume-subpath=in',
   '--mount target=/anonymous --mount type=tmpfs,target=/t,tmpfs-size=1m,tmpfs-mode=1770',

@@ -81,6 +81,16 @@ test('sets the fields of jobs, generic resources and swap', async () => {
   assert.match(err, /--max-concurrent can only be used with --mode replicated-job/)
 })
 
+test('accepts bind-nonrecursive, which the docker CLI 29 has dropped', async () => {
+  await using api = await RecordedApi.start()
+  const mount = ['--mount', 'type=bind,src=/a,dst=/b,bind-nonrecursive']
+  await meshctl(api.socketPath, ['service', 'create', '-d', '--no-resolve-image', ...mount, 'img'])
+  const Mounts = [{ BindOptions: { NonRecursive: true } }]
+  assert.partialDeepStrictEqual(api.posted[0]?.body, {
+    TaskTemplate: { ContainerSpec: { Mounts } },
+  })
+})
+
 test("finds the credentials of docker login by the image's registry", (t) => {
   assert.equal(registryOf('busybox'), 'https://index.docker.io/v1/')
   assert.equal(registryOf('me/app:1'), 'https://index.docker.io/v1/')
