@@ -180,10 +180,10 @@ export class ServiceWait {
 
   /** Whether tasks lack a node or are missing, and have had the time to be placed. */
   get hasPendingTasks(): boolean {
-    const progress = this.convergence?.progress
-    if (progress === undefined || progress.isDone || this.state?.job?.run === null) return false
+    const { convergence } = this
+    if (convergence === null || convergence.isDone) return false
     if (this.#session.io.nowMs() - this.startedMs < explainAfterMs) return false
-    const { tasks, desired } = progress
+    const { tasks, desired } = convergence.progress
     return tasks.some(isUnplaced) || tasks.length < desired || desired === 0
   }
 

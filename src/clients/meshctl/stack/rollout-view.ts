@@ -29,7 +29,7 @@ export class StackWaitView {
   readonly #live: LiveLines | null
   readonly #printedKeys = new Set<string>()
   readonly #lastTextByName = new Map<string, string>()
-  /** For each wait, the `pendingErrorsOf` that the scheduler was last asked about. */
+  /** For each wait, the `pendingStateOf` that the scheduler was last asked about. */
   readonly #explained = new Map<ServiceWait, string>()
 
   constructor(io: CliIo, { isQuiet }: WaitOptions) {
@@ -61,17 +61,17 @@ export class StackWaitView {
   }
 
   /**
-   * Prints why the tasks of one service are pending. The scheduler is asked only when the errors of
-   * those tasks have changed, and at most once in a poll, because a stack may have hundreds of services.
+   * Prints why the tasks of one service are pending. The scheduler is asked only when the state of
+   * those tasks has changed, and at most once in a poll, because a stack may have hundreds of services.
    */
   async #explainNext(rows: readonly RolloutRow[]): Promise<void> {
     for (const { name, wait } of rows) {
       if (wait === null || wait.failure !== null || !wait.hasPendingTasks) continue
-      const errors = pendingErrorsOf(wait)
-      if (errors === '' || errors === this.#explained.get(wait)) continue
-      this.#explained.set(wait, errors)
+      const state = pendingStateOf(wait)
+      if (state === '' || state === this.#explained.get(wait)) continue
+      this.#explained.set(wait, state)
 
-      // The service's own line has the error already, so a missing answer must not end the deploy.
+      // The explanation only adds to the service's own line, so a missing answer must not end the deploy.
       const [heading, ...reasons] = await wait.explainPending().catch(() => [])
       if (heading !== undefined && !this.#isQuiet) {
         for (const line of [`${name}: ${heading}`, ...reasons]) this.printLine(oneLine(line))
@@ -98,7 +98,7 @@ export class StackWaitView {
 
   /** Returns the error for the timeout of one service. */
   timeoutError(name: string, wait: ServiceWait, timeoutMs: number): CommandError {
-    const isExplained = this.#explained.get(wait) === pendingErrorsOf(wait)
+    const isExplained = this.#explained.get(wait) === pendingStateOf(wait)
     return new CommandError(exitCodes.notConverged, {
       what: `service ${name} did not converge within ${timeoutMs / 1000} s`,
       why: wait.canaryLines[0] ?? describeLastState(wait.state),
@@ -107,10 +107,14 @@ export class StackWaitView {
   }
 }
 
-/** Joins the scheduler's errors for the tasks without a node. Empty if it has refused no task. */
-function pendingErrorsOf({ convergence }: ServiceWait): string {
-  const refused = convergence?.progress.tasks.filter((it) => isUnplaced(it) && hasUnusualError(it))
-  return errorsOf(refused).join('\n')
+/**
+ * Returns a text that changes with the reason why tasks are pending: the scheduler's errors for the tasks
+ * without a node, or the lack of any task, as for a global job that fits no node. Otherwise it is empty.
+ */
+function pendingStateOf({ convergence }: ServiceWait): string {
+  const tasks = convergence?.progress.tasks
+  if (tasks?.length === 0) return 'no task'
+  return errorsOf(tasks?.filter((it) => isUnplaced(it) && hasUnusualError(it))).join('\n')
 }
 
 /** Lays out the lines for a terminal. A large stack shows only the services that are not done. */

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
 import { MeshClient } from '#clients/api-client/mesh-client.ts'
-import { updateChange } from '#model/catalog-object.ts'
+import { deleteChange, updateChange } from '#model/catalog-object.ts'
 import { tasksOf } from '#model/task.ts'
 import { startApi } from '#test/support/api-server.ts'
 import { meshctl, type FakeIoOptions } from '#test/support/fakes/fake-io.ts'
@@ -57,6 +57,27 @@ test('the timeout of a task that has got a node has no hint of the scheduler', a
   const { out, err } = await deploy([], { onOutput })
   assert.match(out, /tasks are waiting for a node/)
   assert.match(err, /why: 0\/1 running\ntry: meshctl service ps --no-trunc s_db\n/)
+})
+
+test('a deploy says why a global job has no task', async (t) => {
+  const { mesh, deploy } = await start(t, ['job'])
+  const job = { ...unplaceable, deploy: { ...unplaceable.deploy, mode: 'global-job' } }
+  // The orchestrator creates no task for a node that does not fit.
+  const onSleep = (): void => {
+    const changes = tasksOf(mesh.view().catalog).map(({ id }) => deleteChange('task', id, null))
+    if (changes.length > 0) mesh.apply(changes)
+  }
+
+  const { code, out, err } = await deploy([], {
+    input: JSON.stringify({ services: { job } }),
+    onSleep,
+  })
+  assert.equal(code, 6)
+  assert.match(
+    out,
+    /s_job: tasks are waiting for a node:\n \* 3 nodes: constraint node\.role==worker/,
+  )
+  assert.match(err, /\ntry: .*constraint/)
 })
 
 test('a poll asks about at most one pending service, and about each only once', async (t) => {
