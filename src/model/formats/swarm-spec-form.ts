@@ -1,5 +1,6 @@
 // The form in which Swarm returns a spec. It passes each spec through its Go types, which fill in
 // some fields and leave out empty ones (moby's api/types/swarm and daemon/cluster/convert).
+import { canonicalIp } from '#mesh/base/ip-address.ts'
 import { isJsonObject } from '#mesh/base/json.ts'
 
 /**
@@ -40,6 +41,9 @@ const text = orElse('')
 const number = orElse(0)
 const flag = orElse(false)
 
+/** From Docker 29 on, clients parse an address, and write it back in canonical form. */
+const address: Form = (value) => (typeof value === 'string' && canonicalIp(value)) || value
+
 const bindOptions: Form = (value) => {
   const isNonRecursive = isJsonObject(value) && value['NonRecursive'] === true
   return omitEmpty(struct(isNonRecursive ? { Propagation: orElse('rprivate') } : {})(value))
@@ -70,7 +74,7 @@ const container = struct({
   ),
   StopGracePeriod: pointer,
   Healthcheck: struct(),
-  DNSConfig: struct(),
+  DNSConfig: struct({ Nameservers: list(address) }),
   Secrets: list(struct({ File: file })),
   Configs: list(struct({ File: file, Runtime: struct() })),
   Isolation: orElse('default'),

@@ -4,6 +4,7 @@ import type { ServiceSpec, TaskSpec } from '#model/docker.ts'
 import type { ApiService } from '#model/responses/objects.ts'
 import type { ErrorResponse } from '#model/responses/system.ts'
 import { serviceByName } from '#model/service.ts'
+import { changedFixedFields } from '#model/cluster/free-fields.ts'
 import { isSameContainer } from '#model/task-spec.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
@@ -118,3 +119,18 @@ test("an error has exactly Swarm's message, and meshctl prints the advice", asyn
   assert.equal(code, 4, err)
   assert.match(err, /try: promote another node first/)
 })
+
+test('a DNS server that the docker CLI 29 writes back in canonical form is no change', () => {
+  const stored = withDnsServer('2001:DB8:0:0:0:0:0:53')
+  const written = withDnsServer('2001:db8::53')
+  assert.ok(isSameContainer(stored.TaskTemplate, written.TaskTemplate))
+  assert.deepEqual(changedFixedFields(stored, written), [])
+  assert.deepEqual(changedFixedFields(stored, withDnsServer('2001:db8::54')), [
+    'DNSConfig.Nameservers',
+  ])
+})
+
+function withDnsServer(address: string) {
+  const ContainerSpec = { Image: 'web:1', DNSConfig: { Nameservers: [address] } }
+  return { Name: 'web', TaskTemplate: { ContainerSpec }, Mode: { Replicated: { Replicas: 1 } } }
+}
