@@ -26,6 +26,12 @@ export async function addUser(session: Session, name: string, flags: AddFlags): 
   const { io, client } = session
   const seconds = Math.floor((parseGoDuration(flags.expiry, { allowDays: true }) ?? 0) / 1000)
   if (seconds < 1) throw invalidValue('--expiry', flags.expiry, 'write it as 90d or 12h')
+  if ((flags.role === 'releaser') !== (flags.stack !== undefined)) {
+    throw usageError(
+      'only a releaser is confined to stacks, and it needs at least one',
+      'use --role releaser together with --stack NAME',
+    )
+  }
 
   const directory = flags.output ?? name.replaceAll('/', '_')
   const [caPath, certPath, keyPath] = ['ca', 'cert', 'key'].map((file) =>

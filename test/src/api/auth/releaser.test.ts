@@ -428,7 +428,7 @@ test('user add warns of what a releaser cannot deploy, and only a releaser has s
 
   await isRefused(() => add('ci --role releaser --stack shop_admin'), /it has other stacks/)
   await isRefused(() => add('b --role releaser'), /--stack NAME/)
-  await isRefused(() => add('b --role deployer --stack shop'), /cannot be confined to a stack/)
+  await isRefused(() => add('b --role deployer --stack shop'), /only a releaser/)
 })
 
 test('user add warns of a site that could pose as another task on the bridge of its node', async () => {
