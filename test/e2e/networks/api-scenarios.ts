@@ -61,7 +61,10 @@ export const apiScenarios: readonly Scenario[] = [
         '{{range .Containers}}{{.IPv4Address}}{{end}} {{(index .Services "api-web").VIP}}'
       const inspected = await onNode('network', 'inspect', '-v', '-f', members, 'api-small')
       assert.equal(inspected.trim(), '10.201.0.2/29 10.201.0.4')
-      assert.match(await docker('service', 'inspect', '--pretty', 'api-web'), /Networks: api-small/)
+      // The CLI 29 prints the id instead of the name, also on a Swarm.
+      const id = (await docker('network', 'inspect', '-f', '{{.Id}}', 'api-small')).trim()
+      const pretty = await docker('service', 'inspect', '--pretty', 'api-web')
+      assert.match(pretty, new RegExp(`Networks: (?:api-small|${id}) `))
       assert.match(await failureOf(fixture, 'network', 'rm', 'api-small'), /in use by service/)
       assert.match(await failureOf(fixture, 'service', 'scale', 'api-web=9'), /too few free/)
 

@@ -52,9 +52,9 @@ describe('meshd and a Swarm on one Engine 28', { skip: swarmUnavailable() ?? fal
   /** The engine's newest API version, which is older than meshd's. */
   let engineVersion: string
   const docker = (line: string): Promise<string> => outputOf(daemon.docker(...line.split(' ')))
-  const listServices = (DOCKER_API_VERSION = engineVersion) =>
+  const listServices = () =>
     runProgram('docker', ['-H', `unix://${daemon.socketPath}`, 'service', 'ls'], {
-      env: { DOCKER_API_VERSION },
+      env: { DOCKER_API_VERSION: engineVersion },
     })
   const onBack = { task: { Networks: [{ Target: 'back' }] } }
 
@@ -166,7 +166,9 @@ describe('meshd and a Swarm on one Engine 28', { skip: swarmUnavailable() ?? fal
 
   test("a client may use the engine's API version, but no version that neither side has", async () => {
     assert.match(await outputOf(listServices()), / new /)
-    assert.match((await listServices('1.99')).stderr, new RegExp(`too new.* ${apiVersion}`))
+    // The CLI 29 cannot be made to send this version.
+    const tooNew = new SwarmApi(daemon.socketPath, '1.99').call('GET', '/services')
+    await assert.rejects(tooNew, new RegExp(`too new.* ${apiVersion}`))
   })
 
   test('the ports, tasks and networks stay when the Swarm is left', async () => {
