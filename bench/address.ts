@@ -111,7 +111,7 @@ async function measureHandovers(world: AddressLan): Promise<Result[]> {
     // Other settings replace the ingress, as another version does.
     async 'an upgrade'() {
       process.kill(holder.pid, 'SIGUSR2')
-      await restart('--ingress-engine', 'node')
+      await restart('--ingress-engine', 'epoll')
       await sleep(5000)
     },
   }

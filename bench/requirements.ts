@@ -48,7 +48,7 @@ const packages = {
 /** What no package provides, and how to get it. */
 const remedies = {
   root: 'run the benchmarks as root',
-  io_uring: 'allow io_uring in the kernel, or add --engines node',
+  io_uring: 'allow io_uring in the kernel, or add --engines epoll',
   micromamba: 'put micromamba on the PATH; it provides Traefik and an S3 server from conda-forge',
   'the git history': 'run `git fetch --unshallow` in a clone of the repository',
 } as const

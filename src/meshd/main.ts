@@ -1,7 +1,7 @@
 // Entry point of `meshd`: runs a subcommand and sets the exit code.
 
 import { CommanderError } from 'commander'
-import { isFault } from '#mesh/base/mesh-error.ts'
+import { isFault, MeshError } from '#mesh/base/mesh-error.ts'
 import { FsDisk } from '#mesh/storage/fs-disk.ts'
 import { diagnoseSwarmConflict } from './config/choose-runtime.ts'
 import { createDaemonProgram } from './config/command-line.ts'
@@ -13,6 +13,7 @@ import type { DevFlags } from './dev/dev-node.ts'
 import { exportSnapshot } from './export-snapshot.ts'
 import { explainFault } from './lifecycle/explain-fault.ts'
 import { trimMallocRegularly } from '#platform/kernel/malloc.ts'
+import { getSyscalls } from '#platform/kernel/syscalls.ts'
 import { releaseMemoryWhenIdle } from '#platform/runtime/idle-memory.ts'
 import { isJournalStream } from '#platform/runtime/log/logger.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
@@ -24,7 +25,7 @@ const exitDelayMs = 500
 const program = createDaemonProgram({
   up: runUp,
   snapshot: runSnapshot,
-  dev: async (flags: DevFlags) => (await import('./dev/run-dev.ts')).runDev(flags),
+  dev: runDev,
 })
 
 process.stdout.on('error', ({ code }: NodeJS.ErrnoException) => {
@@ -42,6 +43,7 @@ try {
 }
 
 async function runUp(flags: Record<string, unknown>): Promise<void> {
+  requireSupportedSystem()
   const prefersTextLog = process.stderr.isTTY || isJournalStream()
   const sources = await addConfigFile({ flags, env: process.env, prefersTextLog })
   const dataDir = parseDataDir(sources)
@@ -62,6 +64,22 @@ async function runUp(flags: Record<string, unknown>): Promise<void> {
     // A leftover timer or socket must not keep a stopped daemon alive.
     setTimeout(() => process.exit(), exitDelayMs).unref()
   }
+}
+
+async function runDev(flags: DevFlags): Promise<void> {
+  requireSupportedSystem()
+  await (await import('./dev/run-dev.ts')).runDev(flags)
+}
+
+/** @throws MeshError `daemon/unsupported-system` if the ingress cannot call the kernel here. */
+function requireSupportedSystem(): void {
+  const isLinux = process.platform === 'linux'
+  if (isLinux && getSyscalls() !== null) return
+
+  const reason = isLinux
+    ? 'the ingress needs node:ffi, which this Node lacks or has turned off'
+    : `the ingress needs Linux, and this is ${process.platform}`
+  throw new MeshError({ code: 'daemon/unsupported-system', reason })
 }
 
 async function runSnapshot(

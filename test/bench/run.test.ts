@@ -23,7 +23,7 @@ test('names every missing program and privilege of all chosen benchmarks at once
 
 test('a peer or an engine is required unless the command line leaves it out', () => {
   assert.equal(explain('ingress', 'caddy', 'io_uring')[0], 'ingress needs io_uring, caddy')
-  assert.deepEqual(explain('ingress --peers haproxy --engines node', 'caddy', 'io_uring'), [])
+  assert.deepEqual(explain('ingress --peers haproxy --engines epoll', 'caddy', 'io_uring'), [])
   assert.equal(explain('edge', 'haproxy', 'micromamba')[0], 'edge needs haproxy, micromamba')
 })
 

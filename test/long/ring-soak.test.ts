@@ -5,7 +5,6 @@ import { connect, type AddressInfo } from 'node:net'
 import { availableParallelism } from 'node:os'
 import { test } from 'node:test'
 import { SeededRandom } from '#mesh/base/random.ts'
-import { probeRing } from '#platform/kernel/uring/ring-probe.ts'
 import type { ListenerConfig } from '#wire/tables/route-table.ts'
 import { endpointOf, buildTable, taskAt } from '../src/ingress/test-routes.ts'
 import { roundTrip, freePort, TestTasks } from '../src/ingress/test-tasks.ts'
@@ -21,6 +20,7 @@ import {
   TruncatedError,
 } from '../support/load/chaos-clients.ts'
 import { MachineLoad } from '../support/load/process-cost.ts'
+import { testEngine } from '#test/support/io/test-loop.ts'
 
 // Overloads two real ingress processes with TCP and HTTP clients while routes change and processes
 // and workers crash. Only a crash may fail a client, and nothing may leak.
@@ -317,36 +317,32 @@ async function serve(tasks: TestTasks, web: Server, clients: BulkClients): Promi
   }
 }
 
-test(
-  `the io_uring engine loses no data and leaks nothing in ${seconds} s of load and crashes`,
-  { skip: probeRing() ?? false },
-  async (t) => {
-    using inspector = new RingInspector()
-    await using pair = await IngressPair.start(hosts, { engine: 'io_uring', workers })
-    const tasks = new TestTasks()
-    const web = createServer((request, response) => void request.pipe(response))
-    t.after(() => {
-      tasks.close()
-      web.close()
-      web.closeAllConnections()
-    })
-    await using bulk = await BulkClients.start()
-    const soak = new Soak(pair, inspector, await serve(tasks, web, bulk))
-    await soak.measureIdle()
-    let before: ResourceUsage[] = []
-    for (const { name, fault, maxGrowthBytes } of phases) {
-      const { summary, unexplained, cpuUse } = await soak.runPhase(fault)
-      web.closeAllConnections()
-      const after = await soak.measureIdle()
-      t.diagnostic(`${name}: ${summary}; then ${JSON.stringify(after)}`)
-      t.diagnostic(`${name}: ${describeCpuUse(cpuUse)}`)
-      assert.deepEqual(unexplained, [], name)
-      // A killed process uses no CPU until it has restarted.
-      if (fault === null) assertSaturated(cpuUse)
-      if (maxGrowthBytes !== null) assertNoLeak(before, after, maxGrowthBytes)
-      before = after
-    }
-    t.diagnostic(`a worker had up to ${soak.peakSlabs} slabs in use`)
-    assert.ok(soak.peakSlabs > 0, 'no slab was ever seen in use')
-  },
-)
+test(`the ${testEngine} engine loses no data and leaks nothing in ${seconds} s of load and crashes`, async (t) => {
+  using inspector = new RingInspector()
+  await using pair = await IngressPair.start(hosts, { engine: testEngine, workers })
+  const tasks = new TestTasks()
+  const web = createServer((request, response) => void request.pipe(response))
+  t.after(() => {
+    tasks.close()
+    web.close()
+    web.closeAllConnections()
+  })
+  await using bulk = await BulkClients.start()
+  const soak = new Soak(pair, inspector, await serve(tasks, web, bulk))
+  await soak.measureIdle()
+  let before: ResourceUsage[] = []
+  for (const { name, fault, maxGrowthBytes } of phases) {
+    const { summary, unexplained, cpuUse } = await soak.runPhase(fault)
+    web.closeAllConnections()
+    const after = await soak.measureIdle()
+    t.diagnostic(`${name}: ${summary}; then ${JSON.stringify(after)}`)
+    t.diagnostic(`${name}: ${describeCpuUse(cpuUse)}`)
+    assert.deepEqual(unexplained, [], name)
+    // A killed process uses no CPU until it has restarted.
+    if (fault === null) assertSaturated(cpuUse)
+    if (maxGrowthBytes !== null) assertNoLeak(before, after, maxGrowthBytes)
+    before = after
+  }
+  t.diagnostic(`a worker had up to ${soak.peakSlabs} slabs in use`)
+  assert.ok(soak.peakSlabs > 0, 'no slab was ever seen in use')
+})

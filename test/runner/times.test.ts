@@ -4,10 +4,10 @@ import { ciPlan, longPlan } from './plan.ts'
 import { mergeTimes, secondsByFile, secondsOfJob } from './times.ts'
 
 test('the files of a batch get their own time, and share the start-up', () => {
-  const job = { files: ['a', 'b'], variant: ' (node)' }
+  const job = { files: ['a', 'b'], variant: ' (epoll)' }
   assert.deepEqual(secondsByFile({ job, seconds: 10, rootSeconds: { a: 7, b: 1 } }), [
-    ['a (node)', 8],
-    ['b (node)', 2],
+    ['a (epoll)', 8],
+    ['b (epoll)', 2],
   ])
 })
 
@@ -17,9 +17,9 @@ test('a file with its own process gets the time of the process', () => {
 })
 
 test('any group of files has a time, in each variant', () => {
-  const times = { a: 1, b: 2, c: 4, 'a (node)': 8 }
+  const times = { a: 1, b: 2, c: 4, 'a (epoll)': 8 }
   assert.equal(secondsOfJob({ files: ['a', 'c'], variant: '' }, times), 5)
-  assert.equal(secondsOfJob({ files: ['a', 'b'], variant: ' (node)' }, times, 100), 108)
+  assert.equal(secondsOfJob({ files: ['a', 'b'], variant: ' (epoll)' }, times, 100), 108)
 })
 
 test('a recorded time stays unless the measurement differs by more than noise', () => {
@@ -37,8 +37,8 @@ test('a recorded time stays unless the measurement differs by more than noise', 
 })
 
 test('the times of a deleted file go', () => {
-  const recorded = { a: 1, 'a (node)': 2, b: 3, 'b (node)': 4 }
-  assert.deepEqual(mergeTimes(recorded, {}, ['a']), { a: 1, 'a (node)': 2 })
+  const recorded = { a: 1, 'a (epoll)': 2, b: 3, 'b (epoll)': 4 }
+  assert.deepEqual(mergeTimes(recorded, {}, ['a']), { a: 1, 'a (epoll)': 2 })
 })
 
 const isRaft = (file: string): boolean => file === 'test/sim/raft.test.ts'

@@ -43,7 +43,7 @@ import { descriptorChannelFd, type LaunchPlan } from '#wire/ingress-launch.ts'
 const tunDevice = '/dev/net/tun'
 /**
  * How many io_uring rings are created beyond one for each worker: one for the probe, and four for
- * the successors of failed workers. Later successors use Node's sockets.
+ * the successors of failed workers. Later successors use epoll.
  */
 const spareRings = 5
 const systemPaths = ['/usr', '/lib', '/lib64', '/nix/store', '/sys']

@@ -1,29 +1,20 @@
-import type { Loop } from '#platform/io/loop.ts'
-import type { DatagramLoop } from '../datagram/datagram-loop.ts'
+import { Sockets } from '#platform/kernel/sockets.ts'
+import { requireSyscalls } from '#platform/kernel/syscalls.ts'
 import type { BindProbe } from './bind-manager.ts'
 
 /** Returns the `BindProbe` that uses real sockets. It binds without SO_REUSEPORT. */
-export function createBindProbe(io: {
-  readonly loop: Loop
-  readonly datagrams: DatagramLoop
-}): BindProbe {
-  const { loop, datagrams } = io
-  return (address, result) => {
-    const spec = { ...address, reusePort: false }
-    const onFailed = (code: string): void => loop.defer(() => result.onFailed(code))
-    let close: () => void
-    const onBound = (): void => {
-      close()
-      loop.defer(result.onFree)
-    }
-    if (address.protocol === 'tcp') {
-      const acceptor = { onListening: onBound, onListenFailed: onFailed, onAccept: () => null }
-      const id = loop.listen(spec, acceptor)
-      close = () => loop.unlisten(id)
-    } else {
-      const socket = datagrams.bind(spec, { onBound, onFailed, onDatagram: () => {} })
-      close = () => socket.close()
-    }
-    return close
+export function createBindProbe(): BindProbe {
+  const sockets = new Sockets(requireSyscalls())
+  return ({ protocol, ...address }, result) => {
+    const opened =
+      protocol === 'tcp'
+        ? sockets.listen({ ...address, reusePort: false }, 1)
+        : sockets.bindUdp(address)
+    if ('fd' in opened) sockets.close(opened.fd)
+
+    const report = setImmediate(
+      'code' in opened ? () => result.onFailed(opened.code) : result.onFree,
+    )
+    return () => clearImmediate(report)
   }
 }

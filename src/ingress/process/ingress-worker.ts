@@ -97,7 +97,7 @@ export interface IngressWorkerDeps {
   readonly send: (message: FromWorker) => void
 }
 
-/** The reasons of a dial that got no TCP connection, on either engine. Overload causes none of them. */
+/** The reasons of a dial that got no TCP connection. Overload causes none of them. */
 const connectFailures: ReadonlySet<string> = new Set([
   connectionTimedOut,
   'refused' satisfies CloseCause,

@@ -82,7 +82,7 @@ export function wildcardOf(name: string): string {
 }
 
 /**
- * The size of a session ticket key. Both engines use this much, because `node:tls` takes no more.
+ * The size of a session ticket key. Nodes of all versions must agree on it.
  */
 const ticketKeyBytes = 48
 

@@ -52,9 +52,7 @@ import { WriteBudget } from './write-budget.ts'
  */
 const plaintext = new Uint8Array(128 * 1024)
 
-/**
- * `SecureChannels` for the `io_uring` engine: OpenSSL over memory BIOs, on the loop's connections.
- */
+/** Implements `SecureChannels` with OpenSSL over memory BIOs, on the loop's connections. */
 export class OpenSslChannels implements SecureChannels {
   readonly #loop: Loop
   readonly #clock: Clock
@@ -138,7 +136,7 @@ export class OpenSslChannels implements SecureChannels {
       if (reason !== closedByPeer) acceptor.onRefused(remote, `no handshake: ${reason}`)
     })
     channel?.adopt(conn, (bytes) =>
-      acceptor.onPreface?.(remote, bytes, () => this.#loop.detach?.(conn) ?? null),
+      acceptor.onPreface?.(remote, bytes, () => this.#loop.detach(conn)),
     )
     return channel
   }

@@ -12,7 +12,7 @@ import {
   type TlsProvider,
 } from './tls-codec.ts'
 
-/** Returns the `TlsProvider` of the `io_uring` engine. */
+/** Returns the `TlsProvider` that runs OpenSSL on the slabs of `loop`. */
 export const openSslProvider = (loop: Loop): TlsProvider => ({
   createAcceptor: (options) => {
     const context = new TlsServerContext(edgeTlsPolicy, options)
@@ -51,7 +51,6 @@ const maxChunkBytes = maxSlabPayloadBytes - 128
  * All sessions of a thread share their BIOs, so both are emptied before any other code runs.
  */
 class OpenSslCodec implements TlsCodec, TlsCodecState {
-  readonly backlogBytes = 0
   isEstablished = false
   readonly #loop: Loop
   readonly #session: TlsSession
@@ -118,18 +117,9 @@ class OpenSslCodec implements TlsCodec, TlsCodecState {
     if (this.error !== null) this.#loop.defer(() => this.#events.onProgress(this))
   }
 
-  afterInput(done: () => void): void {
-    done()
-  }
-
-  afterOutput(done: () => void): void {
-    done()
-  }
-
-  closeNotify(done: () => void): void {
+  closeNotify(): void {
     this.#session.shutdown()
     this.#flush()
-    done()
   }
 
   free(): void {

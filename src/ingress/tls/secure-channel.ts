@@ -56,8 +56,7 @@ export const handshakeRefusals = {
 
 /**
  * A mutual TLS 1.3 connection between two nodes of the cluster, whose peer has been verified
- * against the cluster's CA. A tunnel sees only bytes and an identity; each engine has its own
- * implementation.
+ * against the cluster's CA. A tunnel sees only bytes and an identity.
  */
 export interface SecureChannel {
   /** The size for the next write, so that what follows it waits only briefly. See `WriteBudget`. */

@@ -20,12 +20,10 @@ export const edgeTlsPolicy: TlsPolicy = {
     constants.SSL_OP_NO_COMPRESSION,
 }
 
-/** The cryptography of one TLS connection, without I/O. Methods take ownership of their slabs. */
+/** The cryptography of one TLS connection, without I/O. A method takes ownership of its slab, and emits all its output before it returns. */
 export interface TlsCodec {
   /** After a failed handshake: the peer's certificate in DER, if it did not pass the verification. */
   readonly refusedCertificate: Uint8Array | undefined
-  /** Plaintext that has been accepted, and has not come out as ciphertext yet. */
-  readonly backlogBytes: number
   /** The protocol that ALPN selected. */
   readonly protocol: string | null
   /**
@@ -37,15 +35,8 @@ export interface TlsCodec {
   start(): void
   decrypt(slab: Slab, offset: number, length: number): void
   encrypt(slab: Slab, offset: number, length: number): void
-  /** Calls `done` when all input has been decrypted, which may be at once. */
-  afterInput(done: () => void): void
-  /** Calls `done` when all output has been encrypted, which may be at once. */
-  afterOutput(done: () => void): void
-  /**
-   * Sends a close_notify alert as the last record, and calls `done` when all output has been
-   * encrypted.
-   */
-  closeNotify(done: () => void): void
+  /** Sends a close_notify alert as the last record. */
+  closeNotify(): void
   /** Frees the connection's TLS state. No event follows. */
   free(): void
 }
@@ -95,7 +86,7 @@ export interface TlsInitiator {
   free(): void
 }
 
-/** The TLS implementation of an I/O engine, for the edge. */
+/** Creates the TLS contexts of the edge. */
 export interface TlsProvider {
   /**
    * Creates the server context for one certificate.

@@ -17,9 +17,6 @@ export interface HandshakeObserver {
   onHandshakeFailed(reason: string, refusedCertificate?: Uint8Array): void
 }
 
-/** `send` returns false while the codec holds this much plaintext. */
-const maxBacklogBytes = 128 * 1024
-
 /**
  * TLS as a layer above another stream. A half-close is a close_notify alert followed by FIN. From the
  * peer either of the two counts as a half-close, because many clients omit the alert.
@@ -41,10 +38,10 @@ export class TlsStream<Transport extends ByteStream = ByteStream>
   #isTransportBlocked = false
   #isDrainAwaited = false
   #input: 'open' | 'ended' | 'end-delivered' = 'open'
-  #output: 'open' | 'closing' | 'closed' = 'open'
+  #isShutDown = false
   /** Why the transport has closed, or null. It is reported after the queued plaintext. */
   #closeCause: CloseCause | null = null
-  /** The handler gets no more events. The codec may still be flushing. */
+  /** The handler gets no more events. */
   #isDetached = false
 
   constructor(transport: Transport, loop: Loop, createCodec: TlsCodecFactory) {
@@ -86,9 +83,9 @@ export class TlsStream<Transport extends ByteStream = ByteStream>
   }
 
   send(slab: Slab, offset: number, length: number): boolean {
-    if (this.#isDetached || this.#output !== 'open' || length === 0) this.#loop.release(slab)
+    if (this.#isDetached || this.#isShutDown || length === 0) this.#loop.release(slab)
     else this.#codec.encrypt(slab, offset, length)
-    if (this.#canSend) return true
+    if (!this.#isTransportBlocked) return true
     this.#isDrainAwaited = true
     return false
   }
@@ -108,22 +105,18 @@ export class TlsStream<Transport extends ByteStream = ByteStream>
   }
 
   shutdown(): void {
-    if (this.#isDetached || this.#output !== 'open') return
-    this.#output = 'closing'
-    this.#codec.closeNotify(() => {
-      this.#output = 'closed'
-      this.transport.shutdown()
-    })
+    if (this.#isDetached || this.#isShutDown) return
+    this.#codec.closeNotify()
+    this.#isShutDown = true
+    this.transport.shutdown()
   }
 
   reset(): void {
-    if (!this.#detach()) return
-    this.#codec.free()
-    this.transport.reset()
+    if (this.detach()) this.transport.reset()
   }
 
   resetAfterFlush(): void {
-    this.endAfterFlush(() => this.transport.resetAfterFlush())
+    if (this.detach()) this.transport.resetAfterFlush()
   }
 
   // Called by the transport.
@@ -134,30 +127,28 @@ export class TlsStream<Transport extends ByteStream = ByteStream>
   }
 
   onEnd(): void {
-    this.#codec.afterInput(() => {
-      if (this.#observer !== null) return this.#failHandshake('closed by the peer')
-      if (this.#input === 'open') this.#input = 'ended'
-      this.#deliver()
-    })
+    if (this.#observer !== null) return this.#failHandshake('closed by the peer')
+    if (this.#input === 'open') this.#input = 'ended'
+    this.#deliver()
   }
 
   onDrained(): void {
     this.#isTransportBlocked = false
-    this.#reportDrained()
+    if (!this.#isDrainAwaited || this.#isDetached) return
+    this.#isDrainAwaited = false
+    this.#handler?.onDrained(this)
   }
 
   onClosed(_transport: ByteStream, cause: CloseCause): void {
-    this.#codec.afterInput(() => {
-      if (this.#observer !== null) return this.#failHandshake('closed by the peer')
-      this.#closeCause ??= cause
-      this.#deliver()
-    })
+    if (this.#observer !== null) return this.#failHandshake('closed by the peer')
+    this.#closeCause ??= cause
+    this.#deliver()
   }
 
   // Called by the codec.
 
   onCiphertext(slab: Slab, offset: number, length: number): void {
-    if (this.#output === 'closed') this.#loop.release(slab)
+    if (this.#isShutDown) this.#loop.release(slab)
     else if (!this.transport.send(slab, offset, length)) this.#isTransportBlocked = true
   }
 
@@ -186,26 +177,6 @@ export class TlsStream<Transport extends ByteStream = ByteStream>
       this.transport.resetAfterFlush()
     }
     this.#deliver()
-    this.#reportDrained()
-  }
-
-  /** Detaches the handler, and calls `end` once the transport has all ciphertext. */
-  protected endAfterFlush(end: () => void): void {
-    if (!this.#detach()) return
-    this.#codec.afterOutput(() => {
-      this.#codec.free()
-      end()
-    })
-  }
-
-  get #canSend(): boolean {
-    return !this.#isTransportBlocked && this.#codec.backlogBytes < maxBacklogBytes
-  }
-
-  #reportDrained(): void {
-    if (!this.#isDrainAwaited || !this.#canSend || this.#isDetached) return
-    this.#isDrainAwaited = false
-    this.#handler?.onDrained(this)
   }
 
   /**
@@ -239,8 +210,7 @@ export class TlsStream<Transport extends ByteStream = ByteStream>
     }
 
     const cause = this.#closeCause
-    if (cause === null || this.#input === 'ended' || !this.#detach()) return
-    this.#codec.free()
+    if (cause === null || this.#input === 'ended' || !this.detach()) return
     handler.onClosed(this, cause)
   }
 
@@ -252,14 +222,15 @@ export class TlsStream<Transport extends ByteStream = ByteStream>
   }
 
   /**
-   * Ends all events for the handler, and drops the queued plaintext. Returns false if the handler
-   * was already detached.
+   * Ends all events for the handler, drops the queued plaintext and frees the codec. Returns false
+   * if the handler was already detached.
    */
-  #detach(): boolean {
+  protected detach(): boolean {
     if (this.#isDetached) return false
     this.#isDetached = true
     this.#observer = null
     this.#plaintext.releaseAll(this.#loop)
+    this.#codec.free()
     return true
   }
 }
@@ -283,6 +254,6 @@ export class DownstreamTlsStream extends TlsStream<ClientStream> implements Clie
 
   close(): void {
     this.shutdown()
-    this.endAfterFlush(() => this.transport.close())
+    if (this.detach()) this.transport.close()
   }
 }

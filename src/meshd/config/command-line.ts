@@ -131,7 +131,7 @@ flags of a node. Use meshctl, or docker -H, to manage a running cluster.`,
     )
     .option('--ingress-workers <n>', 'Most ingress threads (default: one per core)')
     .option(
-      '--ingress-engine <auto|io_uring|node>',
+      '--ingress-engine <auto|io_uring|epoll>',
       'I/O engine of the ingress (default: auto, which uses io_uring where it is available)',
     )
     .option(

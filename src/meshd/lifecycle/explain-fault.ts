@@ -42,6 +42,10 @@ const explanations: { readonly [Code in FaultCode]?: (field: FieldReader) => Exp
     what: 'invalid settings',
     hint: 'correct the flag, its MESHD_ variable or its key in the configuration file; `meshd up --help` lists them',
   }),
+  'daemon/unsupported-system': () => ({
+    what: 'meshd cannot run a node on this system',
+    hint: 'use Linux, and the Node that comes with meshd; on other systems, only meshctl runs',
+  }),
   'daemon/data-dir-in-use': (field) => ({
     what: 'another meshd is already running on this data directory',
     why: `a running process holds the lock in ${field('dataDir')}`,

@@ -17,8 +17,8 @@ const minChurn = 64
 export class ConnectionBalancer {
   readonly #threads: number
   readonly #thread: number
-  /** Each thread's ring descriptor, to which hand-offs are sent, or 0. */
-  readonly #ringFds: Int32Array
+  /** The descriptor of each thread's engine, to which hand-offs are sent, or 0. */
+  readonly #engineFds: Int32Array
   /** Connection counts, indexed by port and then by thread. */
   readonly #clients: Int32Array
   /** Whether each thread accepts on each port, indexed like `#clients`. */
@@ -30,9 +30,9 @@ export class ConnectionBalancer {
   constructor(memory: SharedArrayBuffer, thread: number, clock: Clock) {
     this.#threads = memory.byteLength / memoryBytes(1)
     this.#thread = thread
-    this.#ringFds = new Int32Array(memory, 0, this.#threads)
-    this.#clients = new Int32Array(memory, this.#ringFds.byteLength, this.#threads * portCount)
-    this.#isOpen = new Uint8Array(memory, this.#ringFds.byteLength + this.#clients.byteLength)
+    this.#engineFds = new Int32Array(memory, 0, this.#threads)
+    this.#clients = new Int32Array(memory, this.#engineFds.byteLength, this.#threads * portCount)
+    this.#isOpen = new Uint8Array(memory, this.#engineFds.byteLength + this.#clients.byteLength)
     this.#clock = clock
   }
 
@@ -42,8 +42,8 @@ export class ConnectionBalancer {
   }
 
   /** Makes this thread a target for hand-offs on `port`. */
-  open(port: number, ringFd = 0): void {
-    Atomics.store(this.#ringFds, this.#thread, ringFd)
+  open(port: number, engineFd = 0): void {
+    Atomics.store(this.#engineFds, this.#thread, engineFd)
     Atomics.store(this.#isOpen, port * this.#threads + this.#thread, 1)
   }
 
@@ -93,12 +93,12 @@ export class ConnectionBalancer {
   }
 
   /**
-   * Counts a connection for `thread` while it is being handed off. Returns that thread's ring, or
-   * 0.
+   * Counts a connection for `thread` while it is being handed off. Returns the descriptor of that
+   * thread's engine, or 0.
    */
   reserve(port: number, thread: number): number {
     this.#add(port, thread, 1)
-    return this.#ringFds[thread] ?? 0
+    return this.#engineFds[thread] ?? 0
   }
 
   /**
@@ -123,7 +123,7 @@ export class ConnectionBalancer {
 }
 
 /**
- * Returns the size of the balancer's shared memory. Each thread needs a ring descriptor, and for
+ * Returns the size of the balancer's shared memory. Each thread needs a descriptor, and for
  * each port a 4-byte count and a 1-byte flag.
  */
 const memoryBytes = (threads: number): number => threads * (4 + portCount * 5)

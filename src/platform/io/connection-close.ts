@@ -1,7 +1,7 @@
 import { backoffMs } from '#mesh/base/backoff.ts'
 import type { Clock } from '#mesh/base/clock.ts'
 
-// What both loops and the tunnel streams need to end a connection without losing data: timeouts for
+// What the loop and the tunnel streams need to end a connection without losing data: timeouts for
 // a close that makes no progress, and the delivery of data that is unread after a peer reset.
 
 /** How long a closing connection may make no progress. */

@@ -1,7 +1,7 @@
 import type { ConnectionBalancer } from './connection-balancer.ts'
 import { highLoadConnections, loopLimits, type Conn } from './loop.ts'
 
-/** What the table needs to know about a connection of either engine. */
+/** What the table needs to know about a connection. */
 interface TableEntry {
   readonly conn: Conn
   /** The port of the listener that accepted it. 0 for an outbound connection. */

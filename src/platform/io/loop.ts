@@ -14,8 +14,7 @@ export type { CongestionState, DialAddress, KeepAlive, ListenSpec, TransparentSo
 
 /**
  * The event loop for TCP sockets. The TCP relay, the HTTP proxy and the tunnels are written once
- * against this interface. `RingLoop` implements it with io_uring, and `NodeLoop` with Node's
- * sockets.
+ * against this interface. `RingLoop` implements it, on io_uring or on epoll.
  *
  * - A connection is a number that includes a generation, so a late event of a closed connection
  *   cannot reach the next connection in the same slot.
@@ -40,11 +39,11 @@ export interface Loop {
   attach(fd: number, createHandler: (conn: Conn) => ConnectionHandler): Conn
   /**
    * Gives up an accepted connection without closing it. Call it from its first `onReceive`, when no
-   * further read is under way. No event follows. Only `RingLoop` has this method.
+   * further read is under way. No event follows.
    *
    * @returns A descriptor for `attach` in any thread. Null, with no effect, if that is not possible.
    */
-  detach?(conn: Conn): number | null
+  detach(conn: Conn): number | null
   /**
    * Opens a connection, which starts paused. Its first event is `onConnected` or `onClosed`.
    *
@@ -83,10 +82,9 @@ export interface Loop {
   send(conn: Conn, slab: Slab, offset: number, length: number): boolean
   /**
    * Forwards what `from` receives to `to` inside the kernel, with splice(2). Nothing else may send
-   * to `to` meanwhile. `onReceive` resumes when the bulk transfer ends. Only `RingLoop` has this
-   * method.
+   * to `to` meanwhile. `onReceive` resumes when the bulk transfer ends.
    */
-  splice?(from: Conn, to: Conn, onSpliced: (bytes: number) => void): void
+  splice(from: Conn, to: Conn, onSpliced: (bytes: number) => void): void
   /** Stops `onReceive`. After a peer reset, the first unread bytes are delivered even so. */
   pause(conn: Conn): void
   resume(conn: Conn): void
@@ -109,8 +107,8 @@ export interface Loop {
   /** Returns the bytes that wait in the kernel to be sent. It costs a system call. */
   unsentBytes(conn: Conn): number
   /**
-   * Returns the kernel's TCP congestion state of a connection. Null if the connection is closed, or
-   * without native calls. It costs a system call.
+   * Returns the kernel's TCP congestion state of a connection. Null if the connection is closed.
+   * It costs a system call.
    */
   congestionState(conn: Conn): CongestionState | null
   /** Lets about `bytes` wait unsent in the kernel. Further data stays in the send queue. */
@@ -173,9 +171,7 @@ export interface ListenerHandler {
    * with a reset.
    */
   onAccept(conn: Conn): ConnectionHandler | null
-  /**
-   * `accept` failed for lack of a resource. With io_uring clients wait; with Node they are reset.
-   */
+  /** `accept` failed for lack of a resource. Clients wait in the backlog. */
   onExhausted?(resource: ResourceExhaustion): void
 }
 
@@ -223,7 +219,7 @@ export interface AcceptTarget {
   readonly handler: ListenerHandler
 }
 
-/** The limits of a loop. They are the same for both engines. */
+/** The limits of a loop. */
 export const loopLimits = {
   /** `send` returns false from this many queued bytes on. */
   highWaterBytes: 256 * 1024,

@@ -14,10 +14,7 @@ export class SlabEntry {
   /** Notified of `ownedBytes` when the slab is released. */
   owner: SlabOwner | undefined = undefined
   ownedBytes = 0
-  /**
-   * The number of the arena slab that holds the memory, or `notInArena`. This field and the next
-   * two are used only by the io_uring engine.
-   */
+  /** The number of the arena slab that holds the memory, or `notInArena`. */
   arenaSlab = notInArena
   usedBytes = 0
   createdInIteration = 0

@@ -62,7 +62,7 @@ abstract class SocketStream implements ByteStream, ConnectionHandler {
 
   spliceTo(other: ByteStream, onSpliced: () => void): void {
     if (!(other instanceof SocketStream)) return
-    this.loop.splice?.(this.conn, other.conn, (bytes) => {
+    this.loop.splice(this.conn, other.conn, (bytes) => {
       this.countReceived(bytes)
       this.#sizeBuffer(bytes)
       other.countSent(bytes)

@@ -24,7 +24,7 @@ export interface TapHandler {
   onClosed(code: string): void
 }
 
-/** The part of reading a TAP queue that both engines share. */
+/** Reads the frames of a TAP queue in batches. */
 export class TapReader {
   readonly #queue: TapQueue
   readonly #handler: TapHandler

@@ -31,7 +31,7 @@ export interface SlabCounts {
 }
 
 /**
- * The buffer memory that the kernel reads and writes for one ring: slabs of two sizes in a single
+ * The buffer memory that the kernel reads and writes for one engine: slabs of two sizes in a single
  * mapping. Code outside `src/platform/kernel` sees only slab ids and views, never addresses. The free lists
  * are LIFO, because pages that were never touched cost no memory.
  */

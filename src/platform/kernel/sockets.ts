@@ -251,9 +251,7 @@ export class Sockets {
     return duplicate < 0 ? null : duplicate
   }
 
-  /**
-   * Accepts a connection for Node to own, so it is not tracked. Null if there is none, or on error.
-   */
+  /** Accepts a connection, which the caller must track. Null if there is none, or on error. */
   accept(listener: number): number | null {
     const client = this.#calls.accept4(listener, 0n, 0n, O_NONBLOCK_CLOEXEC)
     return client < 0 ? null : client

@@ -47,6 +47,7 @@ declare module '#mesh/base/mesh-error.ts' {
       | 'engine-missing'
       | 'no-snapshot'
       | 'port-taken'
+      | 'unsupported-system'
       | 'removed'
       | 'version-skew'
     readonly dev: 'busy' | 'not-started'

@@ -45,6 +45,7 @@ async function sClient({ address }: Daemon, flags: string): Promise<string> {
 
 before(async () => {
   manager = await cluster.startNode('manager')
+  // `node` is a name for epoll.
   worker = await cluster.startNode('worker', { flags: ['--ingress-engine', 'node'] })
   sameEngine = await cluster.startNode('worker')
   const keyFile = join(cluster.dir, 'app.key')
@@ -75,16 +76,16 @@ test('curl follows the redirect, and verifies the site over HTTP/1.1 and HTTP/2'
   }
 })
 
-test('openssl s_client resumes a session on another node, and the other engine serves it too', async () => {
+test('openssl s_client resumes a session on other nodes, with either engine', async () => {
   const session = join(cluster.dir, 'session')
   for (const [version, from, to] of [
     ['-tls1_3', manager, sameEngine],
     ['-tls1_2', sameEngine, manager],
   ] as const) {
     assert.match(await sClient(from, `${version} -sess_out ${session}`), /^New, /m)
-    assert.match(await sClient(to, `${version} -sess_in ${session}`), /^Reused, /m)
-    // The engines tie a session to its name in different ways, so this may be a full handshake.
-    await sClient(worker, `${version} -sess_in ${session}`)
+    for (const node of [to, worker]) {
+      assert.match(await sClient(node, `${version} -sess_in ${session}`), /^Reused, /m)
+    }
   }
 })
 

@@ -31,7 +31,7 @@ test('a worker behind a masquerading router joins and serves', { skip }, async (
   })
   await Promise.all(engines.map((engine) => engine.start()))
   const manager = await cluster.startNode('manager', optionsOf(engines[0] as LanEngine))
-  const flags = ['--ingress-engine', 'node']
+  const flags = ['--ingress-engine', 'epoll']
   const worker = cluster.add({ ...optionsOf(engines[1] as LanEngine), address: home, flags })
   worker.start(await joinLine(manager, 'worker'))
   await waitUntilUp(worker)

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { probeRing } from '#platform/kernel/uring/ring-probe.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { allocatedBytesPerRequest } from '#test/src/ingress/request-allocations.ts'
 import { httpRoute } from '#test/src/ingress/router/edge-table.ts'
 import { get, ok } from '#test/src/ingress/http/raw-task.ts'
 import { TestHttpListener } from '#test/src/ingress/http/test-listener.ts'
+import { testEngine } from '#test/support/io/test-loop.ts'
 
 const clients = 8
 /** This allows a few boxed doubles. One more closure, view or array per request would exceed it. */
@@ -17,28 +17,21 @@ const responses = {
   'a response without a body': 'HTTP/1.1 304 Not Modified\r\n\r\n',
 }
 
-// Only on io_uring: Node's sockets allocate for every read and write.
-const skip = probeRing() ?? false
-
 for (const [what, response] of Object.entries(responses)) {
-  test(
-    `allocates almost nothing for a request on kept-alive connections: ${what}`,
-    { skip },
-    async () => {
-      const proxy = await TestHttpListener.open(systemClock, 'io_uring')
-      const serve = (): Promise<string> =>
-        proxy.tasks.serve((socket) => socket.on('data', () => socket.write(response)))
-      proxy.route({ a: await serve(), b: await serve(), c: await serve() })
-      const sockets = Array.from({ length: clients }, () => proxy.client())
-      const minBytes = await allocatedBytesPerRequest(sockets, request, maxBytes)
-      proxy.close()
-      assert.ok(minBytes <= maxBytes, `${Math.round(minBytes)} bytes a request`)
-    },
-  )
+  test(`allocates almost nothing for a request on kept-alive connections: ${what}`, async () => {
+    const proxy = await TestHttpListener.open(systemClock, testEngine)
+    const serve = (): Promise<string> =>
+      proxy.tasks.serve((socket) => socket.on('data', () => socket.write(response)))
+    proxy.route({ a: await serve(), b: await serve(), c: await serve() })
+    const sockets = Array.from({ length: clients }, () => proxy.client())
+    const minBytes = await allocatedBytesPerRequest(sockets, request, maxBytes)
+    proxy.close()
+    assert.ok(minBytes <= maxBytes, `${Math.round(minBytes)} bytes a request`)
+  })
 }
 
-test('allocates almost nothing for an edge route with a headers middleware', { skip }, async () => {
-  const proxy = await TestHttpListener.open(systemClock, 'io_uring')
+test('allocates almost nothing for an edge route with a headers middleware', async () => {
+  const proxy = await TestHttpListener.open(systemClock, testEngine)
   const task = await proxy.tasks.serve((socket) => socket.on('data', () => socket.write(ok)))
   const edits = [['X-Edited', 'yes']] as const
   const middlewares = [

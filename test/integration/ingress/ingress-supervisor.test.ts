@@ -185,8 +185,8 @@ test('the next daemon adopts a running ingress without breaking a connection', a
 })
 
 test('replaces an ingress with other settings by one with the current settings', async () => {
-  const after = await replaceIngress({ engine: 'node', dataPathPort: await freePort() })
-  assert.match(after.engine, /^node \(requested\)/)
+  const after = await replaceIngress({ engine: 'epoll', dataPathPort: await freePort() })
+  assert.match(after.engine, /^epoll \(requested\)/)
 })
 
 /**

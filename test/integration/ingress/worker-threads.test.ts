@@ -2,7 +2,6 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { createServer } from 'node:net'
 import { afterEach, beforeEach, test } from 'node:test'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { nodeId } from '#mesh/base/ids.ts'
 import { silentLog } from '#mesh/base/log.ts'
 import { WorkerPool, type WorkerHandle } from '#ingress/process/worker-pool.ts'
@@ -150,8 +149,6 @@ test('resets the connections of a terminated worker, because a FIN would look li
   const client = tasks.client(host, port)
   client.write('x')
   await once(client, 'data')
-  // The node engine guarantees this only for connections that are older than a second.
-  await sleep(2500)
   handles[0]?.terminate()
   await assert.rejects(once(client, 'end'), { code: 'ECONNRESET' })
 })

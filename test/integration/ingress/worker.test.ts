@@ -11,19 +11,18 @@ import { ConnectionBalancer } from '#platform/io/connection-balancer.ts'
 import { Sockets } from '#platform/kernel/sockets.ts'
 import { getSyscalls } from '#platform/kernel/syscalls.ts'
 import { ThreadResources } from '#platform/kernel/thread-resources.ts'
-import { probeRing } from '#platform/kernel/uring/ring-probe.ts'
 import { TestCluster } from '#test/mesh/identity/test-cluster.ts'
 import { RawPeer } from '#test/support/io/raw-peer.ts'
 import { buildTable } from '#test/src/ingress/test-routes.ts'
 import { freePort } from '#test/src/ingress/test-tasks.ts'
 import { countTls } from '#test/src/platform/kernel/count-tls.ts'
 import { eventually } from '#test/support/eventually.ts'
+import { testEngine } from '#test/support/io/test-loop.ts'
 
-const skip = probeRing() ?? false
 const host = '127.0.0.1'
 
 const workerDataFor = (resourceMemory: SharedArrayBuffer, dataPathPort = 0): WorkerData => ({
-  engine: 'io_uring',
+  engine: testEngine,
   options: { dataPathPort, isShared: false, maxFlows: 100 },
   index: 0,
   limiterMemories: [SharedCounts.allocateMemory()],
@@ -46,26 +45,22 @@ async function crashWorker(worker: Worker): Promise<void> {
   assert.match(String(await sendFatalMessage(worker, 'no such thing')), /no such thing/)
 }
 
-test(
-  'closes a handed-off client when its worker dies, even before it is served',
-  { skip },
-  async () => {
-    const calls = getSyscalls()
-    assert.ok(calls !== null)
-    const resourceMemory = ThreadResources.createMemory(1)
-    const worker = new Worker(new URL('../../../src/ingress/worker.ts', import.meta.url), {
-      workerData: workerDataFor(resourceMemory),
-    })
-    const resources = new ThreadResources(resourceMemory, 0)
-    const client = openSync('/dev/null', 'r')
-    resources.trackInTransit(client)
-    worker.postMessage({ kind: 'client', client, countedPort: null }, [])
-    // The worker crashes on the very next message.
-    await crashWorker(worker)
-    resources.reclaim(calls, new Sockets(calls))
-    assert.throws(() => fstatSync(client), { code: 'EBADF' })
-  },
-)
+test('closes a handed-off client when its worker dies, even before it is served', async () => {
+  const calls = getSyscalls()
+  assert.ok(calls !== null)
+  const resourceMemory = ThreadResources.createMemory(1)
+  const worker = new Worker(new URL('../../../src/ingress/worker.ts', import.meta.url), {
+    workerData: workerDataFor(resourceMemory),
+  })
+  const resources = new ThreadResources(resourceMemory, 0)
+  const client = openSync('/dev/null', 'r')
+  resources.trackInTransit(client)
+  worker.postMessage({ kind: 'client', client, countedPort: null }, [])
+  // The worker crashes on the very next message.
+  await crashWorker(worker)
+  resources.reclaim(calls, new Sockets(calls))
+  assert.throws(() => fstatSync(client), { code: 'EBADF' })
+})
 
 const deaths: Record<string, (worker: Worker) => Promise<unknown>> = {
   throws: crashWorker,
@@ -75,7 +70,7 @@ const deaths: Record<string, (worker: Worker) => Promise<unknown>> = {
   },
 }
 
-test('frees every TLS session and context of a worker, however it dies', { skip }, async (t) => {
+test('frees every TLS session and context of a worker, however it dies', async (t) => {
   const calls = getSyscalls()
   assert.ok(calls !== null)
   const cluster = new TestCluster()

@@ -108,7 +108,7 @@ describe('hosts with settings and programs of their own', { skip: enginesUnavail
     await responds()
     const failures = await fixture.underLoad(53, [n3], async () => {
       await n3.daemon.killDaemon()
-      n3.daemon.start(undefined, ['--ingress-engine', 'node'])
+      n3.daemon.start(undefined, ['--ingress-engine', 'epoll'])
       await eventually(() => assert.match(n3.daemon.log(), /new ingress has taken over/), 90_000)
     })
     assert.deepEqual(failures, [])

@@ -33,7 +33,7 @@ before(async () => {
   const workers = ['--ingress-workers', '2']
   manager = await cluster.startNode('manager', { flags: workers })
   const worker = await cluster.startNode('worker', {
-    flags: [...workers, '--ingress-engine', 'node'],
+    flags: [...workers, '--ingress-engine', 'epoll'],
   })
   nodes.push(manager, worker)
   const ports = `web=${httpPort},websecure=${httpsPort}`

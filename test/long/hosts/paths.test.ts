@@ -79,7 +79,7 @@ test('a node with both families relays between IPv4 and IPv6', { skip }, async (
   }, 90_000)
 })
 
-for (const engine of ['io_uring', 'node']) {
+for (const engine of ['io_uring', 'epoll']) {
   test(
     `a worker behind NAT joins and serves while large packets are lost (${engine})`,
     { skip },
@@ -91,7 +91,7 @@ for (const engine of ['io_uring', 'node']) {
       // Without segmentation offload, the rule sees packets as a real link would.
       for (const host of [cloud, home]) await sh(host, 'ip link set eth0 gso_max_segs 1')
       // One engine loses the packets to the worker, and the other those from it.
-      const lossy = engine === 'node' ? cloud : home
+      const lossy = engine === 'epoll' ? cloud : home
       await addRule(lossy, 'iifname eth0 meta length gt 1400 drop')
       const manager = await cluster.startNode('manager', { prefix: cloud.prefix })
       const flags = ['--listen-addr', '0.0.0.0', '--ingress-engine', engine]
@@ -101,7 +101,7 @@ for (const engine of ['io_uring', 'node']) {
       await expectFindings(manager, [/^cluster-ports warning: .* smaller MTU .* 1400 arrive/])
       assert.ok(Math.max(...(await segmentSizes(home))) <= 1200)
 
-      if (engine === 'node') return
+      if (engine === 'epoll') return
       await sh(lossy, 'nft delete table inet fault')
       await eventually(
         async () => {

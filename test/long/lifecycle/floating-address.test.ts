@@ -159,7 +159,7 @@ describe('a floating address on two nodes', { skip: namespacesUnavailable('nft')
     await world.moveTo(2)
     const logLength = world.node(1).log().length
     const restarted = await world.underLoad(async () => {
-      for (const flags of [[], ['--ingress-engine', 'node']]) {
+      for (const flags of [[], ['--ingress-engine', 'epoll']]) {
         process.kill(world.node(2).pid, 'SIGUSR2')
         await restart(2, flags)
         await sleep(4000)

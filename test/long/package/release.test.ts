@@ -54,6 +54,16 @@ describe('npm run package -- --all', () => {
     }
   })
 
+  // `struct epoll_event` has another size there. The emulator lacks the TCP_INFO that `ackedBytes` reads.
+  test("the loop's contract passes on epoll with the arm64 package's Node", async () => {
+    const output = await run(`
+      dpkg-deb --extract meshd_*_arm64.deb contract
+      MESHD_INGRESS_ENGINE=epoll qemu-aarch64-static -L /usr/aarch64-linux-gnu \
+        contract/usr/lib/meshd/current/libexec/node --no-warnings --test-reporter=tap \
+        --test-skip-pattern='^ackedBytes ' ${productRoot}/test/src/platform/io/ring-loop/ring-loop.test.ts`)
+    assert.match(output, /^# pass [1-9]\d+\n# fail 0$/m)
+  })
+
   test("the tarball's service runs the built-in image without the system's libatomic", async () => {
     await using machine = await bootMachine()
     await run(`cp meshd-*-${architecture}.tar.gz ${machine.share}`)

@@ -303,7 +303,7 @@ export class ControlMachine {
       publish: (key, value) => gossip.publish(id, key, value),
     })
     await agent.start()
-    agent.status.setIngress({ ingressReady: true, ingressEngine: 'node', portConflicts: {} })
+    agent.status.setIngress({ ingressReady: true, ingressEngine: 'epoll', portConflicts: {} })
     const barrier = (): Promise<void> => raft.barrier(id)
     await feedAgent(agent, { node: { self: id, role, barrier, isCurrent: true }, store, clock })
   }

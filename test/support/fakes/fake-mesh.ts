@@ -212,7 +212,7 @@ export class FakeMesh {
       message: '',
       secretsError: '',
       ingressReady: true,
-      ingressEngine: 'node (requested)',
+      ingressEngine: 'epoll (requested)',
       localSubnets: this.localSubnets,
       ...(this.networkError !== null && { networkError: this.networkError }),
       portConflicts: id === this.self ? this.portConflicts : {},

@@ -7,7 +7,7 @@ import { renameSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { threadId } from 'node:worker_threads'
 import { assert } from '#mesh/base/assert.ts'
-import { RingLoop } from '#platform/io/uring/ring-loop.ts'
+import { RingLoop } from '#platform/io/ring-loop/ring-loop.ts'
 import { crashRequestFile, slabCountFile } from './ring-inspector.ts'
 
 const folder = process.env['MESH_RING_PROBES'] ?? ''

@@ -38,7 +38,7 @@ export class SslContext {
 
   constructor() {
     const calls = getOpenSsl()
-    assert(calls !== null, 'node:ffi is available wherever io_uring is used')
+    assert(calls !== null, 'node:ffi is available')
     this.calls = calls
     this.#context = calls.SSL_CTX_new(calls.TLS_method())
     // A client would compress its chain anew in each handshake (RFC 8879), with Brotli at its highest

@@ -44,15 +44,9 @@ export const IORING_RECV_MULTISHOT = 1 << 17
 
 /** Makes a poll multishot. The flag goes into the `len` field of the SQE. */
 export const IORING_POLL_ADD_MULTI = 1
-export const POLLIN = 1
-export const POLLOUT = 4
-/** The peer has half-closed. io_uring reports this even if the poll did not ask for it. */
-export const POLLRDHUP = 0x2000
 
 /**
  * The flags of every send: `MSG_DONTWAIT | MSG_NOSIGNAL | MSG_WAITALL`. A partial send counts as
  * failed and posts a CQE.
  */
 export const sendFlags = 0x4140
-export const MSG_EOR = 0x80
-export const MSG_MORE = 0x8000

@@ -7,7 +7,8 @@ import {
   readThreadStatus,
 } from '../syscalls.ts'
 import { providedLargeSlabs, providedSmallSlabs } from './provided-buffer-ring.ts'
-import { noopRingEvents, Ring } from './ring.ts'
+import { Ring } from './ring.ts'
+import { noopIoEvents } from '../io-engine.ts'
 
 /** The host settings that distinguish the reasons why io_uring is unavailable. */
 export interface KernelInfo {
@@ -49,7 +50,7 @@ function runSelfTest(): boolean {
   const onWritable = (slot: number): number => completed.push(slot)
   const ring = new Ring(
     { small: providedSmallSlabs, large: providedLargeSlabs },
-    { ...noopRingEvents, onWritable },
+    { ...noopIoEvents, onWritable },
   )
   for (const slot of [1, 2]) ring.pollConnected({ fd: -1, slot, generation: 0 })
   ring.runOnce()

@@ -190,7 +190,7 @@ test('lists, updates and inspects nodes', async () => {
   assert.equal(one.out, 'drain ssd\n')
   const self = await meshctl(server.socketPath, ['node', 'inspect', '--pretty', 'self'])
   assert.match(self.out, new RegExp(`ID:\\s+${server.mesh.self}`))
-  assert.match(self.out, /^Ingress Engine:\s+node \(requested\)$/m)
+  assert.match(self.out, /^Ingress Engine:\s+epoll \(requested\)$/m)
   const ps = await meshctl(server.socketPath, ['node', 'ps'])
   assert.match(ps.out, /^ID +NAME/)
 })

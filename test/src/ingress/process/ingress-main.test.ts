@@ -87,7 +87,7 @@ function create(publishAddr: string): void {
       workers: 1,
       settings: { ...settings, publishAddr },
       version: '1',
-      engine: 'node',
+      engine: 'io_uring',
     },
     {
       probeBind,
@@ -281,7 +281,7 @@ test('replies to hello with its version, pid, engine and settings', () => {
       sockets: [],
       isRetired: false,
       pid: 1,
-      engine: 'node',
+      engine: 'io_uring',
       settings,
     },
   )
@@ -293,7 +293,7 @@ test("reports a worker's engine fallback until its successor has io_uring", () =
   clock.advance(1000)
   workers[1]?.onMessage({ kind: 'loaded', fallbackReason: null })
   const engines = toDaemon.flatMap((message) => (message.kind === 'ready' ? [message.engine] : []))
-  assert.deepEqual(engines, ['node; a worker fell back to node: ENOMEM', 'node'])
+  assert.deepEqual(engines, ['io_uring; a worker fell back to epoll: ENOMEM', 'io_uring'])
 })
 
 test('shuts down after ten minutes without a daemon, and never while one is connected', () => {

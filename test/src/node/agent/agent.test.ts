@@ -448,7 +448,11 @@ test('a stopping node reports that at once, and accepts no new tasks', async () 
   await fixture.assign('t2')
   assert.equal(fixture.task('t2'), null)
   // A later change of the engine or the ingress does not make the node ready again.
-  fixture.agent.status.setIngress({ ingressReady: false, ingressEngine: 'node', portConflicts: {} })
+  fixture.agent.status.setIngress({
+    ingressReady: false,
+    ingressEngine: 'epoll',
+    portConflicts: {},
+  })
   await fixture.clock.run(60_000)
   assert.equal(fixture.node()?.engineReady, false)
   fixture.drains[0]?.resolve()
@@ -473,11 +477,11 @@ test("the node's record has the port conflicts and the I/O engine of its ingress
   const fixture = await startAgent()
   fixture.agent.status.setIngress({
     ingressReady: true,
-    ingressEngine: 'node',
+    ingressEngine: 'epoll',
     portConflicts: { '80': 'in use' },
   })
   assert.equal(fixture.node()?.ingressReady, true)
-  assert.equal(fixture.node()?.ingressEngine, 'node')
+  assert.equal(fixture.node()?.ingressEngine, 'epoll')
   assert.deepEqual(fixture.node()?.portConflicts, { '80': 'in use' })
 })
 

@@ -7,11 +7,12 @@ import { parentPort, workerData } from 'node:worker_threads'
 import { trackResources } from '#platform/kernel/syscalls.ts'
 import { ThreadResources } from '#platform/kernel/thread-resources.ts'
 import { cqEntries } from '#platform/kernel/uring/ring-setup.ts'
-import { noopRingEvents, Ring } from '#platform/kernel/uring/ring.ts'
+import { Ring } from '#platform/kernel/uring/ring.ts'
+import { noopIoEvents } from '#platform/kernel/io-engine.ts'
 
 const { memory, isClosed } = workerData as { memory: SharedArrayBuffer; isClosed: boolean }
 trackResources(new ThreadResources(memory, 0))
-const ring = new Ring({ small: 512, large: 16 }, noopRingEvents)
+const ring = new Ring({ small: 512, large: 16 }, noopIoEvents)
 const clients = [0, 1].map(() => openSync('/dev/null', 'r'))
 for (const client of clients) {
   ring.handOff(client, -1)

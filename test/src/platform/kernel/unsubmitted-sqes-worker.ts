@@ -3,11 +3,12 @@ import { openSync } from 'node:fs'
 import { parentPort, workerData } from 'node:worker_threads'
 import { getSyscalls, trackResources } from '#platform/kernel/syscalls.ts'
 import { ThreadResources } from '#platform/kernel/thread-resources.ts'
-import { noopRingEvents, Ring } from '#platform/kernel/uring/ring.ts'
+import { Ring } from '#platform/kernel/uring/ring.ts'
+import { noopIoEvents } from '#platform/kernel/io-engine.ts'
 
 const resources = new ThreadResources(workerData as SharedArrayBuffer, 0)
 trackResources(resources)
-const ring = new Ring({ small: 512, large: 16 }, noopRingEvents)
+const ring = new Ring({ small: 512, large: 16 }, noopIoEvents)
 const open = (): number => {
   const fd = openSync('/dev/null', 'r')
   resources.trackFd(fd)
