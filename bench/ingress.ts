@@ -57,6 +57,7 @@ export async function* measureIngress(options: IngressBenchOptions): AsyncIterab
       }
     }
     yield* engines.map((engine) => table.result(row, engine))
+    if (engines.includes('epoll') && engines.includes('io_uring')) yield table.epollResult(row)
   }
   yield* table.failures()
 }
@@ -143,8 +144,7 @@ class SampleTable {
 
   result(row: Row, engine: Engine): Result {
     const byProxy = this.#samples.get(row) ?? new Map<string, Sample[]>()
-    const costsOf = (name: string): number[] => (byProxy.get(name) ?? []).map(({ cost }) => cost)
-    const ratios = ratiosOf(costsOf(`meshd ${engine}`), costsOf('HAProxy'))
+    const ratios = this.#ratios(row, `meshd ${engine}`, 'HAProxy')
     const atMost = row.maxRatio[engine]
     const costs = [...byProxy].map(([name, samples]) => `${name} ${formatCosts(samples)}`)
     return {
@@ -153,6 +153,18 @@ class SampleTable {
       unit: row.unit === 'µs of latency' ? 'of that of HAProxy' : 'of the CPU of HAProxy',
       spread: `${formatSpread(ratios)}; ${row.unit}: ${costs.join(', ')}`,
       ...(atMost !== undefined && { target: { atMost } }),
+    }
+  }
+
+  /** Compares meshd on epoll with meshd on io_uring. */
+  epollResult(row: Row): Result {
+    const ratios = this.#ratios(row, 'meshd epoll', 'meshd io_uring')
+    return {
+      name: `${row.name}, epoll`,
+      value: quantile(ratios, 0.5),
+      unit: 'of the cost on io_uring',
+      spread: formatSpread(ratios),
+      ...(row.maxEpollRatio !== undefined && { target: { atMost: row.maxEpollRatio } }),
     }
   }
 
@@ -167,6 +179,12 @@ class SampleTable {
       unit: 'requests',
       ...(name.startsWith('meshd') ? { target: { atMost: 0 } } : {}),
     }))
+  }
+
+  #ratios(row: Row, ours: string, theirs: string): number[] {
+    const costsOf = (name: string): number[] =>
+      (this.#samples.get(row)?.get(name) ?? []).map(({ cost }) => cost)
+    return ratiosOf(costsOf(ours), costsOf(theirs))
   }
 }
 

@@ -1,7 +1,7 @@
 import type { AccessLogFormat } from '#model/edge/route-model.ts'
 import { handshakeLoad, requestLoad, type EdgeLoad } from './edge-load.ts'
 
-/** One workload of the edge benchmark. The limits apply to the `io_uring` engine. */
+/** One workload of the edge benchmark. `maxRatio` applies to the `io_uring` engine. */
 export interface EdgeRow {
   /** For `--rows`. */
   readonly id: string
@@ -10,6 +10,8 @@ export interface EdgeRow {
   /** The limits for meshd's cost divided by that of a peer. */
   readonly maxRatio: { readonly Traefik?: number; readonly HAProxy?: number }
   readonly goalOfHaproxy?: number
+  /** The limit for the cost on epoll divided by the cost on io_uring. */
+  readonly maxEpollRatio?: number
   /** Lengthens the warm-up: code that runs once per connection needs longer to be optimised. */
   readonly warmFactor?: number
   /** meshd and Traefik both write an access log in this format. HAProxy takes no part. */
@@ -21,13 +23,20 @@ export interface EdgeRow {
 const http1 = { name: 'HTTPS/1.1 request, 64 connections', load: requestLoad('--h1', '-c64') }
 
 export const edgeRows: readonly EdgeRow[] = [
-  { id: 'https', ...http1, maxRatio: { Traefik: 0.5, HAProxy: 0.9 }, goalOfHaproxy: 0.75 },
+  {
+    id: 'https',
+    ...http1,
+    maxRatio: { Traefik: 0.5, HAProxy: 0.9 },
+    goalOfHaproxy: 0.75,
+    maxEpollRatio: 1.4,
+  },
   {
     id: 'h2',
     name: 'HTTP/2 request, 8 × 8 streams',
     load: requestLoad('-c8', '-m8'),
     maxRatio: { Traefik: 0.33, HAProxy: 0.95 },
     goalOfHaproxy: 0.8,
+    maxEpollRatio: 1.4,
   },
   {
     id: 'https-4',
@@ -42,6 +51,7 @@ export const edgeRows: readonly EdgeRow[] = [
     load: handshakeLoad,
     maxRatio: { Traefik: 1 },
     goalOfHaproxy: 0.8,
+    maxEpollRatio: 1.15,
     warmFactor: 4,
   },
   { id: 'access-log', ...http1, maxRatio: { Traefik: 0.5 }, accessLog: 'common' },

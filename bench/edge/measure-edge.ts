@@ -89,7 +89,7 @@ async function warmUp(
   }
 }
 
-/** Starts the proxies that the chosen rows need. Only the default engine has limits. */
+/** Starts the proxies that the chosen rows need. Against the peers, only the default engine has limits. */
 async function startComparisons(
   setup: EdgeSetup,
   { edgeRows, engines, peers }: EdgeBenchOptions,
@@ -109,8 +109,10 @@ async function startComparisons(
   }
   const comparisons: Comparison[] = []
   const loggingPeers = new Map<EdgeRow, Promise<ProxyUnderTest>>()
+  const meshdByEngine = new Map<Engine, ProxyUnderTest>()
   for (const engine of engines) {
     const meshd = await startMeshd(engine, fewRoutes)
+    meshdByEngine.set(engine, meshd)
     const haproxy = others.get('HAProxy')
     if (haproxy !== undefined) await verifyEqualWork(meshd, haproxy)
     const add = (comparison: Comparison): number =>
@@ -139,7 +141,21 @@ async function startComparisons(
       }
     }
   }
-  return comparisons
+  return [...comparisons, ...compareEngines(meshdByEngine, edgeRows)]
+}
+
+/** Compares epoll with io_uring, if both run, in the rows that need no proxy of their own. */
+function compareEngines(
+  meshdByEngine: ReadonlyMap<Engine, ProxyUnderTest>,
+  rows: readonly EdgeRow[],
+): Comparison[] {
+  const ours = meshdByEngine.get('epoll')
+  const theirs = meshdByEngine.get('io_uring')
+  if (ours === undefined || theirs === undefined) return []
+
+  return rows
+    .filter(({ growth, accessLog }) => growth === undefined && accessLog === undefined)
+    .map((row) => ({ row, ours, theirs, atMost: row.maxEpollRatio }))
 }
 
 async function served(starting: ProxyUnderTest | Promise<ProxyUnderTest>): Promise<ProxyUnderTest> {
