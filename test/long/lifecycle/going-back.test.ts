@@ -94,10 +94,14 @@ async function startOldCluster(scope: AsyncDisposableStack) {
     await Promise.all(engines.map((engine) => engine.stop()))
   })
   await Promise.all(engines.map((engine) => engine.start()))
-  const startNode = (role: 'manager' | 'worker', { host, socket }: LanEngine) =>
-    cluster.startNode(role, { prefix: host.prefix, dockerSocket: socket })
+  const startNode = (
+    role: 'manager' | 'worker',
+    { host, socket }: LanEngine,
+    flags: string[] = [],
+  ) => cluster.startNode(role, { prefix: host.prefix, dockerSocket: socket, flags })
   const manager = await startNode('manager', engines[0])
-  const worker = await startNode('worker', engines[1])
+  // In 1.1 that engine is Node's own sockets, and later it is epoll.
+  const worker = await startNode('worker', engines[1], ['--ingress-engine', 'node'])
 
   const options = { env: { DOCKER_HOST: `unix://${engines[0].socket}` }, timeoutMs }
   const run = (...command: string[]): Promise<string> =>
