@@ -365,7 +365,7 @@ export class RingLoop implements Loop, IoEvents {
   }
 
   onWake(): void {
-    this.#scheduler.run()
+    this.#scheduler.wake()
   }
 
   onAccepted(generation: number, completion: Completion): void {

@@ -16,10 +16,10 @@ export interface IterationWork {
  */
 export class RingScheduler {
   readonly #work: IterationWork
-  readonly #run = (): void => this.run()
+  readonly #runLater = (): void => this.#run()
   readonly #atStart = new Fifo<() => void>()
   readonly #atEnd = new Fifo<() => void>()
-  /** `run` is scheduled or in progress. */
+  /** `#run` is scheduled or in progress. */
   #isScheduled = false
   /** An iteration was requested since the last one began. */
   #isRequested = false
@@ -34,7 +34,7 @@ export class RingScheduler {
     this.#isRequested = true
     if (this.#isScheduled || this.isStopped) return
     this.#isScheduled = true
-    setImmediate(this.#run)
+    setImmediate(this.#runLater)
   }
 
   /** Runs `action` at the start of the next iteration. */
@@ -53,7 +53,15 @@ export class RingScheduler {
     this.#shouldYield = true
   }
 
-  run(): void {
+  /**
+   * Runs the loop because its engine has work, unless a run is scheduled. A busy epoll engine reports
+   * work in every pass of Node's event loop. Each extra run would schedule itself again, and starve Node.
+   */
+  wake(): void {
+    if (!this.#isScheduled) this.#run()
+  }
+
+  #run(): void {
     this.#isScheduled = true
     this.#shouldYield = false
     let next: NextIteration = 'now'

@@ -1,7 +1,9 @@
 import assert from 'node:assert/strict'
 import { afterEach, beforeEach, mock, test, type TestContext } from 'node:test'
+import { setImmediate as nextPass } from 'node:timers/promises'
 import type { Conn, Slab } from '#platform/io/loop.ts'
 import { RingLoop } from '#platform/io/ring-loop/ring-loop.ts'
+import { RingScheduler } from '#platform/io/ring-loop/ring-scheduler.ts'
 import { NetDatagrams } from '#ingress/datagram/net-datagrams.ts'
 import { getSyscalls } from '#platform/kernel/syscalls.ts'
 import { probeRing } from '#platform/kernel/uring/ring-probe.ts'
@@ -130,4 +132,24 @@ test('does not block before Node connects or sends on a UDP socket', { skip }, a
     })
     assert.equal(waits, 0)
   }
+})
+
+test("a busy loop runs once in a pass of Node's event loop, however often it is woken", async () => {
+  let runs = 0
+  const poll = () => {
+    runs += 1
+    return 'after-node' as const
+  }
+  const scheduler = new RingScheduler({ poll, flush: () => {} })
+  scheduler.wake()
+
+  const runsByPass: number[] = []
+  for (let pass = 0; pass < 4; pass++) {
+    runs = 0
+    scheduler.wake()
+    await nextPass()
+    runsByPass.push(runs)
+  }
+  scheduler.stop()
+  assert.deepEqual(runsByPass, [1, 1, 1, 1])
 })
