@@ -113,6 +113,17 @@ const networkCount = z.object({
   drops: counts(dropReasons.length),
 })
 
+const pendingCount = z.object({
+  id: z.string().max(256),
+  /** Gauge: the requests and connections that wait for a task now. */
+  open: count,
+  /** Those whose wait has ended, with or without a task, and the sum of their waits. */
+  ended: count,
+  waitSumMs: count,
+})
+
+/** Counters of the pending requests of one service. */
+export type PendingCount = Readonly<z.infer<typeof pendingCount>>
 /** Counters of the packets of one overlay network. */
 export type NetworkCount = Readonly<z.infer<typeof networkCount>>
 /** Counters of TCP connections or UDP flows. */
@@ -246,6 +257,8 @@ export const ingressCountsSchema = z.object({
   versions: versionCountsSchema.exactOptional(),
   /** The traffic of services that sleep or scale, by their ids. Absent if there is none. */
   loads: serviceLoadsSchema.exactOptional(),
+  /** The clients that wait for a task, by the ids of the services that have had any. */
+  pending: seriesList(pendingCount, maxSeries.pending).exactOptional(),
   /**
    * How full the ingress is, and what its limits have refused. Absent until a worker has reported.
    */

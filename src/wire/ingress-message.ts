@@ -152,6 +152,11 @@ const endpoint = z.object({
     .exactOptional(),
 })
 
+const readiness = z.union([
+  z.object({ state: z.enum(['ready', 'failed', 'stopped']) }),
+  z.object({ state: z.literal('starting'), generation: count }),
+])
+
 const control = z.object({
   serviceId: z.string(),
   split: z
@@ -181,6 +186,7 @@ const listenerIdentity = z.object({
 const listener: z.ZodType<ListenerConfig> = listenerIdentity.extend({
   options,
   endpoints: z.array(endpoint),
+  readiness: readiness.exactOptional(),
   control: control.exactOptional(),
   entryPoint: z.string().exactOptional(),
   error: z.string().exactOptional(),
@@ -228,6 +234,7 @@ const edgeUpstream: z.ZodType<EdgeUpstreamConfig> = listenerIdentity.extend({
     .exactOptional(),
   options,
   endpoints: z.array(endpoint),
+  readiness: readiness.exactOptional(),
   control: control.exactOptional(),
 })
 
@@ -347,9 +354,8 @@ export const toIngressSchema = z.discriminatedUnion('kind', [
   }),
   z.object({
     kind: z.literal('predecessor'),
+    /** Without the peers that call back, which can call only the process that has the data path port. */
     peers: z.array(node).readonly(),
-    /** The peers that it reaches by a call-back. They can call only the process that has the data path port. */
-    callBackPeers: z.array(node).readonly(),
     hasNetworks: z.boolean(),
   }),
   /** Leave the sockets to the successor, and exit after the last connection or `limitMs`. */

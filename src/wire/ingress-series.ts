@@ -11,7 +11,15 @@ export const unroutedId: string = unroutedName
 /** The lists of series that `IngressCounts` always has. */
 export const requiredLists = ['ports', 'tasks', 'http', 'httpTasks', 'peers'] as const
 /** The lists of series that `IngressCounts` lacks if they are empty. */
-const optionalLists = ['routes', 'httpPorts', 'httpCalls', 'networks', 'versions', 'loads'] as const
+const optionalLists = [
+  'routes',
+  'httpPorts',
+  'httpCalls',
+  'networks',
+  'versions',
+  'loads',
+  'pending',
+] as const
 
 export type SeriesList = (typeof requiredLists | typeof optionalLists)[number]
 
@@ -31,6 +39,7 @@ export const maxSeries = {
   networks: 256,
   versions: 256,
   loads: 4096,
+  pending: 1024,
   failingServers: 256,
 } as const
 
@@ -120,6 +129,7 @@ export const refusalReasons = [
   'max-connections-per-source',
   'max-requests',
   'max-requests-per-source',
+  'pending-requests',
   'inflightreq',
   'inflightconn',
 ] as const

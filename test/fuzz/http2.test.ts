@@ -92,7 +92,7 @@ function withProxy(
   run: (client: MemoryStream, tasks: MemoryStream[]) => void,
 ): boolean {
   const loop = new MemoryLoop()
-  const routes = new RouteIndex()
+  const routes = new RouteIndex(systemClock)
   routes.replace(tables[scheme])
   const tasks: MemoryStream[] = []
   const manager = new HttpConnectionManager({

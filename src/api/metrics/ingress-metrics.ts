@@ -10,6 +10,7 @@ import type {
   IngressCounts,
   NetworkCount,
   PeerCount,
+  PendingCount,
   TrafficCount,
 } from '#wire/ingress-counts.ts'
 import type { ErrorTable } from '#wire/ingress-errors.ts'
@@ -70,6 +71,7 @@ export function ingressMetrics(stats: IngressStats, view: ClusterView): Metric[]
       drains.inProgress,
     ),
     ...metricsOf('meshd_ingress_', drainSpecs, drained, labels.service),
+    ...metricsOf('meshd_ingress_', pendingSpecs, counts.pending ?? [], labels.service),
     ...failoverMetrics(failovers),
     dnsMetric(counts),
     ...loadMetrics(counts),
@@ -257,6 +259,17 @@ const networkSpecs: readonly MetricSpec<NetworkCount>[] = [
 const drainSpecs: readonly MetricSpec<DrainCount>[] = [
   counter('drains', 'Tasks of this node that were drained.', 'started'),
   counter('overdue_drains', 'Drains that reached their deadline with connections open.', 'overdue'),
+]
+
+const pendingSpecs: readonly MetricSpec<PendingCount>[] = [
+  gauge('pending_requests', 'Requests and connections that wait for a task.', 'open'),
+  counter('waits', 'Requests and connections that have waited for a task.', 'ended'),
+  {
+    name: 'wait_seconds_total',
+    type: 'counter',
+    help: 'Time that requests and connections have waited for a task.',
+    samples: ({ waitSumMs }, labels) => [{ labels, value: waitSumMs / 1000 }],
+  },
 ]
 
 const tunnelSpecs = [

@@ -36,7 +36,7 @@ export function explainRequest(
   absent: readonly AbsentRoute[] = [],
 ): RouteExplanation {
   const { edge } = table
-  const routes = new RouteIndex()
+  const routes = new RouteIndex(systemClock)
   routes.replace(table)
   const listener = routes.listener(dry.port)
   if (edge === undefined || !listener?.entryPoint || listener.config.error !== undefined) {

@@ -59,6 +59,13 @@ export function capacityOf(machine: {
 export const marginOf = (units: number): number =>
   Math.ceil(Math.min(0.3 * units, Math.max(2048, units / 16)))
 
+/**
+ * Returns how many clients may wait for a task of one service. Each has a connection and a request, so
+ * together they take at most a quarter of the capacity.
+ */
+export const maxPendingOf = ({ units }: IngressCapacity): number =>
+  Math.min(4096, Math.ceil(units / 8))
+
 /** The part of the margin that is still free when each measure begins. */
 export const onsets = {
   /** Heavy sources get no new connection. */

@@ -3,7 +3,7 @@ import type { NodeId } from '#mesh/base/ids.ts'
 import { sourceKeyOf } from '#mesh/base/ip-address.ts'
 import type { LoadCounts, RefusalCount } from '#wire/ingress-counts.ts'
 import type { RefusalReason } from '#wire/ingress-series.ts'
-import { exceedsShare, marginOf, onsets, type IngressCapacity } from './capacity.ts'
+import { exceedsShare, marginOf, maxPendingOf, onsets, type IngressCapacity } from './capacity.ts'
 import { countTables, totalCells, type SharedCounts } from './shared-counts.ts'
 
 /** What a `NodeLoad` needs from its worker. */
@@ -139,6 +139,24 @@ export class NodeLoad {
     const held = this.counts.count(countTables.units, holder.sourceKey)
     if (held < minPathUnits) return null
     return exceedsShare(held, perNode, this.#pathHeadroom(target)) ? 'path-share' : null
+  }
+
+  /**
+   * Takes a place among the pending requests of a service, on all threads. Returns false if there is
+   * none. Otherwise `releasePending` must follow.
+   *
+   * @param source - The client's address, for the report of a refusal.
+   */
+  takePending(serviceId: string, source: string): boolean {
+    const key = this.counts.keyOf(serviceId)
+    if (this.counts.tryIncrement(countTables.pending, key, maxPendingOf(this.#capacity)))
+      return true
+    this.recordRefusal('pending-requests', source)
+    return false
+  }
+
+  releasePending(serviceId: string): void {
+    this.counts.add(countTables.pending, this.counts.keyOf(serviceId), -1)
   }
 
   /** Returns a number that rises with each call. It wraps within V8's small integers. */

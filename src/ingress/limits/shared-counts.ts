@@ -23,6 +23,8 @@ export const countTables = {
   spooled: 7,
   /** The bytes by which the HTTP/2 windows of each source have grown. */
   windows: 8,
+  /** The pending requests of each service. */
+  pending: 9,
 } as const
 
 /** One of `countTables`. */

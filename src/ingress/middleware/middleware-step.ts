@@ -33,6 +33,10 @@ export interface Subrequest {
   readonly upstream: string
   /** Begins the message of a failure. */
   readonly purpose: string
+  /**
+   * The result if the subrequest fails. A subrequest that has one does not wait through an outage of
+   * its upstream.
+   */
   readonly fallback?: DirectResponse
   /** Fills `head` with `loadGet`, and adds its fields. An exception fails the subrequest. */
   writeHead(head: EdgeRequest, request: EdgeRequest): void

@@ -2,7 +2,6 @@ import { ConcurrencyLimiter, type AdmissionLimits } from '#mesh/base/admission-l
 import { InvariantError, unreachable } from '#mesh/base/assert.ts'
 import type { Clock } from '#mesh/base/clock.ts'
 import type { DilatedClock } from '#mesh/base/dilated-clock.ts'
-import type { NodeId } from '#mesh/base/ids.ts'
 import { errorMessage, withRemedy } from '#mesh/base/mesh-error.ts'
 import type { Random } from '#mesh/base/random.ts'
 import { LogThrottle } from '#mesh/base/rate-limit.ts'
@@ -13,7 +12,7 @@ import { Overlay } from '../overlay/overlay.ts'
 import { applyNetworkDelta } from '#wire/tables/network-delta.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
 import { applyRouteDelta } from '#wire/tables/route-delta.ts'
-import { firstTunnelMs, tunnelTimeoutMs, type RouteTable } from '#wire/tables/route-table.ts'
+import { tunnelTimeoutMs, type RouteTable } from '#wire/tables/route-table.ts'
 import { ErrorTable, type IngressErrorEvent } from '#wire/ingress-errors.ts'
 import { failingServersOf, type RefusalReason } from '#wire/ingress-series.ts'
 import { nodeChainOf } from '#mesh/identity/data-path-certificate.ts'
@@ -124,8 +123,8 @@ export class IngressWorker {
   readonly load: NodeLoad
   readonly #options: IngressWorkerOptions
   readonly #deps: IngressWorkerDeps
-  readonly #routes = new RouteIndex((serviceId) => this.#requestWake(serviceId))
-  readonly #internalCalls = new InternalCalls(this.#routes)
+  readonly #routes: RouteIndex
+  readonly #internalCalls: InternalCalls
   /** The services for which a wake was requested within `wakeIntervalMs`. */
   readonly #waking = new Set<string>()
   readonly #credentials = new CredentialStore()
@@ -171,7 +170,9 @@ export class IngressWorker {
     this.#options = options
     this.#deps = deps
     const { loop, datagrams, clock, random, send } = deps
-    const routes = this.#routes
+    const routes = new RouteIndex(clock, (serviceId) => this.#requestWake(serviceId))
+    this.#routes = routes
+    this.#internalCalls = new InternalCalls(routes)
     const tunnelDeps = { loop, clock, peers: this.#peerStats, windows: WindowPool.forWorker() }
     this.#warningThrottle = new LogThrottle(clock)
     this.#gatewayErrorThrottle = new LogThrottle(clock)
@@ -199,14 +200,13 @@ export class IngressWorker {
       hasLanes: (node) => this.#overlay.hasLanes(node),
       onWayChanged: (node) => this.#overlay.renewPeer(node),
       timeoutMs: () => tunnelTimeoutMs(routes.table),
-      onReachable: () => routes.notifyWaiters(),
+      onReachable: () => routes.pending.onHostsChanged(),
       onDrain: (node, task) => {
         if (task === pressureTask) return this.#stalls.onPeerPressure(node)
         routes.markRemoteDraining(node, task)
         this.#onRoutesChanged()
       },
       onStatus: (node, isReachable, way, hasSmallSegments) => {
-        if (isReachable) routes.expectedPeers.delete(node)
         const relay = way !== 'direct' && { relay: way }
         send({ kind: 'peer-status', node, isReachable, hasSmallSegments, ...relay })
       },
@@ -303,8 +303,6 @@ export class IngressWorker {
         const link = this.#tunnelPool.linkTo(message.node)
         return message.hasTimedOut === true ? link?.reduceSegments() : link?.probe()
       }
-      case 'expect-peers':
-        return this.#expectPeers(message.nodes)
 
       case 'tap-poll': {
         const report = this.#http.context.taps.poll(message.poll)
@@ -343,6 +341,7 @@ export class IngressWorker {
       tasks: this.#taskStats.counts(),
       ...this.#http.counts(),
       ...this.#routes.controlStats.counts(),
+      ...this.#routes.pending.counts(),
       peers: this.#peerStats.counts(),
       networks: this.#overlay.counts(),
       load: this.load.report(),
@@ -662,12 +661,6 @@ export class IngressWorker {
     if (this.#identity === null || table === null) return
     this.#tunnelPool.setPeers(table.peers)
     this.#overlay.setPeers(table)
-  }
-
-  #expectPeers(nodes: readonly NodeId[]): void {
-    const { expectedPeers } = this.#routes
-    for (const node of nodes) if (!this.#tunnelPool.isReachable(node)) expectedPeers.add(node)
-    this.#deps.clock.after(firstTunnelMs, () => expectedPeers.clear())
   }
 
   #onListenFailed(address: BindAddress, code: string): void {

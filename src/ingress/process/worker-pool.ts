@@ -231,12 +231,6 @@ export class WorkerPool {
     return this.#workers.every(({ peerStatus }) => peerStatus.get(node))
   }
 
-  /** Makes clients wait for the first tunnels to `nodes`, instead of failing after a second. */
-  expectPeers(nodes: readonly NodeId[], workers: readonly PoolWorker[] = this.#workers): void {
-    if (nodes.length === 0) return
-    for (const { handle } of workers) handle.post({ kind: 'expect-peers', nodes })
-  }
-
   /** Returns whether every worker has applied the messages from before the first call. Repeat it until then. */
   sync(): boolean {
     const pending = this.#workers.filter(({ isSynced }) => !isSynced)
@@ -406,8 +400,6 @@ export class WorkerPool {
     if (this.#table !== null) worker.handle.post({ kind: 'routes', table: this.#table })
     if (this.#networks !== null) worker.handle.post({ kind: 'networks', table: this.#networks })
     for (const task of this.#draining) worker.handle.post({ kind: 'drain', task })
-    const reached = [...this.#peerStatus].flatMap(([node, way]) => (way === null ? [] : [node]))
-    this.expectPeers(reached, [worker])
     if (worker.isListening) this.#listen(worker)
   }
 

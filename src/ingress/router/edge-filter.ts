@@ -1,4 +1,5 @@
 import type { Clock } from '#mesh/base/clock.ts'
+import { probeUserAgent } from '#model/diagnosis/site-answer.ts'
 import type { EntryPoint, ForwardAction } from '#model/edge/route-model.ts'
 import type { Loop, Slab } from '#platform/io/loop.ts'
 import { ObjectPool } from '#platform/io/object-pool.ts'
@@ -16,8 +17,10 @@ import { phases, type RequestTrace } from '../tap/request-trace.ts'
 import type { Route, RouteIndex } from '../upstream/route-index.ts'
 import { addDate, hasDate } from './date-field.ts'
 import { CompiledRoute, edgeReplies, type EdgeRouter } from './edge-router.ts'
+import { valueOf } from './field-value.ts'
 import { countHop } from './server-loop.ts'
 import { stickyCookieValue, stickyTaskOf } from './sticky-cookie.ts'
+import { asPageFor } from './unavailable-page.ts'
 
 /** The exchange, as an `EdgeFilter` sees it. One of the first two methods ends `run`. */
 export interface EdgeFilterHandler {
@@ -40,6 +43,7 @@ interface FilterContext {
 /** A request head may grow by this size in the middlewares. The codecs have room for it. */
 const maxAddedBytes = 128 * 1024
 const maxHostBytes = 253
+const userAgentName = ascii('user-agent')
 
 const requests = new ObjectPool(() => new EdgeRequest(), 512)
 /**
@@ -111,6 +115,16 @@ export class EdgeFilter {
   /** The request with its normalised path, until `run`. Null if the path is malformed. */
   get normalised(): EdgeRequest | null {
     return this.#resolved === edgeReplies.malformedPath ? null : this.#request
+  }
+
+  /** Whether a middleware, such as a login, has not decided yet. */
+  get isWaiting(): boolean {
+    return this.#pending !== null
+  }
+
+  /** Whether meshctl has sent the request to check a site. It wants to know the site's state now. */
+  get isOwnProbe(): boolean {
+    return this.#request !== null && valueOf(this.#request, userAgentName) === probeUserAgent
   }
 
   /** For the operator: the site and the route of a request that the edge has not forwarded, or else null. */
@@ -192,8 +206,13 @@ export class EdgeFilter {
     return isEdited ? response : head
   }
 
-  /** Returns a response of the proxy with the fields that the middlewares add to it. */
-  editDirect(direct: DirectResponse): DirectResponse {
+  /**
+   * Returns a response of the proxy as the client gets it: as a page for a browser, and with the
+   * fields that the middlewares add.
+   */
+  editDirect(reply: DirectResponse, requestId: string): DirectResponse {
+    const request = this.normalised
+    const direct = request === null ? reply : asPageFor(request, reply, requestId)
     const isEdited = this.#hasResponseSteps
     if (isEdited) {
       response.loadDirect(direct)

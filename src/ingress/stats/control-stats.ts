@@ -6,8 +6,6 @@ import { SplitStats } from './canary-attempt.ts'
 
 /** The load of one service. */
 export class ServiceLoadStats {
-  /** The clients that wait for the service to wake. */
-  held = 0
   readonly #load: { -readonly [Field in keyof ServiceLoad]: ServiceLoad[Field] }
 
   constructor(serviceId: string) {

@@ -110,6 +110,7 @@ function seriesIdsOf(table: RouteTable): Set<string> {
       const id = control.split?.id ?? ''
       return [control.serviceId, versionSeriesId(id, 'stable'), versionSeriesId(id, 'canary')]
     }),
+    ...[...listeners, ...edgeUpstreams].map(({ serviceId }) => serviceId),
     ...localTasks.map(({ task }) => task),
     ...peers.map(({ node }) => node),
   ])

@@ -53,6 +53,7 @@ export class Relay
   implements ConnectorHandler<ByteStream>, StreamHandler, CopyObserver, IdleTracked
 {
   setIndex = 0
+  readonly mayWait = true
   readonly client: AdmittedClient
   readonly #deps: RelayDeps
   readonly #onFinished: (relay: Relay) => void

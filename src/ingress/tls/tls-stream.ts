@@ -252,6 +252,10 @@ export class DownstreamTlsStream extends TlsStream<ClientStream> implements Clie
     return this.transport.isBacklogged === true
   }
 
+  get hasPeerClosed(): boolean {
+    return this.transport.hasPeerClosed === true
+  }
+
   close(): void {
     this.shutdown()
     if (this.detach()) this.transport.close()

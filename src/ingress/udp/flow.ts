@@ -42,6 +42,8 @@ const maxPendingBytes = 64 * 1024
  * that task is available. After that, the next datagram connects it to another task.
  */
 export class Flow implements ConnectorHandler<DatagramStream>, FlowHandler {
+  /** A datagram that arrives half a minute late helps nobody. */
+  readonly mayWait = false
   readonly #client: FlowClient
   readonly #deps: FlowDeps
   readonly #connector: Connector<DatagramStream>

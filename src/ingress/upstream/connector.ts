@@ -4,13 +4,16 @@ import { sourceKeyOf } from '#mesh/base/ip-address.ts'
 import { clientGroupOf, clientRowOf } from '#model/traffic/client-groups.ts'
 import type { ClientStream, DialFailure, DialHandler } from '#platform/io/byte-stream.ts'
 import type { Address } from '#platform/io/loop.ts'
-import { firstTunnelMs, type Endpoint, type UpstreamControl } from '#wire/tables/route-table.ts'
+import type { Endpoint, UpstreamControl } from '#wire/tables/route-table.ts'
+import type { NodeLoad } from '../limits/node-load.ts'
 import { CanaryAttempt, type AttemptOwner, type SplitStats } from '../stats/canary-attempt.ts'
 import type { ServiceLoadStats } from '../stats/control-stats.ts'
 import { isDialTimeout } from './connect-timeout.ts'
 import { previewBucket, type LoadBalancer } from './load-balancer.ts'
 import type { CancelDial, DialRequest, UpstreamTls } from './local-dialer.ts'
+import type { PendingRequest } from './pending-requests.ts'
 import type { Route, RouteIndex, Upstream } from './route-index.ts'
+import { maxWaitMs, shortWaitMs } from './wait-period.ts'
 
 /**
  * Why no connection was made.
@@ -18,7 +21,7 @@ import type { Route, RouteIndex, Upstream } from './route-index.ts'
  * - `no-service`: the upstream has left the route table. If the port is still published, perhaps by
  *   another service, the handler resolves its route again.
  * - `no-task`: no task became eligible in time.
- * - `not-woken`: a sleeping service did not wake in time, or holds too many clients.
+ * - `still-starting`: a sleeping service did not wake in time, or a service has too many pending requests.
  * - `connect`: the tasks that were tried did not accept.
  * - `timed-out`: a task did not answer its dial, and no other task accepted.
  * - `exhausted`: this node is out of descriptors, ports or memory.
@@ -27,7 +30,7 @@ import type { Route, RouteIndex, Upstream } from './route-index.ts'
 export type ConnectFailure =
   | 'no-service'
   | 'no-task'
-  | 'not-woken'
+  | 'still-starting'
   | 'connect'
   | 'timed-out'
   | 'exhausted'
@@ -35,6 +38,8 @@ export type ConnectFailure =
 
 /** The protocol-specific part of connecting. `Stream` is the protocol's type of upstream connection. */
 export interface ConnectorHandler<Stream> extends AttemptOwner {
+  /** Whether the client waits through an outage. Otherwise it waits for a second, or for a wake. */
+  readonly mayWait: boolean
   /**
    * Counts the client against a picked host. Returns a pooled connection, or null to dial.
    *
@@ -47,6 +52,8 @@ export interface ConnectorHandler<Stream> extends AttemptOwner {
    */
   releaseHost(endpoint: Endpoint): void
   dial(endpoint: Endpoint, request: DialRequest, handler: DialHandler<Stream>): CancelDial
+  /** Reports that the connector gives up the current dial, which says nothing about its task. */
+  onHostSkipped?(): void
   onConnected(stream: Stream): void
   onConnectFailed(failure: ConnectFailure): void
 }
@@ -54,31 +61,27 @@ export interface ConnectorHandler<Stream> extends AttemptOwner {
 export interface ConnectorDeps {
   readonly clock: Clock
   readonly routes: RouteIndex
+  readonly load: Pick<NodeLoad, 'takePending' | 'releasePending'>
 }
 
 type ClientAddresses = Pick<ClientStream, 'remoteAddress' | 'localAddress'>
 
 /** How many other tasks are dialled after one has failed. */
 const maxDialRetries = 2
-/** How long a client waits for an eligible task, which may be restarting or not yet in the table. */
-const maxWaitMs = 1000
-/** While a client waits, tasks that did not accept become eligible again at this interval. */
-const redialIntervalMs = 200
-
-/** The clients that one worker holds for one service while it wakes. */
-const maxHeldClients = 1000
 
 const noTasks: ReadonlySet<string> = new Set()
 const unusedAddress: Address = { host: '0.0.0.0', port: 0 }
 
 /**
  * Obtains an upstream connection for a TCP connection, a UDP flow or an HTTP request. It picks a host,
- * dials it, tries other hosts after a failure, and waits briefly if none is eligible.
+ * dials it, tries other hosts after a failure, and waits among the `PendingRequests` if none is
+ * eligible.
  *
  * The handler may be called before `connect` returns. A connector can be used again after `close`,
  * and does not allocate if the first host has a pooled connection.
  */
-export class Connector<Stream> implements DialHandler<Stream> {
+export class Connector<Stream> implements DialHandler<Stream>, PendingRequest {
+  setIndex = 0
   /** The host that is being dialled or is connected. */
   endpoint: Endpoint | null = null
   /** It is dialling, or waiting for a task. */
@@ -92,7 +95,9 @@ export class Connector<Stream> implements DialHandler<Stream> {
   /** Takes the outcome of the attempt at `endpoint`. Null unless that is evidence about a canary. */
   attempt: CanaryAttempt | null = null
   /** From a `retry` middleware: how long it goes on dialling tasks that do not accept. 0 without one. */
-  waitMs = 0
+  retryMs = 0
+  /** How long the client has been a pending request since `connect`, not counting a current wait. */
+  waitedMs = 0
   readonly #client: ClientAddresses
   readonly #deps: ConnectorDeps
   readonly #handler: ConnectorHandler<Stream>
@@ -101,32 +106,27 @@ export class Connector<Stream> implements DialHandler<Stream> {
   /** The counters of the canary. Null unless the attempts are evidence for or against a canary. */
   #splitStats: SplitStats | null = null
   #clientRow: number | null = null
-  /**
-   * The service's load counters: `#load` while the client counts as load, and `#heldIn` while it is
-   * held for a wake.
-   */
+  /** The service's load counters, while the client counts as load. */
   #load: ServiceLoadStats | null = null
-  #heldIn: ServiceLoadStats | null = null
   #beganAtMs = 0
   #source = ''
-  #isReconnect = false
+  /** A task has received the request, and has closed the connection without a response. */
+  #hasLostTask = false
   /** Tasks that are not picked again. It is created on demand, as the first pick usually succeeds. */
   #excluded: Set<string> | null = null
-  /** The excluded tasks that become eligible again after `redialIntervalMs`. */
+  /** The excluded tasks that become eligible again at the client's next turn. */
   #redialable: string[] | null = null
   #failedDials = 0
   /** The last dial failure other than `gone`. */
   #lastFailure: 'failed' | 'exhausted' | null = null
-  /**
-   * A dial has timed out, and no dial has succeeded since. Unlike `#lastFailure` it outlasts a round
-   * of redials, because the task that timed out is not dialled again.
-   */
+  /** A dial has timed out, and none has succeeded since. Unlike `#lastFailure` it outlasts a turn. */
   #hasTimedOut = false
-  #hasWaitExpired = false
+  /** The monotonic time of the first dial or wait since the last connection. */
+  #sinceMs: number | null = null
+  /** Where the client is a pending request, or null. */
+  #queuedIn: { readonly upstream: Upstream; readonly serviceId: string } | null = null
+  #mayWait = false
   #cancelDial: CancelDial | null = null
-  #cancelWait: (() => void) | null = null
-  #cancelRedial: (() => void) | null = null
-  #cancelRouteWatch: (() => void) | null = null
 
   constructor(client: ClientAddresses, deps: ConnectorDeps, handler: ConnectorHandler<Stream>) {
     this.#client = client
@@ -144,13 +144,13 @@ export class Connector<Stream> implements DialHandler<Stream> {
     this.#route = route
     this.#balancer = balancer
     this.#source = source
-    this.#isReconnect = false
+    this.#hasLostTask = false
     this.#excluded = null
     this.#redialable = null
     this.#failedDials = 0
     this.#lastFailure = null
     this.#hasTimedOut = false
-    this.#hasWaitExpired = false
+    this.waitedMs = 0
     this.#splitStats = null
     this.#endLoad()
     const { control } = route.upstream
@@ -163,48 +163,87 @@ export class Connector<Stream> implements DialHandler<Stream> {
   reconnect(allowsSameHost: boolean): void {
     if (this.endpoint !== null && !allowsSameHost) this.#exclude(this.endpoint.task, false)
     this.#releaseHost()
-    this.#isReconnect = true
+    this.#hasLostTask ||= !allowsSameHost
     this.#tryNextHost()
   }
 
   /** Gives up the current dial without counting it against its task, and tries another host. */
   skipHost(): void {
     this.#cancelDial?.()
+    this.#handler.onHostSkipped?.()
     this.onFailed({ kind: 'gone' })
   }
 
   /** Cancels any dial or wait, and releases the host. The owner closes a connected stream itself. */
   close(): void {
     this.#cancelDial?.()
-    this.#cancelDial = null
+    this.#endDial()
     this.#stopConnecting()
     this.attempt?.abandon()
     this.#releaseHost()
     this.#endLoad()
   }
 
+  // Called by the dialer.
+
   onOpen(stream: Stream): void {
-    this.#cancelDial = null
+    const { upstream } = this.#requireRoute()
+    this.#endDial()
     this.#hasTimedOut = false
     this.#stopConnecting()
+    upstream.waitPeriod.onConnected()
+    this.#deps.routes.pending.onDialled(upstream, true)
     this.#handler.onConnected(stream)
   }
 
   onFailed(failure: DialFailure): void {
-    this.#cancelDial = null
+    this.#endDial()
     if (this.endpoint === null) return
     if (failure.kind === 'failed') this.attempt?.fail()
-    // A task that timed out has used up the client's time, so it is not dialled again.
-    const isTimeout = isDialTimeout(failure)
-    this.#exclude(this.endpoint.task, !isTimeout)
-    this.#hasTimedOut ||= isTimeout
+    this.#exclude(this.endpoint.task, true)
+    this.#hasTimedOut ||= isDialTimeout(failure)
     this.#releaseHost()
+
     if (failure.kind !== 'gone') this.#lastFailure = failure.kind
     if (failure.kind === 'failed') this.#failedDials += 1
+    this.#deps.routes.pending.onDialled(this.#requireRoute().upstream, false)
     if (this.#failedDials <= maxDialRetries) this.#tryNextHost()
-    // The tasks of a service that has just woken may all run before any of them listens.
-    else if (this.#heldIn !== null || this.waitMs > 0) this.#waitForHost()
-    else this.#fail(this.#hasTimedOut ? 'timed-out' : 'connect')
+    else this.#waitForHost()
+  }
+
+  // Called by the queue of pending requests.
+
+  retry(): boolean {
+    if (!this.#isWaiting) return false
+    for (const task of this.#redialable ?? []) this.#excluded?.delete(task)
+    this.#redialable = null
+    this.#failedDials = 0
+    this.#lastFailure = null
+    this.#tryNextHost()
+    return this.endpoint !== null
+  }
+
+  checkDeadline(nowMs: number): void {
+    const sinceMs = this.#sinceMs ?? nowMs
+    if (nowMs < this.#deadlineOf(sinceMs)) return
+    if (this.#isWaiting) return this.#fail(this.#failure)
+
+    // A dial that has started may outlast the deadline, but not the longest wait.
+    if (nowMs < sinceMs + maxWaitMs) return
+    this.#cancelDial?.()
+    this.#endDial()
+    this.#handler.onHostSkipped?.()
+    this.#releaseHost()
+    this.#hasTimedOut = true
+    this.#fail(this.#failure)
+  }
+
+  /** The address of a dead container is silent, so its dial would last until the connect timeout. */
+  checkDial(): void {
+    if (this.#cancelDial === null) return
+    const { endpoints, isRemoved } = this.#requireRoute().upstream
+    const isListed = !isRemoved && endpoints.some(({ task }) => task === this.endpoint?.task)
+    if (!isListed) this.skipHost()
   }
 
   #applyControl(control: UpstreamControl, route: Route, balancer: LoadBalancer): void {
@@ -236,8 +275,8 @@ export class Connector<Stream> implements DialHandler<Stream> {
   }
 
   #tryNextHost(): void {
-    const route = this.#route
-    assert(route !== null && this.#balancer !== null, 'connect is called first')
+    const route = this.#requireRoute()
+    assert(this.#balancer !== null, 'connect is called first')
     const { upstream } = route
     this.isConnecting = true
     if (upstream.isRemoved) return this.#fail('no-service')
@@ -254,9 +293,18 @@ export class Connector<Stream> implements DialHandler<Stream> {
     if (this.#splitStats !== null) this.#beginAttempt(this.#splitStats, endpoint)
     const pooled = this.#handler.acquireHost(endpoint, showsClient(upstream, endpoint))
     if (pooled !== null) return this.onOpen(pooled)
+
+    this.#sinceMs ??= this.#deps.clock.monotonicMs()
     const cancel = this.#handler.dial(endpoint, this.#buildDialRequest(endpoint, upstream), this)
     // The dial may already have a result, and then there is nothing to cancel.
-    if (this.isConnecting && this.endpoint === endpoint) this.#cancelDial ??= cancel
+    if (!this.isConnecting || this.endpoint !== endpoint || this.#cancelDial !== null) return
+    this.#cancelDial = cancel
+    this.#deps.routes.pending.dialling.add(this)
+  }
+
+  #endDial(): void {
+    if (this.#cancelDial !== null) this.#deps.routes.pending.dialling.delete(this)
+    this.#cancelDial = null
   }
 
   #beginAttempt(stats: SplitStats, { isCanary }: Endpoint): void {
@@ -307,61 +355,53 @@ export class Connector<Stream> implements DialHandler<Stream> {
     }
   }
 
-  /**
-   * Waits for a host to become eligible, or fails if that is hopeless or the time is up. All waits
-   * of one attempt to connect share one deadline. A dial that has started may outlast it.
-   */
+  /** Makes the client a pending request, or fails if waiting is hopeless or its time is up. */
   #waitForHost(): void {
+    const { clock, routes, load } = this.#deps
+    const { upstream } = this.#requireRoute()
+    const { control, serviceId } = upstream
+    const nowMs = clock.monotonicMs()
+    const sinceMs = (this.#sinceMs ??= nowMs)
+
     // A task that took the request and closed without a response would probably do so again.
-    const isHopeless = this.#isReconnect && this.#lastFailure === null
-    if (isHopeless || this.#hasWaitExpired) return this.#fail(this.#failure)
-    const { clock, routes } = this.#deps
-    this.#cancelRouteWatch?.()
-    this.#cancelRouteWatch = routes.onceChanged(() => this.#onHostsChanged())
-    const endpoints = routes.expectedPeers.size > 0 ? this.#route?.upstream.endpoints : undefined
-    const isOpening = endpoints?.some(({ node }) => routes.expectedPeers.has(node)) === true
-    const limitMs = isOpening ? firstTunnelMs : maxWaitMs
-    this.#cancelWait ??= this.#expireAfter(Math.max(limitMs, this.waitMs))
-    this.#cancelRedial ??= clock.after(redialIntervalMs, () => this.#allowRedials())
-    this.#holdForWake()
+    if (this.#hasLostTask && this.#lastFailure === null) return this.#fail(this.#failure)
+    if (control?.sleep?.isAsleep && this.isTraffic) routes.requestWake(control.serviceId)
+
+    const isNew = this.#queuedIn === null
+    if (isNew) {
+      const isExcepted = this.#hasLostTask || this.bucket === previewBucket
+      this.#mayWait = !isExcepted && this.#lastFailure !== 'exhausted' && this.#handler.mayWait
+      const isUnreported = upstream.readiness?.state === 'ready' || this.#hasSilentHost
+      if (this.#mayWait && isUnreported) upstream.waitPeriod.onNoHost(sinceMs)
+    }
+    if (nowMs >= this.#deadlineOf(sinceMs)) return this.#fail(this.#failure)
+    if (!isNew) return
+
+    if (!load.takePending(serviceId, this.#source)) return this.#fail('still-starting')
+    this.#queuedIn = { upstream, serviceId }
+    routes.pending.add(upstream, this)
   }
 
-  /**
-   * Holds a client of a service with `mesh.sleep`: it asks for the wake, and waits longer for a
-   * task.
-   */
-  #holdForWake(): void {
-    const control = this.#route?.upstream.control
-    if (control?.sleep === undefined || (control.sleep.isAsleep && !this.isTraffic)) return
-    if (control.sleep.isAsleep) this.#deps.routes.requestWake(control.serviceId)
-    if (this.#heldIn !== null) return
-    const load = this.#deps.routes.controlStats.ofService(control.serviceId)
-    if (load.held >= maxHeldClients) return this.#fail('not-woken')
-    this.#heldIn = load
-    this.#heldIn.held += 1
-    this.#cancelWait?.()
-    this.#cancelWait = this.#expireAfter(Math.max(control.sleep.timeoutMs, this.waitMs))
+  /** Returns the monotonic time at which the client gives up. It moves when a new period begins. */
+  #deadlineOf(sinceMs: number): number {
+    const { control, waitPeriod } = this.#requireRoute().upstream
+    const ofRetry = sinceMs + this.retryMs
+    if (control?.sleep !== undefined && this.#waitsForWake) {
+      return Math.max(ofRetry, sinceMs + control.sleep.timeoutMs)
+    }
+
+    const ofPeriod = waitPeriod.deadlineOf(sinceMs, this.#hasSilentHost)
+    return Math.max(ofRetry, this.#mayWait ? ofPeriod : Math.min(ofPeriod, sinceMs + shortWaitMs))
   }
 
-  #expireAfter(waitMs: number): () => void {
-    return this.#deps.clock.after(waitMs, () => {
-      this.#hasWaitExpired = true
-      if (this.#isWaiting) this.#fail(this.#failure)
-    })
+  /** Whether `mesh.sleep.timeout` applies. It does so also while a service that is awake restarts. */
+  get #waitsForWake(): boolean {
+    const sleep = this.#route?.upstream.control?.sleep
+    return sleep !== undefined && (this.isTraffic || !sleep.isAsleep)
   }
 
-  #allowRedials(): void {
-    this.#cancelRedial = null
-    for (const task of this.#redialable ?? []) this.#excluded?.delete(task)
-    this.#redialable = null
-    this.#failedDials = 0
-    this.#lastFailure = null
-    this.#cancelRouteWatch?.()
-    this.#onHostsChanged()
-  }
-
-  #onHostsChanged(): void {
-    if (this.#isWaiting) this.#tryNextHost()
+  get #hasSilentHost(): boolean {
+    return this.#balancer?.hasSilentHost(this.#requireRoute()) === true
   }
 
   get #isWaiting(): boolean {
@@ -370,10 +410,17 @@ export class Connector<Stream> implements DialHandler<Stream> {
 
   get #failure(): ConnectFailure {
     if (this.#lastFailure === 'exhausted') return 'exhausted'
-    if (this.#hasTimedOut) return 'timed-out'
-    if (this.#isReconnect) return 'reset'
-    if (this.#heldIn !== null) return 'not-woken'
+    const isDown = this.#route?.upstream.waitPeriod.isDown === true
+    if (this.#hasTimedOut && !isDown) return 'timed-out'
+    if (this.#hasLostTask) return 'reset'
+    if (this.#waitsForWake) return 'still-starting'
+    if (isDown) return 'no-task'
     return this.#lastFailure === null ? 'no-task' : 'connect'
+  }
+
+  #requireRoute(): Route {
+    assert(this.#route !== null, 'connect is called first')
+    return this.#route
   }
 
   #exclude(task: string, isRedialable: boolean): void {
@@ -395,15 +442,18 @@ export class Connector<Stream> implements DialHandler<Stream> {
   }
 
   #stopConnecting(): void {
+    const queuedIn = this.#queuedIn
+    const sinceMs = this.#sinceMs
     this.isConnecting = false
-    if (this.#heldIn !== null) this.#heldIn.held -= 1
-    this.#heldIn = null
-    this.#cancelRouteWatch?.()
-    this.#cancelWait?.()
-    this.#cancelRedial?.()
-    this.#cancelRouteWatch = null
-    this.#cancelWait = null
-    this.#cancelRedial = null
+    this.#queuedIn = null
+    this.#sinceMs = null
+    if (queuedIn === null || sinceMs === null) return
+
+    const { clock, routes, load } = this.#deps
+    const waitedMs = clock.monotonicMs() - sinceMs
+    this.waitedMs += waitedMs
+    load.releasePending(queuedIn.serviceId)
+    routes.pending.delete(queuedIn.upstream, this, waitedMs)
   }
 }
 

@@ -107,6 +107,11 @@ export class LoadBalancer {
     const { routes, dialer } = this.#deps
     return upstream.endpoints.some((one) => !routes.isDraining(one.task) && dialer.isReachable(one))
   }
+
+  /** Whether a host is on a node to which no tunnel answers. */
+  hasSilentHost({ upstream }: Route): boolean {
+    return upstream.endpoints.some((endpoint) => !this.#deps.dialer.isReachable(endpoint))
+  }
 }
 
 /** Counts this worker's TCP connections and UDP flows to each task. They are balanced by this count. */

@@ -1,8 +1,8 @@
 // A worker's model of the route table: listener → route → upstream → endpoints.
 import type { AddressHolder } from '#model/edge/container-record.ts'
 import type { EntryPoint } from '#model/edge/route-model.ts'
+import type { Clock } from '#mesh/base/clock.ts'
 import { hash32 } from '#mesh/base/hash.ts'
-import type { NodeId } from '#mesh/base/ids.ts'
 import { ipv4ToNumber } from '#mesh/base/ipv4.ts'
 import { parseAddress, type Address, type TransparentSource } from '#platform/io/loop.ts'
 import {
@@ -17,12 +17,15 @@ import {
   type RouteTable,
   type UpstreamControl,
   type UpstreamOptions,
+  type UpstreamReadiness,
 } from '#wire/tables/route-table.ts'
 import { edgeUpstreamKey, listenerKey, type ListenerKey } from '#wire/ingress-series.ts'
 import { ControlStats } from '../stats/control-stats.ts'
 import { loginServersOf } from './login-servers.ts'
 import { containerCheckId } from './health-checker.ts'
+import { PendingRequests } from './pending-requests.ts'
 import { SourcePolicy } from './source-address.ts'
+import { WaitPeriod } from './wait-period.ts'
 
 /** A published port and its route. It is replaced when its entry in the route table changes. */
 export interface Listener {
@@ -79,6 +82,8 @@ export class Upstream implements ListenerKey {
   /** Whether tasks are dialled from the client's address, where that is possible. */
   isTransparent = false
   endpoints: readonly Endpoint[] = []
+  readiness: UpstreamReadiness | undefined
+  readonly waitPeriod = new WaitPeriod()
   control: UpstreamControl | undefined
   /** Some of its endpoints are servers outside the cluster. */
   hasServers = false
@@ -110,6 +115,7 @@ export class Upstream implements ListenerKey {
     this.isTransparent = isTransparent(config.options)
     this.endpoints = config.endpoints
     this.hasSites = config.endpoints.some(({ isOffSite }) => isOffSite)
+    this.readiness = config.readiness
     this.control = config.control
     this.seriesId = this.isEdge ? edgeUpstreamKey(config) : this.key
     if ('scheme' in config) {
@@ -130,8 +136,8 @@ interface LocalTarget extends Pick<Endpoint, 'task' | 'generation' | 'targetPort
 /** Holds a worker's current route table, indexed for lookups on the data path. */
 export class RouteIndex {
   readonly controlStats = new ControlStats()
-  /** The peers that this node has reached, and to which this worker's first tunnel is still opening. */
-  readonly expectedPeers = new Set<NodeId>()
+  readonly pending: PendingRequests
+  readonly #clock: Clock
   #table: RouteTable | null = null
   #listeners = { tcp: new Map<number, Listener>(), udp: new Map<number, Listener>() }
   #upstreams: ReadonlyMap<string, Upstream> = new Map()
@@ -149,11 +155,12 @@ export class RouteIndex {
   #nodeByTask: Map<string, string> | null = null
   /** Local and remote tasks that were reported as draining ahead of the table. */
   readonly #draining = new Set<string>()
-  readonly #waiters = new Set<() => void>()
   /** Asks the daemon to wake a service. It is called often while clients wait. */
   readonly requestWake: (serviceId: string) => void
 
-  constructor(requestWake: (serviceId: string) => void = () => {}) {
+  constructor(clock: Clock, requestWake: (serviceId: string) => void = () => {}) {
+    this.#clock = clock
+    this.pending = new PendingRequests(clock)
     this.requestWake = requestWake
   }
 
@@ -182,7 +189,13 @@ export class RouteIndex {
         this.#draining.delete(task)
       }
     }
-    this.notifyWaiters()
+
+    const nowMs = this.#clock.monotonicMs()
+    for (const { waitPeriod, readiness } of this.#upstreams.values()) {
+      waitPeriod.update(readiness, nowMs, before === null)
+    }
+    this.pending.onHostsChanged()
+    this.pending.keepOnly(this.#upstreams)
   }
 
   listener(port: number, protocol: ListenerConfig['protocol'] = 'tcp'): Listener | undefined {
@@ -242,7 +255,7 @@ export class RouteIndex {
   setServerHealth(server: string, isHealthy: boolean): void {
     if (isHealthy) this.#draining.delete(server)
     else this.#draining.add(server)
-    this.notifyWaiters()
+    this.pending.onHostsChanged()
   }
 
   /**
@@ -293,19 +306,6 @@ export class RouteIndex {
   gatewayOf(task: string, host: string): TransparentSource | undefined {
     const gateway = this.#localTasks.get(task)?.gateways?.[host]
     return gateway === undefined ? undefined : { address: ipv4ToNumber(gateway) ?? 0 }
-  }
-
-  /** Calls `waiter` once, at the next change. Returns a cancel function. */
-  onceChanged(waiter: () => void): () => void {
-    this.#waiters.add(waiter)
-    return () => void this.#waiters.delete(waiter)
-  }
-
-  /** Signals a change. Call this also when a task may have become reachable without a new table. */
-  notifyWaiters(): void {
-    const waiters = [...this.#waiters]
-    this.#waiters.clear()
-    for (const waiter of waiters) waiter()
   }
 
   #updateListeners({ listeners: configs, edge, edgeUpstreams = [] }: RouteTable): void {

@@ -259,6 +259,7 @@ export function reduceTask(
     Generation,
     Status,
     ...(task.IsLost && { IsLost: true }),
+    ...(task.Restarts !== undefined && { Restarts: task.Restarts }),
     ...(task.Canary !== undefined && { Canary: task.Canary }),
   }
   const ports = { ...(IngressPorts && { IngressPorts }), ...(RoutePorts && { RoutePorts }) }

@@ -29,3 +29,6 @@ export type SiteAnswer = {
   /** `code` is a system error code, such as `ETIMEDOUT`. */
   | { readonly kind: 'failed'; readonly code: string }
 )
+
+/** The `User-Agent` of a probe. The edge does not let such a request wait through an outage. */
+export const probeUserAgent = 'meshctl'

@@ -5,7 +5,6 @@ import type { NodeId } from '#mesh/base/ids.ts'
 import { orNull } from '#mesh/base/mesh-error.ts'
 import { productVersion } from '#platform/runtime/paths.ts'
 import type { IngressCounts } from '#wire/ingress-counts.ts'
-import { firstTunnelMs } from '#wire/tables/route-table.ts'
 import { controlSocketName, defaultShutdownTimeoutMs } from '#wire/ingress-message.ts'
 import type { PredecessorReach } from '#wire/ingress-message.ts'
 import type { InheritedAddress } from './activation.ts'
@@ -34,6 +33,8 @@ interface Predecessor {
   readonly closed: Promise<void>
 }
 
+/** The time that a new ingress gets for its first tunnel to a peer which its predecessor reached. */
+const firstTunnelMs = 15_000
 const socketPattern = /^old-\d+\.sock$/
 /**
  * The most retired ingress processes that keep running. Each costs the memory of an ingress. Beyond
@@ -94,7 +95,6 @@ export class Predecessors {
     const isCallBack = (relay: NodeId | undefined): boolean => relay !== undefined && relay === self
     return {
       peers: all.flatMap(([node, relay]) => (isCallBack(relay) ? [] : [node])),
-      callBackPeers: all.flatMap(([node, relay]) => (isCallBack(relay) ? [node] : [])),
       hasNetworks: serving.some(({ link }) => (link.ready.networks?.networks.length ?? 0) > 0),
     }
   }

@@ -35,6 +35,7 @@ import type {
   RouteTable,
 } from '#wire/tables/route-table.ts'
 import { controlOf, routedPortOf, targetState, type ServingTasks } from './serving-tasks.ts'
+import { readinessOf } from './upstream-readiness.ts'
 
 /**
  * Most addresses of edge nodes in a network table: as many as fit into a DNS response of 512 bytes.
@@ -299,9 +300,15 @@ function configOf(
 
   const tasks = members.flatMap((member) => serving(member.serviceId))
   const prefersLocal = tasks.length > 0 && tasks.every((task) => task.prefersLocal)
+  const protocol = backend.protocol === 'udp' ? 'udp' : 'tcp'
+  // Nothing tells when a server outside the cluster or a stand-alone container will be back.
+  const isMixed = Boolean(upstream.servers?.length) || members.some(({ container }) => container)
+  const services = isMixed
+    ? []
+    : members.flatMap(({ serviceId, isIdle }) => (isIdle ? [] : serviceId))
   return {
     key,
-    protocol: backend.protocol === 'udp' ? 'udp' : 'tcp',
+    protocol,
     serviceId: backendIdOf(upstream),
     // It is also the server name of a TLS connection.
     serviceName: members[0]?.container?.name ?? serviceName,
@@ -315,6 +322,7 @@ function configOf(
       ...(open.length > 0 ? open : closed),
       ...serverEndpoints(upstream, settings, input),
     ],
+    ...readinessOf(input.view, services, { protocol, isOpen: open.length > 0 }),
   }
 }
 

@@ -14,11 +14,11 @@ import { httpPortOptions } from '#model/labels/limits.ts'
 import { malformedLabelOf } from '#model/labels/mesh-labels.ts'
 import { addressOn, gatewaysOf } from '#model/network.ts'
 import { addressFrom, nodeById, nodesOf, type NodeView } from '#model/node.ts'
-import { taskRecordOf, type ClientAddressMode, type ClusterView } from '#model/observed.ts'
+import type { ClientAddressMode, ClusterView } from '#model/observed.ts'
 import { findReservedUse } from '#model/published-ports.ts'
 import { ingressPortsOf, servingById, type PortView, type ServiceView } from '#model/service.ts'
 import { portKey, portsOfRecord, portsOfTask } from '#model/task-ports.ts'
-import { hasEnded, taskById, tasksOfNode } from '#model/task.ts'
+import { hasEnded, taskById, tasksOfNode, tasksOfService } from '#model/task.ts'
 import { hostRemedies } from '#model/remedies.ts'
 import {
   ChangeTracker,
@@ -47,6 +47,7 @@ import {
   type ServingTask,
   type ServingTasks,
 } from './serving-tasks.ts'
+import { readinessOf } from './upstream-readiness.ts'
 import { compareText, updateSorted } from '#wire/tables/sorted-list.ts'
 
 /** The entry points count as the listeners of a service with this id. */
@@ -66,7 +67,7 @@ export class RouteDeriver {
   readonly #containers = new LocalContainers()
   /** The current listeners of each service, by service id. */
   readonly #listenersOf = new Map<string, readonly ListenerConfig[]>()
-  /** The service of each task that was found serving, for when the task is deleted. */
+  /** The service of each task that a table depends on, for when the task is deleted. */
   readonly #serviceOf = new Map<string, string>()
   /** What the endpoints depend on, for each node. Other changes of a node affect no service. */
   readonly #nodeStates = new Map<string, string>()
@@ -105,12 +106,11 @@ export class RouteDeriver {
     }
 
     const serving: ServingTasks = (id) => {
-      const tasks = servingTasksOf(view, id, healthOf, self)
-      for (const { endpoint } of tasks) this.#serviceOf.set(endpoint.task, id)
-      return tasks
+      for (const task of tasksOfService(catalog, id)) this.#serviceOf.set(task.id, id)
+      return servingTasksOf(view, id, healthOf, self)
     }
     this.#updateListeners(input, services, serving)
-    this.#internal.update(catalog, services, serving)
+    this.#internal.update(view, services, serving)
     if (changes === null || changes.nodes.size > 0 || this.#peers.some(isSilent)) {
       this.#peers = reuse(this.#peers, derivePeers(input))
     }
@@ -153,7 +153,7 @@ export class RouteDeriver {
       if (served !== undefined) services.add(served)
       this.#serviceOf.delete(id)
       const task = taskById(catalog, id)
-      if (task !== undefined && taskRecordOf(observed, task)?.serving) services.add(task.serviceId)
+      if (task !== undefined) services.add(task.serviceId)
     }
 
     for (const id of changes.nodes) {
@@ -193,13 +193,12 @@ export class RouteDeriver {
   }
 
   #updateListeners(input: RouteInput, ids: ReadonlySet<string>, serving: ServingTasks): void {
-    const { catalog } = input.view
     const removed: ListenerConfig[] = []
     const added: ListenerConfig[] = []
     for (const id of ids) {
       const before = this.#listenersOf.get(id) ?? []
       this.#trusting.delete(id)
-      const after = listenersOf(catalog, id, serving, this.#localNode).map((listener, at) =>
+      const after = listenersOf(input.view, id, serving, this.#localNode).map((listener, at) =>
         reuse(before[at], this.#withoutContainers(input, listener)),
       )
       if (after.length === 0) this.#listenersOf.delete(id)
@@ -237,11 +236,12 @@ const byPort = (left: ListenerConfig, right: ListenerConfig): number =>
   compareText(left.serviceId, right.serviceId)
 
 function listenersOf(
-  catalog: CatalogReader,
+  view: ClusterView,
   id: string,
   serving: ServingTasks,
   node: NodeView | undefined,
 ): ListenerConfig[] {
+  const { catalog } = view
   if (id === edgeOwner) {
     return entryPointListeners(catalog, node?.id ?? '').map((listener) => ({
       ...listener,
@@ -251,7 +251,11 @@ function listenersOf(
   const service = servingById(catalog, id)
   if (service === undefined || ingressPortsOf(service).length === 0) return []
   const control = controlOf(catalog, id)
-  return deriveListeners(service, serving(id), node).map((one) => ({ ...one, ...control }))
+  return deriveListeners(service, serving(id), node).map((listener) => {
+    const { protocol, endpoints, closedTargets } = listener
+    const isOpen = endpoints.length > 0 && closedTargets?.isFallback !== true
+    return { ...listener, ...readinessOf(view, [id], { protocol, isOpen }), ...control }
+  })
 }
 
 /**

@@ -94,6 +94,8 @@ export interface ClientStream extends ByteStream {
   readonly tls?: ClientTls | null
   /** Whether data waits in the kernel for the client to read. It costs a system call. */
   readonly isBacklogged?: boolean
+  /** Whether the kernel has the client's FIN or reset, even behind unread data. It costs a system call. */
+  readonly hasPeerClosed?: boolean
   /** Closes after everything that was sent, and discards further input. No event follows. */
   close(): void
 }

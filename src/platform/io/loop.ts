@@ -106,6 +106,8 @@ export interface Loop {
   ackedBytes(conn: Conn): number
   /** Returns the bytes that wait in the kernel to be sent. It costs a system call. */
   unsentBytes(conn: Conn): number
+  /** Whether the kernel has the peer's FIN or reset, even behind unread data. It costs a system call. */
+  hasPeerClosed(conn: Conn): boolean
   /**
    * Returns the kernel's TCP congestion state of a connection. Null if the connection is closed.
    * It costs a system call.

@@ -49,6 +49,7 @@ const tcpInfo = {
   notSent: 18,
 } as const
 const TCP_CLOSE = 7
+const TCP_CLOSE_WAIT = 8
 const low32Bits = 0xffff_ffffn
 const EINPROGRESS = 115
 const F_SETPIPE_SZ = 1031
@@ -349,6 +350,13 @@ export class Sockets {
   /** Returns the number of bytes that the kernel has taken and not yet sent (`tcpi_notsent_bytes`). */
   unsentBytes(fd: number): number {
     return this.#readTcpInfo(fd) ? Number((this.#info[tcpInfo.notSent] ?? 0n) & low32Bits) : 0
+  }
+
+  /** Whether the peer's FIN or reset has arrived, on a socket that has not sent its own FIN. */
+  hasPeerClosed(fd: number): boolean {
+    if (!this.#readTcpInfo(fd)) return false
+    const state = Number((this.#info[0] ?? 0n) & 0xffn)
+    return state === TCP_CLOSE_WAIT || state === TCP_CLOSE
   }
 
   /** Returns a socket's congestion state from `TCP_INFO`, or null if `fd` is not a TCP socket. */

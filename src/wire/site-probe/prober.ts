@@ -4,7 +4,7 @@ import { request, type IncomingMessage } from 'node:http'
 import { connect, isIP, type Socket } from 'node:net'
 import { text } from 'node:stream/consumers'
 import { checkServerIdentity, connect as connectTls, TLSSocket } from 'node:tls'
-import type { ProbedSite, SiteAnswer } from '#model/diagnosis/site-answer.ts'
+import { probeUserAgent, type ProbedSite, type SiteAnswer } from '#model/diagnosis/site-answer.ts'
 
 /** How long a silent connection must last to count as open. A proxy accepts before it dials. */
 const holdMs = 300
@@ -65,7 +65,7 @@ async function get(
       defaultPort: site.kind === 'https' ? 443 : 80,
       path: site.path.replaceAll(/[^!-~]+/g, encodeURIComponent),
       // Login servers redirect only clients that take HTML.
-      headers: { accept: 'text/html,*/*', 'user-agent': 'meshctl' },
+      headers: { accept: 'text/html,*/*', 'user-agent': probeUserAgent },
     }
     request(options, resolve).on('error', reject).end()
   })

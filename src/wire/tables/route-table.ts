@@ -66,8 +66,23 @@ export interface EdgeUpstreamConfig {
   readonly options: IngressOptions
   /** The tasks, and after them the servers outside the cluster. */
   readonly endpoints: readonly Endpoint[]
+  readonly readiness?: UpstreamReadiness
   readonly control?: UpstreamControl
 }
+
+/**
+ * Whether a task of an upstream accepts connections, and otherwise whether a task is to be expected.
+ * Only the TCP upstreams of services have it.
+ *
+ * - `ready`: a listed task has accepted a connection on this port.
+ * - `starting`: the service should have such a task. It restarts, moves, or is on a silent node.
+ * - `failed`: its tasks are in a crash loop, or on lost nodes without a successor.
+ * - `stopped`: the service is stopped, or scaled to zero.
+ */
+export type UpstreamReadiness =
+  | { readonly state: 'ready' | 'failed' | 'stopped' }
+  /** `generation` is that of the newest task that has begun to start, or 0. */
+  | { readonly state: 'starting'; readonly generation: number }
 
 /** Formats the key, and the id of the series, of a port of `mesh.http`: `<service id>/internal/<port>`. */
 export const internalUpstreamKey = ({
@@ -84,7 +99,7 @@ export interface UpstreamControl {
   readonly sleep?: UpstreamSleep
 }
 
-/** The upstream of a service with `mesh.sleep`. Without endpoints, it holds its clients. */
+/** The upstream of a service with `mesh.sleep`. Without endpoints, its clients wake the service. */
 export interface UpstreamSleep extends IgnoredRequests, Pick<SleepSettings, 'timeoutMs'> {
   readonly isAsleep: boolean
 }
@@ -110,6 +125,7 @@ export interface ListenerConfig {
   readonly serviceName: string
   readonly options: IngressOptions
   readonly endpoints: readonly Endpoint[]
+  readonly readiness?: UpstreamReadiness
   readonly control?: UpstreamControl
   /** Set if the port is this entry point of the edge. It then has no service and no endpoints. */
   readonly entryPoint?: string
@@ -276,6 +292,3 @@ export function displayNames(
   }
   return names
 }
-
-/** The time that a worker thread gets for its first tunnel to a peer which the node already reached. */
-export const firstTunnelMs = 15_000

@@ -34,6 +34,8 @@ export interface FinishedRequest {
   readonly durationMs: number
   /** The part of the duration before the request was forwarded. */
   readonly overheadMs: number
+  /** The part of the overhead in which the request has waited for a task. */
+  readonly waitMs: number
   /** The response's status, or 0 if the client has left before the response. */
   readonly status: number
   readonly bytesIn: number
@@ -167,6 +169,8 @@ function formatJson(request: CapturedRequest, end: FinishedRequest): string {
     TLSClientSubject:
       peer.tls?.certificates[0] && subjects.getOrInsertComputed(peer.tls, subjectOfClient),
     TLSVersion: peer.tls?.version.replace('TLSv', ''),
+    // Traefik has no such key.
+    WaitDuration: end.waitMs > 0 ? Math.round(end.waitMs * 1e6) : undefined,
     entryPointName: request.entryPoint,
     level: 'info',
     msg: '',

@@ -23,6 +23,8 @@ export interface AccessLine {
   /** Body bytes received and sent. */
   readonly bytesIn: number
   readonly bytesOut: number
+  /** How long the request has waited for a task. */
+  readonly waitMs: number
   /** The time until the response head. Null if there was none. */
   readonly timeToHeadersMs: number | null
   readonly durationMs: number

@@ -169,6 +169,16 @@ export class Exchange
     return upload === null || upload.isSent ? this.#stream !== null : upload.isCollecting
   }
 
+  /** Whether no task has the request, because it waits for a connection or for a middleware. */
+  get isUnsent(): boolean {
+    return this.#connector.isConnecting || this.#edge?.isWaiting === true
+  }
+
+  /** Whether the request has waited for a task. */
+  get wasPending(): boolean {
+    return this.#connector.waitedMs > 0
+  }
+
   /** Why the request's dials have failed, for the operator. */
   get dialError(): string | undefined {
     return this.#dialFailure?.cause
@@ -355,10 +365,7 @@ export class Exchange
     if (host === null || !nodes.has(host.node) || !this.#upstream.balancer.hasHost(this.#route)) {
       return
     }
-    if (this.#connector.isConnecting) {
-      host.outlierDetector.recordCancel()
-      return this.#connector.skipHost()
-    }
+    if (this.#connector.isConnecting) return this.#connector.skipHost()
     if (stream?.hasResponseBegun !== false || !this.#acquireRetry('reset')) return
     stream.reset()
     host.outlierDetector.recordCancel()
@@ -384,6 +391,10 @@ export class Exchange
   get awaitsTask(): boolean {
     const state = this.#waitState
     return state !== 'request-body' && state !== 'downstream-drain'
+  }
+
+  get mayWait(): boolean {
+    return this.#downstream.mayWait !== false && this.#edge?.isOwnProbe !== true
   }
 
   acquireHost(endpoint: Endpoint, isClientShown: boolean): UpstreamStream | null {
@@ -426,6 +437,11 @@ export class Exchange
       },
     }
     return this.#requirePool().dialer.dial(dial, this.#context)
+  }
+
+  onHostSkipped(): void {
+    this.#host?.outlierDetector.recordCancel()
+    this.trace?.enter(phases.wait)
   }
 
   onConnected(stream: UpstreamStream): void {
@@ -579,7 +595,8 @@ export class Exchange
     this.#hasResponded = false
     this.#dialFailure = null
     this.#connector.stickyTask = null
-    this.#connector.waitMs = 0
+    this.#connector.retryMs = 0
+    this.#connector.waitedMs = 0
     this.#record.begin(head !== null)
     if (listener.port === 0) return
     this.trace = this.#context.taps.begin(this.#forwarding.requestNumber, this.#clientAddress, peer)
@@ -598,7 +615,7 @@ export class Exchange
     const action = route?.config.action
     const target = action?.kind === 'forward' ? deps.routes.routeTo(action.upstream) : undefined
     if (target !== undefined) this.#setRoute(target)
-    if (action?.kind === 'forward') this.#connector.waitMs = action.waitMs ?? 0
+    if (action?.kind === 'forward') this.#connector.retryMs = action.waitMs ?? 0
     if (route === null) this.#record.setRoute(unroutedId, edge.unroutedCounters)
     else this.#record.setRoute(route.config.name, route.counters)
     const every = target?.options.accessLogEvery ?? this.#listener.options.accessLogEvery
@@ -765,13 +782,15 @@ export class Exchange
     if (mayShowPage && this.#edge?.showErrorPage(reply.status) === true) {
       return this.#downstream.restartTimeout()
     }
+
+    const requestId = this.#requestId
+    const sent = this.#edge?.editDirect(reply, requestId) ?? reply
     this.#record.recordStatus(reply.status)
     this.trace?.respond(reply.status)
-    if (this.#record.isCaptured) {
-      this.#record.recordLocalBody(renderLocalReply(reply, this.#requestId).body)
-    }
+    if (this.#record.isCaptured)
+      this.#record.recordLocalBody(renderLocalReply(sent, requestId).body)
     this.#endRecord(true)
-    this.#downstream.sendLocalReply(this.#edge?.editDirect(reply) ?? reply, this.#requestId)
+    this.#downstream.sendLocalReply(sent, requestId)
   }
 
   /** Releases what a request in flight holds. It does nothing if there is none. */
@@ -875,6 +894,7 @@ export class Exchange
         client: this.#clientAddress,
         user: this.#edge?.userName ?? '',
         bytesIn: this.#downstream.requestBody.dataBytes,
+        waitMs: this.#connector.waitedMs,
       })
     }
     if (!this.#record.isLogged) return
@@ -884,6 +904,7 @@ export class Exchange
       port: this.#listener.port,
       client: this.#clientAddress,
       bytesIn: this.#downstream.requestBody.dataBytes,
+      waitMs: this.#connector.waitedMs,
       isComplete: isResponseComplete,
     })
   }

@@ -19,7 +19,7 @@ import type { HttpUpstream, UpstreamHost } from './http-upstream.ts'
 /** The part of an access log line that the exchange knows when the request ends. */
 type Outcome = Pick<
   AccessLine,
-  'requestId' | 'service' | 'port' | 'client' | 'bytesIn' | 'isComplete'
+  'requestId' | 'service' | 'port' | 'client' | 'bytesIn' | 'waitMs' | 'isComplete'
 >
 
 /**
@@ -122,7 +122,9 @@ export class RequestRecord {
   }
 
   /** Writes the line of the access log file, if the request was captured and has none yet. */
-  writeFileLine(known: Pick<FinishedRequest, 'number' | 'client' | 'user' | 'bytesIn'>): void {
+  writeFileLine(
+    known: Pick<FinishedRequest, 'number' | 'client' | 'user' | 'bytesIn' | 'waitMs'>,
+  ): void {
     const request = this.#captured
     if (request === null) return
     this.#captured = null
@@ -133,9 +135,10 @@ export class RequestRecord {
       client: known.client,
       user: known.user,
       bytesIn: known.bytesIn,
+      waitMs: known.waitMs,
       startedAtMs: clock.nowMs() - durationMs,
       durationMs,
-      overheadMs: this.#upstreamKey === null ? durationMs : this.#overheadMs,
+      overheadMs: this.#upstreamKey === null ? durationMs : this.#overheadMs + known.waitMs,
       status: this.#status,
       bytesOut: this.#localBytes ?? this.responseBytes,
       retries: this.#retries,
@@ -198,7 +201,7 @@ export class RequestRecord {
   }
 
   /** Writes the access log line, if the request was sampled and has none yet. */
-  log({ requestId, service, port, client, bytesIn, isComplete }: Outcome): void {
+  log({ requestId, service, port, client, bytesIn, waitMs, isComplete }: Outcome): void {
     if (this.#request === null) return
     const { accessLog, clock } = this.#context.deps
     const durationMs = roundToTenth(this.elapsedMs)
@@ -213,6 +216,7 @@ export class RequestRecord {
       status: this.#status,
       bytesIn,
       bytesOut: this.responseBytes,
+      waitMs: roundToTenth(waitMs),
       timeToHeadersMs: this.#timeToHeadersMs,
       durationMs,
       task: this.host?.task ?? null,

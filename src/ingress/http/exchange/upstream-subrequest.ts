@@ -121,6 +121,7 @@ class SubrequestStream implements DownstreamStream {
   readonly requestBody = noBody
   readonly isHalfClosed = false
   readonly isSendBlocked = false
+  mayWait = true
   readonly fields = new EditableFields()
   status = 0
   body = ''
@@ -142,6 +143,7 @@ class SubrequestStream implements DownstreamStream {
     this.#onEnded = onEnded
     this.#cancelTimeout = clock.after(timeoutMs, this.#onTimeout)
     this.peer.affinity = request.affinity
+    this.mayWait = subrequest.fallback === undefined
 
     const route = routes.routeTo(subrequest.upstream)
     if (route === undefined) return this.fail('its service has no route')

@@ -53,6 +53,16 @@ const drainIdleMs = 1000
  */
 const lingerIdleMs = 5000
 const maxLingerMs = 30_000
+/**
+ * A FIN that follows the client's last byte by this long means that the client has given up. A client
+ * that half-closes and waits for the response sends both together, or one retransmission apart.
+ */
+const giveUpGapMs = 250
+/**
+ * How much of a body is read ahead while its request is unsent. The FIN of a client that gives up
+ * comes after the body.
+ */
+const maxReadAheadBytes = 32 * 1024
 
 /**
  * The thread's pool of request parsers. A connection holds a parser only while it reads a head, so
@@ -105,6 +115,10 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
   #isBodyPaused = false
   #discardedBytes = 0
   #isReading = false
+  /** When the last bytes arrived, or reading was resumed. */
+  #quietSinceMs = 0
+  /** The request waited for a task while its body was too large to read ahead. */
+  #mayHaveMissedFin = false
   #isProcessing = false
   /** When the state `head` or `lingering` began. */
   #stateSinceMs = 0
@@ -174,6 +188,7 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
       this.#loop.release(slab)
       return this.restartTimeout()
     }
+    this.#quietSinceMs = this.#context.nowMs()
     if (this.#input.push(slab, offset, length)) this.#process()
     else this.reset()
   }
@@ -181,7 +196,11 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
   onEnd(): void {
     this.isHalfClosed = true
     this.#exchange.onHalfClosed()
-    this.#process()
+
+    // The user may send the request again, so a task must not get this copy later.
+    const hasGivenUp = this.#context.nowMs() - this.#quietSinceMs >= giveUpGapMs
+    if (hasGivenUp && this.#exchange.isUnsent) this.reset()
+    else this.#process()
   }
 
   onDrained(): void {
@@ -269,6 +288,8 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
   }
 
   resume(): void {
+    const wasBlind = !this.#isReading && !this.isHalfClosed && this.requestBody.dataBytes === 0
+    if (wasBlind && this.#exchange.wasPending) this.#mayHaveMissedFin = true
     this.#isBodyPaused = false
     this.#process()
   }
@@ -364,15 +385,18 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
   }
 
   /**
-   * Pauses or resumes reading from the client. It keeps reading while nothing is buffered, because
-   * only a read shows that the client has left.
+   * Pauses or resumes reading from the client. It keeps reading while nothing is buffered, or only a
+   * small body of an unsent request, because only a read shows that the client has left.
    */
   #updateReading(): void {
-    const shouldRead = this.#input.isEmpty && !(this.#state === 'exchange' && this.#isBodyPaused)
+    const shouldRead = this.#input.isEmpty
+      ? !(this.#state === 'exchange' && this.#isBodyPaused)
+      : this.#exchange.isUnsent && this.#input.holdsLessThan(maxReadAheadBytes)
     if (shouldRead === this.#isReading) return
     this.#isReading = shouldRead
-    if (shouldRead) this.connection.resume()
-    else this.connection.pause()
+    if (!shouldRead) return this.connection.pause()
+    this.#quietSinceMs = this.#context.nowMs()
+    this.connection.resume()
   }
 
   #readHead({ slab, offset, length }: BufferSlice): void {
@@ -422,6 +446,7 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
     this.#expectsContinue = head.expectsContinue
     this.#isKeepAlive = head.wantsKeepAlive
     this.#isBodyPaused = false
+    this.#mayHaveMissedFin = false
     this.#discardedBytes = 0
     this.#responseFormat.keepsChunks = this.#isHttp11
     this.#responseFormat.keepsTrailers = this.#isHttp11
@@ -446,6 +471,13 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
       this.#loop.release(slab)
       return this.#exchange.fail(localReplies.malformedBody)
     }
+
+    // A FIN behind a large body may be of any age, so the task does not get the end of that body.
+    if (this.#mayHaveMissedFin && this.requestBody.isDone && this.connection.hasPeerClosed) {
+      this.#loop.release(slab)
+      return this.reset()
+    }
+
     // The start of the next request is copied, because the slab goes to the upstream.
     if (end < to) this.#input.putBack(this.#loop.wrap(bytes.slice(end, to)), 0, to - end)
     this.#exchange.onRequestData(slab, this.requestBody)

@@ -4,6 +4,8 @@ import { SliceQueue } from '#platform/io/slice-queue.ts'
 import type { BufferSlice } from '../message/message.ts'
 
 const maxBytes = 1024 * 1024
+/** What a slice costs beside its bytes. It bounds the slices of a client that sends byte by byte. */
+const sliceCostBytes = 256
 
 /**
  * Bytes that a client has sent and that cannot be processed yet, such as pipelined requests. All
@@ -21,6 +23,10 @@ export class PipelineBuffer {
 
   get isEmpty(): boolean {
     return this.#slices.isEmpty
+  }
+
+  holdsLessThan(bytes: number): boolean {
+    return this.#slices.bytes + this.#slices.count * sliceCostBytes < bytes
   }
 
   /**

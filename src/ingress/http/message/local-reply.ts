@@ -93,7 +93,7 @@ export function refusalReplyOf(reason: RefusalReason | null): LocalReply | null 
 export const connectFailureReplies: Readonly<Record<ConnectFailure, LocalReply>> = {
   'no-service': localReplies.noService,
   'no-task': localReplies.noTask,
-  'not-woken': retryLater(503, 'no-task', 'this service is still starting'),
+  'still-starting': retryLater(503, 'no-task', 'this service is still starting'),
   connect: localReplies.connectFailed,
   'timed-out': reply(504, 'connect', 'the server did not accept a connection in time'),
   exhausted: localReplies.exhausted,

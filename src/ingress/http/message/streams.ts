@@ -51,6 +51,8 @@ export interface DownstreamStream {
   readonly requestBody: BodyData
   /** The client has sent FIN. It may be waiting for the response, or it may be gone. */
   readonly isHalfClosed: boolean
+  /** False if the request must not wait through an outage of its upstream. */
+  readonly mayWait?: boolean
   /** `sendData` has returned false, and the client has not caught up yet. */
   readonly isSendBlocked: boolean
   /**

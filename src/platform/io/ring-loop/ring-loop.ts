@@ -296,6 +296,10 @@ export class RingLoop implements Loop, IoEvents {
     return this.#sockets.ackedBytes(this.#connections.find(conn)?.fd ?? -1)
   }
 
+  hasPeerClosed(conn: Conn): boolean {
+    return this.#sockets.hasPeerClosed(this.#connections.find(conn)?.fd ?? -1)
+  }
+
   unsentBytes(conn: Conn): number {
     return this.#sockets.unsentBytes(this.#connections.find(conn)?.fd ?? -1)
   }

@@ -88,6 +88,7 @@ test('logs a request with its outcome and without its query', async () => {
     status: 201,
     bytesIn: 4,
     bytesOut: 5,
+    waitMs: 0,
     task: 'a',
     taskNode: 'here',
     isComplete: true,

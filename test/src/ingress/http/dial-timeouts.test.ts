@@ -47,7 +47,8 @@ test('the refusals of other tasks do not hide a timeout', async () => {
 test('reports the timeout of a retry after a lost connection', async () => {
   const closing = await proxy.tasks.serve((socket) =>
     socket.once('data', () => {
-      proxy.dialFailures.push('timed-out')
+      // These timeouts take no time, so the task is dialled again in each turn of the second.
+      proxy.dialFailures.push(...Array.from({ length: 10 }, () => 'timed-out' as const))
       socket.end()
     }),
   )

@@ -20,7 +20,7 @@ import { defaultIngressOptions, type IngressOptions } from '#model/labels/ingres
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { systemRandom } from '#platform/runtime/system-random.ts'
 import { createLoop, testEngine } from '#test/support/io/test-loop.ts'
-import type { UpstreamControl } from '#wire/tables/route-table.ts'
+import type { UpstreamControl, UpstreamReadiness } from '#wire/tables/route-table.ts'
 import { buildEdgeTable, type EdgeTableSpec } from '../router/edge-table.ts'
 import { testLoad } from '../test-load.ts'
 import { freePort, TestTasks } from '../test-tasks.ts'
@@ -47,7 +47,7 @@ export class TestHttpListener {
   readonly loop: Loop
   /** The id of a service for each request to wake it. */
   readonly wakes: string[] = []
-  readonly routes = new RouteIndex((serviceId) => this.wakes.push(serviceId))
+  readonly routes: RouteIndex
   readonly traffic = new TrafficStatsMap()
   /** The lines of the access log. */
   readonly accessLines: AccessLine[] = []
@@ -58,6 +58,12 @@ export class TestHttpListener {
   /** The node of each task that does not count as local, and the nodes that do not respond. */
   readonly nodes = new Map<string, NodeId>()
   readonly silentNodes = new Set<NodeId>()
+  /** The tasks whose address does not answer a dial. */
+  readonly silentTasks = new Set<string>()
+  /** The task of each dial, in order. */
+  readonly dials: string[] = []
+  /** The readiness that the following calls of `route` give the service. */
+  readiness: UpstreamReadiness | undefined
   readonly #accessLog: AccessLog
   readonly manager: HttpConnectionManager
   readonly port: number
@@ -75,6 +81,7 @@ export class TestHttpListener {
     this.port = port
     this.#isHttp2 = http2 !== null
     this.loop = createLoop(engine, clock)
+    this.routes = new RouteIndex(clock, (serviceId) => this.wakes.push(serviceId))
     const { loop, routes } = this
     this.#accessLog = new AccessLog(clock, ({ lines }) => {
       this.accessLines.push(...lines)
@@ -103,6 +110,8 @@ export class TestHttpListener {
         keyAuthorizationOf: () => undefined,
         dialer: {
           dial: (_endpoint, request, handler) => {
+            this.dials.push(request.task)
+            if (this.silentTasks.has(request.task)) return () => {}
             const cause = this.dialFailures.shift()
             if (cause === undefined) return dialer.dial(request, handler)
             handler.onFailed({ kind: 'failed', cause })
@@ -154,6 +163,7 @@ export class TestHttpListener {
             preferred: true,
             ...(this.#canaryTasks.includes(task) && { isCanary: true }),
           })),
+          ...(this.readiness && { readiness: this.readiness }),
           ...(this.#control && { control: this.#control }),
         },
       ],

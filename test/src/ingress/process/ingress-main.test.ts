@@ -353,6 +353,7 @@ test('acknowledges an access log batch only after it is written', async () => {
     status: 200,
     bytesIn: 0,
     bytesOut: 5,
+    waitMs: 0,
     timeToHeadersMs: 1,
     durationMs: 2,
     task: 'a',
@@ -486,7 +487,6 @@ const removed = nodeId('d'.repeat(25))
 const reach = {
   kind: 'predecessor',
   peers: [near, removed],
-  callBackPeers: [behindNat],
   hasNetworks: false,
 } as const
 
@@ -518,9 +518,7 @@ test('a successor opens ports and networks only when it has the peers and networ
     step()
   }
   clock.advance(1000)
-  const [, expected, ...later] = toWorkers
-  assert.deepEqual(expected, { kind: 'expect-peers', nodes: [near, removed, behindNat] })
-  assert.deepEqual([hasOpened(), later.some(({ kind }) => kind === 'networks')], [true, true])
+  assert.deepEqual([hasOpened(), toWorkers.some(({ kind }) => kind === 'networks')], [true, true])
 })
 
 test('a successor stops waiting for a peer that the predecessor loses, and at the time limit', () => {

@@ -159,9 +159,9 @@ test('an added worker listens only once it has found the detours that the others
   worker(0).emit(status)
   reportLoad(0.9)
   load(1)
-  assert.deepEqual(worker(1).kinds(), ['expect-peers'])
+  assert.deepEqual(worker(1).kinds(), [])
   worker(1).emit(status)
-  assert.deepEqual(worker(1).kinds(), ['expect-peers', 'ports'])
+  assert.deepEqual(worker(1).kinds(), ['ports'])
 })
 
 test('a UDP port starts all workers', () => {

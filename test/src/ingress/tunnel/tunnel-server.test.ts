@@ -56,7 +56,7 @@ let server: TunnelServer
 beforeEach(() => {
   clock = new FakeClock()
   loop = testLoop(clock)
-  routes = new RouteIndex()
+  routes = new RouteIndex(clock)
   refused = []
   connectedPeers = []
   const traffic = new TrafficStatsMap()

@@ -60,7 +60,7 @@ let replies: string[]
 
 beforeEach(() => {
   clock = new FakeClock()
-  routes = new RouteIndex()
+  routes = new RouteIndex(clock)
   listenerStats = new TrafficStatsMap()
   upstreams = []
   dials = []

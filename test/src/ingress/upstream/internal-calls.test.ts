@@ -9,6 +9,7 @@ import { applyRouteDelta, diffRoutes } from '#wire/tables/route-delta.ts'
 import { deriveRoutes } from '#test/support/derive-tables.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
 import { endpointAt, networkOf } from '#test/support/overlay/frames.ts'
+import { systemClock } from '#platform/runtime/system-clock.ts'
 
 const self = idOf('n1')
 const vip = { host: '10.0.1.100', port: 80 }
@@ -26,7 +27,7 @@ function setUp() {
   })
   cluster.converge()
   const table = deriveRoutes({ view: cluster.view, self, version: 2 })
-  const routes = new RouteIndex()
+  const routes = new RouteIndex(systemClock)
   routes.replace(applyRouteDelta(empty, diffRoutes(empty, table)))
 
   const { id: task, serviceId } = cluster.running[0] ?? assert.fail()

@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import { nodeId } from '#mesh/base/ids.ts'
 import { RouteIndex, type Upstream } from '#ingress/upstream/route-index.ts'
 import { buildTable, endpointOf } from '../test-routes.ts'
+import { systemClock } from '#platform/runtime/system-clock.ts'
 
 const self = nodeId('self')
 const port = 80
@@ -14,7 +15,7 @@ function upstreamOf(routes: RouteIndex): Upstream {
 }
 
 test('updates an upstream in place when its endpoints and options change', () => {
-  const routes = new RouteIndex()
+  const routes = new RouteIndex(systemClock)
   routes.replace(buildTable(self, { port }))
   const upstream = upstreamOf(routes)
   const endpoints = [endpointOf('a', self)]
@@ -25,7 +26,7 @@ test('updates an upstream in place when its endpoints and options change', () =>
 })
 
 test('removes an upstream when another service takes over its port', () => {
-  const routes = new RouteIndex()
+  const routes = new RouteIndex(systemClock)
   const table = buildTable(self, { port })
   routes.replace(table)
   const upstream = upstreamOf(routes)

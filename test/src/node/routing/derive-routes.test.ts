@@ -60,6 +60,7 @@ test('routes a published port to every serving task', () => {
       options: { ...defaultIngressOptions, proxyProtocol: 'v2' },
       endpoints: [],
       clientAddress: 'proxy-protocol',
+      readiness: { state: 'ready' },
     },
   )
   assert.deepEqual(nodes(endpoints(fake)), ['n1', 'n2', 'n3'].map(idOf))

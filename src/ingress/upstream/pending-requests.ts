@@ -1,0 +1,132 @@
+import type { Clock } from '#mesh/base/clock.ts'
+import { IndexedSet, type Indexed } from '#platform/io/indexed-set.ts'
+import type { PendingCount } from '#wire/ingress-counts.ts'
+import type { Upstream } from './route-index.ts'
+
+/** A request, a TCP connection or a UDP flow that has no connection to a task yet. */
+export interface PendingRequest extends Indexed {
+  /** Looks for a host again, unless it is dialling. Returns whether it has found a host. */
+  retry(): boolean
+  /** Fails the request if its time is up at this monotonic time. */
+  checkDeadline(nowMs: number): void
+  /** Ends its dial if the task has left the route table. */
+  checkDial(): void
+}
+
+/** How often the queue of an upstream gives turns, and how many requests may dial each time. */
+const paces = {
+  /** One request finds out for all whether a task accepts. */
+  probing: { intervalMs: 200, maxDials: 1 },
+  /** A program that has just started has a short accept queue, and would drop most of a burst. */
+  releasing: { intervalMs: 10, maxDials: 8 },
+} as const
+
+/** The pending requests of one upstream, the oldest first. */
+interface Queue {
+  readonly upstream: Upstream
+  readonly count: { -readonly [Field in keyof PendingCount]: PendingCount[Field] }
+  readonly requests: Set<PendingRequest>
+  pace: keyof typeof paces
+  cancelRound: () => void
+}
+
+/**
+ * The clients of one worker that wait for a task: in a restart, in a wake, or while a node is silent.
+ * Envoy calls them pending requests. Nothing of them has been sent, so any request may wait.
+ *
+ * The queue gives turns and keeps the time. Each request knows its own deadline, and takes its place
+ * within the limit of its service from `NodeLoad`.
+ */
+export class PendingRequests {
+  /** The requests whose dial has no result yet, whether they have waited or not. */
+  readonly dialling = new IndexedSet<PendingRequest>()
+  readonly #clock: Clock
+  readonly #queues = new Map<Upstream, Queue>()
+  /** By service id. Only a service that has had a pending request has an entry. */
+  readonly #counts = new Map<string, Queue['count']>()
+
+  constructor(clock: Clock) {
+    this.#clock = clock
+  }
+
+  /** Adds a request that has found no host. It keeps its place while it dials, until `delete`. */
+  add(upstream: Upstream, request: PendingRequest): void {
+    const queue = this.#queues.get(upstream) ?? this.#open(upstream)
+    queue.requests.add(request)
+    queue.count.open += 1
+  }
+
+  /**
+   * Removes a request that is connected, has failed, or whose client has left.
+   *
+   * @param waitedMs - The time since it began to look for a task.
+   */
+  delete(upstream: Upstream, request: PendingRequest, waitedMs: number): void {
+    const queue = this.#queues.get(upstream)
+    if (queue?.requests.delete(request) !== true) return
+    queue.count.open -= 1
+    queue.count.ended += 1
+    queue.count.waitSumMs += waitedMs
+
+    if (queue.requests.size > 0) return
+    queue.cancelRound()
+    this.#queues.delete(upstream)
+  }
+
+  /** Takes the result of a dial, which decides whether the requests of the upstream are released. */
+  onDialled(upstream: Upstream, isAccepted: boolean): void {
+    const queue = this.#queues.get(upstream)
+    const pace = isAccepted ? 'releasing' : 'probing'
+    if (queue === undefined || queue.pace === pace) return
+    queue.pace = pace
+    this.#schedule(queue)
+  }
+
+  /** Lets all requests look at their hosts. Call it after a new table, and when a peer answers again. */
+  onHostsChanged(): void {
+    for (const request of this.dialling) request.checkDial()
+    for (const queue of Array.from(this.#queues.values())) this.#runRound(queue)
+  }
+
+  /** Drops the counters of the services that have left the route table. */
+  keepOnly(upstreams: ReadonlyMap<string, Upstream>): void {
+    if (this.#counts.size === 0) return
+    const routed = new Set(Array.from(upstreams.values(), ({ serviceId }) => serviceId))
+    for (const id of this.#counts.keys()) if (!routed.has(id)) this.#counts.delete(id)
+  }
+
+  counts(): { readonly pending?: PendingCount[] } {
+    const pending = Array.from(this.#counts.values(), (count) => ({ ...count }))
+    return pending.length === 0 ? {} : { pending }
+  }
+
+  #open(upstream: Upstream): Queue {
+    const id = upstream.serviceId
+    const count = this.#counts.getOrInsert(id, { id, open: 0, ended: 0, waitSumMs: 0 })
+    const queue: Queue = { upstream, count, requests: new Set(), pace: 'probing', cancelRound() {} }
+    this.#queues.set(upstream, queue)
+    this.#schedule(queue)
+    return queue
+  }
+
+  #schedule(queue: Queue): void {
+    queue.cancelRound()
+    queue.cancelRound = this.#clock.after(paces[queue.pace].intervalMs, () => this.#runRound(queue))
+  }
+
+  #runRound(queue: Queue): void {
+    let dials = 0
+    for (const request of queue.requests) {
+      if (request.retry() && ++dials >= paces[queue.pace].maxDials) break
+    }
+    // The task that accepted has gone, or the requests that are left cannot use it.
+    if (dials === 0) queue.pace = 'probing'
+
+    // A request that only waits for its turn does not fail.
+    if (queue.pace === 'probing') {
+      const nowMs = this.#clock.monotonicMs()
+      for (const request of queue.requests) request.checkDeadline(nowMs)
+    }
+    if (queue.requests.size > 0) this.#schedule(queue)
+  }
+}

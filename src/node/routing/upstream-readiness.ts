@@ -1,0 +1,61 @@
+// Whether an upstream has a task that accepts, and if not, whether its clients should wait for one.
+import { taskRecordOf, type ClusterView } from '#model/observed.ts'
+import { servingById } from '#model/service.ts'
+import { hasEnded, isUnstarted, newestFirst, tasksOfService, type TaskView } from '#model/task.ts'
+import type { UpstreamReadiness } from '#wire/tables/route-table.ts'
+
+/** After this many quick failures in a row, the next task of a slot will probably fail too. */
+const crashLoopFailures = 2
+
+const ready: UpstreamReadiness = { state: 'ready' }
+
+/**
+ * Returns the field `readiness` of an upstream. Empty for UDP, whose clients do not wait, and if no
+ * service is behind the upstream.
+ *
+ * @param isOpen - A task of the upstream has accepted a connection on its port.
+ */
+export function readinessOf(
+  view: ClusterView,
+  serviceIds: readonly string[],
+  { protocol, isOpen }: { readonly protocol: string; readonly isOpen: boolean },
+): { readonly readiness?: UpstreamReadiness } {
+  if (protocol === 'udp' || serviceIds.length === 0) return {}
+  if (isOpen) return { readiness: ready }
+
+  const wanted = serviceIds.filter((id) => shouldHaveTasks(view, id))
+  if (wanted.length === 0) return { readiness: { state: 'stopped' } }
+
+  // A worker does not see a task that has no node yet, so no node looks at such tasks.
+  const assigned = wanted
+    .flatMap((id) => tasksOfService(view.catalog, id))
+    .filter(({ node }) => node !== null)
+  const runnable = assigned.filter(({ isRunnable }) => isRunnable)
+  const expected = runnable.filter((task) => !task.body.IsLost && !isInCrashLoop(view, task))
+
+  // Without a runnable task, the next task waits for a node or for its volume. After a rejection, it
+  // waits for a back-off.
+  const hasFailed =
+    runnable.length > 0 ? expected.length === 0 : newestFirst(assigned)[0]?.state === 'rejected'
+  if (hasFailed) return { readiness: { state: 'failed' } }
+
+  const started = expected.filter((task) => !isUnstarted(task))
+  const generation = started.reduce((newest, task) => Math.max(newest, task.generation), 0)
+  return { readiness: { state: 'starting', generation } }
+}
+
+function shouldHaveTasks({ catalog }: ClusterView, serviceId: string): boolean {
+  const mode = servingById(catalog, serviceId)?.mode
+  return mode?.kind === 'global' || (mode?.kind === 'replicated' && mode.replicas > 0)
+}
+
+/** Whether a task follows quick failures, and has not shown that it does better. */
+function isInCrashLoop({ observed }: ClusterView, task: TaskView): boolean {
+  if ((task.body.Restarts ?? 0) < crashLoopFailures) return false
+
+  // The task keeps its count for life. If it has just ended, the count of its successor decides.
+  const record = taskRecordOf(observed, task)
+  if (record === undefined) return true
+  const hasAccepted = (record.serving || record.draining) && record.closedPorts === undefined
+  return !hasAccepted && !hasEnded(record.state)
+}
