@@ -26,6 +26,14 @@ export function specChanges(current: ServiceSpec, wanted: ServiceSpec): SpecChan
   if (before.get('Image') !== after.get('Image')) {
     for (const fields of [before, after]) fields.delete(`Labels.${imageLabel}`)
   }
+
+  // The default restart delay does not apply to a first crash, so the same value differs once it is set.
+  const delay = 'RestartPolicy.Delay'
+  if (before.get(delay) === after.get(delay) && setsDelay(current) !== setsDelay(wanted)) {
+    const unset = setsDelay(current) ? after : before
+    unset.delete(delay)
+  }
+
   foldItems(before, after)
   foldItems(after, before)
   return [...new Set([...before.keys(), ...after.keys()])].sort().flatMap((field): SpecChange[] => {
@@ -38,6 +46,9 @@ export function specChanges(current: ServiceSpec, wanted: ServiceSpec): SpecChan
     return [{ field, kind, detail: isPublic ? shown.join(' → ') : null }]
   })
 }
+
+const setsDelay = ({ TaskTemplate }: ServiceSpec): boolean =>
+  TaskTemplate.RestartPolicy?.Delay !== undefined
 
 /** One field of a spec, named as in `SpecChange`. */
 export interface SpecField {

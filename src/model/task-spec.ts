@@ -31,6 +31,8 @@ export interface ResourceLimits extends ResourceAmounts {
 export interface RestartPolicy {
   readonly condition: 'none' | 'on-failure' | 'any'
   readonly delayMs: number
+  /** The spec sets no delay, so `delayMs` is Swarm's default. */
+  readonly isDefaultDelay: boolean
   /** The most restarts within the window. 0 means unlimited. */
   readonly maxAttempts: number
   /** Only attempts within this window count. 0 counts all of them. */
@@ -171,6 +173,7 @@ function restartPolicyOf(policy: TaskSpec['RestartPolicy']): RestartPolicy {
   return {
     condition: policy?.Condition || 'any',
     delayMs: nsToMs(policy?.Delay ?? defaultRestartDelayNs),
+    isDefaultDelay: policy?.Delay === undefined,
     maxAttempts: policy?.MaxAttempts ?? 0,
     windowMs: nsToMs(policy?.Window ?? 0),
   }

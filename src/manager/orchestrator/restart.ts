@@ -59,18 +59,21 @@ export function decideRestart(
   // A changed spec gets a new task, regardless of the restart policy.
   if (!hasCurrentContainer(last, service)) return { kind: 'now' }
 
-  const { condition, delayMs } = service.template.restart
+  const { condition, delayMs, isDefaultDelay } = service.template.restart
   if (condition === 'none') return { kind: 'never' }
   if (condition === 'on-failure' && last.state === 'complete') return { kind: 'never' }
   if (hasExhaustedAttempts(last, earlier, service)) return { kind: 'never' }
 
   // The task was rejected before its delay ended. Replacing it at once would create a tight loop.
   if (nowMs < notBeforeMs(last)) return { kind: 'later', atMs: notBeforeMs(last) }
+
+  // The default delay only slows down a crash loop. After a first crash, it would lengthen the outage.
   const failures = countQuickFailures(last)
+  const isFirstCrash = last.state === 'failed' && failures === 0
   const { Err: err, Cause: cause } = last.body.Status
   return {
     kind: 'after',
-    delayMs: delayMs + restartBackoffMs(failures),
+    delayMs: isFirstCrash && isDefaultDelay ? 0 : delayMs + restartBackoffMs(failures),
     failures,
     ...(err !== undefined && { err }),
     ...(cause !== undefined && { cause }),

@@ -37,7 +37,11 @@ const restartFlags = valueFlags(
       'When to restart a task: none, on-failure or any (default any)',
       (flag, text) => oneOf(flag, text, ['none', 'on-failure', 'any']),
     ],
-    Delay: ['--restart-delay <duration>', 'Wait before each restart (default 5s)', parseDurationNs],
+    Delay: [
+      '--restart-delay <duration>',
+      'Wait before each restart (default 5s; none after a first crash)',
+      parseDurationNs,
+    ],
     MaxAttempts: ['--restart-max-attempts <count>', 'Maximum number of restarts', parseCount],
     Window: [
       '--restart-window <duration>',

@@ -32,7 +32,8 @@ function failTasks(cluster: FakeCluster): void {
 }
 
 test('a restart delay from a clock ahead lasts its own interval, and so do later ones', () => {
-  const cluster = start()
+  const RestartPolicy = { Delay: 5e9 }
+  const cluster = start({ TaskTemplate: { ContainerSpec: { Image: 'v1' }, RestartPolicy } })
   whileAhead(cluster, () => failTasks(cluster))
   for (let round = 0; round < 2; round++) {
     wait(cluster, 4999)

@@ -174,3 +174,28 @@ test('backs off up to a minute after quick failures, and resets after a long run
   endTask(cluster)
   assert.equal(cluster.lastPass?.requeueAtMs, cluster.nowMs + 2000)
 })
+
+test('without a delay in the spec, only the first crash after a minute restarts at once', () => {
+  const cluster = oneTask()
+  cluster.advance(60_000)
+  endTask(cluster)
+  assert.equal(runnableTask(cluster)?.desired, 'running')
+
+  cluster.converge()
+  cluster.advance(59_000)
+  endTask(cluster)
+  assert.equal(runnableTask(cluster)?.desired, 'ready')
+  assert.equal(cluster.lastPass?.requeueAtMs, cluster.nowMs + 5000)
+})
+
+test('a delay that the spec sets, and an exit with 0, still wait after a long run', () => {
+  for (const [policy, state] of [
+    [{ Delay: 5e9 }, 'failed'],
+    [{}, 'complete'],
+  ] as const) {
+    const cluster = oneTask(policy)
+    cluster.advance(60_000)
+    endTask(cluster, state)
+    assert.equal(runnableTask(cluster)?.desired, 'ready', state)
+  }
+})
