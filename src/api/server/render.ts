@@ -181,10 +181,13 @@ function homeReason(
   return volume && problem ? { Err: describeWait(view, volume, problem) } : null
 }
 
-const lostReason = ({ IsLost, DesiredState }: Task): TaskError | null =>
-  IsLost === true && isRunnable(DesiredState)
+/** Returns the error to show for a task whose node is lost, or that was stopped for that reason. */
+function lostReason({ IsLost, DesiredState, StopCause, Status }: Task): TaskError | null {
+  if (StopCause === 'node-lost') return Status.Err ? null : { Err: 'its node was lost' }
+  return IsLost === true && isRunnable(DesiredState)
     ? { Err: 'its node is lost; the task is kept unless a successor runs before the node returns' }
     : null
+}
 
 /**
  * Returns the previous task's error for a task that waits to restart. Docker's progress display

@@ -1,5 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { asStored } from '#api/server/lookup.ts'
+import { taskStatus } from '#api/server/render.ts'
 import { nodeById } from '#model/node.ts'
 import type { TaskView } from '#model/task.ts'
 import { initialLeaderState } from '#manager/orchestrator/lost-nodes.ts'
@@ -304,4 +306,16 @@ test('stores the new addresses of a node that moved', () => {
   const node = nodeById(cluster.catalog, idOf('n1'))
   assert.deepEqual([node?.address, node?.mesh.ControlAddress], ['10.9.9.9', '10.9.9.9:2377'])
   assert.equal(node?.mesh.DataPathAddress, '10.9.9.9:4789')
+})
+
+test('a task that was replaced says that its node was lost', () => {
+  const cluster = createCluster(2, 2)
+  cluster.setMember('n1', 'dead')
+  wait(cluster, 15_000)
+  const tasks = cluster.catalog.list('task').map((object) => asStored('task', object))
+  const errors = tasks.map((task) => [task.body.DesiredState, taskStatus(task, cluster.view).Err])
+  assert.deepEqual(
+    errors.filter(([, error]) => error !== undefined),
+    [['shutdown', 'its node was lost']],
+  )
 })
