@@ -23,6 +23,8 @@ export interface ContainerStatus {
   /** The container's memory limit. Absent if it has none. */
   readonly memoryLimitBytes?: number
   readonly health: 'none' | 'starting' | 'healthy' | 'unhealthy'
+  /** The container is `healthy` only by an early check. None of its regular checks has passed yet. */
+  readonly isHealthyEarly?: boolean
   /**
    * Where the ingress dials the container: an IPv4 address, or the `host:port` of a process, which
    * stands for all its target ports. Null unless the container runs and has a network.

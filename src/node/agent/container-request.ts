@@ -52,6 +52,7 @@ export function containerRequest(task: TaskView, context: NodeContext): Containe
     swappiness,
     settings: task.body.Wake === undefined ? settings : withEarlyProbes(settings, task),
     ...(task.body.Wake && { prefersLocalImage: true }),
+    ...(context.targetPorts.length > 0 && { hasEarlyChecks: true }),
     options: task.containerOptions,
     stopSignal: spec.stopSignal,
     logDriver: spec.logDriver,

@@ -131,6 +131,8 @@ export interface ContainerRequest {
   readonly image: string
   /** A tag that the engine already has is not pulled again. */
   readonly prefersLocalImage?: boolean
+  /** Clients may wait for the task, so its health check also runs early. See `early-checks.ts`. */
+  readonly hasEarlyChecks?: boolean
   readonly command: readonly string[]
   readonly args: readonly string[]
   readonly env: readonly string[]

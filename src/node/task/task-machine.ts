@@ -306,9 +306,14 @@ export class TaskMachine {
     return this.#phase === 'awaiting-ready' || this.#phase === 'running'
   }
 
-  /** Whether the container has passed its health check, or has none. */
+  /**
+   * Whether the container has passed its health check, or has none. The engine does not know of an
+   * early check, so a task that the former daemon has found running may still be `starting` there.
+   */
   get #isHealthy(): boolean {
-    return this.#container?.health === 'none' || this.#container?.health === 'healthy'
+    const health = this.#container?.health
+    if (health === 'starting') return this.#phase === 'running'
+    return health === 'none' || health === 'healthy'
   }
 
   /**
@@ -590,7 +595,9 @@ export class TaskMachine {
     if (this.#awaitedRequests.length > 0) return false
     if (ports.isAwaiting) return ageMs >= this.#options.maxAwaitMs
     if (ports.hasOpenPort || !ports.hasClosedPort) return true
-    return this.#container?.health === 'healthy' || ageMs >= maxPortWaitMs
+    if (ageMs >= maxPortWaitMs) return true
+    // An early check may meet the temporary server with which a database creates its files.
+    return this.#container?.health === 'healthy' && this.#container.isHealthyEarly !== true
   }
 
   #enterRunning(): TaskEffect[] {

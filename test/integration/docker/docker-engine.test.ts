@@ -204,6 +204,30 @@ describe('with a real dockerd', { skip: unavailable ?? false }, () => {
     await engine.remove(id)
   })
 
+  test("early checks run an image's health check, and leave the engine's verdict alone", async (t) => {
+    const engine = connect(dockerd.socket)
+    t.after(() => engine.close())
+    const check = ['--health-cmd=echo >> /checks; test -e /ready', '--health-interval=1h']
+    const source = dockerd.docker('create', ...check, '--health-retries=1', image, 'true').trim()
+    const checked = dockerd.docker('commit', source).trim()
+    dockerd.docker('rm', source)
+
+    const fields = { image: checked, args: ['sleep', '600'], hasEarlyChecks: true }
+    const { id } = await engine.create(containerRequest('h2', fields))
+    await engine.start(id)
+    await eventually(() =>
+      assert.ok(parseInt(dockerd.docker('exec', id, 'wc', '-l', '/checks')) >= 2),
+    )
+    assert.equal((await engine.inspect(id))?.health, 'starting')
+    dockerd.docker('exec', id, 'touch', '/ready')
+    await eventually(async () => assert.equal((await engine.inspect(id))?.health, 'healthy'))
+
+    const format = '{{.Config.Healthcheck.StartPeriod}} {{.State.Health.FailingStreak}}'
+    assert.equal(dockerd.docker('inspect', '-f', format, id).trim(), '0s 0')
+    await engine.remove(id)
+    dockerd.docker('rmi', checked)
+  })
+
   test('docker inspect shows the requested name, limits and labels', async (t) => {
     const engine = connect(dockerd.socket)
     t.after(() => engine.close())

@@ -439,7 +439,7 @@ export class DockerEngine implements ContainerEngine {
         (abortSignal) => this.#docker.createContainer({ ...options, abortSignal }),
         mountTimeoutMs,
       )
-      this.#startChecks.add(id, request.settings.Healthcheck?.StartInterval, apiMinor)
+      this.#startChecks.add(id, request, apiMinor)
       return { id }
     }
 

@@ -1,17 +1,32 @@
-// `Healthcheck.StartInterval` for engines before 25, which ignore it and run the first health check
-// only after a whole `Interval`.
+// The health checks that meshd runs itself while a container starts: the early checks of a task that
+// clients may wait for, and `Healthcheck.StartInterval` for engines before 25, which ignore it.
 import { Readable } from 'node:stream'
 import { finished } from 'node:stream/promises'
 import type { ContainerInspectInfo } from 'dockerode'
 import { sleep, type Clock } from '#mesh/base/clock.ts'
 import { withDeadline } from '#platform/runtime/deadline.ts'
-import type { ContainerState } from '../container-engine.ts'
+import type { ContainerRequest, ContainerState } from '../container-engine.ts'
+import { earlyCheckPauseMs } from '../early-checks.ts'
 import type { TaskAccess } from '../task-access.ts'
 
 /** The first API version with `StartInterval` is 1.44. */
 const startIntervalMinor = 44
-/** Docker's default timeout of one health check. */
-const defaultTimeoutNs = 30e9
+/** Docker's default for the interval and for the timeout of a health check. */
+const defaultDurationNs = 30e9
+/** Shortest pause between two inspections while the engine itself checks at the start interval. */
+const minInspectPauseMs = 1000
+
+type CheckRequest = Pick<ContainerRequest, 'settings' | 'hasEarlyChecks'>
+
+interface ContainerChecks {
+  /** The container gets early checks, also outside its start period. */
+  readonly isEarly: boolean
+  /** Its engine applies `StartInterval`. */
+  readonly hasStartInterval: boolean
+  /** The start interval of the spec in nanoseconds, or 0. An older engine does not store it. */
+  readonly StartInterval: number
+  hasPassed: boolean
+}
 
 interface StartChecksDeps {
   readonly clock: Clock
@@ -21,51 +36,58 @@ interface StartChecksDeps {
 }
 
 /**
- * Runs the health check of a starting container by exec, until it passes, the engine has a result of
- * its own, or the start period ends. A failure never counts. After a restart of the daemon, a
+ * Runs the health check of a starting container by exec, until it passes or the engine has a result of
+ * its own. A failure never counts, so only the engine finds a container unhealthy. After a restart of the daemon, a
  * container waits for the engine's check.
  */
 export class StartChecks {
   readonly #deps: StartChecksDeps
-  /**
-   * The start interval of each container that needs these checks, and whether a check has passed,
-   * by container id.
-   */
-  readonly #checks = new Map<string, { readonly intervalMs: number; hasPassed: boolean }>()
+  /** The containers that need these checks, by id. */
+  readonly #checks = new Map<string, ContainerChecks>()
 
   constructor(deps: StartChecksDeps) {
     this.#deps = deps
   }
 
-  /** Notes a new container, unless it sets no start interval or its engine applies that. */
-  add(id: string, intervalNs: number | undefined, apiMinor: number): void {
-    if (intervalNs && apiMinor < startIntervalMinor) {
-      this.#checks.set(id, { intervalMs: intervalNs / 1e6, hasPassed: false })
+  /** Notes a new container, if it gets early checks or has a start interval that its engine ignores. */
+  add(id: string, request: CheckRequest, apiMinor: number): void {
+    const isEarly = request.hasEarlyChecks === true
+    const hasStartInterval = apiMinor >= startIntervalMinor
+    if (isEarly || (request.settings.Healthcheck?.StartInterval && !hasStartInterval)) {
+      const StartInterval = request.settings.Healthcheck?.StartInterval ?? 0
+      this.#checks.set(id, { isEarly, hasStartInterval, StartInterval, hasPassed: false })
     }
   }
 
   /** Checks a container that has just started. It never rejects: the engine's own check follows. */
   async run(id: string): Promise<void> {
     const { clock, inspect, onPassed } = this.#deps
-    const check = this.#checks.get(id)
-    if (check === undefined) return
+    const checks = this.#checks.get(id)
+    if (checks === undefined) return
     const startedMs = clock.monotonicMs()
     while (this.#checks.has(id)) {
       const info = await inspect(id).catch(() => null)
       if (!info?.State.Running || info.State.Health?.Status !== 'starting') return
-      if (clock.monotonicMs() - startedMs >= (info.Config.Healthcheck?.StartPeriod ?? 0) / 1e6) {
-        return
-      }
-      check.hasPassed = await this.#passes(info).catch(() => false)
-      if (check.hasPassed) return onPassed(id)
-      await sleep(clock, check.intervalMs)
+
+      // The engine has merged the health check of the spec with the health check of the image.
+      const { StartPeriod = 0, StartInterval = checks.StartInterval } =
+        info.Config.Healthcheck ?? {}
+      const ageMs = clock.monotonicMs() - startedMs
+      const isInStartPeriod = ageMs < StartPeriod / 1e6
+      const pauseMs = earlyCheckPauseMs({ StartPeriod, StartInterval }, ageMs)
+      if (pauseMs === null || !(checks.isEarly || isInStartPeriod)) return
+
+      const isLeftToEngine = checks.hasStartInterval && StartInterval > 0 && isInStartPeriod
+      checks.hasPassed = !isLeftToEngine && (await this.#passes(info).catch(() => false))
+      if (checks.hasPassed) return onPassed(id)
+      await sleep(clock, Math.max(pauseMs, isLeftToEngine ? minInspectPauseMs : 0))
     }
   }
 
   /** Reports a container as healthy from the first check that passed until the engine has a result. */
   apply(state: ContainerState): ContainerState {
     const isHealthy = state.health === 'starting' && this.#checks.get(state.id)?.hasPassed === true
-    return isHealthy ? { ...state, health: 'healthy' } : state
+    return isHealthy ? { ...state, health: 'healthy', isHealthyEarly: true } : state
   }
 
   /** Forgets a container, and ends its checks. */
@@ -78,16 +100,25 @@ export class StartChecks {
     this.#checks.clear()
   }
 
+  /**
+   * Runs the health check once. An exec cannot be killed, so a check that has timed out gets one more
+   * interval to end. Otherwise hanging checks would pile up in the container.
+   */
   #passes(info: ContainerInspectInfo): Promise<boolean> {
+    const { clock, access } = this.#deps
     const { Healthcheck, Shell } = info.Config as typeof info.Config & { Shell?: string[] | null }
     const [kind, ...words] = Healthcheck?.Test ?? []
     const Cmd = kind === 'CMD-SHELL' ? [...(Shell ?? ['/bin/sh', '-c']), ...words] : words
     const spec = { Cmd, Env: [], User: '', WorkingDir: '', AttachStdin: false, Terminal: null }
-    const timeoutMs = (Healthcheck?.Timeout || defaultTimeoutNs) / 1e6
-    return withDeadline(this.#deps.clock, timeoutMs, async (signal) => {
-      const command = await (await this.#deps.access(info)).exec(spec, signal)
+    const timeoutMs = (Healthcheck?.Timeout || defaultDurationNs) / 1e6
+    const intervalMs = (Healthcheck?.Interval || defaultDurationNs) / 1e6
+
+    return withDeadline(clock, timeoutMs + intervalMs, async (signal) => {
+      const command = await (await access(info)).exec(spec, signal)
+      const startedMs = clock.monotonicMs()
       await finished(Readable.from(command.output).resume())
-      return (await command.exitCode()) === 0
+      const isInTime = clock.monotonicMs() - startedMs <= timeoutMs
+      return isInTime && (await command.exitCode()) === 0
     })
   }
 }

@@ -2,6 +2,7 @@ import { execFile, type ChildProcess } from 'node:child_process'
 import { afterRunning, type Clock } from '#mesh/base/clock.ts'
 import type { Healthcheck } from '#model/container-spec.ts'
 import { type ContainerState, lastLineOf } from '../container-engine.ts'
+import { earlyCheckPauseMs } from '../early-checks.ts'
 
 /** A health check, and the environment and directory of the task that it checks. */
 export interface ProcessHealthOptions {
@@ -10,6 +11,8 @@ export interface ProcessHealthOptions {
   readonly cwd: string | undefined
   readonly clock: Clock
   readonly onChange: () => void
+  /** See `ContainerRequest.hasEarlyChecks`. */
+  readonly hasEarlyChecks?: boolean
 }
 
 const nsPerMs = 1e6
@@ -29,6 +32,8 @@ export class ProcessHealth {
   #status: ContainerState['health'] = 'starting'
   #output: string | null = null
   #failures = 0
+  /** The monotonic time of the next regular check. */
+  #dueAtMs = 0
   #child: ChildProcess | null = null
   #isClosed = false
   #cancel = (): void => {}
@@ -66,10 +71,22 @@ export class ProcessHealth {
     const intervalNs = this.#isInStartPeriod
       ? check.StartInterval || defaultStartIntervalNs
       : check.Interval || defaultIntervalNs
-    this.#cancel = clock.after(intervalNs / nsPerMs, () => this.#run())
+    this.#dueAtMs = clock.monotonicMs() + intervalNs / nsPerMs
+    this.#awaitNextCheck()
   }
 
-  #run(): void {
+  /** Waits for the next regular check, or for an early check that comes before it. */
+  #awaitNextCheck(): void {
+    const { check, clock, hasEarlyChecks } = this.#options
+    const nowMs = clock.monotonicMs()
+    const isEarly = hasEarlyChecks === true && this.#status === 'starting'
+    const earlyMs =
+      (isEarly ? earlyCheckPauseMs(check, nowMs - this.#startedAtMs) : null) ?? Infinity
+    const regularMs = Math.max(0, this.#dueAtMs - nowMs)
+    this.#cancel = clock.after(Math.min(earlyMs, regularMs), () => this.#run(earlyMs < regularMs))
+  }
+
+  #run(isEarly: boolean): void {
     const { check, env, cwd, clock } = this.#options
     const [program = '', ...args] = commandOf(check)
     const options = {
@@ -82,6 +99,7 @@ export class ProcessHealth {
       this.#cancel()
       this.#child = null
       if (this.#isClosed) return
+      if (isEarly && error !== null) return this.#awaitNextCheck()
       this.#output = lastLineOf(`${stdout}${stderr}`)
       this.#recordResult(error === null)
       this.#schedule()

@@ -138,7 +138,8 @@ export class ProcessEngine implements ContainerEngine {
       const check = request.settings.Healthcheck
       if (hasHealthCheck(check)) {
         const onChange = (): void => this.#notify(id)
-        container.health = new ProcessHealth({ check, env, cwd, clock, onChange })
+        const { hasEarlyChecks = false } = request
+        container.health = new ProcessHealth({ check, env, cwd, clock, onChange, hasEarlyChecks })
       }
       log.debug({ container: request.name, pid: container.child.pid }, 'process started')
       this.#notify(id)

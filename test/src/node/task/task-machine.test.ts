@@ -522,3 +522,30 @@ test('the error of a task with secrets includes none of its output', () => {
     ],
   )
 })
+
+test('an early health check makes a task run only together with an open port', () => {
+  const early: ContainerStatus = { ...up, health: 'healthy', isHealthyEarly: true }
+  const toClosedPort = [
+    toCreating,
+    toStarting,
+    [{ kind: 'started', container: early }, 'probe-ports'],
+    [probed([], [80]), 'starting'],
+  ] as const
+  runSteps({}, ...toClosedPort, portAccepts)
+  const machine = runSteps({}, ...toClosedPort, [
+    inspected({ ...up, health: 'healthy' }),
+    'probe-ports',
+  ])
+  assert.match(
+    machine
+      .step(probed([], [80]), 0)
+      .map(summarize)
+      .join(),
+    /^running/,
+  )
+})
+
+test('a task that runs by an early health check keeps serving under a new daemon', () => {
+  const unchecked: ContainerStatus = { ...up, health: 'starting' }
+  runSteps({ lastState: 'running' }, [resync(unchecked), 'probe-ports'], portAccepts)
+})

@@ -127,3 +127,16 @@ test('where host commands are denied, no command, check or environment of a task
   const variables = readFileSync(`/proc/${(await engine.inspect(id))?.pid}/environ`, 'utf8')
   assert.doesNotMatch(variables, /injected/)
 })
+
+test('early checks find a task healthy before its interval, and their failures do not count', async (t) => {
+  const { engine, dir } = open(t)
+  const Test = ['CMD-SHELL', 'echo >> checks; test -e good']
+  const settings = { Dir: dir, Healthcheck: { Test, Interval: 3600e9, Retries: 1 } }
+  const request = containerRequest('h2', { args: ['sleep', '60'], settings, hasEarlyChecks: true })
+  const { id } = await engine.create(request)
+  await engine.start(id)
+  await eventually(() => assert.ok(readFileSync(join(dir, 'checks')).length >= 2))
+  assert.equal((await engine.inspect(id))?.health, 'starting')
+  writeFileSync(join(dir, 'good'), '')
+  await eventually(async () => assert.equal((await engine.inspect(id))?.health, 'healthy'))
+})
