@@ -97,6 +97,7 @@ import {
 import { getInfo, getVersion, handlePing, inspectDistribution } from './system/system.ts'
 import { findRunningTask } from './task-sessions/running-task.ts'
 import { isTaskSessionPath } from './task-sessions/task-sessions.ts'
+import { listDisruptions, reportDisruptions } from './traffic/disruptions.ts'
 import {
   createPreview,
   inspectTraffic,
@@ -195,6 +196,8 @@ const table: { readonly [Name in Exclude<EndpointName, EngineEndpoint>]: Row<Nam
   'POST /mesh/addresses/{}/move': ['admin', 'audit', moveAddress],
   'DELETE /mesh/addresses/{}': ['admin', 'audit', removeAddress],
   'GET /mesh/calls': ['reader', 'no-audit', listCalls],
+  'GET /mesh/disruptions': ['reader', 'no-audit', listDisruptions],
+  'GET /mesh/disruptions/self': ['admin', 'no-audit', reportDisruptions],
   'GET /mesh/calls/self': ['admin', 'no-audit', reportCalls],
   'GET /mesh/tap': [
     'reader',

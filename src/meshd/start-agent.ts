@@ -27,6 +27,7 @@ import type { IngressSupervisor } from '#node/ingress-control/ingress-supervisor
 import type { IngressUser } from '#node/ingress-control/ingress-user.ts'
 import { networksOf } from '#model/network.ts'
 import { nodesOf } from '#model/node.ts'
+import { servingById } from '#model/service.ts'
 import { taskById, tasksOfNode } from '#model/task.ts'
 import { CallRecorder } from '#node/network/calls/call-recorder.ts'
 import { runCommand } from '#node/network/host-command.ts'
@@ -156,6 +157,7 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
         const serviceId = taskById(store.view.catalog, task)?.serviceId ?? ''
         return ingress.drain({ task, serviceId }, deadlineMs)
       },
+      serviceDrainMs: (id) => servingById(store.view.catalog, id)?.mesh.drainMs,
       probe: (address) => probe(address, overlays?.gatewayFor(address)),
       probeWithRequest: (address, request, signal) =>
         probeWithRequest(address, request, signal, overlays?.gatewayFor(address)),

@@ -102,6 +102,7 @@ export async function startApi(
     },
     ingressMetrics: () => ingressMetrics(ingress, store.view),
     ingressPorts: () => (ingress.pid === null ? null : listIngressPorts(ingress)),
+    recentDisruptions: (periodMs) => ingress.disruptions.within(periodMs),
     pollTap: (poll) => ingress.pollTap(poll),
     routeTable: () => ingress.table,
     failingServers: () => new Map(ingress.counts.failingServers),

@@ -6,6 +6,7 @@ import { asData, printable } from '#mesh/base/mesh-error.ts'
 import type { IngressError } from '#model/responses/extensions.ts'
 import { maxFigure } from '#model/stats/sum-counts.ts'
 import { clientCells } from '#model/traffic/client-groups.ts'
+import { maxDisruptedServices, type Disruption } from '#model/traffic/disruption.ts'
 import { latencyBuckets } from '#model/traffic/figures.ts'
 import { maxErrorRows } from './ingress-errors.ts'
 import {
@@ -227,6 +228,18 @@ export const serviceLoadsSchema = seriesList(
   maxSeries.loads,
 )
 
+/** Validates the rows of a `DisruptionTable`. */
+export const disruptionsSchema: z.ZodType<readonly Disruption[]> = z
+  .array(
+    z.object({
+      ServiceID: id,
+      CutResponses: count,
+      ClosedStreams: count,
+      DrainingResponses: z.number().min(-maxFigure).max(maxFigure),
+    }),
+  )
+  .max(maxDisruptedServices)
+
 /** Validates `IngressCounts`. */
 export const ingressCountsSchema = z.object({
   /** Client traffic, by `listenerKey`. */
@@ -268,6 +281,8 @@ export const ingressCountsSchema = z.object({
    * sends none.
    */
   errors: ingressErrorsSchema.exactOptional(),
+  /** What stopping tasks have cost the clients since the previous report. Absent if nothing. */
+  disruptions: disruptionsSchema.exactOptional(),
   /** The servers outside the cluster that fail their health checks. Absent if there is none. */
   failingServers: z
     .array(z.tuple([id, id]).readonly())

@@ -142,6 +142,7 @@ const endpoint = z.object({
   isOffSite: z.boolean().exactOptional(),
   isCanary: z.boolean().exactOptional(),
   slot: count.exactOptional(),
+  drainMs: z.number().min(0).exactOptional(),
   network: z.string().exactOptional(),
   server: z
     .object({

@@ -70,6 +70,30 @@ export function plannedChangeScenarios(): void {
     held.close()
   })
 
+  test('an update counts the responses that its drain has cut off, on all nodes', async () => {
+    const endless = `require('node:http').createServer((_req, res) => res.write('x'))
+      .listen(process.env.PORT, process.env.HOST)`
+    const streamPort = port + 3
+    await ok(
+      nodes[1],
+      ...['service', 'create', '--name', 'endless', '--publish', `${streamPort}:80`],
+      ...['--label', `mesh.ingress.${streamPort}.protocol=http`, '--label', 'mesh.drain=200ms'],
+      ...['--update-monitor', '2s', 'any', process.execPath, '-e', endless],
+    )
+    for (const { address: host } of nodes) {
+      await waitFor(`${host} streams`, async () => {
+        const req = request({ host, port: streamPort, agent: false }).end()
+        const [res] = await once(req, 'response').catch(() => [])
+        req.on('error', () => {})
+        return res?.on('error', () => {}).resume().statusCode === 200
+      })
+    }
+
+    const { stderr } = await nodes[1].meshctl('service', 'update', '--force', 'endless')
+    assert.match(stderr, /endless: the drain cut off 3 responses; .*mesh\.drain/)
+    await ok(nodes[1], 'service', 'rm', 'endless')
+  })
+
   test('scaling up, and removing another service, fail no request', async (t) => {
     await underLoad(nodes, async () => {
       await ok(nodes[1], 'service', 'scale', 'web=8')

@@ -87,6 +87,7 @@ export async function startApi(
     exposedPorts: () => Promise.resolve([]),
     pollTap: () => Promise.resolve(emptyTapReport()),
     readCalls: () => Promise.resolve(emptyCallRecord(Date.now())),
+    recentDisruptions: () => [],
     refreshVolume: () => {},
     openRepository: (access, signal) =>
       new Restic(toRepository(access, { open: failDial }), { signal }),

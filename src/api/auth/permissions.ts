@@ -44,6 +44,7 @@ export const releaserEndpoints: ReadonlySet<string> = new Set<EndpointName>([
   'GET /configs/{}',
   'GET /mesh/routes',
   'GET /mesh/routes/outages',
+  'GET /mesh/disruptions',
   'GET /mesh/images',
   'GET /distribution/{*}/json',
   'POST /mesh/images/{*}/ports',

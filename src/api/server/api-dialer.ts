@@ -178,6 +178,7 @@ export type NodeRequestKind =
   | '/mesh/audit/self'
   | '/mesh/calls/self'
   | '/mesh/debug/nodes/'
+  | '/mesh/disruptions/self'
   | '/mesh/doctor/firewall/self'
   | '/mesh/doctor/self'
   | '/mesh/import/self'

@@ -21,6 +21,7 @@ import type { EventLog } from '../recorders/event-log.ts'
 import type { Metric } from './exposition.ts'
 import type { UsageSources } from '#node/usage/create-usage.ts'
 import type { TrafficController } from '#manager/traffic/traffic-controller.ts'
+import type { Disruption } from '#model/traffic/disruption.ts'
 import type { TargetProblem } from '#model/diagnosis/observations.ts'
 import type { FanOut } from './fan-out.ts'
 import type { NodeEndpoint } from './api-dialer.ts'
@@ -92,6 +93,8 @@ export interface ApiDeps extends UsageSources {
   readonly refreshVolume: (name: string) => void
   /** Returns this node's record of the calls between containers, up to now. */
   readonly readCalls: () => Promise<CallRecord>
+  /** Returns what stopping tasks have cost the clients of this node's ingress in the last `periodMs`. */
+  readonly recentDisruptions: (periodMs: number) => readonly Disruption[]
   /** Returns the driver for a backup repository. `signal` interrupts its calls. */
   readonly openRepository: (access: RepositoryAccess, signal: AbortSignal) => Restic
   /** Returns whether a repository exists. It asks through rclone, as the backups of workers do. */

@@ -205,6 +205,7 @@ export class IngressWorker {
         if (task === pressureTask) return this.#stalls.onPeerPressure(node)
         routes.markRemoteDraining(node, task)
         this.#onRoutesChanged()
+        this.#http.onTaskDrain(node, task)
       },
       onStatus: (node, isReachable, way, hasSmallSegments) => {
         const relay = way !== 'direct' && { relay: way }
@@ -292,6 +293,7 @@ export class IngressWorker {
       case 'drain':
         this.#routes.markDraining(message.task)
         this.#onRoutesChanged()
+        this.#http.onTaskDrain(this.#routes.table?.self, message.task)
         this.#tunnelServer.drain(message.task)
         return this.#drains.watch(message.task)
       case 'rebalance':
@@ -346,6 +348,7 @@ export class IngressWorker {
       networks: this.#overlay.counts(),
       load: this.load.report(),
       ...this.#errors.take(),
+      ...this.#http.context.disruptions.take(),
       ...failingServersOf(this.#health.failures),
     }
     this.#deps.send({ kind: 'counters', counts })

@@ -1,4 +1,5 @@
 import { jsonEqual } from '#model/json-equal.ts'
+import { DisruptionTable } from '#model/traffic/disruption.ts'
 import { versionSeriesId } from '#model/traffic/figures.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
@@ -28,6 +29,7 @@ export class StatsAggregator {
   readonly #failingServers = new Map<object, NonNullable<IngressCounts['failingServers']>>()
   readonly #refusals = new Map<object, readonly RefusalCount[]>()
   readonly #errors = new ErrorTable()
+  readonly #disruptions = new DisruptionTable()
   #retiredRefusals: readonly RefusalCount[] = []
   /**
    * The node's load. Each worker reports the gauges of the whole node, so the last report counts.
@@ -40,6 +42,7 @@ export class StatsAggregator {
     this.#failingServers.set(worker, counts.failingServers ?? [])
     this.#refusals.set(worker, counts.load?.refusals ?? [])
     for (const error of counts.errors ?? []) this.#errors.add(error)
+    for (const row of counts.disruptions ?? []) this.#disruptions.add(row)
     this.#load = counts.load ?? this.#load
   }
 
@@ -67,7 +70,7 @@ export class StatsAggregator {
     this.#lists.get('networks')?.retain(ids)
   }
 
-  /** Returns the totals, and the errors since the previous call. */
+  /** Returns the totals, and the errors and disruptions since the previous call. */
   sum(): IngressCounts {
     const sums = [...this.#lists]
       .map(([name, list]) => [name, list.sum()] as const)
@@ -78,6 +81,7 @@ export class StatsAggregator {
       ...(Object.fromEntries(sums) as unknown as IngressCounts),
       ...(this.#load && { load: { ...this.#load, refusals } }),
       ...this.#errors.take(),
+      ...this.#disruptions.take(),
       ...failingServersOf(new Map([...this.#failingServers.values()].flat())),
     }
   }

@@ -89,6 +89,9 @@ export interface IngressOptions {
  */
 export const defaultOutageTimeoutMs = 300_000
 
+/** How long open connections may take to end, without the label `mesh.drain`. */
+export const defaultDrainMs = 10_000
+
 /** The options of a port that has no labels. An HTTP port has those of `httpPortOptions`. */
 export const defaultIngressOptions: IngressOptions = {
   protocol: 'tcp',

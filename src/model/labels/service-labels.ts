@@ -24,9 +24,6 @@ export const ignoreBypassLabel = 'mesh.ignore-bypass'
 /** The label that limits the time of a job's run. */
 export const jobTimeoutLabel = 'mesh.job.timeout'
 
-/** How long open connections may take to end, without the label `mesh.drain`. */
-export const defaultDrainMs = 10_000
-
 /**
  * The label that says whether a drain moves the volumes of a service (`move`) or leaves them
  * (`stay`).
@@ -58,7 +55,8 @@ interface ServiceLabelValues {
 export const serviceLabels: LabelRows<ServiceLabelValues> = {
   'mesh.drain': {
     section: 'Services',
-    description: 'How long open connections may continue before a task is stopped. Default: 10s.',
+    description:
+      'How long open connections may continue before a task is stopped. Default: 10s, but the last task does not wait for WebSockets and event streams.',
     ...duration,
   },
   'mesh.update.deadline': {

@@ -13,7 +13,7 @@ import type { Mount } from '#model/container-spec.ts'
 import type { ProbeRequest } from '#model/docker.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { jsonEqual } from '#model/json-equal.ts'
-import { defaultDrainMs } from '#model/labels/service-labels.ts'
+import { defaultDrainMs } from '#model/labels/ingress-options.ts'
 import type { TaskRecord } from '#model/observed.ts'
 import { formatPortList } from '#model/formats/port-list.ts'
 import { portsOfTask, type TaskPorts } from '#model/task-ports.ts'
@@ -42,6 +42,8 @@ export interface TaskServices extends DriverDeps {
    * Resolves when no node routes to the task and its connections have ended, or after `deadlineMs`.
    */
   readonly drain: (taskId: string, deadlineMs: number) => Promise<void>
+  /** Returns the label `mesh.drain` that a service has now, if any. */
+  readonly serviceDrainMs?: (serviceId: string) => number | null | undefined
   /** Resolves with whether a TCP connection to `host:port` is accepted. */
   readonly probe: (address: string) => Promise<boolean>
   /** Sends a request to `host:port`, and waits for the response until `signal` aborts. */
@@ -188,9 +190,13 @@ export class TaskController {
     return this.#isHeldBack || this.#wake !== null
   }
 
-  /** How long the task's connections may stay open once it is to stop. */
+  /**
+   * How long the task's connections may stay open once it is to stop. A label does not replace a task,
+   * so a longer `mesh.drain` of its service counts too. Otherwise it would miss the next update.
+   */
   get drainMs(): number {
-    return this.#task.drainMs ?? defaultDrainMs
+    const { drainMs, serviceId } = this.#task
+    return Math.max(drainMs ?? defaultDrainMs, this.#deps.serviceDrainMs?.(serviceId) ?? 0)
   }
 
   /** Whether the task is in a terminal state, according to this daemon or an earlier one. */

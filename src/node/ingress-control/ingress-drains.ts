@@ -1,4 +1,5 @@
 import type { Clock } from '#mesh/base/clock.ts'
+import type { DriverDeps, Log } from '#mesh/base/log.ts'
 import type { DrainCount, DrainCounts } from '#wire/ingress-counts.ts'
 import { othersId } from '#wire/ingress-series.ts'
 
@@ -29,11 +30,13 @@ export const maxReportDelayMs = 120_000
  */
 export class IngressDrains {
   readonly #clock: Clock
+  readonly #log: Log
   readonly #drains = new Set<Drain>()
   readonly #sources = new Set<object>()
   readonly #counts = new Map<string, DrainCount>()
 
-  constructor(clock: Clock) {
+  constructor({ clock, log }: DriverDeps) {
+    this.#log = log
     this.#clock = clock
   }
 
@@ -102,7 +105,16 @@ export class IngressDrains {
     const counts = [...this.#sources].map((source) => drain.open.get(source))
     if (counts.includes(undefined)) return
     if (counts.every((open) => open === 0)) drain.end()
-    else if (drain.isOverdue) endOverdue(drain)
+    else if (drain.isOverdue) {
+      const open = counts.reduce((sum: number, count = 0) => sum + count, 0)
+      const fields = {
+        task: drain.task,
+        open,
+        try: 'give them more time with the label mesh.drain',
+      }
+      this.#log.warn(fields, 'connections have outlasted the drain, and end with their task')
+      endOverdue(drain)
+    }
   }
 
   #countOf(serviceId: string): DrainCount {

@@ -33,6 +33,7 @@ import { diffIngress } from './adoption.ts'
 import { ContainerResolvers } from './container-resolvers.ts'
 import type { DaemonDetours } from './daemon-detours.ts'
 import { IngressDrains, type DrainTarget } from './ingress-drains.ts'
+import { RecentDisruptions } from './recent-disruptions.ts'
 import { followNameFiles, removeIngressFiles, writeIngressPid } from './ingress-files.ts'
 import { IngressLink, type IngressLinkOptions, type LinkMessage } from './ingress-link.ts'
 import {
@@ -98,6 +99,7 @@ export class IngressSupervisor {
   readonly logTail = new LogTail()
   /** The failed requests and handshakes since the daemon started. */
   readonly errors = new ErrorTable()
+  readonly disruptions: RecentDisruptions
   readonly #options: IngressSupervisorOptions & IngressLinkOptions
   readonly #log: Log
   #link: IngressLink | null = null
@@ -148,7 +150,8 @@ export class IngressSupervisor {
     }
     this.#log = options.log
     this.#accessLog = new AccessLogFile(accessLogPath(options.dataDir, process.env), options)
-    this.#drains = new IngressDrains(options.clock)
+    this.#drains = new IngressDrains(options)
+    this.disruptions = new RecentDisruptions(options.clock)
     this.#resolvers = new ContainerResolvers(options.clock, () => this.#networks)
     const sendReachSoon = coalesce(options.clock, reachDelayMs, () => this.#sendReach())
     this.#predecessors = new Predecessors(this.#options, {
@@ -588,6 +591,7 @@ export class IngressSupervisor {
     if (counts === null) this.#countsByLink.delete(link)
     else this.#countsByLink.set(link, counts)
     for (const error of counts?.errors ?? []) this.errors.add(error)
+    this.disruptions.add(counts?.disruptions ?? [])
     for (const listener of this.#countsListeners) listener(link, counts)
   }
 

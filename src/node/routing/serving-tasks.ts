@@ -83,7 +83,11 @@ export function servingTasksOf(
 ): ServingTask[] {
   const serving: ServingTask[] = []
   const edgeNetwork = edgeNetworkOf(catalog, serviceId)
-  const { prefersLocal = false, siteLabel = null } = servingById(catalog, serviceId)?.mesh ?? {}
+  const {
+    prefersLocal = false,
+    siteLabel = null,
+    drainMs = null,
+  } = servingById(catalog, serviceId)?.mesh ?? {}
   const siteAt = (node = ''): string | undefined =>
     siteLabel === null ? undefined : siteOf(nodeById(catalog, node), siteLabel)
   const site = siteAt(caller)
@@ -110,6 +114,7 @@ export function servingTasksOf(
         preferred,
         ...(site !== undefined && siteAt(node) !== site && { isOffSite: true }),
         ...(slot > 0 && { slot }),
+        ...(drainMs !== null && { drainMs }),
         ...(isCanaryTask(task, state.Canary) && { isCanary: true }),
       },
       ports: portsOfTask(task.body),

@@ -189,6 +189,8 @@ export interface Endpoint {
   readonly isCanary?: boolean
   /** The task's slot, for its name in logs. Absent for a task of a global service. */
   readonly slot?: number
+  /** The label `mesh.drain` of the task's service, if it is set. */
+  readonly drainMs?: number
   /** An opaque key of the network and addresses that the edge dials from. A change ends pooling. */
   readonly network?: string
   /** Set if it is no task but a server outside the cluster, which each node dials itself. */

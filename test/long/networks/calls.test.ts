@@ -1,7 +1,7 @@
 // The record of calls, and the ends of idle and lost connections, on real engines.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { defaultDrainMs } from '#model/labels/service-labels.ts'
+import { defaultDrainMs } from '#model/labels/ingress-options.ts'
 import { ok } from '#test/support/meshctl.ts'
 import { sh } from '#test/support/user-namespace.ts'
 import { skip, soon, startCluster, taskOn } from './mixed-cluster.ts'

@@ -96,6 +96,7 @@ const probes: Readonly<Record<NodeRequestKind, ResponseProbe | string>> = {
     others: ({ json }) =>
       Object.keys((json as { Files?: object }).Files ?? {}).filter((name) => name.includes('/')),
   },
+  '/mesh/disruptions/self': { request: 'GET /mesh/disruptions?period-ms=1000' },
   '/mesh/doctor/firewall/self': {
     request: 'GET /mesh/doctor/firewall?ports=80/tcp',
     others: ({ json }) =>

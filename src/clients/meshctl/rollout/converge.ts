@@ -1,6 +1,7 @@
 // Waits for one service or job.
 import type { Session } from '../session/session.ts'
 import { isActiveJob, type ServiceChange } from './convergence.ts'
+import { printDisruptions } from './disruptions.ts'
 import { RouteWatch } from './route-watch.ts'
 import { ServiceWaitView } from './service-wait-view.ts'
 import { haveEnded, ServiceWait, throwIfFailed, type ServicePoll } from './service-wait.ts'
@@ -35,6 +36,7 @@ export async function converge(
 
   if (!hasEnded) throw view.interruptError()
   await throwIfFailed(session.io, [wait], routes)
+  await printDisruptions(session, [wait], options)
   await view.printOutcome()
 }
 

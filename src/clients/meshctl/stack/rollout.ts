@@ -7,6 +7,7 @@ import { namespaceLabel } from '#model/service.ts'
 import type { ServiceStep } from '../../compose/stack/plan.ts'
 import type { ServiceDependency } from '../../compose/stack/stack.ts'
 import { CommandError, exitCodes, toCommandError } from '../session/command-error.ts'
+import { printDisruptions } from '../rollout/disruptions.ts'
 import { ReleaseWatch } from '../rollout/release-watch.ts'
 import { RouteWatch } from '../rollout/route-watch.ts'
 import {
@@ -134,7 +135,9 @@ class Rollout {
     if (routes.failure || waits.some(({ failure }) => failure)) this.#warnOfPartialDeploy(entries)
     await throwIfFailed(io, waits, routes)
 
-    if (this.#options.isQuiet || this.#options.isDetached) return
+    if (this.#options.isDetached) return
+    await printDisruptions(this.#session, waitsOf(entries.filter(isServiceUpdate)), this.#options)
+    if (this.#options.isQuiet) return
     io.out(`stack ${this.#stack} converged\n`)
     const nodes = await client.call('GET /nodes')
     const deployed = waits.flatMap(({ state }) =>

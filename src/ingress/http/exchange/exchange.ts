@@ -57,6 +57,7 @@ import type { HttpContext } from './http-context.ts'
 import type { HttpUpstream, UpstreamHost } from './http-upstream.ts'
 import { OutcomeReader } from './outcome-reader.ts'
 import { RequestRecord } from './request-record.ts'
+import { ResponseDrain } from './response-drain.ts'
 import { RetryBuffer } from './retry-buffer.ts'
 import { IdleTicks, latePartyOf, requestTickMs, type WaitState } from './timeouts.ts'
 
@@ -87,6 +88,7 @@ export class Exchange
   readonly #connector: Connector<UpstreamStream>
   readonly #retryBuffer = new RetryBuffer()
   readonly #record: RequestRecord
+  readonly #drain: ResponseDrain
   readonly #forwarding: { -readonly [Key in keyof ForwardingInfo]: ForwardingInfo[Key] }
   #listener: RequestListener
   #route: Route
@@ -150,6 +152,7 @@ export class Exchange
     this.#connector = new Connector(downstream.connection, context.deps, this)
     this.permit = new Permit(context.deps.load)
     this.#record = new RequestRecord(context)
+    this.#drain = new ResponseDrain(context.disruptions)
     this.#listener = listener
     this.#route = listener.route
     this.#upstream = context.upstreamOf(this.#route.upstream)
@@ -246,6 +249,7 @@ export class Exchange
   #send(head: RequestHead): void {
     this.#head = this.#context.upstreamCodec.encodeHead(head, this.#forwarding)
     this.#isIdempotent = head.isIdempotent
+    this.#drain.onRequest(head, this.#route.upstream.serviceId)
     const boundTask = this.#downstream.peer.affinity.taskOf(this.#upstream.key)
     if (boundTask !== null) this.#connector.stickyTask = boundTask
     this.#isBound = boundTask !== null || hasConnectionAuth(head.fields, 'request')
@@ -373,6 +377,22 @@ export class Exchange
     this.#retry(host, false)
   }
 
+  /** Applies the drain of the request's task, if it has begun. It may close a WebSocket or an event stream. */
+  checkDrain(): void {
+    const host = this.#host
+    if (host === null || host.drainStartedAtMs === null) return
+    // A buffered response that is complete no longer depends on its task.
+    if (this.#download !== null && this.#stream === null) return this.#drain.release()
+    if (!this.#drain.check(host, this.#upstream)) return
+
+    // This is no failure of the task or of the client, so it does not go through `abort`.
+    this.#edge?.cancel()
+    this.#stream?.reset()
+    this.#finish()
+    if (this.#drain.kind === 'websocket') this.#downstream.reset()
+    else this.#downstream.resetAfterFlush()
+  }
+
   // Called by the edge filter.
 
   onFiltered(request: EdgeRequest, route: Route, stickyTask: string | null): void {
@@ -414,6 +434,7 @@ export class Exchange
   }
 
   releaseHost(): void {
+    this.#drain.release()
     if (this.#host !== null) this.#host.counters.inFlight -= 1
     this.#host = null
     this.#pool = null
@@ -498,6 +519,7 @@ export class Exchange
     if (head.status === 401) this.#bindOnChallenge(head)
     if (this.#edge?.showErrorPage(head.status) === true) return this.#dropResponse(head.status)
     this.#recordResponse(head.status)
+    this.#drain.onResponseHead(head)
     const { task } = this.#requireHost()
     const { bucket } = this.#connector
     const sent = bucket === null ? head : withBucketCookie(head, bucket, this.#wantsPage)
@@ -523,6 +545,7 @@ export class Exchange
 
   onResponseEnd(): void {
     this.#outcome?.onEnd()
+    if (this.#stream) this.#drain.onEnd(this.#requireHost(), this.#context.nowMs)
     if (this.#stream) this.#releaseStream(this.#stream)
     this.#finish()
     this.#endRecord(true)
@@ -544,6 +567,7 @@ export class Exchange
     this.#closeBuffers()
     this.#outcome?.onHead(head)
     this.#recordResponse(head.status)
+    this.#drain.onResponseHead(head)
     this.#stream = null
     const edited = this.#edge?.editHead(head, this.#requireHost().task) ?? head
     this.#downstream.upgrade(edited, connection, rest)
@@ -571,9 +595,11 @@ export class Exchange
       const { stickyTask, endpoint } = this.#connector
       this.#retry(host, wasIdleClose || (host.task === stickyTask && endpoint?.isCanary !== true))
     } else if (this.#hasResponded) {
+      this.#drain.onBroken(host)
       this.abort('broken-answer')
       this.#downstream.resetAfterFlush()
     } else {
+      this.#drain.onBroken(host)
       const isCut = this.#download?.isHolding === true
       if (isCut && reason === 'closed') this.#resetDetail = resetDetails.closedInBody
       const closed = isCut ? localReplies.incompleteResponse : localReplies.upstreamReset

@@ -33,6 +33,13 @@ export class UpstreamHost {
   readonly counters = new HttpCounters()
   /** The task is draining or has left the table. An idle connection would delay its shutdown. */
   isDraining = false
+  /**
+   * The monotonic time at which the task's node announced that the task is about to stop. Null for a
+   * task that has only left the table, as when it is paused.
+   */
+  drainStartedAtMs: number | null = null
+  /** See `Endpoint.drainMs`. */
+  drainMs: number | undefined
   readonly #sharedPool = new ConnectionPool(false)
   /**
    * The pools by the client that owns them; the shared pool is under null. A connection never
@@ -40,7 +47,8 @@ export class UpstreamHost {
    */
   readonly #pools = new Map<ClientAffinity | null, ConnectionPool>([[null, this.#sharedPool]])
 
-  constructor({ task, node, generation, network }: Endpoint) {
+  constructor({ task, node, generation, network, drainMs }: Endpoint) {
+    this.drainMs = drainMs
     this.network = network
     this.task = task
     this.node = node
@@ -191,13 +199,29 @@ export class HttpUpstream implements HostStats {
   /** Closes the idle connections of tasks that are draining, removed or replaced. */
   updateHosts(): void {
     const endpoints = this.#routes.upstream(this.key)?.endpoints ?? []
-    const generations = new Map(endpoints.map(({ task, generation }) => [task, generation]))
+    const byTask = new Map(endpoints.map((endpoint) => [endpoint.task, endpoint]))
     for (const [task, host] of this.#hosts) {
-      const isRouted = generations.get(task) === host.generation
-      if (isRouted && !this.#routes.isDraining(task)) host.isDraining = false
-      else this.#drainHost(host)
+      const endpoint = byTask.get(task)
+      const isRouted = endpoint?.generation === host.generation
+      if (isRouted) host.drainMs = endpoint.drainMs
+      if (isRouted && !this.#routes.isDraining(task)) {
+        host.isDraining = false
+        host.drainStartedAtMs = null
+      } else this.#drainHost(host)
       if (!isRouted && host.isUnused) this.#hosts.delete(task)
     }
+  }
+
+  /** Notes that a task is about to stop. It is ignored unless `node` runs that task. */
+  onTaskDrain(node: NodeId | undefined, task: string): void {
+    const host = this.#hosts.get(task)
+    if (host !== undefined && host.node === node) host.drainStartedAtMs ??= this.#nowMs()
+  }
+
+  /** Whether the upstream has a task or a server that is not draining. */
+  get hasServingHost(): boolean {
+    const endpoints = this.#routes.upstream(this.key)?.endpoints ?? []
+    return endpoints.some(({ task }) => !this.#routes.isDraining(task))
   }
 
   #drainHost(host: UpstreamHost): void {

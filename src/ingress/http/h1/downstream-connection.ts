@@ -144,6 +144,10 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
     this.#exchange.leaveSilentNodes(nodes)
   }
 
+  checkDrains(): void {
+    this.#exchange.checkDrain()
+  }
+
   get idleClient(): string | null {
     const isIdle = this.#state === 'idle' || this.#state === 'head' || this.#state === 'lingering'
     return isIdle ? this.peer.address : null

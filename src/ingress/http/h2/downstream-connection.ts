@@ -107,6 +107,10 @@ export class Http2DownstreamConnection
     for (const stream of this.streams.values()) stream.leaveSilentNodes(nodes)
   }
 
+  checkDrains(): void {
+    for (const stream of this.streams.values()) stream.checkDrain()
+  }
+
   get idleClient(): string | null {
     return this.streams.size === 0 && this.#state !== 'closed' ? this.peer.address : null
   }

@@ -157,6 +157,10 @@ export class Http2DownstreamStream extends Http2Stream implements DownstreamStre
     this.#exchange.leaveSilentNodes(nodes)
   }
 
+  checkDrain(): void {
+    this.#exchange.checkDrain()
+  }
+
   /**
    * Describes the response if it waits for the client and still holds a stream to the task.
    * Otherwise returns null.

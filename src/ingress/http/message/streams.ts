@@ -30,6 +30,8 @@ export interface DownstreamCodec extends Indexed {
   onDeadline(): void
   /** Calls `Exchange.leaveSilentNodes` for each request in flight. */
   leaveSilentNodes(nodes: ReadonlySet<string>): void
+  /** Calls `Exchange.checkDrain` for each request in flight. */
+  checkDrains(): void
   /** The client's address while the connection has no request in progress, and otherwise null. */
   readonly idleClient: string | null
   /** Returns its responses whose data waits for the client. */

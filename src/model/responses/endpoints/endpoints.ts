@@ -17,6 +17,7 @@ import type { AddedReceiver, NewReceiver, NotifyReport } from '../../notify/repo
 import type { DataKind, DataSpec } from '../../secrets/data-object.ts'
 import type { Load } from '../../stats/load.ts'
 import type { ClusterStats, RouteHistory, ServiceHistory } from '../../stats/stats-api.ts'
+import type { ApiDisruption, Disruption } from '../../traffic/disruption.ts'
 import type { TrafficReport } from '../../traffic/figures.ts'
 import type { VolumeReport } from '../../volumes/report.ts'
 import type { MoveStarted } from '../../volumes/transfer-report.ts'
@@ -171,6 +172,8 @@ export interface Endpoints extends DataEndpoints {
   'GET /mesh/edge/watcher': { response: { readonly SourceHash: number } }
   'GET /mesh/routes': { query: Stale & Since; response: extensions.ApiRouter[] }
   'GET /mesh/routes/outages': { query: Stale; response: extensions.ApiRouteOutage[] }
+  /** What stopping tasks have cost the clients of each service in the last `period-ms`. */
+  'GET /mesh/disruptions': { query: { 'period-ms': number }; response: ApiDisruption[] }
   'GET /mesh/routes/inspect': {
     query: Stale & { name: string; protocol?: string }
     response: RouteDetails
@@ -295,6 +298,7 @@ export interface Endpoints extends DataEndpoints {
     query: { index?: number }
     response: { startedAtMs: number; endedAtMs: number; observation: NodeObservation }
   }
+  'GET /mesh/disruptions/self': { query: { 'period-ms': number }; response: readonly Disruption[] }
   'GET /mesh/calls/self': { response: CallRecord }
   'GET /mesh/stats/links/self': { response: LinkReport }
   'GET /mesh/ingress/self': { query: { errors?: boolean }; response: extensions.IngressReport }

@@ -589,3 +589,11 @@ test('a start is repeated if its network was pruned, but not without end', async
     assert.equal(fixture.task('t1')?.state, state)
   }
 })
+
+test('a longer mesh.drain of the service applies to a task that was created without it', async () => {
+  const fixture = new AgentFixture(undefined, { serviceDrainMs: () => 120_000 })
+  await fixture.start()
+  await fixture.assign('t1')
+  await fixture.assign('t1', { DesiredState: 'shutdown' })
+  assert.equal(fixture.drains[0]?.deadlineMs, 120_000)
+})

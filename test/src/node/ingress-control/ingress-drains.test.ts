@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { beforeEach, test } from 'node:test'
+import { silentLog, type LogFields } from '#mesh/base/log.ts'
 import { IngressDrains, maxReportDelayMs } from '#node/ingress-control/ingress-drains.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 
@@ -7,10 +8,13 @@ const active = {}
 let clock: FakeClock
 let drains: IngressDrains
 let ended: string[]
+let warnings: LogFields[]
 
 beforeEach(() => {
   clock = new FakeClock()
-  drains = new IngressDrains(clock)
+  warnings = []
+  const log = { ...silentLog, warn: (fields: LogFields) => void warnings.push(fields) }
+  drains = new IngressDrains({ clock, log })
   drains.addSource(active)
   ended = []
 })
@@ -110,4 +114,16 @@ test('a drain waits for every ingress process, until it reports or exits', async
   await assertEnded('a')
   drains.removeSource(retired)
   await assertEnded('a', 'b')
+})
+
+test('logs the connections that outlast a drain, and names mesh.drain', async () => {
+  begin('a', 10_000)
+  begin('b', 10_000)
+  drains.reportOpenConnections(active, 'a', 2)
+  drains.reportOpenConnections(active, 'b', 0)
+  clock.advance(10_000)
+  await assertEnded('b', 'a')
+  assert.deepEqual(warnings, [
+    { task: 'a', open: 2, try: 'give them more time with the label mesh.drain' },
+  ])
 })
