@@ -54,8 +54,8 @@ a node is lost and comes back: never restarted | lost: versions | V=1 x2 | V=1 x
 a node is lost and comes back: never restarted | back: placed | 1 1 | 2 1 | a task that did not end by itself is rescheduled
 a node is lost and comes back: never restarted | back: live | running x2 | running x3 | a task that did not end by itself is rescheduled
 a node is lost and comes back: never restarted | back: versions | V=1 x2 | V=1 x3 | a task that did not end by itself is rescheduled
-a node is lost and comes back: never restarted | back: ended | failed/shutdown (exit 255) | shutdown/shutdown (shutdown) | losing a node is not a failure of the service
-a node is lost and comes back: six replicas | back: ended | failed/shutdown (exit 255) x2 | shutdown/shutdown (shutdown) x2 | losing a node is not a failure of the service
+a node is lost and comes back: never restarted | back: ended | failed/shutdown (exit 255) | shutdown/shutdown (its node was lost) | losing a node is not a failure of the service
+a node is lost and comes back: six replicas | back: ended | failed/shutdown (exit 255) x2 | shutdown/shutdown (its node was lost) x2 | losing a node is not a failure of the service
 a node is lost and comes back: pinned to it | back: ended | 1 failed/shutdown (exit 255) | 1 failed/shutdown (its container was removed outside of meshd) | the process runtime keeps no exit code across a crash
 a node is lost and comes back: global | back: ended | n3 failed/shutdown (exit 255) | n3 failed/shutdown (its container was removed outside of meshd) | the process runtime keeps no exit code across a crash
 a node is lost and comes back: one per node | back: ended | failed/shutdown (exit 255) | failed/shutdown (its container was removed outside of meshd) | the process runtime keeps no exit code across a crash

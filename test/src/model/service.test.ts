@@ -42,6 +42,7 @@ test("fills in Swarm's defaults", () => {
   assert.deepEqual(template.restart, {
     condition: 'any',
     delayMs: 5000,
+    isDefaultDelay: true,
     maxAttempts: 0,
     windowMs: 0,
   })
@@ -71,6 +72,7 @@ test('reads explicit settings, and converts nanoseconds to milliseconds', () => 
   assert.deepEqual(service.template.restart, {
     condition: 'on-failure',
     delayMs: 0,
+    isDefaultDelay: false,
     maxAttempts: 3,
     windowMs: 2000,
   })
