@@ -236,6 +236,9 @@ export const disruptionsSchema: z.ZodType<readonly Disruption[]> = z
       CutResponses: count,
       ClosedStreams: count,
       DrainingResponses: z.number().min(-maxFigure).max(maxFigure),
+      BegunWaits: count,
+      EndedWaits: count,
+      LongestWaitMs: count,
     }),
   )
   .max(maxDisruptedServices)

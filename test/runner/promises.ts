@@ -7,6 +7,7 @@ export const promises: Readonly<Record<string, string>> = {
   'no acknowledged write is lost': 'a killed leader is replaced, and no acknowledged write is lost',
   'a rolling update': 'a start-first update replaces every task and fails no request',
   'a broken release leaves the site up': 'two broken releases in a row, and then a good release',
+  'a restart fails no new request': 'an update and a crash of a site with one replica and a volume',
   'a releaser reads no other stack': "no list has a neighbour's marker",
   'a releaser changes no other stack': 'only the documented fields are free',
   'a releaser has only the listed routes': 'a releaser reaches only the routes that the page lists',

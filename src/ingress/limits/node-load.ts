@@ -149,8 +149,8 @@ export class NodeLoad {
    */
   takePending(serviceId: string, source: string): boolean {
     const key = this.counts.keyOf(serviceId)
-    if (this.counts.tryIncrement(countTables.pending, key, maxPendingOf(this.#capacity)))
-      return true
+    const max = maxPendingOf(this.#capacity)
+    if (this.counts.tryIncrement(countTables.pending, key, max)) return true
     this.recordRefusal('pending-requests', source)
     return false
   }

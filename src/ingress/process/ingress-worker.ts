@@ -348,7 +348,7 @@ export class IngressWorker {
       networks: this.#overlay.counts(),
       load: this.load.report(),
       ...this.#errors.take(),
-      ...this.#http.context.disruptions.take(),
+      ...this.#routes.disruptions.take(),
       ...failingServersOf(this.#health.failures),
     }
     this.#deps.send({ kind: 'counters', counts })

@@ -1,7 +1,7 @@
 import type { Clock } from '#mesh/base/clock.ts'
+import type { DisruptionTable } from '#model/traffic/disruption.ts'
 import { IndexedSet, type Indexed } from '#platform/io/indexed-set.ts'
 import type { PendingCount } from '#wire/ingress-counts.ts'
-import type { Upstream } from './route-index.ts'
 
 /** A request, a TCP connection or a UDP flow that has no connection to a task yet. */
 export interface PendingRequest extends Indexed {
@@ -11,6 +11,11 @@ export interface PendingRequest extends Indexed {
   checkDeadline(nowMs: number): void
   /** Ends its dial if the task has left the route table. */
   checkDial(): void
+}
+
+/** An upstream, as the queue knows it. Its identity is the key of its queue. */
+interface QueueOwner {
+  readonly serviceId: string
 }
 
 /** How often the queue of an upstream gives turns, and how many requests may dial each time. */
@@ -23,7 +28,7 @@ const paces = {
 
 /** The pending requests of one upstream, the oldest first. */
 interface Queue {
-  readonly upstream: Upstream
+  readonly upstream: QueueOwner
   readonly count: { -readonly [Field in keyof PendingCount]: PendingCount[Field] }
   readonly requests: Set<PendingRequest>
   pace: keyof typeof paces
@@ -41,19 +46,22 @@ export class PendingRequests {
   /** The requests whose dial has no result yet, whether they have waited or not. */
   readonly dialling = new IndexedSet<PendingRequest>()
   readonly #clock: Clock
-  readonly #queues = new Map<Upstream, Queue>()
+  readonly #disruptions: DisruptionTable
+  readonly #queues = new Map<QueueOwner, Queue>()
   /** By service id. Only a service that has had a pending request has an entry. */
   readonly #counts = new Map<string, Queue['count']>()
 
-  constructor(clock: Clock) {
+  constructor(clock: Clock, disruptions: DisruptionTable) {
     this.#clock = clock
+    this.#disruptions = disruptions
   }
 
   /** Adds a request that has found no host. It keeps its place while it dials, until `delete`. */
-  add(upstream: Upstream, request: PendingRequest): void {
+  add(upstream: QueueOwner, request: PendingRequest): void {
     const queue = this.#queues.get(upstream) ?? this.#open(upstream)
     queue.requests.add(request)
     queue.count.open += 1
+    this.#disruptions.add({ ServiceID: queue.count.id, BegunWaits: 1 })
   }
 
   /**
@@ -61,12 +69,13 @@ export class PendingRequests {
    *
    * @param waitedMs - The time since it began to look for a task.
    */
-  delete(upstream: Upstream, request: PendingRequest, waitedMs: number): void {
+  delete(upstream: QueueOwner, request: PendingRequest, waitedMs: number): void {
     const queue = this.#queues.get(upstream)
     if (queue?.requests.delete(request) !== true) return
     queue.count.open -= 1
     queue.count.ended += 1
     queue.count.waitSumMs += waitedMs
+    this.#disruptions.add({ ServiceID: queue.count.id, EndedWaits: 1, LongestWaitMs: waitedMs })
 
     if (queue.requests.size > 0) return
     queue.cancelRound()
@@ -74,7 +83,7 @@ export class PendingRequests {
   }
 
   /** Takes the result of a dial, which decides whether the requests of the upstream are released. */
-  onDialled(upstream: Upstream, isAccepted: boolean): void {
+  onDialled(upstream: QueueOwner, isAccepted: boolean): void {
     const queue = this.#queues.get(upstream)
     const pace = isAccepted ? 'releasing' : 'probing'
     if (queue === undefined || queue.pace === pace) return
@@ -89,7 +98,7 @@ export class PendingRequests {
   }
 
   /** Drops the counters of the services that have left the route table. */
-  keepOnly(upstreams: ReadonlyMap<string, Upstream>): void {
+  keepOnly(upstreams: ReadonlyMap<string, QueueOwner>): void {
     if (this.#counts.size === 0) return
     const routed = new Set(Array.from(upstreams.values(), ({ serviceId }) => serviceId))
     for (const id of this.#counts.keys()) if (!routed.has(id)) this.#counts.delete(id)
@@ -100,7 +109,7 @@ export class PendingRequests {
     return pending.length === 0 ? {} : { pending }
   }
 
-  #open(upstream: Upstream): Queue {
+  #open(upstream: QueueOwner): Queue {
     const id = upstream.serviceId
     const count = this.#counts.getOrInsert(id, { id, open: 0, ended: 0, waitSumMs: 0 })
     const queue: Queue = { upstream, count, requests: new Set(), pace: 'probing', cancelRound() {} }

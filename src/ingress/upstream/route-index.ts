@@ -2,6 +2,7 @@
 import type { AddressHolder } from '#model/edge/container-record.ts'
 import type { EntryPoint } from '#model/edge/route-model.ts'
 import type { Clock } from '#mesh/base/clock.ts'
+import { DisruptionTable } from '#model/traffic/disruption.ts'
 import { hash32 } from '#mesh/base/hash.ts'
 import { ipv4ToNumber } from '#mesh/base/ipv4.ts'
 import { parseAddress, type Address, type TransparentSource } from '#platform/io/loop.ts'
@@ -136,6 +137,8 @@ interface LocalTarget extends Pick<Endpoint, 'task' | 'generation' | 'targetPort
 /** Holds a worker's current route table, indexed for lookups on the data path. */
 export class RouteIndex {
   readonly controlStats = new ControlStats()
+  /** What restarts have cost the clients since the worker's last report. */
+  readonly disruptions = new DisruptionTable()
   readonly pending: PendingRequests
   readonly #clock: Clock
   #table: RouteTable | null = null
@@ -160,7 +163,7 @@ export class RouteIndex {
 
   constructor(clock: Clock, requestWake: (serviceId: string) => void = () => {}) {
     this.#clock = clock
-    this.pending = new PendingRequests(clock)
+    this.pending = new PendingRequests(clock, this.disruptions)
     this.requestWake = requestWake
   }
 

@@ -33,6 +33,11 @@ function describe(reason: string, bound: LoadObservation['bound']): [string, str
         'was nearly full and refused requests for its busiest service',
         `look for a service that responds slowly, or ${capacityRemedies[bound]}`,
       ]
+    case 'pending-requests':
+      return [
+        'refused clients because too many were waiting for a task of one service',
+        '`meshctl service ls` shows a service without a task; if it only restarted, shorten its start',
+      ]
     case 'peer':
       return ['was full and refused traffic from other nodes', capacityRemedies[bound]]
     case 'path-share':

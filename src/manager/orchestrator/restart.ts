@@ -11,6 +11,7 @@ import {
   runTimeMs,
   seenFromSlot,
   taskById,
+  wasInterrupted,
   type IsTaskLost,
   type TaskView,
 } from '#model/task.ts'
@@ -113,7 +114,7 @@ const maxBackoffMs = 60_000
 
 /** Counts the consecutive quick failures in a slot, up to and including `last`. */
 function countQuickFailures(last: TaskView): number {
-  const isFailure = last.state === 'failed' || last.state === 'rejected'
+  const isFailure = (last.state === 'failed' && !wasInterrupted(last)) || last.state === 'rejected'
   return isFailure && runTimeMs(last) < minStableRunMs ? (last.body.Restarts ?? 0) + 1 : 0
 }
 

@@ -10,6 +10,10 @@ export interface Disruption {
   readonly ClosedStreams: number
   /** The change in the number of responses that draining tasks still have in progress. It may be negative. */
   readonly DrainingResponses: number
+  /** The requests and connections that have begun to wait for a task, and those that have ended their wait. */
+  readonly BegunWaits: number
+  readonly EndedWaits: number
+  readonly LongestWaitMs: number
 }
 
 /** An entry of `GET /mesh/disruptions`: the sum over the nodes that have answered. */
@@ -21,7 +25,14 @@ export interface ApiDisruption extends Disruption {
 /** The most services in one report. */
 export const maxDisruptedServices = 1024
 
-const noFigures = { CutResponses: 0, ClosedStreams: 0, DrainingResponses: 0 }
+const noFigures = {
+  CutResponses: 0,
+  ClosedStreams: 0,
+  DrainingResponses: 0,
+  BegunWaits: 0,
+  EndedWaits: 0,
+  LongestWaitMs: 0,
+}
 
 /** Sums figures by service, in bounded memory. */
 export class DisruptionTable {
@@ -42,6 +53,9 @@ export class DisruptionTable {
       CutResponses: sum.CutResponses + added.CutResponses,
       ClosedStreams: sum.ClosedStreams + added.ClosedStreams,
       DrainingResponses: sum.DrainingResponses + added.DrainingResponses,
+      BegunWaits: sum.BegunWaits + added.BegunWaits,
+      EndedWaits: sum.EndedWaits + added.EndedWaits,
+      LongestWaitMs: Math.max(sum.LongestWaitMs, added.LongestWaitMs),
     })
   }
 

@@ -60,13 +60,18 @@ export class ReleasedSite {
    *
    * @returns The outcome of the command, the visits, and their distinct answers in order.
    */
-  async release(file: string, ...flags: string[]) {
+  release(file: string, ...flags: string[]) {
+    return this.during(() => this.#deploy(file, flags))
+  }
+
+  /** Runs an action under the same load as `release`, and adds the visits to its result. */
+  async during<Result extends object>(action: () => Promise<Result>) {
     const started = [Promise.resolve(await this.#visit())]
-    const deploy = this.#deploy(file, flags)
-    while (!(await Promise.race([deploy, sleep(pauseMs)]))) started.push(this.#visit())
+    const result = action()
+    while (!(await Promise.race([result, sleep(pauseMs)]))) started.push(this.#visit())
 
     const visits = await Promise.all([...started, this.#visit()])
-    return { ...(await deploy), visits, answers: [...new Set(visits.map(({ answer }) => answer))] }
+    return { ...(await result), visits, answers: [...new Set(visits.map(({ answer }) => answer))] }
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

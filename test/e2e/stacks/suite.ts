@@ -4,6 +4,7 @@ import { databaseScenarios } from './database-scenarios.ts'
 import { edgeScenarios, exclusiveEdgeScenarios } from './edge-scenarios.ts'
 import { movedProject } from './moved-project-scenario.ts'
 import { brokenReleases } from './release-scenario.ts'
+import { restartsWait } from './restart-scenario.ts'
 import { stackScenarios } from './stack-scenarios.ts'
 import { jobNodeScenarios, jobScenarios } from './job-scenarios.ts'
 import { secretNodeScenarios, secretScenarios } from './secret-scenarios.ts'
@@ -11,7 +12,7 @@ import { socketFailureScenarios, socketScenarios } from './socket-scenarios.ts'
 
 /** The scenarios for stacks, secrets and jobs. */
 export const stackSuite: ScenarioSuite = {
-  groups: { 'the edge': [...edgeScenarios, brokenReleases, movedProject] },
+  groups: { 'the edge': [...edgeScenarios, brokenReleases, restartsWait, movedProject] },
   concurrent: [
     ...stackScenarios,
     ...buildScenarios,

@@ -18,8 +18,8 @@ interface ServiceDisruption extends ApiDisruption {
 }
 
 /**
- * Prints how many responses the drains of updated services have cut off. A start-first update completes
- * while its old tasks still drain, so this first waits for their responses, if there are any.
+ * Prints how long the clients of updated services have waited for a task, and how many responses the
+ * drains have cut off. A start-first update completes while its old tasks still drain, so this first waits for their responses, if there are any.
  */
 export async function printDisruptions(
   session: Session,
@@ -40,7 +40,9 @@ export async function printDisruptions(
     const open = rows.filter((row) => row.DrainingResponses > 0)
     const draining = open.filter((row) => row.HasStoppingTask && hasShortDrain(row.service))
     if (draining.length === 0 || io.nowMs() >= drainDeadlineMs) {
-      return open.every((row) => row.HasStoppingTask) || io.nowMs() >= settledAtMs
+      const hasAllWaits = rows.every((row) => row.EndedWaits >= row.BegunWaits)
+      const isComplete = hasAllWaits && open.every((row) => row.HasStoppingTask)
+      return isComplete || io.nowMs() >= settledAtMs
     }
 
     if (!isAnnounced) io.out(`waiting for the responses of the old tasks of ${namesOf(draining)}\n`)
@@ -78,6 +80,12 @@ function printDisruption({ io }: Session, row: ServiceDisruption, isQuiet: boole
   }
 
   if (isQuiet) return
+  if (row.EndedWaits > 0) {
+    const seconds = (Math.ceil(row.LongestWaitMs / 100) / 10).toFixed(1)
+    io.out(
+      `${Name}: ${countOf(row.EndedWaits, 'request')} waited for a task, for up to ${seconds} s\n`,
+    )
+  }
   if (row.HasStoppingTask && open > 0) {
     io.out(`${Name}: old tasks are still sending ${countOf(open, 'response')}\n`)
   }

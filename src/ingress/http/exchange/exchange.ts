@@ -152,7 +152,7 @@ export class Exchange
     this.#connector = new Connector(downstream.connection, context.deps, this)
     this.permit = new Permit(context.deps.load)
     this.#record = new RequestRecord(context)
-    this.#drain = new ResponseDrain(context.disruptions)
+    this.#drain = new ResponseDrain(context.deps.routes.disruptions)
     this.#listener = listener
     this.#route = listener.route
     this.#upstream = context.upstreamOf(this.#route.upstream)
@@ -813,8 +813,9 @@ export class Exchange
     const sent = this.#edge?.editDirect(reply, requestId) ?? reply
     this.#record.recordStatus(reply.status)
     this.trace?.respond(reply.status)
-    if (this.#record.isCaptured)
+    if (this.#record.isCaptured) {
       this.#record.recordLocalBody(renderLocalReply(sent, requestId).body)
+    }
     this.#endRecord(true)
     this.#downstream.sendLocalReply(sent, requestId)
   }

@@ -1,7 +1,6 @@
 import { tmpdir } from 'node:os'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { Random } from '#mesh/base/random.ts'
-import { DisruptionTable } from '#model/traffic/disruption.ts'
 import type { Loop } from '#platform/io/loop.ts'
 import type { IngressErrorEvent } from '#wire/ingress-errors.ts'
 import type { NodeLoad } from '../../limits/node-load.ts'
@@ -56,8 +55,6 @@ export class HttpContext {
   readonly sweeps: SweepTimer
   readonly spool: Spool
   readonly taps: Taps = new Taps(this)
-  /** What stopping tasks have cost this worker's clients since its last report. */
-  readonly disruptions = new DisruptionTable()
   /** The HTTP state of each upstream, by its key. */
   readonly upstreams = new Map<string, HttpUpstream>()
   /**

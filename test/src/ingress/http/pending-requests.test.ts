@@ -42,6 +42,16 @@ async function advanceUntil<Result>(result: Promise<Result>): Promise<Result> {
   return result.finally(() => clearInterval(timer))
 }
 
+/** Lets the loop read what has arrived, and the clock anew. */
+const runLoop = (): Promise<string> => sendRaw(proxy, 'malformed\r\n\r\n')
+
+/** Lets time pass between what a client has sent and what it does next. */
+async function pause(durationMs: number): Promise<void> {
+  await runLoop()
+  clock.advance(durationMs)
+  await runLoop()
+}
+
 /** Starts a task that answers each request once it has the body, which ends with a full stop. */
 async function startNextTask(): Promise<RawTask> {
   proxy.readiness = ready
@@ -192,7 +202,7 @@ for (const bytes of [10, 20_000]) {
     const client = proxy.client().on('error', () => {})
     client.write(post(bytes))
     await untilPending(1)
-    clock.advance(2000)
+    await pause(2000)
     client.end()
     await untilPending(0)
   })
@@ -203,9 +213,7 @@ for (const bytes of [10, 20_000]) {
     const response = readToEnd(client)
     await once(client.end(post(bytes)), 'finish')
     await untilPending(1)
-    // Another request shows that the loop has read the FIN.
-    await sendRaw(proxy, 'malformed\r\n\r\n')
-    clock.advance(2000)
+    await pause(2000)
 
     await startNextTask()
     assert.equal(statusOf(await response), 200)
@@ -215,12 +223,13 @@ for (const bytes of [10, 20_000]) {
 for (const bytes of [50_000, 1_000_000]) {
   test(`a task does not get the end of ${bytes} bytes whose client has given up`, async () => {
     route(starting())
-    const [leaving, staying] = [proxy.client(), proxy.client()]
+    const leaving = proxy.client()
+    const staying = proxy.client()
     const responses = [readToEnd(leaving), readToEnd(staying)]
     leaving.write(post(bytes))
     staying.write(post(bytes))
     await untilPending(2)
-    clock.advance(2000)
+    await pause(2000)
     leaving.end()
 
     const task = await startNextTask()
@@ -271,7 +280,7 @@ test('a login waits for its server, and ends when the client gives up', async ()
   const client = proxy.client().on('error', () => {})
   client.write(post(10))
   await untilPending(1)
-  clock.advance(20_000)
+  await pause(20_000)
   assert.equal(pendingCount(), 1)
   client.end()
   await untilPending(0)

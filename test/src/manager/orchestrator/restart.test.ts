@@ -199,3 +199,11 @@ test('a delay that the spec sets, and an exit with 0, still wait after a long ru
     assert.equal(runnableTask(cluster)?.desired, 'ready', state)
   }
 })
+
+test('a restart of the engine is no quick failure, so its successor starts at once', () => {
+  const cluster = oneTask()
+  cluster.report(cluster.running[0] ?? assert.fail(), 'failed', 'stopped', 'interrupted')
+  cluster.pass()
+  const { desired, body } = runnableTask(cluster) ?? assert.fail()
+  assert.deepEqual([desired, body.Restarts], ['running', undefined])
+})

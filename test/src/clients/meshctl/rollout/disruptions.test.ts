@@ -30,7 +30,14 @@ async function update(
     } else if (polls === stoppingPolls && polls > 0) {
       server.mesh.apply([{ kind: 'delete', ref, ifVersion: null }])
     }
-    const none = { CutResponses: 0, ClosedStreams: 0, DrainingResponses: 0 }
+    const none = {
+      CutResponses: 0,
+      ClosedStreams: 0,
+      DrainingResponses: 0,
+      BegunWaits: 0,
+      EndedWaits: 0,
+      LongestWaitMs: 0,
+    }
     return [{ ServiceID: servicesOf(catalog)[0]?.id ?? '', ...none, ...figuresAt(polls++) }]
   }
   const server = await startApi({ recentDisruptions }, { nodes: ['n1'] })
@@ -81,4 +88,10 @@ test('it waits for an old task only for a limited time', async (t) => {
   const { out, err } = await update(t, () => ({ DrainingResponses: 1 }), Infinity)
   assert.match(out, /s_web: old tasks are still sending 1 response\n/)
   assert.doesNotMatch(err, /cut off/)
+})
+
+test('a deploy says how long requests have waited, once their ingresses have reported that', async (t) => {
+  const ended = { EndedWaits: 12, LongestWaitMs: 4210 }
+  const { out } = await update(t, (poll) => ({ BegunWaits: 12, ...(poll > 1 && ended) }))
+  assert.match(out, /^s_web: 12 requests waited for a task, for up to 4\.3 s$/m)
 })

@@ -1,0 +1,174 @@
+// Restarts of Gitea on SQLite, with one replica and a volume, under a client that does not retry.
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { request, type IncomingMessage } from 'node:http'
+import { text } from 'node:stream/consumers'
+import { after, before, describe, test, type TestContext } from 'node:test'
+import { connect } from 'node:tls'
+import { enginesUnavailable } from '#test/e2e/engines/run-scenarios.ts'
+import { execInTask, killTask, waitForSingleTask } from '#test/e2e/engines/scenario-context.ts'
+import { sleep } from '#test/support/daemon.ts'
+import { EngineFixture, type Machine } from '#test/support/docker/engine-fixture.ts'
+import { importImage } from '#test/support/docker/program-image.ts'
+import { waitFor } from '#test/support/eventually.ts'
+import { meshctl } from '#test/support/fakes/fake-io.ts'
+import { ok } from '#test/support/meshctl.ts'
+import { giteaImages } from '../guides/gitea-images.ts'
+
+const image = 'gitea/gitea:1.25.5-rootless'
+const service = 'git_web'
+const issuesPath = '/api/v1/repos/ada/notes/issues'
+const pauseMs = 250
+
+const fileOf = (version: number): string => `
+services:
+  web:
+    image: ${image}
+    environment:
+      VERSION: ${version}
+      GITEA__database__DB_TYPE: sqlite3
+      GITEA__security__INSTALL_LOCK: 'true'
+    volumes: ['data:/var/lib/gitea', 'config:/etc/gitea']
+    deploy:
+      labels: { mesh.route: 'git.test:3000' }
+volumes: { data: {}, config: {} }
+`
+
+/** Two nodes are workers, because a worker knows less about the tasks than a manager. */
+const place = (_lan: unknown, number: number) =>
+  ({ role: number === 1 ? 'manager' : 'worker' }) as const
+
+/** One request of the client. A POST creates an issue with this title. */
+interface Visit {
+  readonly title: string | null
+  readonly atMs: number
+  readonly durationMs: number
+  /** 0 if there was no response. */
+  readonly status: number
+}
+
+describe('restarts of Gitea with one replica and a volume', { skip: enginesUnavailable() }, () => {
+  const scope = new AsyncDisposableStack()
+  let fixture: EngineFixture
+  let token = ''
+  let requests = 0
+
+  async function send(machine: Machine, path: string, body?: object) {
+    const plain = await fixture.connect(machine, 443)
+    const socket = connect({ socket: plain, servername: 'git.test', rejectUnauthorized: false })
+    await once(socket, 'secureConnect')
+
+    const headers = { authorization: `token ${token}`, 'content-type': 'application/json' }
+    const method = body === undefined ? 'GET' : 'POST'
+    const options = { host: 'git.test', method, path, headers, createConnection: () => socket }
+    const outgoing = request(options).end(JSON.stringify(body))
+    const [response] = (await once(outgoing, 'response')) as [IncomingMessage]
+    return { status: response.statusCode ?? 0, body: await text(response) }
+  }
+
+  /** Sends a GET or a POST, to each node in turn. */
+  async function visit(): Promise<Visit> {
+    const number = requests++
+    const machine = fixture.machines[number % fixture.machines.length] ?? assert.fail()
+    const title = number % 2 === 0 ? null : `note ${number}`
+    const atMs = performance.now()
+    const sent = title === null ? send(machine, '/') : send(machine, issuesPath, { title })
+    const { status } = await sent.catch(() => ({ status: 0 }))
+    return { title, atMs, durationMs: performance.now() - atMs, status }
+  }
+
+  async function storedTitles(): Promise<string[]> {
+    const titles: string[] = []
+    for (let page = 1; ; page++) {
+      const { body } = await send(fixture.machines[0], `${issuesPath}?limit=50&page=${page}`)
+      const issues = JSON.parse(body) as { readonly title: string }[]
+      if (issues.length === 0) return titles
+      titles.push(...issues.map(({ title }) => title))
+    }
+  }
+
+  /**
+   * Runs an action under load until another task serves. Checks that each POST that succeeded is
+   * stored once, and returns the requests that failed.
+   */
+  async function failuresDuring(t: TestContext, action: () => Promise<unknown>): Promise<Visit[]> {
+    const { task } = await waitForSingleTask(fixture, service)
+    const replaced = action().then(() =>
+      waitFor('another task runs', async () => {
+        return (await waitForSingleTask(fixture, service)).task.ID !== task.ID
+      }),
+    )
+    const done = replaced.then(visit)
+    const started: Promise<Visit>[] = []
+    while (!(await Promise.race([done, sleep(pauseMs)]))) started.push(visit())
+    const visits = await Promise.all([...started, done])
+
+    const longestMs = Math.max(...visits.map(({ durationMs }) => durationMs))
+    t.diagnostic(`${visits.length} requests; the longest took ${Math.round(longestMs)} ms`)
+    const stored = await storedTitles()
+    assert.equal(new Set(stored).size, stored.length, 'no POST is stored twice')
+    for (const { title, status } of visits) {
+      if (title !== null && status === 201) assert.ok(stored.includes(title), title)
+    }
+    return visits.filter(({ status }) => status !== 200 && status !== 201)
+  }
+
+  async function deploy(version: number): Promise<string> {
+    const args = ['stack', 'deploy', '--resolve-image=never', '-c', '-', 'git']
+    const options = { input: fileOf(version), speedup: 1 }
+    const { code, out, err } = await meshctl(fixture.machines[0].daemon.socketPath, args, options)
+    assert.equal(code, 0, out + err)
+    return out
+  }
+
+  before(async () => {
+    // With live restore, which Docker does not use by default, a task would outlive its engine.
+    const options = { place, engineFlags: ['--live-restore=false'] }
+    fixture = scope.use(await EngineFixture.ofEngines(['current', 'system', 'current'], options))
+    await importImage(fixture, image, (await giteaImages())[image] ?? assert.fail())
+    await ok(fixture.machines[0], 'edge', 'enable')
+    await deploy(1)
+
+    const account = ['--username=ada', '--password=long-enough', '--email=ada@example.com']
+    const create = ['admin', 'user', 'create', '--admin', '--access-token', ...account]
+    const output = await execInTask(await waitForSingleTask(fixture, service), 'gitea', ...create)
+    token = /\b[0-9a-f]{40}\b/.exec(output)?.[0] ?? assert.fail(output)
+    const repository = await send(fixture.machines[0], '/api/v1/user/repos', { name: 'notes' })
+    assert.equal(repository.status, 201, repository.body)
+  })
+  after(() => scope.disposeAsync())
+
+  test('an update fails no request, and the deploy says how long visitors waited', async (t) => {
+    const update = async () =>
+      assert.match(await deploy(2), /git_web: \d+ requests waited for a task/)
+    assert.deepEqual(await failuresDuring(t, update), [])
+  })
+
+  test('a restart of the engine fails no request', async (t) => {
+    const { engine } = (await waitForSingleTask(fixture, service)).machine
+    const restart = async () => {
+      await engine?.shutDown()
+      await engine?.restart()
+    }
+    assert.deepEqual(await failuresDuring(t, restart), [])
+  })
+
+  test('a move of the volumes fails no request', async (t) => {
+    const { machine } = await waitForSingleTask(fixture, service)
+    const target = fixture.machines.find((other) => other !== machine)?.name ?? ''
+    const move = () => ok(fixture.machines[0], 'volume', 'move', 'git_data', target)
+    assert.deepEqual(await failuresDuring(t, move), [])
+  })
+
+  test('after kill -9, only requests that the task had received fail', async (t) => {
+    let killedAtMs = 0
+    const failures = await failuresDuring(t, async () => {
+      await killTask(await waitForSingleTask(fixture, service))
+      killedAtMs = performance.now()
+    })
+    assert.deepEqual(
+      failures.filter(({ atMs, status }) => atMs > killedAtMs || status !== 502),
+      [],
+    )
+  })
+})
