@@ -139,9 +139,9 @@ describe('restarts of Gitea with one replica and a volume', { skip: enginesUnava
   after(() => scope.disposeAsync())
 
   test('an update fails no request, and the deploy says how long visitors waited', async (t) => {
-    const update = async () =>
-      assert.match(await deploy(2), /git_web: \d+ requests waited for a task/)
-    assert.deepEqual(await failuresDuring(t, update), [])
+    let output = ''
+    assert.deepEqual(await failuresDuring(t, async () => (output = await deploy(2))), [])
+    assert.match(output, /git_web: \d+ requests waited for a task/)
   })
 
   test('a restart of the engine fails no request', async (t) => {
