@@ -72,12 +72,14 @@ export function continueUpdate(
 
   const hasDirtyTasks = tasks.some((task) => isDirty(task, before))
   const state = before.updateStatus?.State
-  const isStuck =
-    state?.endsWith('paused') === true &&
-    (hasDirtyTasks || !tasks.every((task) => isStable(task, before, nowMs)))
+  const hasRecovered =
+    !hasDirtyTasks &&
+    !hasGivenUp(before, tasks) &&
+    tasks.every((task) => isStable(task, before, nowMs))
+  const isStuck = state?.endsWith('paused') === true && !hasRecovered
 
   if (replacesTasks) {
-    const hasFailed = state === 'paused' && (isStuck || hasGivenUp(before, tasks))
+    const hasFailed = state === 'paused' && isStuck
     return beginUpdate(catalog, next, { before, after, tasks, hasFailed, nowMs })
   }
 
@@ -91,7 +93,11 @@ export function continueUpdate(
   // With `failure_action: continue`, an update completes although all of its tasks have failed.
   if (state === 'completed' && isUnproven(catalog, before, nowMs)) return amend(before, next)
 
-  if (!isStuck) return settled
+  if (!isStuck) {
+    return hasNeverWorked(catalog, before, nowMs)
+      ? withSamePreviousSpec(before.body, next)
+      : settled
+  }
   const wantsTasks = after.mode.kind !== 'replicated' || after.mode.replicas > 0
   const isAmended = !jsonEqual(amendableOf(before.body.Spec), amendableOf(next.Spec))
   if (isAmended && wantsTasks) return amend(before, next)

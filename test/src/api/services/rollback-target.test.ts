@@ -183,6 +183,27 @@ for (const seconds of [8, 300]) {
   })
 }
 
+test('a scale does not make a crashing first version the target', () => {
+  const cluster = withFirstImage('crash')
+  cluster.run(8)
+  cluster.scale('web', 2)
+  assert.deepEqual(cluster.images, ['crash', undefined])
+  cluster.run(8)
+  cluster.deploy('good', 10)
+  assert.deepEqual(cluster.images, ['good', undefined])
+})
+
+test('a scale keeps the target of a paused update whose tasks are not restarted', () => {
+  const cluster = new UpdatedCluster({ Order: 'stop-first', FailureAction: 'pause' })
+  const RestartPolicy = { Condition: 'none' } as const
+  cluster.patchSpec('web', { TaskTemplate: { ContainerSpec: { Image: 'crash' }, RestartPolicy } })
+  cluster.run(10)
+  assert.deepEqual([cluster.service('web').updateStatus?.State, cluster.runnable], ['paused', []])
+
+  cluster.scale('web', 2)
+  assert.deepEqual(cluster.images, ['crash', 'good'])
+})
+
 test('a first version whose tasks are rejected, each after 3 s, does not become the target', () => {
   const cluster = withFirstImage('missing')
   for (let attempt = 0; attempt < 3; attempt++) {
