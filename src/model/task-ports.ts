@@ -148,3 +148,9 @@ export const portsOfRecord: (record: TaskRecord) => ReportedPorts = memoize((rec
   }
   return { targets, closed: new Set(parsePortList(record.closedPorts ?? '')) }
 })
+
+/** Whether a task's record has a target port, and does not list it as closed. */
+export function isPortOpen(record: TaskRecord, port: number): boolean {
+  const { targets, closed } = portsOfRecord(record)
+  return port in targets && !closed.has(port)
+}

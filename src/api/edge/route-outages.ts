@@ -10,9 +10,11 @@ import { runningAtMs, tasksOfService } from '#model/task.ts'
 import {
   isSiteInUse,
   routeOutagesOf,
+  targetsOf,
   type ClosedMembers,
   type RouteOutage,
 } from '#node/routing/route-outages.ts'
+import { routedPortOf, targetState } from '#node/routing/serving-tasks.ts'
 import { visibleTo } from '../server/releaser-scope.ts'
 import type { ApiHandler } from '../server/api-context.ts'
 import { sendList } from '../server/streaming.ts'
@@ -50,7 +52,7 @@ function describeOutages(view: ClusterView, nowMs: number): ApiRouteOutage[] {
   )
   return [...partsByRouter.values()].flatMap((parts) => {
     const [linked] = parts
-    const cause = findCause(view.catalog, edge, parts, outages, nowMs)
+    const cause = findCause(view, edge, parts, outages, nowMs)
     if (linked === undefined || cause === undefined) return []
     const { id, name } = linked.service
     return {
@@ -65,7 +67,7 @@ function describeOutages(view: ClusterView, nowMs: number): ApiRouteOutage[] {
 
 /** Words the first cause among the parts into which the defaults of the entry points have split one router. */
 function findCause(
-  catalog: CatalogReader,
+  view: ClusterView,
   edge: CompiledEdge,
   parts: readonly LinkedRouter[],
   outages: ReadonlyMap<LinkedRouter, readonly RouteOutage[]>,
@@ -74,11 +76,11 @@ function findCause(
   const [first] = parts
     .flatMap((linked) => (outages.get(linked) ?? []).map((outage) => ({ linked, outage })))
     .sort((left, right) => ranks[left.outage.kind] - ranks[right.outage.kind])
-  const cause = first && describeOutage(catalog, first.linked, first.outage, nowMs)
+  const cause = first && describeOutage(view, first.linked, first.outage, nowMs)
   if (cause !== undefined) return cause
 
   // This comes last, so that accepting it hides no other cause.
-  const inUse = parts.filter((it) => isSiteInUse(catalog, it, edge.settings))
+  const inUse = parts.filter((it) => isSiteInUse(view.catalog, it, edge.settings))
   const outranking = findOutranking(edge, inUse)
   if (outranking === null) return undefined
   return { Cause: 'outranked', Problem: outranking.problem, RiskIDs: outranking.riskIds }
@@ -96,7 +98,7 @@ const ranks: Readonly<Record<RouteOutage['kind'], number>> = {
 
 /** Words an outage, or returns undefined if it fails no deploy. */
 function describeOutage(
-  catalog: CatalogReader,
+  view: ClusterView,
   { problems }: LinkedRouter,
   outage: RouteOutage,
   nowMs: number,
@@ -104,7 +106,7 @@ function describeOutage(
   const noListener = (members: ClosedMembers, prefix = ''): OutageCause => ({
     Cause: 'no-listener',
     Problem: `${prefix}no task of ${members[0].serviceName} accepts connections on port ${members[0].port}`,
-    UptimeMs: shortestUptimeMs(catalog, members, nowMs),
+    UptimeMs: shortestUptimeMs(view.catalog, members, nowMs),
   })
 
   switch (outage.kind) {
@@ -117,11 +119,21 @@ function describeOutage(
     case 'login-closed':
       return noListener(outage.members, 'its login cannot answer: ')
     case 'no-listener':
-      return noListener(outage.members)
+      return { ...noListener(outage.members), ...formerPortOf(view, outage.members) }
     case 'no-endpoint':
       // A site that should have a task also has `no-listener`. A deploy checks no other router's port.
       return undefined
   }
+}
+
+/** Finds a task that has reported the member's port as closed, and still serves at its former port. */
+function formerPortOf(view: ClusterView, [member]: ClosedMembers): Pick<OutageCause, 'FormerPort'> {
+  for (const task of targetsOf(view).serving(member.serviceId)) {
+    const FormerPort = routedPortOf(task, member)
+    if (FormerPort === undefined || targetState(task, 'tcp', member.port) !== 'closed') continue
+    if (targetState(task, 'tcp', FormerPort) === 'open') return { FormerPort }
+  }
+  return {}
 }
 
 function shortestUptimeMs(catalog: CatalogReader, members: ClosedMembers, nowMs: number): number {

@@ -8,7 +8,7 @@ import type { NodeView } from '#model/node.ts'
 import { isSameContainer } from '#model/task-spec.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { ServiceView } from '#model/service.ts'
-import { mappingsOf, portRangesOf, portsOfTask } from '#model/task-ports.ts'
+import { isPortOpen, mappingsOf, portRangesOf, portsOfTask } from '#model/task-ports.ts'
 import { compareTaskStates, type TaskView } from '#model/task.ts'
 import { findUnsatisfied } from '#model/cluster/constraint.ts'
 import type { ChangeSet } from './change-set.ts'
@@ -100,7 +100,7 @@ export function syncIngressPorts(changeSet: ChangeSet): void {
     const routes = routePortsOf(changeSet.catalog, service)
     for (const task of changeSet.tasksOf(service.id)) {
       if (!task.isRunnable) continue
-      const RoutePorts = nextRoutePorts(changeSet.catalog, task, routes)
+      const RoutePorts = nextRoutePorts(changeSet, task, routes)
       const hasNewRoutes = !jsonEqual(task.body.RoutePorts ?? [], RoutePorts)
       if (!hasNewRoutes && jsonEqual(task.body.IngressPorts, IngressPorts)) continue
       if (needsNewTask(changeSet.catalog, task, service, undefined)) continue
@@ -111,20 +111,24 @@ export function syncIngressPorts(changeSet: ChangeSet): void {
 
 /** Returns the `RoutePorts` with which a task follows the routes of its service. */
 function nextRoutePorts(
-  catalog: CatalogReader,
+  changeSet: ChangeSet,
   task: TaskView,
   routes: readonly RoutePort[],
 ): readonly RoutePort[] {
-  if (!isReachable(catalog, task)) return []
+  if (!isReachable(changeSet.catalog, task)) return []
   // A task keeps its last routes until its container exists, because `isReachable` relies on them.
   const hasContainer = compareTaskStates(task.state, 'ready') >= 0
   if (routes.length === 0 && !hasContainer) return task.body.RoutePorts ?? []
 
   return routes.map((route) => {
     const current = portsOfTask(task.body).routes.get(route.Name) ?? route
-    return current.TargetPort === route.TargetPort
-      ? current
-      : { ...route, FormerPort: current.TargetPort }
+    if (current.TargetPort === route.TargetPort) return current
+
+    // A second mistyped port must not push out the port that still serves.
+    const record = changeSet.recordOf(task)
+    const hasOpened = record === undefined || isPortOpen(record, current.TargetPort)
+    const FormerPort = hasOpened ? current.TargetPort : (current.FormerPort ?? current.TargetPort)
+    return FormerPort === route.TargetPort ? route : { ...route, FormerPort }
   })
 }
 

@@ -124,6 +124,8 @@ export interface ApiRouteOutage {
   readonly RiskIDs?: readonly string[]
   /** With `no-listener`: how long the youngest of its tasks has been running. */
   readonly UptimeMs?: number
+  /** With `no-listener`: the port before a change of the labels, at which the tasks still serve the route. */
+  readonly FormerPort?: number
 }
 
 /** What the dashboard's proxy passes on of `GET /mesh/edge`. */

@@ -12,7 +12,7 @@ import {
   type Observed,
   type TaskRecord,
 } from '#model/observed.ts'
-import { portsOfRecord, portsOfTask, type TaskPorts } from '#model/task-ports.ts'
+import { isPortOpen, portsOfRecord, portsOfTask, type TaskPorts } from '#model/task-ports.ts'
 import { servingById, type ServiceView } from '#model/service.ts'
 import { taskById, tasksOfService } from '#model/task.ts'
 import { isAsleep, isCanaryTask, trafficStateOf, withdrawnTaskOf } from '#model/traffic/state.ts'
@@ -50,7 +50,8 @@ export function targetState(
 
 /**
  * Returns the port at which a task serves a backend, or undefined if its spec lacks that backend.
- * During an update, an old task keeps the port of its own spec.
+ * During an update, an old task keeps the port of its own spec. After a change of the labels, a task
+ * keeps its former port until the new port accepts, so a mistyped port fails no request.
  */
 export function routedPortOf(
   { ports, record }: ServingTask,
@@ -58,7 +59,11 @@ export function routedPortOf(
 ): number | undefined {
   const route = ports.routes.get(portName)
   if (route?.FormerPort === undefined) return route?.TargetPort
-  return route.TargetPort in portsOfRecord(record).targets ? route.TargetPort : route.FormerPort
+
+  const { TargetPort, FormerPort } = route
+  if (isPortOpen(record, TargetPort)) return TargetPort
+  const isProbed = TargetPort in portsOfRecord(record).targets
+  return isProbed && !isPortOpen(record, FormerPort) ? TargetPort : FormerPort
 }
 
 /** Whether the task can be dialled from a client's own address. */

@@ -9,6 +9,8 @@ import type { Session } from '../session/session.ts'
 import { defaultTimeoutMs, nullIfTransient, type WaitOptions } from './wait.ts'
 
 const maxListedRoutes = 5
+/** A task that has listened on one port for this long is not expected to open another port. */
+const maxSecondPortDelayMs = 30_000
 
 /** Decides when the wait for the routes of converged services ends, and whether it has failed. */
 export class RouteWatch {
@@ -69,11 +71,10 @@ export class RouteWatch {
   }
 
   /** Whether waiting is of no use: the route is broken or outranked, or its tasks have long had the time to listen. */
-  #isFinal({ Cause, UptimeMs = 0 }: ApiRouteOutage): boolean {
-    return (
-      Cause !== 'no-listener' ||
-      UptimeMs >= Math.max(defaultTimeoutMs, this.#options.timeoutMs ?? 0)
-    )
+  #isFinal({ Cause, UptimeMs = 0, FormerPort }: ApiRouteOutage): boolean {
+    if (Cause !== 'no-listener') return true
+    if (FormerPort !== undefined) return UptimeMs >= maxSecondPortDelayMs
+    return UptimeMs >= Math.max(defaultTimeoutMs, this.#options.timeoutMs ?? 0)
   }
 }
 
@@ -101,6 +102,12 @@ function hintFor(outages: readonly ApiRouteOutage[]): string {
   const hints = [
     'the change stays in effect; see `meshctl route ls`, correct the cause, and deploy again',
   ]
+  const { FormerPort } = outages.find((outage) => outage.FormerPort !== undefined) ?? {}
+  if (FormerPort !== undefined) {
+    hints.push(
+      `The running tasks still serve at the former port ${FormerPort}, but their next restart takes the site down`,
+    )
+  }
   if (outages.some(({ Cause }) => Cause === 'no-listener')) {
     hints.push('If the port opens only later, as after an installer, --detach skips this check')
   }

@@ -219,6 +219,19 @@ test('another port replaces no task, and each task is dialled there once its nod
   assert.deepEqual(new Set(targetsOf(cluster)), new Set([80, 81]))
 })
 
+test('tasks keep their former port while one mistyped port after another is closed', () => {
+  const cluster = enable(createCluster(site))
+  for (const port of [81, 82]) {
+    cluster.patchSpec('web', { Labels: { 'mesh.route': `a.test:${port}` } })
+    cluster.pass()
+    for (const [id, entry] of cluster.records) {
+      const ports = { targets: { [`80,${port}`]: '10.0.0.1' }, closedPorts: `${port}` }
+      cluster.records.set(id, { ...entry, record: { ...entry.record, ...ports } })
+    }
+    assert.deepEqual(targetsOf(cluster), [80, 80])
+  }
+})
+
 const probedPortsOf = (cluster: FakeCluster): number[] =>
   cluster.runnable.flatMap(({ body }) => portsOfTask(body).probedPorts)
 

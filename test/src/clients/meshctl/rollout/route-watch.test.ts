@@ -4,6 +4,7 @@ import { test, type TestContext } from 'node:test'
 import { toJson } from '#model/catalog-object.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { serviceView } from '#model/service.ts'
+import { tasksOf } from '#model/task.ts'
 import { storeTrafficState } from '#model/traffic/state.ts'
 import { startApi } from '#test/support/api-server.ts'
 import { meshctl, type FakeIoOptions } from '#test/support/fakes/fake-io.ts'
@@ -95,6 +96,29 @@ test('an update or a rollback that breaks a working site fails, but a scale does
     const { code, err } = await run(`service ${command}`, agreeing)
     assert.equal(code, expected, `${command}: ${err}`)
   }
+})
+
+test('a mistyped port fails at once if a task has long served at the former port', async (t) => {
+  const { mesh, run } = await start(t)
+  await run('service create --name web --route a.test:80 i')
+  const RoutePorts = [
+    { Name: 'http/web/a.test@mesh', Protocol: 'tcp', TargetPort: 81, FormerPort: 80 },
+  ] as const
+  const onSleep = (): void => {
+    for (const { id, body } of tasksOf(mesh.view().catalog)) {
+      const RunningAt = formatRfc3339(Date.now() - 31_000)
+      mesh.putTask(id, body.ServiceID, { ...body, RoutePorts, RunningAt })
+    }
+    reportListening(mesh, [80])
+  }
+
+  const { code, out, err } = await run('service update --label-add mesh.route=a.test:81 web', {
+    ...agreeing,
+    onSleep,
+  })
+  assert.equal(code, 1, err)
+  assert.doesNotMatch(out, /waiting for route/)
+  assert.match(err, /still serve at the former port 80, but their next restart takes the site down/)
 })
 
 test('a closed port fails at the timeout, and a port that opens before it does not', async (t) => {
