@@ -1,6 +1,11 @@
 // The settings for a service's updates and rollbacks: those of the file, and meshctl's defaults.
+import { declaresRoutes } from '#model/cluster/edge.ts'
 import type { ServiceSpec, UpdateConfig } from '#model/docker.ts'
+import { noDeclarations, type RouterDeclaration } from '#model/edge/declarations.ts'
+import { isExposed } from '#model/edge/read/active-declarations.ts'
 import { routeLabel } from '#model/edge/read/mesh-route.ts'
+import { readTraefikLabels } from '#model/edge/read/traefik/labels.ts'
+import type { EdgeSettings } from '#model/edge/settings.ts'
 import { isJob } from '#model/jobs/job.ts'
 import { classifyMounts, writesData } from '#model/volumes/mounts.ts'
 import type { ComposeProject } from '../project.ts'
@@ -22,22 +27,46 @@ export function withUpdateConfigs(
   if (isJob(spec.Mode)) return withConfigs(spec, undefined, rollback)
   if (isSwarmCompatible) return withConfigs(spec, update, rollback)
 
-  // The old version of a site serves until the new version works. A file that asks for stop-first
-  // may have a program that must not run twice, which holds in a rollback too.
-  if (spec.Labels?.[routeLabel] !== undefined && canRunTwice(spec)) {
-    const order = update?.order || 'start-first'
-    return withConfigs(
-      spec,
-      { ...update, order, failure_action: update?.failure_action || 'rollback' },
-      { ...rollback, order: rollback?.order || order },
-    )
-  }
-
   // With `restart: "no"` a task may be meant to exit, which would pause the update.
   const mayExit = service.restart === 'no' && restart_policy === undefined
   const fallback: WrittenConfig = mayExit ? { failure_action: 'continue' } : undefined
-  return withConfigs(spec, update ?? fallback, rollback)
+  const written = withConfigs(spec, update ?? fallback, rollback)
+  return spec.Labels?.[routeLabel] === undefined ? written : withSiteDefaults(written, service)
 }
+
+/**
+ * Lets the old version of a site serve until the new version works, if both can run at once. A file that
+ * asks for stop-first may have a program that must not run twice, which holds in a rollback too.
+ */
+export function withSiteDefaults(spec: ServiceSpec, service: ComposeService): ServiceSpec {
+  if (isJob(spec.Mode) || !canRunTwice(spec)) return spec
+
+  const { update_config: update, rollback_config: rollback } = service.deploy ?? {}
+  const order = update?.order || 'start-first'
+  return withConfigs(
+    spec,
+    { ...update, order, failure_action: update?.failure_action || 'rollback' },
+    { ...rollback, order: rollback?.order || order },
+  )
+}
+
+/** Whether the edge serves an HTTP router of a service's `traefik.*` labels. */
+export function isTraefikSite(spec: ServiceSpec, edge: EdgeSettings): boolean {
+  const { Name: name, Labels: labels = {} } = spec
+  if (!edge.Enabled || !declaresRoutes(labels)) return false
+  const { isEnabled, declarations } = readTraefikLabels({ name, labels, ports: anyPort })
+  const service = { isEnabled, hasTraefikLabels: true, mesh: noDeclarations, traefik: declarations }
+
+  // The built-in rule names no site, and a router to `api@internal` belongs to a Traefik's own service.
+  const isSite = ({ protocol, hasDefaultRule, backend }: RouterDeclaration): boolean =>
+    protocol === 'http' &&
+    (!hasDefaultRule || Boolean(edge.DefaultRule)) &&
+    !backend.endsWith('@internal')
+  return isExposed(service, edge) && declarations.routers.some(isSite)
+}
+
+/** Stands for a service's published port, which a router without a `server.port` label takes. */
+const anyPort = [{ protocol: 'tcp', targetPort: 80 }]
 
 /**
  * Whether an old and a new task can run side by side: they write no data, and are not on the host's

@@ -26,6 +26,7 @@ import { withExposedPorts } from './exposed-ports.ts'
 import { resolveImages } from './resolve-images.ts'
 import { rollOut } from './rollout.ts'
 import { loadStack, orFail } from './stack-files.ts'
+import { withTraefikSiteDefaults } from './traefik-sites.ts'
 import { validatePlan } from './validate-plan.ts'
 
 export async function deployStack(
@@ -76,7 +77,8 @@ export async function deployStack(
   const isConfined = Role === 'releaser'
   const state: DeployedState = { services, networks, data, isConfined }
   const diagnostics = new Diagnostics()
-  const stack = await withExposedPorts(session, pinned, isDryRun, diagnostics)
+  const routed = await withExposedPorts(session, pinned, isDryRun, diagnostics)
+  const stack = await withTraefikSiteDefaults(session, routed)
   const plan = orFail(io, diagnostics, planDeployment(stack, state, { prunes }, diagnostics))
   await validatePlan(session, plan, { prunes, isConfined })
 

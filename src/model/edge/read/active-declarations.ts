@@ -83,11 +83,17 @@ function explainIgnoredLabels(service: EdgeService, settings: EdgeSettings): str
   return lacksEnableLabel(service, settings) ? `${ignored} without traefik.enable=true` : null
 }
 
+/** The parts of a service that decide whether it is exposed. */
+type Exposure = Pick<
+  EdgeService,
+  'isEnabled' | 'hasTraefikLabels' | 'mesh' | 'traefik' | 'container'
+>
+
 /**
  * Whether the `traefik.*` labels of a service are in effect. A service that has only `mesh.route` does
  * not get Traefik's default router.
  */
-export function isExposed(service: EdgeService, settings: EdgeSettings): boolean {
+export function isExposed(service: Exposure, settings: EdgeSettings): boolean {
   const wantsTraefik = service.hasTraefikLabels || service.mesh.routers.length === 0
   const isEnabled = service.isEnabled ?? (settings.ExposedByDefault && wantsTraefik)
   return isEnabled && meetsConstraints(service, settings)
@@ -101,7 +107,7 @@ const constraintsOf = memoize(({ ServiceConstraints = '' }: EdgeSettings) => ({
  * Whether a service meets the edge's `--services-opt constraints`. A container always does, because its
  * node has applied its own constraints.
  */
-function meetsConstraints({ container, traefik }: EdgeService, settings: EdgeSettings): boolean {
+function meetsConstraints({ container, traefik }: Exposure, settings: EdgeSettings): boolean {
   if (!settings.ServiceConstraints || container !== undefined) return true
   const { meets } = constraintsOf(settings)
   return typeof meets !== 'string' && meets(traefik.ruleFields?.Labels ?? {})
