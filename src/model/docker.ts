@@ -148,7 +148,7 @@ export type TaskCause =
   | { readonly Code: 'restarting' }
   /** The target ports in the port list `Ports` are closed, and the task listens on `Listeners`. */
   | { readonly Code: 'ports-closed'; readonly Ports: string; readonly Listeners: readonly string[] }
-  /** The task has not answered one of its `ProbeRequests` with a status below 500. */
+  /** The task's answer to one of its `ProbeRequests` does not make it ready. */
   | { readonly Code: 'request-failed' }
   /** The task waits for a volume, which is part of a healthy deploy and ends by itself. */
   | { readonly Code: 'volume-wait'; readonly Reason: string }
@@ -292,6 +292,8 @@ export interface Task {
    * a health check.
    */
   readonly ProbeRequests?: readonly ProbeRequest[]
+  /** Extension: a request that a new task has failed, and that this old task is to answer for comparison. */
+  readonly BaselineRequest?: BaselineRequest
   /**
    * Extension: the id of the old task that this task replaces stop-first. The old task is stopped
    * once the new container is created, and this task starts when the old task has terminated. They
@@ -317,15 +319,51 @@ export interface RoutePort {
   readonly Name: string
   readonly Protocol: 'tcp' | 'udp'
   readonly TargetPort: number
-  /** The port before a change of the labels. It is dialled until the task's record has `TargetPort`. */
+  /** The port before a change of the labels. It is dialled until the task accepts on `TargetPort`. */
   readonly FormerPort?: number
 }
 
-/** The `GET` in the probe of a target port. The port counts as closed until the status is below 500. */
+/** The `GET` in the probe of a target port. The port counts as closed until the answer is no worse than an old task's. */
 export interface ProbeRequest {
   readonly TargetPort: number
   readonly Host: string
+  /** The path that the task gets, after the route's middlewares. */
   readonly Path: string
+  readonly IsTls?: true
+  /** Decides which redirects are followed. Of the entries that match a URL, the longest prefix counts. */
+  readonly Routes?: readonly ProbeRoute[]
+  /**
+   * A baseline for each 404 or 5xx that the task has answered. The task waits for a missing baseline.
+   * Absent under a leader of 1.1, which asks no old task.
+   */
+  readonly Baselines?: readonly Baseline[]
+}
+
+/** The URLs of a host below a path. A prefix has whole segments and no trailing slash, or is empty. */
+export interface ProbeRoute {
+  readonly Host: string
+  readonly Prefix: string
+  /** What the task gets in place of `Prefix`. Absent if these URLs may lead elsewhere. */
+  readonly TaskPrefix?: string
+}
+
+/** How an old task answered a request after a new task had answered it with `NewStatus`. */
+export interface Baseline {
+  readonly NewStatus: number
+  /** A status of 500 or more means only 5xx, for 10 s. Absent if no old task gave such an answer. */
+  readonly OldStatus?: number
+}
+
+/** The leader's question to the node of an old task. The node answers in `TaskRecord.baseline`. */
+export interface BaselineRequest {
+  readonly ID: string
+  /** When the leader asked, in milliseconds since the epoch. */
+  readonly AtMs: number
+  readonly NewStatus: number
+  /** The request of the new task. */
+  readonly Request: ProbeRequest
+  /** The old task's target port for the same route. */
+  readonly OldPort: number
 }
 
 /** `Count` consecutive published ports that lead to as many consecutive target ports. */

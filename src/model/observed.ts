@@ -124,6 +124,17 @@ export const taskErrorCodes = [
 ] as const
 export type TaskErrorCode = (typeof taskErrorCodes)[number]
 
+/** A new task that is refused for this long with 404 or 500 fails its update, unless the service sets a deadline. */
+export const maxRefusalMs = 60_000
+
+/** The status with which a task has last answered the `ProbeRequest` of a port. */
+export interface FailedProbe {
+  readonly port: number
+  readonly status: number
+  /** The task has been refused with 404 or 500 for `maxRefusalMs`. */
+  readonly isOverdue?: true
+}
+
 /** The value of the gossiped record `task/<task id>`: the task's state as its node reports it. */
 export interface TaskRecord {
   readonly service: string
@@ -136,6 +147,10 @@ export interface TaskRecord {
   readonly errCode?: TaskErrorCode | undefined
   /** With `ports-closed`: where the task listens instead, such as `80` or `127.0.0.1:3000`. */
   readonly listeners?: readonly string[] | undefined
+  /** With `request-failed`: the 404 or 5xx of a task that still waits. */
+  readonly failedProbe?: FailedProbe | undefined
+  /** The answer to the `Task.BaselineRequest` with this id. `status` becomes `Baseline.OldStatus`. */
+  readonly baseline?: { readonly id: string; readonly status?: number } | undefined
   /** The container was frozen by `docker pause`. */
   readonly isPaused?: boolean
   readonly containerId: string

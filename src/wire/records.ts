@@ -78,6 +78,14 @@ const publishedPort: z.ZodType<HostModePort> = z.object({
 /** A port, with or without an address. It has no letters, because it becomes part of an alert. */
 const listener = z.string().regex(/^[\d.:[\]]{1,32}$/)
 
+/** Each status adds a baseline to the task in the catalog, so the range also bounds those writes. */
+const failedProbe = z.object({
+  port: portNumber,
+  status: z.union([z.literal(404), z.int().min(500).max(599)]),
+  isOverdue: z.literal(true).exactOptional(),
+})
+const baseline = z.object({ id: text, status: z.int().min(100).max(599).exactOptional() })
+
 const taskRecord: z.ZodType<TaskRecord> = z.object({
   service: text,
   generation: count,
@@ -88,6 +96,8 @@ const taskRecord: z.ZodType<TaskRecord> = z.object({
   // An unknown code or a strange listener must not take a task out of the routes.
   errCode: z.enum(taskErrorCodes).optional().catch(undefined),
   listeners: z.array(listener).max(maxListeners).optional().catch(undefined),
+  failedProbe: failedProbe.optional().catch(undefined),
+  baseline: baseline.optional().catch(undefined),
   isPaused: z.boolean().exactOptional(),
   containerId: text,
   exitCode: z.int().nullable(),

@@ -60,13 +60,15 @@ function withNetworkIds(task: TaskSpec, { catalog }: ClusterView): TaskSpec {
   return { ...task, Networks }
 }
 
-/** Renders a task, without its registry credentials. */
+/** Renders a task, without its registry credentials and the routes of its requests, which may be of other stacks. */
 export function renderTask(stored: Stored<Task>, view: ClusterView): ApiTask {
-  const { Addresses: _stored, ...body } = withoutTaskAuth(stored.body)
+  const { Addresses: _stored, BaselineRequest: _asked, ...body } = withoutTaskAuth(stored.body)
+  const ProbeRequests = body.ProbeRequests?.map(({ Routes: _routes, ...request }) => request)
   const { Runtime: _implied, ...spec } = withNetworkIds(body.Spec, view)
   return {
     ...renderMeta(stored),
     ...body,
+    ...(ProbeRequests && { ProbeRequests }),
     Labels: body.Labels ?? {},
     Spec: inSwarmForm('task', spec),
     Volumes: null,

@@ -256,6 +256,11 @@ export class ChangeSet {
     this.#editTask(buildTaskView(task, body))
   }
 
+  removeBaselineRequest(task: TaskView): void {
+    const { BaselineRequest: _ended, ...body } = task.body
+    this.#editTask(buildTaskView(task, body))
+  }
+
   unmarkLost(task: TaskView): void {
     const { IsLost: _mark, ...body } = task.body
     this.#editTask(buildTaskView(task, body))

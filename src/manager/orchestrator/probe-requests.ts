@@ -1,14 +1,11 @@
 // Decides which new tasks must answer a request before they get visitors. An open port proves little:
 // gunicorn, for example, opens its port before it loads the application.
-import { memoize } from '#model/catalog-object.ts'
 import type { ProbeRequest, Task } from '#model/docker.ts'
-import { routeLabel } from '#model/edge/read/mesh-route.ts'
 import { jsonEqual } from '#model/json-equal.ts'
-import { middlewaresLabel } from '#model/labels/route-options.ts'
-import { readLabel } from '#model/labels/service-labels.ts'
 import { isRollback, type ServiceView } from '#model/service.ts'
 import type { TaskView } from '#model/task.ts'
 import type { ChangeSet } from './change-set.ts'
+import { firstPageRequestsOf } from './first-page.ts'
 import { isTaskDirty } from './task-dirty.ts'
 
 /**
@@ -19,15 +16,23 @@ import { isTaskDirty } from './task-dirty.ts'
  * @param history - All tasks of the slot.
  */
 export function probeRequestsOfNewTask(
+  changeSet: ChangeSet,
   service: ServiceView,
   history: readonly TaskView[],
   isUpdate: boolean,
 ): Pick<Task, 'ProbeRequests'> {
   const isNewSlot = history.length === 0
   if (service.updateStatus?.State !== 'updating' || !(isUpdate || isNewSlot)) return {}
-  const ProbeRequests = requestsOf(service)
+  const ProbeRequests = requestsOf(changeSet, service)
   return ProbeRequests.length > 0 ? { ProbeRequests } : {}
 }
+
+/** Whether a task of the current spec has yet to answer its requests. */
+export const awaitsProbeRequests = (task: TaskView, service: ServiceView): boolean =>
+  task.body.ProbeRequests !== undefined &&
+  task.isRunnable &&
+  task.state !== 'running' &&
+  !isTaskDirty(task, service, undefined)
 
 /**
  * Lets the requests of waiting tasks follow their service. A corrected route or a change to stop-first
@@ -35,28 +40,24 @@ export function probeRequestsOfNewTask(
  */
 export function syncProbeRequests(changeSet: ChangeSet): void {
   for (const task of changeSet.tasks()) {
-    const isWaiting = task.body.ProbeRequests && task.isRunnable && task.state !== 'running'
-    const service = isWaiting && changeSet.service(task.serviceId)
-    if (!service || isTaskDirty(task, service, undefined)) continue
+    const service = task.body.ProbeRequests && changeSet.service(task.serviceId)
+    if (!service || !awaitsProbeRequests(task, service)) continue
 
-    const ProbeRequests = requestsOf(service)
-    if (!jsonEqual(task.body.ProbeRequests, ProbeRequests)) {
-      changeSet.patchTask(task, { ProbeRequests })
-    }
+    // A request that stays the same keeps its baselines.
+    const current = task.body.ProbeRequests ?? []
+    const ProbeRequests = requestsOf(changeSet, service).map(
+      (next) =>
+        current.find((it) => it.Baselines && jsonEqual({ ...it, Baselines: [] }, next)) ?? next,
+    )
+    if (!jsonEqual(current, ProbeRequests)) changeSet.patchTask(task, { ProbeRequests })
   }
 }
 
-/** Lists a request for each port of `mesh.route`, with the host and path of the port's first route. */
-const requestsOf = memoize(({ body, labels, mesh, rollout }: ServiceView): ProbeRequest[] => {
+function requestsOf(changeSet: ChangeSet, service: ServiceView): ProbeRequest[] {
   // A canary is judged by its visitors' requests, and a rollback has no better version to wait for.
+  const { body, mesh, rollout } = service
   if (rollout.order !== 'start-first' || mesh.traffic.canary !== null || isRollback(body)) return []
-  // A middleware may change the path, or add a field without which the application fails.
-  if (middlewaresLabel in labels) return []
 
-  const routesByPort = Map.groupBy(readLabel(labels, routeLabel) ?? [], ({ port }) => port)
-  return [...routesByPort].flatMap(([TargetPort, [first]]) =>
-    first === undefined || first.host.startsWith('*')
-      ? []
-      : { TargetPort, Host: first.host, Path: first.prefix || '/' },
-  )
-})
+  changeSet.waitFor(service.id, 'edge')
+  return firstPageRequestsOf(changeSet.catalog, service).map((it) => ({ ...it, Baselines: [] }))
+}

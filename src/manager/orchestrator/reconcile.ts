@@ -16,6 +16,7 @@ import type { Explanation } from '../scheduler/explain.ts'
 import { Scheduler, scheduleTasks } from '../scheduler/scheduler.ts'
 import { advanceTransfers } from '../transfers/advance.ts'
 import { drainVolumes } from '../transfers/drain.ts'
+import { syncBaselines } from './baselines.ts'
 import { ChangeSet } from './change-set.ts'
 import { enforcePlacement, moveUnstartedTasks } from './constraint-enforcer.ts'
 import { correctFutureTimes } from './future-times.ts'
@@ -175,6 +176,7 @@ export class Reconciler {
     // Create, assign and start tasks.
     syncIngressPorts(changeSet)
     syncProbeRequests(changeSet)
+    syncBaselines(changeSet)
     tracker.updateNodeRanges(changeSet)
     for (const id of changeSet.serviceIds()) this.#explanations.delete(id)
     reconcileServices(changeSet, scheduler, (serviceId, id, explanation) => {

@@ -64,7 +64,7 @@ export function createTask(
     ...(LocalNetworks.length > 0 && { LocalNetworks }),
     ...(RoutePorts.length > 0 && { RoutePorts }),
     ...awaitedPorts(changeSet, history, isUpdate),
-    ...probeRequestsOfNewTask(service, history, isUpdate),
+    ...probeRequestsOfNewTask(changeSet, service, history, isUpdate),
     ...(startsAfter !== undefined && { StartsAfter: startsAfter.id }),
     ...(start.kind === 'after' && afterFailure(start, changeSet.nowMs)),
     ...(isUpdate && { IsUpdate: true }),

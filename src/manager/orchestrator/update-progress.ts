@@ -11,6 +11,7 @@ import {
   type TaskView,
   wasInterrupted,
 } from '#model/task.ts'
+import type { ChangeSet } from './change-set.ts'
 import { isTaskDirty } from './task-dirty.ts'
 
 /** The progress of an update in one slot. For a global service, a node is a slot. */
@@ -30,9 +31,9 @@ export interface UpdateProgress {
   readonly deadlineAtMs: number | null
 }
 
-/** A new task terminated within the monitor period, or did not run before the deadline. */
+/** A new task terminated within the monitor period, did not run before the deadline, or kept answering 404 or 500. */
 export interface UpdateFailure {
-  readonly kind: 'ended-early' | 'no-progress'
+  readonly kind: 'ended-early' | 'no-progress' | 'refused'
   readonly task: TaskView
 }
 
@@ -61,8 +62,9 @@ export function isUpdatePaused({ updateStatus }: ServiceView): boolean {
 export function slotProgress(
   slot: SlotTasks,
   service: ServiceView,
-  { nowMs, leadsSinceMs }: { readonly nowMs: number; readonly leadsSinceMs: number },
+  changeSet: ChangeSet,
 ): UpdateProgress {
+  const { nowMs, leadsSinceMs } = changeSet
   const { tasks, dirty, successor } = slot
   const created = tasks.filter((task) => isCreatedByUpdate(task, service))
   const isEmpty = tasks.every((task) => !task.isRunnable)
@@ -83,6 +85,9 @@ export function slotProgress(
   let failure: UpdateFailure | null = failed ? { kind: 'ended-early', task: failed } : null
   if (pending !== null && nowMs >= (deadlineAtMs ?? Infinity)) {
     failure ??= { kind: 'no-progress', task: pending.task }
+  }
+  if (pending !== null && isRefused(changeSet, pending.task, service)) {
+    failure ??= { kind: 'refused', task: pending.task }
   }
   const isRetrying = isChanging && failure?.kind === 'ended-early'
 
@@ -106,6 +111,16 @@ export function slotProgress(
     deadlineAtMs: failure === null ? deadlineAtMs : null,
   }
 }
+
+/**
+ * Whether a waiting task fails the update before the default deadline. A program that is slow to start
+ * answers 503 or nothing, so a lasting 404 or 500 means that it has started and is broken.
+ */
+const isRefused = (changeSet: ChangeSet, task: TaskView, service: ServiceView): boolean =>
+  service.mesh.updateDeadlineMs === null &&
+  task.isRunnable &&
+  Boolean(task.body.ProbeRequests?.length) &&
+  changeSet.recordOf(task)?.failedProbe?.isOverdue === true
 
 const isCreatedByUpdate = (task: TaskView, service: ServiceView): boolean =>
   task.body.IsUpdate === true && task.specVersion >= service.updateVersion
@@ -172,7 +187,7 @@ export const deadlineMs = (service: ServiceView): number =>
   service.mesh.updateDeadlineMs ?? defaultUpdateDeadlineMs
 
 /**
- * Returns when a slot's update failed. For a missed deadline that is the distant past, so that the
+ * Returns when a slot's update failed. For a task that has not ended that is the distant past, so that the
  * task delays the update no further.
  */
 const failedAtMs = ({ kind, task }: UpdateFailure): number =>

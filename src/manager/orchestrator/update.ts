@@ -1,5 +1,6 @@
 // The state machine of `Service.UpdateStatus`: start, complete, pause or roll back an update.
 import type { UpdateCause, UpdateStatus } from '#model/docker.ts'
+import { maxRefusalMs } from '#model/observed.ts'
 import { rollBack } from '#model/rollback.ts'
 import type { ServiceView } from '#model/service.ts'
 import { holdsSlot, taskName } from '#model/task.ts'
@@ -127,8 +128,12 @@ function causeOf(changeSet: ChangeSet, { kind, task }: UpdateFailure): UpdateCau
   }
   const { Message = '' } = task.body.Status
   const err = changeSet.recordOf(task)?.err || task.body.Status.Err
+  const fact =
+    kind === 'refused'
+      ? `was refused for ${maxRefusalMs / 1000} s (the label mesh.update.deadline sets another limit)`
+      : 'did not run in time'
   return {
-    Reason: `because task ${task.id} (${taskName(task)}) did not run in time`,
+    Reason: `because task ${task.id} (${taskName(task)}) ${fact}`,
     Err: err ?? `${task.state}, ${Message}`,
   }
 }

@@ -61,7 +61,8 @@ export const serviceLabels: LabelRows<ServiceLabelValues> = {
   },
   'mesh.update.deadline': {
     section: 'Services',
-    description: 'How long a new task may take to start in an update. Default: 10m.',
+    description:
+      'How long a new task may take to start in an update. Default: 10m, or 60s while it is refused for answering 404 or 500.',
     ...duration,
   },
   [jobTimeoutLabel]: {

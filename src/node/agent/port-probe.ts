@@ -1,14 +1,18 @@
 // The readiness check of a task's TCP port: a connection, with or without a request in it.
 import { get } from 'node:http'
-import { connect, type Socket } from 'node:net'
+import { connect, isIP, type Socket } from 'node:net'
 import { hostname } from 'node:os'
+import { connect as connectTls } from 'node:tls'
 import { afterRunning } from '#mesh/base/clock.ts'
 import { parseHostPort } from '#mesh/base/host-port.ts'
 import type { ProbeRequest } from '#model/docker.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import type { ProbeResponse } from '../task/probe-response.ts'
+import { redirectedRequestOf } from './probe-redirect.ts'
 
 const connectTimeoutMs = 1000
+const maxRedirects = 5
+const redirectStatuses = new Set([301, 302, 303, 307, 308])
 
 /** Resolves with whether a TCP connection to `host:port` is accepted within one second. */
 export async function probe(address: string, localAddress?: string): Promise<boolean> {
@@ -17,26 +21,61 @@ export async function probe(address: string, localAddress?: string): Promise<boo
   return socket !== null
 }
 
-/** Sends one `GET` to `host:port`, and waits for the head of the response until `signal` aborts. */
+/**
+ * Sends a `GET` to `host:port`, and follows a few redirects within the request's routes. Waits for the
+ * head of the last response until `signal` aborts.
+ */
 export async function probeWithRequest(
   address: string,
-  { Host, Path }: ProbeRequest,
+  request: ProbeRequest,
   signal: AbortSignal,
   localAddress?: string,
 ): Promise<ProbeResponse> {
-  const socket = await connectTo(address, localAddress)
-  if (socket === null) return 'refused'
+  const visited = new Set<string>()
+  for (let current = request; ;) {
+    visited.add(current.Host + current.Path)
+    const { response, location } = await send(address, current, signal, localAddress)
 
-  const { promise, resolve } = Promise.withResolvers<ProbeResponse>()
-  const headers = fieldsOf(Host, socket.localAddress ?? '')
+    const next = location === undefined ? null : redirectedRequestOf(current, location)
+    const isLast = next === null || visited.has(next.Host + next.Path)
+    if (isLast || visited.size > maxRedirects) return response
+    current = next
+  }
+}
+
+interface ResponseHead {
+  readonly response: ProbeResponse
+  /** The target of a redirect. */
+  readonly location?: string | undefined
+}
+
+async function send(
+  address: string,
+  { Host, Path, IsTls }: ProbeRequest,
+  signal: AbortSignal,
+  localAddress?: string,
+): Promise<ResponseHead> {
+  const tcp = await connectTo(address, localAddress)
+  if (tcp === null) return { response: 'refused' }
+  const headers = fieldsOf(Host, tcp.localAddress ?? '')
+  // The request holds no secret, and goes to a container of this node, so any certificate will do.
+  const tls = { socket: tcp, rejectUnauthorized: false, ...(!isIP(Host) && { servername: Host }) }
+  const socket = IsTls ? connectTls(tls) : tcp
+
+  const { promise, resolve } = Promise.withResolvers<ResponseHead>()
   // The lenient parser finds the status of a response with a malformed field, too.
   get({ createConnection: () => socket, path: Path, headers, signal, insecureHTTPParser: true })
-    .on('response', ({ statusCode }) => resolve(statusCode ?? 'other-protocol'))
-    .on('error', ({ code }: NodeJS.ErrnoException) => {
-      const isParseError = code?.startsWith('HPE_') === true
-      resolve(isParseError ? 'other-protocol' : 'no-response')
+    .on('response', ({ statusCode = 0, headers: { location } }) => {
+      const isValid = statusCode >= 100 && statusCode <= 599
+      // RFC 9110 §15: a client treats an invalid status as a 5xx.
+      const response = isValid ? statusCode : 500
+      resolve({ response, ...(redirectStatuses.has(response) && { location }) })
     })
-    .on('close', () => resolve('no-response'))
+    .on('error', ({ code }: NodeJS.ErrnoException) => {
+      const isProtocolError = /^(?:HPE_|ERR_SSL_|EPROTO$)/.test(code ?? '')
+      resolve({ response: isProtocolError ? 'other-protocol' : 'no-response' })
+    })
+    .on('close', () => resolve({ response: 'no-response' }))
   return promise.finally(() => socket.destroy())
 }
 

@@ -10,19 +10,24 @@ import type {
   OverlayAttachment,
 } from '../containers/container-engine.ts'
 import type { Mount } from '#model/container-spec.ts'
-import type { ProbeRequest } from '#model/docker.ts'
+import type { BaselineRequest, ProbeRequest } from '#model/docker.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { defaultDrainMs } from '#model/labels/ingress-options.ts'
 import type { TaskRecord } from '#model/observed.ts'
 import { formatPortList } from '#model/formats/port-list.ts'
-import { portsOfTask, type TaskPorts } from '#model/task-ports.ts'
+import { portsOfRecord, portsOfTask, type TaskPorts } from '#model/task-ports.ts'
 import { referencesOf } from '#model/secrets/data-reference.ts'
 import { compareTaskStates, hasEnded, type TaskView } from '#model/task.ts'
 import { deadline } from '#platform/runtime/deadline.ts'
-import { isWorking, type FailedProbeRequest, type ProbeResponse } from '../task/probe-response.ts'
+import {
+  judgeResponse,
+  type FailedProbeRequest,
+  type ProbeResponse,
+} from '../task/probe-response.ts'
 import type { TaskEffect, TaskInput, TaskReport } from '../task/task-io.ts'
 import { TaskMachine } from '../task/task-machine.ts'
+import { probeBaseline } from './baseline-probe.ts'
 import type { ContainerProcess } from './container-process.ts'
 import type { ContainerRequestResult } from './container-request.ts'
 import type { DataGate } from './data-gate.ts'
@@ -118,6 +123,9 @@ export class TaskController {
   /** Resolved when this node is no longer the home of the task's volume, which ends a drain. */
   readonly #homeChanged = Promise.withResolvers<void>()
   #listening: Pick<TaskRecord, 'listeningPorts'> = {}
+  #baseline: Pick<TaskRecord, 'baseline'> = {}
+  /** The id of the last `BaselineRequest` that this daemon has begun to answer. */
+  #baselineId: string | null = null
   #ports: TaskPorts
   /** The task as the catalog has it now. */
   #latest: TaskView
@@ -213,6 +221,7 @@ export class TaskController {
   update(task: TaskView): void {
     this.#latest = task
     this.checkData()
+    this.#followBaselineRequest()
     const ports = portsOfTask(task.body)
     if (ports === this.#ports) return
     const { targetPorts, probedPorts, awaitedPorts, requests } = ports
@@ -390,8 +399,10 @@ export class TaskController {
     const at = isNewState ? formatRfc3339(this.#deps.clock.nowMs()) : (this.#record?.at ?? '')
     const { serviceId, generation } = this.#task
     const draining = report.draining || this.#isWithdrawn
-    this.#record = { service: serviceId, generation, at, ...report, draining, ...this.#listening }
+    const samples = { ...this.#listening, ...this.#baseline }
+    this.#record = { service: serviceId, generation, at, ...report, draining, ...samples }
     void this.#publish()
+    this.#followBaselineRequest()
     const { state, err } = report
     if (!isNewState) return
     if (state === 'running' && this.#overlays !== null) void this.#watchListening()
@@ -584,7 +595,7 @@ export class TaskController {
 
   /** Probes the next ports once, and tells the machine. */
   async #probeBatch(round: number): Promise<void> {
-    const { clock, probe, probeWithRequest, readListeners } = this.#deps
+    const { probe, readListeners } = this.#deps
     const targets = this.#machine.probeTargets
     const accepted: number[] = []
     const connections = targets.map(async ({ port, address, request }) => {
@@ -596,9 +607,8 @@ export class TaskController {
     let failedRequest: FailedProbeRequest | undefined
     for (const { port, address, request } of targets) {
       if (!address || !request) continue
-      using limit = deadline(clock, requestTimeoutMs, this.#wanted.signal)
-      const response = await probeWithRequest(address, request, limit.signal)
-      if (isWorking(response)) accepted.push(port)
+      const response = await this.#sendRequest(address, request)
+      if (judgeResponse(request, response) === 'ready') accepted.push(port)
       else if (response !== 'refused') failedRequest ??= { request, response }
     }
 
@@ -606,6 +616,38 @@ export class TaskController {
     const owner = refused.length > 0 && round % probesPerListing === 0 && this.#machine.ownNetwork
     const listeners = owner && readListeners ? await readListeners(...owner) : undefined
     this.#step({ kind: 'probed', accepted, refused, failedRequest, listeners })
+  }
+
+  async #sendRequest(address: string, request: ProbeRequest): Promise<ProbeResponse> {
+    using limit = deadline(this.#deps.clock, requestTimeoutMs, this.#wanted.signal)
+    return await this.#deps.probeWithRequest(address, request, limit.signal)
+  }
+
+  /** Begins to answer a new `BaselineRequest`. A new daemon first waits until it knows the task's address. */
+  #followBaselineRequest(): void {
+    const asked = this.#latest.body.BaselineRequest
+    if (asked === undefined || asked.ID === this.#baselineId || this.#record === null) return
+    this.#baselineId = asked.ID
+    void this.#answerBaselineRequest(asked, portsOfRecord(this.#record).targets[asked.OldPort])
+  }
+
+  async #answerBaselineRequest(
+    { ID: id, Request }: BaselineRequest,
+    address: string | undefined,
+  ): Promise<void> {
+    const isWanted = (): boolean =>
+      this.#latest.body.BaselineRequest?.ID === id && !this.#wanted.signal.aborted
+    const status = await probeBaseline({
+      send: async () => (address ? this.#sendRequest(address, Request) : 'refused'),
+      sleep: (delayMs) => this.#sleep(delayMs),
+      monotonicMs: () => this.#deps.clock.monotonicMs(),
+      isWanted,
+    })
+    if (!isWanted() || this.#record === null) return
+
+    this.#baseline = { baseline: { id, ...(status !== undefined && { status }) } }
+    this.#record = { ...this.#record, ...this.#baseline }
+    await this.#publish()
   }
 
   /**

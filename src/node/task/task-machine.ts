@@ -4,10 +4,11 @@ import type { ContainerStatus } from '#model/container-status.ts'
 import { imageVolumePattern, maxImageVolumes } from '#model/container-status.ts'
 import type { DesiredState, ProbeRequest, TaskState } from '#model/docker.ts'
 import { jsonEqual } from '#model/json-equal.ts'
+import { maxRefusalMs } from '#model/observed.ts'
 import { packTargets, targetAt } from '#model/task-ports.ts'
 import { compareTaskStates, hasEnded, isRunnable } from '#model/task.ts'
 import { PortReadiness } from './port-readiness.ts'
-import { describeFailedRequest, type FailedProbeRequest } from './probe-response.ts'
+import { describeFailedRequest, judgeResponse, type FailedProbeRequest } from './probe-response.ts'
 import type { TaskEffect, TaskInput, TaskReport } from './task-io.ts'
 import {
   containerRemoved,
@@ -134,6 +135,9 @@ export class TaskMachine {
   #targetPorts: ReadonlySet<number>
   #requests: readonly ProbeRequest[]
   #failedRequest: FailedProbeRequest | undefined
+  /** Since when the task has answered only 404 or 500. Null if its last answer was another. */
+  #refusedSinceMs: number | null = null
+  #isRefusalOverdue = false
   /** When this daemon first saw the container running. */
   #startedAtMs = 0
   #isSlowToListen = false
@@ -249,7 +253,7 @@ export class TaskMachine {
       case 'probed':
         if (!this.shouldProbe) return []
         this.#ports.record(input.accepted, input.refused)
-        this.#failedRequest = input.failedRequest
+        this.#recordRequest(input.failedRequest, nowMs)
         if (input.listeners) this.#ports.listeners = input.listeners
         return this.#checkPorts(nowMs)
       case 'ports-changed':
@@ -329,6 +333,28 @@ export class TaskMachine {
   get #requestError(): Pick<TaskResult, 'err' | 'errCode'> | null {
     if (this.#failedRequest === undefined || this.#awaitedRequests.length === 0) return null
     return { err: describeFailedRequest(this.#failedRequest), errCode: 'request-failed' }
+  }
+
+  /** The status of a failed request, for which the leader asks an old task. */
+  get #reportedProbe(): Pick<TaskReport, 'failedProbe'> {
+    const { request, response } = this.#failedRequest ?? {}
+    if (!request || typeof response !== 'number' || this.#awaitedRequests.length === 0) return {}
+    const overdue = this.#isRefusalOverdue && { isOverdue: true as const }
+    return { failedProbe: { port: request.TargetPort, status: response, ...overdue } }
+  }
+
+  /** Keeps the outcome of a batch's requests, and times a series of 404 and 500. */
+  #recordRequest(failed: FailedProbeRequest | undefined, nowMs: number): void {
+    this.#failedRequest = failed
+    if (failed?.response !== 404 && failed?.response !== 500) {
+      this.#refusedSinceMs = null
+      this.#isRefusalOverdue = false
+      return
+    }
+
+    this.#refusedSinceMs ??= nowMs
+    const isDecided = judgeResponse(failed.request, failed.response) !== 'undecided'
+    this.#isRefusalOverdue = isDecided && nowMs - this.#refusedSinceMs >= maxRefusalMs
   }
 
   /** Whether the task takes traffic. A starting task already serves the ports that are open. */
@@ -574,10 +600,13 @@ export class TaskMachine {
   ): TaskEffect[] {
     // An open port stays a target, because other nodes dial it until they learn of the change.
     this.#targetPorts = ports.targetPorts.union(this.#ports.openPorts)
-    this.#requests = ports.requests ?? []
+    const { requests = [] } = ports
+    // A baseline may allow the task's last answer, so the next request need not wait for its pause.
+    const hasNewRequest = this.#failedRequest !== undefined && !jsonEqual(this.#requests, requests)
+    this.#requests = requests
     const hasNewPort = this.#ports.follow(ports.probedPorts, ports.awaitedPorts)
 
-    if (hasNewPort && this.shouldProbe) return [{ kind: 'probe-ports' }]
+    if ((hasNewPort || hasNewRequest) && this.shouldProbe) return [{ kind: 'probe-ports' }]
     return this.#isUp && this.#isHealthy ? this.#checkPorts(nowMs) : []
   }
 
@@ -737,6 +766,7 @@ export class TaskMachine {
       message: isPaused ? 'container is paused' : message,
       ...(isPaused && { isPaused }),
       ...this.#reportedError,
+      ...this.#reportedProbe,
       containerId: container?.id ?? this.#lastReport?.containerId ?? '',
       exitCode: container?.exitCode ?? null,
       pid: this.#hasProcessExited ? 0 : (container?.pid ?? 0),

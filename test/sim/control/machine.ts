@@ -275,7 +275,7 @@ export class ControlMachine {
         },
         drain: (_task, deadlineMs) => sleep(clock, random.below(deadlineMs)),
         probe: () => Promise.resolve(random.below(4) > 0),
-        probeWithRequest: () => Promise.resolve(random.below(4) > 0 ? 200 : 500),
+        probeWithRequest: () => Promise.resolve([404, 500][random.below(8)] ?? 200),
       },
     )
     this.#agent = agent

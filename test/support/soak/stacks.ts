@@ -150,7 +150,7 @@ export const servicesOf = (stack: StackName): string[] =>
 
 /** Returns a stack's file. Its secret is the file `key` beside it. */
 export function stackFile(stack: StackName, version: string): object {
-  // By default, meshd would wait ten minutes for a task that answers 500.
+  // By default, meshd would wait a minute for a task that answers 500.
   const deadline = version.startsWith(brokenPrefix) && { 'mesh.update.deadline': '30s' }
 
   const serviceOf = (name: string, options: AppOptions): object => {

@@ -204,6 +204,7 @@ export class DirtyTracker {
     if (edge === this.#edge) return
     const [before, after] = [this.#edge, edge].map((one) => one && usedPortsByService(one))
     this.#edge = edge
+    this.#notify('edge')
     for (const id of [...(before?.keys() ?? []), ...(after?.keys() ?? [])]) {
       if (!jsonEqual(before?.get(id), after?.get(id))) this.queue.add(id)
     }

@@ -2,9 +2,15 @@
 import type { Capacity } from '../../scheduler/cluster-load.ts'
 
 /** Something outside a service whose change can give that service work. */
-export type Dependency = Capacity | 'nodes' | 'volumes'
+export type Dependency = Capacity | 'nodes' | 'volumes' | 'edge'
 
-export const dependencies: readonly Dependency[] = ['nodes', 'resources', 'addresses', 'volumes']
+export const dependencies: readonly Dependency[] = [
+  'nodes',
+  'resources',
+  'addresses',
+  'volumes',
+  'edge',
+]
 
 /** The ids of the services that need a pass, with the timers and dependencies of the others. */
 export class WorkQueue {
@@ -18,6 +24,7 @@ export class WorkQueue {
     resources: new Set(),
     addresses: new Set(),
     volumes: new Set(),
+    edge: new Set(),
   }
   readonly #timers = new Map<string, number>()
   #nextTimerMs = Infinity

@@ -4,6 +4,7 @@ import type { ServiceSpec } from '#model/docker.ts'
 import { newObject } from '#model/catalog-object.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { withStopped } from '#model/service.ts'
+import type { TaskView } from '#model/task.ts'
 import { trafficKind } from '#model/traffic/state.ts'
 import { rollBackService } from '#test/support/api-writes.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
@@ -29,8 +30,11 @@ function runSite(spec: Partial<ServiceSpec> = {}): FakeCluster {
 function awaitedRequests(cluster: FakeCluster) {
   cluster.pass()
   const waiting = cluster.runnable.filter(({ state }) => state !== 'running')
-  return waiting.map(({ body }) => body.ProbeRequests ?? [])
+  return waiting.map(requestsOf)
 }
+
+const requestsOf = ({ body }: TaskView) =>
+  (body.ProbeRequests ?? []).map(({ TargetPort, Host, Path }) => ({ TargetPort, Host, Path }))
 
 test('a start-first update asks for the first route of each port', () => {
   const cluster = runSite({ Labels: { 'mesh.route': 'a.test:80,b.test:80,b.test/api:81' } })
@@ -87,7 +91,7 @@ for (const [event, takeAway] of Object.entries<(cluster: FakeCluster, node: stri
     cluster.pass()
     const successor = cluster.runnable.find(({ id }) => id !== waiting.id) ?? assert.fail()
     assert.equal(cluster.service('web').updateStatus?.State, 'updating')
-    assert.deepEqual(successor.body.ProbeRequests, [request])
+    assert.deepEqual(requestsOf(successor), [request])
 
     cluster.report(successor, 'failed')
     cluster.pass()
@@ -108,7 +112,6 @@ test('the request of a waiting task follows the route, and ends with stop-first'
 for (const [name, spec] of Object.entries<Partial<ServiceSpec>>({
   'stop-first': { UpdateConfig: {} },
   'a wildcard host': { Labels: { 'mesh.route': '*.a.test:80' } },
-  middlewares: { Labels: { ...route, 'mesh.route.middlewares': 'strip' } },
   'a canary': { Labels: { ...route, 'mesh.canary': '10%' } },
 })) {
   test(`the port decides in an update with ${name}`, () => {

@@ -1,10 +1,13 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
+import { createServer as createHttpServer } from 'node:http'
+import { createServer as createHttpsServer, type ServerOptions } from 'node:https'
 import { createServer, type AddressInfo, type Socket } from 'node:net'
 import { test } from 'node:test'
-import type { Task } from '#model/docker.ts'
+import type { Baseline, Task } from '#model/docker.ts'
 import { probeWithRequest } from '#node/agent/port-probe.ts'
 import type { ProbeResponse } from '#node/task/probe-response.ts'
+import { selfSigned } from '#test/support/acme/key-pairs.ts'
 import { FakeEngine } from '#test/support/fakes/fake-engine.ts'
 import { AgentFixture } from './agent-fixture.ts'
 
@@ -53,6 +56,56 @@ test('a close, a reset and silence are no response, and a closed port refuses', 
   const { signal } = new AbortController()
   assert.equal(await probeWithRequest(closed.address, request, signal), 'refused')
 })
+
+async function probeOverTls(options: ServerOptions) {
+  await using server = createHttpsServer(options, (_, response) => response.writeHead(503).end())
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  const address = `127.0.0.1:${(server.address() as AddressInfo).port}`
+  const { signal } = new AbortController()
+  return await probeWithRequest(address, { ...request, IsTls: true }, signal)
+}
+
+test('a request over TLS takes any certificate, and a refused handshake is another protocol', async () => {
+  assert.equal(await probeOverTls(selfSigned(['other.test'])), 503)
+  assert.equal(await probeOverTls({}), 'other-protocol')
+})
+
+const Routes = [
+  { Host: 'shop.test', Prefix: '/shop', TaskPrefix: '' },
+  { Host: 'www.shop.test', Prefix: '', TaskPrefix: '' },
+  { Host: 'shop.test', Prefix: '/shop/api' },
+]
+
+for (const [name, locations, expected] of [
+  ['a path', ['/shop/login?next=1'], ['shop.test/login?next=1']],
+  ['relative paths', ['de/', '../en'], ['shop.test/de/', 'shop.test/en']],
+  ['another host of the port', ['http://www.shop.test/'], ['www.shop.test/']],
+  ['a path outside the route', ['/shopping'], []],
+  ['the path of another route', ['/shop/api/a'], []],
+  ['a foreign host', ['https://login.test/shop/a'], []],
+  ['another port', ['https://shop.test:8443/shop/a'], []],
+  ['itself', ['/shop/'], []],
+  [
+    'ever new paths',
+    'a b c d e f g'.split(' '),
+    'a b c d e'.split(' ').map((path) => `shop.test/${path}`),
+  ],
+] as const) {
+  test(`a redirect to ${name} leads to ${expected.length} more requests`, async () => {
+    const seen: string[] = []
+    await using server = createHttpServer(({ headers, url }, response) => {
+      const location = locations[seen.push(`${headers.host}${url}`) - 1]
+      response.writeHead(location ? 302 : 500, location ? { location } : {}).end()
+    }).listen(0, '127.0.0.1')
+    await once(server, 'listening')
+
+    const address = `127.0.0.1:${(server.address() as AddressInfo).port}`
+    const { signal } = new AbortController()
+    const status = await probeWithRequest(address, { ...request, Path: '/', Routes }, signal)
+    assert.deepEqual(seen, ['shop.test/', ...expected])
+    assert.equal(status, expected.length === locations.length ? 500 : 302)
+  })
+}
 
 /** Starts an agent with the task `t1` of an update. Its application answers with `app.response`. */
 async function startTask(
@@ -123,6 +176,74 @@ test('the port decides with a health check, another protocol or a withdrawn requ
     assert.deepEqual([record().state, record().closedPorts], ['running', undefined])
   }
 })
+
+const withBaselines = (...Baselines: Baseline[]) => ({ ProbeRequests: [{ ...request, Baselines }] })
+
+for (const [OldStatus, NewStatus, state] of [
+  [200, 404, 'starting'],
+  [302, 404, 'starting'],
+  [200, 500, 'starting'],
+  [401, 404, 'running'],
+  [404, 404, 'running'],
+  [404, 500, 'starting'],
+  [500, 404, 'running'],
+  [500, 500, 'running'],
+  [500, 503, 'starting'],
+  [undefined, 404, 'running'],
+  [undefined, 500, 'starting'],
+] as const) {
+  test(`a task that answers ${NewStatus} waits for its baseline, and is ${state} with ${OldStatus ?? 'no answer'}`, async () => {
+    const { fixture, assign, record } = await startTask(NewStatus, undefined, withBaselines())
+    await fixture.clock.run(70_000)
+    assert.equal(record().state, 'starting')
+    assert.deepEqual(record().failedProbe, { port: 80, status: NewStatus })
+
+    await assign(withBaselines({ NewStatus, ...(OldStatus && { OldStatus }) }))
+    await fixture.clock.run(100)
+    assert.equal(record().state, state)
+  })
+}
+
+test('a task is overdue after 60 s of 404 or 500 in a row, and never for 503', async () => {
+  const baselines = [404, 500, 503].map((NewStatus) => ({ NewStatus, OldStatus: 200 }))
+  const { app, fixture, record } = await startTask(500, undefined, withBaselines(...baselines))
+  for (const [response, forMs, isOverdue] of [
+    [500, 50_000, undefined],
+    [503, 120_000, undefined],
+    [500, 50_000, undefined],
+    [404, 20_000, true],
+  ] as const) {
+    app.response = response
+    await fixture.clock.run(forMs)
+    assert.equal(record().failedProbe?.isOverdue, isOverdue)
+  }
+  assert.match(record().err, /got status 404, but 200 from the old version$/)
+})
+
+for (const [responses, status] of [
+  [[200], 200],
+  [[500, 'refused', 404], 404],
+  [[500, 500, 500, 500, 500], 500],
+  [[500, 500, 'no-response', 500, 500], undefined],
+] as const) {
+  test(`an old task that answers ${responses.join(', ')} has the baseline ${status}`, async () => {
+    let sent = 0
+    const fixture = new AgentFixture(new FakeEngine(), {
+      probeWithRequest: () => Promise.resolve(responses[sent++] ?? assert.fail('one too many')),
+    })
+    await fixture.start()
+    await fixture.assign('t1', {})
+    await fixture.clock.run(2_000)
+
+    const BaselineRequest = { ID: 'a', AtMs: 0, NewStatus: 500, Request: request, OldPort: 80 }
+    await fixture.assign('t1', { BaselineRequest })
+    await fixture.clock.run(9_000)
+    assert.equal(fixture.task('t1')?.baseline === undefined, responses.length === 5)
+    await fixture.clock.run(60_000)
+    assert.deepEqual(fixture.task('t1')?.baseline, { id: 'a', ...(status && { status }) })
+    assert.deepEqual([sent, fixture.task('t1')?.serving], [responses.length, true])
+  })
+}
 
 test('a new daemon sends no request to a task that was running', async () => {
   const { fixture } = await startTask(200)
