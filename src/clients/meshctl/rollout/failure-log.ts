@@ -8,6 +8,11 @@ import { toCommandError } from '../session/command-error.ts'
 import type { Session } from '../session/session.ts'
 
 const maxLines = 20
+/** How far back the start of the last burst is looked for, and how many of its first lines are shown. */
+const maxReadLines = 500
+const maxFirstLines = 10
+/** Lines with at most this pause between them form a burst, as those of a backtrace do. */
+const maxBurstPauseMs = 100
 const maxLineLength = 1_000
 const maxLogBytes = 1024 * 1024
 /** Longest wait for a log. Bounded, because the task may have failed together with its node. */
@@ -48,9 +53,7 @@ export class FailureLog {
     const subject = `task ${shortId(ID)} of ${ServiceName}`
     try {
       const lines = await readLastLines(this.#session, ID)
-      // The prefix keeps a task from writing a line that looks like meshctl's own advice.
-      const quoted = lines.map((line) => `  | ${printable(line.slice(0, maxLineLength))}\n`)
-      return lines.length === 0 ? '' : `last output of ${subject}:\n${quoted.join('')}`
+      return lines.length === 0 ? '' : `last output of ${subject}:\n${formatExcerpt(lines)}`
     } catch (error) {
       return `warning: cannot read the output of ${subject}: ${printable(toCommandError(error).message)}\n`
     }
@@ -71,20 +74,45 @@ function isUnready({ Status, RunningAt, JobIteration }: ApiTask): boolean {
   return Status.State === 'starting' || (Status.State === 'shutdown' && RunningAt === undefined)
 }
 
-async function readLastLines({ client }: Session, id: string): Promise<string[]> {
+interface TimedLine {
+  /** NaN if the line has no timestamp. */
+  readonly atMs: number
+  readonly text: string
+}
+
+/** Formats the last lines, after the first lines of their burst. Ruby and Java name the error above a long backtrace. */
+function formatExcerpt(lines: readonly TimedLine[]): string {
+  const tailStart = Math.max(0, lines.length - maxLines)
+  const burstStart = lines.findLastIndex(
+    ({ atMs }, at) => !(atMs - (lines[at - 1]?.atMs ?? -Infinity) <= maxBurstPauseMs),
+  )
+  const before = lines.slice(burstStart, tailStart)
+  const omitted = before.length - maxFirstLines
+
+  // The prefix keeps a task from writing a line that looks like meshctl's own advice.
+  const quote = ({ text }: TimedLine): string => `  | ${printable(text.slice(0, maxLineLength))}\n`
+  return [
+    ...before.slice(0, maxFirstLines).map(quote),
+    omitted > 0 ? `  … ${omitted} more\n` : '',
+    ...lines.slice(tailStart).map(quote),
+  ].join('')
+}
+
+async function readLastLines({ client }: Session, id: string): Promise<TimedLine[]> {
   using limit = deadline(systemClock, readTimeoutMs)
+  const options = { tail: `${maxReadLines}`, timestamps: true }
   const chunks: Uint8Array[] = []
   let bytes = 0
-  for await (const { message } of client.logs(
-    { kind: 'task', id },
-    { tail: `${maxLines}` },
-    limit.signal,
-  )) {
+  for await (const { message } of client.logs({ kind: 'task', id }, options, limit.signal)) {
     chunks.push(message)
     bytes += message.length
-    if (bytes >= maxLogBytes) break
+    // The end of the log counts most, so the oldest chunks make room.
+    while (bytes > maxLogBytes && chunks.length > 1) bytes -= chunks.shift()?.length ?? 0
   }
 
-  const text = Buffer.concat(chunks).toString().trimEnd()
-  return text === '' ? [] : text.split(/\r?\n/).slice(-maxLines)
+  const output = Buffer.concat(chunks).toString().trimEnd()
+  return (output === '' ? [] : output.split(/\r?\n/)).map((line) => {
+    const [stamp = ''] = /^\d{4}-\S+Z ?/.exec(line) ?? []
+    return { atMs: Date.parse(stamp.trim()), text: line.slice(stamp.length) }
+  })
 }

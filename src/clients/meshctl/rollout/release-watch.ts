@@ -1,8 +1,11 @@
 // Follows the version of a service that a command waits for, to explain why that version failed.
+import { asData } from '#mesh/base/mesh-error.ts'
+import { declaresRoutes } from '#model/cluster/edge.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import type { AccessPreview } from '#model/responses/access.ts'
 import type { ApiService, ApiTask } from '#model/responses/objects.ts'
 import { specChanges } from '#model/spec-changes.ts'
+import { classifyMounts, writesData } from '#model/volumes/mounts.ts'
 import { canRunTwice } from '../../compose/stack/update-config.ts'
 import { accessPartOf } from '../access/check.ts'
 import { isRunning } from '../output/progress.ts'
@@ -12,6 +15,7 @@ import { CommandError, exitCodes } from '../session/command-error.ts'
 import type { Session } from '../session/session.ts'
 import { isInRollback } from './convergence.ts'
 import { FailureLog } from './failure-log.ts'
+import { siteDownError } from './site-down.ts'
 import type { WaitOptions } from './wait.ts'
 
 /** Remembers what the polls of one service have shown. The first poll has the awaited version. */
@@ -21,8 +25,11 @@ export class ReleaseWatch {
   readonly #log: FailureLog | null
   #awaited: ApiService | null = null
   #latest: ApiService | null = null
-  #hasRunningTask = false
+  #hasServingTask = false
   #hasFailedRequest = false
+  #hasFailedBesideOldTask = false
+  /** Set if a task has become ready although it answered 5xx, because the old version did too. */
+  #sharedFailure: string | undefined
   /** The ids of the tasks whose end the service had already got over when the wait began. */
   #history: ReadonlySet<string> | null = null
 
@@ -35,14 +42,24 @@ export class ReleaseWatch {
   async observe(service: ApiService, tasks: readonly ApiTask[]): Promise<void> {
     this.#awaited ??= service
     this.#latest = service
-    this.#hasRunningTask = tasks.some(isRunning)
+    this.#hasServingTask = tasks.some(isServing)
 
     const own = this.#ownTasksOf(this.#awaited, tasks)
     const waiting = tasks.filter(({ Status }) => Status.State === 'starting')
     this.#hasFailedRequest = [...own, ...waiting].some(
       ({ Status }) => Status.Cause?.Code === 'request-failed',
     )
+
+    const isStartFirst = this.#awaited.Spec.UpdateConfig?.Order === 'start-first'
+    const hasOldTask = tasks.some((task) => isRunning(task) && !own.includes(task))
+    this.#hasFailedBesideOldTask ||= isStartFirst && hasOldTask && own.some(hasFailedToStart)
+    this.#sharedFailure ??= own.filter(isRunning).flatMap(describeSharedFailures)[0]
     await this.#log?.observe(own)
+  }
+
+  /** Warns if the new version has taken over only because the old version failed in the same way. */
+  warnOfSharedFailure(): void {
+    if (this.#sharedFailure !== undefined) this.#session.io.err(`warning: ${this.#sharedFailure}\n`)
   }
 
   /** Whether the service still has the awaited version. A scale or a restart keeps the version. */
@@ -54,14 +71,18 @@ export class ReleaseWatch {
     return hasSameTasks(awaited, latest) ? 'current' : 'replaced'
   }
 
-  /** Prints the failed task's output and the guards that a rollback has removed. Returns the error to end with. */
-  async explain(failure: CommandError): Promise<CommandError> {
+  /**
+   * Prints the failed task's output and the guards that a rollback has removed. Returns the error to end with.
+   *
+   * @param isDeploy - The command deploys a stack.
+   */
+  async explain(failure: CommandError, isDeploy: boolean): Promise<CommandError> {
     await this.#log?.print()
     if (this.#awaited !== null && this.fate === 'rolled-back') {
       await warnOfRemovedGuards(this.#session, this.#awaited.Spec)
     }
 
-    const isDown = this.#latest !== null && !this.#hasRunningTask && couldHaveStayedUp(this.#latest)
+    const down = this.#hasServingTask ? null : this.#latest
     const goesOn =
       failure.exitCode === exitCodes.notConverged &&
       this.#latest?.UpdateStatus?.State === 'updating'
@@ -69,10 +90,14 @@ export class ReleaseWatch {
       failure.text.hint,
       goesOn && continuationHint,
       this.#hasFailedRequest && requestHint,
-      isDown && downtimeHint,
+      this.#hasFailedBesideOldTask && secondCopyHint,
+      down !== null && couldHaveStayedUp(down) && downtimeHint,
     ]
     const hint = hints.filter(Boolean).join('. ')
-    return new CommandError(failure.exitCode, { ...failure.text, hint })
+    const error = new CommandError(failure.exitCode, { ...failure.text, hint })
+
+    const needsDecision = down !== null && this.fate === 'current' && isUpdatedSiteWithData(down)
+    return needsDecision ? siteDownError(this.#session, down, error, isDeploy) : error
   }
 
   /** Prints the output of a task that runs with a closed port, for a route that is not served. */
@@ -92,6 +117,32 @@ export class ReleaseWatch {
     if (own.length > 0) this.#history ??= historyOf(own)
     return own.filter(({ ID }) => !this.#history?.has(ID))
   }
+}
+
+const isServing = (task: ApiTask): boolean =>
+  isRunning(task) && task.Status.Cause?.Code !== 'ports-closed'
+
+/** Whether a task has exited or does not listen, as a program does that finds its lock taken. */
+function hasFailedToStart({ Status: { State, Cause }, StopCause }: ApiTask): boolean {
+  if (Cause?.Code === 'ports-closed') return State === 'starting' && Cause.Listeners.length === 0
+  return Cause?.Code === 'exited' || (State === 'complete' && StopCause === undefined)
+}
+
+/** Words each request that a task has answered with the same 5xx as the old version. */
+const describeSharedFailures = ({ ServiceName, ProbeRequests = [] }: ApiTask): string[] =>
+  ProbeRequests.flatMap(({ Host, Path, Baselines = [] }) =>
+    Baselines.filter(({ NewStatus, OldStatus }) => NewStatus >= 500 && NewStatus === OldStatus).map(
+      ({ NewStatus }) =>
+        `${ServiceName}: both the old and the new version fail GET ${asData(Host + Path)} with status ${NewStatus}, so the new version is untested; check what both need, such as the database`,
+    ),
+  )
+
+/** Whether a site with a volume has a previous version to which a person may return. */
+function isUpdatedSiteWithData(service: ApiService): boolean {
+  const { Spec, PreviousSpec, UpdateStatus, JobStatus } = service
+  const wasUpdated = UpdateStatus !== undefined && JobStatus === undefined
+  if (!wasUpdated || PreviousSpec === undefined || isInRollback(service)) return false
+  return declaresRoutes(Spec.Labels ?? {}) && classifyMounts(Spec).some(writesData)
 }
 
 /** Returns the ids of the former tasks of the slots that have a running task. */
@@ -121,7 +172,10 @@ const continuationHint =
   'The update continues in the background; the label mesh.update.deadline limits its wait for a task'
 
 const requestHint =
-  'A new task must answer one GET of its mesh.route with a status below 500; only if that page may fail while the service works, use a health check or `order: stop-first` (--update-order), which has downtime'
+  'A new task must answer the first page of its site no worse than the old task; only if that page may fail while the service works, use a health check or `order: stop-first` (--update-order), which has downtime'
+
+const secondCopyHint =
+  'The old task was still running; if the program cannot run twice, as with a lock, set `order: stop-first` in deploy.update_config (--update-order), which has downtime'
 
 const downtimeHint =
   'The site is down; to keep the old version serving next time, set `order: start-first` and `failure_action: rollback` in deploy.update_config (--update-order, --update-failure-action)'

@@ -55,6 +55,7 @@ export interface WaitFailure {
 
 /** Decides from the polls of one service whether its wait has ended, and how. It prints no progress. */
 export class ServiceWait {
+  readonly goal: WaitGoal
   readonly startedMs: number
   readonly release: ReleaseWatch
   /** The result of the last poll that was answered. */
@@ -66,7 +67,6 @@ export class ServiceWait {
   explanation: ApiExplanation = { Lines: [], Hint: '' }
 
   readonly #session: Session
-  readonly #goal: WaitGoal
   readonly #timer: WaitTimer
   readonly #canary: CanaryWatch
   /** The awaited run of a job. */
@@ -81,7 +81,7 @@ export class ServiceWait {
     release = new ReleaseWatch(session, options),
   ) {
     this.#session = session
-    this.#goal = goal
+    this.goal = goal
     this.startedMs = session.io.nowMs()
     this.release = release
     this.#timer = new WaitTimer(options, this.startedMs)
@@ -102,12 +102,12 @@ export class ServiceWait {
   get needsNextPromotion(): boolean {
     const { StartedAt, Seconds, Hold } = this.state?.service.Traffic?.Canary ?? {}
     const isManualStep = StartedAt !== undefined && (Seconds ?? Hold) === undefined
-    return this.#goal.change === 'promote' && isManualStep
+    return this.goal.change === 'promote' && isManualStep
   }
 
   /** Whether the command fails if a route of the service is not served. */
   get checksRoutes(): boolean {
-    const { change, isDeploy } = this.#goal
+    const { change, isDeploy } = this.goal
     if (isDeploy) return true
     const keepsRoutes = change === 'scale' || change === 'none'
     return !keepsRoutes && this.state?.job === undefined && !this.needsNextPromotion
@@ -116,7 +116,7 @@ export class ServiceWait {
   /** Takes the result of one poll. */
   async observe(poll: ServicePoll): Promise<void> {
     const { service, tasks } = poll
-    const { change, isDeploy } = this.#goal
+    const { change, isDeploy } = this.goal
 
     // A deploy follows a job's latest run. Another command stays with the run that it has started.
     if (isDeploy) this.#iteration = deployedRunOf(service)
@@ -149,8 +149,8 @@ export class ServiceWait {
     }
 
     // A repeated deploy changes nothing while the update of the first attempt goes on, but shares its outcome.
-    const sharesRollback = this.#goal.isDeploy && this.release.fate === 'rolled-back'
-    const change = sharesRollback ? 'update' : this.#goal.change
+    const sharesRollback = this.goal.isDeploy && this.release.fate === 'rolled-back'
+    const change = sharesRollback ? 'update' : this.goal.change
     return { convergence: convergenceOf(service, tasks, current, change) }
   }
 
@@ -239,7 +239,7 @@ export async function haveEnded(
 }
 
 /**
- * Prints the output of the failed tasks, and every failure but the first.
+ * Prints the warnings about the new versions, the output of the failed tasks, and every failure but the first.
  *
  * @throws CommandError for the first wait that has failed, or else for a route that is not served.
  */
@@ -249,8 +249,9 @@ export async function throwIfFailed(
   routes: RouteWatch,
 ): Promise<void> {
   const errors: CommandError[] = []
-  for (const { failure, release } of waits) {
-    if (failure !== null) errors.push(await release.explain(failure.error))
+  for (const { failure, release, goal } of waits) {
+    if (goal.change === 'update') release.warnOfSharedFailure()
+    if (failure !== null) errors.push(await release.explain(failure.error, goal.isDeploy))
   }
   const [first, ...others] = errors
   for (const other of others) io.err(formatError(other))

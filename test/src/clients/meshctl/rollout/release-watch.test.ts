@@ -24,13 +24,14 @@ interface DeployOptions {
   readonly steps?: (() => void)[]
 }
 
-/** Starts a cluster with an edge. Each task's log has 30 numbered lines. */
-async function start(t: TestContext) {
+/** Starts a cluster with an edge. Each task's log has 60 numbered lines, the last `burst` of them at one time. */
+async function start(t: TestContext, burst = 1) {
   const server = await startApi({
     async *taskLogs(_task, { tail }) {
-      for (let number = 31 - (tail ?? 30); number <= 30; number++) {
+      for (let number = Math.max(1, 61 - (tail ?? 60)); number <= 60; number++) {
+        const second = `${Math.min(number - 1, 60 - burst)}`.padStart(2, '0')
         yield {
-          at: '2027-01-01T00:00:00.000000000Z',
+          at: `2027-01-01T00:00:${second}.000000000Z`,
           attributes: '',
           stream: 'stderr',
           text: Buffer.from(`line ${number}\n`),
@@ -50,6 +51,7 @@ async function start(t: TestContext) {
   }
   return {
     mesh,
+    run: (...args: string[]) => meshctl(socketPath, args, { isTerminal: true, line: 'y' }),
     service,
     store,
     deploy: (
@@ -96,13 +98,102 @@ test('a rollback shows the last lines of the failed task, except with --quiet', 
   assert.match(out, /rolled back, 1\/1 running/)
   assert.match(
     err,
-    /^last output of task first0+ of s_web:\n {2}\| line 11\n(?: {2}\| .*\n){19}error: .*its previous version runs/m,
+    /^last output of task first0+ of s_web:\n {2}\| line 41\n(?: {2}\| .*\n){19}error: .*its previous version runs/m,
   )
   assert.doesNotMatch(err, /guard|start-first/)
 
   const quiet = await deploy('bad', { flags: ['-q'], steps: [addTask('second', 'failed'), undo] })
   assert.equal(quiet.code, 7)
   assert.doesNotMatch(quiet.err, /line/)
+})
+
+test('the output also has the first lines of its last burst', async (t) => {
+  const { deploy, addTask, undo } = await start(t, 45)
+  await deploy('good')
+  const { err } = await deploy('bad', { steps: [addTask('first', 'failed'), undo] })
+  assert.match(err, /s_web:\n {2}\| line 16\n(?: {2}\| .*\n){9} {2}… 15 more\n {2}\| line 41\n/)
+})
+
+test('a task that exits beside the old task gets stop-first as advice', async (t) => {
+  const { deploy, mesh, service, undo } = await start(t)
+  const Status = { Timestamp, State: 'failed', Cause: { Code: 'exited', ExitCode: 1 } } as const
+  const exit = (id: string) => (): void => {
+    const SpecVersion = { Index: service().specVersion - 1 }
+    mesh.putTask('old'.padEnd(25, '0'), service().id, { SpecVersion })
+    mesh.putTask(id.padEnd(25, '0'), service().id, { Status, DesiredState: 'shutdown' })
+  }
+  await deploy('good')
+  const { err } = await deploy('bad', { steps: [exit('first'), undo] })
+  assert.match(err, /if the program cannot run twice.*`order: stop-first`/)
+
+  const stopFirst = await deploy('bad', { flags: ['--compat=swarm'], steps: [exit('next'), undo] })
+  assert.doesNotMatch(stopFirst.err, /run twice/)
+})
+
+test('a deploy warns if the old version fails with the same status as the new version', async (t) => {
+  const { deploy, mesh, service } = await start(t)
+  const deployWith = (image: string, NewStatus: number, OldStatus: number) => {
+    const ProbeRequests = [
+      { TargetPort: 80, Host: 'a.test', Path: '/', Baselines: [{ NewStatus, OldStatus }] },
+    ]
+    const steps = [() => mesh.putTask(image.padEnd(25, '0'), service().id, { ProbeRequests })]
+    return deploy(image, { steps })
+  }
+  await deploy('good')
+  const { code, err } = await deployWith('blind', 500, 500)
+  assert.equal(code, 0, err)
+  assert.match(err, /warning: s_web: both .* fail GET a.test\/ with status 500/)
+  assert.doesNotMatch((await deployWith('api', 404, 404)).err, /both/)
+  assert.doesNotMatch((await deployWith('slow', 503, 200)).err, /both/)
+})
+
+test("Traefik's labels get the defaults of a site only while the edge serves them", async (t) => {
+  const { deploy, service, run } = await start(t)
+  const router = {
+    'traefik.http.routers.a.rule': 'Host(`a.test`)',
+    'traefik.http.services.a.loadbalancer.server.port': '80',
+  }
+  const labels = { ...router, 'traefik.enable': 'true' }
+  const tcp = {
+    'traefik.enable': 'true',
+    'traefik.tcp.routers.a.rule': 'HostSNI(`*`)',
+    'traefik.tcp.services.a.loadbalancer.server.port': '80',
+  }
+  const settingsAfter = async ({ flags = [], ...options }: DeployOptions) => {
+    const { code, err } = await deploy('i', { labels, ...options, flags: ['--detach', ...flags] })
+    assert.equal(code, 0, err)
+    const { UpdateConfig: update, RollbackConfig: rollback } = service().body.Spec
+    return [update?.Order, update?.FailureAction, rollback?.Order].join(' ').trim()
+  }
+
+  for (const options of [
+    { labels: tcp },
+    { labels: router },
+    { labels: { ...labels, 'traefik.enable': 'false' } },
+    { volumes: ['/srv:/d'] },
+    { flags: ['--compat=swarm'] },
+  ]) {
+    assert.equal(await settingsAfter(options), '', JSON.stringify(options))
+  }
+  assert.equal(await settingsAfter({}), 'start-first rollback start-first')
+
+  assert.equal((await run('edge', 'disable')).code, 0)
+  assert.equal(await settingsAfter({}), '')
+})
+
+test('a site with a volume that is left down says so first, with the way back', async (t) => {
+  const { deploy, deleteTasks, pause } = await start(t)
+  const volumes = ['/srv:/d']
+  await deploy('good', { volumes })
+  const { code, err } = await deploy('bad', { volumes, steps: [deleteTasks, pause] })
+  assert.equal(code, 1)
+  assert.match(
+    err,
+    /^error: the site of s_web is down; `meshctl stack rollback s` .*last backup: never\)\nwhy: .* is paused/m,
+  )
+
+  const served = await deploy('worse', { volumes, steps: [pause] })
+  assert.match(served.err, /^error: the update of service s_web is paused/m)
 })
 
 test('a crash loop fails a first deploy, with the log of a task that has left the history', async (t) => {
