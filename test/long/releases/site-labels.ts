@@ -1,0 +1,31 @@
+// The two ways to route a site, and what a broken release must look like with either.
+import assert from 'node:assert/strict'
+import { releasedHost, type ReleasedSite } from '#test/e2e/stacks/released-site.ts'
+
+/** By name, the `deploy.labels` for a site on port 8080. */
+export const siteLabels: Readonly<Record<string, Readonly<Record<string, string>>>> = {
+  'mesh.route': { 'mesh.route': `${releasedHost}:8080` },
+  "Traefik's labels and compress": {
+    'traefik.enable': 'true',
+    'traefik.http.routers.site.rule': `Host(\`${releasedHost}\`)`,
+    'traefik.http.routers.site.tls': 'true',
+    'traefik.http.routers.site.middlewares': 'small',
+    'traefik.http.middlewares.small.compress': 'true',
+    'traefik.http.services.site.loadbalancer.server.port': '8080',
+  },
+}
+
+/** Deploys a file whose new task answers `status`, and checks that only the version `working` serves visitors. */
+export async function assertRefused(
+  site: ReleasedSite,
+  file: string,
+  { status, working }: { readonly status: number; readonly working: string },
+): Promise<string> {
+  const { code, err, output, answers, visits } = await site.release(file)
+  assert.deepEqual([code, answers], [7, [working]], output)
+  assert.match(err, /refused for 60 s .*mesh\.update\.deadline/)
+  assert.match(err, new RegExp(`got status ${status}, but 200 from the old version`))
+
+  const seconds = ((visits.at(-1)?.atMs ?? 0) - (visits[0]?.atMs ?? 0)) / 1000
+  return `rolled back after ${Math.round(seconds)} s and ${visits.length} requests`
+}

@@ -1,0 +1,145 @@
+// Releases of Debian's WordPress, which answers 500 both for a broken plugin and for a database that is down.
+import assert from 'node:assert/strict'
+import { existsSync, globSync } from 'node:fs'
+import { after, before, describe, test } from 'node:test'
+import { enginesUnavailable } from '#test/e2e/engines/run-scenarios.ts'
+import { releasedHost, ReleasedSite } from '#test/e2e/stacks/released-site.ts'
+import { EngineFixture } from '#test/support/docker/engine-fixture.ts'
+import { importImage } from '#test/support/docker/program-image.ts'
+import { assertRefused, siteLabels } from './site-labels.ts'
+
+const modules = '/usr/lib/apache2/modules'
+const apacheModules = ['mpm_prefork', 'authz_core', 'dir']
+const phpExtensions = ['mysqlnd', 'mysqli', 'ctype']
+
+const apacheConfig = (php: string): string => `
+${apacheModules.map((name) => `LoadModule ${name}_module ${modules}/mod_${name}.so`).join('\n')}
+LoadModule php_module ${php}
+ServerName ${releasedHost}
+Listen 0.0.0.0:8080
+User nobody
+Group nogroup
+PidFile /tmp/apache.pid
+ErrorLog /dev/stderr
+DocumentRoot /usr/share/wordpress
+FallbackResource /index.php
+PHPIniDir /etc
+<FilesMatch \\.php$>
+  SetHandler application/x-httpd-php
+</FilesMatch>
+`
+
+const phpConfig = `
+${phpExtensions.map((name) => `extension=${name}`).join('\n')}
+zend_extension=opcache
+display_errors=Off
+log_errors=On
+`
+
+const wordpressConfig = `<?php
+define('DB_HOST', 'db'); define('DB_USER', 'root'); define('DB_PASSWORD', '');
+define('WP_HOME', 'https://${releasedHost}'); define('WP_SITEURL', WP_HOME);
+define('WP_CONTENT_DIR', '/content'); define('DISABLE_WP_CRON', true); define('WP_HTTP_BLOCK_EXTERNAL', true);
+`
+
+/** Answers with the version once WordPress has read the page from its database. A broken release calls a missing function. */
+const plugin = `<?php
+add_action('template_redirect', fn () => getenv('IS_BROKEN') ? missing_function() : exit(getenv('VERSION')), 20);
+`
+
+const installer = `<?php
+$_SERVER['HTTP_HOST'] = '${releasedHost}';
+define('WP_INSTALLING', true);
+function wp_new_blog_notification() {}
+require '/usr/share/wordpress/wp-load.php';
+require '/usr/share/wordpress/wp-admin/includes/upgrade.php';
+if (!is_blog_installed()) wp_install('Shop', 'admin', 'admin@${releasedHost}', false, '', 'secret');
+`
+
+const databaseScript = `#!/bin/sh
+mkdir -p /data/wordpress
+exec mariadbd --no-defaults --user=root --datadir=/data --socket=/tmp/socket --skip-grant-tables --innodb-log-file-size=8M
+`
+
+async function importImages(fixture: EngineFixture): Promise<void> {
+  assert.ok(existsSync('/usr/share/wordpress'), 'wordpress is not installed')
+  const [php = assert.fail('libapache2-mod-php is not installed')] = globSync(
+    `${modules}/libphp*.so`,
+  )
+
+  await importImage(fixture, 'mariadb', {
+    programs: ['/usr/sbin/mariadbd'],
+    paths: ['/usr/share/mysql/english'],
+    files: { '/start': databaseScript },
+    changes: ['CMD ["/start"]'],
+  })
+  await importImage(fixture, 'wordpress', {
+    programs: ['/usr/sbin/apache2', '/usr/bin/php'],
+    binaries: [
+      php,
+      ...apacheModules.map((name) => `${modules}/mod_${name}.so`),
+      ...globSync(`/usr/lib/php/*/{opcache,${phpExtensions.join()}}.so`),
+    ],
+    paths: [...globSync('/usr/share/wordpress/!(wp-content)'), '/usr/share/zoneinfo/UTC'],
+    files: {
+      '/etc/apache.conf': apacheConfig(php),
+      '/etc/php.ini': phpConfig,
+      '/etc/wordpress/config-default.php': wordpressConfig,
+      '/content/mu-plugins/version.php': plugin,
+      '/install.php': installer,
+    },
+    changes: ['CMD ["apache2", "-f", "/etc/apache.conf", "-DFOREGROUND"]'],
+  })
+}
+
+function fileOf(labels: object, environment: object, { hasDatabase = true } = {}): string {
+  const services = {
+    db: {
+      image: 'mariadb',
+      volumes: ['data:/data'],
+      healthcheck: { test: 'netstat -ltn | grep -q :3306', interval: '1s', start_period: '1m' },
+      deploy: { replicas: hasDatabase ? 1 : 0 },
+    },
+    install: {
+      image: 'wordpress',
+      command: 'php -c /etc/php.ini /install.php',
+      depends_on: { db: { condition: 'service_healthy' } },
+      deploy: { mode: 'replicated-job' },
+    },
+    web: { image: 'wordpress', environment, deploy: { labels } },
+  }
+  return JSON.stringify({ services, volumes: { data: {} } })
+}
+
+describe('releases of a WordPress site', { skip: enginesUnavailable() }, () => {
+  const scope = new AsyncDisposableStack()
+  let fixture: EngineFixture
+
+  before(async () => {
+    fixture = scope.use(await EngineFixture.ofEngines(['current', 'system', 'current']))
+    await importImages(fixture)
+  })
+  after(() => scope.disposeAsync())
+
+  for (const [name, labels] of Object.entries(siteLabels)) {
+    test(`with ${name}, good releases pass, also without the database, and a fatal error fails no request`, async (t) => {
+      await using site = await ReleasedSite.start(fixture, fileOf(labels, { VERSION: 'v1' }), 'v1')
+
+      const good = await site.release(fileOf(labels, { VERSION: 'v2' }))
+      assert.deepEqual([good.code, good.answers], [0, ['v1', 'v2']], good.output)
+      assert.doesNotMatch(good.err, /both/)
+
+      const broken = fileOf(labels, { VERSION: 'v3', IS_BROKEN: '1' })
+      t.diagnostic(await assertRefused(site, broken, { status: 500, working: 'v2' }))
+
+      const stopped = await site.release(fileOf(labels, { VERSION: 'v2' }, { hasDatabase: false }))
+      assert.equal(stopped.answers.at(-1), 'status 500', stopped.output)
+      const blind = await site.release(fileOf(labels, { VERSION: 'v4' }, { hasDatabase: false }))
+      assert.equal(blind.code, 0, blind.output)
+      assert.match(blind.err, /both the old and the new version fail GET .* with status 500/)
+
+      const started = await site.release(fileOf(labels, { VERSION: 'v4' }))
+      assert.equal(started.visits.at(-1)?.answer, 'v4', started.output)
+    })
+  }
+})
